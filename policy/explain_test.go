@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// TestExplain: all rules are told in the order in which they are asked, each with what did not match.
+// TestExplain checks that Explain lists all rules in evaluation order, each with the conditions that did not match.
 func TestExplain(t *testing.T) {
 	at := func(m policy.Match, at string) policy.Match { m.At = at; return m }
 	s := set(
@@ -54,7 +54,7 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-// TestExplainWords: each kind of decision has a sentence that names what decided.
+// TestExplainWords checks that the explanation of each kind of decision names its cause.
 func TestExplainWords(t *testing.T) {
 	mtls := policy.Ref{Kind: "PeerAuthentication", Namespace: "shop", Name: "mtls"}
 	for _, c := range []struct {

@@ -18,7 +18,7 @@ func id(t testing.TB, s string) trust.ID {
 	return x
 }
 
-// request is a query that has something in each field.
+// request returns a query with every field set.
 func request(t testing.TB) policy.Query {
 	return policy.Query{
 		Capability:  policy.HTTP,
@@ -57,7 +57,7 @@ func ports(number ...uint16) []policy.Value {
 	return out
 }
 
-// set returns the set of a workload with policies, in the order of their names.
+// set returns a workload's policy set, with the policies sorted by name.
 func set(policies ...*policy.Authorization) *policy.Set {
 	slices.SortStableFunc(policies, func(a, b *policy.Authorization) int {
 		if a.Ref.Name < b.Ref.Name {
@@ -82,7 +82,7 @@ func effective(t testing.TB, s *policy.Set) *policy.Effective {
 	return e
 }
 
-// fieldCases are, for each field and type of match, values that fit the query of request and values that do not.
+// fieldCases lists, for each field and match type, values that match the query from request and values that do not.
 var fieldCases = []struct {
 	field     policy.Field
 	key       []string
@@ -130,7 +130,8 @@ func templates(text ...string) []policy.Value {
 	return out
 }
 
-// TestFields has a policy of one match for each field, type of match and sense, in from, to and when, alone and among so many that they are looked up.
+// TestFields checks every field and match type, plain and negated, in from, to and when. Each rule is tested alone and
+// among enough other rules to make the evaluator use its index.
 func TestFields(t *testing.T) {
 	q := request(t)
 	many := make([]policy.Value, 20)
@@ -151,7 +152,7 @@ func TestFields(t *testing.T) {
 						m.Values, m.Not = nil, m.Values
 					}
 					rules := []policy.Rule{rule(m)}
-					if among { // others never match, but are filed by the same field
+					if among { // add rules that never match but are indexed by the same field
 						for i := range 20 {
 							other := m
 							other.Values = []policy.Value{v}
@@ -184,7 +185,8 @@ func TestFields(t *testing.T) {
 	}
 }
 
-// TestAbsentFitsNothing: what a query does not have fits no value, so that Not alone matches it: also a peer in plain text, and a request without a token.
+// TestAbsentFitsNothing checks that a field missing from the query matches no value, and so matches every negated
+// value. This covers plaintext peers and requests without a token.
 func TestAbsentFitsNothing(t *testing.T) {
 	q := policy.Query{Capability: policy.HTTP, Request: &policy.Request{}}
 	for _, c := range fieldCases {
@@ -204,7 +206,8 @@ func TestAbsentFitsNothing(t *testing.T) {
 	}
 }
 
-// TestOddIDs: namespace and account of an ID that is not /ns/NS/sa/SA are found as Envoy's regular expressions find them. ztunnel has none for it.
+// TestOddIDs checks that the namespace and service account of an ID that is not of the form /ns/NS/sa/SA match as in
+// Envoy's regular expressions, and that such an ID matches neither for ztunnel.
 func TestOddIDs(t *testing.T) {
 	account := func(ns, name string) policy.Match {
 		return policy.Match{Field: policy.FieldServiceAccount, Values: values(ns + "/" + name)}
@@ -225,14 +228,14 @@ func TestOddIDs(t *testing.T) {
 		{"spiffe://td/ns/shop", namespace("*"), false},
 		{"spiffe://td/sa/web/ns/shop/x", account("shop", "web"), false},
 		{"spiffe://td/ns/ns/sa/web", namespace("ns"), true},
-		{"spiffe://td/ns/ns/sa/web", namespace("sa"), true}, // also so in Envoy: "/ns/sa/" is there
+		{"spiffe://td/ns/ns/sa/web", namespace("sa"), true}, // as in Envoy: the ID contains "/ns/sa/"
 		{"spiffe://td/ns/a/ns/shop/sa/web", namespace("shop"), true},
 		{"spiffe://td/ns/a/ns/shop/sa/web", account("shop", "web"), true},
 		{"spiffe://td/ns/a/ns/shop/sa/web", account("a", "web"), true},
 		{"spiffe://td/ns/ns/ns/shop/sa/web", account("shop", "web"), true},
 		{"spiffe://td/ns/shop/sa/sa/web", account("shop", "web"), true},
 		{"spiffe://td/ns/shop/sa/sa/web", account("shop", "sa"), true},
-		{"spiffe://ns/shop/sa/web", namespace("shop"), false}, // the trust domain is no segment
+		{"spiffe://ns/shop/sa/web", namespace("shop"), false}, // the trust domain is not a path segment
 	} {
 		for _, many := range []int{0, 20} {
 			rules := []policy.Rule{{When: policy.Clause{c.match}}}

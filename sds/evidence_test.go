@@ -33,7 +33,7 @@ func withTable(box *viewBox, table *consumers.Table) Config {
 	return Config{Attest: box.attest, Consumers: func(Peer) *consumers.Table { return table }}
 }
 
-// waitState waits until a table says what a test wants.
+// waitState waits until the table's state satisfies is.
 func waitState(t *testing.T, table *consumers.Table, what string, newest uint64, is func(consumers.State) bool) consumers.State {
 	t.Helper()
 	for end := time.Now().Add(patience.Limit); ; time.Sleep(time.Millisecond) {
@@ -47,7 +47,7 @@ func waitState(t *testing.T, table *consumers.Table, what string, newest uint64,
 	}
 }
 
-// waitStream waits until some stream is as a test wants it. The table of consumers hears of that a moment later.
+// waitStream waits until some stream satisfies is. The consumer table is updated slightly later.
 func waitStream(a *agent, what string, is func(StreamStatus) bool) {
 	a.t.Helper()
 	for end := time.Now().Add(patience.Limit); !slices.ContainsFunc(a.server.Streams(), is); time.Sleep(time.Millisecond) {
@@ -57,7 +57,7 @@ func waitStream(a *agent, what string, is func(StreamStatus) bool) {
 	}
 }
 
-// sent returns, in order, what versions of a name streams were sent last.
+// sent returns the last version of a resource sent on each stream, sorted.
 func (a *agent) sent(name string) (all []string) {
 	for _, st := range a.server.Streams() {
 		for _, r := range st.Resources {
@@ -70,8 +70,9 @@ func (a *agent) sent(name string) (all []string) {
 	return all
 }
 
-// TestD1WhatAConsumerHas: a process counts from before it gets its SVID, with the lowest generation that it has acknowledged of the
-// validation contexts that it asks for, over all of its streams; a rejection is in its own words; who has no context is unknown.
+// TestD1WhatAConsumerHas checks that a process is recorded before it receives its SVID, and that its generation is the
+// lowest one acknowledged across the validation contexts on all its streams. Without a context, the generation is
+// unknown. A NACK is reported with the proxy's error message.
 func TestD1WhatAConsumerHas(t *testing.T) {
 	ca := newCA(t, "cluster.local")
 	web := ca.identity("/ns/foo/sa/web")
@@ -116,12 +117,12 @@ func TestD1WhatAConsumerHas(t *testing.T) {
 	}
 	waitState(t, table, "all have it", next.Generation(), func(s consumers.State) bool { return s.Generation == next.Generation() && len(s.Lagging) == 0 })
 
-	// The same roots under another number are acknowledged already.
+	// A new generation with the same roots counts as already acknowledged.
 	again := next.WithGeneration(next.Generation() + 5)
 	box.set(View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{again}, Naming: map[string][]trust.ID{"foo/web": {web.ID}}})
 	waitState(t, table, "nothing was sent, all have it", again.Generation(), func(s consumers.State) bool { return s.Generation == again.Generation() })
 
-	// A workload counts by delivery, and beyond its connection.
+	// For a Workload API client, delivery counts as acknowledgment, and the record outlives the connection.
 	client := a.workload()
 	w := newWatcher()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -139,7 +140,8 @@ func TestD1WhatAConsumerHas(t *testing.T) {
 	}
 }
 
-// TestD1ReplacedOnceAcknowledged: an SVID counts until its successor is acknowledged, on each stream that has it.
+// TestD1ReplacedOnceAcknowledged checks that an SVID counts as held until every stream that received it has
+// acknowledged its successor.
 func TestD1ReplacedOnceAcknowledged(t *testing.T) {
 	ca := newCA(t, "cluster.local")
 	old := ca.identity("/ns/foo/sa/web")
@@ -168,7 +170,7 @@ func TestD1ReplacedOnceAcknowledged(t *testing.T) {
 	two.nackWith("no")
 	waitStream(a, "the second has rejected", func(st StreamStatus) bool { return st.LastNACK != nil })
 	want(t, "issuers after a rejection", held(), 2)
-	two.ack() // it is no answer any more
+	two.ack() // ignored: this response was already rejected
 	again := a.sotw(old.ID.String())
 	again.next()
 	again.ack()
@@ -217,7 +219,7 @@ func TestD1AFullDisk(t *testing.T) {
 	want(t, "roots", trustedCA(roots.next()["ROOTCA"]), string(bundle.PEM()))
 	roots.ack()
 	newcomer := a.sotw("default")
-	// The counter is of attempts: the other two streams bring it to three by themselves.
+	// The metric counts attempts, so the other two streams could bring it to three on their own.
 	waitStream(a, "the newcomer has asked", func(StreamStatus) bool { return len(a.sent(NameDefault)) == 2 })
 	for end := time.Now().Add(patience.Limit); a.metric("svids_kept_back_total", "disk") < 3; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {

@@ -235,7 +235,8 @@ func TestEveryWorkloadMethodIsGuarded(t *testing.T) {
 	}
 }
 
-// TestFirstResponseIsImmediate: no timer delays a stream's first message, which has every mandatory field.
+// TestFirstResponseIsImmediate checks that no timer delays a stream's first message, and that the message has every
+// mandatory field.
 func TestFirstResponseIsImmediate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		view := jwtViewOf(newCA(t, "own.test"), new(stubJWT))

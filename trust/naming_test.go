@@ -56,7 +56,8 @@ func TestNaming(t *testing.T) {
 	}
 }
 
-// TestNamingIsLive: readers see lists as a whole while they change. It is for the race detector, too.
+// TestNamingIsLive checks that readers never see a partial list during concurrent updates, and that lookups do not
+// allocate. It also exercises the race detector.
 func TestNamingIsLive(t *testing.T) {
 	n := NewNaming()
 	a := idOf(t, "spiffe://td/a")

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// fitsID says what Envoy does with the ID of a peer, by its documentation.
+// fitsID reports whether principal p matches a peer's ID, following Envoy's documented semantics.
 func fitsID(t *testing.T, p *rbacv3.Principal, id string) bool {
 	t.Helper()
 	switch x := p.GetIdentifier().(type) {
@@ -55,11 +55,11 @@ func fitsID(t *testing.T, p *rbacv3.Principal, id string) bool {
 	return false
 }
 
-// TestLongNames: names that make a regular expression longer than Envoy takes are matched as the expression would match them, or refused where there is no
-// other form, as the front end does.
+// TestLongNames checks that a name whose regular expression would exceed Envoy's size limit is compiled to matchers
+// that accept the same IDs. Long wildcards with no such equivalent may be rejected, as the parser rejects them too.
 func TestLongNames(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
-	// Few texts, long and alike, so that what fits and what nearly fits both come up often.
+	// A few long, similar names, so that both matches and near misses are frequent.
 	base := strings.Repeat("n.", 14) + "_" + strings.Repeat("m", 60)
 	names := []string{base, base + "m", base[:len(base)-1], base[2:], base[:70], "ns", "sa", "x"}
 	pick := func() string { return names[r.IntN(len(names))] }
@@ -84,7 +84,7 @@ func TestLongNames(t *testing.T) {
 			golden = "spiffe://" + map[string]string{policy.Exact: q, policy.Prefix: q + "[^/]*", policy.Suffix: "[^/]*" + q}[v.Type] + "/.*"
 		case policy.FieldServiceAccount:
 			if segments := strings.Split(id, "/"); count(segments, "ns") > 1 || count(segments, "sa") > 1 {
-				continue // the one thing that is not the same
+				continue // the only known difference from the regular expression
 			}
 			other := pick()
 			if r.IntN(2) == 0 {
@@ -138,7 +138,7 @@ func count(in []string, s string) int {
 
 var compiled = map[string]*regexp.Regexp{}
 
-// whole is a regular expression as Envoy takes it.
+// whole compiles pattern so that it must match the entire string, as in Envoy.
 func whole(pattern string) *regexp.Regexp {
 	if compiled[pattern] == nil {
 		compiled[pattern] = regexp.MustCompile("^(?:" + pattern + ")$")

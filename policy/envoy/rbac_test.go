@@ -12,7 +12,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// TestPatterns: what is written as a regular expression matches the ID it is for, whatever is special in it, and nothing that only looks like it.
+// TestPatterns checks that each generated regular expression matches the intended IDs, even if they contain
+// metacharacters, and does not match similar IDs.
 func TestPatterns(t *testing.T) {
 	for _, c := range []struct {
 		field   policy.Field
@@ -23,7 +24,7 @@ func TestPatterns(t *testing.T) {
 			[]string{"spiffe://td/ns/a-b/sa/x", "spiffe://td/ns/a.b", "spiffe://td/xns/a.b/sa/x", "spiffe://td/ns/a.bc/sa/x"}},
 		{policy.FieldNamespace, policy.StringValue("a*"), []string{"spiffe://td/ns/a/sa/x", "spiffe://td/ns/ab/sa/x"}, []string{"spiffe://td/ns/ba/sa/x"}},
 		{policy.FieldNamespace, policy.StringValue("*a"), []string{"spiffe://td/ns/a/sa/x", "spiffe://td/ns/ba/sa/x"},
-			[]string{"spiffe://td/ns/b/sa/x", "spiffe://td/ns/ab/sa/a"}}, // upstream's finds "sa/"
+			[]string{"spiffe://td/ns/b/sa/x", "spiffe://td/ns/ab/sa/a"}}, // Istio's pattern matches the "a" of "sa/"
 		{policy.FieldNamespace, policy.StringValue("*"), []string{"spiffe://td/ns/a/sa/x"}, []string{"spiffe://td/ns/a", "spiffe://td/x"}},
 		{policy.FieldServiceAccount, policy.Value{Type: policy.Exact, Text: "n.s/s(a"},
 			[]string{"spiffe://td/ns/n.s/sa/s(a", "spiffe://td/x/ns/n.s/y/z/sa/s(a/more"},
@@ -38,7 +39,7 @@ func TestPatterns(t *testing.T) {
 			continue
 		}
 		pattern := p.GetOrIds().GetIds()[0].GetAuthenticated().GetPrincipalName().GetSafeRegex().GetRegex()
-		whole, err := regexp.Compile("^(?:" + pattern + ")$") // as Envoy takes it
+		whole, err := regexp.Compile("^(?:" + pattern + ")$") // Envoy matches the entire string
 		if err != nil || pattern == "" {
 			t.Errorf("%s %v: %q: %v", c.field, c.value, pattern, err)
 			continue
@@ -56,7 +57,7 @@ func TestPatterns(t *testing.T) {
 	}
 }
 
-// TestRefused: what Envoy could not match as it is meant is an error that names the place, never left out.
+// TestRefused checks that a match that Envoy cannot express is never dropped, but causes an error that names the field.
 func TestRefused(t *testing.T) {
 	value := []policy.Value{{Type: policy.Exact, Text: "x"}}
 	for name, m := range map[string]policy.Match{
@@ -89,7 +90,8 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestD26Names: what stands for an object that is not valid never takes the place of a policy of the same name.
+// TestD26Names checks that objects of different kinds with the same name get separate RBAC policies, so that the
+// deny-all substitute for an invalid object cannot overwrite an AuthorizationPolicy.
 func TestD26Names(t *testing.T) {
 	into := map[string]*rbacv3.Policy{}
 	for _, kind := range []string{"AuthorizationPolicy", "PeerAuthentication", "RequestAuthentication"} {
@@ -103,7 +105,7 @@ func TestD26Names(t *testing.T) {
 	}
 }
 
-// TestPort: with the workload's port given, a rule on ports is decided when it is written.
+// TestPort checks that port rules are resolved at compile time if the workload's port is known.
 func TestPort(t *testing.T) {
 	m := policy.Match{Field: policy.FieldPort, Values: []policy.Value{{Type: policy.Port, Number: 80}, {Type: policy.Port, Number: 81}}}
 	for port, want := range map[uint16]string{
@@ -121,7 +123,7 @@ func TestPort(t *testing.T) {
 	}
 }
 
-// TestNetwork: both families, with the length of the prefix also where it is 0.
+// TestNetwork checks that IPv4 and IPv6 ranges always have their prefix length set, even if it is 0.
 func TestNetwork(t *testing.T) {
 	for _, s := range []string{"0.0.0.0/0", "10.0.0.0/8", "::/0", "fd00::1/128"} {
 		r, err := cidr(policy.Value{Type: policy.Network, Net: netip.MustParsePrefix(s)})

@@ -8,7 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestDenyBothKeepsAll: no rule of either set is lost, whatever their names are; dry runs deny nothing.
+// TestDenyBothKeepsAll checks that DenyBoth keeps every rule of both filters, even if names collide, and leaves out
+// dry-run rules.
 func TestDenyBothKeepsAll(t *testing.T) {
 	onPort := func(n uint32) *rbacv3.Policy {
 		return &rbacv3.Policy{Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_DestinationPort{DestinationPort: n}}}}
@@ -26,7 +27,7 @@ func TestDenyBothKeepsAll(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for range 20 { // maps have no order
+		for range 20 { // map iteration order is random
 			both, err := DenyBoth(before, after)
 			if err != nil {
 				t.Fatal(err)

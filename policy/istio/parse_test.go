@@ -26,7 +26,7 @@ func textOf(kind, meta, spec string) string {
 	return fmt.Sprintf("apiVersion: security.istio.io/v1\nkind: %s\nmetadata: {name: it, namespace: shop%s}\nspec: %s\n", kind, meta, spec)
 }
 
-// split takes a case's annotations from its spec.
+// split separates a case's annotations from its spec.
 func (w wrong) split() (meta, spec string) {
 	if meta, spec, ok := strings.Cut(w.spec, " => "); ok {
 		return meta, spec
@@ -34,7 +34,8 @@ func (w wrong) split() (meta, spec string) {
 	return "", w.spec
 }
 
-// wrong is a spec and the field that the error should name. The empty field: there should be none. A field after "~" should have a warning.
+// wrong is a test case: a spec and the field that its error should name. If field is empty, the spec should be valid.
+// If it starts with "~", a warning is expected instead of an error.
 type wrong struct{ name, spec, field string }
 
 func check(t *testing.T, kind string, cases []wrong) {
@@ -89,7 +90,8 @@ const (
 	whenAt     = "spec.rules[0].when[0]"
 )
 
-// TestFields: what Istio's validation and schemas refuse is refused here, for the field that is wrong.
+// TestFields checks that specs that Istio's validation or schemas reject are rejected here too, with an error that
+// names the invalid field.
 func TestFields(t *testing.T) {
 	for kind, cases := range map[string][]wrong{KindAuthorization: authorizations(), KindPeer: peers(), KindRequest: requests()} {
 		check(t, kind, cases)
@@ -391,11 +393,11 @@ func requests() []wrong {
 const (
 	publicJWK   = `{"kty": "EC", "crv": "P-256", "kid": "a", "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU", "y": "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}`
 	publicJWKS  = `{"keys": [` + publicJWK + `]}`
-	secret      = "jpsQnnGQmL-YBIffH1136cspYG6-0iY7X1fCE9-E9LI" // of RFC 7515's example
+	secret      = "jpsQnnGQmL-YBIffH1136cspYG6-0iY7X1fCE9-E9LI" // the example key from RFC 7515
 	privateJWKS = `{"keys": [` + publicJWK + `, {"kty": "EC", "crv": "P-256", "kid": "b", "d": "` + secret + `", "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU", "y": "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}]}`
 )
 
-// TestPrivateKeys: a private half is neither kept nor told of.
+// TestPrivateKeys checks that private keys and URL passwords appear neither in the parsed policy nor in errors.
 func TestPrivateKeys(t *testing.T) {
 	o := read(t, KindRequest, "", "{jwtRules: [{issuer: 'https://i', jwks: '"+privateJWKS+"'}]}")
 	if len(o.Errors) > 0 || len(o.Warnings) != 1 || o.Request == nil {
@@ -416,7 +418,7 @@ func TestPrivateKeys(t *testing.T) {
 	}
 }
 
-// TestModel: every field and match type of an AuthorizationPolicy comes to be what the model has for it.
+// TestModel checks that the fields and match types of an AuthorizationPolicy are converted to the expected model.
 func TestModel(t *testing.T) {
 	o := read(t, KindAuthorization, `, creationTimestamp: "2026-01-31T12:00:00Z", resourceVersion: "7", annotations: {istio.io/dry-run: "true"}`, `
   {selector: {matchLabels: {app: web}}, action: DENY, rules: [
@@ -461,7 +463,8 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// TestModelsOfAuthentication: the same of the other two kinds.
+// TestModelsOfAuthentication checks that PeerAuthentication and RequestAuthentication are converted to the expected
+// models.
 func TestModelsOfAuthentication(t *testing.T) {
 	o := read(t, KindPeer, "", "{selector: {matchLabels: {a: b}}, mtls: {mode: STRICT}, portLevelMtls: {80: {mode: DISABLE}, 81: {mode: UNSET}, 82: {}}}")
 	want := &policy.PeerAuthentication{
@@ -488,7 +491,7 @@ func TestModelsOfAuthentication(t *testing.T) {
 	}
 }
 
-// TestFiles: several documents, lists, what is no policy, and what cannot be read.
+// TestFiles checks parsing of files with multiple documents, lists, objects that are not policies, and malformed YAML.
 func TestFiles(t *testing.T) {
 	const file = `# comment
 apiVersion: v1
@@ -555,7 +558,8 @@ metadata: {name: F, namespace: a.b, names: x}
 	}
 }
 
-// TestObjects: what an API server sends is read as it is, and nothing else makes the reader fail.
+// TestObjects checks that ParseJSON accepts objects as an API server sends them, and reports an error for malformed or
+// oversized input.
 func TestObjects(t *testing.T) {
 	for text, field := range map[string]string{
 		`{"apiVersion":"security.istio.io/v1","kind":"PeerAuthentication","metadata":{"name":"a","namespace":"b","uid":"u","generation":2,"managedFields":[{}],"creationTimestamp":"2026-01-31T12:00:00Z"},"spec":{},"status":{"x":1}}`: "-",
@@ -577,7 +581,8 @@ func TestObjects(t *testing.T) {
 	}
 }
 
-// TestD26TargetOfWhatIsWrong: an object with an error still says whom it is for, rather too many than too few.
+// TestD26TargetOfWhatIsWrong checks that an invalid object still has a target, which errs toward selecting too many
+// workloads.
 func TestD26TargetOfWhatIsWrong(t *testing.T) {
 	for spec, want := range map[string]policy.Target{
 		"{action: NO, selector: {matchLabels: {app: web}}}":             {Namespace: "shop", Labels: map[string]string{"app": "web"}},
@@ -595,7 +600,7 @@ func TestD26TargetOfWhatIsWrong(t *testing.T) {
 	}
 }
 
-// TestManyErrors: they are bounded, and what is quoted of an object, too.
+// TestManyErrors checks that the number of errors and the length of each are bounded.
 func TestManyErrors(t *testing.T) {
 	o := read(t, KindAuthorization, "", fmt.Sprintf(fromOf, "{ipBlocks: ["+strings.Repeat(strings.Repeat("ä", 300)+", ", 500)+"]}"))
 	if len(o.Errors) != maxProblems {
@@ -608,7 +613,8 @@ func TestManyErrors(t *testing.T) {
 	}
 }
 
-// TestItemsKeepTheirPlaces: an error names the item of the list as it is written, also behind one that was left out for another error.
+// TestItemsKeepTheirPlaces checks that an error gives a list item's original index, even if an earlier item was dropped
+// as invalid.
 func TestItemsKeepTheirPlaces(t *testing.T) {
 	o := read(t, KindAuthorization, "", `{rules: [{from: [{source: {ipBlocks: [3, "x"], serviceAccounts: ["", "a*"]}}], to: [{operation: {ports: [80, "0x50"], paths: ["", "/{*}x"]}}]}]}`)
 	said := fmt.Sprint(o.Errors)

@@ -17,28 +17,29 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// stricter is all for which we refuse what Istio's own validation takes: most of it the schemas of its definitions refuse; and the rest would never match,
-// be rejected by Envoy, or mean more than we can say.
+// stricter matches the errors for which this parser rejects objects that Istio's validation accepts. Istio's CRD
+// schemas reject most of them. The rest would never match, would be rejected by Envoy, or cannot be expressed in the
+// model.
 var stricter = regexp.MustCompile(`^(metadata\.[^:]*: |` + strings.Join([]string{
-	`[^:]*: is an unknown field; `, // Istio drops it; an API server does, too, or refuses it
+	`[^:]*: is an unknown field; `, // Istio drops the field; an API server drops or rejects it
 	`[^:]*: is (null|a string|a number|a list|an object|true|false); it should be `, // where Istio's reader is lenient
 	`[^:]*: has \d+ (bytes|entries|labels); at most `, `[^:]*: has \d+ bytes; a label has at most 63`,
-	`spec\.rules\[\d+\]\.(from|to): is empty; `, // Istio refuses it as well where it sees it
+	`spec\.rules\[\d+\]\.(from|to): is empty; `, // Istio also rejects this when it detects it
 	`[^:]*\.serviceAccounts: cannot be combined with `,
 	`spec\.jwtRules\[\d+\]: only one of jwks and jwksUri `,
 	`spec\.jwtRules\[\d+\]\.(jwksUri|jwks_uri|issuer|presence|timeout|outputPayloadToHeader|spaceDelimitedClaims\[\d+\]|fromHeaders\[\d+\]\.name|jwks): `,
 	`spec\.rules\[\d+\]\.when\[\d+\]\.key: `,
 	`[^:]*\.(namespaces|notNamespaces|values|notValues)\[\d+\]: .* (has a \* that is not a single|contains a /, |matches a list entry)`,
-	`[^:]*: .* (is an IPv4-mapped IPv6 address|is not an IP address or CIDR range)`, // zones
+	`[^:]*: .* (is an IPv4-mapped IPv6 address|is not an IP address or CIDR range)`, // IPv6 zones
 	`[^:]*\.(paths|notPaths)\[\d+\]: .* should start with /`,
 	`spec\.(targetRef|targetRefs\[\d+\])\.(kind|group|name): `,
 	`spec\.provider`,
 }, "|") + `)`)
 
-// mutator makes objects that are a little wrong: parts of others in the wrong place, odd values, things left out.
+// mutator generates slightly invalid objects, with misplaced parts of other objects, odd values and missing fields.
 type mutator struct {
 	r      *rand.Rand
-	one    int // of so many places is changed
+	one    int // each node is mutated with probability 1/one
 	leaves []any
 }
 
@@ -90,7 +91,7 @@ func (m *mutator) mutate(x any, depth int) any {
 	return x
 }
 
-// objects are all cases of the tables, and so many that are made of them.
+// objects returns all table cases as JSON, plus up to made mutations of them.
 func objects(t *testing.T, made int) (all []string) {
 	t.Helper()
 	m := &mutator{r: rand.New(rand.NewPCG(8, 7))}
@@ -132,7 +133,7 @@ func objects(t *testing.T, made int) (all []string) {
 			from = seeds
 		}
 		s := maps.Clone(from[m.r.IntN(len(from))])
-		if other := from[m.r.IntN(len(from))]; other["kind"] == s["kind"] && m.r.IntN(3) == 0 { // two in one
+		if other := from[m.r.IntN(len(from))]; other["kind"] == s["kind"] && m.r.IntN(3) == 0 { // merge two specs
 			a, _ := s["spec"].(map[string]any)
 			b, _ := other["spec"].(map[string]any)
 			both := maps.Clone(b)
@@ -149,8 +150,8 @@ func objects(t *testing.T, made int) (all []string) {
 	return all
 }
 
-// TestUpstreamAgrees: what Istio's own validation refuses is refused here, asked over thousands of objects; what is refused here alone is for one of the
-// reasons above.
+// TestUpstreamAgrees checks that the parser rejects every generated object that Istio's validator rejects, and rejects
+// others only for a reason listed in stricter.
 func TestUpstreamAgrees(t *testing.T) {
 	tool := process.Tool(t, "istio-validate")
 	all := objects(t, 40_000)

@@ -20,8 +20,8 @@ import (
 	"github.com/chancery-project/chancery/policy/jwt"
 )
 
-// TestNobodyHasTheKeyOfNoKeys finds the point of NoKeys once more: the x of the first hash that is one of the curve, and the even y. Its
-// private key cannot be known to who chose the words that are hashed.
+// TestNobodyHasTheKeyOfNoKeys derives the public key in NoKeys again: x is the first hash of a fixed phrase that lies
+// on the curve, and y is even. Choosing the phrase gives no knowledge of the private key.
 func TestNobodyHasTheKeyOfNoKeys(t *testing.T) {
 	var set struct{ Keys []struct{ X, Y string } }
 	if err := json.Unmarshal([]byte(jwt.NoKeys), &set); err != nil || len(set.Keys) != 1 {
@@ -91,7 +91,8 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// TestKeysThatAreNotThere: a rule without keys, with keys that cannot be read, and with those that stand for none, verifies nothing.
+// TestKeysThatAreNotThere checks that a rule whose key set is missing, malformed, empty or the NoKeys placeholder
+// rejects tokens, but still accepts requests without one.
 func TestKeysThatAreNotThere(t *testing.T) {
 	token := key(t, "ES256", "e").token(t, claimsOf(one))
 	for _, keys := range []string{"", "{", `{"keys":[]}`, jwt.NoKeys} {
@@ -156,7 +157,8 @@ func TestParseKeysErrors(t *testing.T) {
 	}
 }
 
-// TestPublic: what is written verifies the same, whatever form the set had; secrets are not written.
+// TestPublic checks that the key set returned by Public verifies the same tokens as the original, except that it omits
+// symmetric keys.
 func TestPublic(t *testing.T) {
 	var all []*signer
 	for _, alg := range []string{"RS256", "PS384", "ES256", "ES384", "ES512", "EdDSA"} {
@@ -185,7 +187,7 @@ func TestPublic(t *testing.T) {
 	}
 }
 
-// certificates is a key set in the form that some issuers have.
+// certificates returns a key set as a map from key ID to PEM certificate, the format that some issuers publish.
 func certificates(k *signer) string {
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Now(), NotAfter: time.Now().Add(time.Hour)}
 	private := k.private.(*rsa.PrivateKey)
@@ -263,8 +265,8 @@ func FuzzParseKeys(f *testing.F) {
 	})
 }
 
-// TestCustomSeesHeadersAsTheyCame: proxies ask providers before they read tokens, so a rule of CUSTOM finds the header that had the token, and
-// one of DENY does not, but finds what was made of it.
+// TestCustomSeesHeadersAsTheyCame checks that CUSTOM rules see the original headers, because proxies call providers
+// before they verify tokens. DENY rules see the headers derived from claims, but not the token's header.
 func TestCustomSeesHeadersAsTheyCame(t *testing.T) {
 	k := key(t, "ES256", "e")
 	has := func(header string) []policy.Rule {

@@ -15,28 +15,28 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// related returns a rule much like r: narrower, wider, or neither.
+// related returns a variation of rule that is narrower, wider, or neither.
 func related(r *rand.Rand, rule policy.Rule, others []policy.Match) policy.Rule {
 	rule = policy.Rule{From: copied(rule.From), To: copied(rule.To), When: copied([]policy.Clause{rule.When})[0]}
 	for range 1 + r.IntN(2) {
 		switch r.IntN(6) {
-		case 0: // one condition more
+		case 0: // add a condition
 			if len(others) > 0 {
 				rule.When = append(rule.When, copied([]policy.Clause{{others[r.IntN(len(others))]}})[0]...)
 			}
-		case 1: // one less
+		case 1: // remove a condition
 			if n := len(rule.When); n > 0 {
 				i := r.IntN(n)
 				rule.When = slices.Delete(rule.When, i, i+1)
 			}
-		case 2: // a way less
+		case 2: // remove an alternative
 			for _, c := range []*[]policy.Clause{&rule.From, &rule.To} {
 				if n := len(*c); n > 1 {
 					i := r.IntN(n)
 					*c = slices.Delete(*c, i, i+1)
 				}
 			}
-		default: // another value
+		default: // change a value
 			clauses := slices.Concat(rule.From, rule.To, []policy.Clause{rule.When})
 			if c := clauses[r.IntN(len(clauses))]; len(c) > 0 {
 				revalue(r, &c[r.IntN(len(c))])
@@ -59,7 +59,7 @@ func copied(all []policy.Clause) (out []policy.Clause) {
 	return out
 }
 
-// revalue changes what a match matches a little.
+// revalue removes or widens one of a match's values.
 func revalue(r *rand.Rand, m *policy.Match) {
 	list := &m.Values
 	if len(m.Not) > 0 && (len(m.Values) == 0 || r.IntN(2) == 0) {
@@ -89,7 +89,7 @@ func revalue(r *rand.Rand, m *policy.Match) {
 	}
 }
 
-// without returns the set without some rules; of what is left the numbers change.
+// without returns a copy of the set without the given rules. The remaining rules are renumbered.
 func without(s *policy.Set, gone map[policy.Ref][]int) *policy.Set {
 	out := *s
 	out.Authorizations = nil
@@ -106,7 +106,7 @@ func without(s *policy.Set, gone map[policy.Ref][]int) *policy.Set {
 	return &out
 }
 
-// ruleOf reads the number of the rule that a finding names.
+// ruleOf returns the index of the rule that a finding names.
 func ruleOf(t *testing.T, f Finding) int {
 	t.Helper()
 	text, ok := strings.CutPrefix(f.Field, "spec.rules[")
@@ -117,8 +117,9 @@ func ruleOf(t *testing.T, f Finding) int {
 	return n
 }
 
-// TestWhatIsSaidToDecideNothingDoesNot: for random sets, each rule that is said to be shadowed, or to allow nothing, may be removed, alone or with all
-// others of which that is said, and no request or connection is decided otherwise: none of random ones, and none of those that are made from the rules.
+// TestWhatIsSaidToDecideNothingDoesNot checks, for random policy sets, that removing the rules reported as shadowed or
+// as allowing nothing changes no decision. Rules are removed singly and all together, and both random requests and
+// requests derived from the rules are compared.
 func TestWhatIsSaidToDecideNothingDoesNot(t *testing.T) {
 	tokens, err := policytest.NewTokens(time.Now())
 	if err != nil {
@@ -196,7 +197,7 @@ func TestWhatIsSaidToDecideNothingDoesNot(t *testing.T) {
 	}
 }
 
-// relate puts rules into the policies of a set that are much like others.
+// relate inserts variations of a set's existing rules into its policies.
 func relate(r *rand.Rand, s *policy.Set) {
 	var rules []policy.Rule
 	var matches []policy.Match

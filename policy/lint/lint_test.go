@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
-// workloadsHere: one of HTTP, one of TCP, one of which nothing is known.
+// workloadsHere returns one HTTP workload and one TCP workload.
 func workloadsHere() []*workloads.Workload {
 	w := func(name string, ports ...workloads.Port) *workloads.Workload {
 		return &workloads.Workload{Workload: policy.Workload{Namespace: "shop", Name: name, ServiceAccount: name, Labels: map[string]string{"app": name}}, Ports: ports}
@@ -68,7 +68,7 @@ func run(t *testing.T, text string, mesh policy.Mesh, all []*workloads.Workload,
 	return Run(in)
 }
 
-// doc is a policy for web (or what labels say) with a spec.
+// doc returns a policy document that selects app=target, or the whole namespace if target is empty.
 func doc(kind, name, target, spec string) string {
 	if target != "" {
 		target = fmt.Sprintf("selector: {matchLabels: {app: %s}}, ", target)
@@ -78,10 +78,10 @@ func doc(kind, name, target, spec string) string {
 
 func authz(name, target, spec string) string { return doc("AuthorizationPolicy", name, target, spec) }
 
-// cases have for each lint what it finds, and what is much like it and which it must not find.
+// cases has, for each lint, policies that it must report and similar ones that it must not.
 var cases = []struct {
 	id, text string
-	want     string // of OBJECT FIELD MESSAGE; empty: not found
+	want     string // substring of "OBJECT FIELD MESSAGE"; empty if no finding is expected
 }{
 	{Shadowed, authz("a", "", `rules: [{}]`) + authz("b", "web", `rules: [{to: [{operation: {methods: [GET]}}]}]`), "b spec.rules[0] it has no effect: rule 0 of AuthorizationPolicy shop/a matches everything"},
 	{Shadowed, authz("a", "web", `rules: [{}]`) + authz("b", "", `rules: [{to: [{operation: {methods: [GET]}}]}]`), ""},
@@ -110,10 +110,10 @@ var cases = []struct {
 	{NeverMatches, authz("a", "web", `rules: [{from: [{source: {requestPrincipals: ["https://a.example/*", "https://a.example/ann", "*/ann", "*"]}}]}]`), ""},
 	{Shadowed, authz("a", "web", `rules: [{from: [{source: {requestPrincipals: ["https://a.example*"]}}]}, {from: [{source: {requestPrincipals: ["https://a.example/ann"]}}]}]`), ""},
 	{Shadowed, authz("a", "web", `rules: [{from: [{source: {requestPrincipals: ["https://a.example/*"]}}]}, {from: [{source: {requestPrincipals: ["https://a.example/ann"]}}]}]`), "a spec.rules[1] it has no effect: rule 0"},
-	// "old" is an alias of td: it means both.
+	// "old" is an alias of td, so it matches both.
 	{Shadowed, authz("a", "web", `rules: [{from: [{source: {trustDomains: ["*ld"]}}]}, {from: [{source: {trustDomains: ["old"]}}]}]`), ""},
 	{Shadowed, authz("a", "web", `rules: [{from: [{source: {trustDomains: ["old", "td"]}}]}, {from: [{source: {trustDomains: ["old"]}}]}]`), "a spec.rules[1] it has no effect: rule 0"},
-	// A rule of ALLOW with a field of HTTP in any of its ways is dropped on TCP, where the other one counts.
+	// On TCP, an ALLOW rule with an HTTP field in any alternative is dropped, so the second rule still has an effect.
 	{Shadowed, authz("a", "web", `rules: [{to: [{operation: {paths: ["/a"]}}, {operation: {ports: ["80"]}}]}, {to: [{operation: {ports: ["80"]}}]}]`), ""},
 	{Shadowed, authz("a", "web", `rules: [{to: [{operation: {paths: ["/a"]}}, {operation: {ports: ["80"]}}]}, {to: [{operation: {ports: ["80"], methods: [GET]}}]}]`), "a spec.rules[1] it has no effect: rule 0"},
 	{NeverMatches, authz("a", "web", `rules: [{to: [{operation: {methods: ["get"]}}]}]`), "methods are case-sensitive"},
@@ -173,7 +173,8 @@ var cases = []struct {
 	{Ignored, doc("PeerAuthentication", "p", "", "mtls: {mode: STRICT}") + doc("PeerAuthentication", "q", "web", "mtls: {mode: DISABLE}"), ""},
 }
 
-// TestLints: each lint finds what it is for, names object and field, and leaves alone what is much like it.
+// TestLints checks that each lint reports its positive cases with the expected object, field and message, and none of
+// its negative cases.
 func TestLints(t *testing.T) {
 	mesh := policy.Mesh{TrustDomains: []string{"td", "old"}, Foreign: []string{"friend"}, Providers: map[string]policy.Provider{
 		"good": {Type: "grpc", Service: "a", Port: 1}, "broken": {Invalid: "no port"}}}
@@ -205,7 +206,7 @@ func TestLints(t *testing.T) {
 	}
 }
 
-// TestZtunnel: what ztunnel cannot express is said only where it is asked for.
+// TestZtunnel checks that ztunnel's limitations are reported only if Input.Ztunnel is set.
 func TestZtunnel(t *testing.T) {
 	text := authz("a", "web", `action: DENY, rules: [{to: [{operation: {methods: [GET]}}]}]`)
 	for _, ztunnel := range []bool{false, true} {
@@ -221,7 +222,7 @@ func TestZtunnel(t *testing.T) {
 	}
 }
 
-// TestWithoutWorkloads: what needs workloads is not said without.
+// TestWithoutWorkloads checks that lints that depend on workloads report nothing if no workloads are given.
 func TestWithoutWorkloads(t *testing.T) {
 	text := authz("a", "nobody", `rules: [{from: [{source: {notPrincipals: ["td/ns/a/sa/b"]}}], to: [{operation: {ports: ["8080"], methods: [GET]}}]}]`)
 	if got := run(t, text, policy.Mesh{}, nil, false); len(got) != 0 {
@@ -229,7 +230,7 @@ func TestWithoutWorkloads(t *testing.T) {
 	}
 }
 
-// TestDocs: docs/reference/policy.md has a row for each lint.
+// TestDocs checks that docs/reference/policy.md has a row for each lint.
 func TestDocs(t *testing.T) {
 	data, err := os.ReadFile("../../docs/reference/policy.md")
 	if err != nil {

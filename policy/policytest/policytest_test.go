@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/policy/policytest"
 )
 
-// TestShrink: what does not matter for a difference is left out.
+// TestShrink checks that Shrink removes everything that the predicate does not need, and leaves its input unchanged.
 func TestShrink(t *testing.T) {
 	tokens, err := policytest.NewTokens(time.Now())
 	if err != nil {
@@ -50,7 +50,8 @@ func TestShrink(t *testing.T) {
 	}
 }
 
-// TestSeed: the same seed makes the same sets and requests, but for the tokens, which have keys of their own.
+// TestSeed checks that the same seed generates the same policies and requests. Tokens differ, because their keys are
+// random.
 func TestSeed(t *testing.T) {
 	draw := func() (all []string) {
 		tokens, err := policytest.NewTokens(time.Unix(1<<30, 0))

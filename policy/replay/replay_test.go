@@ -18,7 +18,8 @@ func show(r *Record) string {
 		r.Headers, r.Claims, r.ClaimsKnown, r.Then, r.BadToken, r.By)
 }
 
-// TestParse: JSON with Istio's names and ours, Envoy's default text, Istio's text; requests and connections.
+// TestParse checks parsing of HTTP and TCP access log lines in JSON (with Istio's and Chancery's field names), Envoy's
+// default text format, and Istio's text format.
 func TestParse(t *testing.T) {
 	for line, want := range map[string]string{
 		`{"workload":"web","namespace":"shop","method":"GET","path":"/a?b","authority":"h","response_code":200,"response_code_details":"via_upstream","downstream_peer_uri_san":"` + curl + `,spiffe://x/y","downstream_remote_address":"10.0.0.9:1","downstream_direct_remote_address":"10.0.0.1:2","downstream_local_address":"10.0.0.2:15006","upstream_host":"10.0.0.2:8080","requested_server_name":"s","x_forwarded_for":"10.0.0.9","headers":{"X-A":"b","x-none":null},"claims":{"iss":"i"}}`: "shop/web|8080|false|" + curl + " true|10.0.0.1 10.0.0.9 10.0.0.2|s|GET /a?b h|map[x-a:[b] x-forwarded-for:[10.0.0.9] x-none:[]]|map[iss:i] true|allow false|",
@@ -43,7 +44,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestParseRefuses: what cannot be a line says why.
+// TestParseRefuses checks that a malformed line causes an error that gives the reason.
 func TestParseRefuses(t *testing.T) {
 	for line, want := range map[string]string{
 		"junk":                             "it has 1 field; Envoy's default format has 13 and Istio's has 22; use JSON for any other format",
@@ -87,7 +88,8 @@ func judge(t *testing.T, text string) *Judge {
 	return NewJudge(e, own, nil)
 }
 
-// TestJudge: a line is decided if what it does not say makes no difference; else what it lacks is named.
+// TestJudge checks that a log line gets a decision if its missing fields cannot affect the outcome, and that the
+// verdict names those fields otherwise.
 func TestJudge(t *testing.T) {
 	authz := func(action, rule string) string {
 		return fmt.Sprintf("{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: a, namespace: shop}, spec: {action: %s, rules: [%s]}}", action, rule)
@@ -134,7 +136,8 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// TestJudgeIsBounded: many fields that a line lacks are one line that cannot be told, not millions of requests.
+// TestJudgeIsBounded checks that a line that lacks many relevant fields is reported as undecidable, without trying
+// every combination of their values.
 func TestJudgeIsBounded(t *testing.T) {
 	var when []string
 	for i := range 20 {
@@ -150,7 +153,7 @@ func TestJudgeIsBounded(t *testing.T) {
 	}
 }
 
-// FuzzParse: no line makes the reader panic, and what it reads can be decided.
+// FuzzParse checks that no line makes Parse panic, and that every parsed record has an outcome.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(`{"method":"GET","path":"/","headers":{"a":null},"claims":{"a":[1]}}`))
 	f.Add([]byte(`[t] "GET / HTTP/1.1" 200 - 0 12 3 2 "-" "c" "id" "h" "-"`))

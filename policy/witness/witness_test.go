@@ -32,7 +32,7 @@ func authz(action, rule string) string {
 
 const tokens = "---\n{apiVersion: security.istio.io/v1, kind: RequestAuthentication, metadata: {name: r, namespace: shop}, spec: {jwtRules: [{issuer: \"https://y\", audiences: [a]}]}}\n"
 
-// fields are rules with each field, by value, and by exclusion.
+// fields has a rule for each field, and negated rules for some.
 var fields = map[string]string{
 	"principals":        `{from: [{source: {principals: ["td/ns/a/sa/b"]}}]}`,
 	"principal prefix":  `{from: [{source: {principals: ["td/ns/a/*"]}}]}`,
@@ -66,8 +66,8 @@ var fields = map[string]string{
 	"all together":      `{from: [{source: {principals: ["td/ns/a/sa/b"], requestPrincipals: ["https://y/x"]}}], to: [{operation: {paths: ["/x"], methods: [PUT], ports: ["81"]}}], when: [{key: "request.headers[h]", values: ["v"]}]}`,
 }
 
-// TestProbesTellApart: of each rule there are requests that it matches and such that it does not, so that a rule that is added or dropped is
-// seen.
+// TestProbesTellApart checks that the probes for each rule include matching and non-matching requests, so that adding
+// or removing the rule is detected.
 func TestProbesTellApart(t *testing.T) {
 	own, err := trust.ParseDomain("td")
 	if err != nil {
@@ -97,7 +97,7 @@ func TestProbesTellApart(t *testing.T) {
 	}
 }
 
-// TestProbesAreBounded: a set of very many values does not make very many requests, and that is said.
+// TestProbesAreBounded checks that the number of probes is capped, and that Probes reports the truncation.
 func TestProbesAreBounded(t *testing.T) {
 	var paths []string
 	for i := range 3000 {
@@ -109,7 +109,7 @@ func TestProbesAreBounded(t *testing.T) {
 	}
 }
 
-// TestUnsaid: what the policies look at and a question does not say is named; what it says is not.
+// TestUnsaid checks that Unsaid lists only the fields that the policies use and the query leaves unset.
 func TestUnsaid(t *testing.T) {
 	text := authz("ALLOW", `{from: [{source: {ipBlocks: ["10.0.0.0/8"]}}, {source: {remoteIpBlocks: ["10.0.0.0/8"]}}], when: [{key: destination.ip, values: ["10.0.0.1"]}, {key: connection.sni, values: ["x"]}]}`)
 	s := set(t, text)

@@ -29,7 +29,8 @@ func readAll(t *testing.T, text string) (all []*Workload, errs []error) {
 	return all, errs
 }
 
-// TestRead: every kind gives name, namespace, account, labels and ports; what differs from pod to pod of one workload does not count.
+// TestRead checks that every kind yields the name, namespace, service account, labels and ports, and that per-pod names
+// and labels are ignored.
 func TestRead(t *testing.T) {
 	const spec = "{serviceAccountName: sa, containers: [{ports: [{name: http-web, containerPort: 80}, {name: tcp, containerPort: 81}, {name: u, containerPort: 82, protocol: UDP}, {containerPort: 83}]}]}"
 	const template = "{metadata: {labels: {app: x, pod-template-hash: h}}, spec: " + spec + "}"
@@ -88,7 +89,7 @@ func TestOfPod(t *testing.T) {
 	}
 }
 
-// TestGateways: pods that proxies of the Gateway API run in are known by their labels.
+// TestGateways checks that Gateway API proxies are recognized by their pod labels or by a Workload's gateway field.
 func TestGateways(t *testing.T) {
 	all, errs := readAll(t, `
 {apiVersion: v1, kind: Pod, metadata: {name: a, labels: {gateway.networking.k8s.io/gateway-name: in, gateway.networking.k8s.io/gateway-class-name: istio}}, spec: {}}
@@ -110,7 +111,7 @@ func TestGateways(t *testing.T) {
 	}
 }
 
-// TestReadRefuses: errors name the field.
+// TestReadRefuses checks that errors name the invalid field.
 func TestReadRefuses(t *testing.T) {
 	const ours = "{apiVersion: chancery.dev/v1, kind: Workload, metadata: {name: x, namespace: ns}, "
 	for text, want := range map[string]string{
@@ -127,7 +128,8 @@ func TestReadRefuses(t *testing.T) {
 	}
 }
 
-// TestFind: by name, else by account, else by the label app; never one of several.
+// TestFind checks that Find looks up a workload by name, service account or app label, and rejects ambiguous, unknown
+// and malformed names.
 func TestFind(t *testing.T) {
 	all, _ := readAll(t, `
 {apiVersion: chancery.dev/v1, kind: Workload, metadata: {name: cart-v1, namespace: shop, labels: {app: cart, version: v1}}, serviceAccount: cart}

@@ -41,7 +41,7 @@ func effective(t *testing.T, mesh policy.Mesh, documents string) *policy.Effecti
 	return e
 }
 
-// query is ID@SOURCE:PORT; no ID is plain text.
+// query parses ID@SOURCE:PORT. An empty ID means a plaintext connection.
 func query(t *testing.T, s string) policy.Query {
 	t.Helper()
 	who, rest, _ := strings.Cut(s, "@")
@@ -62,7 +62,8 @@ func authz(name, rest string) string {
 	return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name + "}\nspec: " + rest + "\n---\n"
 }
 
-// TestDecisions compares what ztunnel does, by its own semantics, with Decide and with what is expected, where a policy takes more than one message.
+// TestDecisions checks that a model of ztunnel, given the compiled policies, agrees with Decide and with the expected
+// result. The cases include policies that compile to several messages.
 func TestDecisions(t *testing.T) {
 	const a, b = "cluster.local/ns/a/sa/a", "new.td/ns/b/sa/b"
 	for _, test := range []struct {
@@ -140,7 +141,7 @@ spec: {selector: {matchLabels: {app: web}}, mtls: {mode: DISABLE}, portLevelMtls
 	}
 }
 
-// TestD27Problems holds that each thing that ztunnel cannot express is said, with its field.
+// TestD27Problems checks that everything that ztunnel cannot express is reported with its field.
 func TestD27Problems(t *testing.T) {
 	e := effective(t, policy.Mesh{}, authz("p", `{action: DENY, rules: [{to: [{operation: {methods: [GET], ports: ["80"]}}], when: [{key: connection.sni, values: [x]}]}]}`)+
 		authz("q", `{action: ALLOW, rules: [{from: [{source: {trustDomains: ["*x"], remoteIpBlocks: ["1.2.3.4"]}}]}]}`)+authz("r", `{action: DENY, rules: [{from: [{source: {trustDomains: ["*x"]}}]}]}`))
@@ -189,7 +190,7 @@ func TestScopesAndReferences(t *testing.T) {
 	}
 }
 
-// TestWireNumbers holds the numbers of Istio's message: a ztunnel reads by them.
+// TestWireNumbers checks that the protobuf field numbers match Istio's, which ztunnel depends on.
 func TestWireNumbers(t *testing.T) {
 	fields := (&istiosecurity.Match{}).ProtoReflect().Descriptor().Fields()
 	for name, number := range map[string]int{"namespaces": 1, "not_namespaces": 2, "principals": 3, "not_principals": 4, "source_ips": 5, "not_source_ips": 6, "destination_ips": 7,
@@ -203,7 +204,8 @@ func TestWireNumbers(t *testing.T) {
 	}
 }
 
-// TestD26InvalidOfAnotherKind: an object that is not valid denies, also where a policy has its name: ztunnel knows policies by namespace and name.
+// TestD26InvalidOfAnotherKind checks that the substitute for an invalid object does not collide with an
+// AuthorizationPolicy of the same name. ztunnel identifies policies by namespace and name only.
 func TestD26InvalidOfAnotherKind(t *testing.T) {
 	c := Compile(effective(t, policy.Mesh{}, authz("same", "{action: DENY, rules: [{to: [{operation: {ports: ['81']}}]}]}")+
 		"apiVersion: security.istio.io/v1\nkind: PeerAuthentication # broken\nmetadata: {name: same}\nspec: {mtls: {mode: SOMETIMES}}\n"))

@@ -29,7 +29,7 @@ func open(t *testing.T, dir string) (*Table, string) {
 	return table, log.String()
 }
 
-// again opens the table as the next process would.
+// again closes and reopens the table, as an agent restart does.
 func (t *Table) again(tb *testing.T) (*Table, string) {
 	tb.Helper()
 	if err := t.Close(); err != nil {
@@ -59,8 +59,8 @@ func acked(name, version string, contexts ...any) Observed {
 	return o
 }
 
-// TestD1SurvivesARestart: the same process goes on in its row, another one with its PID does not; who is gone counts until its SVID
-// ends; the table has the name that it had.
+// TestD1SurvivesARestart checks that the table keeps its ID and rows across a restart. A process that reconnects reuses
+// its row, a new process with the same PID gets its own, and a disconnected one is still counted.
 func TestD1SurvivesARestart(t *testing.T) {
 	first, log := open(t, t.TempDir())
 	if !strings.Contains(log, "creating a new consumer table") {
@@ -75,7 +75,7 @@ func TestD1SurvivesARestart(t *testing.T) {
 	if info, err := os.Stat(first.file); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info, err)
 	}
-	if b := first.look(first.now(), 0); b != nil { // as each few seconds, and at the end
+	if b := first.look(first.now(), 0); b != nil { // flush, as Run does periodically and on exit
 		<-b.done
 	}
 
@@ -92,13 +92,14 @@ func TestD1SurvivesARestart(t *testing.T) {
 	if n := next.State(5).Consumers; n != 3 {
 		t.Errorf("%d consumers; another process with the PID of one is another", n)
 	}
-	s.See(acked("default", "v1", "ROOTCA", 0)) // a new stream that has not acknowledged yet: what the process had, it has
+	s.See(acked("default", "v1", "ROOTCA", 0)) // the new stream has not acknowledged yet, so the earlier generation still applies
 	if g := next.live[a].generation(); g != 5 {
 		t.Errorf("generation %d after the stream came back", g)
 	}
 }
 
-// TestD1LostTable: a table that is missing, or cannot be read, is another one, and it is said.
+// TestD1LostTable checks that an unreadable table is logged and replaced, and that a missing table is replaced by one
+// with a new ID.
 func TestD1LostTable(t *testing.T) {
 	for name, content := range map[string]string{
 		"empty": "", "no JSON": "x", "cut": `{"format":1,"agent":"00`, "unknown field": `{"format":1,"agent":"000102030405060708090a0b0c0d0e0f","rows":[],"more":1}`,
@@ -132,8 +133,8 @@ func TestD1LostTable(t *testing.T) {
 	}
 }
 
-// TestD1NoSVIDIsServedThatIsNotOnDisk fails each step of a write in each way, and crashes after each: what Hand let through is in the
-// file, always; what it refused may be served later.
+// TestD1NoSVIDIsServedThatIsNotOnDisk injects every kind of failure, and a crash, at each step of a write. It checks
+// that the last SVID that Hand accepted is always on disk, and that a refused SVID can be served on retry.
 func TestD1NoSVIDIsServedThatIsNotOnDisk(t *testing.T) {
 	p := Process{1, 2, 3}
 	work := func(dir string, mark func(string)) error {
@@ -145,7 +146,7 @@ func TestD1NoSVIDIsServedThatIsNotOnDisk(t *testing.T) {
 		s := table.Join(p, "sds_delta")
 		for i, version := range []string{"v1", "v2", "v3"} {
 			if err := s.Hand(t.Context(), []SVID{svid("default", version, time.Hour)}); err != nil {
-				// The next try, when the disk is well.
+				// Retry, as the disk may have recovered.
 				if err := s.Hand(t.Context(), []SVID{svid("default", version, time.Hour)}); err != nil {
 					continue
 				}
@@ -175,7 +176,7 @@ func TestD1NoSVIDIsServedThatIsNotOnDisk(t *testing.T) {
 				last = v
 			}
 		}
-		// v2 was acknowledged: v1 may be gone by then.
+		// v1 may be dropped once v2 is acknowledged.
 		if (last != "" && !strings.Contains(fmt.Sprint(has), last)) || (last == "v1" && len(has) == 0) {
 			t.Errorf("%s: served were %v, the file has %v", name, served, has)
 		}
@@ -241,7 +242,8 @@ func TestNoWriteOutlivesTheLock(t *testing.T) {
 	}
 }
 
-// TestD1KillInTheMiddle kills a process that hands out SVIDs as fast as it can: whatever it said it served is in the file.
+// TestD1KillInTheMiddle kills a process that is serving SVIDs as fast as it can, and checks that every SVID it reported
+// as served is in the file.
 func TestD1KillInTheMiddle(t *testing.T) {
 	if dir := os.Getenv("CHANCERY_TEST_CONSUMERS"); dir != "" {
 		table, err := Open(Config{File: filepath.Join(dir, "consumers")})
@@ -298,7 +300,7 @@ func TestD1KillInTheMiddle(t *testing.T) {
 	}
 }
 
-// Many that come at once share a write.
+// TestAWriteIsShared checks that concurrent calls to Hand are batched into a few writes.
 func TestAWriteIsShared(t *testing.T) {
 	dir := t.TempDir()
 	table, _ := open(t, dir)
@@ -321,7 +323,7 @@ func TestAWriteIsShared(t *testing.T) {
 			errs <- table.Join(Process{1, int32(i), 1}, "sds_delta").Hand(context.Background(), []SVID{svid("default", "v", time.Hour)})
 		}()
 	}
-	for { // until all have entered theirs
+	for { // wait until all processes have joined
 		table.mu.Lock()
 		entered := table.count()
 		table.mu.Unlock()
@@ -353,7 +355,8 @@ func TestAWriteIsShared(t *testing.T) {
 	}
 }
 
-// TestD1Ends: a row ends with its last SVID, and a context that a process has given up is not waited for.
+// TestD1Ends checks that a row is removed when its last SVID expires, and that a validation context that the process no
+// longer requests stops holding back its generation.
 func TestD1Ends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table, _ := open(t, t.TempDir())
@@ -402,7 +405,7 @@ func TestD1Ends(t *testing.T) {
 	})
 }
 
-// TestD1AClockThatIsSetAhead and back again makes nobody forget what consumers have: none of them has gone meanwhile.
+// TestD1AClockThatIsSetAhead checks that a temporary forward jump of the wall clock does not expire any consumer.
 func TestD1AClockThatIsSetAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table, _ := open(t, t.TempDir())
@@ -429,7 +432,8 @@ func TestD1AClockThatIsSetAhead(t *testing.T) {
 	})
 }
 
-// TestD1ManyThatCameAndWent are counted together, for as long and with what they would have counted alone.
+// TestD1ManyThatCameAndWent checks that many disconnected consumers are merged into a few rows, preserving their count,
+// lowest generation and latest expiry.
 func TestD1ManyThatCameAndWent(t *testing.T) {
 	table, _ := open(t, t.TempDir())
 	remove := durabletest.WithoutSyncs(filepath.Dir(table.file))
@@ -484,7 +488,7 @@ func TestSVIDsOfOneConsumerAreBounded(t *testing.T) {
 	t.Error("there is no bound")
 }
 
-// One file has one agent.
+// TestOneAgentHasTheFile checks that a second agent cannot open the file until the first closes it.
 func TestOneAgentHasTheFile(t *testing.T) {
 	table, _ := open(t, t.TempDir())
 	if _, err := Open(Config{File: table.file}); err == nil || !strings.Contains(err.Error(), "locked by another agent") {
@@ -500,7 +504,7 @@ func TestOneAgentHasTheFile(t *testing.T) {
 	}
 }
 
-// Whatever the file holds makes an error or a table that is written again as it is.
+// FuzzLoad checks that any file either fails to load or yields a table that can be encoded and loaded again.
 func FuzzLoad(f *testing.F) {
 	f.Add([]byte(`{"format":1,"agent":"000102030405060708090a0b0c0d0e0f","rows":[{"uid":0,"pid":1,"start":1,"count":1,"api":"x","svids":[{"name":"n","version":"v","issuer":"00","serial":"1","notAfter":"2026-01-01T00:00:00Z"}],"contexts":[{"name":"ROOTCA","generation":3}]}]}`))
 	f.Add([]byte(`{"format":1,"agent":"","rows":null}`))
@@ -521,8 +525,9 @@ func FuzzLoad(f *testing.F) {
 	})
 }
 
-// TestD1ARejectionStands: what a consumer rejected is known in its words, over restarts, and makes it unknown, until it takes that or
-// gives it up; what it takes beside it changes nothing. Envoy rejects the later of a certificate and a context that do not go together.
+// TestD1ARejectionStands checks that a NACK and its error message survive restarts, and keep the consumer's generation
+// unknown until it accepts that resource or unsubscribes from it. ACKs of other resources do not clear it, because when
+// a certificate and a validation context conflict, Envoy rejects whichever arrives later.
 func TestD1ARejectionStands(t *testing.T) {
 	first, _ := open(t, t.TempDir())
 	p := Process{1000, 7, 100}
@@ -554,7 +559,7 @@ func TestD1ARejectionStands(t *testing.T) {
 	is(next, 6, "")
 	s.See(no)
 	is(next, 0, "rejected default")
-	s.See(Observed{}) // it asks for it no more
+	s.See(Observed{}) // unsubscribes from the resource
 	is(next, 6, "")
 	for i := range 3 * maxRejected {
 		s.See(Observed{Rejected: map[string]string{fmt.Sprint("service:", i): strings.Repeat("no", maxWords)}, Contexts: map[string]uint64{fmt.Sprint("service:", i): 0}})

@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/sds/extauthz"
 )
 
-// dialed is a client of a service on a real socket.
+// dialed starts the service on a Unix socket and returns a client for it.
 func dialed(t testing.TB, cfg extauthz.Config) authv3.AuthorizationClient {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "authz")
@@ -44,7 +44,7 @@ func addressOf(ip string, port uint32) *corev3.Address {
 	return &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{Address: ip, PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: port}}}}
 }
 
-// checkOf is a request that can be read.
+// checkOf returns a well-formed check request.
 func checkOf(principal, method, path string, headers map[string]string) *authv3.CheckRequest {
 	return &authv3.CheckRequest{Attributes: &authv3.AttributeContext{
 		Source:      &authv3.AttributeContext_Peer{Address: addressOf("10.1.2.3", 5), Principal: principal},
@@ -66,7 +66,8 @@ func ask(t testing.TB, client authv3.AuthorizationClient, req *authv3.CheckReque
 	return answer
 }
 
-// TestDeniesWhatItCannotRead: never an error, as a proxy may be set to let pass what it gets an error for.
+// TestDeniesWhatItCannotRead checks that a malformed request gets a denial and never a gRPC error, because a proxy may
+// be configured to fail open.
 func TestDeniesWhatItCannotRead(t *testing.T) {
 	a := &agent{}
 	a.use(t, sets("")["none"])
@@ -116,7 +117,7 @@ func TestDeniesWhatItCannotRead(t *testing.T) {
 	}
 }
 
-// TestTells: the body names the policy only if that was asked for, and a token is never in it.
+// TestTells checks that the body of a denial gives the reason only if Config.Tell is set, and never contains the token.
 func TestTells(t *testing.T) {
 	s := newSigner(t)
 	tokens := tokensOf(t, s)
@@ -147,7 +148,7 @@ func TestTells(t *testing.T) {
 	}
 }
 
-// TestRawHeaders: a proxy may send headers one by one, as bytes.
+// TestRawHeaders checks that headers that a proxy sends as raw bytes in HeaderMap are evaluated.
 func TestRawHeaders(t *testing.T) {
 	a := &agent{}
 	client := dialed(t, a.config())
@@ -164,7 +165,7 @@ func TestRawHeaders(t *testing.T) {
 	}
 }
 
-// TestFollowsChanges: each check goes by the policies of that moment, for many callers at a time.
+// TestFollowsChanges checks that concurrent requests are evaluated against the current policies after each change.
 func TestFollowsChanges(t *testing.T) {
 	a := &agent{}
 	client := dialed(t, a.config())
@@ -192,7 +193,7 @@ func TestFollowsChanges(t *testing.T) {
 	}
 }
 
-// BenchmarkCheck is what one check costs over the socket, with a thousand policies.
+// BenchmarkCheck measures one Check call over the socket, with 1,000 policies.
 func BenchmarkCheck(b *testing.B) {
 	a := &agent{}
 	client := dialed(b, a.config())
@@ -209,7 +210,7 @@ func BenchmarkCheck(b *testing.B) {
 	}
 }
 
-// FuzzCheck: whatever a proxy sends, the answer is a denial, as the connection has no credentials here.
+// FuzzCheck checks that every request is denied without an error, because the caller has no peer credentials.
 func FuzzCheck(f *testing.F) {
 	s := extauthz.New(extauthz.Config{})
 	for _, r := range []*authv3.CheckRequest{{}, checkOf(clientIDs[0], "GET", "/?a=b", map[string]string{"a": "b"}), checkOf("x", "", "", nil)} {

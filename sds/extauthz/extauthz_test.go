@@ -62,7 +62,7 @@ func not(f policy.Field, v []policy.Value, key ...string) policy.Match {
 	return policy.Match{Field: f, Not: v, Key: key}
 }
 
-// rule matches all of matches.
+// rule returns a rule that requires all the given matches.
 func rule(matches ...policy.Match) policy.Rule { return policy.Rule{When: matches} }
 
 func authorization(name string, action policy.Action, rules ...policy.Rule) *policy.Authorization {
@@ -106,7 +106,7 @@ func (s *signer) token(t testing.TB, claims map[string]any) string {
 	return text + "." + b64(append(r.FillBytes(make([]byte, 32)), z.FillBytes(make([]byte, 32))...))
 }
 
-// sets are policies of each kind.
+// sets returns named policy sets that cover each kind of policy.
 func sets(keys string) map[string]*policy.Set {
 	mesh := policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase, Providers: map[string]policy.Provider{
 		"agent": {Type: "agent"}, "other": {Type: "grpc", Service: "other.ns.svc", Port: 9000},
@@ -162,7 +162,7 @@ func sets(keys string) map[string]*policy.Set {
 	}
 }
 
-// client is one that connects, and asks.
+// client describes a test client's connection and request.
 type client struct {
 	kind       *kind
 	id         string // empty: no certificate
@@ -172,7 +172,7 @@ type client struct {
 	method     string
 	host, path string
 	headers    map[string][]string
-	token      string // its name
+	token      string // name of the token in tokensOf
 }
 
 var clientIDs = []string{"spiffe://td/ns/a/sa/x", "spiffe://td/ns/b/sa/y", "spiffe://other/ns/a/sa/x"}
@@ -201,7 +201,8 @@ func newClient(r *mrand.Rand, n *node, tokens map[string]string) client {
 	return c
 }
 
-// ask sends the request, and returns the status; 200 and 403 for a connection. Of HTTP also what came to the workload.
+// ask sends the client's request through Envoy and returns the status, the body, and the request that the workload
+// received. For TCP it returns 200 if the connection is allowed and 403 if not.
 func (n *node) ask(t testing.TB, c client, certs map[string]tls.Certificate) (int, string, came) {
 	t.Helper()
 	var cert *tls.Certificate
@@ -256,7 +257,7 @@ func (n *node) ask(t testing.TB, c client, certs map[string]tls.Certificate) (in
 	return resp.StatusCode, string(body), w
 }
 
-// query is what the client is, as the test knows it.
+// query returns the policy query that describes the client's request.
 func (c client) query(t testing.TB) policy.Query {
 	t.Helper()
 	q := policy.Query{Capability: policy.TCP, Destination: netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(c.kind.listen))}
@@ -281,7 +282,7 @@ func (c client) query(t testing.TB) policy.Query {
 	for k, v := range c.headers {
 		q.Request.Headers[k] = v
 	}
-	if c.forwarded != "" { // the last one is whom the proxy heard of it from
+	if c.forwarded != "" { // the proxy takes the last entry as the client's address
 		all := strings.Split(c.forwarded, ",")
 		q.Peer.Remote = netip.MustParseAddr(strings.TrimSpace(all[len(all)-1]))
 	}
@@ -291,7 +292,7 @@ func (c client) query(t testing.TB) policy.Query {
 	return q
 }
 
-// agent is what the tests change of the agent's side.
+// agent is the mutable state of a fake agent.
 type agent struct {
 	policies atomic.Pointer[policy.Effective]
 	unknown  atomic.Bool
@@ -341,8 +342,8 @@ func tokensOf(t testing.TB, s *signer) map[string]string {
 	}
 }
 
-// TestEnvoyAsks sends clients of all kinds through a real Envoy that asks the service for each: what it lets through is what Decide allows, by
-// what the test knows of the client. Where the proxy does not tell all, nothing passes that Decide denies.
+// TestEnvoyAsks sends random requests through a real Envoy that calls the service for each, and checks that Envoy
+// allows exactly what Decide allows. A proxy that omits attributes may deny more, but never less.
 func TestEnvoyAsks(t *testing.T) {
 	a := &agent{}
 	n := startNode(t, a.config(), kinds)
@@ -378,7 +379,7 @@ func TestEnvoyAsks(t *testing.T) {
 			if status == http.StatusOK {
 				allowed[q.Capability]++
 			}
-			silent := !c.kind.tells || (strings.HasPrefix(name, "metadata") && !c.kind.http) // a filter of TCP has set none
+			silent := !c.kind.tells || (strings.HasPrefix(name, "metadata") && !c.kind.http) // the TCP filter chain sets no metadata
 			if status != want && silent && status != http.StatusOK {
 				narrower++
 				continue
@@ -406,30 +407,32 @@ func TestEnvoyAsks(t *testing.T) {
 	}
 }
 
-// expected is Decide's answer, with what the agent says as a provider: it says yes to what the other policies allow.
+// expected returns Decide's result, given that the agent, as a CUSTOM provider, allows whatever the other policies
+// allow.
 func expected(e *policy.Effective, q policy.Query) policy.Decision {
 	d := e.Decide(q)
 	if d.Outcome != policy.NeedsExternal {
 		return d
 	}
-	for _, a := range e.Set().Authorizations { // several: another's rule must not match
+	for _, a := range e.Set().Authorizations { // with several providers, no rule of the other provider may match
 		if a.Action == policy.Custom && a.Provider == "other" && q.Request != nil && q.Capability == policy.HTTP {
 			if path, _ := policy.NormalizePath(q.Request.Path, policy.PathBase); a.Rules[0].When[0].Values[0].Text == path ||
 				(a.Rules[0].When[0].Values[0].Type == policy.Prefix && strings.HasPrefix(path, a.Rules[0].When[0].Values[0].Text)) {
 				return d
 			}
 		} else if a.Action == policy.Custom && a.Provider == "other" {
-			return d // on TCP its rule matches all
+			return d // on TCP its rule matches every connection
 		}
 	}
 	q.External = policy.ExternalAllows
 	return e.Decide(q)
 }
 
-// sameHeaders: the workload gets what the verifier says: no token, no forged claims, but those of the token.
+// sameHeaders checks that the workload receives the headers that the JWT verifier produces: the token and forged claim
+// headers are removed, and the token's claims are added.
 func sameHeaders(t *testing.T, c client, q policy.Query, w came) {
 	t.Helper()
-	if c.kind.provider { // the proxy does that itself, later
+	if c.kind.provider { // the proxy rewrites the headers itself in a later filter
 		return
 	}
 	for _, h := range []string{"authorization", "x-out-sub", "x-pass"} {
@@ -441,7 +444,8 @@ func sameHeaders(t *testing.T, c client, q policy.Query, w came) {
 	}
 }
 
-// TestD26NothingKnown: nothing passes, though the proxy is set to let pass what it gets no answer to.
+// TestD26NothingKnown checks that all traffic is denied while the policies or the caller are unknown, even though the
+// proxy is configured to fail open.
 func TestD26NothingKnown(t *testing.T) {
 	a := &agent{}
 	n := startNode(t, a.config(), kinds)
@@ -487,8 +491,9 @@ func compiled[T proto.Message](t testing.TB, filters []T) []object {
 	return all
 }
 
-// TestAgentIsAProvider: with the filters that policy/envoy compiles a real Envoy asks the agent about what CUSTOM matches, and does the rest itself: tokens are
-// still there for it. Both together let through what Decide allows with the provider's yes.
+// TestAgentIsAProvider runs a real Envoy with the filters from policy/envoy and the agent as the CUSTOM provider. It
+// checks that together they allow exactly what Decide allows when the provider approves. The agent must leave tokens in
+// place for Envoy to verify.
 func TestAgentIsAProvider(t *testing.T) {
 	a := &agent{}
 	s := newSigner(t)
@@ -551,7 +556,8 @@ func TestAgentIsAProvider(t *testing.T) {
 	}
 }
 
-// TestTokenInAParameter: the workload does not get the token, but what else was asked for; and gets what is made of its claims, more than one value too.
+// TestTokenInAParameter checks that a token in a query parameter is removed while other parameters are kept, and that
+// the workload receives the headers derived from its claims, including one with several values.
 func TestTokenInAParameter(t *testing.T) {
 	a := &agent{}
 	s := newSigner(t)

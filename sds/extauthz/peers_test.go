@@ -6,7 +6,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// TestPeersWithoutSPIFFEIDs: port policies see DNS identities, and TLS without a client certificate.
+// TestPeersWithoutSPIFFEIDs checks that port policies handle clients with DNS identities, and TLS clients without a
+// certificate.
 func TestPeersWithoutSPIFFEIDs(t *testing.T) {
 	a := &agent{}
 	client := dialed(t, a.config())

@@ -12,8 +12,9 @@ import (
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
-// TestSchedules: changes, answers, NACKs, names that are asked for again, streams that come anew and mute phases in an order that is drawn. What is said to
-// be taken is held by all filters, and in the end all hold the newest, and that is said.
+// TestSchedules runs random interleavings of policy changes, ACKs, NACKs, resubscriptions, reconnects and pauses. It
+// checks that a policy set is reported as applied only when every filter has it, and that the newest set is eventually
+// applied and reported.
 func TestSchedules(t *testing.T) {
 	sets := [][]string{{"DENY a"}, {"ALLOW b"}, {"DENY c", "ALLOW b"}, {"DENY a", "ALLOW d"}, {}}
 	taken := 0
@@ -96,7 +97,7 @@ func TestSchedules(t *testing.T) {
 					look(name)
 				case what < 34:
 					answer(name, false)
-				case what == 34 && (name == envoy.HTTPDeny || name == envoy.HTTPAllow): // of which the end has others
+				case what == 34 && (name == envoy.HTTPDeny || name == envoy.HTTPAllow): // the final policy set replaces these filters
 					answer(name, true)
 				case what == 35 && m.delta:
 					again++

@@ -29,7 +29,7 @@ import (
 var httpChain = []string{envoy.HTTPCustom, envoy.HTTPExtAuthz, envoy.HTTPJWT, envoy.HTTPAudit, envoy.HTTPDeny, envoy.HTTPAllow}
 var tcpChain = []string{envoy.TCPCustom, envoy.TCPExtAuthz, envoy.TCPAudit, envoy.TCPDeny, envoy.TCPAllow}
 
-// model is a proxy that takes each filter by itself, in an order that is drawn.
+// model simulates a proxy that applies each filter separately, in random order.
 type model struct {
 	t      *testing.T
 	draw   *rand.Rand
@@ -38,10 +38,10 @@ type model struct {
 	chain  []string
 	subs   map[string]*subscription
 	has    map[string]*anypb.Any
-	reject string   // this filter
-	trail  []string // what it has taken
-	delta  bool     // it answers as a delta client
-	mute   string   // it never answers for this filter
+	reject string   // name of a filter to NACK
+	trail  []string // names of the filters applied so far
+	delta  bool     // use the delta xDS protocol
+	mute   string   // name of a filter that gets neither ACK nor NACK
 }
 
 func newModel(t *testing.T, draw *rand.Rand, chain []string) *model {
@@ -88,7 +88,8 @@ func (m *model) answer(name, nonce string, nack *rpcstatus.Status) {
 	must(m.t, handler(context.Background(), sub, sub.Handle)(r))
 }
 
-// enforce sets policies, and lets the proxy take one filter after the other until there is nothing new; after each one look is called.
+// enforce sets the policies and lets the proxy apply filters one at a time until none is pending. It calls look after
+// each.
 func (m *model) enforce(s *policy.Set, look func()) {
 	m.t.Helper()
 	_, err := m.w.Enforce(s)
@@ -104,7 +105,7 @@ func (m *model) settle(look func()) {
 	}
 	var flights []flight
 	for {
-		for _, i := range m.draw.Perm(len(m.chain)) { // each stream looks what is new
+		for _, i := range m.draw.Perm(len(m.chain)) { // each stream checks for updates
 			sub := m.subs[m.chain[i]]
 			now, _ := m.w.current()
 			if d := m.server.compare(sub, now); len(d.Changed) > 0 {
@@ -133,7 +134,7 @@ func (m *model) settle(look func()) {
 	}
 }
 
-// admits says whether what the proxy has now lets a query pass.
+// admits reports whether the proxy's current filters allow a query.
 func (m *model) admits(q policytest.Query, now time.Time) bool {
 	m.t.Helper()
 	o := evaluate.Options{Wire: true, Now: now, TLS: q.PlainTLS}
@@ -234,12 +235,13 @@ func TestPassage(t *testing.T) {
 	}
 }
 
-// providers says whether a set has CUSTOM.
+// providers reports whether a set has a CUSTOM policy.
 func providers(s *policy.Set) bool {
 	return slices.ContainsFunc(s.Authorizations, func(a *policy.Authorization) bool { return a.Action == policy.Custom })
 }
 
-// TestPassageOfDeny has what a transition is for: a DENY that becomes an ALLOW.
+// TestPassageOfDeny checks that when a DENY policy is replaced by an ALLOW policy, or the reverse, the new rule is
+// added before the old one is removed.
 func TestPassageOfDeny(t *testing.T) {
 	set := func(text string) *policy.Set { return setOf(1, text) }
 	m := newModel(t, rand.New(rand.NewPCG(1, 1)), httpChain)
@@ -256,8 +258,8 @@ func TestPassageOfDeny(t *testing.T) {
 	eq(t, "and back", strings.Join(seen, ", "), "1 1, 1 0")
 }
 
-// TestPassageOfRejected: of a proxy that rejects a filter nothing is taken away that it had before in its place; the next policies bring it on. Others
-// of its chains are not held up.
+// TestPassageOfRejected checks that a proxy that rejects the new ALLOW filter keeps its old DENY rules until it accepts
+// a later update, and that its other filter chains are not blocked.
 func TestPassageOfRejected(t *testing.T) {
 	for _, chain := range [][]string{httpChain, append(slices.Clone(httpChain), envoy.TCPDeny, envoy.TCPAllow, envoy.HTTPDeny+"@8080", envoy.HTTPAllow+"@8080")} {
 		m := newModel(t, rand.New(rand.NewPCG(1, 1)), chain)
@@ -320,7 +322,7 @@ func TestPassageEnds(t *testing.T) {
 			switch who {
 			case "is mute":
 				eq(t, who, len(rulesOf(t, m.has[envoy.HTTPDeny])), 1)
-				m.enforce(setOf(3, "ALLOW c"), nothing) // waits behind the other
+				m.enforce(setOf(3, "ALLOW c"), nothing) // queued behind the previous transition
 				time.Sleep(2 * transitionTimeout)
 				m.settle(nothing)
 				time.Sleep(2 * transitionTimeout)
@@ -344,7 +346,8 @@ func TestPassageEnds(t *testing.T) {
 	})
 }
 
-// TestPassagesInTurn: what comes while a proxy is on its way waits until it has arrived; of several the newest counts.
+// TestPassagesInTurn checks that the proxy is never left without rules when updates arrive during a transition, and
+// that it ends up with the newest one.
 func TestPassagesInTurn(t *testing.T) {
 	synctest.Test(t, testPassagesInTurn)
 }
@@ -375,7 +378,8 @@ func testPassagesInTurn(t *testing.T) {
 	}
 }
 
-// TestSameVersionAgain: a proxy that took a version, and then was sent another and the first again, is not said to have it before it has answered.
+// TestSameVersionAgain checks that when the policies change from A to B and back to A, the proxy is not reported as up
+// to date until it acknowledges the last response.
 func TestSameVersionAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newModel(t, rand.New(rand.NewPCG(1, 1)), httpChain)
@@ -386,7 +390,7 @@ func TestSameVersionAgain(t *testing.T) {
 			m.mute = envoy.HTTPDeny
 			_, err := m.w.Enforce(setOf(2, texts...))
 			must(t, err)
-			for i := range 4 { // all steps, by timeout
+			for i := range 4 { // run through all steps by letting them time out
 				for _, name := range httpChain {
 					now, _ := m.w.current()
 					d := m.server.compare(m.subs[name], now)
@@ -431,7 +435,8 @@ func TestSameVersionAgain(t *testing.T) {
 	})
 }
 
-// TestPassageWaitsForNames: a filter that is asked for again in the middle of a transition is waited for, as the proxy still holds what it was sent before.
+// TestPassageWaitsForNames checks that a transition still waits for a filter that the proxy resubscribes to midway,
+// because the proxy keeps using the old version.
 func TestPassageWaitsForNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newModel(t, rand.New(rand.NewPCG(1, 1)), httpChain)
@@ -454,7 +459,8 @@ func TestPassageWaitsForNames(t *testing.T) {
 	})
 }
 
-// TestPassageOfTokens: where tokens begin to be looked at together with other rules that read them, everything is denied in between.
+// TestPassageOfTokens checks that all requests are temporarily denied when a transition both enables JWT verification
+// and changes rules that read claims.
 func TestPassageOfTokens(t *testing.T) {
 	reads := func(generation uint64, action string) *policy.Set {
 		s := setOf(generation, action+" a")

@@ -32,8 +32,8 @@ func mustIssue(t *testing.T, conn *grpc.ClientConn, what string, a Ask) {
 	}
 }
 
-// TestD18APIServerGone: with the API server dead a running server goes on for the pods that it knows; of others it says that it
-// cannot tell, never that they are not who they are.
+// TestD18APIServerGone checks that a running server keeps issuing to known pods while the API server is down, and
+// answers Unavailable, not Unauthenticated, for pods that it cannot verify.
 func TestD18APIServerGone(t *testing.T) {
 	t.Parallel()
 	k := StartKube(t)
@@ -71,7 +71,7 @@ func TestD18APIServerGone(t *testing.T) {
 	wantRefusal(t, conn, "tokenReview always, token not reviewed before",
 		Ask{Token: k.SignToken(t, k.Claims(known, audience)), Cluster: "always"}, codes.Unavailable, "NOT_READY")
 
-	// A server that is started now knows nothing: it must not be taken for one that refuses.
+	// A server started during the outage has no cached data. It must answer Unavailable instead of rejecting tokens.
 	blind := NewServer(t, serverYAML{Clusters: []clusterYAML{k.Cluster(kubeconfig)}})
 	blind.Start(t)
 	blindConn := blind.Dial(t)
@@ -95,7 +95,7 @@ func TestD18APIServerGone(t *testing.T) {
 	mustIssue(t, blindConn, "server started during the outage", local(knownToken))
 }
 
-// TestD18TokenReview: the API server's word is asked for when it should be, and only then.
+// TestD18TokenReview checks that each tokenReview mode sends a TokenReview to the API server exactly when it should.
 func TestD18TokenReview(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -167,7 +167,7 @@ func (s *Server) reviews(t *testing.T, cluster string) int {
 	return sum
 }
 
-// otherKeys writes a key set that has nothing to do with any cluster here.
+// otherKeys writes a JWKS whose key belongs to none of the test clusters.
 func otherKeys(t *testing.T) string {
 	t.Helper()
 	// The example key of RFC 7517, appendix A.1.

@@ -23,8 +23,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// certManager plays the part of cert-manager's controllers on a real API server with the real definition of CertificateRequests:
-// it approves, signs with a CA, and sets the status, or does not.
+// certManager simulates cert-manager's controllers on a real API server with the real CertificateRequest CRD. Depending
+// on mode, it ignores, denies, fails or signs requests.
 type certManager struct {
 	t        *testing.T
 	requests dynamic.ResourceInterface
@@ -77,7 +77,7 @@ func startCertManager(t *testing.T, k *Kube, namespace string, by, root *testCA)
 	return c
 }
 
-// round decides on what is there.
+// round processes all pending requests once.
 func (c *certManager) round(ctx context.Context) {
 	list, err := c.requests.List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -109,7 +109,7 @@ func (c *certManager) round(ctx context.Context) {
 	}
 }
 
-// conditionsOf makes conditions of four texts each.
+// conditionsOf builds a status from groups of four strings: type, status, reason and message.
 func conditionsOf(texts ...string) map[string]any {
 	var all []any
 	for i := 0; i+3 < len(texts); i += 4 {
@@ -119,8 +119,8 @@ func conditionsOf(texts ...string) map[string]any {
 	return map[string]any{"conditions": all}
 }
 
-// sign signs as cert-manager's CA issuer does (1.21.2, pki.CertificateTemplateFromCertificateRequest): key, subject and URIs of the
-// request, usages and isCA of the object, no path length, from now on.
+// sign signs like cert-manager's CA issuer (1.21.2, pki.CertificateTemplateFromCertificateRequest). The key, subject
+// and URIs come from the CSR, and the usages and isCA from the object. There is no path length limit and no backdating.
 func (c *certManager) sign(o *unstructured.Unstructured) (map[string]any, error) {
 	text, _, _ := unstructured.NestedString(o.Object, "spec", "request")
 	data, err := base64.StdEncoding.DecodeString(text)
@@ -159,7 +159,8 @@ func (c *certManager) sign(o *unstructured.Unstructured) (map[string]any, error)
 	return status, nil
 }
 
-// TestParentCertManager: CertificateRequests on a real API server, waiting, denied, failed and signed; the API server pauses.
+// TestParentCertManager checks that a server with cert-manager as its parent CA handles pending, denied, failed and
+// signed CertificateRequests, and survives an API server outage.
 func TestParentCertManager(t *testing.T) {
 	t.Parallel()
 	Tool(t, "certificaterequests.yaml")

@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 )
 
-// cfsslConfig has profiles that import-profile takes.
+// cfsslConfig has profiles that import-profile accepts.
 const cfsslConfig = `{"signing": {
   "default": {"expiry": "8760h"},
   "profiles": {
@@ -26,8 +26,9 @@ const cfsslConfig = `{"signing": {
   }
 }}`
 
-// TestCFSSLProfiles: what import-profile takes is what a real cfssl 1.7.1 takes, and the imported profile grants no more than
-// the certificate that cfssl makes with it. What cfssl itself offers as a start is refused, by name.
+// TestCFSSLProfiles checks that import-profile and a real cfssl 1.7.1 accept the same config, and that an imported
+// profile grants no more than the certificate cfssl issues with it. cfssl's default config is rejected, with errors
+// that name the fields.
 func TestCFSSLProfiles(t *testing.T) {
 	t.Parallel()
 	Tool(t, "cfssl")
@@ -62,7 +63,7 @@ func TestCFSSLProfiles(t *testing.T) {
 		}
 	}
 
-	// As cfssl prints it, for a web server and a client that live a year.
+	// cfssl's default config has a server profile and a client profile, each with a one-year lifetime.
 	out, err := cfsslCommand(t, dir, "print-defaults", "config").Output()
 	if err != nil {
 		t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// consumersFile is an agent's table of consumers, as far as tests look at it.
+// consumersFile has the fields of an agent's consumer table that the tests use.
 type consumersFile struct {
 	Agent string `json:"agent"`
 	Rows  []struct {
@@ -59,7 +59,8 @@ func (a *Agent) gauge(addr, name string) (float64, error) {
 	return 0, fmt.Errorf("no metric %s", name)
 }
 
-// waitEvidence waits until the agent counts so many consumers, and says that all, or not all, have acknowledged its generation.
+// waitEvidence waits until the agent reports the given number of consumers, and until all of them (or, if all is false,
+// not all) have acknowledged its bundle generation.
 func (a *Agent) waitEvidence(t *testing.T, addr string, consumers float64, all bool) {
 	t.Helper()
 	a.WaitFor(t, patience, fmt.Sprintf("counts %v consumers, all up to date: %v", consumers, all), func() error {
@@ -77,9 +78,9 @@ func (a *Agent) waitEvidence(t *testing.T, addr string, consumers float64, all b
 	})
 }
 
-// TestD1EvidenceOfRealEnvoys: an agent knows of each Envoy that it has handed an SVID whether it acknowledged the newest roots, why it
-// did not in Envoy's own words, and counts it also once it has gone; kill -9 of the agent takes none of that away, and the Envoys that
-// live go on in their rows, and serve all the while.
+// TestD1EvidenceOfRealEnvoys checks that an agent records whether each Envoy has acknowledged the newest roots, along
+// with Envoy's error message after a NACK. The records survive kill -9 of the agent: an unresponsive Envoy is still
+// counted, and the others keep serving and reuse their rows.
 func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
@@ -88,7 +89,7 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 	s := StartServer(t, k.StaticCluster(t))
 	a := StartAgent(t, s, AgentConfig{Pod: pod, Token: k.BoundToken(t, pod, time.Hour, audience)})
 	addr := WaitAddrs(t, a.Process, filepath.Join(a.dir, "addrs"))["metrics"]
-	a.waitEvidence(t, addr, 0, true) // itself alone
+	a.waitEvidence(t, addr, 0, true) // no consumers yet
 
 	id := pod.SPIFFEID(trustDomain)
 	server := StartServerEnvoy(t, EnvoyConfig{Name: "server", SDSSocket: a.Socket, PeerURI: id, Upstream: StartEcho(t)})
@@ -100,7 +101,7 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// A real Envoy that cannot use the roots with its own configuration says so.
+	// An Envoy whose own config makes the validation context invalid sends a NACK.
 	bad := StartServerEnvoy(t, EnvoyConfig{Name: "bad", SDSSocket: a.Socket, PeerURI: id, Default: `verify_certificate_hash: ["` + strings.Repeat("zz", 32) + `"]`, Upstream: StartEcho(t)})
 	a.waitEvidence(t, addr, 3, false)
 	a.WaitLog(t, patience, "proxy rejected secrets")
@@ -122,12 +123,12 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 	if _, err := Request(client.Listen, true); err != nil {
 		t.Errorf("without the agent: %v", err)
 	}
-	if err := os.Remove(filepath.Join(a.dir, "addrs")); err != nil { // of the life before
+	if err := os.Remove(filepath.Join(a.dir, "addrs")); err != nil { // left by the previous process
 		t.Fatal(err)
 	}
 	a.Start(t)
 	addr = WaitAddrs(t, a.Process, filepath.Join(a.dir, "addrs"))["metrics"]
-	a.waitEvidence(t, addr, 3, false) // the silent one holds its SVID still, for all that is known
+	a.waitEvidence(t, addr, 3, false) // the stopped Envoy is assumed to still hold its SVID
 	a.WaitFor(t, patience, "has the Envoys back in their rows", func() error {
 		after := a.consumers(t)
 		if after.Agent != before.Agent || len(after.Rows) != 3 {
@@ -152,7 +153,7 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 		t.Errorf("with the agent back: %v", err)
 	}
 	bad.Kill()
-	a.waitEvidence(t, addr, 2, true) // its key is gone with it
+	a.waitEvidence(t, addr, 2, true) // its private key is gone once the process exits
 }
 
 // streams returns how many SDS streams an agent has.

@@ -32,8 +32,8 @@ var (
 	distributionPoint = pkix.Extension{Id: userCertsOnly.Id, Critical: true, Value: append([]byte{0x30, 0x1b, 0xa0, 0x19, 0xa0, 0x17, 0x86, 0x15}, "http://crl.test/a.crl"...)}
 )
 
-// TestD22CRLsInEnvoy holds what docs/integrations/envoy.md says of Envoy 1.40 and CRLs, as found by trying. It is why
-// agents check CRLs before they pass them on: one that is wrong shuts out all peers of its issuer.
+// TestD22CRLsInEnvoy checks the CRL behavior of Envoy 1.40 that docs/integrations/envoy.md describes. A bad CRL locks
+// out all peers of its issuer, which is why agents validate CRLs before passing them on.
 func TestD22CRLsInEnvoy(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
@@ -43,8 +43,8 @@ func TestD22CRLsInEnvoy(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		crls [][]byte
-		all  bool   // look up each certificate of the chain, not the leaf only
-		want string // who is let in: a and A, which a's CRLs list, are under issuer a; b under issuer b
+		all  bool   // check the whole chain against CRLs, not only the leaf
+		want string // accepted clients: a and A (revoked) are from issuer a, b is from issuer b
 	}{
 		{"no CRLs", nil, false, "aAb"},
 		{"without an IDP", [][]byte{w.a.crl(t, w.revoked), w.b.crl(t)}, false, "ab"},
@@ -88,11 +88,11 @@ func TestD22CRLsInEnvoy(t *testing.T) {
 	}
 }
 
-// crlWorld has two issuers under a root, and clients of theirs.
+// crlWorld has two issuers under one root, and client certificates from each.
 type crlWorld struct {
 	root, a, b, stranger, namesake *crlIssuer
 
-	server  certFiles // under a
+	server  certFiles // from issuer a
 	clients map[string]certFiles
 	revoked *big.Int // serial of client A
 }
@@ -102,10 +102,10 @@ type crlIssuer struct {
 	number int64 // of the last CRL
 }
 
-// validity is when a CRL begins and ends, from now.
+// validity holds a CRL's thisUpdate and nextUpdate, relative to now.
 type validity struct{ from, to time.Duration }
 
-// crl signs the issuer's next CRL, in PEM, from serials that are revoked, extensions, and a validity.
+// crl signs the issuer's next CRL and returns it as PEM. Each part is a revoked serial, an extension or a validity.
 func (c *crlIssuer) crl(t testing.TB, parts ...any) []byte {
 	t.Helper()
 	c.number++
@@ -202,8 +202,8 @@ func (w *crlWorld) call(t testing.TB, addr, name string, sessions tls.ClientSess
 	return conn.ConnectionState().DidResume, nil
 }
 
-// TestD22NewCRLsEndSessions: with a new CRL Envoy resumes no session that began before it, so that revocation does not wait
-// for the end of a session ticket; not even where ticket keys are configured.
+// TestD22NewCRLsEndSessions checks that Envoy does not resume sessions established before a CRL update, even with
+// configured ticket keys, so that revocation does not wait for session tickets to expire.
 func TestD22NewCRLsEndSessions(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
@@ -257,8 +257,8 @@ func TestD22NewCRLsEndSessions(t *testing.T) {
 	}
 }
 
-// TestD22LargeCRL: the largest CRL that a server makes (50,000 entries) goes through an agent's socket into an Envoy, which
-// finds the one client in it.
+// TestD22LargeCRL checks that the largest CRL a server issues (50,000 entries) reaches Envoy over SDS, and that Envoy
+// rejects only the revoked client.
 func TestD22LargeCRL(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
@@ -306,7 +306,7 @@ func TestD22LargeCRL(t *testing.T) {
 	}
 }
 
-// serveView serves a view as an agent does, to anybody, and returns the socket.
+// serveView serves a view over SDS to any caller and returns the socket's path.
 func serveView(t *testing.T, view *sds.View) string {
 	t.Helper()
 	never := make(chan struct{})

@@ -58,7 +58,8 @@ func startDev(t *testing.T, dir string, args ...string) *Process {
 	return p
 }
 
-// TestDevAndCLI: what a newcomer does in the first ten minutes.
+// TestDevAndCLI runs the commands that a new user tries first against `chancery dev`, and checks that the root survives
+// kill -9.
 func TestDevAndCLI(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
@@ -86,7 +87,7 @@ func TestDevAndCLI(t *testing.T) {
 	}
 
 	dev.Kill()
-	showsAuthority(t, config, root) // now from the store itself
+	showsAuthority(t, config, root) // now read directly from the store
 	startDev(t, dir, "--svid-ttl", "20s")
 	if again := MustRun(t, "authority", "show", "-c", config, "-o", "pem"); again != root {
 		t.Errorf("after kill -9 dev has another root:\n%s\nwas\n%s", again, root)
@@ -96,7 +97,8 @@ func TestDevAndCLI(t *testing.T) {
 	}
 }
 
-// fetchesAndWatches checks that `svid watch` shows a new serial before the old one ends, and that `svid fetch` agrees.
+// fetchesAndWatches checks that `svid fetch` returns a valid SVID and that `svid watch` shows a new serial before it
+// expires.
 func fetchesAndWatches(t *testing.T, socket string) {
 	t.Helper()
 	first, err := readFetched(MustRun(t, "svid", "fetch", "--socket", socket, "-o", "json"))
@@ -127,7 +129,7 @@ func fetchesAndWatches(t *testing.T, socket string) {
 	t.Fatal("svid watch has ended")
 }
 
-// watchLines runs `svid watch` and yields its lines until it ends or the loop does.
+// watchLines runs `svid watch` and yields its lines until the command exits or the caller stops iterating.
 func watchLines(t *testing.T, socket string) func(func(string) bool) {
 	t.Helper()
 	return func(yield func(string) bool) {
@@ -153,7 +155,7 @@ func watchLines(t *testing.T, socket string) func(func(string) bool) {
 	}
 }
 
-// revokes checks that a file has a CRL of an issuer, which revokes nothing.
+// revokes checks that file contains an empty CRL signed by issuer.
 func revokes(t *testing.T, file string, issuer []byte) {
 	t.Helper()
 	data, err := os.ReadFile(file)
@@ -177,7 +179,7 @@ func revokes(t *testing.T, file string, issuer []byte) {
 	}
 }
 
-// writesFiles checks that the files of --write are 0600 and fit together.
+// writesFiles checks that the files from --write have mode 0600 and are consistent with each other.
 func writesFiles(t *testing.T, socket string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "svid")
@@ -249,7 +251,7 @@ func showsAuthority(t *testing.T, config, root string) {
 	}
 }
 
-// TestCLIBadInput: a mistake is answered by what is wrong and what would be right, and by status 1.
+// TestCLIBadInput checks that invalid arguments and configs cause exit status 1 and an error that names the problem.
 func TestCLIBadInput(t *testing.T) {
 	t.Parallel()
 	skipShort(t)

@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// health is what tests look at in the JSON of status and doctor.
+// health has the fields of the JSON output of status and doctor that the tests use.
 type health struct {
 	Severity string    `json:"severity"`
 	Findings []finding `json:"findings"`
@@ -56,7 +56,7 @@ type finding struct {
 	Problem  string `json:"problem"`
 }
 
-// ids returns the findings as "severity id", without what depends on the machine that the test runs on.
+// ids returns the findings as "severity id", except those that depend on the test machine.
 func (h *health) ids() []string {
 	out := []string{}
 	for _, f := range h.Findings {
@@ -67,7 +67,7 @@ func (h *health) ids() []string {
 	return out
 }
 
-// askHealth runs status or doctor and returns what it says and its exit code.
+// askHealth runs status or doctor and returns its parsed output and exit code.
 func askHealth(t *testing.T, args ...string) (*health, int) {
 	t.Helper()
 	out, stderr, err := Run(t, "", append(args, "-o", "json")...)
@@ -87,7 +87,7 @@ func askHealth(t *testing.T, args ...string) (*health, int) {
 	return h, code
 }
 
-// waitFound waits until a command finds exactly these.
+// waitFound waits until a command reports exactly the given findings.
 func waitFound(t *testing.T, command, config string, want ...string) *health {
 	t.Helper()
 	var last *health
@@ -101,7 +101,8 @@ func waitFound(t *testing.T, command, config string, want ...string) *health {
 	return last
 }
 
-// TestStatusAndDoctor: a server that is well, and what both commands say as one thing after the other breaks, and is mended.
+// TestStatusAndDoctor checks what status and doctor report for a healthy server, and then as a series of faults is
+// introduced and repaired.
 func TestStatusAndDoctor(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -140,7 +141,7 @@ func TestStatusAndDoctor(t *testing.T) {
 		}
 	}
 
-	// The audit log was moved away, and nobody told the server.
+	// The audit log is moved without a SIGHUP to the server.
 	auditLog := filepath.Join(server.Dir, "audit.jsonl")
 	hup := func() {
 		t.Helper()
@@ -156,7 +157,7 @@ func TestStatusAndDoctor(t *testing.T) {
 	Eventually(t, patience, "a certificate", issue)
 	waitFound(t, "status", server.Config)
 
-	// It cannot be written.
+	// The audit log cannot be written.
 	if err := errors.Join(os.Rename(auditLog, auditLog+".2"), os.Mkdir(auditLog, 0o700)); err != nil {
 		t.Fatal(err)
 	}
@@ -185,7 +186,7 @@ func TestStatusAndDoctor(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// It is down, by a crash that left its write-ahead log; doctor never keeps it from starting.
+	// The server crashes and leaves its write-ahead log behind. Running doctor must not prevent a restart.
 	server.Kill()
 	waitFound(t, "status", server.Config, "critical server.down")
 	waitFound(t, "doctor", server.Config, "critical server.down", beside)
@@ -216,7 +217,7 @@ func TestStatusAndDoctor(t *testing.T) {
 		t.Error("a server found its state locked")
 	}
 
-	// A key is gone: told before a start fails.
+	// A missing sealing key is reported before it makes a start fail.
 	if err := os.Rename(filepath.Join(server.Dir, "state.key"), filepath.Join(server.Dir, "key")); err != nil {
 		t.Fatal(err)
 	}
@@ -225,7 +226,7 @@ func TestStatusAndDoctor(t *testing.T) {
 	}
 }
 
-// TestDoctorFindsAFailedKey: a key file that is gone is told while the server is down, and one that does not decrypt.
+// TestDoctorFindsAFailedKey checks that doctor --offline reports missing key files as critical.
 func TestDoctorFindsAFailedKey(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -243,7 +244,8 @@ func TestDoctorFindsAFailedKey(t *testing.T) {
 	}
 }
 
-// TestStatusOfAnIssuerThatEnds: a plugged-in issuer that nobody renews is a warning, then critical, and then it has ended.
+// TestStatusOfAnIssuerThatEnds checks that doctor warns about unusable issuer files, and that status and doctor report
+// an expired issuer as critical.
 func TestStatusOfAnIssuerThatEnds(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -280,7 +282,8 @@ func TestStatusOfAnIssuerThatEnds(t *testing.T) {
 	}
 }
 
-// TestDoctorOfAnAgent: an agent that is well, and what is said as server, roots and agent go.
+// TestDoctorOfAnAgent checks what doctor reports for a healthy agent, and then with outdated roots, a stopped server
+// and a stopped agent.
 func TestDoctorOfAnAgent(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -319,8 +322,8 @@ func TestDoctorOfAnAgent(t *testing.T) {
 	}
 }
 
-// TestDoctorOfAStranger: for a user who may look at little, each thing that was not looked at is said, and nothing is taken for
-// wrong on that account.
+// TestDoctorOfAStranger checks that doctor, run by an unprivileged user, reports the checks it had to skip and does not
+// treat them as failures.
 func TestDoctorOfAStranger(t *testing.T) {
 	needs.Root(t)
 	t.Parallel()
@@ -357,7 +360,7 @@ func TestDoctorOfAStranger(t *testing.T) {
 	}
 }
 
-// copyTo copies a file that others may run.
+// copyTo copies a file and makes the copy executable by everyone.
 func copyTo(t *testing.T, from, to string) string {
 	t.Helper()
 	in, err := os.Open(from)

@@ -128,8 +128,8 @@ func TestD24ForeignRootsInEnvoy(t *testing.T) {
 	}
 }
 
-// TestD24FederationReachesProxies: the bundle of a foreign trust domain that an admin imports reaches an Envoy by the server and its agent, and so
-// does that it is forgotten; meanwhile it outlives a kill -9 of the agent while the server is away.
+// TestD24FederationReachesProxies checks that importing and forgetting a federated bundle both reach Envoy through the
+// server and the agent, and that the bundle survives kill -9 of the agent while the server is down.
 func TestD24FederationReachesProxies(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")

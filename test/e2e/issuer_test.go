@@ -51,7 +51,7 @@ func certsPEM(cas ...*testCA) string {
 func keyPEM(key crypto.Signer) string {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		panic(err) // of a key that this process has just made
+		panic(err) // cannot happen for a freshly generated key
 	}
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
@@ -109,8 +109,8 @@ func authority(t *testing.T, name string, key crypto.Signer, parent *testCA) *te
 	return ca
 }
 
-// TestPluggedInIssuer: an issuer from files is adopted, its successor under the same root is taken up live, and whatever else the
-// files become, the last good issuer goes on (decision D7).
+// TestPluggedInIssuer checks that the server loads an issuer from files, switches to a successor under the same root
+// without a restart, and keeps the last good issuer if the files become invalid.
 func TestPluggedInIssuer(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -183,8 +183,8 @@ func pluggedIn(t *testing.T, l layout, newKey func(*testing.T) crypto.Signer, de
 	Eventually(t, patience, "good files are taken up after refused ones", func() error { return issues(first) })
 }
 
-// issuesUnder makes a certificate and checks the shape of the answer: the leaf, each intermediate an element, and all roots in the
-// last; and that it verifies.
+// issuesUnder requests a certificate and checks that it verifies, and that the response has the leaf, then one element
+// per intermediate, then the roots.
 func issuesUnder(t *testing.T, conn *grpc.ClientConn, ask Ask, intermediates []*testCA, root *testCA) error {
 	t.Helper()
 	chain, err := ask.Create(t.Context(), conn)

@@ -22,10 +22,11 @@ import (
 // tokenCluster is a cluster of a fleet, with one machine.
 type tokenCluster struct {
 	*machineAgent
-	keys map[string]bool // whose tokens have logged in
+	keys map[string]bool // IDs of the keys whose tokens have logged in
 }
 
-// joinTokenCluster adds a cluster whose config names no issuer. Its tokens are short, so agents soon use a new key.
+// joinTokenCluster adds a cluster whose config names no issuer. Its tokens are short-lived, so agents soon use a new
+// key.
 func joinTokenCluster(t *testing.T, parent *Server, name string) *tokenCluster {
 	var added struct{ BundleKey, Root, JoinToken string }
 	out := MustRun(t, "downstream", "add", name, "--server", parent.Listen, "-o", "json", "-c", parent.Config)
@@ -67,7 +68,8 @@ func (c *tokenCluster) login(t *testing.T, bao *openbao) error {
 	return err
 }
 
-// TestOpenBaoAcceptsAFleetsTokens: OpenBao trusts only the parent's OIDC issuer.
+// TestOpenBaoAcceptsAFleetsTokens checks that OpenBao, trusting only the parent's OIDC issuer, accepts tokens from
+// downstream clusters across key rotations, and rejects those of a forgotten cluster.
 func TestOpenBaoAcceptsAFleetsTokens(t *testing.T) {
 	t.Parallel()
 	if !process.Full() {
@@ -137,13 +139,14 @@ func TestOpenBaoAcceptsAFleetsTokens(t *testing.T) {
 		}
 	}
 	refused(east)
-	// The manual's way to make it fetch them at once.
+	// Rewriting the config is the documented way to make OpenBao fetch the keys immediately.
 	MustRun(t, "downstream", "forget", "west", "-c", parent.Config)
 	bao.must(t, "auth/jwt/config", config, nil)
 	refused(west)
 }
 
-// A web server with the files is an issuer like the server itself.
+// TestDiscoveryAsStaticFiles checks that `jwt discovery` writes the same documents that the server serves, so that a
+// static web server can host them.
 func TestDiscoveryAsStaticFiles(t *testing.T) {
 	t.Parallel()
 	listen := process.FreeAddr(t)

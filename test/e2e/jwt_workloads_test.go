@@ -170,8 +170,8 @@ func startPySpiffe(t *testing.T, python string, sockets ...string) (stdin io.Wri
 	return stdin, lines
 }
 
-// TestJWTWorkloadsAcrossKeyRotation: go-spiffe and py-spiffe exchange tokens through two agents without a failure,
-// from before a new key is published until the old key's tokens are no longer served. Then the new key is tainted.
+// TestJWTWorkloadsAcrossKeyRotation checks that go-spiffe and py-spiffe exchange tokens through two agents without a
+// failure during a key rotation, and that tokens are rejected once their key is tainted.
 func TestJWTWorkloadsAcrossKeyRotation(t *testing.T) {
 	t.Parallel()
 	python := Tool(t, "py-spiffe")
@@ -240,7 +240,8 @@ func TestJWTWorkloadsAcrossKeyRotation(t *testing.T) {
 	}
 }
 
-// TestJWTWorkloadsWithoutAServer uses the default settings.
+// TestJWTWorkloadsWithoutAServer checks, with default settings, that agents serve cached tokens and validate tokens
+// while the server is down.
 func TestJWTWorkloadsWithoutAServer(t *testing.T) {
 	t.Parallel()
 	s, web, db := startJWTSite(t, struct{}{}, time.Hour)
@@ -272,7 +273,8 @@ func TestJWTWorkloadsWithoutAServer(t *testing.T) {
 	})
 }
 
-// TestJWTWorkloadsAcrossAMigration: a workload that names its old ID keeps getting tokens that others accept.
+// TestJWTWorkloadsAcrossAMigration checks that a workload that requests its old ID during a trust domain migration
+// keeps getting tokens that its peers accept.
 func TestJWTWorkloadsAcrossAMigration(t *testing.T) {
 	t.Parallel()
 	s, web, db := startJWTSite(t, struct{}{}, 10*time.Second)
@@ -305,7 +307,7 @@ func TestJWTWorkloadsAcrossAMigration(t *testing.T) {
 	})
 }
 
-// skipTokens waits until a migration waits for its old JWT-SVIDs, calls meanwhile, and overrides that gate.
+// skipTokens waits until a migration is blocked on old JWT-SVIDs, calls meanwhile, and overrides that gate.
 func skipTokens(t *testing.T, config string, meanwhile func()) {
 	t.Helper()
 	Eventually(t, patience, "the migration waits for tokens", func() error {

@@ -26,7 +26,7 @@ func startLogged(t *testing.T, cluster clusterYAML) (*Server, string) {
 	return s, filepath.Join(s.Dir, "log")
 }
 
-// logEntry is what tests look at in a line of `chancery log search -o json`.
+// logEntry has the fields of a line of `chancery log search -o json` that the tests use.
 type logEntry struct {
 	Index int64 `json:"index"`
 	Entry struct {
@@ -73,7 +73,7 @@ func TestKillServerFiftyTimes(t *testing.T) {
 		})
 		server.Kill()
 		if kill%10 == 0 {
-			MustRun(t, "log", "verify", dir) // as the kill left it
+			MustRun(t, "log", "verify", dir) // verify the log before recovery
 		}
 		data, err := os.ReadFile(filepath.Join(dir, "checkpoint"))
 		if err != nil {
@@ -113,7 +113,8 @@ func TestKillServerFiftyTimes(t *testing.T) {
 	}
 }
 
-// TestLogCommands: what an auditor does with a log, on one that a server made, while it runs.
+// TestLogCommands runs log search, verify, prove and check-proof on a running server's issuance log, and then checks
+// that verify detects a corrupted entry.
 func TestLogCommands(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)

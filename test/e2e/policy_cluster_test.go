@@ -22,7 +22,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// dynamicClient reaches the API server as an admin, for objects of any kind.
+// dynamicClient returns a dynamic client with admin credentials.
 func (k *Kube) dynamicClient(t *testing.T) dynamic.Interface {
 	t.Helper()
 	cfg, err := clientcmd.BuildConfigFromFlags("", k.AdminKubeconfig)
@@ -43,7 +43,7 @@ var (
 	validators = schema.GroupVersionResource{Group: "admissionregistration.k8s.io", Version: "v1", Resource: "validatingwebhookconfigurations"}
 )
 
-// definePolicies installs Istio's definitions of policies, from the module in which Istio publishes them.
+// definePolicies installs Istio's policy CRDs from the istio.io/api module.
 func definePolicies(t *testing.T, client dynamic.Interface) {
 	t.Helper()
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "istio.io/api").Output()
@@ -95,7 +95,8 @@ func denial(ns, name string, principals ...string) *unstructured.Unstructured {
 	}}
 }
 
-// policyMesh is a server that follows the policies of an API server, and a client's Envoy before the Envoy of a workload that enforces them.
+// policyMesh is a server that watches an API server's policies, a workload's Envoy that enforces them, and a client's
+// Envoy that calls the workload.
 type policyMesh struct {
 	t      *testing.T
 	k      *Kube
@@ -146,7 +147,7 @@ func (m *policyMesh) principal() string {
 	return strings.TrimPrefix(m.front.SPIFFEID(trustDomain), "spiffe://")
 }
 
-// allowed and denied say that the next request is.
+// allowed sends a request and returns nil if it succeeds.
 func (m *policyMesh) allowed() error {
 	_, err := Request(m.client.Listen, false)
 	return err
@@ -168,7 +169,7 @@ func (m *policyMesh) wait(what string, is func() error) {
 	Eventually(m.t, patience, what, is)
 }
 
-// how long it takes from now until something is so, looked at all the time.
+// howLong polls is until it returns nil, and returns the time that took.
 func (m *policyMesh) howLong(what string, is func() error) time.Duration {
 	m.t.Helper()
 	begun := time.Now()
@@ -197,7 +198,7 @@ func (m *policyMesh) remove(name string) {
 	}
 }
 
-// conditions returns ours of an object, as TYPE=STATUS.
+// conditions returns a policy's status conditions as TYPE=STATUS.
 func (m *policyMesh) conditions(name string) (string, error) {
 	o, err := m.api.Resource(authzs).Namespace(m.ns).Get(m.t.Context(), name, metav1.GetOptions{})
 	if err != nil {
@@ -214,7 +215,7 @@ func (m *policyMesh) conditions(name string) (string, error) {
 	return strings.Join(all, " "), nil
 }
 
-// status is what `chancery policy status` says of an object.
+// status returns what `chancery policy status` reports for a policy.
 func (m *policyMesh) status(name string) (accepted bool, agents, acknowledged int, err error) {
 	out, says, err := Run(m.t, "", "policy", "status", m.ns+"/"+name, "-o", "json", "-c", m.server.Config)
 	if out == "" {
@@ -234,8 +235,9 @@ func (m *policyMesh) status(name string) (accepted bool, agents, acknowledged in
 	return p.Accepted, p.Agents, p.Acknowledged, nil
 }
 
-// TestPolicyFromTheAPIServerToEnvoy: a policy that is applied to the API server takes effect in an Envoy, with the rights of deploy/kubernetes and no
-// others; the time is measured. What became of it shows in its status. What dies afterwards, changes nothing (decision D26).
+// TestPolicyFromTheAPIServerToEnvoy checks that a policy created in the API server takes effect in Envoy, using only
+// the permissions in deploy/kubernetes, and logs the latency. The policy's status shows the outcome, and enforcement
+// continues when the API server, server and agent are killed.
 func TestPolicyFromTheAPIServerToEnvoy(t *testing.T) {
 	t.Parallel()
 	m := newPolicyMesh(t, map[string]any{})
@@ -280,11 +282,12 @@ func TestPolicyFromTheAPIServerToEnvoy(t *testing.T) {
 	m.survives()
 }
 
-// rejects: where a proxy does not take what was compiled of an object, the object says so, the command, and the findings; and no more once it does.
+// rejects checks that a proxy's NACK shows in the policy's status, in `policy status` and in the findings, and that the
+// policy's status recovers once that proxy exits.
 func (m *policyMesh) rejects() {
 	m.t.Helper()
 	wrong := slices.Clone(PolicyExtensions)
-	wrong[4].Type = wrong[2].Type // the filter of denials is declared as one of another type
+	wrong[4].Type = wrong[2].Type // declare the DENY filter with the wrong type
 	e := StartServerEnvoy(m.t, EnvoyConfig{Name: "wrong", SDSSocket: m.agent.Socket, PeerURI: m.front.SPIFFEID(trustDomain), Upstream: StartEcho(m.t), Extensions: wrong})
 	conditions := func(want string) func() error {
 		return func() error {
@@ -307,7 +310,7 @@ func (m *policyMesh) rejects() {
 	m.wait("the object says that all have it", conditions("Accepted=True Attached=True Programmed=True"))
 }
 
-// survives kills one after the other.
+// survives checks that a DENY policy stays in effect while the API server, server and agent are killed and restarted.
 func (m *policyMesh) survives() {
 	m.t.Helper()
 	still := func(what string) {
@@ -326,7 +329,7 @@ func (m *policyMesh) survives() {
 	m.agent.Kill()
 	still("the API server, the server and the agent are dead")
 	m.agent.Start(m.t)
-	m.server.Start(m.t) // it cannot read any policy, and must not say that there is none
+	m.server.Start(m.t) // it cannot read policies, and must not send an empty set
 	m.server.WaitFor(m.t, patience, "says what it lacks", func() error {
 		out, says, err := Run(m.t, "", "policy", "status", "-c", m.server.Config)
 		if err == nil || !strings.Contains(out, "cluster Kubernetes") {
@@ -342,15 +345,16 @@ func (m *policyMesh) survives() {
 	m.wait("what is deleted then has no effect any more", m.allowed)
 }
 
-// TestPolicyWebhook: the API server refuses what is not valid, by the webhook's configuration of deploy/kubernetes, whose caBundle the server puts right;
-// where it does not ask, what is not valid denies, or counts as it was (decision D26).
+// TestPolicyWebhook checks that an invalid policy denies all traffic to its target if there is no webhook, and is
+// rejected once the webhook from deploy/kubernetes is installed. It also checks that the server restores the webhook's
+// caBundle.
 func TestPolicyWebhook(t *testing.T) {
 	t.Parallel()
 	m := newPolicyMesh(t, map[string]any{"webhook": map[string]any{"listen": "127.0.0.1:0"}})
 	m.wait("nothing is denied while there is no policy", m.allowed)
 	bad := denial(m.ns, "bad", m.principal())
 	bad.Object["spec"].(map[string]any)["rules"] = []any{map[string]any{"when": []any{map[string]any{"key": "no.such.key", "values": []any{"x"}}}}}
-	// Without a webhook the API server takes it; it denies everything on its target.
+	// Without a webhook, the API server accepts the invalid policy, which then denies all traffic to its target.
 	if err := m.create(bad); err != nil {
 		t.Fatal(err)
 	}
@@ -399,7 +403,7 @@ func TestPolicyWebhook(t *testing.T) {
 	m.wait("what is valid takes effect", m.denied)
 	m.remove("good")
 
-	// Somebody applies the manifest again, without a caBundle.
+	// Apply the manifest again, without a caBundle.
 	got, err := m.api.Resource(validators).Get(t.Context(), o.GetName(), metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -439,8 +443,8 @@ func (m *policyMesh) bearer(token string) (int, error) {
 	return resp.StatusCode, nil
 }
 
-// TestPolicyTokens: the server fetches the keys of tokens, a real Envoy verifies tokens by them; after the keys' server, and the server itself, are gone and the
-// latter is back, too.
+// TestPolicyTokens checks that a real Envoy verifies tokens with the JWKS that the server fetches, even after the JWKS
+// endpoint goes down and the server restarts.
 func TestPolicyTokens(t *testing.T) {
 	t.Parallel()
 	m := newPolicyMesh(t, map[string]any{"jwks": map[string]any{"allowHTTP": true, "allowNetworks": []string{"127.0.0.0/8"}}})
@@ -479,7 +483,7 @@ func TestPolicyTokens(t *testing.T) {
 		return nil
 	}
 	m.wait("tokens are verified", all)
-	m.wait("the server has saved the keys", func() error { // it uses them before that
+	m.wait("the server has saved the keys", func() error { // it uses the keys before it saves them
 		data, err := os.ReadFile(filepath.Join(m.server.Dir, "policy-keys.json"))
 		if !strings.Contains(string(data), keys.URL) {
 			return fmt.Errorf("the file has %d bytes: %v", len(data), err)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestDevPolicies: `chancery dev --policies DIR` is a place to try policies out: what is written into a file takes effect in an Envoy.
+// TestDevPolicies checks that policy files in the directory of `chancery dev --policies DIR` take effect in Envoy.
 func TestDevPolicies(t *testing.T) {
 	t.Parallel()
 	skipShort(t)

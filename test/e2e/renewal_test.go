@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// TestD16RenewalByCertificate: without its token an agent goes on by the SVID that it holds, but neither beyond its pod nor beyond
-// maxRenewalAge, and a refusal takes nothing away before its time (invariant 7).
+// TestD16RenewalByCertificate checks that an agent without a token renews by presenting its SVID, until its pod is
+// deleted or maxRenewalAge passes. After a refusal it serves its current SVID until that expires.
 func TestD16RenewalByCertificate(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -47,7 +47,7 @@ func TestD16RenewalByCertificate(t *testing.T) {
 		agent := StartAgent(t, server, AgentConfig{
 			Pod: pod, Token: k.BoundToken(t, pod, time.Hour, audience), Cluster: short.Name, TTL: 8 * time.Second,
 		})
-		// The first renewal comes after 3 to 5 s, the second before or after 7.
+		// The first renewal comes after 3 to 5 s. The second may come before or after the 7 s limit.
 		renewedBy(t, server, agent.WaitRenewal(t, 15*time.Second, withoutToken(t, agent)), "mtls")
 		refusedSoon(t, agent, "ATTESTATION_TOO_OLD")
 		ended := keptUntilItEnds(t, agent)
@@ -77,7 +77,7 @@ func withoutToken(t *testing.T, a *Agent) *x509.Certificate {
 	return leaf
 }
 
-// renewedBy checks how the agent proved itself for a certificate.
+// renewedBy checks that the audit log shows that the agent authenticated by method to get leaf.
 func renewedBy(t *testing.T, s *Server, leaf *x509.Certificate, method string) {
 	t.Helper()
 	lines, _ := s.Audit(t, func(a auditLine) bool { return a.Event == "intent" && a.Serial == serialOf(leaf) })
@@ -86,7 +86,8 @@ func renewedBy(t *testing.T, s *Server, leaf *x509.Certificate, method string) {
 	}
 }
 
-// keptUntilItEnds checks that an agent which is refused serves its certificate to the end of its life, and returns it.
+// keptUntilItEnds checks that an agent whose renewal was refused serves its certificate until it expires. It returns
+// that certificate.
 func keptUntilItEnds(t *testing.T, a *Agent) *x509.Certificate {
 	t.Helper()
 	served, err := a.Leaf(t)

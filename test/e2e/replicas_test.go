@@ -28,18 +28,18 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// sharedStore is the engine that holds the document of three servers.
+// sharedStore is the storage backend in which three servers share the authority document.
 type sharedStore struct {
-	state   map[string]any // of a server's config: the engine's part
-	init    map[string]any // the same for who makes it, with more rights
-	record  func()         // begins to keep each document
-	history func() []kept  // every document that the engine ever had, in the order in which it got them
-	holder  func() string  // replica that has the lease
-	crash   func()         // kill -9 of the engine,
-	restart func()         // and its start with what it has on disk
+	state   map[string]any // the backend's part of a server's state config
+	init    map[string]any // the same with more permissions, for initialization
+	record  func()         // starts recording document versions
+	history func() []kept  // returns every stored version, in write order
+	holder  func() string  // returns the replica that holds the lease
+	crash   func()         // kills the backend with SIGKILL
+	restart func()         // restarts the backend from its data on disk
 
-	postgres *pgtest.Cluster // if it is that,
-	database string          // and the database there
+	postgres *pgtest.Cluster // set only for PostgreSQL
+	database string          // name of the PostgreSQL database
 }
 
 // kept is one version of the document, as it was stored.
@@ -48,9 +48,9 @@ type kept struct {
 	data    []byte
 }
 
-// TestThreeServers: three servers on one store issue under load without a renewal that fails twice, whichever of them, or the
-// store, is killed, and whoever is paused; what they write is one history, and no certificate is of an issuer that the
-// history does not know (D4, D8, D12, D13).
+// TestThreeServers checks that three servers on one store keep issuing under load, with no renewal failing twice, while
+// each server and the store are killed and the leader is paused. The document's versions must form a single history,
+// and every certificate must come from an issuer that was active in it.
 func TestThreeServers(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -71,7 +71,7 @@ func TestThreeServers(t *testing.T) {
 	}
 }
 
-// serverFleet is three servers, what they issue, and agents of all three.
+// serverFleet holds three servers, their agents, and a load generator.
 type serverFleet struct {
 	t       *testing.T
 	k       *Kube
@@ -81,7 +81,7 @@ type serverFleet struct {
 	load    *fleetLoad
 	agents  []*Agent
 	bad     *revoked
-	end     func() // of the watch over the agents
+	end     func() // stops watchAgents
 	gaps    func() []string
 	first   []byte // ID of the first issuer
 }
@@ -125,7 +125,8 @@ func newServerFleet(t *testing.T, k *Kube, store *sharedStore) *serverFleet {
 	return f
 }
 
-// importIssuer has one server ask for the next issuer of all, and signs it as the offline CA does. It returns what the command says.
+// importIssuer gets a CSR for the next shared issuer from one server, signs it with the offline root, and imports the
+// certificate. It returns the import command's stderr.
 func (f *serverFleet) importIssuer(through int, name string) (stderr string, err error) {
 	f.t.Helper()
 	config := f.servers[through].Config
@@ -166,7 +167,7 @@ func (f *serverFleet) startLoad() {
 	f.watchAgents()
 }
 
-// watchAgents looks all the time whether an agent serves a certificate that has ended, or none.
+// watchAgents polls the agents and records whenever one serves an expired certificate or none.
 func (f *serverFleet) watchAgents() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var mu sync.Mutex // guards gaps
@@ -184,7 +185,7 @@ func (f *serverFleet) watchAgents() {
 					gaps = append(gaps, fmt.Sprintf("agent %d at %s: %v", i, time.Now().Format(time.TimeOnly), err))
 					mu.Unlock()
 				}
-				time.Sleep(200 * time.Millisecond) // the pace of the watch
+				time.Sleep(200 * time.Millisecond) // polling interval
 			}
 		})
 	}
@@ -197,7 +198,7 @@ func (f *serverFleet) watchAgents() {
 	}
 }
 
-// survivesKills: kill -9 of each server in turn.
+// survivesKills checks that issuance continues while each server in turn is killed and restarted.
 func (f *serverFleet) survivesKills() {
 	f.t.Helper()
 	for i, s := range f.servers {
@@ -209,7 +210,8 @@ func (f *serverFleet) survivesKills() {
 	}
 }
 
-// survivesTheStore: with the store dead all goes on but changes, and the servers say so.
+// survivesTheStore checks that while the store is down, issuance continues, a revocation fails, and each server's
+// status reports the failure.
 func (f *serverFleet) survivesTheStore() {
 	f.t.Helper()
 	f.store.crash()
@@ -242,8 +244,8 @@ func (f *serverFleet) survivesTheStore() {
 	}
 }
 
-// survivesAPause: the holder of the lease stands still for 30 s. Meanwhile another drives, the issuer changes, and an identity is
-// revoked. When it wakes it follows.
+// survivesAPause pauses the leader for 30 s. Meanwhile another replica takes the lease, a new issuer is imported, and
+// an identity is revoked. After the pause, all replicas must sign with the new issuer.
 func (f *serverFleet) survivesAPause() {
 	f.t.Helper()
 	var holder string
@@ -265,7 +267,7 @@ func (f *serverFleet) survivesAPause() {
 	if err := paused.Signal(syscall.SIGSTOP); err != nil {
 		f.t.Fatal(err)
 	}
-	defer func() { _ = paused.Signal(syscall.SIGCONT) }() // it may have ended
+	defer func() { _ = paused.Signal(syscall.SIGCONT) }() // the process may have exited
 	process.Within(f.t, 30*time.Second, "another server has the lease", func() error {
 		if h := f.store.holder(); h == holder || h == "" {
 			return fmt.Errorf("%q has it", h)
@@ -273,11 +275,11 @@ func (f *serverFleet) survivesAPause() {
 		return nil
 	})
 	f.t.Logf("another server had the lease %v after the pause of its holder", time.Since(began).Round(time.Millisecond))
-	// It does not sign before the one that sleeps knows its CRL (D4).
+	// The new issuer must not sign until the paused replica has acknowledged its CRL.
 	if stderr, err := f.importIssuer((at+1)%3, "second"); err == nil || !strings.Contains(stderr, "is not acknowledged by replica "+holder) {
 		f.t.Errorf("importing an issuer while a replica sleeps: %v: %s; want that it waits for that one", err, stderr)
 	}
-	// It holds at once, and what the one that sleeps has signed is not known yet (D13).
+	// The revocation applies at once, but is incomplete because the paused replica's certificates are not known yet.
 	out, stderr, err := Run(f.t, "", "revoke", "-c", other.Config, f.bad.id)
 	if ended, ok := errors.AsType[*exec.ExitError](err); !ok || ended.ExitCode() != 2 || !strings.Contains(out+stderr, "INCOMPLETE") || !strings.Contains(out+stderr, holder) {
 		f.t.Errorf("revoking while a replica sleeps: %v: %s%s; want INCOMPLETE, with its name, and exit status 2", err, out, stderr)
@@ -327,7 +329,7 @@ func (f *serverFleet) decode(k kept) *documentJSON {
 	return d
 }
 
-// issuers returns those of a document in the given states.
+// issuers returns the IDs of a document's issuers that are in one of the given states.
 func (f *serverFleet) issuers(k kept, states ...string) (all [][]byte) {
 	f.t.Helper()
 	for _, a := range f.decode(k).Document.Domains[trustDomain].Authorities {
@@ -344,7 +346,8 @@ func (f *serverFleet) issuers(k kept, states ...string) (all [][]byte) {
 
 func (f *serverFleet) active(k kept) [][]byte { return f.issuers(k, "active") }
 
-// checkHistory: each version follows the one before, has one active issuer at most, and all certificates are of one that was active.
+// checkHistory checks that each version links to the previous one and has at most one active issuer, and that every
+// certificate comes from an issuer that was once active.
 func (f *serverFleet) checkHistory() {
 	f.t.Helper()
 	history := f.store.history()
@@ -385,7 +388,8 @@ func (f *serverFleet) checkHistory() {
 	f.t.Logf("%d versions of the document, %d bytes the last", len(history), len(history[len(history)-1].data))
 }
 
-// checkLogs: no serial twice, and each certificate is in the log of one server, all of which verify.
+// checkLogs checks that all issuance logs verify, that each certificate is in exactly one server's audit log, and that
+// no renewal failed twice.
 func (f *serverFleet) checkLogs() {
 	f.t.Helper()
 	logged := map[string]int{}
@@ -421,7 +425,7 @@ func (f *serverFleet) checkLogs() {
 	}
 }
 
-// checkRevocation: what was revoked through one server is known to all, and every agent has the CRLs.
+// checkRevocation checks that a revocation made through one server reaches all servers and every agent's CRLs.
 func (f *serverFleet) checkRevocation() {
 	f.t.Helper()
 	serial := serialOf(f.bad.agent.WaitSVID(f.t))
@@ -452,7 +456,8 @@ func (f *serverFleet) checkRevocation() {
 	}
 }
 
-// checkAgents: none was ever without a good certificate, none saw anything go back.
+// checkAgents checks that every agent always had a valid certificate, and that none counted a refused update or an
+// inconsistent log.
 func (f *serverFleet) checkAgents() {
 	f.t.Helper()
 	f.end()
@@ -466,7 +471,7 @@ func (f *serverFleet) checkAgents() {
 	}
 }
 
-// fleetLoad asks servers at random. A call that fails is made once more, at another server.
+// fleetLoad requests certificates from random servers. A failed call is retried once on another server.
 type fleetLoad struct {
 	t    *testing.T
 	ask  Ask
@@ -507,7 +512,7 @@ func startFleetLoad(t *testing.T, conns []*grpc.ClientConn, ask Ask) *fleetLoad 
 		wg.Go(func() {
 			for ctx.Err() == nil {
 				l.once(ctx, conns, r)
-				time.Sleep(10 * time.Millisecond) // the pace of a caller: the machine has other tests to run
+				time.Sleep(10 * time.Millisecond) // limit the rate, to leave CPU for other tests
 			}
 		})
 	}
@@ -516,7 +521,7 @@ func startFleetLoad(t *testing.T, conns []*grpc.ClientConn, ask Ask) *fleetLoad 
 	return l
 }
 
-// once is one renewal.
+// once performs one renewal, with at most one retry.
 func (l *fleetLoad) once(ctx context.Context, conns []*grpc.ClientConn, r *rand.Rand) {
 	var failed []string
 	for _, i := range r.Perm(len(conns))[:2] {

@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// TestAgentOffDuringRotation: agents that were off during a whole root rotation come back: by what they kept; by a file of roots that
-// was replaced meanwhile; and where there is neither, they say what to do, and that does.
+// TestAgentOffDuringRotation checks that agents that were down for a whole root rotation recover, using either their
+// saved state or an updated roots file. An agent with neither logs the remedy, and recovers once it is applied.
 func TestAgentOffDuringRotation(t *testing.T) {
 	t.Parallel()
 	r := startRing(t, ringConfig{Seed: seeded.Seed(t), Nodes: 2})
@@ -77,13 +77,13 @@ func TestAgentOffDuringRotation(t *testing.T) {
 	if err := readyAgent(t, all["lost"].Agent); err == nil {
 		t.Error("an agent that cannot verify any server is ready")
 	}
-	// What it says is to be done while it runs.
+	// The remedy must work without a restart.
 	all["lost"].trusts(t, readFile(t, r.servers[0].Roots))
 	back("lost")
 	r.noneLost()
 }
 
-// forgets removes all that the agent keeps between two starts, as with an emptyDir.
+// forgets removes all state that the agent keeps across restarts, as when an emptyDir is lost.
 func (a *Agent) forgets(t testing.TB) {
 	t.Helper()
 	files, err := os.ReadDir(a.dir)
@@ -101,7 +101,7 @@ func (a *Agent) forgets(t testing.TB) {
 	}
 }
 
-// trusts replaces the agent's file of the roots that vouch for servers.
+// trusts replaces the roots file that the agent uses to verify servers.
 func (a *Agent) trusts(t testing.TB, roots string) {
 	t.Helper()
 	if err := errors.Join(os.WriteFile(a.roots+".new", []byte(roots), 0o600), os.Rename(a.roots+".new", a.roots)); err != nil {
@@ -109,7 +109,7 @@ func (a *Agent) trusts(t testing.TB, roots string) {
 	}
 }
 
-// readyAgent returns what an agent's /readyz says, nil if it is ready.
+// readyAgent returns nil if the agent's /readyz reports ready, and the error otherwise.
 func readyAgent(t testing.TB, a *Agent) error {
 	addrs, err := readAddrs(filepath.Join(a.dir, "addrs"))
 	if err != nil {

@@ -45,7 +45,7 @@ func TestRing(t *testing.T) {
 	}
 }
 
-// TestRingSoak runs histories with ever new seeds for $RING_SOAK.
+// TestRingSoak runs random rotation scenarios with new seeds for the duration in $RING_SOAK.
 func TestRingSoak(t *testing.T) {
 	text := os.Getenv("RING_SOAK")
 	if text == "" {
@@ -73,11 +73,11 @@ func TestRingSoak(t *testing.T) {
 	}
 }
 
-// rotationLimit is how long a rotation may take: the leaves that a killed server may have given must end, and it announced them two
-// minutes ahead.
+// rotationLimit is the timeout for a rotation. A rotation waits for all leaves that a killed server may have issued to
+// expire, and servers announce their maximum NotAfter two minutes ahead.
 const rotationLimit = 10 * time.Minute
 
-// rotatesRoot: a root rotation from end to end.
+// rotatesRoot runs a complete root rotation and checks its result.
 func rotatesRoot(r *ring) {
 	before := r.authorities()
 	old := r.steal()
@@ -94,7 +94,7 @@ func rotatesRoot(r *ring) {
 	r.tells(id, "done")
 }
 
-// rotatesIssuer: the root stays, so that what is under the old issuer is good until it ends.
+// rotatesIssuer rotates only the issuer, and checks that certificates from the old issuer are still accepted.
 func rotatesIssuer(r *ring) {
 	before := r.authorities()
 	old := r.steal()
@@ -112,7 +112,8 @@ func rotatesIssuer(r *ring) {
 	r.tells(id, "done")
 }
 
-// replacesCompromised: the tainted root leaves, and nothing brings it back (decision D6).
+// replacesCompromised checks that the rotation of a compromised root removes that root and cannot be aborted or rolled
+// back.
 func replacesCompromised(r *ring) {
 	before := r.authorities()
 	old := r.steal()
@@ -138,7 +139,7 @@ func replacesCompromised(r *ring) {
 	r.tells(id, "done")
 }
 
-// replaced checks that only what is under the new root counts.
+// replaced checks that only certificates under the new root are accepted.
 func (r *ring) replaced(old stolen, now authorities) {
 	r.t.Helper()
 	r.holds(now.root)
@@ -147,7 +148,8 @@ func (r *ring) replaced(old stolen, now authorities) {
 	r.presents(r.steal(), true, "of the new root")
 }
 
-// rollsBackIn rolls a root rotation back in a phase; all is as before then (decision D6: each phase before retire).
+// rollsBackIn returns a step that rolls back a root rotation in the given phase, and checks that the original root and
+// issuer are restored. Rollback is possible in every phase before retire.
 func rollsBackIn(phase document.Phase) func(*ring) {
 	phases := []document.Phase{document.PhasePrepare, document.PhaseDistribute, document.PhaseActivate, document.PhaseReissue, document.PhaseRetire}
 	at := slices.Index(phases, phase)
@@ -187,7 +189,7 @@ func rollsBackIn(phase document.Phase) func(*ring) {
 	}
 }
 
-// tells checks what the command says of a rotation that has ended.
+// tells checks that `rotate status` reports the outcome of a finished rotation.
 func (r *ring) tells(id, outcome string) {
 	r.t.Helper()
 	Eventually(r.t, patience, "rotate status tells of the end", func() error {
@@ -204,7 +206,7 @@ func (r *ring) tells(id, outcome string) {
 	})
 }
 
-// TestRingLeaves: no request is lost while leaves are renewed and servers, agents and the store are killed.
+// TestRingLeaves checks that no request is lost while leaves are renewed and servers, agents and the store are killed.
 func TestRingLeaves(t *testing.T) {
 	r := startRing(t, ringConfig{Seed: seeded.Seed(t), Pilot: true, Kill: ringKill(t, 4*time.Second)})
 	r.presents(r.steal(), true, "without a rotation")
@@ -213,7 +215,7 @@ func TestRingLeaves(t *testing.T) {
 	r.noneLost()
 }
 
-// renewed waits until each client and each server has shown so many more certificates, while the killer kills.
+// renewed waits until each client and server has presented n new certificates. Random kills continue meanwhile.
 func (r *ring) renewed(n int) {
 	r.t.Helper()
 	before := map[string]LoadReport{}

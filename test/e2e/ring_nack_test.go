@@ -13,15 +13,15 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// TestNACKBlocksRotation: an Envoy that rejects the roots holds the rotation up, which says so in Envoy's own words; an admin who knows
-// better lets it go on, and that is noted.
+// TestNACKBlocksRotation checks that an Envoy that rejects the roots blocks a rotation, and that the status shows
+// Envoy's error message. An admin can override the gate, and each override is audited.
 func TestNACKBlocksRotation(t *testing.T) {
 	t.Parallel()
-	// With SVIDs that live a minute: one that ends, on a machine with much to do, is a reason to go on.
+	// Use a one-minute TTL: on a busy machine a shorter SVID could expire, which would unblock the rotation.
 	r := startRing(t, ringConfig{Seed: seeded.Seed(t), Nodes: 2, TTL: time.Minute})
 	pod, agent := r.member(r.nodes[0].pod.Namespace, "broken")
 	const words = "Invalid hex-encoded SHA-256"
-	// It has an SVID, which it acknowledges. What it makes of the roots for another cluster fails.
+	// This Envoy acknowledges its SVID, but rejects the roots because its outbound cluster has an invalid config.
 	broken := startRingEnvoy(t, "broken", filepath.Join(SocketDir(t), "in"),
 		EnvoyConfig{SDSSocket: agent.Socket, PeerURI: pod.SPIFFEID(trustDomain), Upstream: StartEcho(t)},
 		EnvoyConfig{SDSSocket: agent.Socket, PeerURI: r.nodes[0].id, Upstream: r.nodes[0].inbound, Anonymous: true, Default: `verify_certificate_hash: ["` + strings.Repeat("z", 64) + `"]`})

@@ -23,7 +23,8 @@ import (
 	kubekeys "github.com/chancery-project/chancery/ca/keys/kube"
 )
 
-// documented is an object that docs/integrations/keys.md shows: what a server is said to need is what it has here.
+// documented decodes the object of the given kind from docs/integrations/keys.md, so that tests run with the documented
+// permissions.
 func documented(t *testing.T, kind string, into any) {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(repoRoot(t), "docs", "integrations", "keys.md"))
@@ -125,7 +126,7 @@ func (k *Kube) secretOf(t *testing.T, namespace, ref string) *corev1.Secret {
 	return s
 }
 
-// replace deletes a Secret and makes another one in its place, which is all that anybody can do to an immutable one.
+// replace deletes a Secret and creates it again, which is the only way to change an immutable one.
 func (k *Kube) replace(t *testing.T, s *corev1.Secret) {
 	t.Helper()
 	api := k.Client.CoreV1().Secrets(s.Namespace)
@@ -139,8 +140,8 @@ func (k *Kube) replace(t *testing.T, s *corev1.Secret) {
 	}
 }
 
-// TestSecretKeysContract runs the contract of all key stores against a real API server, with the rights that
-// docs/integrations/keys.md gives and no others.
+// TestSecretKeysContract runs the key store contract tests against a real API server, with only the permissions in
+// docs/integrations/keys.md.
 func TestSecretKeysContract(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -178,8 +179,8 @@ func TestSecretKeysAtRest(t *testing.T) {
 	}
 }
 
-// TestSecretKeysPutThereByOthers: who can write Secrets cannot make a server use a key of theirs, nor one of its own under
-// another name. What a backup puts back is used.
+// TestSecretKeysPutThereByOthers checks that write access to Secrets is not enough to substitute a key, whether a
+// foreign one or another of the server's own. A Secret restored from a backup still works.
 func TestSecretKeysPutThereByOthers(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -208,8 +209,8 @@ func TestSecretKeysPutThereByOthers(t *testing.T) {
 	}
 }
 
-// TestSecretKeysRights: what lacks is named, and a right of less than docs/integrations/keys.md gives is enough for
-// what it allows.
+// TestSecretKeysRights checks that errors name the missing permissions, and that get permission on one Secret, which is
+// less than docs/integrations/keys.md grants, is enough to open that key.
 func TestSecretKeysRights(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -243,8 +244,9 @@ func TestSecretKeysRights(t *testing.T) {
 	}
 }
 
-// TestServerWithKeysInSecrets: a server whose keys lie in Secrets starts with them, and goes on while the API server is away; one
-// that is started meanwhile says what it waits for, and does not make another root.
+// TestServerWithKeysInSecrets checks that a server with its keys in Secrets starts, and keeps issuing while the API
+// server is down. If it starts during the outage or without its Secrets, it fails with the cause instead of creating a
+// new root.
 func TestServerWithKeysInSecrets(t *testing.T) {
 	t.Parallel()
 	k := StartKube(t)

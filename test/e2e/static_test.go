@@ -22,8 +22,8 @@ clusters:
   tokenReview: never         # never | fallback | always
 `
 
-// TestStaticJWKS: the smallest config, with ports that the system picks and keys from a file, serves any client of the Istio API, such as grpc with roots.pem as its
-// TLS roots and localhost as the server's name.
+// TestStaticJWKS checks that a server with the minimal config and a JWKS file issues certificates to a plain gRPC
+// client of the Istio API that trusts roots.pem.
 func TestStaticJWKS(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -35,7 +35,7 @@ func TestStaticJWKS(t *testing.T) {
 	s := &Server{Dir: dir, Config: filepath.Join(dir, "server.yaml"), Roots: filepath.Join(dir, "roots.pem")}
 	s.yaml.AuditLog = "audit.jsonl"
 
-	// Nothing makes a root but the command that is for it (invariant 11).
+	// Only `authority init` creates a root.
 	if _, stderr, err := Run(t, "", "server", "-c", s.Config); err == nil || !strings.Contains(stderr, "chancery authority init -c") {
 		t.Errorf("a server without state should name the command to run: %v, %s", err, stderr)
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestStoryTokenToEnvoyMTLS is the product's whole way: bound tokens of two pods go in at one end, two Envoys talk mTLS at the
-// other, and no request is lost while certificates rotate and while agent and server are killed (decision D8).
+// TestStoryTokenToEnvoyMTLS tests the whole path from two pods' bound tokens to mTLS between their Envoys. It checks
+// that no request is lost while certificates rotate and while the agents and the server are killed.
 func TestStoryTokenToEnvoyMTLS(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
@@ -31,7 +31,7 @@ func TestStoryTokenToEnvoyMTLS(t *testing.T) {
 	outbound.WaitReady(t)
 	load := StartLoad(t, LoadConfig{Addr: outbound.Listen, Rate: 100})
 
-	waitRotations(t, load, 5, 5) // the first ones and four rotations
+	waitRotations(t, load, 5, 5) // the initial certificates plus four rotations
 	noneLost(t, load, "over the rotations")
 
 	refusedByPeer(t, "client", StartClientEnvoy(t, EnvoyConfig{
@@ -60,7 +60,7 @@ func TestStoryTokenToEnvoyMTLS(t *testing.T) {
 	issuedTo(t, server, api.SPIFFEID(trustDomain), report.ServerSerials)
 }
 
-// waitRotations waits until that many serials have been seen on each side that were not seen before.
+// waitRotations waits until the given numbers of new client and server serials have been seen.
 func waitRotations(t *testing.T, load *Load, client, server int) {
 	t.Helper()
 	before := load.Report()
@@ -82,8 +82,8 @@ func noneLost(t *testing.T, load *Load, when string) {
 	}
 }
 
-// refusedByPeer sends requests through an Envoy that must not succeed because one side (the Envoy's own cluster, or the counting
-// server) finds another SPIFFE ID than it wants.
+// refusedByPeer checks that requests through e fail because one side rejects the other's SPIFFE ID. The rejection must
+// show in the stats of counting, or of e if counting is nil.
 func refusedByPeer(t *testing.T, side string, e *Envoy, stat string, counting *Envoy) {
 	t.Helper()
 	if counting == nil {
@@ -112,8 +112,8 @@ func issuedTo(t *testing.T, s *Server, id string, seen map[string]int) {
 	}
 }
 
-// TestStoryIstioAgent: a real Istio agent gets its certificate from the server and keeps it fresh, and the Envoy that it runs
-// talks mTLS to one whose certificate comes from our agent.
+// TestStoryIstioAgent checks that a real Istio agent obtains and renews its certificate from the server, and that its
+// Envoy establishes mTLS with an Envoy served by Chancery's agent.
 func TestStoryIstioAgent(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")

@@ -134,7 +134,8 @@ func TestImportRules(t *testing.T) {
 	}
 }
 
-// TestDesignNamesTheTree: DESIGN.md has a row for each directory of internal, and internal/server has no components.
+// TestDesignNamesTheTree checks that DESIGN.md has a row for each directory in internal, and that internal/server has
+// no subpackages.
 func TestDesignNamesTheTree(t *testing.T) {
 	design, err := os.ReadFile("../../DESIGN.md")
 	if err != nil {
@@ -270,7 +271,7 @@ func receiver(fn *ast.FuncDecl) string {
 	return ""
 }
 
-// TestPagesNameRealTests: each test that test/README.md names as `directory: TestName` exists.
+// TestPagesNameRealTests checks that each test that test/README.md names as `directory: TestName` exists.
 func TestPagesNameRealTests(t *testing.T) { namesRealTests(t, "test/README.md", 300) }
 
 // namesRealTests checks the tests that a page names. The page's name is relative to the repository's root.
@@ -288,7 +289,7 @@ func namesRealTests(t *testing.T, name string, least int) {
 		t.Errorf("%s names %d tests as `directory: TestName`, and %d in all; the others are not checked",
 			name, len(named), n)
 	}
-	functions := map[string]string{} // of the tests in a folder
+	functions := map[string]string{} // source of the test files, by directory
 	for _, n := range named {
 		dir := n[1]
 		test := n[2]
@@ -311,7 +312,7 @@ func namesRealTests(t *testing.T, name string, least int) {
 	}
 }
 
-// TestFaultsAreForTests: no program comes between its own writes.
+// TestFaultsAreForTests checks that production code does not use the fault injection hooks of ca/durable.
 func TestFaultsAreForTests(t *testing.T) {
 	for _, p := range packages(t) {
 		if p.dir() == "ca/durable" || p.dir() == "ca/durable/durabletest" {

@@ -14,7 +14,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestRelationshipIsWhole: each of domain, URL and profile is required, and each error begins with the field.
+// TestRelationshipIsWhole checks that NewClient validates a relationship's trust domain, URL, profile and endpoint ID,
+// and that errors do not reveal a password in the URL.
 func TestRelationshipIsWhole(t *testing.T) {
 	id := must(trust.ParseID("spiffe://b.example/server"))
 	for _, c := range []struct {
@@ -45,7 +46,8 @@ func TestRelationshipIsWhole(t *testing.T) {
 	}
 }
 
-// TestWeb: an endpoint is verified by the host name of its URL (RFC 6125), against the roots that are named.
+// TestWeb checks that an https_web endpoint is verified against the configured roots and the host name in its URL (RFC
+// 6125).
 func TestWeb(t *testing.T) {
 	good := newCA("good")
 	other := newCA("other")
@@ -57,7 +59,7 @@ func TestWeb(t *testing.T) {
 	}
 	for name, c := range map[string]*Client{
 		"signed by unknown authority": web(t, address, other.pool),
-		"unknown authority":           web(t, address, nil), // the system's
+		"unknown authority":           web(t, address, nil), // system roots
 		"doesn't contain any IP SANs": web(t, serve(t, good.leaf("b.example"), write(data)), good.pool),
 		"no such file":                web(t, address, func() (*x509.CertPool, error) { return nil, errors.New("no such file") }),
 	} {
@@ -67,7 +69,8 @@ func TestWeb(t *testing.T) {
 	}
 }
 
-// TestSPIFFE: an endpoint proves the very ID that is configured, by the bundle of that ID's trust domain and no other.
+// TestSPIFFE checks that an https_spiffe endpoint must present exactly the configured ID, verified only against the
+// bundle of that ID's trust domain.
 func TestSPIFFE(t *testing.T) {
 	b := newCA("b")
 	c := newCA("c")
@@ -100,7 +103,8 @@ func TestSPIFFE(t *testing.T) {
 	}
 }
 
-// TestRedirects: to what is an endpoint's URL and proves itself in the same way, as the same; a few, and for that time only.
+// TestRedirects checks that a redirect is followed only to a valid endpoint URL that passes the same authentication, at
+// most five times, and is not cached.
 func TestRedirects(t *testing.T) {
 	good := newCA("good")
 	other := newCA("other")
@@ -131,7 +135,7 @@ func TestRedirects(t *testing.T) {
 				}
 				http.Redirect(w, r, to, code)
 			})), good.pool)
-			for range 2 { // nothing is remembered, of a permanent one neither
+			for range 2 { // even permanent redirects are not cached
 				_, err := c.Fetch(t.Context())
 				if (err == nil) != (x.want == "") || (err != nil && (!strings.Contains(err.Error(), x.want) || strings.Contains(err.Error(), "secret"))) {
 					t.Errorf("%s, %d: %v, want %q", x.name, code, err, x.want)
@@ -160,7 +164,7 @@ func TestRedirects(t *testing.T) {
 	}
 }
 
-// TestAnswers: what is no bundle is refused, with a reason.
+// TestAnswers checks that a response that is not a valid bundle is rejected with the reason.
 func TestAnswers(t *testing.T) {
 	good := newCA("good")
 	for _, x := range []struct {
@@ -197,7 +201,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// TestNotModified: a bundle that has not changed is not sent again; one that has is.
+// TestNotModified checks that the client uses ETags to download a bundle only if it has changed.
 func TestNotModified(t *testing.T) {
 	good := newCA("good")
 	var tag, body atomic.Value
@@ -226,7 +230,8 @@ func TestNotModified(t *testing.T) {
 	}
 }
 
-// A tag is remembered of a bundle that could be read only: what is broken is asked for again as a whole.
+// TestNoTagOfWhatIsBroken checks that the ETag of a malformed bundle is not cached, so that the next fetch downloads it
+// again.
 func TestNoTagOfWhatIsBroken(t *testing.T) {
 	good := newCA("good")
 	broken := true
@@ -249,7 +254,7 @@ func TestNoTagOfWhatIsBroken(t *testing.T) {
 	}
 }
 
-// TestSlow: however an endpoint takes its time, a fetch ends in time.
+// TestSlow checks that a fetch times out if the endpoint hangs, trickles its response, or redirects slowly.
 func TestSlow(t *testing.T) {
 	good := newCA("good")
 	slow := map[string]http.HandlerFunc{
@@ -284,7 +289,8 @@ func TestSlow(t *testing.T) {
 	}
 }
 
-// FuzzAnswer: whatever an endpoint answers is no reason to panic, and a bundle that is taken is one of its domain.
+// FuzzAnswer checks that no response causes a panic, and that an accepted bundle belongs to the configured trust
+// domain.
 func FuzzAnswer(f *testing.F) {
 	f.Add(200, "application/json", "", bundle(7))
 	f.Add(302, "", "/x", []byte(nil))

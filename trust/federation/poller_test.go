@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// world is a poller with an endpoint for each of some trust domains, in fake time.
+// world is a poller and one bundle endpoint per trust domain, on a fake clock.
 type world struct {
 	t       *testing.T
 	poller  *Poller
@@ -27,12 +27,12 @@ type world struct {
 	mu     sync.Mutex
 	polls  bool
 	stored map[trust.Domain]*spiffebundle.Bundle
-	asked  map[trust.Domain][]time.Duration // when each endpoint was asked, since the beginning
+	asked  map[trust.Domain][]time.Duration // request times of each endpoint, relative to begun
 	answer map[trust.Domain]http.HandlerFunc
-	take   func(trust.Domain, bool) error // may refuse
+	take   func(trust.Domain, bool) error // if set, can make storing a bundle fail
 }
 
-// newWorld makes endpoints that serve what serveBundle said, and a poller that is not running yet.
+// newWorld creates an endpoint for each trust domain, and a poller that is not running yet.
 func newWorld(t *testing.T, names ...string) *world {
 	w := &world{t: t, begun: time.Now(), polls: true, stored: map[trust.Domain]*spiffebundle.Bundle{}, asked: map[trust.Domain][]time.Duration{}, answer: map[trust.Domain]http.HandlerFunc{}}
 	var clients []*Client
@@ -80,7 +80,7 @@ func newWorld(t *testing.T, names ...string) *world {
 	return w
 }
 
-// serve has an endpoint serve a bundle with a number and a hint from now on.
+// serve makes an endpoint serve a bundle with the given sequence number and refresh hint.
 func (w *world) serve(td trust.Domain, n uint64, hint time.Duration) {
 	b := &spiffebundle.Bundle{Domain: td, Sequence: n, HasSequence: true, RefreshHint: hint}
 	w.set(td, write(must(b.Marshal())))
@@ -92,7 +92,7 @@ func (w *world) set(td trust.Domain, h http.HandlerFunc) {
 	w.answer[td] = h
 }
 
-// run runs the poller for a while of fake time, with things that happen meanwhile.
+// run runs the poller until script returns.
 func (w *world) run(script func()) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error)
@@ -104,14 +104,14 @@ func (w *world) run(script func()) {
 	}
 }
 
-// times returns when an endpoint was asked.
+// times returns the times of an endpoint's requests.
 func (w *world) times(td trust.Domain) []time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return append([]time.Duration{}, w.asked[td]...)
 }
 
-// sequence returns the number of the bundle that is stored; 0 for none.
+// sequence returns the sequence number of the stored bundle, or 0 if there is none.
 func (w *world) sequence(td trust.Domain) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -127,7 +127,7 @@ func (w *world) count() int {
 	return len(w.stored)
 }
 
-// between checks that an endpoint was asked again after so long at the least and the most, each time.
+// between checks that the intervals between an endpoint's requests, starting at index from, are between least and most.
 func (w *world) between(td trust.Domain, from int, least, most time.Duration) {
 	w.t.Helper()
 	at := w.times(td)
@@ -153,7 +153,8 @@ func (w *world) status(td trust.Domain) Status {
 	return Status{}
 }
 
-// TestPollsAtTheRefreshHint: at once where there is nothing yet, then at the hint, with jitter and within bounds, and at 5 minutes without one.
+// TestPollsAtTheRefreshHint checks that the first fetch is immediate and that later ones follow the refresh hint,
+// clamped and with jitter. Without a hint, the interval is five minutes.
 func TestPollsAtTheRefreshHint(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	for _, c := range []struct{ hint, least, most time.Duration }{
@@ -183,7 +184,8 @@ func TestPollsAtTheRefreshHint(t *testing.T) {
 	}
 }
 
-// TestFailureOfOne: the others go on; who fails is asked at its next time, not sooner; its last bundle stays, and its status says all of it.
+// TestFailureOfOne checks that a failing endpoint does not affect the others. It is retried at the normal interval, its
+// last bundle is kept, and its status reports the failures.
 func TestFailureOfOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "b.example", "c.example", "d.example")
@@ -222,7 +224,8 @@ func TestFailureOfOne(t *testing.T) {
 	})
 }
 
-// Where there never was a bundle, the first one is not waited for as long as without a hint.
+// TestNothingYet checks that an endpoint that has never returned a bundle is retried every minute, not at the default
+// interval.
 func TestNothingYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "b.example")
@@ -232,7 +235,7 @@ func TestNothingYet(t *testing.T) {
 	})
 }
 
-// What cannot be stored counts as a failure, and is tried again.
+// TestBundleThatIsNotTaken checks that a failure to store a bundle is reported and retried.
 func TestBundleThatIsNotTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "b.example")
@@ -244,7 +247,8 @@ func TestBundleThatIsNotTaken(t *testing.T) {
 	})
 }
 
-// TestOnlyWhoDrivesPolls: another one does nothing until it is to, and then soon; nor is it asked in a hurry who stores though it drives no more.
+// TestOnlyWhoDrivesPolls checks that only the leader polls, that a new leader starts promptly, and that ErrElsewhere
+// from the store neither counts as a failure nor speeds up polling.
 func TestOnlyWhoDrivesPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "b.example")
@@ -264,7 +268,7 @@ func TestOnlyWhoDrivesPolls(t *testing.T) {
 			set(false)
 			time.Sleep(time.Hour)
 			set(true)
-			time.Sleep(16 * time.Second) // there is a bundle to go on with
+			time.Sleep(16 * time.Second) // the first poll may wait longer, since a bundle is already stored
 			if at := w.times(td); len(at) != 2 {
 				t.Errorf("asked at %v once it drives again", at)
 			}
@@ -286,8 +290,8 @@ func TestOnlyWhoDrivesPolls(t *testing.T) {
 	})
 }
 
-// TestUnknownAuthority: a peer's certificate that nothing vouches for brings the next fetch forward, on any server; but no more than once a
-// minute, and more and more seldom while that brings nothing new.
+// TestUnknownAuthority checks that a peer certificate from an unknown authority triggers an early fetch on any replica,
+// at most once a minute, with backoff while the bundle is unchanged.
 func TestUnknownAuthority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "b.example")
@@ -340,7 +344,8 @@ func TestUnknownAuthority(t *testing.T) {
 	})
 }
 
-// TestRefresh: an admin's word fetches at once, on any server, one domain or all; what fails is in the error and the status.
+// TestRefresh checks that Refresh fetches one or all trust domains immediately on any replica, and reports failures in
+// its error and in the status.
 func TestRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		names := []string{}
@@ -377,7 +382,7 @@ func TestRefresh(t *testing.T) {
 	})
 }
 
-// TestManyAtATime: a hundred relationships that hang hold up no more than those that are fetched at a time.
+// TestManyAtATime checks that the healthy endpoints are still fetched when 50 others hang.
 func TestManyAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		names := []string{}

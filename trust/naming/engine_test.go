@@ -30,7 +30,7 @@ func id(t testing.TB, s string) trust.ID {
 	return id
 }
 
-// open makes an engine of one cluster, east, of trust domain td, which has been read and is empty.
+// open returns an engine with one empty, synced cluster, east, in trust domain td.
 func open(t testing.TB, change func(*Config)) (*Engine, *Cluster) {
 	t.Helper()
 	c := Config{RootNamespace: "istio-system", ClusterDomain: "cluster.local", Clusters: []ClusterConfig{{"east", domain(t, "td")}}}
@@ -58,7 +58,7 @@ func labels(pairs ...string) Labels {
 	return LabelsOf(m)
 }
 
-// allowed returns a service's list in short: "unknown", or the IDs without spiffe://, joined by spaces.
+// allowed returns a service's allowed IDs without spiffe://, joined by spaces, or "unread" or "unknown".
 func allowed(e *Engine, service string) string {
 	ids, standing := e.Naming().Lookup(service)
 	switch standing {
@@ -140,7 +140,8 @@ func TestWhoMayServe(t *testing.T) {
 			for service, ids := range c.want {
 				want(t, e, service, ids)
 			}
-			// As one list of each kind, after another cluster's pause, it is the same; and nothing is left of it in the end.
+			// Loading the objects with Replace, as after a relist, gives the same result. Removing them leaves no
+			// state.
 			listed, two := open(t, nil)
 			for _, k := range Kinds {
 				var all []Object
@@ -165,7 +166,8 @@ func TestWhoMayServe(t *testing.T) {
 	}
 }
 
-// Objects in other namespaces cannot name a service's identities.
+// TestD25OnlyOwnAndRootNamespace checks that objects outside a service's namespace and the root namespace cannot assign
+// identities to it.
 func TestD25OnlyOwnAndRootNamespace(t *testing.T) {
 	e, east := open(t, nil)
 	east.Put(&Service{Namespace: "infra", Name: "datastore", Selector: labels("app=datastore")})
@@ -188,7 +190,8 @@ func TestD25OnlyOwnAndRootNamespace(t *testing.T) {
 	want(t, e, "infra/datastore", legitimate+" td/vm")
 }
 
-// TestD25JoinsWithThePod: no endpoint is there yet, and the account may already serve.
+// TestD25JoinsWithThePod checks that a pod's identity is allowed as soon as the pod exists, before it has an endpoint,
+// and that Changed is called only if the allowed identities change.
 func TestD25JoinsWithThePod(t *testing.T) {
 	var told []string
 	times := 0
@@ -218,7 +221,8 @@ func TestD25JoinsWithThePod(t *testing.T) {
 	}
 }
 
-// TestD25GraceIsBounded: who is no longer named stays two minutes, and no longer.
+// TestD25GraceIsBounded checks that an identity stays allowed for exactly the grace period after the last object stops
+// naming it.
 func TestD25GraceIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, east := open(t, nil)
@@ -241,7 +245,7 @@ func TestD25GraceIsBounded(t *testing.T) {
 		synctest.Wait()
 		want(t, e, "shop/web", "td/ns/shop/sa/new")
 
-		// Who comes back stays, and its next grace is a whole one.
+		// An identity that returns stays allowed, and gets a full grace period the next time it is removed.
 		east.Put(&Pod{Namespace: "shop", Name: "b", Account: "old", Labels: labels("app=web")})
 		east.Drop(Key{KindPod, "shop", "b"})
 		time.Sleep(Grace / 2)
@@ -268,7 +272,7 @@ func TestD25GraceIsBounded(t *testing.T) {
 	})
 }
 
-// TestD25GraceIsVoidOnRevocation, also if it comes while the grace runs.
+// TestD25GraceIsVoidOnRevocation checks that a revoked identity gets no grace period, even if it is revoked during one.
 func TestD25GraceIsVoidOnRevocation(t *testing.T) {
 	revoked := map[trust.ID]bool{id(t, "spiffe://td/ns/shop/sa/old"): true}
 	e, east := open(t, func(c *Config) { c.Revoked = func(id trust.ID) bool { return revoked[id] } })
@@ -280,12 +284,13 @@ func TestD25GraceIsVoidOnRevocation(t *testing.T) {
 	revoked[id(t, "spiffe://td/ns/shop/sa/older")] = true
 	e.Refresh()
 	want(t, e, "shop/web", "td/ns/shop/sa/new")
-	revoked[id(t, "spiffe://td/ns/shop/sa/new")] = true // its pods are there: certificates are what was revoked
+	revoked[id(t, "spiffe://td/ns/shop/sa/new")] = true // still allowed while its pods exist: revocation applies to certificates
 	e.Refresh()
 	want(t, e, "shop/web", "td/ns/shop/sa/new")
 }
 
-// TestNothingIsSaidBeforeAllIsRead: an empty list would be one too soon.
+// TestNothingIsSaidBeforeAllIsRead checks that lookups report "unread", not an incomplete list, until every kind in
+// every cluster has synced.
 func TestNothingIsSaidBeforeAllIsRead(t *testing.T) {
 	e, err := New(Config{Clusters: []ClusterConfig{{"east", domain(t, "td")}, {"west", domain(t, "west")}}, Rules: []RuleConfig{{"shop/web", []trust.ID{id(t, "spiffe://td/x")}}}})
 	if err != nil {
@@ -304,7 +309,7 @@ func TestNothingIsSaidBeforeAllIsRead(t *testing.T) {
 				t.Error("something is said too soon")
 			}
 			switch k {
-			case KindPod: // what came and went before counts for nothing
+			case KindPod: // a pod removed before the initial sync gets no grace period
 				c.Replace(k, []Object{&Pod{Namespace: "shop", Name: "a", Account: "front", Labels: labels("app=web")}})
 			case KindService:
 				c.Replace(k, []Object{&Service{Namespace: "shop", Name: "web", Selector: labels("app=web")}})
@@ -313,11 +318,12 @@ func TestNothingIsSaidBeforeAllIsRead(t *testing.T) {
 			}
 		}
 	}
-	want(t, e, "shop/web", "td/ns/shop/sa/front td/x west/ns/shop/sa/front") // the union of all, each of its own trust domain
+	want(t, e, "shop/web", "td/ns/shop/sa/front td/x west/ns/shop/sa/front") // the union of all clusters, each in its own trust domain
 	want(t, e, "shop/db", "unknown")
 }
 
-// TestAliases: an identity counts in each domain that counts as its own, from the moment that this is so.
+// TestAliases checks that an identity is allowed in every alias of its trust domain, and that Refresh picks up new
+// aliases.
 func TestAliases(t *testing.T) {
 	others := []string{"td"}
 	e, east := open(t, func(c *Config) {
@@ -345,7 +351,7 @@ func TestAliases(t *testing.T) {
 	}
 }
 
-// TestWhy gives each reason, bounded.
+// TestWhy checks that Why gives a bounded list of reasons for each identity, and reports invalid objects.
 func TestWhy(t *testing.T) {
 	e, east := open(t, func(c *Config) { c.Rules = []RuleConfig{{"shop/web", []trust.ID{id(t, "spiffe://td/x")}}} })
 	east.Put(&Service{Namespace: "shop", Name: "web", Selector: labels("app=web"), Accounts: "one,,", IDs: "x"})
@@ -355,7 +361,7 @@ func TestWhy(t *testing.T) {
 	east.Put(&Slice{Namespace: "shop", Name: "web-1", Service: "web", Pods: []PodRef{{Name: "a"}, {Name: "nobody"}}})
 	east.Put(&Workload{Namespace: "shop", Name: "vm", Account: "not/right", Labels: labels("app=web")})
 	east.Put(&Workload{Namespace: "shop", Name: "vm2", Account: "vm", Labels: labels("app=web")})
-	east.Put(&Workload{Namespace: "shop", Name: "vm2", Problem: "spec.serviceAccount should be a string"}) // its last good version counts
+	east.Put(&Workload{Namespace: "shop", Name: "vm2", Problem: "spec.serviceAccount should be a string"}) // its last valid version stays in effect
 	w := e.Why("shop/web")
 	var got []string
 	for _, r := range w.Identities {
@@ -383,7 +389,8 @@ func TestWhy(t *testing.T) {
 	}
 }
 
-// TestBrokenEntriesKeepTheLastGood: a ServiceEntry that cannot be read any more says what it said before, until it is right again.
+// TestBrokenEntriesKeepTheLastGood checks that a ServiceEntry that becomes invalid keeps its last valid version in
+// effect, and is reported until it is fixed.
 func TestBrokenEntriesKeepTheLastGood(t *testing.T) {
 	e, east := open(t, nil)
 	good := &Entry{Namespace: "shop", Name: "api", Hosts: []string{"api.example.com"}, IDs: []string{"spiffe://td/x"}}
@@ -434,7 +441,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestBadConfigs: an engine is not made of them.
+// TestBadConfigs checks that New rejects invalid configs, and accepts one without clusters.
 func TestBadConfigs(t *testing.T) {
 	for say, c := range map[string]Config{
 		"cluster east has no trust domain": {Clusters: []ClusterConfig{{Name: "east"}}},
@@ -449,13 +456,14 @@ func TestBadConfigs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want(t, e, "shop/web", "td/x") // without clusters all is known at once
+	want(t, e, "shop/web", "td/x") // without clusters, the engine is synced at once
 	if e.Cluster("east") != nil {
 		t.Error("there is a cluster that is not configured")
 	}
 }
 
-// TestSaying: who names a trust domain in so many words is found, for its migration; accounts follow the cluster's by themselves.
+// TestSaying checks that Saying finds the objects and rules that name a trust domain explicitly, which a migration must
+// update. Service accounts are not listed, because they follow the cluster's trust domain.
 func TestSaying(t *testing.T) {
 	e, east := open(t, func(c *Config) {
 		c.Rules = []RuleConfig{{"shop/web", []trust.ID{id(t, "spiffe://td/x"), id(t, "spiffe://td/y")}}, {"shop/db", []trust.ID{id(t, "spiffe://new/x")}}}

@@ -12,10 +12,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// world is what an API server would have, and the naive way to say who may serve what: from scratch, with nothing but loops.
+// world holds each cluster's objects. It is the reference model for the engine.
 type world map[string]map[Key]Object
 
-// naive returns the lists of all services.
+// naive computes the allowed identities of all services from scratch.
 func (w world) naive(t testing.TB, domains map[string]trust.Domain) map[string][]trust.ID {
 	lists := map[string]map[trust.ID]bool{}
 	know := func(service string) map[trust.ID]bool {
@@ -110,7 +110,7 @@ func (w world) naive(t testing.TB, domains map[string]trust.Domain) map[string][
 	return out
 }
 
-// draw makes objects of small numbers, so that names meet.
+// draw generates random objects from a small set of names, so that they often collide.
 type draw struct{ next func(n int) int }
 
 func (d draw) of(all ...string) string { return all[d.next(len(all))] }
@@ -155,7 +155,7 @@ func (d draw) object() Object {
 	return &Workload{Namespace: ns, Name: d.of("a", "b"), Account: d.of("", "x", "v"), Labels: d.labels()}
 }
 
-// play makes steps of a random history and compares after each.
+// play applies random operations to the engine and the model, and compares them after each.
 func play(t testing.TB, steps int, next func(n int) int) {
 	domains := map[string]trust.Domain{"east": domain(t, "td"), "west": domain(t, "west")}
 	var told []string
@@ -175,7 +175,7 @@ func play(t testing.TB, steps int, next func(n int) int) {
 		c := e.Cluster(name)
 		objects := w[name]
 		switch op := d.next(12); {
-		case step < 2*len(Kinds) || op == 0: // all of a kind; at first once of each
+		case step < 2*len(Kinds) || op == 0: // relist a kind; the first steps list each kind once
 			kind := Kinds[d.next(len(Kinds))]
 			if step < 2*len(Kinds) {
 				kind = Kinds[step/2]
@@ -219,7 +219,7 @@ func play(t testing.TB, steps int, next func(n int) int) {
 				t.Fatalf("step %d: nobody was told of %s", step, service)
 			}
 		}
-		if was = now; next(4) == 0 { // the grace of all ends
+		if was = now; next(4) == 0 { // expire all grace periods
 			e.expire(time.Now().Add(Grace))
 			was = compare(t, e, lists, step)
 			for service, ids := range was {
@@ -231,7 +231,7 @@ func play(t testing.TB, steps int, next func(n int) int) {
 	}
 }
 
-// compare checks the index against lists made from scratch: what is beyond them is in its grace.
+// compare checks that the index has all identities in lists, and that any others are in their grace period.
 func compare(t testing.TB, e *Engine, lists map[string][]trust.ID, step int) map[string][]trust.ID {
 	now := map[string][]trust.ID{}
 	for _, service := range e.Naming().Services() {
@@ -273,7 +273,8 @@ func compare(t testing.TB, e *Engine, lists map[string][]trust.ID, step int) map
 	return now
 }
 
-// TestIncrementalEqualsFull: whatever happens, in whatever order, the index is as if it were made from scratch.
+// TestIncrementalEqualsFull checks that after any sequence of changes, the incrementally updated index equals one
+// computed from scratch.
 func TestIncrementalEqualsFull(t *testing.T) {
 	histories := 400
 	if testing.Short() {
@@ -288,7 +289,7 @@ func TestIncrementalEqualsFull(t *testing.T) {
 	}
 }
 
-// FuzzHistories is the same, of histories that look for new ways.
+// FuzzHistories is TestIncrementalEqualsFull with sequences chosen by the fuzzer.
 func FuzzHistories(f *testing.F) {
 	f.Add([]byte("pods come and go, services stay"))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -302,7 +303,8 @@ func FuzzHistories(f *testing.F) {
 	})
 }
 
-// FuzzAnnotations: whatever an annotation or a ServiceEntry says, it names whole IDs, none of Chancery's own, and in bounds.
+// FuzzAnnotations checks that any annotation or ServiceEntry yields a bounded number of valid IDs, none of them
+// reserved for Chancery.
 func FuzzAnnotations(f *testing.F) {
 	f.Add("one, two,,", "spiffe://td/x,spiffe://td/chancery/server", "api.example.com", "web.shop.svc")
 	f.Add(strings.Repeat(",", 300), "spiffe://td/%2f", "*.", ".svc.cluster.local")

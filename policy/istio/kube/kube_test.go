@@ -47,7 +47,7 @@ var (
 	}
 )
 
-// bench is an API server, a reader of it, and what the reader tells.
+// bench holds an API server, a Reader that watches it, and the results of the Reader's callbacks.
 type bench struct {
 	t       *testing.T
 	server  *apiserver.Server
@@ -59,7 +59,7 @@ type bench struct {
 	mu    sync.Mutex // guards the rest
 	told  map[policy.Ref]Read
 	puts  int
-	whole map[string]int // Replace by kind
+	whole map[string]int // number of Replace calls by kind
 	upTo  map[string]uint64
 }
 
@@ -169,7 +169,7 @@ func (b *bench) get(kind, name string) (Read, bool) {
 
 func (b *bench) wait(what string, is func() bool) {
 	b.t.Helper()
-	deadline := time.Now().Add(8 * time.Minute) // bookmarks take two or three
+	deadline := time.Now().Add(8 * time.Minute) // bookmarks take two or three minutes
 	for !is() {
 		if time.Now().After(deadline) {
 			b.t.Fatalf("not so in eight minutes: %s", what)
@@ -187,13 +187,13 @@ func (b *bench) must(err error) {
 
 var definitions = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}
 
-// define installs Istio's definitions, and a namespace.
+// define installs Istio's CRDs and creates a namespace.
 func (b *bench) define() {
 	b.t.Helper()
 	if n := b.install(func(*unstructured.Unstructured) bool { return true }); n != len(resources) {
 		b.t.Fatalf("%d definitions", n)
 	}
-	for _, resource := range resources { // established is a little before served
+	for _, resource := range resources { // a CRD is Established shortly before it is served
 		b.wait(resource+" are served", func() bool {
 			_, err := b.dynamic.Resource(versions[0].WithResource(resource)).List(b.t.Context(), metav1.ListOptions{})
 			return err == nil
@@ -204,7 +204,7 @@ func (b *bench) define() {
 	b.must(err)
 }
 
-// install installs the wanted ones of Istio's definitions, from the module that Istio publishes them in. wanted may change them.
+// install installs the CRDs from the istio.io/api module for which wanted returns true. wanted may modify them.
 func (b *bench) install(wanted func(*unstructured.Unstructured) bool) (installed int) {
 	b.t.Helper()
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "istio.io/api").Output()
@@ -263,7 +263,8 @@ func (b *bench) change(kind, name string, change func(o *unstructured.Unstructur
 	})
 }
 
-// TestFollow: a real API server's policies are read from the time its definitions are there, with each change, and kept while it is away.
+// TestFollow checks that the reader picks up policies from a real API server once their CRDs are installed, reports
+// every change, and keeps its cached policies while the API server is down.
 func TestFollow(t *testing.T) {
 	t.Parallel()
 	b := open(t, apiserver.Start(t, ""))
@@ -296,7 +297,7 @@ func TestFollow(t *testing.T) {
 		r, _ := b.get(istio.KindAuthorization, "a")
 		return r.Authorization != nil && r.Authorization.DryRun && !strings.Contains(string(r.JSON), lastApplied)
 	})
-	// The definition takes it, and we do not: it is told with its error.
+	// The CRD schema accepts this spec but the parser does not, so the policy is reported with its error.
 	b.change(istio.KindAuthorization, "a", func(o *unstructured.Unstructured) {
 		o.Object["spec"] = map[string]any{"rules": []any{map[string]any{"when": []any{map[string]any{"key": "nothing", "values": []any{"a"}}}}}}
 	})
@@ -329,7 +330,7 @@ func TestFollow(t *testing.T) {
 	b.oldVersion()
 }
 
-// oldVersion: policies of a cluster that serves v1beta1 alone are not taken for none.
+// oldVersion checks that policies are read, and their status is written, in a cluster that serves only v1beta1.
 func (b *bench) oldVersion() {
 	b.t.Helper()
 	b.wait("the definition is gone", func() bool {
@@ -366,7 +367,7 @@ func (b *bench) oldVersion() {
 	}
 }
 
-// TestOneServer is all that needs no API server of its own.
+// TestOneServer runs the tests that can share an API server.
 func TestOneServer(t *testing.T) {
 	s := apiserver.Start(t, "")
 	open(t, s).define()
@@ -376,7 +377,8 @@ func TestOneServer(t *testing.T) {
 	t.Run("Webhook", func(t *testing.T) { testWebhook(t, s) })
 }
 
-// testStatus: what became of a policy is in its status, beside what others have there, is written once, and tells nobody of a change.
+// testStatus checks that a policy's outcome is written to its status, that other controllers' entries are preserved,
+// and that the write is neither repeated nor reported as a policy change.
 func testStatus(t *testing.T, s *apiserver.Server) {
 	b := open(t, s)
 	b.create(istio.KindAuthorization, "a", "{action: DENY, rules: [{}]}")
@@ -417,10 +419,10 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 	puts := b.countPuts()
 	version := policyAgain(t, b, "a").GetResourceVersion()
 	b.wait("the reader has seen its own change", func() bool { return b.seen(ref) == version })
-	write() // nothing to do
-	write() // nor to compare
+	write() // the status is up to date
+	write() // no comparison is needed either
 	outcome.Attached = 3
-	write() // a number alone waits
+	write() // a change to a count alone is deferred
 	if now := policyAgain(t, b, "a").GetResourceVersion(); now != version || b.countPuts() != puts {
 		t.Errorf("it was written again without need (%s, %s), or told of (%d, %d)", version, now, puts, b.countPuts())
 	}
@@ -437,7 +439,7 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 	if len(got.Messages) != 3 || got.Messages[1].Level != "ERROR" || got.Messages[2].Level != "WARNING" {
 		t.Errorf("%+v", got.Messages)
 	}
-	// A version that came after the outcomes were asked for is not spoken of.
+	// No status is written if the object changed after the outcomes were requested.
 	err := b.reader.Write(t.Context(), func() []Outcome {
 		b.change(istio.KindAuthorization, "a", func(o *unstructured.Unstructured) { o.Object["spec"] = map[string]any{"action": "ALLOW"} })
 		return []Outcome{{Status: policy.Status{Ref: ref, Accepted: true}}}
@@ -472,7 +474,7 @@ func (b *bench) seen(ref policy.Ref) string {
 	return ""
 }
 
-// written is a status as the API server has it.
+// written is a status as stored by the API server.
 type written struct {
 	Object     map[string]any
 	Conditions []condition `json:"conditions"`
@@ -496,7 +498,7 @@ func (b *bench) expect(w written, kind, status, message string) {
 	}
 }
 
-// testSchemaAgrees: what Istio's definitions refuse, at a real API server, is refused by the reader as well.
+// testSchemaAgrees checks that the parser rejects specs that a real API server rejects under Istio's CRD schemas.
 func testSchemaAgrees(t *testing.T, s *apiserver.Server) {
 	b := open(t, s)
 	refused := 0
@@ -556,7 +558,8 @@ func testSchemaAgrees(t *testing.T, s *apiserver.Server) {
 	t.Logf("%d refused by both", refused)
 }
 
-// TestNoAPIServer: what answers that nothing is found, such as a load balancer in front of an API server, does not say that there are no policies.
+// TestNoAPIServer checks that a 404 or an empty response, such as from a load balancer in front of the API server, is
+// reported as a failure and not mistaken for a cluster without policies.
 func TestNoAPIServer(t *testing.T) {
 	for name, answer := range map[string]http.HandlerFunc{
 		"nothing is found": http.NotFound,
@@ -585,7 +588,7 @@ func TestNoAPIServer(t *testing.T) {
 	}
 }
 
-// testRights: what the account lacks is named.
+// testRights checks that failures name the permissions that the service account lacks.
 func testRights(t *testing.T, s *apiserver.Server) {
 	b := open(t, s)
 	cfg := rest.CopyConfig(b.rest)
@@ -600,7 +603,7 @@ func testRights(t *testing.T, s *apiserver.Server) {
 	}
 }
 
-// warnings collects what the API server warns its client of.
+// warnings collects the warnings that the API server sends to its client.
 type warnings struct {
 	mu  sync.Mutex // guards all
 	all []string
@@ -620,7 +623,8 @@ func (w *warnings) take() string {
 	return all
 }
 
-// testWebhook: an API server that asks stores no policy that the reader would refuse, says which field is wrong, and passes on warnings.
+// testWebhook checks that an API server that calls the webhook rejects invalid policies, names the invalid fields, and
+// passes on warnings.
 func testWebhook(t *testing.T, s *apiserver.Server) {
 	b := open(t, s)
 	var warned warnings

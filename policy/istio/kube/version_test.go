@@ -21,7 +21,7 @@ func (b *bench) read(kind string) uint64 {
 	return b.upTo[kind]
 }
 
-// latest is the resourceVersion of a list of all.
+// latest returns the resourceVersion of a fresh list of kind.
 func (b *bench) latest(kind string) uint64 {
 	b.t.Helper()
 	all, err := b.of(kind).List(b.t.Context(), metav1.ListOptions{})
@@ -31,8 +31,9 @@ func (b *bench) latest(kind string) uint64 {
 	return n
 }
 
-// TestHowFarWasRead: it is told up to which resourceVersion a real API server's policies were read: with each list and each change, deletions too, also of a
-// status, which is no news else; not of a kind without a definition; and, by bookmarks, of one of which nothing changes.
+// TestHowFarWasRead checks that the reader reports the last resourceVersion it observed for each kind. The version
+// advances with lists, creations, status updates, deletions and, for an idle kind, bookmarks. A kind without a CRD has
+// none.
 func TestHowFarWasRead(t *testing.T) {
 	t.Parallel()
 	b := open(t, apiserver.Start(t, ""))
@@ -69,7 +70,7 @@ func TestHowFarWasRead(t *testing.T) {
 		created = want
 		b.wait(c.name+" is read", func() bool { return b.read(istio.KindAuthorization) >= want })
 	}
-	if process.Full() { // bookmarks come each minute
+	if process.Full() { // bookmarks arrive once a minute
 		began := time.Now()
 		b.wait("what is idle moves on", func() bool { return b.read(istio.KindPeer) >= created })
 		t.Logf("of what is idle it is known after %s that it was read up to %d, from %d", time.Since(began).Round(time.Second), b.read(istio.KindPeer), idle)

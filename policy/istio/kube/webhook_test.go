@@ -30,7 +30,8 @@ func review(operation, group, object string) string {
 	  "kind": {"group": %q, "version": "v1", "kind": "PeerAuthentication"}, "object": %s}}`, operation, group, object)
 }
 
-// TestReviews: what is no question gets an error of HTTP; what is none of ours is allowed.
+// TestReviews checks that a malformed request gets an HTTP error, that creating or updating an invalid policy is
+// denied, and that other operations and API groups are allowed.
 func TestReviews(t *testing.T) {
 	const json, bad = "application/json", `{"kind": "PeerAuthentication", "metadata": {"name": "a"}}`
 	for _, c := range []struct {
@@ -76,7 +77,7 @@ func answerOf(t *testing.T, w *httptest.ResponseRecorder) (r admissionv1.Admissi
 	return r
 }
 
-// TestManyWarnings: what people are told stays in the bounds of an API server.
+// TestManyWarnings checks that the number and length of warnings stay within the API server's limits.
 func TestManyWarnings(t *testing.T) {
 	values := strings.TrimSuffix(strings.Repeat(`"`+strings.Repeat("ä", 200)+`*x",`, 50), ",")
 	w := ask(http.MethodPost, "application/json", fmt.Sprintf(`{"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": {"uid": "u", "operation": "CREATE",
@@ -93,7 +94,8 @@ func TestManyWarnings(t *testing.T) {
 	}
 }
 
-// TestConditions: each state of an object has its words, and times change with the state only.
+// TestConditions checks the status and reason of each condition for each outcome, and that lastTransitionTime changes
+// only when the status does.
 func TestConditions(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	wrong := []policy.Problem{{Field: "spec", Message: "is wrong"}}
@@ -138,7 +140,8 @@ func TestConditions(t *testing.T) {
 	}
 }
 
-// FuzzWebhook: no body makes the handler fail, and none that is not read as a valid policy is allowed by a review of ours.
+// FuzzWebhook checks that no request body crashes the handler, and that creating an Istio policy is allowed only if it
+// is valid.
 func FuzzWebhook(f *testing.F) {
 	f.Add([]byte(review("CREATE", istio.Group, `{"apiVersion": "security.istio.io/v1", "kind": "PeerAuthentication", "metadata": {"name": "a"}}`)))
 	f.Add([]byte(`{"apiVersion":"admission.k8s.io/v1","kind":"AdmissionReview","request":{"uid":"u","operation":"CREATE","kind":{"group":"security.istio.io"},"object":{"metadata":{"generateName":"x"}}}}`))
@@ -159,7 +162,8 @@ func FuzzWebhook(f *testing.F) {
 	})
 }
 
-// FuzzObject: no object of an API server makes the reader of them fail, nor its status the writer.
+// FuzzObject checks that no object crashes the parser or the status writer, and that applying the same outcome twice
+// changes nothing.
 func FuzzObject(f *testing.F) {
 	f.Add([]byte(`{"apiVersion":"security.istio.io/v1","kind":"PeerAuthentication","metadata":{"name":"a","managedFields":[{}]},"spec":{},"status":{"conditions":[{"type":"Accepted"}],"validationMessages":[1]}}`))
 	f.Fuzz(func(t *testing.T, data []byte) {

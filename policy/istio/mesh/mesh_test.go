@@ -9,7 +9,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// TestRead: everything that counts for policies, as istiod's file and its ConfigMap have it.
+// TestRead checks that all settings that affect policies are read, both from istiod's mesh config file and from its
+// ConfigMap.
 func TestRead(t *testing.T) {
 	const text = `
 rootNamespace: mesh
@@ -75,7 +76,8 @@ extensionProviders:
 	}
 }
 
-// TestReadRefuses: what would make a policy mean something else is an error of the file.
+// TestReadRefuses checks that the file is rejected if it is malformed or has an invalid setting that could change the
+// meaning of policies.
 func TestReadRefuses(t *testing.T) {
 	for text, want := range map[string]string{
 		"trustDomain: A.b":                                     "trustDomain: ",
@@ -99,7 +101,8 @@ func TestReadRefuses(t *testing.T) {
 	}
 }
 
-// TestProvidersThatCannotBeAsked: they are kept, as what asks them is to be denied, and say why.
+// TestProvidersThatCannotBeAsked checks that an invalid extension provider is kept and records why it is invalid, so
+// that requests that need it can be denied.
 func TestProvidersThatCannotBeAsked(t *testing.T) {
 	for text, want := range map[string]string{
 		"name: p, envoyExtAuthzGrpc: {}":                                                                             "service: ",
@@ -134,7 +137,8 @@ func TestProvidersThatCannotBeAsked(t *testing.T) {
 	}
 }
 
-// FuzzRead: no file makes the reader fail, and what it takes has a root namespace, a trust domain and a normalisation.
+// FuzzRead checks that no input crashes Read, and that an accepted config has a root namespace, a trust domain and a
+// path normalization mode.
 func FuzzRead(f *testing.F) {
 	f.Add([]byte("trustDomain: a\nextensionProviders: [{name: p, envoyExtAuthzHttp: {service: a.b, port: 1, timeout: 1s, pathPrefix: /a}}]"))
 	f.Add([]byte("kind: ConfigMap\ndata: {mesh: 'pathNormalization: {normalization: NONE}'}"))

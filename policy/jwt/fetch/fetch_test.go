@@ -25,7 +25,7 @@ import (
 	"github.com/chancery-project/chancery/test/patience"
 )
 
-// newKeys returns a key set with n keys, and how we write it.
+// newKeys returns a JWKS with n keys, both as served and in the fetcher's normalized form.
 func newKeys(t testing.TB, n int) (came, written string) {
 	t.Helper()
 	var keys []any
@@ -59,7 +59,7 @@ func objectOf(rules ...policy.JWTRule) *policy.RequestAuthentication {
 	return &policy.RequestAuthentication{Ref: policy.Ref{Kind: "RequestAuthentication", Namespace: "ns", Name: "a"}, Rules: rules}
 }
 
-// site is a real HTTPS server on loopback, which trusts no client and gives what handlers say.
+// site is an HTTPS server on loopback that serves the handlers registered on mux.
 type site struct {
 	*httptest.Server
 	mux *http.ServeMux
@@ -96,7 +96,7 @@ func run(t testing.TB, f *Fetcher) {
 	})
 }
 
-// settled waits until each source was tried.
+// settled waits until every source has been fetched or has failed.
 func settled(t testing.TB, f *Fetcher) map[string]Status {
 	t.Helper()
 	deadline := time.Now().Add(patience.Limit)
@@ -116,7 +116,8 @@ func settled(t testing.TB, f *Fetcher) map[string]Status {
 	return nil
 }
 
-// TestFetchesByHTTPS: by URI, by discovery, and what goes wrong with each, from a real server.
+// TestFetchesByHTTPS checks fetching from a real HTTPS server by jwksUri and by OIDC discovery, and the error for each
+// way that can fail.
 func TestFetchesByHTTPS(t *testing.T) {
 	s := newSite(t)
 	came, written := newKeys(t, 3)
@@ -143,7 +144,7 @@ func TestFetchesByHTTPS(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		rule policy.JWTRule
-		want string // of the error; empty: it works
+		want string // substring of the error; empty for success
 	}{
 		{"uri", uri("/keys"), ""},
 		{"redirect", uri("/moved"), ""},
@@ -202,7 +203,7 @@ func TestFetchesByHTTPS(t *testing.T) {
 	}
 }
 
-// TestVerifiesServers: one that nobody vouches for is not believed.
+// TestVerifiesServers checks that a server with an untrusted certificate is rejected.
 func TestVerifiesServers(t *testing.T) {
 	s := newSite(t)
 	came, _ := newKeys(t, 1)
@@ -217,7 +218,8 @@ func TestVerifiesServers(t *testing.T) {
 	}
 }
 
-// TestDoesNotCallTheMachine: an object may not have us call services that only this machine can reach; not by a name either.
+// TestDoesNotCallTheMachine checks that a policy cannot make the fetcher connect to a local address, whether by IP
+// address or by host name.
 func TestDoesNotCallTheMachine(t *testing.T) {
 	s := newSite(t)
 	called := atomic.Bool{}
@@ -273,11 +275,11 @@ func TestAddressesThatAreNotCalled(t *testing.T) {
 	}
 }
 
-// pipes is a server behind connections in memory, for time that is not real.
+// pipes is an HTTP server on in-memory connections, for use with synctest's fake clock.
 type pipes struct {
 	conns chan net.Conn
 	calls atomic.Int64
-	body  atomic.Pointer[string] // empty: an error
+	body  atomic.Pointer[string] // if empty, the server responds with an error
 }
 
 func (p *pipes) Accept() (net.Conn, error) {
@@ -324,8 +326,8 @@ func newPipes(t *testing.T, c Config) (*pipes, *Fetcher) {
 	return p, f
 }
 
-// TestRefreshes: within a minute; before the first success at 1, 2, 4, ... 60 minutes; what was last good stays meanwhile; and a hanging server is waited for as long as
-// the rule says.
+// TestRefreshes checks the refresh schedule: exponential backoff from one minute until the first success, then a fetch
+// within every minute. It also checks that the last good keys survive failures and that the rule's timeout applies.
 func TestRefreshes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg := prometheus.NewRegistry()
@@ -404,7 +406,8 @@ func TestRefreshes(t *testing.T) {
 	})
 }
 
-// TestForgets: what no object wants is not fetched any more, kept for an hour, and then forgotten.
+// TestForgets checks that a source that no policy uses is no longer fetched, and that its keys are dropped after an
+// hour.
 func TestForgets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, f := newPipes(t, Config{})
@@ -438,7 +441,7 @@ func TestForgets(t *testing.T) {
 	})
 }
 
-// TestRestores: what was last good survives a restart, until newer keys come; of a state with an error nothing is taken.
+// TestRestores checks that the last good keys survive a restart, and that nothing is restored from invalid state.
 func TestRestores(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, f := newPipes(t, Config{})
@@ -483,7 +486,8 @@ func TestRestores(t *testing.T) {
 	})
 }
 
-// TestBounds: so many sources, and so many bytes; what nobody wants makes room.
+// TestBounds checks the limits on the number of sources and on total size, and that unused sources are evicted to make
+// room.
 func TestBounds(t *testing.T) {
 	f := New(Config{})
 	var rules []policy.JWTRule
@@ -523,7 +527,7 @@ func TestBounds(t *testing.T) {
 	})
 }
 
-// TestManyAtATime: more sources than are fetched at a time all come, and one that hangs does not hold up the others.
+// TestManyAtATime checks that all sources are fetched when they outnumber the concurrency limit and one of them hangs.
 func TestManyAtATime(t *testing.T) {
 	s := newSite(t)
 	came, written := newKeys(t, 1)

@@ -75,7 +75,7 @@ func (s *shown) bundle() (*trust.Bundle, error) {
 	return s.b, nil
 }
 
-// TestAnswers: what is served at which path, to which method, with which headers.
+// TestAnswers checks the endpoint's status, headers and body for each path and method, and for conditional requests.
 func TestAnswers(t *testing.T) {
 	old := newCA("old")
 	present := newCA("new")
@@ -97,7 +97,7 @@ func TestAnswers(t *testing.T) {
 		if resp.StatusCode != 200 || resp.Header.Get("Content-Type") != "application/json" || resp.Header.Get("Cache-Control") != "max-age=90" {
 			t.Errorf("%s: %d %v", path, resp.StatusCode, resp.Header)
 		}
-		b, err := spiffebundle.Read(spiffeid.RequireTrustDomainFromString(td), resp.Body) // of go-spiffe
+		b, err := spiffebundle.Read(spiffeid.RequireTrustDomainFromString(td), resp.Body) // go-spiffe's parser
 		if err != nil {
 			t.Fatalf("%s: %v", path, err)
 		}
@@ -143,7 +143,7 @@ func TestAnswers(t *testing.T) {
 	if resp := ask("GET", "/", "If-None-Match", `"x"`, "If-None-Match", tag); resp.StatusCode != 304 {
 		t.Errorf("two fields: %d", resp.StatusCode)
 	}
-	// The same again has the same tag; another generation, or other roots of it, another one.
+	// An identical bundle has the same ETag, and a new generation has a different one.
 	again := *s.b
 	s.b = &again
 	if got := ask("GET", "/").Header.Get("ETag"); got != tag {
@@ -160,7 +160,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// serve serves as production does, on loopback.
+// serve runs the production server on loopback and returns its URL.
 func serve(t *testing.T, cert tls.Certificate, h http.Handler) string {
 	t.Helper()
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
@@ -176,7 +176,8 @@ func serve(t *testing.T, cert tls.Certificate, h http.Handler) string {
 	return "https://" + l.Addr().String()
 }
 
-// TestWithClients: our endpoint with our client and with go-spiffe's, and go-spiffe's endpoint with our client, by both profiles.
+// TestWithClients checks that Chancery's endpoint and client interoperate with each other and with go-spiffe's, under
+// both profiles.
 func TestWithClients(t *testing.T) {
 	root := newCA("root")
 	webCA := newCA("web")
@@ -238,7 +239,7 @@ func TestWithClients(t *testing.T) {
 	}
 }
 
-// TestBounds: who sends much, or nothing, does not get far.
+// TestBounds checks that the endpoint rejects oversized headers, a large POST, TLS 1.1 and a CBC cipher suite.
 func TestBounds(t *testing.T) {
 	root := newCA("root")
 	s := &shown{must(trust.NewBundle(domain("b.example"), 7, []*x509.Certificate{root.cert}))}
@@ -283,7 +284,8 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// FuzzRequest: nothing that is asked leads to a panic, or to another answer than a bundle of ours or none.
+// FuzzRequest checks that no request causes a panic or a server error, and that GET and HEAD succeed only for known
+// paths.
 func FuzzRequest(f *testing.F) {
 	root := newCA("root")
 	b := must(trust.NewBundle(domain("b.example"), 7, []*x509.Certificate{root.cert}))

@@ -11,7 +11,8 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// TestEntries reads specs of ServiceEntries: what naming wants, whatever else there is; and says what is wrong.
+// TestEntries checks that entryOf extracts the ServiceEntry fields that secure naming needs, ignores the others, and
+// reports invalid specs.
 func TestEntries(t *testing.T) {
 	for spec, want := range map[string]naming.Entry{
 		`{"hosts": ["a.example"], "ports": [{"number": 1}], "new": {"field": true}}`:                                                {Hosts: []string{"a.example"}},
@@ -33,7 +34,8 @@ func TestEntries(t *testing.T) {
 	}
 }
 
-// TestWorkloads: labels of the object come before those of its spec, as in Istio.
+// TestWorkloads checks that a WorkloadEntry's metadata labels override its spec labels, as in Istio, and that invalid
+// specs are reported.
 func TestWorkloads(t *testing.T) {
 	for spec, want := range map[string]naming.Workload{
 		`{"serviceAccount": "vm", "labels": {"app": "web", "v": "1"}}`: {Account: "vm", Labels: "app=db,v=1"},
@@ -49,7 +51,8 @@ func TestWorkloads(t *testing.T) {
 	}
 }
 
-// TestSlices: endpoints of pods count, ready or not; a pod of another namespace is told as such.
+// TestSlices checks that SliceOf keeps only endpoints that refer to pods, even unready ones, and records a pod's
+// namespace if it differs from the slice's.
 func TestSlices(t *testing.T) {
 	no := false
 	endpoint := func(kind, ns, name string) discoveryv1.Endpoint {
@@ -65,7 +68,8 @@ func TestSlices(t *testing.T) {
 	}
 }
 
-// FuzzSpecs: no spec makes a reader or the engine fail, and what comes of it is in bounds.
+// FuzzSpecs checks that no spec crashes the converters, that their output is bounded, and that an invalid spec yields
+// no data.
 func FuzzSpecs(f *testing.F) {
 	f.Add([]byte(`{"hosts": ["a.example"], "subjectAltNames": ["spiffe://td/x"], "workloadSelector": {"labels": {"a": "1"}}}`), []byte(`{"serviceAccount": "vm", "labels": {"a": "1"}}`))
 	f.Add([]byte(`{"hosts": 1}`), []byte(`[]`))

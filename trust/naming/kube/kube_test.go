@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 	os.Exit(apiserver.Run(m))
 }
 
-// bench is an API server, an engine, and a reader between them.
+// bench holds an API server, an engine, and a Reader that connects them.
 type bench struct {
 	t       *testing.T
 	server  *apiserver.Server
@@ -199,7 +199,7 @@ func (b *bench) put(kind, ns, name, spec string) {
 	var s any
 	b.must(json.Unmarshal([]byte(spec), &s))
 	o.Object["spec"] = s
-	eventually(b.t, kind+" "+name+" is stored", func() (string, bool) { // a definition takes its time
+	eventually(b.t, kind+" "+name+" is stored", func() (string, bool) { // a new CRD is not served immediately
 		if old, err := c.Get(b.t.Context(), name, metav1.GetOptions{}); err == nil {
 			o.SetResourceVersion(old.GetResourceVersion())
 			_, err = c.Update(b.t.Context(), o, metav1.UpdateOptions{})
@@ -210,12 +210,13 @@ func (b *bench) put(kind, ns, name, spec string) {
 	})
 }
 
-// TestReadsARealCluster: each kind of objects, from a real API server, with Istio's definitions that come later, go, and come again.
+// TestReadsARealCluster checks that every kind is read from a real API server, including Istio's, whose CRDs are
+// installed and removed while the reader runs.
 func TestReadsARealCluster(t *testing.T) {
 	s := apiserver.Start(t, "")
 	b := start(t, s, s.AdminKubeconfig)
 	b.wait("shop/web", "unknown")
-	b.wait("default/kubernetes", "") // the API server's own, without a selector
+	b.wait("default/kubernetes", "") // the API server's own Service, which has no selector
 
 	b.namespaces("shop", "istio-system")
 	web := map[string]string{"app": "web"}
@@ -240,7 +241,7 @@ func TestReadsARealCluster(t *testing.T) {
 	b.must(err)
 	b.wait("shop/manual", "td/ns/shop/sa/front")
 
-	// A pod that has ended is as one that is gone; that identity has its grace.
+	// A terminated pod is treated as deleted, so its identity enters the grace period.
 	job := b.pod("shop", "job-1", "job", web)
 	b.wait("shop/web", "td/ns/shop/sa/front td/ns/shop/sa/job")
 	job.Status.Phase = corev1.PodSucceeded
@@ -258,7 +259,7 @@ func TestReadsARealCluster(t *testing.T) {
 	b.wait("shop/db.example.com", "td/db td/ns/shop/sa/vm-account")
 	b.put("ServiceEntry", "istio-system", "web", `{"hosts": ["web.shop.svc.cluster.local"], "endpoints": [{"address": "10.1.1.1", "serviceAccount": "mesh"}]}`)
 	b.wait("shop/web", "td/ns/istio-system/sa/mesh td/ns/shop/sa/front td/ns/shop/sa/job")
-	// One that cannot be read spoils no other, and says what it said before.
+	// An invalid ServiceEntry keeps its last valid version and does not affect the others.
 	b.put("ServiceEntry", "shop", "db", `{"hosts": "db.example.com"}`)
 	b.put("ServiceEntry", "shop", "other", `{"hosts": ["other.example.com"]}`)
 	b.wait("shop/other.example.com", "")
@@ -283,7 +284,8 @@ func TestReadsARealCluster(t *testing.T) {
 	}
 }
 
-// TestKeepsWhatItKnows of a cluster that cannot be reached, says so, and catches up.
+// TestKeepsWhatItKnows checks that the reader keeps its cached data and reports failures while the API server is down,
+// and catches up afterwards.
 func TestKeepsWhatItKnows(t *testing.T) {
 	s := apiserver.Start(t, "")
 	b := start(t, s, s.AdminKubeconfig)
@@ -314,8 +316,8 @@ func TestKeepsWhatItKnows(t *testing.T) {
 	}
 }
 
-// TestNothingWithoutRights: a reader who may read nothing knows nothing, and says what it lacks. With what deploy/kubernetes/naming/rbac.yaml
-// gives it reads all, and with one right less it does not.
+// TestNothingWithoutRights checks that a reader that lacks permissions stays unsynced and names the resources it cannot
+// read, even if only one is missing. The role in deploy/kubernetes/naming/rbac.yaml must be sufficient.
 func TestNothingWithoutRights(t *testing.T) {
 	s := apiserver.Start(t, "")
 	_, err := s.Client.CoreV1().ServiceAccounts("default").Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "naming"}}, metav1.CreateOptions{})
@@ -362,7 +364,7 @@ func TestNothingWithoutRights(t *testing.T) {
 	_, err = s.Client.RbacV1().ClusterRoleBindings().Create(t.Context(), &binding, metav1.CreateOptions{})
 	b.must(err)
 	lacks("pods")
-	b.wait("default/kubernetes", "unread") // all but one is not enough
+	b.wait("default/kubernetes", "unread") // one unreadable kind is enough to stay unsynced
 	_, err = s.Client.RbacV1().ClusterRoles().Update(t.Context(), whole, metav1.UpdateOptions{})
 	b.must(err)
 	lacks()

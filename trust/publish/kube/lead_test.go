@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
-// TestListedAnew: while all is listed anew, such as after an outage of the API server, what is there is never taken for missing. A live one
-// that is missing is made at once, with the new roots, before the canary's time is over.
+// TestListedAnew checks that an existing ClusterTrustBundle never appears missing during a relist, such as after an API
+// server outage. A missing live bundle would be recreated with the new roots before the canary period is over.
 func TestListedAnew(t *testing.T) {
 	t.Parallel()
 	b := newBundles(&Publisher{config: Config{Signer: "chancery.dev/workload", Manager: "chancery-cluster.local"}})
@@ -52,7 +52,7 @@ func TestListedAnew(t *testing.T) {
 	}
 }
 
-// TestEditsDuringTheLead: while the live one waits for the canary, an edit of either is put back all the same.
+// TestEditsDuringTheLead checks that manual edits to the live and canary bundles are repaired during the canary period.
 func TestEditsDuringTheLead(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")

@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
-// lateAnswers holds back the answer to the write that makes an object, until release is closed.
+// lateAnswers delays the response to the request that creates the named object, until release is closed.
 type lateAnswers struct {
 	next    http.RoundTripper
 	name    string
@@ -33,7 +33,8 @@ func (l lateAnswers) RoundTrip(q *http.Request) (*http.Response, error) {
 	return answer, err
 }
 
-// TestDeletedBeforeTheWriteIsAnswered: what the watch tells while the answer to a write is under way is not forgotten for that answer.
+// TestDeletedBeforeTheWriteIsAnswered checks that a late response to a write does not overwrite a deletion that the
+// watch reported in the meantime.
 func TestDeletedBeforeTheWriteIsAnswered(t *testing.T) {
 	t.Parallel()
 	for _, resource := range []string{trustBundles, "configmaps"} {

@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// TestPublish: what is selected has the roots, each in its form, and nothing else has; new namespaces get them, new roots reach all; what
-// was edited or deleted is put back, and what others have there stays.
+// TestPublish checks that the roots are published in each format, to selected namespaces only, and that new namespaces
+// and new roots are picked up. Edited or deleted objects are restored, and other managers' fields are preserved.
 func TestPublish(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
@@ -42,7 +42,7 @@ func TestPublish(t *testing.T) {
 		t.Error("a namespace that is not selected has one")
 	}
 
-	// Others have keys and labels of their own in it.
+	// Another manager adds its own key, label and annotation.
 	patch := []byte(`{"metadata": {"labels": {"istio.io/config": "true"}, "annotations": {"team": "infra"}}, "data": {"other.pem": "theirs"}}`)
 	maps := w.Client.CoreV1().ConfigMaps(in)
 	must(maps.Patch(t.Context(), w.names[0], types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "somebody"}))
@@ -54,7 +54,7 @@ func TestPublish(t *testing.T) {
 		t.Errorf("what is of others is %v, %v, %v", c.Data["other.pem"], c.Labels, c.Annotations)
 	}
 
-	// Edited, emptied, deleted.
+	// Edited, emptied and deleted objects are restored.
 	must(maps.Patch(t.Context(), w.names[0], types.MergePatchType, []byte(`{"data": {"root-cert.pem": "mine"}}`), metav1.PatchOptions{FieldManager: "kubectl-edit"}))
 	w.has(in, w.names[0], "root-cert.pem", pemOf(one, two))
 	must(maps.Patch(t.Context(), w.names[1], types.MergePatchType, []byte(`{"data": null}`), metav1.PatchOptions{FieldManager: "kubectl-edit"}))
@@ -78,7 +78,7 @@ func TestPublish(t *testing.T) {
 		w.trusts(version, pemOf(one, two))
 	}
 
-	// A namespace that is selected later; and one that is not any more keeps what it has, without its changes being undone.
+	// A newly selected namespace gets the roots. A deselected one keeps its ConfigMaps, which are no longer updated.
 	label := func(ns, value string) {
 		t.Helper()
 		change, _ := json.Marshal(map[string]any{"metadata": map[string]any{"labels": map[string]any{"mesh": value}}})
@@ -93,8 +93,8 @@ func TestPublish(t *testing.T) {
 	w.published()
 }
 
-// TestCanaryThenLive: during a rotation those that read the canary have the new roots before those that read the live one, also when another
-// replica takes over in between.
+// TestCanaryThenLive checks that the canary bundle gets new roots a full lead time before the live bundle, even if
+// leadership changes in between.
 func TestCanaryThenLive(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
@@ -135,7 +135,8 @@ func TestCanaryThenLive(t *testing.T) {
 	w.published()
 }
 
-// TestD24OwnRootsOnly: both domains of a migration are one authority, and published together; a SPIFFE bundle is of one domain.
+// TestD24OwnRootsOnly checks that the roots of both trust domains in a migration are published together as PEM, while
+// the SPIFFE bundle has only one trust domain's roots.
 func TestD24OwnRootsOnly(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
@@ -153,12 +154,13 @@ func TestD24OwnRootsOnly(t *testing.T) {
 		t.Errorf("bundle.json: %+v, %v", b, err)
 	}
 	w.trusts(publish.Live, both)
-	w.bundle.Store(must(trust.NewBundle(td, 3, nil))) // nothing: what is there stays
+	w.bundle.Store(must(trust.NewBundle(td, 3, nil))) // an empty bundle must not replace the published roots
 	w.troubled("has no roots")
 	w.has(ns, w.names[0], "root-cert.pem", both)
 }
 
-// TestNobodyFights: what another manager owned first is left to it, and said; what we had is put back, unless it is taken again and again.
+// TestNobodyFights checks that a ConfigMap that another manager owned first is left alone and reported, and that the
+// publisher restores its own ConfigMaps until another manager has overwritten them repeatedly.
 func TestNobodyFights(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
@@ -172,7 +174,7 @@ func TestNobodyFights(t *testing.T) {
 	w.has(ns, w.names[1], "roots.pem", pemOf(one))
 	w.troubled(ns+"/"+w.names[0], "left to another manager", "pilot-discovery manages it")
 	w.has(ns, w.names[0], "root-cert.pem", "istiod's")
-	w.published() // it is not ours: a rotation does not wait for it
+	w.published() // a rotation does not wait for another manager's ConfigMap
 
 	for range mostHeals {
 		must(maps.Patch(t.Context(), w.names[1], types.MergePatchType, []byte(`{"data": {"roots.pem": "other"}}`), metav1.PatchOptions{FieldManager: "other-plane"}))
@@ -183,14 +185,15 @@ func TestNobodyFights(t *testing.T) {
 	w.has(ns, w.names[1], "roots.pem", "other")
 	w.published()
 
-	// Who gives it up leaves it to us.
+	// Once the other manager's ConfigMap is deleted, the publisher creates its own.
 	if err := maps.Delete(t.Context(), w.names[0], metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one))
 }
 
-// TestForce takes what another manager owned first, where the config says so, and leaves its other keys.
+// TestForce checks that with Config.Force, the publisher takes over another manager's ConfigMap and preserves its other
+// keys.
 func TestForce(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")

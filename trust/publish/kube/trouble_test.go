@@ -17,8 +17,8 @@ import (
 
 var errAgain = errors.New("not yet")
 
-// TestRightsThatLack: each right of the shipped role is needed, and what lacks is named. (This API server streams what there is with the watch;
-// list is for those that do not.)
+// TestRightsThatLack checks that each permission in the shipped role is required, and that the error names the missing
+// one. The list verb is not tested: this API server streams the initial objects over the watch.
 func TestRightsThatLack(t *testing.T) {
 	t.Parallel()
 	const (
@@ -46,7 +46,7 @@ func TestRightsThatLack(t *testing.T) {
 	}
 }
 
-// TestBeta: where v1 is missing, v1beta1 is used.
+// TestBeta checks that v1beta1 ClusterTrustBundles are used if the API server does not serve v1.
 func TestBeta(t *testing.T) {
 	t.Parallel()
 	s := server(t, "--runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=true,certificates.k8s.io/v1/clustertrustbundles=false")
@@ -72,8 +72,8 @@ func TestBeta(t *testing.T) {
 	}
 }
 
-// TestAPIServerAway: while the API server is away that is said, and a rotation would wait; once it is back all is published, what was changed
-// meanwhile too.
+// TestAPIServerAway checks that an API server outage is reported and would block a rotation, and that changes made
+// during it are published afterwards.
 func TestAPIServerAway(t *testing.T) {
 	t.Parallel()
 	s := must(apiserver.Launch(apiserver.Config{

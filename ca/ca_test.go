@@ -89,7 +89,7 @@ func publicKey(t testing.TB, kt KeyType) any {
 	return key.Public()
 }
 
-// issue runs both steps.
+// issue calls Prepare and Issue, and parses the certificate.
 func issue(t testing.TB, i *Issuer, p *Profile, r Request) (*x509.Certificate, error) {
 	t.Helper()
 	token, err := i.Prepare(p, r)
@@ -124,7 +124,7 @@ func readLog(t *testing.T, path string) []audit.Record {
 	return out
 }
 
-// intents counts them; results follow by themselves, some milliseconds later.
+// intents counts the intent records in the audit log. It ignores result records, which are written asynchronously.
 func intents(t *testing.T, path string) (n int) {
 	t.Helper()
 	for _, r := range readLog(t, path) {
@@ -169,7 +169,8 @@ func TestEveryKeyTypeVerifiesAndPassesZlint(t *testing.T) {
 	}
 }
 
-// TestDomainsThatCannotBeIssued: the standard's names that no certificate can have are refused before there is an authority for one.
+// TestDomainsThatCannotBeIssued checks that CheckDomain rejects names that are valid SPIFFE trust domains but cannot
+// appear in a certificate.
 func TestDomainsThatCannotBeIssued(t *testing.T) {
 	for name, fine := range map[string]bool{
 		"cluster.local": true, "mesh_a.example": true, "127.0.0.1": true, strings.Repeat("a", 63) + ".example": true,
@@ -275,7 +276,8 @@ func TestLogHasIntentAndResult(t *testing.T) {
 	}
 }
 
-// A chain that verifies as it stands, but under which no leaf would, is refused before it is used.
+// TestIssuerBelowAPathLengthOfZeroIsRefused checks that NewIssuer rejects a chain that is itself valid, but whose path
+// length constraint would invalidate every leaf.
 func TestIssuerBelowAPathLengthOfZeroIsRefused(t *testing.T) {
 	i, made, _ := newIssuer(t, CreateConfig{})
 	key, err := GenerateKey(P256)
@@ -341,7 +343,7 @@ func TestD13SerialsHaveLogIDAndAreUnique(t *testing.T) {
 	}
 }
 
-// signCounter is a key that must not be used.
+// signCounter is a key that fails the test if it is used to sign.
 type signCounter struct {
 	crypto.Signer
 	t *testing.T

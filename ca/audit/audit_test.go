@@ -33,7 +33,7 @@ func lines(t *testing.T, path string) []string {
 	return strings.Split(strings.TrimSuffix(string(data), "\n"), "\n")
 }
 
-// fill sets every field of a struct, so that a field that append forgets shows.
+// fill sets every field of a struct, so that the test detects any field that AppendJSON omits.
 func fill(v reflect.Value, text string) {
 	for i := range v.NumField() {
 		f := v.Field(i)
@@ -127,7 +127,7 @@ func TestNoteIsWrittenWithoutAnAppend(t *testing.T) {
 	}
 }
 
-// A line that a crash cut off does not swallow the next one.
+// TestTornLineIsEnded checks that a line truncated by a crash does not corrupt the next record.
 func TestTornLineIsEnded(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.jsonl")
 	if err := os.WriteFile(path, []byte("{\"event\":\"intent\"}\n{\"event\":\"iss"), 0o600); err != nil {
@@ -148,8 +148,8 @@ func TestTornLineIsEnded(t *testing.T) {
 	}
 }
 
-// Each writer is told of a failure, and the log works again once the disk does.
-// TestOtherFilesAreLeftAlone: a key or a database that is named by mistake is not appended to.
+// TestOtherFilesAreLeftAlone checks that Open refuses a key or database file that was named by mistake, and does not
+// modify it.
 func TestOtherFilesAreLeftAlone(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.db")
 	for _, content := range []string{"SQLite format 3\x00", "-----BEGIN PRIVATE KEY-----\n", "q83vEjRWeJA="} {
@@ -210,14 +210,14 @@ func TestReopenFollowsARenamedFile(t *testing.T) {
 	}
 }
 
-// A disk that does not answer is told without waiting for it.
+// TestErrDoesNotWaitForAHangingDisk checks that Err reports a hung write without blocking on it.
 func TestErrDoesNotWaitForAHangingDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &Log{path: "audit.jsonl", pending: newBatch(), closing: make(chan struct{})}
 		l.mu.Lock()
 		l.begun = time.Now()
 		l.mu.Unlock()
-		l.io.Lock() // as the commit under way holds it
+		l.io.Lock() // simulates a commit in progress
 		defer l.io.Unlock()
 		time.Sleep(hangs)
 		if err := l.Err(); err != nil {
@@ -242,10 +242,10 @@ func BenchmarkAppendParallel16(b *testing.B) {
 	})
 }
 
-// The records that wait for a hung disk are bounded.
+// TestBoundOfWhatWaits checks that the queue of records waiting for a hung disk is bounded.
 func TestBoundOfWhatWaits(t *testing.T) {
 	l := open(t, filepath.Join(t.TempDir(), "audit.jsonl"))
-	l.io.Lock() // as a hung write does
+	l.io.Lock() // simulates a hung write
 	detail := strings.Repeat("x", maxDetail)
 	const perMiB = 1 << 20 / maxDetail
 	n := 0
@@ -272,7 +272,7 @@ func TestCertificatesCountTowardsWhatWaits(t *testing.T) {
 		}
 		return nil
 	})
-	l.io.Lock() // as a hung write does
+	l.io.Lock() // simulates a hung write
 	for cert := make([]byte, 8<<10); l.Note(Record{Event: Issued, Certificate: cert}) == nil; {
 	}
 	l.io.Unlock()

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/seeded"
 )
 
-// work appends records one after the other, with a Note and a Reopen between, and calls told for each that was confirmed.
+// work appends five records, with a Note and a Reopen in between. It calls told for each successful Append.
 func work(l *audit.Log, told func(detail string)) {
 	n := 0
 	add := func() {
@@ -36,7 +36,8 @@ func work(l *audit.Log, told func(detail string)) {
 	add()
 }
 
-// checkFile is the full-state checker: each confirmed record is a line of its own, once; at most torn lines do not parse.
+// checkFile checks that each confirmed record appears exactly once, on its own line, and that at most torn lines fail
+// to parse.
 func checkFile(t *testing.T, name, path string, confirmed []string, torn int) {
 	t.Helper()
 	data, err := os.ReadFile(path)
@@ -65,8 +66,8 @@ func checkFile(t *testing.T, name, path string, confirmed []string, torn int) {
 	}
 }
 
-// Each step of the log's work fails in each way. Confirmed records are in the file, failures are reported, and the log
-// recovers by itself.
+// TestInvariant10AuditFaultsAtEachStep checks that confirmed records are kept and the log recovers, for each kind of
+// fault at each I/O step.
 func TestInvariant10AuditFaultsAtEachStep(t *testing.T) {
 	total := oneFault(t, -1, "")
 	if total < 12 {
@@ -87,7 +88,7 @@ func oneFault(t *testing.T, n int, mode durabletest.Mode) (steps int) {
 	var confirmed []string
 	l, err := audit.Open(path)
 	if err != nil && !d.Dead() {
-		l, err = audit.Open(path) // as the next start does
+		l, err = audit.Open(path) // simulates a restart
 	}
 	if err == nil {
 		work(l, func(s string) { confirmed = append(confirmed, s) })
@@ -107,7 +108,7 @@ func oneFault(t *testing.T, n int, mode durabletest.Mode) (steps int) {
 	return steps
 }
 
-// next starts again and checks all of the file.
+// next reopens the log, as after a restart, appends a record and checks the whole file.
 func next(t *testing.T, name, path string, confirmed []string) {
 	t.Helper()
 	l, err := audit.Open(path)
@@ -123,8 +124,8 @@ func next(t *testing.T, name, path string, confirmed []string) {
 	checkFile(t, name, path, append(confirmed, "after"), 1)
 }
 
-// TestInvariant10AuditAfterACrash: whatever the moment at which the process or the machine ends, the next start has each
-// record that was confirmed, and at most one line is cut off.
+// TestInvariant10AuditAfterACrash checks that a process or machine crash at any point loses no confirmed record and
+// truncates at most one line.
 func TestInvariant10AuditAfterACrash(t *testing.T) {
 	dir := t.TempDir()
 	d := durabletest.Watch(t, dir)
@@ -162,7 +163,7 @@ func TestCloseTellsWhatWasNotWritten(t *testing.T) {
 	if err := l.Note(audit.Record{Event: audit.Issued}); err != nil {
 		t.Fatal(err)
 	}
-	if r := seeded.Rand(t); r.IntN(2) == 0 { // it waits for company, is being written, or has failed
+	if r := seeded.Rand(t); r.IntN(2) == 0 { // the record may be queued for a batch, being written, or already failed
 		time.Sleep(seeded.Duration(r, 8*time.Millisecond))
 	}
 	if err := l.Close(); !errors.Is(err, unix.ENOSPC) {
@@ -170,7 +171,8 @@ func TestCloseTellsWhatWasNotWritten(t *testing.T) {
 	}
 }
 
-// TestAuditLogOnAFullDisk fills a real file system: nothing is confirmed on it, and with room again the log goes on.
+// TestAuditLogOnAFullDisk checks that Append returns ENOSPC on a real, full file system, and succeeds again once space
+// is freed.
 func TestAuditLogOnAFullDisk(t *testing.T) {
 	dir := durabletest.SmallDisk(t, 256<<10)
 	path := filepath.Join(dir, "audit.jsonl")

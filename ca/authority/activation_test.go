@@ -9,8 +9,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// TestD22IssuerIsPreparedBeforeItSigns: at half of an issuer's life its successor is made; it signs once everybody who has
-// a valid leaf can have its CRL, or sooner where there is no time left.
+// TestD22IssuerIsPreparedBeforeItSigns checks that a successor is prepared halfway through an issuer's lifetime. It
+// starts signing once every holder of a valid leaf has had time to get its CRL, or sooner if the old issuer is about to
+// expire.
 func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 	c := setup(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -45,7 +46,7 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 	at(3*day, "", 1)
 	at(4*day, StatePrepared, 2)
 	prepared := k.Document().Prepared(c.Domain).ID
-	at(2*time.Minute, StatePrepared, 2) // it was created now, whatever mindIssuer was told
+	at(2*time.Minute, StatePrepared, 2) // its creation time is the real time, not the one passed to reconcileIssuer
 	if again := k.Document().Prepared(c.Domain).ID; again != prepared {
 		t.Error("another one was prepared")
 	}
@@ -66,7 +67,7 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 	if k.issuer.Load() != first {
 		t.Error("it signs, though its CRL is not out")
 	}
-	at(6*day+12*time.Hour, StateActive, 2) // now there is no time left
+	at(6*day+12*time.Hour, StateActive, 2) // the old issuer is about to expire
 	if announced != first.SKI() {
 		t.Errorf("its CRL should be announced while the former issuer signs; announced %q", announced)
 	}
@@ -105,7 +106,8 @@ func TestCRLNumbersNeverGoBack(t *testing.T) {
 	}
 }
 
-// TestIssuerRetiredByAnOlderVersion has no key for a CRL; it needs one only until its leaves have ended.
+// TestIssuerRetiredByAnOlderVersion checks that an issuer that an older release retired without keeping its key signs
+// no CRL, and is listed as a CRL signer only until its leaves have expired.
 func TestIssuerRetiredByAnOlderVersion(t *testing.T) {
 	c := setup(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -116,7 +118,7 @@ func TestIssuerRetiredByAnOlderVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
-		renewed time.Duration // ago
+		renewed time.Duration // time since the renewal
 		signers int
 	}{{time.Hour, 2}, {25 * time.Hour, 1}} {
 		err := k.Change(t.Context(), func(next *Document) error {

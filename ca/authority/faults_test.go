@@ -20,8 +20,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// whole is the full-state checker: the document is one of those that were written, whole; it continues the one before; a server
-// starts on it and issues; the audit log has the intent of the active issuer.
+// whole checks the state after a fault. The stored document must be the confirmed version (least) or its direct
+// successor, a server must start and issue from it, and the audit log must record the active issuer.
 func whole(t *testing.T, name, dir string, c Config, least uint64, before []byte) {
 	t.Helper()
 	data, version, err := c.Store.Load(t.Context())
@@ -61,7 +61,7 @@ func whole(t *testing.T, name, dir string, c Config, least uint64, before []byte
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(c.Roots) > 0 { // it was signed elsewhere: the log says who brought it
+	if len(c.Roots) > 0 { // externally signed: the audit log records the import instead of an intent
 		if !strings.Contains(string(log), "authority import: issuer "+active.ID) {
 			t.Errorf("%s: the audit log does not tell of the import", name)
 		}
@@ -70,7 +70,7 @@ func whole(t *testing.T, name, dir string, c Config, least uint64, before []byte
 	}
 }
 
-// stored is the stored form of the document in use.
+// stored returns the current document, encoded as in the store.
 func stored(t *testing.T, k *Manager) []byte {
 	t.Helper()
 	data, err := k.Document().Encode(k.config.Sealer)
@@ -90,7 +90,8 @@ func hasIntent(log, serial string) bool {
 	return false
 }
 
-// quick is setup with a profile for one type of key: each check of an issuer makes a key of each type.
+// quick is like setup, but faster: its profile allows one key type, and each issuer self-check generates a key per
+// type.
 func quick(t *testing.T, dir string) Config {
 	t.Helper()
 	c := setup(t, dir)
@@ -142,7 +143,8 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 			}
 			if what == "renewal" {
 				k = driving(t, c)
-			} else if err := change.do(t, k); err != nil { // the first one, so that there is something to lose
+			} else if err := change.do(t, k); err != nil {
+				// import a first issuer, so that the fault has state to damage
 				t.Fatal(err)
 			}
 			d := durabletest.Watch(t, dir)
@@ -182,7 +184,8 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 	}
 }
 
-// TestRenewalWithKeyFilesAfterACrash: whatever the moment of a crash, each key that the document names is in its store.
+// TestRenewalWithKeyFilesAfterACrash checks that every key that the document refers to is in the key store after a
+// crash at any step of a renewal.
 func TestRenewalWithKeyFilesAfterACrash(t *testing.T) {
 	if !process.Full() {
 		t.Skip("each key costs a fifth of a second; set CHANCERY_FULL=1")
@@ -213,7 +216,7 @@ func TestRenewalWithKeyFilesAfterACrash(t *testing.T) {
 		d.FailAt(n, durabletest.Crash)
 		err := k.renew(t.Context())
 		left := d.Copy()
-		least := uint64(2) // the driver is in it
+		least := uint64(2) // version 2 records the leader
 		if err == nil {
 			least = 3
 			before = stored(t, k)

@@ -35,7 +35,7 @@ func parseID(t *testing.T, text string) trust.ID {
 	return id
 }
 
-// change changes what the document has of the line.
+// change applies f to the document's state for the configured trust domain.
 func change(t *testing.T, k *Manager, f func(next *Document, s *document.DomainState)) {
 	t.Helper()
 	if err := k.Change(t.Context(), func(next *Document) error { f(next, next.State(k.config.Domain)); return nil }); err != nil {
@@ -43,7 +43,8 @@ func change(t *testing.T, k *Manager, f func(next *Document, s *document.DomainS
 	}
 }
 
-// migrate brings a line to where both trust domains sign: identities of the namespace "moved" get the new one.
+// migrate advances a migration to the phase in which both trust domains issue. Identities in the namespace "moved" get
+// the new trust domain.
 func migrate(t *testing.T, k *Manager) {
 	t.Helper()
 	rotating(t, k, KindRoot)
@@ -62,7 +63,8 @@ func phase(t *testing.T, k *Manager, p document.Phase) {
 	change(t, k, func(_ *Document, s *document.DomainState) { s.Rotation.Phase = p })
 }
 
-// give issues what an identity gets now.
+// give issues a certificate for id. It returns the ID that was issued, which may be in another trust domain, and the
+// chain.
 func give(t *testing.T, k *Manager, id trust.ID) (trust.ID, []*x509.Certificate) {
 	t.Helper()
 	issuer, as, err := k.IssuerFor(id)
@@ -88,7 +90,7 @@ func give(t *testing.T, k *Manager, id trust.ID) (trust.ID, []*x509.Certificate)
 	return as, append([]*x509.Certificate{leaf}, issuer.Chain()...)
 }
 
-// verifies reports whether a chain leads to the roots of a trust domain, as verifiers see it that know no trust domains.
+// verifies reports whether chain verifies against the roots of b by plain X.509 rules, ignoring trust domains.
 func verifies(b *trust.Bundle, chain []*x509.Certificate) bool {
 	roots := x509.NewCertPool()
 	between := x509.NewCertPool()
@@ -102,8 +104,9 @@ func verifies(b *trust.Bundle, chain []*x509.Certificate) bool {
 	return err == nil
 }
 
-// TestD10MigrationIssuesEachDomainUnderItsOwnRoot, by namespace, with a real document, from the first successor until the old trust domain is
-// a former one; the config may have any of the names.
+// TestD10MigrationIssuesEachDomainUnderItsOwnRoot checks that in each phase of a migration an identity gets the right
+// trust domain for its namespace, and verifies only against that domain's root. Afterwards the config may name either
+// domain.
 func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	c := setup(t, t.TempDir())
 	c.Mark = filepath.Join(t.TempDir(), "state.mark")
@@ -207,7 +210,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	if b := k.issuer.Load().Bundle(); b.Domain() != to || len(b.Roots()) != 1 || len(b.MigrationBundles()) != 1 || len(b.MigrationBundles()[0].Roots()) != 0 || k.Present() != to {
 		t.Errorf("in the end the bundle is of %s, with %d roots and kin %v", b.Domain(), len(b.Roots()), b.MigrationBundles())
 	}
-	// After a restart, by each name; the mark is the line's.
+	// A restart works with either name in the config, because both share one high-water mark.
 	for _, name := range []trust.Domain{to, from} {
 		c.Domain = name
 		k = open(t, c)
@@ -223,7 +226,8 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	}
 }
 
-// TestSecondIssuerIsRenewed in time, in the two steps of every other, while the first one is, too.
+// TestSecondIssuerIsRenewed checks that during a migration the new trust domain's issuer is renewed like any other: its
+// successor is prepared at half its lifetime, and activated once its CRL is published.
 func TestSecondIssuerIsRenewed(t *testing.T) {
 	c := setup(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -270,7 +274,8 @@ func TestSecondIssuerIsRenewed(t *testing.T) {
 	}
 }
 
-// TestMigrationGoesOnWhereASecondIssuerCannotBeOpened for the trust domain that can be issued; the server says that it is not whole.
+// TestMigrationGoesOnWhereASecondIssuerCannotBeOpened checks that if the new trust domain's issuer key is unavailable,
+// the old domain still issues and Whole reports the failure.
 func TestMigrationGoesOnWhereASecondIssuerCannotBeOpened(t *testing.T) {
 	c := setup(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -300,7 +305,8 @@ func TestMigrationGoesOnWhereASecondIssuerCannotBeOpened(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, id := range []string{"spiffe://new.example/ns/moved/sa/web", "spiffe://new.example/ns/stays/sa/web"} { // by name: not for now, which is no refusal for ever
+	for _, id := range []string{"spiffe://new.example/ns/moved/sa/web", "spiffe://new.example/ns/stays/sa/web"} {
+		// a request for an exact ID gets a transient error, not a denial
 		_, err := p.As(parseID(t, id))
 		if denied := p.Allows(parseID(t, id)); denied != nil || !errors.Is(err, ca.ErrNotReady) {
 			t.Errorf("exactly %s: denied %v, %v", id, denied, err)
@@ -308,8 +314,9 @@ func TestMigrationGoesOnWhereASecondIssuerCannotBeOpened(t *testing.T) {
 	}
 }
 
-// TestD4UnconfirmedReplicaBoundsBothDomains: while both trust domains sign, a replica that the store has not confirmed signs nothing in either
-// that outlives its root: the old one's leaves as the migration goes on, and the new one's after a rollback.
+// TestD4UnconfirmedReplicaBoundsBothDomains checks that during a migration a replica that cannot reach the store caps
+// leaves in both trust domains at the earliest time their root can be removed. Completing the migration removes the old
+// root, and a rollback removes the new one.
 func TestD4UnconfirmedReplicaBoundsBothDomains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, r := record(quick(t, t.TempDir()))
@@ -337,7 +344,8 @@ func TestD4UnconfirmedReplicaBoundsBothDomains(t *testing.T) {
 	})
 }
 
-// TestWhatCannotMigrate says so, and what to do instead.
+// TestWhatCannotMigrate checks that a migration is refused, with a remedy, for an unusable trust domain name or while a
+// downstream CA has an unexpired issuer. Other CA setups may migrate.
 func TestWhatCannotMigrate(t *testing.T) {
 	c := setup(t, t.TempDir())
 	doc, err := Init(t.Context(), c, "test")

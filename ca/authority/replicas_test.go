@@ -32,7 +32,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// beside returns the config of another replica on the same store, with a log of its own.
+// beside returns the config of another replica on the same store, with its own audit log and high-water mark.
 func beside(t *testing.T, c Config, name string) Config {
 	t.Helper()
 	log, err := audit.Open(filepath.Join(t.TempDir(), "audit.jsonl"))
@@ -46,7 +46,7 @@ func beside(t *testing.T, c Config, name string) Config {
 	return c
 }
 
-// recorded is a store that keeps each document that was stored, and counts what is asked of it.
+// recorded wraps a store. It keeps every document written, counts calls, and can inject failures.
 type recorded struct {
 	store.Store
 	calls atomic.Int64
@@ -102,7 +102,7 @@ func (r *recorded) Hold(ctx context.Context, holder string, life time.Duration) 
 	return r.Store.Hold(ctx, holder, life)
 }
 
-// history decodes all that was stored, and fails the test unless it is one line.
+// history decodes every stored version, and fails the test unless each has the hash of its predecessor.
 func (r *recorded) history(t *testing.T, c Config) []*Document {
 	t.Helper()
 	r.mu.Lock()
@@ -129,7 +129,8 @@ func record(c Config) (Config, *recorded) {
 	return c, r
 }
 
-// TestEveryChangeIsTriedAgain that another replica came in between of: both are there.
+// TestEveryChangeIsTriedAgain checks that each kind of change is retried after a conflict with another replica's write,
+// and that both changes are kept.
 func TestEveryChangeIsTriedAgain(t *testing.T) {
 	root, rootCert := parentCA(t)
 	who := "unix:test"
@@ -217,7 +218,8 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 	}
 }
 
-// TestActivatedTwice: an admin's import and the driver may both put an issuer to use that waits; once is enough.
+// TestActivatedTwice checks that activating a prepared issuer is idempotent, because an admin's import and the leader
+// may both do it.
 func TestActivatedTwice(t *testing.T) {
 	c := quick(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -271,11 +273,11 @@ func TestRequestsAtTheSameTime(t *testing.T) {
 	if err := b.Import(t.Context(), "test", chain); err == nil || !strings.Contains(err.Error(), "concurrently") {
 		t.Errorf("imported twice: %v", err)
 	}
-	issue(t, b) // by the conflict it learned of the issuer
+	issue(t, b) // the conflict made b load the new issuer
 }
 
-// TestFollowerSwapsIssuersWithoutAGap: while certificates are issued by both, the driver goes through several issuers; each is signed
-// by one that its replica's document calls active, and none fails.
+// TestFollowerSwapsIssuersWithoutAGap checks that a follower issues without interruption while the leader activates
+// several issuers in turn, and that it switches to each.
 func TestFollowerSwapsIssuersWithoutAGap(t *testing.T) {
 	c := quick(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -321,7 +323,8 @@ func TestFollowerSwapsIssuersWithoutAGap(t *testing.T) {
 	running.Wait()
 }
 
-// TestActiveIssuerThatCannotBeOpened: the replica issues nothing, says why, and goes on once it can; others are not touched.
+// TestActiveIssuerThatCannotBeOpened checks that a replica that cannot open the active issuer's key stops issuing,
+// reports why, and resumes once it can. Other replicas are unaffected.
 func TestActiveIssuerThatCannotBeOpened(t *testing.T) {
 	c := quick(t, t.TempDir())
 	shared := keys.NewMemory()
@@ -355,7 +358,8 @@ func TestActiveIssuerThatCannotBeOpened(t *testing.T) {
 	}
 }
 
-// TestDriverThatLostItsKeysLeavesThemToOthers: the root's key is needed for the next issuer, and another server can open it.
+// TestDriverThatLostItsKeysLeavesThemToOthers checks that a leader that cannot open the root key releases the lease, so
+// that another replica can prepare the next issuer.
 func TestDriverThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 	c := quick(t, t.TempDir())
 	shared := keys.NewMemory()
@@ -387,7 +391,8 @@ func TestDriverThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 	}
 }
 
-// TestIssuersThatAreGoneAreNotHeld: with each goes a private key in memory.
+// TestIssuersThatAreGoneAreNotHeld checks that issuers removed from the document are dropped from memory, since each
+// holds a private key.
 func TestIssuersThatAreGoneAreNotHeld(t *testing.T) {
 	c := quick(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -413,7 +418,7 @@ func TestIssuersThatAreGoneAreNotHeld(t *testing.T) {
 	issue(t, a)
 }
 
-// lockable is a key store that can be shut.
+// lockable is a key store whose Open fails while shut is set.
 type lockable struct {
 	*keys.Memory
 	shut atomic.Bool
@@ -428,8 +433,8 @@ func (l *lockable) Open(ctx context.Context, ref string) (crypto.Signer, error) 
 	return l.Memory.Open(ctx, ref)
 }
 
-// TestStoreDownAndBack: certificates are issued until the issuer ends, nothing is rotated, though it is due, and it is once the store
-// is back.
+// TestStoreDownAndBack checks that replicas keep issuing during a store outage but change nothing, and that an overdue
+// issuer renewal begins once the store is back.
 func TestStoreDownAndBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, r := record(quick(t, t.TempDir()))
@@ -453,7 +458,8 @@ func TestStoreDownAndBack(t *testing.T) {
 		began := time.Now()
 		stored := len(r.history(t, c))
 		first := a.issuer.Load()
-		// Half of its week passes, and more: weeks of polls would take long, so the clock is what jumps.
+		// Simulating days of polling would be slow, so pass reconcileIssuer a time past half of the issuer's one-week
+		// lifetime.
 		time.Sleep(20 * time.Minute)
 		for _, k := range []*Manager{a, b} {
 			k.reconcileIssuer(t.Context(), time.Now().Add(4*24*time.Hour))
@@ -490,7 +496,6 @@ func TestStoreDownAndBack(t *testing.T) {
 	})
 }
 
-// TestNoStoreCallOnTheIssuingPath: certificates are issued without the store being asked for anything.
 func TestNoStoreCallOnTheIssuingPath(t *testing.T) {
 	c, r := record(quick(t, t.TempDir()))
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -576,7 +581,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 		}
 	}
 
-	// The other's files change first: nothing happens but that it holds them ready.
+	// The follower's files change first: it loads the new issuer, but the document does not change.
 	version := a.Document().Version
 	change(b, &next)
 	b.Mind(t.Context())
@@ -585,7 +590,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 		t.Error("who does not drive changed the document")
 	}
 	change(b, made)
-	// The driver's files change first: it is prepared, and waits for the other.
+	// The leader's files change first: the issuer is prepared, but not activated until the follower has it.
 	b.held.LetGo(func(id string) bool { return id != second })
 	change(a, &next)
 	a.Mind(t.Context())
@@ -600,7 +605,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	a.Mind(t.Context())
 	expect("when both hold it", second, false)
 
-	// One that starts with the former files is not ready, and does not make the other go back.
+	// A replica that starts with the old files is not ready, and does not reactivate the old issuer.
 	plugged(t, cs[1].Plugged.Dir, made, made.Root)
 	old := open(t, cs[1])
 	if _, err := old.Issuer(); err == nil || !strings.Contains(err.Error(), "names issuer "+second) || !strings.Contains(err.Error(), "they contain issuer "+first) {
@@ -626,8 +631,8 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	issue(t, old)
 }
 
-// TestD4ImportWaitsForReplicas: an issuer that an admin or a parent brings is not used while another replica may lack it. It waits,
-// prepared, and is used in time; at the end of the one in use, whatever comes. A server that is the only one does not wait.
+// TestD4ImportWaitsForReplicas checks that an issuer imported by an admin or from a parent CA stays prepared until all
+// replicas have it, or until the active issuer is about to expire. A single server does not wait.
 func TestD4ImportWaitsForReplicas(t *testing.T) {
 	for _, alone := range []bool{false, true} {
 		t.Run(fmt.Sprint("alone ", alone), func(t *testing.T) {
@@ -686,7 +691,7 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 			}
 			why = lacks
 			last := a.Document()
-			if p := last.Prepared(c.Domain); p != nil { // why was nil: it was used at once
+			if p := last.Prepared(c.Domain); p != nil { // why was nil, so the import was activated at once
 				t.Errorf("prepared %s", p.ID)
 			}
 			if err := a.ImportAsLeader(t.Context(), "test", ask()); err != nil {
@@ -701,7 +706,8 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 	}
 }
 
-// TestForget names who asked, and forgets who is gone, not itself.
+// TestForget checks that Forget refuses the calling replica and unknown names, and audits the actor. A forgotten
+// replica stays in the document until its certificates have expired.
 func TestForget(t *testing.T) {
 	dir := t.TempDir()
 	c := quick(t, dir)
@@ -721,7 +727,7 @@ func TestForget(t *testing.T) {
 	if err := a.Forget(t.Context(), "unix:root", "c"); err == nil || !strings.Contains(err.Error(), "known replicas: a, b") {
 		t.Errorf("nobody: %v", err)
 	}
-	for range 2 { // twice is once
+	for range 2 { // Forget is idempotent
 		if err := a.Forget(t.Context(), "unix:root", "b"); err != nil {
 			t.Fatal(err)
 		}
@@ -739,7 +745,8 @@ func TestForget(t *testing.T) {
 	if log, err := os.ReadFile(filepath.Join(dir, "audit.jsonl")); err != nil || !strings.Contains(string(log), `replica forget \"b\"`) || !strings.Contains(string(log), "unix:root") {
 		t.Errorf("the audit log does not tell of it: %v", err)
 	}
-	// Where no server runs it may be the one that is to start.
+	// With no server running, a replica that lost its high-water mark can be forgotten under its own name, and then
+	// starts.
 	if err := os.Remove(c.Mark); c.Mark != "" && err != nil {
 		t.Fatal(err)
 	}
@@ -757,8 +764,8 @@ func TestForget(t *testing.T) {
 	issue(t, open(t, lone))
 }
 
-// TestD9MarkOfInit: what a crash leaves of `authority init` is completed by the next one, and a new authority in the place of an old
-// one is not held to the old one's mark.
+// TestD9MarkOfInit checks that Init resets a high-water mark left by an earlier authority, and that an Init that fails
+// with a conflict leaves the mark unchanged.
 func TestD9MarkOfInit(t *testing.T) {
 	dir := t.TempDir()
 	c := quick(t, dir)
@@ -784,8 +791,8 @@ func TestD9MarkOfInit(t *testing.T) {
 	}
 }
 
-// TestFormat1 is a document as the version before wrote it: it is read, issued with, and becomes the one server's that opens it
-// first, with what was in it; the next ones register.
+// TestFormat1 checks that a format 1 document is upgraded without loss when three replicas open it concurrently. One
+// inherits the existing log ID, the others register, and all can issue.
 func TestFormat1(t *testing.T) {
 	c := quick(t, t.TempDir())
 	data, err := os.ReadFile("testdata/format1.json")
@@ -845,9 +852,8 @@ func TestFormat1(t *testing.T) {
 	}
 }
 
-// TestAnyInterleaving: replicas that are started, killed, paused, follow late, and drive in turn, in an order that is drawn, leave one
-// line of versions, and every certificate is of an issuer that its replica's document called active: none signs by an issuer before
-// the document has it active, nor after the replica has seen that it is not.
+// TestAnyInterleaving checks that random restarts, pauses, late updates and leader changes leave a linear version
+// history, and that each replica always uses the issuer that is active in its copy of the document.
 func TestAnyInterleaving(t *testing.T) {
 	rounds := 12
 	if !process.Full() {
@@ -885,12 +891,12 @@ func interleave(t *testing.T, rng *rand.Rand) {
 				k.Follow(t.Context())
 			case 2, 3:
 				k.TakeLease(t.Context())
-			case 4: // paused for a while, with the document and the lease that it has
+			case 4: // a pause, during which the document and the lease may become stale
 				time.Sleep(time.Duration(rng.IntN(20)) * time.Second)
 			case 5: // killed, and started again
 				name := k.Replica()
 				ks[name] = open(t, configs[name])
-			case 6: // half of an issuer's life is over, or all of it nearly
+			case 6: // reconcile at a random point in the issuer's lifetime
 				clock = time.Now().Add(time.Duration(rng.IntN(7*24)) * time.Hour)
 				k.reconcileIssuer(t.Context(), clock)
 			case 7:

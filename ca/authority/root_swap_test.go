@@ -20,7 +20,8 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 var td = must(trust.ParseDomain("cluster.local"))
 
-// TestD7Judge holds sets of files against documents of each phase.
+// TestD7Judge checks that CheckSwap returns the right step, hint or error for each combination of CA files and rotation
+// phase.
 func TestD7Judge(t *testing.T) {
 	log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
 	defer log.Close()
@@ -34,7 +35,8 @@ func TestD7Judge(t *testing.T) {
 	short := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: log, RootTTL: time.Hour, IssuerTTL: time.Hour}))
 	now := time.Now()
 
-	// document is one that trusts roots, in a phase from the first to the second; past rotations follow.
+	// doc returns a document with the given roots and past rotations. If phase is set, a rotation from root one to root
+	// two is in that phase.
 	doc := func(roots []*ca.Created, phase document.Phase, past ...document.PastRotation) *document.Document {
 		d := document.New()
 		for _, r := range roots {
@@ -149,7 +151,8 @@ func under(t *testing.T, made *ca.Created, log *audit.Log) *x509.Certificate {
 	return cert
 }
 
-// TestD7RootWithTheSameKey: under another name it is no renewal, and its ID would be that of the old one.
+// TestD7RootWithTheSameKey checks that CheckSwap rejects a new root that reuses the old root's key under another name.
+// It is not a renewal, and its ID would collide with the old root's.
 func TestD7RootWithTheSameKey(t *testing.T) {
 	log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
 	defer log.Close()

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
 )
 
-// rotating puts a rotation that begins into the document, as package rotate/stages does.
+// rotating starts a rotation in the document, as package rotate/stages does.
 func rotating(t *testing.T, k *Manager, kind document.AuthorityKind) {
 	t.Helper()
 	err := k.Change(t.Context(), func(next *Document) error {
@@ -37,8 +37,9 @@ func rotating(t *testing.T, k *Manager, kind document.AuthorityKind) {
 	}
 }
 
-// TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot: a replica that the store has not confirmed for a while signs under a root that
-// is to go no leaf that ends later than that; in the end, none.
+// TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot checks that a replica that cannot reach the store during a
+// root rotation caps its leaves at the earliest time the old root can be removed, and stops issuing shortly before that
+// time.
 func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, r := record(quick(t, t.TempDir()))
@@ -59,7 +60,7 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 		}
 		life(time.Hour)
 		time.Sleep(10 * time.Minute)
-		life(time.Hour) // it was asked, and answered
+		life(time.Hour) // the store has just confirmed the document
 		r.down.Store(true)
 		time.Sleep(30 * time.Second)
 		life(time.Hour)
@@ -76,14 +77,14 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 		if !errors.Is(err, ca.ErrNotReady) || !strings.Contains(err.Error(), "has not confirmed this server's authority document since") {
 			t.Errorf("with less than a minute left: %v", err)
 		}
-		time.Sleep(24 * time.Hour) // as a process that was stopped and goes on
+		time.Sleep(24 * time.Hour) // simulates a process that is suspended and resumes
 		if _, err := k.Issuer(); !errors.Is(err, ca.ErrNotReady) {
 			t.Errorf("a day later: %v", err)
 		}
 		r.down.Store(false)
 		life(time.Hour)
 
-		// What is not under that root has nothing to fear.
+		// The cap does not apply unless the rotation is about to replace this issuer's root.
 		for name, change := range map[string]func(*document.Rotation){
 			"the rotation of an issuer": func(r *document.Rotation) {
 				r.Kind = KindIssuer
@@ -123,8 +124,8 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 	})
 }
 
-// TestSuccessorsAreMadeOnceAndWait: a root with its issuer, or an issuer, enters the document in one change, with the life and the keys
-// that the config says, and signs nothing but CRLs.
+// TestSuccessorsAreMadeOnceAndWait checks that MakeSuccessors is idempotent, and adds an issuer, or a root with its
+// issuer, in one document change with the configured lifetimes. The prepared issuer signs only CRLs.
 func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 	for name, st := range stores(t) {
 		for _, kind := range []document.AuthorityKind{KindRoot, KindIssuer} {
@@ -204,7 +205,8 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 	}
 }
 
-// TestSuccessorsFaultsAtEachStep fails each step of making them, in each way: the document has both or none.
+// TestSuccessorsFaultsAtEachStep checks that the document stays usable after each kind of fault at each step of
+// MakeSuccessors, and that a retry prepares the successors.
 func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 	for _, kind := range []document.AuthorityKind{KindRoot, KindIssuer} {
 		one := func(t *testing.T, n int, mode durabletest.Mode) int {
@@ -254,8 +256,8 @@ func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 	}
 }
 
-// TestIssuerIsRenewedWhileItsRootRotates: a root's rotation may take longer than an issuer lives. The one in use is followed by another
-// under its root meanwhile, by the steps of every renewal, and the successor waits on.
+// TestIssuerIsRenewedWhileItsRootRotates checks that the active issuer is renewed under the old root during a root
+// rotation, which may outlast it. The rotation's own successor stays prepared.
 func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	c := quick(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -298,7 +300,7 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	}
 	issue(t, k)
 
-	// One that was prepared so, and whose root is not the active one any more, never signs.
+	// An issuer prepared under the old root is never activated once the new root is active.
 	k.reconcileIssuer(t.Context(), k.issuer.Load().Certificate().NotBefore.Add(4*day))
 	if k.Document().Prepared(c.Domain) == nil {
 		t.Fatal("nothing is prepared")
@@ -323,7 +325,8 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	}
 }
 
-// An import renews the predecessor of a rotation, which may wait for longer than an issuer lives.
+// TestImportRenewsThePredecessor checks that an import during a root rotation replaces the rotation's outgoing issuer,
+// since a rotation may outlast an issuer.
 func TestImportRenewsThePredecessor(t *testing.T) {
 	root, rootCert := parentCA(t)
 	c := quick(t, t.TempDir())

@@ -42,7 +42,7 @@ func (s *shop) Notes(ctx context.Context) (map[string][]byte, error) {
 	return s.SQLite.Notes(ctx)
 }
 
-// yard is a store with some boards on it.
+// yard is a test fixture: one store shared by several boards.
 type yard struct {
 	t      *testing.T
 	shop   *shop
@@ -51,7 +51,7 @@ type yard struct {
 	wg     sync.WaitGroup
 }
 
-// inYard runs a test by a clock that jumps.
+// inYard runs f with a new yard in simulated time.
 func inYard(t *testing.T, f func(y *yard)) {
 	t.Helper()
 	dir := t.TempDir()
@@ -73,7 +73,8 @@ func (y *yard) open(name string) *Board {
 	return b
 }
 
-// TestD2NothingIsUnsaidByAStart: until a replica that starts knows what its log has, the note of its last run stands.
+// TestD2NothingIsUnsaidByAStart checks that a restarted replica's previous status record stays in effect until the new
+// process calls Own.
 func TestD2NothingIsUnsaidByAStart(t *testing.T) {
 	inYard(t, func(y *yard) {
 		first := y.open("a")
@@ -93,7 +94,7 @@ func TestD2NothingIsUnsaidByAStart(t *testing.T) {
 	})
 }
 
-// run starts a board as a server does, woken by the store; stop ends it.
+// run starts a board and a store watch that wakes it, as a server does. The returned function stops both.
 func (y *yard) run(b *Board) (stop func()) {
 	ctx, cancel := context.WithCancel(y.ctx)
 	var one sync.WaitGroup
@@ -109,10 +110,11 @@ func (y *yard) run(b *Board) (stop func()) {
 	return func() { cancel(); one.Wait() }
 }
 
-// sleep lets time pass.
+// sleep advances simulated time and waits until all goroutines are blocked.
 func sleep(d time.Duration) { time.Sleep(d); synctest.Wait() }
 
-// TestD13NotesReachAll: what one replica says all others read, soon, and once it has changed once.
+// TestD13NotesReachAll checks that a change to one replica's status record reaches the other replicas within a second,
+// and signals Changed.
 func TestD13NotesReachAll(t *testing.T) {
 	inYard(t, func(y *yard) {
 		boards := []*Board{y.open("a"), y.open("b"), y.open("c")}
@@ -126,7 +128,7 @@ func TestD13NotesReachAll(t *testing.T) {
 			n.Resolved = 8
 			n.Acknowledged = 9
 			n.Revoked = many(3, 1)
-			// not for others to say
+			// the board ignores the caller's values for these fields
 			n.Replica = "z"
 			n.Instance = 1
 		})
@@ -148,12 +150,13 @@ func TestD13NotesReachAll(t *testing.T) {
 	})
 }
 
-// narrow is a store that takes less of a note than others do.
+// narrow is a store that limits status records to 64 KiB.
 type narrow struct{ *shop }
 
 func (narrow) NoteRoom() int { return 64 << 10 }
 
-// TestNoteFitsANarrowStore: what a store has no room for is left out and counted, and what is left is written.
+// TestNoteFitsANarrowStore checks that Fit omits and counts the revoked certificates that exceed the store's record
+// size limit, and that the rest are written.
 func TestNoteFitsANarrowStore(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")
@@ -185,8 +188,8 @@ func TestNoteFitsANarrowStore(t *testing.T) {
 	})
 }
 
-// TestWritesAreFew: what changes within a second goes into one write, a checkpoint alone waits for longer, and nothing new is
-// said once a minute.
+// TestWritesAreFew checks that status writes are rate-limited: about one per second for revocations, one per 10 s for
+// checkpoints, and one per minute when nothing changes.
 func TestWritesAreFew(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")
@@ -194,7 +197,7 @@ func TestWritesAreFew(t *testing.T) {
 		y.run(a)
 		stop := y.run(b)
 		sleep(2 * time.Second)
-		stop() // its note stays
+		stop() // b's status record stays in the store
 		count := func(what string, for_ time.Duration, least, most int64, f func(i int)) {
 			t.Helper()
 			before := y.shop.puts.Load()
@@ -213,13 +216,14 @@ func TestWritesAreFew(t *testing.T) {
 		count("nothing", 10*time.Minute, 9, 12, func(int) {})
 		reads := y.shop.reads.Load()
 		sleep(10 * time.Minute)
-		if n := y.shop.reads.Load() - reads; n > 80 { // by itself, and at each write
+		if n := y.shop.reads.Load() - reads; n > 80 { // periodic reads, plus one after each write
 			t.Errorf("%d reads in ten quiet minutes", n)
 		}
 	})
 }
 
-// TestStoreOutOfReach: it is tried again, not too often, and all is said once the store is back.
+// TestStoreOutOfReach checks that a board retries at a limited rate during a store outage, keeps its cached records,
+// and writes pending changes once the store is back.
 func TestStoreOutOfReach(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")
@@ -231,7 +235,7 @@ func TestStoreOutOfReach(t *testing.T) {
 		a.Own(func(n *Note) { n.Resolved = 77 })
 		before := y.shop.puts.Load() + y.shop.reads.Load()
 		for range 600 {
-			a.Wake() // also where the store says so all the time
+			a.Wake() // constant wake-ups must not defeat the backoff
 			sleep(time.Second)
 		}
 		if n := y.shop.puts.Load() + y.shop.reads.Load() - before; n < 40 || n > 250 {
@@ -287,8 +291,8 @@ func TestTwinIsFound(t *testing.T) {
 	})
 }
 
-// TestD2NotesOutliveTheirReplica: neither a replica that ends nor a note that is taken away, spoilt or put back makes what it said
-// unsaid.
+// TestD2NotesOutliveTheirReplica checks that other replicas keep a replica's last valid status record after it stops,
+// even if the stored record is deleted, corrupted or replaced by an older one.
 func TestD2NotesOutliveTheirReplica(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")
@@ -302,7 +306,7 @@ func TestD2NotesOutliveTheirReplica(t *testing.T) {
 			n.Revoked = many(5, 1)
 			n.Checkpoint = "last words"
 		})
-		stop() // what was not written yet is, at the end
+		stop() // stopping flushes the pending write
 		sleep(2 * time.Second)
 		knows := func(what, rejection string) {
 			t.Helper()
@@ -352,7 +356,8 @@ func TestD2NotesOutliveTheirReplica(t *testing.T) {
 	})
 }
 
-// TestStrangersNotes: names without a good note take no room for longer than they lie there.
+// TestStrangersNotes checks that invalid records under unknown names are reported as rejected only while they are in
+// the store.
 func TestStrangersNotes(t *testing.T) {
 	inYard(t, func(y *yard) {
 		b := y.open("b")
@@ -378,8 +383,8 @@ func TestStrangersNotes(t *testing.T) {
 	})
 }
 
-// TestD2NotesThatAreLostArePutBack, by their own replica or by who has read them, while the document lists it: a replica that starts
-// then knows what was revoked.
+// TestD2NotesThatAreLostArePutBack checks that a replica rewrites its own deleted or corrupt status record, and that
+// another replica restores the deleted record of one that is stopped but still registered.
 func TestD2NotesThatAreLostArePutBack(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")
@@ -405,7 +410,7 @@ func TestD2NotesThatAreLostArePutBack(t *testing.T) {
 					t.Errorf("%s: %v, %+v", what, err, n)
 				}
 				if what == "its replica is gone" {
-					break // one that is spoilt may be a newer binary's
+					break // others do not replace an unreadable record: a newer binary may have written it
 				}
 			}
 			if a.Err() != nil || b.Err() != nil {
@@ -418,8 +423,9 @@ func TestD2NotesThatAreLostArePutBack(t *testing.T) {
 	})
 }
 
-// TestD2AnotherLogUnderTheSameName: a replica that lost its disk and was forgotten comes back under its name, with another log; what was
-// revoked in the first one stays so.
+// TestD2AnotherLogUnderTheSameName checks that when a replica returns under its name with a new issuance log, the old
+// log's revoked certificates are kept in a separate record. Such records are deleted once their certificates have
+// expired.
 func TestD2AnotherLogUnderTheSameName(t *testing.T) {
 	inYard(t, func(y *yard) {
 		first := y.open("a")
@@ -441,7 +447,7 @@ func TestD2AnotherLogUnderTheSameName(t *testing.T) {
 			t.Errorf("got %+v", all)
 		}
 		old := Note{Replica: "a.20000002", LogID: 20_000_002, Seen: time.Now().Add(-ca.LeafTTLLimit - 2*time.Hour), Revoked: many(1, 1)}
-		former := Note{Replica: "former", LogID: 20_000_001, Seen: old.Seen} // a's name before it got another one
+		former := Note{Replica: "former", LogID: 20_000_001, Seen: old.Seen} // replica a's record from before a rename
 		for _, n := range []Note{old, former} {
 			if err := y.shop.PutNote(y.ctx, n.Replica, must(n.encode(y.sealer, td))); err != nil {
 				t.Fatal(err)

@@ -8,8 +8,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// TestD2TenThousandConsumersInANote: what they need, and that as many as a note may have fit beside a log's worth of revoked certificates, or are
-// waited for without a name.
+// TestD2TenThousandConsumersInANote checks that 10,000 lagging consumers encode to about 100 kB, and that trim fits
+// evidence into a size limit, extending Lost to cover the consumers that it drops.
 func TestD2TenThousandConsumersInANote(t *testing.T) {
 	s := newSealer(t)
 	n := Note{Replica: "a", Seen: time.Now()}
@@ -51,8 +51,8 @@ func TestD2TenThousandConsumersInANote(t *testing.T) {
 	}
 }
 
-// TestD2EvidenceOutlivesItsProcess: what a process said stands until the next one knows more; the note as it was written is what
-// gates go by.
+// TestD2EvidenceOutlivesItsProcess checks that the evidence of a stopped process stays in the status record, and that
+// later processes of the replica carry it over until they have their own.
 func TestD2EvidenceOutlivesItsProcess(t *testing.T) {
 	inYard(t, func(y *yard) {
 		first := Open(y.open("a").config)
@@ -92,7 +92,7 @@ func TestD2EvidenceOutlivesItsProcess(t *testing.T) {
 			t.Errorf("the second process says %+v", n)
 		}
 		stop()
-		third := y.open("a") // speaks at once, before it has read anything
+		third := y.open("a") // writes before it has read the store
 		if err := third.Write(y.ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -102,7 +102,8 @@ func TestD2EvidenceOutlivesItsProcess(t *testing.T) {
 	})
 }
 
-// TestEvidenceIsWrittenSeldom: each 10 s at most, unless it is urgent; what is announced goes with the next write.
+// TestEvidenceIsWrittenSeldom checks that changed evidence is written about every 10 s, unless Hurry is called. A
+// change of Ahead alone triggers no write.
 func TestEvidenceIsWrittenSeldom(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")
@@ -151,7 +152,8 @@ func TestNewReasonDoesNotWaitForTheHeartbeat(t *testing.T) {
 	})
 }
 
-// TestEvidenceFitsANarrowStore: revoked certificates come first.
+// TestEvidenceFitsANarrowStore checks that revoked certificates take priority over evidence when a status record
+// exceeds the store's size limit.
 func TestEvidenceFitsANarrowStore(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")

@@ -28,7 +28,7 @@ func newSealer(t testing.TB) *keys.Sealer {
 	return must(keys.CreateSealer(filepath.Join(t.TempDir(), "k")))
 }
 
-// many returns certificates of one log, of a number of revocations and two issuers.
+// many returns n revoked certificates from one log, spread over the given number of revocations and two issuers.
 func many(n, revocations int) []Revoked {
 	r := rand.New(rand.NewPCG(1, uint64(n)))
 	out := make([]Revoked, 0, n)
@@ -69,7 +69,7 @@ func sample() Note {
 	}
 }
 
-// behindOf returns as many consumers.
+// behindOf returns n lagging consumers, sorted by ID.
 func behindOf(n int) (all []Behind) {
 	r := rand.New(rand.NewPCG(2, uint64(n)))
 	for range n {
@@ -111,7 +111,7 @@ func TestNoteSurvives(t *testing.T) {
 			}
 		}
 	}
-	// What the document's code is over can be no note's.
+	// The MAC input of a status record must differ from a document's, which is JSON.
 	if bytes.HasPrefix(bound(td, "a", nil), []byte("{")) {
 		t.Error("a note's code may be a document's")
 	}
@@ -129,7 +129,8 @@ func TestNoteHasRoomForALog(t *testing.T) {
 	}
 }
 
-// TestNoteThatIsTooSmall: what does not fit is counted, and the rest can be written.
+// TestNoteThatIsTooSmall checks that fitInto counts the certificates that do not fit, drops duplicates, and returns a
+// list that encodes within the size limit.
 func TestNoteThatIsTooSmall(t *testing.T) {
 	s := newSealer(t)
 	wide := many(MaxRevoked, MaxRevoked) // a revocation for each
@@ -155,7 +156,7 @@ func TestNoteThatIsTooSmall(t *testing.T) {
 	}
 }
 
-// TestNoteRefusesToSay: what a reader would refuse is not written.
+// TestNoteRefusesToSay checks that encode rejects malformed, unsorted and oversized status records.
 func TestNoteRefusesToSay(t *testing.T) {
 	s := newSealer(t)
 	for name, change := range map[string]func(*Note){
@@ -195,7 +196,8 @@ func TestNoteRefusesToSay(t *testing.T) {
 
 func errOfEncode(_ []byte, err error) error { return err }
 
-// TestNotesOfOtherBinaries: during an upgrade a note may be newer than who reads it, or older: then it vouches for no consumer.
+// TestNotesOfOtherBinaries checks that decode rejects a record of a newer version, and reads a version 1 record as
+// having no evidence. Both can occur during an upgrade.
 func TestNotesOfOtherBinaries(t *testing.T) {
 	s := newSealer(t)
 	signed := func(body []byte) []byte { return append(body, s.MAC(bound(td, "a", body))...) }

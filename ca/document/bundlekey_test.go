@@ -13,7 +13,8 @@ import (
 
 var bundlekeyTd = must(trust.ParseDomain("cluster.local"))
 
-// TestD6BundleKey: it is made once, lies sealed, and opens for its own trust domain and public key only.
+// TestD6BundleKey checks that the bundle key is created once, is stored sealed, survives an import, and opens only with
+// the matching trust domain, sealing key and public key.
 func TestD6BundleKey(t *testing.T) {
 	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
 	d := New()

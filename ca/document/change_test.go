@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// fill sets all that can be set, so that a field which Clone forgets shows.
+// fill recursively sets every exported field, so that the test detects any field that Clone omits.
 func fill(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer:
@@ -48,7 +48,7 @@ func fill(v reflect.Value) {
 	}
 }
 
-// shares returns the path of a place that two values share and that can change.
+// shares returns the path of mutable memory that a and b share, or "" if there is none.
 func shares(a, b reflect.Value, path string) string {
 	switch a.Kind() {
 	case reflect.Pointer:
@@ -92,7 +92,7 @@ func shares(a, b reflect.Value, path string) string {
 	return ""
 }
 
-// TestCloneIsACopy: as good as by way of JSON, and it shares nothing that changes.
+// TestCloneIsACopy checks that Clone returns an equal document that shares no mutable memory with the original.
 func TestCloneIsACopy(t *testing.T) {
 	d := new(Document)
 	fill(reflect.ValueOf(d).Elem())
@@ -109,7 +109,8 @@ func TestCloneIsACopy(t *testing.T) {
 	}
 }
 
-// TestARotationIsTakenIntoTheNextEpoch: what was acknowledged before a restore was another document's.
+// TestARotationIsTakenIntoTheNextEpoch checks that restoring a document restarts the current phase of its rotation, so
+// that acknowledgments and gate overrides from before the restore no longer apply.
 func TestARotationIsTakenIntoTheNextEpoch(t *testing.T) {
 	d := New()
 	now := time.Now()
@@ -127,7 +128,8 @@ func TestARotationIsTakenIntoTheNextEpoch(t *testing.T) {
 	}
 }
 
-// TestRootsLeaveWithTheirIssuers: an issuer under a root that is dropped disappears, of whatever state, and the generation grows.
+// TestRootsLeaveWithTheirIssuers checks that DropRoot removes the root's issuers and increments the generation, and
+// that a tainted issuer cannot be activated.
 func TestRootsLeaveWithTheirIssuers(t *testing.T) {
 	d := New()
 	now := time.Now()

@@ -22,8 +22,8 @@ var td = must(trust.ParseDomain("cluster.local"))
 
 const web = "spiffe://cluster.local/ns/foo/sa/web"
 
-// TestDocumentFromBeforeRevocationsLoads: a document without the fields of today is read, and one with a field of tomorrow
-// is not passed over.
+// TestDocumentFromBeforeRevocationsLoads checks that a document that predates the revocation fields decodes and
+// re-encodes unchanged, and that unknown fields are rejected.
 func TestDocumentFromBeforeRevocationsLoads(t *testing.T) {
 	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
 	enclose := func(raw string) []byte {
@@ -118,7 +118,8 @@ func TestRevocationsAreBoundedAndForgotten(t *testing.T) {
 	}
 }
 
-// TestD22RetiredIssuersKeepTheirKeyForTheirCRL, no longer than their leaves can live.
+// TestD22RetiredIssuersKeepTheirKeyForTheirCRL checks that a retired issuer keeps its key until all its leaves have
+// expired, and is removed once its own certificate has.
 func TestD22RetiredIssuersKeepTheirKeyForTheirCRL(t *testing.T) {
 	dir := t.TempDir()
 	sealer := must(keys.CreateSealer(filepath.Join(dir, "key")))

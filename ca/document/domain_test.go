@@ -7,7 +7,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestOtherTrustDomainIsNamed: a config with another trust domain than the state's is told what the state has.
+// TestOtherTrustDomainIsNamed checks that the error for an unknown trust domain lists the domains that the document
+// has.
 func TestOtherTrustDomainIsNamed(t *testing.T) {
 	other, err := trust.ParseDomain("other.local")
 	if err != nil {

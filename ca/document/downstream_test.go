@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestNote: one entry for each server and root, never moved back, forgotten an hour after its end, and seldom written.
+// TestNote checks that RecordDownstream keeps one entry per downstream CA and root, never shortens an entry, adds an
+// hour of slack to avoid frequent writes, and drops expired entries.
 func TestNote(t *testing.T) {
 	now := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
 	all, changed := RecordDownstream(nil, DownstreamIssuers{"east", "r1", now.Add(16 * time.Hour)}, now)

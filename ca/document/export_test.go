@@ -20,7 +20,7 @@ func sealer(t testing.TB) *keys.Sealer {
 	return must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
 }
 
-// stored is a document with a key that lies elsewhere, in its stored form.
+// stored returns an encoded document whose root key is in an external key store.
 func stored(s *keys.Sealer) []byte {
 	d := New()
 	d.Version = 5
@@ -28,7 +28,8 @@ func stored(s *keys.Sealer) []byte {
 	return must(d.Encode(s))
 }
 
-// TestExportComesBack: what a file holds is what went in, and it says what it lacks.
+// TestExportComesBack checks that an export survives a round trip, lists what it does not include, and matches only its
+// own trust domain.
 func TestExportComesBack(t *testing.T) {
 	s := sealer(t)
 	data := stored(s)

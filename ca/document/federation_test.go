@@ -27,7 +27,7 @@ func foreignDomain(t testing.TB, name string) trust.Domain {
 	return td
 }
 
-// root makes a root certificate whose name has so many bytes.
+// root returns a root certificate whose common name is size bytes long.
 func root(t testing.TB, size int) *x509.Certificate {
 	t.Helper()
 	key := pkitest.NewKey()
@@ -56,7 +56,7 @@ func TestSequenceNeverGoesBack(t *testing.T) {
 		name              string
 		have, come        *spiffebundle.Bundle
 		changed, older    bool
-		unordered, isKept bool // the bundle before is still the previous one
+		unordered, isKept bool // isKept: the replaced bundle is kept as Previous
 	}{
 		{name: "the first", come: numbered(t, 7, one), changed: true},
 		{name: "the first, without a number", come: numbered(t, -1, one), changed: true},
@@ -108,7 +108,8 @@ func TestSequenceNeverGoesBack(t *testing.T) {
 	}
 }
 
-// An admin's word takes what is older; nothing else of it is different.
+// TestOlderOnAnAdminsWord checks that an admin can force an older bundle to be stored, and that later bundles are
+// compared with it.
 func TestOlderOnAnAdminsWord(t *testing.T) {
 	one := root(t, 1)
 	two := root(t, 1)
@@ -120,7 +121,8 @@ func TestOlderOnAnAdminsWord(t *testing.T) {
 	if err != nil || !changed || next["b.example"].Fetched() {
 		t.Fatalf("%v, %v", changed, err)
 	}
-	if next, _, err = StoreFederated(next, numbered(t, 4, one), "https://b.example/", false, now); err != nil { // it counts from there
+	if next, _, err = StoreFederated(next, numbered(t, 4, one), "https://b.example/", false, now); err != nil {
+		// 4 is newer than the forced 3
 		t.Error(err)
 	}
 	if _, same, err := StoreFederated(next, numbered(t, 4, one), "unix:root", true, now); err != nil || same {
@@ -128,7 +130,8 @@ func TestOlderOnAnAdminsWord(t *testing.T) {
 	}
 }
 
-// The roots before the present ones stay to compare with, however often a number or a hint alone changes.
+// TestPreviousAreOtherRoots checks that Previous keeps the last bundle with different roots when only the sequence
+// number changes.
 func TestPreviousAreOtherRoots(t *testing.T) {
 	one := root(t, 1)
 	two := root(t, 1)
@@ -145,7 +148,8 @@ func TestPreviousAreOtherRoots(t *testing.T) {
 	}
 }
 
-// A stored bundle that this binary cannot read is replaced on an admin's word only: what came after it is not known.
+// TestStoredBundleThatCannotBeRead checks that only an admin can replace an unreadable stored bundle, because its
+// sequence number is unknown.
 func TestStoredBundleThatCannotBeRead(t *testing.T) {
 	all := FederatedDomains{"b.example": {Bundle: []byte("{"), Actor: "https://b.example/"}}
 	come := numbered(t, 1, root(t, 1))
@@ -174,7 +178,8 @@ func TestForget(t *testing.T) {
 	}
 }
 
-// TestBounds: no trust domain takes more than its share, and all together no more than a document should carry.
+// TestBounds checks that StoreFederated limits the size of each bundle, their total size, and the number of trust
+// domains.
 func TestBounds(t *testing.T) {
 	big := []*x509.Certificate{}
 	for range 40 {

@@ -17,7 +17,8 @@ import (
 
 func domain(name string) trust.Domain { return must(trust.ParseDomain(name)) }
 
-// migrating is a document whose line migrates from cluster.local to new.example, with both roots and issuers in it, and their CAs.
+// migrating returns a document in the given phase of a migration from cluster.local to new.example, with a root and an
+// issuer for each, and its sealer.
 func migrating(t *testing.T, phase Phase) (*Document, *keys.Sealer) {
 	t.Helper()
 	dir := t.TempDir()
@@ -44,8 +45,8 @@ func migrating(t *testing.T, phase Phase) (*Document, *keys.Sealer) {
 	return d, sealer
 }
 
-// TestD10AMigrationHasTwoRootsThatAreNotShared: the bundle is that of the present trust domain, the other one is its kin, and what was one
-// stays known by its name.
+// TestD10AMigrationHasTwoRootsThatAreNotShared checks that during a migration the new trust domain's root is in a
+// separate migration bundle, and that afterwards the old domain is still known by name but has no roots.
 func TestD10AMigrationHasTwoRootsThatAreNotShared(t *testing.T) {
 	d, sealer := migrating(t, PhaseIssue)
 	to := domain("new.example")
@@ -74,7 +75,7 @@ func TestD10AMigrationHasTwoRootsThatAreNotShared(t *testing.T) {
 	if b.HasRoot(must(s.Get(KindRoot, s.Rotation.ToRoot).X509())) != true || b.Of(td).Roots()[0].Equal(b.Of(to).Roots()[0]) {
 		t.Error("the roots are shared")
 	}
-	// The end: the old root leaves, and the line is the new domain.
+	// Finish the migration: the new trust domain becomes the current one, and the old root is removed.
 	s.Rotation.Phase = PhaseReissue
 	s.Activate(KindRoot, s.Rotation.ToRoot, time.Now())
 	s.Activate(KindIssuer, s.Rotation.ToIssuer, time.Now())
@@ -88,7 +89,7 @@ func TestD10AMigrationHasTwoRootsThatAreNotShared(t *testing.T) {
 	if !slices.Equal(d.Names(td), []trust.Domain{to, td}) || !slices.Equal(d.Names(domain("other")), []trust.Domain{domain("other")}) {
 		t.Error(d.Names(td))
 	}
-	// What was sealed by the line's name opens, also what was made for the new domain.
+	// Keys are sealed under the CA's original trust domain name, even those created for the new domain.
 	again, err := Decode(must(d.Encode(sealer)), 1, sealer)
 	if err != nil {
 		t.Fatal(err)
@@ -167,7 +168,8 @@ func TestD17WhoGetsWhichDomain(t *testing.T) {
 	}
 }
 
-// TestSecondIssuerIsFollowed under its own root, while the first one is renewed as ever.
+// TestSecondIssuerIsFollowed checks that the successor of the new trust domain's issuer is prepared and promoted
+// independently of the old domain's issuer.
 func TestSecondIssuerIsFollowed(t *testing.T) {
 	d, sealer := migrating(t, PhaseIssue)
 	s := d.State(td)
@@ -199,7 +201,8 @@ func TestSecondIssuerIsFollowed(t *testing.T) {
 	}
 }
 
-// TestFormatGrowsWithWhatIsSaid: a server of the version before reads documents that say nothing new, and no others.
+// TestFormatGrowsWithWhatIsSaid checks that a document is encoded as format 4 only if it uses migration or federation,
+// so that the previous release can read all others.
 func TestFormatGrowsWithWhatIsSaid(t *testing.T) {
 	plain := New()
 	plain.State(td).Generation = 1
@@ -228,7 +231,8 @@ func TestFormatGrowsWithWhatIsSaid(t *testing.T) {
 	}
 }
 
-// TestOddLinesAreRefused, before they are stored and when they are read.
+// TestOddLinesAreRefused checks that Encode and Decode both reject invalid trust domain lineages, migrations and
+// federated domains.
 func TestOddLinesAreRefused(t *testing.T) {
 	many := func(n int) (all []string) {
 		for i := range n {
@@ -282,7 +286,8 @@ func strangers(n int) map[string]*FederatedDomain {
 	return all
 }
 
-// TestD17RevokedInOneDomainIsRevokedInAll of the line.
+// TestD17RevokedInOneDomainIsRevokedInAll checks that revoking or restoring an identity applies to it in both trust
+// domains of a migration.
 func TestD17RevokedInOneDomainIsRevokedInAll(t *testing.T) {
 	d, _ := migrating(t, PhaseIssue)
 	moved := "spiffe://new.example/ns/foo/sa/web"

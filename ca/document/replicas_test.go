@@ -42,7 +42,7 @@ func TestD9FollowsTellsLinesApart(t *testing.T) {
 		if d.Version != version {
 			t.Fatal(d.Version, version)
 		}
-		for seen := uint64(12); seen < min(version, n+1); seen++ { // what the first line had
+		for seen := uint64(12); seen < min(version, n+1); seen++ { // versions in the original history
 			known := version-seen <= maxBefore+1
 			if d.Follows(seen, hashes[seen-1]) == known {
 				t.Fatalf("version %d of another line after %d: %v", version, seen, !known)
@@ -60,7 +60,8 @@ func TestD9FollowsTellsLinesApart(t *testing.T) {
 	}
 }
 
-// TestD9ReissueIsAboveAllThatWasSeen: version, CRL numbers and generations, however often and from whichever backup.
+// TestD9ReissueIsAboveAllThatWasSeen checks that each restore starts a new epoch with a higher version, CRL number and
+// generation, even if the same backup is restored repeatedly.
 func TestD9ReissueIsAboveAllThatWasSeen(t *testing.T) {
 	d := New()
 	d.Version = 57

@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
 )
 
-// eachFault runs work on a folder with a file "f" that says "old": without a fault, with each step failing in each way, and with a
-// crash after each step. check is given what is left, and whether the work said that it was done.
+// eachFault runs work in a directory whose file "f" contains "old": without a fault, with each step failing in each
+// way, and with a crash after each step. check gets the resulting directory, whether work returned, and its error.
 func eachFault(t *testing.T, work func(dir string) error, check func(t *testing.T, name, dir string, ended bool, err error)) {
 	t.Helper()
 	begin := func(t *testing.T) (string, *durabletest.Disk) {
@@ -99,7 +99,8 @@ func TestFoldersAreDurable(t *testing.T) {
 	})
 }
 
-// TestModelFindsWhatIsNotSynced: the model of a failing machine finds the mistakes that it is there for.
+// TestModelFindsWhatIsNotSynced checks that the crash simulation detects a missing file sync, a missing directory sync,
+// and an in-place overwrite.
 func TestModelFindsWhatIsNotSynced(t *testing.T) {
 	write := func(path string, sync bool) error {
 		f, err := durable.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -149,7 +150,8 @@ func TestModelFindsWhatIsNotSynced(t *testing.T) {
 	}
 }
 
-// TestInjectConcernsItsFolderOnly: what one test does is no other's fault.
+// TestInjectConcernsItsFolderOnly checks that an injected fault affects only its own directory, and only until it is
+// removed.
 func TestInjectConcernsItsFolderOnly(t *testing.T) {
 	dir := t.TempDir()
 	a := filepath.Join(dir, "a")

@@ -14,7 +14,8 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 )
 
-// TestBoundsOfWrites: an entry, a group of them, and what waits for the tree are bounded; what is refused leaves no trace.
+// TestBoundsOfWrites checks that Write limits the size of an entry, of a batch, and of the backlog not yet added to the
+// tree. A rejected entry or batch leaves the log unchanged.
 func TestBoundsOfWrites(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 200 MB: not under -short")
@@ -51,7 +52,7 @@ func TestBoundsOfWrites(t *testing.T) {
 	}
 }
 
-// TestBoundsOfFiles: what somebody puts in place of a log's files is not read beyond what they can have.
+// TestBoundsOfFiles checks that Open and verify.Log reject oversized log files.
 func TestBoundsOfFiles(t *testing.T) {
 	large := func(t *testing.T, path string, size int64) {
 		t.Helper()
@@ -70,7 +71,7 @@ func TestBoundsOfFiles(t *testing.T) {
 		}
 		large(t, filepath.Join(c.Dir, name), size)
 		want := fmt.Sprintf("is larger than %d bytes", size-1)
-		if name != "log.pub" { // the server has its own
+		if name != "log.pub" { // the server does not read log.pub
 			if _, err := issuelog.Open(c); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("the server, %s: %v", name, err)
 			}
@@ -88,7 +89,7 @@ func TestBoundsOfFiles(t *testing.T) {
 	}
 }
 
-// TestBoundsOfReports: a proof and a report have ends.
+// TestBoundsOfReports checks that the size of a proof and the number of findings in a report are limited.
 func TestBoundsOfReports(t *testing.T) {
 	if _, err := verify.DecodeProof(make([]byte, 1<<20+1)); err == nil || !strings.Contains(err.Error(), "the limit is 1048576") {
 		t.Errorf("got %v", err)

@@ -18,16 +18,16 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// history is what a log's callers were told.
+// history records what the log has confirmed to its caller.
 type history struct {
 	created    bool
 	written    []string // serials that Write confirmed
-	sequenced  int      // how many of them a checkpoint covers, says Sequence
-	checkpoint []byte   // which that was
+	sequenced  int      // how many of them were written before the last successful Sequence
+	checkpoint []byte   // the checkpoint from that Sequence
 }
 
-// work makes a log and writes to it, over more than one bundle. It calls told after each thing that was confirmed, and goes on
-// after errors as a server does.
+// work creates a log and writes more than one entry bundle to it. It calls told after each confirmed operation, and
+// continues after errors, as a server does.
 func work(c issuelog.Config, h *history, told func(history)) (*issuelog.Log, error) {
 	if _, err := issuelog.Create(c.Dir, origin); err == nil || errors.Is(err, fs.ErrExist) {
 		h.created = true
@@ -71,8 +71,8 @@ func work(c issuelog.Config, h *history, told func(history)) (*issuelog.Log, err
 	return l, nil
 }
 
-// afterwards starts again on what is left and checks the whole state. After a failure of the machine, what was written
-// since the last checkpoint may be missing.
+// afterwards reopens the log in dir and checks it against h. After a machine crash, entries written since the last
+// checkpoint may be missing.
 func afterwards(t *testing.T, name, dir string, h history, machine bool) {
 	t.Helper()
 	c := issuelog.Config{Dir: filepath.Join(dir, "log"), Logger: slog.New(slog.DiscardHandler)}
@@ -101,7 +101,7 @@ func afterwards(t *testing.T, name, dir string, h history, machine bool) {
 	if report.Pending != 0 {
 		t.Errorf("%s: %d entries are pending after a start", name, report.Pending)
 	}
-	if machine { // the start after it knows nothing of the failure
+	if machine { // a second restart, with the same boot ID, must also succeed
 		if l, err = issuelog.Open(c); err != nil {
 			t.Fatalf("%s: the start after the next one fails: %v", name, err)
 		}
@@ -116,8 +116,8 @@ func faultConfig(dir string) issuelog.Config {
 	return issuelog.Config{Dir: filepath.Join(dir, "log"), Logger: slog.New(slog.DiscardHandler)}
 }
 
-// TestInvariant10LogFaultsAtEachStep fails each step of making and writing a log, in each way. The log goes on by itself, or at
-// the next start, and has all that was confirmed.
+// TestInvariant10LogFaultsAtEachStep checks that the log keeps all confirmed entries and recovers, by itself or on
+// restart, after each kind of fault at each step of creating and writing it.
 func TestInvariant10LogFaultsAtEachStep(t *testing.T) {
 	defer issuelog.SetBootID("first")()
 	total := oneFault(t, -1, "")
@@ -143,7 +143,7 @@ func oneFault(t *testing.T, n int, mode durabletest.Mode) (steps int) {
 	var h history
 	l, err := work(faultConfig(dir), &h, func(history) {})
 	if err != nil && !d.Dead() {
-		l, err = work(faultConfig(dir), &h, func(history) {}) // as the next start does
+		l, err = work(faultConfig(dir), &h, func(history) {}) // simulates a restart
 	}
 	steps = d.Steps()
 	name := d.Failed()
@@ -193,8 +193,8 @@ func TestInvariant10LogAfterACrash(t *testing.T) {
 	})
 }
 
-// TestLossInAJournal: what is missing from a journal is an error, unless the machine was restarted since: then what lies before
-// it counts, and the journal is kept aside.
+// TestLossInAJournal checks that missing journal data is an error unless the machine has rebooted. After a reboot, the
+// entries before the gap are recovered and the journal is saved with the suffix .lost.
 func TestLossInAJournal(t *testing.T) {
 	for name, lose := range map[string]func(older []byte) []byte{
 		"a hole in one":      func(older []byte) []byte { clear(older[len(older)/2+10 : len(older)/2+60]); return older },
@@ -256,7 +256,8 @@ func read(t *testing.T, path string) []byte {
 	return data
 }
 
-// TestLogOnAFullDisk fills a real file system: what cannot be written is told, and with room again the log goes on.
+// TestLogOnAFullDisk checks that writes return ENOSPC on a real, full file system, and that the log recovers all
+// confirmed entries once space is freed.
 func TestLogOnAFullDisk(t *testing.T) {
 	dir := durabletest.SmallDisk(t, 1<<20)
 	c := faultConfig(dir)
@@ -288,7 +289,7 @@ func TestLogOnAFullDisk(t *testing.T) {
 		if failures == 0 {
 			t.Fatal("the disk did not get full")
 		}
-		if round == 1 { // a start on the full disk may fail, and does no harm
+		if round == 1 { // a restart on the full disk may fail, but must not damage the log
 			l.Kill()
 			if l, err = issuelog.Open(c); err != nil && !errors.Is(err, unix.ENOSPC) {
 				t.Fatal(err)

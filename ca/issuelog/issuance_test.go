@@ -62,7 +62,7 @@ func newMint(t *testing.T) *mint {
 	return m
 }
 
-// run issues some certificates and gives each that was handed out. It goes on after errors, as a server does.
+// run requests six certificates and calls handedOut for each one issued. It continues after errors, as a server does.
 func (m *mint) run(dir string, handedOut func(*x509.Certificate)) (failures int, err error) {
 	log, err := audit.Open(filepath.Join(dir, "audit.jsonl"))
 	if err != nil {
@@ -89,7 +89,7 @@ func (m *mint) run(dir string, handedOut func(*x509.Certificate)) (failures int,
 		token, err := issuer.Prepare(m.profile, ca.Request{ID: id, PublicKey: m.pub})
 		if err != nil {
 			failures++
-			_ = l.Sequence() // as each second
+			_ = l.Sequence() // a server does this every second
 			continue
 		}
 		c, err := issuer.Issue(m.t.Context(), token)
@@ -109,8 +109,8 @@ func (m *mint) run(dir string, handedOut func(*x509.Certificate)) (failures int,
 	return failures, nil
 }
 
-// audited is the full-state checker: of each certificate that was handed out the audit log has the intent, with the hash of
-// what was signed; unless the machine failed, so has the issuance log after the next start, which verifies.
+// audited checks that the audit log has an intent with the right TBS hash for each of certs, and that the issuance log
+// verifies after a restart. Unless the machine crashed, the issuance log must have the intents too.
 func (m *mint) audited(t *testing.T, name, dir string, certs []*x509.Certificate, machine bool) {
 	t.Helper()
 	boot := "first"
@@ -161,8 +161,8 @@ func (m *mint) audited(t *testing.T, name, dir string, certs []*x509.Certificate
 	}
 }
 
-// TestInvariant10NothingIsHandedOutWithoutItsIntent issues real certificates with both logs on, fails each step in each way, and
-// has process and machine end after each.
+// TestInvariant10NothingIsHandedOutWithoutItsIntent checks that every certificate returned to a caller has a logged
+// intent, with a fault, process crash or machine crash at each I/O step.
 func TestInvariant10NothingIsHandedOutWithoutItsIntent(t *testing.T) {
 	defer issuelog.SetBootID("first")()
 	m := newMint(t)
@@ -179,7 +179,7 @@ func TestInvariant10NothingIsHandedOutWithoutItsIntent(t *testing.T) {
 		var certs []*x509.Certificate
 		failures, err := m.run(dir, func(c *x509.Certificate) { certs = append(certs, c) })
 		if err != nil && !d.Dead() {
-			failures, err = m.run(dir, func(c *x509.Certificate) { certs = append(certs, c) }) // as the next start does
+			failures, err = m.run(dir, func(c *x509.Certificate) { certs = append(certs, c) }) // simulates a restart
 		}
 		if !d.Dead() && (err != nil || failures > 1 || (n < 0 && failures > 0)) {
 			t.Errorf("%s: one fault made %d of 6 requests fail, %v", d.Failed(), failures, err)
@@ -214,7 +214,8 @@ func TestInvariant10NothingIsHandedOutWithoutItsIntent(t *testing.T) {
 	})
 }
 
-// TestInvariant10IssuanceOnAFullDisk: on a real file system that gets full nothing is handed out, and with room again it goes on.
+// TestInvariant10IssuanceOnAFullDisk checks that issuance fails on a real, full file system and resumes once space is
+// freed, and that every issued certificate is logged.
 func TestInvariant10IssuanceOnAFullDisk(t *testing.T) {
 	m := newMint(t)
 	dir := durabletest.SmallDisk(t, 1<<20)

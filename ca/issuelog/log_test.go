@@ -49,7 +49,7 @@ func write(t testing.TB, l *issuelog.Log, first, n int) {
 	}
 }
 
-// check is the full-state checker: the log verifies, continues an earlier checkpoint, and has an intent of every serial given.
+// check asserts that the log verifies, extends the earlier checkpoint, and contains each of serials.
 func check(t testing.TB, dir string, earlier []byte, serials []string) *verify.Report {
 	t.Helper()
 	report, err := verify.Log(t.Context(), verify.Config{Dir: dir, Earlier: earlier, EarlierName: "earlier"})
@@ -111,7 +111,7 @@ func TestLogGrowsOverRestarts(t *testing.T) {
 			t.Fatalf("round %d: %+v", round, report)
 		}
 	}
-	// Of partial tiles only those of the last checkpoint are left.
+	// Only the last checkpoint's partial tiles remain.
 	var partial []string
 	if err := filepath.WalkDir(filepath.Join(c.Dir, "tile"), func(path string, d fs.DirEntry, err error) error {
 		if strings.HasSuffix(filepath.Dir(path), ".p") {
@@ -140,12 +140,13 @@ func TestWriteOutlivesTheProcess(t *testing.T) {
 	}
 }
 
-// TestJournalCutOffAnywhere: whatever a crash leaves of the last write, the log opens with all writes before it.
+// TestJournalCutOffAnywhere checks that the log opens with all earlier writes intact, wherever a crash truncates the
+// last one.
 func TestJournalCutOffAnywhere(t *testing.T) {
 	c := create(t)
 	l := open(t, c)
 	write(t, l, 0, 2)
-	path := filepath.Join(c.Dir, issuelog.JournalFiles[1]) // Open has swapped none
+	path := filepath.Join(c.Dir, issuelog.JournalFiles[1]) // either of the two journals may be the active one
 	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
 		path = filepath.Join(c.Dir, issuelog.JournalFiles[0])
 	}
@@ -244,7 +245,8 @@ func TestInvariant11NoLogIsMadeByItself(t *testing.T) {
 	if _, err := issuelog.Open(c); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("without a checkpoint: %v", err)
 	}
-	// Where there are no tiles it may be a Create that a crash cut short; with tiles it was a log.
+	// Without tiles, this may be an interrupted Create, which is completed. With tiles, it is a log that lost its
+	// checkpoint.
 	public, err := issuelog.Create(c.Dir, "another name")
 	if want, _ := issuelog.PublicKey(c.Dir); err != nil || public != want || !strings.HasPrefix(public, origin) {
 		t.Errorf("completing gave %q, %v", public, err)
@@ -270,7 +272,8 @@ func TestKeyThatOthersCanReadIsRefused(t *testing.T) {
 	}
 }
 
-// TestMirrorOfTheAuditLog: through the audit log, what Append confirmed is in the log after a crash.
+// TestMirrorOfTheAuditLog checks that every intent that the audit log confirmed is in the mirrored issuance log after a
+// crash, and that Append fails if the mirror does.
 func TestMirrorOfTheAuditLog(t *testing.T) {
 	c := create(t)
 	l := open(t, c)

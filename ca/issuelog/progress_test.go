@@ -40,7 +40,7 @@ func TestProgress(t *testing.T) {
 		t.Error("a closed log takes entries")
 	}
 
-	// After a restart the checkpoint is as old as its file.
+	// After a restart, the checkpoint's time is its file's modification time.
 	old := time.Now().Add(-time.Hour).Truncate(time.Second)
 	if err := os.Chtimes(filepath.Join(c.Dir, issuelog.CheckpointFile), old, old); err != nil {
 		t.Fatal(err)
@@ -50,7 +50,8 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// TestProgressOfALogThatFails: entries are taken, but no checkpoint covers them.
+// TestProgressOfALogThatFails checks that while checkpoints cannot be written, the log accepts entries and Progress
+// reports the failure and the uncovered entries.
 func TestProgressOfALogThatFails(t *testing.T) {
 	c := create(t)
 	l := open(t, c)

@@ -76,14 +76,14 @@ func modes() []durabletest.Mode {
 	return durabletest.Modes
 }
 
-// TestKeyFileFaultsAtEachStep: a key whose reference was returned opens, after any fault or crash, until Delete was called; a
-// file that is there at all is whole.
+// TestKeyFileFaultsAtEachStep checks that after any fault or crash, every key that Generate returned opens unless
+// Delete was called for it, and no key file is partly written.
 func TestKeyFileFaultsAtEachStep(t *testing.T) {
 	defer keys.SetWorkFactor(1)()
 	pass := filepath.Join(t.TempDir(), "passphrase")
 	write(t, pass, passphrase, 0o600)
 	type told struct {
-		made, gone string // references that Generate returned; that Delete was called for
+		made, gone string // made: a reference that Generate returned; gone: one passed to Delete
 	}
 	work := func(dir string, tell func(told)) {
 		f := openFiles(t, keys.FilesConfig{Dir: filepath.Join(dir, "keys"), PassphraseFile: pass})

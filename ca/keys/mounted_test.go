@@ -13,8 +13,8 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/needs"
 )
 
-// TestSecretThatKubernetesMounts: a server that is not root reads a Secret's file, root's and readable by the pod's group, and
-// refuses it where others may read it too, or the group is one that it is not in. It runs itself as such a user.
+// TestSecretThatKubernetesMounts checks that a non-root server accepts a secret file owned by root and readable by the
+// pod's group, as Kubernetes mounts it, and rejects other shared access. The test re-executes itself as that user.
 func TestSecretThatKubernetesMounts(t *testing.T) {
 	if path := os.Getenv("CHANCERY_TEST_SECRET"); path != "" {
 		secret, err := keys.ReadSecret("sealing key", path)
@@ -59,7 +59,8 @@ func TestSecretThatKubernetesMounts(t *testing.T) {
 		if err := os.Chmod(path, tc.mode); err != nil {
 			t.Fatal(err)
 		}
-		cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$") // the child's own: where the file lies it may not look
+		// the child's user may not have access to the binary's directory
+		cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$")
 		cmd.Env = []string{"CHANCERY_TEST_SECRET=" + path}
 		cmd.Dir = "/"
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: tc.as, Gid: tc.as, Groups: []uint32{podGroup}}}

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// TestD4WokenReplicaAsksFirst: a process that did not run for a while signs nothing before it has asked the store, as it may have been
-// declared dead and its root retired meanwhile. What was asked before it fell asleep is not enough; a store that is away is.
+// TestD4WokenReplicaAsksFirst checks that a replica that resumes from a suspension signs nothing until it has queried
+// the store, because its root may have been retired meanwhile. A query begun before it resumed is not enough, but a
+// failed one after that is.
 func TestD4WokenReplicaAsksFirst(t *testing.T) {
 	w := newWorld(t)
 	s := &hung{Store: w.store}
@@ -36,7 +37,7 @@ func TestD4WokenReplicaAsksFirst(t *testing.T) {
 	if err := b.Change(t.Context(), count); err != nil {
 		t.Fatal(err)
 	}
-	a.confirm(woken.Add(-time.Second), nil, true) // an answer of before
+	a.confirm(woken.Add(-time.Second), nil, true) // the response to a query from before it resumed
 	if err := a.MaySign(); !errors.Is(err, ErrWoken) || time.Since(a.fresh.Load().confirmed) < time.Second {
 		t.Errorf("an answer of before has come: %v; confirmed at %s", err, a.fresh.Load().confirmed)
 	}

@@ -25,7 +25,8 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 var td = must(trust.ParseDomain("cluster.local"))
 
-// world is one store, for several replicas. They share a database that is opened once: its methods are safe for concurrent use.
+// world is a test fixture: one store for several replicas. They share one database handle, which is safe for concurrent
+// use.
 type world struct {
 	t      testing.TB
 	dir    string
@@ -47,7 +48,7 @@ func newWorld(t testing.TB) *world {
 	return w
 }
 
-// config is that of a replica without an issuance log.
+// config returns the config of a replica without an issuance log.
 func (w *world) config(name string) Config {
 	return Config{Name: name, Domain: td, Store: w.store, Sealer: w.sealer, Mark: filepath.Join(w.dir, name+".mark"), Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))}
 }
@@ -61,13 +62,13 @@ func (w *world) open(c Config) *Hold {
 	return h
 }
 
-// count is a change that counts.
+// count is a document change that increments CRLNumber, which these tests use as a counter.
 func count(next *document.Document) error {
 	next.State(td).CRLNumber++
 	return nil
 }
 
-// stored is the document in the store.
+// stored returns the document in the store, decoded and raw.
 func (w *world) stored() (*document.Document, []byte) {
 	w.t.Helper()
 	data, version, err := w.store.Load(w.t.Context())
@@ -77,7 +78,7 @@ func (w *world) stored() (*document.Document, []byte) {
 	return must(document.Decode(data, version, w.sealer)), data
 }
 
-// history is a store that keeps all that was stored, for who wants to see that it is one line.
+// history wraps a store and keeps every document written, so that a test can check that the versions are linear.
 type history struct {
 	store.Store
 	mu   sync.Mutex // guards data
@@ -111,7 +112,8 @@ func (h *history) linear(t testing.TB, first []byte, s *keys.Sealer, version uin
 	}
 }
 
-// TestNothingIsLostWhenSeveralChange: each change that was confirmed is there, on one line of versions.
+// TestNothingIsLostWhenSeveralChange checks that concurrent changes by several replicas are all applied, in a linear
+// version history.
 func TestNothingIsLostWhenSeveralChange(t *testing.T) {
 	w := newWorld(t)
 	h := &history{Store: w.store}
@@ -140,7 +142,8 @@ func TestNothingIsLostWhenSeveralChange(t *testing.T) {
 	h.linear(t, first, w.sealer, 1)
 }
 
-// TestChangeSeesTheNewestDocument, not the one that the replica had; an error of the change writes nothing.
+// TestChangeSeesTheNewestDocument checks that a change to a stale document is retried on the latest one, and that a
+// change that returns an error writes nothing.
 func TestChangeSeesTheNewestDocument(t *testing.T) {
 	w := newWorld(t)
 	a := w.open(w.config("a"))
@@ -171,13 +174,13 @@ func TestChangeSeesTheNewestDocument(t *testing.T) {
 	}
 }
 
-// faulty is a store that fails as it is told.
+// faulty wraps a store and returns injected errors.
 type faulty struct {
 	store.Store
 	mu      sync.Mutex // guards all below
 	load    error
 	replace error
-	done    bool // though it fails, the change is made
+	done    bool // Replace applies the change before it returns the error
 	after   func()
 }
 
@@ -265,7 +268,7 @@ func TestWriteThatFailedAndHappened(t *testing.T) {
 		f.replace = nil
 		f.load = nil
 	})
-	if err := a.Change(t.Context(), count); err != nil || number() != 8 { // the same change of the same document: it has happened
+	if err := a.Change(t.Context(), count); err != nil || number() != 8 { // the retry is recognized as already applied
 		t.Errorf("the next one: %v, %d", err, number())
 	}
 	if err := a.Change(t.Context(), count); err != nil || number() != 9 {
@@ -273,8 +276,8 @@ func TestWriteThatFailedAndHappened(t *testing.T) {
 	}
 }
 
-// TestSameChangeUnderOneName: of two processes under one name, as one that was paused and started again elsewhere, neither takes what the
-// other wrote for its own.
+// TestSameChangeUnderOneName checks that when two processes with one replica name make the same change, neither
+// mistakes the other's write for its own.
 func TestSameChangeUnderOneName(t *testing.T) {
 	w := newWorld(t)
 	before := w.open(w.config("a"))
@@ -289,7 +292,8 @@ func TestSameChangeUnderOneName(t *testing.T) {
 	}
 }
 
-// TestFollowsWhatOthersChange: soon after it is woken, and by itself within seconds.
+// TestFollowsWhatOthersChange checks that a replica loads another's change at once when woken, and otherwise at its
+// next poll.
 func TestFollowsWhatOthersChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -337,7 +341,8 @@ func drain(h *Hold) {
 	}
 }
 
-// TestOutageInTheLog: a store that is away for a moment is a warning, one that stays away an error, and each is said once.
+// TestOutageInTheLog checks that a short store outage logs one warning, a long one also logs one error, and recovery is
+// logged once.
 func TestOutageInTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -399,8 +404,8 @@ func (l *lines) take() string {
 	return l.text.String()
 }
 
-// TestStoreThatIsDown: the document stays, Fresh says since when and why, nothing is changed, and it comes back by itself. It is no
-// reason to stop serving.
+// TestStoreThatIsDown checks that during a store outage a replica keeps serving its document, changes fail, and Fresh
+// reports the cause and the last confirmation. The replica recovers by itself.
 func TestStoreThatIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

@@ -62,8 +62,8 @@ func TestPausedDriverThatWakesWritesNothing(t *testing.T) {
 	}
 }
 
-// TestPausedBeforeItsTerm: a replica that got the lease and is paused before it wrote itself into the document does not do so once
-// the lease is another's.
+// TestPausedBeforeItsTerm checks that a replica that is paused between getting the lease and recording its term cannot
+// record it once another replica has the lease.
 func TestPausedBeforeItsTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -83,7 +83,8 @@ func TestPausedBeforeItsTerm(t *testing.T) {
 	})
 }
 
-// TestLeaseGoesOn: at once if its holder ends, after its life if it dies; one replica drives at a time, each in a term of its own.
+// TestLeaseGoesOn checks that the lease passes to another replica promptly when the leader stops, and after it expires
+// when the leader crashes. There is one leader at a time, each with a new term.
 func TestLeaseGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -126,13 +127,13 @@ func TestLeaseGoesOn(t *testing.T) {
 				t.Fatal("the lease moved while its holder lives")
 			}
 		}
-		stop["a"]() // it ends, and gives it up
+		stop["a"]() // a clean stop releases the lease
 		time.Sleep(leaseEvery * 12 / 10)
 		second := driver()
 		if second == first || second.Document().Driver.Term != 2 {
 			t.Errorf("%s drives, in term %d", second.Replica(), second.Document().Driver.Term)
 		}
-		// The next one dies: it gives nothing up.
+		// The second leader crashes without releasing the lease.
 		second.lease.Store(nil)
 		stop[second.Replica()]()
 		delete(holds, second.Replica())
@@ -143,7 +144,8 @@ func TestLeaseGoesOn(t *testing.T) {
 	})
 }
 
-// TestSameReplicaAgain: a start of the same name takes a new term, so that what is left of the one before does not drive beside it.
+// TestSameReplicaAgain checks that a new process with the same replica name starts a new term, so that the old process
+// can no longer write as leader.
 func TestSameReplicaAgain(t *testing.T) {
 	w := newWorld(t)
 	before := w.open(w.config("a"))
@@ -162,8 +164,8 @@ func TestSameReplicaAgain(t *testing.T) {
 	}
 }
 
-// TestTwoUnderOneNameDoNotTakeTurns: a process that was paused, and meanwhile started again elsewhere, leaves the term to the new one for
-// minutes; each term is a version of the document.
+// TestTwoUnderOneNameDoNotTakeTurns checks that two running processes with one replica name rarely take leadership from
+// each other, since each new term writes a document version.
 func TestTwoUnderOneNameDoNotTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -244,7 +246,8 @@ func TestAloneItDrivesWhateverIsWrong(t *testing.T) {
 	}
 }
 
-// A replica that the store grants the lease, but that can change nothing, leaves it to one that can.
+// TestReplicaThatCannotChangeTheDocumentHoldsNoLease checks that a replica that cannot load or write the document
+// leaves the lease to other replicas until it recovers.
 func TestReplicaThatCannotChangeTheDocumentHoldsNoLease(t *testing.T) {
 	for name, c := range map[string]struct {
 		leads bool // before the fault

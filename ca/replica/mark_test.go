@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// rollback is a store that can be put back to what it had, by who writes it.
+// rollback wraps a store and can make Load return other data, to simulate a rollback.
 type rollback struct {
 	store.Store
 	data    []byte
@@ -108,7 +108,8 @@ func TestD9OlderDocumentIsRefused(t *testing.T) {
 	}
 }
 
-// TestD9WhoIsBehindDoesNotDrive: a replica that refuses what the store has could change nothing, and lets go of the lease.
+// TestD9WhoIsBehindDoesNotDrive checks that a leader that detects a store rollback releases the lease, since it cannot
+// change the document.
 func TestD9WhoIsBehindDoesNotDrive(t *testing.T) {
 	w := newWorld(t)
 	st := &rollback{Store: w.store}
@@ -165,10 +166,10 @@ func TestD2FirstStart(t *testing.T) {
 	}
 }
 
-// TestD9MissingMark: it is made at the first start of a replica, and by an authority from before there were marks. After that it is
-// missed; who lost it is registered anew.
+// TestD9MissingMark checks that the high-water mark is created at a replica's first start, including for a format 1
+// authority. If it goes missing later, Open fails until the replica is forgotten.
 func TestD9MissingMark(t *testing.T) {
-	w := newWorld(t) // without a name for its only replica, as in format 1
+	w := newWorld(t) // its only replica entry has no name, as in format 1
 	a := w.config("a")
 	w.open(a)
 	b := w.config("b")
@@ -205,7 +206,8 @@ func TestD9MissingMark(t *testing.T) {
 	}
 }
 
-// TestD9DamagedMark is not taken for one that never was.
+// TestD9DamagedMark checks that Open rejects a damaged high-water mark, with a remedy, instead of treating it as
+// absent.
 func TestD9DamagedMark(t *testing.T) {
 	w := newWorld(t)
 	c := w.config("a")
@@ -250,12 +252,12 @@ func TestD9DamagedMark(t *testing.T) {
 	}
 }
 
-// TestD9MarkAfterAFault: whatever fails while a mark is written, in whatever way, what is left is the mark of a document that was
-// seen: a start works, and goes back behind nothing that the mark had. A running server tries it again.
+// TestD9MarkAfterAFault checks that any fault while the high-water mark is written leaves the old or the new mark, and
+// that the next start succeeds and updates it.
 func TestD9MarkAfterAFault(t *testing.T) {
 	one := func(t *testing.T, n int, mode durabletest.Mode) int {
 		w := newWorld(t)
-		dir := t.TempDir() // the marks', apart from the store's
+		dir := t.TempDir() // separate from the store's directory, so that faults affect only the mark
 		c := w.config("a")
 		c.Mark = filepath.Join(dir, "state.mark")
 		d := durabletest.Watch(t, dir)
@@ -297,7 +299,8 @@ func TestD9MarkAfterAFault(t *testing.T) {
 	}
 }
 
-// TestD9MarkAfterACrash of the machine: there is a mark from before the replica was registered, always.
+// TestD9MarkAfterACrash checks that once a replica is registered, a crash at any point leaves a valid high-water mark
+// no older than the last confirmed version.
 func TestD9MarkAfterACrash(t *testing.T) {
 	w := newWorld(t)
 	dir := t.TempDir()
@@ -372,7 +375,7 @@ func TestD9AgentsKnowBetter(t *testing.T) {
 		if synctest.Wait(); b.Document().Version != version || b.Err() != nil {
 			t.Errorf("version %d, %v", b.Document().Version, b.Err())
 		}
-		// Now the store loses what an agent saw.
+		// Simulate a rollback: an agent has seen a version that the store does not have.
 		_, old := w.stored()
 		ahead := must(must(document.Decode(old, version, w.sealer)).Next(old))
 		agent := &Hold{config: a.config}
@@ -405,8 +408,8 @@ func TestD9AgentsKnowBetter(t *testing.T) {
 	})
 }
 
-// TestD9NoCodePassesForAnother: what is authenticated under the sealing key says what it is, so that a code of a document, of a mark in
-// a file and of a mark that agents carry is good for none of the others, nor for another trust domain.
+// TestD9NoCodePassesForAnother checks that the MACs of the document, the high-water mark file and the mark that agents
+// carry are domain-separated: a mark verifies only with its own kind of MAC, and only in its own trust domain.
 func TestD9NoCodePassesForAnother(t *testing.T) {
 	w := newWorld(t)
 	a := w.open(w.config("a"))
@@ -452,7 +455,8 @@ func taint(next *document.Document) error {
 	return nil
 }
 
-// TestD4TaintStopsWhoLacksTheDocument at once, without the time that other news has, until it has that very version.
+// TestD4TaintStopsWhoLacksTheDocument checks that a replica stops signing as soon as an agent reports a taint in a
+// version that it lacks, without the usual grace period, and resumes only when it has that version.
 func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -504,7 +508,7 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 		if b.TakeLease(t.Context()) {
 			t.Error("it drives changes")
 		}
-		// Older news changes nothing; and a server that lost the store for long is no better off.
+		// Neither an older mark nor the passage of time lifts the block.
 		if err := b.CheckMark(early, 0, before); err != nil {
 			t.Fatal(err)
 		}
@@ -519,7 +523,7 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 		if _, same, again := b.Mark(); same != tainted || !bytes.Equal(again, mac) {
 			t.Error("two servers with one document do not say the same of it")
 		}
-		// Of two taints the later one counts, also where it comes with no later version.
+		// A new taint takes effect even if a higher version without a taint was reported first.
 		if err := a.Change(t.Context(), taint); err != nil {
 			t.Fatal(err)
 		}

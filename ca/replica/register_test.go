@@ -11,14 +11,15 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// logged is the config of a replica with an issuance log.
+// logged returns the config of a replica with an issuance log.
 func (w *world) logged(name string, id uint32, key string) Config {
 	c := w.config(name)
 	c.Issuance = document.LogState{ID: id, Key: key}
 	return c
 }
 
-// TestD13ReplicasRegister, at the same time, each with a log and a log ID of its own; one that starts again is the same.
+// TestD13ReplicasRegister checks that replicas that register concurrently each get their own entry and log ID, and keep
+// them after a restart.
 func TestD13ReplicasRegister(t *testing.T) {
 	w := newWorld(t)
 	const n = 8
@@ -29,7 +30,7 @@ func TestD13ReplicasRegister(t *testing.T) {
 		if i%2 > 0 {
 			c = w.logged(c.Name, uint32(30000000+i), fmt.Sprintf("log %d", i))
 		}
-		if i == 1 { // who opens first the document of one server without a log has that entry
+		if i == 1 { // r0 opens first, to claim the document's initial entry, which has no log
 			holds[0] = w.open(w.config("r0"))
 		}
 		if i > 0 {
@@ -54,7 +55,8 @@ func TestD13ReplicasRegister(t *testing.T) {
 	}
 }
 
-// TestD13LostLogIsRefused, as is one that was put in its place, one whose name or ID another has, and a name that cannot be one.
+// TestD13LostLogIsRefused checks that Open rejects a missing or replaced issuance log, a name or log ID that another
+// replica has, and an invalid name, without changing the document.
 func TestD13LostLogIsRefused(t *testing.T) {
 	w := newWorld(t)
 	w.open(w.config("plain"))
@@ -81,8 +83,8 @@ func TestD13LostLogIsRefused(t *testing.T) {
 	}
 }
 
-// TestHostWithAnotherName is the same replica, by its log. Two servers with copies of one log are told apart: the one that finds its
-// entry taken stops to serve.
+// TestHostWithAnotherName checks that a renamed replica is recognized by its issuance log. If two servers run on copies
+// of one log, the one whose entry was taken over stops serving.
 func TestHostWithAnotherName(t *testing.T) {
 	w := newWorld(t)
 	w.open(w.config("plain"))
@@ -113,7 +115,8 @@ func TestForgottenReplica(t *testing.T) {
 	forget := func() {
 		t.Helper()
 		fresh := false
-		if err := a.Change(t.Context(), func(next *document.Document) (err error) { // which a has not heard of, at first
+		if err := a.Change(t.Context(), func(next *document.Document) (err error) {
+			// the first time, a's document does not list b yet
 			fresh, err = next.Forget("b", now)
 			return err
 		}); err != nil || !fresh {
@@ -152,7 +155,7 @@ func TestForgottenReplica(t *testing.T) {
 			t.Errorf("after %s there are %d", after, left)
 		}
 	}
-	if len(gone) != 0 { // the new one has the name
+	if len(gone) != 0 { // the name b is still in use by the new replica
 		t.Errorf("gone: %v", gone)
 	}
 	if _, err := a.Document().Forget("nobody", now); err == nil || !strings.Contains(err.Error(), "known replicas: a, b") {
@@ -160,7 +163,8 @@ func TestForgottenReplica(t *testing.T) {
 	}
 }
 
-// TestDeadReplicasAreDropped, and said, but for the last one.
+// TestDeadReplicasAreDropped checks that DropDead removes replicas that were declared dead long ago and returns their
+// names, but never removes the last entry.
 func TestDeadReplicasAreDropped(t *testing.T) {
 	d := document.New()
 	long := time.Now().Add(-100 * 24 * time.Hour)
@@ -174,7 +178,7 @@ func TestDeadReplicasAreDropped(t *testing.T) {
 	}
 }
 
-// TestReplicasAreBounded: what does not fit is refused with what to do.
+// TestReplicasAreBounded checks that registering more than 256 replicas fails with an error that names the remedy.
 func TestReplicasAreBounded(t *testing.T) {
 	d := document.New()
 	d.Logs = nil

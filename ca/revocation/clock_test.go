@@ -10,8 +10,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// TestClockThatIsAhead: what a replica takes a number for whose clock is a year ahead, the others neither publish, since each verifier
-// would refuse it and with it every certificate, nor do they race it for numbers.
+// TestClockThatIsAhead checks that a replica does not publish CRLs dated by another replica whose clock is a year
+// ahead, since verifiers would reject them and thus every certificate. It takes a new CRL number instead, but at most
+// once per correctEvery.
 func TestClockThatIsAhead(t *testing.T) {
 	f := newFleet(t, "a", "b")
 	a := f.replicas["a"]
@@ -71,7 +72,7 @@ func TestClockThatIsAhead(t *testing.T) {
 	}
 }
 
-// emptyAt is the content of CRLs of a time by which all has ended.
+// emptyAt returns the content hash of CRLs dated at that list no certificates.
 func (m *Manager) emptyAt(at time.Time) string {
 	m.all = map[string]Certificate{}
 	return m.listingOf(nil, document.CRL{Time: at}).sum

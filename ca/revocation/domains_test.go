@@ -11,8 +11,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestD22BothDomainsOfAMigrationAreRevoked: while two trust domains sign there is a CRL of each issuer; who revokes an identity by one of its
-// names means the certificates of both, before and after; a peer that has the bundle refuses them all, and nobody else.
+// TestD22BothDomainsOfAMigrationAreRevoked checks that during a migration each issuer has a CRL, and that revoking an
+// identity in one trust domain revokes its certificates in both. Peers reject only those, also after the migration.
 func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	if !w.keeper.TakeLease(t.Context()) {
@@ -82,7 +82,7 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 			t.Errorf("%s may have certificates", id)
 		}
 	}
-	// The old root leaves; what the new one signed stays revoked, by either name.
+	// After the old root is removed, the new domain's certificate stays revoked. Either name restores the identity.
 	change(func(s *document.DomainState) {
 		s.Activate(document.KindRoot, s.Rotation.ToRoot, time.Now())
 		s.Activate(document.KindIssuer, s.Rotation.ToIssuer, time.Now())

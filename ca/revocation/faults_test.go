@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// retire gives the world a second issuer, while the first lives on for its CRL.
+// retire activates a second issuer. The first is retired, but still signs its CRL.
 func (w *world) retire() (_ *world, first, second string) {
 	first = must(w.keeper.Issuer()).SKI()
 	cert, key := w.nextIssuer()
@@ -26,9 +26,9 @@ func (w *world) retire() (_ *world, first, second string) {
 	return w.activate(second), first, second
 }
 
-// TestD22KeyThatDoesNotOpenTakesNoCRLBack: the key of a retired issuer that does not open when a server starts (a key store
-// that is away) must not make agents drop the CRLs that they have: what is revoked would pass. After a while there are none, so
-// that issuers to come are not held up.
+// TestD22KeyThatDoesNotOpenTakesNoCRLBack checks that a server that cannot open a retired issuer's key at startup
+// publishes nothing, so that agents keep their CRLs. After missingCRLTimeout it publishes without CRLs, so that new
+// issuers are not blocked.
 func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
 	w, first, _ := start(t, t.TempDir(), true).retire()
 	w = w.change(func(d *authority.Document) error {
@@ -59,8 +59,8 @@ func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
 	}
 }
 
-// TestD22IssuerThatFailsHoldsUpNoOther: where one issuer's CRL cannot be signed anew, its last one stands, and those of others
-// get what is revoked.
+// TestD22IssuerThatFailsHoldsUpNoOther checks that if one issuer cannot sign a new CRL, its last one stays in effect
+// and the other issuers' CRLs are still updated.
 func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 	w, first, second := start(t, t.TempDir(), true).retire()
 	w.refresh()
@@ -77,7 +77,7 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 	before := w.crls()
 	w.manager.mu.Lock()
 	defer w.manager.mu.Unlock()
-	w.manager.at.Number++ // as if each had to be signed anew
+	w.manager.at.Number++ // forces every CRL to be signed again
 	lists, off, late, err := w.manager.crls(t.Context(), signers, time.Now())
 	if err != nil || late == nil || !strings.Contains(late.Error(), first) || !strings.Contains(late.Error(), "its last CRL stays in effect until") || len(off) > 0 || len(lists) != 2 {
 		t.Fatalf("%d CRLs, off %v, late %v, error %v", len(lists), off, late, err)
@@ -97,14 +97,14 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 	}
 }
 
-// TestEndedCertificatesStayOnTheCRL until one is signed anyway, an hour after their end at the earliest: clocks of verifiers
-// are behind, and RFC 5280 section 5.1.2 wants it.
+// TestEndedCertificatesStayOnTheCRL checks that a revoked certificate stays listed for expiryGrace after it expires,
+// and then until a new CRL is needed anyway. This allows for slow verifier clocks, and follows RFC 5280 section 5.1.2.
 func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
 	other := w.issue(db, "n1")
 	w.revoke(authority.Predicate{SPIFFEID: web})
-	since := func(ago time.Duration) map[string]bool { // the CRLs of a number that is taken so long after its end
+	since := func(ago time.Duration) map[string]bool { // the serials on a CRL dated this long after bad expires
 		w.manager.mu.Lock()
 		defer w.manager.mu.Unlock()
 		out := map[string]bool{}
@@ -121,7 +121,7 @@ func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 	if since(expiryGrace + time.Second)[serial(bad)] {
 		t.Error("it stays for ever")
 	}
-	// Time alone makes no new CRL.
+	// Expiry alone does not trigger a new CRL.
 	n := len(w.published)
 	version := w.keeper.Document().Version
 	w.manager.at.Time = bad.NotAfter.Add(2 * expiryGrace)
@@ -141,8 +141,8 @@ func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 	}
 }
 
-// TestForgottenEntriesComeBack: what had left the CRLs is found again where the document's time lies earlier than before, as after a
-// clock was set right.
+// TestForgottenEntriesComeBack checks that a certificate that was pruned as expired is listed again if the next CRL has
+// an earlier time, as after a clock correction.
 func TestForgottenEntriesComeBack(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
@@ -155,7 +155,8 @@ func TestForgottenEntriesComeBack(t *testing.T) {
 	w.expect("again", []*x509.Certificate{bad}, nil)
 }
 
-// TestJustEndedIsFoundAfterARestart: the first CRL of a start lists it too.
+// TestJustEndedIsFoundAfterARestart checks that a scan from the start of the log finds a revoked certificate, which
+// counts as gone only expiryGrace after it expires.
 func TestJustEndedIsFoundAfterARestart(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
@@ -180,7 +181,8 @@ func TestJustEndedIsFoundAfterARestart(t *testing.T) {
 	}
 }
 
-// TestFoundAsAnotherEnds: a certificate that is found in the same moment in which another leaves is not overlooked.
+// TestFoundAsAnotherEnds checks that a newly found certificate is listed even if another one expires from the list in
+// the same refresh.
 func TestFoundAsAnotherEnds(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	first := w.issue(web, "n1")
@@ -189,7 +191,7 @@ func TestFoundAsAnotherEnds(t *testing.T) {
 	c.NotAfter = time.Now().Add(-2 * expiryGrace)
 	w.manager.found[serial(first)] = c
 	w.manager.all = nil
-	second := w.issue(web, "n1") // its request passed the check before
+	second := w.issue(web, "n1") // simulates a request authorized before the revocation
 	if err := w.issuance.Sequence(); err != nil {
 		t.Fatal(err)
 	}
@@ -197,8 +199,8 @@ func TestFoundAsAnotherEnds(t *testing.T) {
 	w.expect("found as another ended", []*x509.Certificate{second}, nil)
 }
 
-// TestD16UnresolvedPredicateIsNoLicence: between storing what was revoked by node and finding its certificates, none renews
-// another.
+// TestD16UnresolvedPredicateIsNoLicence checks that after a revocation by node is stored, Set reports a serial's status
+// as uncertain until the issuance log has been searched.
 func TestD16UnresolvedPredicateIsNoLicence(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
@@ -217,7 +219,8 @@ func TestD16UnresolvedPredicateIsNoLicence(t *testing.T) {
 	w.expect("once the log is read", []*x509.Certificate{bad}, nil)
 }
 
-// TestD22OneKeyUnderTwoNames: each name has its own CRL, also after the first look.
+// TestD22OneKeyUnderTwoNames checks that two issuers with the same key but different subjects each get a CRL, on every
+// refresh.
 func TestD22OneKeyUnderTwoNames(t *testing.T) {
 	dir := t.TempDir()
 	with := plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)

@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestD2WhatANoteSaidIsWaitedFor: who starts while the note of another is gone, and nobody is there who had read it, keeps to what agents
-// have for a while, and then says what its CRLs may lack.
+// TestD2WhatANoteSaidIsWaitedFor checks that a replica that starts while another's status record is missing publishes
+// no CRLs until missingCRLTimeout, so that agents keep theirs. It then publishes, and reports the missing log.
 func TestD2WhatANoteSaidIsWaitedFor(t *testing.T) {
 	f := newFleet(t, "a", "b")
 	b1 := f.replicas["b"].issue(web, "n1")
@@ -56,8 +56,8 @@ func TestD2WhatANoteSaidIsWaitedFor(t *testing.T) {
 	f.settled("b is back", a1, b1)
 }
 
-// TestD2WhatALostLogHadStaysRevoked: a replica whose disk is lost, and that comes back under its name with another log, leaves what
-// it had found in the first.
+// TestD2WhatALostLogHadStaysRevoked checks that a replica's revoked certificates stay on the CRLs after it loses its
+// disk and returns under the same name with a new issuance log.
 func TestD2WhatALostLogHadStaysRevoked(t *testing.T) {
 	f := newFleet(t, "a", "b")
 	a := f.replicas["a"]
@@ -79,7 +79,7 @@ func TestD2WhatALostLogHadStaysRevoked(t *testing.T) {
 	b2 := b.issue(db, "n1")
 	must(a.revoke(authority.Predicate{SPIFFEID: db}))
 	f.settled("with another log", b1, b2)
-	for _, name := range []string{"a", "b"} { // nobody has it in memory any more
+	for _, name := range []string{"a", "b"} { // restart all replicas, to clear what they have in memory
 		f.replicas[name].end()
 	}
 	f.open("a")
@@ -91,9 +91,10 @@ func TestD2WhatALostLogHadStaysRevoked(t *testing.T) {
 	}
 }
 
-// TestD13AllAtOnce: replicas that find out in the same moment take one number, for what is revoked and for what is signed early.
+// TestD13AllAtOnce checks that a revocation or an early CRL renewal causes at most three document writes when four
+// replicas refresh concurrently.
 func TestD13AllAtOnce(t *testing.T) {
-	synctest.Test(t, testD13AllAtOnce) // no replica gets tired of waiting for a slow one
+	synctest.Test(t, testD13AllAtOnce) // in simulated time, a slow replica cannot cause a timeout
 }
 
 func testD13AllAtOnce(t *testing.T) {
@@ -148,8 +149,8 @@ func testD13AllAtOnce(t *testing.T) {
 	}
 }
 
-// TestD13PluggedInIssuerThatOneReplicaLacks: whose files are not there yet has its CRL from another, and does not acknowledge it (decisions D4
-// and D7).
+// TestD13PluggedInIssuerThatOneReplicaLacks checks that a replica whose CA files lack the prepared issuer publishes
+// that issuer's CRL as signed by another replica, but does not acknowledge the version until it has the key.
 func TestD13PluggedInIssuerThatOneReplicaLacks(t *testing.T) {
 	synctest.Test(t, testD13PluggedInIssuerThatOneReplicaLacks)
 }
@@ -197,7 +198,8 @@ func testD13PluggedInIssuerThatOneReplicaLacks(t *testing.T) {
 	}
 }
 
-// TestD16CertificateOfALogThatIsBehind: by identity, node and time a certificate is judged by what it says, where nobody has told its serial.
+// TestD16CertificateOfALogThatIsBehind checks that a certificate from another replica is matched against revocations by
+// its own contents when that replica has not reported its serial.
 func TestD16CertificateOfALogThatIsBehind(t *testing.T) {
 	f := newFleet(t, "a", "b")
 	a := f.replicas["a"]

@@ -32,7 +32,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// shop is the real store that replicas share. It counts versions of the document, and can be out of reach.
+// shop is the real store that replicas share. It counts document writes, and can be made unreachable.
 type shop struct {
 	*store.SQLite
 	down   atomic.Bool
@@ -80,7 +80,7 @@ func (s *shop) Hold(ctx context.Context, holder string, life time.Duration) (boo
 	return s.SQLite.Hold(ctx, holder, life)
 }
 
-// fleet is replicas on one store.
+// fleet is a set of replicas that share one store.
 type fleet struct {
 	t        *testing.T
 	dir      string
@@ -89,16 +89,16 @@ type fleet struct {
 	profile  *ca.Profile
 	replicas map[string]*replica
 	gather   time.Duration
-	config   func(name string, c *authority.Config) // changes it; may be nil
-	ids      map[string]uint32                      // of logs, where they are not made from the name
+	config   func(name string, c *authority.Config) // adjusts a replica's config; may be nil
+	ids      map[string]uint32                      // overrides the log IDs derived from replica names
 	formats  map[string]int                         // that replicas announce; 2 by default
 
 	mu      sync.Mutex
-	bodies  map[string][]byte // what the CRL of an issuer and number says
-	highest map[string]uint64 // number that a replica has published, over restarts too, by replica and issuer
+	bodies  map[string][]byte // the signed content of each CRL, by issuer and number
+	highest map[string]uint64 // the highest CRL number published, across restarts, by replica and issuer
 }
 
-// replica is one server's real parts.
+// replica holds the real components of one server.
 type replica struct {
 	*fleet
 	name     string
@@ -179,7 +179,8 @@ func (f *fleet) open(name string) *replica {
 	return r
 }
 
-// publish holds what a replica publishes to what must always be true.
+// publish records a replica's CRLs and checks two invariants: CRLs with the same issuer and number have the same
+// content, and a replica's CRL numbers never decrease.
 func (r *replica) publish(l *Lists) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -200,7 +201,7 @@ func (r *replica) publish(l *Lists) {
 	}
 }
 
-// run starts what a server runs.
+// run starts the replica's background loops, as a server does.
 func (r *replica) run() {
 	ctx, cancel := context.WithCancel(context.Background())
 	r.stop = cancel
@@ -216,7 +217,7 @@ func (r *replica) run() {
 	}
 }
 
-// end ends a replica; its files and its note stay.
+// end stops a replica. Its files and its status record remain.
 func (r *replica) end() {
 	if r.running {
 		r.stop()
@@ -291,7 +292,7 @@ func wait(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// settled waits until all replicas have these on CRLs of one number.
+// settled waits until all replicas publish CRLs with the same number that list exactly the given certificates.
 func (f *fleet) settled(what string, revoked ...*x509.Certificate) {
 	f.t.Helper()
 	want := serials(revoked...)
@@ -315,8 +316,8 @@ func (f *fleet) settled(what string, revoked ...*x509.Certificate) {
 	}
 }
 
-// TestD13RevokedOnAllReplicas: what one replica issued and another is asked to revoke is on the CRLs of all, which say the same under the
-// same number; that takes few versions of the document.
+// TestD13RevokedOnAllReplicas checks that a certificate issued by one replica and revoked through another appears on
+// the CRLs of all, under the same number and with few document writes.
 func TestD13RevokedOnAllReplicas(t *testing.T) {
 	synctest.Test(t, testD13RevokedOnAllReplicas)
 }
@@ -369,8 +370,8 @@ func testD13RevokedOnAllReplicas(t *testing.T) {
 	}
 }
 
-// TestD13ReplicaThatIsDown: what it had found stays on the CRLs, also for who starts anew; what it has not looked for is named; once it is
-// back, all is on all.
+// TestD13ReplicaThatIsDown checks that a stopped replica's revoked certificates stay on the CRLs, even after another
+// replica restarts. Its log is reported as not searched for newer revocations until it returns.
 func TestD13ReplicaThatIsDown(t *testing.T) {
 	f := newFleet(t, "a", "b", "c")
 	a := f.replicas["a"]
@@ -401,7 +402,7 @@ func TestD13ReplicaThatIsDown(t *testing.T) {
 		})
 	}
 	f.settled("one is down", a1, c1)
-	for _, x := range f.replicas { // nobody knows its serial, and it renews nothing all the same
+	for _, x := range f.replicas { // c2's serial is on no CRL, but it still cannot be used to renew
 		if revoked, sure := x.manager.Set().Certificate(c2); !revoked || !sure {
 			t.Errorf("%s: a certificate from the log of who is down: revoked %v, sure %v", x.name, revoked, sure)
 		}
@@ -422,7 +423,8 @@ func TestD13ReplicaThatIsDown(t *testing.T) {
 	f.settled("forgotten, with certificates that live", a1, c1, c2, &x509.Certificate{SerialNumber: big.NewInt(0xabcd)})
 }
 
-// TestD13StoreThatIsDown: nothing is revoked and nothing taken back; when it is here again, all goes on.
+// TestD13StoreThatIsDown checks that during a store outage revocations fail and the published CRLs keep their entries,
+// and that the replicas catch up afterwards.
 func TestD13StoreThatIsDown(t *testing.T) {
 	f := newFleet(t, "a", "b")
 	a := f.replicas["a"]
@@ -437,7 +439,7 @@ func TestD13StoreThatIsDown(t *testing.T) {
 	if _, err := a.revoke(authority.Predicate{SPIFFEID: db}); !errors.Is(err, errDown) && (err == nil || !strings.Contains(err.Error(), errDown.Error())) {
 		t.Errorf("revoked without a store: %v", err)
 	}
-	late := b.issue(web, "n1") // as if it had been under way
+	late := b.issue(web, "n1") // simulates a request authorized before the revocation
 	wait(t, "b knows more than it can tell", func() bool { in, _ := b.manager.Set().Serial(late.SerialNumber); return in })
 	wait(t, "b says so", func() bool { return b.manager.State().Err != nil })
 	for _, r := range f.replicas {
@@ -451,7 +453,8 @@ func TestD13StoreThatIsDown(t *testing.T) {
 	f.settled("and on", a1, late, b1)
 }
 
-// TestD4AnIssuerWaitsForAllReplicas: all that live have its CRL out and can open its key before it signs.
+// TestD4AnIssuerWaitsForAllReplicas checks that a prepared issuer is acknowledged only once every replica that is not
+// declared dead has published its CRL.
 func TestD4AnIssuerWaitsForAllReplicas(t *testing.T) {
 	synctest.Test(t, testD4AnIssuerWaitsForAllReplicas)
 }
@@ -507,10 +510,10 @@ func testD4AnIssuerWaitsForAllReplicas(t *testing.T) {
 	}
 }
 
-// agent keeps the last CRLs that it took, as an agent does that asks any replica.
+// agent simulates an agent that may connect to any replica. It keeps the last CRLs that it accepted.
 type agent struct{ last *trust.CRLs }
 
-// visit asks a replica. It reports whether it has older CRLs than the agent.
+// visit fetches a replica's CRLs, and reports whether they are older than the agent's.
 func (a *agent) visit(r *replica) (behind bool) {
 	l := r.last.Load()
 	if l == nil {
@@ -531,8 +534,9 @@ func (a *agent) visit(r *replica) (behind bool) {
 	return false
 }
 
-// TestD13AnyOrderEndsAlike: whatever comes in whatever order, with restarts in between, a number means one thing, numbers do not go
-// back, and in the end all replicas have all on CRLs of one number. An agent that asks any of them is told nothing older in the end.
+// TestD13AnyOrderEndsAlike checks that replicas converge on the same complete CRLs after a random sequence of issuance,
+// revocation, refreshes and restarts. CRL numbers are never reused and never decrease, and in the end no replica is
+// behind a roaming agent.
 func TestD13AnyOrderEndsAlike(t *testing.T) {
 	rounds := 4
 	if !process.Full() {
@@ -543,7 +547,7 @@ func TestD13AnyOrderEndsAlike(t *testing.T) {
 	}
 }
 
-// awaited: who has just started and lacks the note of another waits for it.
+// awaited reports whether err means that a newly started replica is waiting for another's status record.
 func awaited(err error) bool { return strings.Contains(err.Error(), "has no status record") }
 
 // order is one run of TestD13AnyOrderEndsAlike.
@@ -558,7 +562,7 @@ type order struct {
 
 func (o *order) pick() *replica { return o.replicas[o.names[o.random.IntN(len(o.names))]] }
 
-// step does one thing at one replica.
+// step performs a random action on a random replica.
 func (o *order) step() error {
 	r := o.pick()
 	ctx := o.t.Context()
@@ -595,7 +599,7 @@ func (o *order) step() error {
 	return nil
 }
 
-// all has each replica do what it does all the time.
+// all runs the given number of rounds of every replica's background work.
 func (o *order) all(rounds int) {
 	o.t.Helper()
 	for range rounds {
@@ -633,7 +637,7 @@ func anyOrder(t *testing.T, random *rand.Rand) {
 			t.Errorf("%s has older CRLs in the end", r.name)
 		}
 	}
-	o.all(2) // and then they rest
+	o.all(2) // further rounds must write nothing
 	if n := o.shop.writes.Load(); n != versions {
 		t.Errorf("with nothing to do there are %d more versions of the document", n-versions)
 	}

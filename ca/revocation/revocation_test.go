@@ -37,7 +37,7 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 var td = must(trust.ParseDomain("cluster.local"))
 
-// world is a real authority with its logs in a folder.
+// world is a test fixture: a real authority with its logs in one directory.
 type world struct {
 	t         *testing.T
 	dir       string
@@ -51,7 +51,7 @@ type world struct {
 	close     func()
 }
 
-// start opens what is in the folder, as a server does; the first time it makes it.
+// start opens the authority in dir, as a server does, and creates it on first use.
 func start(t *testing.T, dir string, withLog bool, changes ...func(*authority.Config)) *world {
 	t.Helper()
 	w := &world{t: t, dir: dir, profile: must(ca.NewProfile("workload", ca.ProfileConfig{}))}
@@ -104,7 +104,7 @@ func start(t *testing.T, dir string, withLog bool, changes ...func(*authority.Co
 	return w
 }
 
-// restart is what a crash and a new start make of it: nothing but the files is left.
+// restart closes the world and opens it again from its files.
 func (w *world) restart(changes ...func(*authority.Config)) *world {
 	w.close()
 	return start(w.t, w.dir, w.issuance != nil, changes...)
@@ -179,7 +179,7 @@ func (w *world) listed() map[string]bool {
 	return out
 }
 
-// expect checks who is on the CRLs and in the set.
+// expect checks that the revoked certificates are on the CRLs and in the Set, and that the good ones are in neither.
 func (w *world) expect(what string, revoked, good []*x509.Certificate) {
 	w.t.Helper()
 	have := w.listed()
@@ -196,12 +196,13 @@ func (w *world) expect(what string, revoked, good []*x509.Certificate) {
 	}
 }
 
-// TestD13PredicatesAreResolvedAgainstTheLog: each kind means what it says, now and after a restart.
+// TestD13PredicatesAreResolvedAgainstTheLog checks that each kind of predicate revokes exactly the matching
+// certificates, immediately and after a restart, and that a dry run only counts them.
 func TestD13PredicatesAreResolvedAgainstTheLog(t *testing.T) {
 	for _, tc := range []struct {
 		name      string
 		predicate func(first *x509.Certificate, between time.Time) authority.Predicate
-		revoked   []int // of the certificates below
+		revoked   []int // indexes into all, below
 	}{
 		{"serial", func(c *x509.Certificate, _ time.Time) authority.Predicate {
 			return authority.Predicate{Serial: serial(c)}
@@ -242,7 +243,8 @@ func TestD13PredicatesAreResolvedAgainstTheLog(t *testing.T) {
 				t.Errorf("got %+v", r)
 			}
 			w.expect("at once", revoked, good)
-			after := w.issue("spiffe://cluster.local/ns/foo/sa/other", "n1") // a node is not banned for ever
+			// revoking by node does not affect later certificates
+			after := w.issue("spiffe://cluster.local/ns/foo/sa/other", "n1")
 			w = w.restart()
 			w.refresh()
 			w.expect("after a restart", revoked, append(good, after))
@@ -250,7 +252,8 @@ func TestD13PredicatesAreResolvedAgainstTheLog(t *testing.T) {
 	}
 }
 
-// TestKilledBetweenDocumentAndCRL: once the document has it, nothing is lost, wherever the process ends.
+// TestKilledBetweenDocumentAndCRL checks that a revocation stored in the document takes effect after a restart, even if
+// the process stopped before it signed a CRL.
 func TestKilledBetweenDocumentAndCRL(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
@@ -284,12 +287,13 @@ func TestKilledBetweenDocumentAndCRL(t *testing.T) {
 	}
 }
 
-// TestSignedWhileItWasRevoked: a certificate whose intent was written while the revocation was stored is found afterwards.
+// TestSignedWhileItWasRevoked checks that a certificate logged just after its identity was revoked is listed by the
+// next refresh.
 func TestSignedWhileItWasRevoked(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	w.refresh()
 	w.revoke(authority.Predicate{SPIFFEID: web})
-	late := w.issue(web, "n1") // its request passed the check before
+	late := w.issue(web, "n1") // simulates a request authorized before the revocation
 	if err := w.issuance.Sequence(); err != nil {
 		t.Fatal(err)
 	}
@@ -297,7 +301,8 @@ func TestSignedWhileItWasRevoked(t *testing.T) {
 	w.expect("late", []*x509.Certificate{late}, nil)
 }
 
-// TestRestore: the identity gets new certificates; the old ones stay revoked, after a restart too.
+// TestRestore checks that a restored identity can get new certificates while its old ones stay revoked, also after a
+// restart.
 func TestRestore(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	id := must(trust.ParseID(web))
@@ -324,8 +329,8 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-// TestD22OneCRLOfEachIssuer: from the start, also when nothing is revoked, with what Envoy needs; over an issuer's renewal
-// the new one's is out before it signs, and the old one's key stays for its CRL.
+// TestD22OneCRLOfEachIssuer checks that each issuer has one CRL that Envoy and rustls accept, even if nothing is
+// revoked. A prepared issuer's CRL is published before it signs, and a retired issuer still updates its own.
 func TestD22OneCRLOfEachIssuer(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	first := must(w.keeper.Issuer())
@@ -393,7 +398,7 @@ func (w *world) nextIssuer() (*x509.Certificate, crypto.Signer) {
 	return cert, k
 }
 
-// change writes the document as a server does, and starts anew.
+// change applies f to the stored document and restarts the world.
 func (w *world) change(f func(*authority.Document) error) *world {
 	w.t.Helper()
 	data, version, err := w.config.Store.Load(w.t.Context())
@@ -420,14 +425,15 @@ func (w *world) activate(id string) *world {
 	return w.change(func(d *authority.Document) error { return d.Promote(td, id) })
 }
 
-// TestCRLsAreSignedEarly: nothing is signed while nothing changed, and all of it anew at half of its life.
+// TestCRLsAreSignedEarly checks that unchanged CRLs keep their number and content, even across a restart, until half of
+// their lifetime has passed.
 func TestCRLsAreSignedEarly(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	w.refresh()
 	n := len(w.published)
 	version := w.keeper.Document().Version
 	for range 3 {
-		w.manager.due = time.Time{} // look again
+		w.manager.due = time.Time{} // forces a full refresh
 		w.refresh()
 	}
 	if len(w.published) != n || w.keeper.Document().Version != version {
@@ -435,7 +441,7 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 	}
 	id := must(w.keeper.Issuer()).SKI()
 	before := w.crls()[id]
-	w = w.restart() // the same is signed again
+	w = w.restart() // a restart signs the same content again
 	w.refresh()
 	if after := w.crls()[id]; !bytes.Equal(after.RawTBSRevocationList, before.RawTBSRevocationList) || w.keeper.Document().Version != version {
 		t.Errorf("a restart made CRL %v of %v; the document went from version %d to %d", after.Number, before.Number, version, w.keeper.Document().Version)
@@ -456,7 +462,8 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 	}
 }
 
-// TestNumbersOfFormat1GoOn: a document of an older version knows the last number and no more.
+// TestNumbersOfFormat1GoOn checks that CRL numbering continues from a format 1 document, which records only the last
+// number.
 func TestNumbersOfFormat1GoOn(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	w = w.change(func(d *authority.Document) error { d.State(td).CRLNumber = 41; return nil })
@@ -471,7 +478,8 @@ func TestNumbersOfFormat1GoOn(t *testing.T) {
 	}
 }
 
-// TestWithoutAnIssuanceLog: a serial and an identity can be revoked; the others are refused with what to do.
+// TestWithoutAnIssuanceLog checks that revocation by serial or identity works without an issuance log, and that
+// revocation by time or node fails with an error that names the remedy.
 func TestWithoutAnIssuanceLog(t *testing.T) {
 	w := start(t, t.TempDir(), false)
 	cert := w.issue(web, "n1")
@@ -500,7 +508,8 @@ func TestWithoutAnIssuanceLog(t *testing.T) {
 	}
 }
 
-// TestSerialThatNoLogHas goes onto every CRL: somebody may have signed it behind the log's back.
+// TestSerialThatNoLogHas checks that an unknown serial is still put on the CRL, since it may have been signed without
+// being logged. Revoking it again changes nothing, and the issuer's own serial is refused.
 func TestSerialThatNoLogHas(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	if r := w.revoke(authority.Predicate{Serial: "abcd"}); r.Count != 0 {
@@ -519,7 +528,8 @@ func TestSerialThatNoLogHas(t *testing.T) {
 	}
 }
 
-// TestD13OtherReplicasLogsAreNamed: what cannot be read is said.
+// TestD13OtherReplicasLogsAreNamed checks that MissingLogs names each replica whose issuance log is unreachable or
+// absent.
 func TestD13OtherReplicasLogsAreNamed(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	w = w.change(func(d *authority.Document) error {
@@ -535,7 +545,8 @@ func TestD13OtherReplicasLogsAreNamed(t *testing.T) {
 	}
 }
 
-// TestIssuerThatSignsNoCRLs: then there are none at all, and that is said; renewals are refused all the same.
+// TestD22IssuerThatSignsNoCRLs checks that no CRLs are published if the issuer lacks cRLSign, that State reports why,
+// and that Set still has the revocations, so that renewals are refused.
 func TestD22IssuerThatSignsNoCRLs(t *testing.T) {
 	dir := t.TempDir()
 	made := plug(t, dir, x509.KeyUsageCertSign)
@@ -551,8 +562,8 @@ func TestD22IssuerThatSignsNoCRLs(t *testing.T) {
 	}
 }
 
-// TestD22PluggedInIssuerIsChanged: its last CRL stays when the key goes, so that who it certified is not cut off; what it
-// lacks is said.
+// TestD22PluggedInIssuerIsChanged checks that when a file-based issuer is replaced and its key is gone, its last CRL
+// stays published, so that its leaves remain usable. State reports the revocations that this CRL lacks.
 func TestD22PluggedInIssuerIsChanged(t *testing.T) {
 	dir := t.TempDir()
 	with := plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
@@ -583,7 +594,7 @@ func TestD22PluggedInIssuerIsChanged(t *testing.T) {
 	}
 }
 
-// plug makes a CA in files and returns what makes a config use it.
+// plug writes a CA to files, and returns a config option that uses them.
 func plug(t *testing.T, dir string, usage x509.KeyUsage) func(*authority.Config) {
 	t.Helper()
 	if err := os.Mkdir(filepath.Join(dir, "cacerts"), 0o700); err != nil {
@@ -630,8 +641,8 @@ func writePEM(t *testing.T, path string, data []byte) {
 	}
 }
 
-// TestStoreThatFails: a revocation that cannot be stored is no revocation, and one that is stored comes into effect once
-// it can be signed.
+// TestStoreThatFails checks that a revocation has no effect if the audit log cannot be written, and that Run applies a
+// stored revocation in the background.
 func TestStoreThatFails(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	w.refresh()

@@ -17,12 +17,13 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/seeded"
 )
 
-// documentOf returns a document that says which version it is, in each part, so that a mix shows. It spans many pages.
+// documentOf returns a document that repeats its version number over many database pages, so that a mix of two versions
+// is detectable.
 func documentOf(version uint64) []byte {
 	return bytes.Repeat(fmt.Appendf(nil, "version %08d;", version), 500+int(version%7)*400)
 }
 
-// writeForever is the process that is killed: it says which version it is about to store, and which was confirmed.
+// writeForever runs in the child process. It replaces the document in a loop, and prints each confirmed version.
 func writeForever(path string) error {
 	ctx := context.Background()
 	s, err := CreateSQLite(ctx, path)
@@ -100,8 +101,8 @@ func TestKillWhileReplacing(t *testing.T) {
 	}
 }
 
-// TestStoreOnAFullDisk: a change that finds no room fails, the document stays the old one or is the new one, and with room
-// again it can be changed.
+// TestStoreOnAFullDisk checks that on a full disk Replace fails and leaves the last confirmed document intact, and that
+// it succeeds once space is freed.
 func TestStoreOnAFullDisk(t *testing.T) {
 	dir := durabletest.SmallDisk(t, 512<<10)
 	path := filepath.Join(dir, "state.db")
@@ -129,10 +130,10 @@ func TestStoreOnAFullDisk(t *testing.T) {
 		t.Fatal("the disk did not get full")
 	}
 	if err := s.Close(); err != nil {
-		t.Log("closing on the full disk:", err) // it may not be able to empty its log
+		t.Log("closing on the full disk:", err) // it may be unable to checkpoint the write-ahead log
 	}
 	again, err := OpenSQLite(t.Context(), path)
-	if err == nil { // on the full disk it opens, or says why not
+	if err == nil { // opening may fail on the full disk
 		if data, v, err := again.Load(t.Context()); err != nil || v != version || !bytes.Equal(data, documentOf(v)) {
 			t.Errorf("opened on the full disk: version %d, %v", v, err)
 		}
@@ -151,7 +152,7 @@ func TestStoreOnAFullDisk(t *testing.T) {
 	}
 }
 
-// TestReplaceThatFailsOrNot: an error says nothing about whether the change happened, and Load tells.
+// TestReplaceThatFailsOrNot checks that a failed Replace may or may not have been applied, and that Load shows which.
 func TestReplaceThatFailsOrNot(t *testing.T) {
 	for mode, want := range map[durabletest.Mode]uint64{durabletest.Fail: 1, durabletest.FailDone: 2} {
 		dir := t.TempDir()

@@ -62,7 +62,7 @@ func TestReadLeavesNoTrace(t *testing.T) {
 	if info, err := os.Stat(path + "-wal"); err != nil || info.Size() == 0 {
 		t.Fatalf("the test needs a write-ahead log with something in it: %v, %v", info, err)
 	}
-	read("while a process holds it") // and, as far as the files go, after that was killed
+	read("while a process holds it") // a killed process would leave the same files
 	s.Close()
 	read("after it ended")
 	left, err := filepath.Glob(filepath.Join(tmp, "*"))
@@ -71,7 +71,7 @@ func TestReadLeavesNoTrace(t *testing.T) {
 	}
 }
 
-// TestReadNeverTakesTheLock: who opens the store finds it free, however often it is read.
+// TestReadNeverTakesTheLock checks that concurrent calls of Read never keep OpenSQLite from getting the lock.
 func TestReadNeverTakesTheLock(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	path := filepath.Join(t.TempDir(), "state.db")

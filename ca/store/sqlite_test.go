@@ -114,7 +114,8 @@ func TestNotADatabase(t *testing.T) {
 
 var _ Store = (*SQLite)(nil)
 
-// TestLeaseWritesNothing: a server keeps its lease every few seconds for as long as it runs, and a disk that rests should rest.
+// TestLeaseWritesNothing checks that lease operations do not write to the database. A server renews its lease every few
+// seconds, which would keep an otherwise idle disk busy.
 func TestLeaseWritesNothing(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.db")
 	s := create(t, path)

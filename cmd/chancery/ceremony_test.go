@@ -15,8 +15,8 @@ import (
 
 const ceremonyDoc = "../../docs/reference/ceremony.md"
 
-// TestCeremonyReference: docs/reference/ceremony.md has a row for every field, and no other; the comments begin with
-// the field's name.
+// TestCeremonyReference checks that docs/reference/ceremony.md has a row for every config field and no others, and that
+// each field's comment begins with its name.
 func TestCeremonyReference(t *testing.T) {
 	data, err := os.ReadFile(ceremonyDoc)
 	if err != nil {
@@ -85,7 +85,8 @@ func between(t *testing.T, text, from, to string) string {
 	return text[a : a+b]
 }
 
-// FuzzCeremony: no file makes the reader or its checks panic, and what they take names each thing once.
+// FuzzCeremony checks that no input makes decoding or validation panic, and that accepted configs have unique step
+// names that are safe as file names.
 func FuzzCeremony(f *testing.F) {
 	data, err := os.ReadFile(ceremonyDoc)
 	if err != nil {

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 
 type tests struct{ *testing.M }
 
-// Run ends what tests share.
+// Run runs the tests, and then stops the shared PostgreSQL server.
 func (m tests) Run() int {
 	defer pgtest.Stop()
 	return m.M.Run()
@@ -51,7 +51,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// patience is how long until waits for what should take a moment, on a machine that does other things too.
+// patience is the timeout of the script commands that poll. It allows for a busy machine.
 const patience = process.Patience
 
 // until runs a program again and again until it succeeds, or with ! until it fails; its output is that of the last run.
@@ -175,7 +175,7 @@ func notifySocket(ts *testscript.TestScript, neg bool, args []string) {
 	})
 }
 
-// TestInterruptedIsNotDone: a command that was stopped before it did its work has failed.
+// TestInterruptedIsNotDone checks that an interrupted `authority init` exits with code 1 and writes no roots.
 func TestInterruptedIsNotDone(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

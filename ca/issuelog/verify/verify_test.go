@@ -105,7 +105,8 @@ func TestEveryFlippedByteIsNamed(t *testing.T) {
 
 var entryNumber = regexp.MustCompile(`entry (\d+), serial`)
 
-// isNamed holds that verify fails and its first words are about the file, and the entry in it.
+// isNamed checks that verification fails, and that the error or first finding names the damaged file and, where it
+// applies, the entry.
 func isNamed(t *testing.T, dir, path string, at int) {
 	t.Helper()
 	r, err := verify.Log(t.Context(), verify.Config{Dir: dir})
@@ -230,7 +231,7 @@ func TestEntriesAreHeldToEachOther(t *testing.T) {
 		"does not match its intent":      other,
 		"the SPIFFE ID or the hash":      renamed,
 		"does not name":                  misnamed,
-		"":                               append(failed, pair(9)[0]), // signing failed, or is under way: nothing wrong
+		"":                               append(failed, pair(9)[0]), // failed or pending signing is not a finding
 	} {
 		dir := build(t, append(issuelogtest.Pairs(100, 10), records...), "")
 		r := report(t, verify.Config{Dir: dir})
@@ -352,7 +353,7 @@ func TestSearch(t *testing.T) {
 	}
 }
 
-// TestVerifyWhileTheLogGrows: a reader sees one checkpoint whole, whatever the server does meanwhile.
+// TestVerifyWhileTheLogGrows checks that verification sees a consistent snapshot while the log is being written.
 func TestVerifyWhileTheLogGrows(t *testing.T) {
 	dir := build(t, issuelogtest.Pairs(0, 10), "")
 	l, err := issuelog.Open(issuelog.Config{Dir: dir, Logger: slog.New(slog.DiscardHandler)})

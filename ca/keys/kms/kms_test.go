@@ -49,7 +49,7 @@ func TestParseURI(t *testing.T) {
 	}
 }
 
-// TestEachTagBuilds: what default builds leave out compiles and passes vet.
+// TestEachTagBuilds checks that the code behind each KMS build tag builds and passes go vet.
 func TestEachTagBuilds(t *testing.T) {
 	if !process.Full() {
 		t.Skip("links the binary three times; set CHANCERY_FULL=1")

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store/storetest"
 )
 
-// TestKubernetes: the contract of stores holds, with a real API server and etcd.
+// TestKubernetes runs the store contract tests against a real API server and etcd.
 func TestKubernetes(t *testing.T) {
 	t.Parallel()
 	k := server(t)
@@ -36,7 +36,7 @@ func TestKubernetes(t *testing.T) {
 	})
 }
 
-// through is a config that reaches the API server through a proxy.
+// through returns a proxy to the API server, and a copy of c that connects through it.
 func through(t *testing.T, c Config) (*storetest.Proxy, Config) {
 	t.Helper()
 	cfg, err := clientcmd.LoadFromFile(c.Kubeconfig)
@@ -56,7 +56,7 @@ func through(t *testing.T, c Config) (*storetest.Proxy, Config) {
 	return proxy, c
 }
 
-// mostNoise is the size of the largest document that fits, of those that gzip cannot make smaller.
+// mostNoise returns the size of the largest incompressible document that fits in a Secret.
 func mostNoise(t *testing.T) int {
 	t.Helper()
 	data := noise(1 << 20)

@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// load is writers that go on whatever happens.
+// load is a set of background writers that keep retrying after errors.
 type load struct {
 	history storetest.History
 	stop    context.CancelFunc
@@ -40,7 +40,8 @@ func startLoad(t *testing.T, c Config, writers int) *load {
 			for n := 0; ctx.Err() == nil; n++ {
 				if err := l.history.Write(ctx, s, i, 1); err != nil && ctx.Err() == nil {
 					time.Sleep(50 * time.Millisecond)
-					if strings.Contains(err.Error(), "ends with") || errors.Is(err, store.ErrMissing) { // what no outage may show
+					if strings.Contains(err.Error(), "ends with") || errors.Is(err, store.ErrMissing) {
+						// an outage must never look like corrupt or missing data
 						t.Error(err)
 					}
 				}
@@ -58,7 +59,7 @@ func (l *load) end() {
 	l.writers.Wait()
 }
 
-// goesOn waits for changes that are confirmed from now on.
+// goesOn waits until five more writes have been confirmed.
 func (l *load) goesOn(t *testing.T) {
 	t.Helper()
 	from := l.history.Confirmed()
@@ -70,8 +71,8 @@ func (l *load) goesOn(t *testing.T) {
 	})
 }
 
-// TestAPIServerKilledUnderLoad: kill -9 of the API server, and a pause of its etcd, while three replicas change the document. What
-// was confirmed stays, the document has one history, and who watches sees the end of it.
+// TestAPIServerKilledUnderLoad checks that killing the API server and pausing etcd under three concurrent writers loses
+// no confirmed write and keeps the history linear, and that a watch recovers.
 func TestAPIServerKilledUnderLoad(t *testing.T) {
 	t.Parallel()
 	k := apiserver.Start(t, "")
@@ -105,7 +106,7 @@ func TestAPIServerKilledUnderLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	var err error
-	for range 1000 { // what was under way when the signal came may still be answered
+	for range 1000 { // requests may still succeed until the signal takes effect
 		if _, _, err = watcher.Load(t.Context()); err != nil {
 			break
 		}
@@ -121,7 +122,7 @@ func TestAPIServerKilledUnderLoad(t *testing.T) {
 	if err := l.history.Check(t.Context(), watcher, 1); err != nil {
 		t.Error(err)
 	}
-	// A change of now is told: the watch has come back by itself, however often it broke.
+	// The watch must have reconnected by itself, so it reports a new change.
 	data, v, err := watcher.Load(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -146,8 +147,8 @@ func TestAPIServerKilledUnderLoad(t *testing.T) {
 	t.Logf("%d changes", l.history.Confirmed())
 }
 
-// TestObjectsDeletedByHand: what is deleted is an error that names it, to open and to use; what is made again by hand works, and is
-// empty.
+// TestObjectsDeletedByHand checks that using a deleted Secret or Lease fails with an error that names it, that Open
+// does not recreate it, and that a recreated store is empty and usable.
 func TestObjectsDeletedByHand(t *testing.T) {
 	t.Parallel()
 	k := server(t)
@@ -208,14 +209,14 @@ func TestObjectsDeletedByHand(t *testing.T) {
 	if data, v, err := s.Load(ctx); string(data) != "next epoch" || v != 1<<32 || err != nil {
 		t.Errorf("%q, version %d, %v", data, v, err)
 	}
-	// What exists is left as it is.
+	// Create leaves existing objects unchanged.
 	create(t, c)
 	if data, _, err := s.Load(ctx); string(data) != "next epoch" || err != nil {
 		t.Errorf("after making it once more: %q, %v", data, err)
 	}
 }
 
-// TestMissingOneByOne: each object that lacks is named when the state is opened.
+// TestMissingOneByOne checks that Open names whichever Secret or Lease is missing.
 func TestMissingOneByOne(t *testing.T) {
 	t.Parallel()
 	k := server(t)
@@ -238,7 +239,8 @@ func TestMissingOneByOne(t *testing.T) {
 	}
 }
 
-// TestNotOurs: what others made under our names is not touched.
+// TestNotOurs checks that Create and Open refuse a Secret that has the store's name but another type, and leave its
+// data alone.
 func TestNotOurs(t *testing.T) {
 	t.Parallel()
 	k := server(t)
@@ -259,7 +261,8 @@ func TestNotOurs(t *testing.T) {
 	}
 }
 
-// TestAnswerLost: a change whose answer never came was made, once, and the caller is told so where it can still be known.
+// TestAnswerLost checks that a patch that is resent after a lost response is applied only once, and that the stored
+// change ID identifies the write.
 func TestAnswerLost(t *testing.T) {
 	t.Parallel()
 	c := namespace(t, server(t))
@@ -268,7 +271,7 @@ func TestAnswerLost(t *testing.T) {
 	if err := s.Create(ctx, 1, []byte("one")); err != nil {
 		t.Fatal(err)
 	}
-	// What client-go does after an answer of 500 with Retry-After: the same patch once more, though it was done.
+	// Send the patch twice, as client-go does after a 500 with Retry-After even if the first was applied.
 	d, err := s.document(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -293,7 +296,8 @@ func TestAnswerLost(t *testing.T) {
 	}
 }
 
-// A note that is dropped is null in the patch, which names nothing else.
+// TestPatchKeepsWhatItDoesNotName checks that the patch that drops a status record sets its key to null and contains
+// nothing else.
 func TestPatchKeepsWhatItDoesNotName(t *testing.T) {
 	var patch map[string]any
 	body, err := json.Marshal(notesPatch{Data: map[string]*[]byte{"a": nil}})

@@ -37,8 +37,8 @@ func shippedRowRule(t *testing.T) rbacv1.PolicyRule {
 	return role.Rules[0]
 }
 
-// TestRightsThatLack: each call that is forbidden says which rights there should be; a watch that is forbidden says so once, and
-// begins when it is allowed. What the rights are that do, test/e2e holds.
+// TestRightsThatLack checks that forbidden calls name the required RBAC permissions, and that a forbidden watch is
+// logged once and recovers when it is allowed. test/e2e checks that those permissions are sufficient.
 func TestRightsThatLack(t *testing.T) {
 	t.Parallel()
 	k := server(t)
@@ -81,7 +81,7 @@ func TestRightsThatLack(t *testing.T) {
 		return err
 	})
 	defer s.Close()
-	// Who may not create anything can still `create` what is all there.
+	// Create needs no create permission if all objects already exist.
 	if again, err := Create(ctx, limited, nil); err != nil {
 		t.Error(err)
 	} else {

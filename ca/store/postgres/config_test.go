@@ -9,7 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// TestConfigDecides: what a URL leaves open is decided for safety, and the same whatever the environment says.
+// TestConfigDecides checks that settings omitted from the URL get safe defaults, regardless of the PG* environment
+// variables.
 func TestConfigDecides(t *testing.T) {
 	for _, name := range []string{"PGSSLMODE", "PGTARGETSESSIONATTRS", "PGHOST", "PGDATABASE"} {
 		t.Setenv(name, map[string]string{"PGSSLMODE": "disable", "PGTARGETSESSIONATTRS": "any"}[name])
@@ -62,7 +63,7 @@ func TestConfigDecides(t *testing.T) {
 	}
 }
 
-// tlsOf says whose certificate is expected.
+// tlsOf returns the server name that TLS verifies, "unverified" if it verifies none, or "no" without TLS.
 func tlsOf(c *pgx.ConnConfig) string {
 	switch {
 	case c.TLSConfig == nil:

@@ -17,7 +17,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// create opens a store, whose tables are made where they are not there.
+// create opens a store, and creates its tables if they are missing.
 func create(t *testing.T, url string) *postgres.Store {
 	t.Helper()
 	s, err := postgres.Create(t.Context(), postgres.Config{URL: url})
@@ -44,7 +44,7 @@ func TestPostgres(t *testing.T) {
 	})
 }
 
-// TestErrorsNameTheDatabase: which host, database and schema it was.
+// TestErrorsNameTheDatabase checks that an error names the host, database and schema.
 func TestErrorsNameTheDatabase(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)

@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/test/patience"
 )
 
-// watched counts calls of a Watch that runs until the test ends.
+// watched runs Watch until the test ends, and returns a function that reports the number of notifications so far.
 func watched(t *testing.T, s *postgres.Store) func() int {
 	t.Helper()
 	var mu sync.Mutex
@@ -35,7 +35,8 @@ func watched(t *testing.T, s *postgres.Store) func() int {
 	return func() int { mu.Lock(); defer mu.Unlock(); return n }
 }
 
-// TestKillWhileReplacing kills the database at any moment under load, again and again: what was confirmed is there, in one history.
+// TestKillWhileReplacing checks that killing PostgreSQL repeatedly under load loses no confirmed write and keeps the
+// history linear.
 func TestKillWhileReplacing(t *testing.T) {
 	const writers, kills = 4, 5
 	c := pgtest.New(t)
@@ -75,7 +76,8 @@ func TestKillWhileReplacing(t *testing.T) {
 	t.Logf("%d changes over %d kills", h.Confirmed(), kills)
 }
 
-// TestPausedDatabase: no call waits longer than it should, none says less than what is wrong, and all goes on afterwards.
+// TestPausedDatabase checks that calls to a paused database time out with a descriptive error, and that calls and Watch
+// recover when it resumes.
 func TestPausedDatabase(t *testing.T) {
 	c := pgtest.New(t)
 	url := c.URL(c.Database(t), pgtest.Admin)
@@ -89,7 +91,7 @@ func TestPausedDatabase(t *testing.T) {
 	patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
 	c.Pause()
 	t.Cleanup(c.Resume)
-	// More of them at a time than there are connections.
+	// Make more concurrent calls than the pool has connections.
 	var wg sync.WaitGroup
 	for range 12 {
 		wg.Go(func() {
@@ -103,7 +105,7 @@ func TestPausedDatabase(t *testing.T) {
 	if _, err := postgres.Open(shortly(t), postgres.Config{URL: url}); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("opening gave %v", err)
 	}
-	replaced := s.Replace(t.Context(), 1, 2, []byte("two")) // this one may happen when the database goes on
+	replaced := s.Replace(t.Context(), 1, 2, []byte("two")) // may still be applied when the database resumes
 	if !errors.Is(replaced, context.DeadlineExceeded) {
 		t.Errorf("replacing gave %v", replaced)
 	}
@@ -127,14 +129,15 @@ func TestPausedDatabase(t *testing.T) {
 	}
 }
 
-// shortly is a context that ends before long.
+// shortly returns a context with a 300 ms timeout.
 func shortly(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// TestSilentConnectionIsGivenUp: one that died without a word, as after a failover of the network, is noticed, and replaced.
+// TestSilentConnectionIsGivenUp checks that a connection that silently stops responding, as after a network failover,
+// is detected and replaced.
 func TestSilentConnectionIsGivenUp(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)
@@ -156,7 +159,7 @@ func TestSilentConnectionIsGivenUp(t *testing.T) {
 	patience.Until(t, "calls work again", func() bool { _, v, err := s.Load(t.Context()); return err == nil && v == 2 })
 }
 
-// TestWatchThatFailsSaysSo: once, with the reason, though all else works; and that it works again.
+// TestWatchThatFailsSaysSo checks that a failing Watch logs the cause once, and logs its recovery once.
 func TestWatchThatFailsSaysSo(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)
@@ -164,7 +167,7 @@ func TestWatchThatFailsSaysSo(t *testing.T) {
 	role := db + "_user" // roles are shared by all databases
 	c.Exec(t, db, "CREATE ROLE "+role+" LOGIN CONNECTION LIMIT 1", "GRANT ALL ON SCHEMA chancery TO "+role,
 		"GRANT ALL ON ALL TABLES IN SCHEMA chancery TO "+role)
-	s := create(t, c.URL(db, role)) // which keeps its one connection
+	s := create(t, c.URL(db, role)) // the pool uses the role's only connection
 	logged := new(lines)
 	s.LogTo(slog.New(slog.NewTextHandler(logged, nil)))
 	calls := watched(t, s)
@@ -195,7 +198,8 @@ func (l *lines) Write(b []byte) (int, error) {
 }
 func (l *lines) String() string { l.mu.Lock(); defer l.mu.Unlock(); return l.text.String() }
 
-// TestRestart: with each way in which PostgreSQL is stopped, callers hear of it, and it goes on.
+// TestRestart checks that calls fail after a fast or immediate shutdown of PostgreSQL, and that calls and Watch recover
+// after it restarts.
 func TestRestart(t *testing.T) {
 	c := pgtest.New(t)
 	s := create(t, c.URL(c.Database(t), pgtest.Admin))
@@ -216,8 +220,8 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// TestFailover: with synchronous replication a failover loses nothing that was confirmed, and a URL with both hosts finds the
-// new primary. The standby is not taken before.
+// TestFailover checks that a failover with synchronous replication loses no confirmed write, and that a URL with both
+// hosts finds the new primary. A standby is refused until it is promoted.
 func TestFailover(t *testing.T) {
 	primary := pgtest.New(t)
 	db := primary.Database(t)

@@ -15,7 +15,8 @@ import (
 	"github.com/chancery-project/chancery/test/patience"
 )
 
-// TestWhatSomebodyElseWrote: who can write the database cannot make a server read more than it should, or take nonsense.
+// TestWhatSomebodyElseWrote checks that the store enforces its size, count and version limits on rows written directly
+// to the database.
 func TestWhatSomebodyElseWrote(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)
@@ -23,7 +24,8 @@ func TestWhatSomebodyElseWrote(t *testing.T) {
 	for _, tc := range []struct{ row, want string }{
 		{fmt.Sprintf("(1, 1, convert_to(repeat('x', %d), 'UTF8'))", store.MaxDocument), ""},
 		{fmt.Sprintf("(1, 1, convert_to(repeat('x', %d), 'UTF8'))", store.MaxDocument+1), "(limit 16777216)"},
-		{fmt.Sprintf("(1, 1, convert_to(repeat('x', %d), 'UTF8'))", 64<<20), "(limit 16777216)"}, // less than one where it lies
+		// compresses to under 1 MiB in the database
+		{fmt.Sprintf("(1, 1, convert_to(repeat('x', %d), 'UTF8'))", 64<<20), "(limit 16777216)"},
 		{"(1, 0, 'x')", "document version 0 is out of range"},
 		{"(1, -1, 'x')", "document version -1 is out of range"},
 		{fmt.Sprintf("(1, %d, 'x')", uint64(store.MaxVersion+1)), "is out of range"},
@@ -93,14 +95,15 @@ func TestDefaultsOfTheDatabase(t *testing.T) {
 	if err := h.Check(t.Context(), s, 1); err != nil || h.Confirmed() != 40 {
 		t.Errorf("%d confirmed, %v", h.Confirmed(), err)
 	}
-	// Where all replicas are asked for more than on, that is left.
+	// A synchronous_commit setting stricter than "on" is kept.
 	c.Exec(t, "postgres", fmt.Sprintf("ALTER DATABASE %s SET synchronous_commit = remote_apply", db))
 	if got, err := create(t, url).Ask(t.Context(), "SHOW synchronous_commit"); got != "remote_apply" || err != nil {
 		t.Errorf("synchronous_commit is %q, %v", got, err)
 	}
 }
 
-// TestFewConnections: as many calls as there may be, a server has four connections and one for Watch, and none once it is closed.
+// TestFewConnections checks that a store uses at most five connections under load, four for calls and one for Watch,
+// and that Close releases them.
 func TestFewConnections(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)
@@ -117,7 +120,7 @@ func TestFewConnections(t *testing.T) {
 		}
 		return n
 	}
-	calls := watched(t, create(t, c.URL(db, pgtest.Admin))) // this one is another's
+	calls := watched(t, create(t, c.URL(db, pgtest.Admin))) // a second store, whose connections are not counted
 	patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
 	others := connections()
 	ctx, stop := context.WithCancel(t.Context())
@@ -157,7 +160,8 @@ func TestFewConnections(t *testing.T) {
 	patience.Until(t, "its connections are gone", func() bool { return connections() < others })
 }
 
-// TestLastPlaceForANote is taken by one, of all who want it at the same moment.
+// TestLastPlaceForANote checks that exactly one of several concurrent writers gets the last free slot for a status
+// record.
 func TestLastPlaceForANote(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)

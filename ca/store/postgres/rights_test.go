@@ -43,7 +43,7 @@ func fromDocs(t *testing.T) [][]string {
 	return all
 }
 
-// TestSetUpOfTheDocs: one role that owns its database.
+// TestSetUpOfTheDocs checks that the single-role setup in docs/integrations/postgres.md gives a working store.
 func TestSetUpOfTheDocs(t *testing.T) {
 	c := pgtest.New(t)
 	c.Exec(t, "postgres", fromDocs(t)[0]...)
@@ -61,8 +61,8 @@ func TestSetUpOfTheDocs(t *testing.T) {
 	}
 }
 
-// TestRightsOfTheDocs: a server's role with the rights in docs/integrations/postgres.md, and no others, does all that a
-// store does; without any one of them it does not.
+// TestRightsOfTheDocs checks that the privileges listed in docs/integrations/postgres.md are sufficient for the store
+// contract, and that each one is necessary.
 func TestRightsOfTheDocs(t *testing.T) {
 	c := pgtest.New(t)
 	c.Exec(t, "postgres", fromDocs(t)[1]...)
@@ -128,7 +128,8 @@ func TestRightsOfTheDocs(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "permission denied") || !strings.Contains(err.Error(), "owns") {
 			t.Errorf("making tables: %v", err)
 		}
-		s, err := postgres.Create(t.Context(), postgres.Config{URL: url}) // they are there: nothing to be made
+		// the tables exist, so this needs no further privileges
+		s, err := postgres.Create(t.Context(), postgres.Config{URL: url})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -141,13 +142,13 @@ func TestRightsOfTheDocs(t *testing.T) {
 	})
 }
 
-// less is what remains of rights without one.
+// less is a list of SQL statements that grants all privileges but one.
 type less struct {
 	what   string
 	rights []string
 }
 
-// lessRights leaves out each right once.
+// lessRights returns one variant of rights per privilege, with that privilege revoked.
 func lessRights(rights []string) (all []less) {
 	for i, statement := range rights {
 		statement = statement[strings.Index(statement, "GRANT"):]
@@ -162,7 +163,7 @@ func lessRights(rights []string) (all []less) {
 	return all
 }
 
-// TestInvariant11OpenDoesNotCreate: what is not there is an error, and stays not there.
+// TestInvariant11OpenDoesNotCreate checks that Open fails on a missing schema or database, and does not create it.
 func TestInvariant11OpenDoesNotCreate(t *testing.T) {
 	c := pgtest.Shared(t)
 	url := c.URL(c.Database(t), pgtest.Admin)
@@ -172,7 +173,7 @@ func TestInvariant11OpenDoesNotCreate(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	}
-	s := create(t, url) // tables alone are no document
+	s := create(t, url) // creates the tables, but no document
 	if _, _, err := s.Load(t.Context()); !errors.Is(err, store.ErrMissing) {
 		t.Errorf("got %v", err)
 	}
@@ -184,7 +185,8 @@ func TestInvariant11OpenDoesNotCreate(t *testing.T) {
 	}
 }
 
-// TestSchemasAreApart: two authorities in one database know nothing of each other.
+// TestSchemasAreApart checks that stores in different schemas of one database have separate documents, status records
+// and leases.
 func TestSchemasAreApart(t *testing.T) {
 	c := pgtest.Shared(t)
 	url := c.URL(c.Database(t), pgtest.Admin)
@@ -237,14 +239,14 @@ func TestConcurrentMigrations(t *testing.T) {
 	if err := s.Create(t.Context(), 1, []byte("one")); err != nil {
 		t.Fatal(err)
 	}
-	// A newer version comes: no second try of this would succeed.
+	// Simulate a newer binary, with migrations that would fail if applied twice.
 	restore := postgres.WithMigrations(`ALTER TABLE @schema.document ADD COLUMN more integer NOT NULL DEFAULT 7`, `CREATE TABLE @schema.more (id integer); INSERT INTO @schema.more VALUES (7)`)
 	defer restore()
 	all(func() (*postgres.Store, error) { return postgres.Open(t.Context(), postgres.Config{URL: url}) })
 	if more, err := s.Ask(t.Context(), `SELECT count(*)::text || ' ' || (SELECT more FROM chancery.document) FROM chancery.more`); more != "1 7" || err != nil {
 		t.Errorf("%q, %v", more, err)
 	}
-	// The older one goes on while it runs, and is not started again.
+	// The older binary keeps working while it runs, but cannot open the store again.
 	restore()
 	if err := s.Replace(t.Context(), 1, 2, []byte("two")); err != nil {
 		t.Error(err)
@@ -259,7 +261,7 @@ func TestConcurrentMigrations(t *testing.T) {
 	}
 }
 
-// TestMigrationThatFails leaves all as it was.
+// TestMigrationThatFails checks that a failed schema migration is rolled back completely.
 func TestMigrationThatFails(t *testing.T) {
 	c := pgtest.Shared(t)
 	url := c.URL(c.Database(t), pgtest.Admin)
@@ -275,7 +277,8 @@ func TestMigrationThatFails(t *testing.T) {
 	create(t, url)
 }
 
-// TestWrongPassword: its error says whose, and not what it was; nor does PostgreSQL's log.
+// TestWrongPassword checks that a wrong password appears neither in the error nor in PostgreSQL's log, and that the
+// password can be changed while the store is open.
 func TestWrongPassword(t *testing.T) {
 	c := pgtest.New(t)
 	ca := c.TLS(t)
@@ -306,13 +309,14 @@ func TestWrongPassword(t *testing.T) {
 	if used, err := s.Ask(t.Context(), `SELECT ssl::text FROM pg_catalog.pg_stat_ssl WHERE pid = pg_backend_pid()`); used != "true" || err != nil {
 		t.Errorf("TLS: %q, %v", used, err)
 	}
-	// The password is exchanged while we run.
+	// Change the password while the store is open.
 	c.Exec(t, "postgres", "ALTER ROLE chancery PASSWORD 'new'", "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'chancery'")
 	write("new")
 	patience.Until(t, "calls work with the new password", func() bool { _, _, err := s.Load(t.Context()); return errors.Is(err, store.ErrMissing) })
 }
 
-// TestTLS: a server that cannot show a certificate for its name, of the CA that is asked for, gets no password.
+// TestTLS checks that each sslmode enforces what it should: TLS, a certificate from the configured CA, and a matching
+// host name.
 func TestTLS(t *testing.T) {
 	c := pgtest.New(t)
 	name := fmt.Sprintf("postgres://admin@localhost:%d/postgres", c.Port)
@@ -332,10 +336,11 @@ func TestTLS(t *testing.T) {
 	c.Exec(t, "postgres", "ALTER ROLE admin PASSWORD 'right'")
 	t.Setenv("PGPASSWORD", "right")
 	for _, tc := range []struct{ url, want string }{
-		{name + "?sslmode=verify-full&sslrootcert=" + ca, "no Chancery tables"}, // it was reached
+		// this error means that the connection succeeded
+		{name + "?sslmode=verify-full&sslrootcert=" + ca, "no Chancery tables"},
 		{address + "?sslmode=verify-ca&sslrootcert=" + ca, "no Chancery tables"},
 		{address + "?sslmode=require", "no Chancery tables"},
-		{address + "?sslmode=verify-full&sslrootcert=" + ca, "127.0.0.1"}, // its name is localhost
+		{address + "?sslmode=verify-full&sslrootcert=" + ca, "127.0.0.1"}, // the certificate is for localhost
 		{name + "?sslmode=verify-full", "certificate"},
 		{name + "?sslmode=verify-full&sslrootcert=" + other, "at the CA that signed"},
 		{name + "?sslmode=verify-ca&sslrootcert=" + other, "certificate"},

@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-// ask asks whatever serves a socket for its status.
+// ask calls GetStatus on socket, expects it to fail, and returns the error message.
 func ask(t *testing.T, socket string) string {
 	t.Helper()
 	f := Flags{Socket: socket}
@@ -30,7 +30,8 @@ func ask(t *testing.T, socket string) string {
 	return err.Error()
 }
 
-// serve serves a socket with a gRPC server that knows no service, or ends when it is asked.
+// serve starts a gRPC server without services and returns its socket. If ends is set, the server stops during the first
+// call.
 func serve(t *testing.T, ends bool) string {
 	t.Helper()
 	var handler grpc.StreamHandler
@@ -45,7 +46,7 @@ func serve(t *testing.T, ends bool) string {
 	return serveWith(t, handler, &s)
 }
 
-// serveWith serves a socket with a gRPC server whose calls a handler answers.
+// serveWith starts a gRPC server that passes all calls to handler, stores it in *s, and returns its socket.
 func serveWith(t *testing.T, handler grpc.StreamHandler, s **grpc.Server) string {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "s")
@@ -68,7 +69,8 @@ func serveWith(t *testing.T, handler grpc.StreamHandler, s **grpc.Server) string
 	return socket
 }
 
-// TestCallSaysWhatIsWrong: above all, that it is not known whether a change was made, where that is so.
+// TestCallSaysWhatIsWrong checks that Call's errors distinguish a missing server, a socket that is not an admin socket,
+// and an interrupted call whose outcome is unknown.
 func TestCallSaysWhatIsWrong(t *testing.T) {
 	if got := ask(t, filepath.Join(t.TempDir(), "none")); !strings.Contains(got, "no server is listening on admin socket") {
 		t.Error(got)
@@ -81,7 +83,8 @@ func TestCallSaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// TestCallGivesTheServersOwnWords: a refusal is not dressed in gRPC's, and is not taken for a server that is down.
+// TestCallGivesTheServersOwnWords checks that Call returns the server's error message without gRPC's prefix, and does
+// not mistake an Unavailable response for a server that is down.
 func TestCallGivesTheServersOwnWords(t *testing.T) {
 	for _, code := range []codes.Code{codes.FailedPrecondition, codes.Unavailable} {
 		var s *grpc.Server

@@ -14,7 +14,8 @@ import (
 	"github.com/chancery-project/chancery/sds"
 )
 
-// TestAccountNames: names are those of service accounts, and no two users share one.
+// TestAccountNames checks that a user name is kept only if it is a valid service account name that cannot collide with
+// another user's. Others become uid-N.
 func TestAccountNames(t *testing.T) {
 	for _, c := range []struct{ user, uid, want string }{
 		{"root", "0", "root"},

@@ -16,8 +16,8 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 )
 
-// TestAuditFindsCertificatesThatNoLogHas: a serial that is unknown, one that is another identity's, and another
-// certificate of a known serial are named; what the log has is not, also where only its intent is there.
+// TestAuditFindsCertificatesThatNoLogHas checks that the audit reports a served certificate whose serial is unknown,
+// logged for another identity, or logged with another hash. A logged intent alone is enough to pass.
 func TestAuditFindsCertificatesThatNoLogHas(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	if _, err := issuelog.Create(dir, "cluster.local/chancery/log/16909060"); err != nil {
@@ -75,7 +75,7 @@ func TestAuditFindsCertificatesThatNoLogHas(t *testing.T) {
 			t.Errorf("%q is not in\n%s", want, out)
 		}
 	}
-	// With a log that cannot be read, what was not found may be there.
+	// If a log is unreadable, the result is incomplete: the certificate may be in that log.
 	_, err = run(filepath.Join(t.TempDir(), "gone"), svid(5000, issuelogtest.ID(5000)))
 	if e, ok := errors.AsType[*cli.ExitError](err); !ok || e.Code != 2 || !strings.Contains(err.Error(), "INCOMPLETE") || !strings.Contains(err.Error(), "not in any log that could be read") {
 		t.Errorf("%v", err)

@@ -23,8 +23,8 @@ func page(t *testing.T) string {
 	return string(data)
 }
 
-// TestCommandsOfTheDocs: each `chancery naming ...` that docs/reference/naming.md shows is one that there is, with
-// flags that it has.
+// TestCommandsOfTheDocs checks that docs/reference/naming.md shows every `chancery naming` subcommand, and only
+// commands and flags that exist.
 func TestCommandsOfTheDocs(t *testing.T) {
 	seen := map[string]bool{}
 	for _, line := range regexp.MustCompile("chancery (naming [^`#\n]*)").FindAllStringSubmatch(page(t), -1) {
@@ -46,7 +46,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 }
 
-// TestFieldsAreDocumented: docs/reference/naming.md knows every field of -o json.
+// TestFieldsAreDocumented checks that docs/reference/naming.md mentions every field of the -o json output.
 func TestFieldsAreDocumented(t *testing.T) {
 	_, section, _ := strings.Cut(page(t), "\n## JSON\n")
 	for _, v := range []any{serviceJSON{}, identityJSON{}, listJSON{}} {

@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// TestCheckIsBounded: however much is wrong, what is printed has an end, and says how much more there is; each kind is counted as a whole.
+// TestCheckIsBounded checks that `policy check` limits the errors and warnings that it lists, and still reports how
+// many there are.
 func TestCheckIsBounded(t *testing.T) {
 	const n = maxListed + 20
 	var b strings.Builder

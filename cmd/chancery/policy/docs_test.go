@@ -23,8 +23,8 @@ func page(t *testing.T) string {
 	return string(data)
 }
 
-// TestCommandsOfTheDocs: each `chancery policy ...` that docs/reference/policy.md shows is one that there is, with
-// flags that it has; and each command is shown.
+// TestCommandsOfTheDocs checks that docs/reference/policy.md shows every `chancery policy` subcommand, and only
+// commands and flags that exist.
 func TestCommandsOfTheDocs(t *testing.T) {
 	seen := map[string]bool{}
 	for _, line := range regexp.MustCompile("chancery (policy [a-z][^`#\n]*)").FindAllStringSubmatch(page(t), -1) {
@@ -50,7 +50,8 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 }
 
-// TestFormatsOfTheDocs: the YAML of the page is read without an error, and every field of an assertion has its row.
+// TestFormatsOfTheDocs checks that the YAML examples in docs/reference/policy.md parse, and that the page mentions
+// every field of an assertion.
 func TestFormatsOfTheDocs(t *testing.T) {
 	tests := 0
 	workload := 0
@@ -91,7 +92,7 @@ func TestFormatsOfTheDocs(t *testing.T) {
 	}
 }
 
-// logged: a line with all fields of the format that the page has is one that can be read.
+// logged checks that replay can parse an access log line in the documented json_format.
 func logged(t *testing.T, d yamldoc.Document) {
 	t.Helper()
 	var format struct {

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
-// issuing is a directory with policies for tokens of several issuers, whose keys are in files or nowhere.
+// issuing is a test fixture: a directory with policies for several JWT issuers, and their key sets.
 type issuing struct {
 	t    *testing.T
 	dir  string
@@ -74,7 +74,7 @@ func (i *issuing) write(name, text string) string {
 	return i.path(name)
 }
 
-// token is one of an issuer, signed by a key, that ends after some time.
+// token returns a JWT from issuer, signed with the named key, that expires after ends.
 func (i *issuing) token(issuer, key string, ends time.Duration) string {
 	i.t.Helper()
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: i.keys[key], KeyID: "k"}}, nil)
@@ -107,8 +107,8 @@ const (
 	issuerInline = "https://inline.example"
 )
 
-// TestExplainWithKeys: a token is judged by the keys of --jwks where a server would fetch them; without keys it is not judged at all, unless it is bad
-// whatever they are.
+// TestExplainWithKeys checks that `policy explain` verifies tokens with the --jwks keys in place of those that a server
+// would fetch. Without keys it fails, unless the token is invalid regardless, such as an expired one.
 func TestExplainWithKeys(t *testing.T) {
 	i := newIssuing(t)
 	a := "--jwks=" + issuerA + "=" + i.path("a.json")
@@ -143,7 +143,7 @@ func TestExplainWithKeys(t *testing.T) {
 			t.Errorf("%s: %v\n%s", c.name, err, out)
 		}
 	}
-	// A token in a header is one, too.
+	// The same applies to a token passed with --header.
 	header := "authorization: Bearer " + i.token(issuerA, "a", time.Hour)
 	if _, err := i.run("explain", "-f", i.path("policy.yaml"), "--plaintext", "--to", "shop/cart:8080", "--header", header); err == nil || !strings.Contains(err.Error(), "cannot verify a token") {
 		t.Errorf("in a header: %v", err)
@@ -153,7 +153,8 @@ func TestExplainWithKeys(t *testing.T) {
 	}
 }
 
-// TestKeysAreReadStrictly: what is given for nothing, twice, or cannot be read is an error that names the flag, and never what is in the file.
+// TestKeysAreReadStrictly checks that a malformed, duplicate, unused or unreadable --jwks value is an error, and that
+// the error never includes key material.
 func TestKeysAreReadStrictly(t *testing.T) {
 	i := newIssuing(t)
 	secret := i.write("secret.json", `{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}`)
@@ -187,7 +188,8 @@ func TestKeysAreReadStrictly(t *testing.T) {
 	}
 }
 
-// TestTestsWithKeys: assertions with tokens are held by the keys that the test names; without them they fail, whatever is wanted.
+// TestTestsWithKeys checks that `policy test` verifies tokens with the keys in the test's jwks field, and fails without
+// them even if the assertion expects a denial.
 func TestTestsWithKeys(t *testing.T) {
 	i := newIssuing(t)
 	assertions := func(jwks string, all ...string) string {

@@ -10,8 +10,8 @@ import (
 	"github.com/chancery-project/chancery/policy/envoy/evaluate"
 )
 
-// TestSamplesOnEnvoy: what an Envoy does with the listener that `policy compile` prints is what is asserted, by an evaluator that shares no code with the
-// compiler and Decide.
+// TestSamplesOnEnvoy checks that the compiled Envoy listener agrees with Decide on the samples' requests. It uses an
+// evaluator that shares no code with the compiler or Decide.
 func TestSamplesOnEnvoy(t *testing.T) {
 	n := map[model.Outcome]int{}
 	decisions(t, func(one *assert.Test, d Decision) {
@@ -33,7 +33,7 @@ func TestSamplesOnEnvoy(t *testing.T) {
 			t.Fatalf("%s: assertions[%d]: %v", one.Source, d.Case.Index, err)
 		}
 		got := r.Outcome
-		if got == model.NeedsExternal { // the evaluator stops where a provider is asked
+		if got == model.NeedsExternal { // the evaluator does not call external authorization providers
 			switch q.External {
 			case model.ExternalAllows:
 				got = model.Allowed

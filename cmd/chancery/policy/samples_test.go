@@ -16,7 +16,7 @@ import (
 
 const samples = "../../../deploy/samples"
 
-// sampleTests are the tests of all samples, each with what it is about.
+// sampleTests returns the PolicyTests of all samples, each with the policies and workloads that it applies to.
 func sampleTests(t *testing.T) map[*assert.Test]*World {
 	t.Helper()
 	w := &World{}
@@ -37,7 +37,8 @@ func sampleTests(t *testing.T) map[*assert.Test]*World {
 	return out
 }
 
-// TestSamples: `chancery policy test` passes on each sample, each sample has allowed and denied requests, and each has a policy and assertions.
+// TestSamples checks that each sample is listed in the README, has a policy and a test, and passes `chancery policy
+// test`.
 func TestSamples(t *testing.T) {
 	var out bytes.Buffer
 	cmd := Command()
@@ -97,8 +98,8 @@ func decisions(t *testing.T, f func(one *assert.Test, d Decision)) {
 	}
 }
 
-// TestSamplesOnZtunnel: what ztunnel would do with what it is told is what is asserted of it, for those that say protocol: ztunnel; and for the
-// connections of all others what Decide says of ztunnel.
+// TestSamplesOnZtunnel checks that the compiled ztunnel policies agree with Decide on the samples' requests. Requests
+// for other protocols are evaluated as ztunnel connections.
 func TestSamplesOnZtunnel(t *testing.T) {
 	n := map[bool]int{}
 	decisions(t, func(one *assert.Test, d Decision) {
@@ -120,7 +121,8 @@ func TestSamplesOnZtunnel(t *testing.T) {
 	}
 }
 
-// TestSamplesInEachCommand: `check` finds no error in any sample, `compile` has a configuration of each workload for both formats, and `explain` answers.
+// TestSamplesInEachCommand checks that `check` finds no error in any sample, and that `compile`, in both formats, and
+// `explain` succeed for two workloads.
 func TestSamplesInEachCommand(t *testing.T) {
 	folders, err := filepath.Glob(samples + "/*/policy.yaml")
 	if err != nil || len(folders) == 0 {

@@ -61,7 +61,8 @@ func TestFolder(t *testing.T) {
 	}
 }
 
-// TestWrong: each thing that cannot be read is said with its place, and none is left out.
+// TestWrong checks that each kind of invalid input file produces the expected error, with its line number where there
+// is one.
 func TestWrong(t *testing.T) {
 	dir := t.TempDir()
 	for text, want := range map[string]string{
@@ -85,7 +86,8 @@ func TestWrong(t *testing.T) {
 	}
 }
 
-// TestMesh: what a flag says counts before the mesh config, and that before the defaults.
+// TestMesh checks that flags override the mesh config, which overrides the defaults, and that invalid settings are
+// rejected.
 func TestMesh(t *testing.T) {
 	dir := t.TempDir()
 	file := write(t, dir, "a.yaml", allow)
@@ -153,7 +155,8 @@ func TestForTest(t *testing.T) {
 	}
 }
 
-// TestClusterObjects: what files have stands for what the cluster has; pods that have ended are no workloads.
+// TestClusterObjects checks that an object from a file overrides the cluster's object of the same name, and that
+// terminated pods are not workloads.
 func TestClusterObjects(t *testing.T) {
 	w := &World{}
 	if err := w.completeMesh("", nil, "", ""); err != nil {
@@ -182,8 +185,8 @@ func TestClusterObjects(t *testing.T) {
 	}
 }
 
-// TestInvalidElsewhere: an object of a server or cluster that is not valid counts there, so that commands answer with it in place of none at all; one of a
-// file is an error, as no server would take it.
+// TestInvalidElsewhere checks that an invalid policy from a server or cluster is reported and denies all traffic to its
+// target, while one from a file is an error.
 func TestInvalidElsewhere(t *testing.T) {
 	bad := []byte(`{"apiVersion":"security.istio.io/v1","kind":"AuthorizationPolicy","metadata":{"name":"bad","namespace":"shop"},"spec":{"rules":[{"tu":[]}]}}`)
 	for _, from := range []string{sourceServer, sourceCluster} {

@@ -27,7 +27,8 @@ func showList(out io.Writer, format string, r *chanceryv1.ListRevocationsRespons
 	return printList(out, format, r, revoking.DeliveryOf(r))
 }
 
-// TestD13IncompleteAnswersSaySo: exit code 2, with the logs that could not be read, in both formats and both commands.
+// TestD13IncompleteAnswersSaySo checks that revoking and listing exit with code 2 and give the cause if a log is
+// missing or the result is delayed, in both output formats.
 func TestD13IncompleteAnswersSaySo(t *testing.T) {
 	missing := []string{"log cluster.local/chancery/log/20000000+aabbccdd+key of another replica cannot be reached from here"}
 	q := &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: web}}
@@ -56,7 +57,8 @@ func TestD13IncompleteAnswersSaySo(t *testing.T) {
 	}
 }
 
-// TestD23AnswersNameWhoDoesNotEnforce, and print what others wrote so that it cannot steer a terminal.
+// TestD23AnswersNameWhoDoesNotEnforce checks that the output names the agents that do not enforce CRLs, and replaces
+// terminal control characters in their text.
 func TestD23AnswersNameWhoDoesNotEnforce(t *testing.T) {
 	q := &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{Node: "east/n1", IssuedBefore: timestamppb.New(time.Unix(0, 0))}, DryRun: true}
 	r := &chanceryv1.RevokeResponse{

@@ -11,7 +11,8 @@ import (
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 )
 
-// listed returns a status with a sample in the gate consumers, and with the replicas' lists.
+// listed returns a status whose "consumers" gate waits for sample, combined with the replicas' lists of lagging
+// consumers.
 func listed(sample []*chanceryv1.RotationWait, answers []*inspectionv1.ListLaggingResponse, behind uint64) statusJSON {
 	r := full()
 	for _, w := range sample {
@@ -70,7 +71,8 @@ Nothing has been changed.`
 	}
 }
 
-// TestStaleReplicaDoesNotHideTheReason: the one replica that a socket reaches only issued the agent's certificate.
+// TestStaleReplicaDoesNotHideTheReason checks that the gate's reason for waiting is still shown when the only replica
+// that answered has no report from the agent.
 func TestStaleReplicaDoesNotHideTheReason(t *testing.T) {
 	sample := []*chanceryv1.RotationWait{{Consumer: 1, Who: "agent a at 192.0.2.1:1", Why: "rejected ROOTCA"}}
 	s := listed(sample, []*inspectionv1.ListLaggingResponse{{

@@ -60,7 +60,7 @@ func load(t *testing.T, dir, text string) *server.Settings {
 	return s
 }
 
-// made is a directory with an authority, and an export of it.
+// made creates an authority in a new directory, and returns its settings and the path of an export.
 func made(t *testing.T) (s *server.Settings, exported string) {
 	t.Helper()
 	s = load(t, t.TempDir(), config)
@@ -86,7 +86,7 @@ func stored(t *testing.T, s *server.Settings) *server.Stored {
 
 var sure = options{as: "Alice", confirm: "cluster.local"}
 
-// TestD9ImportNeedsANamedAdmin, and the trust domain's name.
+// TestD9ImportNeedsANamedAdmin checks that an import requires a valid --as name, and --confirm with the trust domain.
 func TestD9ImportNeedsANamedAdmin(t *testing.T) {
 	s, exported := made(t)
 	for _, c := range []struct {
@@ -108,7 +108,8 @@ func TestD9ImportNeedsANamedAdmin(t *testing.T) {
 	}
 }
 
-// TestD9ImportAfterAMigration: what is restored is the line's, by whichever of its trust domains the config names; the mark is its own.
+// TestD9ImportAfterAMigration checks that an export made after a migration can be imported with either trust domain in
+// the config, and updates the same high-water mark. An earlier export is refused under the new name.
 func TestD9ImportAfterAMigration(t *testing.T) {
 	s, before := made(t)
 	to, err := trust.ParseDomain("new.example")
@@ -150,7 +151,8 @@ func TestD9ImportAfterAMigration(t *testing.T) {
 	}
 }
 
-// TestImportRefuses has all that may be wrong with export, key and store. None changes anything.
+// TestImportRefuses checks that an import fails with a specific error, and restores nothing, for each problem with the
+// export, sealing key, store, high-water mark or audit log.
 func TestImportRefuses(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -267,7 +269,8 @@ func TestImportSparesTheMarkThatAServerIsWriting(t *testing.T) {
 	}
 }
 
-// TestD9ImportOverAnotherDocument: over a newer or an older one it goes above all that was seen, and says what is lost.
+// TestD9ImportOverAnotherDocument checks that importing over a newer document keeps its revocations and taints, gets a
+// version above all known ones, and is audited. A dry run reports this and changes nothing.
 func TestD9ImportOverAnotherDocument(t *testing.T) {
 	s, exported := made(t)
 	st, err := s.OpenState(t.Context())
@@ -310,7 +313,7 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 		t.Fatal(err)
 	}
 	again := sure
-	again.above = 7<<32 | 5 // an agent has seen that
+	again.above = 7<<32 | 5 // a version that an agent has seen
 	if err := restore(t.Context(), s, exported, again, t.Output()); err != nil {
 		t.Fatal(err)
 	}
@@ -336,7 +339,8 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 	}
 }
 
-// Nothing orders two restores on new machines in one minute, unless --above names the version of the first.
+// TestD9ImportAboveARestoreOfTheSameMinute checks that two restores on new machines in the same minute get the same
+// version, unless --above names the version of the first.
 func TestD9ImportAboveARestoreOfTheSameMinute(t *testing.T) {
 	s, exported := made(t)
 	key, err := os.ReadFile(s.State.SealingKey)
@@ -344,7 +348,8 @@ func TestD9ImportAboveARestoreOfTheSameMinute(t *testing.T) {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(time.Now().AddDate(100, 0, 0))) // simulated time begins before the versions' first minute
+		// simulated time starts before the origin of time-based versions
+		time.Sleep(time.Until(time.Now().AddDate(100, 0, 0)))
 		onNewMachine := func(flags ...string) *document.Document {
 			dir := t.TempDir()
 			s := load(t, dir, config)
@@ -375,7 +380,8 @@ func TestD9ImportAboveARestoreOfTheSameMinute(t *testing.T) {
 	})
 }
 
-// TestExport: an export is a new file of the owner's, and its making is noted.
+// TestExport checks that an export has mode 0600, never overwrites a file, is audited, and warns if it is written next
+// to the sealing key.
 func TestExport(t *testing.T) {
 	s, exported := made(t)
 	if info, err := os.Stat(exported); err != nil || info.Mode() != 0o600 {
@@ -401,8 +407,8 @@ func TestExport(t *testing.T) {
 	}
 }
 
-// TestImportFaults: whichever step of an export or an import fails or is the last, the store has the document of before or what was
-// restored, and a second try works.
+// TestImportFaults checks that after a fault or crash at any step of an import or export, the store has the old or the
+// restored document, and a retry succeeds.
 func TestImportFaults(t *testing.T) {
 	s, exported := made(t)
 	base := filepath.Dir(s.AuditLog)
@@ -457,7 +463,8 @@ func TestImportFaults(t *testing.T) {
 	}
 }
 
-// TestImportIntoASharedStoreThatIsInUse: notes, lease and a server on this machine show that servers work on it.
+// TestImportIntoASharedStoreThatIsInUse checks that an import is refused while the lease is held, a replica has
+// recently written its status record, or a local server is running.
 func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 	c := pgtest.Shared(t)
 	dir := t.TempDir()
@@ -523,8 +530,8 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 	}
 }
 
-// TestTwoImportsAtOnce: one of them restores, and the other says why it did not, over a store with a document and without; what the
-// store has then is that of the one, and the server starts with it.
+// TestTwoImportsAtOnce checks that at least one of two concurrent imports succeeds, that a failing one reports the
+// conflict, and that each success advances the epoch by one, whether or not the store had a document.
 func TestTwoImportsAtOnce(t *testing.T) {
 	began := time.Now()
 	c := pgtest.Shared(t)

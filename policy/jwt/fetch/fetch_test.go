@@ -137,7 +137,8 @@ func TestFetchesByHTTPS(t *testing.T) {
 	s.mux.Handle("/moved", http.RedirectHandler("/keys", http.StatusFound))
 	s.mux.Handle("/downgraded", http.RedirectHandler("http://127.0.0.1:1/keys", http.StatusFound))
 	s.mux.Handle("/round", http.RedirectHandler("/round", http.StatusFound))
-	s.mux.Handle("/metadata", http.RedirectHandler("https://169.254.169.254/latest", http.StatusFound))
+	// TCP cannot reach a multicast address, so a broken guard sends nothing.
+	s.mux.Handle("/forbidden", http.RedirectHandler("https://224.0.0.1/keys", http.StatusFound))
 	s.mux.HandleFunc("/teapot", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })
 	uri := func(path string) policy.JWTRule { return policy.JWTRule{JWKSURI: s.URL + path} }
 	issuer := func(path string) policy.JWTRule { return policy.JWTRule{Issuer: s.URL + path} }
@@ -164,7 +165,7 @@ func TestFetchesByHTTPS(t *testing.T) {
 		{"status", uri("/teapot"), "HTTP status 418"},
 		{"redirect to plain HTTP", uri("/downgraded"), "plain HTTP is not allowed"},
 		{"redirect in a circle", uri("/round"), "more than 3 redirects"},
-		{"redirect to metadata", uri("/metadata"), "refusing to connect to 169.254.169.254"},
+		{"redirect to a forbidden address", uri("/forbidden"), "refusing to connect to 224.0.0.1"},
 		{"plain HTTP", policy.JWTRule{JWKSURI: "http://127.0.0.1:1/keys"}, "plain HTTP is not allowed"},
 		{"file", policy.JWTRule{JWKSURI: "file:///etc/passwd"}, "scheme is not https"},
 		{"a user", policy.JWTRule{JWKSURI: "https://user:s3cret@127.0.0.1/keys"}, "URL contains a user"},

@@ -30,7 +30,7 @@ type file struct {
 	own        bool // it should belong to the server's user
 }
 
-// serverFiles returns the files that the config names. docs/reference/security.md#files-on-hosts says what access to each
+// serverFiles returns the files that the config names. The comment of package server says what access to each
 // allows.
 func (e *exam) serverFiles() []file {
 	c := e.settings.Config

@@ -123,12 +123,7 @@ func (s *Settings) addresses() (all []address) {
 	if s.JWT != nil {
 		add("jwt.discovery.listen", s.JWT.Discovery.Listen)
 	}
-	if s.Policy != nil && s.Policy.Webhook != nil {
-		add("policy.webhook.listen", s.Policy.Webhook.Listen)
-	}
-	if s.Mesh != nil && s.Mesh.Injection != nil {
-		add("mesh.injection.listen", s.Mesh.Injection.Listen)
-	}
+	s.webhookAddresses(add)
 	return all
 }
 

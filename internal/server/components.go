@@ -1,9 +1,7 @@
 package server
 
 import (
-	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -15,10 +13,6 @@ import (
 	"github.com/chancery-project/chancery/internal/identity/jwtkeys"
 	"github.com/chancery-project/chancery/internal/identity/signing"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
-	"github.com/chancery-project/chancery/internal/kube/webhook"
-	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
-	"github.com/chancery-project/chancery/internal/mesh/control"
-	"github.com/chancery-project/chancery/internal/policies"
 	"github.com/chancery-project/chancery/internal/spire/following"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 	serverfederation "github.com/chancery-project/chancery/internal/trust/federation"
@@ -31,9 +25,8 @@ import (
 
 // feeds are the components whose data the distributor sends to agents. Each is nil if it is not configured.
 type feeds struct {
-	naming   *naming.Controller
-	policies *policies.Controller
-	mesh     *control.Controller
+	naming *naming.Controller
+	meshParts
 }
 
 // migrationFloor is how long the policies and secure naming of a new trust domain may take to reach the proxies. A
@@ -51,33 +44,7 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 	if err != nil {
 		return src, err
 	}
-	c := s.settings
-	mesh, proxies, err := c.linkerdPolicies()
-	if err != nil {
-		return src, err
-	}
-	src.policies, err = c.policies.Open(policies.Env{
-		Linkerd: mesh, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
-		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Federated: s.federated,
-		ActorOf: access.ActorOf, Note: s.notes.Note, NextDocument: s.authority.NextDocument,
-		Pods: src.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.IsLeader,
-		Own: s.own, Logger: s.logger, Metrics: s.registry,
-	})
-	if err != nil {
-		return src, err
-	}
-	src.mesh, err = c.mesh.Open(control.Env{
-		Isolated: c.Policy != nil && c.Policy.IsolateClusters, GlobalFile: c.globalExports(),
-		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
-		Naming: src.naming, Policies: src.policies.Views(), ActorOf: access.ActorOf, Logger: s.logger,
-		Metrics:      s.registry,
-		NextDocument: s.authority.NextDocument,
-		TrustDomains: func() []string { return policies.LocalDomains(s.authority.Document(), c.domain, c.aliases) },
-		Webhook: webhook.Env{
-			Own: s.own, Leader: s.authority.IsLeader, Logger: s.logger,
-			Roots: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(c.domain) },
-		},
-	})
+	src.meshParts, err = s.openMesh(src.naming, pods)
 	if err != nil {
 		return src, err
 	}
@@ -105,36 +72,9 @@ func (s *core) openDistribution(src feeds, all []*clusters.Cluster, clusterNames
 	for _, cluster := range all {
 		cluster.OnTerminated(d.Consumers().PodTerminated)
 	}
-	src.mesh.CountWholeMesh(d.Agents().ServesWholeMesh)
-	src.naming.OnChange(func(services ...string) {
-		d.Agents().NamingChanged(services...)
-		src.mesh.NamingChanged(services...)
-	})
-	d.Agents().SetMachineEntries(src.mesh.MachineEntries())
-	capacity.Declare(s.registry, "policy_subscription_bytes", d.Agents().PolicyUsage)
-	src.policies.ReportedBy(d.Agents().Policies, d.Agents().PolicyProblems)
+	s.connectAgents(src, d.Agents())
 	s.add(d)
 	return d
-}
-
-// former returns the remaining uses of a trust domain that a migration is leaving.
-func former(from trust.Domain, d *distribution.Distributor, src feeds) []staged.Use {
-	return append(append(adminapi.FormerUses(d.Agents().Former)(from), src.naming.Former(from)...),
-		src.policies.Former(from)...)
-}
-
-// migrationBreaks describes what cannot follow a migration to a trust domain.
-func (s *Server) migrationBreaks(to trust.Domain) []string {
-	return slices.Concat(s.policies.MigrationBreaks(to), s.naming.MigrationBreaks(to),
-		control.MigrationBreaks(s.mesh, to.String()), s.podIDs.MigrationBreaks(to))
-}
-
-// needsWebhooks reports whether anything would fail if the API server rejected the servers' chain. The chart sets the
-// variable if the policy webhook only warns about volumes. A config key would stop an earlier release's server.
-func (s *Settings) needsWebhooks() bool {
-	injects := s.Mesh != nil && s.Mesh.Injection != nil
-	validates := s.Policy != nil && s.Policy.Webhook != nil && os.Getenv("CHANCERY_WEBHOOK_ONLY_WARNS") == ""
-	return injects || validates
 }
 
 func (s *Server) openRotation(

@@ -7,7 +7,6 @@ import (
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/machines"
-	"github.com/chancery-project/chancery/internal/policies"
 )
 
 // InvalidFile is a file of an optional feature that cannot be used. Such a file stops only its feature.
@@ -18,12 +17,8 @@ type InvalidFile struct {
 
 // InvalidFiles returns the files that a server would report if it started now.
 func (c *Settings) InvalidFiles() ([]InvalidFile, error) {
-	var rootsErr error
-	if p := c.Policy; p != nil && p.JWKS.Roots != "" {
-		_, rootsErr = policies.ReadJWKSRoots(p.JWKS.Roots)
-	}
 	methods, err := machines.BrokenMethodsOf(c.Machines)
-	return c.invalidFiles(methods, rootsErr), err
+	return c.invalidFiles(methods, c.checkJWKSRoots()), err
 }
 
 func (c *Settings) invalidFiles(methods map[string]error, jwksRoots error) (all []InvalidFile) {

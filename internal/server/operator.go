@@ -69,21 +69,7 @@ func (s *Server) describe() (_ *operatorv1.ServerDescription, err error) {
 		d.Replicas = append(d.Replicas,
 			&operatorv1.ListedReplica{Name: l.Replica, LogKey: l.Key, Dead: l.DeclaredDead != nil})
 	}
-	settings := map[string]any{}
-	if p := c.Policy; p != nil {
-		settings["policy"] = map[string]string{"defaultNamespace": p.DefaultNamespace, "rootNamespace": p.RootNamespace}
-	}
-	if c.Linkerd != nil {
-		settings["linkerd"] = c.Linkerd.Config
-	}
-	if c.Mesh != nil {
-		settings["mesh"] = map[string]any{
-			"kuma": c.Mesh.Kuma, "passthrough": c.Mesh.Passthrough, "rootNamespace": c.Mesh.RootNamespace,
-			"clusterDomain": c.Mesh.ClusterDomain, "egressNamespaces": append([]string{}, c.Mesh.EgressNamespaces...),
-			"enforceRegistryOnly": c.Mesh.EnforceRegistryOnly,
-		}
-	}
-	d.PolicySettings, err = json.Marshal(settings)
+	d.PolicySettings, err = json.Marshal(c.describeMesh())
 	return d, err
 }
 

@@ -33,10 +33,8 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/lib/notice"
 	"github.com/chancery-project/chancery/internal/lib/pki"
-	serverlinkerd "github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/internal/machines"
 	"github.com/chancery-project/chancery/internal/machines/registrations"
-	"github.com/chancery-project/chancery/internal/mesh/control"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/spire/following"
 	"github.com/chancery-project/chancery/internal/spire/podids"
@@ -85,8 +83,7 @@ type Server struct {
 	issuer        *csr.Service
 	adminAPI      adminapi.Service // one for all listeners, so that they share its limits
 	grpc          *csr.Server
-	retired       atomic.Pointer[error]   // why grpc was stopped early, or nil
-	proxies       *serverlinkerd.Endpoint // serves Linkerd proxies; may be nil
+	retired       atomic.Pointer[error] // why grpc was stopped early, or nil
 
 	listener  net.Listener // set by Listen
 	metrics   net.Listener // set by Listen
@@ -226,10 +223,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 	if err != nil {
 		return c.configError(err)
 	}
-	more = append(more, s.mesh.ServeZtunnel(control.ZtunnelEnv{
-		Service: service, Policies: s.policies.Follow(), Linkerd: c.Linkerd != nil, Domain: c.domain,
-		Authority: s.authority, Replicas: s.board.Others,
-	})...)
+	more = append(more, s.ztunnelServices(service)...)
 	more = append(more, service.EnrollmentService(s.machines.Enroll), service.JWTService(s.jwt), d.SiblingService())
 	s.proxies, err = s.openLinkerd(service, s.policies)
 	if err != nil {

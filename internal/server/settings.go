@@ -25,9 +25,6 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/sys"
-	serverlinkerd "github.com/chancery-project/chancery/internal/linkerd"
-	"github.com/chancery-project/chancery/internal/mesh/control"
-	"github.com/chancery-project/chancery/internal/policies"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/state/stores"
 	serverfederation "github.com/chancery-project/chancery/internal/trust/federation"
@@ -45,6 +42,7 @@ type Settings struct {
 	source []byte   // the contents of the file, if it can be read again
 
 	Config
+	meshSettings
 	file      string
 	domain    trust.Domain   // the lineage's name once known; see InLine
 	aliases   []trust.Domain // trustDomainAliases
@@ -65,11 +63,8 @@ type Settings struct {
 	ips            []netip.Addr
 	dnsNames       dnsnames.Settings // of workloads
 	clusters       *clusters.Clusters
-	naming         *naming.Settings   // nil if not configured
-	policies       *policies.Settings // nil if not configured
-	linkerd        serverlinkerd.Settings
-	mesh           *control.Settings // nil if not configured
-	stateStore     *stores.Settings  // where the state is stored
+	naming         *naming.Settings // nil if not configured
+	stateStore     *stores.Settings // where the state is stored
 	federation     *serverfederation.Settings
 	jwt            *jwtkeys.Settings // nil if not configured
 	signing        *signing.Plan
@@ -152,15 +147,6 @@ func (s *Settings) InLine(doc *authority.Document) {
 
 // rootsFile is the file in the state directory with the roots for agents.
 func (s *Settings) rootsFile() string { return s.stateStore.Beside("roots.pem") }
-
-// PolicyObjects is the file with the last valid version of each policy.
-func (s *Settings) PolicyObjects() string { return s.stateStore.Beside("policy-objects.json") }
-
-// meshObjects is the file with the last valid version of each rule and permission of the mesh.
-func (s *Settings) meshObjects() string { return s.stateStore.Beside("mesh-objects.json") }
-
-// PolicyKeys is the JWKS cache file.
-func (s *Settings) PolicyKeys() string { return s.stateStore.Beside("policy-keys.json") }
 
 // AdminSocket is the path of the admin socket, in the state directory.
 func (s *Settings) AdminSocket() string { return s.stateStore.AdminSocket() }
@@ -254,25 +240,7 @@ func (s *Settings) parseClusters() (err error) {
 	if err != nil {
 		return err
 	}
-	s.linkerd, err = serverlinkerd.Parse(s.Linkerd, s.profile, s.Clusters)
-	if err != nil {
-		return err
-	}
-	s.naming, err = naming.Parse(s.Naming, s.domain, s.Clusters)
-	if err != nil {
-		return err
-	}
-	s.mesh, err = control.Parse(s.Mesh, s.clusters)
-	if err != nil {
-		return err
-	}
-	if err := s.mesh.ParseGlobal(s.nameAtParent(), s.Clusters); err != nil {
-		return err
-	}
-	root, clusterDomain := s.mesh.Names()
-	s.naming = s.naming.WithRegistry(s.mesh.Clusters(), s.domain, root, clusterDomain)
-	s.policies, err = policies.Parse(s.Policy, s.clusters)
-	if err != nil {
+	if err := s.parseFeeds(); err != nil {
 		return err
 	}
 	s.signing, err = signing.Parse(s.Signing, s.profile, s.clusters)
@@ -324,14 +292,9 @@ func (s *Settings) checkFiles() error {
 		{Field: "the high-water mark file", Path: s.stateStore.Mark()},
 		{Field: "issuanceLog", Path: s.IssuanceLog}, {Field: "addrFile", Path: s.AddrFile},
 		{Field: "keys.dir", Path: s.Keys.Dir}, {Field: "the record of server names", Path: s.serverNamesFile()},
-		{Field: "the roots file for agents",
-			Path: s.rootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()}, {Field: "the JWKS cache",
-			Path: s.PolicyKeys()}, {Field: "the policy cache",
-			Path: s.PolicyObjects()}, {Field: "the mesh cache", Path: s.meshObjects()},
-		{Field: "the cache of global Services", Path: s.globalExports()},
-		{Field: "the cache of Linkerd's settings", Path: policies.InstallationFile(s.PolicyObjects())},
-		{Field: "the saved issuer key", Path: s.SavedKeys()},
+		{Field: "the roots file for agents", Path: s.rootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()},
 	}
+	written = append(append(written, s.meshCaches()...), process.File{Field: "the saved issuer key", Path: s.SavedKeys()})
 	file, err := filepath.Abs(s.file)
 	if err != nil {
 		return err
@@ -356,8 +319,7 @@ func (s *Settings) readFiles() []process.File {
 		read = append(read, process.File{Field: fmt.Sprintf("clusters[%d].jwksFile", i), Path: c.JWKSFile},
 			process.File{Field: fmt.Sprintf("clusters[%d].kubeconfig", i), Path: c.Kubeconfig})
 	}
-	read = append(append(read, s.federation.Files()...), s.Policy.Read()...)
-	read = append(read, s.Mesh.Read()...)
+	read = slices.Concat(read, s.federation.Files(), s.Policy.Read(), s.Mesh.Read())
 	for _, path := range slices.Concat(s.Parent.Paths(), s.Previous.Parent.Paths()) {
 		read = append(read, process.File{Field: "a file named in parent", Path: *path})
 	}
@@ -425,6 +387,3 @@ func (s *Settings) Domain() trust.Domain { return s.domain }
 
 // KeyPlace returns the settings of the key store.
 func (s *Settings) KeyPlace() *sources.KeySettings { return s.keys }
-
-// MeshSettings returns the settings of the mesh, or nil if it is not configured.
-func (s *Settings) MeshSettings() *control.Settings { return s.mesh }

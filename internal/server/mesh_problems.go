@@ -5,24 +5,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/health"
-	"github.com/chancery-project/chancery/internal/kube/podwatch"
-	"github.com/chancery-project/chancery/internal/policies"
 )
-
-// observeProxies tells the policies which pods and proxies there are.
-func (s *Server) observeProxies() {
-	known := policies.Surroundings{
-		Pods: map[string]*podwatch.Watch{}, Ztunnel: s.mesh.Ztunnel, OptedIn: s.mesh.OptedIn,
-		OpaquePorts: s.mesh.OpaquePorts, Admit: s.mesh.Admit, WaypointsOf: s.mesh.WaypointsOf,
-		BackendsOf: s.mesh.BackendsOf,
-	}
-	for _, c := range s.clusters {
-		if c.Pods != nil {
-			known.Pods[c.Name] = c.Pods
-		}
-	}
-	s.policies.Observe(known)
-}
 
 // enforcementProblems returns the findings about restrictions that some workloads' proxies do not enforce as written.
 func (s *Server) enforcementProblems() []*health.Result {
@@ -71,4 +54,29 @@ func (s *Server) unconfigured() []string {
 	}
 	return []string{"the server's config has no " + missing + ", and there " +
 		map[bool]string{true: "is ", false: "are "}[pods.Workloads == 1] + enforcement.Injected.Count(pods)}
+}
+
+// linkerdProblems returns the findings about the settings of the Linkerd whose proxies are served.
+func (s *Server) linkerdProblems() []*health.Result {
+	profile := s.settings.linkerd.Profile
+	if profile == nil {
+		return nil
+	}
+	differences, unread := s.policies.LinkerdProblems(profile.DefaultTTL())
+	return slices.Concat(health.Bad("linkerd.differs", "some settings", "override Linkerd's", differences...),
+		health.Bad("linkerd.unread", "Linkerd's settings", "cannot be read", unread...))
+}
+
+// clusterProblems checks the pod watches, and where the objects of several clusters meet.
+func (s *Server) clusterProblems() (all []*health.Result) {
+	for _, k := range s.clusters {
+		all = append(all, health.Retrying(k.Failures()...)...)
+	}
+	const subject = "policies of several clusters"
+	conflicts, inherited := s.policies.Conflicts()
+	kumaConflicts, kumaInherited := s.mesh.Conflicts()
+	return slices.Concat(all,
+		health.Bad("policy.conflict", subject, "disagree", append(conflicts, kumaConflicts...)...),
+		health.Bad("policy.inherited", subject, "cross clusters", append(inherited, kumaInherited...)...),
+		health.Bad("naming.conflict", "secure naming", "differs between clusters", s.naming.Conflicts()...))
 }

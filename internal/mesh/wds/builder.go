@@ -19,7 +19,7 @@ type builder struct {
 	*Config
 	cluster string
 	table   feed.Table[*Resource]
-	missing missing
+	missing missingClusters
 
 	gateways
 	domain      string
@@ -123,7 +123,7 @@ func (b *builder) run(ctx context.Context) {
 			domainChanged = b.DomainChanged()
 		}
 		unsynced := b.Registry.Unsynced()
-		if slices.ContainsFunc(unsynced, b.local) || b.awaits(unsynced) {
+		if slices.ContainsFunc(unsynced, b.local) || b.waitsForClusters(unsynced) {
 			continue
 		}
 		b.update(watch.Take())

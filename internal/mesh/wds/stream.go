@@ -43,13 +43,14 @@ type session struct {
 	*Server
 	stream  Stream
 	table   *feed.Table[*Resource]
-	missing *missing
-	keeps   int // how many clusters were missing when the client was left with some of their workloads
+	missing *missingClusters
 	logger  *slog.Logger
 	warn    rate.Sometimes
 	version uint64 // of the table, as last sent
 	nonce   uint64
 	ztunnel bool
+
+	missingAtRetain int // how many clusters were missing when retainWorkloads withheld a removal; else 0
 	// subscribed has the types that were requested; initial has the client's versions for those not answered yet.
 	subscribed map[string]bool
 	initial    map[string]map[string]string
@@ -154,20 +155,20 @@ func (c *session) push() error {
 	if len(c.subscribed) == 0 || (c.ztunnel && !c.subscribed[AuthorizationType]) {
 		return nil
 	}
-	missing, known := c.missing.get()
-	if len(missing) < c.keeps {
+	missing, published := c.missing.get()
+	if len(missing) < c.missingAtRetain {
 		return status.Error(codes.Unavailable, "another cluster has synced; reconnect with initial_resource_versions")
 	}
 	if len(c.initial) > 0 {
 		whole, _ := c.table.Since(0)
-		if whole.Version == 0 || !known {
+		if whole.Version == 0 || !published {
 			return nil
 		}
 		c.version = cmp.Or(c.version, whole.Version)
 		responses := map[string]*response{}
 		for typeURL, has := range c.initial {
 			responses[typeURL] = difference(typeURL, whole.Put, has)
-			c.keep(responses[typeURL], missing)
+			c.retainWorkloads(responses[typeURL], missing)
 		}
 		clear(c.initial)
 		if err := c.sendInOrder(responses); err != nil {

@@ -107,7 +107,7 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	c.registry.Exempt(s.config.RootNamespace, s.config.Kuma.SystemNamespace())
 	c.registry.FeedNaming(env.Naming.Cluster)
 	c.watch = c.registry.Watch()
-	c.derived.addresses = newAddressBook(c.registry)
+	c.derived.addresses = newAddressOwners(c.registry)
 	c.openViews()
 	c.openGlobal()
 	c.registerGlobalMetrics()

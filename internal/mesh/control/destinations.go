@@ -129,7 +129,7 @@ func (c *Controller) proxySettings() *mesh.Settings {
 // derivation is what the destinations of Services depend on, besides their own objects.
 type derivation struct {
 	// Owned by publish.
-	addresses addressBook
+	addresses addressOwners
 	budgets   map[string]*budget // by namespace
 	domains   []trust.Domain     // of the pods' identities
 	networks  []netip.Prefix     // see reserve
@@ -152,7 +152,7 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 	d := &c.derived
 	dirty := changes.Services
 	c.entries.update(c.registry, changes)
-	d.addresses.markUsers(changes.Addresses, dirty)
+	d.addresses.markDependents(changes.Addresses, dirty)
 	allPods := all
 	if before := d.rules.Load(); before == nil || changes.Has(destinationrule.Kind) {
 		rules := c.indexRules(c.registry.List(destinationrule.Kind))
@@ -295,7 +295,7 @@ func (c *Controller) reportUnnamed(d *mesh.Destination, in *input) {
 			if !e.Ready || named {
 				continue
 			}
-			holder, _ := c.derived.addresses.holder(i.Object, e.Address)
+			holder, _ := c.derived.addresses.lookUp(i.Object, e.Address)
 			ambient := holder != nil && proxyOf(holder) == call.Ztunnel && c.settings.config.Ztunnel != nil
 			if ambient || labeled || (holder != nil && proxyOf(holder) == call.Envoy) {
 				cause := fmt.Sprintf("no identity may serve it at its endpoint %s, which has a proxy", e.Address)
@@ -326,7 +326,7 @@ func (c *Controller) addInstances(d *mesh.Destination, in *input, instances []re
 			c.addEntryAddresses(d, in, instance)
 		} else if len(instance.Addresses) > 0 {
 			d.Addresses[cluster] = append(d.Addresses[cluster], instance.Addresses...)
-			d.Yields = append(d.Yields, c.yields(in, instance)...)
+			d.Yields = append(d.Yields, c.lostAddresses(in, instance)...)
 		}
 		if !instance.Headless {
 			d.NodeLocal = d.NodeLocal || instance.NodeLocal
@@ -334,7 +334,7 @@ func (c *Controller) addInstances(d *mesh.Destination, in *input, instances []re
 		}
 		var local map[netip.Addr]bool
 		if in.headless {
-			instance.Endpoints, local = c.dialable(in, instance)
+			instance.Endpoints, local = c.checkEndpoints(in, instance)
 		}
 		for _, p := range instance.Ports {
 			i, ok := index[p.Number]

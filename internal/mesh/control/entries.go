@@ -225,7 +225,7 @@ func (c *Controller) instancesOf(name registry.Name) (all []registry.Instance, f
 func (c *Controller) addEntryAddresses(d *mesh.Destination, in *input, i registry.Instance) {
 	var free []netip.Addr
 	for _, a := range i.Addresses {
-		if holder, _ := c.derived.addresses.holder(i.Object, a); holder == nil {
+		if holder, _ := c.derived.addresses.lookUp(i.Object, a); holder == nil {
 			free = append(free, a)
 		} else {
 			in.found = append(in.found, findingOf(i.Object, fmt.Sprintf("%s is the address of a Service or pod", a),
@@ -236,7 +236,7 @@ func (c *Controller) addEntryAddresses(d *mesh.Destination, in *input, i registr
 	private := i.Value.(*registry.Entry).Private
 	switch {
 	case len(free) == 0:
-	case c.trusted(i) && !private:
+	case c.writtenByAdmins(i) && !private:
 		d.Addresses[cluster] = append(d.Addresses[cluster], free...)
 	default:
 		d.LocalAddresses = lazymap.With(d.LocalAddresses, cluster, append(d.LocalAddresses[cluster], free...))

@@ -103,7 +103,7 @@ func (c *Controller) exportOf(p globalPart) *global.Export {
 	}
 	mixed := len(x.Accounts) < len(p.Identities)
 	ofOtherNamespace := func(ip netip.Addr) bool {
-		holder, _ := c.derived.addresses.holder(p.service, ip)
+		holder, _ := c.derived.addresses.lookUp(p.service, ip)
 		return holder != nil && holder.Namespace != p.service.Namespace
 	}
 	x.Accounts = lists.Distinct(x.Accounts)

@@ -170,13 +170,13 @@ func TestUnprovenAddressesCountOnlyInTheirNamespace(t *testing.T) {
 		[]byte(`{"metadata": {"name": "p"}, "spec": {"hostNetwork": true}, "status": {"podIP": "192.0.2.1"}}`),
 		"agents")
 	c.registry.Replace("east", registry.Pods, []*registry.Object{pod})
-	c.derived.addresses = newAddressBook(c.registry)
+	c.derived.addresses = newAddressOwners(c.registry)
 	node := netip.MustParseAddr("192.0.2.1")
 	for namespace, want := range map[string]bool{"acme": true, "agents": false, "root": false} {
 		service := registry.Decode("east", registry.Services, []byte(`{"metadata": {"name": "x"}}`), namespace)
 		in := new(input)
 		endpoints := []registry.Endpoint{{SliceEndpoint: &registry.SliceEndpoint{Address: node}}}
-		kept, local := c.dialable(in, registry.Instance{Object: service, Endpoints: endpoints})
+		kept, local := c.checkEndpoints(in, registry.Instance{Object: service, Endpoints: endpoints})
 		if len(kept) != 1 || local[node] != want || (len(in.found) == 1) != want {
 			t.Errorf("%s: kept %d, local %v, findings %v", namespace, len(kept), local, in.found)
 		}

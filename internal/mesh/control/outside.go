@@ -359,7 +359,7 @@ func (b *outsideBuilder) inCluster(host string) bool {
 		b.addresses[ip] = true
 		return slices.ContainsFunc(b.c.registry.Holders(ip), func(o *registry.Object) bool {
 			pod, isPod := o.Value.(*registry.Pod)
-			return overlap(o, b.entry) && !(isPod && pod.HostNetwork)
+			return shareAddressSpace(o, b.entry) && !(isPod && pod.HostNetwork)
 		})
 	}
 	if strings.Contains(host, "/") {
@@ -376,7 +376,7 @@ func (b *outsideBuilder) inCluster(host string) bool {
 	service := registry.Name{Namespace: namespace, Name: name}
 	b.services[service] = true
 	return slices.ContainsFunc(b.c.registry.Service(service), func(i registry.Instance) bool {
-		return overlap(i.Object, b.entry)
+		return shareAddressSpace(i.Object, b.entry)
 	})
 }
 

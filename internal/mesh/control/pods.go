@@ -124,7 +124,7 @@ func (p podPass) holder(at mesh.PodAddress) *registry.Object {
 	var best *registry.Object
 	for _, o := range p.registry.Holders(at.IP) {
 		if pod, _ := o.Value.(*registry.Pod); p.scopeOf(o.Cluster) == at.Cluster && (pod == nil || !pod.HostNetwork) &&
-			(best == nil || compareHolders(o, best) < 0) {
+			(best == nil || compareOwners(o, best) < 0) {
 			best = o
 		}
 	}

@@ -28,7 +28,7 @@ func (c *Controller) openViews() {
 	for _, one := range all {
 		v := &Controller{env: c.env, settings: c.settings, whole: c, cluster: one.Name, registry: c.registry.View(one.Name)}
 		v.watch = v.registry.Watch()
-		v.derived.addresses = newAddressBook(v.registry)
+		v.derived.addresses = newAddressOwners(v.registry)
 		v.entries.changed = c.entries.changed
 		if c.settings.config.Kuma.On() {
 			v.kumaWatch = c.registry.Watch()

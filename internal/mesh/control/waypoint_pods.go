@@ -124,7 +124,7 @@ func (c *Controller) holderOnNetwork(a netip.Addr) (best registry.Key) {
 	}
 	holders = slices.DeleteFunc(holders, func(o *registry.Object) bool { return !c.sharesNetwork(o.Cluster) })
 	if len(holders) > 0 {
-		best = slices.MinFunc(holders, compareHolders).Key
+		best = slices.MinFunc(holders, compareOwners).Key
 	}
 	return best
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -51,7 +50,7 @@ func (n *naming) encodeService(cluster, name string) []byte {
 		})
 		return nil
 	}
-	return protowire.AppendBytes(protowire.AppendTag(nil, fieldNaming, protowire.BytesType), data)
+	return appendMessage(nil, fieldNaming, data)
 }
 
 func marshalIdentities(m *chanceryv1.ServiceIdentities) ([]byte, error) {

@@ -27,8 +27,9 @@ type Node interface {
 
 // podsType is the resource type for the pods of a node. Each update has the whole list.
 //
-// It does not use wake, for two reasons. A new pod waits for this list and then for its policies, and resourceInterval
-// must delay neither. And the goroutine that sends can wait for the node's changes, which saves one for each stream.
+// Unlike other types, it does not call wake: the stream's sending goroutine selects on podsStream.changed and
+// podsStream.timer itself. That saves a goroutine per stream, and avoids the delay of resourceInterval, which a new pod
+// would meet twice: for this list, and then for its policies.
 type podsType struct{}
 
 func (podsType) check(*chanceryv1.SyncRequest) error { return nil }
@@ -48,9 +49,9 @@ type podsStream struct {
 	subscribed bool // only the goroutine that receives uses it
 
 	// Only the goroutine that sends uses the rest.
-	changed <-chan struct{} // refresh is also due when it is closed; may be nil
-	last    *chanceryv1.NodePods
-	unsent  mem.BufferSlice // last, encoded, until Parts returns it
+	changed <-chan struct{}      // closed when the pods change, which makes refresh due; may be nil
+	last    *chanceryv1.NodePods // the latest list that was encoded
+	unsent  mem.BufferSlice      // last, encoded, until Parts returns it
 }
 
 func (p *podsStream) subscribe(m *chanceryv1.SyncRequest) {
@@ -60,7 +61,7 @@ func (p *podsStream) subscribe(m *chanceryv1.SyncRequest) {
 	}
 }
 
-// refreshIfDue is for a stream that always has something to send, and so never waits for changed or timer.
+// refreshIfDue polls changed and timer without blocking. A busy stream needs it, because it never waits for them.
 func (p *podsStream) refreshIfDue() {
 	select {
 	case <-p.changed:
@@ -85,55 +86,79 @@ func (p *podsStream) refresh() {
 		p.timer.Reset(time.Until(time.Now().Truncate(podsRecheck).Add(podsRecheck)))
 		return
 	}
-	if list.GetError() == "" || len(list.GetPods()) > 0 {
+	podsKnown := list.GetError() == "" || len(list.GetPods()) > 0 // an error may come with the last known list
+	if podsKnown {
 		s.policies.SetPods(list.GetPods()) // before the agent can request their policies
 	}
 	p.last = list
 	p.unsent = encodePods(list)
-	p.changed = nil
+	p.changed = nil // further changes wait for the timer
 	p.timer.Reset(podsInterval)
 }
 
-// samePods reports whether two lists are equal. Most that differ have other pods, which is much cheaper to find out.
+// samePods reports whether two lists are equal. It compares the UIDs first, which is cheap and usually decides.
 func samePods(a, b *chanceryv1.NodePods) bool {
 	sameUID := func(x, y *chanceryv1.NodePod) bool { return x.GetUid() == y.GetUid() }
 	return a == b || (slices.EqualFunc(a.GetPods(), b.GetPods(), sameUID) && proto.Equal(a, b))
 }
 
-// encodePods returns a SyncUpdate that has only a node's pods. proto.Marshal would allocate for each label of each pod.
+// Field numbers from chancery.proto. TestEncodedPodsHaveEveryField checks them.
+const (
+	fieldNode = 12 // SyncUpdate.node
+
+	fieldNodeName  = 1 // of NodePods
+	fieldNodePods  = 2
+	fieldNodeError = 3
+
+	fieldPodUID            = 1 // of NodePod
+	fieldPodNamespace      = 2
+	fieldPodName           = 3
+	fieldPodServiceAccount = 4
+	fieldPodLabels         = 5
+	fieldPodProbe          = 6
+	fieldPodIP             = 7
+	fieldPodKeysInMemory   = 8
+	fieldPodRegistrations  = 15
+
+	fieldMapKey   = 1 // of an entry of any map
+	fieldMapValue = 2
+)
+
+// encodePods returns a SyncUpdate that has only a node's pods. It encodes them by hand, because proto.Marshal would
+// allocate for each label of each pod.
 func encodePods(list *chanceryv1.NodePods) mem.BufferSlice {
-	const fieldNode, fieldPods, fieldError, fieldLabels, fieldProbe = 12, 2, 3, 5, 6
-	const fieldRegistrations = 15
-	var pod, label []byte
-	all := appendStrings(appendStrings(nil, 1, list.GetNode()), fieldError, list.GetError())
+	body := appendString(nil, fieldNodeName, list.GetNode())
+	body = appendString(body, fieldNodeError, list.GetError())
+	var pod, nested []byte // reused for all pods
 	for i, p := range list.GetPods() {
-		pod = appendStrings(pod[:0], 1, p.GetUid(), p.GetNamespace(), p.GetName(), p.GetServiceAccount())
+		pod = appendString(pod[:0], fieldPodUID, p.GetUid())
+		pod = appendString(pod, fieldPodNamespace, p.GetNamespace())
+		pod = appendString(pod, fieldPodName, p.GetName())
+		pod = appendString(pod, fieldPodServiceAccount, p.GetServiceAccount())
 		if p.GetProbe() != "" || p.GetKeysInMemory() != "" {
-			pod = appendStrings(pod, fieldProbe, p.GetProbe(), p.GetIp(), p.GetKeysInMemory())
+			pod = appendString(pod, fieldPodProbe, p.GetProbe())
+			pod = appendString(pod, fieldPodIP, p.GetIp())
+			pod = appendString(pod, fieldPodKeysInMemory, p.GetKeysInMemory())
 		}
 		for key, value := range p.GetLabels() {
-			label = appendStrings(label[:0], 1, key, value)
-			pod = appendMessage(pod, fieldLabels, label)
+			nested = appendString(appendString(nested[:0], fieldMapKey, key), fieldMapValue, value)
+			pod = appendMessage(pod, fieldPodLabels, nested)
 		}
 		for _, r := range p.GetRegistrations() {
-			label, _ = proto.MarshalOptions{}.MarshalAppend(label[:0], r) // its strings are valid UTF-8
-			pod = appendMessage(pod, fieldRegistrations, label)
+			nested, _ = proto.MarshalOptions{}.MarshalAppend(nested[:0], r) // its strings are valid UTF-8
+			pod = appendMessage(pod, fieldPodRegistrations, nested)
 		}
-		if i == 0 { // the others are usually of a similar size
-			all = slices.Grow(all, len(list.GetPods())*min(len(pod)+16, 1<<10))
+		if i == 0 { // reserve room for all, since the others are usually of a similar size
+			body = slices.Grow(body, len(list.GetPods())*min(len(pod)+16, 1<<10))
 		}
-		all = appendMessage(all, fieldPods, pod)
+		body = appendMessage(body, fieldNodePods, pod)
 	}
-	header := protowire.AppendVarint(protowire.AppendTag(nil, fieldNode, protowire.BytesType), uint64(len(all)))
-	return mem.BufferSlice{mem.SliceBuffer(header), mem.SliceBuffer(all)}
+	header := protowire.AppendVarint(protowire.AppendTag(nil, fieldNode, protowire.BytesType), uint64(len(body)))
+	return mem.BufferSlice{mem.SliceBuffer(header), mem.SliceBuffer(body)}
 }
 
-// appendStrings appends string fields with consecutive numbers.
-func appendStrings(data []byte, first protowire.Number, values ...string) []byte {
-	for i, value := range values {
-		data = protowire.AppendString(protowire.AppendTag(data, first+protowire.Number(i), protowire.BytesType), value)
-	}
-	return data
+func appendString(data []byte, field protowire.Number, value string) []byte {
+	return protowire.AppendString(protowire.AppendTag(data, field, protowire.BytesType), value)
 }
 
 func appendMessage(data []byte, field protowire.Number, message []byte) []byte {

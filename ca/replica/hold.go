@@ -335,7 +335,7 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 				h.wrote(context.WithoutCancel(ctx), before, next)
 			}
 		} else if !errors.Is(err, store.ErrConflict) {
-			action.Doubt(ctx)
+			action.MarkUnconfirmed(ctx)
 		}
 		if !errors.Is(err, store.ErrConflict) || n == maxTries {
 			return err

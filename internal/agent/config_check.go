@@ -66,12 +66,12 @@ func (s *Settings) checkListeners(c *process.Check) {
 
 // checkOwnFiles refuses only a damaged enrollment. An agent creates some directories, and survives some disk faults.
 func (s *Settings) checkOwnFiles(c *process.Check) {
-	c.Host("consumers", func() error { return process.Doubt(process.CanReplace(s.Consumers)) })
+	c.Host("consumers", func() error { return process.Inconclusive(process.CanReplace(s.Consumers)) })
 	if s.AddrFile != "" {
-		c.Host("addrFile", func() error { return process.Doubt(process.CanReplace(s.AddrFile)) })
+		c.Host("addrFile", func() error { return process.Inconclusive(process.CanReplace(s.AddrFile)) })
 	}
 	if s.Node != nil {
-		c.Host("node.stateDir", func() error { return process.Doubt(process.CanMakeDir(s.policyDir())) })
+		c.Host("node.stateDir", func() error { return process.Inconclusive(process.CanMakeDir(s.policyDir())) })
 	}
 	if s.Cache != nil {
 		c.Host("cache.keyFile", func() error {
@@ -79,14 +79,14 @@ func (s *Settings) checkOwnFiles(c *process.Check) {
 			if errors.Is(err, fs.ErrNotExist) {
 				err = process.CanMakeDir(filepath.Dir(s.Cache.KeyFile))
 			}
-			return process.Doubt(err)
+			return process.Inconclusive(err)
 		})
 	}
 	if s.Machine != nil {
 		c.Host("machine.stateDir", func() error {
 			_, err := enroll.Load(s.Machine.StateDir)
 			if errors.Is(err, enroll.ErrNotEnrolled) { // the agent may be started with a join token
-				return process.Doubt(err)
+				return process.Inconclusive(err)
 			}
 			return err
 		})

@@ -69,7 +69,7 @@ func (p *Settings) CheckMeshConfig(goodFile string) error {
 	trial := &Controller{settings: p, env: Env{Logger: slog.New(slog.DiscardHandler)}} // it keeps no copy
 	err := trial.readMesh(p.config.MeshConfig)
 	if trial.readMesh((&Controller{env: Env{GoodFile: goodFile}}).goodMeshFile()) == nil {
-		return process.Doubt(err)
+		return process.Inconclusive(err)
 	}
 	return err
 }

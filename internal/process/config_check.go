@@ -53,21 +53,21 @@ func (c *Check) Refuse(err error) {
 	c.Err = cmp.Or(c.Err, err)
 }
 
-// Skip records why a key is in doubt, unless the reason is nil.
+// Skip records why a key could not be checked, unless the reason is nil.
 func (c *Check) Skip(key string, reason error) {
 	if reason != nil {
 		c.Skipped = append(c.Skipped, Skipped{key, reason.Error()})
 	}
 }
 
-type doubt struct{ error }
+type inconclusiveError struct{ error }
 
-// Doubt marks an error, which may be nil, as one with which the service may still start.
-func Doubt(err error) error {
+// Inconclusive marks an error, which may be nil, as one with which the service may still start.
+func Inconclusive(err error) error {
 	if err == nil {
 		return nil
 	}
-	return doubt{err}
+	return inconclusiveError{err}
 }
 
 // Host runs a test that needs the service's host, and reports whether it has passed.
@@ -88,11 +88,11 @@ func (c *Check) Host(key string, test func() error) bool {
 // mayDiffer reports whether a starting service might not meet an error. Its unit decides which mounts are read-only,
 // and provides credentials and directories under /run.
 func (c *Check) mayDiffer(err error) bool {
-	_, doubtful := errors.AsType[doubt](err)
+	_, inconclusive := errors.AsType[inconclusiveError](err)
 	file, ofFile := errors.AsType[*fs.PathError](err)
 	provided := ofFile && strings.HasPrefix(file.Path, "/run/")
 	denied := c.OtherUser && errors.Is(err, fs.ErrPermission)
-	return doubtful || provided || denied || errors.Is(err, syscall.EROFS)
+	return inconclusive || provided || denied || errors.Is(err, syscall.EROFS)
 }
 
 // See skips those of some files that this process cannot read. The service starts without them.
@@ -159,9 +159,9 @@ func CanListen(address string, mayBeOwn bool) error {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("this host cannot listen on %s", address)
 	case errors.Is(err, syscall.EADDRINUSE) && mayBeOwn:
-		return Doubt(fmt.Errorf("%s is in use, which is right if the service is running", address))
+		return Inconclusive(fmt.Errorf("%s is in use, which is right if the service is running", address))
 	case errors.Is(err, syscall.EADDRINUSE):
 		return fmt.Errorf("%s is in use by another process", address)
 	}
-	return Doubt(err) // a name may resolve later, and a unit may permit a low port
+	return Inconclusive(err) // a name may resolve later, and a unit may permit a low port
 }

@@ -53,21 +53,21 @@ func (s *core) readStoreClock(ctx context.Context) {
 func (s *core) watchClock(ctx context.Context) error {
 	ticker := time.NewTicker(clockEvery)
 	defer ticker.Stop()
-	for objected, doubted := false, false; ; {
+	for objected, skewed := false, false; ; {
 		s.clock.Tick()
 		err := s.clock.MayLead()
-		doubt := s.clock.Doubt()
+		skew := s.clock.Doubt()
 		switch {
 		case err != nil && !objected:
 			s.logger.Error("this server does not lead until the clocks agree", "reason", err.Error())
 		case err == nil && objected:
 			s.logger.Info("this server's clock has a majority again")
 		}
-		if doubt.Ahead > 0 && !doubted {
-			s.logger.Info("root rotations and the deletion of expired data wait for now", "reason", doubt.Why)
+		if skew.Ahead > 0 && !skewed {
+			s.logger.Info("root rotations and the deletion of expired data wait for now", "reason", skew.Why)
 		}
 		objected = err != nil
-		doubted = doubt.Ahead > 0
+		skewed = skew.Ahead > 0
 		if !clock.Await(ctx, ticker.C) {
 			return nil
 		}
@@ -92,8 +92,8 @@ func (s *core) clockProblems() (all []*adminapi.Problem) {
 			Id: "clock.wrong", Subject: "clock of " + d.Name(), Text: "is " + clock.Offset(d.Ahead) + " the majority",
 		})
 	}
-	if doubt := s.clock.Doubt(); doubt.Jumped {
-		all = append(all, &adminapi.Problem{Id: "clock.jumped", Subject: own, Text: "is unconfirmed: " + doubt.Why})
+	if skew := s.clock.Doubt(); skew.Jumped {
+		all = append(all, &adminapi.Problem{Id: "clock.jumped", Subject: own, Text: "is unconfirmed: " + skew.Why})
 	}
 	var future []string
 	for _, r := range s.authority.Document().Revocations(s.settings.domain) {

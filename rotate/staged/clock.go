@@ -27,11 +27,11 @@ func (m *Manager) rootAgeIsCertain(doc *document.Document, now time.Time) bool {
 // checkClock returns an error while a rotation must wait for the clock to be confirmed. By a clock that is ahead, every
 // lagging consumer seems to have expired. A compromised root is replaced regardless.
 func (m *Manager) checkClock(r *document.Rotation) error {
-	doubt := m.config.Authority.Clock().Doubt()
-	if doubt.Ahead == 0 || r == nil || r.Kind != document.KindRoot || r.Reason == document.ReasonCompromised {
+	skew := m.config.Authority.Clock().Doubt()
+	if skew.Ahead == 0 || r == nil || r.Kind != document.KindRoot || r.Reason == document.ReasonCompromised {
 		return nil
 	}
-	return fmt.Errorf("waiting until the clock can be trusted: %s", doubt.Why)
+	return fmt.Errorf("waiting until the clock can be trusted: %s", skew.Why)
 }
 
 // redateRotation restarts the timed waits of a rotation after a clock was corrected.

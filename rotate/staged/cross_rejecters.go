@@ -32,7 +32,7 @@ func (r rejecters) String() (text string) {
 }
 
 func (m *Manager) crossRejecters(doc *document.Document, now time.Time) rejecters {
-	return m.doubts(doc, verifiers.CrossCertificate, now)
+	return m.risks(doc, verifiers.CrossCertificate, now)
 }
 
 // CrossHarm completes a sentence about the cross-certificate that SVIDs carry or are about to: whom it breaks, and the

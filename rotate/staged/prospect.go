@@ -175,7 +175,7 @@ func (m *Manager) successorWaits(doc *document.Document, q Asked, now time.Time)
 			"an issuer under the new root has to come from the plugged-in files, the parent CA or an import")
 	}
 	_, needs := m.plannedNeeds(doc, q)
-	for _, d := range m.doubts(doc, needs&^m.activeNeeds(doc), now) {
+	for _, d := range m.risks(doc, needs&^m.activeNeeds(doc), now) {
 		f.add(document.PhaseDistribute, stages.GateVerifiers, "gate verifiers would wait: %s", d.Text)
 	}
 	if !m.willServeCross(doc, q) {

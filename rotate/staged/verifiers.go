@@ -18,8 +18,8 @@ import (
 // This file applies the table of verifiers outside the gate: in plans, to issuers that need no rotation, and to the
 // chain in use.
 
-// doubts returns who is not known to accept some features, with the current consumers of this replica.
-func (m *Manager) doubts(doc *document.Document, needs verifiers.Features, now time.Time) []stages.Doubt {
+// risks returns who is not known to accept some features, with the current consumers of this replica.
+func (m *Manager) risks(doc *document.Document, needs verifiers.Features, now time.Time) []stages.Doubt {
 	if needs&^verifiers.Universal == 0 {
 		return nil
 	}
@@ -86,8 +86,8 @@ func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Asked, now t
 			x.WaitsFor = append(x.WaitsFor, "each consumer is known to accept "+added.String())
 		}
 	}
-	doubts := m.doubts(doc, added, now)
-	if q.Deadline > 0 && slices.ContainsFunc(doubts, func(d stages.Doubt) bool { return d.Rejects }) {
+	risks := m.risks(doc, added, now)
+	if q.Deadline > 0 && slices.ContainsFunc(risks, func(d stages.Doubt) bool { return d.Rejects }) {
 		add("the deadline does not skip consumers that reject the new chain")
 	}
 	if objections := verifiers.Objections(added); len(objections) > 0 {
@@ -101,7 +101,7 @@ func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Asked, now t
 // rejections describes the consumers that are known to reject some features, or returns nil.
 func (m *Manager) rejections(doc *document.Document, needs verifiers.Features) error {
 	var all []string
-	for _, d := range m.doubts(doc, needs, time.Now()) {
+	for _, d := range m.risks(doc, needs, time.Now()) {
 		if d.Rejects {
 			all = append(all, d.Text)
 		}

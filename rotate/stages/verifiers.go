@@ -94,7 +94,7 @@ func addedToPath(s *document.DomainState) verifiers.Features {
 	return to &^ IssuerNeeds(s, s.Predecessor())
 }
 
-// Doubt describes consumers that are not known to accept some features.
+// Doubt is a compatibility risk: consumers that reject some certificate features, or are not known to accept them.
 type Doubt struct {
 	Text    string
 	Rejects bool   // they are known to reject one
@@ -103,10 +103,10 @@ type Doubt struct {
 	onlyWarns bool // it rests on a guess of their program
 }
 
-// Doubts returns who is not known to accept some features, those that reject one first.
+// Doubts returns the compatibility risks of some certificate features, with the known rejections first.
 func Doubts(d *document.Document, td trust.Domain, e Evidence, needs verifiers.Features, now time.Time) []Doubt {
 	v := (&view{d: d, s: d.Of(td), e: e, now: now}).uncovered()
-	all, _ := v.doubts(needs, func(n *board.Note) bool { return n != nil })
+	all, _ := v.risks(needs, func(n *board.Note) bool { return n != nil })
 	return all
 }
 
@@ -118,8 +118,8 @@ func (v *view) uncovered() *view {
 	return &future
 }
 
-// doubts also returns the number of all consumers. Current reports whether a live replica's record is recent enough.
-func (v *view) doubts(needs verifiers.Features, current func(*board.Note) bool) (all []Doubt, total uint64) {
+// risks also returns the number of all consumers. Current reports whether a live replica's record is recent enough.
+func (v *view) risks(needs verifiers.Features, current func(*board.Note) bool) (all []Doubt, total uint64) {
 	if needs&^verifiers.Universal == 0 {
 		return nil, 0
 	}
@@ -136,15 +136,15 @@ func (v *view) doubts(needs verifiers.Features, current func(*board.Note) bool) 
 		}
 	}
 	if !(verifiers.Verifier{}).Check(needs).OK() {
-		all = slices.Concat(gaps, all, v.outsideDoubts(needs))
+		all = slices.Concat(gaps, all, v.outsideRisks(needs))
 	}
 	rank := map[bool]int{false: 1}
 	slices.SortStableFunc(all, func(a, b Doubt) int { return cmp.Compare(rank[a.Rejects], rank[b.Rejects]) })
 	return all, total
 }
 
-// outsideDoubts describes the verifiers that no replica counts.
-func (v *view) outsideDoubts(needs verifiers.Features) (all []Doubt) {
+// outsideRisks describes the verifiers that no replica counts.
+func (v *view) outsideRisks(needs verifiers.Features) (all []Doubt) {
 	if d := verifiers.Parse(verifiers.SPIRE).Check(needs); v.s.Followed != nil && !d.OK() {
 		all = append(all, Doubt{Text: "the followed SPIRE deployment " + d.String(), Rejects: d.Rejects != 0})
 	}
@@ -268,9 +268,9 @@ func (v *view) verifiers() Gate {
 	accepted := slices.ContainsFunc(v.r.Overrides, func(o document.Override) bool {
 		return o.Gate == GateVerifiers && o.Phase != v.r.Phase
 	})
-	doubts, total := v.doubts(needs, v.coversPhase)
+	risks, total := v.risks(needs, v.coversPhase)
 	g := Gate{Name: GateVerifiers, Have: total, Want: total}
-	for _, d := range doubts {
+	for _, d := range risks {
 		if d.Rejects || (!accepted && !d.onlyWarns) {
 			g.add(wait.Wait{Why: d.Text})
 			g.Have -= d.Count
@@ -278,7 +278,7 @@ func (v *view) verifiers() Gate {
 		}
 	}
 	g.Passed = len(g.Waiting) == 0
-	ofCross, _ := v.doubts(needs&verifiers.CrossCertificate, v.coversPhase)
+	ofCross, _ := v.risks(needs&verifiers.CrossCertificate, v.coversPhase)
 	if len(ofCross) > 0 && ofCross[0].Rejects {
 		remedy := v.crossRemedy()
 		g.add(remedy)

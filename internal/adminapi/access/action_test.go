@@ -45,7 +45,7 @@ func TestAdminRecordsSayWhatChanged(t *testing.T) {
 				t.Fatal(err)
 			}
 			if c.unconfirmed {
-				action.Doubt(ctx)
+				action.MarkUnconfirmed(ctx)
 			}
 			return nil, c.err
 		})

@@ -88,7 +88,7 @@ func (cs *Clusters) Check(check *process.Check, survives, inServer bool) {
 			_, err := cs.open(i, nil, nil)
 			outsidePod := c.InCluster && os.Getenv("KUBERNETES_SERVICE_HOST") == ""
 			if (outsidePod && !inServer) || (!outsidePod && survives) {
-				return process.Doubt(err)
+				return process.Inconclusive(err)
 			}
 			return err
 		})

@@ -24,8 +24,8 @@ type Description struct{ Action, Target, Change, Outcome string }
 type Request struct {
 	Describe func() Description
 
-	doubtful atomic.Bool
-	record   atomic.Pointer[func(outcome, detail string)]
+	unconfirmed atomic.Bool
+	record      atomic.Pointer[func(outcome, detail string)]
 }
 
 type key struct{}
@@ -39,10 +39,10 @@ func Of(ctx context.Context) *Request {
 	return r
 }
 
-// Doubt notes that the request of ctx, if any, may take effect even if it fails, because a write was not confirmed.
-func Doubt(ctx context.Context) {
+// MarkUnconfirmed records that a write for the request of ctx, if any, may have taken effect despite an error.
+func MarkUnconfirmed(ctx context.Context) {
 	if r := Of(ctx); r != nil {
-		r.doubtful.Store(true)
+		r.unconfirmed.Store(true)
 	}
 }
 
@@ -51,7 +51,7 @@ func (r *Request) Announced(record func(outcome, detail string)) { r.record.Stor
 
 // Conclude records the outcome, if the request was announced, and reports whether it was.
 func (r *Request) Conclude(outcome, detail string) bool {
-	if outcome == Failed && r.doubtful.Load() {
+	if outcome == Failed && r.unconfirmed.Load() {
 		outcome = Unknown
 	}
 	record := r.record.Load()

@@ -250,14 +250,14 @@ func Offset(ahead time.Duration) string {
 
 func span(d time.Duration) string { return human.Duration(d.Abs().Round(10 * time.Second)) }
 
-// Doubt says why this clock may be ahead. Nothing may be deleted because of its age by such a clock.
+// Doubt is a suspected forward skew of this clock. While there is one, nothing may be deleted because of its age.
 type Doubt struct {
 	Ahead  time.Duration // how far the clock may be ahead; 0 if there is no doubt
 	Why    string
 	Jumped bool // the reason is a jump of the running process's clock
 }
 
-// Doubt returns the strongest reason to believe that this clock is ahead.
+// Doubt returns the largest suspected forward skew. The name is released API, through board.Config.Clock.
 func (m *Monitor) Doubt() (d Doubt) {
 	if m == nil {
 		return d

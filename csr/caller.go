@@ -140,12 +140,12 @@ func (c caller) nodeKey() string {
 	return c.Cluster + "/" + c.Node
 }
 
-// place tells apart the agents of one identity.
-func (c caller) place() string {
-	place := c.nodeKey() + " " + c.PodUID
+// location tells apart the agents of one identity, by node and by pod or address.
+func (c caller) location() string {
+	location := c.nodeKey() + " " + c.PodUID
 	if c.PodUID == "" {
 		host, _, _ := net.SplitHostPort(c.remote)
-		place += host
+		location += host
 	}
-	return place
+	return location
 }

@@ -78,7 +78,7 @@ func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 	access := &syncAccess{s, c}
 	call := &syncCall{
 		agent: agents.Caller{
-			ID: c.ID.String(), Remote: c.remote, Place: c.place(), Pod: string(c.attestation.PodHash), Ends: c.Ends,
+			ID: c.ID.String(), Remote: c.remote, Place: c.location(), Pod: string(c.attestation.PodHash), Ends: c.Ends,
 			MaxAge: s.streamAge(c), Machine: s.machineOf(c), Access: access, PodNames: s.podNamesOf(c),
 			Origin: agents.Origin(c.origin(s.isNodeAgent(c))),
 			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
@@ -159,7 +159,7 @@ func (s *Service) runBatch(ctx context.Context, call *IssuerCall, c caller, r *c
 		b.items = append(b.items, x)
 	}
 	if slices.ContainsFunc(b.items, func(x *batchItem) bool { return !x.ends.IsZero() }) {
-		reissue := s.agents.BeginReissue(c.ID.String(), c.place())
+		reissue := s.agents.BeginReissue(c.ID.String(), c.location())
 		b.reissue = reissue != nil
 		defer func() { reissue.Done(b.progress()) }()
 	}

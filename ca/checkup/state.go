@@ -81,8 +81,8 @@ type Log struct {
 
 // Store is the state of the store and of the replicas that share it.
 type Store struct {
-	Kind      string     `json:"kind"` // StoreSQLite, StorePostgres or StoreKubernetes
-	Place     string     `json:"place"`
+	Kind      string     `json:"kind"`  // StoreSQLite, StorePostgres or StoreKubernetes
+	Place     string     `json:"place"` // where the store is, for messages
 	Replica   string     `json:"replica"`
 	Confirmed *time.Time `json:"confirmed,omitempty"` // when it last confirmed that the document is current
 	Error     string     `json:"error,omitempty"`     // of the last call

@@ -87,8 +87,8 @@ type Manager struct {
 	published  *Lists
 	off, stale []string // see State
 
-	places        places
-	placesChanged bool // since they were saved
+	positions        logPositions
+	positionsChanged bool // since they were saved
 
 	replicaState
 }
@@ -120,7 +120,7 @@ func New(c Config) *Manager {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.loadPlaces()
+	m.loadPositions()
 	m.loadDocument(c.Authority.Document())
 	m.describe(errors.New("the server has just started"))
 	if c.Metrics != nil {

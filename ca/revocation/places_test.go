@@ -41,7 +41,7 @@ func TestACutoffFollowsTheOrderOfTheLog(t *testing.T) {
 				w.refresh()
 				w.expect("after a restart", before, after)
 
-				must(0, os.WriteFile(filepath.Join(w.dir, "log", placesFile), []byte(`{"damaged":`), 0o600))
+				must(0, os.WriteFile(filepath.Join(w.dir, "log", positionsFile), []byte(`{"damaged":`), 0o600))
 				w = w.restart()
 				w.refresh()
 				last := w.issue(web, "a")

@@ -45,8 +45,8 @@ type coverage struct {
 //
 // Step 2 searches the logs that a recovery has closed. Caller holds mu.
 func (m *Manager) resolve(ctx context.Context) error {
-	m.notePlaces()
-	defer m.savePlaces()
+	m.recordPositions()
+	defer m.savePositions()
 	if m.covered.current && !m.hasNewEntries() {
 		return nil
 	}
@@ -83,8 +83,8 @@ func (m *Manager) searchUncovered(ctx context.Context, keep func(Certificate)) (
 	covered := m.covered
 	since := m.listedSince()
 	keepOwn := func(index int64, c Certificate) error {
-		if r := &all.All[c.Revocation]; r.Serial != "" && m.places[r.ID].Entry == nil {
-			m.setPlace(r.ID, place{Entry: &index})
+		if r := &all.All[c.Revocation]; r.Serial != "" && m.positions[r.ID].Entry == nil {
+			m.setPosition(r.ID, logPosition{Entry: &index})
 		}
 		keep(c)
 		return nil
@@ -101,7 +101,7 @@ func (m *Manager) searchUncovered(ctx context.Context, keep func(Certificate)) (
 			}
 			return keepOwn(index, c)
 		}
-		_, err := m.searchOwnLog(ctx, search{all: all, wanted: added, since: since, places: m.places, each: keepNew})
+		_, err := m.searchOwnLog(ctx, search{all: all, wanted: added, since: since, positions: m.positions, each: keepNew})
 		if err != nil {
 			return 0, err
 		}
@@ -110,7 +110,7 @@ func (m *Manager) searchUncovered(ctx context.Context, keep func(Certificate)) (
 		m.searchClosedLogs(ctx, since, keep)
 	}
 	return m.searchOwnLog(ctx, search{
-		all: all, wanted: all, from: covered.entries, since: since, places: m.places, each: keepOwn,
+		all: all, wanted: all, from: covered.entries, since: since, positions: m.positions, each: keepOwn,
 	})
 }
 

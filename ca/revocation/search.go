@@ -27,9 +27,9 @@ type search struct {
 	from   int64       // index of the first entry
 	since  time.Time   // certificates that had left the CRLs by then are omitted
 
-	skip   func(bundle int64, alive time.Time) bool // whether a bundle has nothing to find; may be nil
-	places places                                   // of the revocations in this log; nil compares only times
-	each   func(index int64, c Certificate) error
+	skip      func(bundle int64, alive time.Time) bool // whether a bundle has nothing to find; may be nil
+	positions logPositions                             // of the revocations in this log; nil compares only times
+	each      func(index int64, c Certificate) error
 }
 
 // scan calls each for the matching certificates in this replica's log, from an index on. It compares only times.
@@ -47,7 +47,7 @@ func (m *Manager) searchOwnLog(ctx context.Context, s search) (int64, error) {
 		return 0, nil
 	}
 	named := map[int64]bool{}
-	for _, at := range s.places {
+	for _, at := range s.positions {
 		if at.Entry != nil {
 			named[*at.Entry/issuelog.TileWidth] = true
 		}
@@ -86,7 +86,7 @@ func (m *Manager) searchLog(ctx context.Context, dir, key string, s search) (int
 	spare := m.maxEntries / keptDivisor
 	err = r.Search(ctx, q, func(f verify.Found) error {
 		e := f.Entry
-		i := s.all.match(&e.Record, func(r *document.Revocation) bool { return s.places.covers(r, f.Index, e.Time) })
+		i := s.all.match(&e.Record, func(r *document.Revocation) bool { return s.positions.covers(r, f.Index, e.Time) })
 		if i < 0 || e.Event != audit.Intent || e.NotAfter == nil {
 			return nil
 		}

@@ -130,7 +130,7 @@ func (l *slotQueue) enter(begun bool, most time.Duration) bool {
 		<-mine
 		return true
 	}
-	place := l.new.PushBack(mine)
+	element := l.new.PushBack(mine)
 	l.mu.Unlock()
 	timer := time.NewTimer(most)
 	defer timer.Stop()
@@ -145,7 +145,7 @@ func (l *slotQueue) enter(begun bool, most time.Duration) bool {
 	case <-mine: // at the same moment
 		return true
 	default:
-		l.new.Remove(place)
+		l.new.Remove(element)
 		return false
 	}
 }

@@ -37,8 +37,8 @@ type Item[T any] struct {
 	node, identity string
 	due            time.Time
 	number         uint64
-	index          int // in its identity's heap
-	position       int // in all
+	heapIndex      int // in its identity's heap
+	allIndex       int // in Queue.all
 }
 
 // NewQueue returns an empty queue.
@@ -58,9 +58,9 @@ func (q *Queue[T]) Push(node, identity string, due time.Time, value T) *Item[T] 
 	i := n.identities.entry(identity)
 	heap.Push(&i.items, item)
 	n.count++
-	n.identities.reposition(i)
-	q.nodes.reposition(n)
-	item.position = len(q.all)
+	n.identities.pushOrFix(i)
+	q.nodes.pushOrFix(n)
+	item.allIndex = len(q.all)
 	q.all = append(q.all, item)
 	return item
 }
@@ -91,20 +91,20 @@ func (q *Queue[T]) peek() *Item[T] {
 func (q *Queue[T]) Remove(item *Item[T]) {
 	n := q.nodes.byKey[item.node]
 	i := n.identities.byKey[item.identity]
-	heap.Remove(&i.items, item.index)
+	heap.Remove(&i.items, item.heapIndex)
 	n.count--
 	last := len(q.all) - 1
-	q.all[item.position] = q.all[last]
-	q.all[item.position].position = item.position
+	q.all[item.allIndex] = q.all[last]
+	q.all[item.allIndex].allIndex = item.allIndex
 	q.all[last] = nil
 	q.all = q.all[:last]
 	if len(i.items) > 0 {
-		n.identities.reposition(i)
+		n.identities.pushOrFix(i)
 	} else {
 		n.identities.drop(i)
 	}
 	if len(n.identities.order) > 0 {
-		q.nodes.reposition(n)
+		q.nodes.pushOrFix(n)
 	} else {
 		q.nodes.drop(n)
 	}
@@ -157,7 +157,7 @@ type level[T any] struct {
 type entry[T any] struct {
 	key        string
 	round      uint64 // in which it is next served
-	index      int    // in the heap; -1 until it is inserted
+	heapIndex  int    // in the heap; -1 until it is inserted
 	count      int    // of a node: items of all its identities
 	identities *level[T]
 	items      items[T]
@@ -180,7 +180,7 @@ func (l *level[T]) entry(key string) *entry[T] {
 	if l.byKey == nil {
 		l.byKey = map[string]*entry[T]{}
 	}
-	e := &entry[T]{key: key, round: l.round, index: -1}
+	e := &entry[T]{key: key, round: l.round, heapIndex: -1}
 	if _, over := l.served[key]; over {
 		e.round++
 	}
@@ -188,17 +188,17 @@ func (l *level[T]) entry(key string) *entry[T] {
 	return e
 }
 
-// reposition moves an entry to its position in the heap.
-func (l *level[T]) reposition(e *entry[T]) {
-	if e.index < 0 {
+// pushOrFix adds a new entry to the heap, or restores the order after an entry has changed.
+func (l *level[T]) pushOrFix(e *entry[T]) {
+	if e.heapIndex < 0 {
 		heap.Push(&l.order, e)
 		return
 	}
-	heap.Fix(&l.order, e.index)
+	heap.Fix(&l.order, e.heapIndex)
 }
 
 func (l *level[T]) drop(e *entry[T]) {
-	heap.Remove(&l.order, e.index)
+	heap.Remove(&l.order, e.heapIndex)
 	delete(l.byKey, e.key)
 }
 
@@ -224,12 +224,12 @@ func (h entries[T]) Less(a, b int) bool {
 }
 func (h entries[T]) Swap(a, b int) {
 	h[a], h[b] = h[b], h[a]
-	h[a].index = a
-	h[b].index = b
+	h[a].heapIndex = a
+	h[b].heapIndex = b
 }
 func (h *entries[T]) Push(x any) {
 	e := x.(*entry[T])
-	e.index = len(*h)
+	e.heapIndex = len(*h)
 	*h = append(*h, e)
 }
 func (h *entries[T]) Pop() any {
@@ -254,12 +254,12 @@ func (h items[T]) Len() int           { return len(h) }
 func (h items[T]) Less(a, b int) bool { return h[a].before(h[b]) }
 func (h items[T]) Swap(a, b int) {
 	h[a], h[b] = h[b], h[a]
-	h[a].index = a
-	h[b].index = b
+	h[a].heapIndex = a
+	h[b].heapIndex = b
 }
 func (h *items[T]) Push(x any) {
 	i := x.(*Item[T])
-	i.index = len(*h)
+	i.heapIndex = len(*h)
 	*h = append(*h, i)
 }
 func (h *items[T]) Pop() any {

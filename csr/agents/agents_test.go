@@ -338,17 +338,17 @@ func TestBounds(t *testing.T) {
 
 	// The books are right, however streams come and go.
 	var streams []*stream
-	for i := range maxPlaceAgents {
-		s := &stream{id: fmt.Sprint(i), place: "one"}
+	for i := range maxKeyAgents {
+		s := &stream{id: fmt.Sprint(i), quotaKey: "one"}
 		if err := h.join(s); err != nil {
 			t.Fatal(i, err)
 		}
 		streams = append(streams, s)
 	}
-	if err := h.join(&stream{place: "one"}); !errors.Is(err, ErrBusy) {
+	if err := h.join(&stream{quotaKey: "one"}); !errors.Is(err, ErrBusy) {
 		t.Errorf("one too many: %v", err)
 	}
-	if err := h.join(&stream{place: "two"}); err != nil {
+	if err := h.join(&stream{quotaKey: "two"}); err != nil {
 		t.Errorf("elsewhere: %v", err)
 	}
 	report := func(s *stream, idBytes int) {
@@ -363,7 +363,7 @@ func TestBounds(t *testing.T) {
 	for _, s := range streams {
 		report(s, 2048)
 	}
-	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.used > maxPlaceReportBytes+200 || h.reportBytes.used < maxPlaceReportBytes-5000 || h.reportBytes.byPlace["one"] > maxPlaceReportBytes {
+	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.used > maxKeyReportBytes+200 || h.reportBytes.used < maxKeyReportBytes-5000 || h.reportBytes.byKey["one"] > maxKeyReportBytes {
 		t.Errorf("long names of one place: %d bytes kept, %d omitted", h.reportBytes.used, omitted)
 	}
 	for _, s := range streams {
@@ -371,7 +371,7 @@ func TestBounds(t *testing.T) {
 	}
 	streams = streams[:0]
 	for i := range 300 {
-		s := &stream{id: fmt.Sprint(i), place: fmt.Sprint(i)}
+		s := &stream{id: fmt.Sprint(i), quotaKey: fmt.Sprint(i)}
 		if err := h.join(s); err != nil {
 			t.Fatal(i, err)
 		}
@@ -390,8 +390,8 @@ func TestBounds(t *testing.T) {
 	for _, s := range streams {
 		h.leave(s)
 	}
-	if _, omitted := h.Served(); omitted != 0 || h.kept != 1 || h.slots.byPlace["one"] != 0 || len(h.reportBytes.byPlace) != 1 {
-		t.Errorf("after all left: %d kept, %d omitted, places %v, bytes %v", h.kept, omitted, h.slots.byPlace, h.reportBytes.byPlace)
+	if _, omitted := h.Served(); omitted != 0 || h.kept != 1 || h.slots.byKey["one"] != 0 || len(h.reportBytes.byKey) != 1 {
+		t.Errorf("after all left: %d kept, %d omitted, places %v, bytes %v", h.kept, omitted, h.slots.byKey, h.reportBytes.byKey)
 	}
 }
 

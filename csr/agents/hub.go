@@ -26,15 +26,15 @@ import (
 // Limits on all streams together, and on one agent's report.
 const (
 	maxAgents      = 20_000
-	maxPlaceAgents = 256      // agents may share an identity and an address, but not this many
+	maxKeyAgents   = 256      // agents may share an identity and an address, but not this many
 	maxReported    = 200_000  // SVIDs reported by all agents
 	maxReportBytes = 48 << 20 // their size, which fits in an admin API response
-	// maxPlaceReportBytes is the share of one identity and place, so that it cannot crowd out the others.
-	maxPlaceReportBytes = maxReportBytes / 8
-	maxNotEnforcing     = 20 // lines about consumers that do not enforce CRLs
-	maxText             = 200
-	maxHolders          = 10_000
-	checkpointTime      = 10 * time.Second
+	// maxKeyReportBytes is the share of one quota key, so that it cannot crowd out the others.
+	maxKeyReportBytes = maxReportBytes / 8
+	maxNotEnforcing   = 20 // lines about consumers that do not enforce CRLs
+	maxText           = 200
+	maxHolders        = 10_000
+	checkpointTime    = 10 * time.Second
 	// checkpointBytes scales the interval between checkpoint-only updates: each checkpointBytes of update size adds one
 	// checkpointTime.
 	checkpointBytes = 64 << 10
@@ -126,7 +126,7 @@ type update struct {
 // stream is one connected agent.
 type stream struct {
 	id, remote         string
-	place              string // the key of its quotas: Caller.ID and Caller.Place
+	quotaKey           string // Caller.ID and Caller.Place
 	sent, acknowledged uint64 // versions
 	refused            string // why the agent rejected the last update, if it did
 	served             servedList
@@ -187,7 +187,7 @@ func New(c Config) *Hub {
 	h := &Hub{
 		config: c, start: time.Now(), ending: make(chan struct{}),
 		streams: map[*stream]struct{}{}, issued: map[holder]lastIssued{},
-		slots: newQuota(maxAgents, maxPlaceAgents), reportBytes: newQuota(maxReportBytes, maxPlaceReportBytes),
+		slots: newQuota(maxAgents, maxKeyAgents), reportBytes: newQuota(maxReportBytes, maxKeyReportBytes),
 		policies: NewPolicyRegistry(PolicyConfig{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
 	}
 	h.naming = naming{

@@ -37,7 +37,7 @@ func (*meshType) check(m *chanceryv1.SyncRequest) error {
 }
 
 func (t *meshType) open(s *stream, wake func()) subscriber {
-	a := meshsync.Agent{QuotaKey: s.place, Cluster: s.origin.Cluster, Node: s.origin.Node, Wake: wake}
+	a := meshsync.Agent{QuotaKey: s.quotaKey, Cluster: s.origin.Cluster, Node: s.origin.Node, Wake: wake}
 	if s.machine != nil || s.origin.Machine != "" {
 		// A machine is in no cluster and on no node. It reads the mesh only while one of its workloads is a member.
 		a.Cluster = ""

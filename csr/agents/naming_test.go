@@ -119,7 +119,7 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	until(t, "nothing is kept of streams that are gone", func() bool {
 		h.naming.mu.Lock()
 		defer h.naming.mu.Unlock()
-		return h.naming.subscriptions.used == 0 && len(h.naming.all) == 0 && len(h.naming.subscriptions.byPlace) == 0
+		return h.naming.subscriptions.used == 0 && len(h.naming.all) == 0 && len(h.naming.subscriptions.byKey) == 0
 	})
 }
 
@@ -224,12 +224,12 @@ func TestNamingHasBounds(t *testing.T) {
 		t.Errorf("a list that is too long is told: %d parts", len(got))
 	}
 	for i := range 20 { // of one identity and place
-		s := &stream{id: "a", place: "a node", timer: time.NewTimer(time.Hour)}
+		s := &stream{id: "a", quotaKey: "a node", timer: time.NewTimer(time.Hour)}
 		if err := c.join(s); err != nil {
 			t.Fatal(err)
 		}
 		ask(s, many(maxServices, fmt.Sprintf("foo%02d/%%05d", i)))
-		if n := c.naming.subscriptions.byPlace[s.place]; n > maxPlaceSubscriptions {
+		if n := c.naming.subscriptions.byKey[s.quotaKey]; n > maxKeySubscriptions {
 			t.Fatalf("one place asks for %d services", n)
 		}
 	}
@@ -313,7 +313,7 @@ func BenchmarkNamingToTenThousand(b *testing.B) {
 	now := time.Now()
 	streams := make([]*stream, 10_000)
 	for i := range streams {
-		s := &stream{id: "a", place: fmt.Sprint(i), timer: time.NewTimer(time.Hour)}
+		s := &stream{id: "a", quotaKey: fmt.Sprint(i), timer: time.NewTimer(time.Hour)}
 		if err := h.join(s); err != nil {
 			b.Fatal(err)
 		}

@@ -31,7 +31,7 @@ func newCrowd(t *testing.T, n int) *crowd {
 }
 
 func (c *crowd) come() *stream {
-	s := &stream{id: "a", place: string(binary(len(c.streams))), timer: time.NewTimer(time.Hour)}
+	s := &stream{id: "a", quotaKey: string(binary(len(c.streams))), timer: time.NewTimer(time.Hour)}
 	if err := c.join(s); err != nil {
 		c.t.Fatal(err)
 	}

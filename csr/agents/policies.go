@@ -94,12 +94,12 @@ type PolicyRegistry struct {
 
 // PolicyStream holds the policy subscriptions of one agent.
 type PolicyStream struct {
-	registry             *PolicyRegistry
-	agent, remote, place string
-	cluster              string // of the agent; empty if unknown
-	wake                 func()
-	revoked              func() bool      // may be nil
-	machine              *machinePolicies // nil for other agents
+	registry                *PolicyRegistry
+	agent, remote, quotaKey string
+	cluster                 string // of the agent; empty if unknown
+	wake                    func()
+	revoked                 func() bool      // may be nil
+	machine                 *machinePolicies // nil for other agents
 
 	items  []*policyItem // the registry's lock guards this and the fields below
 	closed bool
@@ -163,16 +163,16 @@ func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 	return &PolicyRegistry{
 		problems: map[*policyItem]struct{}{},
 		config:   c, warnings: rate.Sometimes{Interval: time.Minute},
-		bytes:   newQuota(maxPolicyBytes, maxPlacePolicyBytes),
+		bytes:   newQuota(maxPolicyBytes, maxKeyPolicyBytes),
 		entries: map[workloadKey]*workloadEntry{}, streams: map[*PolicyStream]struct{}{},
 		cache: map[uint64]weak.Pointer[encodedSet]{}, namespaces: namespaceQuota{Limit: subscriptionLimit},
 	}
 }
 
-// Open adds a stream. agent is its authenticated ID, and place is the key of its quota. wake is called whenever Parts
+// Open adds a stream. agent is its authenticated ID, and quotaKey selects its quota. wake is called whenever Parts
 // may return something; it must not block or call the registry.
-func (d *PolicyRegistry) Open(agent, remote, place string, wake func()) *PolicyStream {
-	return &PolicyStream{registry: d, agent: agent, remote: remote, place: place, wake: wake}
+func (d *PolicyRegistry) Open(agent, remote, quotaKey string, wake func()) *PolicyStream {
+	return &PolicyStream{registry: d, agent: agent, remote: remote, quotaKey: quotaKey, wake: wake}
 }
 
 func (d *PolicyRegistry) check(m *chanceryv1.SyncRequest) error {
@@ -180,7 +180,7 @@ func (d *PolicyRegistry) check(m *chanceryv1.SyncRequest) error {
 }
 
 func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
-	s.policies = d.Open(s.id, s.remote, s.place, wake)
+	s.policies = d.Open(s.id, s.remote, s.quotaKey, wake)
 	s.policies.revoked = s.revoked
 	s.policies.cluster = s.origin.Cluster
 	if s.machine != nil {
@@ -289,7 +289,7 @@ func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*po
 	}
 	it := &policyItem{key: w.GetKey(), name: w.GetName(), stream: s}
 	var err error
-	it.entry, err = d.join(s.place, w, it.size())
+	it.entry, err = d.join(s.quotaKey, w, it.size())
 	if err != nil {
 		return nil, err
 	}
@@ -302,7 +302,7 @@ func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*po
 func (d *PolicyRegistry) release(it *policyItem) {
 	it.subscription.Close()
 	delete(d.problems, it)
-	d.leave(it.stream.place, it.entry, it.size()+it.failure().size())
+	d.leave(it.stream.quotaKey, it.entry, it.size()+it.failure().size())
 }
 
 // report records an agent's report on a set. The caller holds mu.
@@ -317,13 +317,13 @@ func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 	p.rejections = w.GetRejections()
 	p.newer = w.GetNewer()
 	size := p.size() - it.failure().size()
-	if size > d.bytes.available(it.stream.place) || !d.withinShare(namespace, 0, size) {
+	if size > d.bytes.available(it.stream.quotaKey) || !d.withinShare(namespace, 0, size) {
 		return
 	}
 	d.setProblem(it, p)
 	d.resendWhenCaughtUp(it)
 	if size != 0 {
-		d.charge(it.stream.place, namespace, 0, size)
+		d.charge(it.stream.quotaKey, namespace, 0, size)
 	}
 }
 

@@ -14,9 +14,9 @@ import (
 
 // Limits on the policy subscriptions of all streams. The half that one namespace may take holds 150,000 pods.
 const (
-	maxAllWorkloads     = 400_000
-	maxPolicyBytes      = 96 << 20 // for the workloads and their reports
-	maxPlacePolicyBytes = 8 << 20
+	maxAllWorkloads   = 400_000
+	maxPolicyBytes    = 96 << 20 // for the workloads and their reports
+	maxKeyPolicyBytes = 8 << 20
 
 	// What a subscription and a distinct workload take besides their text.
 	itemOverhead, entryOverhead = 256, 400
@@ -35,8 +35,8 @@ type workloadEntry struct {
 	workload policy.Workload // without a name
 	users    int
 	// The place of its first subscriber pays for it. That of a pod is free: the pod watch holds it anyway.
-	place string
-	bytes int
+	quotaKey string
+	bytes    int
 }
 
 // is reports whether a request describes this workload.
@@ -47,7 +47,7 @@ func (e *workloadEntry) is(w *chanceryv1.PolicyWorkload) bool {
 }
 
 // join returns the entry of a requested workload with one more user, who takes the given bytes. The caller holds mu.
-func (d *PolicyRegistry) join(place string, w *chanceryv1.PolicyWorkload, bytes int) (*workloadEntry, error) {
+func (d *PolicyRegistry) join(quotaKey string, w *chanceryv1.PolicyWorkload, bytes int) (*workloadEntry, error) {
 	workload, err := read(w)
 	if err != nil {
 		return nil, err
@@ -60,15 +60,15 @@ func (d *PolicyRegistry) join(place string, w *chanceryv1.PolicyWorkload, bytes 
 	key := workloadKey{sha256.Sum256(text), w.GetPodUid() != ""}
 	e := d.entries[key]
 	if e == nil {
-		e = &workloadEntry{workloadKey: key, gateway: strings.Clone(w.GetGateway()), workload: workload, place: place}
+		e = &workloadEntry{workloadKey: key, gateway: strings.Clone(w.GetGateway()), workload: workload, quotaKey: quotaKey}
 		if !e.ofPod {
 			e.bytes = entryOverhead + 2*len(text)
 		}
 		bytes += e.bytes
 	}
-	if d.all >= maxAllWorkloads || bytes > d.bytes.available(place) {
+	if d.all >= maxAllWorkloads || bytes > d.bytes.available(quotaKey) {
 		return nil, fmt.Errorf("subscription limit reached: %d workloads and %d bytes in total, "+
-			"and %d bytes per node or address", maxAllWorkloads, maxPolicyBytes, maxPlacePolicyBytes)
+			"and %d bytes per node or address", maxAllWorkloads, maxPolicyBytes, maxKeyPolicyBytes)
 	}
 	if !d.withinShare(workload.Namespace, 1, bytes) {
 		return nil, fmt.Errorf("subscription limit reached: namespace %s uses as much as remains for all others",
@@ -76,18 +76,18 @@ func (d *PolicyRegistry) join(place string, w *chanceryv1.PolicyWorkload, bytes 
 	}
 	d.entries[key] = e
 	e.users++
-	d.charge(place, workload.Namespace, 1, bytes)
+	d.charge(quotaKey, workload.Namespace, 1, bytes)
 	return e, nil
 }
 
 // leave reverses join. The caller holds mu.
-func (d *PolicyRegistry) leave(place string, e *workloadEntry, bytes int) {
+func (d *PolicyRegistry) leave(quotaKey string, e *workloadEntry, bytes int) {
 	e.users--
 	if e.users == 0 {
 		delete(d.entries, e.workloadKey)
-		d.charge(e.place, e.workload.Namespace, 0, -e.bytes)
+		d.charge(e.quotaKey, e.workload.Namespace, 0, -e.bytes)
 	}
-	d.charge(place, e.workload.Namespace, -1, -bytes)
+	d.charge(quotaKey, e.workload.Namespace, -1, -bytes)
 }
 
 // namespaceQuota holds the number and the bytes of each namespace's subscriptions. Its limit is that of all namespaces.
@@ -107,10 +107,10 @@ func (d *PolicyRegistry) withinShare(namespace string, workloads, bytes int) boo
 // that does not grow is not checked.
 func leavesAsMuch(more, used, free int) bool { return more <= 0 || used+more <= free-more }
 
-// charge adds to the use of a place and a namespace, or releases negative amounts. The caller holds mu.
-func (d *PolicyRegistry) charge(place, namespace string, workloads, bytes int) {
+// charge adds to the use of a quota key and a namespace, or releases negative amounts. The caller holds mu.
+func (d *PolicyRegistry) charge(quotaKey, namespace string, workloads, bytes int) {
 	d.all += workloads
-	d.bytes.add(place, bytes)
+	d.bytes.add(quotaKey, bytes)
 	d.namespaces.Add(namespace, nsquota.Cost{Count: workloads, Bytes: bytes})
 }
 

@@ -59,9 +59,9 @@ type agent struct {
 	news int
 }
 
-func (w *world) open(place string) *agent {
+func (w *world) open(quotaKey string) *agent {
 	a := &agent{t: w.t}
-	a.PolicyStream = w.registry.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", place, func() { a.news++ }) // with the desk's lock
+	a.PolicyStream = w.registry.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", quotaKey, func() { a.news++ }) // with the desk's lock
 	return a
 }
 
@@ -140,8 +140,8 @@ func TestD26SilenceUntilAllIsRead(t *testing.T) {
 		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "api", "web-1")}) // what was on its way
 		synctest.Wait()
 		eq(t, "followed after all", len(w.attacher.Workloads()), 0)
-		if d := w.registry; len(d.entries)+len(d.streams)+d.all+d.bytes.used+len(d.bytes.byPlace) != 0 {
-			t.Errorf("of streams that are gone there is %d, %d, %d, %d, %v", len(d.entries), len(d.streams), d.all, d.bytes.used, d.bytes.byPlace)
+		if d := w.registry; len(d.entries)+len(d.streams)+d.all+d.bytes.used+len(d.bytes.byKey) != 0 {
+			t.Errorf("of streams that are gone there is %d, %d, %d, %d, %v", len(d.entries), len(d.streams), d.all, d.bytes.used, d.bytes.byKey)
 		}
 	})
 }
@@ -345,14 +345,14 @@ func TestPoliciesBounds(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute) // warnings are seldom
 		b := heavy(0)
-		if n := w.registry.bytes.byPlace["crowded"]; n > maxPlacePolicyBytes || n < maxPlacePolicyBytes/2 {
+		if n := w.registry.bytes.byKey["crowded"]; n > maxKeyPolicyBytes || n < maxKeyPolicyBytes/2 {
 			t.Errorf("one place has %d bytes", n)
 		}
 		if !strings.Contains(w.log.String(), "subscription limit reached") {
 			t.Errorf("the log has %s", &w.log)
 		}
 		b.Close()
-		eq(t, "after it is gone", w.registry.bytes.byPlace["crowded"], 0)
+		eq(t, "after it is gone", w.registry.bytes.byKey["crowded"], 0)
 	})
 }
 

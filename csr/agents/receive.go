@@ -35,9 +35,9 @@ type receiver struct {
 }
 
 // startReceiving handles the agent's requests until the stream closes, at the latest after ServeCaller returns.
-func (h *Hub) startReceiving(s *stream, place string, g grpc.ServerStream, cancel context.CancelCauseFunc) {
+func (h *Hub) startReceiving(s *stream, location string, g grpc.ServerStream, cancel context.CancelCauseFunc) {
 	r := &receiver{
-		hub: h, stream: s, transport: g, consumers: h.config.Ledger.Open(s.id, place, s.remote), cancel: cancel,
+		hub: h, stream: s, transport: g, consumers: h.config.Ledger.Open(s.id, location, s.remote), cancel: cancel,
 		reports: rate.NewLimiter(messageRate, messageBurst), interests: rate.NewLimiter(interestRate, interestBurst),
 	}
 	r.pace = r.reports

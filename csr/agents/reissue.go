@@ -44,11 +44,11 @@ type reissuer struct {
 
 // grant records that an agent was told to replace its SVIDs.
 type grant struct {
-	place string
-	svids int       // that it has to replace
-	left  int       // of those, not answered yet
-	calls int       // in progress
-	until time.Time // when it lapses, unless a call is in progress
+	quotaKey string
+	svids    int       // that it has to replace
+	left     int       // of those, not answered yet
+	calls    int       // in progress
+	until    time.Time // when it lapses, unless a call is in progress
 }
 
 // lease returns how long the agent has to call. If a full window of such grants lapsed in that time, the hub would
@@ -121,8 +121,8 @@ func (h *Hub) enqueue(s *stream) bool {
 // dequeue ends the turn of a stream that has closed. The caller holds mu.
 func (h *Hub) dequeue(s *stream) {
 	if g := s.schedule.grant; g != nil {
-		if h.reissuer.granted[g.place] == g {
-			delete(h.reissuer.granted, g.place)
+		if h.reissuer.granted[g.quotaKey] == g {
+			delete(h.reissuer.granted, g.quotaKey)
 		}
 		delete(h.reissuer.window, g)
 		h.grantReissue()
@@ -185,9 +185,9 @@ func (p *reissuer) grantTo(s *stream, now time.Time) int {
 		Partial: p.request.GetPartial(), Share: p.request.GetShare(), Namespaces: p.request.GetNamespaces(),
 	}
 	s.timer.Reset(0)
-	g := &grant{place: s.place, svids: n, left: n}
+	g := &grant{quotaKey: s.quotaKey, svids: n, left: n}
 	s.schedule.grant = g
-	p.granted[s.place] = g
+	p.granted[s.quotaKey] = g
 	if n == 0 {
 		return 0
 	}
@@ -228,13 +228,13 @@ type ReissueCall struct {
 
 // BeginReissue returns nil unless the caller, with the ID and Place of its stream, was told to replace its SVIDs. The
 // result must be ended with Done.
-func (h *Hub) BeginReissue(id, place string) *ReissueCall {
+func (h *Hub) BeginReissue(id, location string) *ReissueCall {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.reissuer.request == nil {
 		return nil
 	}
-	g := h.reissuer.granted[id+" "+place]
+	g := h.reissuer.granted[id+" "+location]
 	if g == nil {
 		return nil
 	}

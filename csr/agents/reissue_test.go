@@ -31,7 +31,7 @@ func newReissueFleet(t *testing.T, agents, svids int, rate float64) *reissueFlee
 }
 
 func (f *reissueFleet) connect(svids int, issuer string, node bool) *stream {
-	s := &stream{id: "a", place: fmt.Sprint("a ", len(f.streams)), timer: time.NewTimer(time.Hour)}
+	s := &stream{id: "a", quotaKey: fmt.Sprint("a ", len(f.streams)), timer: time.NewTimer(time.Hour)}
 	s.origin.NodeAgent = node
 	report := new(chanceryv1.SyncRequest)
 	for range svids {
@@ -64,7 +64,7 @@ func (f *reissueFleet) told() (all []*stream) {
 	return all
 }
 
-func (f *reissueFleet) call(s *stream) *ReissueCall { return f.BeginReissue("a", s.place[2:]) }
+func (f *reissueFleet) call(s *stream) *ReissueCall { return f.BeginReissue("a", s.quotaKey[2:]) }
 
 // serve answers the agents one after the other, at a capacity in SVIDs per second. It returns how long that takes, and
 // the longest backlog in SVIDs.
@@ -163,7 +163,7 @@ func TestReissueIsWeighedByWhatAnAgentMayServe(t *testing.T) {
 		}
 		for s, want := range map[*stream]time.Duration{done: 0, liar: 0, node: 5 * time.Second} {
 			if got := s.schedule.reissue.GetWithin().AsDuration(); got != want {
-				t.Errorf("agent %q has %s, want %s", s.place, got, want)
+				t.Errorf("agent %q has %s, want %s", s.quotaKey, got, want)
 			}
 		}
 	})

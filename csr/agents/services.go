@@ -20,10 +20,10 @@ import (
 
 // Limits on subscriptions to services.
 const (
-	maxServices           = 2000 // per stream
-	maxServiceName        = 320  // bytes
-	maxSubscriptions      = 1_000_000
-	maxPlaceSubscriptions = 8 * maxServices // for all streams of one identity and place
+	maxServices         = 2000 // per stream
+	maxServiceName      = 320  // bytes
+	maxSubscriptions    = 1_000_000
+	maxKeySubscriptions = 8 * maxServices // for all streams with one quota key
 )
 
 // serviceRegistry implements resourceType for resources that are named after a service, NAMESPACE/NAME. It encodes
@@ -56,10 +56,10 @@ type service struct {
 
 // serviceSubscriber implements subscriber for a serviceRegistry.
 type serviceSubscriber struct {
-	registry     *serviceRegistry
-	agent, place string
-	cluster      string
-	wake         func()
+	registry        *serviceRegistry
+	agent, quotaKey string
+	cluster         string
+	wake            func()
 
 	services []*service // sorted by name
 	pending  map[*service]struct{}
@@ -72,7 +72,7 @@ func newServiceRegistry(
 	return &serviceRegistry{
 		requested: requested, encode: encode, logger: logger, warnings: rate.Sometimes{Interval: time.Minute},
 		all: map[serviceKey]*service{}, clusters: map[string]bool{},
-		subscriptions: newQuota(maxSubscriptions, maxPlaceSubscriptions),
+		subscriptions: newQuota(maxSubscriptions, maxKeySubscriptions),
 	}
 }
 
@@ -101,7 +101,7 @@ func isService(name string) bool {
 }
 
 func (r *serviceRegistry) open(s *stream, wake func()) subscriber {
-	return &serviceSubscriber{registry: r, agent: s.id, place: s.place, cluster: s.origin.Cluster, wake: wake}
+	return &serviceSubscriber{registry: r, agent: s.id, quotaKey: s.quotaKey, cluster: s.origin.Cluster, wake: wake}
 }
 
 // changed encodes the named resources again, or all if there are no names, and notifies the subscribers of those that
@@ -157,7 +157,7 @@ func (s *serviceSubscriber) subscribe(m *chanceryv1.SyncRequest) {
 	if s.closed || slices.EqualFunc(s.services, names, func(x *service, name string) bool { return x.name == name }) {
 		return
 	}
-	if room := r.subscriptions.available(s.place) + len(s.services); len(names) > room {
+	if room := r.subscriptions.available(s.quotaKey) + len(s.services); len(names) > room {
 		r.warnings.Do(func() {
 			r.logger.Warn("too many service subscriptions; ignoring the excess",
 				"agent", s.agent, "asked", len(names), "room", room)
@@ -185,7 +185,7 @@ func (s *serviceSubscriber) subscribe(m *chanceryv1.SyncRequest) {
 	}
 	s.release(keep)
 	s.services = next
-	r.subscriptions.add(s.place, len(next))
+	r.subscriptions.add(s.quotaKey, len(next))
 	if len(s.pending) > 0 {
 		s.wake()
 	}
@@ -209,7 +209,7 @@ func (s *serviceSubscriber) release(keep map[*service]bool) {
 			delete(s.registry.all, x.serviceKey)
 		}
 	}
-	s.registry.subscriptions.add(s.place, -len(s.services))
+	s.registry.subscriptions.add(s.quotaKey, -len(s.services))
 	s.services = nil
 }
 

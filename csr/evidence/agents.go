@@ -133,7 +133,7 @@ func (x *report) lastExpiry(now int64) uint32 {
 type Stream struct {
 	ledger   *Ledger
 	identity string
-	place    string
+	location string
 	pod      string // as in Client.Pod
 	remote   string
 	origin   Origin
@@ -156,15 +156,15 @@ func (s *Stream) InPod(pod []byte) { s.pod = string(pod) }
 // From records where the agent runs.
 func (s *Stream) From(o Origin) { s.origin = o }
 
-// Open returns the stream of an agent that authenticated as identity. Place distinguishes agents without a table.
-func (l *Ledger) Open(identity, place, remote string) *Stream {
-	return &Stream{ledger: l, identity: identity, place: place, remote: remote, opened: time.Now().UnixNano()}
+// Open returns the stream of an agent that authenticated as identity. location distinguishes agents without a table.
+func (l *Ledger) Open(identity, location, remote string) *Stream {
+	return &Stream{ledger: l, identity: identity, location: location, remote: remote, opened: time.Now().UnixNano()}
 }
 
 // Say replaces the agent's report. It must have passed Check. m is nil for an agent without a consumer table, whose
 // consumers are unknown.
 func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
-	consumer := hash("agent without a table", s.ledger.canonicalID(s.identity), s.place)
+	consumer := hash("agent without a table", s.ledger.canonicalID(s.identity), s.location)
 	if m != nil {
 		consumer = Agent(s.ledger.canonicalID(s.identity), m.GetAgent())
 	}

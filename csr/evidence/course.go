@@ -55,12 +55,12 @@ func (l Laggard) Course() wait.Course { return *cmp.Or(l.course, new(wait.Course
 // withCourse completes the row of a whole client or agent, which must be located.
 func (e *entry) withCourse(whole Laggard, a *target) Laggard {
 	c := &wait.Course{Ends: wait.ByExpiry, Skip: wait.Consumer(whole.Consumer)}
-	place := wait.Skip("machine " + e.origin.Machine)
+	location := wait.Skip("machine " + e.origin.Machine)
 	if e.origin.NodeAgent && e.origin.Machine == "" {
-		place = wait.Skip("node " + whole.Node)
+		location = wait.Skip("node " + whole.Node)
 	}
-	if place.Valid() && !e.standIn {
-		c.Skip = place
+	if location.Valid() && !e.standIn {
+		c.Skip = location
 	}
 	justLeft := func(x report) bool { return x.closed > a.now-briefAbsence.Milliseconds() }
 	switch {
@@ -127,7 +127,7 @@ func (x *report) rowOf(d detail, whole Laggard) Laggard {
 }
 
 // Foresee lists whom a later phase may wait for: each agent, its consumers that will not follow it, and the clients. Of
-// the clients that renew, it lists the last one in each place. whole is false if there are more than limit.
+// the clients that renew, it lists the last one on each host. whole is false if there are more than limit.
 func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard, whole bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -143,14 +143,14 @@ func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard,
 		row := e.withCourse(e.locate(Laggard{
 			Consumer: consumer, Name: e.displayName(), Until: time.Unix(int64(v.until), 0), Connected: e.connected(),
 		}), &a)
-		switch place := row.Node + " " + row.Machine; row.course.Ends {
+		switch location := row.Node + " " + row.Machine; row.course.Ends {
 		case wait.ByCalls:
 			if a.awaitDelivered {
 				row.course.Ends = ""
 				row.Why = merelyDelivered
 			}
-			if row.Until.After(lastIn[place].Until) {
-				lastIn[place] = row
+			if row.Until.After(lastIn[location].Until) {
+				lastIn[location] = row
 			}
 		case wait.ByAgent:
 			all = append(all, row)

@@ -216,7 +216,7 @@ type Client struct {
 	// FixedRoots is set for a Linkerd proxy, which reads its roots only at start.
 	FixedRoots bool `json:",omitempty"`
 
-	Caller, Place, Remote string // for display
+	Caller, Place, Remote string // for display; Place is CLUSTER/NODE
 	PodName               string `json:",omitempty"` // for display
 
 	// API is the one that it called, and CallerPod the NAMESPACE/NAME of its token's pod. Both may be empty.

@@ -98,8 +98,8 @@ func (l *Ledger) withoutSkipped(consumer uint64, e *entry) *entry {
 	}
 	rest := *e
 	rest.reports = slices.Clone(e.reports)
-	place := e.locate(Laggard{})
-	rest.skipped = l.skipsAny(wait.Covering(consumer, place.Node, place.Machine)...)
+	location := e.locate(Laggard{})
+	rest.skipped = l.skipsAny(wait.Covering(consumer, location.Node, location.Machine)...)
 	for i := range rest.reports {
 		x := &rest.reports[i]
 		if x.remainder != nil && l.skipsAny(wait.Consumer(x.remainder.agent)) { // e may be its stand-in

@@ -181,7 +181,7 @@ func (c *Cluster) OnNode(ctx context.Context, caller csr.Caller, namespace, acco
 	if err := c.checkPod(ctx, &caller, now); err != nil {
 		return err
 	}
-	at := place{caller.Node, namespace, account}
+	at := nodeAccount{caller.Node, namespace, account}
 	if c.pods.runs(at, now) {
 		return c.accounts.check(ctx, namespace, account, "")
 	}
@@ -189,7 +189,7 @@ func (c *Cluster) OnNode(ctx context.Context, caller csr.Caller, namespace, acco
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(l.pods, func(p *pod) bool { return p.place() == at && p.alive(now) }) {
+	if slices.ContainsFunc(l.pods, func(p *pod) bool { return p.nodeAccount() == at && p.alive(now) }) {
 		return c.accounts.check(ctx, namespace, account, "")
 	}
 	if !l.all {

@@ -29,13 +29,13 @@ type podName struct{ namespace, name string }
 
 type podHash [16]byte
 
-// place is what a node agent asks for.
-type place struct{ node, namespace, account string }
+// nodeAccount is a service account on a node, for which a node agent requests an SVID.
+type nodeAccount struct{ node, namespace, account string }
 
 // pod is the record that all users of the watch share.
 type pod podwatch.Pod
 
-func (p *pod) place() place { return place{p.Node, p.Namespace, p.Account} }
+func (p *pod) nodeAccount() nodeAccount { return nodeAccount{p.Node, p.Namespace, p.Account} }
 
 func (p *pod) proxies() []podwatch.Proxy { return (*podwatch.Pod)(p).Proxies() }
 
@@ -155,17 +155,17 @@ func (w *podWatch) ifUsable(p *pod, now time.Time) *pod {
 	return p
 }
 
-// runs reports whether a pod lives at a place, as far as the watch knows.
-func (w *podWatch) runs(at place, now time.Time) bool {
+// runs reports whether a live pod has that node and account, as far as the watch knows.
+func (w *podWatch) runs(at nodeAccount, now time.Time) bool {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.usable(now) && w.livesAt(at, now)
 }
 
 // livesAt is runs for an index of any age. mu is held.
-func (w *podWatch) livesAt(at place, now time.Time) bool {
+func (w *podWatch) livesAt(at nodeAccount, now time.Time) bool {
 	n := w.byNode[at.node]
-	return n != nil && slices.ContainsFunc(n.pods, func(p *pod) bool { return p.place() == at && p.alive(now) })
+	return n != nil && slices.ContainsFunc(n.pods, func(p *pod) bool { return p.nodeAccount() == at && p.alive(now) })
 }
 
 // apply takes the changes of one event or list.

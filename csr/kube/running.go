@@ -23,8 +23,8 @@ func (c *Cluster) Running(hash []byte, namespace, account string) (running, know
 	if p == nil || !p.alive(now) {
 		return false, true
 	}
-	at := place{p.Node, namespace, account}
-	return p.place() == at || w.livesAt(at, now), true
+	at := nodeAccount{p.Node, namespace, account}
+	return p.nodeAccount() == at || w.livesAt(at, now), true
 }
 
 // PodsKnown reports whether pods are watched, and whether the watch is up to date.

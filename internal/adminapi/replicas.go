@@ -25,7 +25,7 @@ import (
 
 // ReplicasConfig configures Replicas.
 type ReplicasConfig struct {
-	Place     *stores.Settings
+	Place     *stores.Settings // of the state store
 	Authority *authority.Manager
 	Board     *board.Board
 	Log       *audit.Log

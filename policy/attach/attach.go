@@ -26,7 +26,7 @@ type Attacher struct {
 	entries    map[policy.Ref]*entry
 	shelf      shelf // of entries
 	followed   map[string]*node
-	places     *places // of followed
+	index      *workloadIndex // of followed
 	touched    uint64
 	peers      notify.Signal // see PeersChanged
 	resolver   Resolver      // may be nil
@@ -37,7 +37,7 @@ type Attacher struct {
 // for "no policies".
 func New(mesh policy.Mesh, sources ...string) *Attacher {
 	a := &Attacher{mesh: withDefaults(mesh), waiting: make(map[string]bool), entries: make(map[policy.Ref]*entry), shelf: make(shelf),
-		followed: make(map[string]*node), places: newPlaces()}
+		followed: make(map[string]*node), index: newWorkloadIndex()}
 	for _, s := range sources {
 		a.waiting[s] = true
 	}

@@ -23,33 +23,33 @@ type node struct {
 	changed notify.Signal
 }
 
-// place is an index key: a namespace (empty: all) and a label (empty: any).
-type place struct{ namespace, label string }
+// indexKey is a namespace (empty: all) and a label (empty: any).
+type indexKey struct{ namespace, label string }
 
-// places indexes workloads, to find those that an object may select without scanning all.
-type places struct {
-	at       map[place]map[*node]bool
-	only     map[place]*node // instead of at, for a label that one workload has, as most do
+// workloadIndex finds the workloads that an object may select without scanning all.
+type workloadIndex struct {
+	at       map[indexKey]map[*node]bool
+	only     map[indexKey]*node // instead of at, for a label that one workload has, as most do
 	gateways map[*node]bool
 }
 
-func newPlaces() *places {
-	return &places{at: make(map[place]map[*node]bool), only: make(map[place]*node), gateways: make(map[*node]bool)}
+func newWorkloadIndex() *workloadIndex {
+	return &workloadIndex{at: make(map[indexKey]map[*node]bool), only: make(map[indexKey]*node), gateways: make(map[*node]bool)}
 }
 
 // of returns a workload's index keys.
-func of(w *policy.Workload) []place {
-	out := []place{{}, {namespace: w.Namespace}}
+func of(w *policy.Workload) []indexKey {
+	out := []indexKey{{}, {namespace: w.Namespace}}
 	for k, v := range w.Labels {
 		l := label(k, v)
-		out = append(out, place{label: l}, place{w.Namespace, l})
+		out = append(out, indexKey{label: l}, indexKey{w.Namespace, l})
 	}
 	return out
 }
 
 func label(k, v string) string { return k + "=" + v }
 
-func (p *places) add(n *node) {
+func (p *workloadIndex) add(n *node) {
 	for _, at := range of(&n.workload) {
 		switch first := p.only[at]; {
 		case p.at[at] != nil:
@@ -68,7 +68,7 @@ func (p *places) add(n *node) {
 	}
 }
 
-func (p *places) remove(n *node) {
+func (p *workloadIndex) remove(n *node) {
 	for _, at := range of(&n.workload) {
 		if p.only[at] == n {
 			delete(p.only, at)
@@ -80,7 +80,7 @@ func (p *places) remove(n *node) {
 }
 
 // labeled returns the workloads of a key that has a label.
-func (p *places) labeled(at place) map[*node]bool {
+func (p *workloadIndex) labeled(at indexKey) map[*node]bool {
 	if n := p.only[at]; n != nil {
 		return map[*node]bool{n: true}
 	}
@@ -88,7 +88,7 @@ func (p *places) labeled(at place) map[*node]bool {
 }
 
 // attached returns the workloads that an object attaches to.
-func (p *places) attached(o *policy.Object, root string) iter.Seq[*node] {
+func (p *workloadIndex) attached(o *policy.Object, root string) iter.Seq[*node] {
 	among := p.gateways
 	if ambiguous(o) {
 		among = maps.Clone(p.gateways)
@@ -98,7 +98,7 @@ func (p *places) attached(o *policy.Object, root string) iter.Seq[*node] {
 		among = p.at[at]
 		// Use the label that the fewest workloads have.
 		for k, v := range o.Target.Labels {
-			if with := p.labeled(place{at.namespace, label(k, v)}); len(with) <= len(among) {
+			if with := p.labeled(indexKey{at.namespace, label(k, v)}); len(with) <= len(among) {
 				among = with
 			}
 		}
@@ -118,21 +118,21 @@ func ambiguous(o *policy.Object) bool {
 }
 
 // scope returns the namespace that an object applies to.
-func scope(ref policy.Ref, root string) place {
+func scope(ref policy.Ref, root string) indexKey {
 	if ref.Namespace == root {
-		return place{}
+		return indexKey{}
 	}
-	return place{namespace: ref.Namespace}
+	return indexKey{namespace: ref.Namespace}
 }
 
 // shelf indexes objects, so that a workload finds those that may select it.
-type shelf map[place]map[*entry]bool
+type shelf map[indexKey]map[*entry]bool
 
 // refs is the index label of objects that target only gateways. It is not a valid Kubernetes label.
 const refs = "\x00"
 
 // filed returns an object's index key.
-func filed(o *policy.Object, root string) place {
+func filed(o *policy.Object, root string) indexKey {
 	at := scope(o.Ref, root)
 	switch {
 	case ambiguous(o):
@@ -148,11 +148,11 @@ func filed(o *policy.Object, root string) place {
 	return at
 }
 
-func (s shelf) add(e *entry, at place) {
+func (s shelf) add(e *entry, at indexKey) {
 	s[at] = lazymap.With(s[at], e, true)
 }
 
-func (s shelf) remove(e *entry, at place) {
+func (s shelf) remove(e *entry, at indexKey) {
 	lazymap.DeleteFrom(s, at, e)
 }
 
@@ -160,7 +160,7 @@ func (s shelf) remove(e *entry, at place) {
 func (s shelf) candidates(w *policy.Workload) []*entry {
 	var out []*entry
 	visit := func(namespace string, label []byte) {
-		for e := range s[place{namespace, string(label)}] { // the lookup does not copy the label
+		for e := range s[indexKey{namespace, string(label)}] { // the lookup does not copy the label
 			out = append(out, e)
 		}
 	}

@@ -66,10 +66,10 @@ func (a *Attacher) CloseNamespace(namespace, why string) {
 		return
 	}
 	a.peers.Notify()
-	for n := range a.places.at[place{namespace: namespace}] {
+	for n := range a.index.at[indexKey{namespace: namespace}] {
 		a.gather(n)
 	}
-	for n := range a.places.gateways {
+	for n := range a.index.gateways {
 		if a.guests(&n.workload)[namespace] != nil {
 			a.gather(n)
 		}

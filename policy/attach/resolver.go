@@ -63,7 +63,7 @@ func (a *Attacher) resolve(changes []change) (others []change, touched map[*node
 	}
 	touched = map[*node]bool{}
 	for ns := range namespaces {
-		maps.Copy(touched, a.places.at[place{namespace: ns}])
+		maps.Copy(touched, a.index.at[indexKey{namespace: ns}])
 	}
 	return others, touched
 }
@@ -76,12 +76,12 @@ func (a *Attacher) ports(n *node) []policy.PortPolicy {
 }
 
 // review returns the resolver's statuses.
-func (a *Attacher) review(all *places) map[policy.Ref]*policy.Status {
+func (a *Attacher) review(all *workloadIndex) map[policy.Ref]*policy.Status {
 	if a.resolver == nil {
 		return nil
 	}
-	workloads := make([]*policy.Workload, 0, len(all.at[place{}]))
-	for n := range all.at[place{}] {
+	workloads := make([]*policy.Workload, 0, len(all.at[indexKey{}]))
+	for n := range all.at[indexKey{}] {
 		for _, name := range n.names() {
 			workloads = append(workloads, n.named(name))
 		}

@@ -52,11 +52,11 @@ func (a *Attacher) Status(ref policy.Ref, known []policy.Workload) (policy.Statu
 }
 
 // workloads indexes the subscribed and the given workloads. One that is both counts as subscribed.
-func (a *Attacher) workloads(known []policy.Workload) *places {
+func (a *Attacher) workloads(known []policy.Workload) *workloadIndex {
 	if len(known) == 0 {
-		return a.places
+		return a.index
 	}
-	all := newPlaces()
+	all := newWorkloadIndex()
 	seen := make(map[string]bool)
 	for _, n := range a.followed {
 		all.add(n)
@@ -77,7 +77,7 @@ func (a *Attacher) sorted() []*entry {
 	return slices.SortedFunc(maps.Values(a.entries), func(x, y *entry) int { return compareRefs(x.ref, y.ref) })
 }
 
-func (a *Attacher) status(e *entry, all *places, reviewed map[policy.Ref]*policy.Status) policy.Status {
+func (a *Attacher) status(e *entry, all *workloadIndex, reviewed map[policy.Ref]*policy.Status) policy.Status {
 	source := e.source()
 	v := e.by[source]
 	s := policy.Status{Ref: e.ref, Source: v.newest.Source, Accepted: len(v.newest.Errors) == 0, LastGood: len(v.newest.Errors) > 0 && v.good != nil,
@@ -110,7 +110,7 @@ func (a *Attacher) status(e *entry, all *places, reviewed map[policy.Ref]*policy
 }
 
 // warnings reports where an object does less than it appears to.
-func (a *Attacher) warnings(e *entry, attached int, all *places) (out []policy.Problem) {
+func (a *Attacher) warnings(e *entry, attached int, all *workloadIndex) (out []policy.Problem) {
 	warn := func(field, format string, args ...any) {
 		out = append(out, policy.Problem{Field: field, Message: fmt.Sprintf(format, args...)})
 	}
@@ -164,7 +164,7 @@ func (e *entry) overridden() []policy.Problem {
 }
 
 // shadowed warns about a PeerAuthentication that an older one overrides.
-func (a *Attacher) shadowed(p *policy.PeerAuthentication, all *places, attached int, warn func(string, string, ...any)) {
+func (a *Attacher) shadowed(p *policy.PeerAuthentication, all *workloadIndex, attached int, warn func(string, string, ...any)) {
 	if older := a.elder(p); older != nil {
 		warn("", "ignored: %s is older, and only the oldest policy of a namespace or of the mesh applies", older)
 		return

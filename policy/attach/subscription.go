@@ -41,7 +41,7 @@ func (a *Attacher) subscribe(w policy.Workload, name string) *Subscription {
 	if n == nil {
 		n = &node{key: key, workload: w}
 		a.followed[key] = n
-		a.places.add(n)
+		a.index.add(n)
 		if len(a.waiting) == 0 {
 			a.gather(n)
 		}
@@ -87,7 +87,7 @@ func (s *Subscription) Close() {
 	s.index = -1
 	if last == 0 {
 		delete(a.followed, n.key)
-		a.places.remove(n)
+		a.index.remove(n)
 		a.limits.forget(n)
 		a.reopen(n.workload.Namespace)
 	}

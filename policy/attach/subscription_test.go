@@ -37,7 +37,7 @@ func TestReplicasShareASetAndCountSingly(t *testing.T) {
 	for _, s := range all {
 		s.Close()
 	}
-	if len(a.followed)+len(a.places.at)+len(a.places.only) != 0 {
+	if len(a.followed)+len(a.index.at)+len(a.index.only) != 0 {
 		t.Errorf("%d workloads are left", len(a.followed))
 	}
 }

@@ -25,7 +25,7 @@ func (a *Attacher) apply(changes []change) {
 				a.peers.Notify()
 			}
 			if p.object != nil {
-				for n := range a.places.attached(p.object, a.mesh.RootNamespace) {
+				for n := range a.index.attached(p.object, a.mesh.RootNamespace) {
 					touched[n] = true
 				}
 			}

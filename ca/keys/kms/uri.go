@@ -17,11 +17,11 @@ type URI struct {
 	attrs  map[string]string
 }
 
-// attribute describes a valid value; place marks the required attribute.
+// attribute describes the valid values of an attribute of a URI.
 type attribute struct {
-	form  pattern.Lazy
-	place bool
-	like  string
+	form     pattern.Lazy
+	required bool
+	like     string
 }
 
 // accepts reports whether a value has the attribute's form. An attribute without a form names a file.
@@ -87,7 +87,7 @@ func ParseURI(s string) (*URI, error) {
 		u.attrs[name] = value
 	}
 	for name, a := range known {
-		if a.place && u.attrs[name] == "" {
+		if a.required && u.attrs[name] == "" {
 			return nil, fmt.Errorf("%s is missing; expected %s", name, a.like)
 		}
 	}

@@ -34,12 +34,12 @@ type source interface {
 
 // openSource selects the source of the credential: the options, then single files, then the Workload API.
 func openSource(o Options) (source, error) {
-	place := o.Credentials
-	if strings.HasPrefix(place, "unix:") {
-		return openAgent(place)
+	source := o.Credentials
+	if strings.HasPrefix(source, "unix:") {
+		return openAgent(source)
 	}
-	if info, err := os.Stat(place); err == nil && info.Mode()&fs.ModeSocket != 0 {
-		abs, err := filepath.Abs(place)
+	if info, err := os.Stat(source); err == nil && info.Mode()&fs.ModeSocket != 0 {
+		abs, err := filepath.Abs(source)
 		if err != nil {
 			return nil, err
 		}
@@ -48,11 +48,11 @@ func openSource(o Options) (source, error) {
 	single := files{cert: os.Getenv(EnvCert), key: os.Getenv(EnvKey), bundle: os.Getenv(EnvBundle)}
 	agent, _ := workloadapi.GetDefaultAddress()
 	switch {
-	case place != "":
-		in := Directory(place).files()
+	case source != "":
+		in := Directory(source).files()
 		f := files{cmp.Or(single.cert, in.cert), cmp.Or(single.key, in.key), cmp.Or(single.bundle, in.bundle), ""}
-		if f.cert == in.cert && f.bundle == in.bundle && Directory(place).managed() {
-			f.managed = Directory(place)
+		if f.cert == in.cert && f.bundle == in.bundle && Directory(source).managed() {
+			f.managed = Directory(source)
 		}
 		return f, nil
 	case single.cert != "" && single.key != "" && single.bundle != "":

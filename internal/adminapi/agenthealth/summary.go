@@ -31,14 +31,14 @@ func (s *Service) summarize(byNode bool) (sum *fleetv1.AgentSummary, doubtful []
 		if !byNode {
 			continue
 		}
-		place := [2]string{a.Origin.Cluster, a.Origin.Node}
-		if nodes[place] == nil {
-			nodes[place] = &fleetv1.SurveyedNode{
-				Cluster: place[0], Name: place[1], Machine: a.IsMachine(), Releases: map[string]uint32{},
+		node := [2]string{a.Origin.Cluster, a.Origin.Node}
+		if nodes[node] == nil {
+			nodes[node] = &fleetv1.SurveyedNode{
+				Cluster: node[0], Name: node[1], Machine: a.IsMachine(), Releases: map[string]uint32{},
 			}
-			sum.Nodes = append(sum.Nodes, nodes[place])
+			sum.Nodes = append(sum.Nodes, nodes[node])
 		}
-		addToNode(nodes[place], a, key)
+		addToNode(nodes[node], a, key)
 	}
 	s.lastSize.Store(int64(len(sum.Keys)))
 	slices.Sort(sum.Keys)

@@ -243,7 +243,7 @@ func record(d *document.Document, shards map[int]shard, byKey map[string]*row, c
 		if c.Value == nil {
 			continue
 		}
-		if current = place(&sizes, current, c.Size()); current < 0 {
+		if current = chooseShard(&sizes, current, c.Size()); current < 0 {
 			return fmt.Errorf("%w: no shard has room; remove unused ones", ErrFull)
 		}
 		byShard[current] = append(byShard[current], c)
@@ -272,9 +272,9 @@ func record(d *document.Document, shards map[int]shard, byKey map[string]*row, c
 // fillTo is the size up to which a shard takes new rows. The rest lets its rows grow in place.
 const fillTo = store.MaxShard - store.MaxShard/16
 
-// place returns the shard for a new row, or -1. It prefers the current one, then one that is in use and has room for a
+// chooseShard returns the shard for a new row, or -1. It prefers the current one, then one that is in use and has room for a
 // batch, then an unused one.
-func place(sizes *[store.MaxShards]int, current, size int) int {
+func chooseShard(sizes *[store.MaxShards]int, current, size int) int {
 	if sizes[current] > 0 && sizes[current]+size <= fillTo {
 		return current
 	}

@@ -77,11 +77,11 @@ func (e Env) awaitReplicas(ctx context.Context, names []string) error {
 // staleKeys returns the keys in Kubernetes Secrets that do not open with the first sealing key alone.
 func (e Env) staleKeys(ctx context.Context) (refs []string, err error) {
 	var stores []sources.KeyStore
-	for _, place := range e.KeyStores {
-		if !place.InSecrets() {
+	for _, settings := range e.KeyStores {
+		if !settings.InSecrets() {
 			continue
 		}
-		store, err := place.Open(ctx, e.Sealer.Primary(), e.Logger)
+		store, err := settings.Open(ctx, e.Sealer.Primary(), e.Logger)
 		if err != nil {
 			return nil, err
 		}

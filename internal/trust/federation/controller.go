@@ -36,7 +36,7 @@ import (
 
 // Config configures a Controller.
 type Config struct {
-	Place     *Settings
+	Place     *Settings      // the parsed groups `federation` and `bundleEndpoint`
 	Domain    trust.Domain   // the server's
 	Aliases   []trust.Domain // trustDomainAliases
 	Authority *authority.Manager

@@ -10,12 +10,14 @@ import (
 
 // SetEssential names a ConfigMap by which Chancery's own agents or commands verify the servers. A rotation waits while
 // it lacks a root, whoever manages it. Call it before Run.
-func (p *Publisher) SetEssential(namespace, name string) { p.essential[place{namespace, name}] = true }
+func (p *Publisher) SetEssential(namespace, name string) {
+	p.essential[objectKey{namespace, name}] = true
+}
 
 var errExcluded = errors.New("publishing.configMaps.namespaceSelector excludes its namespace; select that")
 
 // cutsOff reports whether an essential ConfigMap exists and lacks a root. Caller holds mu.
-func (m *configMaps) cutsOff(at place, o *object, want publish.Contents) bool {
+func (m *configMaps) cutsOff(at objectKey, o *object, want publish.Contents) bool {
 	if _, live := m.namespaces[at.namespace]; !live || !m.p.essential[at] || o.data == nil {
 		return false
 	}
@@ -26,7 +28,7 @@ func (m *configMaps) cutsOff(at place, o *object, want publish.Contents) bool {
 }
 
 // effect reports whether a ConfigMap in a state holds the gate readers, and describes that. Caller holds mu.
-func (m *configMaps) effect(at place, o *object, state string, want publish.Contents) (holds bool, words string) {
+func (m *configMaps) effect(at objectKey, o *object, state string, want publish.Contents) (holds bool, words string) {
 	switch {
 	case m.cutsOff(at, o, want):
 		return true, "holds the gate readers, because Chancery's agents or commands depend on it"

@@ -86,8 +86,8 @@ type mesh struct {
 	state   atomic.Pointer[meshState]
 
 	mu       sync.Mutex // guards the maps
-	cas      map[place]bool
-	sidecars map[place]bool
+	cas      map[objectKey]bool
+	sidecars map[objectKey]bool
 
 	// Used only by the goroutine that calls report.
 	began   time.Time
@@ -100,7 +100,7 @@ type mesh struct {
 type version struct{ generation, epoch uint64 }
 
 func newMesh(p *Publisher) *mesh {
-	x := &mesh{p: p, config: p.config.Istio, cas: map[place]bool{}, sidecars: map[place]bool{}, began: time.Now()}
+	x := &mesh{p: p, config: p.config.Istio, cas: map[objectKey]bool{}, sidecars: map[objectKey]bool{}, began: time.Now()}
 	for _, ns := range slices.Compact([]string{x.config.Namespace, x.config.ZtunnelNamespace}) {
 		x.watches = append(x.watches, &kube.Watch{
 			Client: p.core, Scheme: p.scheme, Resource: "pods", Namespace: ns, Logger: p.config.Logger,
@@ -166,7 +166,7 @@ func (x *mesh) pod(o runtime.Object, exists bool) {
 	if !ok {
 		return
 	}
-	at := place{p.Namespace, p.Name}
+	at := objectKey{p.Namespace, p.Name}
 	delete(x.cas, at)
 	delete(x.sidecars, at)
 	if !exists || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
@@ -181,7 +181,7 @@ func (x *mesh) pod(o runtime.Object, exists bool) {
 }
 
 func (x *mesh) replace(ns string, all []runtime.Object) {
-	inside := func(at place, _ bool) bool { return at.namespace == ns }
+	inside := func(at objectKey, _ bool) bool { return at.namespace == ns }
 	maps.DeleteFunc(x.cas, inside)
 	maps.DeleteFunc(x.sidecars, inside)
 	for _, o := range all {
@@ -189,7 +189,7 @@ func (x *mesh) replace(ns string, all []runtime.Object) {
 	}
 }
 
-func firstOf(pods map[place]bool) (first string) {
+func firstOf(pods map[objectKey]bool) (first string) {
 	for at := range pods {
 		if name := at.String(); first == "" || name < first {
 			first = name
@@ -319,7 +319,7 @@ func (m *configMaps) staleForIstio(want publish.Contents) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var stale []string
-	m.counts(want, func(at place, o *object, state string) {
+	m.counts(want, func(at objectKey, o *object, state string) {
 		if !m.mesh.manages(at.name) || state == "current" {
 			return
 		}

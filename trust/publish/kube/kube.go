@@ -83,7 +83,7 @@ type Publisher struct {
 	metrics *metrics
 
 	isFormer  func(manager string, data map[string]string) bool // may be nil
-	essential map[place]bool
+	essential map[objectKey]bool
 
 	mu    sync.Mutex // guards the rest
 	trust *bundles   // nil unless this replica is the leader, like the next field
@@ -115,7 +115,7 @@ func New(c Config) (*Publisher, error) {
 		all[istioCRLs] = []Key{{Name: istioCRLsKey}} // depends on the namespace; see configMaps.wanted
 		c.ConfigMaps = all
 	}
-	p := &Publisher{config: c, core: core, scheme: s, essential: map[place]bool{}}
+	p := &Publisher{config: c, core: core, scheme: s, essential: map[objectKey]bool{}}
 	p.metrics = newMetrics(c.Metrics, p)
 	return p, nil
 }

@@ -35,9 +35,9 @@ const (
 // retry is the delay after a failed write.
 var retry = backoff.Backoff{Initial: time.Second, Max: time.Minute, Jitter: 0.5}
 
-type place struct{ namespace, name string }
+type objectKey struct{ namespace, name string }
 
-func (p place) String() string { return p.namespace + "/" + p.name }
+func (p objectKey) String() string { return p.namespace + "/" + p.name }
 
 // object is what is kept of a ConfigMap that is there, or should be.
 type object struct {
@@ -62,16 +62,16 @@ type configMaps struct {
 
 	mu         sync.Mutex      // guards the rest
 	namespaces map[string]bool // those that exist, and whether each is selected
-	objects    map[place]*object
-	queue      []place
-	missing    []place         // served before queue, because pods cannot start without them
+	objects    map[objectKey]*object
+	queue      []objectKey
+	missing    []objectKey     // served before queue, because pods cannot start without them
 	writable   map[string]bool // names that we have written in some namespace
 	crowded    bool            // some did not fit
 	closed     bool
 }
 
 func newMaps(p *Publisher) *configMaps {
-	m := &configMaps{p: p, news: make(chan struct{}, workers), namespaces: map[string]bool{}, objects: map[place]*object{}}
+	m := &configMaps{p: p, news: make(chan struct{}, workers), namespaces: map[string]bool{}, objects: map[objectKey]*object{}}
 	m.writable = map[string]bool{}
 	m.watches = append(m.watches, p.config.View.Watch(kube.Namespaces, &kube.Watch{
 		Put: m.namespace, Drop: m.namespaceGone, Replace: m.allNamespaces, Logger: p.config.Logger, Hint: m.hint,
@@ -144,14 +144,14 @@ func (m *configMaps) take(o runtime.Object) {
 	}
 	m.namespaces[strings.Clone(ns.Name)] = selected
 	for name := range m.p.config.ConfigMaps {
-		if at := (place{ns.Name, name}); m.selects(at) {
+		if at := (objectKey{ns.Name, name}); m.selects(at) {
 			m.push(at, m.at(at))
 		}
 	}
 }
 
 // selects reports whether a ConfigMap should exist. Caller holds mu.
-func (m *configMaps) selects(at place) bool {
+func (m *configMaps) selects(at objectKey) bool {
 	selected, exists := m.namespaces[at.namespace]
 	if only, confined := m.p.config.Only[at.name]; confined {
 		return exists && at.namespace == only
@@ -171,10 +171,10 @@ func (m *configMaps) namespaceGone(o runtime.Object) {
 func (m *configMaps) forget(ns string) {
 	delete(m.namespaces, ns)
 	for name := range m.p.config.ConfigMaps {
-		if o := m.objects[place{ns, name}]; o != nil && o.timer != nil {
+		if o := m.objects[objectKey{ns, name}]; o != nil && o.timer != nil {
 			o.timer.Stop()
 		}
-		delete(m.objects, place{ns, name})
+		delete(m.objects, objectKey{ns, name})
 	}
 }
 
@@ -196,7 +196,7 @@ func (m *configMaps) allNamespaces(all []runtime.Object) {
 }
 
 // at returns what is kept of a ConfigMap; nil if there is no room. Caller holds mu.
-func (m *configMaps) at(at place) *object {
+func (m *configMaps) at(at objectKey) *object {
 	o := m.objects[at]
 	if o == nil {
 		if len(m.objects) >= maxObjects {
@@ -204,7 +204,7 @@ func (m *configMaps) at(at place) *object {
 			return nil
 		}
 		o = &object{}
-		m.objects[place{strings.Clone(at.namespace), strings.Clone(at.name)}] = o
+		m.objects[objectKey{strings.Clone(at.namespace), strings.Clone(at.name)}] = o
 	}
 	return o
 }
@@ -215,7 +215,7 @@ func (m *configMaps) read(x runtime.Object) {
 	if !ok {
 		return
 	}
-	at := place{c.Namespace, c.Name}
+	at := objectKey{c.Namespace, c.Name}
 	o := m.at(at)
 	if o == nil {
 		return
@@ -239,7 +239,7 @@ func (m *configMaps) read(x runtime.Object) {
 }
 
 // share keeps one copy of what all of them should have. Caller holds mu.
-func (m *configMaps) share(at place, o *object) {
+func (m *configMaps) share(at objectKey, o *object) {
 	want := m.p.want.Load()
 	if want == nil {
 		return
@@ -261,12 +261,12 @@ func (m *configMaps) gone(x runtime.Object) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if c, ok := x.(*corev1.ConfigMap); ok {
-		m.lost(place{c.Namespace, c.Name})
+		m.lost(objectKey{c.Namespace, c.Name})
 	}
 }
 
 // lost is for a ConfigMap that is not there any more. Caller holds mu.
-func (m *configMaps) lost(at place) {
+func (m *configMaps) lost(at objectKey) {
 	o := m.objects[at]
 	switch {
 	case o == nil:
@@ -302,7 +302,7 @@ func (m *configMaps) replace(name string, all []runtime.Object) {
 }
 
 // push queues a ConfigMap. Caller holds mu.
-func (m *configMaps) push(at place, o *object) {
+func (m *configMaps) push(at objectKey, o *object) {
 	if o == nil || o.queued || m.closed {
 		return
 	}
@@ -316,8 +316,8 @@ func (m *configMaps) push(at place, o *object) {
 }
 
 // pop returns the next ConfigMap to write, or nil. Caller holds mu.
-func (m *configMaps) pop() (place, *object) {
-	for _, queue := range []*[]place{&m.missing, &m.queue} {
+func (m *configMaps) pop() (objectKey, *object) {
+	for _, queue := range []*[]objectKey{&m.missing, &m.queue} {
 		for len(*queue) > 0 {
 			at := (*queue)[0]
 			*queue = (*queue)[1:]
@@ -327,7 +327,7 @@ func (m *configMaps) pop() (place, *object) {
 		}
 		*queue = nil
 	}
-	return place{}, nil
+	return objectKey{}, nil
 }
 
 func (m *configMaps) work(ctx context.Context) {
@@ -370,7 +370,7 @@ func (m *configMaps) unknown() error {
 
 // reconcileMap writes the wanted data to a ConfigMap. It returns true if something changed meanwhile and it must run
 // again.
-func (m *configMaps) reconcileMap(ctx context.Context, at place, o *object) (again bool) {
+func (m *configMaps) reconcileMap(ctx context.Context, at objectKey, o *object) (again bool) {
 	want := m.p.want.Load()
 	m.mu.Lock()
 	if want == nil || !m.selects(at) || m.mesh.yields(at.name) {
@@ -430,7 +430,7 @@ func (m *configMaps) reconcileMap(ctx context.Context, at place, o *object) (aga
 }
 
 // failed records a ConfigMap's error and schedules a retry. Caller holds mu.
-func (m *configMaps) failed(at place, o *object, other string, err error) {
+func (m *configMaps) failed(at objectKey, o *object, other string, err error) {
 	pause := retry.Delay(o.tries)
 	switch {
 	case apierrors.IsConflict(err):
@@ -468,7 +468,7 @@ func (m *configMaps) failed(at place, o *object, other string, err error) {
 }
 
 // wanted is what our keys should be.
-func (m *configMaps) wanted(c publish.Contents, at place) map[string]string {
+func (m *configMaps) wanted(c publish.Contents, at objectKey) map[string]string {
 	if m.mesh != nil && at.name == istioCRLs {
 		return map[string]string{istioCRLsKey: m.mesh.crls(at.namespace)}
 	}
@@ -482,7 +482,7 @@ func (m *configMaps) wanted(c publish.Contents, at place) map[string]string {
 }
 
 // counts returns how many are as they should be, wait, fail, and are left to others. Caller holds mu.
-func (m *configMaps) counts(want publish.Contents, each func(at place, o *object, state string)) {
+func (m *configMaps) counts(want publish.Contents, each func(at objectKey, o *object, state string)) {
 	for at, o := range m.objects {
 		switch {
 		case !m.selects(at) && m.cutsOff(at, o, want):
@@ -510,7 +510,7 @@ func (m *configMaps) unpublished(want publish.Contents) []string {
 	defer m.mu.Unlock()
 	var late []string
 	var advice string
-	m.counts(want, func(at place, o *object, state string) {
+	m.counts(want, func(at objectKey, o *object, state string) {
 		if holds, _ := m.effect(at, o, state, want); holds {
 			late = append(late, at.String())
 			if state != "waiting" {
@@ -544,7 +544,7 @@ func (m *configMaps) failure() error {
 	words := map[string]string{"failing": "not published", "left": "left to another manager"}
 	names := map[group][]string{}
 	first := map[group]error{}
-	m.counts(*want, func(at place, o *object, state string) {
+	m.counts(*want, func(at objectKey, o *object, state string) {
 		if _, effect := m.effect(at, o, state, *want); words[state] != "" {
 			g := group{words[state], effect}
 			names[g] = append(names[g], at.String())

@@ -62,7 +62,7 @@ func (c progress) Collect(out chan<- prometheus.Metric) {
 	}
 	states := map[string]int{"current": 0, "waiting": 0, "failing": 0, "left": 0}
 	m.mu.Lock()
-	m.counts(*want, func(_ place, _ *object, state string) { states[state]++ })
+	m.counts(*want, func(_ objectKey, _ *object, state string) { states[state]++ })
 	m.mu.Unlock()
 	for state, n := range states {
 		out <- prometheus.MustNewConstMetric(objectsDesc, prometheus.GaugeValue, float64(n), "configmaps", state)

@@ -23,7 +23,7 @@ func (m *configMaps) hint(err error) error {
 
 // refusedByNamespace reports whether a write failed for a reason of its namespace, such as a quota, an admission policy
 // or a platform that reserves it. Success elsewhere shows that our permissions are not the cause. Caller holds mu.
-func (m *configMaps) refusedByNamespace(at place, err error) bool {
+func (m *configMaps) refusedByNamespace(at objectKey, err error) bool {
 	_, confined := m.p.config.Only[at.name]
 	refused := apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err)
 	return m.writable[at.name] && !confined && refused
@@ -31,12 +31,12 @@ func (m *configMaps) refusedByNamespace(at place, err error) bool {
 
 // withoutReaders reports whether a namespace refuses a ConfigMap that it never had. No pod can have stale roots from
 // it, so a rotation need not wait. Caller holds mu.
-func (m *configMaps) withoutReaders(at place, o *object) bool {
+func (m *configMaps) withoutReaders(at objectKey, o *object) bool {
 	return !o.existed && m.refusedByNamespace(at, o.err)
 }
 
 // explain adds the remedy to the error of a write. Caller holds mu.
-func (m *configMaps) explain(at place, err error) error {
+func (m *configMaps) explain(at objectKey, err error) error {
 	if !m.selects(at) && m.p.essential[at] {
 		return errExcluded
 	}

@@ -33,7 +33,7 @@ const secretRootsKey = "ca.crt"
 // secret keeps istiod's serving certificate current. The private key is stored only in the Secret.
 type secret struct {
 	p     *Publisher
-	at    place
+	at    objectKey
 	maps  *configMaps
 	watch *kube.Watch
 
@@ -50,7 +50,7 @@ type secret struct {
 }
 
 func newSecret(p *Publisher, m *configMaps) *secret {
-	s := &secret{p: p, at: place{p.config.Istio.Namespace, istiodSecret}, maps: m, held: map[string]time.Time{}}
+	s := &secret{p: p, at: objectKey{p.config.Istio.Namespace, istiodSecret}, maps: m, held: map[string]time.Time{}}
 	s.watch = &kube.Watch{
 		Client: p.core, Scheme: p.scheme, Resource: "secrets", Namespace: s.at.namespace,
 		Fields: "metadata.name=" + istiodSecret, Logger: p.config.Logger, Hint: s.hint,
@@ -249,7 +249,7 @@ func verify(data map[string][]byte, roots string) error {
 // trusted returns an error unless the roots that proxies mount verify the certificate. istiod switches to the Secret
 // at its next start, so one under another CA would cut off the whole mesh.
 func (s *secret) trusted(data map[string][]byte) error {
-	at := place{s.at.namespace, istioRoots}
+	at := objectKey{s.at.namespace, istioRoots}
 	var roots string
 	s.maps.mu.Lock()
 	if o := s.maps.objects[at]; o != nil {

@@ -107,7 +107,7 @@ func (t *trace) rank(lb *pb.LoadBalancing, w *pb.Workload) (rank int, differs st
 		return 0, ""
 	}
 	for i, scope := range lb.RoutingPreference {
-		same := place(t.from, scope) == place(w, scope)
+		same := localityOf(t.from, scope) == localityOf(w, scope)
 		first := i == 0 && scope == pb.LoadBalancing_NETWORK
 		if !same && differs == "" {
 			differs = strings.ToLower(scope.String())
@@ -124,7 +124,7 @@ func (t *trace) rank(lb *pb.LoadBalancing, w *pb.Workload) (rank int, differs st
 	return rank, differs
 }
 
-func place(w *pb.Workload, scope pb.LoadBalancing_Scope) string {
+func localityOf(w *pb.Workload, scope pb.LoadBalancing_Scope) string {
 	switch scope {
 	case pb.LoadBalancing_REGION:
 		return w.GetLocality().GetRegion()

@@ -20,14 +20,14 @@ import (
 // Without the notes, times decide, and the notes are taken again. Those of the first kind of entry are also revoked
 // by serial, for that case and for earlier releases; see misdated.go.
 
-// placesFile is in the log's directory, and signed with its key.
-const placesFile = "revocations"
+// positionsFile is in the log's directory, and signed with its key.
+const positionsFile = "revocations"
 
-// places holds the places of revocations, by their IDs.
-type places map[string]place
+// logPositions holds the positions of revocations, by their IDs.
+type logPositions map[string]logPosition
 
-// place is where a revocation falls in this replica's log.
-type place struct {
+// logPosition is where a revocation falls in this replica's log.
+type logPosition struct {
 	Cutoff  time.Time `json:"cutoff,omitzero"`  // that the next three fields are about
 	Learned time.Time `json:"learned,omitzero"` // by this replica's clock
 	Logged  int64     `json:"logged,omitempty"` // the log's size at that time
@@ -38,7 +38,7 @@ type place struct {
 }
 
 // covers reports whether a revocation's cutoff, if it has one, includes the entry with an index and a time.
-func (p places) covers(r *document.Revocation, index int64, issued time.Time) bool {
+func (p logPositions) covers(r *document.Revocation, index int64, issued time.Time) bool {
 	at := p[r.ID]
 	switch {
 	case at.Cutoff.IsZero() || !at.Cutoff.Equal(r.Cutoff()):
@@ -51,53 +51,53 @@ func (p places) covers(r *document.Revocation, index int64, issued time.Time) bo
 	return r.Covers(issued) || (misdated && meansSoFar)
 }
 
-// loadPlaces reads the notes of an earlier run. Caller holds mu.
-func (m *Manager) loadPlaces() {
-	m.places = places{}
+// loadPositions reads the notes of an earlier run. Caller holds mu.
+func (m *Manager) loadPositions() {
+	m.positions = logPositions{}
 	log := m.config.Issuance
 	if log == nil {
 		return
 	}
-	if err := log.Load(placesFile, &m.places); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := log.Load(positionsFile, &m.positions); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.config.Logger.Warn("noting again where the revocations fall in the log", "reason", err.Error())
 	}
-	for id, at := range m.places {
+	for id, at := range m.positions {
 		if at.Logged > log.Size() { // a power failure has cost the last entries
 			at.Logged = log.Size()
-			m.setPlace(id, at)
+			m.setPosition(id, at)
 		}
 	}
 }
 
-// notePlaces notes the cutoffs that are new, and those that have turned out to be in the future. Caller holds mu.
-func (m *Manager) notePlaces() {
+// recordPositions notes the cutoffs that are new, and those that have turned out to be in the future. Caller holds mu.
+func (m *Manager) recordPositions() {
 	log := m.config.Issuance
 	if log == nil {
 		return
 	}
 	for r := range slices.Values(m.predicates.All) {
-		at := m.places[r.ID]
+		at := m.positions[r.ID]
 		if !at.Cutoff.Equal(r.Cutoff()) {
-			at = place{Cutoff: r.Cutoff(), Logged: log.Size()}
+			at = logPosition{Cutoff: r.Cutoff(), Logged: log.Size()}
 			at.Learned = time.Now().UTC() // after Size, so that no entry below it is later by a steady clock
-			m.setPlace(r.ID, at)
+			m.setPosition(r.ID, at)
 		}
 		if at.End == nil && clock.Future(at.Cutoff, time.Now()) {
 			at.End = new(log.Size())
-			m.setPlace(r.ID, at)
+			m.setPosition(r.ID, at)
 		}
 	}
 }
 
-func (m *Manager) setPlace(id string, at place) {
-	m.places[id] = at
-	m.placesChanged = true
+func (m *Manager) setPosition(id string, at logPosition) {
+	m.positions[id] = at
+	m.positionsChanged = true
 }
 
-// savePlaces is repeated until it succeeds. A full disk must not delay a revocation. Caller holds mu.
-func (m *Manager) savePlaces() {
-	if m.placesChanged {
-		maps.DeleteFunc(m.places, func(id string, _ place) bool { _, ok := m.predicates.ByID[id]; return !ok })
-		m.placesChanged = m.config.Issuance.Save(placesFile, m.places) != nil
+// savePositions is repeated until it succeeds. A full disk must not delay a revocation. Caller holds mu.
+func (m *Manager) savePositions() {
+	if m.positionsChanged {
+		maps.DeleteFunc(m.positions, func(id string, _ logPosition) bool { _, ok := m.predicates.ByID[id]; return !ok })
+		m.positionsChanged = m.config.Issuance.Save(positionsFile, m.positions) != nil
 	}
 }

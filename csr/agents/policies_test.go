@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/policy/attach"
 )
 
-// world is a desk whose source is a real one.
+// world is a registry whose source is a real one.
 type world struct {
 	t        *testing.T
 	attacher *attach.Attacher
@@ -61,7 +61,7 @@ type agent struct {
 
 func (w *world) open(quotaKey string) *agent {
 	a := &agent{t: w.t}
-	a.PolicyStream = w.registry.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", quotaKey, func() { a.news++ }) // with the desk's lock
+	a.PolicyStream = w.registry.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", quotaKey, func() { a.news++ }) // with the registry's lock
 	return a
 }
 

@@ -20,7 +20,7 @@ import (
 // itself, and delegates the others to the component that has the data.
 type Service struct {
 	chanceryv1.UnimplementedSealingServer
-	Desk // Revoke, Restore, ListRevocations and ListServed
+	Desk // the distributor, for Revoke, Restore, ListRevocations and ListServed
 
 	Rotations  *Rotations
 	Naming     *naming.Controller   // nil if not configured
@@ -48,7 +48,7 @@ func (s Service) Register(r grpc.ServiceRegistrar) {
 	}
 }
 
-// Desk gives the distributor embedded in Service the field name that released programs use.
+// Desk is the distributor of bundles and CRLs. The alias only keeps the released name of the field in Service.
 type Desk = distribution.Distributor
 
 var (

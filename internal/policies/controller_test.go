@@ -68,7 +68,7 @@ func newWorld(t *testing.T, c *Config, files map[string]string, keys ...string) 
 	return w
 }
 
-// newWorldOf is a desk of any config.
+// newWorldOf is a controller of any config.
 func newWorldOf(t *testing.T, c *Config, all []clusters.Config, keys ...string) *world {
 	t.Helper()
 	w := &world{t: t, reg: prometheus.NewRegistry()}
@@ -105,7 +105,7 @@ func newWorldOf(t *testing.T, c *Config, all []clusters.Config, keys ...string) 
 	return w
 }
 
-// run runs the desk.
+// run runs the controller.
 func (w *world) run() {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error, 1)

@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/test/patience"
 )
 
-// syncing serves a desk's streams on loopback.
+// syncing serves a distributor's streams on loopback.
 type syncing struct {
 	chanceryv1.UnimplementedIssuanceServer
 	hub *agents.Hub

@@ -27,7 +27,7 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 var td = must(trust.ParseDomain("cluster.local"))
 
-// server is what a desk stands on, of one replica.
+// server is what a distributor stands on, of one replica.
 type server struct {
 	*Distributor
 	keeper *authority.Manager

@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// connect opens a Sync stream to a desk, over gRPC.
+// connect opens a Sync stream to a distributor, over gRPC.
 func (s *server) connect(t *testing.T) chanceryv1.Issuance_SyncClient {
 	t.Helper()
 	g := grpc.NewServer(grpc.ForceServerCodecV2(agents.NewCodec()))

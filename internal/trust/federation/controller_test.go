@@ -203,7 +203,7 @@ func (w *world) server(name string, all []RelationshipConfig, aliases ...trust.D
 	return s
 }
 
-// run runs the desk until the test ends.
+// run runs the controller until the test ends.
 func (s *server) run(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)

@@ -21,7 +21,7 @@ func TestNewDocumentAppliesAtOnce(t *testing.T) {
 		var doc atomic.Pointer[document.Document]
 		var adopted notify.Signal
 		doc.Store(&document.Document{Version: 1})
-		d := desk(t, &doc)
+		d := openController(t, &doc)
 		id := pkitest.Must(trust.ParseID("spiffe://td/x"))
 		d.env.NextDocument = adopted.Next
 		go d.Run(t.Context())

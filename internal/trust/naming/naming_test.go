@@ -73,8 +73,8 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// desk opens one of rules, over a document that the test changes.
-func desk(t *testing.T, doc *atomic.Pointer[document.Document], aliases ...string) *Controller {
+// openController opens a controller with rules, over a document that the test changes.
+func openController(t *testing.T, doc *atomic.Pointer[document.Document], aliases ...string) *Controller {
 	t.Helper()
 	p, err := Parse(&Config{Rules: []RuleConfig{{"shop/web", []string{"spiffe://td/ns/shop/sa/web", "spiffe://foreign/x"}}}}, domain(t, "td"), nil)
 	if err != nil {
@@ -106,7 +106,7 @@ func TestFollowsTheDocument(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var doc atomic.Pointer[document.Document]
 		doc.Store(&document.Document{Version: 1, Domains: map[string]*document.DomainState{"td": {}}})
-		d := desk(t, &doc, "alias")
+		d := openController(t, &doc, "alias")
 		var told [][]string
 		d.OnChange(func(s ...string) { told = append(told, s) })
 		ctx, cancel := context.WithCancel(t.Context())
@@ -141,7 +141,7 @@ func TestOnlyNewsMakesListsAnew(t *testing.T) {
 		doc.Store(&document.Document{Version: version, Domains: map[string]*document.DomainState{"td": &s}})
 	}
 	state(document.DomainState{})
-	d := desk(t, &doc, "alias")
+	d := openController(t, &doc, "alias")
 	identity := document.Revocation{Predicate: document.Predicate{SPIFFEID: "spiffe://td/ns/shop/sa/web"}, Time: now}
 	restored := identity
 	restored.Restored = &now
@@ -193,7 +193,7 @@ func TestD25NoGrace(t *testing.T) {
 		{"a tainted issuer", document.DomainState{Authorities: []document.Authority{{Kind: document.KindIssuer}, {Kind: document.KindIssuer, Tainted: &now}}}, true},
 	} {
 		doc.Store(&document.Document{Version: 1, Domains: map[string]*document.DomainState{"td": &c.state}})
-		d := desk(t, &doc, "alias")
+		d := openController(t, &doc, "alias")
 		id, err := trust.ParseID("spiffe://td/ns/shop/sa/web")
 		if err != nil {
 			t.Fatal(err)
@@ -211,7 +211,7 @@ func TestD25NoGrace(t *testing.T) {
 func TestShowNaming(t *testing.T) {
 	var doc atomic.Pointer[document.Document]
 	doc.Store(&document.Document{Version: 1, Domains: map[string]*document.DomainState{"td": {}}})
-	d := desk(t, &doc)
+	d := openController(t, &doc)
 	admin := context.WithValue(t.Context(), who{}, true)
 	if _, err := d.ShowNaming(t.Context(), &chanceryv1.ShowNamingRequest{}); status.Code(err) != codes.PermissionDenied {
 		t.Error(err)
@@ -320,7 +320,7 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 func TestFormer(t *testing.T) {
 	var doc atomic.Pointer[document.Document]
 	doc.Store(&document.Document{Version: 1, Domains: map[string]*document.DomainState{"td": {}}})
-	d := desk(t, &doc)
+	d := openController(t, &doc)
 	uses := d.Former(domain(t, "td"))
 	if len(uses) != 1 || uses[0].Kind != "names" || uses[0].Who != "naming.rules[0]" || uses[0].Detail != "spiffe://td/ns/shop/sa/web" || uses[0].Count != 0 {
 		t.Errorf("%+v", uses)

@@ -3,6 +3,8 @@ package agents
 import (
 	"maps"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
 const (
@@ -30,10 +32,7 @@ func (v volume) add(id string, notAfter time.Time) {
 		return
 	}
 	for other := range counts {
-		counts[other]--
-		if counts[other] == 0 {
-			delete(counts, other)
-		}
+		lazymap.Add(counts, other, -1)
 	}
 }
 

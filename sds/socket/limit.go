@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
@@ -48,8 +49,5 @@ func (l *Limit) leave(uid uint32) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.conns[uid]--
-	if l.conns[uid] == 0 {
-		delete(l.conns, uid)
-	}
+	lazymap.Add(l.conns, uid, -1)
 }

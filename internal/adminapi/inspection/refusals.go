@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -70,10 +71,7 @@ func (r *recentRefusals) add(key refusalKey, detail, remote string, limit int) {
 		if len(r.rows) >= limit {
 			oldest := r.order.Remove(r.order.Back()).(*refusal)
 			delete(r.rows, oldest.refusalKey)
-			r.bySource[oldest.source]--
-			if r.bySource[oldest.source] == 0 {
-				delete(r.bySource, oldest.source)
-			}
+			lazymap.Add(r.bySource, oldest.source, -1)
 		}
 		e = r.order.PushFront(&refusal{refusalKey: key, first: now})
 		r.rows[key] = e

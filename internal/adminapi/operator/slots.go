@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
 // Limits on the calls that read a log at the same time, so that they cannot starve issuance. A call keeps its slot
@@ -56,8 +57,5 @@ func (s *slots) add(caller access.Caller, n int) {
 		s.byViewer = map[string]int{}
 	}
 	s.viewers += n
-	s.byViewer[caller.Name] += n
-	if s.byViewer[caller.Name] == 0 {
-		delete(s.byViewer, caller.Name)
-	}
+	lazymap.Add(s.byViewer, caller.Name, n)
 }

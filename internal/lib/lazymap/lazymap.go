@@ -17,3 +17,13 @@ func DeleteFrom[G, K comparable, V any](all map[G]map[K]V, group G, key K) {
 		delete(all, group)
 	}
 }
+
+// Add adds n to a count, deletes the key if the sum is zero, and returns the sum. The map must not be nil.
+func Add[K comparable, N ~int | ~int64](counts map[K]N, key K, n N) N {
+	sum := counts[key] + n
+	counts[key] = sum
+	if sum == 0 {
+		delete(counts, key)
+	}
+	return sum
+}

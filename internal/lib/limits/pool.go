@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
 const (
@@ -68,10 +70,7 @@ func (p *pool) remove(l *lease) {
 	}
 	delete(p.leases, l)
 	p.used -= l.n
-	p.byCaller[l.caller] -= l.n
-	if p.byCaller[l.caller] == 0 {
-		delete(p.byCaller, l.caller)
-	}
+	lazymap.Add(p.byCaller, l.caller, -l.n)
 }
 
 // release may be called repeatedly, and on nil.

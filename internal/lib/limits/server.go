@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
+
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
 const (
@@ -190,10 +192,7 @@ func (s *Server) count(c *call, n int) error {
 			c.method.Calls)
 	}
 	for _, key := range []callKey{all, same} {
-		s.calls[key] += n
-		if s.calls[key] == 0 {
-			delete(s.calls, key)
-		}
+		lazymap.Add(s.calls, key, n)
 	}
 	return nil
 }

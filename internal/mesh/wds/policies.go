@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policies/scoped"
 	"github.com/chancery-project/chancery/policy"
@@ -136,9 +137,7 @@ func (p *policies) closeIfEmpty(g *group) {
 
 func (p *policies) release(keys []string) {
 	for _, key := range keys {
-		p.users[key]--
-		if p.users[key] == 0 {
-			delete(p.users, key)
+		if lazymap.Add(p.users, key, -1) == 0 {
 			p.batch.remove(key)
 		}
 	}

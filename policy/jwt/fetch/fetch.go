@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/oidc"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -349,10 +350,7 @@ func (f *Fetcher) start(now time.Time, begin func(s source, st *state, namespace
 func (f *Fetcher) finish(namespace string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.running[namespace]--
-	if f.running[namespace] == 0 {
-		delete(f.running, namespace)
-	}
+	lazymap.Add(f.running, namespace, -1)
 	notify.Wake(f.wake)
 }
 

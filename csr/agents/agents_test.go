@@ -363,8 +363,8 @@ func TestBounds(t *testing.T) {
 	for _, s := range streams {
 		report(s, 2048)
 	}
-	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.used > maxKeyReportBytes+200 || h.reportBytes.used < maxKeyReportBytes-5000 || h.reportBytes.byKey["one"] > maxKeyReportBytes {
-		t.Errorf("long names of one place: %d bytes kept, %d omitted", h.reportBytes.used, omitted)
+	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.Used > maxKeyReportBytes+200 || h.reportBytes.Used < maxKeyReportBytes-5000 || h.reportBytes.ByKey["one"] > maxKeyReportBytes {
+		t.Errorf("long names of one place: %d bytes kept, %d omitted", h.reportBytes.Used, omitted)
 	}
 	for _, s := range streams {
 		h.leave(s)
@@ -384,14 +384,14 @@ func TestBounds(t *testing.T) {
 	for _, s := range streams {
 		report(s, 2048)
 	}
-	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.used > maxReportBytes || h.reportBytes.used < maxReportBytes-5000 {
-		t.Errorf("long names everywhere: %d bytes kept, %d omitted", h.reportBytes.used, omitted)
+	if _, omitted := h.Served(); omitted == 0 || h.reportBytes.Used > maxReportBytes || h.reportBytes.Used < maxReportBytes-5000 {
+		t.Errorf("long names everywhere: %d bytes kept, %d omitted", h.reportBytes.Used, omitted)
 	}
 	for _, s := range streams {
 		h.leave(s)
 	}
-	if _, omitted := h.Served(); omitted != 0 || h.kept != 1 || h.slots.byKey["one"] != 0 || len(h.reportBytes.byKey) != 1 {
-		t.Errorf("after all left: %d kept, %d omitted, places %v, bytes %v", h.kept, omitted, h.slots.byKey, h.reportBytes.byKey)
+	if _, omitted := h.Served(); omitted != 0 || h.kept != 1 || h.slots.ByKey["one"] != 0 || len(h.reportBytes.ByKey) != 1 {
+		t.Errorf("after all left: %d kept, %d omitted, places %v, bytes %v", h.kept, omitted, h.slots.ByKey, h.reportBytes.ByKey)
 	}
 }
 

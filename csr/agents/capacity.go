@@ -69,7 +69,7 @@ func (h *Hub) declareLimits(r prometheus.Registerer) {
 	capacity.Declare(r, "naming_subscriptions", func() (used, limit int64) {
 		h.naming.mu.Lock()
 		defer h.naming.mu.Unlock()
-		return int64(h.naming.subscriptions.used), maxSubscriptions
+		return int64(h.naming.subscriptions.Used), maxSubscriptions
 	})
 	h.config.Ledger.DeclareLimits(r)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/mesh/meshsync"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -90,15 +91,15 @@ type Hub struct {
 	published   time.Time  // see Published
 	changed     notify.Guarded
 	streams     map[*stream]struct{}
-	slots       quota     // one per stream
-	kept        int       // SVIDs in reports
-	reportBytes quota     // of these SVIDs
-	pushed      time.Time // when checkpoints were last pushed
-	checkpoints []string  // the checkpoints pushed then
-	markVersion uint64    // the high-water mark's version then
-	wantReports bool      // the next push is sent even if nothing has changed; see Again
-	checking    bool      // checkAccess is scheduled
-	former      int       // bytes of the names of former domains, of all streams
+	slots       quota.Keyed // one per stream
+	kept        int         // SVIDs in reports
+	reportBytes quota.Keyed // of these SVIDs
+	pushed      time.Time   // when checkpoints were last pushed
+	checkpoints []string    // the checkpoints pushed then
+	markVersion uint64      // the high-water mark's version then
+	wantReports bool        // the next push is sent even if nothing has changed; see Again
+	checking    bool        // checkAccess is scheduled
+	former      int         // bytes of the names of former domains, of all streams
 	reissuer    reissuer
 
 	issuedMu sync.Mutex // guards issued; separate from mu, because every issuance takes it
@@ -187,7 +188,7 @@ func New(c Config) *Hub {
 	h := &Hub{
 		config: c, start: time.Now(), ending: make(chan struct{}),
 		streams: map[*stream]struct{}{}, issued: map[holder]lastIssued{},
-		slots: newQuota(maxAgents, maxKeyAgents), reportBytes: newQuota(maxReportBytes, maxKeyReportBytes),
+		slots: quota.NewKeyed(maxAgents, maxKeyAgents), reportBytes: quota.NewKeyed(maxReportBytes, maxKeyReportBytes),
 		policies: NewPolicyRegistry(PolicyConfig{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
 	}
 	h.naming = naming{

@@ -73,7 +73,7 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	}
 	send(t, web, &chanceryv1.SyncRequest{Services: []string{"foo/api", "foo/web"}})
 	send(t, other, &chanceryv1.SyncRequest{Services: []string{"foo/api"}})
-	until(t, "both ask", func() bool { h.naming.mu.Lock(); defer h.naming.mu.Unlock(); return h.naming.subscriptions.used == 3 })
+	until(t, "both ask", func() bool { h.naming.mu.Lock(); defer h.naming.mu.Unlock(); return h.naming.subscriptions.Used == 3 })
 	b.set("foo/web", "spiffe://td/b", "spiffe://td/a", "spiffe://td/a")
 	h.NamingChanged()
 	// Before that there was nothing to say, whatever was sent.
@@ -119,7 +119,7 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	until(t, "nothing is kept of streams that are gone", func() bool {
 		h.naming.mu.Lock()
 		defer h.naming.mu.Unlock()
-		return h.naming.subscriptions.used == 0 && len(h.naming.all) == 0 && len(h.naming.subscriptions.byKey) == 0
+		return h.naming.subscriptions.Used == 0 && len(h.naming.all) == 0 && len(h.naming.subscriptions.ByKey) == 0
 	})
 }
 
@@ -229,7 +229,7 @@ func TestNamingHasBounds(t *testing.T) {
 			t.Fatal(err)
 		}
 		ask(s, many(maxServices, fmt.Sprintf("foo%02d/%%05d", i)))
-		if n := c.naming.subscriptions.byKey[s.quotaKey]; n > maxKeySubscriptions {
+		if n := c.naming.subscriptions.ByKey[s.quotaKey]; n > maxKeySubscriptions {
 			t.Fatalf("one place asks for %d services", n)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -81,7 +82,7 @@ type PolicyRegistry struct {
 	entries map[workloadKey]*workloadEntry
 	streams map[*PolicyStream]struct{} // with at least one workload
 	all     int                        // number of workloads of all streams
-	bytes   quota                      // of workloads and their reports
+	bytes   quota.Keyed                // of workloads and their reports
 	waiting bool                       // pollRevisions is running
 	cache   map[uint64]weak.Pointer[encodedSet]
 
@@ -163,7 +164,7 @@ func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
 	return &PolicyRegistry{
 		problems: map[*policyItem]struct{}{},
 		config:   c, warnings: rate.Sometimes{Interval: time.Minute},
-		bytes:   newQuota(maxPolicyBytes, maxKeyPolicyBytes),
+		bytes:   quota.NewKeyed(maxPolicyBytes, maxKeyPolicyBytes),
 		entries: map[workloadKey]*workloadEntry{}, streams: map[*PolicyStream]struct{}{},
 		cache: map[uint64]weak.Pointer[encodedSet]{}, namespaces: namespaceQuota{Limit: subscriptionLimit},
 	}
@@ -317,7 +318,7 @@ func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 	p.rejections = w.GetRejections()
 	p.newer = w.GetNewer()
 	size := p.size() - it.failure().size()
-	if size > d.bytes.available(it.stream.quotaKey) || !d.withinShare(namespace, 0, size) {
+	if size > d.bytes.Available(it.stream.quotaKey) || !d.withinShare(namespace, 0, size) {
 		return
 	}
 	d.setProblem(it, p)

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	nsquota "github.com/chancery-project/chancery/internal/lib/quota"
+	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -34,7 +34,7 @@ type workloadEntry struct {
 	gateway  string          // as requested
 	workload policy.Workload // without a name
 	users    int
-	// The place of its first subscriber pays for it. That of a pod is free: the pod watch holds it anyway.
+	// The quota key of its first subscriber pays for it. That of a pod is free: the pod watch holds it anyway.
 	quotaKey string
 	bytes    int
 }
@@ -66,7 +66,7 @@ func (d *PolicyRegistry) join(quotaKey string, w *chanceryv1.PolicyWorkload, byt
 		}
 		bytes += e.bytes
 	}
-	if d.all >= maxAllWorkloads || bytes > d.bytes.available(quotaKey) {
+	if d.all >= maxAllWorkloads || bytes > d.bytes.Available(quotaKey) {
 		return nil, fmt.Errorf("subscription limit reached: %d workloads and %d bytes in total, "+
 			"and %d bytes per node or address", maxAllWorkloads, maxPolicyBytes, maxKeyPolicyBytes)
 	}
@@ -91,16 +91,16 @@ func (d *PolicyRegistry) leave(quotaKey string, e *workloadEntry, bytes int) {
 }
 
 // namespaceQuota holds the number and the bytes of each namespace's subscriptions. Its limit is that of all namespaces.
-type namespaceQuota = nsquota.Quota[string]
+type namespaceQuota = quota.Quota[string]
 
-var subscriptionLimit = nsquota.Cost{Count: maxAllWorkloads, Bytes: maxPolicyBytes}
+var subscriptionLimit = quota.Cost{Count: maxAllWorkloads, Bytes: maxPolicyBytes}
 
 // withinShare reports whether a namespace may take more. It may use no more than would remain free, so that it cannot
 // take a total from the others, however many nodes it runs on. The caller holds mu.
 func (d *PolicyRegistry) withinShare(namespace string, workloads, bytes int) bool {
 	used := d.namespaces.Used(namespace)
 	return leavesAsMuch(workloads, used.Count, maxAllWorkloads-d.all) &&
-		leavesAsMuch(bytes, used.Bytes, maxPolicyBytes-d.bytes.used)
+		leavesAsMuch(bytes, used.Bytes, maxPolicyBytes-d.bytes.Used)
 }
 
 // leavesAsMuch reports whether, after taking more of a resource, a namespace uses no more than remains free. A resource
@@ -110,8 +110,8 @@ func leavesAsMuch(more, used, free int) bool { return more <= 0 || used+more <= 
 // charge adds to the use of a quota key and a namespace, or releases negative amounts. The caller holds mu.
 func (d *PolicyRegistry) charge(quotaKey, namespace string, workloads, bytes int) {
 	d.all += workloads
-	d.bytes.add(quotaKey, bytes)
-	d.namespaces.Add(namespace, nsquota.Cost{Count: workloads, Bytes: bytes})
+	d.bytes.Add(quotaKey, bytes)
+	d.namespaces.Add(namespace, quota.Cost{Count: workloads, Bytes: bytes})
 }
 
 // PolicyUsage returns how close policy subscriptions are to their first refusal, in bytes. The fullest namespace counts
@@ -120,5 +120,5 @@ func (h *Hub) PolicyUsage() (used, limit int64) {
 	d := h.policies
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return int64(d.bytes.used + d.namespaces.Fullest().Bytes), int64(d.bytes.limit)
+	return int64(d.bytes.Used + d.namespaces.Fullest().Bytes), int64(d.bytes.Limit)
 }

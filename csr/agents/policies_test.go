@@ -140,8 +140,8 @@ func TestD26SilenceUntilAllIsRead(t *testing.T) {
 		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "api", "web-1")}) // what was on its way
 		synctest.Wait()
 		eq(t, "followed after all", len(w.attacher.Workloads()), 0)
-		if d := w.registry; len(d.entries)+len(d.streams)+d.all+d.bytes.used+len(d.bytes.byKey) != 0 {
-			t.Errorf("of streams that are gone there is %d, %d, %d, %d, %v", len(d.entries), len(d.streams), d.all, d.bytes.used, d.bytes.byKey)
+		if d := w.registry; len(d.entries)+len(d.streams)+d.all+d.bytes.Used+len(d.bytes.ByKey) != 0 {
+			t.Errorf("of streams that are gone there is %d, %d, %d, %d, %v", len(d.entries), len(d.streams), d.all, d.bytes.Used, d.bytes.ByKey)
 		}
 	})
 }
@@ -345,14 +345,14 @@ func TestPoliciesBounds(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute) // warnings are seldom
 		b := heavy(0)
-		if n := w.registry.bytes.byKey["crowded"]; n > maxKeyPolicyBytes || n < maxKeyPolicyBytes/2 {
+		if n := w.registry.bytes.ByKey["crowded"]; n > maxKeyPolicyBytes || n < maxKeyPolicyBytes/2 {
 			t.Errorf("one place has %d bytes", n)
 		}
 		if !strings.Contains(w.log.String(), "subscription limit reached") {
 			t.Errorf("the log has %s", &w.log)
 		}
 		b.Close()
-		eq(t, "after it is gone", w.registry.bytes.byKey["crowded"], 0)
+		eq(t, "after it is gone", w.registry.bytes.ByKey["crowded"], 0)
 	})
 }
 

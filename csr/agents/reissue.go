@@ -36,7 +36,7 @@ type reissuer struct {
 	request *chanceryv1.Reissue // nil if there is none
 	derived float64             // the rate that spreads all SVIDs over the request's Within
 	waiting []*stream           // the queue of streams without a grant
-	granted map[string]*grant   // by the place of the stream
+	granted map[string]*grant   // by the quota key of the stream
 	window  map[*grant]struct{} // the grants that are outstanding
 	next    time.Time           // the rate limit allows no grant before this
 	timer   *time.Timer         // calls grantReissue when the next grant may be possible

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/quota"
 )
 
 // Limits on subscriptions to services.
@@ -40,7 +41,7 @@ type serviceRegistry struct {
 	synced        bool       // changed was called
 	all           map[serviceKey]*service
 	clusters      map[string]bool // of the subscribers so far
-	subscriptions quota
+	subscriptions quota.Keyed
 }
 
 // serviceKey names a resource as the agents of one cluster get it.
@@ -72,7 +73,7 @@ func newServiceRegistry(
 	return &serviceRegistry{
 		requested: requested, encode: encode, logger: logger, warnings: rate.Sometimes{Interval: time.Minute},
 		all: map[serviceKey]*service{}, clusters: map[string]bool{},
-		subscriptions: newQuota(maxSubscriptions, maxKeySubscriptions),
+		subscriptions: quota.NewKeyed(maxSubscriptions, maxKeySubscriptions),
 	}
 }
 
@@ -157,7 +158,7 @@ func (s *serviceSubscriber) subscribe(m *chanceryv1.SyncRequest) {
 	if s.closed || slices.EqualFunc(s.services, names, func(x *service, name string) bool { return x.name == name }) {
 		return
 	}
-	if room := r.subscriptions.available(s.quotaKey) + len(s.services); len(names) > room {
+	if room := r.subscriptions.Available(s.quotaKey) + len(s.services); len(names) > room {
 		r.warnings.Do(func() {
 			r.logger.Warn("too many service subscriptions; ignoring the excess",
 				"agent", s.agent, "asked", len(names), "room", room)
@@ -185,7 +186,7 @@ func (s *serviceSubscriber) subscribe(m *chanceryv1.SyncRequest) {
 	}
 	s.release(keep)
 	s.services = next
-	r.subscriptions.add(s.quotaKey, len(next))
+	r.subscriptions.Add(s.quotaKey, len(next))
 	if len(s.pending) > 0 {
 		s.wake()
 	}
@@ -209,7 +210,7 @@ func (s *serviceSubscriber) release(keep map[*service]bool) {
 			delete(s.registry.all, x.serviceKey)
 		}
 	}
-	s.registry.subscriptions.add(s.quotaKey, -len(s.services))
+	s.registry.subscriptions.Add(s.quotaKey, -len(s.services))
 	s.services = nil
 }
 

@@ -168,7 +168,7 @@ func (h *Hub) encode(s *stream, n message) (*encoded, error) {
 func (h *Hub) join(s *stream) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.slots.available(s.quotaKey) < 1 {
+	if h.slots.Available(s.quotaKey) < 1 {
 		return ErrBusy
 	}
 	wake := func() { h.wake(s) }
@@ -176,7 +176,7 @@ func (h *Hub) join(s *stream) error {
 		s.subscribers = append(s.subscribers, t.open(s, wake))
 	}
 	h.streams[s] = struct{}{}
-	h.slots.add(s.quotaKey, 1)
+	h.slots.Add(s.quotaKey, 1)
 	return nil
 }
 
@@ -191,7 +191,7 @@ func (h *Hub) leave(s *stream) {
 	h.dequeue(s)
 	h.keep(s, nil, servedList{})
 	h.keepFormer(s, nil)
-	h.slots.add(s.quotaKey, -1)
+	h.slots.Add(s.quotaKey, -1)
 }
 
 // take validates a request and records the agent's report. The subscribers get the request afterwards.
@@ -277,8 +277,8 @@ func sizeOf(x *chanceryv1.ServedSvid) int {
 // keep replaces a stream's reported SVIDs, up to the limits. list is the encoding of served. The caller holds mu.
 func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid, list servedList) {
 	h.kept -= s.served.n
-	h.reportBytes.add(s.quotaKey, -s.bytes)
-	room := h.reportBytes.available(s.quotaKey)
+	h.reportBytes.Add(s.quotaKey, -s.bytes)
+	room := h.reportBytes.Available(s.quotaKey)
 	n := 0
 	for s.bytes = 0; n < len(served) && h.kept+n < maxReported && s.bytes+sizeOf(served[n]) <= room; n++ {
 		s.bytes += sizeOf(served[n])
@@ -289,7 +289,7 @@ func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid, list servedList) 
 		s.served = newServedList(served[:n])
 	}
 	h.kept += n
-	h.reportBytes.add(s.quotaKey, s.bytes)
+	h.reportBytes.Add(s.quotaKey, s.bytes)
 }
 
 // API names for Issued.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -42,7 +43,7 @@ type index struct {
 
 	selections  []*selection         // by slot; nil for a free slot
 	subscribers map[topicID][]uint32 // the slots of the selections with each topic
-	quota       topicQuota
+	quota       quota.Keyed          // the quotaCost of the streams, by Agent.QuotaKey
 }
 
 func newIndex(table *Table, done <-chan struct{}) *index {
@@ -50,7 +51,7 @@ func newIndex(table *Table, done <-chan struct{}) *index {
 		table: table, done: done, records: map[string]*record{},
 		firstRecord: map[topicID]*record{}, otherRecords: map[topicID][]*record{},
 		rangeUsers: map[mesh.Range]int{}, podRanges: map[mesh.Range]bool{},
-		subscribers: map[topicID][]uint32{}, quota: topicQuota{byKey: map[string]int{}},
+		subscribers: map[topicID][]uint32{}, quota: quota.NewKeyed(maxAllTopics, maxKeyTopics),
 	}
 }
 

@@ -92,7 +92,7 @@ func (s *Server) allIndexes() []*index {
 func (s *Server) Usage() (used, limit int64) {
 	for _, x := range s.allIndexes() {
 		x.mu.Lock()
-		used = max(used, int64(x.quota.used))
+		used = max(used, int64(x.quota.Used))
 		x.mu.Unlock()
 	}
 	return used, maxAllTopics

@@ -177,12 +177,12 @@ func TestMeshSelectionsAreBoundedAndWokenOnlyForTheirTopics(t *testing.T) {
 		if all[1].selection == nil || all[2].selection != nil {
 			t.Error("only the third stream of a key should exceed its quota")
 		}
-		rest := maxAllTopics - x.quota.used
-		x.quota.add("all others", rest)
+		rest := maxAllTopics - x.quota.Used
+		x.quota.Add("all others", rest)
 		if all = append(all, open("b", freeTopics-1)); all[3].selection == nil {
 			t.Error("a small subscription was refused because of others")
 		}
-		x.quota.add("all others", -rest)
+		x.quota.Add("all others", -rest)
 
 		clear(woken)
 		table.Apply(map[string][]byte{"pod:10.0.9.0": []byte("{}")}, nil)
@@ -199,8 +199,8 @@ func TestMeshSelectionsAreBoundedAndWokenOnlyForTheirTopics(t *testing.T) {
 		for _, s := range all {
 			s.Close()
 		}
-		if len(x.subscribers) > 0 || x.quota.used != 0 {
-			t.Errorf("%d topics have subscribers and %d are charged without streams", len(x.subscribers), x.quota.used)
+		if len(x.subscribers) > 0 || x.quota.Used != 0 {
+			t.Errorf("%d topics have subscribers and %d are charged without streams", len(x.subscribers), x.quota.Used)
 		}
 	})
 }

@@ -12,22 +12,3 @@ const (
 
 // quotaCost returns how many of a stream's topics count towards the limits. The free ones do not, nor does the zone's.
 func quotaCost(topics []topicID) int { return max(len(topics)-freeTopics-1, 0) }
-
-// topicQuota adds up the quotaCost of the streams, in total and by Agent.QuotaKey.
-type topicQuota struct {
-	used  int
-	byKey map[string]int
-}
-
-func (q *topicQuota) available(key string) int {
-	return min(maxAllTopics-q.used, maxKeyTopics-q.byKey[key])
-}
-
-// add charges n to a key. A negative n releases it.
-func (q *topicQuota) add(key string, n int) {
-	q.used += n
-	q.byKey[key] += n
-	if q.byKey[key] == 0 {
-		delete(q.byKey, key)
-	}
-}

@@ -106,7 +106,7 @@ func (s *selection) selects(v *version) bool {
 func (s *selection) setTopics(next []topicID) {
 	x := s.index
 	old := s.topics
-	x.quota.add(s.agent.QuotaKey, quotaCost(next)-quotaCost(old))
+	x.quota.Add(s.agent.QuotaKey, quotaCost(next)-quotaCost(old))
 	s.topics = next
 	for len(old)+len(next) > 0 {
 		switch {
@@ -151,7 +151,7 @@ func (s *selection) apply(in *Interest) bool {
 	next = slices.Compact(next)
 	const implicit = 2 // the topics that a restart adds
 	extraCost := quotaCost(next) - quotaCost(s.topics)
-	if len(next) > mesh.MaxTopics+implicit || extraCost > x.quota.available(s.agent.QuotaKey) {
+	if len(next) > mesh.MaxTopics+implicit || extraCost > x.quota.Available(s.agent.QuotaKey) {
 		return false
 	}
 	s.markResourcesOf(slices.Concat(add, remove))

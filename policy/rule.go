@@ -3,6 +3,7 @@ package policy
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/policies/gateway"
@@ -15,6 +16,11 @@ type Rule struct {
 	From []Clause `json:"from,omitempty"`
 	To   []Clause `json:"to,omitempty"`
 	When Clause   `json:"when,omitempty"`
+}
+
+// AllMatches returns a copy of the matches in From, To and When, in that order.
+func (r Rule) AllMatches() []Match {
+	return slices.Concat(slices.Concat(r.From...), slices.Concat(r.To...), r.When)
 }
 
 // Clause matches if all of its matches do. An empty clause matches everything.

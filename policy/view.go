@@ -123,11 +123,7 @@ func (d *dropper) rule(r Rule, index int) (Rule, bool) {
 
 // blind returns the rule's matches that the enforcer cannot see.
 func (d *dropper) blind(r Rule) []Match {
-	var out []Match
-	for _, c := range slices.Concat(r.From, r.To, []Clause{r.When}) {
-		out = append(out, lists.Filter(c, func(m Match) bool { return !d.capability.Sees(m.Field) })...)
-	}
-	return out
+	return lists.Filter(r.AllMatches(), func(m Match) bool { return !d.capability.Sees(m.Field) })
 }
 
 func (d *dropper) clauses(cs []Clause) ([]Clause, bool) {

@@ -107,12 +107,8 @@ func acceptsPlaintext(p *policy.PeerModes) bool {
 	return slices.ContainsFunc(modes, func(m policy.Mode) bool { return m != policy.Strict })
 }
 
-func matchesOf(r policy.Rule) []policy.Match {
-	return slices.Concat(slices.Concat(r.From...), slices.Concat(r.To...), r.When)
-}
-
 func hasField(r policy.Rule, is func(policy.Field) bool) bool {
-	return slices.ContainsFunc(matchesOf(r), func(m policy.Match) bool { return is(m.Field) })
+	return slices.ContainsFunc(r.AllMatches(), func(m policy.Match) bool { return is(m.Field) })
 }
 
 // coversPort reports whether a rule's conditions on ports let it match on a port.

@@ -61,7 +61,7 @@ func named(a *policy.Authorization, domain string) string {
 		return ""
 	}
 	for _, r := range a.Rules {
-		for _, m := range matchesOf(r) {
+		for _, m := range r.AllMatches() {
 			if text := namedIn(&m, domain); text != "" {
 				return text
 			}

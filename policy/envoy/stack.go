@@ -2,7 +2,6 @@ package envoy
 
 import (
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
 
@@ -62,7 +61,7 @@ func newStack(agent AgentProvider) stack {
 func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (stack, error) {
 	policies, _ := e.For(as)
 	s := newStack(AgentProvider{Cluster: o.AgentCluster, Port: o.Port, Service: o.Service, Filters: metadata(policies)})
-	for m := range matches(policies) {
+	for _, m := range matches(policies) {
 		s.decodes = s.decodes || decodedForm(m) != ""
 	}
 	customs := map[string]*custom{}
@@ -103,7 +102,7 @@ func (s *stack) behindZtunnel() {
 // metadata returns the filters whose metadata the policies match on.
 func metadata(policies []*policy.Enforced) []string {
 	filters := map[string]bool{}
-	for m := range matches(policies) {
+	for _, m := range matches(policies) {
 		if m.Field == policy.FieldMetadata && len(m.Key) > 0 {
 			filters[m.Key[0]] = true
 		}
@@ -111,21 +110,14 @@ func metadata(policies []*policy.Enforced) []string {
 	return slices.Sorted(maps.Keys(filters))
 }
 
-// matches yields every match of the policies.
-func matches(policies []*policy.Enforced) iter.Seq[policy.Match] {
-	return func(yield func(policy.Match) bool) {
-		for _, p := range policies {
-			for _, r := range p.Rules {
-				for _, c := range slices.Concat(r.From, r.To, []policy.Clause{r.When}) {
-					for _, m := range c {
-						if !yield(m) {
-							return
-						}
-					}
-				}
-			}
+// matches returns every match of the policies.
+func matches(policies []*policy.Enforced) (all []policy.Match) {
+	for _, p := range policies {
+		for _, r := range p.Rules {
+			all = append(all, r.AllMatches()...)
 		}
 	}
+	return all
 }
 
 func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as policy.Capability, customs map[string]*custom, c *Config) error {

@@ -191,7 +191,7 @@ func warnTCP(n node, r policy.Rule) {
 	when := []policy.Clause{r.When}
 	switch {
 	case limitedByPort(r):
-	case !slices.ContainsFunc(slices.Concat(r.From, r.To, when), func(c policy.Clause) bool { return slices.ContainsFunc(c, onHTTPOnly) }):
+	case !slices.ContainsFunc(r.AllMatches(), onHTTPOnly):
 	case blind(r.From) && blind(r.To) && blind(when):
 		n.r.warn(n.at, "has only HTTP fields, so it denies everything on TCP ports; add ports to limit it")
 	default:

@@ -162,10 +162,8 @@ func (l *linter) add(id string, ref policy.Ref, field, message string) {
 // eachMatch calls f with each match of a policy.
 func eachMatch(a *policy.Authorization, f func(*policy.Match)) {
 	for _, r := range a.Rules {
-		for _, c := range slices.Concat(r.From, r.To, []policy.Clause{r.When}) {
-			for i := range c {
-				f(&c[i])
-			}
+		for _, m := range r.AllMatches() {
+			f(&m)
 		}
 	}
 }

@@ -387,7 +387,7 @@ func Ports(known []uint16, sets ...*policy.Set) []uint16 {
 				out = append(out, p.Port)
 			}
 		}
-		for m := range matches(set) {
+		for _, m := range matches(set) {
 			if m.Field == policy.FieldPort {
 				for _, v := range slices.Concat(m.Values, m.Not) {
 					out = append(out, v.Number)
@@ -408,21 +408,14 @@ func Ports(known []uint16, sets ...*policy.Set) []uint16 {
 	return out
 }
 
-// matches are all of a set's authorizations.
-func matches(set *policy.Set) func(func(*policy.Match) bool) {
-	return func(yield func(*policy.Match) bool) {
-		for _, a := range set.Authorizations {
-			for _, r := range a.Rules {
-				for _, c := range slices.Concat(r.From, r.To, []policy.Clause{r.When}) {
-					for i := range c {
-						if !yield(&c[i]) {
-							return
-						}
-					}
-				}
-			}
+// matches returns every match of a set's authorizations.
+func matches(set *policy.Set) (all []policy.Match) {
+	for _, a := range set.Authorizations {
+		for _, r := range a.Rules {
+			all = append(all, r.AllMatches()...)
 		}
 	}
+	return all
 }
 
 // Grants returns the grants of a set's ports and routes.
@@ -463,7 +456,7 @@ func Peers(own trust.Domain, known []trust.ID, sets ...*policy.Set) []trust.ID {
 				add(principal(own, v))
 			}
 		}
-		for m := range matches(set) {
+		for _, m := range matches(set) {
 			for _, v := range slices.Concat(m.Values, m.Not) {
 				switch m.Field {
 				case policy.FieldPrincipal:

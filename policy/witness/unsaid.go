@@ -13,7 +13,7 @@ import (
 func Unsaid(set *policy.Set, q *policy.Query) []string {
 	var out []string
 	seen := map[policy.Field]bool{}
-	for m := range matches(set) {
+	for _, m := range matches(set) {
 		if seen[m.Field] || !q.Capability.Sees(m.Field) {
 			continue
 		}

@@ -82,15 +82,13 @@ func newReady(d *policy.Effective) (*ready, error) {
 	r := &ready{set: d.Set(), tokens: jwt.New(d.Set().Requests), deciders: map[blind]*policy.Effective{}}
 	for _, a := range r.set.Authorizations {
 		for _, rule := range a.Rules {
-			for _, c := range slices.Concat(rule.From, rule.To, []policy.Clause{rule.When}) {
-				for _, m := range c {
-					r.uses |= blindFields[m.Field]
-					if m.Field == policy.FieldMetadata && len(m.Key) > 0 {
-						r.meta = append(r.meta, m.Key[0])
-					}
-					if m.Field == policy.FieldHeader && len(m.Key) > 0 {
-						r.names = append(r.names, strings.ToLower(m.Key[0]))
-					}
+			for _, m := range rule.AllMatches() {
+				r.uses |= blindFields[m.Field]
+				if m.Field == policy.FieldMetadata && len(m.Key) > 0 {
+					r.meta = append(r.meta, m.Key[0])
+				}
+				if m.Field == policy.FieldHeader && len(m.Key) > 0 {
+					r.names = append(r.names, strings.ToLower(m.Key[0]))
 				}
 			}
 		}
@@ -168,8 +166,7 @@ func without(a *policy.Authorization, b blind) *policy.Authorization {
 	c := *a
 	c.Rules = nil
 	for _, rule := range a.Rules {
-		clauses := slices.Concat(rule.From, rule.To, []policy.Clause{rule.When})
-		if !slices.ContainsFunc(clauses, func(c policy.Clause) bool { return slices.ContainsFunc(c, hidden) }) {
+		if !slices.ContainsFunc(rule.AllMatches(), hidden) {
 			c.Rules = append(c.Rules, rule)
 			continue
 		}

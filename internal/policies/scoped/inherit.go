@@ -125,14 +125,8 @@ var tokenFields = []policy.Field{
 }
 
 func readsTokens(a *policy.Authorization) bool {
-	for _, r := range a.Rules {
-		for _, clause := range slices.Concat(r.From, r.To, []policy.Clause{r.When}) {
-			if slices.ContainsFunc(clause, func(m policy.Match) bool { return slices.Contains(tokenFields, m.Field) }) {
-				return true
-			}
-		}
-	}
-	return false
+	isOfToken := func(m policy.Match) bool { return slices.Contains(tokenFields, m.Field) }
+	return slices.ContainsFunc(a.Rules, func(r policy.Rule) bool { return slices.ContainsFunc(r.AllMatches(), isOfToken) })
 }
 
 // peer takes STRICT from another cluster, unless the workload's mode comes from an own object of the same name.

@@ -12,6 +12,7 @@ import (
 	pbnet "github.com/linkerd/linkerd2-proxy-api/go/net"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -29,29 +30,21 @@ func (e encoder) server(p *policy.PortPolicy) *pb.Server {
 	protocol := &pb.ProxyProtocol{}
 	switch p.Protocol {
 	case policy.ProtocolHTTP1:
-		protocol.Kind = &pb.ProxyProtocol_Http1_{Http1: &pb.ProxyProtocol_Http1{Routes: each(p.Routes, e.httpRoute)}}
+		protocol.Kind = &pb.ProxyProtocol_Http1_{Http1: &pb.ProxyProtocol_Http1{Routes: lists.Map(p.Routes, e.httpRoute)}}
 	case policy.ProtocolHTTP2:
-		protocol.Kind = &pb.ProxyProtocol_Http2_{Http2: &pb.ProxyProtocol_Http2{Routes: each(p.Routes, e.httpRoute)}}
+		protocol.Kind = &pb.ProxyProtocol_Http2_{Http2: &pb.ProxyProtocol_Http2{Routes: lists.Map(p.Routes, e.httpRoute)}}
 	case policy.ProtocolGRPC:
-		protocol.Kind = &pb.ProxyProtocol_Grpc_{Grpc: &pb.ProxyProtocol_Grpc{Routes: each(p.Routes, e.grpcRoute)}}
+		protocol.Kind = &pb.ProxyProtocol_Grpc_{Grpc: &pb.ProxyProtocol_Grpc{Routes: lists.Map(p.Routes, e.grpcRoute)}}
 	case policy.ProtocolOpaque:
 		protocol.Kind = &pb.ProxyProtocol_Opaque_{Opaque: &pb.ProxyProtocol_Opaque{}}
 	case policy.ProtocolTLS:
 		protocol.Kind = &pb.ProxyProtocol_Tls_{Tls: &pb.ProxyProtocol_Tls{}}
 	default:
 		protocol.Kind = &pb.ProxyProtocol_Detect_{Detect: &pb.ProxyProtocol_Detect{
-			Timeout: durationpb.New(detectTimeout), HttpRoutes: each(p.Routes, e.httpRoute),
+			Timeout: durationpb.New(detectTimeout), HttpRoutes: lists.Map(p.Routes, e.httpRoute),
 		}}
 	}
-	return &pb.Server{Protocol: protocol, Authorizations: each(p.Grants, e.authz), Labels: labels(p.Ref)}
-}
-
-func each[T, U any](all []T, convert func(T) U) []U {
-	out := make([]U, len(all))
-	for i, x := range all {
-		out[i] = convert(x)
-	}
-	return out
+	return &pb.Server{Protocol: protocol, Authorizations: lists.Map(p.Grants, e.authz), Labels: labels(p.Ref)}
 }
 
 func labels(r policy.Ref) map[string]string {
@@ -75,8 +68,8 @@ func (e encoder) authz(g *policy.Grant) *pb.Authz {
 	}
 	return &pb.Authz{
 		Metadata: metadata(g.Ref, strings.ToLower(g.Ref.Kind)), Labels: labels(g.Ref), Authentication: e.authn(g),
-		Networks: each(networks, func(n policy.Subnet) *pb.Network {
-			return &pb.Network{Net: network(n.Net), Except: each(n.Except, network)}
+		Networks: lists.Map(networks, func(n policy.Subnet) *pb.Network {
+			return &pb.Network{Net: network(n.Net), Except: lists.Map(n.Except, network)}
 		}),
 	}
 }
@@ -133,6 +126,6 @@ func (e encoder) identities(g *policy.Grant) *pb.Authn_PermitMeshTLS_PermitClien
 		}
 	}
 	slices.Sort(names)
-	out.Identities = each(slices.Compact(names), func(name string) *pb.Identity { return &pb.Identity{Name: name} })
+	out.Identities = lists.Map(slices.Compact(names), func(name string) *pb.Identity { return &pb.Identity{Name: name} })
 	return out
 }

@@ -9,23 +9,24 @@ import (
 	httptypes "github.com/linkerd/linkerd2-proxy-api/go/http_types"
 	pb "github.com/linkerd/linkerd2-proxy-api/go/inbound"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
 func (e encoder) httpRoute(r *policy.Route) *pb.HttpRoute {
 	return &pb.HttpRoute{
-		Metadata: metadata(r.Ref, r.Ref.Kind), Hosts: each(r.Hosts, host), Authorizations: each(r.Grants, e.authz),
-		Rules: each(r.Rules, func(rule policy.RouteRule) *pb.HttpRoute_Rule {
-			return &pb.HttpRoute_Rule{Matches: each(rule.Matches, httpMatch), Filters: each(rule.Filters, httpFilter)}
+		Metadata: metadata(r.Ref, r.Ref.Kind), Hosts: lists.Map(r.Hosts, host), Authorizations: lists.Map(r.Grants, e.authz),
+		Rules: lists.Map(r.Rules, func(rule policy.RouteRule) *pb.HttpRoute_Rule {
+			return &pb.HttpRoute_Rule{Matches: lists.Map(rule.Matches, httpMatch), Filters: lists.Map(rule.Filters, httpFilter)}
 		}),
 	}
 }
 
 func (e encoder) grpcRoute(r *policy.Route) *pb.GrpcRoute {
 	return &pb.GrpcRoute{
-		Metadata: metadata(r.Ref, r.Ref.Kind), Hosts: each(r.Hosts, host), Authorizations: each(r.Grants, e.authz),
-		Rules: each(r.Rules, func(rule policy.RouteRule) *pb.GrpcRoute_Rule {
-			return &pb.GrpcRoute_Rule{Matches: each(rule.Matches, grpcMatch), Filters: each(rule.Filters, grpcFilter)}
+		Metadata: metadata(r.Ref, r.Ref.Kind), Hosts: lists.Map(r.Hosts, host), Authorizations: lists.Map(r.Grants, e.authz),
+		Rules: lists.Map(r.Rules, func(rule policy.RouteRule) *pb.GrpcRoute_Rule {
+			return &pb.GrpcRoute_Rule{Matches: lists.Map(rule.Matches, grpcMatch), Filters: lists.Map(rule.Filters, grpcFilter)}
 		}),
 	}
 }
@@ -41,7 +42,7 @@ func host(name string) *httproute.HostMatch {
 }
 
 func httpMatch(m policy.RouteMatch) *httproute.HttpRouteMatch {
-	out := &httproute.HttpRouteMatch{Headers: each(m.Headers, headerMatch), QueryParams: each(m.Query, queryMatch)}
+	out := &httproute.HttpRouteMatch{Headers: lists.Map(m.Headers, headerMatch), QueryParams: lists.Map(m.Query, queryMatch)}
 	switch m.Path.Type {
 	case policy.Exact:
 		out.Path = &httproute.PathMatch{Kind: &httproute.PathMatch_Exact{Exact: m.Path.Text}}
@@ -65,7 +66,7 @@ func anchor(expr string) string { return "^(?:" + expr + ")$" }
 func grpcMatch(m policy.RouteMatch) *grpcroute.GrpcRouteMatch {
 	return &grpcroute.GrpcRouteMatch{
 		Rpc:     &grpcroute.GrpcRpcMatch{Service: m.RPC.Service, Method: m.RPC.Method},
-		Headers: each(m.Headers, headerMatch),
+		Headers: lists.Map(m.Headers, headerMatch),
 	}
 }
 
@@ -100,7 +101,7 @@ func modifier(f policy.RouteFilter) *httproute.RequestHeaderModifier {
 		return &httptypes.Headers_Header{Name: h.Name, Value: []byte(h.Value.Text)}
 	}
 	return &httproute.RequestHeaderModifier{
-		Add: &httptypes.Headers{Headers: each(f.Add, header)}, Set: &httptypes.Headers{Headers: each(f.Set, header)},
+		Add: &httptypes.Headers{Headers: lists.Map(f.Add, header)}, Set: &httptypes.Headers{Headers: lists.Map(f.Set, header)},
 		Remove: f.Remove,
 	}
 }

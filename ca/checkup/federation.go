@@ -40,7 +40,7 @@ func (s *State) judgeFederation() (all []Finding) {
 		f := &s.Federation[i]
 		subject := "trust domain " + f.TrustDomain
 		switch since := s.Time.Sub(f.lastSuccess(s)); {
-		case f.Error == "" || s.justStarted():
+		case f.Error == "" || s.Starting():
 		case f.Since == nil:
 			all = append(all, Found("federation.failing", Warning, subject, "is federated and has no bundle yet: %s",
 				f.Error))

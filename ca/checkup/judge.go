@@ -66,12 +66,13 @@ func Judge(s *State) []Finding {
 	return all
 }
 
-// justStarted reports whether the server started so recently that its first checks may still be running.
-func (s *State) justStarted() bool { return s.Started != nil && s.Time.Sub(*s.Started) < startupGrace }
+// Starting reports whether the server started too recently for its first checks, its agents and the other replicas to
+// have reported.
+func (s *State) Starting() bool { return s.Started != nil && s.Time.Sub(*s.Started) < startupGrace }
 
 // unlessStarting lowers a severity to Warning while the server starts and has not been ready yet.
 func (s *State) unlessStarting(x Severity) Severity {
-	if s.justStarted() && !s.WasReady {
+	if s.Starting() && !s.WasReady {
 		return Warning
 	}
 	return x
@@ -137,7 +138,7 @@ func (s *State) judgeLifetime(c *Certificate, left time.Duration) []Finding {
 	allowed := max(minOverdue, time.Duration(overdueShare*float64(lifetime)))
 	// After downtime or a jump of the clock, the rotation starts late.
 	renewing := s.Rotation != nil && s.Rotation.Kind == KindIssuer && s.Time.Sub(s.Rotation.Started).Abs() <= allowed
-	if c.Kind == KindIssuer && self && s.Running && late > allowed && !renewing && !s.justStarted() {
+	if c.Kind == KindIssuer && self && s.Running && late > allowed && !renewing && !s.Starting() {
 		return []Finding{Found("issuer.overdue", Critical, c.Name(), "should have been renewed %s ago, and %s",
 			Span(late), problem)}
 	}
@@ -185,7 +186,7 @@ func (s *State) judgeKey(k *Key) []Finding {
 // checkOverdue reports whether a running server should have checked a key again, or for the first time.
 func (s *State) checkOverdue(k *Key) bool {
 	if k.Checked == nil {
-		return !s.justStarted()
+		return !s.Starting()
 	}
 	return s.Time.Sub(*k.Checked) > staleKey
 }
@@ -242,7 +243,7 @@ func (s *State) judgeCRLs() (all []Finding) {
 		all = append(all, Found("crl.stale", severity, subject, "has not been updated for %s: %s",
 			Span(s.Time.Sub(*c.Failing)), c.Error))
 	}
-	if due := s.crlDue(c); due != nil && len(c.Off) == 0 && !s.justStarted() {
+	if due := s.crlDue(c); due != nil && len(c.Off) == 0 && !s.Starting() {
 		if left := due.Sub(s.Time); left < shortCRL {
 			severity := Warning
 			if left < criticalCRL {

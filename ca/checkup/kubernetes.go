@@ -26,7 +26,7 @@ func (s *State) judgeKubernetes() (all []Finding) {
 	case !s.Kubernetes.Unread:
 		all = append(all, Found("naming.failing", Warning, "secure naming of trust domain "+s.TrustDomain,
 			"uses cached data: %s", e))
-	case !s.justStarted():
+	case !s.Starting():
 		all = append(all, Found("naming.failing", Critical, "secure naming of trust domain "+s.TrustDomain,
 			"has no data for any service: %s", e))
 	case !onlyWaiting(e):

@@ -61,9 +61,6 @@ func Pending(s *State) (all []string) {
 	return all
 }
 
-// Starting reports whether the server started too recently for its agents and the other replicas to have reported.
-func (s *State) Starting() bool { return s.justStarted() }
-
 // onlyWaiting reports whether a list of reasons says no more than that sources have not been read yet.
 func onlyWaiting(reasons string) bool {
 	return !slices.ContainsFunc(strings.Split(OneLine(reasons), "; "), func(reason string) bool {

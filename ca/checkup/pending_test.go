@@ -8,23 +8,23 @@ import (
 
 // Every failure in a state is either a finding or pending, and never both.
 func TestNoFailureIsSilent(t *testing.T) {
-	justStarted := func(s *State) { s.Started = new(s.Time.Add(-time.Second)) }
+	Starting := func(s *State) { s.Started = new(s.Time.Add(-time.Second)) }
 	for _, c := range []struct {
 		name             string
 		change           func(*State)
 		finding, pending string
 	}{
 		{"healthy", func(*State) {}, "", ""},
-		{"healthy and young", justStarted, "", ""},
-		{"key", func(s *State) { justStarted(s); s.Keys[0].Checked = nil }, "", "key of issuer a has not been checked"},
-		{"bundle key", func(s *State) { justStarted(s); s.Document.BundleKey = "" }, "", "bundle key"},
-		{"store", func(s *State) { justStarted(s); s.Store = new(Store) }, "", "not confirmed"},
+		{"healthy and young", Starting, "", ""},
+		{"key", func(s *State) { Starting(s); s.Keys[0].Checked = nil }, "", "key of issuer a has not been checked"},
+		{"bundle key", func(s *State) { Starting(s); s.Document.BundleKey = "" }, "", "bundle key"},
+		{"store", func(s *State) { Starting(s); s.Store = new(Store) }, "", "not confirmed"},
 		{"policies loading", func(s *State) {
-			justStarted(s)
+			Starting(s)
 			s.Policies = &Policies{Unread: true, Error: "files: not synced yet"}
 		}, "", "policies are not loaded"},
 		{"malformed policy file", func(s *State) {
-			justStarted(s)
+			Starting(s)
 			s.Policies = &Policies{Unread: true, Error: "files: not synced yet; policy.yaml: line 1"}
 		}, "warning policy.failing", ""},
 		{"policy file just broke", func(s *State) { s.Retrying = []string{"a.yaml: line 1"} }, "", "a.yaml: line 1"},
@@ -33,11 +33,11 @@ func TestNoFailureIsSilent(t *testing.T) {
 			s.Policies = &Policies{Error: "a.yaml: line 1"}
 		}, "warning policy.failing", ""},
 		{"naming loading", func(s *State) {
-			justStarted(s)
+			Starting(s)
 			s.Kubernetes = Kubernetes{Unread: true, Naming: "cluster a: not synced yet"}
 		}, "", "secure naming"},
 		{"naming forbidden", func(s *State) {
-			justStarted(s)
+			Starting(s)
 			s.Kubernetes = Kubernetes{Unread: true, Naming: "services: forbidden"}
 		}, "warning naming.failing", ""},
 		{"CRL retried", func(s *State) { s.CRLs = &CRLs{Error: "no key", Failing: &s.Time} }, "", "no key"},

@@ -46,7 +46,7 @@ func (s *State) judgePolicies() (all []Finding) {
 	switch {
 	case sources != "" && !p.Unread:
 		all = append(all, Found("policy.failing", Warning, subject, "are stale: %s", sources))
-	case p.Unread && !s.justStarted():
+	case p.Unread && !s.Starting():
 		all = append(all, Found("policy.failing", Critical, subject, "are not sent to agents: %s", sources))
 	case p.Unread && !onlyWaiting(sources):
 		all = append(all, Found("policy.failing", Warning, subject, "are not sent to agents yet: %s", sources))

@@ -80,7 +80,7 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 	if r.DeclaredDead != nil {
 		return all
 	}
-	if s.justStarted() { // the status records may not have been read yet
+	if s.Starting() { // the status records may not have been read yet
 		return all
 	}
 	switch {

@@ -26,7 +26,7 @@ func (s *State) judgeBundleKey() []Finding {
 	case d.BundleKeyError != "":
 		return []Finding{Found("bundle-key.unusable", Critical, "bundle key "+d.BundleKey, "cannot be used: %s",
 			d.BundleKeyError)}
-	case d.BundleKey == "" && s.Running && !s.justStarted():
+	case d.BundleKey == "" && s.Running && !s.Starting():
 		return []Finding{Found("bundle-key.missing", Warning, "trust domain "+s.TrustDomain, "has no bundle key")}
 	}
 	return nil

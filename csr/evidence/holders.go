@@ -23,7 +23,7 @@ func overdue(at int64, until uint32) uint32 {
 
 // agentHolder returns an agent's holder without its workloads. pod is given as in Client.Pod.
 func agentHolder(identity string, o *Origin, pod []byte) delivered.Holder {
-	h := delivered.Holder{Agent: (*delivered.Agent)(o), Cluster: o.Cluster, Identity: identity, Key: podKey(pod)}
+	h := delivered.Holder{Agent: (*delivered.Agent)(o), Cluster: o.Cluster, Identity: identity, Key: PodKey(pod)}
 	if o.Machine != "" || o.NodeAgent {
 		h.Key = hash("holder", o.Cluster, o.Node, o.MachineUID)
 	} else {
@@ -151,7 +151,7 @@ func (l *Ledger) withoutExempt(all []*delivered.Holder) []*delivered.Holder {
 		if h.Agent == nil {
 			return false
 		}
-		e := &entry{agent: true, identity: h.Identity, origin: Origin(*h.Agent), pod: podKey(h.Pod[:])}
+		e := &entry{agent: true, identity: h.Identity, origin: Origin(*h.Agent), pod: PodKey(h.Pod[:])}
 		e.issued = []leaf{{at: max(h.At, h.Renewal.At)}}
 		reason := l.exemption(e, new(verdict), now)
 		return reason == wait.Gone || reason == wait.Excluded

@@ -56,9 +56,6 @@ func (l Laggard) String() string {
 	return l.Name + ": " + l.Process + ": " + l.Why
 }
 
-// PodKey returns the key of a pod, given as in Client.Pod, or 0 for none.
-func PodKey(hash []byte) uint64 { return podKey(hash) }
-
 // Laggards returns up to limit consumers that are behind the current goal, and counts the others. As in the gate, one
 // that another replica has settled does not count, unless it is connected here.
 func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int) {

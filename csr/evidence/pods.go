@@ -20,7 +20,8 @@ type termination struct {
 	hostPath bool
 }
 
-func podKey(hash []byte) uint64 {
+// PodKey returns the key of a pod, given as in Client.Pod, or 0 for none.
+func PodKey(hash []byte) uint64 {
 	if len(hash) < 8 {
 		return 0
 	}
@@ -28,7 +29,7 @@ func podKey(hash []byte) uint64 {
 }
 
 func (e *entry) setPod(pod []byte) {
-	if key := podKey(pod); e.pod == 0 {
+	if key := PodKey(pod); e.pod == 0 {
 		e.pod = key
 	} else if e.pod != key {
 		e.pod = severalPods
@@ -40,7 +41,7 @@ func (e *entry) setPod(pod []byte) {
 func (l *Ledger) PodTerminated(pod []byte, hostPath bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if key := podKey(pod); key != 0 && key != severalPods && len(l.terminated) < maxTerminations {
+	if key := PodKey(pod); key != 0 && key != severalPods && len(l.terminated) < maxTerminations {
 		l.terminated[key] = termination{time.Now(), hostPath}
 		l.touch()
 	}

@@ -47,7 +47,7 @@ func TestDocumentedDefaults(t *testing.T) {
 		{"state.replica", s.State.Replica, "server"},
 		{"state.dir", s.State.Dir, "/etc/chancery/state"},
 		{"state.mark", s.stateStore.Mark(), "/etc/chancery/state/state.mark"},
-		{"roots.pem", s.rootsFile(), "/etc/chancery/state/roots.pem"},
+		{"roots.pem", s.RootsFile(), "/etc/chancery/state/roots.pem"},
 		{"admin.sock", s.AdminSocket(), "/etc/chancery/state/admin.sock"},
 		{"auditLog", s.AuditLog, "/etc/chancery/audit.jsonl"},
 		{"issuer", s.Issuer.plugged() == nil, true},

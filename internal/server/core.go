@@ -84,7 +84,7 @@ func (s *core) open(ctx context.Context) error {
 	s.notes = access.NewNotes(s.log)
 	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})
 	s.certificate = s.newCertificate()
-	s.add(s.authority, s.logs, s.board, s.rows, s.parent, s.health, s.rootsFile(),
+	s.add(s.authority, s.logs, s.board, s.rows, s.parent, s.health, s.RootsFile(),
 		componentFunc(s.watchStore), componentFunc(s.renewOwn))
 	return nil
 }
@@ -105,9 +105,9 @@ func (s *core) renewOwn(ctx context.Context) error {
 }
 
 // rootsFile maintains roots.pem, which a new replica lacks and a rotation changes.
-func (s *core) rootsFile() adminapi.RootsFile {
+func (s *core) RootsFile() adminapi.RootsFile {
 	return adminapi.RootsFile{
-		Path: s.settings.rootsFile(), Logger: s.logger, Changed: s.authority.NextDocument,
+		Path: s.settings.RootsFile(), Logger: s.logger, Changed: s.authority.NextDocument,
 		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
 		Pin:    func() string { return s.authority.Document().ServerPin(s.settings.domain) },
 		Write:  func() error { return s.settings.WriteRoots(s.authority.Document()) },

@@ -89,7 +89,7 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 		if err := server.settings.WriteRoots(a.Document()); err != nil {
 			t.Fatal(err)
 		}
-		data, err := os.ReadFile(server.settings.rootsFile())
+		data, err := os.ReadFile(server.settings.RootsFile())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -65,7 +65,7 @@ func checkMade(t *testing.T, name string, s *Settings) {
 	if err := openAndClose(t, s); err != nil {
 		t.Fatalf("%s: the server does not start: %v", name, err)
 	}
-	roots, err := os.ReadFile(s.rootsFile())
+	roots, err := os.ReadFile(s.RootsFile())
 	if err == nil {
 		_, err = trust.ParseCertificates(roots)
 	}

@@ -164,7 +164,7 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 		"the authorities of this server already exist in the state %s and were not changed: `chancery "+
 			"authority show -c %s` prints them and `chancery server -c %[2]s` starts with them; to create a "+
 			"separate CA, %[3]s", s.stateStore, process.Quote(s.file), s.stateStore.Another())})
-	_, err := os.Lstat(s.rootsFile())
+	_, err := os.Lstat(s.RootsFile())
 	rootsMissing := errors.Is(err, fs.ErrNotExist)
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
 	var doc *authority.Document
@@ -183,7 +183,7 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 		if err := s.WriteRoots(doc); err != nil {
 			return errors.Join(have, err)
 		}
-		have = fmt.Errorf("%w; %s was missing and has been written", have, s.rootsFile())
+		have = fmt.Errorf("%w; %s was missing and has been written", have, s.RootsFile())
 	}
 	made, err := AttachIssuanceLog(ctx, s.IssuanceLog, authority.Config{
 		Domain: s.domain, Store: st, Sealer: sealer, Replica: s.stateStore.Replica(), Mark: s.stateStore.Mark(),
@@ -199,10 +199,10 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 
 // printAgentFiles names the files by which agents verify the server.
 func (s *Settings) printAgentFiles(out io.Writer, doc *authority.Document) {
-	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.rootsFile())
+	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.RootsFile())
 	if doc.ServerPin(s.domain) != "" && doc.Of(s.domain).MayShareRoot(time.Now()) {
 		fmt.Fprintf(out, "Copy %s with them, so that no other CA under these roots can pose as a server.\n",
-			endorsement.PinFile(s.rootsFile()))
+			endorsement.PinFile(s.RootsFile()))
 	}
 }
 
@@ -212,7 +212,7 @@ func (s *Settings) WriteRoots(doc *authority.Document) error {
 	if err != nil {
 		return err
 	}
-	path := s.rootsFile() // a server and a command may write it at the same time
+	path := s.RootsFile() // a server and a command may write it at the same time
 	if err := writePin(path, doc.ServerPin(s.domain)); err != nil {
 		return err
 	}

@@ -132,7 +132,7 @@ func TestInitWithAParentNeedsTheRoot(t *testing.T) {
 	if !strings.Contains(out.String(), "the server requests one from its parent (files)") {
 		t.Error(out.String())
 	}
-	if pem, err := os.ReadFile(s.rootsFile()); err != nil || !bytes.Equal(pem, trust.EncodeCertificates(root)) {
+	if pem, err := os.ReadFile(s.RootsFile()); err != nil || !bytes.Equal(pem, trust.EncodeCertificates(root)) {
 		t.Errorf("roots.pem: %v", err)
 	}
 }

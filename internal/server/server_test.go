@@ -44,17 +44,17 @@ func TestInitCompletesAfterCrash(t *testing.T) {
 	if err := Init(t.Context(), s, &out); err != nil {
 		t.Fatal(err)
 	}
-	roots, err := os.ReadFile(s.rootsFile())
+	roots, err := os.ReadFile(s.RootsFile())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(s.rootsFile()); err != nil { // as after a crash before roots.pem was written
+	if err := os.Remove(s.RootsFile()); err != nil { // as after a crash before roots.pem was written
 		t.Fatal(err)
 	}
 	if err := Init(t.Context(), s, &out); !errors.Is(err, store.ErrConflict) || !strings.Contains(err.Error(), "has been written") {
 		t.Errorf("without roots.pem: %v", err)
 	}
-	if again, err := os.ReadFile(s.rootsFile()); err != nil || !bytes.Equal(again, roots) {
+	if again, err := os.ReadFile(s.RootsFile()); err != nil || !bytes.Equal(again, roots) {
 		t.Errorf("roots.pem is not what it was: %v", err)
 	}
 	if err := Init(t.Context(), s, &out); !errors.Is(err, store.ErrConflict) || strings.Contains(err.Error(), "has been written") {
@@ -79,7 +79,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 			if err := openAndClose(t, s); err != nil { // records the high-water mark
 				t.Fatal(err)
 			}
-			roots, err := os.ReadFile(s.rootsFile())
+			roots, err := os.ReadFile(s.RootsFile())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -99,7 +99,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 			if now, err := os.ReadFile(s.stateStore.Mark()); err != nil || !bytes.Equal(now, mark) {
 				t.Errorf("the mark is %s, %v", now, err)
 			}
-			if now, err := os.ReadFile(s.rootsFile()); err != nil || !bytes.Equal(now, roots) {
+			if now, err := os.ReadFile(s.RootsFile()); err != nil || !bytes.Equal(now, roots) {
 				t.Error("there are other roots")
 			}
 			if _, err := os.Stat(s.State.SealingKey); name == "store and sealing key lost" && err == nil {
@@ -126,7 +126,7 @@ func TestAnotherSealingKey(t *testing.T) {
 	if err := Init(t.Context(), s, io.Discard); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(s.rootsFile()); err != nil { // as on a new server
+	if err := os.Remove(s.RootsFile()); err != nil { // as on a new server
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "jwks.json"), []byte(keySet), 0o600); err != nil {

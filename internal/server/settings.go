@@ -145,8 +145,8 @@ func (s *Settings) InLine(doc *authority.Document) {
 	}
 }
 
-// rootsFile is the file in the state directory with the roots for agents.
-func (s *Settings) rootsFile() string { return s.stateStore.Beside("roots.pem") }
+// RootsFile is the file in the state directory with the roots for agents.
+func (s *Settings) RootsFile() string { return s.stateStore.Beside("roots.pem") }
 
 // AdminSocket is the path of the admin socket, in the state directory.
 func (s *Settings) AdminSocket() string { return s.stateStore.AdminSocket() }
@@ -292,7 +292,7 @@ func (s *Settings) checkFiles() error {
 		{Field: "the high-water mark file", Path: s.stateStore.Mark()},
 		{Field: "issuanceLog", Path: s.IssuanceLog}, {Field: "addrFile", Path: s.AddrFile},
 		{Field: "keys.dir", Path: s.Keys.Dir}, {Field: "the record of server names", Path: s.serverNamesFile()},
-		{Field: "the roots file for agents", Path: s.rootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()},
+		{Field: "the roots file for agents", Path: s.RootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()},
 	}
 	written = append(append(written, s.meshCaches()...), process.File{Field: "the saved issuer key", Path: s.SavedKeys()})
 	file, err := filepath.Abs(s.file)
@@ -375,9 +375,6 @@ func (s *Settings) Profiles() []*ca.Profile {
 	}
 	return all
 }
-
-// RootsFile is the file with the roots for agents.
-func (s *Settings) RootsFile() string { return s.rootsFile() }
 
 // MaxTTL is the longest lifetime of workload certificates.
 func (s *Settings) MaxTTL() time.Duration { return s.profile.MaxTTL() }

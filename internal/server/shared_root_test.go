@@ -127,7 +127,7 @@ func (s *sharedRoot) agent(withPin bool) *agentOf {
 	roots := filepath.Join(s.t.TempDir(), "roots.pem")
 	s.write(roots, pkitest.PEM(s.root))
 	if withPin {
-		s.write(roots+".pin", string(must(os.ReadFile(s.settings.rootsFile()+".pin"))))
+		s.write(roots+".pin", string(must(os.ReadFile(s.settings.RootsFile()+".pin"))))
 	}
 	a := &agentOf{log: new(strings.Builder), Config: client.Config{
 		Domain: s.settings.domain, ID: must(trust.ParseID(workloadID)), Roots: client.RootsFile(roots),
@@ -258,7 +258,7 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 				"an admin":                   adminErr,
 				"join with a token":          join(enroll.Options{Token: token}, o.addr),
 				"join with roots": join(enroll.Options{
-					Method: "ci", OIDCToken: oidc, ServerRoots: s.settings.rootsFile(),
+					Method: "ci", OIDCToken: oidc, ServerRoots: s.settings.RootsFile(),
 				}, o.addr),
 				"join with a pin": join(enroll.Options{
 					Method: "ci", OIDCToken: oidc, CAPin: s.distributor.ServerPin(),

@@ -139,7 +139,7 @@ func TestALastingFailureInTheBackgroundIsAFinding(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world.World) {
 		m := newCA(w, "main", 1)
 		m.create()
-		roots := m.settings(0).rootsFile()
+		roots := m.settings(0).RootsFile()
 		w.Check(os.Remove(roots))
 		w.Check(os.Mkdir(roots, 0o700))
 		m.startReplicas()

@@ -41,7 +41,7 @@ type Replicas struct {
 
 // DialReplicas connects to every server of an address. It fails only if none answers.
 func DialReplicas(ctx context.Context, address string) (*Replicas, error) {
-	all := dialReplicas(ctx, address, nil)
+	all := DialPeers(ctx, address, nil)
 	if len(all.Reached) == 0 {
 		return nil, all.Failure
 	}
@@ -58,11 +58,8 @@ func FindReplicas(ctx context.Context, find func(context.Context) (string, error
 }
 
 // DialPeers is DialReplicas for a caller that is connected to one replica already. Close leaves that connection open.
+// first may be nil.
 func DialPeers(ctx context.Context, address string, first *Replica) *Replicas {
-	return dialReplicas(ctx, address, first)
-}
-
-func dialReplicas(ctx context.Context, address string, first *Replica) *Replicas {
 	dialing, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	var open *Conn

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -93,9 +93,7 @@ func (c *Client) IssuePod(ctx context.Context, r PodRequest) ([]*x509.Certificat
 func (c *Client) issueBatched(
 	ctx context.Context, req *chanceryv1.CertificateRequest, replaces time.Time,
 ) ([]*x509.Certificate, *trust.Bundle, error) {
-	if !replaces.IsZero() {
-		req.ReplacesUntil = timestamppb.New(replaces)
-	}
+	req.ReplacesUntil = prototime.New(replaces)
 	item := &queued{ctx: ctx, req: req, done: make(chan struct{})}
 	q := &c.batches
 	q.mu.Lock()

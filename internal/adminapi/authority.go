@@ -8,12 +8,12 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -116,8 +116,6 @@ func DescribeDocument(a *authority.Authority) (*chanceryv1.Authority, error) {
 	out := &chanceryv1.Authority{
 		Id: a.ID, Kind: string(a.Kind), State: string(a.State), Generation: a.Generation, Certificate: cert.Raw,
 	}
-	if a.Tainted != nil {
-		out.Tainted = timestamppb.New(*a.Tainted)
-	}
+	out.Tainted = prototime.Optional(a.Tainted)
 	return out, nil
 }

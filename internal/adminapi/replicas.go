@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/state/stores"
 )
 
@@ -193,9 +194,7 @@ func ListReplicas(
 func addStatus(r *chanceryv1.Replica, n *board.Note) {
 	r.Acknowledged = n.Acknowledged
 	r.Format = uint32(n.Format)
-	if !n.Seen.IsZero() {
-		r.Seen = timestamppb.New(n.Seen)
-	}
+	r.Seen = prototime.New(n.Seen)
 	if n.Checkpoint == "" || r.LogKey == "" {
 		return
 	}

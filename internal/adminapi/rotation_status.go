@@ -170,9 +170,7 @@ func describe(r *document.Rotation) *chanceryv1.Rotation {
 	out.Share = uint32(max(0, portion.Share))
 	out.Namespaces = portion.Namespaces
 	out.Deadline = prototime.New(r.Deadline)
-	if r.Paused != nil {
-		out.Paused = timestamppb.New(*r.Paused)
-	}
+	out.Paused = prototime.Optional(r.Paused)
 	for _, o := range r.Overrides {
 		out.Overrides = append(out.Overrides, &chanceryv1.RotationOverride{
 			Gate: o.Gate, Phase: string(o.Phase), Because: o.Because, Actor: o.Actor, Time: timestamppb.New(o.Time),

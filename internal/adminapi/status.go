@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -192,9 +193,7 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 	for _, l := range inv.Document.Logs {
 		d.Logs = append(d.Logs, &chanceryv1.GetStatusResponse_Log{Id: l.ID, Key: l.Key})
 	}
-	if at := inv.Document.Requested; at != nil {
-		d.Requested = timestamppb.New(*at)
-	}
+	d.Requested = prototime.Optional(inv.Document.Requested)
 	if c.BundleKey != nil {
 		key, err := c.BundleKey()
 		d.BundleKey = key
@@ -210,9 +209,7 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 		one := &chanceryv1.GetStatusResponse_Certificate{
 			Kind: x.Kind, State: x.State, InUse: x.InUse, Certificate: x.DER,
 		}
-		if x.Tainted != nil {
-			one.Tainted = timestamppb.New(*x.Tainted)
-		}
+		one.Tainted = prototime.Optional(x.Tainted)
 		resp.Certificates = append(resp.Certificates, one)
 	}
 	if plugged && inv.Stores[c.Authority.KeyName()] == checkup.StoreElsewhere {

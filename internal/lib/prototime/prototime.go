@@ -15,6 +15,14 @@ func New(t time.Time) *timestamppb.Timestamp {
 	return timestamppb.New(t)
 }
 
+// Optional is like timestamppb.New, but returns nil for nil.
+func Optional(t *time.Time) *timestamppb.Timestamp {
+	if t == nil {
+		return nil
+	}
+	return timestamppb.New(*t)
+}
+
 // Time is like t.AsTime, but returns the zero time for nil.
 func Time(t *timestamppb.Timestamp) time.Time {
 	if t == nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/identity/jwtkeys"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -59,9 +60,7 @@ func (c *Controller) Status(now time.Time) (*spirev1.FollowedStatus, error) {
 		st.Endpoint = &spirev1.FollowedEndpoint{Url: e.URL, Profile: e.Profile, SpiffeId: e.ID}
 	}
 	for _, fetch := range c.Fetches() {
-		if !fetch.LastSuccess.IsZero() {
-			st.LastSuccess = timestamppb.New(fetch.LastSuccess)
-		}
+		st.LastSuccess = prototime.New(fetch.LastSuccess)
 		if fetch.Error != "" && fetch.LastTry.After(f.Since) && c.env.Authority.IsLeader() { // else it is outdated
 			st.Problems = append(st.Problems, "the last fetch failed: "+fetch.Error)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -281,15 +282,11 @@ func (d Distributor) ListRevocations(
 			Id: r.ID, Reason: reasonName(r.Reason), Time: timestamppb.New(r.Time), Actor: r.Actor, Count: s.Counts[i],
 			Predicate: &chanceryv1.Predicate{Serial: r.Serial, SpiffeId: r.SPIFFEID},
 		}
-		if r.IssuedBefore != nil {
-			one.Predicate.IssuedBefore = timestamppb.New(*r.IssuedBefore)
-		}
+		one.Predicate.IssuedBefore = prototime.Optional(r.IssuedBefore)
 		if r.Node != "" {
 			one.Predicate.Node = r.Cluster + "/" + r.Node
 		}
-		if r.Restored != nil {
-			one.Restored = timestamppb.New(*r.Restored)
-		}
+		one.Restored = prototime.Optional(r.Restored)
 		resp.Revocations = append(resp.Revocations, one)
 	}
 	return resp, nil

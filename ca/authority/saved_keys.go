@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -169,10 +170,7 @@ func (a *Manager) saveKeys() {
 func (a *Manager) writeSavedKeys(held []savedKey) error {
 	c := a.config
 	if len(held) == 0 {
-		if err := os.Remove(c.SavedKeys); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
+		return sys.IgnoreMissing(os.Remove(c.SavedKeys))
 	}
 	for i, key := range held {
 		text, err := trust.EncodeKey(key.signer)

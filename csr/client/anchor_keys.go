@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
+	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -64,10 +65,7 @@ func (a *Anchor) saveKeys() error {
 	pin := trust.KeyFingerprint(a.key)
 	if a.keys.Pin == pin && !a.keys.Learned() && len(a.keys.History) == 0 {
 		return disk.Do(a.keysPath(), func() error {
-			if err := durable.RemoveFile(a.keysPath()); !errors.Is(err, fs.ErrNotExist) {
-				return err
-			}
-			return nil
+			return sys.IgnoreMissing(durable.RemoveFile(a.keysPath()))
 		})
 	}
 	data, err := json.Marshal(keysFile{keysFormat, pin, a.keys})

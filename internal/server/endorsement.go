@@ -1,13 +1,12 @@
 package server
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
+	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
 // writePin stores the CA pin beside a file of roots. Without a pin it removes that file, as after the restore of a
@@ -16,8 +15,8 @@ func writePin(roots, pin string) (err error) {
 	path := endorsement.PinFile(roots)
 	if pin != "" {
 		err = durable.ReplaceShared(path, []byte(pin+"\n"), 0o644)
-	} else if err = durable.RemoveFile(path); errors.Is(err, fs.ErrNotExist) {
-		return nil
+	} else {
+		err = sys.IgnoreMissing(durable.RemoveFile(path))
 	}
 	if err != nil {
 		return fmt.Errorf("updating %s: %w", path, err)

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/lib/disk"
+	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -193,10 +194,7 @@ func (t *Table) saveWriters(data []byte) {
 		if data != nil {
 			return durable.Replace(t.writersFile(), data, 0o600)
 		}
-		if err := durable.RemoveFile(t.writersFile()); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
+		return sys.IgnoreMissing(durable.RemoveFile(t.writersFile()))
 	})
 	if err != nil {
 		t.logger.Warn("cannot store the directories of file writers; after a restart, rotations wait for replaced ones",

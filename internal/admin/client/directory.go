@@ -114,10 +114,7 @@ func (d Directory) Write(c *accessv1.AdminCertificate, key crypto.PublicKey) (*x
 func (d Directory) writePin(pin string) error {
 	path := endorsement.PinFile(d.files().bundle)
 	if pin == "" {
-		if err := durable.RemoveFile(path); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
+		return sys.IgnoreMissing(durable.RemoveFile(path))
 	}
 	pin, err := endorsement.ParsePin(pin)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -128,10 +129,7 @@ func (s *recordSearch) log(path string) error {
 			return err
 		}
 	}
-	if err := s.plain(path + ".admin"); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return sys.IgnoreMissing(s.plain(path + ".admin"))
 }
 
 // adminOnly reports whether FILE.admin has all that is wanted.

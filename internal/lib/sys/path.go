@@ -55,12 +55,17 @@ func Between(from, to string, do func(from, to string) error) error {
 // Remove is like os.Remove.
 func Remove(path string) error { return At(path, os.Remove) }
 
+// IgnoreMissing returns nil if an error says that a file does not exist, and otherwise the error.
+func IgnoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
 // RemoveAll is like os.RemoveAll.
 func RemoveAll(path string) error {
-	if err := At(path, os.RemoveAll); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return IgnoreMissing(At(path, os.RemoveAll))
 }
 
 // Mkdir is like os.Mkdir; see KeepOwner.

@@ -308,9 +308,4 @@ func (e *enrollment) pin(file string) error {
 	return err
 }
 
-func remove(path string) error {
-	if err := durable.RemoveFile(path); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
+func remove(path string) error { return sys.IgnoreMissing(durable.RemoveFile(path)) }

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/wait"
@@ -248,10 +249,7 @@ func (v *view) rootReaders() Gate {
 // certificates too. The agents that return report what they hold, and the consumers gate waits for that.
 func (v *view) stragglers() Gate {
 	g := Gate{Name: GateStragglers, Passed: true}
-	names := map[string]bool{}
-	for _, l := range v.d.Live() {
-		names[l.Replica] = true
-	}
+	names := lists.Set(v.d.Live(), func(l document.LogState) string { return l.Replica })
 	for i := range v.d.Logs {
 		l := &v.d.Logs[i]
 		if l.DeclaredDead == nil || v.retired(l) {

@@ -93,7 +93,7 @@ func historyOf(set *policy.Set) history {
 		for i, r := range a.Rules {
 			if a.Action == policy.Allow {
 				h.allows = append(h.allows, changeOf(a, i, r))
-			} else if a.Action == policy.Deny && tests(r, mayHide) {
+			} else if a.Action == policy.Deny && slices.ContainsFunc(r.AllMatches(), mayHide) {
 				h.added = append(h.added, changeOf(a, i, r))
 			}
 		}

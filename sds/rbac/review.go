@@ -75,17 +75,11 @@ func (p *policies) testsRequests() bool {
 		if a.DryRun || (a.Action != policy.Allow && a.Action != policy.Deny) {
 			continue
 		}
-		if slices.ContainsFunc(a.Rules, func(r policy.Rule) bool { return tests(r, ofRequest) }) {
+		if slices.ContainsFunc(a.Rules, func(r policy.Rule) bool { return slices.ContainsFunc(r.AllMatches(), ofRequest) }) {
 			return true
 		}
 	}
 	return slices.ContainsFunc(set.Ports, func(port policy.PortPolicy) bool { return len(port.Routes) > 0 })
-}
-
-// tests reports whether a rule has a match of some kind.
-func tests(r policy.Rule, kind func(policy.Match) bool) bool {
-	has := func(c policy.Clause) bool { return slices.ContainsFunc(c, kind) }
-	return slices.ContainsFunc(r.From, has) || slices.ContainsFunc(r.To, has) || has(r.When)
 }
 
 func reasonOf(d policy.Decision, o *open, e *policy.Effective) string {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 // Start is the time of the first pair; each later one is a second after.
@@ -36,8 +37,8 @@ func Pair(i int) (intent, issued audit.Record) {
 		Filling []byte
 	}
 	id := ID(i)
-	body := must(asn1.Marshal(tbs{2, new(big.Int).SetBytes(serial(i)), asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 6, Bytes: []byte(id)}, make([]byte, 360)}))
-	cert := must(asn1.Marshal(struct {
+	body := pkitest.Must(asn1.Marshal(tbs{2, new(big.Int).SetBytes(serial(i)), asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 6, Bytes: []byte(id)}, make([]byte, 360)}))
+	cert := pkitest.Must(asn1.Marshal(struct {
 		TBS       asn1.RawValue
 		Algorithm struct{ ID asn1.ObjectIdentifier }
 		Signature asn1.BitString
@@ -70,11 +71,4 @@ func Pairs(first, n int) []audit.Record {
 		all = append(all, intent, issued)
 	}
 	return all
-}
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
 }

@@ -171,13 +171,8 @@ func (m *Monitor) count(now time.Time) vote {
 		}
 	}
 	for _, a := range others {
-		n := 0
-		for _, b := range others {
-			if (a > 0) == (b > 0) && (a-b).Abs() <= Tolerance {
-				n++
-			}
-		}
-		v.rival = max(v.rival, n)
+		agrees := func(b time.Duration) bool { return (a > 0) == (b > 0) && (a-b).Abs() <= Tolerance }
+		v.rival = max(v.rival, lists.Count(others, agrees))
 	}
 	return v
 }

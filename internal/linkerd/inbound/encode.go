@@ -125,7 +125,6 @@ func (e encoder) identities(g *policy.Grant) *pb.Authn_PermitMeshTLS_PermitClien
 			names = append(names, e.settings.Name(p[2], p[4]))
 		}
 	}
-	slices.Sort(names)
-	out.Identities = lists.Map(slices.Compact(names), func(name string) *pb.Identity { return &pb.Identity{Name: name} })
+	out.Identities = lists.Map(lists.Distinct(names), func(name string) *pb.Identity { return &pb.Identity{Name: name} })
 	return out
 }

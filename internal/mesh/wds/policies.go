@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policies/scoped"
@@ -101,15 +102,10 @@ func (p *policies) open(id string, w policy.Workload, ambient bool) *group {
 	p.compile(g, set)
 	go func() {
 		defer g.subscription.Close()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-changed:
-				_, _, changed = g.subscription.Set()
-				p.changed.Store(true)
-				p.wake()
-			}
+		for clock.Await(ctx, changed) {
+			_, _, changed = g.subscription.Set()
+			p.changed.Store(true)
+			p.wake()
 		}
 	}()
 	return g

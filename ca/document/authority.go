@@ -132,13 +132,7 @@ func (a *Authority) OpenKey(
 
 // DomainOf returns the authority's trust domain, given the lineage's current one.
 func (a *Authority) DomainOf(present trust.Domain) trust.Domain {
-	if a.Domain == "" {
-		return present
-	}
-	if x, err := trust.ParseDomain(a.Domain); err == nil {
-		return x
-	}
-	return present
+	return domainOr(a.Domain, present)
 }
 
 // Life returns when an authority became usable, and its lifetime from then on. It excludes the backdate, which could

@@ -90,13 +90,15 @@ func (d *Document) Names(td trust.Domain) []trust.Domain {
 
 // Present returns the current trust domain of the lineage with this key.
 func (s *DomainState) Present(key trust.Domain) trust.Domain {
-	if s.Domain == "" {
-		return key
-	}
-	if x, err := trust.ParseDomain(s.Domain); err == nil {
+	return domainOr(s.Domain, key)
+}
+
+// domainOr parses a stored trust domain. It returns otherwise if the name is empty or invalid.
+func domainOr(name string, otherwise trust.Domain) trust.Domain {
+	if x, err := trust.ParseDomain(name); err == nil {
 		return x
 	}
-	return key
+	return otherwise
 }
 
 // Present returns the current trust domain of td's lineage, or td if the document does not have it.

@@ -23,6 +23,17 @@ func (r Rule) AllMatches() []Match {
 	return slices.Concat(slices.Concat(r.From...), slices.Concat(r.To...), r.When)
 }
 
+// CoversPort reports whether a rule's conditions on ports let it match on a port.
+func (r Rule) CoversPort(port uint16) bool {
+	is := func(v Value) bool { return v.Number == port }
+	excludes := func(m Match) bool {
+		listed := len(m.Values) == 0 || slices.ContainsFunc(m.Values, is)
+		return m.Field == FieldPort && (!listed || slices.ContainsFunc(m.Not, is))
+	}
+	covers := func(c Clause) bool { return !slices.ContainsFunc(c, excludes) }
+	return covers(r.When) && (len(r.To) == 0 || slices.ContainsFunc(r.To, covers))
+}
+
 // Clause matches if all of its matches do. An empty clause matches everything.
 type Clause []Match
 

@@ -85,7 +85,7 @@ func (e *edge) authorization(a *policy.Authorization) (_ enforcement.Outcome, re
 	}
 	for _, port := range slices.Sorted(maps.Keys(e.opaque)) {
 		for _, r := range a.Rules {
-			if !coversPort(r, port) || !hasField(r, func(f policy.Field) bool { return !policy.TCP.Sees(f) }) {
+			if !r.CoversPort(port) || !hasField(r, func(f policy.Field) bool { return !policy.TCP.Sees(f) }) {
 				continue
 			}
 			if a.Action == policy.Allow {
@@ -109,15 +109,4 @@ func acceptsPlaintext(p *policy.PeerModes) bool {
 
 func hasField(r policy.Rule, is func(policy.Field) bool) bool {
 	return slices.ContainsFunc(r.AllMatches(), func(m policy.Match) bool { return is(m.Field) })
-}
-
-// coversPort reports whether a rule's conditions on ports let it match on a port.
-func coversPort(r policy.Rule, port uint16) bool {
-	is := func(v policy.Value) bool { return v.Number == port }
-	excludes := func(m policy.Match) bool {
-		listed := len(m.Values) == 0 || slices.ContainsFunc(m.Values, is)
-		return m.Field == policy.FieldPort && (!listed || slices.ContainsFunc(m.Not, is))
-	}
-	covers := func(c policy.Clause) bool { return !slices.ContainsFunc(c, excludes) }
-	return covers(r.When) && (len(r.To) == 0 || slices.ContainsFunc(r.To, covers))
 }

@@ -39,24 +39,12 @@ func (l *linter) capabilities(a *policy.Authorization) {
 func (l *linter) tcp(ref policy.Ref, r policy.Rule) string {
 	for _, i := range l.on[ref] {
 		for _, p := range l.Workloads[i].Ports {
-			if p.Protocol == "tcp" && reaches(r, p.Number) {
+			if p.Protocol == "tcp" && r.CoversPort(p.Number) {
 				return fmt.Sprintf("%s:%d", l.Workloads[i], p.Number)
 			}
 		}
 	}
 	return ""
-}
-
-// reaches reports whether a rule's conditions on ports admit a port.
-func reaches(r policy.Rule, port uint16) bool {
-	v := policy.Value{Type: policy.Port, Number: port}
-	admits := func(c policy.Clause) bool {
-		return !slices.ContainsFunc(c, func(m policy.Match) bool {
-			return m.Field == policy.FieldPort &&
-				((len(m.Values) > 0 && !slices.Contains(m.Values, v)) || slices.Contains(m.Not, v))
-		})
-	}
-	return admits(r.When) && (len(r.To) == 0 || slices.ContainsFunc(r.To, admits))
 }
 
 // evasions finds denials by path or host that another spelling of the request may bypass.

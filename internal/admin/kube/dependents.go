@@ -9,11 +9,7 @@ import (
 // SurveyPods compares the pods of an address's cluster with the release there. It reads as the user, not through the
 // servers.
 func SurveyPods(ctx context.Context, address string) (*dependents.Damage, error) {
-	a, err := Parse(address)
-	if err != nil {
-		return nil, err
-	}
-	c, err := open(ctx, a)
+	c, err := open(ctx, address)
 	if err != nil {
 		return nil, err
 	}

@@ -26,6 +26,7 @@ func init() { adminclient.Register(strings.TrimSuffix(Scheme, "://"), resolve) }
 
 // client holds what the connections to one address share.
 type client struct {
+	address Address
 	cluster *cluster
 	session *session
 }
@@ -33,11 +34,15 @@ type client struct {
 // clients holds a *client for each Address, because commands that watch dial again for each poll.
 var clients sync.Map
 
-func open(ctx context.Context, a Address) (_ *client, err error) {
+func open(ctx context.Context, address string) (*client, error) {
+	a, err := Parse(address)
+	if err != nil {
+		return nil, err
+	}
 	if c, ok := clients.Load(a); ok {
 		return c.(*client), nil
 	}
-	c := new(client)
+	c := &client{address: a}
 	c.cluster, err = openCluster(ctx, a)
 	if err != nil {
 		return nil, err
@@ -52,16 +57,12 @@ func open(ctx context.Context, a Address) (_ *client, err error) {
 
 // resolve returns the pods that an address reaches, the ready ones first.
 func resolve(ctx context.Context, address string) ([]adminclient.Target, error) {
-	a, err := Parse(address)
+	c, err := open(ctx, address)
 	if err != nil {
 		return nil, err
 	}
-	c, err := open(ctx, a)
-	if err != nil {
-		return nil, err
-	}
-	names := []string{a.Pod}
-	if a.Pod == "" {
+	names := []string{c.address.Pod}
+	if c.address.Pod == "" {
 		if names, err = c.cluster.podNames(ctx); err != nil {
 			return nil, err
 		}

@@ -259,7 +259,7 @@ func testSessions(t *testing.T, f *fixture) {
 		}
 	}
 	works("cached", before)
-	s := must(open(t.Context(), must(Parse(address)))).session
+	s := must(open(t.Context(), address)).session
 	s.created = s.created.Add(-renewAfter)
 	works("old", before+1)
 	f.kubectl("delete csr " + s.name)

@@ -24,11 +24,7 @@ func ProtectionOf(ctx context.Context, address string) (p Protection, _ error) {
 	if !strings.HasPrefix(address, Scheme) {
 		return p, errors.New("this address does not reach the cluster")
 	}
-	a, err := Parse(address)
-	if err != nil {
-		return p, err
-	}
-	c, err := open(ctx, a)
+	c, err := open(ctx, address)
 	if err != nil {
 		return p, err
 	}

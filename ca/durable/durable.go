@@ -256,10 +256,10 @@ var temporarySuffix = regexp.MustCompile(`^(\.[A-Z2-7]{26,})?\.new$`)
 
 func replaceVia(tmp, path string, data []byte, mode os.FileMode) error {
 	if err := WriteNew(tmp, data, mode); err != nil {
-		return errors.Join(err, ignoreMissing(RemoveFile(tmp))) // it may fill the disk
+		return errors.Join(err, sys.IgnoreMissing(RemoveFile(tmp))) // it may fill the disk
 	}
 	if err := RenameFile(tmp, path); err != nil {
-		return errors.Join(err, ignoreMissing(RemoveFile(tmp)))
+		return errors.Join(err, sys.IgnoreMissing(RemoveFile(tmp)))
 	}
 	return SyncDirectory(filepath.Dir(path))
 }
@@ -271,7 +271,7 @@ func Place(path string, data []byte, mode os.FileMode) error {
 	if err == nil {
 		err = LinkFile(tmp, path) // unlike a rename it never replaces what is there
 	}
-	if err = errors.Join(err, ignoreMissing(RemoveFile(tmp))); err != nil {
+	if err = errors.Join(err, sys.IgnoreMissing(RemoveFile(tmp))); err != nil {
 		return err
 	}
 	return SyncDirectory(filepath.Dir(path))
@@ -292,11 +292,4 @@ func WriteNew(path string, data []byte, mode os.FileMode) error {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())
-}
-
-func ignoreMissing(err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return err
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"sync"
 	"time"
@@ -21,6 +20,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/chancery-project/chancery/internal/lib/host"
+	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 )
 
 // Config loads the API server's address and credentials from a kubeconfig file or, if the path is empty, from the pod's
@@ -121,15 +121,10 @@ func read(path string) (*rest.Config, error) {
 			"kubeconfig %q sets insecure-skip-tls-verify, which lets anyone impersonate the API server; set "+
 				"certificate-authority-data instead", path)
 	}
-	if u, err := url.Parse(cfg.Host); err != nil || (u.Scheme != "https" && !loopback(u.Hostname())) {
+	if u, err := url.Parse(cfg.Host); err != nil || (u.Scheme != "https" && !hostname.IsLoopback(u.Hostname())) {
 		return nil, fmt.Errorf("kubeconfig %q: the server must be an https URL", path)
 	}
 	return cfg, nil
-}
-
-func loopback(host string) bool {
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || (err == nil && ip.IsLoopback())
 }
 
 // OwnIssuer returns the issuer of this pod's service-account token. The kubelet wrote the token, so it is not verified.

@@ -16,7 +16,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"regexp"
 	"slices"
@@ -28,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/outbound"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -90,7 +90,7 @@ func New(address, roots string) (*Endpoint, error) {
 	switch {
 	case err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "":
 		return nil, fmt.Errorf("invalid address %q; expected a URL such as https://host:8200", address)
-	case u.Scheme == "http" && loopback(u.Hostname()):
+	case u.Scheme == "http" && hostname.IsLoopback(u.Hostname()):
 		if roots != "" {
 			return nil, fmt.Errorf("%s is plain HTTP, so roots would be ignored; use https or remove roots", address)
 		}
@@ -99,11 +99,6 @@ func New(address, roots string) (*Endpoint, error) {
 			address)
 	}
 	return &Endpoint{u, roots, new(Options)}, nil
-}
-
-func loopback(host string) bool {
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || (err == nil && ip.IsLoopback())
 }
 
 // StatusError is a response with a status other than 200.

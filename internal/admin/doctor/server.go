@@ -18,6 +18,7 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
@@ -376,19 +377,17 @@ func (e *exam) checkClock(context.Context) {
 	for _, path := range []string{c.State.SQLite, c.State.SQLite + "-wal", e.settings.Place().Mark(), c.AuditLog,
 		filepath.Join(c.IssuanceLog, issuelog.CheckpointFile)} {
 		if t := modTime(path); t != nil && t.Sub(e.now) > maxClockSkew {
-			e.found("clock.behind", checkup.Warning, "clock", "is at %s, and %s was written at %s", stamp(e.now), path,
-				stamp(*t))
+			e.found("clock.behind", checkup.Warning, "clock", "is at %s, and %s was written at %s", text.Time(e.now), path,
+				text.Time(*t))
 			return
 		}
 	}
 	if e.state != nil && e.state.Document != nil && e.state.Document.Created != nil &&
 		e.state.Document.Created.Sub(e.now) > maxClockSkew {
 		e.found("clock.behind", checkup.Warning, "clock", "is at %s, and the authority document was changed at %s",
-			stamp(e.now), stamp(*e.state.Document.Created))
+			text.Time(e.now), text.Time(*e.state.Document.Created))
 	}
 }
-
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // userName returns a user's name for messages.
 func userName(uid uint32) string { return strings.TrimPrefix(process.UserName(uid), "unix:") }

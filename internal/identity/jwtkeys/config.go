@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/netip"
 	"net/url"
 	"path"
 	"strings"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -129,9 +129,8 @@ func parseIssuer(issuer string) (string, error) {
 	if err != nil || u.Hostname() == "" || len(issuer) > 1024 || strings.Contains(issuer, " ") {
 		return "", errors.New("expected a URL of at most 1024 bytes without spaces, such as https://oidc.example.com")
 	}
-	ip, _ := netip.ParseAddr(u.Hostname())
 	p := strings.TrimSuffix(u.Path, "/")
-	loopback := ip.IsLoopback() || u.Hostname() == "localhost"
+	loopback := hostname.IsLoopback(u.Hostname())
 	secure := u.Scheme == "https" || (u.Scheme == "http" && loopback)
 	switch {
 	case !secure:

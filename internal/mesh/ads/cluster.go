@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -132,7 +133,7 @@ func inlineCluster(name string, d *mesh.Destination, p *mesh.Port, of []mesh.End
 }
 
 func needsDNS(endpoints []mesh.Endpoint) bool {
-	return slices.ContainsFunc(endpoints, func(e mesh.Endpoint) bool { return !isIP(e.Address) })
+	return slices.ContainsFunc(endpoints, func(e mesh.Endpoint) bool { return !hostname.IsIP(e.Address) })
 }
 
 // rankedAssignment returns the assignment of endpoints, with a priority for each value of Fallback.

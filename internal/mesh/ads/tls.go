@@ -2,7 +2,6 @@ package ads
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy/envoy"
@@ -114,17 +114,12 @@ func sanMatchers(names []string) (out []*tlsv3.SubjectAltNameMatcher) {
 		kind := tlsv3.SubjectAltNameMatcher_DNS
 		if strings.Contains(name, "://") {
 			kind = tlsv3.SubjectAltNameMatcher_URI
-		} else if isIP(name) {
+		} else if hostname.IsIP(name) {
 			kind = tlsv3.SubjectAltNameMatcher_IP_ADDRESS
 		}
 		out = append(out, &tlsv3.SubjectAltNameMatcher{SanType: kind, Matcher: exactly(name)})
 	}
 	return out
-}
-
-func isIP(s string) bool {
-	_, err := netip.ParseAddr(s)
-	return err == nil
 }
 
 func secret(name string) *tlsv3.SdsSecretConfig {
@@ -205,7 +200,7 @@ func fileClient(t mesh.TLS, host string, outside bool) *corev3.TransportSocket {
 	case strings.HasPrefix(name, "*"):
 		upstream.AutoSniSanValidation = len(t.SANs) == 0 && !t.SkipVerify // it replaces the matchers
 		upstream.MaxSessionKeys = wrapperspb.UInt32(0)                    // a session skips the check of another name
-	case !isIP(name): // RFC 6066 forbids addresses as SNI
+	case !hostname.IsIP(name): // RFC 6066 forbids addresses as SNI
 		upstream.Sni = name
 	}
 	return tlsSocket(upstream)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 )
 
@@ -148,7 +149,7 @@ func closeExternal(o *registry.Object, data []byte) any {
 		out.Backend.Port = port
 		return out
 	}
-	if !isIP(address) && strings.Contains(address, ":") {
+	if !hostname.IsIP(address) && strings.Contains(address, ":") {
 		address = address[:strings.LastIndexByte(address, ':')]
 	}
 	out.Backend.Address, _ = hostOf(strings.Trim(address, "[]"))

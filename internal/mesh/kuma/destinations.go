@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -25,7 +26,7 @@ func (s *externalService) destinations() (names []string) {
 	if service := s.Tags[serviceTag]; validValue.MatchString(service) && !strings.Contains(service, ":") {
 		names = append(names, ServicePrefix+strings.ToLower(service))
 	}
-	if host := s.Backend.Address; host != "" && (!s.NoHost || isIP(host)) {
+	if host := s.Backend.Address; host != "" && (!s.NoHost || hostname.IsIP(host)) {
 		names = append(names, HostPrefix+host)
 	}
 	return names

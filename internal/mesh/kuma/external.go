@@ -14,6 +14,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -108,15 +109,10 @@ func hostOf(host string) (string, bool) {
 	if ip, err := netip.ParseAddr(host); err == nil && ip.Zone() == "" && !ip.Unmap().IsUnspecified() {
 		return ip.Unmap().String(), true
 	}
-	if host = strings.TrimSuffix(strings.ToLower(host), "."); !validName.MatchString(host) || isIP(host) {
+	if host = strings.TrimSuffix(strings.ToLower(host), "."); !validName.MatchString(host) || hostname.IsIP(host) {
 		return "", false
 	}
 	return host, true
-}
-
-func isIP(host string) bool {
-	_, err := netip.ParseAddr(host)
-	return err == nil
 }
 
 func (p *parser) tls(b *mesh.Backend, in *externalTLS) {
@@ -127,7 +123,7 @@ func (p *parser) tls(b *mesh.Backend, in *externalTLS) {
 	}
 	b.TLS = mesh.TLS{Mode: mesh.Simple}
 	b.Renegotiate = in.AllowRenegotiation
-	if !isIP(name) {
+	if !hostname.IsIP(name) {
 		b.TLS.SNI = name
 	}
 	if !in.SkipHostnameVerification {

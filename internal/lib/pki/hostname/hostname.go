@@ -1,9 +1,10 @@
-// Package hostname validates the DNS names and common names of workload certificates.
+// Package hostname validates the DNS names and common names of workload certificates, and classifies hosts.
 package hostname
 
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"regexp"
 	"strings"
 	"unicode/utf8"
@@ -91,4 +92,16 @@ func FirstThatFits(dns []string) string {
 // LooksLikeHost reports whether OpenSSL applies DNS constraints to a common name, in a certificate without DNS names.
 func LooksLikeHost(commonName string) bool {
 	return strings.Contains(commonName, ".") && !strings.ContainsAny(commonName, "@ ")
+}
+
+// IsIP reports whether a host is an IP address.
+func IsIP(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err == nil
+}
+
+// IsLoopback reports whether a host is localhost or a loopback address.
+func IsLoopback(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || (err == nil && ip.IsLoopback())
 }

@@ -9,13 +9,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/oidc"
 	"github.com/chancery-project/chancery/internal/lib/outbound"
+	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 )
 
 const httpTimeout = 10 * time.Second
@@ -32,8 +32,7 @@ func checkURL(s string) error {
 	case u.Host == "":
 		return fmt.Errorf("%s is not %s", oidc.Redact(u), example)
 	}
-	ip, _ := netip.ParseAddr(u.Hostname())
-	localHTTP := u.Scheme == "http" && (ip.IsLoopback() || u.Hostname() == "localhost")
+	localHTTP := u.Scheme == "http" && hostname.IsLoopback(u.Hostname())
 	if u.Scheme != "https" && !localHTTP {
 		return fmt.Errorf("%.100s must use https; plain HTTP is allowed only on loopback", u.Scheme+"://"+u.Host)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // disorder is how far the time of an entry may be from those of its neighbors, as after a clock correction.
@@ -29,10 +30,7 @@ func (s *Service) openLog() (*verify.Reader, error) {
 
 // anySerial returns a filter for verify.Query.Keep that matches the entries of the given serials.
 func anySerial(serials []string) func(entry []byte) bool {
-	wanted := make(map[string]bool, len(serials))
-	for _, serial := range serials {
-		wanted[serial] = true
-	}
+	wanted := lists.Set(serials, func(serial string) string { return serial })
 	mark := []byte(`"serial":"`)
 	quote := []byte(`"`)
 	return func(entry []byte) bool {

@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -129,13 +130,8 @@ func (r *Resolver) grants(c *compiled, namespace string, key grantsKey) []*polic
 
 // selecting returns the Servers that select a workload's labels, oldest first.
 func (c *compiled) selecting(w *policy.Workload) (out []*boundServer) {
-	add := func(key string) {
-		for _, s := range c.servers[key] {
-			if s.Pods.Matches(labels.Set(w.Labels)) {
-				out = append(out, s)
-			}
-		}
-	}
+	selects := func(s *boundServer) bool { return s.Pods.Matches(labels.Set(w.Labels)) }
+	add := func(key string) { out = append(out, lists.Filter(c.servers[key], selects)...) }
 	add("")
 	for k, v := range w.Labels {
 		add(k + "=" + v)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 )
 
@@ -64,10 +65,8 @@ func Keep(ctx context.Context, own func() int64) {
 		}
 		// A burst of large requests can multiply the live heap within one collection, so each one is followed.
 		runtime.AddCleanup(new([32]byte), func(c chan struct{}) { c <- struct{}{} }, collected)
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, collected) {
 			return
-		case <-collected:
 		}
 	}
 }

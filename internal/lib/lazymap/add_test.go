@@ -1,0 +1,13 @@
+package lazymap
+
+import "testing"
+
+func TestAddDeletesAZeroCount(t *testing.T) {
+	counts := map[string]int{}
+	if sum := Add(counts, "a", 2); sum != 2 || counts["a"] != 2 {
+		t.Errorf("got %d and %v; want 2", sum, counts)
+	}
+	if sum := Add(counts, "a", -2); sum != 0 || len(counts) != 0 {
+		t.Errorf("got %d and %v; want no entry", sum, counts)
+	}
+}

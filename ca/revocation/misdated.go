@@ -13,8 +13,8 @@ import (
 )
 
 // A cutoff at the present time is meant to cover everything issued so far. It misses the certificates that the log
-// dates in the future, because the clock is behind, or was ahead. positions.go finds those by their order. This file also
-// revokes them by serial, so that they stay revoked where only the times are known, as in an earlier release.
+// dates in the future, because the clock is behind, or was ahead. positions.go finds those by their order. This file
+// also revokes them by serial, so that they stay revoked where only the times are known, as in an earlier release.
 
 const (
 	// maxMisdated limits the revocations by serial that one command adds.

@@ -34,7 +34,7 @@ type workloadIndex struct {
 }
 
 func newWorkloadIndex() *workloadIndex {
-	return &workloadIndex{at: make(map[indexKey]map[*node]bool), only: make(map[indexKey]*node), gateways: make(map[*node]bool)}
+	return &workloadIndex{at: map[indexKey]map[*node]bool{}, only: map[indexKey]*node{}, gateways: map[*node]bool{}}
 }
 
 // of returns a workload's index keys.

@@ -164,7 +164,9 @@ func (e *entry) overridden() []policy.Problem {
 }
 
 // shadowed warns about a PeerAuthentication that an older one overrides.
-func (a *Attacher) shadowed(p *policy.PeerAuthentication, all *workloadIndex, attached int, warn func(string, string, ...any)) {
+func (a *Attacher) shadowed(
+	p *policy.PeerAuthentication, all *workloadIndex, attached int, warn func(string, string, ...any),
+) {
 	if older := a.elder(p); older != nil {
 		warn("", "ignored: %s is older, and only the oldest policy of a namespace or of the mesh applies", older)
 		return

@@ -42,7 +42,9 @@ func host(name string) *httproute.HostMatch {
 }
 
 func httpMatch(m policy.RouteMatch) *httproute.HttpRouteMatch {
-	out := &httproute.HttpRouteMatch{Headers: lists.Map(m.Headers, headerMatch), QueryParams: lists.Map(m.Query, queryMatch)}
+	out := &httproute.HttpRouteMatch{
+		Headers: lists.Map(m.Headers, headerMatch), QueryParams: lists.Map(m.Query, queryMatch),
+	}
 	switch m.Path.Type {
 	case policy.Exact:
 		out.Path = &httproute.PathMatch{Kind: &httproute.PathMatch_Exact{Exact: m.Path.Text}}
@@ -101,7 +103,8 @@ func modifier(f policy.RouteFilter) *httproute.RequestHeaderModifier {
 		return &httptypes.Headers_Header{Name: h.Name, Value: []byte(h.Value.Text)}
 	}
 	return &httproute.RequestHeaderModifier{
-		Add: &httptypes.Headers{Headers: lists.Map(f.Add, header)}, Set: &httptypes.Headers{Headers: lists.Map(f.Set, header)},
+		Add:    &httptypes.Headers{Headers: lists.Map(f.Add, header)},
+		Set:    &httptypes.Headers{Headers: lists.Map(f.Set, header)},
 		Remove: f.Remove,
 	}
 }

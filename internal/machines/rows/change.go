@@ -272,8 +272,8 @@ func record(d *document.Document, shards map[int]shard, byKey map[string]*row, c
 // fillTo is the size up to which a shard takes new rows. The rest lets its rows grow in place.
 const fillTo = store.MaxShard - store.MaxShard/16
 
-// chooseShard returns the shard for a new row, or -1. It prefers the current one, then one that is in use and has room for a
-// batch, then an unused one.
+// chooseShard returns the shard for a new row, or -1. It prefers the current one, then one that is in use and has room
+// for a batch, then an unused one.
 func chooseShard(sizes *[store.MaxShards]int, current, size int) int {
 	if sizes[current] > 0 && sizes[current]+size <= fillTo {
 		return current

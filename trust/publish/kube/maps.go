@@ -71,7 +71,9 @@ type configMaps struct {
 }
 
 func newMaps(p *Publisher) *configMaps {
-	m := &configMaps{p: p, news: make(chan struct{}, workers), namespaces: map[string]bool{}, objects: map[objectKey]*object{}}
+	m := &configMaps{
+		p: p, news: make(chan struct{}, workers), namespaces: map[string]bool{}, objects: map[objectKey]*object{},
+	}
 	m.writable = map[string]bool{}
 	m.watches = append(m.watches, p.config.View.Watch(kube.Namespaces, &kube.Watch{
 		Put: m.namespace, Drop: m.namespaceGone, Replace: m.allNamespaces, Logger: p.config.Logger, Hint: m.hint,

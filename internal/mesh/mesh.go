@@ -273,3 +273,9 @@ func (d *Destination) inCluster(cluster string) *Destination {
 	}
 	return &out
 }
+
+// NamespaceOf returns the namespace of a destination or a service whose name is NAMESPACE/NAME.
+func NamespaceOf(name string) string {
+	namespace, _, _ := strings.Cut(name, "/")
+	return namespace
+}

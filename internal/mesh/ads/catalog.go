@@ -40,7 +40,7 @@ type variant struct {
 // resourcesFor returns a client's resources. Clients that see the destination alike get the same ones.
 func (e *entry) resourcesFor(c mesh.Client, s *style) *resources {
 	seen := e.destination.For(c)
-	local := len(e.local) > 0 && c.Namespace == namespaceOf(seen.Name)
+	local := len(e.local) > 0 && c.Namespace == mesh.NamespaceOf(seen.Name)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, v := range e.variants {

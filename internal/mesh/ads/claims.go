@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
-	"strings"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -53,7 +53,7 @@ func (c claimant) namespace() string {
 	if c.precedence < localServiceAddress {
 		return ""
 	}
-	return namespaceOf(c.name)
+	return mesh.NamespaceOf(c.name)
 }
 
 // claims holds the sorted claimants of each address.
@@ -64,11 +64,6 @@ type claims struct {
 
 func newClaims() claims {
 	return claims{map[netip.AddrPort][]claimant{}, map[netip.AddrPort]map[string][]claimant{}}
-}
-
-func namespaceOf(destination string) string {
-	namespace, _, _ := strings.Cut(destination, "/")
-	return namespace
 }
 
 // change adds or removes a claim, and marks the destinations that may gain or lose the address.
@@ -128,7 +123,7 @@ func (cs claims) won(all []claim) (shared, local []dialed) {
 			if list[0] == c.claimant {
 				shared = append(shared, c.dialed)
 			}
-		} else if cs.local[c.address][namespaceOf(c.name)][0] == c.claimant {
+		} else if cs.local[c.address][mesh.NamespaceOf(c.name)][0] == c.claimant {
 			local = append(local, c.dialed)
 		}
 	}
@@ -142,10 +137,7 @@ func addressesOf(d *mesh.Destination, cluster string) (out []claim) {
 		return nil
 	}
 	seen := map[netip.AddrPort]bool{}
-	yields := map[netip.AddrPort]bool{}
-	for _, a := range d.Yields {
-		yields[a] = true
-	}
+	yields := lists.Set(d.Yields, func(a netip.AddrPort) netip.AddrPort { return a })
 	add := func(ip netip.Addr, port, of uint16, p precedence) {
 		a := netip.AddrPortFrom(ip, port)
 		if p == serviceAddress && yields[a] {

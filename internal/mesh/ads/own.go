@@ -84,7 +84,7 @@ func (o *own) dials(name string) bool {
 
 // servedPorts returns the pod's ports that are endpoints of a destination. Other namespaces have no say in them.
 func (o *own) servedPorts(d *mesh.Destination) (ports []mesh.Port) {
-	if namespaceOf(d.Name) != o.client.Namespace {
+	if mesh.NamespaceOf(d.Name) != o.client.Namespace {
 		return nil
 	}
 	for _, p := range d.Ports {

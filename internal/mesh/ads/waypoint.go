@@ -79,7 +79,7 @@ func (p *Proxy) waypointName(policies *policy.Effective) string {
 
 // serves reports whether the proxy is the waypoint of a destination.
 func (o *own) serves(d *mesh.Destination) bool {
-	return namespaceOf(d.Name) == o.client.Namespace && slices.Contains(d.Waypoints, o.client.Waypoint)
+	return mesh.NamespaceOf(d.Name) == o.client.Namespace && slices.Contains(d.Waypoints, o.client.Waypoint)
 }
 
 func (o *own) waypointListener() *listenerv3.Listener {

@@ -3,6 +3,7 @@ package control
 import (
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -54,10 +55,7 @@ func (c *Controller) Admit(o *registry.Object) (warnings []policy.Problem) {
 			return x.Key == o.Key || (x.Namespace != o.Namespace && x.Namespace != c.settings.config.RootNamespace)
 		})
 	}
-	known := map[Remark]bool{}
-	for _, remark := range review(c.settings, r, others) {
-		known[remark] = true
-	}
+	known := lists.Set(review(c.settings, r, others), func(remark Remark) Remark { return remark })
 	for _, remark := range review(c.settings, r, func(kind *registry.Kind) []*registry.Object {
 		if kind == o.Kind {
 			return append(others(kind), o)

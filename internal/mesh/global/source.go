@@ -6,12 +6,12 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/lib/quota"
+	"github.com/chancery-project/chancery/internal/mesh"
 )
 
 // Source holds the accepted exports of one cluster. It is safe for concurrent use.
@@ -70,7 +70,7 @@ func (s *Source) admit(next Exports) (put Exports, removed []string, excess erro
 	var known, added []string // so that a new export does not displace a changed one
 	for _, service := range slices.Sorted(maps.Keys(next)) {
 		if before, ok := s.Accepted.Get(service); ok {
-			s.namespaces.Release(namespaceOf(service), quota.Cost{Count: before.Cost()})
+			s.namespaces.Release(mesh.NamespaceOf(service), quota.Cost{Count: before.Cost()})
 			s.total -= before.Cost()
 			known = append(known, service)
 		} else {
@@ -108,11 +108,6 @@ func (s *Source) admit(next Exports) (put Exports, removed []string, excess erro
 	return put, removed, excess
 }
 
-func namespaceOf(service string) string {
-	namespace, _, _ := strings.Cut(service, "/")
-	return namespace
-}
-
 // withOwnedAddresses also describes the first endpoint outside the cluster's ranges. x may be nil.
 func (s *Source) withOwnedAddresses(x *Export) (_ *Export, why string) {
 	if x == nil {
@@ -135,7 +130,7 @@ func (s *Source) charge(service string, x *Export) error {
 	case x == nil:
 	case s.total+x.Cost() > ClusterQuota:
 		return ErrClusterQuota
-	case !s.namespaces.Take(namespaceOf(service), quota.Cost{Count: x.Cost()}):
+	case !s.namespaces.Take(mesh.NamespaceOf(service), quota.Cost{Count: x.Cost()}):
 		return errNamespaceQuota
 	default:
 		s.total += x.Cost()

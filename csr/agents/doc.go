@@ -6,7 +6,7 @@
 // across restarts, and an acknowledgement counts only for a version sent on its own stream. Everything else, such as
 // secure naming, policies and a node's pods, goes only to subscribers; see resourceType.
 //
-// Streams and reports are limited, in total and per place. A place is an identity together with the node, pod or
+// Streams and reports are limited, in total and per quota key. That is an identity together with the node, pod or
 // address that it calls from. Reports are unverified and authorize nothing. A revoked identity may keep its stream: the
 // data is public, and an agent that serves other workloads still needs the CRLs.
 package agents

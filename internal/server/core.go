@@ -84,7 +84,7 @@ func (s *core) open(ctx context.Context) error {
 	s.notes = access.NewNotes(s.log)
 	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})
 	s.certificate = s.newCertificate()
-	s.add(s.authority, s.logs, s.board, s.rows, s.parent, s.health, s.RootsFile(),
+	s.add(s.authority, s.logs, s.board, s.rows, s.parent, s.health, s.rootsFile(),
 		componentFunc(s.watchStore), componentFunc(s.renewOwn))
 	return nil
 }
@@ -105,7 +105,7 @@ func (s *core) renewOwn(ctx context.Context) error {
 }
 
 // rootsFile maintains roots.pem, which a new replica lacks and a rotation changes.
-func (s *core) RootsFile() adminapi.RootsFile {
+func (s *core) rootsFile() adminapi.RootsFile {
 	return adminapi.RootsFile{
 		Path: s.settings.RootsFile(), Logger: s.logger, Changed: s.authority.NextDocument,
 		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },

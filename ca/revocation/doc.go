@@ -48,6 +48,10 @@
 // uses 58 MiB for each TLS context. Siblings get at most 50,000 entries. A pod's volume gets 10,000 or 1,000 if its
 // node lacks the memory. Istio's proxies get 10,000 if the whole CRL does not fit in a ConfigMap.
 //
+// In those shorter CRLs, each revocation gets an equal share of the entries. A revocation by node or time has only one
+// share, which an identity with very many certificates can fill. Revoking that identity by name too gives it a share
+// of its own, and blocks it until `restore`.
+//
 // An agent that has lost its files, as a sidecar agent does with its pod, does not know a revocation until a replica
 // that knows it sends CRLs.
 //

@@ -37,6 +37,9 @@
 // the files that a config names. They need no running server, so valid values can replace broken ones. If that removes
 // a feature which the broken values turned on, it needs the value force.
 //
+// The Job chancery-prepare also refuses values that would leave the servers without their issuer's key. It does not see
+// files in server.extraVolumes, and cannot tell two key stores of one kind apart.
+//
 // For a rollback, Helm runs the Job of the earlier release. That Job also fails if its release cannot read the state's
 // format.
 //

@@ -11,6 +11,9 @@
 // server, it refuses calls and ends open streams within 5 seconds. The requests stay Pending, and Kubernetes deletes
 // them after a day.
 //
+// The chart's roles name the servers' pods, one for each of server.replicas. If servers are added in another way, the
+// names of their pods must be added to the roles.
+//
 // Port forwarding bypasses NetworkPolicies. If the metrics address is on loopback, a viewer can therefore also read the
 // runtime profiles.
 package kubeauth

@@ -30,4 +30,10 @@
 //
 // A server cannot shorten the CRL of a sibling, of another cluster of a fleet, or of an issuer whose key is gone. If
 // those do not fit either, the driver leaves out the largest ones, so that it can keep running.
+//
+// # When the chart installs the webhook
+//
+// The webhook needs the Helm value policy.enabled, which is the default. If server.config.policy.clusters is set, the
+// chart installs the webhook only if it also validates policies, as with policy.webhook=true or mesh.enabled. With
+// other clusters in that list, the servers would not know which cluster calls, and would refuse to start.
 package volumes

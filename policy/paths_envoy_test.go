@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// envoyPaths are paths that proxies change, or look as if.
+// envoyPaths returns paths that proxies normalize, and similar ones that they leave unchanged.
 func envoyPaths() []string {
 	all := []string{"/", "/app", "/app/", "/app//", "//", "//app", "/app/../admin", "/app/./x", "/app/.", "/app/..", "/..", "/../..", "/.", "/./", "/a/b/../../../c", "/app//../admin",
 		"/app//../../admin", "/app/%2f", "/app%2f/", "/xyz%30..//abc", "/app/%2E./admin", "/app/.%2e/admin", "/app/%2e%2E", "/app/%2e", `/app\admin`, `/app/\/\/\admin`, `/app\..\x`, `/%2Fapp%5cadmin%5Cabc`,
@@ -38,7 +38,7 @@ func envoyPaths() []string {
 	return all
 }
 
-// TestEnvoyNormalizesTheSame sends paths through a real Envoy with each path normalisation of the mesh, and compares what it makes of them.
+// TestEnvoyNormalizesTheSame checks that NormalizePath agrees with a real Envoy in each path normalization mode.
 func TestEnvoyNormalizesTheSame(t *testing.T) {
 	envoy := process.Tool(t, "envoy")
 	hows := map[policy.PathNormalization]map[string]any{
@@ -111,7 +111,7 @@ func pathListener(name string, port int, options map[string]any) map[string]any 
 		"filter_chains": []any{map[string]any{"filters": []any{map[string]any{"name": "http", "typed_config": hcm}}}}}
 }
 
-// throughEnvoy returns the path that Envoy has after it took one byte for byte. It is not ok where Envoy answers 400.
+// throughEnvoy sends a path verbatim and returns it as normalized by Envoy, or false if Envoy responds with 400.
 func throughEnvoy(address, path string) (string, bool, error) {
 	c, err := net.Dial("tcp", address)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// TestNormalize has what Istio documents of its four normalisations, where no Envoy is at hand.
+// TestNormalize checks the four normalization modes against Istio's documentation, without needing Envoy.
 func TestNormalize(t *testing.T) {
 	for _, c := range []struct{ in, none, base, merge, decode string }{
 		{"", "", "", "", ""},
@@ -87,7 +87,7 @@ func TestTemplates(t *testing.T) {
 	}
 }
 
-// FuzzNormalize: what is normalised has no dot segment that a server behind resolves.
+// FuzzNormalize checks that a normalized path has no dot segment that a backend could resolve.
 func FuzzNormalize(f *testing.F) {
 	for _, p := range envoyPaths()[:80] {
 		f.Add(p)

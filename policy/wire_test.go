@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// whole is a set with something in each field.
+// whole returns a set with every field populated.
 func whole(t testing.TB) *policy.Set {
 	t.Helper()
 	var rules []policy.Rule
@@ -59,7 +59,7 @@ func TestEncodeSet(t *testing.T) {
 	}
 }
 
-// TestDecodeSetIsStrict changes one thing of a set at a time, each into what no server sends.
+// TestDecodeSetIsStrict checks that decoding rejects a set with any single change that no server would send.
 func TestDecodeSetIsStrict(t *testing.T) {
 	good, err := whole(t).Encode()
 	if err != nil {
@@ -110,7 +110,8 @@ func TestDecodeSetIsStrict(t *testing.T) {
 	}
 }
 
-// FuzzDecodeSet: whatever comes over the wire is refused, or can be decided by, compiled for every enforcer, and sent on.
+// FuzzDecodeSet checks that any input is either rejected, or can be evaluated, compiled for every enforcer and encoded
+// again.
 func FuzzDecodeSet(f *testing.F) {
 	data, err := whole(f).Encode()
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// line is a bundle with kin: both domains of a migration, and former ones without roots.
+// line returns a CA's bundle with migration bundles: the other domain of a migration, and former domains without roots.
 func line(t *testing.T, own *testCA, migrationBundles ...*trust.Bundle) *trust.Bundle {
 	t.Helper()
 	b, err := own.bundle().WithMigrationBundles(migrationBundles...)
@@ -29,10 +29,10 @@ func line(t *testing.T, own *testCA, migrationBundles ...*trust.Bundle) *trust.B
 	return b
 }
 
-// former is a trust domain that an authority had.
+// former returns the empty bundle of a CA's former trust domain.
 func former(t *testing.T, name string) *trust.Bundle { return newCA(t, name).emptyBundle() }
 
-// subjects are those of the certificates in a context, by trust domain where it has those, and its matchers.
+// subjects describes a validation context: its roots' subjects, per trust domain if it has any, and its SAN matchers.
 func subjects(t *testing.T, s *tlsv3.Secret) string {
 	t.Helper()
 	c := s.GetValidationContext()
@@ -62,7 +62,7 @@ func subjects(t *testing.T, s *tlsv3.Secret) string {
 	return strings.Join(parts, " ")
 }
 
-// answer is what a name means in a view.
+// answer describes the secret that a resource name resolves to in a view.
 func answer(t *testing.T, v *View, name string) string {
 	t.Helper()
 	a := v.Answer(nil, name)
@@ -130,15 +130,16 @@ func TestD24KinAndForeignDomainsInEachContext(t *testing.T) {
 		}
 	}
 
-	// A foreign domain that is one of the own by now has no say.
+	// A federated bundle is ignored if its trust domain is one of the CA's own, including former ones.
 	v = &View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{line(t, old, gone), newCA(t, "gone.test").bundle()}}
 	if got := answer(t, v, "ALL") + ", " + answer(t, v, "spiffe://gone.test"); got != "old.test=old.test, "+nobody {
 		t.Errorf("a foreign domain with a former own name: %s", got)
 	}
 }
 
-// A plain context cannot bind a root to a domain: a service with own identities has the own roots and matchers for these alone; foreign ones
-// alone are taken by Envoy's SPIFFE validator, each by its own roots.
+// A plain validation context cannot bind a root to a trust domain. So a service with local identities gets the local
+// roots, and matchers for those identities only. A service with only federated identities uses Envoy's SPIFFE
+// validator, which checks each against its own domain's roots.
 func TestD24ServicesOfForeignIdentities(t *testing.T) {
 	own := newCA(t, "own.test")
 	one := newCA(t, "one.test")
@@ -167,7 +168,7 @@ func TestD24ServicesOfForeignIdentities(t *testing.T) {
 		"s/lost":  "nobody is trusted | spiffe://lost.test/e",
 		"s/none":  "nobody is trusted | ",
 
-		"s/alias":     "own.test spiffe://own.test/a | ", // servers list aliases beside what they stand for
+		"s/alias":     "own.test spiffe://own.test/a | ", // servers list aliases next to the real identity
 		"s/same path": "own.test spiffe://own.test/a | spiffe://one.test/a spiffe://alias.test/other",
 	} {
 		if got := answer(t, v, "service:"+name) + " | " + strings.Join(v.LeftOut(name), " "); got != want {
@@ -211,8 +212,8 @@ func TestD1ContextsOfOneDomainDuringAMigration(t *testing.T) {
 	}
 }
 
-// A proxy that goes by the old domain's roots alone in one of its contexts would refuse peers there that have moved: it is behind as long as the
-// migration has both, though it has acknowledged all that it was sent (decision D1).
+// A proxy with a context that has only the old domain's roots would reject migrated peers there. It counts as lagging
+// while the migration has both domains, even if it has acknowledged every response.
 func TestD1AContextThatAMigrationNarrows(t *testing.T) {
 	old := newCA(t, "old.test")
 	next := newCA(t, "new.test")
@@ -243,7 +244,7 @@ func TestD1AContextThatAMigrationNarrows(t *testing.T) {
 	waitState(t, table, "behind with the one context of the old domain alone", 2, func(s consumers.State) bool {
 		return s.Generation == 1 && len(s.Lagging) == 1 && strings.Contains(s.Lagging[0].Why, "latest roots in spiffe://old.test")
 	})
-	c.ack("default", "ROOTCA") // asks for these alone
+	c.ack("default", "ROOTCA") // unsubscribes from the old domain's context
 	c.next()
 	waitState(t, table, "without that", 2, func(s consumers.State) bool { return s.Generation == 2 && len(s.Lagging) == 0 })
 
@@ -256,7 +257,8 @@ func TestD1AContextThatAMigrationNarrows(t *testing.T) {
 	waitState(t, table, "the old domain is left", 3, func(s consumers.State) bool { return s.Generation == 3 && len(s.Lagging) == 0 })
 }
 
-// D5 holds with kin: a leaf of the new domain waits until its root is acknowledged, and works as long as that is there.
+// During a migration too, a leaf of the new domain is withheld until the proxy has acknowledged its root, and remains
+// usable as long as that root is in the bundle.
 func TestD5ALeafOfTheOtherDomainWaits(t *testing.T) {
 	old := newCA(t, "old.test")
 	next := newCA(t, "new.test")
@@ -299,7 +301,7 @@ func TestD5ALeafOfTheOtherDomainWaits(t *testing.T) {
 	}
 }
 
-// forged is an identity of another domain than that of the CA which signs it.
+// forged returns an identity whose trust domain differs from that of the CA that signs it.
 func forged(t *testing.T, by *testCA, text string) *trust.Identity {
 	t.Helper()
 	id, err := trust.ParseID(text)
@@ -309,8 +311,8 @@ func forged(t *testing.T, by *testCA, text string) *trust.Identity {
 	return other.identity(id.Path())
 }
 
-// A foreign root vouches for identities of its own domain only: whatever else it signs is refused by who has the bundles from the Workload
-// API, and by our own verifier.
+// A federated root is valid only for identities of its own trust domain. Anything else that it signs is rejected, both
+// by go-spiffe with the Workload API's bundles and by trust.Verify.
 func TestD24AForeignRootSignsAnOwnIdentity(t *testing.T) {
 	old := newCA(t, "old.test")
 	next := newCA(t, "new.test")
@@ -349,7 +351,8 @@ func TestD24AForeignRootSignsAnOwnIdentity(t *testing.T) {
 	}
 }
 
-// What the Workload API says of kin: each domain has a bundle of its own, a former one none; the SVID comes with that of its own domain.
+// During a migration, the Workload API serves a separate bundle for each trust domain, and none for a former one. The
+// SVID comes with the bundle of its own domain.
 func TestWorkloadAPIWithKin(t *testing.T) {
 	old := newCA(t, "old.test")
 	next := newCA(t, "new.test")
@@ -380,7 +383,7 @@ func TestWorkloadAPIWithKin(t *testing.T) {
 	want(t, "over", seen(), "spiffe://new.test/web new.test")
 }
 
-// holder counts who asks for which service.
+// holder counts the subscriptions to each service.
 type holder struct {
 	mu    sync.Mutex
 	holds map[string]int

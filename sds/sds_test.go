@@ -406,7 +406,7 @@ func TestStateOfTheWorldSendsOnlyChanges(t *testing.T) {
 	want(t, "pid", st.Peer.PID, int32(os.Getpid()))
 	want(t, "acked", st.Resources[0].Acked.Version, first.GetVersionInfo())
 
-	// A new bundle does not concern this stream, but it is confirmed with it: the content is the same.
+	// The new bundle does not change this stream's secrets, so its generation counts as acknowledged without a push.
 	box.set(View{Identities: []*trust.Identity{old}, Bundles: []*trust.Bundle{bundle, other.bundle()}})
 	a.waitFor("confirmed generation", func(st StreamStatus) bool { return st.Resources[0].Acked.Generation == 2 })
 	box.set(View{Identities: []*trust.Identity{renewed}, Bundles: []*trust.Bundle{bundle}})
@@ -443,7 +443,7 @@ func TestWildcard(t *testing.T) {
 	want(t, "names", namesOf(c.next()), all)
 	c.ack("ROOTCA")
 	want(t, "names", namesOf(c.next()), "ROOTCA")
-	c.names = nil // once names were given, none means none
+	c.names = nil // after an explicit subscription, an empty list is not a wildcard
 	c.ack()
 	c.ack("default")
 	want(t, "names", namesOf(c.next()), "default")
@@ -675,7 +675,7 @@ func TestContextsThatTrustNobody(t *testing.T) {
 	c := a.sotw("ROOTCA", "spiffe://other.test", "service:foo/web", "ALL")
 	c.next()
 	c.ack()
-	// The own bundle is emptied (trust nothing), the other domain and the service's identities go.
+	// The local bundle is emptied (trust nothing), and the other domain and the service's identities are removed.
 	box.set(View{Identities: ids, Bundles: []*trust.Bundle{ca.emptyBundle()}})
 	got := c.next()
 	want(t, "names", namesOf(got), "ALL ROOTCA service:foo/web spiffe://other.test")
@@ -828,7 +828,7 @@ func TestHealthAndReflection(t *testing.T) {
 	}
 }
 
-// What a proxy says of itself is kept in part only, and so is what it has not answered.
+// The node ID and the NACK message that a proxy sends are truncated before they are stored.
 func TestBoundsOfWhatAStreamLeaves(t *testing.T) {
 	ca := newCA(t, "cluster.local")
 	box := newBox(&View{Identities: []*trust.Identity{ca.identity("/a")}, Bundles: []*trust.Bundle{ca.bundle()}})

@@ -68,7 +68,7 @@ func newWorld(t *testing.T, c *Config, files map[string]string, keys ...string) 
 	return w
 }
 
-// newWorldOf is a controller of any config.
+// newWorldOf opens a controller with the given config.
 func newWorldOf(t *testing.T, c *Config, all []clusters.Config, keys ...string) *world {
 	t.Helper()
 	w := &world{t: t, reg: prometheus.NewRegistry()}
@@ -118,7 +118,7 @@ func (w *world) run() {
 	})
 }
 
-// until waits for what counts for the workload.
+// until waits until the workload's policy set satisfies ok, and returns it.
 func (w *world) until(what string, ok func(*policy.Set) bool) *policy.Set {
 	w.t.Helper()
 	end := time.After(30 * time.Second)
@@ -158,7 +158,7 @@ func authorization(ns, name, action, principal string) string {
 
 const strictMesh = "apiVersion: security.istio.io/v1\nkind: PeerAuthentication\nmetadata: {namespace: istio-system, name: default}\nspec: {mtls: {mode: STRICT}}\n---\n"
 
-// TestFilesBecomeSets: what files say reaches a workload, and changes with them.
+// TestFilesBecomeSets checks that policies from files reach a workload, and are updated when the files change.
 func TestFilesBecomeSets(t *testing.T) {
 	w := newWorld(t, &Config{SeveralProviders: true}, map[string]string{
 		"a.yaml": strictMesh + "kind: Deployment\napiVersion: apps/v1\n---\n" + authorization("shop", "web", "ALLOW", "td/ns/shop/sa/front"), "notes.txt": "not: [read",
@@ -180,7 +180,8 @@ func TestFilesBecomeSets(t *testing.T) {
 	w.until("no denial", func(s *policy.Set) bool { return len(s.Authorizations) == 1 })
 }
 
-// TestD26LastGood: a file that is no YAML any more changes nothing; an object that is not valid counts as it was, or, if it never was valid, denies.
+// TestD26LastGood checks that a file with invalid YAML changes no policy. An invalid object keeps its last valid
+// version or, if it never had one, denies requests.
 func TestD26LastGood(t *testing.T) {
 	good := authorization("shop", "web", "ALLOW", "td/ns/shop/sa/front")
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": good})
@@ -228,8 +229,9 @@ func TestD26LastGood(t *testing.T) {
 	}
 }
 
-// TestD26LastGoodOverRestarts: an object that was valid before the server stopped, and is not when it starts again, counts as it was; what is gone
-// meanwhile is gone, and what has no state before denies. A file that lies on disk torn is no trouble for what is valid.
+// TestD26LastGoodOverRestarts checks that an invalid object keeps its last valid version across a restart, and that
+// objects deleted in the meantime stay deleted. If the cache of valid versions is truncated or has an unknown format,
+// the invalid object denies requests and valid objects are unaffected.
 func TestD26LastGoodOverRestarts(t *testing.T) {
 	good := authorization("shop", "web", "ALLOW", "td/ns/shop/sa/front")
 	gone := authorization("shop", "gone", "ALLOW", "td/ns/shop/sa/gone")
@@ -269,7 +271,8 @@ func TestD26LastGoodOverRestarts(t *testing.T) {
 			if err := os.WriteFile(file+".good", data, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			// The file with the broken object is read after another one, which is read only later.
+			// The invalid object is read while another file is still unparsable, so the first complete read comes
+			// later.
 			w := newWorld(t, &Config{}, map[string]string{"b.yaml": broken, "c.yaml": "{{ not yaml"}, file)
 			w.run()
 			for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0 || w.Status().GetObjects() == 0; time.Sleep(10 * time.Millisecond) {
@@ -289,7 +292,8 @@ func TestD26LastGoodOverRestarts(t *testing.T) {
 	}
 }
 
-// TestD26NothingBeforeAllIsRead: a server that cannot read one of its files says nothing at all, and says why.
+// TestD26NothingBeforeAllIsRead checks that a server publishes no policies until it has parsed every file, and reports
+// the file that failed.
 func TestD26NothingBeforeAllIsRead(t *testing.T) {
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": strictMesh, "b.yaml": "{{ not yaml"})
 	w.run()
@@ -309,7 +313,7 @@ func TestD26NothingBeforeAllIsRead(t *testing.T) {
 	w.until("the set", func(s *policy.Set) bool { return s != nil && s.Peer.Mode == policy.Strict })
 }
 
-// TestTwice: of one object in two files the first counts, and admins are told.
+// TestTwice checks that the first definition wins if two files define an object, and that the duplicate is reported.
 func TestTwice(t *testing.T) {
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": authorization("shop", "web", "DENY", "td/a"), "b.yaml": authorization("shop", "web", "ALLOW", "td/a")})
 	w.run()
@@ -322,7 +326,7 @@ func TestTwice(t *testing.T) {
 	}
 }
 
-// TestStrangersAreNotAnswered: who asks is known first.
+// TestStrangersAreNotAnswered checks that the admin RPCs reject unauthenticated callers.
 func TestStrangersAreNotAnswered(t *testing.T) {
 	w := newWorld(t, &Config{}, nil)
 	if _, err := w.ListPolicies(t.Context(), &chanceryv1.ListPoliciesRequest{}); status.Code(err) != codes.PermissionDenied {
@@ -340,7 +344,7 @@ func TestStrangersAreNotAnswered(t *testing.T) {
 	}
 }
 
-// TestReached: what agents say shows at each object that their sets are made of.
+// TestReached checks that agents' acknowledgments and rejections are listed for each object in their policy sets.
 func TestReached(t *testing.T) {
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": strictMesh + authorization("shop", "web", "DENY", "td/a") + authorization("other", "x", "DENY", "td/a")})
 	w.run()
@@ -376,7 +380,8 @@ func TestReached(t *testing.T) {
 	}
 }
 
-// TestFormer: objects that name the domain which a migration leaves are told, a few by name and all by number.
+// TestFormer checks the report of objects that refer to a migration's old trust domain: it names up to MaxFormerUses,
+// and then gives the total.
 func TestFormer(t *testing.T) {
 	text := strictMesh + authorization("shop", "by-principal", "ALLOW", "td/ns/a/sa/b") + authorization("shop", "by-prefix", "DENY", "td/ns/a/*") +
 		authorization("shop", "of-another", "DENY", "tdx/ns/a/sa/b") + authorization("shop", "any", "DENY", "td*") +
@@ -409,7 +414,8 @@ func TestFormer(t *testing.T) {
 	}
 }
 
-// TestMeshConfig: what Istio's mesh config says counts, but for what our config says itself, and changes with the file; its root namespace stays.
+// TestMeshConfig checks that Istio's mesh config applies unless the server's config overrides it, and is reloaded when
+// the file changes. A reload cannot change the root namespace.
 func TestMeshConfig(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "mesh.yaml")
 	write := func(text string) {
@@ -430,7 +436,7 @@ func TestMeshConfig(t *testing.T) {
 	}
 	write(strings.Replace(text, "MERGE_SLASHES", "NONE", 1))
 	w.until("another way with paths", func(s *policy.Set) bool { return s.Mesh.Paths == policy.PathNone })
-	// A domain that an admin federates by hand is no alias any more, whatever Istio's mesh config says (decision D24).
+	// A manually federated trust domain stops being an alias, even if Istio's mesh config lists it as one.
 	next := *w.doc.Load()
 	next.Foreign = map[string]*document.FederatedDomain{"old": {}}
 	w.doc.Store(&next)
@@ -464,7 +470,7 @@ func TestMeshConfig(t *testing.T) {
 	}
 }
 
-// TestMigrating: what the authority is comes first, and what it was counts on.
+// TestMigrating checks that the CA's new trust domain is listed first, and that its former one still applies.
 func TestMigrating(t *testing.T) {
 	w := newWorld(t, &Config{}, nil)
 	w.run()
@@ -473,7 +479,7 @@ func TestMigrating(t *testing.T) {
 	w.until("the new domain", func(s *policy.Set) bool { return slices.Equal(s.Mesh.TrustDomains, []string{"new", "td", "alias"}) })
 }
 
-// TestMetricsAreDocumented: docs/reference/metrics.md has each policy metric that is registered, and no other.
+// TestMetricsAreDocumented checks that docs/reference/metrics.md lists exactly the registered policy metrics.
 func TestMetricsAreDocumented(t *testing.T) {
 	w := newWorld(t, &Config{}, nil)
 	w.env.Proxies.Name = "east"
@@ -501,7 +507,8 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestHalfWritten: a file that is emptied and then written anew has never nothing in it, and an object that goes from one file to another is never gone.
+// TestHalfWritten checks that no policy disappears temporarily when a file is truncated and rewritten, or when an
+// object moves between files.
 func TestHalfWritten(t *testing.T) {
 	one := authorization("shop", "one", "DENY", "td/a")
 	two := authorization("shop", "two", "DENY", "td/a")
@@ -537,7 +544,7 @@ func TestHalfWritten(t *testing.T) {
 	})
 }
 
-// TestHalfWrittenMesh: a mesh config that is emptied and then written anew never counts as one with nothing in it.
+// TestHalfWrittenMesh checks that a mesh config that is truncated and rewritten is never applied as empty.
 func TestHalfWrittenMesh(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "mesh.yaml")
 	write := func(text string) {

@@ -226,7 +226,7 @@ func TestReplaceFile(t *testing.T) {
 			t.Errorf("got %q %v %v", data, info.Mode(), err)
 		}
 	}
-	// What is public is so under any umask, and what is not is not.
+	// The file gets exactly the requested mode, regardless of the umask.
 	defer syscall.Umask(syscall.Umask(0o077))
 	for _, mode := range []os.FileMode{0o644, 0o600} {
 		if err := ReplaceFile(path, nil, mode); err != nil {

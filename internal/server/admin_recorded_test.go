@@ -120,7 +120,8 @@ func TestOnlyRecordedKeysOutlastACompromise(t *testing.T) {
 	defer own.Close()
 	colleague := s.issueOver(own)
 
-	// Whoever has the issuer's key can sign Alice's name, and her public key, and is an admin until the taint.
+	// A holder of the issuer's key can forge certificates with Alice's identity, even for her public key, and has admin
+	// access until the issuer is tainted.
 	signed := s.valid(alice)
 	derived := s.issueOver(s.dial(signed))
 	issuer := must(s.authority.Issuers()).First
@@ -143,7 +144,7 @@ func TestOnlyRecordedKeysOutlastACompromise(t *testing.T) {
 			s.wantRefused(s.dial(cert), reason, actor)
 		}
 	}
-	check(remote.ReasonTainted, alice) // the derived certificate holds the phase
+	check(remote.ReasonTainted, alice) // the derived certificate blocks the next phase
 	s.await("the successor exists", func() bool {
 		return s.authority.Document().Rotating(s.settings.domain).ToIssuer != ""
 	})

@@ -258,7 +258,7 @@ func TestD14CredentialsAreCheckedOnEveryCall(t *testing.T) {
 		return err != nil && strings.Contains(err.Error(), "expired")
 	})
 
-	s.issueOver(s.dial(s.valid(alice))) // unrecorded: holds the rotation, so that the tainted root stays in the bundle
+	s.issueOver(s.dial(s.valid(alice))) // unrecorded: blocks the rotation, so the tainted root stays in the bundle
 	conn = s.dial(s.valid(alice))
 	s.wantCaller(conn, alice+" admin")
 	must(admin.StartRotation(ctx, &chanceryv1.StartRotationRequest{Kind: "root", Reason: "compromised"}))

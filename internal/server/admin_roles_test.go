@@ -106,7 +106,7 @@ func callsOf(role roles.Role) (allowed []string) {
 
 const mintKey = "scopes[].mint"
 
-// wantMint has a person mint a certificate and a token. If refusal is not empty, both must be denied with that text.
+// wantMint mints a certificate and a token. If refusal is not empty, both calls must be denied with that text.
 func (s remoteServer) wantMint(mint accessv1.MintClient, q *accessv1.MintSVIDRequest, refusal string) {
 	s.t.Helper()
 	q.Csr = requestFor(must(ca.GenerateKey(ca.P256)))

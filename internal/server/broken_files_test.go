@@ -23,7 +23,7 @@ import (
 type configuredFile struct {
 	config  string
 	valid   string // the kind of its content
-	finding string // the start of the ID of the finding, at the latest after a restart; empty if it is read only on demand
+	finding string // prefix of the finding ID expected by the next restart; empty if the file is read only on demand
 }
 
 var configuredFiles = map[string]configuredFile{
@@ -139,7 +139,7 @@ func fillStrings(v reflect.Value, key string, all map[string]reflect.Value) {
 	}
 }
 
-// What a running server survives, a restart survives too.
+// A broken file that a running server tolerates must not prevent a restart either.
 func TestBrokenFiles(t *testing.T) {
 	for key, f := range configuredFiles {
 		t.Run(key, func(t *testing.T) {

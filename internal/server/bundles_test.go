@@ -17,8 +17,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestD6ServerTellsAnybodyOfItsRoots, who need not be able to verify it: signed by the key that status and `authority show` print. A
-// taint shows in both.
+// TestD6ServerTellsAnybodyOfItsRoots checks that an unauthenticated client, even one that cannot verify the server,
+// gets the bundle signed by the key that `status` and `authority show` print. Both also report a taint.
 func TestD6ServerTellsAnybodyOfItsRoots(t *testing.T) {
 	srv, stop := started(t, "")
 	defer stop()

@@ -28,7 +28,8 @@ import (
 // recoveryTime is the time within which everything must work again after a correction.
 const recoveryTime = 3 * time.Minute
 
-// eachJump runs a test for the quick jumps and, in the full suite, from minutes to beyond both ends of the root.
+// eachJump runs a test for the clock jumps in quick and, in the full suite, for jumps in both directions that range
+// from minutes to beyond the root's validity period.
 func eachJump(t *testing.T, quick []time.Duration, test func(*testing.T, *world.World, time.Duration)) {
 	t.Parallel()
 	for _, size := range []time.Duration{5 * time.Minute, 2 * time.Hour, 4 * day, 8 * day, 2 * year, 20 * year} {
@@ -46,8 +47,8 @@ func eachJump(t *testing.T, quick []time.Duration, test func(*testing.T, *world.
 // rotatesRoots would replace the root after a jump of two years.
 const rotatesRoots = "rotation: {rootMaxAge: 8760h}"
 
-// startAged starts a CA whose root is a month old, so that some backward jumps stay within its validity. A store that
-// is no witness of the time stands for SQLite.
+// startAged starts a CA whose root is a month old, so that some backward jumps stay within its validity. If witness is
+// false, the store has no clock of its own, like SQLite.
 func startAged(w *world.World, replicas int, witness bool, config ...string) *testCA {
 	m := newOutageCA(w, replicas, config...)
 	if witness {
@@ -101,7 +102,7 @@ func (m *testCA) ids(kind document.AuthorityKind) (all []string) {
 	return all
 }
 
-// blames checks the findings of a replica about clocks and other replicas.
+// blames checks a replica's findings about clocks and other replicas.
 func (m *testCA) blames(i int, want ...string) {
 	m.T.Helper()
 	got := m.findings(i, "clock.", "replica.")
@@ -209,7 +210,7 @@ func TestWrongClockOfASingleServer(t *testing.T) {
 	})
 }
 
-// Restarts lose the evidence of the monotonic clock. The wrong clock also outlasts every wait that follows a start.
+// After a restart, the monotonic clock cannot reveal the jump. The clock also stays wrong beyond every startup delay.
 func TestSingleServerStartsWithAWrongClock(t *testing.T) {
 	eachJump(t, []time.Duration{8 * day}, func(t *testing.T, w *world.World, jump time.Duration) {
 		m := startAged(w, 1, false, rotatesRoots)
@@ -424,7 +425,7 @@ func TestCompromiseDuringAJump(t *testing.T) {
 	}
 }
 
-// lateStore tells a time that is old when the server sees it, as after a pause of the process.
+// lateStore returns a time that is stale when the server receives it, as after a pause of the process.
 type lateStore struct{ store.Store }
 
 func (lateStore) Time(context.Context) (time.Time, error) {

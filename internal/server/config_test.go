@@ -27,7 +27,7 @@ clusters:
   jwksFile: jwks.json
 `
 
-// TestDocumentedDefaults holds what the comments of Config say.
+// TestDocumentedDefaults checks the defaults that the comments of Config document.
 func TestDocumentedDefaults(t *testing.T) {
 	s, err := parseConfig([]byte(minimal), "/etc/chancery/server.yaml")
 	if err != nil {
@@ -138,7 +138,7 @@ bundleEndpoint: {listen: "0.0.0.0:8444", profile: https_web, certificate: e.pem,
 	}
 }
 
-// TestConfigErrors has for each field what is wrong with it; every error names the file, the field and what is right.
+// TestConfigErrors checks that the error for each invalid value names the file, the field and what is expected.
 func TestConfigErrors(t *testing.T) {
 	const cluster = "clusters:\n- {name: a, issuer: https://a, audiences: [x], jwksFile: j"
 	for _, c := range []struct{ old, new, field, right string }{
@@ -197,7 +197,7 @@ func TestConfigErrors(t *testing.T) {
 	}
 }
 
-// TestClusterErrors has what is found when the clusters are put together, still before anything is touched.
+// TestClusterErrors checks the cluster config errors that Open detects, and that it creates no files in these cases.
 func TestClusterErrors(t *testing.T) {
 	for _, c := range []struct{ old, new, field string }{
 		{"name: Kubernetes", "name: ''", "name"},

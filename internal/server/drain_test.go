@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// A server that is told to stop says first that it is not ready, serves on meanwhile, and listens no more at the end.
+// A stopping server first reports that it is not ready, keeps serving during the drain delay, then closes its listener.
 func TestDrainGoesInOrder(t *testing.T) {
 	srv, stop := started(t, "connections: {drainDelay: 2s}\n")
 	readyz := func() string {

@@ -8,7 +8,8 @@ import (
 	"github.com/chancery-project/chancery/ca"
 )
 
-// FuzzConfig: what is accepted is complete and within bounds, and what is refused is refused in one line that names the file.
+// FuzzConfig checks that an accepted config is complete and within bounds, and that a rejected one gets a one-line
+// error that names the file.
 func FuzzConfig(f *testing.F) {
 	f.Add(minimal)
 	f.Add(minimal + "listen: 0.0.0.0:0\nmetrics: '[::1]:1'\nserverNames: [a.b, 10.0.0.1]\naddrFile: a\nissuanceLog: l\n" +

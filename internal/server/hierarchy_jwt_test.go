@@ -154,7 +154,8 @@ func TestANewJWTKeyWaitsUntilItHasArrived(t *testing.T) {
 				t.Errorf("%s does not wait for %s: %v", s.Name, want, keys)
 			}
 		}
-		// A silent cluster holds nobody else. It keeps the key that the others have, until that expires.
+		// A disconnected cluster does not block the others' rotations. It keeps signing with the key that they already
+		// trust, until that key expires.
 		w.Within(9*time.Minute, east.signsWithAnother(first), parent.signsWithAnother(ofParent))
 		time.Sleep(time.Until(began.Add(23 * time.Minute)))
 		if west.signingKey() != ofWest || west.jwtKeys().GetStalled() == "" {
@@ -229,7 +230,7 @@ func TestAnAdminRemovesTheJWTKeysOfACluster(t *testing.T) {
 		}
 		share(false)
 		w.Within(5*time.Second, lackKey(key, parent, west))
-		east.rotateJWTKey() // which waits for nobody else
+		east.rotateJWTKey() // does not wait for other CAs
 		w.Within(5*time.Second, east.signsWithAnother(key))
 		key = east.signingKey()
 		time.Sleep(time.Minute)

@@ -152,7 +152,7 @@ func (s *testCA) isCurrent() error {
 	return fmt.Errorf("%s is not up to date: %v; findings %q", s.Name, all, s.allFindings())
 }
 
-// distrust holds if no cluster's state or workload has a root.
+// distrust holds if the given root is absent from every cluster's state and workloads.
 func distrust(root string, clusters ...*testCA) func() error {
 	return func() error {
 		for _, s := range clusters {

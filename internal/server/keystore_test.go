@@ -16,20 +16,20 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
-// started runs a server with more lines in its config until it is ready, and until stop is called.
+// started starts a server with extra config lines and waits until it is ready. It runs until stop is called.
 func started(t *testing.T, more string) (srv *Server, stop func()) {
 	t.Helper()
 	return startedOn(t, "{sqlite: state.db}", more)
 }
 
-// startedOn is started with another state.
+// startedOn is like started, with the given state config.
 func startedOn(t *testing.T, state, more string) (srv *Server, stop func()) {
 	t.Helper()
 	srv = openedOn(t, state, more)
 	return srv, runUntilReady(t, srv)
 }
 
-// openedOn makes the authorities of a server and opens it. It does nothing in the background yet.
+// openedOn initializes a CA and opens its server, without starting any background work.
 func openedOn(t *testing.T, state, more string) (srv *Server) {
 	t.Helper()
 	dir := t.TempDir()
@@ -74,8 +74,8 @@ func runUntilReady(t *testing.T, srv *Server) (stop func()) {
 	}
 }
 
-// A server whose issuer's key does not sign is not ready. The root's key is needed once in half a week only: that it
-// fails is seen in metric and log, and workloads go on.
+// A server is not ready if its issuer key cannot sign. The root key is needed only twice a week, so its failure shows
+// in metrics and logs without affecting readiness.
 func TestFailingKeyAndReadiness(t *testing.T) {
 	srv, stop := started(t, "")
 	stop()
@@ -108,7 +108,7 @@ func TestFailingKeyAndReadiness(t *testing.T) {
 	}
 }
 
-// TestKeysConfig holds what the comments of keystore.Config say.
+// TestKeysConfig checks the behavior that the comments of keystore.Config document.
 func TestKeysConfig(t *testing.T) {
 	for in, want := range map[string]string{
 		"":                             "",

@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestParentConfigErrors: every error names the file, the field and what is right.
+// TestParentConfigErrors checks that every error names the file, the field and what is expected.
 func TestParentConfigErrors(t *testing.T) {
 	const east = "identity: spiffe://cluster.local/ns/chancery/sa/east"
 	for _, c := range []struct{ text, field, right string }{
@@ -84,7 +84,7 @@ func TestParentPathsAreAbsolute(t *testing.T) {
 	}
 }
 
-// TestParentExamples: what the pages about parents show as a server's config is one.
+// TestParentExamples checks that the server configs in the documentation of parent CAs are valid.
 func TestParentExamples(t *testing.T) {
 	data := must(os.ReadFile("../../docs/integrations/existing-ca.md"))
 	kinds := map[string]bool{}
@@ -111,7 +111,7 @@ func TestParentExamples(t *testing.T) {
 	}
 }
 
-// With a parent, init needs the root, and makes nothing without it.
+// With a parent CA, init requires the root certificate, and creates nothing without it.
 func TestInitWithAParentNeedsTheRoot(t *testing.T) {
 	dir := t.TempDir()
 	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)+"parent: {files: {tls: parent}}"), filepath.Join(dir, "server.yaml"))
@@ -149,7 +149,7 @@ func newRoot(t *testing.T) *x509.Certificate {
 	return b.Roots()[0]
 }
 
-// A server whose root has no room for an intermediate does not start with a list of who may have issuers.
+// A server with `issuers` in its config fails to start if its root's path length limit allows no further intermediate.
 func TestServersThatCannotSignIssuers(t *testing.T) {
 	root := pkitest.New(t, "root", nil, withPathLen(1)).Cert
 	for name, c := range map[string]struct {

@@ -11,13 +11,14 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/hsmtest"
 )
 
-// TestSoftHSMServer runs a server whose keys lie in SoftHSM: made there by init, and of use after its sessions were closed
-// behind its back.
+// TestSoftHSMServer checks that a server can use the keys that init generated in SoftHSM, even after its PKCS#11
+// sessions were closed externally.
 func TestSoftHSMServer(t *testing.T) {
 	hsm := keystest.SoftHSM(t)
 	srv := openedOn(t, "{sqlite: state.db}", fmt.Sprintf("keys: {pkcs11: %q}\n", hsm.URI))
-	// Before the server runs, and signs in the background: SoftHSM is a library in this process, which crashes or hangs if a session is
-	// closed while another thread uses it. So the server's own certificate, its CRL and the checks of its keys all meet the loss.
+	// Close the sessions before the server starts signing in the background: SoftHSM is an in-process library that
+	// crashes or hangs if a session is closed while another thread uses it. Signing the server's certificate and CRL,
+	// and the key health checks, then all run after the sessions were lost.
 	hsmtest.CloseAllSessions(t, hsm.Module)
 	defer runUntilReady(t, srv)()
 	for _, w := range srv.authority.Keys() {

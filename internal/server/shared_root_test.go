@@ -155,7 +155,7 @@ func (s *sharedRoot) wantTrusted(c *agentOf) {
 	}
 }
 
-// otherServer has the server's SPIFFE ID from another CA, and repeats what the real server tells anyone.
+// otherServer is an impostor with the server's SPIFFE ID from another CA. It replays the real server's public data.
 type otherServer struct {
 	addr  string
 	calls atomic.Int32 // other than GetBundle, and so with a credential

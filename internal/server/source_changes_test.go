@@ -114,7 +114,7 @@ func TestKeyIsKeptOnlyAsLongAsNeeded(t *testing.T) {
 		next := newSource(w, "files", "new")
 		m := startFrom(w, old)
 		defer m.Always(m.podsWork)()
-		must(m.issue(time.Hour)) // holds the phase distribute
+		must(m.issue(time.Hour)) // blocks the rotation in the distribute phase
 		old.Supply(next, m.Replicas...)
 		m.Within(time.Minute, m.inPhase(document.PhaseDistribute))
 		m.Throughout(time.Now().Add(5*time.Minute), m.keeps(old, false))
@@ -159,7 +159,7 @@ func TestKeptKeyOfAReplacedIssuerIsRemoved(t *testing.T) {
 	})
 }
 
-// Files that stay in the config after a move to another source never take the CA back.
+// Files left in the config after a move to another source never switch the CA back to them.
 func TestLeftoverFilesOnlyOfferTheirRoot(t *testing.T) {
 	sourceTest(t, false, func(t *testing.T, w *world.World) {
 		m := startFrom(w, newSource(w, "root-in-files", "old"))

@@ -44,14 +44,14 @@ type testCA struct {
 	*world.World
 	*world.CA
 	servers []*Server      // the latest of each replica
-	pods    []*world.Agent // those that the conditions judge
-	visitor *world.Host    // of the clients that call once
+	pods    []*world.Agent // the pods that the conditions check
+	visitor *world.Host    // the host of one-shot clients
 	sealer  *keys.Sealer
 
 	firstRoots []string      // see recoversUnaided
 	phases     *phaseGate    // see gatePhases
 	parent     *testCA       // see follow
-	issuerTTL  time.Duration // that it asks a parent for, and so do the clusters that are created under it
+	issuerTTL  time.Duration // requested from a parent; inherited by clusters created under this CA
 }
 
 // newCA adds a CA without a state. Each line of config is a key with its value.

@@ -8,7 +8,8 @@ import (
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
-// BenchmarkCompile is what one changed policy costs for each workload that it is for: a set made ready, compiled, and written as extensions.
+// BenchmarkCompile measures the cost of a policy change per affected workload: building the effective set, compiling
+// it, and encoding it as ECDS resources.
 func BenchmarkCompile(b *testing.B) {
 	for _, n := range []int{2, 20, 200, 1000} {
 		set := &policy.Set{Workload: policy.Workload{Namespace: "foo"}, Mesh: policy.Mesh{TrustDomains: []string{"cluster.local", "old"}},

@@ -30,11 +30,11 @@ import (
 // simpleCustom is the input of those cases that have none of their own.
 const simpleCustom = "custom-simple-http-in.yaml"
 
-// unused matches Istio's files that are no case: copies of other outputs, one for Istio before 1.11, and an input
-// without an output.
+// unused matches Istio's files that are not test cases: copies of other outputs, one for Istio before 1.11, and an
+// input without an output.
 var unused = regexp.MustCompile(`^(extended-|allow-host-before-111|custom-only-http)`).MatchString
 
-// expected returns the cases of a directory by their inputs: the names of their outputs, in order.
+// expected maps each input file in a directory to its test cases, each an ordered list of output files.
 func expected(t *testing.T, dir string) map[string][][]string {
 	t.Helper()
 	outs, err := filepath.Glob(filepath.Join(dir, "*-out*.yaml"))
@@ -106,7 +106,7 @@ func meshOf(name string) policy.Mesh {
 	return m
 }
 
-// effective reads objects for the workload that the conformance data are about.
+// effective parses policies and returns the effective set of the conformance data's workload.
 func effective(t testing.TB, data []byte, source string, mesh policy.Mesh) *policy.Effective {
 	t.Helper()
 	objects, others, err := istio.Options{DefaultNamespace: "foo"}.ParseYAML(data, source)
@@ -138,7 +138,8 @@ func TestConformanceTCP(t *testing.T) {
 	conform(t, "istio-authz-tcp", func(c *envoy.Config) []proto.Message { return messages(c.TCP) }, func() proto.Message { return &listenerv3.Filter{} })
 }
 
-// conform compares by structure what is compiled with what upstream's tests expect, but for what asUpstream undoes.
+// conform compares the compiled filters structurally with Istio's expected output, after asUpstream has undone the
+// intentional differences.
 func conform(t *testing.T, folder string, filters func(*envoy.Config) []proto.Message, empty func() proto.Message) {
 	dir := conformance.Dir(t, folder)
 	passed := 0
@@ -229,7 +230,8 @@ func text(t testing.TB, m proto.Message) string {
 	return string(b)
 }
 
-// canonical packs again what is in Any, so that the same is the same bytes. Names of headers have no case; ours are in lower case.
+// canonical repacks Any fields so that equal messages have equal bytes. It also lowercases header names, which are
+// case-insensitive, as the compiler does.
 func canonical(t testing.TB, m proto.Message) proto.Message {
 	return rewrite(t, m, func(field protoreflect.FullName, s string) string {
 		if field == "envoy.config.route.v3.HeaderMatcher.name" {
@@ -239,9 +241,9 @@ func canonical(t testing.TB, m proto.Message) proto.Message {
 	})
 }
 
-// asUpstream undoes what is written in another way than upstream's: presence of a claim, which may have line breaks; the prefix by which a provider
-// knows its policies, where upstream's also fits a provider whose name only begins like it; and the end of a namespace, which upstream also finds
-// behind it. Upstream's "any principal" also matches certificates without a SPIFFE ID.
+// asUpstream undoes the intentional differences from Istio's output. Our claim presence check also matches line breaks.
+// Istio's policy prefix for a provider also matches providers whose names merely start with it, its namespace pattern
+// can match past the namespace segment, and its "any principal" also matches certificates without a SPIFFE ID.
 func asUpstream(t testing.TB, m proto.Message) proto.Message {
 	return rewrite(t, m, func(_ protoreflect.FullName, s string) string {
 		switch s {
@@ -254,7 +256,7 @@ func asUpstream(t testing.TB, m proto.Message) proto.Message {
 	})
 }
 
-// rewrite returns a copy of the message with its texts changed, also in what Any has inside.
+// rewrite returns a copy of the message with change applied to its strings, including those inside Any fields.
 func rewrite(t testing.TB, m proto.Message, change func(protoreflect.FullName, string) string) proto.Message {
 	t.Helper()
 	m = proto.Clone(m)

@@ -92,7 +92,7 @@ func (w *world) issue(t *testing.T, id string) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// secrets writes what an agent would serve, as files that Envoy takes for SDS.
+// secrets writes the secrets that an agent would serve, as files for Envoy's file-based SDS.
 func (w *world) secrets(t *testing.T, server tls.Certificate) {
 	t.Helper()
 	key, err := x509.MarshalPKCS8PrivateKey(server.PrivateKey)
@@ -130,7 +130,7 @@ func (w *world) write(t *testing.T, name string, v any) string {
 	return path
 }
 
-// fromFiles lets the chains take their secrets from files, of which Envoy wants one for each, in place of an agent.
+// fromFiles makes the filter chains read their secrets from files instead of an agent. Envoy needs one file per secret.
 func (w *world) fromFiles(t *testing.T, l *listenerv3.Listener) {
 	t.Helper()
 	for _, c := range l.FilterChains {
@@ -158,7 +158,8 @@ func (w *world) fromFiles(t *testing.T, l *listenerv3.Listener) {
 	}
 }
 
-// workload answers HTTP with "http", and on its port of TCP says "tls" after a handshake of its own, and "plain" else.
+// workload responds to HTTP with "http". On its TCP port it responds with "tls" if the client starts a TLS handshake,
+// and with "plain" otherwise.
 func (w *world) workload(t *testing.T, cert tls.Certificate) {
 	t.Helper()
 	listen := func() net.Listener {
@@ -198,11 +199,11 @@ func answer(c net.Conn, cert tls.Certificate) {
 	}
 	says := "plain"
 	speaks := net.Conn(&again{c, first})
-	if first[0] == 0x16 { // a record of a handshake
+	if first[0] == 0x16 { // a TLS handshake record
 		says = "tls"
 		speaks = tls.Server(speaks, &tls.Config{Certificates: []tls.Certificate{cert}})
 	}
-	// All that came is read before it closes: else the answer may be lost.
+	// Read the whole request before closing, or the response may be lost.
 	if _, err := bufio.NewReader(speaks).ReadString('\n'); err != nil {
 		return
 	}
@@ -210,7 +211,7 @@ func answer(c net.Conn, cert tls.Certificate) {
 	speaks.Close()
 }
 
-// again gives back what was read.
+// again is a connection that replays the bytes already read from it.
 type again struct {
 	net.Conn
 	first []byte
@@ -225,7 +226,7 @@ func (a *again) Read(b []byte) (int, error) {
 	return a.Conn.Read(b)
 }
 
-// bootstrap of an Envoy with the listeners; of clusters it has those of the workload, and more.
+// bootstrap builds an Envoy bootstrap config with the listeners, the workload's clusters and any extra clusters.
 func (w *world) bootstrap(t *testing.T, listeners []*listenerv3.Listener, clusters ...json.RawMessage) string {
 	t.Helper()
 	var ls []json.RawMessage
@@ -257,7 +258,7 @@ func (w *world) bootstrap(t *testing.T, listeners []*listenerv3.Listener, cluste
 	})
 }
 
-// start runs an Envoy until the listeners take connections.
+// start starts an Envoy and waits until its listeners accept connections.
 func (w *world) start(t *testing.T, listeners []*listenerv3.Listener, clusters ...json.RawMessage) {
 	t.Helper()
 	adminFile := filepath.Join(w.dir, "admin")

@@ -78,7 +78,7 @@ func TestConformanceValidation(t *testing.T) {
 	fmt.Printf("conformance: %d of %d passed (istio-validation, files; in them %d documents, %d of them to be rejected)\n", passed, len(files), count, rejected)
 }
 
-// readExpected reads a document without the field of the test data, which says what is wrong with it.
+// readExpected returns a document's expected error, from its "_err" field, and the object parsed without that field.
 func readExpected(t *testing.T, d yamldoc.Document) (want string, object policy.Object) {
 	t.Helper()
 	fields := map[string]jsontext.Value{}
@@ -148,7 +148,7 @@ func modelOf(t *testing.T, o policy.Object) string {
 	return canonical(t, []any{o.Authorization, o.Peer, o.Request})
 }
 
-// specOf returns what a document asks for.
+// specOf returns a document's spec, namespace and annotations in canonical form.
 func specOf(t *testing.T, d yamldoc.Document) string {
 	t.Helper()
 	var fields struct {

@@ -9,7 +9,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// holds checks what is promised of any object: a model or errors, never both; bounds; and values of the type that their field has.
+// holds checks the invariants of a parsed object: it has either a model or errors, the number of problems is bounded,
+// and each value has its field's type.
 func holds(t *testing.T, o policy.Object) {
 	t.Helper()
 	models := 0

@@ -20,7 +20,7 @@ const (
 	three = "three"
 )
 
-// claimsOf are those of a good token.
+// claimsOf returns the claims of a valid token. more has name-value pairs that override them; nil deletes a claim.
 func claimsOf(issuer string, more ...any) map[string]any {
 	c := map[string]any{
 		"iss": issuer, "sub": "alice", "aud": "app", "exp": time.Now().Add(time.Hour).Unix(), "iat": time.Now().Add(-time.Minute).Unix(),
@@ -36,7 +36,7 @@ func claimsOf(issuer string, more ...any) map[string]any {
 	return c
 }
 
-// tokens are made for each issuer: what there is to say of one, by name.
+// tokens returns valid and invalid tokens for an issuer, keyed by description.
 func tokens(t testing.TB, issuer string, keys []*signer) map[string]string {
 	k := keys[0]
 	now := time.Now().Unix()
@@ -146,7 +146,7 @@ func tokens(t testing.TB, issuer string, keys []*signer) map[string]string {
 	return all
 }
 
-// world is what the comparison is over.
+// world has the rules and tokens with which Envoy and the verifier are compared.
 type world struct {
 	rules  map[string][]policy.JWTRule
 	tokens map[string]map[string]string // by issuer and name
@@ -197,7 +197,7 @@ func newWorld(t testing.TB) *world {
 	return w
 }
 
-// request is a random one, with tokens in places; what says how it was made.
+// request returns a random request with tokens in various locations, and a description of it.
 func (w *world) request(rng *rand.Rand, rules []policy.JWTRule) (*policy.Request, string) {
 	r := &policy.Request{Method: "GET", Host: "app", Path: "/x", Headers: map[string][]string{}}
 	var what []string
@@ -266,11 +266,11 @@ func (w *world) request(rng *rand.Rand, rules []policy.JWTRule) (*policy.Request
 	return r, strings.Join(what, ", ")
 }
 
-// requests at random; the listed ones come first.
+// requests is the number of random requests sent after the fixed cases.
 const requests = 5000
 
-// TestAgreesWithEnvoy sends the same requests through the real jwt_authn and the verifier: they take and refuse the same, with the same status,
-// the same claims, and the same headers for the workload.
+// TestAgreesWithEnvoy checks that Envoy's jwt_authn filter and the verifier accept and reject the same requests, with
+// the same status, claims and forwarded headers.
 func TestAgreesWithEnvoy(t *testing.T) {
 	w := newWorld(t)
 	p := startProxies(t, w.rules)
@@ -306,7 +306,7 @@ func TestAgreesWithEnvoy(t *testing.T) {
 		r, what := w.request(rng, w.rules[name])
 		count(compare(t, p, name, verifiers[name], r, fmt.Sprintf("seed %d: %s: %s", seed, name, what)))
 		if t.Failed() {
-			break // the first ones say what is wrong
+			break // the first failure is enough
 		}
 	}
 	t.Logf("agreed: %d requests on jwt_authn, %d%% taken", all, 100*taken/all)

@@ -21,11 +21,11 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// object is short for what a configuration is made of.
+// object is a JSON object in an Envoy config.
 type object = map[string]any
 
-// provider is the filter's configuration of a rule, as Istio writes it. It is written here once more on purpose: the verifier is compared
-// with the filter, not with what policy/envoy makes of the rule.
+// provider returns the jwt_authn provider for a rule, as Istio writes it. It duplicates policy/envoy on purpose, so
+// that the verifier is compared with the filter independently of that package.
 func provider(r policy.JWTRule) object {
 	p := object{
 		"issuer": r.Issuer, "local_jwks": object{"inline_string": r.JWKS}, "payload_in_metadata": "payload",
@@ -84,7 +84,7 @@ func filter(rules []policy.JWTRule) object {
 	}
 }
 
-// listener takes requests on a Unix socket, and sends them on to the echo.
+// listener returns a listener that accepts requests on a Unix socket and forwards them to the echo server.
 func listener(name, path string, rules []policy.JWTRule) object {
 	manager := object{
 		"@type":       "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
@@ -107,7 +107,7 @@ func listener(name, path string, rules []policy.JWTRule) object {
 	}
 }
 
-// echoed is what came to the workload.
+// echoed is the request as the workload received it.
 type echoed struct {
 	Path    string
 	Headers http.Header
@@ -169,7 +169,7 @@ func startProxies(t *testing.T, rules map[string][]policy.JWTRule) *proxies {
 	return p
 }
 
-// ask sends a request, and returns the status and what came to the workload.
+// ask sends a request, and returns the response's status and body, and the request as the workload received it.
 func (p *proxies) ask(t *testing.T, name string, r *policy.Request) (int, string, echoed) {
 	t.Helper()
 	req, err := http.NewRequest(r.Method, "http://"+r.Host+r.Path, nil)
@@ -200,7 +200,7 @@ func (p *proxies) ask(t *testing.T, name string, r *policy.Request) (int, string
 	return resp.StatusCode, string(body), e
 }
 
-// compare asks the proxy and the verifier, and returns whether the request was taken.
+// compare checks that the proxy and the verifier agree on a request, and reports whether it was accepted.
 func compare(t *testing.T, p *proxies, name string, v *jwt.Verifier, r *policy.Request, what string) bool {
 	t.Helper()
 	status, body, came := p.ask(t, name, r)
@@ -251,7 +251,7 @@ func compare(t *testing.T, p *proxies, name string, v *jwt.Verifier, r *policy.R
 	return true
 }
 
-// headerNames are those that tests send or rules make.
+// headerNames returns the names of the headers that tests send or rules add.
 func headerNames(r, mine *policy.Request, came echoed) map[string]bool {
 	names := map[string]bool{"authorization": true}
 	for _, m := range []map[string][]string{r.Headers, mine.Headers} {

@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/policy/ztunnel/evaluate"
 )
 
-// goldenSet is what counts for the workload that an input's policies are for.
+// goldenSet returns the effective policies of the workload that an input file targets.
 func goldenSet(t *testing.T, file, compat string) *policy.Effective {
 	t.Helper()
 	data, err := os.ReadFile(file)
@@ -66,7 +66,7 @@ func golden(t *testing.T, file string) []*istiosecurity.Authorization {
 		if err := protojson.Unmarshal(j, a); err != nil {
 			t.Fatalf("%s: %v", file, err)
 		}
-		if a.Namespace == "" { // as the input
+		if a.Namespace == "" { // the same default as for the input
 			a.Namespace = "default"
 		}
 		out = append(out, a)
@@ -74,7 +74,7 @@ func golden(t *testing.T, file string) []*istiosecurity.Authorization {
 	return out
 }
 
-// deviations are the expectations that fail open, which are met under compat istio alone, and why (decision D27).
+// deviations maps the cases whose expected output fails open to an explanation. They match only with CompatIstio.
 var deviations = map[string]string{
 	"deny-groups": "a DENY rule of which ztunnel sees no field is nothing to it upstream; here it denies",
 }
@@ -107,12 +107,12 @@ func TestConformanceAmbient(t *testing.T) {
 	fmt.Printf("conformance: %d of %d passed (istio-ambient)\n", passed, len(inputs))
 }
 
-// compiled are the messages without the one that is the same for all workloads.
+// compiled returns the compiled messages, except the static one that all workloads share.
 func compiled(e *policy.Effective) []*istiosecurity.Authorization {
 	return slices.DeleteFunc(Compile(e).Authorizations, func(a *istiosecurity.Authorization) bool { return a.Name == staticStrict })
 }
 
-// same compares the messages by what they are for, and by structure or else by what they decide.
+// same checks that the messages have the same keys, scopes and actions, and are equal or match the same connections.
 func same(t *testing.T, want, got []*istiosecurity.Authorization) {
 	t.Helper()
 	if len(want) != len(got) {
@@ -129,7 +129,7 @@ func same(t *testing.T, want, got []*istiosecurity.Authorization) {
 	}
 }
 
-// differences counts the connections of which two lists of policies do not say the same, policy by policy.
+// differences compares two lists of policies pairwise, and counts the connections that only one of a pair matches.
 func differences(a, b []*istiosecurity.Authorization) int {
 	n := 0
 	for i := range min(len(a), len(b)) {
@@ -145,7 +145,7 @@ func differences(a, b []*istiosecurity.Authorization) int {
 	return n
 }
 
-// connections are all combinations of what occurs in the inputs.
+// connections returns all combinations of the identities, addresses and ports in the inputs.
 func connections() []evaluate.Connection {
 	var out []evaluate.Connection
 	ids := []string{"", "spiffe://principal/ns/ns/sa/sa", "spiffe://cluster.local/ns/ns/sa/sa", "spiffe://cluster.local/ns/cfg/sa/sa-only", "spiffe://cluster.local/ns/default/sa/sa-not-only",

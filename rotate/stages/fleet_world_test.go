@@ -598,7 +598,7 @@ const (
 	byDownstreamAgent
 	byMinute
 	byDay
-	byRemedy // an admin or the network does what the others wait for
+	byRemedy // an admin's action or a network recovery that unblocks the others
 	byChance // the script, a late message or an override: nothing may depend on these
 )
 

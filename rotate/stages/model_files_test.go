@@ -12,7 +12,7 @@ import (
 // some server keeps it in the document first. The steps follow KeepSigningKeys in ca/authority, and startFromFiles in
 // rotate/staged.
 
-// keyring is what a server has of plugged-in keys.
+// keyring is a server's state with respect to plugged-in keys.
 type keyring struct {
 	replaced bool // its files have the new root and issuer, and its process has read them
 	forgot   bool // its process never read the old files

@@ -37,7 +37,8 @@ func parseSet(policies ...string) *policy.Set {
 	return set
 }
 
-// reasonFor reviews a request of alice that began at a time, by a report that has waited in the proxy.
+// reasonFor returns the reason to close a request from alice, if any. The request started at began, its report was
+// delayed in the proxy by waited, and its start time is skewed by jump.
 func reasonFor(w *Workload, began time.Time, waited, jump time.Duration) (reason string) {
 	message := batchOf(messageHTTP, encodeRequest("alice", func(e *httpEntry) {
 		e.CommonProperties.StartTime = timestamppb.New(began.Add(jump))
@@ -148,7 +149,8 @@ func TestRemovedRulesAreBounded(t *testing.T) {
 	})
 }
 
-// Whatever a request has that its report lacks, it is closed if the old policies allowed it and the new ones deny it.
+// An open request is closed if the old policies allowed it and the new ones deny it, even if its report omits some of
+// its attributes.
 func TestNoChangeLeavesADeniedRequestOpen(t *testing.T) {
 	tokens := pkitest.Must(policytest.NewTokens(time.Now()))
 	g := policytest.New(policytest.Seed(t), policy.HTTP, tokens, 1)

@@ -39,7 +39,7 @@ var allNames = []string{
 	"chancery.tcp.allow", "chancery.tcp.audit", "chancery.tcp.custom", "chancery.tcp.deny", "chancery.tcp.ext_authz",
 }
 
-// setOf returns a set with policies that match a namespace of the peer each.
+// setOf returns a set whose policies each match one peer namespace.
 func setOf(generation uint64, policies ...string) *policy.Set {
 	s := &policy.Set{
 		Generation: generation, Workload: policy.Workload{Namespace: "foo", ServiceAccount: "web"},
@@ -138,7 +138,7 @@ func (w *world) enforce(s *policy.Set) uint64 {
 	return n
 }
 
-// until waits for a state of those who enforce.
+// until waits until the workload's enforcement state satisfies cond.
 func (w *world) until(what string, cond func(State) bool) State {
 	w.t.Helper()
 	limit := time.After(20 * time.Second)
@@ -155,7 +155,7 @@ func (w *world) until(what string, cond func(State) bool) State {
 	}
 }
 
-// sotw is a client of state of the world.
+// sotw is a state-of-the-world xDS client.
 type sotw struct {
 	t      *testing.T
 	stream extensionv3.ExtensionConfigDiscoveryService_StreamExtensionConfigsClient
@@ -205,7 +205,7 @@ func (c *sotw) nack(why string) {
 	c.send(&discoveryv3.DiscoveryRequest{ResponseNonce: c.last.GetNonce(), ErrorDetail: &rpcstatus.Status{Code: 3, Message: why}})
 }
 
-// unpack returns what filters are configured with, by name.
+// unpack returns the filter configs by name.
 func unpack(t *testing.T, all ...*anypb.Any) map[string]*anypb.Any {
 	t.Helper()
 	out := map[string]*anypb.Any{}
@@ -219,7 +219,7 @@ func unpack(t *testing.T, all ...*anypb.Any) map[string]*anypb.Any {
 
 func namesOf(m map[string]*anypb.Any) string { return strings.Join(slices.Sorted(maps.Keys(m)), " ") }
 
-// denies reports what an HTTP filter of RBAC denies: the names of its rules.
+// denies returns the names of the deny rules in an HTTP RBAC filter.
 func denies(t *testing.T, a *anypb.Any) string {
 	t.Helper()
 	f := new(rbacv3.RBAC)
@@ -338,8 +338,8 @@ func TestD26NothingKnown(t *testing.T) {
 	})
 }
 
-// A change reaches those who have its filters, once, and is acknowledged when all have it; what is the same for a filter is not sent again, and
-// counts as taken.
+// A change is sent once to the clients subscribed to its filters, and is acknowledged when all of them have it. An
+// unchanged filter is not sent again, and counts as acknowledged.
 func TestChanges(t *testing.T) {
 	w := start(t)
 	n := w.enforce(setOf(1, "DENY bad"))
@@ -356,7 +356,7 @@ func TestChanges(t *testing.T) {
 	eq(t, "before it is acknowledged", w.until("the other one need not be sent anything", func(State) bool { return true }).Taken, n)
 	a.ack()
 	w.until("both have it", func(s State) bool { return s.Taken == next })
-	b.ack("chancery.http.allow", "chancery.http.jwt") // another name: sent though nothing is new
+	b.ack("chancery.http.allow", "chancery.http.jwt") // a new subscription gets a response without a policy change
 	eq(t, "what is sent", namesOf(b.next()), "chancery.http.allow chancery.http.jwt")
 	w.until("what was asked for anew is not taken", func(s State) bool { return s.Taken == 0 })
 	b.ack()
@@ -383,7 +383,7 @@ func TestRejections(t *testing.T) {
 	if r := s.Rejections[0]; r.Resource != "chancery.http.deny" || !strings.HasPrefix(r.Consumer, "proxy-1 pid ") || len(r.Why) != maxNACKBytes || s.Taken != n {
 		t.Errorf("it is %+v", s)
 	}
-	c.nack("again") // the answer to a response that was answered
+	c.nack("again") // a second NACK of the same response
 	eq(t, "the first substitute", denies(t, c.next()["chancery.http.deny"]), "ns[foo]-policy[p0]-rule[0]")
 	c.nack("this too")
 	eq(t, "the second substitute", denies(t, c.next()["chancery.http.deny"]), "nothing-known")
@@ -393,7 +393,7 @@ func TestRejections(t *testing.T) {
 	c.ack()
 	s = w.until("it is taken", func(s State) bool { return s.Taken == third })
 	eq(t, "rejections", len(s.Rejections), 0)
-	// Only now: a rejection is logged after the state has it, and before the next answer is read.
+	// Check the log only now: a rejection is logged after the state is updated, but before the next request is read.
 	if !strings.Contains(w.log.String(), "proxy rejected policies") {
 		t.Errorf("the log has %s", w.log)
 	}
@@ -454,7 +454,7 @@ func TestVersionsLast(t *testing.T) {
 			t.Fatalf("versions are %v, and then %v", first, again)
 		}
 	}
-	// Only so many ports are compiled for; beyond that everything is denied.
+	// Filters are compiled for a limited number of ports. On further ports, everything is denied.
 	w := NewWorkload(nil)
 	_, err := w.Enforce(setOf(1))
 	must(t, err)
@@ -484,7 +484,7 @@ func TestPortsStay(t *testing.T) {
 	first := greedy.next()
 	eq(t, "what has no room", strings.Contains(denies(t, first["chancery.http.deny@200"]), "nothing-known"), true)
 	for generation := range uint64(3) {
-		// The greedy one comes first, by asking for itself.
+		// Compile the greedy client's ports first, before the other client can request its own.
 		set := setOf(generation+2, "DENY worse"+strings.Repeat("r", int(generation)))
 		next, err := policy.NewEffective(set)
 		must(t, err)

@@ -31,7 +31,8 @@ func fillDiskAndLog(n *node) {
 	n.await("kubectl chancery status", mishaps.DiskFinding)
 }
 
-// freeDiskAndLog first lets three lifetimes pass. The judges lose no request only if they get their renewed SVIDs.
+// freeDiskAndLog frees the disk and unblocks the log after three SVID lifetimes, so that the judge containers' requests
+// keep succeeding only if renewal works in the meantime.
 func freeDiskAndLog(n *node) {
 	rest := time.Until(n.diskFullSince.Add(3 * firstLifetime))
 	n.Logf("the disk stays full for another %v", max(0, rest).Round(time.Second))

@@ -146,7 +146,7 @@ func (s site) configureNodeIn(api *apiserver.Server, name string) (serverKeys st
   nodeAgents: [default/agent]}]`, api.Issuer, api.AdminKubeconfig)
 }
 
-// nodeSVID starts the sample of a node agent's metrics for the SVID of the pod db.
+// nodeSVID is the prefix of the node agent's metric sample for the SVID of the pod db.
 const nodeSVID = `chancery_agent_svid_expiry_seconds{certificate="spiffe://` + parts.TrustDomain + `/ns/default/sa/db"}`
 
 func postgresStore(t *testing.T) string {

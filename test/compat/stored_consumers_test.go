@@ -63,7 +63,8 @@ func (u upgrade) crash() {
 	now.stop(server)
 }
 
-// displaceAdminRecord has the release record so many certificates of Alice that her first one holds a rotation.
+// displaceAdminRecord makes the old release record so many admin certificates for Alice that her first one is displaced
+// from the record, and blocks a rotation.
 func (u upgrade) displaceAdminRecord() {
 	dir := u.TempDir()
 	for range 8 {
@@ -132,7 +133,7 @@ func (u upgrade) fleet() {
 	now.run("log verify log --checkpoint checkpoint --key log/log.pub")
 }
 
-// used starts the sample of a limit's use.
+// used returns the prefix of the metric sample for a capacity limit's usage.
 func used(limit string) string { return fmt.Sprintf("chancery_capacity_used{name=%q} ", limit) }
 
 // podTokens replaces the site's token issuer, and returns a token of workloadID for each of many pods. They are signed

@@ -142,8 +142,8 @@ func testSocketsAndConnectionsStay(t *testing.T, released string, otherOptions b
 	}
 }
 
-// An agent of 0.5.0 keeps closed what it does not know. Its upgrade closes no connection to a Service, and that of
-// 0.6.0 none to an outside host either.
+// A 0.5.0 agent blocks the destinations that it does not support. Upgrading from 0.5.0 closes no connection to a
+// Service, and upgrading from 0.6.0 closes none to an external host either.
 func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	t.Parallel()
 	skipShort(t)

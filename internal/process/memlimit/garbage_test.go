@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// A small server collects seldom, a large one has little garbage for what it is, and none collects all the time.
+// Small heaps get a high GC percentage and larger ones a lower one, but never below 100, to avoid constant collection.
 func TestPercent(t *testing.T) {
 	for used, want := range map[uint64]int{0: 300, 5 << 20: 300, 20 << 20: 300, 64 << 20: 100, 128 << 20: 100, 256 << 20: 100, 1 << 30: 100, 1 << 50: 100} {
 		if got := percent(used); got != want {
@@ -24,14 +24,14 @@ func TestPercent(t *testing.T) {
 	}
 }
 
-// collecting returns the percentage at which the collector runs.
+// collecting returns the current GC percentage.
 func collecting() int {
 	sample := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 	metrics.Read(sample)
 	return int(sample[0].Value.Uint64())
 }
 
-// The collector of this very process follows what is in use, up and down.
+// BoundGarbage adjusts this process's GC percentage as the live heap grows and shrinks.
 func TestBoundFollows(t *testing.T) {
 	if os.Getenv("GOGC") != "" {
 		t.Skip("GOGC is set, and counts")

@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// The thief has written to the store. Nothing that he holds or has added there gives access afterwards.
+// An attacker has written to the store. After a recovery, nothing that was stolen or added there grants access.
 func TestARecoveryEndsWhatTheThiefHolds(t *testing.T) {
 	now := time.Now().UTC().Truncate(time.Second)
 	domain := pkitest.Must(trust.ParseDomain("a.example"))
@@ -185,7 +185,7 @@ func TestARecoveredStateReplacesTheBackupFromBeforeTheTheft(t *testing.T) {
 	}
 }
 
-// robbed is a CA with a recovery key, and the theft of its server.
+// robbed returns the document of a CA with a recovery key, and a Theft that describes the compromise of its server.
 func robbed(t *testing.T) (*document.Document, Theft) {
 	now := time.Now().UTC().Truncate(time.Second)
 	theft := Theft{

@@ -51,7 +51,7 @@ func agent(t *testing.T, s *server) chanceryv1.Issuance_SyncClient {
 	return must(chanceryv1.NewIssuanceClient(conn).Sync(t.Context()))
 }
 
-// rotate puts a rotation into the document, as its driver would.
+// rotate puts a rotation into the document, as the leader would.
 func rotate(t *testing.T, s *server, phase document.Phase, reason document.Reason) (issuer string) {
 	t.Helper()
 	err := s.keeper.Change(t.Context(), func(d *authority.Document) error {
@@ -76,8 +76,8 @@ func rotate(t *testing.T, s *server, phase document.Phase, reason document.Reaso
 	return issuer
 }
 
-// TestD4EvidenceIsOfTheVersionThatIsAcknowledged: the note in which a replica acknowledges a document has what it knows of its consumers
-// for just what that document asks, and what it learns later follows.
+// TestD4EvidenceIsOfTheVersionThatIsAcknowledged checks that a status record that acknowledges a document version has
+// consumer evidence for that version's goal, and is updated as consumers report.
 func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
@@ -87,7 +87,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 		t.Helper()
 		for deadline := time.Now().Add(patience.Limit); ; time.Sleep(5 * time.Millisecond) {
 			all := a.config.Board.All()
-			for _, n := range all { // of each version that is written it has to hold
+			for _, n := range all { // must be true of every record written
 				if doc := a.keeper.Document(); n.Acknowledged == doc.Version && !n.Evidence.Goal.Equal(doc.Domains[td.String()].Goal()) {
 					t.Fatalf("version %d is acknowledged with evidence for %+v", n.Acknowledged, n.Evidence.Goal)
 				}
@@ -133,7 +133,8 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 	})
 }
 
-// TestD6AgentsHearWhichIssuersToLeave: only once there is another one, and only if a key may be known to others.
+// TestD6AgentsHearWhichIssuersToLeave checks that agents are told to replace an issuer's certificates only once it has
+// a successor, and only if a key may be compromised.
 func TestD6AgentsHearWhichIssuersToLeave(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))

@@ -27,7 +27,7 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 var td = must(trust.ParseDomain("cluster.local"))
 
-// server is what a distributor stands on, of one replica.
+// server is one replica's distributor and its dependencies.
 type server struct {
 	*Distributor
 	keeper *authority.Manager
@@ -83,8 +83,9 @@ func start(t *testing.T, dir string, st *store.SQLite, sealer *keys.Sealer, name
 	return s
 }
 
-// TestD4DeskAnnouncesToAllReplicas: a desk says that an issuer may sign once each replica that lives has acknowledged it, and else who has not;
-// answers name the replicas whose certificates they do not know; agents get the checkpoints of all logs.
+// TestD4DeskAnnouncesToAllReplicas checks that a distributor lets an issuer sign only once every live replica has
+// acknowledged it, and otherwise names the missing replicas. It also checks that responses name the replicas whose
+// certificates they do not cover, and that agents get the checkpoints of all logs.
 func TestD4DeskAnnouncesToAllReplicas(t *testing.T) {
 	synctest.Test(t, testD4DeskAnnouncesToAllReplicas)
 }
@@ -167,7 +168,7 @@ func (c counted) Handle(context.Context, slog.Record) error {
 	return nil
 }
 
-// TestMarksThatAreNone: an agent that makes up marks fills no disk with what the log says of it.
+// TestMarksThatAreNone checks that an agent cannot flood the log by sending forged high-water marks.
 func TestMarksThatAreNone(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))

@@ -49,8 +49,8 @@ func (s *server) connect(t *testing.T) chanceryv1.Issuance_SyncClient {
 	return must(chanceryv1.NewIssuanceClient(conn).Sync(ctx))
 }
 
-// TestD6AgentsAreSentSignedBundles: signed by the key of the document, anew for each generation, and as soon as there is another key, as
-// where an older version has made the authority.
+// TestD6AgentsAreSentSignedBundles checks that bundles are signed with the document's bundle key, and signed again for
+// each generation and whenever the key changes, as in a CA created by an older release.
 func TestD6AgentsAreSentSignedBundles(t *testing.T) {
 	synctest.Test(t, testD6AgentsAreSentSignedBundles)
 }
@@ -74,7 +74,7 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 				t.Fatal(err)
 			}
 			same := proto.CloneOf(u.GetBundle())
-			same.ServersEndorsed = true // only the signed one says so
+			same.ServersEndorsed = true // set only in the signed bundle
 			if err := proto.Unmarshal(m.GetBundle(), b); err != nil || !proto.Equal(b, same) {
 				t.Fatalf("signed is %v beside %v, %v", b, u.GetBundle(), err)
 			}

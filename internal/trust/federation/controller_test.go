@@ -48,13 +48,13 @@ var (
 	partner = must(trust.ParseDomain("b.example"))
 )
 
-// world is servers on one store, and a foreign trust domain with an endpoint.
+// world is a store shared by several servers, and a federated trust domain with a bundle endpoint.
 type world struct {
 	t      *testing.T
 	store  store.Store
 	sealer *keys.Sealer
-	web    string // of the endpoint,
-	pool   string // and the file of the root that vouches for it
+	web    string // URL of the endpoint
+	pool   string // file with the root that verifies the endpoint's certificate
 	asked  atomic.Int32
 
 	mu    sync.Mutex
@@ -70,7 +70,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// serve starts the endpoint. Not in synctest, which knows no network.
+// serve starts the endpoint. It uses the network, so it cannot run under synctest.
 func (w *world) serve() *world {
 	h := endpoint.New(endpoint.Config{RefreshHint: time.Minute, Logger: slog.New(slog.DiscardHandler), Bundle: func() (*trust.Bundle, error) {
 		w.mu.Lock()
@@ -88,14 +88,14 @@ func (w *world) serve() *world {
 	return w
 }
 
-// show has the endpoint show roots under a number.
+// show makes the endpoint serve the roots with sequence number n.
 func (w *world) show(n uint64, roots ...*x509.Certificate) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.shown = must(trust.NewBundle(partner, n, roots))
 }
 
-// json is what it shows, as an admin gets it in a file.
+// json returns the served bundle in the SPIFFE format that an admin would import.
 func (w *world) json() []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -128,7 +128,7 @@ func (w *world) config(name string) authority.Config {
 	}
 }
 
-// server is one of them.
+// server is one replica's controller and its dependencies.
 type server struct {
 	*Controller
 	k     *authority.Manager
@@ -138,7 +138,7 @@ type server struct {
 	err   error // of Open
 }
 
-// federated is a config with the endpoint of the world.
+// federated returns a config that federates with the world's endpoint.
 func (w *world) federated() []RelationshipConfig {
 	return []RelationshipConfig{{TrustDomain: "b.example", URL: w.web, Profile: "https_web", Roots: w.pool}}
 }
@@ -232,7 +232,8 @@ func (s *server) lines(t *testing.T, text string) int {
 	return strings.Count(string(data), text)
 }
 
-// TestDriverPolls: it alone; all have what it stored; an admin is answered by any of them.
+// TestDriverPolls checks that only the leader polls, that other replicas get the bundle it stored, and that any replica
+// serves the admin RPCs.
 func TestDriverPolls(t *testing.T) {
 	w := newWorld(t).serve()
 	a := w.server("a", w.federated())
@@ -273,7 +274,7 @@ func TestDriverPolls(t *testing.T) {
 		t.Errorf("b refreshes: %v", resp)
 	}
 	w.show(9, second)
-	b.Unknown(partner) // within a minute of that: not at once
+	b.Unknown(partner) // within a minute of the last fetch, so it does not fetch immediately
 	a.k.Follow(t.Context())
 	if a.stored().Sequence != 8 {
 		t.Errorf("a has %d", a.stored().Sequence)
@@ -288,7 +289,7 @@ func TestDriverPolls(t *testing.T) {
 	}
 }
 
-// TestUnknownAuthority: any server fetches then, and stores.
+// TestUnknownAuthority checks that an unknown authority makes even a follower fetch and store the federated bundle.
 func TestUnknownAuthority(t *testing.T) {
 	w := newWorld(t).serve()
 	b := w.server("b", w.federated())
@@ -326,7 +327,7 @@ func TestInvariant10AuditBeforeTrust(t *testing.T) {
 	}
 }
 
-// TestImport: by hand, with each thing that may be wrong about it.
+// TestImport checks manual bundle imports and their errors.
 func TestImport(t *testing.T) {
 	w := newWorld(t).serve()
 	a := w.server("a", w.federated())
@@ -347,7 +348,7 @@ func TestImport(t *testing.T) {
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: good}},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: older}, code: codes.FailedPrecondition, want: "its sequence number decreased from 7 to 6"},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: older, Older: true}, changed: true},
-		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "b.example", Bundle: good}, changed: true}, // such as to begin with
+		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "b.example", Bundle: good}, changed: true}, // e.g. to bootstrap
 		{q: &chanceryv1.ImportTrustRequest{Bundle: good}, code: codes.InvalidArgument, want: "trust domain is empty"},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example"}, code: codes.InvalidArgument, want: "SPIFFE bundle of c.example"},
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Bundle: []byte("{}")}, code: codes.InvalidArgument, want: "missing keys array"},
@@ -367,7 +368,8 @@ func TestImport(t *testing.T) {
 	}
 }
 
-// TestD24OursIsNotForeign: own domains, former ones and aliases are not federated, by whichever way.
+// TestD24OursIsNotForeign checks that the CA's current and former trust domains and their aliases cannot be federated,
+// whether by import, fetch or config.
 func TestD24OursIsNotForeign(t *testing.T) {
 	w := newWorld(t).serve()
 	alias := must(trust.ParseDomain("alias.example"))
@@ -384,7 +386,7 @@ func TestD24OursIsNotForeign(t *testing.T) {
 			t.Errorf("a config with both: %v", s.err)
 		}
 	}
-	// The other end of a migration, while the relationship is there: nothing is taken over any more.
+	// Once a federated trust domain is the target of a migration, its fetched bundles are rejected.
 	must(0, a.k.Change(t.Context(), func(next *document.Document) error {
 		next.State(own).Rotation = &document.Rotation{ID: "m", Kind: document.KindRoot, Phase: document.PhaseDistribute, Migration: &document.Migration{From: "cluster.local", To: "b.example"}}
 		return nil
@@ -404,7 +406,8 @@ func TestD24OursIsNotForeign(t *testing.T) {
 	}
 }
 
-// TestBootstrap: a file counts until there is a bundle, and never after; what was stored is there after a restart.
+// TestBootstrap checks that the bootstrap file is used only until a bundle is stored, and that the stored bundle
+// survives a restart.
 func TestBootstrap(t *testing.T) {
 	w := newWorld(t)
 	file := filepath.Join(t.TempDir(), "bootstrap.json")
@@ -453,8 +456,8 @@ func TestBootstrap(t *testing.T) {
 	}
 }
 
-// TestRelationshipThatLeft: what came from an endpoint goes once who drives has driven for a while without the relationship; what an admin
-// imported stays.
+// TestRelationshipThatLeft checks that a fetched bundle is removed once a replica whose config lacks the relationship
+// has been the leader for leaveAfter without interruption. Imported bundles are kept.
 func TestRelationshipThatLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -474,7 +477,7 @@ func TestRelationshipThatLeft(t *testing.T) {
 				a.k.TakeLease(t.Context())
 			}
 		}
-		time.Sleep(time.Hour) // another one drives
+		time.Sleep(time.Hour) // this replica is not the leader
 		if names() != 2 {
 			t.Error("dropped by one that does not drive")
 		}
@@ -501,7 +504,7 @@ func TestRelationshipThatLeft(t *testing.T) {
 	})
 }
 
-// TestMetrics: what monitoring needs to tell a relationship that fails.
+// TestMetrics checks the metrics that reveal a failing federation relationship.
 func TestMetrics(t *testing.T) {
 	w := newWorld(t).serve()
 	a := w.server("a", w.federated())
@@ -541,7 +544,8 @@ chancery_trust_bundle_sequence{trust_domain="cluster.local"} 3
 	}
 }
 
-// TestCertificateOfTheEndpoint: files that others renew are taken over as they are whole, and only then.
+// TestCertificateOfTheEndpoint checks that externally renewed certificate and key files are loaded only once they form
+// a valid pair.
 func TestCertificateOfTheEndpoint(t *testing.T) {
 	ca, by := signed("ca", nil, nil, 100*24*time.Hour)
 	dir := t.TempDir()
@@ -566,7 +570,7 @@ func TestCertificateOfTheEndpoint(t *testing.T) {
 	}
 	first := k.current.Load()
 	c2, k2 := pair(72 * time.Hour)
-	write("c.pem", c2) // between two writes of a tool
+	write("c.pem", c2) // the key has not been written yet
 	if err := k.read(); err == nil || !strings.Contains(err.Error(), "c.pem") || strings.Contains(err.Error(), "PRIVATE") || k.current.Load() != first {
 		t.Errorf("half of a renewal: %v", err)
 	}
@@ -586,7 +590,8 @@ func TestCertificateOfTheEndpoint(t *testing.T) {
 	}
 }
 
-// TestCertificateThatHasEnded does not keep a server from starting; it is replaced as soon as there is another one.
+// TestCertificateThatHasEnded checks that an expired endpoint certificate does not prevent startup, and is replaced as
+// soon as a new one is available.
 func TestCertificateThatHasEnded(t *testing.T) {
 	dir := t.TempDir()
 	k := &keyPair{certificate: filepath.Join(dir, "c.pem"), key: filepath.Join(dir, "k.pem"), logger: slog.New(slog.DiscardHandler)}
@@ -603,7 +608,8 @@ func TestCertificateThatHasEnded(t *testing.T) {
 	}
 }
 
-// TestEndpointOfAServer: the server shows its own roots where its config says, also while it has no issuer's certificate of its own to show.
+// TestEndpointOfAServer checks that the server serves its roots on the configured bundle endpoint. Before it has its
+// own SVID, this works with https_web, and connections fail with https_spiffe.
 func TestEndpointOfAServer(t *testing.T) {
 	w := newWorld(t)
 	webCA, by := signed("ca", nil, nil, 24*time.Hour)

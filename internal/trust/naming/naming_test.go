@@ -101,7 +101,8 @@ func openController(t *testing.T, doc *atomic.Pointer[document.Document], aliase
 
 type who struct{}
 
-// TestFollowsTheDocument: what counts as ours, and what is said of it, changes with the document; agents are told.
+// TestFollowsTheDocument checks that identities are expanded to the local trust domain and its aliases, and that
+// subscribers are notified once at startup and not again while the document is unchanged.
 func TestFollowsTheDocument(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var doc atomic.Pointer[document.Document]
@@ -131,7 +132,8 @@ func TestFollowsTheDocument(t *testing.T) {
 	})
 }
 
-// TestOnlyNewsMakesListsAnew: a version of the document that says nothing new of aliases and revocations makes no list anew.
+// TestOnlyNewsMakesListsAnew checks that a new document version rebuilds the identity lists only if it changes aliases
+// or relevant revocations.
 func TestOnlyNewsMakesListsAnew(t *testing.T) {
 	var doc atomic.Pointer[document.Document]
 	now := time.Now()
@@ -165,7 +167,7 @@ func TestOnlyNewsMakesListsAnew(t *testing.T) {
 	}
 }
 
-// TestD25NoGrace: whom the document calls revoked, or whose authority is tainted, has no grace.
+// TestD25NoGrace checks that an identity gets no grace period if it is revoked or an authority is tainted.
 func TestD25NoGrace(t *testing.T) {
 	var doc atomic.Pointer[document.Document]
 	now := time.Now()
@@ -316,7 +318,7 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 	}
 }
 
-// TestFormer: rules that name the trust domain which a migration leaves are told, a few by name and all by number.
+// TestFormer checks that rules that refer to a migration's old trust domain are reported.
 func TestFormer(t *testing.T) {
 	var doc atomic.Pointer[document.Document]
 	doc.Store(&document.Document{Version: 1, Domains: map[string]*document.DomainState{"td": {}}})

@@ -65,7 +65,7 @@ func TestPrincipals(t *testing.T) {
 	}
 }
 
-// What Istio's ExpandTrustDomainAliases says of trustDomains.
+// The expected values follow Istio's ExpandTrustDomainAliases for the field trustDomains.
 func TestDomainsOfPolicies(t *testing.T) {
 	for name, tc := range map[string]struct{ domains, values, want []string }{
 		"one of ours":                {[]string{"td1", "td2"}, []string{"td2"}, []string{"td1", "td2"}},

@@ -56,7 +56,7 @@ func TestFullCRLs(t *testing.T) {
 	}
 }
 
-// What the lean parser accepts, the standard one reads alike.
+// If parseLargeCRL and crypto/x509 both accept a CRL, they must agree on its contents.
 func FuzzParseLargeCRL(f *testing.F) {
 	ca := newCRLCA(f, "issuer", signsBoth)
 	f.Add(ca.issuer.crl(f, revoking(2)))
@@ -68,7 +68,7 @@ func FuzzParseLargeCRL(f *testing.F) {
 		}
 		want, err := x509.ParseRevocationList(der)
 		if err != nil {
-			return // a signature decides
+			return // left to the signature check
 		}
 		if !bytes.Equal(list.RawTBSRevocationList, want.RawTBSRevocationList) ||
 			!slices.Equal(revoked, compact(want).revoked) {

@@ -37,7 +37,7 @@ func (c *testCA) issuer(t testing.TB, name string, usage x509.KeyUsage) *testCA 
 
 const signsBoth = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 
-// crl signs a list with changes.
+// crl signs a CRL after applying change to the template.
 func (c *testCA) crl(t testing.TB, change func(*x509.RevocationList)) []byte {
 	t.Helper()
 	l := &x509.RevocationList{Number: big.NewInt(5), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour)}
@@ -103,7 +103,7 @@ func TestRevokedLeafIsRefused(t *testing.T) {
 		}
 	}
 
-	// A TLS client refuses a server so, and the bundle without CRLs is as it was.
+	// A TLS client rejects the revoked server. The original bundle, without CRLs, is unchanged.
 	chain := []*x509.Certificate{leaf, ca.issuer.cert}
 	id := ID{"spiffe://td/ns/a/sa/b", len("spiffe://td")}
 	own, err := NewIdentity(id, chain, key, plain, time.Now())
@@ -116,14 +116,14 @@ func TestRevokedLeafIsRefused(t *testing.T) {
 			t.Errorf("handshake: got %v, want %q", err, want)
 		}
 	}
-	// Its own SVID takes the CRLs over all the same, and other roots not.
+	// WithBundle accepts CRLs that revoke the identity's own SVID, but not roots that the SVID does not chain to.
 	if next, err := own.WithBundle(b, time.Now()); err != nil || next.Bundle != b || next.Key != own.Key || own.Bundle != plain {
 		t.Errorf("WithBundle: %v, %v", next, err)
 	}
 	if _, err := own.WithBundle(newTestCA(t, "x").bundle(t, "td"), time.Now()); err == nil {
 		t.Error("a bundle that the SVID does not verify against was taken")
 	}
-	// What was never verified, as when a bundle had to be taken nevertheless, is not taken for granted the next time.
+	// WithBundle must verify the SVID even against the current bundle, which may have been set without verification.
 	forced := *own
 	forced.Bundle = newTestCA(t, "x").bundle(t, "td")
 	if _, err := forced.WithBundle(forced.Bundle, time.Now()); err == nil {
@@ -190,7 +190,7 @@ func TestD22NewCRLsRefuses(t *testing.T) {
 	if _, err := NewCRLs(withMute, [][]byte{der}, issuers, time.Now()); err == nil {
 		t.Error("a CRL of an issuer that may not sign CRLs was taken")
 	}
-	// Without an IDP, of the root, and of an issuer that has just ended: all right.
+	// These CRLs are valid: one without an IDP, one signed by the root, and one whose issuer has just expired.
 	plain := ca.issuer.crl(t, func(l *x509.RevocationList) { l.ExtraExtensions = nil })
 	root := newCRLRoot(t)
 	between := ca.root.issuer(t, "between", signsBoth)
@@ -219,7 +219,7 @@ func TestD22NewCRLsRefuses(t *testing.T) {
 	}
 }
 
-// signed makes a CRL in the name of the certificate, by whatever key there is.
+// signed creates a CRL with the certificate as its issuer, whether or not the key matches.
 func (c *testCA) signed(t testing.TB) []byte {
 	t.Helper()
 	l := &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: time.Now(), NextUpdate: time.Now().Add(time.Hour)}
@@ -337,7 +337,7 @@ func TestCRLNumbersDoNotGoBack(t *testing.T) {
 	}
 }
 
-// Whatever comes from the network makes an error or a set that holds what it was given.
+// For any input, NewCRLs must return an error or a set that contains exactly that input.
 func FuzzNewCRLs(f *testing.F) {
 	ca := newCRLCA(f, "issuer", signsBoth)
 	b := ca.root.bundle(f, "td")
@@ -349,7 +349,7 @@ func FuzzNewCRLs(f *testing.F) {
 	f.Add([]byte{0x30, 0x80})
 	f.Fuzz(func(t *testing.T, der []byte) {
 		list, err := x509.ParseRevocationList(der)
-		if err == nil { // the form is judged before the signature, so that the fuzzer gets past it
+		if err == nil { // exercise the code that a bad signature would keep the fuzzer from reaching
 			_ = checkForm(list)
 			c := compact(list)
 			set := &CRLs{lists: []crl{c}}

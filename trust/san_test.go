@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
-// withNames returns a certificate whose subject alternative names are these, as they are: type and bytes.
+// withNames returns a certificate with the given raw subject alternative names, as pairs of type and bytes.
 func withNames(t *testing.T, names ...any) *x509.Certificate {
 	t.Helper()
 	var b cryptobyte.Builder
@@ -41,7 +41,7 @@ func withNames(t *testing.T, names ...any) *x509.Certificate {
 	return cert
 }
 
-// What is compared is what is in the certificate, not what net/url makes of it.
+// The ID is compared as the raw bytes in the certificate, not as normalized by net/url.
 func TestLeafIDIsReadByteForByte(t *testing.T) {
 	const uri, dns = 6, 2
 	const good = "spiffe://td/ns/foo/sa/web"

@@ -13,7 +13,7 @@ func bundleKey(n byte) ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(bytes.Repeat([]byte{n}, ed25519.SeedSize))
 }
 
-// TestD6SignedBundle holds that only the pinned key's signature over these very bytes is taken.
+// TestD6SignedBundle checks that only the pinned key's signature over the exact bytes is accepted.
 func TestD6SignedBundle(t *testing.T) {
 	key := bundleKey(1)
 	other := bundleKey(2)
@@ -48,7 +48,7 @@ func TestD6SignedBundle(t *testing.T) {
 	}
 }
 
-// TestSignedBundleText pins what is signed: other implementations verify it, and agents outlive servers.
+// TestSignedBundleText pins the signed bytes: other implementations verify them, and agents outlive servers.
 func TestSignedBundleText(t *testing.T) {
 	key := bundleKey(1)
 	public := key.Public().(ed25519.PublicKey)
@@ -77,8 +77,8 @@ func FuzzSignedBundle(f *testing.F) {
 	})
 }
 
-// TestD6SignedFederation holds that what is said of foreign trust domains counts by the pinned key alone, and that no signature of one kind
-// passes for the other.
+// TestD6SignedFederation checks that federated bundles are accepted only if signed by the pinned key, and that bundle
+// and federation signatures are not interchangeable.
 func TestD6SignedFederation(t *testing.T) {
 	key := bundleKey(1)
 	other := bundleKey(2)

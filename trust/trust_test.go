@@ -248,7 +248,7 @@ func (c *testCA) intermediate(t testing.TB, name string, change func(*x509.Certi
 	return &testCA{key, sign(t, template, c.cert, key.Public(), c.key)}
 }
 
-// Path validation follows RFC 5280 (X509-SVID section 5.1), and what authenticates is a leaf (section 3.2).
+// Path validation follows RFC 5280 (X509-SVID section 5.1), and only a leaf can authenticate (section 3.2).
 func TestVerifyPaths(t *testing.T) {
 	root := newTestCA(t, "root")
 	other := newTestCA(t, "other")
@@ -322,7 +322,7 @@ func TestInvariant7NewIdentity(t *testing.T) {
 	}
 	if i, err := NewIdentity(want, []*x509.Certificate{cert}, key, c.bundle(t, "td"), time.Now()); err != nil || i.ID != want || i.Leaf() != cert {
 		t.Errorf("a good identity: %v", err)
-	} else if i.Serial() != "02" { // as in logs and CRLs: whole octets, so that texts are equal
+	} else if i.Serial() != "02" { // whole octets, to match the form in logs and CRLs
 		t.Errorf("serial 2 prints as %q", i.Serial())
 	}
 	for name, f := range map[string]func() (*Identity, error){
@@ -515,7 +515,7 @@ func FuzzParseCertificates(f *testing.F) {
 	})
 }
 
-// FuzzParseKey: what is accepted signs, is the same after being written, and errors hold nothing of it.
+// FuzzParseKey checks that an accepted key survives an encoding round trip, and that errors do not leak key bytes.
 func FuzzParseKey(f *testing.F) {
 	c := newTestCA(f, "root")
 	text, err := EncodeKey(c.key)
@@ -542,7 +542,7 @@ func FuzzParseKey(f *testing.F) {
 		}
 		text, err := EncodeKey(key)
 		if err != nil {
-			return // of a kind that PKCS#8 does not write, such as X25519
+			return // a key type that cannot be encoded as PKCS#8, such as X25519
 		}
 		again, err := ParseKey(text)
 		if err != nil || !SameKey(again.Public(), key.Public()) {

@@ -24,7 +24,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// This file is about policies on their way from the server's files to what Envoys do, by filters that the agent serves
+// This file tests how policies get from the server's files to Envoy, through filters that the agent serves
 // (docs/integrations/envoy.md).
 
 // startTCPEcho answers each line with itself.
@@ -51,13 +51,13 @@ func startTCPEcho(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// ruled is what the bootstrap of an Envoy that enforces policies is made of.
+// ruled is the input of the bootstrap template for an Envoy that enforces policies.
 type ruled struct {
 	EnvoyConfig
 	TCP string // HOST:PORT behind the TCP listener
-	// Wrong has the filter of denials declared as one of another type, so that this Envoy rejects what it is sent.
+	// Wrong declares the deny filter with the wrong type, so that this Envoy rejects the config it receives.
 	Wrong bool
-	// Delta has it ask by the delta protocol.
+	// Delta makes Envoy use the delta xDS protocol.
 	Delta bool
 }
 
@@ -157,8 +157,8 @@ static_resources:
   {{- end}}
 `))
 
-// Names are those of the agent's cluster: the parts that tests share call it agent, docs/integrations/envoy.md
-// chancery_agent.
+// Names returns the names of the agent's cluster: agent in the shared test templates, and chancery_agent in
+// docs/integrations/envoy.md.
 func (ruled) Names() []string { return []string{"agent", "chancery_agent"} }
 
 // startRuled starts an Envoy that enforces the policies of an agent's workload.
@@ -179,7 +179,7 @@ func startRuled(t *testing.T, cfg ruled) *Envoy {
 	return runEnvoy(t, cfg.Name, dir, file)
 }
 
-// listeners waits until an Envoy serves on listeners of these names, and returns where.
+// listeners waits until Envoy serves on the named listeners, and returns their addresses.
 func (e *Envoy) listeners(t *testing.T, names ...string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -238,7 +238,7 @@ func until(t *testing.T, addr, path string, status int, what string) time.Durati
 	return time.Since(began)
 }
 
-// client returns a TLS config that shows the agent's SVID, to whomever.
+// client returns a TLS config that presents the agent's SVID and accepts any server.
 func (a *Agent) client(t *testing.T) *tls.Config {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -252,10 +252,11 @@ func (a *Agent) client(t *testing.T) *tls.Config {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true} // whom it talks to is not what is tested
+	// The server's identity is not under test.
+	return &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true}
 }
 
-// line sends a line on a connection and has it back.
+// line sends a line on a connection and reads the echo.
 func line(c net.Conn) error {
 	if err := c.SetDeadline(time.Now().Add(10 * time.Second)); err != nil {
 		return err
@@ -361,7 +362,8 @@ func TestPoliciesReachEnvoy(t *testing.T) {
 		t.Errorf("the agent shows\n%s", web.page(t, "/policies"))
 	}
 	flips(t, http, func(text string) { file("flips.yaml", text) })
-	// A policy for TCP: connections that are there stay, new ones are refused; by the port that the name has, not the listener's.
+	// A TCP policy refuses new connections and leaves existing ones open. It matches the port in the filter's name, not
+	// the listener's port.
 	file("tcp.yaml", `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
@@ -390,7 +392,7 @@ spec:
 		t.Errorf("connections ended while policies changed: %v", ended)
 	}
 
-	// An Envoy that asks by the delta protocol.
+	// An Envoy that uses the delta xDS protocol.
 	cfg.Delta = true
 	delta := startRuled(t, cfg)
 	second := client(delta.listeners(t, "http", "tcp", "checked")["http"])
@@ -401,7 +403,7 @@ spec:
 	until(t, http.Listen, "/delta", 403, "and to the others")
 	delta.Kill()
 
-	// Other labels are another workload's; what counted for it before does until the server has said what counts now.
+	// Changing the labels selects other policies. The previous ones apply until the server sends the new set.
 	writeFile(t, labels, "app=\"other\"\n", 0o600)
 	until(t, http.Listen, "/admin", 200, "with other labels nothing is denied")
 	writeFile(t, labels, "app=\"web\"\n", 0o600)
@@ -424,8 +426,8 @@ spec:
 	}
 	wrong.Kill()
 
-	// Without the server the last policies count, also for an Envoy that was started since, and in the agent's next life. For a workload of which nothing
-	// was ever known, everything is denied.
+	// With the server down, the last policies still apply, even after Envoy or the agent restarts. An agent that has
+	// never received policies denies everything.
 	server.Kill()
 	envoy.Kill()
 	envoy = startRuled(t, cfg)
@@ -500,7 +502,7 @@ spec:
 	until(t, http.Listen, "/turn20", 200, "the last turn is over")
 }
 
-// denied returns what the agent has Envoys deny, as text.
+// denied returns the agent's deny filter as text.
 func (a *Agent) denied(t *testing.T) (text string) {
 	t.Helper()
 	a.WaitFor(t, patience, "serves filters", func() (err error) {
@@ -512,7 +514,7 @@ func (a *Agent) denied(t *testing.T) (text string) {
 	return text
 }
 
-// filter returns what a filter of the agent has, as text.
+// filter returns the config of one of the agent's filters as text.
 func (a *Agent) filter(ctx context.Context, name string) (string, error) {
 	conn, err := grpc.NewClient("unix://"+a.Socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {

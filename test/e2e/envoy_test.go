@@ -31,26 +31,27 @@ type EnvoyConfig struct {
 	// RootFile, with Files, is a file with the validation context as an SDS resource ROOTCA, which Envoy watches.
 	RootFile string
 
-	// Resume lets sessions be resumed, as is Envoy's default; else each handshake shows both certificates. TicketKey is the
-	// text of a server's key for session tickets, 80 bytes; empty: keys of Envoy's own.
+	// Resume allows session resumption, Envoy's default. Otherwise every handshake presents both certificates.
+	// TicketKey is a server's 80-byte session ticket key; if it is empty, Envoy generates its own.
 	Resume    bool
 	TicketKey string
 
 	CertName string // SDS name of the certificate; empty: "default"
 	RootName string // SDS name of the validation context; empty: "ROOTCA"
 
-	// Default, with SDSSocket, has more fields, in YAML's flow style, for the validation context that Envoy joins with the one from SDS.
+	// Default, with SDSSocket, holds extra fields in YAML flow style for the default validation context, which Envoy
+	// merges with the one from SDS.
 	Default string
 
 	// PeerURI is the exact SPIFFE ID that the other side must present. Empty: no matcher, for a RootName whose context brings its
 	// own (such as service:NS/NAME).
 	PeerURI   string
-	OtherURIs []string // that are admitted besides
+	OtherURIs []string // additional allowed SPIFFE IDs
 
-	// MaxRequests is how many requests a client sends on a connection; 0: as many as there are.
+	// MaxRequests is the maximum number of requests a client sends per connection; 0: unlimited.
 	MaxRequests int
 
-	// Extensions are filters of a server that it asks SDSSocket for.
+	// Extensions are the filters that a server Envoy fetches from SDSSocket.
 	Extensions []Extension
 
 	// MLDSA allows ML-DSA leaves and declares that, as docs/reference/post-quantum.md says.
@@ -83,7 +84,7 @@ type Envoy struct {
 	Listen string // HOST:PORT of its listener; set by WaitReady
 }
 
-// Headers that the two Envoys add, so that a test sees which certificates a request has passed under.
+// Headers that the two Envoys add, so that a test can see which certificates a request used.
 const (
 	clientSerialHeader = "x-client-serial" // by the server Envoy, to request and response: serial of the client's certificate
 	serverCertHeader   = "x-server-cert"   // by the client Envoy, to the response: the server's certificate, URL-encoded PEM
@@ -271,7 +272,7 @@ func StartEcho(t testing.TB) string {
 	return startEcho(t, func(string) {})
 }
 
-// startEcho is StartEcho that shows each of these headers to seen.
+// startEcho is like StartEcho, but also passes each x-forwarded-client-cert header to seen.
 func startEcho(t testing.TB, seen func(xfcc string)) string {
 	t.Helper()
 	echo := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -283,8 +284,9 @@ func startEcho(t testing.TB, seen func(xfcc string)) string {
 	return echo.Listener.Addr().String()
 }
 
-// The parts that both bootstraps share. Strings go in by %q: YAML reads them as Go writes them. Without a retry_policy Envoy may wait for 30 s before it
-// comes back to an agent that was away for two, which outlasts the SVIDs of these tests (docs/integrations/envoy.md).
+// bootstrapParts holds the templates that both bootstraps share. Strings are quoted with %q, which is valid YAML.
+// Without a retry_policy, Envoy may take 30 s to reconnect to an agent that was down for 2 s, which is longer than the
+// SVID lifetime in these tests (docs/integrations/envoy.md).
 const bootstrapParts = `
 {{define "admin"}}admin:
   address: {socket_address: {address: 127.0.0.1, port_value: 0}}

@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// The tests of this file check the harness itself: a test bench that is not what it seems proves nothing.
+// The tests in this file check the harness itself, since the other tests depend on it.
 
 func TestHarnessProcessEndsWithItsGroup(t *testing.T) {
 	p := StartProcess(t, ProcessConfig{Name: "sh", Path: "/bin/sh", Args: []string{"-c", "sleep 300 & echo child=$!; wait"}})

@@ -20,7 +20,7 @@ import (
 // not created and namespaces are not removed, so tests create what they need under their own names.
 type Kube struct{ *apiserver.Server }
 
-// Pod names a pod and what a token for it says.
+// Pod identifies a pod by the values that its token claims.
 type Pod struct {
 	Namespace, Name, ServiceAccount, Node string
 	UID, ServiceAccountUID                string

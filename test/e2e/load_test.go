@@ -24,7 +24,7 @@ type LoadConfig struct {
 	Fresh int        // workers whose every request is a new mTLS connection; 0: 2
 	Rate  rate.Limit // requests a second, all workers together; 0: 200, which leaves a machine of 2 cores idle enough
 
-	Limit   time.Duration // it ends after that by itself; 0: loadLimit
+	Limit   time.Duration // maximum duration; 0: loadLimit
 	Timeout time.Duration // of a request; 0: loadTimeout
 
 	Seen func(Passage) // called for each successful request; may be nil
@@ -39,7 +39,7 @@ type Load struct {
 	report LoadReport
 }
 
-// LoadReport is what a load has seen so far. Serials are lower-case hex, with the number of requests that passed under each.
+// LoadReport holds a load's results so far. The serial maps count requests by certificate serial, in lower-case hex.
 type LoadReport struct {
 	OK, Failed    int
 	KeptOK        int
@@ -58,7 +58,7 @@ func (r LoadReport) String() string {
 const (
 	loadLimit   = 10 * time.Minute
 	loadTimeout = 10 * time.Second // for one request
-	loadErrors  = 20               // how many are kept in words
+	loadErrors  = 20               // number of error messages kept
 )
 
 // StartLoad sends requests to a client Envoy until it is stopped.
@@ -142,10 +142,10 @@ func (l *Load) record(at time.Duration, fresh bool, p Passage, err error) {
 	l.report.ServerSerials[p.ServerSerial]++
 }
 
-// Passage is what one request tells: the certificates that it passed under, and what the echo behind the server Envoy got.
+// Passage describes one request: the certificates it used, and the header that the echo server received.
 type Passage struct {
 	ClientSerial, ServerSerial string            // lower-case hex
-	Server                     *x509.Certificate // whose serial that is
+	Server                     *x509.Certificate // the certificate with ServerSerial
 	XFCC                       string            // x-forwarded-client-cert
 }
 

@@ -151,7 +151,7 @@ func startRenewer(t *testing.T, conn *grpc.ClientConn, ask Ask) *renewer {
 
 var shortLived = map[string]string{"defaultTTL": "8s", "maxTTL": "30s"}
 
-// outlive waits until a gate would have passed if a client had stopped counting when its certificate expired.
+// outlive sleeps long enough that a gate would pass if it ignored clients whose certificate has expired.
 func outlive(expiry time.Time) { time.Sleep(time.Until(expiry.Add(8 * time.Second))) }
 
 func TestRotationWaitsForLockedOutClients(t *testing.T) {
@@ -173,7 +173,7 @@ func TestRotationWaitsForLockedOutClients(t *testing.T) {
 	if err != nil {
 		t.Fatalf("the call that fetches the new root: %v", err)
 	}
-	// The duration is the rule: a call within a quarter of the lifetime is no evidence, and starts that time again.
+	// The sleep is required: a call within a quarter of the lifetime is not evidence, and restarts that interval.
 	time.Sleep(time.Until(fetched.NotAfter)/4 + time.Millisecond)
 	mustIssue(t, conn, "the call that confirms it", Ask{Token: idleToken})
 

@@ -67,7 +67,7 @@ func TestPodsFollowTheirServices(t *testing.T) {
 	has := func(services ...string) {
 		t.Helper()
 		var want []string
-		subject := "CN=spiffe:ns:" + ns + ":sa:db" // whatever its Services are
+		subject := "CN=spiffe:ns:" + ns + ":sa:db" // independent of its Services
 		for _, name := range services {
 			want = append(want, name+"."+ns+".svc", name+"."+ns+".svc.cluster.local")
 		}
@@ -161,7 +161,8 @@ func (d *defaults) OnX509ContextUpdate(c *workloadapi.X509Context) {
 	d.leaves = append(d.leaves, c.DefaultSVID().Certificates[0])
 }
 
-// await returns the default once it has a common name, and fails if it has ever had another path.
+// await returns the default SVID once it has the given common name. It fails the test if any default SVID so far had a
+// different SPIFFE ID path.
 func (d *defaults) await(t *testing.T, path, commonName string) (leaf *x509.Certificate) {
 	t.Helper()
 	Eventually(t, patience, "the default SVID is "+commonName, func() error {

@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// network stands for what leads a client to a server: routes, DNS and ARP. An attacker who controls it can redirect
+// network simulates the routing, DNS and ARP between a client and a server. An attacker who controls it can redirect
 // connections.
 type network struct {
 	Addr string // HOST:PORT that clients know
@@ -66,7 +66,7 @@ func (n *network) carry(c net.Conn) {
 	io.Copy(c, up)
 }
 
-// namingRights are those of deploy/kubernetes/naming/rbac.yaml.
+// namingRights returns the RBAC rules in deploy/kubernetes/naming/rbac.yaml.
 func namingRights(t *testing.T) []rbacv1.PolicyRule {
 	t.Helper()
 	text, _, _ := strings.Cut(readFile(t, filepath.Join(repoRoot(t), "deploy", "kubernetes", "naming", "rbac.yaml")), "\n---\n")
@@ -102,7 +102,7 @@ func (k *Kube) service(t *testing.T, namespace, name, app string) {
 	}
 }
 
-// names asks a server who may serve a service; the second are those that nothing names any more.
+// names returns the identities that may serve a service. Those in leave are only in their grace period.
 func (s *Server) names(t *testing.T, service string) (stay, leave []string, err error) {
 	t.Helper()
 	out, says, err := Run(t, "", "naming", "show", service, "--why", "-o", "json", "-c", s.Config)
@@ -158,7 +158,7 @@ func serves(t *testing.T, client *Envoy, pod Pod, what string) {
 	})
 }
 
-// refuses checks that no request gets through, since the server is not one that may serve.
+// refuses checks that no request succeeds, because the server is not authorized for the service.
 func refuses(t *testing.T, client *Envoy, stat, what string) {
 	t.Helper()
 	stat = "cluster.fresh.ssl." + stat
@@ -187,7 +187,7 @@ func TestSecureNaming(t *testing.T) {
 	empty := infraNS + "/empty"
 	k.service(t, infraNS, "datastore", "datastore")
 	k.service(t, infraNS, "empty", "nobody")
-	k.service(t, testNS, "datastore", "datastore") // a service of this name in one's own namespace gives no right to another
+	k.service(t, testNS, "datastore", "datastore") // the same name in another namespace grants nothing
 	infra := k.labelled(t, infraNS, "infra-team", "datastore-1", "datastore")
 	forged := k.labelled(t, testNS, "test-team", "datastore-1", "datastore")
 	app := k.RunPod(t, clientNS, "app", "app-1", "node-a")
@@ -229,7 +229,8 @@ func TestSecureNaming(t *testing.T) {
 	serves(t, named, infra, "the infra team's server serves datastore again")
 	refuses(t, nobody, "fail_verify_error", "a service that nobody may serve is served by the infra team's server")
 
-	// The service changes its account: the new one may serve as soon as its pod is created, and the old one for a while after its last pod.
+	// The service changes its service account. The new one is authorized as soon as its pod is created, and the old one
+	// for a grace period after its last pod is deleted.
 	next := k.labelled(t, infraNS, "infra-team-2", "datastore-2", "datastore")
 	server.waitNames(t, datastore, []string{infra.SPIFFEID(trustDomain), next.SPIFFEID(trustDomain)}, nil)
 	successor := serve("infra-2", next)
@@ -250,11 +251,12 @@ func TestSecureNaming(t *testing.T) {
 	load.Stop()
 	noneLost(t, load, "while the service changed its account")
 
-	// Revoked, it has no grace. (Its certificate is on the CRL, too; so it is the list that is looked at.)
+	// A revoked identity gets no grace period. Check the list of identities, because the CRL alone would already make
+	// requests fail.
 	MustRun(t, "revoke", infra.SPIFFEID(trustDomain), "-c", server.Config)
 	server.waitNames(t, datastore, []string{next.SPIFFEID(trustDomain)}, nil)
 
-	// Without a server agents go by what they were told.
+	// With the server down, agents use the last update they received.
 	server.Kill()
 	road.lead(forger)
 	refuses(t, named, "fail_verify_san", "the test team's server passes for datastore while no server answers")

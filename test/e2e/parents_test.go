@@ -26,7 +26,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// parentsDoc returns that code block of docs/integrations/existing-ca.md in a language which has the word in it.
+// parentsDoc returns the code block of docs/integrations/existing-ca.md that is in the language and contains word.
 func parentsDoc(t *testing.T, language, word string) string {
 	t.Helper()
 	page := readFile(t, filepath.Join(repoRoot(t), "docs", "integrations", "existing-ca.md"))
@@ -54,8 +54,9 @@ func startParentedFile(t *testing.T, cfg serverYAML, rootFile string) *Server {
 	return s
 }
 
-// issuersSoFar counts the issuers that a server has had in use since it was made. (cfssl rounds to minutes: an answer may end with
-// the issuer in use, which is refused in words that have "issuer in use" too, and asked for again.)
+// issuersSoFar counts the issuers that a server has used since it was created. It matches the whole msg field, because
+// "issuer in use" also appears in an error: cfssl rounds to minutes, so a new issuer may expire together with the
+// current one, and is then rejected and requested again.
 func (s *Server) issuersSoFar() int { return strings.Count(s.Log(), `msg="issuer in use"`) }
 
 func (s *Server) waitIssuers(t *testing.T, n int) {
@@ -78,7 +79,7 @@ func (s *Server) parentUp(t *testing.T) string {
 	return ""
 }
 
-// staysReady asks /readyz all the time; what it returns ends that and fails the test if the server was not ready once.
+// staysReady polls /readyz. The returned function stops polling and fails the test if any poll failed.
 func (s *Server) staysReady(t *testing.T) (done func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
@@ -104,8 +105,8 @@ func (s *Server) staysReady(t *testing.T) (done func()) {
 	}
 }
 
-// outage takes a parent away right after it signed an issuer, until the server has tried in vain, and brings it back: certificates
-// are issued all the time, the server stays ready, and says what is wrong.
+// outage takes the parent CA down right after it has signed an issuer, and brings it back once a renewal has failed.
+// The server must keep issuing, stay ready and report the failure.
 func outage(t *testing.T, s *Server, ask Ask, away, back func()) {
 	t.Helper()
 	ready := s.staysReady(t)
@@ -135,7 +136,7 @@ func outage(t *testing.T, s *Server, ask Ask, away, back func()) {
 	ready()
 }
 
-// verifiesUnder checks that what a server gives verifies under roots from a file.
+// verifiesUnder checks that a chain issued by the server verifies against the roots in a file.
 func verifiesUnder(t *testing.T, s *Server, ask Ask, rootsFile string) {
 	t.Helper()
 	chain, err := ask.Create(t.Context(), s.Dial(t))
@@ -155,8 +156,9 @@ func verifiesUnder(t *testing.T, s *Server, ask Ask, rootsFile string) {
 	}
 }
 
-// TestParentChancery: a server below another one. Its issuer is renewed while load runs, and its parent is killed with -9 as the next
-// renewal comes: no request fails. Who is not listed gets no issuer.
+// TestParentChancery checks a downstream CA whose parent is another Chancery server. No request fails while its issuer
+// is renewed under load, or when the parent is killed before the next renewal. An identity that the parent does not
+// list gets no issuer.
 func TestParentChancery(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -215,8 +217,8 @@ func TestParentChancery(t *testing.T) {
 	}
 }
 
-// TestParentFiles: a CA in files signs short-lived issuers. When it is taken away for longer than an issuer lives, the server is not
-// ready, says why, and recovers by itself.
+// TestParentFiles checks that a file-based parent CA signs short-lived issuers. If the parent is unusable for longer
+// than an issuer's lifetime, the server becomes unready, reports why, and recovers by itself.
 func TestParentFiles(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -232,7 +234,7 @@ func TestParentFiles(t *testing.T) {
 	ask := Ask{Token: k.BoundToken(t, pod, time.Hour, audience)}
 	verifiesUnder(t, server, ask, server.Roots)
 	server.waitIssuers(t, 3)
-	// Lives of seconds are judged as near their end, most of them being backdated: the exit code says so.
+	// Ignore the exit code: status reports these short, mostly backdated lifetimes as close to expiry.
 	if out, _, _ := Run(t, "", "status", "--verbose", "-c", server.Config); !strings.Contains(out, "renewed by: parent") {
 		t.Errorf("status does not tell who renews the issuer:\n%s", out)
 	}
@@ -252,7 +254,7 @@ func TestParentFiles(t *testing.T) {
 		return err
 	})
 	verifiesUnder(t, server, ask, server.Roots)
-	server.Kill() // until its issuer has ended: the next start asks for another one
+	server.Kill() // stay down until the issuer expires, so that the next start requests a new one
 	have := server.issuersSoFar()
 	Eventually(t, patience, "the issuer has ended", func() error {
 		var shown struct {
@@ -280,8 +282,8 @@ func TestParentFiles(t *testing.T) {
 	}
 }
 
-// TestParentCFSSL: a real multirootca 1.7.1 signs, over TLS and authenticated. It counts an expiry from the backdated begin, in whole
-// minutes: the issuers here live for one to two.
+// TestParentCFSSL checks that a real multirootca 1.7.1 signs issuers, over TLS and with authentication. It computes the
+// expiry from the backdated NotBefore in whole minutes, so the issuers here last one to two minutes.
 func TestParentCFSSL(t *testing.T) {
 	t.Parallel()
 	path := Tool(t, "multirootca")
@@ -339,13 +341,13 @@ type openbao struct {
 	address string
 	roots   string // file
 	client  *http.Client
-	token   string // root's
+	token   string // root token
 	unseal  string
 	policy  string
 	config  ProcessConfig
 }
 
-// startOpenBao starts one whose PKI engine holds a CA of the test's.
+// startOpenBao starts an OpenBao whose PKI engine holds a test CA.
 func startOpenBao(t *testing.T, above, root *testCA) *openbao {
 	t.Helper()
 	b := startEmptyOpenBao(t)
@@ -503,7 +505,7 @@ func (b *openbao) certLogin(t *testing.T) map[string]any {
 	return map[string]any{"cert": map[string]any{}, "clientCertificate": certFile, "clientKey": keyFile}
 }
 
-// tokenFile makes a token that may have issuers signed, and renew itself.
+// tokenFile creates a token that may sign issuers and renew itself, and returns its file.
 func (b *openbao) tokenFile(t *testing.T) string {
 	t.Helper()
 	var made struct {
@@ -517,7 +519,8 @@ func (b *openbao) tokenFile(t *testing.T) string {
 	return file
 }
 
-// TestParentOpenBao: a real OpenBao signs; it is killed, comes back sealed, and is unsealed; and it hangs.
+// TestParentOpenBao checks that a real OpenBao signs issuers, and that the server copes when OpenBao is killed,
+// restarts sealed and is unsealed, or hangs.
 func TestParentOpenBao(t *testing.T) {
 	t.Parallel()
 	vaultTool(t)
@@ -537,7 +540,8 @@ func TestParentOpenBao(t *testing.T) {
 	ask := Ask{Token: k.BoundToken(t, pod, time.Hour, audience)}
 	verifiesUnder(t, server, ask, server.Roots)
 
-	// By a service account of the real cluster, whose token OpenBao has reviewed there; the issuer in the engine is named.
+	// Log in with a service account token, which OpenBao verifies by a TokenReview in the real cluster. This config
+	// also names the PKI engine's issuer.
 	k.KubeconfigFor(t, ns, "reviewer", reviewTokens)
 	reviewer, err := k.RequestToken(t.Context(), ns, "reviewer", authenticationv1.TokenRequestSpec{})
 	if err != nil {

@@ -59,10 +59,10 @@ func StartPilotAgent(t testing.TB, cfg PilotAgentConfig) *PilotAgent {
 	a.Socket = filepath.Join(a.Dir, "var/run/secrets/workload-spiffe-uds/socket")
 	a.TokenFile = filepath.Join(a.Dir, "var/run/secrets/tokens/istio-token")
 	WriteToken(t, a.TokenFile, cfg.Token)
-	// What the downward API would show of the pod: no status port, which would listen on all addresses.
+	// The pod's downward API annotations. They disable the status port, which would listen on all addresses.
 	writeFile(t, filepath.Join(a.Dir, "etc/istio/pod/annotations"), "status.sidecar.istio.io/port=\"0\"\n", 0o600)
 	adminFile := filepath.Join(a.Dir, "admin-address")
-	// an unused port, for which it needs no root
+	// An unused port. With the policy NONE, the agent needs no root certificate for it.
 	discovery := "127.0.0.1:1"
 	policy := "NONE"
 	if cfg.Discovery != "" {
@@ -80,12 +80,12 @@ func StartPilotAgent(t testing.TB, cfg PilotAgentConfig) *PilotAgent {
 	}
 	proxyConfig, err := json.Marshal(map[string]any{
 		"binaryPath": envoyWrapper(t, a.Dir, envoy, adminFile),
-		// Without it the agent makes one that waits for istiod.
+		// Without this, the agent generates a bootstrap that waits for istiod.
 		"customConfigFile":         sidecarBootstrap(t, a.Dir, a.Socket, cfg),
 		"configPath":               filepath.Join(a.Dir, "etc/istio/proxy"),
 		"discoveryAddress":         discovery,
 		"controlPlaneAuthPolicy":   policy,
-		"proxyAdminPort":           1, // unused: the agent asks there for a drain, Envoy listens where the system says
+		"proxyAdminPort":           1, // unused: the agent sends drain requests here, but Envoy gets an ephemeral port
 		"concurrency":              1,
 		"terminationDrainDuration": "0s",
 	})
@@ -146,8 +146,8 @@ func pilotEnv(cfg PilotAgentConfig) []string {
 	return env
 }
 
-// envoyWrapper writes the program that the agent runs as its Envoy. It says what the agent has no option for: where to write the
-// admin address, and that the kernel kills Envoy when the agent is killed, as a container's end would.
+// envoyWrapper writes the program that the agent runs as its Envoy. It sets what the agent has no option for: the file
+// for the admin address, and that the kernel kills Envoy when the agent dies, as when a container stops.
 func envoyWrapper(t testing.TB, dir, envoy, adminFile string) string {
 	t.Helper()
 	path := filepath.Join(dir, "envoy")

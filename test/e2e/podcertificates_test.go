@@ -46,7 +46,7 @@ func shippedRules(t *testing.T, file, name string) []rbacv1.PolicyRule {
 	return nil
 }
 
-// kubelet asks for certificates of pods as the kubelet of a node does, as far as the API server sees.
+// kubelet simulates a node's kubelet requesting pod certificates from the API server.
 type kubelet struct {
 	k    *Kube
 	node *corev1.Node
@@ -104,7 +104,7 @@ func (k *Kube) request(t *testing.T, r *certificatesv1.PodCertificateRequest) *c
 	return out
 }
 
-// issued waits until a request is met, and returns the chain.
+// issued waits until a request is fulfilled, and returns the chain.
 func (k *Kube) issued(t *testing.T, r *certificatesv1.PodCertificateRequest) []*x509.Certificate {
 	t.Helper()
 	var chain []*x509.Certificate
@@ -151,7 +151,7 @@ func verify(t *testing.T, chain, roots []*x509.Certificate) (string, *x509.Certi
 	return id.String(), paths[0][len(paths[0])-1]
 }
 
-// rotationOf is what `chancery rotate status` says.
+// rotationOf returns the rotation that `chancery rotate status` reports.
 func rotationOf(t *testing.T, s *Server) *rotationJSON {
 	t.Helper()
 	out := new(rotationStatus)
@@ -217,7 +217,7 @@ func TestD3PodCertificates(t *testing.T) {
 	}
 	Eventually(t, patience, "the namespace has the roots", istioHas)
 
-	// The CA is killed: what is asked for meanwhile stays untouched, and is met afterwards.
+	// Kill the CA. A request made during the outage stays pending, and is fulfilled after the restart.
 	s.Kill() // returns when the process has exited
 	asked := node.ask(t, pod, "web")
 	if now := k.request(t, asked); now.ResourceVersion != asked.ResourceVersion {
@@ -226,7 +226,8 @@ func TestD3PodCertificates(t *testing.T) {
 	s.Start(t)
 	verify(t, k.issued(t, asked), k.trusted(t, "live"))
 
-	// A rotation of the root: canary, then live, then those who read get their time, and only then may something be signed under it.
+	// A root rotation publishes the new root to the canary bundle, then to the live one, then gives readers time to
+	// load it. Only then may anything be signed under it.
 	MustRun(t, "rotate", "start", "--root", "-c", s.Config)
 	s.WaitFor(t, patience, "the canary has the new root", func() error {
 		if len(k.trusted(t, "canary")) != 2 || rotationOf(t, s).Phase != "distribute" { // it can be published in prepare

@@ -34,7 +34,7 @@ func (m *policyMesh) watchPasses() (done func() (sent, passed int)) {
 			select {
 			case <-stop:
 				return
-			case <-time.After(10 * time.Millisecond): // the pace of the watch
+			case <-time.After(10 * time.Millisecond): // polling interval
 			}
 			if sent++; m.allowed() == nil {
 				passed++
@@ -141,7 +141,7 @@ func TestOlderPoliciesAreRefused(t *testing.T) {
 	m.wait("what is new comes through", m.allowed)
 }
 
-// refused says that the server knows that an agent refuses what it says, and why; and names it as a finding.
+// refused checks that the stale server reports why the agent rejects its policies, and has the finding policy.older.
 func (m *policyMesh) refused(web Pod, when string) {
 	m.t.Helper()
 	m.wait("the stale server says why it is refused "+when, func() error {

@@ -31,7 +31,7 @@ func StartProcess(t testing.TB, cfg ProcessConfig) *Process {
 	return process.Start(t, cfg)
 }
 
-// Eventually waits until the condition holds (returns nil), and fails the test at the limit with what it said last.
+// Eventually waits until cond returns nil. On timeout it fails the test with the last error.
 func Eventually(t testing.TB, limit time.Duration, what string, cond func() error) {
 	t.Helper()
 	process.Eventually(t, limit, what, cond)
@@ -93,7 +93,7 @@ func sweep() {
 		if err != nil {
 			continue
 		}
-		// One that is new may have been created and not locked yet.
+		// A new lock file may not be locked yet.
 		info, err := lock.Stat()
 		if err == nil && time.Since(info.ModTime()) > time.Minute && unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
 			os.RemoveAll(filepath.Dir(path))

@@ -33,7 +33,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// trustDomain is that of all servers here; audience that of all good tokens.
+// The trust domain of all test servers, and the audience of all valid tokens.
 const (
 	trustDomain = "cluster.local"
 	audience    = "istio-ca"
@@ -101,14 +101,14 @@ func (k *Kube) StaticCluster(t testing.TB) clusterYAML {
 	return c
 }
 
-// What a server may do in a cluster: follow pods and read the token keys; and, where tokenReview is set, ask about tokens.
+// A server's RBAC rules: watch pods, read the token keys and, if tokenReview is set, create TokenReviews.
 var (
 	followPods   = rbacv1.PolicyRule{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"get", "list", "watch"}}
 	readKeys     = rbacv1.PolicyRule{NonResourceURLs: []string{"/openid/v1/jwks"}, Verbs: []string{"get"}}
 	reviewTokens = rbacv1.PolicyRule{APIGroups: []string{"authentication.k8s.io"}, Resources: []string{"tokenreviews"}, Verbs: []string{"create"}}
 )
 
-// ServerKubeconfig returns a kubeconfig with exactly what a server needs, and what is given besides.
+// ServerKubeconfig returns a kubeconfig with the minimum permissions of a server, plus the given rules.
 func (k *Kube) ServerKubeconfig(t testing.TB, more ...rbacv1.PolicyRule) string {
 	t.Helper()
 	return k.KubeconfigFor(t, k.Namespace(t, "chancery"), "server", append(more, followPods, readKeys)...)
@@ -126,7 +126,7 @@ type Server struct {
 	yaml serverYAML
 }
 
-// NewServer writes a config file and runs `authority init` with what is given besides.
+// NewServer writes a config file and runs `authority init` with the given extra arguments.
 func NewServer(t testing.TB, cfg serverYAML, init ...string) *Server {
 	t.Helper()
 	s := writeServer(t, cfg)
@@ -134,10 +134,10 @@ func NewServer(t testing.TB, cfg serverYAML, init ...string) *Server {
 	return s
 }
 
-// writeServer is NewServer without the init. Without a state in the config it is a database beside it.
+// writeServer is NewServer without the init. If the config sets no state, it uses a database next to the config.
 func writeServer(t testing.TB, cfg serverYAML) *Server {
 	t.Helper()
-	s := &Server{Dir: SocketDir(t), yaml: cfg} // a short name: the admin socket lies beside the state
+	s := &Server{Dir: SocketDir(t), yaml: cfg} // a short path, since it holds the admin socket
 	s.Config = filepath.Join(s.Dir, "server.yaml")
 	s.Roots = filepath.Join(s.Dir, "roots.pem")
 	s.yaml.TrustDomain = cmp.Or(cfg.TrustDomain, trustDomain)
@@ -170,7 +170,7 @@ func (s *Server) writeConfig(t testing.TB) {
 	writeFile(t, s.Config, string(data), 0o600)
 }
 
-// Start starts the server, after a Kill under its old address. All its lives share one log.
+// Start starts the server. After a Kill it reuses the same address. All runs share one log.
 func (s *Server) Start(t testing.TB) {
 	t.Helper()
 	addrFile := filepath.Join(s.Dir, s.yaml.AddrFile)
@@ -190,13 +190,13 @@ func (s *Server) Start(t testing.TB) {
 	s.Metrics = addrs["metrics"]
 }
 
-// WaitReady waits until /readyz says so.
+// WaitReady waits until /readyz succeeds.
 func (s *Server) WaitReady(t testing.TB) {
 	t.Helper()
 	s.WaitHTTP(t, patience, "http://"+s.Metrics+"/readyz")
 }
 
-// readyNow returns what /readyz says, nil if it is ready.
+// readyNow returns the error from /readyz, or nil if the server is ready.
 func (s *Server) readyNow() error {
 	_, err := httpGet(http.DefaultClient, "http://"+s.Metrics+"/readyz")
 	return err
@@ -258,7 +258,7 @@ func (s *Server) Audit(t testing.TB, keep func(auditLine) bool) (lines []auditLi
 	return lines, torn
 }
 
-// workloadIntents counts what was or may have been signed, the server's own certificate left out.
+// workloadIntents counts the audit log's intents to sign a workload certificate, which excludes the server's own.
 func (s *Server) workloadIntents(t testing.TB) int {
 	t.Helper()
 	lines, _ := s.Audit(t, func(a auditLine) bool { return a.Event == "intent" && a.Profile == "workload" })
@@ -274,7 +274,7 @@ func (s *Server) Dial(t testing.TB) *grpc.ClientConn {
 	}
 	conn, err := grpc.NewClient(s.Listen,
 		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{RootCAs: pool, ServerName: "localhost", MinVersion: tls.VersionTLS13})),
-		// As quick after a restart as a test wants to be.
+		// A short backoff, to reconnect quickly after a restart.
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.5, MaxDelay: 200 * time.Millisecond}, MinConnectTimeout: 5 * time.Second,
 		}))
@@ -293,7 +293,7 @@ type Ask struct {
 	CSR           string   // PEM; empty: a good one, without names, for a new key
 	Identity      string   // ImpersonatedIdentity; empty: not sent
 	Seconds       int64    // validity; 0: the server's default
-	FailFast      bool     // an address where nobody listens is an error at once
+	FailFast      bool     // fail at once if nothing is listening
 }
 
 // Create makes the call and returns the elements of the answered chain.
@@ -368,14 +368,14 @@ type Agent struct {
 	roots string // file
 }
 
-// AgentConfig says for whom an agent fetches.
+// AgentConfig configures an agent and the workload it fetches SVIDs for.
 type AgentConfig struct {
 	Pod     Pod
 	Token   string
 	Cluster string        // empty: clusterid is not sent
 	TTL     time.Duration // of its SVIDs
-	Servers []string      // all that it may ask; empty: the one
-	Roots   string        // its own file of the roots that vouch for servers; empty: the server's
+	Servers []string      // server addresses; empty: the server passed to StartAgent
+	Roots   string        // file of the roots that verify servers; empty: the server's file
 	Labels  any           // of the workload, a map, or the path of a file with them; nil: no policies are served
 	UIDs    []uint32      // served besides the test's own user
 
@@ -427,7 +427,7 @@ func StartAgent(t testing.TB, s *Server, cfg AgentConfig) *Agent {
 	return a
 }
 
-// Start starts the agent, also after a Kill. All its lives share one log.
+// Start starts the agent, or restarts it after a Kill. All runs share one log.
 func (a *Agent) Start(t testing.TB) {
 	t.Helper()
 	a.Process = StartProcess(t, ProcessConfig{
@@ -474,7 +474,7 @@ func (a *Agent) WaitRenewal(t testing.TB, limit time.Duration, old *x509.Certifi
 	return leaf
 }
 
-// CRLs returns those that the agent serves with the roots.
+// CRLs returns the CRLs that the agent serves with the roots.
 func (a *Agent) CRLs(t testing.TB) ([]*x509.RevocationList, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
@@ -494,14 +494,14 @@ func (a *Agent) CRLs(t testing.TB) ([]*x509.RevocationList, error) {
 	return lists, nil
 }
 
-// ready says what the agent's /readyz says.
+// ready reports whether the agent's /readyz succeeds.
 func (a *Agent) ready(t testing.TB) bool {
 	t.Helper()
 	_, err := a.get(t, "/readyz")
 	return err == nil
 }
 
-// page returns a page that the agent shows beside its metrics.
+// page returns a page from the agent's metrics listener.
 func (a *Agent) page(t testing.TB, path string) string {
 	t.Helper()
 	body, err := a.get(t, path)

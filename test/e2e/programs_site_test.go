@@ -43,7 +43,7 @@ func (s *programSite) enroll(name string) (dir string) {
 	return dir
 }
 
-// watch starts the writer of an identity, and waits until there are files.
+// watch starts the process that writes an identity's SVID files, and waits until they exist.
 func (s *programSite) watch(name string, flags ...string) *Process {
 	dir := filepath.Join(s.dir, name)
 	writer := StartChancery(s.t, name+"-writer", dir, append([]string{
@@ -67,10 +67,10 @@ type clientFiles struct {
 	pair            tls.Certificate
 }
 
-// files returns what a client has now.
+// files returns a client's current SVID and roots files.
 func (s *programSite) files(name string) *clientFiles {
 	read := func(file string) (data []byte) {
-		err := process.Poll(time.Second, func() (_ bool, err error) { // an update may remove the set that a link led to
+		err := process.Poll(time.Second, func() (_ bool, err error) { // an update may remove a symlink's old target
 			data, err = os.ReadFile(filepath.Join(s.dir, name, "tls", file))
 			return false, err
 		})
@@ -126,7 +126,7 @@ func (s *programSite) awaitStatus(what string, holds func(*programStatus) error)
 	})
 }
 
-// awaitEnd waits until no rotation is in progress, and the one that ended last has an outcome.
+// awaitEnd waits until no rotation is in progress and the last one has the given outcome.
 func (s *programSite) awaitEnd(outcome string) {
 	s.t.Helper()
 	s.awaitStatus("the rotation has ended", func(status *programStatus) error {
@@ -227,7 +227,7 @@ func (p *program) awaitAnswer() error {
 	return p.process.Await(patience, "answers", call)
 }
 
-// restart is a service manager's. No request is made until the program answers again.
+// restart restarts the program as a service manager would. No request is made until the program answers again.
 func (p *program) restart() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -35,7 +35,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// auditPolicy has the API server write down what our two accounts ask for, and what became of it.
+// auditPolicy makes the API server log the requests of our two service accounts, and their results.
 const auditPolicy = `
 apiVersion: audit.k8s.io/v1
 kind: Policy
@@ -71,7 +71,7 @@ func manifests(t *testing.T) (all []*unstructured.Unstructured) {
 		t.Fatal(err)
 	}
 	for _, folder := range []string{"init", "istio", "policy", "publishing",
-		"signing"} { // none of these gives a right that rbac.yaml has
+		"signing"} { // none of these repeats a permission of rbac.yaml
 		more, err := filepath.Glob(filepath.Join(dir, folder, "*.yaml"))
 		if err != nil {
 			t.Fatal(err)
@@ -163,14 +163,14 @@ func (k *Kube) tryApply(t *testing.T, o *unstructured.Unstructured, dryRun ...st
 
 func (k *Kube) apply(t *testing.T, o *unstructured.Unstructured) {
 	t.Helper()
-	for _, dryRun := range [][]string{{metav1.DryRunAll}, nil, nil} { // the last time as for who applies it again
+	for _, dryRun := range [][]string{{metav1.DryRunAll}, nil, nil} { // the last pass tests applying it again
 		if err := k.tryApply(t, o, dryRun...); err != nil {
 			t.Fatalf("applying %s %s/%s: %v", o.GetKind(), o.GetNamespace(), o.GetName(), err)
 		}
 	}
 }
 
-// misspelt: a field that is misspelt would have been found.
+// misspelt checks that the API server rejects a misspelt field, which shows that strict validation is on.
 func (k *Kube) misspelt(t *testing.T, all []*unstructured.Unstructured) {
 	for _, o := range all {
 		if o.GetKind() == "StatefulSet" {
@@ -185,7 +185,8 @@ func (k *Kube) misspelt(t *testing.T, all []*unstructured.Unstructured) {
 	}
 }
 
-// restricted: the pods of StatefulSet and Job are admitted where restricted pod security is enforced, and would not be with less.
+// restricted checks that the pods of the StatefulSet and the Job pass the restricted pod security level, and are
+// rejected without their seccomp profile.
 func (k *Kube) restricted(t *testing.T, all []*unstructured.Unstructured) {
 	for _, of := range [][2]string{{"StatefulSet", "chancery"}, {"Job", "chancery-init"}} {
 		var owner struct {
@@ -201,7 +202,7 @@ func (k *Kube) restricted(t *testing.T, all []*unstructured.Unstructured) {
 		if !*spec.Containers[0].SecurityContext.ReadOnlyRootFilesystem || len(spec.Containers) != 1 {
 			t.Errorf("%s: the root filesystem can be written", of)
 		}
-		if of[0] == "StatefulSet" { // whose controller adds it
+		if of[0] == "StatefulSet" { // the StatefulSet controller would add this volume
 			spec.Volumes = append(spec.Volumes, corev1.Volume{Name: "data"})
 		}
 		if err := try(spec); err != nil {
@@ -295,8 +296,8 @@ func readFile(t *testing.T, path string) string {
 	return string(data)
 }
 
-// rights runs `authority init` and a server with the rights of rbac.yaml, and looks into the API server's audit log for what
-// they used of them.
+// rights runs `authority init` and a server with the permissions in rbac.yaml, and checks in the API server's audit log
+// which of them were used.
 func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	var shipped corev1.ConfigMap
 	one(t, all, "ConfigMap", "chancery", &shipped)
@@ -323,7 +324,7 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 		_, err := Ask{Token: token}.Create(t.Context(), conn)
 		return err
 	})
-	// What the watch does not vouch for is asked for: a pod that is not there, and what runs on an agent's node.
+	// Force direct API reads for what the watch cannot confirm: a missing pod, and the pods on a node agent's node.
 	gone := pod
 	gone.Name = "gone"
 	gone.UID = "8d0c1f3a-6a4e-4a86-9b1e-0d3a9e1f2c55"
@@ -353,7 +354,7 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	if err := server.Stop(t, 20*time.Second); err != nil {
 		t.Errorf("the server ended with %v", err)
 	}
-	k.uses(t, "chancery", grants) // also on its way out
+	k.uses(t, "chancery", grants) // includes the calls made during shutdown
 }
 
 // deployedConfig is the shipped config, for this machine.
@@ -390,7 +391,7 @@ func deployedConfig(t *testing.T, shipped, issuer, kubeconfig, dir string) strin
 	return string(data)
 }
 
-// healthy: doctor, in the pod, finds nothing wrong with how it is mounted.
+// healthy checks that doctor, run in the pod, finds no problem with the mounts.
 func (p *pod) healthy(t *testing.T) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), p.binary, "doctor", "-c", p.config, "-o", "json")
@@ -408,7 +409,7 @@ func (p *pod) healthy(t *testing.T) {
 	}
 }
 
-// grant is one right: a verb on a resource, of one name or, where it is empty, any.
+// grant is one RBAC permission: a verb on a resource. An empty name matches any object.
 type grant struct{ role, group, resource, name, verb string }
 
 func grantsOf(t *testing.T, all []*unstructured.Unstructured, kind, name string) map[grant]bool {
@@ -434,8 +435,8 @@ func grantsOf(t *testing.T, all []*unstructured.Unstructured, kind, name string)
 	return grants
 }
 
-// uses fails the test unless, according to the API server's audit log, an account was never refused anything, and has used each of
-// its grants. It waits for the latter, since a server does some things now and then only.
+// uses checks in the API server's audit log that an account was never denied and has used each of its grants. It waits
+// for the latter, because a server makes some calls only periodically.
 func (k *Kube) uses(t *testing.T, account string, grants map[grant]bool) {
 	t.Helper()
 	Eventually(t, patience, "all rights of "+account+" were used", func() error {
@@ -468,7 +469,7 @@ type auditEvent struct {
 	Annotations    map[string]string
 }
 
-// used reports whether the API server allowed the call by this grant: it names the role that did.
+// used reports whether this grant allowed the call. The audit event names the role that allowed it.
 func (e auditEvent) used(g grant) bool {
 	o := e.ObjectRef
 	return e.Verb == g.verb && o.APIGroup == g.group && o.Resource == g.resource && o.Subresource == "" && (g.name == "" || g.name == o.Name) &&
@@ -484,7 +485,7 @@ func (k *Kube) audited(t *testing.T, account string) (all []auditEvent) {
 	defer f.Close()
 	for lines := bufio.NewReader(f); ; {
 		line, err := lines.ReadBytes('\n')
-		if err != nil { // the last line may not be whole yet
+		if err != nil { // the last line may be incomplete
 			return all
 		}
 		var e auditEvent

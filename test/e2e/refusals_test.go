@@ -20,13 +20,13 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// What Istio's clients are told when they or whom they ask for are refused.
+// The errors that Istio clients get when authentication or impersonation fails.
 const (
 	noCaller        = "request authenticate failure"
 	noImpersonation = "request impersonation authentication failure"
 )
 
-// refusal is one bad request and what must become of it.
+// refusal is a bad request and its expected error.
 type refusal struct {
 	name    string
 	ask     Ask
@@ -35,7 +35,7 @@ type refusal struct {
 	reason  string // in ErrorInfo, audit log and server log
 }
 
-// office is what the tests of this file ask at: a server that watches pods, a pod with a good token, and a node agent.
+// office is the fixture of this file: a server that watches pods, a pod with a valid token, and a node agent.
 type office struct {
 	*Server
 	kube  *Kube
@@ -141,7 +141,7 @@ func TestRefusalsOfCredentials(t *testing.T) {
 	deleted := k.RunPod(t, o.ns, "web", "deleted", "node-a")
 	deletedToken := o.tokenOf(t, deleted)
 	conn := o.Dial(t)
-	o.granted(t, Ask{Token: deletedToken}) // so its token's signature is remembered as good
+	o.granted(t, Ask{Token: deletedToken}) // caches the token's signature as verified
 	k.DeletePod(t, deleted)
 	replaced := k.RunPod(t, o.ns, "web", "replaced", "node-a")
 	replacedToken := o.tokenOf(t, replaced)
@@ -151,7 +151,7 @@ func TestRefusalsOfCredentials(t *testing.T) {
 	moved.Node = "node-b"
 	issuer := k.Claims(o.pod, audience)
 	issuer["iss"] = "https://elsewhere.example"
-	foreign := ForeignToken(t, "", k.Claims(o.pod, audience)) // as another cluster would give its pod of the same names
+	foreign := ForeignToken(t, "", k.Claims(o.pod, audience)) // a token for the same pod from another cluster
 	process.Within(t, 30*time.Second, "the watch has brought the later of the deletions", func() error {
 		if _, err := (Ask{Token: replacedToken}).Create(t.Context(), conn); err == nil {
 			return errors.New("the pod is still served")

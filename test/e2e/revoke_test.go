@@ -71,10 +71,10 @@ func TestD22RevokeAgainstLiveEnvoys(t *testing.T) {
 	m.revokesAServer()
 }
 
-// revokesAnIdentity: refused at the next handshake, and no new certificate.
+// revokesAnIdentity checks that a revoked identity is rejected at the next handshake and gets no new certificate.
 func (m *revokeMesh) revokesAnIdentity() {
 	m.t.Helper()
-	kept := m.bad.keep() // a connection that stands from before
+	kept := m.bad.keep() // a connection opened before the revocation
 	for range 3 {
 		if _, err := Request(m.bad.envoy.Listen, true); err != nil {
 			m.t.Fatalf("before the revocation: %v", err)
@@ -100,7 +100,8 @@ func (m *revokeMesh) revokesAnIdentity() {
 	}
 }
 
-// saysWhoDoesNotEnforce: Envoy's SPIFFE validator takes no notice of CRLs, which is said (D23).
+// saysWhoDoesNotEnforce checks that `revoke list` reports a proxy that uses Envoy's SPIFFE validator, which ignores
+// CRLs.
 func (m *revokeMesh) saysWhoDoesNotEnforce() {
 	m.t.Helper()
 	lenient := StartServerEnvoy(m.t, EnvoyConfig{Name: "lenient", SDSSocket: m.api.agent.Socket, RootName: "ALL", Upstream: StartEcho(m.t)})
@@ -116,7 +117,7 @@ func (m *revokeMesh) saysWhoDoesNotEnforce() {
 	})
 }
 
-// goesOnWithoutTheServer: the last CRLs stay in use, by proxies that start only now, too.
+// goesOnWithoutTheServer checks that the last CRLs apply while the server is down, even in newly started proxies.
 func (m *revokeMesh) goesOnWithoutTheServer() {
 	m.t.Helper()
 	m.server.Kill()
@@ -134,8 +135,8 @@ func (m *revokeMesh) goesOnWithoutTheServer() {
 	m.server.WaitReady(m.t)
 }
 
-// agentsAgree: what agents keep of the issuance log holds against the log itself (D21), and on the way nothing was refused
-// or withheld.
+// agentsAgree checks that an agent's checkpoints verify against the issuance log, and that no agent has rejected an
+// update or withheld CRLs.
 func (m *revokeMesh) agentsAgree() {
 	m.t.Helper()
 	checkpoints := filepath.Join(m.t.TempDir(), "checkpoint")
@@ -164,7 +165,7 @@ func (m *revokeMesh) agentsAgree() {
 	}
 }
 
-// revokesAServer: clients refuse a server that is revoked.
+// revokesAServer checks that clients reject a revoked server.
 func (m *revokeMesh) revokesAServer() {
 	m.t.Helper()
 	m.revoke(m.api.id)
@@ -179,7 +180,7 @@ func (m *revokeMesh) revokesAServer() {
 	})
 }
 
-// revokeMesh is a server whose root's key only the test has, and its agents and Envoys.
+// revokeMesh is a server with its agents and Envoys. The root is offline: only the test has its key.
 type revokeMesh struct {
 	t      *testing.T
 	k      *Kube
@@ -234,7 +235,7 @@ func signIssuer(t *testing.T, root *testCA, der []byte) *x509.Certificate {
 	return cert
 }
 
-// revoke revokes what is given and returns what the command says.
+// revoke runs `chancery revoke` and returns its output.
 func (m *revokeMesh) revoke(args ...string) string {
 	m.t.Helper()
 	return MustRun(m.t, append([]string{"revoke", "-c", m.server.Config}, args...)...)
@@ -278,7 +279,7 @@ func (m *revokeMesh) client(ns, account string) *revokeClient {
 	return c
 }
 
-// towards starts an Envoy of the client that calls another of api's.
+// towards starts a client Envoy for this client that calls the given server Envoy of api.
 func (c *revokeClient) towards(inbound *Envoy) *Envoy {
 	c.t.Helper()
 	e := StartClientEnvoy(c.t, EnvoyConfig{Name: c.name + "-to-" + inbound.Name, SDSSocket: c.agent.Socket, PeerURI: c.api.id, Resume: true, Upstream: inbound.Listen})
@@ -305,7 +306,7 @@ func (c *revokeClient) keep() func() error {
 	}
 }
 
-// waitRefused waits until new connections of the client fail in the server's handshake, and looks that they go on to.
+// waitRefused waits until the server Envoy rejects the client's handshakes, and checks that it keeps doing so.
 func (c *revokeClient) waitRefused() {
 	c.t.Helper()
 	const stat = "listener.127.0.0.1_0.ssl.fail_verify_error"
@@ -328,7 +329,7 @@ func (c *revokeClient) waitRefused() {
 	}
 }
 
-// waitServed waits until the client has another certificate than the one with this serial, and is let in with it.
+// waitServed waits until the client has a certificate with a serial other than old, and is accepted with it.
 func (c *revokeClient) waitServed(old string) {
 	c.t.Helper()
 	began := time.Now()

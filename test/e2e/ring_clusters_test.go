@@ -100,8 +100,8 @@ func (r *ringClusters) replacesStolenKeys() {
 	r.isUnder(r.replaces("east's stolen issuer", issuer).ToRoot, issuer)
 }
 
-// replaces runs the command of docs/reference/downstream.md for a stolen key. If there are words, the gate must show
-// them.
+// replaces runs the command in docs/reference/downstream.md for a stolen key. If words are given, the gate's status
+// must contain them.
 func (r *ringClusters) replaces(what string, key stolen, words ...string) *document.PastRotation {
 	r.presents(key, true, "before the compromise")
 	var let func()
@@ -119,7 +119,8 @@ func (r *ringClusters) replaces(what string, key stolen, words ...string) *docum
 	})
 	r.t.Logf("%s is gone from every cluster %v after the command", what, time.Since(began).Round(time.Millisecond))
 	past := r.ends(id, "done", clustersLimit)
-	// Not isUnder: its SDS client would lag in the next rotation, and get its agent the grace period of each phase.
+	// Avoid isUnder: its SDS client would lag in the next rotation, so that each phase would wait out the grace period
+	// for its agent.
 	r.allHaveOnly(past.ToRoot)
 	r.holds(past.ToRoot)
 	r.presents(key, false, "after its root was retired")
@@ -213,7 +214,7 @@ func (r *ringClusters) passesAPartition() {
 	r.loads = slices.DeleteFunc(r.loads, func(l *ringLoad) bool { return slices.Contains(crossing, l) })
 }
 
-// gateNames waits until the parent's gate issuers waits for only one line, which has all the words.
+// gateNames waits until the parent's gate "issuers" has exactly one pending item, which contains all the words.
 func (r *ringClusters) gateNames(id string, words ...string) {
 	r.t.Helper()
 	r.until(id, 2*time.Minute, fmt.Sprintf("the gate issuers names %q", words), func(document.Phase) error {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// killer kills or stops one part at a time, drawn by the ring's seed, and brings it back after a moment. It runs on the goroutine
-// of its test, which calls it between two looks. Proxies and loads are not its victims (decision D8).
+// killer kills or pauses one component at a time, chosen by the ring's seed, and restores it shortly after. It runs on
+// the test's goroutine, between two polls. It never targets proxies or load generators.
 type killer struct {
 	ring  *ring
 	draw  *rand.Rand
@@ -41,7 +41,7 @@ func (k *killer) between(least, most time.Duration) time.Duration {
 	return least + time.Duration(k.draw.Int64N(int64(most-least)))
 }
 
-// part is something that can be killed, and how.
+// part is a component with the functions that kill, restart, pause and resume it.
 type part struct {
 	name          string
 	kill, start   func()
@@ -91,7 +91,7 @@ func (k *killer) tick() {
 	k.plan()
 }
 
-// strike kills, or stops, one part.
+// strike kills or pauses a random component, and then restores it.
 func (k *killer) strike() {
 	r := k.ring
 	r.t.Helper()
@@ -102,7 +102,7 @@ func (k *killer) strike() {
 		k.did["SIGSTOP "+p.name]++
 		r.t.Logf("%s: SIGSTOP of %s for %v", r.at(), p.name, away.Round(time.Millisecond))
 		p.pause()
-		time.Sleep(away) // the moment that it is away is drawn, not waited for
+		time.Sleep(away) // a random downtime, not a wait for a condition
 		p.resume()
 		return
 	}

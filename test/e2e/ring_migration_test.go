@@ -16,15 +16,16 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// otherDomain is where migrations of tests lead to.
+// otherDomain is the target trust domain of test migrations.
 const otherDomain = "mesh.example"
 
-// migrationTTL is that of SVIDs while domains move: each step waits for all of them.
+// migrationTTL is the SVID lifetime during migrations. Each step waits for all SVIDs.
 const migrationTTL = 12 * time.Second
 
-// TestD17Migration moves all identities from one trust domain to another and back, under requests all the time: by namespace, by share, and all; with a
-// server and an agent killed on the way, and one agent that sleeps through all of it. In another ring it is taken back: while both domains are issued, and
-// when all have the new one. No request is lost, counted on both sides; and what was retired is refused.
+// TestD17Migration migrates all identities to another trust domain and back under constant load: by namespace, by
+// percentage, and then all. A server and an agent are killed along the way, and one agent is down for the whole first
+// migration. A second ring rolls back twice: while both domains are issued, and once all identities get the new one.
+// Counts on both sides show that no request is lost, and certificates of the retired issuer are rejected.
 func TestD17Migration(t *testing.T) {
 	t.Parallel()
 	seed := seeded.Seed(t)
@@ -96,13 +97,14 @@ func (r *ring) migrates(to string, args ...string) string {
 	return r.beginBy(append([]string{"trust", "migrate", "start", "--to", to}, args...)...)
 }
 
-// movesByShare goes all the way, and kills a server and an agent while both domains are issued. Old is the issuer of before.
+// movesByShare runs a full migration, and kills a server and an agent while both domains are issued. old is the issuer
+// from before the migration.
 func (r *ring) movesByShare(old stolen) {
 	r.t.Helper()
 	id := r.migrates(otherDomain, "--namespace", r.nodes[1].pod.Namespace)
 	r.reaches(id, document.PhaseIssue, rotationLimit)
 	r.gets()
-	for i, name := range r.names(r.nodes[0].id) { // each root vouches for its own domain only (decision D10)
+	for i, name := range r.names(r.nodes[0].id) { // each root is valid only for its own trust domain
 		leaf := old.leaf(r.t, name)
 		if err := r.probe.trusts(r.t, name, []*x509.Certificate{leaf.Leaf, old.cert}); (err == nil) != (i == 0) {
 			r.t.Errorf("go-spiffe on a certificate of the old issuer for %s: %v", name, err)
@@ -127,7 +129,7 @@ func (r *ring) movesByShare(old stolen) {
 	r.gets()
 }
 
-// takesTheNewName gives a server and an agent a config that says what they are by now; the others go on under the old name.
+// takesTheNewName puts the new trust domain into the configs of one server and one agent. The others keep the old one.
 func (r *ring) takesTheNewName() {
 	r.t.Helper()
 	s := r.servers[0]
@@ -145,7 +147,7 @@ func (r *ring) takesTheNewName() {
 	r.passes(10, "after some have the new name")
 }
 
-// gets waits until each client shows certificates of the trust domain that the document gives it, and of no other.
+// gets waits until each client presents only certificates of the trust domain that the authority document assigns it.
 func (r *ring) gets() {
 	r.t.Helper()
 	d, err := r.document()
@@ -177,7 +179,7 @@ func (r *ring) gets() {
 	})
 }
 
-// waits checks that a gate is open, and its words.
+// waits checks that a gate has not passed, and that one of its pending items contains words.
 func (r *ring) waits(gate, words string) {
 	r.t.Helper()
 	s, err := r.status()
@@ -189,10 +191,10 @@ func (r *ring) waits(gate, words string) {
 	}
 }
 
-// config is the file of the agent's config.
+// config returns the path of the agent's config file.
 func (a *Agent) config() string { return filepath.Join(a.dir, "agent.yaml") }
 
-// rewrite replaces what a file says in one place.
+// rewrite replaces one occurrence of old in a file.
 func rewrite(t *testing.T, path, old, with string) {
 	t.Helper()
 	text := readFile(t, path)

@@ -69,8 +69,8 @@ func TestD4PausedReplica(t *testing.T) {
 	r.noneLost()
 }
 
-// waker asks one server all that there is, by connections that were opened before it was paused and by new ones, from before it
-// wakes until it signs with the issuer of the day. Its answers are for the identity of a node, so that a real Envoy can judge them.
+// waker calls both signing APIs of a paused server, on old and new connections, from before the server resumes until it
+// signs with the current issuer. It requests a ring node's identity, so that a real Envoy can verify the results.
 type waker struct {
 	r      *ring
 	server *Server
@@ -78,7 +78,7 @@ type waker struct {
 	token  string
 	conns  []*grpc.ClientConn
 	relay  *relay
-	agent  *Agent // that can only be answered through the relay
+	agent  *Agent // reaches a server only through the relay
 
 	mu      sync.Mutex // guards what follows
 	old     []tls.Certificate
@@ -97,7 +97,7 @@ func newWaker(r *ring, p int) *waker {
 		}
 		w.conns = append(w.conns, conn)
 	}
-	// An agent that knows one address, behind which first another server is.
+	// This agent knows only the relay's address, which at first forwards to another server.
 	w.relay = startRelay(r.t, r.servers[r.admin].Listen)
 	pod := r.k.RunPod(r.t, w.as.pod.Namespace, "relayed", "relayed", "node-relayed")
 	w.agent = StartAgent(r.t, w.server, AgentConfig{
@@ -107,7 +107,7 @@ func newWaker(r *ring, p int) *waker {
 	return w
 }
 
-// wake has everybody ask, wakes the server, and judges what comes.
+// wake starts all callers, resumes the server, and checks the certificates that it issues.
 func (w *waker) wake(old, current string) {
 	t := w.r.t
 	t.Helper()
@@ -118,7 +118,7 @@ func (w *waker) wake(old, current string) {
 	calls := make([]func(context.Context) (*tls.Certificate, error), 0, 2*len(w.conns))
 	for i, conn := range w.conns {
 		if i%2 == 1 {
-			conn = w.server.Dial(t) // by the roots of its roots.pem, which has not changed while it slept
+			conn = w.server.Dial(t) // trusts the server's roots.pem, which did not change during the pause
 		}
 		calls = append(calls, func(ctx context.Context) (*tls.Certificate, error) { return w.istio(ctx, conn) },
 			func(ctx context.Context) (*tls.Certificate, error) { return w.native(ctx, conn) })
@@ -139,7 +139,7 @@ func (w *waker) wake(old, current string) {
 		}
 		return nil
 	})
-	// The agent starts anew, with what it keeps: it asks at once.
+	// Restart the agent with its saved state, so that it requests an SVID at once.
 	w.agent.Kill()
 	w.relay.to(w.server.Listen)
 	since := len(w.agent.Log())
@@ -180,7 +180,8 @@ func (w *waker) note(cert *tls.Certificate, err error, old, current string) {
 	}
 }
 
-// judge: what the server gave before it found out is refused by Envoy and by who has the roots of the day; what it gave after is taken.
+// judge checks that Envoy and go-spiffe reject the certificates that the server signed with the old issuer after it
+// resumed, and that Envoy accepts one from the current issuer.
 func (w *waker) judge(current string) {
 	t := w.r.t
 	t.Helper()
@@ -209,7 +210,7 @@ func (w *waker) judge(current string) {
 		len(w.current), len(w.old), refused, w.errs)
 }
 
-// judgeAgent: our agent, whose every call went there, never showed what it would have to take back.
+// judgeAgent checks that the agent, which can reach only the resumed server, serves no SVID of the old issuer.
 func (w *waker) judgeAgent(current string, since int) {
 	t := w.r.t
 	t.Helper()
@@ -225,7 +226,7 @@ func (w *waker) judgeAgent(current string, since int) {
 	}
 }
 
-// istio asks by the Istio API.
+// istio requests a certificate through the Istio API.
 func (w *waker) istio(ctx context.Context, conn *grpc.ClientConn) (*tls.Certificate, error) {
 	key, request, err := newRequest()
 	if err != nil {
@@ -246,7 +247,7 @@ func (w *waker) istio(ctx context.Context, conn *grpc.ClientConn) (*tls.Certific
 	return pairOf(key, der)
 }
 
-// native asks by our own API.
+// native requests a certificate through Chancery's own API.
 func (w *waker) native(ctx context.Context, conn *grpc.ClientConn) (*tls.Certificate, error) {
 	key, request, err := newRequest()
 	if err != nil {
@@ -281,7 +282,7 @@ func pairOf(key *ecdsa.PrivateKey, chain [][]byte) (*tls.Certificate, error) {
 	return &tls.Certificate{Certificate: chain, PrivateKey: key, Leaf: leaf}, err
 }
 
-// relay passes connections on to an address that can be changed. Those that stand are then cut.
+// relay forwards connections to a target address. Changing the target closes the open connections.
 type relay struct {
 	addr string
 
@@ -322,7 +323,7 @@ func (r *relay) to(target string) {
 	r.conns = nil
 }
 
-// passing is how many connections stand.
+// passing returns the number of open connections.
 func (r *relay) passing() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

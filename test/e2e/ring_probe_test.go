@@ -33,9 +33,9 @@ type spiffeProbe struct {
 
 	mu    sync.Mutex // guards what follows
 	all   probeReport
-	count int    // that passed since clear
+	count int    // successful requests since clear
 	file  string // where the roots are written whenever they change; "": nowhere
-	roots string // that were written last
+	roots string // the roots last written
 }
 
 type probeReport struct {
@@ -113,7 +113,7 @@ func (p *spiffeProbe) record(err error) {
 	}
 }
 
-// follow keeps a file as a ConfigMap with the roots would be.
+// follow keeps a file up to date with the roots, like a mounted ConfigMap.
 func (p *spiffeProbe) follow(file string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -162,7 +162,7 @@ func (p *spiffeProbe) stop() probeReport {
 	return p.report()
 }
 
-// trusts says whether go-spiffe, by the roots that it has now, takes a chain for that of the ID.
+// trusts returns an error unless go-spiffe, with its current roots, verifies the chain as an SVID of id.
 func (p *spiffeProbe) trusts(t testing.TB, id string, chain []*x509.Certificate) error {
 	t.Helper()
 	got, _, err := x509svid.Verify(chain, p.source)

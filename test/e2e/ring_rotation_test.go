@@ -67,7 +67,7 @@ type overrideJSON struct {
 	Actor   string `json:"actor"`
 }
 
-// gate returns one by name.
+// gate returns the gate with the given name.
 func (j *rotationJSON) gate(name string) gateJSON {
 	if j != nil {
 		for _, g := range j.Gates {
@@ -85,7 +85,7 @@ func (r *ring) rotate(server int, args ...string) (stdout, stderr string, err er
 	return r.run(server, append([]string{"rotate"}, args...)...)
 }
 
-// run runs a command about one server.
+// run runs a command with one server's config.
 func (r *ring) run(server int, args ...string) (stdout, stderr string, err error) {
 	r.t.Helper()
 	return Run(r.t, "", append(slices.Clip(args), "-c", r.servers[server].Config)...)
@@ -118,7 +118,7 @@ func (r *ring) status() (*rotationStatus, error) {
 	return nil, errors.Join(errs...)
 }
 
-// logStatus shows where the rotation stands, as people would see it.
+// logStatus logs the human-readable rotation status.
 func (r *ring) logStatus() {
 	for i, s := range r.servers {
 		// The context of the test has ended when its cleanup runs.
@@ -132,7 +132,7 @@ func (r *ring) logStatus() {
 	}
 }
 
-// document returns the newest that the store has.
+// document returns the latest authority document in the store.
 func (r *ring) document() (*document.Document, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.t.Context()), 2*time.Second)
 	defer cancel()
@@ -200,7 +200,7 @@ func (r *ring) authorities() authorities {
 	return a
 }
 
-// rotation returns the one under way, or the last one, as the document has it. The error says that the store does not answer.
+// rotation returns the current or the last rotation from the document. An error means that the store is unavailable.
 func (r *ring) rotation() (now *document.Rotation, last *document.PastRotation, err error) {
 	d, err := r.document()
 	if err != nil {
@@ -219,7 +219,7 @@ func (r *ring) begin(args ...string) string {
 	return r.beginBy(append([]string{"rotate", "start"}, args...)...)
 }
 
-// beginBy starts what is under way from then on by some command, and returns its ID.
+// beginBy runs a command that starts a rotation or migration, and returns its ID.
 func (r *ring) beginBy(args ...string) string {
 	r.t.Helper()
 	_, before, err := r.rotation()
@@ -253,11 +253,11 @@ func (r *ring) beginBy(args ...string) string {
 	return id
 }
 
-// errUnderWay is why a wait goes on.
+// errUnderWay means that the rotation is still in progress.
 var errUnderWay = errors.New("it is under way")
 
-// until waits until cond returns nil, which is asked with the phase of the rotation, "" once it has ended. Meanwhile the killer
-// kills, and each phase is logged, with what it waits for if that takes long.
+// until polls cond with the rotation's phase ("" once it has finished) until cond returns nil. Meanwhile it runs the
+// killer and logs each phase, with the pending gates if the phase takes long.
 func (r *ring) until(id string, limit time.Duration, what string, cond func(document.Phase) error) {
 	r.t.Helper()
 	var last document.Phase
@@ -281,7 +281,7 @@ func (r *ring) until(id string, limit time.Duration, what string, cond func(docu
 			told = time.Now()
 		}
 		if err := cond(phase); err != nil {
-			wait(r.t.Context(), 80*time.Millisecond) // the machine has other things to do than to answer us
+			wait(r.t.Context(), 80*time.Millisecond) // limits the load that polling causes
 			return r.t.Failed(), fmt.Errorf("phase %q since %v, %v after the start: %w", phase, time.Since(seen).Round(time.Millisecond), time.Since(began).Round(time.Millisecond), err)
 		}
 		return false, nil
@@ -292,7 +292,7 @@ func (r *ring) until(id string, limit time.Duration, what string, cond func(docu
 	}
 }
 
-// phase returns that of a rotation, "" once it has ended.
+// phase returns a rotation's phase, or "" once it has finished.
 func (r *ring) phase(id string) (document.Phase, error) {
 	now, past, err := r.rotation()
 	switch {
@@ -355,8 +355,8 @@ func (r *ring) reaches(id string, phase document.Phase, limit time.Duration) {
 	})
 }
 
-// hold has the store refuse documents whose rotation is in a phase, so that the one before does not end; let takes that back.
-// The empty phase holds the end of the rotation.
+// hold makes the store reject documents whose rotation is in the given phase, so that the rotation stays in the
+// previous one until let is called. The empty phase blocks the completion of the rotation.
 func (r *ring) hold(phase document.Phase) (let func()) {
 	r.t.Helper()
 	r.store.postgres.Exec(r.t, r.store.database,
@@ -376,7 +376,7 @@ type stolen struct {
 	id string
 }
 
-// steal takes the key of the active issuer, as who has sealing key and store can.
+// steal extracts the active issuer's key, as an attacker with the sealing key and access to the store could.
 func (r *ring) steal() stolen {
 	r.t.Helper()
 	return r.stealKey(document.KindIssuer)
@@ -424,10 +424,10 @@ func (s stolen) leaf(t testing.TB, id string) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{cert.Raw, s.cert.Raw}, PrivateKey: key, Leaf: cert}
 }
 
-// call makes a request to an Envoy of the ring with a certificate, on a connection of its own. The server's side is not looked at.
+// call sends a request to a ring Envoy with a client certificate, on a new connection. It does not verify the server.
 func (n *ringNode) call(cert tls.Certificate) error {
 	config := &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		return &cert, nil // also to one who does not ask for certificates under its root
+		return &cert, nil // even if the server does not list its root as an acceptable CA
 	}}
 	client := &http.Client{Timeout: loadTimeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
@@ -438,7 +438,8 @@ func (n *ringNode) call(cert tls.Certificate) error {
 	return get(client, "https://ring/")
 }
 
-// presents checks whether each Envoy, and go-spiffe, takes certificates of a stolen issuer.
+// presents checks that each Envoy and go-spiffe accept a stolen issuer's certificates if taken is true, and reject them
+// otherwise.
 func (r *ring) presents(s stolen, taken bool, when string) {
 	r.t.Helper()
 	for i, n := range r.nodes {
@@ -463,7 +464,7 @@ func (r *ring) presents(s stolen, taken bool, when string) {
 	}
 }
 
-// holds checks which roots, by ID, consumers have, and the store.
+// holds checks that the store and go-spiffe have exactly these root IDs, and that each Envoy has as many roots.
 func (r *ring) holds(roots ...string) {
 	r.t.Helper()
 	slices.Sort(roots)
@@ -475,7 +476,7 @@ func (r *ring) holds(roots ...string) {
 			return fmt.Errorf("go-spiffe has %v; want %v", have, roots)
 		}
 		for _, n := range r.nodes {
-			have := map[string]int{} // each of its contexts has them
+			have := map[string]int{} // deduplicates: every TLS context lists the roots
 			_, all := n.Certs(r.t)
 			for _, root := range all {
 				have[root.Serial]++

@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// sourcesLimit is how long a rotation between sources may take. No server stays away in them.
+// sourcesLimit is the timeout of a rotation between root sources. No server stays down in these tests.
 const sourcesLimit = 4 * time.Minute
 
 // TestRingSources replaces roots from one source with roots from another, by the steps in rotation.md and

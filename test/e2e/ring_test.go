@@ -21,10 +21,9 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// ring is the world in which rotations are proved: three servers on one PostgreSQL, and four Envoys, each of which is a server for
-// the one before it and a client of the one after it, all by mTLS with exact SPIFFE IDs; beside them a program with go-spiffe
-// and an Istio agent, both clients of an Envoy in the ring. Each Envoy and the program have an agent of ours. Requests run all
-// the time, and are counted on both sides.
+// ring is the fixture for rotation tests: three servers on one PostgreSQL, and four Envoys in a ring, each calling the
+// next over mTLS with exact SPIFFE IDs. A go-spiffe program and an Istio agent each call one of the Envoys. Each Envoy
+// and the program have a Chancery agent. Requests run continuously, and are counted on both sides.
 type ring struct {
 	t       *testing.T
 	cfg     ringConfig
@@ -37,7 +36,7 @@ type ring struct {
 	sidecar *PilotAgent // nil: there is none
 	loads   []*ringLoad
 	killer  *killer
-	admin   int // the server that is asked for rotations
+	admin   int // index of the server that gets rotation commands
 	started time.Time
 	// homes has the CA of each Envoy, if there are several. The program with go-spiffe is in the second.
 	homes []*ring
@@ -64,14 +63,15 @@ type ringConfig struct {
 }
 
 const (
-	// ringTTL is short, so that a rotation, which waits for all SVIDs, ends soon; and long enough for what is killed to come back. On a
-	// machine that stands still for longer than half of it SVIDs end, and requests fail: then $RING_TTL is to be more.
+	// ringTTL is short enough that a rotation, which waits for all SVIDs, finishes soon, and long enough for killed
+	// processes to restart. If the machine stalls for more than half of it, SVIDs expire and requests fail; raise
+	// $RING_TTL in that case.
 	ringTTL = 20 * time.Second
 	// ringLimit is how long a ring may run at most.
 	ringLimit = 30 * time.Minute
-	// ringPatience is how long a request may take: on a machine with much to do one that is late is not lost.
+	// ringPatience is the request timeout. It is long so that a slow request on a busy machine does not count as lost.
 	ringPatience = time.Minute
-	// ringServers is how many there are.
+	// ringServers is the default number of servers.
 	ringServers = 3
 )
 
@@ -90,8 +90,8 @@ type upstreamCount struct {
 	mu   sync.Mutex // guards what follows
 	from map[string]int
 	last map[string]map[string]int // by ID: how many requests since clear, by the issuer's ID in hex
-	bad  []string                  // what could not be read
-	ours map[string]int            // what the test itself sent under an ID
+	bad  []string                  // headers that could not be parsed
+	ours map[string]int            // by ID: requests that the test itself sent
 }
 
 func newUpstreamCount() *upstreamCount {
@@ -113,7 +113,7 @@ func (c *upstreamCount) add(xfcc string) {
 	c.last[id][issuer]++
 }
 
-// of returns how many requests came from an identity by its names, those of the test itself left out.
+// of returns the number of requests from the given SPIFFE IDs, excluding those that the test itself sent.
 func (c *upstreamCount) of(names ...string) (n int, bad []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -123,14 +123,14 @@ func (c *upstreamCount) of(names ...string) (n int, bad []string) {
 	return n, slices.Clone(c.bad)
 }
 
-// own notes that the test has sent a request itself, and was answered.
+// own records a successful request that the test itself sent.
 func (c *upstreamCount) own(id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ours[id]++
 }
 
-// issuers returns those of the certificates that an ID has shown since clear.
+// issuers counts an ID's requests since clear, by the issuer of its certificate.
 func (c *upstreamCount) issuers(id string) map[string]int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -201,7 +201,7 @@ func ringKill(t *testing.T, usual time.Duration) time.Duration {
 	return ringDuration(t, "RING_KILL", usual)
 }
 
-// ringDuration is what an environment variable says, or what is usual.
+// ringDuration returns the duration in an environment variable, or usual if it is unset.
 func ringDuration(t *testing.T, name string, usual time.Duration) time.Duration {
 	t.Helper()
 	text := os.Getenv(name)
@@ -215,7 +215,7 @@ func ringDuration(t *testing.T, name string, usual time.Duration) time.Duration 
 	return d
 }
 
-// startRing starts all of it, and waits until requests pass everywhere.
+// startRing starts a whole ring, and waits until requests succeed on every edge.
 func startRing(t *testing.T, cfg ringConfig) *ring {
 	t.Helper()
 	Tool(t, "envoy")
@@ -264,7 +264,7 @@ func (r *ring) startTraffic() {
 	t.Logf("the ring runs %v after its start", time.Since(r.started).Round(time.Millisecond))
 }
 
-// watchMachine tells when the machine stood still, for who reads why something took long.
+// watchMachine logs stalls of the machine, to help explain slow runs.
 func (r *ring) watchMachine() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -280,7 +280,7 @@ func (r *ring) watchMachine() {
 	r.t.Cleanup(func() { cancel(); wg.Wait() })
 }
 
-// startServers starts them on one store.
+// startServers starts the servers on one shared store.
 func (r *ring) startServers() {
 	r.t.Helper()
 	cluster := r.k.StaticCluster(r.t)
@@ -338,7 +338,7 @@ func (r *ring) home(node int, ns string) *ring {
 	return r.homes[node]
 }
 
-// startNodes starts the Envoys, once all know whom they will have for neighbours.
+// startNodes starts the Envoys once each one's neighbours are known.
 func (r *ring) startNodes(ns string) {
 	r.t.Helper()
 	sockets := SocketDir(r.t)
@@ -372,7 +372,7 @@ func (r *ring) startNodes(ns string) {
 	}
 }
 
-// names are those of an identity in each trust domain, the first one first.
+// names returns an identity's SPIFFE ID in each trust domain, starting with id itself.
 func (r *ring) names(id string) []string {
 	if r.cfg.Also == "" {
 		return []string{id}
@@ -380,7 +380,7 @@ func (r *ring) names(id string) []string {
 	return []string{id, strings.Replace(id, "//"+trustDomain+"/", "//"+r.cfg.Also+"/", 1)}
 }
 
-// others are the names of some identities, but for the first.
+// others returns the SPIFFE IDs of the identities in each trust domain, except ids[0] itself.
 func (r *ring) others(ids []string) (all []string) {
 	for _, id := range ids {
 		all = append(all, r.names(id)...)
@@ -388,7 +388,7 @@ func (r *ring) others(ids []string) (all []string) {
 	return all[1:]
 }
 
-// guests are those besides its neighbour that an Envoy of the ring admits. All admit the account visitor.
+// guests returns the IDs that a ring Envoy accepts besides its neighbour's. All accept the service account visitor.
 func (r *ring) guests(ns string, node int) []string {
 	id := func(account string) string { return Pod{Namespace: ns, ServiceAccount: account}.SPIFFEID(trustDomain) }
 	switch node {
@@ -434,7 +434,7 @@ func (r *ring) startLoads() {
 	}
 }
 
-// passes waits until so many more requests have passed on each edge.
+// passes waits until n more requests have succeeded on each edge.
 func (r *ring) passes(n int, when string) {
 	r.t.Helper()
 	r.window()
@@ -469,7 +469,7 @@ func sum(counts map[string]int) (n int) {
 	return n
 }
 
-// under waits until every edge has shown certificates of one issuer only, on both sides, for a while of requests.
+// under waits until, for a run of requests, both sides of every edge present only certificates of the given issuer.
 func (r *ring) under(issuer string) {
 	r.t.Helper()
 	only := func(who string, counts map[string]int) error {
@@ -488,7 +488,7 @@ func (r *ring) under(issuer string) {
 	})
 }
 
-// noneLost ends the load, and holds both sides against each other.
+// noneLost stops the load, and checks that no request failed and that the client and server counts match.
 func (r *ring) noneLost() {
 	r.t.Helper()
 	sent := 0
@@ -514,8 +514,9 @@ func (r *ring) noneLost() {
 	r.t.Logf("seed %d: %d requests, none lost: %v", r.cfg.Seed, sent+report.sent, !r.t.Failed())
 }
 
-// startRingEnvoy starts an Envoy that serves mTLS on a Unix socket as in says, and takes plain HTTP/1.1 on a port for out. Connections to
-// the next one are made anew all the time: after out.MaxRequests, or for each that asks for it.
+// startRingEnvoy starts an Envoy that serves mTLS on a Unix socket as configured by in, and forwards plain HTTP/1.1
+// from a port as configured by out. It reconnects to the next Envoy after out.MaxRequests requests, and for each
+// request that asks for a fresh connection.
 func startRingEnvoy(t testing.TB, name, inbound string, in, out EnvoyConfig) *Envoy {
 	t.Helper()
 	for _, cfg := range []*EnvoyConfig{&in, &out} {
@@ -599,7 +600,7 @@ static_resources:
     load_assignment: {{template "upstream" .In}}
 {{template "agent" .In}}`)
 
-// wait is a pause in the rhythm of a load or of a killer; what a test waits for is a condition.
+// wait sleeps to pace a load or the killer. Tests should wait for a condition instead.
 func wait(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():

@@ -18,8 +18,8 @@ import (
 
 const secretType = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
 
-// SDS is a client of an SDS server on a Unix socket, which asks the way Envoy does: state of the world, one stream a secret,
-// every answer acknowledged.
+// SDS is an SDS client on a Unix socket that behaves like Envoy: it uses the state-of-the-world protocol with one
+// stream per secret, and ACKs every response.
 type SDS struct{ conn *grpc.ClientConn }
 
 // DialSDS connects when first used.

@@ -42,8 +42,8 @@ type spire struct {
 	endpoint string // HOST:PORT
 }
 
-// startSPIRE starts a SPIRE server. With web its bundle endpoint has that certificate, else its SVID; webRoots are those by which it verifies others'
-// certificates with https_web.
+// startSPIRE starts a SPIRE server. Its bundle endpoint presents the certificate web, or its own SVID if web is nil.
+// webRoots are the roots that it uses to verify other https_web endpoints.
 func startSPIRE(t testing.TB, web *certFiles, webRoots string) *spire {
 	t.Helper()
 	path := Tool(t, "spire-server")
@@ -149,7 +149,7 @@ func (s *spire) authority(state string) string {
 	return all[state].ID
 }
 
-// forge signs an SVID of our trust domain with SPIRE's own key: what SPIRE would not do, and who has its key can.
+// forge signs an SVID of our trust domain with SPIRE's key, as an attacker who stole that key could.
 func (s *spire) forge(id string) tls.Certificate {
 	s.t.Helper()
 	data, err := os.ReadFile(filepath.Join(s.dir, "keys.json"))
@@ -202,8 +202,9 @@ func mustDomain(t testing.TB, name string) trust.Domain {
 	return td
 }
 
-// federated are two authorities with a workload each: ours serves, by trust/mtls with what its agent's Workload API brings; SPIRE's calls, by go-spiffe with what
-// SPIRE has of us. So each trusts the other by what its own authority fetched.
+// federated is a Chancery CA and a SPIRE server with one workload each. Ours is a trust/mtls server that uses its
+// agent's Workload API. SPIRE's is a go-spiffe client that uses SPIRE's copy of our bundle. So each workload trusts the
+// other through the bundle that its own CA fetched.
 type federated struct {
 	t      *testing.T
 	server *Server
@@ -212,7 +213,7 @@ type federated struct {
 	token  string
 	socket string // of our agent
 
-	webRoots, webCA string // with https_web: the file of those that vouch for SPIRE's endpoint, at first another CA's; and who does
+	webRoots, webCA string // https_web: roots file for SPIRE's endpoint (at first the wrong CA), and the right CA
 
 	api    *mtls.Endpoint
 	listen string
@@ -234,7 +235,7 @@ func (f *federated) own() *trust.Identity {
 	return f.svid
 }
 
-// OnX509ContextUpdate is what our workload is told by its agent.
+// OnX509ContextUpdate receives our workload's updates from its agent.
 func (f *federated) OnX509ContextUpdate(c *workloadapi.X509Context) {
 	bundles := map[trust.Domain]*trust.Bundle{}
 	for _, b := range c.Bundles.Bundles() {
@@ -265,13 +266,14 @@ func (f *federated) OnX509ContextUpdate(c *workloadapi.X509Context) {
 	f.api.Recheck()
 }
 
-// OnX509ContextWatchError is told when the agent has nothing yet.
+// OnX509ContextWatchError ignores errors, which occur while the agent has no SVID yet.
 func (f *federated) OnX509ContextWatchError(error) {}
 
-// startWorkload starts an agent, and follows it.
+// startWorkload starts an agent, and watches its Workload API.
 func (f *federated) startWorkload() {
 	f.t.Helper()
-	a := StartAgent(f.t, f.server, AgentConfig{Pod: f.pod, Token: f.token, TTL: 30 * time.Second}) // renews each 15 s or so, also from one root to the next
+	// Renews about every 15 s, also across a root rotation.
+	a := StartAgent(f.t, f.server, AgentConfig{Pod: f.pod, Token: f.token, TTL: 30 * time.Second})
 	f.socket = a.Socket
 	client, err := workloadapi.New(f.t.Context(), workloadapi.WithAddr("unix://"+a.Socket))
 	if err != nil {
@@ -291,7 +293,7 @@ func (f *federated) startWorkload() {
 	f.knows(trustDomain, 1)
 }
 
-// knows waits until our workload has so many roots of a trust domain.
+// knows waits until our workload has the given number of roots for a trust domain.
 func (f *federated) knows(name string, roots int) {
 	f.t.Helper()
 	Eventually(f.t, patience, fmt.Sprintf("our workload has %d roots of %s", roots, name), func() error {
@@ -316,7 +318,7 @@ func (f *federated) root() *x509.Certificate {
 	return paths[0][len(paths[0])-1]
 }
 
-// serve answers each byte of a caller whom trust/mtls lets in.
+// serve echoes data to every caller that trust/mtls authorizes.
 func (f *federated) serve() {
 	f.t.Helper()
 	var err error
@@ -345,7 +347,7 @@ func (f *federated) serve() {
 	}()
 }
 
-// call connects with an SVID of SPIRE's, verifying our workload by what SPIRE has of our trust domain.
+// call connects with a SPIRE SVID, and verifies our workload against SPIRE's copy of our bundle.
 func (f *federated) call(svid *x509svid.SVID) (*tls.Conn, error) {
 	f.t.Helper()
 	out, err := f.spire.try("bundle", "list", "-id", "spiffe://"+trustDomain, "-format", "spiffe")
@@ -372,7 +374,7 @@ func (f *federated) dial(config *tls.Config) (*tls.Conn, error) {
 	return c, nil
 }
 
-// echoes fails where the other side has closed; in TLS 1.3 a client hears with the first answer that it was refused.
+// echoes fails if the peer has closed the connection. In TLS 1.3, a client learns of a rejection on its first read.
 func echoes(c net.Conn) error {
 	c.SetDeadline(time.Now().Add(10 * time.Second))
 	_, unsent := c.Write([]byte("x"))
@@ -382,7 +384,7 @@ func echoes(c net.Conn) error {
 	return unsent
 }
 
-// accepted says that the handshake of both workloads goes through.
+// accepted checks that the handshake between the two workloads succeeds.
 func (f *federated) accepted(when string, svid *x509svid.SVID) *tls.Conn {
 	f.t.Helper()
 	c, err := f.call(svid)
@@ -392,7 +394,7 @@ func (f *federated) accepted(when string, svid *x509svid.SVID) *tls.Conn {
 	return c
 }
 
-// refused says that our workload refuses a caller.
+// refused checks that our workload rejected a caller.
 func (f *federated) refused(when string, err error) {
 	f.t.Helper()
 	var alert tls.AlertError
@@ -410,7 +412,7 @@ func (f *federated) chancery(args ...string) string {
 	return MustRun(f.t, append(args, "-c", f.server.Config)...)
 }
 
-// spireRefreshes lets SPIRE fetch our bundle, and waits until it has as many of our roots.
+// spireRefreshes makes SPIRE fetch our bundle, and waits until it has the given number of our roots.
 func (f *federated) spireRefreshes(roots int) {
 	f.t.Helper()
 	f.spire.run("federation", "refresh", "-id", trustDomain)
@@ -427,8 +429,9 @@ func (f *federated) spireRefreshes(roots int) {
 	})
 }
 
-// TestFederationWithSPIRE is the whole life of a federation with a real SPIRE server, under each profile: nothing before it, mTLS between workloads of both
-// sides, through a rotation of SPIRE's authority and of ours, and the end of what SPIRE takes back.
+// TestFederationWithSPIRE checks the lifecycle of a federation with a real SPIRE server, for each endpoint profile: no
+// trust beforehand, mTLS between the two sides' workloads, a rotation of each CA, and rejection of an authority that
+// SPIRE revokes.
 func TestFederationWithSPIRE(t *testing.T) {
 	t.Parallel()
 	Tool(t, "spire-server")
@@ -490,7 +493,7 @@ func newFederated(t *testing.T, profile string) *federated {
 	return f
 }
 
-// begins federates both sides. Before, neither lets the other in.
+// begins federates both sides. Before that, neither accepts the other.
 func (f *federated) begins(profile string) {
 	t := f.t
 	web := f.spire.mint("/web")
@@ -531,7 +534,7 @@ func (f *federated) begins(profile string) {
 	f.spireRefreshes(1)
 	f.accepted("federated", web)
 
-	// Federation is no aliasing: SPIRE's root vouches for SPIRE's IDs alone.
+	// Federation is not aliasing: SPIRE's root is valid only for IDs in SPIRE's trust domain.
 	forged := f.spire.forge("spiffe://" + trustDomain + "/ns/foo/sa/web")
 	_, err = f.dial(&tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{forged}})
 	f.refused("SPIRE's root for an ID of ours", err)
@@ -551,7 +554,8 @@ func (f *federated) anyway(svid *x509svid.SVID) error {
 	return err
 }
 
-// spireRotates rotates SPIRE's authority: SVIDs under the new one are let in, and those under the old one no more once SPIRE has revoked it; what was open ends.
+// spireRotates rotates SPIRE's authority, and checks that SVIDs of the new one are accepted. Once SPIRE revokes the old
+// one, its SVIDs are rejected and their open connections are closed.
 func (f *federated) spireRotates() {
 	t := f.t
 	old := f.spire.mint("/web")
@@ -568,7 +572,7 @@ func (f *federated) spireRotates() {
 
 	f.spire.run("localauthority", "x509", "taint", "-authorityID", before)
 	f.spire.run("localauthority", "x509", "revoke", "-authorityID", before)
-	// Its endpoint shows an SVID of the new authority by now, which the bundle of before verifies.
+	// SPIRE's endpoint now presents an SVID of the new authority, which verifies against the previous bundle.
 	Eventually(t, patience, "our server fetches SPIRE's bundle", func() error {
 		_, stderr, err := Run(t, "", "trust", "refresh", spireDomain, "-c", f.server.Config)
 		if err != nil {
@@ -594,7 +598,7 @@ func (f *federated) weRotate() {
 	before := f.root()
 	f.chancery("rotate", "start", "--root")
 	Eventually(t, patience, "the rotation waits for those who federate", func() error {
-		if out := f.chancery("rotate", "status"); !strings.Contains(out, "readers") { // for five times the refresh hint
+		if out := f.chancery("rotate", "status"); !strings.Contains(out, "readers") { // waits 5 times the refresh hint
 			return errors.New(out)
 		}
 		return nil
@@ -603,7 +607,8 @@ func (f *federated) weRotate() {
 	f.knows(trustDomain, 2)
 	f.chancery("rotate", "override", "readers", "--because", "the one who federates has it")
 	Eventually(t, patience, "our workload has an SVID under the new root", func() error {
-		trusted := f.bundleOf(mustDomain(t, trustDomain)).HasRoot(before) // first: it may leave once the SVID has
+		// Read first: the root may go once the SVID is replaced.
+		trusted := f.bundleOf(mustDomain(t, trustDomain)).HasRoot(before)
 		if !f.root().Equal(before) {
 			return nil
 		}

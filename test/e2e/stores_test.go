@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 )
 
-// postgresStore is a PostgreSQL of the test's own, in which a trigger keeps each document.
+// postgresStore starts a dedicated PostgreSQL, in which a trigger records every version of the document.
 func postgresStore(t *testing.T) *sharedStore {
 	t.Helper()
 	c := pgtest.New(t)
@@ -79,8 +79,8 @@ func postgresStore(t *testing.T) *sharedStore {
 	}
 }
 
-// kubernetesStore is an API server of the test's own, whose watch shows each document. The servers have the rights that the
-// state needs, and no others.
+// kubernetesStore starts a dedicated API server, and records every version of the document through a watch. The servers
+// get only the permissions that the state needs.
 func kubernetesStore(t *testing.T) *sharedStore {
 	t.Helper()
 	k := StartKube(t)
@@ -112,7 +112,7 @@ func kubernetesStore(t *testing.T) *sharedStore {
 	}
 }
 
-// secretHistory follows the Secret of the document.
+// secretHistory watches the Secret that holds the document, and records its versions.
 type secretHistory struct {
 	t               *testing.T
 	k               *Kube
@@ -134,7 +134,7 @@ func (w *secretHistory) start() {
 	w.t.Cleanup(func() { cancel(); wg.Wait() })
 }
 
-// now keeps the present document, and returns where to watch from.
+// now records the current document, and returns the resourceVersion to watch from.
 func (w *secretHistory) now(ctx context.Context) (at string, err error) {
 	s, err := w.k.Client.CoreV1().Secrets(w.namespace).Get(ctx, w.name, metav1.GetOptions{})
 	if err == nil {
@@ -143,8 +143,8 @@ func (w *secretHistory) now(ctx context.Context) (at string, err error) {
 	return s.ResourceVersion, err
 }
 
-// follow watches. An API server that starts anew does not know what was before: then it goes on from the present document.
-// More than one that was missed shows as a hole in the history.
+// follow watches the Secret. If the resourceVersion has expired, as after an API server restart, it resumes from the
+// current document. Missing more than one version leaves a gap in the history.
 func (w *secretHistory) follow(ctx context.Context, at string) {
 	for ctx.Err() == nil {
 		events, err := w.k.Client.CoreV1().Secrets(w.namespace).Watch(ctx, metav1.ListOptions{
@@ -173,7 +173,7 @@ func (w *secretHistory) follow(ctx context.Context, at string) {
 	}
 }
 
-// keep notes a document, once.
+// keep records a document version, unless it is already recorded.
 func (w *secretHistory) keep(s *corev1.Secret) {
 	version, err := strconv.ParseUint(string(s.Data["version"]), 10, 64)
 	if err != nil {
@@ -196,7 +196,7 @@ func (w *secretHistory) keep(s *corev1.Secret) {
 	}
 }
 
-// all returns what was kept, once it has what the API server has now.
+// all returns the recorded documents, once the watch has caught up with the API server.
 func (w *secretHistory) all() []kept {
 	w.t.Helper()
 	Eventually(w.t, patience, "the watch has brought all documents", func() error {

@@ -68,7 +68,7 @@ func (k *Kube) Claims(p Pod, audiences ...string) Claims {
 	}
 }
 
-// Expired moves the claims' times so that the token ended the given time ago.
+// Expired shifts the claims' times so that the token expired the given time ago.
 func (c Claims) Expired(ago time.Duration) Claims {
 	end := time.Now().Add(-ago)
 	c["iat"] = end.Add(-time.Hour).Unix()
@@ -89,8 +89,8 @@ func (k *Kube) KeyID(t testing.TB) string {
 	return keyID(t, &k.TokenKey.PublicKey)
 }
 
-// ForeignToken signs claims with a key that the cluster does not know. With a key id it claims to be signed by that key; with an
-// empty one it names its own.
+// ForeignToken signs claims with a key that the cluster does not know. The header has the given kid, or the key's own
+// ID if kid is empty.
 func ForeignToken(t testing.TB, kid string, claims Claims) string {
 	t.Helper()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)

@@ -53,7 +53,7 @@ const localService, globalService = "10.0.0.11:80", "10.0.0.12:80"
 type waypointCluster struct {
 	*scopeCluster
 	labels   map[string]string // of the waypoint
-	policies string            // those among its manifests
+	policies string            // the policies among its manifests
 	envoy    *Process
 	requests atomic.Int64 // that cart has received
 }

@@ -26,7 +26,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
-// workloadSite is an installation whose workloads are judged. Its pods are in the namespace default.
+// workloadSite is an installation for testing the workloads status check. Its pods are in the namespace default.
 type workloadSite struct {
 	*testing.T
 	kube    *Kube
@@ -106,7 +106,8 @@ func (w *workloadSite) watch(socket string, more ...string) *Process {
 	return p
 }
 
-// renew calls each replica in turn, as a proxy without an agent may, except while the result is set.
+// renew keeps requesting certificates from each replica in turn, as a proxy without an agent may. It pauses while the
+// returned flag is set.
 func (w *workloadSite) renew(ask Ask) (stopped *atomic.Bool) {
 	stopped = new(atomic.Bool)
 	ask.FailFast = true
@@ -236,7 +237,7 @@ func (w *workloadSite) await(when string, want adminstatus.Workloads, texts ...s
 	})
 }
 
-// delivery returns the problems that `why` has from the check of workloads.
+// delivery returns the problems that `chancery why` reports from the workloads check.
 func (w *workloadSite) delivery(subject string) (problems string) {
 	out, _, _ := Run(w, "", "why", subject, "-o", "json", "-c", w.servers[0].Config)
 	var r adminwhy.Report

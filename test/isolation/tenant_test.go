@@ -16,7 +16,7 @@ import (
 // tenants sort before and after the victims, because names break ties.
 var tenants = []string{"a-tenant", "z-tenant"}
 
-// largest is about what an API server stores.
+// largest is roughly the maximum object size that an API server stores.
 const largest = 900_000
 
 // tenant writes random objects into the tenants' namespaces.

@@ -49,7 +49,7 @@ func (s *site) rotateRootSlowly() {
 
 func (s *site) rollBack() { s.changeRoot("chancery rotate rollback", "chancery rotate status -w") }
 
-// revoke has Envoy judge, because only it checks CRLs.
+// revoke tests revocation against Envoy, the only program here that checks CRLs.
 func (s *site) revoke() {
 	commands := manual.Commands(s, revocationGuide, "Revoke an identity")
 	job := jobThatCalls(s.program("envoy"))

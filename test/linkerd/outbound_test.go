@@ -64,7 +64,7 @@ spec:
   - {name: opaque, port: 9001, targetPort: 9000, appProtocol: linkerd.io/opaque}
 `
 
-// Each of these ports of cart needs a watch of its own. They are more than a connection to the main listener may have.
+// Each of these ports of cart needs its own watch. Together they exceed the main listener's per-connection limit.
 const firstExtraPort, extraPorts = 1000, 300
 
 // cartObjects adds the extra ports to cartServers, because a proxy refuses a port that the Service does not declare.
@@ -240,14 +240,14 @@ func (m *mesh) awaitCart(port int, answers ...string) {
 	})
 }
 
-// callServices follows docs/integrations/linkerd.md, and sends traffic out of a real proxy to a Service with
-// two more.
+// callServices follows docs/integrations/linkerd.md, and sends traffic through a real proxy to a Service whose two pods
+// have proxies too.
 func (m *mesh) callServices() {
 	server := m.addReplica("never", "publishing: {linkerd: true}\npolicy: {clusters: [{name: Kubernetes}]}")
 	m.apply(cartObjects())
 	m.permit("web")
 	roots := m.publishedRoots(1)
-	m.awaitService(m.inject("probe", "probe", roots), cartIP, "cart") // a proxy would remember that it is no Service
+	m.awaitService(m.inject("probe", "probe", roots), cartIP, "cart") // a proxy would cache a "not a Service" answer
 	m.startCart(roots)
 	m.startCaller(roots)
 	issued := time.Now()
@@ -265,7 +265,7 @@ func (m *mesh) callServices() {
 		m.Errorf("a port that the Service does not declare answers %q", answer)
 	}
 
-	// After the restart, every watch is new and shows a revoked certificate.
+	// After the restart, every watch is new and presents a revoked certificate.
 	time.Sleep(time.Until(issued.Add(2 * time.Second)))
 	m.command("revoke", "--issued-before", "1s")
 	server.Kill()

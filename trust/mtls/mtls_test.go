@@ -117,7 +117,7 @@ func id(t testing.TB, s string) trust.ID {
 	return id
 }
 
-// bundles are those that both sides trust at the moment.
+// bundles holds the currently trusted bundles.
 type bundles struct {
 	mu  sync.Mutex
 	all map[trust.Domain]*trust.Bundle
@@ -143,7 +143,7 @@ func (b *bundles) set(d trust.Domain, one *trust.Bundle) {
 	b.all[d] = one
 }
 
-// party is one side.
+// party is one side of a connection.
 type party struct {
 	*Endpoint
 	own    atomic.Pointer[trust.Identity]
@@ -162,7 +162,7 @@ func newParty(t testing.TB, own *trust.Identity, b *bundles, who Authorizer) *pa
 	return p
 }
 
-// serve answers each connection with what comes, over a buffer: time can be a bubble's.
+// serve runs an echo server on an in-memory listener, so that it works in a synctest bubble.
 func serve(t *testing.T, config *tls.Config, wrap func(net.Listener) net.Listener) *bufconn.Listener {
 	t.Helper()
 	l := bufconn.Listen(1 << 16)
@@ -187,7 +187,7 @@ func serve(t *testing.T, config *tls.Config, wrap func(net.Listener) net.Listene
 	return l
 }
 
-// dial connects, and makes sure that the server took the client: in TLS 1.3 that shows with the first answer.
+// dial connects, and checks that the server accepted the client, which in TLS 1.3 only the first read shows.
 func dial(t *testing.T, l *bufconn.Listener, client *party, config *tls.Config) (*tls.Conn, error) {
 	t.Helper()
 	raw, err := l.DialContext(t.Context())
@@ -202,7 +202,7 @@ func dial(t *testing.T, l *bufconn.Listener, client *party, config *tls.Config) 
 	return c, nil
 }
 
-// dialPlain is dial without anybody who watches.
+// dialPlain is like dial, but no Endpoint tracks the connection.
 func dialPlain(t *testing.T, l *bufconn.Listener, _ *party, config *tls.Config) (*tls.Conn, error) {
 	t.Helper()
 	raw, err := l.DialContext(t.Context())
@@ -217,7 +217,7 @@ func dialPlain(t *testing.T, l *bufconn.Listener, _ *party, config *tls.Config) 
 	return c, nil
 }
 
-// echo prefers the error of reading: that is what the other side said before it closed.
+// echo sends a byte and reads it back. It prefers the read error, which carries the peer's TLS alert.
 func echo(c net.Conn) error {
 	_, unsent := c.Write([]byte("x"))
 	_, err := io.ReadFull(c, make([]byte, 1))
@@ -307,7 +307,7 @@ func TestEndpointsNeedRules(t *testing.T) {
 	}
 }
 
-// trouble is what may happen to a peer's certificate.
+// troubles lists the ways in which a peer's certificate can become invalid.
 var troubles = map[string]struct {
 	change func(*bundles, *authority, *trust.Identity)
 	want   string
@@ -318,7 +318,8 @@ var troubles = map[string]struct {
 	"not trusted": {func(b *bundles, a *authority, _ *trust.Identity) { b.set(a.domain, nil) }, "not trusted"},
 }
 
-// A session can be resumed, and is not once the server may not be trusted: crypto/tls verifies no certificate then, VerifyConnection does.
+// A session can be resumed, but not once the server is untrusted. On resumption crypto/tls verifies no certificate, so
+// VerifyConnection must.
 func TestResumptionChecksTheServer(t *testing.T) {
 	for name, failure := range troubles {
 		for _, dial := range []func(*testing.T, *bufconn.Listener, *party, *tls.Config) (*tls.Conn, error){dial, dialPlain} {
@@ -327,7 +328,8 @@ func TestResumptionChecksTheServer(t *testing.T) {
 	}
 }
 
-// resumesAndIsRefused resumes a session with a server, and sees the next resumption refused once the server is in trouble.
+// resumesAndIsRefused resumes a session, and checks that the next resumption fails once change has invalidated the
+// server's certificate.
 func resumesAndIsRefused(t *testing.T, name, want string, change func(*bundles, *authority, *trust.Identity), dial func(*testing.T, *bufconn.Listener, *party, *tls.Config) (*tls.Conn, error)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -359,7 +361,8 @@ func resumesAndIsRefused(t *testing.T, name, want string, change func(*bundles, 
 	})
 }
 
-// The ticket of a client that may not be trusted any more opens nothing; a client that has renewed comes in with what it has now.
+// The session ticket of a client that is no longer trusted is rejected. After renewing, the client connects with its
+// new SVID in a full handshake.
 func TestResumptionChecksTheClient(t *testing.T) {
 	for name, failure := range troubles {
 		synctest.Test(t, func(t *testing.T) {
@@ -399,7 +402,7 @@ func TestResumptionChecksTheClient(t *testing.T) {
 	}
 }
 
-// VerifyConnection itself is asked on the server where a session is resumed, should the ticket ever be taken.
+// Even if the server accepts a ticket, VerifyConnection still checks the client of the resumed session.
 func TestResumptionVerifiesOnTheServer(t *testing.T) {
 	td := newAuthority(t, "td")
 	b := trusted(td.bundle(1))
@@ -442,7 +445,7 @@ func TestResumptionVerifiesOnTheServer(t *testing.T) {
 	}
 }
 
-// Open connections end with what made them: on the side of servers and of clients.
+// Servers and clients both close an open connection when the peer's certificate becomes invalid.
 func TestOpenConnectionsAreClosed(t *testing.T) {
 	for name, failure := range troubles {
 		for _, side := range []string{"server", "client"} {
@@ -450,7 +453,7 @@ func TestOpenConnectionsAreClosed(t *testing.T) {
 				td := newAuthority(t, "td")
 				mine := newAuthority(t, "mine")
 				peers := trusted(td.bundle(1), mine.bundle(1))
-				all := trusted(td.bundle(1), mine.bundle(1)) // the peer goes on trusting
+				all := trusted(td.bundle(1), mine.bundle(1)) // the peer's bundles do not change
 				bad := td.identity("/a", time.Hour, nil)
 				good := mine.identity("/b", 500*time.Hour, nil)
 				var judge *party
@@ -501,7 +504,7 @@ func TestOpenConnectionsAreClosed(t *testing.T) {
 	}
 }
 
-// The end of a peer's certificate is not waited for by looking around: without Run it ends at its second.
+// A connection is closed within a second of the peer certificate's expiry, without polling by Run.
 func TestAConnectionEndsWithItsCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		td := newAuthority(t, "td")
@@ -522,7 +525,8 @@ func TestAConnectionEndsWithItsCertificate(t *testing.T) {
 	})
 }
 
-// Bundles that are looked up, and lists that change, need no new configuration; what stays the same closes nothing.
+// Changes to bundles and allowlists apply without a new TLS config. Recheck keeps the connections of peers that are
+// still authorized.
 func TestRecheckKeepsWhoIsWelcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		td := newAuthority(t, "td")
@@ -565,7 +569,8 @@ func TestRecheckKeepsWhoIsWelcome(t *testing.T) {
 	})
 }
 
-// A connection that is given up is not watched, wherever its handshake was: neither once the peer has shown itself, nor after it was closed.
+// An abandoned connection is not tracked, whether its handshake fails after the peer has presented a certificate or it
+// is closed first.
 func TestNothingIsWatchedOfAHandshakeThatFails(t *testing.T) {
 	td := newAuthority(t, "td")
 	b := trusted(td.bundle(1))
@@ -583,7 +588,7 @@ func TestNothingIsWatchedOfAHandshakeThatFails(t *testing.T) {
 			if err != nil {
 				return
 			}
-			// It shows its certificate, and another's proof that it has the key.
+			// The server presents its certificate, but signs the handshake with a different key.
 			shown := db.TLSCertificate()
 			shown.PrivateKey = newKey(t)
 			_ = tls.Server(raw, &tls.Config{Certificates: []tls.Certificate{*shown}, ClientAuth: tls.RequireAnyClientCert}).Handshake()
@@ -630,7 +635,7 @@ func TestEquivalentAndLookup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A federated bundle for a domain of our own does not count.
+	// A federated bundle for one of our own trust domains is ignored.
 	lookup := Lookup(func() *trust.Bundle { return own }, func() []*trust.Bundle { return []*trust.Bundle{far.bundle(7), newAuthority(t, "old").bundle(9)} })
 	for _, x := range []*authority{old, now, far} {
 		if b := lookup(x.domain); b == nil || len(b.Roots()) != 1 || !b.HasRoot(x.cert) {
@@ -645,7 +650,7 @@ func TestEquivalentAndLookup(t *testing.T) {
 	}
 }
 
-// A path ends with the first of its certificates, a verdict with the last of its paths.
+// A path expires with its earliest certificate, and a verification result with its longest-lived path.
 func TestEndOfAVerdict(t *testing.T) {
 	at := func(hours ...int) (path []*x509.Certificate) {
 		for _, h := range hours {

@@ -25,7 +25,7 @@ func TestEndpointsOfAServiceWithoutASelector(t *testing.T) {
 	api.Addresses[1] = v6
 	host := podAt("shop", "host", 3)
 	host.HostNetwork = true
-	job := podAt("shop", "job", 2) // its address has gone to the activator
+	job := podAt("shop", "job", 2) // the activator now has its address
 	job.Ended = true
 	anonymous := podAt("serving", "anonymous", 4)
 	anonymous.UID = 0

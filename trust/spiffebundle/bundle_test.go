@@ -53,7 +53,7 @@ func ecRoot(t testing.TB, name string) *x509.Certificate {
 
 func b64(c *x509.Certificate) string { return base64.StdEncoding.EncodeToString(c.Raw) }
 
-// x5c returns an entry with these members more.
+// x5c returns a JWK for the certificates, with the given extra JSON members.
 func x5c(members string, certs ...*x509.Certificate) string {
 	var all []string
 	for _, c := range certs {
@@ -73,7 +73,7 @@ func TestParse(t *testing.T) {
 		data    string
 		roots   []*x509.Certificate
 		keys    int
-		ignored string // part of what is said of the entry that is ignored
+		ignored string // substring of the message about the ignored entry
 	}{
 		"no keys":                      {keys(), nil, 0, ""},
 		"two roots":                    {keys(x5c("", a), x5c("", b)), []*x509.Certificate{a, b}, 0, ""},
@@ -190,7 +190,7 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-// Roots of each kind of key that we make survive, in go-spiffe's eyes, too.
+// Roots of every key type that Chancery generates survive a round trip, and go-spiffe can parse them too.
 func TestMarshalIsStableAndRead(t *testing.T) {
 	ec, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	if err != nil {
@@ -246,7 +246,7 @@ func TestMarshalIsStableAndRead(t *testing.T) {
 	}
 }
 
-// What go-spiffe writes is read, and its keys for JWTs survive.
+// Parse reads go-spiffe's output, and preserves its JWT keys.
 func TestParseReadsGoSPIFFE(t *testing.T) {
 	a := ecRoot(t, "a")
 	key := pkitest.NewKey()
@@ -396,8 +396,7 @@ func FuzzParseMap(f *testing.F) {
 	})
 }
 
-// What doc.go says of go-spiffe 2.9 is so: it refuses whole bundles for entries that a client must
-// ignore.
+// This verifies the claim in doc.go that go-spiffe 2.9 rejects a whole bundle for entries that a client must ignore.
 func TestGoSPIFFERefusesWhatMustBeIgnored(t *testing.T) {
 	a := ecRoot(t, "a")
 	b := ecRoot(t, "b")

@@ -2,7 +2,7 @@ package csr
 
 import "testing"
 
-// Nodes of two clusters may have one name; what is noisy in one must not count against the other.
+// Nodes in two clusters may share a name; a noisy node in one must not count against the other.
 func TestD19NodesOfTwoClustersAreNotOne(t *testing.T) {
 	one := caller{Caller: Caller{Cluster: "one", Node: "worker"}}
 	two := caller{Caller: Caller{Cluster: "two", Node: "worker"}}

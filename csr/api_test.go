@@ -77,7 +77,7 @@ func TestIstioRefusals(t *testing.T) {
 	}
 }
 
-// want checks lifetime and start of a certificate that was asked for now.
+// wantLifetime checks NotAfter and NotBefore of a certificate that was just issued.
 func wantLifetime(t *testing.T, cert *x509.Certificate, want time.Duration) {
 	t.Helper()
 	if got := time.Until(cert.NotAfter); got > want || got < want-10*time.Second {
@@ -328,7 +328,8 @@ func TestD19RefusalsSayWhenToTryAgain(t *testing.T) {
 	}
 }
 
-// What is our own fault is told as such, to strangers and known callers alike; why is in the server's log.
+// Callers, authenticated or not, get only a generic error for a server-side failure. The details go to the server's
+// log.
 func TestInternalDetailsDoNotLeak(t *testing.T) {
 	const secret = "dial tcp 10.96.0.1:443: /etc/chancery/kubeconfig"
 	unavailable := &csr.Denial{Code: codes.Unavailable, Reason: csr.ReasonPodUnknown, Detail: secret}
@@ -378,7 +379,7 @@ func TestInternalDetailsDoNotLeak(t *testing.T) {
 	}
 }
 
-// The answers' parts that all share are not changed by anybody.
+// The parts that responses share are never modified.
 func TestSharedPartsStayAsTheyAre(t *testing.T) {
 	w := newWorld(t)
 	first, err := w.native(bearer(token(claims{})), askNative(""), askNative(""))

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-const failure = "request authenticate failure" // what Istio's clients are told, whatever it was
+const failure = "request authenticate failure" // the message that Istio's clients get for any cause
 
 // expect runs a call against both APIs. An empty reason wants a certificate for the ID; otherwise the caller must not
 // be authenticated.
@@ -98,7 +98,7 @@ func TestD18ClusterComesFromTheHeader(t *testing.T) {
 	}
 }
 
-// ended changes an identity so that it has ended.
+// ended makes a certificate expired.
 func ended(c *x509.Certificate) {
 	c.NotBefore = time.Now().Add(-2 * time.Hour)
 	c.NotAfter = time.Now().Add(-time.Second)
@@ -161,7 +161,7 @@ func TestD16RenewalByCertificate(t *testing.T) {
 	}
 }
 
-// What is wrong with tokens shows while certificates still stand in for them.
+// A rejected token is logged even when the client certificate authenticates the caller instead.
 func TestD16TokenThatACertificateStoodInForIsLogged(t *testing.T) {
 	w := newWorld(t)
 	good := w.svid(webURI, fresh("Kubernetes"))
@@ -175,7 +175,8 @@ func TestD16TokenThatACertificateStoodInForIsLogged(t *testing.T) {
 	}
 }
 
-// Renewal keeps the attestation as it was, so that a stolen key ends with it; a token starts it anew.
+// Renewal by certificate copies the attestation, so a stolen key stops working when the attestation expires. A token
+// starts a new attestation.
 func TestD16AttestationIsCopiedOnRenewal(t *testing.T) {
 	w := newWorld(t, withPods)
 	issued := func(c call) (*trust.Identity, *ca.Attestation) {
@@ -229,14 +230,14 @@ func TestD16RenewalNeedsItsOwnPod(t *testing.T) {
 	}
 }
 
-// A refusal that only says "not now" is worth more to a caller with a bad token than the token's: it may come again.
+// If the token is rejected permanently and the certificate only temporarily, the caller gets the retryable error.
 func TestAuthenticateTemporaryRefusalOfTheCertificateCounts(t *testing.T) {
 	w := newWorld(t, withBroken("slow", func() error {
 		return &csr.Denial{Code: codes.Unavailable, Reason: csr.ReasonPodUnknown, Detail: "the watch is not synced", RetryAfter: 3 * time.Second}
 	}))
 	c := call{bearer("x", "clusterid", "slow").headers, w.svid(webURI, fresh("slow"))}
 	c.headers[1] = "Bearer " + token(claims{expires: -time.Hour})
-	c.headers = c.headers[:2] // no cluster: the token is refused for good
+	c.headers = c.headers[:2] // no cluster: the token is rejected permanently
 	for api, err := range w.both(c) {
 		if st, reason, retry := refusal(err); st.Code() != codes.Unavailable || reason != csr.ReasonPodUnknown || retry != 3*time.Second {
 			t.Errorf("%s: got %s %s, again after %s", api, st, reason, retry)
@@ -244,7 +245,7 @@ func TestAuthenticateTemporaryRefusalOfTheCertificateCounts(t *testing.T) {
 	}
 }
 
-// A token that cannot be judged now is not refused: the certificate does not stand in for it.
+// If the token cannot be verified right now, the caller gets a retryable error, with no fallback to the certificate.
 func TestAuthenticateTemporaryRefusalOfTheTokenIsNoFallback(t *testing.T) {
 	w := newWorld(t, withPods, func(w *world, c *csr.Config) {
 		c.Clusters["Kubernetes"] = csr.ClusterConfig{Cluster: notSynced{w.pods}}
@@ -259,7 +260,7 @@ func TestAuthenticateTemporaryRefusalOfTheTokenIsNoFallback(t *testing.T) {
 	}
 }
 
-// notSynced knows its pods, but cannot judge tokens.
+// notSynced knows its pods, but cannot verify tokens.
 type notSynced struct{ *podCluster }
 
 func (notSynced) Authenticate(context.Context, string) (csr.Caller, error) {
@@ -370,8 +371,8 @@ func TestD18ImpersonationNeedsAPodWatch(t *testing.T) {
 	wantStatus(t, err, codes.Unauthenticated, csr.ReasonNoPodWatch, "request impersonation authentication failure")
 }
 
-// D17: what was asked is issued exactly or denied. Metadata of another type than a string must not fall back to the
-// caller's own identity.
+// The requested identity is issued exactly or denied. Metadata that is not a string must not fall back to the caller's
+// own identity.
 func TestD17ImpersonatedIdentityOfAnotherType(t *testing.T) {
 	w := newWorld(t, withPods)
 	for name, value := range map[string]any{"number": 7, "list": []any{webURI}, "object": map[string]any{"id": webURI}, "null": nil, "bool": true} {

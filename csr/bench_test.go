@@ -49,7 +49,8 @@ func BenchmarkIssue(b *testing.B) {
 	}
 }
 
-// BenchmarkIssueNative measures what a signed bundle costs an answer of our own API, encoded: it is signed once for all.
+// BenchmarkIssueNative measures what the signed bundle adds to an encoded response of the native API. The bundle is
+// signed once for all responses.
 func BenchmarkIssueNative(b *testing.B) {
 	for _, signed := range []bool{false, true} {
 		b.Run(fmt.Sprintf("signed=%v", signed), func(b *testing.B) {

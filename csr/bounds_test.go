@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestBoundsOfAConnection reads what the server lets a client do from its first HTTP/2 frame (RFC 9113, section 6.5).
+// TestBoundsOfAConnection checks that the server announces its connection limits in its first HTTP/2 frame (RFC 9113,
+// section 6.5).
 func TestBoundsOfAConnection(t *testing.T) {
 	w := newWorld(t)
 	conn, err := tls.Dial("tcp", w.addr, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}) // only its settings are of interest

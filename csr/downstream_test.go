@@ -48,7 +48,7 @@ var (
 	tokenKey  = must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 )
 
-// issuersWorld is a real server that signs issuers of two others.
+// issuersWorld is a real server that signs issuers for two downstream servers.
 type issuersWorld struct {
 	t       *testing.T
 	made    *ca.Created
@@ -58,7 +58,7 @@ type issuersWorld struct {
 	log     *audit.Log
 	logPath string
 	addr    string
-	fails   error // what signing says, if not nil
+	fails   error // returned by signing, if not nil
 	revoked atomic.Pointer[revocation.Set]
 }
 
@@ -185,7 +185,7 @@ func reasonOf(err error) string {
 	return ""
 }
 
-// Who is listed gets an issuer that passes every check on their side, with what the config allows, whatever they ask for.
+// A listed caller gets an issuer that passes all downstream checks and has the configured terms, whatever it requests.
 func TestD20ListedCallersGetWhatTheirGrantSays(t *testing.T) {
 	w := issuersNewWorld(t)
 	key := must(ca.GenerateKey(ca.P256))
@@ -274,7 +274,7 @@ func TestRevokedServerGetsNoIssuer(t *testing.T) {
 	}
 }
 
-// Of a CSR only the key counts, and it must be possessed; names other than the trust domain's URI are refused (invariant 2).
+// Only the key of a CSR is used, and it needs proof of possession. Names other than the trust domain's URI are refused.
 func TestInvariant2OfACSROnlyTheKeyCounts(t *testing.T) {
 	w := issuersNewWorld(t)
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
@@ -313,7 +313,7 @@ func TestInvariant2OfACSROnlyTheKeyCounts(t *testing.T) {
 // smallKeyCSR asks for a P-224 key's certificate.
 var smallKeyCSR = must(x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, must(ecdsa.GenerateKey(elliptic.P224(), rand.Reader))))
 
-// Faults of the signing server are told as such, without details.
+// Failures of the signing server are reported as server errors, without details.
 func TestFaultsOfTheSigner(t *testing.T) {
 	w := issuersNewWorld(t)
 	r := &chanceryv1.SignIssuerRequest{Csr: issuersNewCSR(must(ca.GenerateKey(ca.P256)))}
@@ -332,7 +332,7 @@ func TestFaultsOfTheSigner(t *testing.T) {
 		}
 	}
 	w.fails = nil
-	w.log.Close() // invariant 10
+	w.log.Close() // nothing may be signed without an audit log
 	if _, err := w.call(issuersToken(east), nil, r); status.Code(err) != codes.Unavailable {
 		t.Errorf("without an audit log: %v", err)
 	}

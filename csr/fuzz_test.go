@@ -15,8 +15,8 @@ import (
 	"github.com/chancery-project/chancery/ca"
 )
 
-// FuzzMessages reads messages of both APIs off the wire. What they ask for is taken as it is or refused: no lifetime wraps
-// around, no identity is substituted, and one CSR gets the same answer from both.
+// FuzzMessages decodes wire messages of both APIs. A request is taken exactly as sent or refused: no lifetime
+// overflows, no identity is substituted, and both APIs give the same answer for the same CSR.
 func FuzzMessages(f *testing.F) {
 	add := func(m proto.Message) {
 		data, err := proto.Marshal(m)

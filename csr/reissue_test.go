@@ -13,8 +13,8 @@ import (
 	"github.com/chancery-project/chancery/csr"
 )
 
-// Agents that were asked to replace SVIDs with hours left come over connections that show no SVID, or an old one. Those that wait
-// for a slot let new pods go first, of either API, and those whose SVID is about to end.
+// Agents asked to replace SVIDs with hours left connect with no SVID or an old one. While they wait for a slot, they
+// yield to new pods on either API and to callers whose SVID is about to expire.
 func TestD19ARenewalWithHoursLeftComesAfterANewPod(t *testing.T) {
 	begun := make(chan struct{})
 	goOn := make(chan struct{})
@@ -51,7 +51,7 @@ func TestD19ARenewalWithHoursLeftComesAfterANewPod(t *testing.T) {
 	add(3, asks("new", 0))
 	add(4, func() error { _, err := w.istio(bearer(token(claims{account: "istio"})), ask("")); return err })
 	add(5, asks("ends", 5*time.Second))
-	old := w.svid("spiffe://cluster.local/ns/foo/sa/shows", &ca.Attestation{Cluster: "Kubernetes", Time: time.Now()}) // for an hour
+	old := w.svid("spiffe://cluster.local/ns/foo/sa/shows", &ca.Attestation{Cluster: "Kubernetes", Time: time.Now()}) // valid for an hour
 	add(6, func() error {
 		_, err := w.native(call{headers: bearer(token(claims{account: "shows"})).headers, show: old}, &chanceryv1.CertificateRequest{
 			Csr: newCSR(newKey(), ""), ReplacesUntil: timestamppb.New(time.Now().Add(2 * time.Hour)),

@@ -37,7 +37,7 @@ func mustID(t testing.TB, s string) trust.ID {
 	return id
 }
 
-// csrKeys are made once: RSA keys are dear.
+// csrKeys are generated once, because RSA key generation is slow.
 var csrKeys = sync.OnceValue(func() map[string]crypto.Signer {
 	keys := map[string]crypto.Signer{"ed25519": ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))}
 	for name, bits := range map[string]int{"rsa1024": 1024, "rsa2048": 2048} {
@@ -65,7 +65,7 @@ type wireCSR struct {
 	Signature asn1.BitString
 }
 
-// changeCSR changes the signed part of a request behind its signature's back.
+// changeCSR modifies the signed part of a request without updating its signature.
 func changeCSR(t testing.TB, der []byte, change func(parts []asn1.RawValue)) []byte {
 	t.Helper()
 	var w wireCSR
@@ -90,7 +90,7 @@ func changeCSR(t testing.TB, der []byte, change func(parts []asn1.RawValue)) []b
 	return out
 }
 
-// replaceAlgorithm says that a request was signed by way of another ECDSA algorithm.
+// replaceAlgorithm relabels a request's signature with another ECDSA algorithm.
 func replaceAlgorithm(t testing.TB, der []byte, last ...int) []byte {
 	t.Helper()
 	var w wireCSR
@@ -303,7 +303,7 @@ func TestRequestPEM(t *testing.T) {
 	}
 }
 
-// Whatever is accepted has a signature that proves possession of a key that we certify, and no name but the identity's.
+// An accepted CSR proves possession of a supported key, and contains no name other than the identity.
 func FuzzCSR(f *testing.F) {
 	for _, tc := range csrCases(f) {
 		f.Add(tc.der)
@@ -367,7 +367,7 @@ func FuzzPEM(f *testing.F) {
 	})
 }
 
-// only has a request's names say one identity, in one trust domain.
+// only returns a name matcher that accepts only id.
 func only(id trust.ID) func(string) bool {
 	return func(name string) bool { return name == id.String() }
 }

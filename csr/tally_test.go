@@ -43,7 +43,7 @@ func TestCounts(t *testing.T) {
 	})
 }
 
-// TestEverySecondCounts holds the sums against what was added, second by second, over more than an hour.
+// TestEverySecondCounts compares the sums with the added values, second by second, for more than an hour.
 func TestEverySecondCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewTally()

@@ -58,7 +58,7 @@ func newKey() crypto.Signer { return pkitest.NewKey() }
 // tokenKeys sign the tokens of the test's clusters, by key ID.
 var tokenKeys = map[string]crypto.Signer{"good": newKey(), "wrong": newKey()}
 
-// world is a real server on loopback with all that belongs to it.
+// world is a real server on loopback, with its dependencies.
 type world struct {
 	t       testing.TB
 	made    *ca.Created
@@ -72,7 +72,7 @@ type world struct {
 	server  *csr.Server
 	metrics *prometheus.Registry
 	addr    string
-	stop    func() error // ends the server and returns what Run did
+	stop    func() error // stops the server and returns Run's error
 }
 
 // output is a log's text, safe for concurrent use.
@@ -198,7 +198,7 @@ func (w *world) resign(i *trust.Identity, key crypto.Signer, change func(*x509.C
 	return &trust.Identity{Chain: append([]*x509.Certificate{must(x509.ParseCertificate(der))}, i.Chain[1:]...), Key: i.Key}
 }
 
-// fresh is the attestation of a token of the cluster just seen.
+// fresh returns the attestation for a token of cluster that was just verified.
 func fresh(cluster string) *ca.Attestation {
 	return &ca.Attestation{Cluster: cluster, Node: "node-1", Time: time.Now()}
 }
@@ -216,8 +216,8 @@ func newKubeCluster(t testing.TB, name string) *kubeauth.Cluster {
 // pod is a pod that runs.
 type pod struct{ uid, namespace, account, node string }
 
-// podCluster knows the pods of its cluster, in memory: tokens are verified as everywhere, and count only while their
-// pod is there.
+// podCluster is a cluster with an in-memory pod list. Tokens are verified as usual, and are valid only while their pod
+// exists.
 type podCluster struct {
 	*kubeauth.Cluster
 	name   string
@@ -289,7 +289,7 @@ func (p *podCluster) OnNode(_ context.Context, c csr.Caller, namespace, account 
 	return nil
 }
 
-// broken is a cluster whose calls all end as fail does.
+// broken is a cluster whose calls all return the result of fail.
 type broken struct{ fail func() error }
 
 func (b broken) Authenticate(context.Context, string) (csr.Caller, error) {
@@ -356,7 +356,7 @@ func toPEM(der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
 }
 
-// call is what a client brings along.
+// call holds a client's credentials: request headers and a client certificate.
 type call struct {
 	headers []string // name, value, ...
 	show    *trust.Identity
@@ -409,7 +409,7 @@ func askNative(identity string) *chanceryv1.CertificateRequest {
 	return &chanceryv1.CertificateRequest{Csr: newCSR(newKey(), ""), SpiffeId: identity}
 }
 
-// refusal takes a status apart.
+// refusal extracts the gRPC status, the reason and the retry delay from an error.
 func refusal(err error) (st *status.Status, reason string, retry time.Duration) {
 	st = status.Convert(err)
 	for _, d := range st.Details() {
@@ -475,7 +475,7 @@ func (w *world) records(event audit.Event) []audit.Record {
 	return out
 }
 
-// metric returns the sum of a metric's samples, counts of histograms, whose labels have the values.
+// metric sums a metric's samples that have the given label values. For histograms it sums the counts.
 func (w *world) metric(name string, labels ...string) (sum float64) {
 	w.t.Helper()
 	for _, f := range must(w.metrics.Gather()) {

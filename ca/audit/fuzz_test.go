@@ -8,7 +8,8 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 )
 
-// FuzzRecord: whatever strangers put into names, a record is one line of JSON, and says what encoding/json would make of it.
+// FuzzRecord checks that a record is one line of JSON that matches what encoding/json would encode, whatever untrusted
+// callers put into names.
 func FuzzRecord(f *testing.F) {
 	f.Add("spiffe://td/a", "pod-1", "detail")
 	f.Add("\"\\\x00\x1f\x7f", "<script>&", "\xff\xfe\u2028\r\n")

@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestD6EveryInitMakesABundleKey, whatever the roots' keys lie in, and never there: who gets into a key store of authorities should not
-// be able to tell agents of other roots.
+// TestD6EveryInitMakesABundleKey checks that every kind of Init creates a bundle key, and never in the key store: an
+// attacker with access to that store must not be able to give agents other roots.
 func TestD6EveryInitMakesABundleKey(t *testing.T) {
 	_, root := parentCA(t)
 	stores := stores(t)

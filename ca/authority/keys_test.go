@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// stores are where keys may lie; nil is the document.
+// stores returns the key stores under test; nil means that keys are sealed in the document.
 func stores(t *testing.T) map[string]keys.Store {
 	t.Helper()
 	dir := t.TempDir()
@@ -70,7 +70,7 @@ func issue(t *testing.T, k *Manager) *x509.Certificate {
 	return cert
 }
 
-// Whatever the store: init makes the keys there, a restart finds them, a renewal makes one more, and the document holds
+// For each key store, Init creates the keys there, a restart finds them, and a renewal adds one. The document holds
 // either the sealed key or the reference, never both.
 func TestKeysLieWhereTheyShould(t *testing.T) {
 	for name, store := range stores(t) {
@@ -121,7 +121,7 @@ func TestKeysLieWhereTheyShould(t *testing.T) {
 	}
 }
 
-// A store that is set later takes new keys; the keys that are sealed stay of use.
+// A key store that is configured later receives new keys; the existing sealed keys remain usable.
 func TestKeyStoreThatIsSetLater(t *testing.T) {
 	c := setup(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -138,7 +138,7 @@ func TestKeyStoreThatIsSetLater(t *testing.T) {
 	}
 }
 
-// counting tells which keys are deleted.
+// counting records which keys are deleted.
 type counting struct {
 	*keys.Memory
 	deleted []string
@@ -149,7 +149,7 @@ func (c *counting) Delete(ctx context.Context, ref string) error {
 	return c.Memory.Delete(ctx, ref)
 }
 
-// A key is deleted once its issuer has ended, not sooner: it may have to sign a CRL.
+// A key is deleted only after its issuer has expired, because until then it may have to sign a CRL.
 func TestKeysOfEndedIssuersAreDeleted(t *testing.T) {
 	c := setup(t, t.TempDir())
 	store := &counting{Memory: keys.NewMemory()}
@@ -180,7 +180,7 @@ func TestKeysOfEndedIssuersAreDeleted(t *testing.T) {
 	}
 }
 
-// slowStore gives keys that take long to sign, as a busy or distant token does.
+// slowStore returns keys that sign slowly, like a busy or remote HSM.
 type slowStore struct {
 	*keys.Memory
 	delay time.Duration
@@ -201,8 +201,8 @@ func (s slowKey) Sign(random io.Reader, digest []byte, opts crypto.SignerOpts) (
 	return s.Signer.Sign(random, digest, opts)
 }
 
-// A slow token delays its own signatures and nothing else: not another issuer, not the question whether one can issue,
-// not who wants to see the document, not the other signatures of the same token.
+// A slow token delays only its own signatures. It does not block other issuers, Issuer calls, readers of the document,
+// or concurrent signatures on the same token.
 func TestSlowTokenBlocksNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var all []*Manager
@@ -223,7 +223,7 @@ func TestSlowTokenBlocksNobody(t *testing.T) {
 			}()
 		}
 		renewed := make(chan error, 1)
-		go func() { renewed <- all[0].renew(t.Context()) }() // holds the keeper's lock while the root signs
+		go func() { renewed <- all[0].renew(t.Context()) }() // holds the manager's lock while the root signs
 		time.Sleep(time.Second)
 		issue(t, all[1])
 		if _, err := all[0].Issuer(); err != nil {
@@ -246,7 +246,7 @@ func TestSlowTokenBlocksNobody(t *testing.T) {
 	})
 }
 
-// parentCA is a CA of our own whose root is kept elsewhere.
+// parentCA returns a Chancery CA that acts as the offline root.
 func parentCA(t *testing.T) (*ca.Issuer, *x509.Certificate) {
 	t.Helper()
 	c := setup(t, t.TempDir())
@@ -276,7 +276,8 @@ func answer(t *testing.T, root *ca.Issuer, der []byte, ttl time.Duration) *x509.
 	return cert
 }
 
-// The whole way with a root that is kept elsewhere, by our own CA, for each place where keys may lie.
+// TestOfflineRoot checks that the whole offline root workflow works with each key store, using a Chancery CA as the
+// root.
 func TestOfflineRoot(t *testing.T) {
 	for name, store := range stores(t) {
 		t.Run(name, func(t *testing.T) {
@@ -419,7 +420,7 @@ func TestRootsThatInitRefuses(t *testing.T) {
 	}
 }
 
-// An issuer that only an admin can renew is called to mind from half of its life on, once an hour.
+// An issuer that only an admin can renew causes an hourly log reminder once half of its lifetime has passed.
 func TestOfflineIssuerPastHalfOfItsLifeIsLogged(t *testing.T) {
 	root, cert := parentCA(t)
 	c := setup(t, t.TempDir())

@@ -39,7 +39,7 @@ func TestParentedOpensWithoutAnIssuer(t *testing.T) {
 		issue(t, open(t, c))
 		without := c
 		without.Parented = false
-		issue(t, open(t, without)) // the parent was taken out of the config: its issuer lives on
+		issue(t, open(t, without)) // the parent was removed from the config, but its issuer remains usable
 		time.Sleep(2 * time.Hour)
 		if _, err := open(t, c).Issuer(); err == nil {
 			t.Error("an issuer that has ended is in use")
@@ -50,7 +50,8 @@ func TestParentedOpensWithoutAnIssuer(t *testing.T) {
 	})
 }
 
-// A parent beside a generated root is not asked for issuers until a rotation leads to its root.
+// If the authority has a generated root, a configured parent is not asked for issuers until a rotation switches to the
+// parent's root.
 func TestParentBesideOwnRoot(t *testing.T) {
 	c := setup(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -64,7 +65,7 @@ func TestParentBesideOwnRoot(t *testing.T) {
 	}
 }
 
-// An authority that was plugged in from files goes over to a parent under the same root: what was adopted stays pinned.
+// An authority loaded from files can switch to a parent CA under the same root, because the adopted root stays pinned.
 func TestPluggedInGoesOverToAParent(t *testing.T) {
 	c := setup(t, t.TempDir())
 	dir := t.TempDir()
@@ -95,8 +96,8 @@ func TestPluggedInGoesOverToAParent(t *testing.T) {
 	issue(t, open(t, c))
 }
 
-// A server signs issuers of others with its root: with the terms given, whatever its own issuer may do. One whose root is kept
-// elsewhere says so.
+// A server signs downstream issuers with its root on the requested terms, regardless of its own issuer's constraints. A
+// server with an offline root returns an error.
 func TestSignsIssuersOfOthers(t *testing.T) {
 	c := setup(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
@@ -151,7 +152,7 @@ func TestSignsIssuersOfOthers(t *testing.T) {
 	}
 }
 
-// An issuer that a crash left prepared is put to use by the next start, also if the one in use has ended meanwhile.
+// An issuer left in the prepared state by a crash is activated on the next start, even if the active one has expired.
 func TestParentedTakesUpAPreparedIssuer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		root, cert := parentCA(t)

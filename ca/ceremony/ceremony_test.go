@@ -82,7 +82,7 @@ func config(t testing.TB, text string) Config {
 	return c
 }
 
-// hold holds a ceremony in dir and returns what it printed.
+// hold runs a ceremony in dir and returns its output.
 func hold(t testing.TB, dir, text string, sign bool) (string, error) {
 	t.Helper()
 	o := Options{Dir: dir, Digest: "(digest)", Actor: "unix:tester"}
@@ -126,7 +126,7 @@ func golden(t *testing.T, name, got string) {
 	}
 }
 
-// The text of a ceremony, before and when it is signed, word for word.
+// TestText checks that the output of a dry run and of a signing run matches the golden files.
 func TestText(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
@@ -154,7 +154,7 @@ func TestText(t *testing.T) {
 	})
 }
 
-// checkMade checks the results of full against what a stranger would, and against the log.
+// checkMade verifies the output of the ceremony full as a third party would, and compares it with the audit log.
 func checkMade(t *testing.T, dir string) {
 	t.Helper()
 	entries, err := os.ReadDir(filepath.Join(dir, "made"))
@@ -239,7 +239,7 @@ func auditLines(t *testing.T, path string) (out []audit.Record) {
 	return out
 }
 
-// What a lint or a check refuses is not even drafted, and leaves no trace.
+// A ceremony that fails a lint or a check is rejected before drafting and leaves no trace.
 func TestRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -333,7 +333,7 @@ steps: [{name: root, kind: root, key: {generate: p256}, notAfter: NOTAFTER}]
 	}
 }
 
-// A step that fails after others were signed takes them with it; the log tells of all.
+// If a step fails, the output of the steps already signed is discarded, but the audit log records all of them.
 func TestFailureLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	log, err := audit.Open(filepath.Join(dir, "audit.jsonl"))
@@ -429,7 +429,7 @@ func soon(text string) string {
 
 // TestCrashLeavesAllOrNothing kills ceremonies at random moments. The output directory is either complete or absent.
 func TestCrashLeavesAllOrNothing(t *testing.T) {
-	if dir := os.Getenv("CEREMONY_TEST_DIR"); dir != "" { // we are the one to be killed
+	if dir := os.Getenv("CEREMONY_TEST_DIR"); dir != "" { // this is the child process that gets killed
 		fmt.Println("begun")
 		_, err := hold(t, dir, soon(crashing), true)
 		fmt.Println("ended", err)
@@ -458,9 +458,9 @@ func TestCrashLeavesAllOrNothing(t *testing.T) {
 				t.Fatalf("%v after %q", err, seen)
 			}
 		}
-		<-time.After(seeded.Duration(r, 25*time.Millisecond)) // not a wait for anything: the moment of the crash
+		<-time.After(seeded.Duration(r, 25*time.Millisecond)) // picks the moment of the crash; not a synchronization
 		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // it was killed, or had ended
+		_ = cmd.Wait() // it was killed, or had already exited
 		entries, err := os.ReadDir(filepath.Join(dir, "made"))
 		switch {
 		case errors.Is(err, fs.ErrNotExist):

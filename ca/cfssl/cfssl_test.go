@@ -117,7 +117,7 @@ func TestUsagesAndExpiry(t *testing.T) {
 	}
 }
 
-// Errors name places, and never show values: a config of cfssl holds keys.
+// Errors name the location and never show values, because a cfssl config contains keys.
 func TestBrokenFilesAreRefusedWithoutSecrets(t *testing.T) {
 	const secret = "5ec7e75ec7e7"
 	for _, text := range []string{
@@ -138,7 +138,7 @@ func TestBrokenFilesAreRefusedWithoutSecrets(t *testing.T) {
 	}
 }
 
-// What is imported makes a valid profile, with no longer a life than cfssl's.
+// An imported config yields a valid profile whose lifetime does not exceed cfssl's.
 func FuzzImport(f *testing.F) {
 	data, err := os.ReadFile("testdata/good.json")
 	if err != nil {

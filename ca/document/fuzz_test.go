@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// FuzzDocument: without the sealing key nothing is accepted but what was written with it. What was written with it, however
-// odd, does not make us panic, and survives being written again.
+// FuzzDocument checks that a document is rejected unless it was authenticated with the sealing key. An authenticated
+// document, however odd, must not cause a panic and must survive re-encoding.
 func FuzzDocument(f *testing.F) {
 	sealer, err := keys.CreateSealer(filepath.Join(f.TempDir(), "k"))
 	if err != nil {
@@ -64,7 +64,7 @@ func FuzzDocument(f *testing.F) {
 	})
 }
 
-// use calls what reads a document.
+// use calls the methods that read a document.
 func use(t *testing.T, d *Document, td trust.Domain, sealer *keys.Sealer) {
 	if err := d.Register("a", LogState{ID: 1, Key: "a"}); err == nil && d.Own("a", "a").Check(LogState{ID: 1, Key: "a"}) != nil {
 		t.Error("a replica was registered with another log")

@@ -14,7 +14,7 @@ import (
 // A copy of a running log can have a newer index than its checkpoint, and then go on with other entries.
 func TestAnIndexOfAnotherHistoryIsIgnored(t *testing.T) {
 	now := time.Now()
-	// grow adds a bundle, of which one intent expires at a time and the others long ago.
+	// grow appends an entry bundle in which one intent expires at expiry and the others have long expired.
 	grow := func(dir string, expiry time.Time) *Log {
 		l, err := Open(Config{Dir: dir, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {

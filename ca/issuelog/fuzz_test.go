@@ -35,7 +35,8 @@ func testKey(f *testing.F) (note.Signer, string) {
 	return signer, public
 }
 
-// FuzzCheckpoint: what is accepted was signed with the log's key, and says the same when its signed text is written again.
+// FuzzCheckpoint checks that an accepted checkpoint was signed with the log's key, and has the same content after its
+// signed text is re-encoded.
 func FuzzCheckpoint(f *testing.F) {
 	signer, public := testKey(f)
 	for _, text := range []string{
@@ -74,7 +75,8 @@ func FuzzCheckpoint(f *testing.F) {
 	})
 }
 
-// FuzzPublicKey: a key that is accepted in a log's directory verifies, and there is one way to write it.
+// FuzzPublicKey checks that a public key accepted from a log directory verifies signatures and has exactly one
+// encoding.
 func FuzzPublicKey(f *testing.F) {
 	_, public := testKey(f)
 	f.Add(public + "\n")
@@ -102,8 +104,8 @@ func FuzzPublicKey(f *testing.F) {
 	})
 }
 
-// FuzzJournal: whatever a journal holds, entries come out in the order of their indices within a frame, and none after a part that
-// is no frame.
+// FuzzJournal checks that reading any journal returns its leading valid frames, no more data than it contains, and no
+// error other than ErrTorn or ErrDamaged.
 func FuzzJournal(f *testing.F) {
 	dir := filepath.Join(f.TempDir(), "log")
 	if _, err := issuelog.Create(dir, origin); err != nil {
@@ -207,7 +209,7 @@ func FuzzFolder(f *testing.F) {
 			t.Fatal(err)
 		}
 		if name == "log.key" || name == "log.pub" {
-			return // another log from here on
+			return // a different key makes it a different log
 		}
 		report, err = verify.Log(t.Context(), verify.Config{Dir: c.Dir, Earlier: good[issuelog.CheckpointFile], EarlierName: "kept"})
 		if err != nil {

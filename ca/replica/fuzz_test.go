@@ -35,7 +35,8 @@ func FuzzMark(f *testing.F) {
 	})
 }
 
-// FuzzCarriedMark: of what agents bring, only the marks that were made count, and each for what it says.
+// FuzzCarriedMark checks that a high-water mark sent by an agent is accepted only with a valid MAC, and stops signing
+// only if its tainted version is newer than the document.
 func FuzzCarriedMark(f *testing.F) {
 	sealer := must(keys.CreateSealer(filepath.Join(f.TempDir(), "key")))
 	newHold := func() *Hold {

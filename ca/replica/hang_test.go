@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// hung is a store that takes calls, and answers none while it is told to.
+// hung is a store whose calls block until canceled while hangs is set.
 type hung struct {
 	store.Store
 	hangs atomic.Bool
@@ -71,7 +71,7 @@ func TestStoreThatHangs(t *testing.T) {
 		}
 		s.hangs.Store(true)
 		var calls atomic.Int32
-		for range 5 { // of the renewal, of CRLs, of admins: they wait for each other
+		for range 5 { // like changes from renewal, CRLs and admins, which are serialized
 			wg.Go(func() {
 				err := h.Change(ctx, func(next *document.Document) error { calls.Add(1); return count(next) })
 				if err == nil {
@@ -152,7 +152,7 @@ func TestRolledBackStaysSo(t *testing.T) {
 	}
 }
 
-// older is a store whose document was put back.
+// older is a store whose document was rolled back.
 type older struct {
 	store.Store
 	data    []byte

@@ -196,7 +196,7 @@ func TestFloodInsideAWiderRevocation(t *testing.T) {
 	}
 }
 
-// A replica that is down cannot give up its part, so the CRLs themselves share the room.
+// A replica that is down cannot shrink its share of the entries, so the limit is applied when the CRLs are built.
 func TestFloodOnAReplicaThatIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := smallFleet(t, 20, 100, "a", "b")
@@ -282,8 +282,8 @@ func TestGapCloses(t *testing.T) {
 	}
 }
 
-// A replica of 0.3.0 gives the earliest revocations all the room. Its numbers are signed as it does, and replaced
-// rarely enough that the two do not take numbers in a loop.
+// A 0.3.0 replica gives all CRL capacity to the earliest revocations. Its CRL numbers are signed with the same content,
+// and replaced rarely enough that the two versions do not allocate numbers in a loop.
 func TestOrderOfOlderReleaseIsReproduced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := smallFleet(t, 20, 100, "a")

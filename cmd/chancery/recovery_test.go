@@ -221,7 +221,7 @@ func (p *program) stop() {
 	}
 }
 
-// readiness returns what /readyz says; empty if ready.
+// readiness returns the /readyz response, or "" if the server is ready.
 func (s *site) readiness() string {
 	resp, err := http.Get("http://" + s.metrics + "/readyz")
 	if err != nil {
@@ -260,7 +260,7 @@ func (s *site) serve() *program {
 	return p
 }
 
-// refuses starts the server, which should end at once, and returns what it says.
+// refuses starts the server, expects it to exit with an error, and returns its output.
 func (s *site) refuses() string {
 	s.t.Helper()
 	p := s.start("server", "-c", "server.yaml")
@@ -292,13 +292,13 @@ func (s *site) svid() string {
 	return out
 }
 
-// trusts looks whether an agent that knows trusted.pem alone, and nothing of what went before, gets an identity.
+// trusts checks that a fresh agent that trusts only trusted.pem gets an identity.
 func (s *site) trusts() {
 	s.t.Helper()
 	s.agent().kill()
 }
 
-// refusesRoots looks that such an agent gets none.
+// refusesRoots checks that a fresh agent that trusts only trusted.pem gets no identity.
 func (s *site) refusesRoots() {
 	s.t.Helper()
 	p := s.start("agent", "-c", "agent.yaml")
@@ -407,13 +407,13 @@ func storeLostTest(t *testing.T, blocks []string) {
 			t.Errorf("the audit log does not say %q:\n%s", want, told)
 		}
 	}
-	// The agent that was there all the time follows: to CRLs whose numbers went on.
+	// The agent that kept running receives the new CRLs, whose numbers have kept increasing.
 	s.until("the agent has the new CRLs", func() bool { return regexp.MustCompile(`(?m)^CRL 42949\d{5} `).MatchString(s.svid()) }, func() string { return s.svid() + agent.out.String() })
 	agent.kill()
 	s.trusts()
 }
 
-// database is a schema of a PostgreSQL database for servers that are set up with state.
+// database creates a PostgreSQL database. state returns the config value with which a replica uses it.
 func database(t *testing.T) (c *pgtest.Cluster, name string, state func(replica string) string) {
 	t.Helper()
 	c = pgtest.Shared(t)
@@ -439,7 +439,7 @@ func storeLostRunningTest(t *testing.T, blocks []string) {
 	if out := s.sh(blocks[0]); !strings.Contains(out, "this is the version that the server is using") {
 		t.Error(out)
 	}
-	// An export that lacks a revocation does not take it from the server.
+	// Restoring an export that lacks a revocation does not remove that revocation from the server.
 	s.sh("mv earlier.json now.json")
 	if out := s.sh(blocks[1]); !strings.Contains(out, "Restored as version 4294967296") ||
 		!strings.Contains(out, "kept: the revocation of "+revoked+"late") {
@@ -457,7 +457,7 @@ func storeLostRunningTest(t *testing.T, blocks []string) {
 	s.trusts()
 }
 
-// trustsBeside looks whether certificates are issued though an agent runs already.
+// trustsBeside stops the running agent and checks that a fresh one gets an identity.
 func (s *site) trustsBeside(agent *program) {
 	s.t.Helper()
 	agent.kill()
@@ -526,7 +526,7 @@ func serverLostTest(t *testing.T, blocks []string) {
 		t.Errorf("%+v", st.CA.Store)
 	}
 	s.trusts()
-	again := s.second(state("ca-2")) // in its place, under the same name
+	again := s.second(state("ca-2")) // its replacement, under the same name
 	again.serve()
 	again.trusts()
 	if out := again.sh("chancery replica list -c server.yaml -o json"); strings.Count(out, `"name": "ca-2"`) != 2 || strings.Count(out, "declaredDead") != 1 {
@@ -562,7 +562,7 @@ func logLostTest(t *testing.T, blocks []string) {
 	s.sh(blocks[0])
 	server := s.serve()
 	s.trusts()
-	// What the lost log had cannot be found: that is said.
+	// Certificates in the lost log cannot be found, so the result is reported as incomplete.
 	if out, err := s.try("chancery revoke --issued-before 0s --dry-run -c server.yaml"); err == nil || !strings.Contains(out, "INCOMPLETE") {
 		t.Errorf("%v %s", err, out)
 	}
@@ -572,12 +572,12 @@ func logLostTest(t *testing.T, blocks []string) {
 		t.Error(out)
 	}
 	s.sh(blocks[0])
-	s.sh("mv log log.second") // its entry is declared dead, and comes back with it
+	s.sh("mv log log.second") // the forgotten replica rejoins with a new log
 	s.serve()
 	s.trusts()
 }
 
-// keyLostTest has a root whose key is kept elsewhere.
+// keyLostTest uses an offline root.
 func keyLostTest(t *testing.T, blocks []string) {
 	needs.Program(t, "openssl")
 	s := newSite(t, "")
@@ -605,7 +605,7 @@ func keyLostTest(t *testing.T, blocks []string) {
 	}
 }
 
-// newRootTest: the old root has ended; here it is one that ends within seconds.
+// newRootTest covers an expired root, using one that expires within seconds.
 func newRootTest(t *testing.T, blocks []string) {
 	s := newSite(t, "")
 	root, key, end := shortRoot(t, 25*time.Second)
@@ -615,7 +615,7 @@ func newRootTest(t *testing.T, blocks []string) {
 	s.sh("chancery authority import -c server.yaml issuer.pem")
 	server := s.serve()
 	s.trusts()
-	time.Sleep(time.Until(end)) // nothing else tells that a certificate has ended
+	time.Sleep(time.Until(end)) // there is no event for the expiry of a certificate
 	s.until("nothing is issued", func() bool { return s.readiness() != "" }, s.readiness)
 	server.stop()
 
@@ -672,7 +672,7 @@ func lookTest(t *testing.T, blocks []string) {
 	}
 }
 
-// shortRoot makes a root that ends soon, and what signs requests under it.
+// shortRoot returns a short-lived root and a function that signs CSRs under it.
 func shortRoot(t *testing.T, life time.Duration) (root string, sign func(csr string) string, end time.Time) {
 	t.Helper()
 	key := jwttest.Keys()["p384"]

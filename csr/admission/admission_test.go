@@ -26,7 +26,7 @@ func wantState(t testing.TB, a *Admission, inFlight, waiting int) {
 	}
 }
 
-// wantIdle checks that nothing is left, in memory neither.
+// wantIdle checks that no slot is in use and that the queue retains no callers or nodes.
 func wantIdle(t testing.TB, a *Admission) {
 	t.Helper()
 	wantState(t, a, 0, 0)
@@ -35,7 +35,7 @@ func wantIdle(t testing.TB, a *Admission) {
 	}
 }
 
-// arrivals lets callers in one after the other, and tells in which order they were admitted.
+// arrivals queues callers one at a time and records the order in which they are admitted.
 type arrivals struct {
 	t     *testing.T
 	a     *Admission
@@ -43,7 +43,7 @@ type arrivals struct {
 	order []string
 }
 
-// add lets a caller wait; it returns once the caller does.
+// add starts a caller and returns once it is queued.
 func (r *arrivals) add(node, identity, name string) {
 	go func() {
 		if d := r.a.acquire(r.t.Context(), node, identity); d != nil {
@@ -57,7 +57,7 @@ func (r *arrivals) add(node, identity, name string) {
 	synctest.Wait()
 }
 
-// drain releases slots until the queue is empty, and gives back the one that was taken first.
+// drain releases the initial slot and those of n queued callers, and returns the order of admission.
 func (r *arrivals) drain(n int) []string {
 	for range n + 1 {
 		r.a.Release()
@@ -132,7 +132,7 @@ func TestD19WaitAndQueueAreBounded(t *testing.T) {
 			wg.Go(func() {
 				begun := time.Now()
 				d := a.acquire(t.Context(), "node-1", fmt.Sprint("web-", i))
-				wantBusy(t, d, 3*time.Second, 6*time.Second) // nothing comes free
+				wantBusy(t, d, 3*time.Second, 6*time.Second) // no slot is released
 				if took := time.Since(begun); took != 3*time.Second {
 					t.Errorf("waited %s, want 3 s", took)
 				}
@@ -151,7 +151,7 @@ func TestD19WaitAndQueueAreBounded(t *testing.T) {
 	})
 }
 
-// wantBusy checks for a refusal that says to come again after a wait from least to most.
+// wantBusy checks for a refusal with a retry delay between least and most.
 func wantBusy(t testing.TB, err error, least, most time.Duration) {
 	t.Helper()
 	b, ok := err.(*Busy)
@@ -164,7 +164,7 @@ func TestD19CallersThatGiveUp(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		ctx  func(context.Context) (context.Context, context.CancelFunc)
-		want error // once he is gone
+		want error // once the context is done
 	}{
 		{"cancelled", func(ctx context.Context) (context.Context, context.CancelFunc) {
 			ctx, cancel := context.WithCancel(ctx)
@@ -185,14 +185,14 @@ func TestD19CallersThatGiveUp(t *testing.T) {
 				switch d := a.acquire(ctx, "node-1", "web"); {
 				case tc.want == context.Canceled && d != tc.want:
 					t.Errorf("got %+v, want %s", d, tc.want)
-				case tc.want == context.DeadlineExceeded: // he is told before that, and hears it
+				case tc.want == context.DeadlineExceeded: // refused early enough to get the response
 					wantBusy(t, d, time.Second, 10*time.Second)
 					if took := time.Since(begun); took != 900*time.Millisecond {
 						t.Errorf("is told after %s of a second", took)
 					}
 				}
 				<-ctx.Done()
-				if d := a.acquire(ctx, "node-1", "web"); d != tc.want { // gone from the start
+				if d := a.acquire(ctx, "node-1", "web"); d != tc.want { // the context is already done
 					t.Errorf("got %+v, want %s", d, tc.want)
 				}
 				wantState(t, a, 1, 0)
@@ -287,8 +287,8 @@ func TestD19Rates(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		config Config
-		other  [2]string // node and identity that are not touched by the limit of node-1 and web
-		limit  string    // what the detail names; the same for the other caller if it is touched, too
+		other  [2]string // node and identity unaffected by the limit on node-1 and web
+		limit  string    // the limit named in the detail, also for the other caller if it is affected
 	}{
 		{"identity", Config{PerIdentity: one}, [2]string{"node-1", "db"}, "identity web"},
 		{"node", Config{PerNode: one}, [2]string{"node-2", "web"}, "node node-1"},
@@ -309,7 +309,7 @@ func TestD19Rates(t *testing.T) {
 						t.Fatal(d)
 					}
 				}
-				for range 10 { // refusals do not use the rate up further
+				for range 10 { // refused calls consume no tokens
 					d := try("node-1", "web")
 					wantBusy(t, d, 2*time.Second, 2*time.Second)
 					if d != nil && !strings.Contains(d.Error(), tc.limit) {
@@ -331,7 +331,7 @@ func TestD19Rates(t *testing.T) {
 	}
 }
 
-// However many calls cross while a bucket is empty, it has a token again one period later.
+// However many concurrent calls hit an empty bucket, it has a token again one period later.
 func TestD19RefusalsThatCrossDoNotSinkTheRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := Rate{PerSecond: 1}.limiter()
@@ -438,7 +438,7 @@ func randomCallers(t *testing.T, seed uint64) {
 	}
 }
 
-// addEnding lets a caller wait who shows an SVID with some life left, 0 for none.
+// addEnding queues a caller whose SVID has the given remaining lifetime; 0 means no SVID.
 func (r *arrivals) addEnding(node, identity, name string, left time.Duration) {
 	var ends time.Time
 	if left != 0 {
@@ -456,7 +456,8 @@ func (r *arrivals) addEnding(node, identity, name string, left time.Duration) {
 	synctest.Wait()
 }
 
-// Each on a node of its own: the SVIDs that end soon first, then those who have none or an ended one, then the rest.
+// With each caller on its own node, SVIDs that expire soon are admitted first, then callers with no SVID or an expired
+// one, then the rest.
 func TestD19WhatEndsFirstComesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := New(Config{MaxInFlight: 1, MaxWait: time.Hour})
@@ -470,7 +471,7 @@ func TestD19WhatEndsFirstComesFirst(t *testing.T) {
 		} {
 			r.addEnding(fmt.Sprint("node-", i), "x", c.name, c.left)
 		}
-		time.Sleep(30 * time.Second)                        // who has waited has not more time than before
+		time.Sleep(30 * time.Second)                        // waiting does not move a caller's due time
 		r.addEnding("node-8", "x", "later", 29*time.Second) // 59 s after the first
 		r.addEnding("node-9", "x", "new3", 0)               // due 45 s after the first
 		got := strings.Join(r.drain(9), " ")
@@ -482,13 +483,13 @@ func TestD19WhatEndsFirstComesFirst(t *testing.T) {
 	})
 }
 
-// Those who show no certificate come before one with an hour left, but not again and again: a flood of them, from one node or
-// as many identities without a node, delays him by a turn of each.
+// Callers without a certificate take priority over one with an hour left, but cannot starve it. A flood delays it by at
+// most one turn per node, or per identity for callers without a node.
 func TestD19NobodyWithoutACertificateStarvesOthers(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		node func(i int) (node, identity string)
-		most int // that come before
+		most int // callers admitted before the one with a certificate
 	}{
 		{"one node", func(i int) (string, string) { return "noisy", fmt.Sprint("x", i) }, 1},
 		{"twenty identities", func(i int) (string, string) { return "", fmt.Sprint("x", i) }, 20},
@@ -501,7 +502,7 @@ func TestD19NobodyWithoutACertificateStarvesOthers(t *testing.T) {
 				count := 0
 				before := 0
 				for i := range 20 {
-					for range 2 { // so that there is always one that waits
+					for range 2 { // so that one is always queued
 						go func() {
 							for !ended.Load() {
 								node, identity := tc.node(i)
@@ -539,8 +540,8 @@ func TestD19NobodyWithoutACertificateStarvesOthers(t *testing.T) {
 	}
 }
 
-// Refusals say to come again at different times, no longer than it takes to serve those that wait and those that were told to come
-// before, and never in too far a future.
+// Retry delays are jittered, scale with the time needed to serve the queued and previously refused callers, and are
+// capped.
 func TestD19RefusalsSpreadThoseWhoComeAgain(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
@@ -571,12 +572,12 @@ func TestD19RefusalsSpreadThoseWhoComeAgain(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		p.begin(time.Now())
 		within("later, a few", ask(100, 10), time.Second, 2*time.Second)
-		time.Sleep(time.Minute) // nothing comes free any more
+		time.Sleep(time.Minute) // no more slots are released
 		within("it hangs", ask(100, 10), 10*time.Second, 20*time.Second)
 	})
 }
 
-// A slow second does not send everybody away for long; one that is fast counts at once.
+// The throughput estimate falls gradually, so one slow second does not cause long retry delays, but rises immediately.
 func TestD19ThePaceIsBelievedWhenItRises(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p pace
@@ -602,8 +603,8 @@ func TestD19ThePaceIsBelievedWhenItRises(t *testing.T) {
 	})
 }
 
-// In a full queue who is due soon takes the place of who has time, and he is told when to come again; who has more time than
-// those that wait is refused himself.
+// In a full queue, an urgent request evicts a less urgent one, which gets a retry delay. A request that is less urgent
+// than those queued is refused.
 func TestD19AFullQueueIsForThoseWhoNeedIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := New(Config{MaxInFlight: 1, MaxQueue: 1, MaxWait: time.Minute})

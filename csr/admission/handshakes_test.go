@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// shaker is a handshake that computes for a while after each of two messages, and counts how many do at a time.
+// shaker is a fake handshake that computes for a while after each of two messages, and records the peak concurrency.
 type shaker struct {
 	credentials.TransportCredentials
 	takes     time.Duration
@@ -37,7 +37,7 @@ func (s *shaker) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, er
 	return c, nil, nil
 }
 
-// world is a bounded shaker and what it did.
+// world is a shaker with a concurrency limit, and a record of the steps it has run.
 type world struct {
 	*shaker
 	limitedCredentials credentials.TransportCredentials
@@ -60,7 +60,7 @@ func newWorld(c HandshakeConfig, takes time.Duration) *world {
 	return w
 }
 
-// shake has one side do a handshake and returns the other side.
+// shake starts a server handshake and returns the client's end of the connection.
 func (w *world) shake(result *error) net.Conn {
 	theirs, ours := net.Pipe()
 	w.wait.Go(func() {
@@ -92,7 +92,7 @@ func TestD19HandshakesAtOnceAreBounded(t *testing.T) {
 	})
 }
 
-// Who connects and says nothing, or stops in the middle, takes no place.
+// A client that sends nothing, or stalls in mid-handshake, occupies no slot.
 func TestD19SilentConnectionsTakeNoPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(HandshakeConfig{AtOnce: 1}, time.Millisecond)
@@ -125,7 +125,7 @@ func TestD19SilentConnectionsTakeNoPlace(t *testing.T) {
 	})
 }
 
-// wantFree checks that all places have been given back.
+// wantFree checks that all slots have been released.
 func wantFree(t *testing.T, w *world, places int) {
 	t.Helper()
 	if l := w.limitedCredentials.(*limitedCredentials).slotQueue; l.free != places || l.begun.Len()+l.new.Len() != 0 {
@@ -133,7 +133,7 @@ func wantFree(t *testing.T, w *world, places int) {
 	}
 }
 
-// A handshake that was begun goes on before new ones are begun, and is never sent away; a new one is, when its time is over.
+// A handshake in progress takes priority over new ones and is never refused. A new one is refused after MaxWait.
 func TestD19WhatWasBegunComesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(HandshakeConfig{AtOnce: 1, MaxWait: 2 * time.Second}, 3*time.Second)
@@ -159,7 +159,7 @@ func TestD19WhatWasBegunComesFirst(t *testing.T) {
 	})
 }
 
-// One that was begun is not sent away however long it waits, and goes before who came before.
+// A handshake in progress never times out in the queue, and gets a slot before new ones that were queued earlier.
 func TestD19BegunBeforeNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &slotQueue{free: 1}
@@ -190,7 +190,7 @@ func TestD19BegunBeforeNew(t *testing.T) {
 	})
 }
 
-// No place is held once a handshake has failed, and clones share the places.
+// A failed handshake releases its slot, and clones share the same slots.
 func TestFailedHandshakesGiveTheirPlaceBack(t *testing.T) {
 	w := newWorld(HandshakeConfig{AtOnce: 1}, 0)
 	w.TransportCredentials = credentials.NewTLS(nil) // for Clone

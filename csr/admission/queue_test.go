@@ -12,7 +12,8 @@ import (
 
 var start = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// model is the rule in the plainest form: sets of keys with rounds, and a search through all for the least.
+// model is a naive reference implementation of the queue: sets of keys with round numbers, and a linear search for the
+// minimum.
 type model struct {
 	round  uint64
 	served map[string]bool
@@ -86,7 +87,7 @@ func (m *model) remove(item *Item[int]) {
 	}
 }
 
-// A queue behaves as the plain rule does, whatever the order of calls.
+// The queue matches the reference model for any sequence of calls.
 func TestQueueAgainstModel(t *testing.T) {
 	for seed := range uint64(300) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
@@ -217,7 +218,7 @@ func TestD19WhoGivesWay(t *testing.T) {
 		q.Push(fmt.Sprint("node-", i%100), fmt.Sprint(i), at(1000+i), i) // ten each
 	}
 	for range 200 {
-		if item := q.GivesWay("node-1", at(0)); item == nil || item.Value < 500 { // the worst of 16: 500 once in 2^16
+		if item := q.GivesWay("node-1", at(0)); item == nil || item.Value < 500 { // the least urgent of 16 samples is below 500 once in 2^16
 			t.Errorf("%+v leaves", item)
 		}
 		if item := q.GivesWay("node-1", at(3000)); item != nil {

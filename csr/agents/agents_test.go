@@ -50,7 +50,7 @@ func setCheckpoint(t *testing.T, s string) {
 	checkpoint.Store(&s)
 }
 
-// start returns a hub and what connects an agent to it.
+// start returns a hub and a function that connects an agent to it.
 func start(t *testing.T) (*Hub, func(id string) chanceryv1.Issuance_SyncClient) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -125,14 +125,15 @@ func until(t *testing.T, what string, ok func() bool) {
 
 func crl(s string) *chanceryv1.SyncUpdate { return &chanceryv1.SyncUpdate{Crls: [][]byte{[]byte(s)}} }
 
-// TestASlowAgentHoldsUpNobody: each gets the newest, and skips what came in between.
+// TestASlowAgentHoldsUpNobody checks that a slow agent blocks no others. Each agent gets the newest update and may skip
+// intermediate ones.
 func TestASlowAgentHoldsUpNobody(t *testing.T) {
 	h, dial := start(t)
 	slow := dial("slow")
 	fast := dial("fast")
 	until(t, "both are there", func() bool { n, _ := h.Counts(); return n == 2 })
 	const rounds = 50
-	large := strings.Repeat("x", 1<<20) // several fill what the connection takes without being read
+	large := strings.Repeat("x", 1<<20) // a few of these fill the connection's buffers
 	for i := range rounds {
 		publish(t, h, crl(fmt.Sprint(large, i)))
 		for { // may skip, but never the newest
@@ -163,7 +164,7 @@ func TestASlowAgentHoldsUpNobody(t *testing.T) {
 	}
 }
 
-// TestSlowAgentsShareWhatTheyAreSent: a hundred agents that do not read hold one copy of what they are sent, not one each.
+// TestSlowAgentsShareWhatTheyAreSent checks that a hundred agents that do not read share one copy of their update.
 func TestSlowAgentsShareWhatTheyAreSent(t *testing.T) {
 	synctest.Test(t, testSlowAgentsShareWhatTheyAreSent)
 }
@@ -197,7 +198,7 @@ func testSlowAgentsShareWhatTheyAreSent(t *testing.T) {
 		}
 		return true
 	})
-	synctest.Wait() // until gRPC has taken all that it will
+	synctest.Wait() // until gRPC's buffers are full
 	if held := inUse() - before; held > agents*size/2 {
 		t.Errorf("%d agents hold %d MB", agents, held>>20)
 	}
@@ -206,7 +207,8 @@ func testSlowAgentsShareWhatTheyAreSent(t *testing.T) {
 	}
 }
 
-// TestAcknowledgements count for what the stream was sent, and checkpoints do not put an agent behind.
+// TestAcknowledgements checks that only versions sent on the stream can be acknowledged, and that checkpoint updates do
+// not make an agent count as lagging.
 func TestAcknowledgements(t *testing.T) {
 	h, dial := start(t)
 	publish(t, h, crl("1"))
@@ -215,7 +217,7 @@ func TestAcknowledgements(t *testing.T) {
 	u := recv(t, a)
 	recv(t, b)
 	send(t, a, &chanceryv1.SyncRequest{Acknowledged: u.GetVersion() + 1}) // never sent
-	send(t, b, &chanceryv1.SyncRequest{Acknowledged: 7})                  // of another process of the server
+	send(t, b, &chanceryv1.SyncRequest{Acknowledged: 7})                  // a version from another server process
 	send(t, a, &chanceryv1.SyncRequest{NotEnforcing: []string{"ALL has 2 users"}})
 	until(t, "it is taken", func() bool {
 		return strings.Contains(strings.Join(h.NotEnforcing(time.Now()), "\n"), "ALL has 2 users")
@@ -249,7 +251,7 @@ func TestAcknowledgements(t *testing.T) {
 		}
 	}
 	send(t, b, &chanceryv1.SyncRequest{Acknowledged: u.GetVersion(), Refused: "crls[0]: no"})
-	if n, have := h.Wait(t.Context()); n != 2 || have != 1 { // it does not wait for what was refused
+	if n, have := h.Wait(t.Context()); n != 2 || have != 1 { // Wait does not block on a rejected update
 		t.Errorf("%d of %d", have, n)
 	}
 	if got := strings.Join(h.NotEnforcing(time.Now()), "\n"); !strings.Contains(got, "agent b at 192.0.2.1:1 refused the last update: crls[0]: no") {
@@ -261,8 +263,8 @@ func TestAcknowledgements(t *testing.T) {
 	until(t, "b is gone", func() bool { n, _ := h.Counts(); return n == 1 })
 }
 
-// TestD21CheckpointsAreCoalescedAndNeverOld: alone they make an update every 10 s at most, and more seldom where updates are
-// large; whatever is sent has those of the moment.
+// TestD21CheckpointsAreCoalescedAndNeverOld checks that checkpoints alone trigger at most one update every 10 s, fewer
+// if updates are large, and that every update carries the current checkpoints.
 func TestD21CheckpointsAreCoalescedAndNeverOld(t *testing.T) {
 	h, dial := start(t)
 	version := func() uint64 { return h.current.version }
@@ -336,7 +338,7 @@ func TestBounds(t *testing.T) {
 		t.Errorf("%d lines were kept", n)
 	}
 
-	// The books are right, however streams come and go.
+	// The accounting stays correct as streams open and close.
 	var streams []*stream
 	for i := range maxKeyAgents {
 		s := &stream{id: fmt.Sprint(i), quotaKey: "one"}
@@ -395,7 +397,8 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestAgain: agents that are asked to say again how they are get the same again, and are not behind meanwhile.
+// TestAgain checks that Hub.Again resends the same update to make agents report again, without counting them as
+// lagging.
 func TestAgain(t *testing.T) {
 	h, dial := start(t)
 	publish(t, h, crl("1"))

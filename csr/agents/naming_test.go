@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// book is a source of naming.
+// book is a fake source of secure naming data.
 type book struct {
 	mu  sync.Mutex
 	all map[string][]string
@@ -44,7 +44,7 @@ func ask(s *stream, services []string) {
 	namingOf(s).subscribe(&chanceryv1.SyncRequest{Services: services})
 }
 
-// said is what an update says of naming.
+// said formats the secure naming entries of an update.
 func said(u *chanceryv1.SyncUpdate) string {
 	var all []string
 	for _, s := range u.GetNaming() {
@@ -57,8 +57,8 @@ func said(u *chanceryv1.SyncUpdate) string {
 	return strings.Join(all, " ")
 }
 
-// An agent is told of the services that it asks for, once the source knows, and at once of each change; one that asks for none, or
-// others, is sent nothing for it.
+// An agent receives the services that it subscribes to once the source has synced, and each change immediately. Agents
+// that are not subscribed to a service receive nothing for it.
 func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	h, connect := start(t)
 	b := newBook(h)
@@ -76,7 +76,7 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	until(t, "both ask", func() bool { h.naming.mu.Lock(); defer h.naming.mu.Unlock(); return h.naming.subscriptions.Used == 3 })
 	b.set("foo/web", "spiffe://td/b", "spiffe://td/a", "spiffe://td/a")
 	h.NamingChanged()
-	// Before that there was nothing to say, whatever was sent.
+	// Skip earlier updates, which carry no naming entries.
 	want := func(s chanceryv1.Issuance_SyncClient, want string) {
 		t.Helper()
 		u := recv(t, s)
@@ -94,7 +94,7 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	want(other, "foo/api=?")
 	b.set("foo/web")
 	h.NamingChanged("foo/web", "foo/nobody-asks")
-	want(web, "foo/web=")                 // what is new alone
+	want(web, "foo/web=")                 // only the changed service
 	h.NamingChanged("foo/web", "foo/api") // nothing is new
 	b.set("foo/api", "spiffe://td/api")
 	h.NamingChanged("foo/api")
@@ -102,7 +102,7 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	want(web, "foo/api=spiffe://td/api")
 
 	send(t, web, &chanceryv1.SyncRequest{Services: []string{"foo/api"}})
-	send(t, web, &chanceryv1.SyncRequest{Services: []string{"foo/new", "foo/web"}}) // foo/web is asked for anew
+	send(t, web, &chanceryv1.SyncRequest{Services: []string{"foo/new", "foo/web"}}) // subscribes to foo/web again
 	want(web, "foo/new=? foo/web=")
 	publish(t, h, crl("2"))
 	if u := recv(t, none); said(u) != "" || u.GetVersion() == 0 {
@@ -123,13 +123,13 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	})
 }
 
-// Streams share the bytes of what they are told, and have nothing of them as long as they ask for nothing.
+// Streams share the encoded naming entries, and keep no naming state until they subscribe.
 func TestNamingIsEncodedOnce(t *testing.T) {
 	c := newCrowd(t, 100)
 	for _, s := range c.streams[1:] {
 		ask(s, []string{"foo/web"})
 	}
-	// A server without naming in its config says nothing: another one of the same authority may have it, and its word stands.
+	// A server without secure naming sends nothing, so data from another server of the same authority stays in effect.
 	n, _, _ := c.next(c.streams[1], time.Now())
 	if m, err := c.encode(c.streams[1], n); err != nil || len(m.parts) != 0 {
 		t.Errorf("who has no source says %d parts, %v", len(m.parts), err)
@@ -157,7 +157,7 @@ func TestNamingIsEncodedOnce(t *testing.T) {
 	}
 }
 
-// What changes often is told a stream in one, and a little later.
+// Frequent changes are coalesced into one delayed message.
 func TestNamingIsCoalesced(t *testing.T) {
 	c := newCrowd(t, 1)
 	b := newBook(c.Hub)
@@ -223,7 +223,7 @@ func TestNamingHasBounds(t *testing.T) {
 	if got := namingOf(s).Parts(); len(got) != 1 {
 		t.Errorf("a list that is too long is told: %d parts", len(got))
 	}
-	for i := range 20 { // of one identity and place
+	for i := range 20 { // same identity and quota key
 		s := &stream{id: "a", quotaKey: "a node", timer: time.NewTimer(time.Hour)}
 		if err := c.join(s); err != nil {
 			t.Fatal(err)
@@ -242,7 +242,7 @@ func TestNamingHasBounds(t *testing.T) {
 	told := 0
 	messages := 0
 	now := time.Now()
-	for ; messages < 10; messages++ { // what does not fit into one message comes with another, and nothing twice
+	for ; messages < 10; messages++ { // the overflow goes into later messages, without duplicates
 		n, _, _ := c.next(s, now)
 		if !n.resources {
 			break
@@ -259,8 +259,8 @@ func TestNamingHasBounds(t *testing.T) {
 	}
 }
 
-// What agents say of trust domains: of unknown authorities each is passed on once, names of a former domain are there as long as the
-// stream.
+// Each trust domain that an agent reports as having an unknown authority is forwarded once. Names in a former trust
+// domain are kept only while the agent reports them.
 func TestWhatIsSaidOfTrustDomains(t *testing.T) {
 	h, connect := start(t)
 	var mu sync.Mutex
@@ -297,8 +297,8 @@ func TestWhatIsSaidOfTrustDomains(t *testing.T) {
 	}
 }
 
-// BenchmarkNamingToTenThousand is one service that changes, of twenty that each of ten thousand agents asks for, until each stream knows what
-// to send.
+// BenchmarkNamingToTenThousand measures the time from a change of one service until every stream has its message ready,
+// with ten thousand agents subscribed to twenty services each.
 func BenchmarkNamingToTenThousand(b *testing.B) {
 	h := New(Config{})
 	book := newBook(h)

@@ -41,7 +41,7 @@ func (c *crowd) come() *stream {
 
 func binary(n int) []byte { return []byte{byte(n >> 8), byte(n)} }
 
-// want checks how many streams are sent something by then.
+// want checks how many streams are due an update at now.
 func (c *crowd) want(what string, now time.Time, from, to int) {
 	c.t.Helper()
 	sent := 0
@@ -61,7 +61,8 @@ func (c *crowd) want(what string, now time.Time, from, to int) {
 	}
 }
 
-// What only brings checkpoints, or a mark, is spread; who has not been sent it gets it along with what comes meanwhile.
+// Updates that change only checkpoints or the high-water mark are spread over time. A stream that is still waiting gets
+// them with the next update.
 func TestCheckpointsAreSpread(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	c := newCrowd(t, 2000)
@@ -71,7 +72,7 @@ func TestCheckpointsAreSpread(t *testing.T) {
 	c.want("at once", now, 0, 10)
 	c.want("after half of the time", now.Add(time.Second), 800, 1200)
 	c.mark++
-	c.PushCheckpoints(now.Add(time.Minute)) // those who wait still have not to wait anew
+	c.PushCheckpoints(now.Add(time.Minute)) // does not restart the delay of waiting streams
 	c.want("with newer ones", now.Add(2*time.Second), 800, 1200)
 	publish(t, c.Hub, crl("2"))
 	c.want("with a new CRL", now.Add(2*time.Second), 2000, 2000)

@@ -11,8 +11,9 @@ import (
 	"github.com/chancery-project/chancery/policy/attach"
 )
 
-// Over a stream: an agent that asks for the policies of a workload is sent them beside the rest, then each change in a message of its own, and
-// what it says of them is there to be shown; one that asks for none is sent nothing for it, and a request that is wrong ends the stream.
+// An agent that subscribes to a workload's policies receives them on its Sync stream, then each change in a separate
+// message, and its status reports can be queried. An agent without subscriptions receives no policies, and an invalid
+// request closes the stream.
 func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 	h, connect := start(t)
 	a := attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")
@@ -43,7 +44,7 @@ func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 		all := h.Policies()
 		return len(all) == 1 && all[0].Acknowledged == set.Generation && all[0].Set.Generation == set.Generation && all[0].Consumers == 1
 	})
-	// Roots and CRLs go on as ever, and bring no policies along that have been told.
+	// Root and CRL updates continue as usual, and do not resend policies.
 	publish(t, h, crl("2"))
 	for _, s := range []chanceryv1.Issuance_SyncClient{one, none} {
 		if u := recv(t, s); u.GetVersion() == 0 || len(u.GetPolicies()) != 0 {

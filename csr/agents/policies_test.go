@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/policy/attach"
 )
 
-// world is a registry whose source is a real one.
+// world is a policy registry backed by a real policy source.
 type world struct {
 	t        *testing.T
 	attacher *attach.Attacher
@@ -35,7 +35,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// deny is a policy of a namespace that denies another one, for the workloads with a label.
+// deny returns a policy in namespace that denies the namespace peer access to workloads labeled app.
 func deny(namespace, name, app, peer string) policy.Object {
 	ref := policy.Ref{Kind: "AuthorizationPolicy", Namespace: namespace, Name: name}
 	target := policy.Target{Namespace: namespace}
@@ -65,7 +65,7 @@ func (w *world) open(quotaKey string) *agent {
 	return a
 }
 
-// told returns what the agent is told, as KEY=PEERS of each set.
+// told returns the policy sets sent to the agent, each as KEY=PEERS.
 func (a *agent) told() string {
 	a.t.Helper()
 	synctest.Wait()
@@ -103,8 +103,8 @@ func eq[T comparable](t *testing.T, what string, got, want T) {
 	}
 }
 
-// TestD26SilenceUntilAllIsRead: agents are told what counts for their workloads, once all sources are read, and then each change that touches
-// one; nobody else is told anything.
+// TestD26SilenceUntilAllIsRead checks that agents receive their workloads' policies only after all sources have synced,
+// and then only the changes that affect those workloads.
 func TestD26SilenceUntilAllIsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -129,7 +129,7 @@ func TestD26SilenceUntilAllIsRead(t *testing.T) {
 		eq(t, "a, one", a.told(), "1=third,worse")
 		eq(t, "b, untouched", b.told(), "")
 		eq(t, "b is woken for nothing", b.news, news)
-		// Another workload under a known key, one that is not asked for any more, one that comes later.
+		// Replace the workload under an existing key, unsubscribe from one, and add a new one.
 		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "api", "web-1"), workload("3", "web", "")})
 		eq(t, "a, asked anew", a.told(), "1=worse 3=third,worse")
 		eq(t, "followed", len(w.attacher.Workloads()), 3)
@@ -137,7 +137,7 @@ func TestD26SilenceUntilAllIsRead(t *testing.T) {
 		for _, x := range []*agent{a, b, none} {
 			x.Close()
 		}
-		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "api", "web-1")}) // what was on its way
+		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "api", "web-1")}) // in flight when the stream closed
 		synctest.Wait()
 		eq(t, "followed after all", len(w.attacher.Workloads()), 0)
 		if d := w.registry; len(d.entries)+len(d.streams)+d.all+d.bytes.Used+len(d.bytes.ByKey) != 0 {
@@ -146,7 +146,7 @@ func TestD26SilenceUntilAllIsRead(t *testing.T) {
 	})
 }
 
-// An agent is told of workloads of its own identity alone.
+// An agent receives policies only for workloads with its own identity.
 func TestOwnWorkloadsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -177,7 +177,7 @@ func TestOwnWorkloadsAlone(t *testing.T) {
 	})
 }
 
-// What agents say of their workloads is shown; a generation that they were not sent is none.
+// Reports returns the workload status that agents report, ignoring acknowledgments of generations that were never sent.
 func TestReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -217,7 +217,7 @@ func TestReports(t *testing.T) {
 		a.Ask([]*chanceryv1.PolicyWorkload{say})
 		a.Ask(nil)
 		eq(t, "problems without subscriptions", len(w.registry.problemReports()), 0)
-		// A server without policies says nothing, and follows nothing.
+		// A server without policies sends nothing and tracks no workloads.
 		mute := NewPolicyRegistry(PolicyConfig{}).Open("a", "", "a", func() { t.Error("there is news") })
 		mute.Ask([]*chanceryv1.PolicyWorkload{say})
 		eq(t, "parts", len(mute.Parts()), 0)
@@ -225,7 +225,8 @@ func TestReports(t *testing.T) {
 	})
 }
 
-// Replicas share the bytes of what they are sent, though each is followed under its own name, and nothing of it stays.
+// Replicas of a workload share the encoded policy set, although each is tracked under its own name, and unused
+// encodings are freed.
 func TestReplicasShareBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -250,7 +251,7 @@ func TestReplicasShareBytes(t *testing.T) {
 			kept = append(kept, p)
 			bytes[&p[1].ReadOnlyData()[0]]++
 		}
-		if len(bytes) > 2 { // the collector may have come between
+		if len(bytes) > 2 { // a GC cycle may have run in between
 			t.Errorf("50 replicas are sent %d copies", len(bytes))
 		}
 		eq(t, "another workload", other.told(), "1=")
@@ -258,7 +259,7 @@ func TestReplicasShareBytes(t *testing.T) {
 		for range 3 {
 			runtime.GC()
 		}
-		for range 200 { // generations come and go; what nobody is sent any more is forgotten
+		for range 200 { // generations that are no longer sent to any agent are dropped
 			w.attacher.Put("files", deny("foo", "p000", "web", fmt.Sprint("bad", w.attacher.Generation())))
 			synctest.Wait()
 			for _, a := range all[:2] {
@@ -275,7 +276,7 @@ func TestReplicasShareBytes(t *testing.T) {
 	})
 }
 
-// What is too large is not sent, and said; what does not fit into one message comes with the next.
+// An oversized policy set is reported instead of sent. Sets that do not fit in one message go into the next.
 func TestPoliciesBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -325,7 +326,7 @@ func TestPoliciesBounds(t *testing.T) {
 		if !strings.Contains(w.log.String(), "cannot send a workload's policies") {
 			t.Errorf("the log has %s", &w.log)
 		}
-		// One place cannot take the room of all.
+		// One quota key cannot use up the shared capacity.
 		heavy := func(i int) *agent {
 			var all []*chanceryv1.PolicyWorkload
 			for k := range maxWorkloads {
@@ -343,7 +344,7 @@ func TestPoliciesBounds(t *testing.T) {
 			b.Ask(all)
 			return b
 		}
-		time.Sleep(2 * time.Minute) // warnings are seldom
+		time.Sleep(2 * time.Minute) // warnings are rate-limited
 		b := heavy(0)
 		if n := w.registry.bytes.ByKey["crowded"]; n > maxKeyPolicyBytes || n < maxKeyPolicyBytes/2 {
 			t.Errorf("one place has %d bytes", n)
@@ -356,7 +357,7 @@ func TestPoliciesBounds(t *testing.T) {
 	})
 }
 
-// Whatever is wrong with a request is said, with the workload and the field.
+// The error for an invalid request names the workload and the field.
 func TestCheck(t *testing.T) {
 	good := func() *chanceryv1.PolicyWorkload {
 		w := workload("k", "web", "web-1")

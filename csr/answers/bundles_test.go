@@ -22,7 +22,7 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 var td = must(trust.ParseDomain("cluster.local"))
 
-// root makes a root whose subject has a size.
+// root creates a root certificate with a subject of the given size.
 func root(size int) *x509.Certificate {
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -39,7 +39,8 @@ func signer(n byte) *trust.BundleSigner {
 	return trust.NewBundleSigner(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{n}, ed25519.SeedSize)))
 }
 
-// TestD6BundlesAreSignedOnce for all who ask, and anew for another generation, other roots, or another key.
+// TestD6BundlesAreSignedOnce checks that a bundle is signed once for all callers, and again when the generation, the
+// roots or the key change.
 func TestD6BundlesAreSignedOnce(t *testing.T) {
 	r1 := root(1)
 	r2 := root(2)

@@ -153,7 +153,8 @@ func TestD6ARootThatLeft(t *testing.T) {
 	}
 }
 
-// What cannot be read is as good as nothing, and said; what cannot be written counts in memory, is said, and written later.
+// An unreadable file is logged and treated as absent. A bundle that cannot be written takes effect in memory; the
+// failure is logged and the write is retried later.
 func TestAFileOfNoUse(t *testing.T) {
 	key := newKey()
 	for name, data := range map[string]string{
@@ -174,7 +175,8 @@ func TestAFileOfNoUse(t *testing.T) {
 	}
 }
 
-// Each step of a write fails in each way: what is in the file is the bundle before or the one after, and the next bundle mends it.
+// Whichever step of a write fails, and however it fails, the file holds the old or the new bundle, and the next bundle
+// repairs it.
 func TestFaultsOfTheFile(t *testing.T) {
 	key := newKey()
 	root := newRoot("one")
@@ -256,7 +258,7 @@ func TestD10TheLine(t *testing.T) {
 		t.Error("another key made it another domain")
 	}
 	must(a.Take(nil, sign(key, with(bundle(2, r2), domain("old", r1)))))
-	must(a.Take(nil, sign(key, with(bundle(3, r2), domain("old"))))) // it is a former one now
+	must(a.Take(nil, sign(key, with(bundle(3, r2), domain("old"))))) // "old" is now a former trust domain
 	for range 2 {
 		b := a.Bundle()
 		if b.Domain() != td || b.Generation() != 3 || b.Of(old) == nil || len(b.Of(old).Roots()) != 0 || b.Of(old).Generation() != 3 || len(b.All()) != 1 {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Whatever a server calls a checkpoint makes an error or one that does not contradict itself.
+// Any input either fails to parse or yields a checkpoint that does not contradict itself.
 func FuzzCheckpointParse(f *testing.F) {
 	root := base64.StdEncoding.EncodeToString(make([]byte, 32))
 	for _, text := range []string{

@@ -100,7 +100,7 @@ func newOfflineWorld(t testing.TB, changes ...func(*csr.Config)) *world {
 	return w
 }
 
-// serve starts one more server of the same authority, and returns where it is and what stops it.
+// serve starts another server of the same authority, and returns its address and a function that stops it.
 func (w *world) serve(listen string, changes ...func(*csr.Config)) (addr string, stop func()) {
 	w.t.Helper()
 	c := w.base
@@ -134,7 +134,7 @@ func (w *world) newIssuer(made *ca.Created, generation uint64, roots ...*x509.Ce
 	}))
 }
 
-// identity issues an identity past the server, as the server does for itself.
+// identity issues an identity directly, bypassing the API, as the server does for itself.
 func (w *world) identity(id trust.ID) *trust.Identity {
 	p := ca.ServerProfile()
 	key := newKey()
@@ -292,7 +292,7 @@ func TestTokenFiles(t *testing.T) {
 	}
 }
 
-// With an SVID to show, a token that cannot be had or has ended is not sent: the call goes by certificate.
+// If the client has an SVID and its token is unavailable or expired, it authenticates with the certificate alone.
 func TestD16RenewalWithoutAGoodToken(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
@@ -325,7 +325,7 @@ func TestD16RenewalWithoutAGoodToken(t *testing.T) {
 	}
 }
 
-// An SVID that has ended is not shown: without a good token the call fails.
+// An expired SVID is not presented, so the call fails without a valid token.
 func TestAnSVIDThatHasEndedIsNotShown(t *testing.T) {
 	w := newWorld(t)
 	own := *w.identity(web)
@@ -393,7 +393,7 @@ func TestRootsFileIsReadEachTime(t *testing.T) {
 	}
 }
 
-// The roots of the last answer count, too: the file may lag behind a rotation, and be gone.
+// The roots from the last response are trusted too, because the roots file may lag behind a rotation or be missing.
 func TestRootsOfTheLastAnswerCount(t *testing.T) {
 	w := newWorld(t)
 	next := w.authority()
@@ -464,7 +464,7 @@ func TestServerThatIsNotThere(t *testing.T) {
 
 func TestClientIsSafeForConcurrentUse(t *testing.T) {
 	w := newWorld(t)
-	roots := append(make([]*x509.Certificate, 0, 8), w.made.Root) // with room that nobody may write into
+	roots := append(make([]*x509.Certificate, 0, 8), w.made.Root) // spare capacity that the client must not write to
 	cfg := w.config()
 	cfg.Roots = func() ([]*x509.Certificate, error) { return roots, nil }
 	next := w.authority()
@@ -486,7 +486,7 @@ func TestClientIsSafeForConcurrentUse(t *testing.T) {
 	}
 }
 
-// lying answers as it is told, with the right certificate.
+// lying is a server that has a valid certificate and returns a canned response.
 type lying struct {
 	chanceryv1.UnimplementedIssuanceServer
 	answer *chanceryv1.IssueResponse
@@ -551,7 +551,7 @@ func TestAnswersThatAreWrong(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err = issue(t, c)
-			if err != nil && !errors.Is(err, os.ErrNotExist) { // the connection that is kept of a busy server may not know yet that the server has gone
+			if err != nil && !errors.Is(err, os.ErrNotExist) { // a connection kept to a busy server may be stale
 				_, err = issue(t, c)
 			}
 			if !errors.Is(err, os.ErrNotExist) {

@@ -56,8 +56,8 @@ func wantBusy(t testing.TB, c *client.Client) {
 	}
 }
 
-// While the only server is busy, the tries of one agent share a connection: each would cost a handshake else, just when there is
-// no time. It is not used for anything later, nor where there is another server to go to, nor for another SVID.
+// While the only server is busy, an agent's retries share one connection, to spare the overloaded server a handshake
+// each. The connection is not reused after a success, when another server is available, or with another SVID.
 func TestD19ABusyServersConnectionIsKept(t *testing.T) {
 	w := newWorld(t, func(c *csr.Config) {
 		c.Admission = admission.Config{Global: admission.Rate{PerSecond: 1e-9, Burst: 2}}
@@ -97,7 +97,7 @@ func TestD19ABusyServersConnectionIsKept(t *testing.T) {
 	for range 3 {
 		wantBusy(t, c)
 	}
-	if got := n.Swap(0); got < 1 || got > 2 { // they take turns, the first is drawn
+	if got := n.Swap(0); got < 1 || got > 2 { // the servers alternate, starting with a random one
 		t.Errorf("with two servers: %d connections to the first of three; want one or two", got)
 	}
 }

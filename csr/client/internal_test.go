@@ -56,8 +56,8 @@ func TestPacing(t *testing.T) {
 	}
 }
 
-// Answers overtake each other: one that is older only because its call began earlier is no rollback. One to a later call
-// is.
+// Responses can arrive out of order. An older checkpoint is not a rollback if its call began before the newer one was
+// seen, but it is if the call began afterwards.
 func TestD21OvertakenCheckpointIsNoAlarm(t *testing.T) {
 	secret, _, err := note.GenerateKey(rand.Reader, "log.test/one")
 	if err != nil {
@@ -80,9 +80,9 @@ func TestD21OvertakenCheckpointIsNoAlarm(t *testing.T) {
 	early := c.seen()
 	stream := c.seen()
 	c.seeCheckpoints(checkpoint(11, "b"), stream)
-	c.seeCheckpoints(checkpoint(10, "a"), early) // overtaken
+	c.seeCheckpoints(checkpoint(10, "a"), early) // out of order
 	c.seeCheckpoints(checkpoint(12, "c"), c.seen())
-	c.seeCheckpoints(checkpoint(11, "b"), stream) // overtaken, and on its stream the same as before
+	c.seeCheckpoints(checkpoint(11, "b"), stream) // out of order, and unchanged on its own stream
 	if log.Len() > 0 || c.Checkpoints()[0] != checkpoint(12, "c")[0] {
 		t.Errorf("kept is %q; log: %s", c.Checkpoints(), &log)
 	}
@@ -97,8 +97,9 @@ func TestD21OvertakenCheckpointIsNoAlarm(t *testing.T) {
 	}
 }
 
-// D21: a server knows of other servers' logs what it was told some time ago: who comes from such a server has seen more. Of its own
-// log it cannot know less, and what differs at one size differs wherever it comes from.
+// A server's checkpoints of other servers' logs may be stale, so a client that switches servers may have seen newer
+// ones. An older checkpoint of the server's own log raises an alarm, as does a different root hash at the same size
+// from any server.
 func TestD21CheckpointOfAnotherServersLog(t *testing.T) {
 	checkpoint := func(log string, size int, root string) string {
 		secret, _, err := note.GenerateKey(zeros{}, log)
@@ -118,11 +119,11 @@ func TestD21CheckpointOfAnotherServersLog(t *testing.T) {
 	}
 	var log bytes.Buffer
 	c := New(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	c.seeCheckpoints([]string{checkpoint("a", 11, "x"), checkpoint("b", 7, "y")}, c.seen()) // at a
+	c.seeCheckpoints([]string{checkpoint("a", 11, "x"), checkpoint("b", 7, "y")}, c.seen()) // from server a
 	atB := c.seen()
 	c.seeCheckpoints([]string{checkpoint("b", 9, "z"), checkpoint("a", 10, "w")}, atB)
 	c.seeCheckpoints([]string{checkpoint("b", 9, "z"), checkpoint("a", 11, "x")}, atB)
-	c.seeCheckpoints([]string{checkpoint("a", 11, "x"), checkpoint("b", 8, "v")}, c.seen()) // at a again
+	c.seeCheckpoints([]string{checkpoint("a", 11, "x"), checkpoint("b", 8, "v")}, c.seen()) // from server a again
 	if log.Len() > 0 || len(c.Checkpoints()) != 2 || c.Checkpoints()[0] != checkpoint("a", 11, "x") || c.Checkpoints()[1] != checkpoint("b", 9, "z") {
 		t.Errorf("kept is %q; log: %s", c.Checkpoints(), &log)
 	}
@@ -140,7 +141,7 @@ func TestD21CheckpointOfAnotherServersLog(t *testing.T) {
 	}
 }
 
-// zeros makes keys that are always the same.
+// zeros is a source of zero bytes, for deterministic keys.
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }

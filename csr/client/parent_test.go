@@ -25,7 +25,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// above is a server of Issuers that does what its peer says. What a real one does is tested in csr/issuers and test/e2e.
+// above is a fake Issuers server that delegates to peer. The real one is tested in csr/issuers and test/e2e.
 type above struct {
 	chanceryv1.UnimplementedIssuersServer
 	t     *testing.T
@@ -61,7 +61,7 @@ func (a *above) SignIssuer(ctx context.Context, r *chanceryv1.SignIssuerRequest)
 	return resp, nil
 }
 
-// serve serves on an address of before, or, if that is empty, on a new one.
+// serve listens on addr, or on a new address if addr is empty.
 func (a *above) serve(addr string) *grpc.Server {
 	w := a.peer.World
 	key := newKey()
@@ -103,7 +103,7 @@ func TestParentContract(t *testing.T) {
 	}})
 }
 
-// A token that has ended is not sent, and none is an error: a certificate is not enough for an issuer.
+// An expired token is not sent, and a missing token is an error: a certificate is not enough to request an issuer.
 func TestParentNeedsAToken(t *testing.T) {
 	w := newWorld(t)
 	for want, source := range map[string]func(context.Context) (string, error){

@@ -35,8 +35,8 @@ func (w *world) reissue(version uint64, issuers ...[]byte) *chanceryv1.SyncUpdat
 	return u
 }
 
-// A renewal that the server asked for shares the connection of the stream; any other has one of its own, and so has one without a
-// token: the certificate that it shows says who calls, and must be the newest.
+// A renewal that the server requested reuses the Sync stream's connection. Other renewals open their own, as does one
+// without a token, which must authenticate with the newest client certificate.
 func TestD19AReissueGoesOverTheStream(t *testing.T) {
 	hub := agents.New(agents.Config{})
 	w := newWorld(t, func(c *csr.Config) { c.Agents = hub })
@@ -104,13 +104,14 @@ func wait(t testing.TB, what string, holds func() bool) {
 	}
 }
 
-// fickle serves Sync as the test says, and Issue as the test says at first; later calls are passed on to a real server.
+// fickle is a server whose Sync streams and first Issue call are controlled by the test. Later Issue calls are
+// forwarded to a real server.
 type fickle struct {
 	syncing
 	first func(context.Context) error
 	to    chanceryv1.IssuanceClient
 	calls atomic.Int32
-	given chan time.Duration // that the first call may take
+	given chan time.Duration // the first call's timeout
 }
 
 func (f *fickle) Issue(ctx context.Context, r *chanceryv1.IssueRequest) (*chanceryv1.IssueResponse, error) {
@@ -125,7 +126,7 @@ func (f *fickle) Issue(ctx context.Context, r *chanceryv1.IssueRequest) (*chance
 	return f.to.Issue(metadata.NewOutgoingContext(ctx, metadata.MD{"authorization": md.Get("authorization")}), r)
 }
 
-// newFickle serves before the world's server, and returns where.
+// newFickle starts a fickle in front of the world's server, and returns it with its address.
 func (w *world) newFickle(first func(context.Context) error) (*fickle, string) {
 	bundle := must(trust.NewBundle(td, 0, must(client.RootsFile(w.serverRoot)())))
 	tls := trust.ClientTLS(trust.SystemID(td, "server"), trust.Only(bundle), func() *trust.Identity { return nil })
@@ -140,7 +141,7 @@ func (w *world) newFickle(first func(context.Context) error) (*fickle, string) {
 	return f, l.Addr().String()
 }
 
-// refusal is a server's word, or with no reason the transport's.
+// refusal returns a server's error with a reason, or a transport error if reason is empty.
 func refusal(code codes.Code, reason string) error {
 	st := status.New(code, "no")
 	if reason != "" {
@@ -151,8 +152,8 @@ func refusal(code codes.Code, reason string) error {
 
 func hangs(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 
-// What goes wrong on the connection of the stream is tried on another one, in the time that a call has; but no handshake is spent on
-// hearing a second time that there is no room.
+// A renewal that fails on the stream's connection is retried on a new one within the call's deadline, unless the server
+// was busy or denied the request.
 func TestAReissueFindsAnotherWay(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
@@ -199,7 +200,7 @@ func TestAReissueFindsAnotherWay(t *testing.T) {
 	}
 }
 
-// The stream may end under a renewal, as it does before a server stops.
+// The stream may close during a renewal, as it does before a server stops.
 func TestAReissueOutlivesItsStream(t *testing.T) {
 	w := newWorld(t)
 	f, addr := w.newFickle(hangs)
@@ -222,14 +223,14 @@ func TestAReissueOutlivesItsStream(t *testing.T) {
 	}
 }
 
-// Where there is another server, one that hangs holds a renewal up for no longer than one that takes no connection, and comes last
-// for a while.
+// If another server is available, a hung server delays a renewal no longer than an unreachable one does, and is then
+// tried last for a while.
 func TestAReissueGoesToTheNextServer(t *testing.T) {
 	w := newWorld(t)
 	f, addr := w.newFickle(hangs)
 	own := w.identity(web)
 	cfg := w.config()
-	// The world's server has nothing to send, so that the stream is with the other one once this one is avoided.
+	// The second server's hub is closed, so the stream ends up on the hung server.
 	hub := agents.New(agents.Config{})
 	hub.Close()
 	next, _ := w.serve("127.0.0.1:0", func(c *csr.Config) { c.Agents = hub })

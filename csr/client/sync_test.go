@@ -32,7 +32,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// syncing is a gRPC server whose side of Sync is the test.
+// syncing is a gRPC server whose side of Sync is controlled by the test.
 type syncing struct {
 	chanceryv1.UnimplementedIssuanceServer
 	streams chan *syncStream
@@ -59,7 +59,7 @@ func (s *syncing) Sync(stream chanceryv1.Issuance_SyncServer) error {
 	}
 }
 
-// newSyncing serves with the world's certificate and returns where.
+// newSyncing starts a server with the world's certificate, and returns it with its address.
 func (w *world) newSyncing() (*syncing, string) {
 	w.t.Helper()
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
@@ -88,7 +88,7 @@ func (s *syncing) next(t testing.TB) *syncStream {
 	}
 }
 
-// request waits for the agent's next word.
+// request waits for the agent's next message.
 func (s *syncStream) request() *chanceryv1.SyncRequest {
 	s.t.Helper()
 	r, err := s.Recv()
@@ -107,7 +107,7 @@ func (s *syncStream) push(u *chanceryv1.SyncUpdate) *chanceryv1.SyncRequest {
 	return s.request()
 }
 
-// syncAgent is a client that follows Sync, and what it was told to apply.
+// syncAgent is a client that runs Sync and records the updates that it applies.
 type syncAgent struct {
 	*client.Client
 	log     *safeLog
@@ -119,7 +119,7 @@ type syncAgent struct {
 	applied []*trust.Bundle
 	refuse  error
 
-	reissued [][]byte // that were named last
+	reissued [][]byte // the issuers of the last reissue request
 }
 
 type safeLog struct {
@@ -190,7 +190,7 @@ func (a *syncAgent) set(refuse error, served ...*trust.Identity) {
 	a.changed = make(chan struct{})
 }
 
-// last returns what was applied last, and how often anything was.
+// last returns the last applied bundle and the number of updates applied.
 func (a *syncAgent) last() (*trust.Bundle, int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -254,7 +254,7 @@ func TestSync(t *testing.T) {
 		t.Errorf("%v streams are connected", n)
 	}
 
-	// An update with nothing new is acknowledged, too; one without CRLs takes them away.
+	// An unchanged update is acknowledged too, and an update without CRLs clears them.
 	if r := st.push(w.update(8, 1)); r.GetAcknowledged() != 8 {
 		t.Errorf("it says %v", r)
 	}
@@ -338,7 +338,7 @@ func TestSyncRefusesAsAWhole(t *testing.T) {
 	}
 }
 
-// A stream that ends is opened again with the credentials of that moment, and starts from nothing.
+// A closed stream is reopened with the current credentials and with fresh state.
 func TestSyncComesBack(t *testing.T) {
 	w := newWorld(t)
 	s, addr := w.newSyncing()
@@ -368,13 +368,13 @@ func TestSyncComesBack(t *testing.T) {
 	st.end <- nil
 	st = s.next(t)
 	st.request()
-	if r := st.push(w.update(2, 2)); r.GetAcknowledged() != 2 { // another process of the server counts anew
+	if r := st.push(w.update(2, 2)); r.GetAcknowledged() != 2 { // another server process restarts the version numbers
 		t.Errorf("it says %v", r)
 	}
 }
 
-// An agent that moves to a server which has not heard yet of the last CRLs waits for it to; it neither takes CRLs back nor complains. The
-// same CRLs with another server's signature are no news.
+// An agent that moves to a server with older CRLs waits for it to catch up, without rolling back its CRLs or logging an
+// error. The same CRLs signed by another server are not a change.
 func TestD13AgentMovesToAServerThatIsBehind(t *testing.T) {
 	w := newWorld(t)
 	s, addr := w.newSyncing()
@@ -405,12 +405,12 @@ func TestD13AgentMovesToAServerThatIsBehind(t *testing.T) {
 	if n := a.metric("chancery_agent_sync_updates_total"); n != 3 || strings.Contains(a.log.String(), "level=ERROR") || !strings.Contains(a.log.String(), "older CRLs") {
 		t.Errorf("%v updates; the log says %s", n, a.log)
 	}
-	if r := st.push(w.update(9, 4)); !strings.Contains(r.GetRefused(), "lower than the previous number 5") { // now it goes back
+	if r := st.push(w.update(9, 4)); !strings.Contains(r.GetRefused(), "lower than the previous number 5") { // now the server really rolls back
 		t.Errorf("it says %v", r)
 	}
 }
 
-// The server's own certificate can be revoked: then it is a server no more.
+// The agent rejects a server whose certificate is revoked.
 func TestSyncRefusesARevokedServer(t *testing.T) {
 	w := newWorld(t)
 	s, addr := w.newSyncing()
@@ -469,7 +469,7 @@ func (l issueLog) checkpoint(size int, root string) string {
 	return string(must(note.Sign(&note.Note{Text: text}, l.signer)))
 }
 
-// D21: the last checkpoint of each log is kept, and one that contradicts it raises an alarm and does not replace it.
+// The client keeps the last checkpoint of each log. One that contradicts it raises an alarm and does not replace it.
 func TestD21CheckpointsAreHeldAgainstTheLast(t *testing.T) {
 	w := newWorld(t)
 	s, addr := w.newSyncing()
@@ -488,7 +488,7 @@ func TestD21CheckpointsAreHeldAgainstTheLast(t *testing.T) {
 		name   string
 		text   string
 		kind   string // of the alarm; "" = none
-		origin string // whose checkpoint it becomes; "" = none
+		origin string // the log whose checkpoint it replaces; "" = none
 	}{
 		{"first", one.checkpoint(10, "a"), "", "one"},
 		{"the same again", one.checkpoint(10, "a"), "", "one"},
@@ -509,7 +509,7 @@ func TestD21CheckpointsAreHeldAgainstTheLast(t *testing.T) {
 		version++
 		u := w.update(version, 1)
 		u.Checkpoints = []string{tc.text}
-		if r := st.push(u); r.GetAcknowledged() != version { // roots and CRLs do not wait for a log
+		if r := st.push(u); r.GetAcknowledged() != version { // a bad checkpoint does not block roots and CRLs
 			t.Errorf("%s: it says %v", tc.name, r)
 		}
 		if n := a.metric("chancery_agent_log_inconsistencies_total") - before; (n == 1) != (tc.kind != "") || n > 1 {

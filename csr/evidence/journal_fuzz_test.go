@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 )
 
-// Whatever follows the records of a journal, they are all returned or the journal is refused, and none is added.
+// Whatever bytes follow a journal's records, reading it returns exactly those records or an error.
 func FuzzJournal(f *testing.F) {
 	sealer, err := keys.ParseSealer(base64.StdEncoding.EncodeToString(make([]byte, 32)), "test")
 	if err != nil {

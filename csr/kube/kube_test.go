@@ -33,7 +33,7 @@ func run(t testing.TB, c *Cluster) {
 	go c.Run(ctx)
 }
 
-// settle lets what goes on without its caller come to its end: loads of keys, the reflector's backoff.
+// settle waits for background work to finish: key loads and the reflector's backoff.
 func settle() { time.Sleep(time.Minute) }
 
 func TestNewRefuses(t *testing.T) {

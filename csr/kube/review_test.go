@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
 )
 
-// approve is what an API server says of jwttest.Claims().
+// approve returns an API server's TokenReview status for jwttest.Claims().
 func approve(authn.TokenReviewSpec) authn.TokenReviewStatus {
 	return authn.TokenReviewStatus{
 		Authenticated: true,
@@ -55,7 +55,7 @@ func TestD18Never(t *testing.T) {
 }
 
 func TestD18Fallback(t *testing.T) {
-	pq := func(token string) string { // another header; only the API server could say what that signature is worth
+	pq := func(token string) string { // swaps in a header whose algorithm only the API server could verify
 		_, rest, _ := strings.Cut(token, ".")
 		return "eyJhbGciOiJNTC1EU0EtNjUiLCJraWQiOiJwcSJ9." + rest // {"alg":"ML-DSA-65","kid":"pq"}
 	}
@@ -215,7 +215,7 @@ func TestReviewFailuresAreOurs(t *testing.T) {
 				}()
 			}
 			synctest.Wait()
-			w.reviews(map[Mode]int{Fallback: 2, Always: 1 + maxReviews}[mode]) // the same token is asked for once
+			w.reviews(map[Mode]int{Fallback: 2, Always: 1 + maxReviews}[mode]) // one review per distinct token
 			for range 2 * maxReviews {
 				jwttest.WantDenial(w, <-done, codes.Unavailable, csr.ReasonNotReady)
 			}

@@ -28,7 +28,7 @@ func load(t *testing.T, text string) (*Settings, string, error) {
 	return s, file, err
 }
 
-// TestDocumentedDefaults holds what the comments of Config say.
+// TestDocumentedDefaults checks that the defaults match the comments of Config.
 func TestDocumentedDefaults(t *testing.T) {
 	s, file, err := load(t, minimal)
 	if err != nil {
@@ -118,7 +118,8 @@ denialsNamePolicies: true
 	}
 }
 
-// TestConfigErrors has for each field what is wrong with it; every error names the file, the field and what is right.
+// TestConfigErrors checks that an invalid value in each field causes an error that names the file, the field and the
+// valid values.
 func TestConfigErrors(t *testing.T) {
 	for _, c := range []struct{ old, new, field, right string }{
 		{"server: 127.0.0.1:8443", "", "server is missing", "host:port"},

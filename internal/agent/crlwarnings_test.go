@@ -7,7 +7,7 @@ import (
 	"github.com/chancery-project/chancery/sds"
 )
 
-// What takes no notice of CRLs is named, so that whoever revokes knows.
+// Consumers that do not enforce CRLs are reported, so that an admin who revokes a certificate knows about them.
 func TestD23NotEnforcing(t *testing.T) {
 	const svid, id = "default", "spiffe://cluster.local/ns/foo/sa/web"
 	stream := func(pid int32, node string, names ...string) sds.StreamStatus {
@@ -45,7 +45,7 @@ func TestD23NotEnforcing(t *testing.T) {
 			continue
 		}
 		for i := range got {
-			if !strings.HasPrefix(got[i], tc.want[i]) || len(got[i]) > 200 { // the server reads no more
+			if !strings.HasPrefix(got[i], tc.want[i]) || len(got[i]) > 200 { // the server's length limit
 				t.Errorf("%s: got %q, want %q", tc.name, got[i], tc.want[i])
 			}
 		}

@@ -48,7 +48,7 @@ type fleet struct {
 	addr   string
 	token  func(node, account int) string
 
-	end func() serverSaid // ends the server
+	end func() serverSaid // stops the server
 }
 
 // member is one agent of the fleet.
@@ -56,13 +56,13 @@ type member struct {
 	id    trust.ID
 	token string
 	own   *trust.Identity // nil for a new pod
-	ends  time.Time       // of own
+	ends  time.Time       // expiry of own
 
 	attempts  int
-	refusals  int       // of these, with an answer of the server
-	first     time.Time // attempt
+	refusals  int       // attempts that the server answered with a refusal
+	first     time.Time // time of the first attempt
 	served    time.Time
-	order     int64 // of being served
+	order     int64 // position in the order of service
 	lastError error
 }
 
@@ -84,7 +84,7 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 const onNode = 100 // agents
 
-// slowKey takes its time, as a key in a token or a cloud does, so that it and not this machine is what agents wait for.
+// slowKey signs slowly, like an HSM or a cloud KMS, so that the key is the bottleneck rather than this machine.
 type slowKey struct{ crypto.Signer }
 
 func (k slowKey) Sign(r io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
@@ -115,7 +115,7 @@ func newFleet(t *testing.T, n int) *fleet {
 	return f
 }
 
-// token is that of a pod, whose service account is its own.
+// token returns the token of a pod that has its own service account.
 func token(signer jose.Signer, node, account int) string {
 	now := time.Now()
 	payload := must(json.Marshal(map[string]any{
@@ -136,8 +136,8 @@ func (f *fleet) newIssuer(key crypto.Signer, cert *x509.Certificate, log *audit.
 	}))
 }
 
-// start runs the server in a process of its own, as long as the test: ten thousand agents that want to compute would keep a
-// server in this one from the processors as no agents elsewhere do.
+// start runs the server in a separate process until the test ends. In this process, ten thousand busy agents would
+// starve it of CPU, which remote agents cannot do.
 func (f *fleet) start(dir string, n int, files map[string][]byte) {
 	for name, data := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
@@ -146,7 +146,7 @@ func (f *fleet) start(dir string, n int, files map[string][]byte) {
 	}
 	cmd := exec.Command(must(os.Executable()), "-test.run", "^TestFleetServer$", "-test.timeout", "20m")
 	cmd.Env = append(os.Environ(), "FLEET_SERVER="+dir, fmt.Sprint("FLEET_SLOTS=", slotsFor(n)), fmt.Sprint("FLEET_QUEUE=", max(n/maxQueue, 10)),
-		fmt.Sprint("FLEET_WAIT=", min(max(time.Duration(n)*time.Second/2000, time.Second), 5*time.Second))) // the default; less for few
+		fmt.Sprint("FLEET_WAIT=", min(max(time.Duration(n)*time.Second/2000, time.Second), 5*time.Second))) // the default, or less for a small fleet
 	cmd.Stderr = os.Stderr
 	in := must(cmd.StdinPipe())
 	out := bufio.NewReader(must(cmd.StdoutPipe()))
@@ -169,17 +169,17 @@ func drain(r io.Reader) error {
 	return err
 }
 
-// serverSaid is what the server has to say at its end.
+// serverSaid holds the statistics that the server reports when it exits.
 type serverSaid struct {
 	Answers    map[string]int // by outcome
 	Accepted   int            // connections
-	NotBegun   int            // of these, closed before a handshake
-	Heap       uint64         // at most
-	Processors time.Duration  // used
+	NotBegun   int            // connections closed before a handshake
+	Heap       uint64         // peak
+	Processors time.Duration  // CPU time
 }
 
-// TestFleetServer is the server of TestD19AFleetComesBack: the real one, with real issuance, but for a slow key and few slots, so
-// that requests have to wait. It serves until its input ends.
+// TestFleetServer is the server process of TestD19AFleetComesBack. It is a real server with a slow key and few slots,
+// so that requests have to queue. It serves until its standard input is closed.
 func TestFleetServer(t *testing.T) {
 	dir := os.Getenv("FLEET_SERVER")
 	if dir == "" {
@@ -237,8 +237,8 @@ func used() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// What the server of the test can do: some 60 certificates a second for 500 agents, 260 for 2,000 and more, with a key that takes as long as one in a cloud. The agents
-// share its processors, and cost more of them than the server itself.
+// The test server issues about 60 certificates a second for 500 agents and 260 for 2,000 or more, with the signing
+// latency of a cloud KMS. The agents share its CPUs and use more CPU time than it does.
 const (
 	signing = 150 * time.Millisecond
 
@@ -253,7 +253,7 @@ func slotsFor(agents int) int { return min(max(agents/50, 1), 40) }
 // takes returns how long the server needs for all agents.
 func takes(agents int) time.Duration { return signing * time.Duration(agents/slotsFor(agents)) }
 
-// identity issues past the server.
+// identity issues an identity directly, bypassing the server.
 func (f *fleet) identity(id trust.ID, ttl time.Duration) *trust.Identity {
 	p := ca.ServerProfile()
 	key := pkitest.NewKey()
@@ -266,9 +266,8 @@ func (f *fleet) identity(id trust.ID, ttl time.Duration) *trust.Identity {
 	return &trust.Identity{ID: id, Chain: append([]*x509.Certificate{cert}, f.issuer.Chain()...), Key: key, Bundle: f.issuer.Bundle(), ReceivedAt: time.Now()}
 }
 
-// members makes the agents: a tenth show no SVID, as new pods or those whose SVID has ended; the others have left what agents
-// may have after an outage, from three seconds to three times as long as the server needs for all of them. That is from when
-// they may begin.
+// members creates the agents. A tenth have no SVID, like new pods or agents whose SVID has expired. The others' SVIDs
+// expire between three seconds and three times the server's total service time after begin, as after an outage.
 func (f *fleet) members(n int) (all []*member, begin time.Time) {
 	all = make([]*member, n)
 	lives := 3 * takes(n)
@@ -276,7 +275,7 @@ func (f *fleet) members(n int) (all []*member, begin time.Time) {
 	r := seeded.Rand(f.t)
 	made := func(from, to int) {
 		var wg sync.WaitGroup
-		places := make(chan struct{}, 64) // they share the syncs of the log
+		places := make(chan struct{}, 64) // concurrent calls share the log's fsyncs
 		for i := from; i < to; i++ {
 			places <- struct{}{}
 			share := r.Float64()
@@ -294,7 +293,7 @@ func (f *fleet) members(n int) (all []*member, begin time.Time) {
 	}
 	begun := time.Now()
 	begin = begun.Add(time.Minute)
-	made(0, trial) // to see how long they take here
+	made(0, trial) // a trial run to measure this machine's speed
 	begin = begun.Add(time.Second + time.Since(begun)*time.Duration(2*n/trial))
 	made(0, n)
 	if late := time.Since(begin); late > time.Second {
@@ -304,11 +303,11 @@ func (f *fleet) members(n int) (all []*member, begin time.Time) {
 	return all, begin
 }
 
-// beginning bounds the first attempts of agents that are under way: it is one process that plays them all. With more handshakes
-// at a time than it can do in good time it would be its own processors, which no real fleet shares, that agents give up for.
+// beginning limits concurrent first attempts, because one process simulates all agents. Without it, agents would time
+// out from CPU contention among themselves, which a real fleet does not have.
 var beginning = make(chan struct{}, 300)
 
-// begins waits until one more agent may begin; what it returns, or two seconds later, says that it has.
+// begins waits for a slot in beginning. The slot is released by calling begun, or after two seconds.
 func begins() (begun func()) {
 	beginning <- struct{}{}
 	begun = sync.OnceFunc(func() { <-beginning })
@@ -316,7 +315,7 @@ func begins() (begun func()) {
 	return begun
 }
 
-// run is an agent that lost its server: the real client, and the keeper's own pauses.
+// run simulates an agent that lost its server, using the real client and the SVID rotator's backoff.
 func (f *fleet) run(ctx context.Context, m *member, count *atomic.Int64) error {
 	c := client.New(client.Config{
 		Servers: []string{f.addr}, Domain: f.domain, ID: m.id,
@@ -330,7 +329,7 @@ func (f *fleet) run(ctx context.Context, m *member, count *atomic.Int64) error {
 	for {
 		m.attempts++
 		call, cancel := context.WithTimeout(ctx, 15*time.Second)
-		key := pkitest.NewKey() // as the keeper: one for each try
+		key := pkitest.NewKey() // a new key per attempt, as in the SVID rotator
 		chain, bundle, err := c.Issue(call, key)
 		cancel()
 		begun()
@@ -362,19 +361,19 @@ func (f *fleet) run(ctx context.Context, m *member, count *atomic.Int64) error {
 	}
 }
 
-// After an outage of all servers the whole fleet comes back within seconds to one that is slow, and whose queue holds a few of
-// them. No work is thrown away on those that are sent away again, and those whose SVID ends while others wait come first.
+// After an outage of all servers, the whole fleet reconnects within seconds to one slow server with a short queue. No
+// work is wasted on refused agents, and agents whose SVIDs would expire while waiting are served first.
 func TestD19AFleetComesBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it needs the processors: under the race detector it is they that decide the order, and not the server")
 	}
-	n := 500 // with more it is the processors of a machine that is busy that they wait for, and not the server
+	n := 500 // with more agents, a busy machine's CPUs become the bottleneck instead of the server
 	if all := os.Getenv("FLEET_AGENTS"); all != "" {
 		n = must(strconv.Atoi(all))
 	}
 	f := newFleet(t, n)
 	all, begun := f.members(n)
-	spread := takes(n) / 2 // 20 s of 10,000: as the pauses of keepers after half a minute without a server
+	spread := takes(n) / 2 // 20 s for 10,000 agents, like the rotators' backoff after a 30 s outage
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
 	var count, failed atomic.Int64
@@ -402,7 +401,8 @@ func TestD19AFleetComesBack(t *testing.T) {
 	f.judgeOrder(all)
 }
 
-// judgeWork holds what the server did against what came of it.
+// judgeWork checks that the server's issuances, handshakes and memory, and the agents' attempts, are proportionate to
+// the number of agents served.
 func (f *fleet) judgeWork(all []*member) {
 	n := len(all)
 	said := f.end()
@@ -444,9 +444,8 @@ func (f *fleet) judgeWork(all []*member) {
 	}
 }
 
-// judgeOrder holds those who lost their SVID while they waited against those who would have if the same answers, at the same
-// moments, had been given to the agents in the order in which they came first; and against those who would have in the best order
-// that there is, had each answer gone to whoever had waited longest of those that had least left, over all nodes.
+// judgeOrder compares the number of SVIDs that expired while waiting with two simulations that use the same response
+// times: first come, first served, and the optimal order, earliest expiry first across all nodes.
 func (f *fleet) judgeOrder(all []*member) {
 	lost := func(m *member, served time.Time) bool {
 		return m.own != nil && m.ends.After(m.first) && served.After(m.ends)
@@ -468,7 +467,7 @@ func (f *fleet) judgeOrder(all []*member) {
 			inTurn++
 		}
 	}
-	var waiting []*member // sorted by end
+	var waiting []*member // sorted by expiry
 	next := 0
 	for _, at := range moments {
 		for ; next < len(coming) && !coming[next].first.After(at); next++ {
@@ -494,7 +493,7 @@ func (f *fleet) judgeOrder(all []*member) {
 	}
 }
 
-// watch looks at the memory in use until its end is asked for.
+// watch samples the heap size until peak is called, which returns the maximum.
 func watch() (peak func() uint64) {
 	stop := make(chan struct{})
 	done := make(chan uint64)

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// FuzzConfig: what is accepted is complete, and what is refused is refused in one line that names the file.
+// FuzzConfig checks that an accepted config is complete, and that a rejected one causes a one-line error that names the
+// file.
 func FuzzConfig(f *testing.F) {
 	f.Add("server: 127.0.0.1:8443\nserverRoots: r\ntokenFile: t\nidentity: spiffe://cluster.local/ns/a/sa/b\n")
 	f.Add("server: a:1\nserverRoots: r\ntokenFile: t\nidentity: spiffe://td/ns/a/sa/b\ntrustDomain: td\nsvidTTL: 1h\nsocket: s\nallowUIDs: [0, 1]\n" +

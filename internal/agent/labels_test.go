@@ -73,7 +73,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// A change of the file is told, once; while it cannot be read, what was read last counts.
+// Each change of the file is reported once. While the file is unreadable, the last labels stay in effect.
 func TestFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "labels")
@@ -148,7 +148,7 @@ func TestGateway(t *testing.T) {
 	}
 }
 
-// Whatever the file has is refused, or is labels that servers take.
+// Any file content is either rejected or yields labels that servers accept.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte("app=\"web\"\n"))
 	f.Add([]byte("a=\"\\u00e4\"\n=\"\"\n"))

@@ -99,7 +99,7 @@ func newRenewing(t *testing.T, n int, limits admission.Config) *renewing {
 	return u
 }
 
-// sign has one of the authorities sign from now on.
+// sign makes the given authority the signer.
 func (u *renewing) sign(by int) {
 	u.issuer.Store(must(ca.NewIssuer(ca.IssuerConfig{
 		Domain: u.domain, Key: u.made[by].IssuerKey, Chain: []*x509.Certificate{u.made[by].Issuer}, LogID: ca.MinLogID + 1, Log: u.log, Bundle: u.bundle,
@@ -154,8 +154,8 @@ func (u *renewing) issued() map[string]int {
 	return out
 }
 
-// A server has all its agents replace their SVIDs: each does so once, however often it is told, within the time that it is given and
-// not all at once, and none opens a connection for it.
+// When a server requests a reissue, each agent replaces its SVID exactly once, however often it is asked. The renewals
+// are spread over the given window and open no new connections.
 func TestD19EachSVIDIsReissuedOnceOverTheStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, within = 200, 2 * time.Second

@@ -27,7 +27,7 @@ import (
 
 var rulesWeb = policy.Workload{Namespace: "foo", ServiceAccount: "web", Name: "web-1", Labels: map[string]string{"app": "web"}}
 
-// take has a table told a set with one policy.
+// take delivers a policy set to the table, with one deny policy per name.
 func take(t *testing.T, r *Rules, generation uint64, names ...string) {
 	t.Helper()
 	w := rulesWeb
@@ -62,7 +62,8 @@ func shown(t *testing.T, r *Rules, name string) float64 {
 	return 0
 }
 
-// What is known is shown in words and numbers; what is refused, too, while what was before counts, also in the agent's next life.
+// The status text and metrics show the current policy set and any rejected one. The previous set stays in effect after
+// a rejection, even across an agent restart.
 func TestWhatIsShown(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "policies")
 	r := NewRules(file, rulesWeb, slog.New(slog.DiscardHandler))
@@ -90,7 +91,7 @@ func TestWhatIsShown(t *testing.T) {
 		t.Error("what is refused is not counted, or makes it unready")
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	cancel() // its last act is to write
+	cancel() // Run writes the cache file before it returns
 	if err := r.Table.Run(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +102,7 @@ func TestWhatIsShown(t *testing.T) {
 	}
 }
 
-// Whoever is not let in gets neither filters nor answers; whoever is gets those of its workload.
+// An unauthorized peer gets neither filters nor an allow decision. An authorized peer gets those of its workload.
 func TestServices(t *testing.T) {
 	r := NewRules("", rulesWeb, slog.New(slog.DiscardHandler))
 	take(t, r, 1, "admin")

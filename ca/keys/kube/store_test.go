@@ -20,7 +20,7 @@ func sealer(t *testing.T) *keys.Sealer {
 	return s
 }
 
-// sealedKey returns a store without an API server, and a key as it would lie in a Secret.
+// sealedKey returns a store without an API server, and a key as it would be stored in a Secret.
 func sealedKey(t *testing.T) (*Store, string, *corev1.Secret) {
 	t.Helper()
 	s := &Store{config: Config{Namespace: "keys", Sealer: sealer(t)}}
@@ -39,7 +39,7 @@ func sealedKey(t *testing.T) (*Store, string, *corev1.Secret) {
 	return s, id, secret
 }
 
-// Each way in which a Secret can differ from what was written is named, and the key is not used.
+// Each kind of tampering with a Secret causes a specific error, and the key is not used.
 func TestSecretsThatAreRefused(t *testing.T) {
 	s, id, good := sealedKey(t)
 	if key, err := s.decode(id, good); err != nil || keys.Check(key) != nil {
@@ -81,7 +81,7 @@ func TestSecretsThatAreRefused(t *testing.T) {
 	}
 }
 
-// reseal seals a new key under the identifier of another one, as only who has the sealing key can.
+// reseal seals a new key under another key's identifier, which requires the sealing key.
 func (s *Store) reseal(t *testing.T, id string) []byte {
 	t.Helper()
 	key, err := ca.GenerateKey(ca.P256)
@@ -95,7 +95,7 @@ func (s *Store) reseal(t *testing.T, id string) []byte {
 	return secret.Data[dataKey]
 }
 
-// The largest key that there is fits well into what is read.
+// The largest supported key fits well within the read limit.
 func TestSealedKeysAreSmall(t *testing.T) {
 	s, id, _ := sealedKey(t)
 	for _, kt := range []ca.KeyType{ca.P256, ca.P384, ca.Ed25519, ca.RSA, ca.MLDSA65} {

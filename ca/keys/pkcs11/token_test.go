@@ -103,8 +103,8 @@ func TestSoftHSMKeyIsSensitive(t *testing.T) {
 	}
 }
 
-// Sessions that are closed behind our back, as HSMs do to idle ones: the signer opens the token again by itself, also
-// with many callers at once, and logs in once for it.
+// When the HSM closes sessions, as it does with idle ones, the signer reopens the token and logs in only once, even
+// with many concurrent callers.
 func TestSoftHSMSessionLoss(t *testing.T) {
 	hsm := keystest.SoftHSM(t)
 	s := openToken(t, hsm.URI)
@@ -134,8 +134,8 @@ func TestSoftHSMSessionLoss(t *testing.T) {
 	keystest.New(t, s, ca.P384) // Generate and Open recover as well
 }
 
-// A session that is not logged in, as each new one is after a loss, fails at nothing: it just sees no private key. That is not taken for a key
-// that is gone, nor for one that is deleted.
+// A session that is not logged in, like any new one after a session loss, returns no errors but sees no private keys.
+// This must not be mistaken for a missing key or a successful deletion.
 func TestSoftHSMLoggedOut(t *testing.T) {
 	hsm := keystest.SoftHSM(t)
 	s := openToken(t, hsm.URI)
@@ -164,7 +164,7 @@ func TestSoftHSMLoggedOut(t *testing.T) {
 	}
 }
 
-// A token that goes away and comes back: errors while it is away, signatures afterwards, all with the same signer.
+// A signer returns errors while its token is unavailable, and signs again once the token is back.
 func TestSoftHSMRestart(t *testing.T) {
 	hsm := keystest.SoftHSM(t)
 	s := openToken(t, hsm.URI)
@@ -239,7 +239,7 @@ func TestSoftHSMWrongPIN(t *testing.T) {
 	}
 }
 
-// writePIN writes a PIN; files written within one tick of the clock still tell apart, since their sizes differ.
+// writePIN writes the PIN file with a different size each time, so that writes within one clock tick are detected.
 func writePIN(t *testing.T, hsm keystest.Token, pin string) {
 	t.Helper()
 	if err := os.WriteFile(hsm.PINFile, []byte(pin+strings.Repeat("\n", 1+int(pinWrites.Add(1)))), 0o600); err != nil {
@@ -249,7 +249,7 @@ func writePIN(t *testing.T, hsm keystest.Token, pin string) {
 
 var pinWrites atomic.Int64
 
-// What is wrong with the token is said as such.
+// A missing token or module causes an error that names the problem.
 func TestSoftHSMThatIsNotThere(t *testing.T) {
 	hsm := keystest.SoftHSM(t)
 	for uri, want := range map[string]string{
@@ -262,7 +262,7 @@ func TestSoftHSMThatIsNotThere(t *testing.T) {
 	}
 }
 
-// A key that another tool removed is an error that says so, and not a reason to open the token again and again.
+// A key that another tool removed causes a specific error, and does not make the signer keep reopening the token.
 func TestSoftHSMKeyThatIsGone(t *testing.T) {
 	hsm := keystest.SoftHSM(t)
 	s := openToken(t, hsm.URI)

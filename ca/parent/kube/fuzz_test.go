@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
-// FuzzStatus: whatever an object holds, reading it ends without a panic, and gives certificates or an error.
+// FuzzStatus checks that parsing any object returns certificates or an error, and never panics.
 func FuzzStatus(f *testing.F) {
 	key := pkitest.NewKey()
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)

@@ -32,8 +32,8 @@ type api struct {
 	objects map[string]map[string]any
 	made    int
 	deleted int
-	status  func(map[string]any) map[string]any // of a new object; nil: the peer signs
-	seen    func()                              // called when one is read
+	status  func(map[string]any) map[string]any // status of a new object; if nil, the peer signs
+	seen    func()                              // called when an object is read
 }
 
 func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -136,7 +136,8 @@ func TestContract(t *testing.T) {
 	}
 }
 
-// One that waits is left, and found again by the next try; one that was decided against, or asks something else, is made anew.
+// A pending request is left in place and reused by the next attempt. A request that was denied, has failed or has a
+// different spec is recreated.
 func TestDeletedAndMadeAnew(t *testing.T) {
 	w := parenttest.NewWorld(t)
 	p, a := serve(t, parenttest.NewPeer(w))
@@ -154,7 +155,7 @@ func TestDeletedAndMadeAnew(t *testing.T) {
 		reads := 0
 		set(func() {
 			a.seen = func() {
-				if reads++; reads == 2 { // one that waits
+				if reads++; reads == 2 { // a second read means that the request is pending
 					cancel()
 				}
 			}
@@ -183,7 +184,7 @@ func TestDeletedAndMadeAnew(t *testing.T) {
 		if a.made != 1+i || a.deleted != 1+i {
 			t.Errorf("%s: made %d times, deleted %d times", c.want, a.made, a.deleted)
 		}
-		try("waiting for approval") // the next one
+		try("waiting for approval") // the recreated request
 	}
 	set(func() {
 		for _, o := range a.objects { // the admin has chosen another issuer since
@@ -200,7 +201,7 @@ func TestDeletedAndMadeAnew(t *testing.T) {
 	w.Issue(t)
 }
 
-// Whatever a status holds that is not what cert-manager writes is an error that names the field.
+// A status that cert-manager would not write causes an error that names the field.
 func TestBadStatus(t *testing.T) {
 	w := parenttest.NewWorld(t)
 	p, a := serve(t, parenttest.NewPeer(w))
@@ -212,7 +213,7 @@ func TestBadStatus(t *testing.T) {
 		"status.certificate is not a string":     func(s map[string]any) { s["certificate"] = 7 },
 		"status.ca: no PEM block":                func(s map[string]any) { s["ca"] = "AAAA" },
 	} {
-		clear(a.objects) // one that waits would be found again
+		clear(a.objects) // a pending request would be reused
 		a.status = func(o map[string]any) map[string]any {
 			s := a.sign(o)
 			change(s)

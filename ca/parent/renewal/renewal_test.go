@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
-// caller is a parent that signs itself, or fails as it is told, and notes when it was asked.
+// caller is a fake parent CA that signs locally or fails on demand, and records the time of each call.
 type caller struct {
 	w    *parenttest.World
 	life time.Duration
@@ -93,7 +93,7 @@ func run(t *testing.T, c *caller) (r *renewal.Renewer, stop func()) {
 	}
 }
 
-// The first issuer is asked for at once, each next one while at least half of the lifetime is left.
+// The first issuer is requested immediately, and each later one while at least half of the current lifetime remains.
 func TestD20RenewsAtHalfOfLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime}
@@ -113,8 +113,8 @@ func TestD20RenewsAtHalfOfLife(t *testing.T) {
 	})
 }
 
-// An outage of any length shorter than the issuer's life changes nothing but logs and metrics; tries are backed off, and come
-// no further apart than five minutes, or an eighth of what is left.
+// An outage shorter than the issuer's lifetime affects only logs and metrics. Retries back off to at most five minutes,
+// or an eighth of the remaining lifetime.
 func TestOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime}
@@ -155,7 +155,8 @@ func TestOutage(t *testing.T) {
 	})
 }
 
-// A server that does not drive changes any more does not go on to name a fault that was the parent's once, or that it does not drive.
+// A server that has lost leadership stops reporting the parent's earlier error, and does not report being a follower as
+// an error.
 func TestFaultOfWhoDroveBefore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime, fails: errors.New("the parent is down")}
@@ -178,7 +179,7 @@ func TestFaultOfWhoDroveBefore(t *testing.T) {
 	})
 }
 
-// An outage that is longer than the issuer's life ends issuing, and the parent is asked often from then on.
+// An outage that outlasts the issuer stops issuance, and the parent is then retried frequently.
 func TestOutageBeyondTheIssuersLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime}
@@ -199,7 +200,7 @@ func TestOutageBeyondTheIssuersLife(t *testing.T) {
 	})
 }
 
-// A parent that hangs is given up on after a minute, and asked again.
+// A call to a hung parent times out after a minute and is retried.
 func TestHangingParentIsAskedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime, hangs: true}
@@ -217,7 +218,7 @@ func TestHangingParentIsAskedAgain(t *testing.T) {
 	})
 }
 
-// busy is an error that says when to come again.
+// busy is an error with a retry delay.
 type busy struct{ after time.Duration }
 
 func (b busy) Error() string             { return "busy" }
@@ -240,7 +241,7 @@ func TestRetryAfter(t *testing.T) {
 	})
 }
 
-// A parent's clock that is seconds ahead holds an issuer up for those seconds.
+// If the parent's clock is a few seconds ahead, activation of the issuer is delayed by those seconds.
 func TestParentsClockAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime, skew: 20 * time.Second}
@@ -258,8 +259,8 @@ func TestParentsClockAhead(t *testing.T) {
 	})
 }
 
-// Towards the end of the parent's own certificate the issuers get shorter; each is taken that lives longer than the one before, and
-// the parent is not asked in a loop.
+// As the parent's own certificate nears expiry, issuer lifetimes shrink. An issuer is accepted only if it expires later
+// than the current one, and the parent is not called in a tight loop.
 func TestParentNearItsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := parenttest.NewWorld(t)
@@ -283,7 +284,7 @@ func TestParentNearItsEnd(t *testing.T) {
 	})
 }
 
-// A parent that gives less than half of what it is asked for is taken at its word, and warned of.
+// If the parent grants less than half of the requested lifetime, the issuer is accepted and a warning is logged.
 func TestShorterThanAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime / 3}
@@ -297,7 +298,7 @@ func TestShorterThanAsked(t *testing.T) {
 	})
 }
 
-// counting tells how many keys there are.
+// counting tracks the number of keys in the store.
 type counting struct {
 	*keys.Memory
 	made, deleted int
@@ -313,7 +314,8 @@ func (c *counting) Delete(ctx context.Context, ref string) error {
 	return c.Memory.Delete(ctx, ref)
 }
 
-// Each issuer's key is made in the key store, once however often the parent fails, and deleted when its issuer has ended.
+// Each issuer's key is generated in the key store once, however often the parent fails, and is deleted when the issuer
+// expires.
 func TestKeysLieInTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &counting{Memory: keys.NewMemory()}
@@ -338,7 +340,7 @@ func TestKeysLieInTheStore(t *testing.T) {
 	})
 }
 
-// What an admin imports by hand counts as what the parent would have given.
+// An issuer that an admin imports manually is treated like one obtained from the parent.
 func TestImportByHand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime, fails: errors.New("down")}
@@ -365,7 +367,7 @@ func TestImportByHand(t *testing.T) {
 	})
 }
 
-// What fails here before the parent is asked is no fault of the parent's; and an error without end does not fill the log.
+// A local failure before the call is not attributed to the parent, and a very long error is truncated for the log.
 func TestOwnFaultsAndLongReasons(t *testing.T) {
 	w := parenttest.NewWorld(t)
 	c := &caller{w: w, life: parenttest.Lifetime, fails: errors.New(strings.Repeat("x", 100_000))}

@@ -7,7 +7,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// FuzzAnswer: whatever an engine answers, reading it gives certificates or an error.
+// FuzzAnswer checks that parsing any response from the PKI engine returns certificates or an error.
 func FuzzAnswer(f *testing.F) {
 	for _, s := range []string{
 		`{}`, `{"data": {"certificate": "x", "ca_chain": ["", "y"], "issuing_ca": "z"}}`, `{"data": {"ca_chain": "no list"}}`, `[]`,

@@ -23,7 +23,7 @@ const (
 	jwt        = "eyJhbGciOiJub25lIn0.eyJzdWIiOiJhIn0.c2lnbmF0dXJl"
 )
 
-// engine speaks the part of the API that is used, strictly. The real OpenBao is used in test/e2e.
+// engine is a strict fake of the part of the Vault API that the client uses. test/e2e uses the real OpenBao.
 type engine struct {
 	t       *testing.T
 	peer    *parenttest.Peer
@@ -47,7 +47,7 @@ func (e *engine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/v1/auth/k8s/login" && in.Role == "chancery" && in.JWT == jwt:
 		e.valid[loginToken] = true
 		fmt.Fprintf(w, `{"auth": {"client_token": %q, "lease_duration": 3600}}`, loginToken)
-	case r.URL.Path == "/v1/auth/k8s/login": // a server that shows what it got
+	case r.URL.Path == "/v1/auth/k8s/login": // a server that echoes the credentials
 		w.WriteHeader(http.StatusForbidden)
 		fmt.Fprintf(w, `{"errors": ["no role %s for %s"]}`, in.Role, in.JWT)
 	case !e.valid[from]:
@@ -169,7 +169,7 @@ func TestSecretsStayOutOfErrors(t *testing.T) {
 	}
 }
 
-// What is wrong with a token file is said before anybody is called.
+// A bad token file is reported before any request is sent.
 func TestTokenFiles(t *testing.T) {
 	w := parenttest.NewWorld(t)
 	dir := t.TempDir()

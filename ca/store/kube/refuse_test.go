@@ -31,7 +31,7 @@ func gz(t *testing.T, data []byte) []byte {
 	return out.Bytes()
 }
 
-// Each way in which the document's Secret can differ from what was written is named.
+// Each kind of tampering with the document's Secret causes a specific error.
 func TestDocumentsThatAreRefused(t *testing.T) {
 	data, err := pack(9, []byte("nine"))
 	if err != nil {
@@ -83,7 +83,7 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 	}
 }
 
-// A bomb is not unpacked: what is read of it stays near the bound.
+// A decompression bomb is rejected, and the amount read stays near the size limit.
 func TestBombIsNotUnpacked(t *testing.T) {
 	bomb := gz(t, make([]byte, 500<<20))
 	var before, after runtime.MemStats

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// SetTimes makes calls, and the look at a silent connection of Watch, come to an end sooner.
+// SetTimes sets the call timeout and the keepalive interval of Watch's connection.
 func (s *Store) SetTimes(call, silent time.Duration) {
 	s.callTimeout = call
 	s.keepAlive = silent
 }
 
-// Ask returns what a statement says, on one of the store's connections.
+// Ask runs a statement on one of the store's connections and returns its result.
 func (s *Store) Ask(ctx context.Context, statement string) (text string, err error) {
 	_, err = s.exec(ctx, []any{&text}, statement)
 	return text, err

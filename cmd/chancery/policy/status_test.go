@@ -72,7 +72,7 @@ func TestShow(t *testing.T) {
 	}
 }
 
-// TestMissing: an object that was asked for by its name and is not there is an error; of a namespace there may be none.
+// TestMissing checks that a missing policy is an error when requested by name, while an empty namespace is not.
 func TestMissing(t *testing.T) {
 	none := &listJSON{}
 	some := &listJSON{Policies: make([]policyJSON, 1)}
@@ -87,7 +87,7 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-// TestFieldsAreDocumented: doc.go has every field of -o json.
+// TestFieldsAreDocumented checks that doc.go lists every field of -o json.
 func TestFieldsAreDocumented(t *testing.T) {
 	data, err := os.ReadFile("doc.go")
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestCommandsOfTheDocs: each `chancery trust migrate ...` of the manual is one that there is, with
-// flags that it has; and each is there.
+// TestCommandsOfTheDocs checks that the manual shows every `chancery trust migrate` subcommand, and only subcommands
+// and flags that exist.
 func TestCommandsOfTheDocs(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/reference/migration.md")
 	if err != nil {
@@ -43,7 +43,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 }
 
-// TestWhatIsAskedFor is checked before a server is asked.
+// TestWhatIsAskedFor checks that arguments are validated before a server is called.
 func TestWhatIsAskedFor(t *testing.T) {
 	for line, want := range map[string]string{
 		"plan":                              "trust migrate plan: specify the new trust domain with --to",

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// An answer is to one response: of state of the world to the last alone, of delta to its own; and what is never answered is not kept for ever.
+// An ACK or NACK matches one response by its nonce: only the latest in state-of-the-world xDS, any in delta xDS. The
+// number of unanswered responses kept is bounded.
 func TestFlights(t *testing.T) {
 	var f Flights[string]
 	one := f.Launch([]string{"a"})
@@ -20,7 +21,7 @@ func TestFlights(t *testing.T) {
 	if items, ok := f.Land(two, false); !ok || !slices.Equal(items, []string{"b", "c"}) {
 		t.Errorf("the answer to the second brings %q, %t", items, ok)
 	}
-	if items, ok := f.Land(one, false); !ok || items != nil { // an answer to a later one was an answer to it, too
+	if items, ok := f.Land(one, false); !ok || items != nil { // answering a later response also settled this one
 		t.Errorf("the answer to the first brings %q, %t", items, ok)
 	}
 	if items, ok := f.Land(three, true); !ok || !slices.Equal(items, []string{"d"}) {

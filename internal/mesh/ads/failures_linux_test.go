@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// replicaPort is that of the servers of serveReplica.
+// replicaPort is the port of the servers that serveReplica starts.
 const replicaPort = 7000
 
 // serveReplica gives the pod another address, with a server that answers with it, and accepts any upgrade.
@@ -131,7 +131,8 @@ func TestDeadEndpointsAreAvoidedWithoutTheAgent(t *testing.T) {
 
 		c.stop()
 		crash()
-		// As after a pod's deletion, nothing answers. No request has left a connection to it in a pool.
+		// The address stops responding, as after a pod's deletion. No earlier request has left a pooled connection to
+		// it.
 		c.ip("neigh replace " + vanished.Address + " lladdr 02:00:00:00:00:01 dev eth0")
 		ejections := map[string]int{"10.96.0.1:80": 3, "10.96.0.1:81": 3, "10.96.0.2:80": 1, "10.96.0.2:81": 1}
 		if !process.Full() { // each attempt at a silent endpoint takes seconds
@@ -161,7 +162,7 @@ func TestDeadEndpointsAreAvoidedWithoutTheAgent(t *testing.T) {
 			}
 		}
 
-		// What an application has seen is not repeated, and its failures eject nothing.
+		// A request that reached the application is not retried, and application failures eject no endpoints.
 		for path, want := range map[string]string{"/drop": "closed", "/fail": "503"} {
 			requests.Store(0)
 			for range 12 {

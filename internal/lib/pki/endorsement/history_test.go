@@ -77,7 +77,8 @@ func (h *holder) forge(r *rand.Rand, realKey []byte) {
 	}
 }
 
-// Whatever thieves show a client that knows the recovery key, it ends at the real key after a recovery, and stays there.
+// Whatever thieves present to a client that knows the recovery key, it settles on the real key after a recovery and
+// stays there.
 func TestOnlyTheRecoveryKeyEndsATheft(t *testing.T) {
 	captured := 0
 	for seed := range uint64(150) {

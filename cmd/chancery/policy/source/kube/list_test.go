@@ -38,7 +38,7 @@ func post(t *testing.T, r *reader, path, yaml string) {
 	}
 }
 
-// define installs Istio's definitions, from the module that Istio publishes them in.
+// define installs Istio's CRDs from the Go module in which Istio publishes them.
 func define(t *testing.T, r *reader) {
 	t.Helper()
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "istio.io/api").Output()
@@ -115,7 +115,8 @@ func TestList(t *testing.T) {
 	refused(t, s)
 }
 
-// refused: whose credentials are wrong is told what is needed; a call ends when it is told to.
+// refused checks that wrong credentials cause an error naming the required permission, and that List honors
+// cancellation.
 func refused(t *testing.T, s *apiserver.Server) {
 	t.Helper()
 	data, err := os.ReadFile(s.AdminKubeconfig)

@@ -19,6 +19,7 @@ func TestCluster(t *testing.T) {
 		scenarios["spire-pods"] = testPodsForSPIRE
 		scenarios["sample"] = testSample
 		scenarios["start"] = testStart
+		scenarios["repairs"] = testRepairs
 	}
 	for name, test := range scenarios {
 		t.Run(name, func(t *testing.T) {

@@ -308,7 +308,7 @@ var fullStages = []stage{{
 }, {
 	Name: "scenarios", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "nginx", "postgresql", "bao", release030),
-	covers: "traffic, a reinstallation and changes of the root's source on one node",
+	covers: "traffic, a reinstallation, repairs and changes of the root's source on one node",
 	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestCluster"}}},
 }, {
 	Name: "applications", Suite: "full", Root: true, Binary: true,

@@ -77,6 +77,7 @@ func show(out io.Writer, format string, verbose bool, r *status.Report) error {
 	} else {
 		r.PrintProblems(out)
 	}
-	fmt.Fprintf(out, "\nchecked: %s\n", strings.Join(r.Checked, ", "))
+	fmt.Fprintln(out)
+	cli.Row(out, "checked: ", strings.Join(r.Checked, ", "))
 	return r.Err("doctor")
 }

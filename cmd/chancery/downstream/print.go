@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -25,7 +26,7 @@ func printList(out io.Writer, format string, all []adminstatus.Cluster, now time
 		}
 	}
 	for _, line := range lines {
-		fmt.Fprintln(out, line)
+		_ = cli.PrintWrapped(out, line, 4)
 	}
 	return nil
 }

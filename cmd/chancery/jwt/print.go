@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -65,35 +65,35 @@ func toJSON(list *jwtv1.JWTKeyList) listJSON {
 	return out
 }
 
-func printList(out io.Writer, format string, list *jwtv1.JWTKeyList) error {
+func printList(out io.Writer, format string, list *jwtv1.JWTKeyList) (err error) {
 	if format == "json" {
 		return process.WriteJSON(out, toJSON(list))
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	if len(list.GetKeys()) > 0 {
-		fmt.Fprintln(w, "KEY\tTYPE\tSTATE\tSINCE\tNEXT")
-	}
+	keys := cli.Table{{"KEY", "TYPE", "STATE", "SINCE", "NEXT"}}
 	for _, k := range list.GetKeys() {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
-			k.GetId(), k.GetAlgorithm(), k.GetState(), text.Time(k.GetSince().AsTime()), outlook(k))
+		keys.Add(k.GetId(), k.GetAlgorithm(), k.GetState(), text.Time(k.GetSince().AsTime()), outlook(k))
 	}
-	if len(list.GetFleetKeys()) > 0 {
-		fmt.Fprintln(w, "\nKEY OF THE FLEET\tCLUSTER\tADDED")
-	}
+	fleet := cli.Table{{"KEY OF THE FLEET", "CLUSTER", "ADDED"}}
 	for _, k := range list.GetFleetKeys() {
-		fmt.Fprintf(w, "%s\t%s\t%s\n", process.Printable(k.GetId()),
-			process.Printable(cmp.Or(k.GetCluster(), "(parent)")), text.Time(k.GetAdded().AsTime()))
+		fleet.Add(k.GetId(), cmp.Or(k.GetCluster(), "(parent)"), text.Time(k.GetAdded().AsTime()))
+	}
+	if len(keys) > 1 {
+		err = keys.Print(out)
+	}
+	if len(fleet) > 1 {
+		fmt.Fprintln(out)
+		err = cmp.Or(err, fleet.Print(out))
 	}
 	if !list.GetEnabled() {
-		fmt.Fprintln(w, "JWT-SVIDs are not enabled on this server. To enable them, add `jwt: {}` to its config.")
+		fmt.Fprintln(out, "JWT-SVIDs are not enabled on this server. To enable them, add `jwt: {}` to its config.")
 	}
 	if e := list.GetError(); e != "" {
-		fmt.Fprintln(w, "This server cannot sign:", process.Printable(e))
+		cli.Row(out, "This server cannot sign: ", e)
 	}
 	if e := list.GetStalled(); e != "" {
-		fmt.Fprintln(w, "The rotation is stalled:", process.Printable(e))
+		cli.Row(out, "The rotation is stalled: ", e)
 	}
-	return w.Flush()
+	return err
 }
 
 // outlook says what happens to a key next.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,6 +17,7 @@ import (
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
@@ -174,13 +174,9 @@ func table(out io.Writer, header string, rows [][]string, empty string) error {
 	if len(rows) == 0 {
 		header = empty
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, header)
+	t := cli.Table{strings.Split(header, "\t")}
 	for _, row := range rows {
-		for i, cell := range row {
-			row[i] = cmp.Or(process.Printable(cell), "-")
-		}
-		fmt.Fprintln(w, strings.Join(row, "\t"))
+		t.Add(lists.Map(row, func(cell string) any { return cmp.Or(cell, "-") })...)
 	}
-	return w.Flush()
+	return t.Print(out)
 }

@@ -6,11 +6,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
 )
 
 // maxPrintedServices limits the table of global Services.
@@ -59,8 +58,7 @@ func (g *globalJSON) printGlobal(out io.Writer) {
 	if len(g.Clusters) == 0 {
 		return
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprint(w, "\nCLUSTER\tSTATE\tPOD RANGES\tEXPORTED SERVICES\tENDPOINTS\n")
+	clusters := cli.Table{{"CLUSTER", "STATE", "POD RANGES", "EXPORTED SERVICES", "ENDPOINTS"}}
 	for _, c := range g.Clusters {
 		state := "connected"
 		if c.Own {
@@ -68,22 +66,23 @@ func (g *globalJSON) printGlobal(out io.Writer) {
 		} else if c.Error != "" {
 			state = "unreachable"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\n", process.Printable(c.Name), state,
-			process.Printable(strings.Join(c.PodRanges, ",")), c.Services, c.Endpoints)
+		clusters.Add(c.Name, state, strings.Join(c.PodRanges, ","), c.Services, c.Endpoints)
 	}
 	shown := g.GlobalServices[:min(len(g.GlobalServices), maxPrintedServices)]
-	if len(shown) > 0 {
-		fmt.Fprint(w, "\nGLOBAL SERVICE\tCLIENTS IN\tLOCAL ENDPOINTS\tREMOTE ENDPOINTS\n")
-	}
+	services := cli.Table{{"GLOBAL SERVICE", "CLIENTS IN", "LOCAL ENDPOINTS", "REMOTE ENDPOINTS"}}
 	for _, s := range shown {
 		var remote []string
 		for _, cluster := range slices.Sorted(maps.Keys(s.Remote)) {
 			remote = append(remote, fmt.Sprintf("%d in %s", s.Remote[cluster], cluster))
 		}
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\n", process.Printable(s.Name), process.Printable(s.Cluster), s.Local,
-			process.Printable(strings.Join(remote, ", ")))
+		services.Add(s.Name, s.Cluster, s.Local, strings.Join(remote, ", "))
 	}
-	w.Flush()
+	fmt.Fprintln(out)
+	_ = clusters.Print(out)
+	if len(shown) > 0 {
+		fmt.Fprintln(out)
+		_ = services.Print(out)
+	}
 	if more := len(g.GlobalServices) - len(shown) + int(g.ServicesOmitted); more > 0 {
 		fmt.Fprintf(out, "and %s; -o json lists up to 1,000\n", human.Count(more, "more global Service"))
 	}

@@ -180,7 +180,7 @@ func (r *report) print(p Printer) {
 		if x.Field != "" {
 			at += ": " + x.Field
 		}
-		p.Line("%s: %s: %s", at, s, x.Message)
+		fmt.Fprintf(p.Out, "%s: %s: %s\n", process.Printable(at), cli.Paint(p.Out, what, s), process.Printable(x.Message))
 	}
 	p.First(r.ErrorCount, "errors", func(i int) { say("error", r.Errors[i]) })
 	p.First(r.WarningCount, "warnings", func(i int) { say("warning", r.Warnings[i]) })

@@ -16,7 +16,7 @@ func printExplanation(out io.Writer, x *explain.Explanation) {
 	if x.Request != nil {
 		what = fmt.Sprintf("%s %s", x.Request.Method, x.Request.Path)
 	}
-	p.Line("%s: %s from %s to %s (%s)", x.Outcome(), what, x.From, x.To, x.Enforcer())
+	p.judged(string(x.Decision.Outcome), x.Outcome(), ": %s from %s to %s (%s)", what, x.From, x.To, x.Enforcer())
 	by := "no policy"
 	if d := x.Decision; d.Policy != nil {
 		if by = d.Policy.String(); d.Rule >= 0 {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -16,6 +17,12 @@ type Printer struct{ Out io.Writer }
 // Line prints one line.
 func (p Printer) Line(format string, args ...any) {
 	fmt.Fprintln(p.Out, process.Printable(fmt.Sprintf(format, args...)))
+}
+
+// judged prints a line that starts with a label in the color of a verdict.
+func (p Printer) judged(verdict, label, format string, args ...any) {
+	fmt.Fprint(p.Out, cli.Paint(p.Out, verdict, label))
+	p.Line(format, args...)
 }
 
 // Shown bounds the lines of one kind that are printed.

@@ -202,11 +202,11 @@ func (r *testsJSON) print(p Printer, verbose bool) {
 	for _, t := range r.Tests {
 		switch {
 		case t.Error != "":
-			p.Line("FAILED  %s (%s): %s", t.Name, t.Source, t.Error)
+			p.judged("failed", "FAILED", "  %s (%s): %s", t.Name, t.Source, t.Error)
 		case t.Failed > 0:
-			p.Line("FAILED  %s (%s): %d of %d", t.Name, t.Source, t.Failed, t.Failed+t.Passed)
+			p.judged("failed", "FAILED", "  %s (%s): %d of %d", t.Name, t.Source, t.Failed, t.Failed+t.Passed)
 		default:
-			p.Line("passed  %s (%s): %d", t.Name, t.Source, t.Passed)
+			p.judged("passed", "passed", "  %s (%s): %d", t.Name, t.Source, t.Passed)
 		}
 		p.Notes(t.Notes)
 		shown := 0

@@ -89,13 +89,14 @@ func show(out io.Writer, format, host string, results []preflight.Result) error 
 	}
 	fmt.Fprintf(out, "Cluster %s\n\n", host)
 	for _, r := range results {
-		fmt.Fprintf(out, "%-8s %-15s %s\n", r.Status, r.Check, oneLine(r.Message))
+		status := cli.Paint(out, r.Status, fmt.Sprintf("%-8s", r.Status))
+		cli.Row(out, fmt.Sprintf("%s %-15s ", status, r.Check), oneLine(r.Message))
 		if r.Fix != "" {
-			fmt.Fprintf(out, "%24s fix: %s\n", "", oneLine(r.Fix))
+			cli.Row(out, fmt.Sprintf("%24s fix: ", ""), oneLine(r.Fix))
 		}
 	}
 	if verdict == nil {
-		fmt.Fprintln(out, "\nNo problems found. After installing, run `helm test`.")
+		fmt.Fprintln(out, "\n"+cli.Paint(out, preflight.Passed, "No problems found.")+" After installing, run `helm test`.")
 	}
 	return verdict
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -88,14 +87,13 @@ func printReport(out io.Writer, r *plaintext.Report) error {
 			text.Shorten(strings.Join(r.Workloads, ", "), 1000))
 		return err
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "WORKLOAD\tPORT\tCLIENT\tENTRIES\tLAST\tREFUSED")
+	table := cli.Table{{"WORKLOAD", "PORT", "CLIENT", "ENTRIES", "LAST", "REFUSED"}}
 	for _, s := range r.Senders {
-		fmt.Fprintf(w, "%s\t%d\t%s\t%d\t%s\t%d\n", s.Workload, s.Port, s.Client, s.Entries, text.Time(s.Last),
-			s.Refused)
+		table.Add(s.Workload, s.Port, s.Client, s.Entries, text.Time(s.Last), s.Refused)
 	}
+	err := table.Print(out)
 	if r.Damaged > 0 {
-		fmt.Fprintf(w, "Skipped %s.\n", human.Count(r.Damaged, "damaged line"))
+		fmt.Fprintf(out, "Skipped %s.\n", human.Count(r.Damaged, "damaged line"))
 	}
-	return w.Flush()
+	return err
 }

@@ -5,7 +5,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -131,19 +130,13 @@ func printList(out io.Writer, format string, views []view) error {
 		_, err := fmt.Fprintln(out, "No registrations.")
 		return err
 	}
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	header := "REGISTRATION\tSPIFFE ID\tFOR\tMACHINES\tSELECTORS\tHINT"
-	withTerms := slices.ContainsFunc(views, func(v view) bool { return v.terms() != "" })
-	if withTerms {
-		header += "\tNAMES AND LIFETIMES"
+	table := cli.Table{{"REGISTRATION", "SPIFFE ID", "FOR", "MACHINES", "SELECTORS", "HINT"}}
+	if slices.ContainsFunc(views, func(v view) bool { return v.terms() != "" }) {
+		table[0] = append(table[0], "NAMES AND LIFETIMES")
 	}
-	fmt.Fprintln(table, header)
 	for _, v := range views {
-		last := process.Printable(v.Hint)
-		if withTerms {
-			last += "\t" + v.terms()
-		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%d\t%s\t%s\n", v.ID, v.SPIFFEID, v.target(), v.Machines, v.selectors(), last)
+		cells := []any{v.ID, v.SPIFFEID, v.target(), v.Machines, v.selectors(), v.Hint, v.terms()}
+		table.Add(cells[:len(table[0])]...)
 	}
-	return table.Flush()
+	return table.Print(out)
 }

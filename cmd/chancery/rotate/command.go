@@ -70,7 +70,10 @@ func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) err
 	if c.format == "json" {
 		return process.WriteJSON(cmd.OutOrStdout(), p)
 	}
-	return planLines(q, &p, consumers, c.server.Again(), c.phases).print(cmd.OutOrStdout())
+	l := planLines(q, &p, consumers, c.server.Again(), c.phases)
+	severity, _ := verdict(q, &p, consumers)
+	l[0] = cli.Paint(cmd.OutOrStdout(), severity, l[0])
+	return l.print(cmd.OutOrStdout())
 }
 
 // Start starts a rotation and prints the result.

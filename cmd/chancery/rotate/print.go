@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/admin/outlook"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -26,12 +27,8 @@ func (l *lines) add(format string, args ...any) {
 
 // print writes the lines. On a terminal, it wraps them.
 func (l lines) print(out io.Writer) error {
-	if s := screenOf(out); s != nil {
-		width, _ := s.size()
-		l = l.asShownBy(out).wrap(width)
-	}
 	for _, line := range l {
-		if _, err := fmt.Fprintln(out, line); err != nil {
+		if err := cli.PrintWrapped(out, line, hangingIndent(line)); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/admin/outlook"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -12,30 +13,31 @@ import (
 
 // planSummary returns the lines that start a plan: its verdict, the expected time and who is at risk. a may be nil.
 func planSummary(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) (l lines) {
-	l.add("Verdict: %s.", verdict(q, p, a))
+	_, text := verdict(q, p, a)
+	l.add("Verdict: %s.", text)
 	l.add("Time:    %s.", expectedTime(q, p))
 	l.add("         That assumes that no consumer fails, goes offline or exits with its key.%s", otherPace(q, p))
 	l.add("At risk: %s.", atRisk(p, a))
 	return l
 }
 
-func verdict(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) string {
+func verdict(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) (checkup.Severity, string) {
 	forced := q.GetForce() || p.Reason == adminapi.Compromised
 	switch {
 	case p.busy:
-		return "it cannot start until the current rotation has finished"
+		return checkup.Critical, "it cannot start until the current rotation has finished"
 	case len(p.Breaks) > 0 && forced:
-		return "it can start, but it will break something"
+		return checkup.Critical, "it can start, but it will break something"
 	case len(p.Breaks) > 0:
-		return "do not start it, because it will break something"
+		return checkup.Critical, "do not start it, because it will break something"
 	case !a.complete():
-		return "it can start, but not every replica has reported all of its consumers"
+		return checkup.Warning, "it can start, but not every replica has reported all of its consumers"
 	case !p.Predictable:
-		return "it can start, but it may not finish by itself; see the waits and notes"
+		return checkup.Warning, "it can start, but it may not finish by itself; see the waits and notes"
 	case p.Consumers.countUnverified() > 0:
-		return "it can start, but not every consumer is tested"
+		return checkup.Warning, "it can start, but not every consumer is tested"
 	}
-	return "it can start, and no obstacle is known"
+	return checkup.OK, "it can start, and no obstacle is known"
 }
 
 func about(seconds float64) string { return outlook.About(time.Duration(seconds) * time.Second) }

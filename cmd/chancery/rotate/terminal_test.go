@@ -90,7 +90,7 @@ func TestWatchOnATerminal(t *testing.T) {
 	if err := unix.IoctlSetWinsize(int(slave.Fd()), unix.TIOCSWINSZ, &unix.Winsize{}); err != nil {
 		t.Fatal(err)
 	}
-	if width, height := screenOf(slave).size(); width != stdWidth || height != stdHeight {
+	if width, height := screenOf(slave).size(); width != 80 || height != 24 {
 		t.Errorf("without a size: %d x %d", width, height)
 	}
 }
@@ -98,7 +98,7 @@ func TestWatchOnATerminal(t *testing.T) {
 // TestTableIsWrapped checks that long lines are wrapped, and are truncated only if there are too few rows.
 func TestTableIsWrapped(t *testing.T) {
 	l := lines{"short", "      - agent spiffe://td/a: its proxy says no", strings.Repeat("x", 45)}
-	want := lines{"short", "      - agent spiffe://td/a:", "          its proxy says no", strings.Repeat("x", 30), "    " + strings.Repeat("x", 15)}
+	want := lines{"short", "      - agent spiffe://td/a:", "          its proxy says no", strings.Repeat("x", 30), strings.Repeat("x", 15)}
 	if got := l.wrap(30); !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -206,7 +207,7 @@ func (s *screen) draw(l lines) error {
 	if s.rows > 0 {
 		fmt.Fprintf(&b, "\x1b[%dA", s.rows)
 	}
-	visible := l.asShownBy(s.out).wrap(width)
+	visible := lines(lists.Map(l, func(line string) string { return cli.AsShown(s.out, line) })).wrap(width)
 	if len(visible) >= height {
 		visible = l
 	}

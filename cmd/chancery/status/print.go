@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
 )
 
 // summary prints labeled rows with aligned values. Every row has its label, so that the output can be filtered.
@@ -23,7 +23,7 @@ type summary struct {
 }
 
 func (w summary) row(label, format string, args ...any) {
-	fmt.Fprintf(w.out, "%-16s %s\n", label, process.Printable(checkup.OneLine(fmt.Sprintf(format, args...))))
+	cli.Row(w.out, fmt.Sprintf("%-16s ", label), checkup.OneLine(fmt.Sprintf(format, args...)))
 }
 
 // Print prints the state of a server as an aligned summary.

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -86,7 +87,7 @@ func (w summary) hierarchy(s *checkup.State, limit int) {
 	w.row("downstream", "%s: %s", human.Count(len(w.all.Clusters), "cluster"), counts)
 	fmt.Fprintln(w.out)
 	for _, line := range adminstatus.ClusterTable(w.all.Clusters, limit, s.Time) {
-		fmt.Fprintln(w.out, line)
+		_ = cli.PrintWrapped(w.out, line, 4)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
 )
 
 // Report is the result of status or doctor, with the methods that print it.
@@ -54,28 +53,27 @@ func (r *Report) PrintProblems(out io.Writer) {
 	switch {
 	case len(r.Findings) > 0:
 	case len(r.Unknown) > 0:
-		fmt.Fprintln(out, "No findings so far, but not everything could be checked.")
+		fmt.Fprintln(out, cli.Paint(out, "unknown", "No findings so far, but not everything could be checked."))
 	default:
-		fmt.Fprintln(out, "No problems found.")
+		fmt.Fprintln(out, cli.Paint(out, checkup.OK, "No problems found."))
 	}
 	r.PrintFindings(out)
 	for _, what := range r.Unknown {
-		fmt.Fprintf(out, "%-8s  %s\n", "unknown", process.Printable(what))
+		cli.Row(out, cli.Paint(out, "unknown", "unknown   "), what)
 	}
 	if in := r.Installation; in != nil && in.Workloads != nil {
-		fmt.Fprintln(out, in.Workloads)
+		cli.Row(out, "", in.Workloads.String())
 	}
 	for _, what := range r.Advice {
-		fmt.Fprintf(out, "%-8s  %s\n", "advice", process.Printable(what))
+		cli.Row(out, "advice    ", what)
 	}
 }
 
 // PrintFindings prints each finding with its meaning and remedy.
 func (r *Report) PrintFindings(out io.Writer) {
 	for _, f := range r.Findings {
-		fmt.Fprintf(out, "%-8s  %s  %s %s\n", f.Severity, f.ID, process.Printable(f.Subject),
-			process.Printable(f.Problem))
-		fmt.Fprintf(out, "          means: %s\n", cli.LinkDocs(f.Meaning))
-		fmt.Fprintf(out, "          do:    %s\n", cli.LinkDocs(f.Remedy))
+		cli.Row(out, cli.Paint(out, f.Severity, fmt.Sprintf("%-8s  ", f.Severity)), f.ID+"  "+f.Subject+" "+f.Problem)
+		cli.Row(out, "          means: ", cli.LinkDocs(f.Meaning))
+		cli.Row(out, "          do:    ", cli.LinkDocs(f.Remedy))
 	}
 }

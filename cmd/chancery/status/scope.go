@@ -5,9 +5,9 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/admin/why"
@@ -26,7 +26,7 @@ func runScoped(ctx context.Context, address, format string, out io.Writer) error
 		return fmt.Errorf("status: %w", err)
 	}
 	var findings []checkup.Finding
-	var programs strings.Builder
+	var programs []string
 	for _, w := range workloads {
 		if w.Verdict == why.Incomplete {
 			unknown = append(unknown, w.Summary)
@@ -37,7 +37,7 @@ func runScoped(ctx context.Context, address, format string, out io.Writer) error
 				f.Remedy = cmp.Or(c.Fix, f.Remedy)
 				findings = append(findings, f)
 			} else if c.Name == "program" || c.Name == "rotation" {
-				fmt.Fprintf(&programs, "%s: %s\n", process.Printable(w.Subject), c.Text)
+				programs = append(programs, w.Subject+": "+c.Text)
 			}
 		}
 	}
@@ -50,8 +50,11 @@ func runScoped(ctx context.Context, address, format string, out io.Writer) error
 		}{r, workloads})
 	} else {
 		r.PrintProblems(out)
-		_, err = fmt.Fprintf(out, "\nChecked only your scope: its machines, and its pods with a valid SVID (%d in all).\n%s",
-			len(workloads), &programs)
+		_, err = fmt.Fprintf(out, "\nChecked only your scope: its machines, and its pods with a valid SVID (%d in all).\n",
+			len(workloads))
+		for _, program := range programs {
+			cli.Row(out, "", program)
+		}
 	}
 	return cmp.Or(err, r.Err("status"))
 }

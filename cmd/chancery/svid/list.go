@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -82,18 +81,17 @@ func printListed(out io.Writer, format string, svids []*operatorv1.ListedSVID, i
 	if format == "json" {
 		return process.WriteJSON(out, all)
 	}
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "EXPIRES\tSPIFFE ID\tHOLDER\tVIA\tSUBJECT\tSERIAL")
+	table := cli.Table{{"EXPIRES", "SPIFFE ID", "HOLDER", "VIA", "SUBJECT", "SERIAL"}}
 	shown := lists.Filter(all, func(x listed) bool { return !x.Finished })
 	for _, x := range shown {
 		if x.Revoked {
 			x.Via += ",revoked"
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", text.Time(x.NotAfter), process.Printable(x.SPIFFEID),
-			process.Printable(cmp.Or(x.Pod, x.Node, "-")), x.Via, process.Printable(cmp.Or(x.Subject, "-")), x.Serial)
+		table.Add(text.Time(x.NotAfter), x.SPIFFEID, cmp.Or(x.Pod, x.Node, "-"), x.Via, cmp.Or(x.Subject, "-"), x.Serial)
 	}
+	err := table.Print(out)
 	if hidden := len(all) - len(shown); hidden > 0 {
-		fmt.Fprintf(table, "Not shown: %s of finished pods. -o json lists them.\n", human.Count(hidden, "SVID"))
+		fmt.Fprintf(out, "Not shown: %s of finished pods. -o json lists them.\n", human.Count(hidden, "SVID"))
 	}
-	return table.Flush()
+	return err
 }

@@ -9,7 +9,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -116,13 +115,11 @@ func printList(out io.Writer, format string, domains []*chanceryv1.TrustedDomain
 	if format == "json" {
 		return process.WriteJSON(out, map[string]any{"time": now.UTC(), "domains": all})
 	}
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "TRUST DOMAIN\tRELATION\tROOTS\tSEQUENCE\tAGE\tNEXT REFRESH\tERROR")
-	for i := range all {
-		x := &all[i]
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\n", text(x.TrustDomain), text(x.Standing), len(x.Roots), x.number(), x.age(now), x.next(now), x.failure())
+	table := cli.Table{{"TRUST DOMAIN", "RELATION", "ROOTS", "SEQUENCE", "AGE", "NEXT REFRESH", "ERROR"}}
+	for _, x := range all {
+		table.Add(x.TrustDomain, x.Standing, len(x.Roots), x.number(), x.age(now), x.next(now), x.failure())
 	}
-	return w.Flush()
+	return table.Print(out)
 }
 
 func (x *domainJSON) number() string {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/why"
 	"github.com/chancery-project/chancery/internal/policies/explain"
@@ -112,7 +113,7 @@ func (f *callFlags) run(cmd *cobra.Command, server *admin.Flags, namespace, clus
 		printReport(out, report.Report)
 		fmt.Fprintln(out, "\nNot checked:")
 		for _, what := range report.Unchecked {
-			fmt.Fprintln(out, "-", process.Printable(what))
+			cli.Row(out, "- ", what)
 		}
 	} else if err := process.WriteJSON(out, report); err != nil {
 		return err

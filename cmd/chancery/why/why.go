@@ -125,15 +125,16 @@ func exitWith(v why.Verdict) error {
 }
 
 func printReport(out io.Writer, r why.Report) {
-	fmt.Fprintf(out, "%s\n\n", r.Summary)
+	_ = cli.PrintWrapped(out, cli.Paint(out, r.Verdict, r.Summary), 0)
+	fmt.Fprintln(out)
 	for _, c := range r.Checks {
 		status := string(c.Status)
 		if c.Status == why.Problem {
 			status = "PROBLEM"
 		}
-		fmt.Fprintf(out, "%-8s %-12s %s\n", status, c.Name, c.Text)
+		cli.Row(out, cli.Paint(out, c.Status, fmt.Sprintf("%-8s", status))+fmt.Sprintf(" %-12s ", c.Name), c.Text)
 		if c.Fix != "" {
-			fmt.Fprintf(out, "%-21s To do: %s\n", "", c.Fix)
+			cli.Row(out, fmt.Sprintf("%-21s To do: ", ""), c.Fix)
 		}
 	}
 }

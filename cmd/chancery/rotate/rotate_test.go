@@ -387,7 +387,7 @@ func TestScreenRedrawsInPlace(t *testing.T) {
 		}
 		return out.String()
 	}
-	if got := draw("a", strings.Repeat("é", 21)); got != "\ra\x1b[K\n\r"+strings.Repeat("é", 20)+"\x1b[K\n\r    é\x1b[K\n\x1b[J" {
+	if got := draw("a", strings.Repeat("é", 21)); got != "\ra\x1b[K\n\r"+strings.Repeat("é", 20)+"\x1b[K\n\ré\x1b[K\n\x1b[J" {
 		t.Errorf("%q", got)
 	}
 	if got := draw("b"); got != "\x1b[3A\rb\x1b[K\n\x1b[J" {

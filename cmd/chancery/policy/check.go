@@ -37,17 +37,13 @@ func checkCommand() *cobra.Command {
 			"totals include everything.",
 		Example: "  chancery policy check policies/ workloads.yaml\n  chancery policy check --kubeconfig ~/.kube/config",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			err := process.CheckFormat(format, "text", "json")
 			for _, id := range ignore {
-				if err == nil && !slices.ContainsFunc(lint.Catalogue, func(l lint.Lint) bool { return l.ID == id }) {
-					err = fmt.Errorf("--ignore: unknown lint %q; see docs/reference/policy.md#lints", id)
+				if !slices.ContainsFunc(lint.Catalogue, func(l lint.Lint) bool { return l.ID == id }) {
+					return fmt.Errorf("policy check: --ignore: unknown lint %q; see docs/reference/policy.md#lints", id)
 				}
 			}
-			var w *World
-			if err == nil {
-				f.Files = append(f.Files, args...)
-				w, err = f.Load(cmd.Context())
-			}
+			f.Files = append(f.Files, args...)
+			w, err := f.Load(cmd.Context())
 			var r *report
 			if err == nil {
 				r, err = check(w, ztunnel, ignore)

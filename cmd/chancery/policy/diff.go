@@ -11,7 +11,6 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/policies/explain"
-	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/compare"
@@ -140,9 +139,6 @@ var results = map[model.Outcome]string{model.Denied: "newly denied", model.Allow
 var order = map[string]int{"newly denied": 0, "newly allowed": 1, "now asked": 2}
 
 func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, error) {
-	if err := process.CheckFormat(d.format, "text", "json"); err != nil {
-		return nil, err
-	}
 	if d.maxSteps < 1 {
 		return nil, fmt.Errorf("--max-steps is %d; it must be at least 1", d.maxSteps)
 	}

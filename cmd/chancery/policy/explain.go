@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/policies/explain"
-	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -122,9 +121,6 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 
 // check validates the flags before anything is read.
 func (q *explainFlags) check(given func(string) bool) error {
-	if err := process.CheckFormat(q.format, "text", "json"); err != nil {
-		return err
-	}
 	switch {
 	case q.plain && q.call.From != "":
 		return fmt.Errorf("--plaintext and --from are mutually exclusive")

@@ -54,7 +54,7 @@ func By(d policy.Decision) string {
 	return fmt.Sprintf("%s rule %d", d.Policy, d.Rule)
 }
 
-// AddFormat adds -o.
+// AddFormat adds -o, whose value is checked before the command runs.
 func AddFormat(cmd *cobra.Command, format *string) {
-	cmd.Flags().StringVarP(format, "output", "o", "text", "output format: text or json")
+	cli.AddFormats(cmd, format, "output format: text or json")
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/replay"
@@ -165,9 +164,6 @@ type judged struct {
 }
 
 func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, error) {
-	if err := process.CheckFormat(s.format, "text", "json"); err != nil {
-		return nil, err
-	}
 	if strings.Contains(s.to, ":") {
 		return nil, fmt.Errorf("--for %q should be NAMESPACE/WORKLOAD, such as shop/cart; give the port with --port", s.to)
 	}

@@ -18,7 +18,6 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
-	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -39,9 +38,6 @@ func StatusCommand() *cobra.Command {
 			"the named object does not exist. Every replica that answers is counted; the output names the " +
 			"others.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return fmt.Errorf("policy status: %w", err)
-			}
 			q := &chanceryv1.ListPoliciesRequest{}
 			if len(args) == 1 {
 				q.Namespace, q.Name, _ = strings.Cut(args[0], "/")

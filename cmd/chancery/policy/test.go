@@ -10,7 +10,6 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 )
@@ -29,9 +28,6 @@ func testCommand() *cobra.Command {
 			"evaluated.",
 		Example: "  chancery policy test deploy/samples",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return fmt.Errorf("policy test: %w", err)
-			}
 			if len(args) == 0 {
 				return fmt.Errorf("policy test: missing argument; usage: chancery policy test FILE|DIR... [-v]")
 			}

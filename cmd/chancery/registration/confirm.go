@@ -2,6 +2,7 @@ package registration
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/term"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -30,18 +32,9 @@ func sendConfirmed(cmd *cobra.Command, send func(context.Context) error) error {
 		return err
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s.\nContinue? [y/N] ", process.Printable(warning))
-	answer := make(chan string, 1)
-	go func() { // an interrupt does not end the read
-		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
-		answer <- strings.ToLower(strings.TrimSpace(line))
-	}()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case word := <-answer:
-		if word != "y" && word != "yes" {
-			return errors.New("nothing was changed")
-		}
-		return send(ctx)
+	answer, _ := cli.Interruptible(ctx, func() ([]byte, error) { return bufio.NewReader(cmd.InOrStdin()).ReadBytes('\n') })
+	if word := strings.ToLower(strings.TrimSpace(string(answer))); word != "y" && word != "yes" {
+		return cmp.Or(ctx.Err(), errors.New("nothing was changed"))
 	}
+	return send(ctx)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
@@ -192,7 +191,7 @@ func RestoreCommand() *cobra.Command {
 		Long: "Lifts the revocation of a SPIFFE ID, or of its path, so that it can get new certificates. Revoked\n" +
 			"certificates stay revoked. To restore a backup of the CA, use `chancery state import`.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if !cli.IsID(args[0]) || isFile(args[0]) {
+			if !cli.IsID(args[0]) || cli.IsRegular(args[0]) {
 				return fmt.Errorf("restore: %q is not a SPIFFE ID; this command lifts the revocation of one. To "+
 					"restore a backup, use `chancery state import -c FILE BACKUP --as NAME --confirm TRUST-DOMAIN`",
 					args[0])
@@ -221,10 +220,4 @@ func RestoreCommand() *cobra.Command {
 			return nil
 		},
 	})
-}
-
-// isFile reports whether an argument names a file, although it could also be the path of a SPIFFE ID.
-func isFile(arg string) bool {
-	info, err := os.Stat(arg)
-	return err == nil && info.Mode().IsRegular()
 }

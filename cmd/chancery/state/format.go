@@ -11,7 +11,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -43,11 +42,7 @@ func formatCommand(cmd *cobra.Command, q *operatorv1.ChangeFormatRequest, toHelp
 		if q.GetDowngrade() && q.GetFormat() == 0 {
 			return errors.New("state downgrade: no format specified; use --to FORMAT, such as --to 8 for release 0.3.0")
 		}
-		address, err := o.Server.Path(cmd.Context())
-		if err != nil {
-			return err
-		}
-		change, err := adminclient.Call(cmd.Context(), address, time.Minute, operatorv1.NewOperatorClient,
+		change, err := cli.Call(cmd.Context(), o.Server.Path, time.Minute, operatorv1.NewOperatorClient,
 			operatorv1.OperatorClient.ChangeFormat, q)
 		if err != nil {
 			return fmt.Errorf("state %s: %w", cmd.Name(), err)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/state/exportfile"
 )
@@ -42,17 +43,5 @@ func readStream(ctx context.Context, in io.Reader) ([]byte, error) {
 			return nil, errors.New("standard input is a terminal; pipe the export into the command, or name its file")
 		}
 	}
-	var data []byte
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		data, err = exportfile.Read(in)
-		done <- err
-	}()
-	select {
-	case err := <-done:
-		return data, err
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+	return cli.Interruptible(ctx, func() ([]byte, error) { return exportfile.Read(in) })
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -22,11 +21,7 @@ func resealCommand() *cobra.Command {
 			"succeeds, the other\n" +
 			"keys can be removed from the file. docs/reference/recovery.md has the full procedure.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			socket, err := o.Server.Path(cmd.Context())
-			if err != nil {
-				return err
-			}
-			resp, err := adminclient.Call(cmd.Context(), socket, time.Minute, chanceryv1.NewSealingClient,
+			resp, err := cli.Call(cmd.Context(), o.Server.Path, time.Minute, chanceryv1.NewSealingClient,
 				chanceryv1.SealingClient.ResealState, new(chanceryv1.ResealStateRequest))
 			if err != nil {
 				return fmt.Errorf("state reseal: %w", err)

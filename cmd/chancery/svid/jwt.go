@@ -168,20 +168,9 @@ func (f *flags) validateJWT(ctx context.Context, in io.Reader, out io.Writer, au
 // readToken reads a token as people save or copy it: in UTF-8 or UTF-16, with white space, or with the scheme of an
 // Authorization header.
 func readToken(ctx context.Context, in io.Reader) (string, error) {
-	var data []byte
-	done := make(chan error, 1)
-	go func() { // a terminal blocks, and an interrupt only cancels ctx
-		var err error
-		data, err = io.ReadAll(io.LimitReader(in, maxTokenInput+1))
-		done <- err
-	}()
-	select {
-	case <-ctx.Done():
-		return "", ctx.Err()
-	case err := <-done:
-		if err != nil {
-			return "", fmt.Errorf("reading standard input: %w", err)
-		}
+	data, err := cli.Interruptible(ctx, func() ([]byte, error) { return io.ReadAll(io.LimitReader(in, maxTokenInput+1)) })
+	if err != nil {
+		return "", fmt.Errorf("reading standard input: %w", err)
 	}
 	if len(data) > maxTokenInput {
 		return "", fmt.Errorf("standard input has more than %d bytes; expected one JWT-SVID", maxTokenInput)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
@@ -38,9 +38,8 @@ type listed struct {
 }
 
 func listCommand() *cobra.Command {
-	var server admin.Flags
-	var format string
-	cmd := &cobra.Command{
+	var o online.Options
+	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the valid X.509-SVIDs, the next to expire first",
 		Args: cli.NoArgs,
 		Long: "Asks every replica for the SVIDs in use, and adds the last one of each other holder from the issuance\n" +
@@ -49,7 +48,7 @@ func listCommand() *cobra.Command {
 			"Exit code 2: the list is incomplete.",
 		Example: "  chancery svid list | head",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			replicas, err := adminclient.FindReplicas(cmd.Context(), server.Path)
+			replicas, err := adminclient.FindReplicas(cmd.Context(), o.Server.Path)
 			if err != nil {
 				return fmt.Errorf("svid list: %w", err)
 			}
@@ -58,15 +57,12 @@ func listCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("svid list: %w", err)
 			}
-			if err := printListed(cmd.OutOrStdout(), format, svids, len(missing) > 0); err != nil || len(missing) == 0 {
+			if err := printListed(cmd.OutOrStdout(), o.Format, svids, len(missing) > 0); err != nil || len(missing) == 0 {
 				return err
 			}
 			return &cli.ExitError{Code: 2, Err: fmt.Errorf("svid list: INCOMPLETE: %s", strings.Join(missing, "; "))}
 		},
-	}
-	server.Add(cmd)
-	cli.AddFormat(cmd, &format)
-	return cmd
+	})
 }
 
 func printListed(out io.Writer, format string, svids []*operatorv1.ListedSVID, incomplete bool) error {

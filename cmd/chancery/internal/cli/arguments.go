@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"context"
 	"encoding/hex"
 	"fmt"
+	"os"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/process"
@@ -28,6 +30,29 @@ func CleanSerial(s string) (string, error) {
 		return "", fmt.Errorf("invalid serial %q: expected up to 20 bytes in hex", s)
 	}
 	return hex.EncodeToString(b), nil
+}
+
+// Interruptible returns the result of read, or returns when ctx is canceled, which does not end a read of a terminal.
+func Interruptible(ctx context.Context, read func() ([]byte, error)) ([]byte, error) {
+	var data []byte
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		data, err = read()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return data, err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// IsRegular reports whether a file exists and is regular. A pipe can be read only once.
+func IsRegular(file string) bool {
+	info, err := os.Stat(file)
+	return err == nil && info.Mode().IsRegular()
 }
 
 // Quote protects a word of a suggested command from the shell.

@@ -1,18 +1,52 @@
 package main
 
 import (
+	"context"
+	"io"
 	"regexp"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"google.golang.org/grpc"
 
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// formatName matches the formats that the help of -o or --format offers.
-var formatName = regexp.MustCompile(`\b(text|json|yaml|pem|cfssl|spiffe|envoy|ztunnel)\b`)
+// completionTimeout bounds how long a shell waits for the names that a server has.
+const completionTimeout = 2 * time.Second
+
+var (
+	// formatName matches the formats that the help of -o or --format offers.
+	formatName = regexp.MustCompile(`\b(text|json|yaml|pem|cfssl|spiffe|envoy|ztunnel)\b`)
+
+	// fileArgument matches a usage line with an argument, unlike the value of a flag, that names a file or a program.
+	fileArgument = regexp.MustCompile(`(^\S+|[A-Z]) \[?(FILE|DIR|IN\b)|CHAIN|RELOAD-COMMAND`)
+
+	// fileFlags lists the flags that name any file, with their command if the name has other meanings too.
+	fileFlags = []string{
+		"admin", "admin-credentials", "bootstrap", "capture-socket", "cert", "certificate", "checkpoint", "csr", "file",
+		"https-cert-dir", "issuer", "join-file", "jwks", "jwt", "key", "kubeconfig", "kuma-config", "linkerd-config",
+		"new-root", "oidc-token-file", "out", "password-file", "pid-file", "policies", "replace", "save", "sealing-key",
+		"server-roots", "socket", "spire-socket", "state-dir", "ticket", "token-file", "tpm-certificate", "tpm-device",
+		"values", "via-agent", "web-roots",
+		"authority init --root", "backup --output", "bootstrap init --root", "policy simulate --access-log",
+		"state export --output", "state move --from",
+	}
+
+	// argumentNames lists the commands whose argument is a name that the server has.
+	argumentNames = map[string]lister{
+		"machine allow": evictedMachines, "machine evict": enrolledMachines, "why": enrolledMachines,
+		"registration delete": registrations, "registration update": registrations,
+	}
+)
 
 // walk calls f for cmd and every command below it.
 func walk(cmd *cobra.Command, f func(*cobra.Command)) {
@@ -22,7 +56,7 @@ func walk(cmd *cobra.Command, f func(*cobra.Command)) {
 	}
 }
 
-// addCompletions adds shell completion for a command's flag values and arguments. Other flags complete to file names.
+// addCompletions adds shell completion for a command's flag values and arguments. Others complete to nothing.
 func addCompletions(cmd *cobra.Command) {
 	values := map[string][]string{
 		"against":    {"agents"},
@@ -43,16 +77,72 @@ func addCompletions(cmd *cobra.Command) {
 	for name, list := range values {
 		_ = cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(list, cobra.ShellCompDirectiveNoFileComp))
 	}
+	_ = cmd.RegisterFlagCompletionFunc("machine", lister(enrolledMachines).complete)
+	name := commandName(cmd)
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if slices.Contains(fileFlags, f.Name) || slices.Contains(fileFlags, name+" --"+f.Name) {
+			_ = cmd.RegisterFlagCompletionFunc(f.Name, anyFile)
+		}
+	})
 	for _, name := range []string{"config", "mesh-config"} {
 		_ = cmd.MarkFlagFilename(name, "yaml", "yml", "json")
 	}
 	for _, name := range []string{"dir", "kubelet-dir", "log", "socket-dir", "write"} {
 		_ = cmd.MarkFlagDirname(name)
 	}
-	if cmd.Name() == "override" {
+	switch list := argumentNames[name]; {
+	case list != nil:
+		cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+			if len(args) > 0 {
+				return nil, cobra.ShellCompDirectiveNoFileComp
+			}
+			return list.complete(cmd, args, typed)
+		}
+	case fileArgument.MatchString(cmd.Use):
+		cmd.ValidArgsFunction = anyFile
+	case cmd.Name() == "override":
 		cmd.ValidArgs = []string{
 			stages.GateReplicas, stages.GateConsumers, stages.GateReaders, stages.GateStragglers, stages.GateIssuers,
-			stages.GateRestarts, stages.GateSPIRE, stages.GateSiblings,
+			stages.GateRestarts, stages.GateSPIRE, stages.GateSiblings, stages.GateVerifiers, stages.GateParent,
+			stages.GateChain, stages.GateTokens,
 		}
 	}
+}
+
+var anyFile = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)
+
+// lister returns the names that a server has. Without a page size, the server returns all of them.
+type lister func(context.Context, *grpc.ClientConn) ([]cobra.Completion, error)
+
+// complete asks the server that the command would use. It is silent, and offers nothing after any failure.
+func (list lister) complete(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
+	cmd.SetErr(io.Discard)
+	if cmd.Root().PersistentPreRunE(cmd, args) == nil {
+		var server admin.Flags
+		server.Config, _ = cmd.Flags().GetString("config")
+		server.Socket, _ = cmd.Flags().GetString("admin")
+		_ = server.CallConn(cmd.Context(), completionTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+			names, err = list(ctx, conn)
+			return err
+		})
+	}
+	return names, cobra.ShellCompDirectiveNoFileComp
+}
+
+func enrolledMachines(ctx context.Context, conn *grpc.ClientConn) ([]cobra.Completion, error) {
+	all, err := machinesv1.NewMachinesClient(conn).ListMachines(ctx, new(machinesv1.ListMachinesRequest))
+	return lists.Map(all.GetMachines(), (*machinesv1.EnrolledMachine).GetName), err
+}
+
+func evictedMachines(ctx context.Context, conn *grpc.ClientConn) ([]cobra.Completion, error) {
+	all, err := machinesv1.NewMachinesClient(conn).ListMachines(ctx, new(machinesv1.ListMachinesRequest))
+	return lists.Map(all.GetEvicted(), (*machinesv1.EvictedMachine).GetName), err
+}
+
+func registrations(ctx context.Context, conn *grpc.ClientConn) ([]cobra.Completion, error) {
+	client := registrationsv1.NewRegistrationsClient(conn)
+	all, err := client.ListRegistrations(ctx, new(registrationsv1.ListRegistrationsRequest))
+	return lists.Map(all.GetRegistrations(), func(r *registrationsv1.RegistrationInfo) cobra.Completion {
+		return cobra.CompletionWithDesc(r.GetId(), r.GetSpiffeId())
+	}), err
 }

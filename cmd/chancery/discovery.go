@@ -25,7 +25,10 @@ import (
 // packageDir holds the configs of the deb and the rpm. Tests change it.
 var packageDir = "/etc/chancery"
 
-// discoveryHelp describes findServer, in the root command's help and in docs/reference/cli.md.
+// enrollmentDir is where `chancery join` enrolls by default. Tests change it.
+var enrollmentDir = enroll.DefaultStateDir
+
+// discoveryHelp describes findServer, in `chancery help servers` and in docs/reference/cli.md.
 const discoveryHelp = "Commands find the server by -c FILE or --admin ADDRESS, then by the address in $" +
 	cli.AdminEnv + ", then by\nthe config file in $" + cli.ConfigEnv + ", then by a running `chancery dev` in its default " +
 	"directory, then by\n/etc/chancery/server.yaml. On a host that runs only an agent, `doctor` uses " +
@@ -97,6 +100,10 @@ func passAdminOptions(cmd *cobra.Command) {
 // the command reports that itself, after it has checked its arguments.
 func findServer(cmd *cobra.Command, args []string) error {
 	passAdminOptions(cmd)
+	bareAgent := commandName(cmd) == "agent" && !cmd.Flags().Changed("config") && !cmd.Flags().Changed("state-dir")
+	if bareAgent && cli.IsRegular(enroll.File(enrollmentDir)) {
+		return cmd.Flags().Set("state-dir", enrollmentDir)
+	}
 	if needsServer(cmd, args) {
 		if err := selectDefault(cmd); err != nil {
 			return err
@@ -108,7 +115,7 @@ func findServer(cmd *cobra.Command, args []string) error {
 	if !takesBoth || address.Value.String() != "" || commandName(cmd) == "doctor" { // doctor's subject is the file
 		return nil
 	}
-	if file := config.Value.String(); isRegular(file) && isAgentConfig(file) {
+	if file := config.Value.String(); cli.IsRegular(file) && isAgentConfig(file) {
 		return fmt.Errorf("%s is an agent's config, and this command needs a server's", file)
 	}
 	if socket := socketDespiteMistake(cmd, config.Value.String()); socket != "" {
@@ -119,7 +126,7 @@ func findServer(cmd *cobra.Command, args []string) error {
 
 // socketDespiteMistake returns the admin socket if a config file is invalid and its server is running, or else "".
 func socketDespiteMistake(cmd *cobra.Command, config string) string {
-	if !isRegular(config) {
+	if !cli.IsRegular(config) {
 		return ""
 	}
 	_, mistake := server.Load(config)
@@ -225,12 +232,6 @@ func agentIsSetUp(config string) bool {
 	}
 	_, err = enroll.Load(s.Machine.StateDir)
 	return !errors.Is(err, enroll.ErrNotEnrolled)
-}
-
-// isRegular is false for a pipe, which can be read only once.
-func isRegular(file string) bool {
-	info, err := os.Stat(file)
-	return err == nil && info.Mode().IsRegular()
 }
 
 func isAgentConfig(file string) bool {

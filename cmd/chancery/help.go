@@ -13,54 +13,59 @@ import (
 // helpWidth is the longest line of a command's description.
 const helpWidth = 120
 
-// groups are the sections of `chancery --help`, which start with the three main jobs. Every top-level command belongs
+// serversTopic is the help topic on how commands find the server.
+const serversTopic = "servers"
+
+// groups are the sections of a command's help, which start with the everyday commands. Every top-level command belongs
 // to one, unless it is hidden.
 var groups = []struct {
-	title    string
-	commands []string
+	parent, title string
+	commands      []string
 }{
-	{"Issue certificates", []string{"authority", "dev", "server"}},
-	{"Serve them to proxies and programs", []string{"agent", "proxy", "svid"}},
-	{"Replace certificates, roots and trust domains", []string{"revoke", "rotate", "trust"}},
-	{"Diagnose", []string{"doctor", "inspect", "log", "preflight", "status", "ui", "why"}},
-	{"Manage the CA", []string{"bundle-key", "downstream", "jwt", "recovery-key", "restore"}},
-	{"Machines and workloads", []string{"join", "join-token", "machine", "registration", "spire"}},
-	{"Mesh and policy", []string{"mesh", "naming", "policy"}},
-	{"Administration", []string{"admin-cert", "backup", "config", "replica", "state", "version", "whoami"}},
+	{"chancery", "Everyday commands", []string{"doctor", "revoke", "rotate", "status", "why"}},
+	{"chancery", "Issue certificates", []string{"authority", "dev", "server"}},
+	{"chancery", "Serve them to proxies and programs", []string{"agent", "proxy", "svid"}},
+	{"chancery", "Diagnose", []string{"inspect", "log", "preflight", "ui"}},
+	{"chancery", "Manage the CA", []string{"bundle-key", "downstream", "jwt", "recovery-key", "restore", "trust"}},
+	{"chancery", "Machines and workloads", []string{"join", "join-token", "machine", "registration", "spire"}},
+	{"chancery", "Mesh and policy", []string{"mesh", "naming", "policy"}},
+	{"chancery", "Administration", []string{"admin-cert", "backup", "config", "replica", "state", "version", "whoami"}},
+	{"rotate", "Everyday commands", []string{"pause", "plan", "resume", "rollback", "start", "status"}},
+	{"rotate", "When a rotation waits", []string{"deadline", "hurry", "override", "retire", "skip"}},
 }
 
 // hidden are the commands that only the chart and its injected containers run. The help does not list them, but
 // shell completion still offers them.
 var hidden = []string{"bootstrap", "csi", "proxy drain", "proxy probes"}
 
-// addGroups sorts the top-level commands into groups. Cobra's own commands join the last one.
-func addGroups(root *cobra.Command) {
+// addGroups sorts a command's subcommands into groups. Cobra's own commands join the root's last one.
+func addGroups(parent *cobra.Command) {
 	for _, g := range groups {
-		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})
-		for _, cmd := range root.Commands() {
+		if g.parent != commandName(parent) {
+			continue
+		}
+		parent.AddGroup(&cobra.Group{ID: g.title, Title: g.title + ":"})
+		if !parent.HasParent() {
+			parent.SetHelpCommandGroupID(g.title)
+			parent.SetCompletionCommandGroupID(g.title)
+		}
+		for _, cmd := range parent.Commands() {
 			if slices.Contains(g.commands, cmd.Name()) {
 				cmd.GroupID = g.title
 			}
 		}
 	}
-	last := groups[len(groups)-1].title
-	root.SetHelpCommandGroupID(last)
-	root.SetCompletionCommandGroupID(last)
 }
 
-// wrapHelp omits the hidden commands from the help, and ends the root's with how commands find the server.
+// wrapHelp omits the hidden commands from the help, and adds the help topic.
 func wrapHelp(root *cobra.Command) {
+	root.AddCommand(&cobra.Command{Use: serversTopic, Short: "How commands find the server", Long: discoveryHelp})
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		for _, sub := range cmd.Commands() {
 			sub.Hidden = sub.Hidden || slices.Contains(hidden, commandName(sub))
 		}
 		help(cmd, args)
-		if cmd.Name() == pluginName {
-			cmd.Println("\n" + pluginHelp)
-		} else if cmd == root {
-			cmd.Println("\n" + formatHelp(discoveryHelp))
-		}
 	})
 }
 

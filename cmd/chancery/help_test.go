@@ -21,6 +21,7 @@ func TestEveryCommandHasAGroup(t *testing.T) {
 		t.Errorf("add these to groups in help.go:%s", ungrouped)
 	}
 	for _, g := range groups {
+		help := stdoutOf(t, strings.Fields(strings.TrimPrefix(g.parent, "chancery")+" --help")...)
 		_, section, _ := strings.Cut(help, "\n"+g.title+":\n")
 		section, _, _ = strings.Cut(section, "\n\n")
 		for _, name := range g.commands {
@@ -41,8 +42,27 @@ func TestHelpStartsWithTheMainJobs(t *testing.T) {
 	if n := strings.Count(front, "\n"); n > 24 {
 		t.Errorf("the main jobs take %d lines, which is more than one screen", n)
 	}
-	if !strings.HasSuffix(rest, formatHelp(discoveryHelp)+"\n") {
-		t.Errorf("the help does not say how commands find the server:\n%s", rest)
+	if strings.Contains(rest, cli.AdminEnv) || !strings.Contains(rest, "\n  chancery servers ") {
+		t.Errorf("the help must name the topic on finding the server, and not contain it:\n%s", rest)
+	}
+	if got := stdoutOf(t, "help", "servers"); strings.TrimSpace(got) != formatHelp(discoveryHelp) {
+		t.Errorf("the topic is:\n%s", got)
+	}
+}
+
+func TestHelpListsEverydayCommandsFirst(t *testing.T) {
+	for line, first := range map[string]string{"--help": "doctor", "rotate --help": "pause"} {
+		help := stdoutOf(t, strings.Fields(line)...)
+		if !strings.Contains(help, " [command]\n\nEveryday commands:\n  "+first+" ") {
+			t.Errorf("%s:\n%s", line, help)
+		}
+	}
+	rotate, _, _ := newRoot().Find([]string{"rotate"})
+	help := stdoutOf(t, "rotate", "--help")
+	for _, cmd := range rotate.Commands() {
+		if !strings.Contains(help, "\n  "+cmd.Name()+" ") {
+			t.Errorf("the help of rotate lacks %s", cmd.Name())
+		}
 	}
 }
 

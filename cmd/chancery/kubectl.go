@@ -33,6 +33,7 @@ func asPlugin(root *cobra.Command, stderr io.Writer) io.Writer {
 	root.Use = pluginName
 	root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl chancery"}
 	root.PersistentFlags().String("kubeconfig", "", "kubeconfig file (default: $KUBECONFIG, else ~/.kube/config)")
+	_ = root.RegisterFlagCompletionFunc("kubeconfig", anyFile)
 	root.PersistentFlags().String("context", "", "context of the kubeconfig (default: the current one)")
 	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
 		if printsProse(cmd) {
@@ -42,6 +43,9 @@ func asPlugin(root *cobra.Command, stderr io.Writer) io.Writer {
 		return findCluster(cmd, args)
 	}
 	walk(root, func(cmd *cobra.Command) {
+		if commandName(cmd) == serversTopic {
+			cmd.Long = pluginHelp
+		}
 		cmd.Long = suggest(cmd.Long)
 		cmd.Example = suggest(cmd.Example)
 	})

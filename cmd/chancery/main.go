@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"os/signal"
 	"runtime/debug"
@@ -97,12 +98,20 @@ func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Re
 		message = fmt.Sprintf("%s is set, but %v", cli.AdminEnv, hostOnlyError(executed))
 	case errors.Is(err, process.ErrNoConfig) && usesServer(executed):
 		message += ", or set " + cli.ConfigEnv
+	case isSocketDenied(err) && executed.Flags().Lookup("admin") != nil:
+		message += "; run this command as root or as the server's user"
 	}
 	say(executed, slog.LevelError, "chancery:", message)
 	if e, ok := errors.AsType[*cli.ExitError](err); ok {
 		return e.Code
 	}
 	return 1
+}
+
+// isSocketDenied reports whether the user may not connect to a Unix socket. The errors of gRPC are explained already.
+func isSocketDenied(err error) bool {
+	dial, ok := errors.AsType[*net.OpError](err)
+	return ok && dial.Net == "unix" && errors.Is(dial, os.ErrPermission)
 }
 
 // noticePrinter prints each notice once. A command may repeat a call, or ask several replicas at the same time.
@@ -121,8 +130,9 @@ func noticePrinter(cmd *cobra.Command) func(string) {
 
 func newRoot() *cobra.Command {
 	root := newCommands()
-	addGroups(root)
+	root.CompletionOptions.SetDefaultShellCompDirective(cobra.ShellCompDirectiveNoFileComp)
 	wrapHelp(root)
+	walk(root, addGroups)
 	walk(root, completeHelp)
 	walk(root, addCompletions)
 	return root

@@ -22,6 +22,7 @@ const cliReferenceIntro = `# Command reference
 'chancery COMMAND --help' has details, and examples for the common commands. [Exit codes](operations.md#exit-codes) are listed in one table.
 
 %s
+'chancery help servers' prints these rules.
 
 These flags are not repeated in the flag lists below. 'SERVER' in a usage line stands for the first four.
 
@@ -35,7 +36,9 @@ These flags are not repeated in the flag lists below. 'SERVER' in a usage line s
 
 Durations take the units 's', 'm', 'h', 'd' (24 hours), 'w' (7 days) and 'y' (365 days), as in '90s' or '1d12h'.
 Times are RFC 3339, a date such as '2026-11-30' (midnight UTC), or a duration ago.
-'chancery completion bash|zsh|fish|powershell' prints a script that completes commands, flags and values.
+'chancery completion bash|zsh|fish|powershell' prints a script that completes commands, flags and values,
+including the server's machines and registrations. The deb and the rpm install a man page for each command.
+On a terminal, verdicts have color unless 'NO_COLOR' is set to a value or 'TERM' is 'dumb'.
 `
 
 var (
@@ -115,7 +118,7 @@ func cliReference() string {
 	describedAt := map[flagHelp]string{}
 	walk(newRoot(), func(cmd *cobra.Command) {
 		name := commandName(cmd)
-		if cmd.HasParent() && !cmd.Parent().HasParent() {
+		if cmd.HasParent() && !cmd.Parent().HasParent() && name != serversTopic { // which the introduction has
 			fmt.Fprintf(&b, "\n## %s\n", name)
 		}
 		if leaves[name] == nil {

@@ -23,6 +23,7 @@ import (
 // TestMain makes this test binary the program that the scripts run.
 func TestMain(m *testing.M) {
 	packageDir = "packaged" // in a script's directory; no test may find a server that is installed on this host
+	enrollmentDir = "default-enrollment"
 	testscript.Main(tests{m}, map[string]func(){"chancery": main, pluginName: main})
 }
 

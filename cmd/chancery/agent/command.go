@@ -26,10 +26,11 @@ func Command() *cobra.Command {
 	var o options
 	var logs cli.LogFlags
 	cmd := &cobra.Command{
-		Use: "agent (-c FILE | --join TOKEN)", Args: cli.NoArgs,
+		Use: "agent [-c FILE | --join TOKEN]", Args: cli.NoArgs,
 		Short: "Serve SVIDs to the pods of a node, the processes of a machine, or one workload",
 		Long: "Serves SVIDs over SDS and the SPIFFE Workload API. A machine outside Kubernetes needs no config\n" +
-			"file: --join enrolls it, unless it is already enrolled, and --state-dir alone uses an enrollment.",
+			"file: --join enrolls it, unless it is already enrolled, and without it the agent uses the enrollment\n" +
+			"that `chancery join` has left in --state-dir.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx := cmd.Context()
 			logger, err := logs.Logger(cmd.ErrOrStderr())

@@ -9,6 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"regexp"
 
 	"github.com/spf13/cobra"
 
@@ -22,6 +24,9 @@ import (
 // ExitCodes describes the exit codes in the help of status and doctor.
 const ExitCodes = "Exit codes: 0 no findings, 2 warnings, 3 critical findings, 1 the command failed (for example,\n" +
 	"an invalid flag or config). docs/reference/findings.md lists all findings."
+
+// hostPort matches an address that lacks its scheme.
+var hostPort = regexp.MustCompile(`^[^/]*:\d+$`)
 
 // Command returns `chancery status`.
 func Command() *cobra.Command {
@@ -50,6 +55,11 @@ func Command() *cobra.Command {
 
 // run prints the status of the server at socket. again has the flags that select that server.
 func run(ctx context.Context, socket, again, format string, verbose bool, out io.Writer) error {
+	// A socket may have such a name, so one that exists is used. The exit code and the JSON are those of server.down.
+	if _, missing := os.Stat(socket); missing != nil && hostPort.MatchString(socket) && format != "json" {
+		return &cli.ExitError{Code: 3, Err: fmt.Errorf("status: --admin %s has no scheme; "+
+			"write --admin tls://%[1]s, with the port of adminListen, or the path of the admin socket", socket)}
+	}
 	survey, err := adminstatus.Survey(ctx, socket, nil)
 	if errors.Is(err, adminstatus.ErrScoped) {
 		return runScoped(ctx, socket, format, out)

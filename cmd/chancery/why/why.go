@@ -34,7 +34,6 @@ func Command() *cobra.Command {
 			}
 			return cli.OneArg(cmd, args)
 		},
-		ValidArgsFunction: cobra.NoFileCompletions,
 		Example: "  chancery why shop/web-1\n  chancery why -n shop deployment/web\n  chancery why /billing\n" +
 			"  chancery why --from shop/web-1 --to shop/cart:80 --path /admin",
 		Long: "Asks every replica about a pod or an enrolled machine, and checks that server, agent and proxy agree\n" +

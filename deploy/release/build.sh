@@ -37,6 +37,12 @@ trap 'rm -rf "$work"' EXIT
 for unit in deploy/systemd/*.service deploy/systemd/*.timer; do
 	sed 's|/usr/local/bin/|/usr/bin/|' "$unit" >"$work/units/${unit##*/}"
 done
+# The man pages come from the help, and have the date SOURCE_DATE_EPOCH.
+mkdir "$work/man"
+CGO_ENABLED=0 go test -count=1 -vet=off -trimpath -tags kustomize_disable_go_plugin_support,noclientset ./cmd/chancery \
+	-run '^TestManPages$' -man "$work/man" -man-version "$VERSION"
+gzip -9n "$work"/man/*.1
+
 goreleaser release --snapshot --timeout 2h --config deploy/release/goreleaser.yaml
 find "$work/goreleaser" -maxdepth 1 -type f -name "chancery_${VERSION}_*" -exec mv {} dist \;
 

@@ -74,6 +74,7 @@ nfpms:
       - {dst: /etc/chancery, type: dir, file_info: {mode: 0755}}
       - {src: deploy/systemd/agent.yaml, dst: /etc/chancery/agent.yaml, type: config|noreplace, file_info: *file}
       - {src: deploy/systemd/server.yaml, dst: /etc/chancery/server.yaml, type: config|noreplace, file_info: *file}
+      - {src: dist/.work/man/*, dst: /usr/share/man/man1/, file_info: *file}
       - {src: LICENSE, dst: /usr/share/doc/chancery/copyright, file_info: *file}
       - {src: CHANGELOG.md, dst: /usr/share/doc/chancery/CHANGELOG.md, file_info: *file}
     scripts:

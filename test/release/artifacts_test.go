@@ -152,6 +152,8 @@ func TestReleaseLinuxBinaries(t *testing.T) {
 		m.Expect("dpkg-deb --show --showformat '${Package} ${Version} ${Architecture}' "+deb,
 			"chancery "+d.version+" "+arch)
 		m.Expect("dpkg-deb --fsys-tarfile "+deb+" | tar -xO ./usr/bin/chancery | sha256sum", sum)
+		m.Expect("dpkg-deb --fsys-tarfile "+deb+" | tar -xO ./usr/share/man/man1/chancery.1.gz | zcat",
+			`"Chancery `+d.version+`"`)
 		m.Expect("rpm -qp "+rpm, "chancery-"+d.version+"-1."+rpmArch)
 		m.Expect("rpm -qp --dump "+rpm+" | grep '^/usr/bin/chancery '", sum)
 

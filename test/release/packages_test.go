@@ -35,15 +35,18 @@ func boot(t *testing.T, d dist) *machine {
 func TestReleasePackages(t *testing.T) {
 	d := openDist(t)
 	scheduleBackups := manual.Commands(t, "guides/production.md", "Schedule backups")[0]
-	for format, commands := range map[string]struct{ install, reinstall, remove string }{
-		"deb": {"apt-get install -y", "apt-get install -y --reinstall", "apt-get purge -y chancery"},
-		"rpm": {"rpm --nodeps --install", "rpm --nodeps --reinstall", "rpm --erase chancery"},
+	for format, commands := range map[string]struct{ install, reinstall, remove, list string }{
+		"deb": {"apt-get install -y", "apt-get install -y --reinstall", "apt-get purge -y chancery", "dpkg -L chancery"},
+		"rpm": {"rpm --nodeps --install", "rpm --nodeps --reinstall", "rpm --erase chancery", "rpm -ql chancery"},
 	} {
 		t.Run(format, func(t *testing.T) {
 			m := boot(t, d)
 			file := " /dist/" + filepath.Base(d.file("linux/"+runtime.GOARCH, format))
 			m.Run(commands.install + file)
 			m.Expect("kubectl-chancery --help", "kubectl chancery")
+			// A minimal system may not unpack man pages, but still lists them.
+			m.Expect(commands.list, "/usr/share/man/man1/chancery.1.gz")
+			m.Expect(commands.list, "/usr/share/man/man1/chancery-rotate-start.1.gz")
 			m.expectStopped()
 			m.setUp()
 			roots := m.Run(showRoots)
@@ -79,7 +82,7 @@ func TestReleasePackages(t *testing.T) {
 			t.Log("remove")
 			m.Run(commands.remove)
 			m.expectStopped()
-			m.Run("test ! -e /usr/bin/chancery")
+			m.Run("test ! -e /usr/bin/chancery -a ! -e /usr/share/man/man1/chancery.1.gz")
 
 			t.Log("install again: the CA and the enrollment are still there")
 			m.Run(commands.install + file)

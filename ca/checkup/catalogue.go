@@ -73,7 +73,8 @@ var Catalogue = slices.Concat([]Entry{
 		"Less than a third of the lifetime is left (a quarter for plugged-in files), so renewal is failing. " +
 			"Critical below a tenth.",
 		"Issuer: check the log, the parent, or the tool that writes the files, or import a new one. Root: " +
-			"`chancery rotate plan --root` if Chancery has its key; otherwise see docs/reference/rotation.md#change-the-source."},
+			"`chancery rotate plan --root` if Chancery has its key; otherwise see " +
+			"docs/reference/rotation.md#change-the-source."},
 	{"certificate.not-begun", criticals,
 		"The certificate is not yet valid. This clock is behind, or the one that issued it was ahead.",
 		"Check the clock (`timedatectl`). If it is right, a running server replaces its own certificate, and an " +
@@ -101,7 +102,8 @@ var Catalogue = slices.Concat([]Entry{
 		"SVIDs carry a cross-certificate, or are about to, and a consumer runs java-spiffe or seems to. That library " +
 			"rejects a chain whose last certificate is from a root outside the bundle.",
 		"Make every program load the current roots. Then run `chancery rotate cross-certificate stop`, or remove your " +
-			"own cross-certificate from the issuer's chain (docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root)."},
+			"own cross-certificate from the issuer's chain " +
+			"(docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root)."},
 	{"cross.compromised", criticals,
 		"A cross-certificate cannot be revoked. A program that still has an earlier root accepts whatever the thief " +
 			"signs, even after the rotation.",
@@ -200,7 +202,8 @@ var Catalogue = slices.Concat([]Entry{
 	{"mesh.overlap", warns,
 		"The pod networks of two clusters in `mesh.global` overlap. Proxies get no remote endpoint at an address that " +
 			"both may have.",
-		"Correct the `podRanges`, or move one cluster's pods to another network (docs/reference/clusters.md#global-services)."},
+		"Correct the `podRanges`, or move one cluster's pods to another network " +
+			"(docs/reference/clusters.md#global-services)."},
 	{"mesh.peer-unreachable", warns,
 		"This replica has not been able to follow another cluster's global Services for a minute. Proxies keep that " +
 			"cluster's last known endpoints, unless it refuses this one or the fleet no longer lists it.",
@@ -561,7 +564,8 @@ var Catalogue = slices.Concat([]Entry{
 	// Host.
 	{"file.exposed", both, "Other users can read a secret (critical; the server refuses most such files) or a log.",
 		"`chmod` it to the stated mode. Treat a secret in it as compromised."},
-	{"file.writable", warns, "Other users can write a file that the CA depends on (docs/reference/security.md#files-on-hosts).",
+	{"file.writable", warns, "Other users can write a file that the CA depends on " +
+		"(docs/reference/security.md#files-on-hosts).",
 		"`chmod` it to the stated mode."},
 	{"file.unreadable", both, "A file is missing or unreadable. Critical if the server cannot start without it.",
 		"Create it, and give the server's user read permission."},
@@ -657,7 +661,8 @@ var Catalogue = slices.Concat([]Entry{
 		"Read its log, and compare its clock with the server's (`timedatectl`); a wrong clock needs only " +
 			"correcting. " +
 			"If the CA was replaced by mistake, restore it (docs/reference/recovery.md). If only its bundle key is " +
-			"new, change the agent's pin (docs/reference/stolen-server.md#the-bundle-key). For a new CA, update the agent's serverRoots, " +
+			"new, change the agent's pin " +
+			"(docs/reference/stolen-server.md#the-bundle-key). For a new CA, update the agent's serverRoots, " +
 			"delete its `bundle` file and restart it; a machine must join again."},
 	{"identity.ambiguous", warns,
 		"Policies find `/ns/NAMESPACE/` and `/sa/ACCOUNT` anywhere in an ID. So these identities get the access of a " +

@@ -26,7 +26,8 @@ type RotationConfig struct {
 	UndoFor string `json:"undoFor,omitempty"`
 	// CrossSign decides on the certificate that the old root signs for a generated new one. With true, SVIDs carry it,
 	// which helps programs that keep the old root, but breaks java-spiffe. With false, there is none. Unset, it is
-	// only stored, for `chancery rotate cross-certificate resume` (docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root).
+	// only stored, for `chancery rotate cross-certificate resume`
+	// (docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root).
 	CrossSign *bool `json:"crossSign,omitempty"`
 	// AwaitDelivered makes a planned root rotation wait for the unconfirmed consumers, which neither
 	// acknowledge new roots nor have a probe (docs/reference/rotation.md#probes). Default false.

@@ -17,8 +17,9 @@ type MachineConfig struct {
 	// Anyone who can read it can obtain all identities of this machine. Default: /var/lib/chancery-agent.
 	StateDir string `json:"stateDir,omitempty"`
 	// ContainerSockets lists the API sockets of Docker and Podman, for container selectors
-	// (docs/reference/machines.md#docker-and-podman-containers). A path with {uid} is that of each user's rootless engine; root must serve the
-	// others. Default: /run/docker.sock, /run/podman/podman.sock, and both under /run/user/{uid}.
+	// (docs/reference/machines.md#docker-and-podman-containers). A path with {uid} is that of each user's rootless
+	// engine; root must serve the others. Default: /run/docker.sock, /run/podman/podman.sock, and both under
+	// /run/user/{uid}.
 	ContainerSockets []string `json:"containerSockets,omitempty"`
 	// MeshCluster is the entry of the server's mesh.clusters whose services and pods the machine's proxies call. It is
 	// needed only if there are several. Default: the only one, or else none.

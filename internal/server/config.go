@@ -62,9 +62,9 @@ type Config struct {
 	// AddrFile is a file written once the server listens, with a line NAME=HOST:PORT for listen, metrics and, if
 	// configured, admin, bundleEndpoint, policyWebhook, injectionWebhook, jwtDiscovery and linkerd.
 	AddrFile string `json:"addrFile,omitempty"`
-	// State is the store of the authority document (docs/reference/kubernetes-state.md). Set exactly one of `sqlite`, `postgres`
-	// and `kubernetes`; several servers can share the last two. Write access to the store allows rolling the state back
-	// or deleting it, but not forging it.
+	// State is the store of the authority document (docs/reference/kubernetes-state.md). Set exactly one of `sqlite`,
+	// `postgres` and `kubernetes`; several servers can share the last two. Write access to the store allows rolling the
+	// state back or deleting it, but not forging it.
 	State stores.Config `json:"state"`
 	// AuditLog is the audit log file (JSON lines). Required. Nothing is signed while it is unwritable. SIGHUP reopens
 	// it. Write access allows hiding issuance.
@@ -86,16 +86,17 @@ type Config struct {
 	// start a rotation (docs/integrations/existing-ca.md#change-the-files). Under the root of the files, they take
 	// precedence over `parent`.
 	Issuer *IssuerConfig `json:"issuer,omitempty"`
-	// Parent is an external CA that signs and renews this server's issuer (docs/integrations/existing-ca.md#use-a-parent-ca). Set exactly
-	// one kind. Each issuer is verified against the roots given to `authority init --root` or to a rotation, and a
-	// failing parent never affects the issuer in use. Credential and root files are reread for each request.
+	// Parent is an external CA that signs and renews this server's issuer
+	// (docs/integrations/existing-ca.md#use-a-parent-ca). Set exactly one kind. Each issuer is verified against the roots
+	// given to `authority init --root` or to a rotation, and a failing parent never affects the issuer in use. Credential
+	// and root files are reread for each request.
 	Parent *sources.ParentConfig `json:"parent,omitempty"`
 	// Previous keeps the former `parent` or `keys` available until a rotation has replaced what depends on it
 	// (docs/reference/rotation.md#change-the-source).
 	Previous PreviousConfig `json:"previous,omitzero"`
 	// Issuers lists the downstream servers that may obtain an issuer from this server. It signs with the root's key, or
-	// with an intermediate (docs/reference/downstream.md#use-the-companys-root). Each can then issue any identity of the trust domain. They
-	// authenticate with a token from one of `clusters`, not with a certificate.
+	// with an intermediate (docs/reference/downstream.md#use-the-companys-root). Each can then issue any identity of the
+	// trust domain. They authenticate with a token from one of `clusters`, not with a certificate.
 	Issuers []DownstreamConfig `json:"issuers,omitempty"`
 	// Siblings lists the other CAs under the same roots, whose CRLs proxies also need (docs/reference/revocation.md).
 	// Each sets exactly one of `server`, `files` and `noCRL`. An empty list says that there are none, for a CA that joins
@@ -116,7 +117,8 @@ type Config struct {
 	// `clusters`. An object in several sources is taken from the first: clusters by name, then files. Write access to a
 	// source gives control of authorization. The last valid objects are kept in policy-objects.json in `state.dir`.
 	Policy *policies.Config `json:"policy,omitempty"`
-	// Mesh enables the service registry, from which proxies are configured (docs/reference/proxy.md#how-the-proxy-finds-services).
+	// Mesh enables the service registry, from which proxies are configured
+	// (docs/reference/proxy.md#how-the-proxy-finds-services).
 	Mesh *control.Config `json:"mesh,omitempty"`
 	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies
 	// (docs/integrations/linkerd.md).
@@ -130,8 +132,8 @@ type Config struct {
 	// (docs/reference/naming.md#dns-names-for-pods).
 	DNSNames *dnsnames.Config `json:"dnsNames,omitempty"`
 	// DefaultCommonName is the common name of an SVID without a chosen one: `derived` for a name that is derived from
-	// its ID, or `dns` for its first DNS name, if any (docs/reference/naming.md#dns-names-for-pods). Default: `derived` in a new
-	// installation; an upgraded one may keep `dns` (docs/reference/upgrades.md).
+	// its ID, or `dns` for its first DNS name, if any (docs/reference/naming.md#dns-names-for-pods). Default: `derived`
+	// in a new installation; an upgraded one may keep `dns` (docs/reference/upgrades.md).
 	DefaultCommonName string `json:"defaultCommonName,omitempty"`
 	// Machines configures the enrollment of machines outside Kubernetes (docs/reference/machines.md). Join tokens need
 	// none.

@@ -1,7 +1,7 @@
 // Package why explains why a pod or a machine has or lacks an identity, and whether server, agent and proxy
-// agree, and why a call from a pod to a service fails. Run and RunCall collect the facts from the replicas; Diagnose and
-// DiagnoseCall are pure functions of them. RunIdentity finds the pods and machines of a SPIFFE ID, and calls Run for
-// each. Whatever could not be checked is reported as unknown, never as agreement.
+// agree, and why a call from a pod to a service fails. Run and RunCall collect the facts from the replicas; Diagnose
+// and DiagnoseCall are pure functions of them. RunIdentity finds the pods and machines of a SPIFFE ID, and calls Run
+// for each. Whatever could not be checked is reported as unknown, never as agreement.
 //
 // # Results
 //

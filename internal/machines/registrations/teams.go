@@ -37,7 +37,8 @@ func (g *Registry) warnOfTeams(ctx context.Context, changes ...change) error {
 	if len(effects) == 0 {
 		return nil
 	}
-	warning := text.Shorten(strings.Join(lists.Distinct(effects), "; "), 2000) + " (docs/reference/admin.md#administration-by-teams)"
+	warning := text.Shorten(strings.Join(lists.Distinct(effects), "; "), 2000) +
+		" (docs/reference/admin.md#administration-by-teams)"
 	if len(metadata.ValueFromIncomingContext(ctx, registrationsv1.AskFirst)) > 0 {
 		return access.Reject(registrationsv1.ReasonAffectsTeam, "%s", warning)
 	}

@@ -90,4 +90,15 @@
 // The parent compares the IDs of its own machines and those of all clusters, except for IDs that are meant to be
 // shared, such as those of service accounts. The compressed IDs may take 512 KiB for each cluster. Together they may
 // take 1 MiB, and at most an eighth of the limit of the parent's authority document.
+//
+// # Stop following
+//
+// A cluster stops following if its admins must approve each new root themselves. It then gets only its issuers from the
+// parent, and must authenticate with service account tokens. Do this while no root rotation runs:
+//
+//  1. In the cluster's config, replace bundleKey with serverRoots (docs/integrations/existing-ca.md#another-chancery).
+//  2. At the parent, run `chancery downstream forget NAME`, so that rotations stop waiting for the cluster's reports.
+//     That also blocks the cluster.
+//  3. At the parent, run `chancery downstream allow NAME`. It deletes the follower's record, and with it the block.
+//  4. List the server in the parent's siblings, or proxies get no CRLs (docs/reference/revocation.md#other-chancerys).
 package fleet

@@ -30,4 +30,16 @@
 // A sibling that is declared with files or noCRL sends no report. A root rotation waits for an override in the phases
 // distribute and reissue, unless the files hold only the CRLs of roots and of this CA's own chain. A new issuer never
 // waits for such a sibling.
+//
+// # A second CA in ca-crl.pem moves to Chancery
+//
+// Suppose that Chancery has adopted the CA of cluster east, and that its ca-crl.pem has the CRL and the certificate of
+// west's istiod. When a second Chancery adopts west's CA, that CA's CRL numbers start again, and east's agents refuse a
+// lower number than they have. So proceed in this order:
+//
+//  1. In east, remove west's certificate from ca-crl.pem. East can then no longer verify west's old CRL, and withdraws
+//     it. East reports crl.file until step 3.
+//  2. In west, install Chancery.
+//  3. In both clusters, list both installations in siblings (docs/reference/revocation.md#other-chancerys).
+//  4. In west, run `chancery revoke SERIAL` for each entry of the old CRL. Then remove that CRL from east's file.
 package siblings

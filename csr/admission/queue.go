@@ -147,7 +147,7 @@ func (q *Queue[T]) All() iter.Seq[*Item[T]] { return slices.Values(q.all) }
 
 // level is a set of keys that take turns.
 type level[T any] struct {
-	order  indexedHeap[*entry[T]]
+	order  entries[T] // a heap
 	byKey  map[string]*entry[T]
 	round  uint64
 	served map[string]struct{} // keys that were served in this round, even if they have no items left
@@ -160,7 +160,7 @@ type entry[T any] struct {
 	heapIndex  int    // in the heap; -1 until it is inserted
 	count      int    // of a node: items of all its identities
 	identities *level[T]
-	items      indexedHeap[*Item[T]] // of an identity
+	items      items[T]
 }
 
 // first returns the item that the entry's next turn would serve.
@@ -212,12 +212,32 @@ func (l *level[T]) serve(e *entry[T]) {
 	e.round = l.round + 1
 }
 
-// before orders entries by round, then by due time.
-func (e *entry[T]) before(other *entry[T]) bool {
-	if e.round != other.round {
-		return e.round < other.round
+// entries is a heap ordered by round, then by due time.
+type entries[T any] []*entry[T]
+
+func (h entries[T]) Len() int { return len(h) }
+func (h entries[T]) Less(a, b int) bool {
+	if h[a].round != h[b].round {
+		return h[a].round < h[b].round
 	}
-	return e.first().before(other.first())
+	return h[a].first().before(h[b].first())
+}
+func (h entries[T]) Swap(a, b int) {
+	h[a], h[b] = h[b], h[a]
+	h[a].heapIndex = a
+	h[b].heapIndex = b
+}
+func (h *entries[T]) Push(x any) {
+	e := x.(*entry[T])
+	e.heapIndex = len(*h)
+	*h = append(*h, e)
+}
+func (h *entries[T]) Pop() any {
+	last := len(*h) - 1
+	e := (*h)[last]
+	(*h)[last] = nil
+	*h = (*h)[:last]
+	return e
 }
 
 func (i *Item[T]) before(j *Item[T]) bool {
@@ -227,29 +247,25 @@ func (i *Item[T]) before(j *Item[T]) bool {
 	return i.number < j.number
 }
 
-func (e *entry[T]) setHeapIndex(n int) { e.heapIndex = n }
-func (i *Item[T]) setHeapIndex(n int)  { i.heapIndex = n }
+// items is a heap of one identity's items.
+type items[T any] []*Item[T]
 
-// indexedHeap is a heap.Interface whose elements know their index, so that they can be moved or removed.
-type indexedHeap[E interface {
-	before(E) bool
-	setHeapIndex(int)
-}] []E
-
-func (h indexedHeap[E]) Len() int           { return len(h) }
-func (h indexedHeap[E]) Less(a, b int) bool { return h[a].before(h[b]) }
-func (h indexedHeap[E]) Swap(a, b int) {
+func (h items[T]) Len() int           { return len(h) }
+func (h items[T]) Less(a, b int) bool { return h[a].before(h[b]) }
+func (h items[T]) Swap(a, b int) {
 	h[a], h[b] = h[b], h[a]
-	h[a].setHeapIndex(a)
-	h[b].setHeapIndex(b)
+	h[a].heapIndex = a
+	h[b].heapIndex = b
 }
-func (h *indexedHeap[E]) Push(x any) {
-	x.(E).setHeapIndex(len(*h))
-	*h = append(*h, x.(E))
+func (h *items[T]) Push(x any) {
+	i := x.(*Item[T])
+	i.heapIndex = len(*h)
+	*h = append(*h, i)
 }
-func (h *indexedHeap[E]) Pop() any {
+func (h *items[T]) Pop() any {
 	last := len(*h) - 1
-	e := (*h)[last]
-	*h = slices.Delete(*h, last, last+1)
-	return e
+	i := (*h)[last]
+	(*h)[last] = nil
+	*h = (*h)[:last]
+	return i
 }

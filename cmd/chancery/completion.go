@@ -24,8 +24,9 @@ import (
 const completionTimeout = 2 * time.Second
 
 var (
-	// formatName matches the formats that the help of -o or --format offers.
-	formatName = regexp.MustCompile(`\b(text|json|yaml|pem|cfssl|spiffe|envoy|ztunnel)\b`)
+	// formatName matches the formats that the help of -o or --format offers, but not the extension of a file.
+	formatName = regexp.MustCompile(
+		`(?:^|[^.\w])(text|json|yaml|pem|combined|pkcs12|bundlemap|cfssl|spiffe|envoy|ztunnel)\b`)
 
 	// fileArgument matches a usage line with an argument, unlike the value of a flag, that names a file or a program.
 	fileArgument = regexp.MustCompile(`(^\S+|[A-Z]) \[?(FILE|DIR|IN\b)|CHAIN|RELOAD-COMMAND`)
@@ -70,7 +71,8 @@ func addCompletions(cmd *cobra.Command) {
 	}
 	for _, name := range []string{"output", "format"} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.DefValue != "" { // the -o of `state export` is a file
-			values[name] = slices.Compact(slices.Sorted(slices.Values(formatName.FindAllString(f.Usage, -1))))
+			matches := formatName.FindAllStringSubmatch(f.Usage, -1)
+			values[name] = lists.Distinct(lists.Map(matches, func(m []string) string { return m[1] }))
 		}
 	}
 	// The calls below fail only if the command lacks the flag or has its own completion for it.

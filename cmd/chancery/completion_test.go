@@ -85,6 +85,13 @@ func TestCompletionIsSilentWithoutAServer(t *testing.T) {
 	}
 }
 
+func TestCompletionOffersTheFormatsOfFiles(t *testing.T) {
+	want := []string{"bundlemap", "combined", "pem", "pkcs12", ":4"}
+	if got := completionsOf(t, "svid fetch --format"); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestCompletionOffersFilesOnlyForFiles(t *testing.T) {
 	offersFiles := func(line string) bool { return !slices.Contains(completionsOf(t, line), ":4") }
 	withFiles := []string{

@@ -37,7 +37,7 @@ These flags are not repeated in the flag lists below. 'SERVER' in a usage line s
 Durations take the units 's', 'm', 'h', 'd' (24 hours), 'w' (7 days) and 'y' (365 days), as in '90s' or '1d12h'.
 Times are RFC 3339, a date such as '2026-11-30' (midnight UTC), or a duration ago.
 'chancery completion bash|zsh|fish|powershell' prints a script that completes commands, flags and values,
-including the server's machines and registrations. The deb and the rpm install a man page for each command.
+including the names of machines and registrations. The deb and the rpm install a man page for each command.
 On a terminal, verdicts have color unless 'NO_COLOR' is set to a value or 'TERM' is 'dumb'.
 `
 

@@ -144,6 +144,9 @@ func (r *round) checkServed() {
 	how := ""
 	if _, _, err := trust.Verify(chain, trust.Only(r.id.Bundle), time.Now()); err != nil {
 		how = "serves a chain that does not verify: " + cmp.Or(errors.Unwrap(err), err).Error()
+		if len(chain) == 1 && len(r.id.Chain) > 1 {
+			how = "serves a chain that does not verify: it sends only the leaf, without the issuer"
+		}
 	}
 	r.chain.set(how)
 	r.verified = r.verified || how == ""

@@ -220,7 +220,7 @@ func TestListenerThatNeverWorkedIsAFinding(t *testing.T) {
 		"backend may be down":       func(p *probedProgram) { p.backendDown = true },
 		"refuses the current SVID":  func(p *probedProgram) { p.refusesOwnID = true },
 		"another identity":          func(p *probedProgram) { p.serves = p.svid(p.old, "/db", nil).TLSCertificate() },
-		"does not verify": func(p *probedProgram) {
+		"does not verify: it sends only the leaf": func(p *probedProgram) {
 			p.serves = &tls.Certificate{Certificate: [][]byte{p.id.Leaf().Raw}, PrivateKey: p.id.Key}
 		},
 		"not an SVID": func(p *probedProgram) {

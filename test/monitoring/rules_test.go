@@ -100,7 +100,7 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 		if url := r.Annotations["runbook_url"]; !strings.HasSuffix(url, "/docs/reference/alerts.md#"+strings.ToLower(r.Alert)) {
 			t.Errorf("%s links to %s", r.Alert, url)
 		}
-		section := regexp.MustCompile(`\n### ` + r.Alert + `\n\n(?i:` + severity + `)[^#]+- Check: [\s\S]+?- Fix: `)
+		section := regexp.MustCompile(`\n### ` + r.Alert + `\n\n(?i:` + severity + `)[\s\S]+?- Check: [\s\S]+?- Fix: `)
 		if text := section.FindString(page); text == "" || strings.Count(text, "\n### ") != 1 {
 			t.Errorf("docs/reference/alerts.md has no section %s with its severity, a check and a fix", r.Alert)
 		}

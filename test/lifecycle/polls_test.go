@@ -52,9 +52,11 @@ func (s *site) powerOnServer(h *hosts.Host) {
 	s.poller.add(h)
 }
 
-// checkAlarms fails for a false alarm. After the upgrade, the polls must also count the judges and the intruder.
+// checkAlarms fails for a false alarm. With the current package, the polls must also count the judges and the intruder,
+// once those are deployed.
 func (s *site) checkAlarms(step step) {
-	if s.deb == currentPackage && step.problem == "" {
+	deployed := len(s.judges) > 0
+	if s.deb == currentPackage && deployed && step.problem == "" {
 		process.Eventually(s, statusLag, "the status counts every program", func() error {
 			return s.alarms.Counts(len(s.judges) + 1)
 		})

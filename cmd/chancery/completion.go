@@ -5,6 +5,7 @@ import (
 	"io"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,9 +25,10 @@ import (
 const completionTimeout = 2 * time.Second
 
 var (
-	// formatName matches the formats that the help of -o or --format offers, but not the extension of a file.
-	formatName = regexp.MustCompile(
-		`(?:^|[^.\w])(text|json|yaml|pem|combined|pkcs12|bundlemap|cfssl|spiffe|envoy|ztunnel)\b`)
+	// formatNames lists the formats that the help of -o or --format may offer.
+	formatNames = []string{
+		"bundlemap", "cfssl", "combined", "envoy", "json", "pem", "pkcs12", "spiffe", "text", "yaml", "ztunnel",
+	}
 
 	// fileArgument matches a usage line with an argument, unlike the value of a flag, that names a file or a program.
 	fileArgument = regexp.MustCompile(`(^\S+|[A-Z]) \[?(FILE|DIR|IN\b)|CHAIN|RELOAD-COMMAND`)
@@ -71,8 +73,8 @@ func addCompletions(cmd *cobra.Command) {
 	}
 	for _, name := range []string{"output", "format"} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.DefValue != "" { // the -o of `state export` is a file
-			matches := formatName.FindAllStringSubmatch(f.Usage, -1)
-			values[name] = lists.Distinct(lists.Map(matches, func(m []string) string { return m[1] }))
+			words := strings.FieldsFunc(f.Usage, func(r rune) bool { return strings.ContainsRune(" ,;:()", r) })
+			values[name] = lists.Filter(formatNames, func(format string) bool { return slices.Contains(words, format) })
 		}
 	}
 	// The calls below fail only if the command lacks the flag or has its own completion for it.

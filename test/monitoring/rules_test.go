@@ -101,7 +101,7 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 			t.Errorf("%s links to %s", r.Alert, url)
 		}
 		section := regexp.MustCompile(`\n### ` + r.Alert + `\n\n(?i:` + severity + `)[\s\S]+?- Check: [\s\S]+?- Fix: `)
-		if text := section.FindString(page); text == "" || strings.Count(text, "\n### ") != 1 {
+		if text := section.FindString(page); text == "" || strings.Count(text, "\n#") != 1 {
 			t.Errorf("docs/reference/alerts.md has no section %s with its severity, a check and a fix", r.Alert)
 		}
 	}

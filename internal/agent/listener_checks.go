@@ -143,10 +143,11 @@ func (r *round) checkServed() {
 	}
 	how := ""
 	if _, _, err := trust.Verify(chain, trust.Only(r.id.Bundle), time.Now()); err != nil {
-		how = "serves a chain that does not verify: " + cmp.Or(errors.Unwrap(err), err).Error()
+		how = "serves a chain that does not verify: "
 		if len(chain) == 1 && len(r.id.Chain) > 1 {
-			how = "serves a chain that does not verify: it sends only the leaf, without the issuer"
+			how += "it sends only the leaf, without the issuer: "
 		}
+		how += cmp.Or(errors.Unwrap(err), err).Error()
 	}
 	r.chain.set(how)
 	r.verified = r.verified || how == ""

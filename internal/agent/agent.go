@@ -80,7 +80,6 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		"machine_mode", s.Machine != nil)
 	defer process.SayStopping(ctx, logger)()
 	g, ctx := errgroup.WithContext(ctx)
-	a.clientMetrics.SetSelfReport(process.Release(), nil)
 	go s.reportFindings(ctx, a) // not waited for, because a disk may hang
 	g.Go(func() error { return a.serve(ctx, l) })
 	g.Go(func() error { return checkFindings(ctx) })

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
 )
@@ -49,6 +50,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 		}
 	}()
 	a := &assembly{table: table, clientMetrics: client.NewMetrics(reg)}
+	a.clientMetrics.SetSelfReport(process.Release(), nil)
 	a.programs = newPrograms(table, a)
 	named := client.OpenNaming(client.NamingConfig{File: s.Bundle + suffixNaming, Logger: logger})
 	destinations := newMeshTable(logger)

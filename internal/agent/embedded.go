@@ -8,7 +8,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -31,7 +30,6 @@ func Embed(c Config, credentials Credentials, reg prometheus.Registerer, logger 
 	if err != nil {
 		return nil, err
 	}
-	parts.clientMetrics.SetSelfReport(process.Release(), nil)
 	return &Embedded{parts}, nil
 }
 

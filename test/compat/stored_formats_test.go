@@ -123,6 +123,7 @@ func (u upgrade) format8() {
 	now.awaitBundle("machine.sock", spire)
 	now.stop(agent)
 
+	check(u.T, os.RemoveAll(now.path("machine-contacts"))) // it may hold a later contact; see upgrade.contacts
 	now.replace("server.yaml", "purgeAfter: 1m", "purgeAfter: 30d")
 	server = now.startServer()
 	now.equal("the last-seen time", now.field(now.run("machine list -o json"+c), "lastSeen"), lastSeen)

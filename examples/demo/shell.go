@@ -3,10 +3,8 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,8 +12,6 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-
-	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
 // shell prints commands, and runs them in a temporary directory. In commands and files, each $NAME is a free port.
@@ -26,7 +22,6 @@ type shell struct {
 	dir      string
 	programs map[string]string // their paths, by name
 	ports    map[string]string
-	lastPort int
 	stops    []func()
 }
 
@@ -44,22 +39,26 @@ func newShell(ctx context.Context, out io.Writer, programs map[string]string) (*
 	ctx, abort := context.WithCancelCause(ctx)
 	return &shell{
 		ctx: ctx, abort: abort, out: out, dir: dir, programs: programs, ports: map[string]string{},
-		lastPort: 20000 + random.N(10000), // below the ports that Linux gives to clients
 	}, err
 }
 
 func (s *shell) expand(text string) string {
 	return os.Expand(text, func(name string) string {
-		for s.ports[name] == "" {
-			s.lastPort++
-			l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", s.lastPort))
-			if !errors.Is(err, syscall.EADDRINUSE) {
-				must(l, err).Close()
-				s.ports[name] = fmt.Sprint(s.lastPort)
-			}
+		if s.ports[name] == "" {
+			s.ports[name] = fmt.Sprint(s.reservePort())
 		}
 		return s.ports[name]
 	})
+}
+
+// reservePort binds a socket that never listens. Linux then gives its port to nobody else, but lets a server listen
+// there. A port that is only tested and released may be taken again, or stay open in a child that is being started.
+func (s *shell) reservePort() int {
+	fd := must(syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0))
+	s.stops = append(s.stops, func() { syscall.Close(fd) })
+	check(syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1))
+	check(syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}))
+	return must(syscall.Getsockname(fd)).(*syscall.SockaddrInet4).Port
 }
 
 func (s *shell) path(name string) string { return filepath.Join(s.dir, name) }

@@ -50,14 +50,13 @@ func Find(all []*Workload, name string) (*Workload, error) {
 		case len(found) > 0 && !slices.ContainsFunc(found, func(w *Workload) bool { return !w.same(found[0]) }):
 			return found[0], nil // policies cannot distinguish it from the others
 		case len(found) > 1:
-			return nil, fmt.Errorf("workload %s is ambiguous: it matches %s; give its full name or a pod's, or use --labels",
+			return nil, fmt.Errorf("workload %s is ambiguous: it matches %s; give its full name or a pod's",
 				name, describe(found))
 		}
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf(
-			"unknown workload %s: no workloads were loaded; give files with Pods, Deployments or Workloads, or "+
-				"use --labels", name)
+		return nil, fmt.Errorf("unknown workload %s: no workloads were loaded; give files with Pods, Deployments or "+
+			"Workloads", name)
 	}
 	near := lists.Filter(all, func(w *Workload) bool { return w.Namespace == namespace })
 	if near == nil {

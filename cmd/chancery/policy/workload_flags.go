@@ -25,16 +25,19 @@ func (c *Chosen) Add(cmd *cobra.Command) {
 
 // Find returns the workload named NAMESPACE/NAME.
 func (c *Chosen) Find(w *World, name string) (*workloads.Workload, error) {
+	namespace, short, ok := strings.Cut(name, "/")
+	if !ok || namespace == "" || short == "" {
+		return nil, fmt.Errorf("workload %q should be NAMESPACE/NAME, such as shop/cart", name)
+	}
 	if c.labels == nil {
 		if c.account != "" {
 			return nil, fmt.Errorf("--service-account requires --labels")
 		}
 		one, err := workloads.Find(w.Workloads, name)
+		if len(w.Workloads) == 0 {
+			err = fmt.Errorf("%w, or use --labels", err)
+		}
 		return one, w.missingWorkload(name, err)
-	}
-	namespace, short, ok := strings.Cut(name, "/")
-	if !ok || namespace == "" || short == "" {
-		return nil, fmt.Errorf("workload %q should be NAMESPACE/NAME, such as shop/cart", name)
 	}
 	one := &workloads.Workload{Source: "--labels"}
 	one.Namespace = namespace

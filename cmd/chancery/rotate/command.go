@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -298,7 +299,11 @@ func (c *Asker) Change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest) 
 func (c *Asker) change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest, notes []string) error {
 	var resp *chanceryv1.RotationStatus
 	action := q.GetChange()
-	err := c.Ask(cmd.Context(), q.GetChange(), func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
+	command := action
+	if verb, nested := strings.CutSuffix(action, "-cross-certificate"); nested {
+		command = "cross-certificate " + verb
+	}
+	err := c.Ask(cmd.Context(), command, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		if resp, err = a.GetRotation(ctx, new(chanceryv1.GetRotationRequest)); err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@ package volumes
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -32,10 +33,19 @@ type template struct {
 	}
 }
 
+// inAttributes is part of the path of every attribute of a volume.
+const inAttributes = ".csi.volumeAttributes."
+
 // CheckObject is Check for the JSON of a pod or of a workload with a pod's template.
 func CheckObject(data []byte) []string {
+	if !strings.Contains(string(data), Driver) {
+		return nil
+	}
 	t := new(template)
-	if !strings.Contains(string(data), Driver) || json.Unmarshal(data, t) != nil {
+	err := json.Unmarshal(data, t)
+	if e, mistyped := errors.AsType[*json.UnmarshalTypeError](err); mistyped && strings.Contains(e.Field, inAttributes) {
+		return []string{fmt.Sprintf("%.120q is not a string, so Kubernetes refuses the object; quote its value", e.Field)}
+	} else if err != nil {
 		return nil
 	}
 	for t.Spec.Template != nil || t.Spec.JobTemplate != nil {

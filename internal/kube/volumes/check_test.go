@@ -67,6 +67,22 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+func TestAnAttributeMustBeAString(t *testing.T) {
+	const deployment = "{spec: {template: {spec: {volumes: [{name: tls, csi: {driver: %s, readOnly: true, " +
+		"volumeAttributes: {files: pem, crl: %s}}}]}}}}"
+	check := func(value string) []string {
+		return CheckObject(pkitest.Must(yaml.YAMLToJSON(fmt.Appendf(nil, deployment, Driver, value))))
+	}
+	for _, value := range []string{"false", "off", "0", "[none]"} {
+		if got := check(value); len(got) != 1 || !strings.Contains(got[0], `volumeAttributes.crl" is not a string`) {
+			t.Errorf("crl: %s: got %q", value, got)
+		}
+	}
+	if got := check("none"); got != nil {
+		t.Errorf("crl: none: got %q", got)
+	}
+}
+
 func TestAVolumeMustBeReadOnly(t *testing.T) {
 	for _, readOnly := range []*bool{nil, new(false)} {
 		source := corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{Driver: Driver, ReadOnly: readOnly}}

@@ -271,3 +271,12 @@ func (s *scanner) scan(p []byte, found func(frame)) {
 		found(frame{s.skip, http2.FrameType(h[3]), http2.Flags(h[4]), binary.BigEndian.Uint32(h[5:]) &^ (1 << 31)})
 	}
 }
+
+// Host returns the caller of a TCP connection: its IPv4 address, or the whole IPv6 address. Pods of one node share an
+// IPv6 prefix, so a prefix would join unrelated callers.
+func Host(address string) string {
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		return host
+	}
+	return address
+}

@@ -8,14 +8,3 @@
 //
 // Rate is the one rate limiter with a limit for each key, such as a caller, a node or a namespace.
 package limits
-
-import "net"
-
-// Host returns the caller of a TCP connection: its IPv4 address, or the whole IPv6 address. Pods of one node share an
-// IPv6 prefix, so a prefix would join unrelated callers.
-func Host(address string) string {
-	if host, _, err := net.SplitHostPort(address); err == nil {
-		return host
-	}
-	return address
-}

@@ -155,9 +155,9 @@ func TestForgottenEntriesComeBack(t *testing.T) {
 	w.expect("again", []*x509.Certificate{bad}, nil)
 }
 
-// TestJustEndedIsFoundAfterARestart checks that a scan from the start of the log finds a revoked certificate, which
-// counts as gone only expiryGrace after it expires.
-func TestJustEndedIsFoundAfterARestart(t *testing.T) {
+// TestAScanFindsACertificateUntilItsGraceEnds checks that a scan from the start of the log finds a revoked
+// certificate, which counts as gone only expiryGrace after it expires.
+func TestAScanFindsACertificateUntilItsGraceEnds(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
 	p := NewPredicates([]trust.Domain{td}, []authority.Revocation{{Predicate: authority.Predicate{SPIFFEID: web}}})

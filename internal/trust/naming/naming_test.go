@@ -102,7 +102,8 @@ func openController(t *testing.T, doc *atomic.Pointer[document.Document], aliase
 type who struct{}
 
 // TestFollowsTheDocument checks that identities are expanded to the local trust domain and its aliases, and that
-// subscribers are notified once at startup and not again while the document is unchanged.
+// subscribers are notified once at startup and not again while the document is unchanged. A later version's revocation
+// applies to the identity under each alias, until it is restored.
 func TestFollowsTheDocument(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var doc atomic.Pointer[document.Document]
@@ -126,6 +127,22 @@ func TestFollowsTheDocument(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		if synctest.Wait(); len(told) != 1 {
 			t.Errorf("told %q while nothing changed", told)
+		}
+		id, err := trust.ParseID("spiffe://alias/ns/shop/sa/web")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, restored := range []*time.Time{nil, new(time.Now())} {
+			revocation := document.Revocation{Restored: restored}
+			revocation.SPIFFEID = "spiffe://td/ns/shop/sa/web"
+			doc.Store(&document.Document{Version: doc.Load().Version + 1, Domains: map[string]*document.DomainState{
+				"td": {Revocations: []document.Revocation{revocation}},
+			}})
+			time.Sleep(pollInterval)
+			synctest.Wait()
+			if got, want := d.revoked(id), restored == nil; got != want {
+				t.Errorf("in version %d, %s is revoked: %t, want %t", doc.Load().Version, id, got, want)
+			}
 		}
 		cancel()
 		wg.Wait()

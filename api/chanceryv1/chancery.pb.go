@@ -177,9 +177,9 @@ type ConsumersState struct {
 	// Nonzero while the stored table lacks an SVID of this report, and higher with each such SVID. The server then also
 	// keeps the report under the ID stand_in, where no later process can replace it. Zero ends that.
 	Unrecorded uint64 `protobuf:"varint,12,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
-	// Like generation, for the agent without its consumers. Absent up to release 0.6.0, as HeldIssuer.own is.
+	// Like generation, for the agent without its consumers.
 	OwnGeneration *uint64 `protobuf:"varint,20,opt,name=own_generation,json=ownGeneration,proto3,oneof" json:"own_generation,omitempty"`
-	// Absent up to release 0.7.0.
+	// What the agent has delivered to its workloads.
 	Workloads     *WorkloadsState `protobuf:"bytes,21,opt,name=workloads,proto3" json:"workloads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -630,7 +630,7 @@ type ReportedConsumer struct {
 	// The program and version that the consumer reports, such as "envoy/1.40". Empty if they are unknown.
 	Verifier string `protobuf:"bytes,7,opt,name=verifier,proto3" json:"verifier,omitempty"`
 	// What shows that the consumer uses new roots: "proven" (a handshake), "acknowledged" or "delivered" (nothing).
-	// A colon and a reason may follow the last. Empty from agents up to 0.4.0.
+	// A colon and a reason may follow the last.
 	Assurance string `protobuf:"bytes,8,opt,name=assurance,proto3" json:"assurance,omitempty"`
 	// Identifies the consumer among the agent's, also after a restart. At most 64 bytes.
 	Id string `protobuf:"bytes,9,opt,name=id,proto3" json:"id,omitempty"`
@@ -646,7 +646,7 @@ type ReportedConsumer struct {
 	OneDomain bool `protobuf:"varint,14,opt,name=one_domain,json=oneDomain,proto3" json:"one_domain,omitempty"`
 	// With one_domain: a migration is in progress, so that context lacks some of the roots.
 	Narrowed bool `protobuf:"varint,15,opt,name=narrowed,proto3" json:"narrowed,omitempty"`
-	// It writes its SVID to a directory or a volume. Absent up to release 0.7.0.
+	// It writes its SVID to a directory or a volume.
 	WritesFiles   *bool `protobuf:"varint,16,opt,name=writes_files,json=writesFiles,proto3,oneof" json:"writes_files,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1100,16 +1100,7 @@ type SyncRequest struct {
 	DocumentMark *DocumentMark `protobuf:"bytes,5,opt,name=document_mark,json=documentMark,proto3" json:"document_mark,omitempty"`
 	// The report on the agent's consumers. Absent if the agent keeps no table of consumers.
 	Consumers *ConsumersState `protobuf:"bytes,6,opt,name=consumers,proto3" json:"consumers,omitempty"`
-	// The optional features that the agent supports, as a bit mask:
-	//
-	//   - 1: Bundle.kin. During a migration, an agent without this bit counts as lagging.
-	//   - 2: port policies in a PolicySet. An agent without this bit gets them as DENY policies.
-	//   - 4: SyncUpdate.jwt.
-	//   - 8: SyncUpdate.queries.
-	//   - 16: Bundle.followed_roots.
-	//   - 256: SyncUpdate.pod_names.
-	//   - 512: SignedBundle.key_history.
-	//   - 1024: the TLS settings and the refusals of plaintext in SyncUpdate.mesh.
+	// A constant bit mask, defined in internal/api/syncwire. Only servers of 0.8.0 read it.
 	Reads uint32 `protobuf:"varint,7,opt,name=reads,proto3" json:"reads,omitempty"`
 	// The services for which the agent wants SyncUpdate.naming, as NAMESPACE/NAME. Sorted, and at most 2,000.
 	Services []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`
@@ -1134,13 +1125,13 @@ type SyncRequest struct {
 	// With mesh: also subscribes to the pods of the agent's cluster, and to the name of its node.
 	MeshPods bool `protobuf:"varint,17,opt,name=mesh_pods,json=meshPods,proto3" json:"mesh_pods,omitempty"`
 	// Limits SyncUpdate.mesh to the resources that the agent uses. The agent sends each interest once. If the first
-	// request that sets mesh has no interest, or the server does not know this field, the agent gets all resources.
+	// request that sets mesh has no interest, the agent gets all resources.
 	MeshInterest *MeshInterest `protobuf:"bytes,24,opt,name=mesh_interest,json=meshInterest,proto3" json:"mesh_interest,omitempty"`
 	// The agent's limits that are at least 70% used, at most 20.
 	NearLimits []*Capacity `protobuf:"bytes,30,rep,name=near_limits,json=nearLimits,proto3" json:"near_limits,omitempty"`
-	// The pin of the recovery key that the agent follows. Empty if it knows none, and from agents up to 0.5.0.
+	// The pin of the recovery key that the agent follows. Empty if it knows none.
 	RecoveryKey string `protobuf:"bytes,31,opt,name=recovery_key,json=recoveryKey,proto3" json:"recovery_key,omitempty"`
-	// The agent's release, such as "0.8.0". At most 64 bytes. Empty from agents up to 0.7.0.
+	// The agent's release, for display. At most 64 bytes. A server refuses a stream whose requests leave it empty.
 	Release string `protobuf:"bytes,32,opt,name=release,proto3" json:"release,omitempty"`
 	// The problems that only the agent can see, at most one of each ID.
 	Findings      []*AgentFinding `protobuf:"bytes,33,rep,name=findings,proto3" json:"findings,omitempty"`
@@ -2052,7 +2043,7 @@ type PolicySet struct {
 	// The JSON of the Go type policy.Set, at most 3 MiB.
 	Set []byte `protobuf:"bytes,3,opt,name=set,proto3" json:"set,omitempty"`
 	// How current the server's sources were when it computed the set: one entry for each cluster and kind, at most 300.
-	// Sources without a comparable resourceVersion, such as files, have no entry. Older servers send none.
+	// Sources without a comparable resourceVersion, such as files, have no entry.
 	Readings      []*PolicyReading `protobuf:"bytes,4,rep,name=readings,proto3" json:"readings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2192,10 +2183,9 @@ type ServedSvid struct {
 	CertificateHash []byte `protobuf:"bytes,3,opt,name=certificate_hash,json=certificateHash,proto3" json:"certificate_hash,omitempty"`
 	// When the leaf expires.
 	NotAfter *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
-	// The issuer's subject key identifier, at most 64 bytes. Older agents leave it empty.
+	// The issuer's subject key identifier, at most 64 bytes.
 	Issuer []byte `protobuf:"bytes,5,opt,name=issuer,proto3" json:"issuer,omitempty"`
-	// The pod hash from the leaf's attestation extension, at most 32 bytes. Empty if the leaf has none. Older agents
-	// leave it empty.
+	// The pod hash from the leaf's attestation extension, at most 32 bytes. Empty if the leaf has none.
 	PodHash       []byte `protobuf:"bytes,6,opt,name=pod_hash,json=podHash,proto3" json:"pod_hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2304,7 +2294,7 @@ type SyncUpdate struct {
 	// Asks the agent to replace SVIDs early. Absent if it need not.
 	Reissue *Reissue `protobuf:"bytes,8,opt,name=reissue,proto3" json:"reissue,omitempty"`
 	// The bundles of federated trust domains. A CA without federation sends an empty list in it. The field is absent if
-	// the server is older or has no bundle key, and the agent then keeps the bundles that it has.
+	// the server has no bundle key, and the agent then keeps the bundles that it has.
 	Federation *SignedFederation `protobuf:"bytes,9,opt,name=federation,proto3" json:"federation,omitempty"`
 	// New or changed entries for the services in the last SyncRequest.services, in that order. The agent keeps its entry
 	// for a service that is not listed. The server sends none before it has read its sources.
@@ -2324,8 +2314,7 @@ type SyncUpdate struct {
 	// Queries that the agent answers in SyncRequest.answers. The server sends each query once.
 	Queries []*AgentQuery `protobuf:"bytes,16,rep,name=queries,proto3" json:"queries,omitempty"`
 	// Longer versions of CRLs in crls, which lists at most 50,000 certificates. Each replaces the CRL with the same
-	// issuer and CRL number. They are sent only if more certificates are revoked, and only on streams with the metadata
-	// "chancery-full-crls". At most 16 MiB in all.
+	// issuer and CRL number. They are sent only if more certificates are revoked. At most 16 MiB in all.
 	FullCrls [][]byte `protobuf:"bytes,30,rep,name=full_crls,json=fullCrls,proto3" json:"full_crls,omitempty"`
 	// The DNS names of the agent's pods. Sent after each change, if the server lets pods opt in to DNS names.
 	PodNames *PodNames `protobuf:"bytes,31,opt,name=pod_names,json=podNames,proto3" json:"pod_names,omitempty"`
@@ -2339,10 +2328,10 @@ type SyncUpdate struct {
 	// The last ConsumersState.unrecorded of this stream that the server has journaled. The agent may then deliver the
 	// SVIDs of that report.
 	Journaled uint64 `protobuf:"varint,42,opt,name=journaled,proto3" json:"journaled,omitempty"`
-	// The server sends journaled. Set in each update that has a version.
+	// Always set in an update that has a version. Agents of 0.8.0 read it before they wait for journaled.
 	Journals bool `protobuf:"varint,43,opt,name=journals,proto3" json:"journals,omitempty"`
 	// Shorter versions of this CA's own CRLs in crls or file_crls, for pods' volumes: first those that list 10,000
-	// certificates in all, then those that list 1,000. They are sent on the same streams as full_crls.
+	// certificates in all, then those that list 1,000.
 	ShorterCrls   []*ShorterCRLs `protobuf:"bytes,44,rep,name=shorter_crls,json=shorterCrls,proto3" json:"shorter_crls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4040,7 +4029,7 @@ type Certificate struct {
 	Chain [][]byte `protobuf:"bytes,2,rep,name=chain,proto3" json:"chain,omitempty"`
 	// When the leaf expires.
 	NotAfter *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
-	// It is a trial certificate. Servers up to 0.4.0 answer a request for one with an ordinary certificate.
+	// It is a trial certificate.
 	Trial         bool `protobuf:"varint,4,opt,name=trial,proto3" json:"trial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4529,8 +4518,7 @@ type StartRotationRequest struct {
 	// to 7 days. If it is absent, the rotation waits for them.
 	Deadline *durationpb.Duration `protobuf:"bytes,6,opt,name=deadline,proto3" json:"deadline,omitempty"`
 	// The new root: "generate", or "sha256:" and the fingerprint of a root that the issuer files or the parent CA offer.
-	// If both this field and new_root_certificate are empty, a server that has its root's key generates a root. Older
-	// servers ignore both fields, so check PlanRotationResponse.new_root first.
+	// If both this field and new_root_certificate are empty, a server that has its root's key generates a root.
 	NewRoot string `protobuf:"bytes,10,opt,name=new_root,json=newRoot,proto3" json:"new_root,omitempty"`
 	// The certificate of an external new root. Do not set it together with new_root.
 	NewRootCertificate []byte `protobuf:"bytes,11,opt,name=new_root_certificate,json=newRootCertificate,proto3" json:"new_root_certificate,omitempty"`
@@ -5639,7 +5627,7 @@ type RotationWait struct {
 	Consumer uint64 `protobuf:"varint,8,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	// Unless it is 0, the wait should end this long after its phase has begun.
 	Lasts *durationpb.Duration `protobuf:"bytes,9,opt,name=lasts,proto3" json:"lasts,omitempty"`
-	// What to do first, which breaks nothing. Releases up to 0.7.0 set neither this nor last_resort.
+	// What to do first, which breaks nothing.
 	Remedy string `protobuf:"bytes,10,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	// What to do otherwise, and what that may break. Empty if there is nothing.
 	LastResort    string `protobuf:"bytes,11,opt,name=last_resort,json=lastResort,proto3" json:"last_resort,omitempty"`
@@ -6554,11 +6542,11 @@ type RevokeResponse struct {
 	Warnings []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The live replicas that have not confirmed the revocation, and may still issue what it forbids.
 	Unconfirmed []string `protobuf:"bytes,10,rep,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
-	// Every live replica has confirmed the revocation. Servers up to 0.3.0 set neither this field nor unconfirmed.
+	// Every live replica has confirmed the revocation.
 	Confirmed bool `protobuf:"varint,11,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	// The number of downstream servers that also apply the revocation. count does not include their certificates.
 	Downstream uint32 `protobuf:"varint,12,opt,name=downstream,proto3" json:"downstream,omitempty"`
-	// The CRLs that agents and acknowledged refer to. Absent after a dry run, and from servers up to 0.4.0.
+	// The CRLs that agents and acknowledged refer to. Absent after a dry run.
 	Published *PublishedCRLs `protobuf:"bytes,13,opt,name=published,proto3" json:"published,omitempty"`
 	// The revoked node, if this replica has run on it. warnings then says that a revocation is not enough.
 	ServerNode    string `protobuf:"bytes,14,opt,name=server_node,json=serverNode,proto3" json:"server_node,omitempty"`
@@ -7887,9 +7875,8 @@ type GetStatusResponse struct {
 	Clusters []*GetStatusResponse_Cluster `protobuf:"bytes,13,rep,name=clusters,proto3" json:"clusters,omitempty"`
 	// The server has been able to issue certificates at some time since it started.
 	WasReady bool `protobuf:"varint,14,opt,name=was_ready,json=wasReady,proto3" json:"was_ready,omitempty"`
-	// Absent until the server has first computed its CRLs, and from servers that do not support CRLs.
-	Crls *GetStatusResponse_Crls `protobuf:"bytes,15,opt,name=crls,proto3" json:"crls,omitempty"`
-	// Absent from older servers, which support only one kind of store.
+	// Absent until the server has first computed its CRLs.
+	Crls  *GetStatusResponse_Crls  `protobuf:"bytes,15,opt,name=crls,proto3" json:"crls,omitempty"`
 	Store *GetStatusResponse_Store `protobuf:"bytes,16,opt,name=store,proto3" json:"store,omitempty"`
 	// The rotation in progress. Absent if there is none.
 	Rotation *Rotation `protobuf:"bytes,17,opt,name=rotation,proto3" json:"rotation,omitempty"`
@@ -7927,7 +7914,7 @@ type GetStatusResponse struct {
 	Problems []*GetStatusResponse_Problem `protobuf:"bytes,66,rep,name=problems,proto3" json:"problems,omitempty"`
 	// The results of the checks that could not tell. The subject and the text say what is not known.
 	Unknown []*GetStatusResponse_Problem `protobuf:"bytes,72,rep,name=unknown,proto3" json:"unknown,omitempty"`
-	// The server's release, such as "0.8.0". Empty from servers up to 0.7.0.
+	// The server's release, for display.
 	Release       string `protobuf:"bytes,73,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9058,11 +9045,11 @@ type ListPoliciesResponse struct {
 	Trouble []string `protobuf:"bytes,3,rep,name=trouble,proto3" json:"trouble,omitempty"`
 	// The version of all policies together on this server.
 	Generation uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
-	// Up to 20 workloads whose agents are too old for their policies, and therefore deny more than the policies do.
+	// Unused: always empty.
 	Degraded []string `protobuf:"bytes,5,rep,name=degraded,proto3" json:"degraded,omitempty"`
 	// Up to 100 objects in policy files that are not enforced, followed by a count of the rest.
 	Warnings []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// With want_cohorts, the workloads that the objects select. Servers up to 0.4.0 leave it out.
+	// With want_cohorts, the workloads that the objects select.
 	Cohorts       *WorkloadCohorts `protobuf:"bytes,7,opt,name=cohorts,proto3" json:"cohorts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9327,9 +9314,9 @@ type WorkloadQuery struct {
 	Limit uint32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Asks for WorkloadSummary.accounts.
 	WantAccounts bool `protobuf:"varint,6,opt,name=want_accounts,json=wantAccounts,proto3" json:"want_accounts,omitempty"`
-	// Selects only the workloads of this namespace. An older server ignores it.
+	// Selects only the workloads of this namespace.
 	Namespace string `protobuf:"bytes,7,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Asks for the coverage of all workloads instead of a page. An older server ignores it, and returns the page.
+	// Asks for the coverage of all workloads instead of a page.
 	WantCoverage  bool `protobuf:"varint,8,opt,name=want_coverage,json=wantCoverage,proto3" json:"want_coverage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9605,13 +9592,13 @@ type ExportPoliciesResponse struct {
 	Workloads [][]byte `protobuf:"bytes,3,rep,name=workloads,proto3" json:"workloads,omitempty"`
 	// As in ListPoliciesResponse.generation.
 	Generation uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
-	// The namespace of objects that do not name one. Older servers leave it empty.
+	// The namespace of objects that do not name one.
 	DefaultNamespace string `protobuf:"bytes,5,opt,name=default_namespace,json=defaultNamespace,proto3" json:"default_namespace,omitempty"`
 	// The errors of the server's sources. If there are any, objects may be missing or out of date.
 	SourceErrors []string `protobuf:"bytes,6,rep,name=source_errors,json=sourceErrors,proto3" json:"source_errors,omitempty"`
-	// The JSON of the settings for Linkerd's policies. Older servers leave it empty.
+	// The JSON of the settings for Linkerd's policies.
 	Linkerd []byte `protobuf:"bytes,7,opt,name=linkerd,proto3" json:"linkerd,omitempty"`
-	// Set if the request has a query. An older server ignores the query, and returns all workloads without a summary.
+	// Set if the request has a query.
 	Summary       *WorkloadSummary `protobuf:"bytes,8,opt,name=summary,proto3" json:"summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9920,10 +9907,9 @@ type GetStatusResponse_Policies struct {
 	Unresolved uint32 `protobuf:"varint,11,opt,name=unresolved,proto3" json:"unresolved,omitempty"`
 	// Up to 20 of these objects.
 	UnresolvedNames []string `protobuf:"bytes,12,rep,name=unresolved_names,json=unresolvedNames,proto3" json:"unresolved_names,omitempty"`
-	// The number of workloads whose agents are too old for their policies, and therefore deny more than the policies
-	// do.
+	// Unused: always 0.
 	Degraded uint32 `protobuf:"varint,13,opt,name=degraded,proto3" json:"degraded,omitempty"`
-	// Up to 20 of these workloads.
+	// Unused: always empty.
 	DegradedNames []string `protobuf:"bytes,14,rep,name=degraded_names,json=degradedNames,proto3" json:"degraded_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -11014,7 +11000,7 @@ type GetStatusResponse_Crls struct {
 	// When the roots or the CRLs last changed.
 	Published *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=published,proto3" json:"published,omitempty"`
 	// The earliest next update of the CRLs that the server must renew. It is not set if each CRL expires with its
-	// issuer, or if the server is an older release.
+	// issuer.
 	Due           *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=due,proto3" json:"due,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

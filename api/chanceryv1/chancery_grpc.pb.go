@@ -246,8 +246,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Mesh has the admin RPCs for the service registry. It is served with Admin. It is a separate service so that existing
-// implementations of Admin keep compiling.
+// Mesh has the admin RPCs for the service registry. It is served with Admin.
 type MeshClient interface {
 	// GetMeshStatus summarizes the service registry and lists its problems.
 	GetMeshStatus(ctx context.Context, in *GetMeshStatusRequest, opts ...grpc.CallOption) (*GetMeshStatusResponse, error)
@@ -299,8 +298,7 @@ func (c *meshClient) GetExternalServices(ctx context.Context, in *GetExternalSer
 // All implementations must embed UnimplementedMeshServer
 // for forward compatibility.
 //
-// Mesh has the admin RPCs for the service registry. It is served with Admin. It is a separate service so that existing
-// implementations of Admin keep compiling.
+// Mesh has the admin RPCs for the service registry. It is served with Admin.
 type MeshServer interface {
 	// GetMeshStatus summarizes the service registry and lists its problems.
 	GetMeshStatus(context.Context, *GetMeshStatusRequest) (*GetMeshStatusResponse, error)
@@ -1356,8 +1354,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Sealing has the admin RPCs for the sealing key. It is served with Admin. It is a separate service so that existing
-// implementations of Admin keep compiling.
+// Sealing has the admin RPCs for the sealing key. It is served with Admin.
 type SealingClient interface {
 	// ResealState encrypts and authenticates the state again, with the first key in the sealing key file.
 	ResealState(ctx context.Context, in *ResealStateRequest, opts ...grpc.CallOption) (*ResealStateResponse, error)
@@ -1385,8 +1382,7 @@ func (c *sealingClient) ResealState(ctx context.Context, in *ResealStateRequest,
 // All implementations must embed UnimplementedSealingServer
 // for forward compatibility.
 //
-// Sealing has the admin RPCs for the sealing key. It is served with Admin. It is a separate service so that existing
-// implementations of Admin keep compiling.
+// Sealing has the admin RPCs for the sealing key. It is served with Admin.
 type SealingServer interface {
 	// ResealState encrypts and authenticates the state again, with the first key in the sealing key file.
 	ResealState(context.Context, *ResealStateRequest) (*ResealStateResponse, error)

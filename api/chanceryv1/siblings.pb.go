@@ -77,8 +77,7 @@ type GetCRLsResponse struct {
 	// The certificates of these issuers, and those between them and the roots.
 	Issuers [][]byte `protobuf:"bytes,3,rep,name=issuers,proto3" json:"issuers,omitempty"`
 	// The CA's evidence for the rotations of its siblings, as JSON. It is sent even if the digest is unchanged. It has
-	// the evidence only if the caller presents a server's certificate under the CA's roots. Servers before 0.4.0 leave it
-	// empty.
+	// the evidence only if the caller presents a server's certificate under the CA's roots.
 	Report        []byte `protobuf:"bytes,4,opt,name=report,proto3" json:"report,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -2,7 +2,7 @@
 version: 2
 updates:
 - package-ecosystem: gomod
-  directories: [/, /deploy/image, /test/tools/apidiff]
+  directories: [/, /deploy/image]
   schedule: {interval: weekly}
   groups:
     go: {patterns: ["*"]}

@@ -4,6 +4,8 @@
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 no_plugins=kustomize_disable_go_plugin_support # in GOFLAGS too, but -tags replaces that
+module=github.com/chancery-project/chancery
+public=(trust trust/mtls trust/spiffebundle api/chanceryv1 api/istiosecurity) # the packages that the README supports
 
 lint_format() {
 	if "$(go env GOROOT)/bin/gofmt" -l . | grep .; then exit 1; fi
@@ -11,13 +13,41 @@ lint_format() {
 }
 
 lint_go() {
-	local staticcheck module status=0
+	local staticcheck dir status=0
 	staticcheck=$(go tool -n staticcheck)
-	for module in . deploy/image test/tools/apidiff; do
-		(cd $module && go vet ./...) || status=1
-		(cd $module && "$staticcheck" ./...) || status=1
+	for dir in . deploy/image; do
+		(cd $dir && go vet ./...) || status=1
+		(cd $dir && "$staticcheck" ./...) || status=1
 	done
 	((status == 0))
+}
+
+# The public packages keep the API of the previous release, apart from the names that it had deprecated.
+lint_api() {
+	local apidiff commit package status=0
+	apidiff=$(go tool -n apidiff)
+	read -r commit _ <test/compat/releases.txt
+	release=$(mktemp -d)
+	trap 'rm -rf "$release"' EXIT
+	git archive "$commit" | tar -x -C "$release" --exclude=deprecated.go
+	for package in "${public[@]}"; do
+		(cd "$release" && "$apidiff" -w api.out "$module/$package")
+		"$apidiff" -incompatible "$release/api.out" "$module/$package" >"$release/changes"
+		if grep -H --label="$package" . <"$release/changes"; then status=1; fi
+	done
+	((status == 0))
+}
+
+# Every function is reachable from the binary, except in the public packages and the few aids that tests of several
+# packages need. deadcode takes most exported methods for reachable, so test/house checks those.
+lint_dead_code() {
+	local unreachable aids='ca/keys Memory|ca/durable Inject'
+	unreachable=$(go tool deadcode -tags $no_plugins -filter "^$module/" \
+		-f '{{range .Funcs}}{{println $.Path .Name}}{{end}}' ./cmd/chancery)
+	if grep -Ev "^$module/(($(IFS='|' && echo "${public[*]}")) |($aids)\b)|^$" <<<"$unreachable"; then
+		echo "delete these unreachable functions, or move them into the tests that use them"
+		exit 1
+	fi
 }
 
 # The files behind build tags. With cgo, every package that imports net is compiled and analyzed again, so only those
@@ -97,7 +127,7 @@ lint_generated() {
 }
 
 status=0
-for check in format cloud_sdks shell python javascript java site generated go key_stores; do
+for check in format cloud_sdks shell python javascript java site generated api go dead_code key_stores; do
 	started=$SECONDS
 	(set -e; "lint_$check") # not in a condition, which would turn -e off
 	# shellcheck disable=SC2181

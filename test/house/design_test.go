@@ -15,7 +15,7 @@ func TestDesignNamesRealFunctions(t *testing.T) {
 			if fn, ok := decl.(*ast.FuncDecl); ok {
 				name := fn.Name.Name
 				if fn.Recv != nil {
-					name = f.typeName(fn.Recv.List[0].Type).name + "." + name
+					name = receiver(fn) + "." + name
 				}
 				declared[path.Dir(f.path)+": "+name] = true
 			}

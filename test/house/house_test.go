@@ -105,12 +105,7 @@ func layerOf(dir string) string {
 }
 
 func TestImportRules(t *testing.T) {
-	all := packages(t)
-	forwarders := map[string]bool{}
-	for _, p := range all {
-		forwarders[p.dir()] = slices.Equal(p.GoFiles, []string{"deprecated.go"})
-	}
-	for _, p := range all {
+	for _, p := range packages(t) {
 		for _, imp := range p.Imports {
 			dir, ours := strings.CutPrefix(imp, module+"/")
 			if !ours {
@@ -119,16 +114,13 @@ func TestImportRules(t *testing.T) {
 			from := layerOf(p.dir())
 			to := layerOf(dir)
 			common := to == "lib" || (to == "shared" && from != "lib")
-			if from != to && !common && !forwarders[p.dir()] && !slices.Contains(layers[from], to) {
+			if from != to && !common && !slices.Contains(layers[from], to) {
 				t.Errorf("%s imports %s; layer %s may import only %v", p.dir(), dir, from, layers[from])
 			}
 			client := strings.HasPrefix(p.dir(), "internal/admin/") || strings.HasPrefix(p.dir(), "internal/agent")
 			belowServer := from == "internal" && !slices.Contains(opensServers, p.dir())
 			if belowServer && (dir == "internal/server" || (client && serverOnly.MatchString(dir))) {
 				t.Errorf("%s imports %s; clients may not import the server's components, nor those its assembly", p.dir(), dir)
-			}
-			if forwarders[dir] {
-				t.Errorf("%s imports the deprecated package %s", p.dir(), dir)
 			}
 		}
 	}
@@ -156,9 +148,9 @@ func TestDesignNamesTheTree(t *testing.T) {
 // usesKubernetes reports whether a package may use client-go and the Kubernetes API types.
 func usesKubernetes(dir string) bool {
 	return slices.Contains([]string{
-		"ca/keys/kube", "ca/kube", "ca/parent/kube", "ca/store/kube", "cmd/chancery/policy/source/kube",
-		"cmd/chancery/server/policies/kube", "csr/kube", "csr/signers/kube", "internal/kube",
-		"internal/state/bootstrap", "internal/policies", "policy/istio/kube", "trust/kube",
+		"ca/keys/kube", "ca/parent/kube", "ca/store/kube", "cmd/chancery/policy/source/kube",
+		"csr/kube", "csr/signers/kube", "internal/kube",
+		"internal/state/bootstrap", "internal/policies", "policy/istio/kube",
 		"trust/naming/kube", "trust/publish/kube",
 		"internal/kube/events", "internal/kube/podwatch", "internal/mesh/registry", "internal/mesh/inject", "internal/kube/webhook",
 		"internal/linkerd/redirect",

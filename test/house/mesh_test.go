@@ -21,17 +21,17 @@ var meshImporters = []string{
 	"policy", "policy/envoy", "policy/lint", "policy/witness", "policy/workloads", "sds/extauthz", "sds/rbac",
 }
 
-// meshFilesOfServer are the files of internal/server that import the mesh. config.go needs it for released fields.
+// meshFilesOfServer are the files of internal/server that import the mesh.
 var meshFilesOfServer = []string{"config.go", "mesh.go", "mesh_settings.go"}
 
-// The certificate authority must stay readable without the mesh. Tests and forwarders may import it freely.
+// The certificate authority must stay readable without the mesh. Tests may import it freely.
 func TestMeshGainsNoImporters(t *testing.T) {
 	var dirs, serverFiles []string
 	for _, f := range sources(t, repository) {
 		dir := path.Dir(f.path)
 		name := path.Base(f.path)
 		isTest := strings.HasSuffix(name, "_test.go") || strings.HasPrefix(dir, "test/")
-		if isTest || name == "deprecated.go" || meshPackage.MatchString(dir) || !importsMesh(f) {
+		if isTest || meshPackage.MatchString(dir) || !importsMesh(f) {
 			continue
 		}
 		if !slices.Contains(dirs, dir) {

@@ -7,8 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"slices"
-	"strings"
 	"testing"
 )
 
@@ -46,24 +44,4 @@ func sources(t *testing.T, tree fs.FS) (all []source) {
 		t.Fatal(err)
 	}
 	return all
-}
-
-// A forwarder is a package with only a deprecated.go. Code review hides the files that are marked as generated, so the
-// mark must not reach a deprecated.go in a package with other code.
-func TestForwardersAreMarkedAsGenerated(t *testing.T) {
-	data, err := fs.ReadFile(repository, ".gitattributes")
-	if err != nil {
-		t.Fatal(err)
-	}
-	lines := strings.Split(string(data), "\n")
-	if !slices.Contains(lines, "deprecated.go linguist-generated") {
-		t.Error(".gitattributes does not mark deprecated.go as linguist-generated")
-	}
-	for _, p := range packages(t) {
-		exception := "/" + p.dir() + "/deprecated.go -linguist-generated"
-		mixed := len(p.GoFiles) > 1 && slices.Contains(p.GoFiles, "deprecated.go")
-		if mixed != slices.Contains(lines, exception) {
-			t.Errorf(".gitattributes needs the line %q if, and only if, the package has other code too", exception)
-		}
-	}
 }

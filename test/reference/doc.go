@@ -1,5 +1,4 @@
-// Package reference generates the manual's pages of limits and of reason codes, and checks them against the source. It
-// also generates the page that forwards the links in the alert rules of earlier releases.
+// Package reference generates the manual's pages of limits and of reason codes, and checks them against the source.
 //
 // To change a page, edit its source in testdata and run:
 //

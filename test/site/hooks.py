@@ -1,13 +1,12 @@
 """MkDocs hooks that build the site from pages which are written to be read in the repository."""
 
-import json
 import logging
 import posixpath
 import re
 from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
-from mkdocs.structure.files import File, Files, InclusionLevel
+from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
 log = logging.getLogger("mkdocs.hooks")
@@ -20,11 +19,6 @@ INLINE_CODE = re.compile(r"<code>([^<\n]+)</code>")
 WORD = re.compile(r"\S+")
 SEPARATOR = re.compile(r"(?<=[./_])")
 LONG_WORD = 32
-
-
-def is_old_name(path: str) -> bool:
-    """A page beside the index only forwards the links in the alert rules of earlier releases."""
-    return "/" not in path and path.endswith(".md") and path != INDEX
 
 
 def on_config(config: MkDocsConfig) -> None:
@@ -41,9 +35,6 @@ def on_config(config: MkDocsConfig) -> None:
 
 
 def on_files(files: Files, config: MkDocsConfig) -> None:
-    for file in files:
-        if is_old_name(file.src_uri):
-            file.inclusion = InclusionLevel.NOT_IN_NAV
     files.append(File("site.css", str(Path(__file__).parent), config.site_dir, config.use_directory_urls))
 
 
@@ -68,19 +59,12 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
     def link(match: re.Match[str]) -> str:
         target = posixpath.normpath(posixpath.join("docs", posixpath.dirname(path), match[0]))
         if target.startswith("docs/"):
-            if is_old_name(target.removeprefix("docs/")):
-                log.warning("%s links to the old name %s", path, match[0])
             return match[0]
         if not Path(config.docs_dir).parent.joinpath(target).exists():
             log.warning("%s links to %s, which does not exist", path, match[0])
         return str(config.extra["source"]) + target
 
-    text = "\n".join(line if fenced else LINK.sub(link, line) for line, fenced in from_github(markdown))
-    if is_old_name(path):
-        page.meta["search"] = {"exclude": True}
-        new = json.dumps(LINK.findall(markdown)[0].removesuffix(".md") + ".html")
-        text += f"\n\n<script>location.replace({new} + location.hash)</script>\n"
-    return text
+    return "\n".join(line if fenced else LINK.sub(link, line) for line, fenced in from_github(markdown))
 
 
 def from_github(markdown: str) -> list[tuple[str, bool]]:

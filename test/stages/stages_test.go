@@ -65,13 +65,9 @@ func TestMakeTestAndRaceCompileNoClientset(t *testing.T) {
 	}
 }
 
-func TestReleasesHaveStages(t *testing.T) {
-	var tools []string
-	for line := range strings.Lines(string(must(os.ReadFile("../compat/releases.txt")))) {
-		tools = append(tools, strings.Fields(line)[1])
-	}
-	if want := with(olderReleases, newestRelease); !slices.Equal(tools, want) {
-		t.Errorf("test/compat has the releases %q, and the stages %q", tools, want)
+func TestStagesUseTheReleaseOfCompat(t *testing.T) {
+	if line := strings.Fields(string(must(os.ReadFile("../compat/releases.txt")))); line[1] != newestRelease {
+		t.Errorf("test/compat has the release %s, and the stages %s", line[1], newestRelease)
 	}
 }
 

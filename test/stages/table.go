@@ -81,7 +81,7 @@ var (
 	fleet = []string{"TestD19AFleetComesBack"} // needs the processors to itself
 )
 
-// CI leaves these slow variants to the stages variants, packages-whole, scripts, releases and race-slow. It runs
+// CI leaves these slow variants to the stages variants, packages-whole, scripts and race-slow. It runs
 // another test of each feature or, for slowUnderRace, the same test without the race detector.
 var (
 	slowEndToEnd = []string{
@@ -129,17 +129,9 @@ var (
 )
 
 const (
-	release010    = "released"
-	release020    = "released-01e23d2c"
-	release030    = "released-a5c620ea"
-	release040    = "released-a6956bb2"
-	release050    = "released-33f4ec55"
-	release060    = "released-f902e331"
-	newestRelease = "released-314c7f13"
+	newestRelease = "released-df11ecd09"
 	newestBinary  = "$CHANCERY_TOOLS/" + newestRelease + "/chancery"
 )
-
-var olderReleases = []string{release010, release020, release030, release040, release050, release060}
 
 func with(list []string, more ...string) []string { return slices.Concat(list, more) }
 
@@ -174,7 +166,7 @@ var ciStages = []stage{{
 		"shellcheck", "actionlint", "js-lint", "py-lint", "py-mkdocs", "py-spiffe", "protoc", "jdk", "checkstyle",
 		"java-spiffe",
 	},
-	covers: "gofmt, vet, staticcheck, the other languages' linters, the manual's site and generated code",
+	covers: "gofmt, vet, staticcheck, apidiff, deadcode, other languages' linters, the manual's site, generated code",
 	Steps:  []step{{Command: "bash test/lint.sh", Env: largeHeap}},
 }, {
 	Name: "layout", Suite: "ci", Reads: []string{"...", everyPage},
@@ -210,8 +202,8 @@ var ciStages = []stage{{
 	covers: "the manual's commands and their output",
 	Steps:  []step{{Packages: []string{"test/docs"}, Flags: fewTests}},
 }, {
-	Name: "compat", Suite: "ci", Tools: with(apiServerTools, "postgresql", "apidiff", newestRelease), Binary: true,
-	covers: "the API, the stored files and mixed installations, against the newest release",
+	Name: "compat", Suite: "ci", Tools: with(apiServerTools, "postgresql", newestRelease), Binary: true,
+	covers: "every release's stored data; the interfaces and mixed installations, against the newest release",
 	Steps:  []step{{Packages: compat, Except: slowBesideRelease, Flags: fewTests}},
 }, {
 	Name: "race", Suite: "ci", Tools: []string{"softhsm2"},
@@ -265,9 +257,10 @@ var fullStages = []stage{{
 	covers: "the tests of other packages that read the manual",
 	Steps:  []step{{Packages: with(ordinary, "-test/stages", "-test/release"), Kind: docsTests, Flags: manyPackages}},
 }, {
-	Name: "variants", Suite: "full", Tools: e2eTools, Root: true, Binary: true,
-	covers: "more topologies of roots, three servers on PostgreSQL, and the slowest tests of whole servers",
+	Name: "variants", Suite: "full", Tools: with(e2eTools, newestRelease), Root: true, Binary: true,
+	covers: "more topologies of roots, three servers on PostgreSQL, the slowest tests of whole servers and of upgrades",
 	Steps: []step{
+		{Packages: compat, Long: true, Flags: fewTests},
 		{Packages: e2e, Only: whole(slowEndToEnd), Flags: fewTests},
 		{Packages: slices.Concat(server, commands), Only: whole(slowInServers), Flags: fewTests},
 	},
@@ -307,20 +300,20 @@ var fullStages = []stage{{
 	},
 }, {
 	Name: "scenarios", Suite: "full", Root: true, Binary: true,
-	Tools:  with(nodeTools, "nginx", "postgresql", "bao", release030),
+	Tools:  with(nodeTools, "nginx", "postgresql", "bao", newestRelease),
 	covers: "traffic, a reinstallation, repairs and changes of the root's source on one node",
 	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestCluster"}}},
 }, {
 	Name: "applications", Suite: "full", Root: true, Binary: true,
-	Tools:  with(nodeTools, "nginx", "postgresql", "bao", release030),
+	Tools:  with(nodeTools, "nginx", "postgresql", "bao", newestRelease),
 	covers: "real applications, logins and post-quantum keys on one node",
 	Steps: []step{{Packages: cluster, Long: true, Only: []string{
 		"TestApplications", "TestPostQuantumInjection", "TestLogins", "TestZtunnel",
 	}}},
 }, {
 	Name: "upgrades", Suite: "full", Root: true, Binary: true,
-	Tools:  with(nodeTools, "helm3", release020, release030, release040, release050, release060, newestRelease),
-	covers: "upgrades from earlier releases, rollbacks and GitOps on one node",
+	Tools:  with(nodeTools, "helm3", newestRelease),
+	covers: "an upgrade from the newest release, its rollback, and GitOps on one node",
 	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestUpgrade", "TestGitOps"}}},
 }, {
 	Name: "two-clusters", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
@@ -390,21 +383,6 @@ var fullStages = []stage{{
 	covers: "a parent CA and two clusters through rotations, stolen keys, a revocation and a partition, under traffic",
 	Steps:  []step{{Packages: e2e, Only: ringClusters, Long: true, Flags: []string{"-parallel=2"}}},
 }, {
-	Name: "releases", Suite: "full", Root: true, Binary: true,
-	Tools:  slices.Concat(commonTools, olderReleases, []string{"apidiff", "helm3", newestRelease}),
-	covers: "compatibility with every release, and older agents and charts",
-	Steps: []step{
-		{Packages: compat, Long: true, Flags: fewTests},
-		{Packages: []string{"test/e2e", "test/platforms"}, Long: true, Flags: fewTests, Only: []string{
-			"TestD13RevokeAFleet", "TestExplainAgreesWithEnvoyFromManifests", "TestLinkerdPoliciesOnEnvoy", "TestPlatforms",
-			"TestHelmKeepsFeaturesInUse", "TestRollbackToAnOlderChart", "TestAnAgentsUpgradeWithEntries",
-			"TestOnlyNewMeshesEnforceRegistryOnlyByDefault", "TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections",
-			"TestAnAgentsUpgradeDrainsNoGatewayOrEgress",
-			"TestPostQuantumWithAnOlderAgent",
-		}},
-		{Packages: commands, Only: []string{"TestUnitReloadsAReleasedServer"}},
-	},
-}, {
 	Name: "source-pairs", Suite: "full",
 	covers: "a rotation from every source of the root to every other, with a restart in each phase",
 	Steps:  []step{{Packages: server, Only: sourcePairs, Long: true}},
@@ -417,7 +395,8 @@ var fullStages = []stage{{
 	covers: "tenants and clusters that fill every quota, while the others' configuration and the memory are watched",
 	Steps:  []step{{Packages: isolation, Kind: longTests, Long: true}},
 }, {
-	Name: "long-rest", Suite: "full", Tools: with(packageTools, "py-spiffe"), Root: true, Binary: true,
+	Name: "long-rest", Suite: "full", Root: true, Binary: true,
+	Tools:  with(packageTools, "py-spiffe", "helm3", newestRelease),
 	covers: "the long forms of all other tests, such as proxies, size limits and a fleet's return",
 	Steps: []step{
 		{Packages: slices.Concat(ordinary, except(core), except(server), except(isolation), e2e, demo),
@@ -444,7 +423,7 @@ var fullStages = []stage{{
 	Steps:  []step{{Packages: core, Kind: longTests, Long: true, Flags: manyPackages}},
 }, {
 	Name: "spire", Suite: "full", Root: true, Binary: true,
-	Tools:  with(commonTools, "spire-server", "spire-agent", release020),
+	Tools:  with(commonTools, "spire-server", "spire-agent"),
 	covers: "federation with a real SPIRE, and the move from it",
 	Steps: []step{{
 		Packages: with(e2e, "internal/lib/pki/verifiers"), Only: []string{"Test.*SPIRE.*"}, Long: true, Flags: fewTests,
@@ -544,7 +523,7 @@ func besideRelease(s stage) stage {
 
 var benchStages = []stage{
 	besideRelease(bench("bench-release", "issuance, node agents, pushes and machines, in turns with the newest release",
-		with(apiServerTools, release010), "csr -issuance-log", "node", "push", "machines -store sqlite")),
+		apiServerTools, "csr -issuance-log", "node", "push", "machines -store sqlite")),
 	bench("bench-node", "a node agent's start beside the newest release", with(apiServerTools, newestRelease),
 		"node -baseline "+newestRelease),
 	bench("bench-issuance", "issuance beside a bare server, the cryptography and the newest release; the logs",

@@ -17,7 +17,7 @@
 # npm             js-lint (eslint and tsc)
 # The machine     nodejs (the node on PATH)
 # Go modules      certificaterequests.yaml (cert-manager's CRD)
-# This repository apidiff, and the releases in test/compat/releases.txt
+# This repository the release in test/compat/releases.txt
 # Compiled        kube-apiserver-newest, etcd-newest, pilot-agent, pilot-discovery, istio-validate, spire-server,
 #                 spire-agent, cfssl, multirootca, local-kms; each from the module beside this file, in several minutes
 #
@@ -86,8 +86,7 @@ recipe() {
 	softhsm2) echo "softhsm2 of the distribution, recipe 1" ;;
 	pgbouncer | prometheus | nginx | swtpm | etcd | runsc | haproxy | redis | mariadb | checkstyle) echo "$1 of the distribution, recipe 1" ;;
 	postgresql | nats-server | gnutls) echo "$1 of the distribution, recipe 1" ;;
-	apidiff) cat "$here"/apidiff/{go.mod,go.sum,main.go} ;;
-	released*) commit_of "$1" && recipe apidiff ;;
+	released*) commit_of "$1" ;;
 	kubernetes | kube-apiserver) echo "${KUBERNETES_PACKAGES[*]}" ;;
 	helm3) echo "$HELM3_PACKAGE" ;;
 	postgresql-oldest) echo "$POSTGRESQL_OLDEST_PACKAGE" ;;
@@ -385,19 +384,16 @@ install_swtpm() {
 	chmod 755 "$tools/swtpm"
 }
 
-install_apidiff() { go_build apidiff . apidiff; }
-
-# install_released NAME: the binary, the exported API and, if it has one, the chart of a release. The binary is built like
-# the one in the image, so that the test cluster can run it.
+# install_released NAME: the binary and the chart of a release. The binary is built like the one in the image, so that
+# the test cluster can run it.
 install_released() {
 	local dir=$tools/$1
-	install_one apidiff || return 1
 	rm -rf "${dir:?}" && mkdir -p "$dir/src"
 	git -C "$here/../.." archive "$(commit_of "$1")" | tar -x -C "$dir/src" || return 1
 	(cd "$dir/src" && export CGO_ENABLED=0 \
 		GOFLAGS='-trimpath -buildvcs=false -tags=kustomize_disable_go_plugin_support -gcflags=all=-dwarf=false' &&
-		go build -ldflags '-s -w' -o ../chancery ./cmd/chancery && "$tools/apidiff" -w ../api) || return 1
-	[[ ! -d $dir/src/deploy/helm/chancery ]] || mv "$dir/src/deploy/helm/chancery" "$dir/chart" || return 1
+		go build -ldflags '-s -w' -o ../chancery ./cmd/chancery) || return 1
+	mv "$dir/src/deploy/helm/chancery" "$dir/chart" || return 1
 	rm -rf "$dir/src"
 }
 
@@ -512,8 +508,7 @@ version_of() {
 	kube-apiserver* | etcd* | envoy | envoy-oldest | protoc | softhsm2 | shellcheck | chromium | pgbouncer | swtpm) "$tools/$1" --version ;;
 	postgresql) "$tools/postgresql" initdb --version >/dev/null && "$tools/postgresql" postgres --version ;;
 	postgresql-oldest) "$tools/$1/bin/postgres" --version ;;
-	apidiff) [[ -x $tools/apidiff ]] && pinned apidiff golang.org/x/exp ;;
-	released*) [[ -s $tools/$1/api ]] && commit_of "$1" ;;
+	released*) [[ -x $tools/$1/chancery ]] && commit_of "$1" ;;
 	kubernetes) "$tools/kubernetes/bin/kubelet" --version ;;
 	prometheus) [[ -x $tools/$1/usr/bin/promtool ]] && "$tools/$1/usr/bin/prometheus" --version ;;
 	nodejs | runsc | checkstyle | nats-server) "$tools/$1" --version ;;
@@ -567,7 +562,7 @@ how_to() {
 	esac
 }
 
-# All releases share one function.
+# A release's tool has its commit in its name.
 function_of() { if [[ $(commit_of "$1") ]]; then echo released; else echo "${1//[-.]/_}"; fi; }
 
 # Python packages work only with the Python that installed them.

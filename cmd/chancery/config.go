@@ -10,16 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/admin/doctor"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 )
@@ -94,9 +90,6 @@ func configReloadCommand() *cobra.Command {
 			var r *operatorv1.ConfigReload
 			reload := func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 				r, err = operatorv1.NewOperatorClient(conn).ReloadConfig(ctx, new(operatorv1.ReloadConfigRequest))
-				if status.Code(err) == codes.Unimplemented {
-					return awaitHangup(ctx, chanceryv1.NewAdminClient(conn))
-				}
 				return err
 			}
 			if err := o.Server.CallConn(cmd.Context(), time.Minute, reload); err != nil {
@@ -107,35 +100,14 @@ func configReloadCommand() *cobra.Command {
 	})
 }
 
-// awaitHangup gives an older server a moment to act on the unit's SIGHUP, and reads the result from its findings.
-func awaitHangup(ctx context.Context, c chanceryv1.AdminClient) error {
-	for try := 1; ; try++ {
-		answer, err := c.GetStatus(ctx, new(chanceryv1.GetStatusRequest))
-		for _, p := range answer.GetProblems() {
-			if p.GetId() == "config.invalid" || strings.HasPrefix(p.GetText(), "has changes that need a reload") {
-				err = status.Error(codes.FailedPrecondition,
-					"the server is older and reloads only on SIGHUP; its config file "+p.GetText())
-			}
-		}
-		if err == nil || try == 10 || !clock.Sleep(ctx, 200*time.Millisecond) {
-			return err
-		}
-	}
-}
-
-// printReload takes nil for an older server.
 func printReload(out io.Writer, format string, r *operatorv1.ConfigReload) error {
-	switch {
-	case format == "json":
+	if format == "json" {
 		return process.WriteJSON(out, map[string]any{
-			"reloaded": r != nil, "replica": r.GetReplica(), "file": r.GetConfigFile(),
+			"reloaded": true, "replica": r.GetReplica(), "file": r.GetConfigFile(),
 			"applied":     append([]string{}, r.GetApplied()...),
 			"needRestart": append([]string{}, r.GetNeedRestart()...),
 			"unchecked":   append([]string{}, r.GetUnchecked()...),
 		})
-	case r == nil:
-		fmt.Fprintln(out, "The server is older and reloads only on SIGHUP. It reports no change that needs a reload.")
-		return nil
 	}
 	fmt.Fprintf(out, "Replica %s has reloaded %s.\n", r.GetReplica(), process.Printable(r.GetConfigFile()))
 	list := func(title string, entries []string) {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"reflect"
 	"regexp"
 	"strings"
@@ -146,16 +145,7 @@ func TestConfigCheckByAnotherUser(t *testing.T) {
 
 func TestUnitReloadsAReleasedServer(t *testing.T) {
 	t.Parallel()
-	for commit, refusal := range map[string]string{
-		"f902e331": "its config file cannot be used", // 0.6.0 reloads only on SIGHUP
-		"314c7f13": "the server has changed nothing",
-	} {
-		t.Run(commit, func(t *testing.T) { testUnitReloads(t, commit, refusal) })
-	}
-}
-
-func testUnitReloads(t *testing.T, commit, refusal string) {
-	released := filepath.Join(process.Tool(t, "released-"+commit), "chancery")
+	released := process.Tool(t, "released-df11ecd09/chancery")
 	s := newSite(t, "")
 	unit := string(pkitest.Must(os.ReadFile("../../deploy/systemd/chancery-server.service")))
 	lines := strings.Join(regexp.MustCompile(`(?m)^ExecReload=.*\n`).FindAllString(unit, -1), "")
@@ -168,7 +158,7 @@ func testUnitReloads(t *testing.T, commit, refusal string) {
 	s.until("the server is ready", func() bool { return s.readiness() == "" }, s.readiness)
 	reload := fmt.Sprintf(" >>server.yaml; MAINPID=%d sh -e reload", server.Process.Pid)
 	s.sh("echo 'brokers: [spiffe://cluster.local/b]'" + reload + "; grep 'config reload of brokers' audit.jsonl")
-	s.failsWith("echo 'viewer: []'"+reload, refusal)
+	s.failsWith("echo 'viewer: []'"+reload, "the server has changed nothing")
 }
 
 // TestEverySettingThatAMessageSpellsOutExists checks advice of the form `key: value`, which has no dotted name.

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"k8s.io/klog/v2"
 
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -21,7 +20,7 @@ import (
 // one. Without --write, the output of `svid watch` is its result, so it loses none of it and ends with its reader.
 var services = map[string]string{
 	"server": "", "agent": "", "csi": "", "dev": "", "ui": "", "proxy certificates": "", "proxy drain": "",
-	"proxy probes": "", "svid watch": "write", "spire follow": "watch", "spire share": "watch",
+	"svid watch": "write", "spire follow": "watch", "spire share": "watch",
 }
 
 // startService keeps SIGHUP and the readers of its output from stopping a service. It leaves other commands alone.

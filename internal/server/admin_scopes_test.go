@@ -351,26 +351,6 @@ func TestScopesExcludePrivilegedIdentities(t *testing.T) {
 	}
 }
 
-func TestScopedAdminCannotRaiseTheFormat(t *testing.T) {
-	t.Parallel()
-	s := startRemote(t, teamScopes)
-	must(0, s.authority.Hold.Change(t.Context(), func(next *document.Document) error {
-		next.DerivedNames = false
-		next.CrossSigns = false
-		next.SetFormat(document.FleetFormat, "a rollback")
-		return nil
-	}))
-	q := &registrationsv1.CreateRegistrationRequest{
-		SpiffeId: "/team/web", Group: "team", Selectors: []string{"uid:1"}, KeysInMemory: true,
-	}
-	_, err := registrationsv1.NewRegistrationsClient(s.dial(s.valid(sam))).CreateRegistration(t.Context(), q)
-	format := s.authority.Document().Format
-	if !strings.Contains(fmt.Sprint(err), "chancery state upgrade") || format != document.FleetFormat {
-		t.Errorf("got %v and format %d", err, format)
-	}
-	must(registrationsv1.NewRegistrationsClient(s.socket()).CreateRegistration(t.Context(), q))
-}
-
 func TestStoredAmbiguousIDsAreAFinding(t *testing.T) {
 	t.Parallel()
 	w := startRemote(t, teamScopes+"- {name: east, idPaths: [/east/ns/shop]}\n")

@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/signal"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -31,25 +29,6 @@ func RetryAuditLog(ctx context.Context, log *audit.Log, logger *slog.Logger) {
 			logger.Info("the audit log is writable again")
 		}
 	}
-}
-
-// ReopenAuditLog reopens the audit log on SIGHUP, for external log rotation.
-func ReopenAuditLog(ctx context.Context, log *audit.Log, logger *slog.Logger) error {
-	return onHangup(ctx, func() {
-		log.Reopen()
-		logger.Info("audit log reopened")
-	})
-}
-
-// onHangup calls f for each SIGHUP, until ctx is canceled.
-func onHangup(ctx context.Context, f func()) error {
-	hup := make(chan os.Signal, 1)
-	signal.Notify(hup, syscall.SIGHUP)
-	defer signal.Stop(hup)
-	for clock.Await(ctx, hup) {
-		f()
-	}
-	return nil
 }
 
 // explainAuditLog adds a remedy to an error of the audit log, which may be nil.

@@ -82,6 +82,10 @@ func (s *Server) openRotation(
 	names staged.NamesInUse,
 ) *staged.Manager {
 	c := s.settings
+	if on := c.Rotation.CrossSign; on != nil && *on {
+		s.logger.Warn("with rotation.crossSign: true, a root rotation breaks programs that use java-spiffe; " +
+			"see docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root")
+	}
 	m := staged.New(staged.Config{
 		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed,
 		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(), MigrationFloor: migrationFloor,
@@ -91,7 +95,7 @@ func (s *Server) openRotation(
 		Blind:   func() []string { return d.Agents().NotEnforcing(time.Now()) },
 		Refuses: func(to trust.Domain) error { return adminapi.RefusesMigration(c.aliases, s.federated())(to) },
 		Log:     s.log, Logger: s.logger,
-		Metrics: s.registry, ReissueTime: d.ReissueTime, CheckFormat: s.board.CheckFormat,
+		Metrics: s.registry, ReissueTime: d.ReissueTime,
 		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers, DerivesNames: s.derivesNames,
 		UnconfirmedFiles: d.Consumers().HasUnconfirmedFiles,
 		UndoFor:          c.rotation.UndoFor, TokenTTL: c.jwt.LongestTTL(), Names: names,

@@ -123,8 +123,7 @@ type Config struct {
 	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies
 	// (docs/integrations/linkerd.md).
 	Linkerd *serverlinkerd.Config `json:"linkerd,omitempty"`
-	// JWT enables JWT-SVIDs (docs/reference/jwt.md); `jwt: {}` uses the defaults. The first key may raise the
-	// state's format (docs/reference/upgrades.md).
+	// JWT enables JWT-SVIDs (docs/reference/jwt.md); `jwt: {}` uses the defaults.
 	JWT *jwtkeys.Config `json:"jwt,omitempty"`
 	// Profile sets the lifetimes and key types of workload certificates.
 	Profile ca.ProfileConfig `json:"profile,omitzero"`

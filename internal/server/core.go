@@ -80,7 +80,8 @@ func (s *core) open(ctx context.Context) error {
 		s.registry.MustRegister(IssuanceLogEntries(s.issuance))
 		s.add(s.issuance)
 	}
-	s.openFormats()
+	s.formats = &formats.Controller{Replica: s.authority.Hold, Logger: s.logger, Configured: s.settings.State.Format}
+	s.add(s.formats)
 	s.notes = access.NewNotes(s.log)
 	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})
 	s.certificate = s.newCertificate()
@@ -168,8 +169,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	s.keys.ShareQuota(func() int { return len(s.authority.Document().Live()) })
 	s.board = board.Open(board.Config{
 		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(),
-		Format: document.NewestFormat(), Clock: s.clock, Logger: s.logger, ZtunnelDomain: c.mesh.ZtunnelDomain(),
-		State: s.authority,
+		Format: document.NewestFormat(), Clock: s.clock, Logger: s.logger, State: s.authority,
 	})
 	if doc := s.authority.Document(); doc.Of(c.domain).Recovered != nil {
 		if err := s.board.KeepRevoked(ctx, opener, doc); err != nil {

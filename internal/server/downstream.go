@@ -4,11 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/grpc"
-
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/fleet"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/trust/sources"
 	"github.com/chancery-project/chancery/trust"
@@ -25,11 +21,6 @@ type DownstreamConfig struct {
 	MaxLifetime string `json:"maxLifetime"`
 	// PathLength is the number of CAs allowed below its issuer. Default 0.
 	PathLength int `json:"pathLength,omitempty"`
-}
-
-// ParseDownstream checks the group `issuers`.
-func ParseDownstream(all []DownstreamConfig, td trust.Domain) (map[trust.ID]csr.DownstreamGrant, error) {
-	return parseDownstream(all, td, func(d trust.Domain) bool { return d == td })
 }
 
 // CheckIssuers fails if `issuers` lists an identity outside the CA's trust domains, the current one of which is first.
@@ -71,12 +62,4 @@ func parseDownstream(
 		grants[id] = csr.DownstreamGrant{MaxLifetime: d, PathLen: c.PathLength}
 	}
 	return grants, nil
-}
-
-// DownstreamServices returns the gRPC service that signs issuers for downstream servers, if the config lists any. It
-// fails if this server cannot sign them, unless a rotation has caused that: each request then fails.
-func DownstreamServices(
-	service *csr.Service, td trust.Domain, a *authority.Manager, grants map[trust.ID]csr.DownstreamGrant,
-) ([]*grpc.ServiceDesc, error) {
-	return fleet.Services(service, td, a, grants, nil)
 }

@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
@@ -171,23 +170,6 @@ func TestOnlyAnAdminPinsAnotherBundleKey(t *testing.T) {
 	west = peer("bundleKey: '" + next.Pin + "'")
 	west.fetch(domain, "")
 	wantPin(next)
-}
-
-func TestAStateDowngradeWithdrawsThePin(t *testing.T) {
-	t.Parallel()
-	const domain = "east.example"
-	address := process.FreeAddr(t)
-	east := startFederated(t, t.TempDir(), domain, endpointAt(address))
-	west := startFederated(t, t.TempDir(), "west.example", "federation: ["+fetches(domain, address, "")+"]")
-	west.take(east.bundleOf(domain))
-	must(0, east.authority.Change(t.Context(), func(d *document.Document) error {
-		d.DropOptional(document.FollowedFormat)
-		d.SetFormat(document.FollowedFormat, "a test")
-		return nil
-	}))
-	if west.fetch(domain, ""); west.bundleOf(domain).Pin != "" {
-		t.Error("the peer would refuse the endpoint of an earlier release")
-	}
 }
 
 func TestARotationNamesThePeersThatNeedAnImport(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 func (s *core) openFollowing(d *distribution.Distributor) *following.Controller {
 	c := following.New(following.Env{
-		Authority: s.authority, Agents: d.Agents(), CheckFormat: s.board.CheckFormat, Log: s.log,
+		Authority: s.authority, Agents: d.Agents(), Log: s.log,
 		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger,
 	})
 	s.add(c)

@@ -20,7 +20,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/bundlekeysv1"
 	"github.com/chancery-project/chancery/internal/api/globalv1"
 	"github.com/chancery-project/chancery/internal/fleet"
@@ -361,22 +360,6 @@ func TestOnlyAPeersServerGetsTheExports(t *testing.T) {
 			if conn.Close(); status.Code(err) != x.want {
 				t.Errorf("%s: want %s, got %v", name, x.want, err)
 			}
-		}
-	})
-}
-
-func TestGlobalServicesNeedFormat12(t *testing.T) {
-	t.Parallel()
-	inWorld(t, func(t *testing.T, w *world.World) {
-		parent, east, _ := startGlobalFleet(w, 1)
-		for _, s := range []*testCA{east, parent} {
-			s.Check(s.setFormat(document.FleetFormat))
-			w.Within(2*time.Minute, east.hasRemote(), east.findsGlobal("mesh.peer-unreachable", "state upgrade"))
-			if d := s.document(); d.Format != document.FleetFormat || strings.Contains(string(must(json.Marshal(d))), `"pins"`) {
-				t.Errorf("%s has format %d, or still has the pins", s.Name, d.Format)
-			}
-			s.Check(s.setFormat(document.UndoFormat))
-			w.Within(time.Minute, east.hasRemote("10.100.0.1", "10.102.0.1"))
 		}
 	})
 }

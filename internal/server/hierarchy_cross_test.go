@@ -3,21 +3,18 @@ package server
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
 )
 
-func TestRevokeNamesAClusterThatDroppedAnAbandonedRootsIssuers(t *testing.T) {
+func TestClustersCanRevokeUnderAnAbandonedRoot(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 1, "east", "west")
 		east := parent.join("east", 1)
 		west := parent.join("west", 1)
-		west.Check(west.setFormat(document.UndoFormat))
 		warnings := func() string {
 			return strings.Join(parent.revoke(&chanceryv1.Predicate{Serial: "0badc0de"}).GetMissingLogs(), "\n") // which makes `revoke` exit with 2
 		}
@@ -32,14 +29,8 @@ func TestRevokeNamesAClusterThatDroppedAnAbandonedRootsIssuers(t *testing.T) {
 		abandoned := parent.activeRoot()
 		parent.command(staged.Change{What: "rollback"})
 		w.Within(2*hierarchyTTL, distrust(abandoned, parent, east, west), settled(parent, east, west))
-		got := warnings()
-		if !strings.Contains(got, "cluster west cannot revoke") || !strings.Contains(got, abandoned) || strings.Contains(got, "east") {
-			t.Errorf("after the rollback: %s", got)
-		}
-
-		time.Sleep(hierarchyTTL)
 		if got := warnings(); got != "" {
-			t.Errorf("after those SVIDs have expired: %s", got)
+			t.Errorf("after the rollback: %s", got)
 		}
 	})
 }

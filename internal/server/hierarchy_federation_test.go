@@ -117,13 +117,15 @@ func TestClustersOfANewFleetInheritFederatedBundles(t *testing.T) {
 	})
 }
 
-func TestAnOlderFleetInheritsOnlyWhenAskedAndNeverAnAlias(t *testing.T) {
+func TestAFleetWithoutStoredChoicesInheritsOnlyWhenAskedAndNeverAnAlias(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 1)
-		parent.Check(parent.setFormat(document.FleetFormat))
 		east := parent.admit("east", "trustDomainAliases: [old.example]")
-		parent.Check(parent.setFormat(document.UndoFormat))
+		parent.Check(parent.servers[0].authority.Change(t.Context(), func(d *document.Document) error {
+			d.Of(parent.servers[0].settings.domain).Fleet = document.Fleet{}
+			return nil
+		}))
 		parent.add("west", false)
 		root := parent.importPeer("partner.example", 1)
 		parent.importPeer("old.example", 1)
@@ -142,7 +144,6 @@ func TestACompromiseRotationNamesThePeersOfClusters(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 2)
-		parent.Check(parent.setFormat(document.FleetFormat))
 		east := parent.admit("east")
 		west := parent.admit("west")
 		notes := func(parts ...string) func() error {
@@ -151,9 +152,6 @@ func TestACompromiseRotationNamesThePeersOfClusters(t *testing.T) {
 					someLine(parent.servers[1].otherCANotes(true), parts...))
 			}
 		}
-		parent.Within(5*time.Second, notes("are unknown", "east, west"))
-
-		parent.Check(parent.setFormat(document.UndoFormat))
 		parent.inheritFederation(true)
 		parent.importPeer("all.example", 1)
 		east.importPeer("both.example", 1)

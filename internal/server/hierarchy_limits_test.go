@@ -120,48 +120,6 @@ func TestADownstreamClustersTokensReachNoOtherRole(t *testing.T) {
 	})
 }
 
-func TestOnlyAServerThatHasNeverFollowedRenewsWithoutAnEndorsement(t *testing.T) {
-	t.Parallel()
-	inWorld(t, func(t *testing.T, w *world.World) {
-		parent := startParent(w, 1, "east")
-		east := parent.newDownstream("east", 1)
-		expect := func(when string, want bool) {
-			s := east.servers[0]
-			if s.settings.parent.RenewsUnpinned(s.authority, east.domain(), parent.activeRoot()) != want {
-				t.Errorf("%s: it accepts a parent without an endorsement: %t", when, !want)
-			}
-		}
-		east.Uplink.Set(world.Refusing)
-		east.startReplica(0)
-		time.Sleep(5 * time.Second)
-		expect("a new installation", false)
-		east.Replicas[0].Stop()
-		east.Uplink.Set(world.Working)
-		east.follow(parent, "")
-		east.run()
-		east.Uplink.Set(world.Refusing)
-		east.follow(parent, parent.pin())
-		east.roll()
-		expect("the pin was added", true)
-		east.Uplink.Set(world.Working)
-		east.Within(time.Minute, east.isCurrent)
-		expect("it follows", false)
-	})
-}
-
-func TestANewClusterDoesNotWaitForTheStateOfAParentWhoseUpgradeIsUnfinished(t *testing.T) {
-	t.Parallel()
-	inWorld(t, func(t *testing.T, w *world.World) {
-		parent := startParent(w, 1, "east")
-		east := parent.newDownstream("east", 1)
-		parent.Check(parent.setFormat(document.FollowedFormat))
-		east.run()
-		if p := east.state().Parent; p != nil {
-			t.Fatalf("east follows: %+v", p)
-		}
-	})
-}
-
 func TestInvalidDownstreamAccounts(t *testing.T) {
 	for want, c := range map[string]clusters.Config{
 		"NAMESPACE/NAME":    {DownstreamAccount: "chancery"},

@@ -446,16 +446,7 @@ func TestACAWithItsOwnRootJoinsAParent(t *testing.T) {
 	})
 }
 
-// setFormat changes the format of a site's state, as `state upgrade` and `state downgrade` do.
-func (s *testCA) setFormat(format int) error {
-	return s.servers[0].authority.Change(s.T.Context(), func(next *document.Document) error {
-		next.DropOptional(format)
-		next.SetFormat(format, "the test")
-		return nil
-	})
-}
-
-func TestADownstreamServerUpgradesInPlace(t *testing.T) {
+func TestADownstreamServerFollowsOnlyWithThePinInItsConfig(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
@@ -465,7 +456,6 @@ func TestADownstreamServerUpgradesInPlace(t *testing.T) {
 		pin := parent.pin()
 		east.follow(parent, "")
 		east.run()
-		parent.Check(errors.Join(east.setFormat(document.FollowedFormat), parent.setFormat(document.FollowedFormat)))
 		defer parent.Always(allAccept(parent, east))()
 
 		t.Log("without the pin in its config, it follows nothing, although it has the pin file")
@@ -476,18 +466,11 @@ func TestADownstreamServerUpgradesInPlace(t *testing.T) {
 			t.Fatalf("east follows: %+v", s)
 		}
 
-		t.Log("the parent's upgrade must be finished")
+		t.Log("with the pin, it joins the rotation")
 		east.follow(parent, pin)
 		east.roll()
-		east.Within(2*time.Minute, east.reports("parent.unfollowed", "state upgrade"), parent.reports("upgrade.unfinished"))
-		parent.Check(parent.setFormat(document.FleetFormat))
 		parent.Within(2*hierarchyTTL, distrust(old, parent, east), settled(parent, east))
 		checkNoOverrides(t, parent, east)
-
-		t.Log("without the pin again, it can go back")
-		east.follow(parent, "")
-		east.roll()
-		east.Within(time.Minute, func() error { return east.setFormat(document.FollowedFormat) })
 	})
 }
 

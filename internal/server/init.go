@@ -213,8 +213,9 @@ func (s *Settings) WriteRoots(doc *authority.Document) error {
 		return err
 	}
 	path := s.RootsFile() // a server and a command may write it at the same time
-	if err := writePin(path, doc.ServerPin(s.domain)); err != nil {
-		return err
+	pinFile := endorsement.PinFile(path)
+	if err := durable.ReplaceShared(pinFile, []byte(doc.ServerPin(s.domain)+"\n"), 0o644); err != nil {
+		return fmt.Errorf("updating %s: %w", pinFile, err)
 	}
 	if err := durable.ReplaceShared(path, trust.EncodeCertificates(bundle.All()...), 0o644); err != nil {
 		return fmt.Errorf("writing %s: %w; `chancery authority show -c %s -o pem` prints them", path, err,

@@ -87,7 +87,6 @@ func (s *core) openEvents(src feeds) error {
 
 // connectAgents passes changes of the feeds to the agents, and the agents' reports to the feeds.
 func (s *core) connectAgents(src feeds, hub *agents.Hub) {
-	src.mesh.CountWholeMesh(hub.ServesWholeMesh)
 	src.naming.OnChange(func(services ...string) {
 		hub.NamingChanged(services...)
 		src.mesh.NamingChanged(services...)
@@ -123,7 +122,7 @@ func (s *Server) openPeers() *peers.Exchange {
 func (s *Server) ztunnelServices(service *csr.Service) []*grpc.ServiceDesc {
 	return s.mesh.ServeZtunnel(control.ZtunnelEnv{
 		Service: service, Policies: s.policies.Follow(), Linkerd: s.settings.Linkerd != nil, Domain: s.settings.domain,
-		Authority: s.authority, Replicas: s.board.Others,
+		Authority: s.authority,
 	})
 }
 

@@ -12,11 +12,6 @@ func (s *Server) enforcementProblems() []*health.Result {
 	open, closed := s.policies.Gaps()
 	outbound, plaintext := s.mesh.Gaps()
 	ignored, unread := s.policies.Ignored()
-	if s.mesh.NeedsCurrentAgents() {
-		for _, agent := range s.distributor.Agents().IgnoringMeshTLS() {
-			ignored = append(ignored, agent+" must be upgraded to apply meshMTLS or Sidecars, or to refuse plaintext to outside hosts")
-		}
-	}
 	ignored = slices.Compact(slices.Sorted(slices.Values(append(ignored, s.mesh.Ignored()...))))
 	return slices.Concat(s.linkerdProblems(),
 		health.Bad("policy.ignored", "some restrictions", "have no effect", ignored...),

@@ -108,7 +108,7 @@ func (s *Settings) webhookAddresses(add func(key, address string)) {
 }
 
 // needsWebhooks reports whether anything would fail if the API server rejected the servers' chain. The chart sets the
-// variable if the policy webhook only warns about volumes. A config key would stop an earlier release's server.
+// variable if the policy webhook only warns about volumes.
 func (s *Settings) needsWebhooks() bool {
 	injects := s.Mesh != nil && s.Mesh.Injection != nil
 	validates := s.Policy != nil && s.Policy.Webhook != nil && os.Getenv("CHANCERY_WEBHOOK_ONLY_WARNS") == ""

@@ -87,10 +87,4 @@ func svidKeysFollowTheRoot(w *world.World, to *world.Source) {
 	p.change("rollback")
 	p.Within(4*sourceTTL, func() error { p.release(); return p.inPhase("")() })
 	p.Within(time.Minute, p.trustsOnly(p.oldRoot), p.haveKeys(ca.P256))
-	rest := p.servers[0].authority.Document().Clone()
-	rest.DerivedNames = false
-	rest.DropOptional(document.UndoFormat)
-	if need := rest.Needs(); need >= document.SuccessorFormat {
-		t.Errorf("the state still needs format %d", need)
-	}
 }

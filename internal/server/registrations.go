@@ -11,7 +11,7 @@ func (s *core) openRegistrations(names registrations.Names, d *distribution.Dist
 	r := registrations.New(registrations.Config{
 		Rows: s.rows, Domain: s.authority.Domain(), Profile: s.settings.profile, Log: s.log,
 		ActorOf: access.ActorOf, Note: s.notes.Note, Scopes: s.scopes,
-		Names: names, Issuer: s.authority.Issuer, JWTTTL: s.settings.jwt.TokenTTL(), CheckFormat: s.board.CheckFormat,
+		Names: names, Issuer: s.authority.Issuer, JWTTTL: s.settings.jwt.TokenTTL(),
 		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
 	})
 	capacity.Declare(s.registry, "registrations_per_target", r.Usage)

@@ -9,15 +9,19 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"os/signal"
 	"reflect"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/action"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -221,7 +225,13 @@ func (s *Server) use(next *Settings, keys string) {
 }
 
 func (s *Server) reloadOnHangup(ctx context.Context) error {
-	return onHangup(ctx, func() { _ = s.Reload() }) // it logs its error
+	hup := make(chan os.Signal, 1)
+	signal.Notify(hup, syscall.SIGHUP)
+	defer signal.Stop(hup)
+	for clock.Await(ctx, hup) {
+		_ = s.Reload() // it logs its error
+	}
+	return nil
 }
 
 // configProblems compares the config file with the running server.

@@ -381,6 +381,3 @@ func (s *Settings) MaxTTL() time.Duration { return s.profile.MaxTTL() }
 
 // Domain is the trust domain.
 func (s *Settings) Domain() trust.Domain { return s.domain }
-
-// KeyPlace returns the settings of the key store.
-func (s *Settings) KeyPlace() *sources.KeySettings { return s.keys }

@@ -45,7 +45,7 @@ func digestOf[T any](key string, entries []T) string {
 type replicaFacts struct {
 	Changed int64  `json:"c"` // its last start or reload
 	Backup  int64  `json:"b"`
-	Rules   string `json:"r"` // see ruleDigest; empty in the record of an earlier release
+	Rules   string `json:"r"` // see ruleDigest; empty if the record has no facts
 }
 
 func factsOf(n *board.Note) (f replicaFacts) {

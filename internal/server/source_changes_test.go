@@ -19,18 +19,13 @@ import (
 
 // These tests change a source, or the config, while nobody has asked for a rotation.
 
-// The follower's files change first, and it restarts long before the leader's do. The state is that of 0.3.0.
+// The follower's files change first, and it restarts long before the leader's do.
 func TestFilesReplacedAtDifferentTimes(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		old := newSource(w, "root-in-files", "old")
 		next := newSource(w, "root-in-files", "new")
 		m := startFrom(w, old)
 		defer m.Always(m.podsWork)()
-		m.Check(m.servers[0].authority.Change(t.Context(), func(d *document.Document) error {
-			d.DropOptional(document.FollowedFormat)
-			d.SetFormat(document.FollowedFormat, "the test")
-			return nil
-		}))
 		m.Check(m.keeps(old, false)())
 		next.Supply(nil, m.Replicas[1])
 		m.Within(10*time.Second, m.keeps(old, true))
@@ -39,9 +34,6 @@ func TestFilesReplacedAtDifferentTimes(t *testing.T) {
 		next.Supply(nil, m.Replicas[0])
 		m.Within(3*sourceTTL, m.trustsOnly(pki.ID(next.Root.Cert)), m.inPhase(""), m.keeps(old, false),
 			m.keeps(next, false), m.reportsOnly())
-		if format := m.servers[0].authority.Document().Format; format != document.FollowedFormat {
-			t.Errorf("the state has format %d", format)
-		}
 	})
 }
 

@@ -193,27 +193,26 @@ func TestStartSaysThatItBarsAnExternalRoot(t *testing.T) {
 func TestReadmit(t *testing.T) {
 	for name, c := range map[string]struct {
 		stolen document.AuthorityKind
-		format int
+		bare   bool // the stored rotation has no record of the theft
 		early  string
 		late   string // empty if the root is readmitted
 	}{
-		"issuer":         {document.KindIssuer, document.UndoFormat, "is valid until", ""},
-		"root":           {document.KindRoot, document.UndoFormat, "itself", "itself"},
-		"before records": {document.KindIssuer, document.FleetFormat, "with --issuer FILE", ""},
+		"issuer":         {document.KindIssuer, false, "is valid until", ""},
+		"root":           {document.KindRoot, false, "itself", "itself"},
+		"before records": {document.KindIssuer, true, "with --issuer FILE", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sourceTest(t, true, func(t *testing.T, w *world.World) {
 				source := newSource(w, "parent", "company")
 				source.Lifetime = 20 * time.Minute
 				m := startFrom(w, source)
-				setFormat := func(format int) {
-					m.Check(m.on(0, func() error {
-						return m.servers[0].authority.Change(t.Context(), func(d *document.Document) error {
-							d.DropOptional(format)
-							d.SetFormat(format, "a test")
-							return nil
-						})
-					}))
+				forgetTheft := func(d *document.Document) error {
+					state := d.Of(m.servers[0].settings.domain)
+					for i := range state.Past {
+						state.Past[i].Theft = nil
+						state.Past[i].Exposed = nil
+					}
+					return nil
 				}
 				stolen := m.svid().Chain[1]
 				readmit := staged.Change{What: "readmit", Root: m.activeRoot(), Because: "a test"}
@@ -221,13 +220,14 @@ func TestReadmit(t *testing.T) {
 					Kind: c.stolen, Reason: document.ReasonCompromised, NewRoot: staged.NewRoot{Name: staged.Generate},
 				}))
 				m.Within(5*time.Minute, m.inPhase(""))
-				setFormat(c.format)
-				setFormat(document.UndoFormat)
+				if c.bare {
+					m.Check(m.on(0, func() error { return m.servers[0].authority.Change(t.Context(), forgetTheft) }))
+				}
 				checkRefusal(t, m.changeAt(0, readmit), c.early)
 				checkRefusal(t, m.rotateTo(source.RootFile()), "given up as compromised")
 
 				time.Sleep(time.Until(stolen.NotAfter) + time.Minute)
-				if c.format < document.UndoFormat {
+				if c.bare {
 					readmit.Stolen = stolen
 				}
 				if err := m.changeAt(0, readmit); c.late != "" || err != nil {

@@ -41,11 +41,11 @@ func simulateAgent(node int, started func()) {
 	table := sha256.Sum256(fmt.Append(nil, node))
 	until := timestamppb.New(time.Now().Add(time.Hour))
 	m := &chanceryv1.SyncRequest{
-		Reads: 3, Node: true, Mesh: *mesh && (*byTopic || node < *meshAgents),
+		Reads: 3, Node: true, Mesh: *mesh && *byTopic,
 		Consumers: &chanceryv1.ConsumersState{Agent: table[:16], Until: until},
 	}
 	var topics *subscription
-	if m.Mesh && node >= *meshAgents {
+	if m.Mesh {
 		topics = &subscription{node: node}
 		m.MeshPods = true
 		m.MeshInterest = topics.interest()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/trust"
@@ -54,8 +54,8 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		time.Sleep(time.Minute)
 		m.Check(bIssues()) // neither the outage nor a forged mark stops it
 
-		must(a.authority.Revoke(t.Context(), authority.Revocation{
-			Predicate: authority.Predicate{SPIFFEID: "spiffe://cluster.local/ns/foo/sa/db"}, Time: time.Now(), Actor: "test",
+		must(a.authority.Revoke(t.Context(), document.Revocation{
+			Predicate: document.Predicate{SPIFFEID: "spiffe://cluster.local/ns/foo/sa/db"}, Time: time.Now(), Actor: "test",
 		}))
 		time.Sleep(time.Minute)
 		if p := a.distributor.Problems(); len(p) != 1 || p[0].GetSubject() != "replica ca-1" {

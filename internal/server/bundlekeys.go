@@ -14,13 +14,12 @@ import (
 	"github.com/chancery-project/chancery/internal/state/recovery"
 	"github.com/chancery-project/chancery/internal/trust/bundlekeys"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
-	"github.com/chancery-project/chancery/internal/trust/federation"
 )
 
-func (s *core) openBundleKeys(d *distribution.Distributor, peers *federation.Controller) *bundlekeys.Controller {
+func (s *core) openBundleKeys(d *distribution.Distributor) *bundlekeys.Controller {
 	c := bundlekeys.New(bundlekeys.Env{
 		Authority: s.authority, Board: s.board, Consumers: d.Consumers(), Sealer: s.sealer,
-		Keys: s.keys.Store(), InStore: !s.keys.SealsNewKeys(), Readers: peers.EarlierReaders,
+		Keys: s.keys.Store(), InStore: !s.keys.SealsNewKeys(),
 		Joins: s.settings.parent.Followed().Joins, RecoveryKeys: d.Agents().RecoveryKeys,
 		Log: s.log, Note: s.notes.Note, Logger: s.logger,
 	})

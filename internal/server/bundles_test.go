@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -41,8 +41,8 @@ func TestD6ServerTellsAnybodyOfItsRoots(t *testing.T) {
 	}
 	at := time.Now().UTC().Truncate(time.Second)
 	var root string
-	if err := srv.authority.Change(t.Context(), func(next *authority.Document) error {
-		active, err := next.Active(srv.settings.domain, authority.KindRoot)
+	if err := srv.authority.Change(t.Context(), func(next *document.Document) error {
+		active, err := next.Active(srv.settings.domain, document.KindRoot)
 		if err == nil {
 			root = active.ID
 			active.Tainted = &at

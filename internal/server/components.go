@@ -120,7 +120,7 @@ func (s *core) openFederation(
 	f, err := serverfederation.Open(serverfederation.Config{
 		Wrap: jwt.WithDiscovery, Followed: followed.Fetches, Endorse: d.Endorse,
 		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
-		ActorOf: access.ActorOf, Note: s.notes.Note, Notes: s.board.All, Logger: s.logger, Metrics: s.registry,
+		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
 	})
 	if err != nil {
 		return nil, err

@@ -136,7 +136,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	var listed authority.LogState
+	var listed document.LogState
 	s.issuance, listed, err = openIssuanceLog(c.IssuanceLog, cmp.Or(c.stateStore.Replica(), "server"), s.log, s.logger)
 	if err != nil {
 		return err
@@ -169,7 +169,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	s.keys.ShareQuota(func() int { return len(s.authority.Document().Live()) })
 	s.board = board.Open(board.Config{
 		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(),
-		Format: document.NewestFormat(), Clock: s.clock, Logger: s.logger, State: s.authority,
+		Clock: s.clock, Logger: s.logger,
 	})
 	if doc := s.authority.Document(); doc.Of(c.domain).Recovered != nil {
 		if err := s.board.KeepRevoked(ctx, opener, doc); err != nil {
@@ -198,7 +198,7 @@ func (s *core) prepareDisk(ctx context.Context) (*keys.Sealer, error) {
 	if err != nil {
 		return nil, c.explainStore(err)
 	}
-	doc, err := authority.DecodeDocument(data, version, s.sealer)
+	doc, err := document.Decode(data, version, s.sealer)
 	if err != nil {
 		return nil, err
 	}

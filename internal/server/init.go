@@ -77,7 +77,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		return s.explainDir(err, "auditLog", s.AuditLog)
 	}
 	defer log.Close()
-	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, authority.NewLogID()); err != nil {
+	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, document.NewLogID()); err != nil {
 		return err
 	}
 	issued, listed, err := OpenIssuanceLog(s.IssuanceLog, log, slog.New(slog.DiscardHandler))
@@ -167,9 +167,9 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 	_, err := os.Lstat(s.RootsFile())
 	rootsMissing := errors.Is(err, fs.ErrNotExist)
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
-	var doc *authority.Document
+	var doc *document.Document
 	if err == nil {
-		doc, err = authority.DecodeDocument(data, version, sealer)
+		doc, err = document.Decode(data, version, sealer)
 	}
 	if err == nil {
 		err = doc.CheckDomain(s.domain)
@@ -198,7 +198,7 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 }
 
 // printAgentFiles names the files by which agents verify the server.
-func (s *Settings) printAgentFiles(out io.Writer, doc *authority.Document) {
+func (s *Settings) printAgentFiles(out io.Writer, doc *document.Document) {
 	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.RootsFile())
 	if doc.ServerPin(s.domain) != "" && doc.Of(s.domain).MayShareRoot(time.Now()) {
 		fmt.Fprintf(out, "Copy %s with them, so that no other CA under these roots can pose as a server.\n",
@@ -207,7 +207,7 @@ func (s *Settings) printAgentFiles(out io.Writer, doc *authority.Document) {
 }
 
 // WriteRoots writes a document's roots to roots.pem, and its CA pin to roots.pem.pin, for agents.
-func (s *Settings) WriteRoots(doc *authority.Document) error {
+func (s *Settings) WriteRoots(doc *document.Document) error {
 	bundle, err := doc.Bundle(s.domain)
 	if err != nil {
 		return err
@@ -235,7 +235,7 @@ func (s *Settings) givenRoots(flag []*x509.Certificate) []*x509.Certificate {
 }
 
 // printWarnings reports what is weak about the CA certificates, and which roots were ignored.
-func (s *Settings) printWarnings(out io.Writer, doc *authority.Document, roots []*x509.Certificate) {
+func (s *Settings) printWarnings(out io.Writer, doc *document.Document, roots []*x509.Certificate) {
 	var certs []*x509.Certificate
 	for _, a := range doc.Of(s.domain).Authorities {
 		chain, _ := a.Certificates() // they were parsed when the document was made
@@ -256,8 +256,8 @@ func (s *Settings) printWarnings(out io.Writer, doc *authority.Document, roots [
 }
 
 // printSVIDType tells an admin about the SVIDs of a new CA, if they were meant to be post-quantum.
-func (s *Settings) printSVIDType(out io.Writer, doc *authority.Document) {
-	root, err := doc.Active(s.domain, authority.KindRoot)
+func (s *Settings) printSVIDType(out io.Writer, doc *document.Document) {
+	root, err := doc.Active(s.domain, document.KindRoot)
 	switch {
 	case err != nil || !s.keys.SVIDKeyType().PostQuantum():
 	case root.SVIDKeyType == "":

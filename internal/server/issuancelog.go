@@ -12,43 +12,44 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // CreateIssuanceLog creates a log with the given ID unless dir has one. An empty dir means no log.
-func CreateIssuanceLog(dir string, td trust.Domain, id uint32) (authority.LogState, error) {
+func CreateIssuanceLog(dir string, td trust.Domain, id uint32) (document.LogState, error) {
 	if dir == "" {
-		return authority.LogState{}, nil
+		return document.LogState{}, nil
 	}
 	_, err := issuelog.Create(dir, fmt.Sprintf("%s/chancery/log/%d", td, id))
 	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return authority.LogState{}, err
+		return document.LogState{}, err
 	}
 	key, err := issuelog.PublicKey(dir)
 	if err != nil {
-		return authority.LogState{}, err
+		return document.LogState{}, err
 	}
 	return state(key)
 }
 
-func state(key string) (authority.LogState, error) {
+func state(key string) (document.LogState, error) {
 	id, err := issuelog.IDOf(key)
-	return authority.LogState{ID: id, Key: key}, err
+	return document.LogState{ID: id, Key: key}, err
 }
 
 // OpenIssuanceLog opens the log in dir and mirrors the audit log to it. An empty dir means no log.
-func OpenIssuanceLog(dir string, log *audit.Log, logger *slog.Logger) (*issuelog.Log, authority.LogState, error) {
+func OpenIssuanceLog(dir string, log *audit.Log, logger *slog.Logger) (*issuelog.Log, document.LogState, error) {
 	return openIssuanceLog(dir, "NAME", log, logger)
 }
 
 // openIssuanceLog also takes the replica's name, for the remedy of a missing log.
 func openIssuanceLog(
 	dir, name string, log *audit.Log, logger *slog.Logger,
-) (*issuelog.Log, authority.LogState, error) {
+) (*issuelog.Log, document.LogState, error) {
 	if dir == "" {
-		return nil, authority.LogState{}, nil
+		return nil, document.LogState{}, nil
 	}
 	l, err := issuelog.Open(issuelog.Config{Dir: dir, Logger: logger})
 	if errors.Is(err, fs.ErrNotExist) {
@@ -59,7 +60,7 @@ func openIssuanceLog(
 				"set a different state.replica", err, name)
 	}
 	if err != nil {
-		return nil, authority.LogState{}, err
+		return nil, document.LogState{}, err
 	}
 	log.Mirror(l.Write)
 	log.UseSerialKey(l.SerialKey())
@@ -68,7 +69,7 @@ func openIssuanceLog(
 }
 
 // FirstIssuanceLog creates the log of a replica that the document does not list as live, unless dir has one.
-func FirstIssuanceLog(dir string, c authority.Config, doc *authority.Document) (made bool, err error) {
+func FirstIssuanceLog(dir string, c authority.Config, doc *document.Document) (made bool, err error) {
 	if dir == "" {
 		return false, nil
 	}
@@ -78,13 +79,13 @@ func FirstIssuanceLog(dir string, c authority.Config, doc *authority.Document) (
 	if own := c.Own(doc); own != nil && own.DeclaredDead == nil {
 		return false, nil
 	}
-	_, err = CreateIssuanceLog(dir, c.Domain, authority.NewLogID())
+	_, err = CreateIssuanceLog(dir, c.Domain, document.NewLogID())
 	return err == nil, err
 }
 
 // AttachIssuanceLog creates a log for an authority that was initialized without one, and lists it in the document.
 func AttachIssuanceLog(
-	ctx context.Context, dir string, c authority.Config, doc *authority.Document,
+	ctx context.Context, dir string, c authority.Config, doc *document.Document,
 ) (made bool, err error) {
 	own := c.Own(doc)
 	if dir == "" || own == nil || own.Key != "" {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
@@ -46,7 +47,7 @@ func ImportIssuer(ctx context.Context, t Target, chain []*x509.Certificate) (rot
 			if err != nil {
 				return err
 			}
-			doc, err := authority.DecodeDocument(data, version, c.Sealer)
+			doc, err := document.Decode(data, version, c.Sealer)
 			if err == nil {
 				rotation = adminapi.AwaitedBy(doc, chain[0])
 			}

@@ -186,7 +186,7 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	}
 	s.openFleet(d, rotation)
 	s.peers = s.openPeers()
-	s.bundleKeys = s.openBundleKeys(d, s.federation)
+	s.bundleKeys = s.openBundleKeys(d)
 	s.replicas = s.openReplicas()
 	s.registrations = s.openRegistrations(s.names, d)
 	s.agentHealth = s.openAgentHealth(d, byName)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
@@ -139,7 +140,7 @@ func (s *Settings) explainStore(err error) error {
 
 // InLine switches to the name of the document's trust domain lineage, whichever of its names the config uses. Records
 // and MACs are keyed by that name.
-func (s *Settings) InLine(doc *authority.Document) {
+func (s *Settings) InLine(doc *document.Document) {
 	if doc != nil {
 		s.domain, _ = doc.Line(s.domain)
 	}

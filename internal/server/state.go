@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/state/logs"
@@ -52,7 +52,7 @@ type Stored struct {
 	Store    store.Store
 	Sealer   *keys.Sealer
 	Data     []byte // as it is stored
-	Document *authority.Document
+	Document *document.Document
 }
 
 // OpenState opens the store, which the caller closes, and reads and authenticates the document.
@@ -69,9 +69,9 @@ func (s *Settings) OpenState(ctx context.Context) (*Stored, error) {
 	if loadErr != nil {
 		err = s.explainStore(loadErr)
 	}
-	var doc *authority.Document
+	var doc *document.Document
 	if err == nil {
-		doc, err = authority.DecodeDocument(data, version, sealer)
+		doc, err = document.Decode(data, version, sealer)
 	}
 	if err != nil {
 		st.Close()

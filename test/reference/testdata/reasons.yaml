@@ -168,7 +168,7 @@ sections:
     remedy: Use a new token for each enrollment. If the first use was not yours, evict that machine.
   - code: KEY_REPLACED
     cause: A cluster sent a new join token with a key that `downstream add --replace` has replaced.
-    remedy: The cluster makes a new key by itself. If it does not, upgrade its servers, or install a new CA there.
+    remedy: The cluster makes a new key by itself. If it does not, install a new CA there.
   - code: TOKEN_LIFETIME
     cause: The OIDC token is valid for longer than the enrollment method allows.
     remedy: Request a token with a shorter lifetime.

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 )
 
@@ -19,7 +18,7 @@ func TestClockThatIsAhead(t *testing.T) {
 	b := f.replicas["b"]
 	b.manager.numbers.gather = 0
 	cert := b.issue("spiffe://cluster.local/ns/prod/sa/web", "")
-	if _, err := b.revoke(authority.Predicate{Serial: serials(cert)[0]}); err != nil {
+	if _, err := b.revoke(document.Predicate{Serial: serials(cert)[0]}); err != nil {
 		t.Fatal(err)
 	}
 	ahead := func() {

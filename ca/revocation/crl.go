@@ -227,7 +227,7 @@ func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, err
 func (l *listing) request(issuer *ca.Issuer) ca.CRLRequest {
 	r := ca.CRLRequest{
 		Number: new(big.Int).SetUint64(l.Number), ThisUpdate: l.Time.Add(-crlBackdate), NextUpdate: l.Until,
-		UserCertsOnly: l.legacy, Requester: audit.Requester{Method: "revocation"},
+		Requester: audit.Requester{Method: "revocation"},
 	}
 	r.NextUpdate = clock.Earlier(r.NextUpdate, issuer.NotAfter())
 	return r

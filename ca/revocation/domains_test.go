@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -21,7 +20,7 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 	to := must(trust.ParseDomain("new.example"))
 	change := func(f func(s *document.DomainState)) {
 		t.Helper()
-		if err := w.keeper.Change(t.Context(), func(next *authority.Document) error { f(next.State(td)); return nil }); err != nil {
+		if err := w.keeper.Change(t.Context(), func(next *document.Document) error { f(next.State(td)); return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -73,7 +72,7 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 	if len(l.CRLs) != 2 || l.Bundle.Of(to) == nil {
 		t.Fatalf("%d CRLs, and a bundle of %s with kin %v", len(l.CRLs), l.Bundle.Domain(), l.Bundle.MigrationBundles())
 	}
-	if r := w.revoke(authority.Predicate{SPIFFEID: "spiffe://new.example/ns/foo/sa/web"}); r.Count != 2 {
+	if r := w.revoke(document.Predicate{SPIFFEID: "spiffe://new.example/ns/foo/sa/web"}); r.Count != 2 {
 		t.Errorf("it means %d certificates, want both", r.Count)
 	}
 	check("by the new name", []*x509.Certificate{oldWeb, newWeb}, all)

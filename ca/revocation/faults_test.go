@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -31,7 +30,7 @@ func (w *world) retire() (_ *world, first, second string) {
 // issuers are not blocked.
 func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
 	w, first, _ := start(t, t.TempDir(), true).retire()
-	w = w.change(func(d *authority.Document) error {
+	w = w.change(func(d *document.Document) error {
 		for i := range d.State(td).Authorities {
 			if a := &d.State(td).Authorities[i]; a.ID == first {
 				a.Key = []byte("of another sealing key")
@@ -73,7 +72,7 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 			signers[i].Why = os.ErrDeadlineExceeded
 		}
 	}
-	w.revoke(authority.Predicate{Serial: serial(bad)})
+	w.revoke(document.Predicate{Serial: serial(bad)})
 	before := w.crls()
 	w.manager.mu.Lock()
 	defer w.manager.mu.Unlock()
@@ -103,7 +102,7 @@ func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
 	other := w.issue(db, "n1")
-	w.revoke(authority.Predicate{SPIFFEID: web})
+	w.revoke(document.Predicate{SPIFFEID: web})
 	since := func(ago time.Duration) map[string]bool { // the serials on a CRL dated this long after bad expires
 		w.manager.mu.Lock()
 		defer w.manager.mu.Unlock()
@@ -135,7 +134,7 @@ func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 	if w.keeper.Document().Version != version || !w.listed()[serial(bad)] {
 		t.Errorf("published %d times, document %d -> %d; listed %v", n, version, w.keeper.Document().Version, w.listed()[serial(bad)])
 	}
-	w.revoke(authority.Predicate{Serial: serial(other)})
+	w.revoke(document.Predicate{Serial: serial(other)})
 	if have := w.listed(); !have[serial(bad)] || !have[serial(other)] {
 		t.Errorf("listed: %v", have)
 	}
@@ -146,12 +145,12 @@ func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 func TestForgottenEntriesComeBack(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
-	w.revoke(authority.Predicate{SPIFFEID: web})
+	w.revoke(document.Predicate{SPIFFEID: web})
 	w.manager.prune(bad.NotAfter.Add(2 * expiryGrace))
 	if len(w.manager.found) != 0 {
 		t.Fatal("it was not forgotten")
 	}
-	w.revoke(authority.Predicate{Serial: "abcd"})
+	w.revoke(document.Predicate{Serial: "abcd"})
 	w.expect("again", []*x509.Certificate{bad}, nil)
 }
 
@@ -160,7 +159,7 @@ func TestForgottenEntriesComeBack(t *testing.T) {
 func TestAScanFindsACertificateUntilItsGraceEnds(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
-	p := NewPredicates([]trust.Domain{td}, []authority.Revocation{{Predicate: authority.Predicate{SPIFFEID: web}}})
+	p := NewPredicates([]trust.Domain{td}, []document.Revocation{{Predicate: document.Predicate{SPIFFEID: web}}})
 	if err := w.issuance.Sequence(); err != nil {
 		t.Fatal(err)
 	}
@@ -186,7 +185,7 @@ func TestAScanFindsACertificateUntilItsGraceEnds(t *testing.T) {
 func TestFoundAsAnotherEnds(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	first := w.issue(web, "n1")
-	w.revoke(authority.Predicate{SPIFFEID: web})
+	w.revoke(document.Predicate{SPIFFEID: web})
 	c := w.manager.found[serial(first)]
 	c.NotAfter = time.Now().Add(-2 * expiryGrace)
 	w.manager.found[serial(first)] = c
@@ -205,7 +204,7 @@ func TestD16UnresolvedPredicateIsNoLicence(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
 	w.refresh()
-	must(w.keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{Cluster: "east", Node: "n1"}, Time: time.Now(), Actor: "unix:test"}))
+	must(w.keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: time.Now(), Actor: "unix:test"}))
 	w.manager.mu.Lock()
 	w.manager.loadDocument(w.keeper.Document())
 	w.manager.mu.Unlock()

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/advice/stolen"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -66,7 +66,7 @@ func (g gaps) count(now time.Time) (n int) {
 }
 
 // unlisted describes the revoked certificates that do not fit on the CRLs. Caller holds mu.
-func (m *Manager) unlisted(doc *authority.Document) (out []string) {
+func (m *Manager) unlisted(doc *document.Document) (out []string) {
 	now := time.Now()
 	all := []gaps{m.dropped, m.own.unshared}
 	if m.at != nil && m.at.predicates == m.predicates { // otherwise its indexes mean other revocations
@@ -99,9 +99,9 @@ func (m *Manager) unlisted(doc *authority.Document) (out []string) {
 			mostly = fmt.Sprintf(" Most belong to one identity, which `chancery revoke %s` blocks.", h.identity)
 		}
 		out = append(out, fmt.Sprintf(
-			"the CRLs have no room for %s of revocation %s (%s)%s.%s Peers that check only CRLs accept them until "+
+			"the CRLs have no room for %s of revocation %s (%s).%s Peers that check only CRLs accept them until "+
 				"they expire, by %s. %s", human.Count(g.count, "certificate"), r.ID, r.Predicate.String(),
-			m.untilUpgraded(doc), mostly, text.Time(g.until), replaceRoot))
+			mostly, text.Time(g.until), replaceRoot))
 	}
 	if more := len(order) - maxGapLines; more > 0 {
 		out = append(out, "the CRLs also lack certificates of "+human.Count(more, "more revocation"))

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 )
 
@@ -45,8 +45,8 @@ func TestASearchSkipsWhatHasLeftTheCRLs(t *testing.T) {
 		w := start(t, t.TempDir(), true)
 		w.fill(66)
 		bySerial := w.issue(db, "a")
-		must(w.keeper.Revoke(t.Context(), authority.Revocation{ // as another replica does, which does not know its expiry
-			Predicate: authority.Predicate{Serial: serial(bySerial)}, Time: time.Now(), Until: new(time.Now().AddDate(0, 0, 7)),
+		must(w.keeper.Revoke(t.Context(), document.Revocation{ // as another replica does, which does not know its expiry
+			Predicate: document.Predicate{Serial: serial(bySerial)}, Time: time.Now(), Until: new(time.Now().AddDate(0, 0, 7)),
 		}))
 		w.fill(1)
 		w.refresh()
@@ -58,11 +58,11 @@ func TestASearchSkipsWhatHasLeftTheCRLs(t *testing.T) {
 		live := w.issue(web, "a")
 		w.fill(2)
 		w.index()
-		w.revoke(authority.Predicate{Serial: "abcd"}) // new CRLs, which no longer list what had expired before
+		w.revoke(document.Predicate{Serial: "abcd"}) // new CRLs, which no longer list what had expired before
 		log := filepath.Join(w.dir, "log")
 		must(0, os.WriteFile(filepath.Join(log, issuelog.BundlePath(40, issuelog.TileWidth)), []byte("x"), 0o600))
 
-		w.revoke(authority.Predicate{SPIFFEID: web})
+		w.revoke(document.Predicate{SPIFFEID: web})
 		w = w.restart()
 		w.refresh()
 		w.expect("after a restart", []*x509.Certificate{graced, live}, nil)

@@ -7,11 +7,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 )
@@ -27,14 +24,6 @@ type listing struct {
 	overflow   gaps        // revoked certificates that do not fit
 	predicates *Predicates // that overflow refers to
 	frees      time.Time   // when the first certificate can leave, if some do not fit
-	// oldestFirst is set if the earliest revocations have all the room: an older release took the number, or they
-	// filled the CRLs before there were others.
-	oldestFirst bool
-	// short is set if more was left out, because an older release took the number or may have to reproduce it.
-	short bool
-	// legacy is set if an older release took the number. Its CRLs have an issuing distribution point without a name,
-	// which rustls refuses. The form is part of sum, so that all replicas sign the same content under one number.
-	legacy bool
 }
 
 // entry is a certificate as a CRL lists it.
@@ -73,51 +62,11 @@ func fewer(entries []entry, n int) []entry {
 	return slices.DeleteFunc(slices.Clone(entries), func(e entry) bool { return !keep[e.serial] })
 }
 
-// outdated returns the live replicas that can read neither packed lists nor a listing beyond MaxEntries. One without a
-// known status record does not count, or each start of a replica would take certificates off the CRLs. An older one
-// writes its record before it takes a CRL number. Caller holds mu.
-func (m *Manager) outdated(doc *authority.Document) (names []string) {
-	for _, l := range m.others(doc) {
-		if n := m.peers.statusOf(l); l.DeclaredDead == nil && n != nil && n.Format < board.PackedFormat {
-			names = append(names, nameOf(l))
-		}
-	}
-	return names
-}
-
-// limit returns how many certificates the CRLs can list. Caller holds mu.
-func (m *Manager) limit(doc *authority.Document) int {
-	if len(m.outdated(doc)) > 0 {
-		return m.maxEntries
-	}
-	return m.maxFull
-}
-
-// upgraded reports whether the CRLs can list more than MaxEntries. Caller holds mu.
-func (m *Manager) upgraded(doc *authority.Document) bool { return m.limit(doc) > m.maxEntries }
-
-// mayUseNewForms reports whether the CRLs that c describes may be full, or have their entries in turns. A number that
-// is taken may have any form. A new one gets only a form that every replica can reproduce. Caller holds mu.
-func (m *Manager) mayUseNewForms(doc *authority.Document, c document.CRL) bool {
-	taken := c.Content != ""
-	return taken || m.upgraded(doc)
-}
-
-// reproduces reports whether the listing has the content that the document records for its number.
-func (l *listing) reproduces() bool { return l.sum == l.Content }
-
 // listingOf computes the entries of the CRLs that c describes. Caller holds mu.
 //
-// All replicas must sign the same content under one number, whichever release took it. The document records only the
-// hash of that content, c.Content, which is empty for a new number. So the form of a number that is taken is found by
-// computing each form until one has that hash. A form is an order, which decides who gets the room, and a layout:
-//
-//	Order         A new number has it if
-//	in turns      several revocations compete for the room, and all replicas are upgraded
-//	oldest first  otherwise; it is the only order up to 0.3.0
-//
-// listingFrom selects the layout.
-func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
+// All replicas must sign the same content under one number, and the document records only its hash, c.Content. The
+// order that decides who gets the room, and the hashed text, are therefore part of the protocol between replicas.
+func (m *Manager) listingOf(doc *document.Document, c document.CRL) *listing {
 	all := m.union(doc)
 	list := make([]Certificate, 0, len(all))
 	for _, x := range all {
@@ -125,53 +74,30 @@ func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
 			list = append(list, x)
 		}
 	}
-	if len(list) <= m.maxEntries { // all fit, so the order does not matter
-		return m.listingFrom(doc, c, list)
+	ofAnotherRevocation := func(x Certificate) bool { return x.Revocation != list[0].Revocation }
+	switch {
+	case len(list) <= m.maxEntries: // all fit, so the order does not matter
+	case slices.ContainsFunc(list, ofAnotherRevocation):
+		list = inTurns(list)
+	default:
+		slices.SortFunc(list, func(a, b Certificate) int { return cmp.Compare(a.Serial, b.Serial) })
 	}
-	// With a single revocation the old order is fair too, and replicas of both releases agree on it.
-	compete := slices.ContainsFunc(list, func(x Certificate) bool { return x.Revocation != list[0].Revocation })
-	if compete && m.mayUseNewForms(doc, c) {
-		isNew := c.Content == ""
-		if l := m.listingFrom(doc, c, inTurns(list)); isNew || l.reproduces() {
-			return l
-		}
-	}
-	slices.SortFunc(list, func(a, b Certificate) int {
-		return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.Serial, b.Serial))
-	})
-	l := m.listingFrom(doc, c, list)
-	l.oldestFirst = compete
-	return l
+	return m.listingFrom(c, list)
 }
 
-// listingFrom fills the CRLs from the front of a list, which it reorders. It takes the first layout that applies.
-// Caller holds mu.
-//
-//	Layout   Lists at most  Applies if
-//	legacy   maxEntries     it has the hash c.Content
-//	current  maxEntries     it has that hash, all certificates fit, or the number cannot have a new form
-//	full     maxFull        otherwise
-func (m *Manager) listingFrom(doc *authority.Document, c document.CRL, list []Certificate) *listing {
-	current := sha256.New()
-	legacy := sha256.New()
-	fmt.Fprintln(current, "chancery CRL content 2")
-	fmt.Fprintln(legacy, "chancery CRL content 1")
-	l := &listing{CRL: c, union: m.unions, predicates: m.predicates, short: len(list) > m.maxEntries}
+// listingFrom fills the CRLs from the front of a list, which it reorders. Caller holds mu.
+func (m *Manager) listingFrom(c document.CRL, list []Certificate) *listing {
+	h := sha256.New()
+	fmt.Fprintln(h, "chancery CRL content 2")
+	l := &listing{CRL: c, union: m.unions, predicates: m.predicates}
 	fit := min(len(list), m.maxEntries)
-	l.entries = m.hashEntries(list[:fit], c.Time, true, io.MultiWriter(current, legacy))
-	l.sum = hex.EncodeToString(current.Sum(nil))
-	switch {
-	case hex.EncodeToString(legacy.Sum(nil)) == c.Content:
-		l.sum = c.Content
-		l.legacy = true
-	case l.reproduces() || !l.short || !m.mayUseNewForms(doc, c): // current
-	default: // full
+	l.entries = m.hashEntries(list[:fit], c.Time, true, h)
+	if fit < len(list) {
 		// A reason would add a third to an entry's size, and more to a proxy's memory.
 		fit = min(len(list), m.maxFull)
-		l.more = m.hashEntries(list[m.maxEntries:fit], c.Time, false, current)
-		l.sum = hex.EncodeToString(current.Sum(nil))
-		l.short = false
+		l.more = m.hashEntries(list[m.maxEntries:fit], c.Time, false, h)
 	}
+	l.sum = hex.EncodeToString(h.Sum(nil))
 	if fit < len(list) {
 		first := slices.MinFunc(list, func(a, b Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 		l.frees = first.NotAfter.Add(expiryGrace)
@@ -202,21 +128,7 @@ func (m *Manager) hashEntries(list []Certificate, at time.Time, reasons bool, h 
 	return out
 }
 
-// improvable reports whether a new number would give better CRLs of the same revocations. Caller holds mu.
-func (m *Manager) improvable(doc *authority.Document, now time.Time) bool {
-	l := m.at
-	upgraded := m.upgraded(doc)
-	canListMore := l.short && upgraded
-	canLeaveLegacy := l.legacy && now.Sub(m.numbers.took) >= upgradeEvery
-	canTakeTurns := l.oldestFirst && upgraded && now.Sub(m.numbers.reordered) >= upgradeEvery
-	canRefill := len(l.overflow) > 0 && now.After(l.frees) && now.Sub(l.Time) >= refillEvery
-	return canListMore || canLeaveLegacy || canTakeTurns || canRefill
-}
-
-// untilUpgraded completes a sentence about a limit that outdated replicas cause. Caller holds mu.
-func (m *Manager) untilUpgraded(doc *authority.Document) string {
-	if names := m.outdated(doc); len(names) > 0 {
-		return fmt.Sprintf(" until replica %s is upgraded or forgotten", strings.Join(names, ", "))
-	}
-	return ""
+// refillable reports whether a new number would list certificates that did not fit.
+func (l *listing) refillable(now time.Time) bool {
+	return len(l.overflow) > 0 && now.After(l.frees) && now.Sub(l.Time) >= refillEvery
 }

@@ -7,14 +7,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
 // mayBeValid reports whether a replica's log may hold a valid certificate. For a replica that was declared dead, until
 // completes a message with the time at which that ends. Caller holds mu.
-func (m *Manager) mayBeValid(doc *authority.Document, l *authority.LogState) (until string, valid bool) {
+func (m *Manager) mayBeValid(doc *document.Document, l *document.LogState) (until string, valid bool) {
 	if l.DeclaredDead == nil {
 		return "", true
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 )
 
 // A replica is lost with its log and its status record. The survivor never had its profile.
@@ -33,7 +33,7 @@ func TestALostLogMattersUntilItsCertificatesExpire(t *testing.T) {
 				if err := a.keeper.Forget(t.Context(), "test", "b"); err != nil {
 					t.Fatal(err)
 				}
-				must(a.revoke(authority.Predicate{SPIFFEID: web}))
+				must(a.revoke(document.Predicate{SPIFFEID: web}))
 				missingAfter := func(d time.Duration) string {
 					time.Sleep(d)
 					if err := a.manager.Refresh(t.Context()); err != nil {

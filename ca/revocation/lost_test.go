@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -26,7 +27,7 @@ func TestD2WhatANoteSaidIsWaitedFor(t *testing.T) {
 	a1 := f.replicas["a"].issue(db, "n1")
 	f.run()
 	f.settled("start")
-	must(f.replicas["a"].revoke(authority.Predicate{SPIFFEID: web}))
+	must(f.replicas["a"].revoke(document.Predicate{SPIFFEID: web}))
 	f.settled("all are up", b1)
 	f.replicas["b"].end()
 	f.replicas["a"].end()
@@ -34,7 +35,7 @@ func TestD2WhatANoteSaidIsWaitedFor(t *testing.T) {
 		t.Fatal(err)
 	}
 	a := f.open("a")
-	r, err := a.revoke(authority.Predicate{SPIFFEID: db})
+	r, err := a.revoke(document.Predicate{SPIFFEID: db})
 	if err != nil || r.Delayed == nil || !strings.Contains(r.Delayed.Error(), "replica b") || a.last.Load() != nil {
 		t.Errorf("got %+v, %v, %v", r, err, a.last.Load())
 	}
@@ -64,10 +65,10 @@ func TestD2WhatALostLogHadStaysRevoked(t *testing.T) {
 	b1 := f.replicas["b"].issue(web, "n1")
 	f.run()
 	f.settled("start")
-	must(a.revoke(authority.Predicate{SPIFFEID: web}))
+	must(a.revoke(document.Predicate{SPIFFEID: web}))
 	f.settled("all are up", b1)
 	f.replicas["b"].end()
-	if err := a.keeper.Change(t.Context(), func(d *authority.Document) error { _, err := d.Forget("b", time.Now()); return err }); err != nil {
+	if err := a.keeper.Change(t.Context(), func(d *document.Document) error { _, err := d.Forget("b", time.Now()); return err }); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.RemoveAll(filepath.Join(f.dir, "b.log")); err != nil {
@@ -77,7 +78,7 @@ func TestD2WhatALostLogHadStaysRevoked(t *testing.T) {
 	b := f.open("b")
 	b.run()
 	b2 := b.issue(db, "n1")
-	must(a.revoke(authority.Predicate{SPIFFEID: db}))
+	must(a.revoke(document.Predicate{SPIFFEID: db}))
 	f.settled("with another log", b1, b2)
 	for _, name := range []string{"a", "b"} { // restart all replicas, to clear what they have in memory
 		f.replicas[name].end()
@@ -126,14 +127,14 @@ func testD13AllAtOnce(t *testing.T) {
 	refresh()
 	f.settled("start")
 	began := f.shop.writes.Load()
-	must(f.replicas["a"].keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "x"}))
+	must(f.replicas["a"].keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "x"}))
 	refresh()
 	f.settled("revoked", certs...)
 	if n := f.shop.writes.Load() - began; n > 3 {
 		t.Errorf("a revocation made %d versions", n)
 	}
 	began = f.shop.writes.Load()
-	if err := f.replicas["a"].keeper.Change(t.Context(), func(d *authority.Document) error {
+	if err := f.replicas["a"].keeper.Change(t.Context(), func(d *document.Document) error {
 		c := *d.State(td).CRL
 		c.Time = c.Time.Add(-crlLifetime / 2)
 		c.Until = c.Until.Add(-crlLifetime / 2)
@@ -224,12 +225,12 @@ func TestD16CertificateOfALogThatIsBehind(t *testing.T) {
 	}
 	check("nothing", false)
 	now := time.Now()
-	for _, p := range []authority.Predicate{{Cluster: "west", Node: "n1"}, {SPIFFEID: db}} {
-		must(a.keeper.Revoke(t.Context(), authority.Revocation{Predicate: p, Time: now, Actor: "x"}))
+	for _, p := range []document.Predicate{{Cluster: "west", Node: "n1"}, {SPIFFEID: db}} {
+		must(a.keeper.Revoke(t.Context(), document.Revocation{Predicate: p, Time: now, Actor: "x"}))
 		_ = a.manager.Refresh(t.Context())
 		check(p.String(), false)
 	}
-	must(a.keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{Cluster: "east", Node: "n1"}, Time: now, Actor: "x"}))
+	must(a.keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: now, Actor: "x"}))
 	_ = a.manager.Refresh(t.Context())
 	check("its node", true)
 	if revoked, sure := (*Set)(nil).Certificate(own); revoked || !sure {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/notify"
@@ -33,7 +34,7 @@ type Config struct {
 	Publish   func(*Lists) // called serially with each new state; should not block
 	// Acknowledge records in this replica's status record that it uses a document, along with any related evidence. If
 	// it is nil, only the version is recorded.
-	Acknowledge func(context.Context, *authority.Document) error
+	Acknowledge func(context.Context, *document.Document) error
 }
 
 // Lists is a consistent snapshot of what verifiers need.
@@ -95,7 +96,7 @@ type Manager struct {
 
 // State is a snapshot of revocation status.
 type State struct {
-	Revocations []authority.Revocation
+	Revocations []document.Revocation
 	Counts      []uint64  // certificates on CRLs, for each revocation
 	MissingLogs []string  // which revoked certificates may be missing from the CRLs, and why
 	Blocked     error     // why the document is not acknowledged to other replicas, apart from Err
@@ -175,14 +176,14 @@ func (m *Manager) State() *State {
 	return &next
 }
 
-func sameRevocations(a, b []authority.Revocation) bool {
+func sameRevocations(a, b []document.Revocation) bool {
 	same := func(x, y *time.Time) bool {
 		if x == nil || y == nil {
 			return x == y
 		}
 		return x.Equal(*y)
 	}
-	return slices.EqualFunc(a, b, func(x, y authority.Revocation) bool {
+	return slices.EqualFunc(a, b, func(x, y document.Revocation) bool {
 		return x.ID == y.ID && x.Predicate.Equal(&y.Predicate) && x.Reason == y.Reason && x.Time.Equal(y.Time) &&
 			x.Version == y.Version && same(x.Restored, y.Restored) && same(x.Until, y.Until)
 	})
@@ -192,7 +193,7 @@ func sameRevocations(a, b []authority.Revocation) bool {
 func (m *Manager) Looked() <-chan struct{} { return m.looked }
 
 // loadDocument loads the document's revocations. Caller holds mu.
-func (m *Manager) loadDocument(doc *authority.Document) {
+func (m *Manager) loadDocument(doc *document.Document) {
 	if m.version == doc.Version {
 		return
 	}
@@ -477,7 +478,7 @@ func (m *Manager) describe(err error) {
 			s.Entries++
 		}
 	}
-	s.Limit = m.limit(doc)
+	s.Limit = m.maxFull
 	if m.own.shared != nil {
 		s.Shared = m.own.shared.Bytes
 		s.SharedMax = m.config.Board.Room()

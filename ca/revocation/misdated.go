@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
@@ -14,7 +14,7 @@ import (
 
 // A cutoff at the present time is meant to cover everything issued so far. It misses the certificates that the log
 // dates in the future, because the clock is behind, or was ahead. positions.go finds those by their order. This file
-// also revokes them by serial, so that they stay revoked where only the times are known, as in an earlier release.
+// also revokes them by serial, so that they stay revoked where only the times are known.
 
 const (
 	// maxMisdated limits the revocations by serial that one command adds.
@@ -24,14 +24,14 @@ const (
 )
 
 // cutsOffNow reports whether a revocation is by node or time, and covers all that was issued until it was made.
-func cutsOffNow(r authority.Revocation) bool {
+func cutsOffNow(r document.Revocation) bool {
 	byTime := r.Serial == "" && r.SPIFFEID == ""
 	return byTime && (r.IssuedBefore == nil || !clock.Future(r.Time, *r.IssuedBefore))
 }
 
 // backdate keeps the cutoff for a node out of the future, after the clock has jumped forward. It revokes by serial what
 // was issued since the earliest time that it may really be, and moves the cutoff there only if that succeeds.
-func (m *Manager) backdate(ctx context.Context, r *authority.Revocation) []Certificate {
+func (m *Manager) backdate(ctx context.Context, r *document.Revocation) []Certificate {
 	monitor := m.config.Authority.Clock()
 	mayBeAhead := monitor.Doubt().Jumped && monitor.MaySign() == nil
 	if !mayBeAhead || r.Node == "" || !cutsOffNow(*r) || len(m.unseen()) > 0 || m.sequence() != nil {
@@ -48,7 +48,7 @@ func (m *Manager) backdate(ctx context.Context, r *authority.Revocation) []Certi
 
 // revokeMisdated revokes the certificates in this replica's log that r selects apart from their date after now.
 func (m *Manager) revokeMisdated(
-	ctx context.Context, r authority.Revocation, now time.Time,
+	ctx context.Context, r document.Revocation, now time.Time,
 ) (revoked []Certificate, _ error) {
 	log := m.config.Issuance
 	if log == nil {
@@ -63,7 +63,7 @@ func (m *Manager) revokeMisdated(
 		return nil, err
 	}
 	r.IssuedBefore = new(r.Time.Add(100 * ca.LeafTTLLimit))
-	p := NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []authority.Revocation{r})
+	p := NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []document.Revocation{r})
 	var misdated []Certificate
 	_, err = m.scan(ctx, p, from, now, func(c Certificate) error {
 		if c.issued <= now.UnixNano() {
@@ -79,8 +79,8 @@ func (m *Manager) revokeMisdated(
 		return nil, err
 	}
 	for _, c := range misdated {
-		if _, err := m.config.Authority.Revoke(ctx, authority.Revocation{
-			Predicate: authority.Predicate{Serial: c.Serial}, Time: time.Now(), Actor: r.Actor, Reason: r.Reason,
+		if _, err := m.config.Authority.Revoke(ctx, document.Revocation{
+			Predicate: document.Predicate{Serial: c.Serial}, Time: time.Now(), Actor: r.Actor, Reason: r.Reason,
 			Until: &c.NotAfter,
 		}); err != nil {
 			return revoked, err

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/clock/clocktest"
 )
@@ -27,12 +27,12 @@ func TestFutureDatedCertificatesAreRevokedOrReported(t *testing.T) {
 	atLimit := issue("a", 100)
 	pastLimit := issue("b", 101)
 
-	if r := w.revoke(authority.Predicate{Cluster: "east", Node: "a"}); r.Count != 100 || len(r.Unseen) > 0 {
+	if r := w.revoke(document.Predicate{Cluster: "east", Node: "a"}); r.Count != 100 || len(r.Unseen) > 0 {
 		t.Errorf("at the limit, %d are revoked, and not searched are %q", r.Count, r.Unseen)
 	}
 	w.expect("at the limit", atLimit, pastLimit)
 
-	r := w.revoke(authority.Predicate{Cluster: "east", Node: "b"})
+	r := w.revoke(document.Predicate{Cluster: "east", Node: "b"})
 	if !strings.Contains(strings.Join(r.Unseen, " "), "correct the clock") {
 		t.Errorf("past the limit, %d are revoked, and not searched are %q", r.Count, r.Unseen)
 	}
@@ -51,7 +51,7 @@ func TestANodesCutoffStaysOutOfTheFutureIfSerialsCoverTheRest(t *testing.T) {
 			for range later {
 				revoked = append(revoked, w.issue(id, "a"))
 			}
-			if r := w.revoke(authority.Predicate{Cluster: "east", Node: "a"}); r.Count != uint64(len(revoked)) {
+			if r := w.revoke(document.Predicate{Cluster: "east", Node: "a"}); r.Count != uint64(len(revoked)) {
 				t.Errorf("%d of %d are revoked", r.Count, len(revoked))
 			}
 		})

@@ -16,10 +16,10 @@ import (
 // Every kind of cutoff separates the certificates before it from those after it, whichever way the clock is wrong.
 func TestACutoffFollowsTheOrderOfTheLog(t *testing.T) {
 	cutoffs := map[string]func(w *world){
-		"node": func(w *world) { w.revoke(authority.Predicate{Cluster: "east", Node: "a"}) },
-		"time": func(w *world) { w.revoke(authority.Predicate{IssuedBefore: new(time.Now())}) },
+		"node": func(w *world) { w.revoke(document.Predicate{Cluster: "east", Node: "a"}) },
+		"time": func(w *world) { w.revoke(document.Predicate{IssuedBefore: new(time.Now())}) },
 		"restore": func(w *world) {
-			w.revoke(authority.Predicate{SPIFFEID: web})
+			w.revoke(document.Predicate{SPIFFEID: web})
 			must(0, w.manager.Restore(t.Context(), "test", must(trust.ParseID(web))))
 		},
 	}
@@ -64,7 +64,7 @@ func TestALaggingReplicaRevokesWhatItHadLogged(t *testing.T) {
 	f.run()
 	f.settled("start")
 	f.replicas["b"].end()
-	must(a.revoke(authority.Predicate{Cluster: "east", Node: "n1"}))
+	must(a.revoke(document.Predicate{Cluster: "east", Node: "n1"}))
 	b := f.open("b")
 	b.run()
 	f.settled("it is back", revoked...)
@@ -79,7 +79,7 @@ func TestARestoreKeepsTheCutoffs(t *testing.T) {
 	revoked := []*x509.Certificate{w.issue(web, "a")}
 	ahead := clocktest.New(t)
 	ahead.Set(4 * time.Minute)
-	ahead.Do(func() { w.revoke(authority.Predicate{Cluster: "east", Node: "a"}) })
+	ahead.Do(func() { w.revoke(document.Predicate{Cluster: "east", Node: "a"}) })
 	w.refresh()
 	spared := []*x509.Certificate{w.issue(web, "a")}
 

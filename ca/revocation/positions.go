@@ -18,7 +18,7 @@ import (
 //   - An entry that is logged while the cutoff lies in the future is not revoked.
 //
 // Without the notes, times decide, and the notes are taken again. Those of the first kind of entry are also revoked
-// by serial, for that case and for earlier releases; see misdated.go.
+// by serial, for that case; see misdated.go.
 
 // positionsFile is in the log's directory, and signed with its key.
 const positionsFile = "revocations"

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/state/recovery"
@@ -53,8 +52,8 @@ func TestRevocationsHoldThroughoutARecovery(t *testing.T) {
 		later := a.issue(db, "n3")
 		f.run()
 		f.settled("start")
-		must(a.revoke(authority.Predicate{SPIFFEID: web}))
-		must(a.revoke(authority.Predicate{Cluster: "east", Node: "n2"}))
+		must(a.revoke(document.Predicate{SPIFFEID: web}))
+		must(a.revoke(document.Predicate{Cluster: "east", Node: "n2"}))
 		f.settled("before the theft", a1, b1, b2)
 
 		a = f.recoverOn("a", 30_000_001)
@@ -67,7 +66,7 @@ func TestRevocationsHoldThroughoutARecovery(t *testing.T) {
 		if missing := strings.Join(a.manager.State().MissingLogs, "; "); !strings.Contains(missing, "of replica b") {
 			t.Errorf("the stolen log counts as searched: %q", missing)
 		}
-		must(a.revoke(authority.Predicate{Cluster: "east", Node: "n3"}))
+		must(a.revoke(document.Predicate{Cluster: "east", Node: "n3"}))
 		f.settled("a revocation during the recovery", a1, b1, b2, later)
 
 		time.Sleep(time.Minute)
@@ -85,7 +84,7 @@ func TestAServerDoesNotWaitForTheRecordOfAForgottenReplica(t *testing.T) {
 		a := f.replicas["a"]
 		a.keeper.Follow(t.Context())
 		must(0, a.keeper.Forget(t.Context(), "test", "gone"))
-		must(a.revoke(authority.Predicate{SPIFFEID: web}))
+		must(a.revoke(document.Predicate{SPIFFEID: web}))
 		unlisted := a.issue(web, "n1") // it was being signed meanwhile
 		a.end()
 		a = f.open("a")

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
 )
 
 // replicaState is what a Manager needs to sign the same CRLs as the other replicas. replicas.go describes the protocol.
@@ -39,13 +39,13 @@ func (p *peerRecords) load(b *board.Board) (differ bool) {
 	p.changed = changed
 	p.notes = b.Others()
 	return !slices.EqualFunc(before, p.notes, func(a, b board.Note) bool {
-		return a.LogID == b.LogID && a.Resolved == b.Resolved && a.Omitted == b.Omitted && a.Format == b.Format &&
+		return a.LogID == b.LogID && a.Resolved == b.Resolved && a.Omitted == b.Omitted &&
 			slices.Equal(a.Revoked, b.Revoked)
 	})
 }
 
 // statusOf returns a replica's latest status record, or nil. It matches by log ID, because names change.
-func (p *peerRecords) statusOf(l *authority.LogState) *board.Note {
+func (p *peerRecords) statusOf(l *document.LogState) *board.Note {
 	var best *board.Note
 	for i := range p.notes {
 		switch n := &p.notes[i]; {
@@ -62,7 +62,6 @@ func (p *peerRecords) statusOf(l *authority.LogState) *board.Note {
 // ownRecord describes the revoked certificates in this replica's status record.
 type ownRecord struct {
 	shared   *board.Shared // the record's entries; nil to rebuild from Manager.found
-	packs    bool          // whether shared was allowed to be packed
 	unshared gaps          // the certificates in Manager.found that are not in shared
 	full     bool          // the size of the status record limits shared
 	refilled time.Time     // see refill
@@ -74,9 +73,7 @@ type numbering struct {
 	gather    time.Duration // see the constant
 	differs   time.Time     // since when the CRLs are out of date; zero if they are current
 	waiting   bool          // for other replicas to search their logs
-	took      time.Time     // when this replica last allocated a CRL number
-	corrected time.Time     // when it last did so to replace a number that is dated in the future
-	reordered time.Time     // when it last did so to replace a listing that is oldestFirst
+	corrected time.Time     // when this replica last replaced a number that is dated in the future
 	cutShort  uint64        // a CRL number that must be replaced; see noteRecertified
 }
 

@@ -39,9 +39,6 @@ const (
 	maxSkew = 10 * time.Minute
 	// correctEvery limits how often a number is allocated to replace one that is dated more than maxSkew ahead.
 	correctEvery = time.Minute
-	// upgradeEvery limits how often a number is taken only to replace CRLs of an older form. During a rolling upgrade
-	// an older replica answers each such number with one of its own.
-	upgradeEvery = 5 * time.Minute
 )
 
 // loadStatus loads the status records of other replicas. Caller holds mu.
@@ -55,8 +52,8 @@ func (m *Manager) loadStatus() {
 }
 
 // others returns the document's entries of all other replicas. Callers must not change them.
-func (m *Manager) others(doc *authority.Document) []*authority.LogState {
-	var out []*authority.LogState
+func (m *Manager) others(doc *document.Document) []*document.LogState {
+	var out []*document.LogState
 	own := m.config.Authority.LogID()
 	for i := range doc.Logs {
 		if doc.Logs[i].ID != own {
@@ -67,7 +64,7 @@ func (m *Manager) others(doc *authority.Document) []*authority.LogState {
 }
 
 // publishStatus puts the search results into this replica's status record. Caller holds mu.
-func (m *Manager) publishStatus(doc *authority.Document) {
+func (m *Manager) publishStatus(doc *document.Document) {
 	b := m.config.Board
 	if b == nil {
 		return
@@ -96,7 +93,7 @@ func (m *Manager) publishStatus(doc *authority.Document) {
 
 // union returns, by serial, the revoked certificates that any listed replica has found, plus revoked serials that are
 // in no log. All replicas compute the same result. Caller holds mu.
-func (m *Manager) union(doc *authority.Document) map[string]Certificate {
+func (m *Manager) union(doc *document.Document) map[string]Certificate {
 	if m.all != nil {
 		return m.all
 	}
@@ -165,7 +162,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 				last.Time.Format(time.RFC3339))
 		}
 		current := func() bool {
-			return !ahead && m.adoptListing(doc, last) && !due(last, now, life) && !m.improvable(doc, now) &&
+			return !ahead && m.adoptListing(doc, last) && !due(last, now, life) && !m.at.refillable(now) &&
 				last.Number != m.numbers.cutShort
 		}
 		if current() {
@@ -188,10 +185,6 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 		} else if err != nil {
 			return fmt.Errorf("allocating a CRL number: %w", err)
 		}
-		if m.at != nil && m.at.oldestFirst && m.at.Number == last.Number {
-			m.numbers.reordered = now
-		}
-		m.numbers.took = now
 		if ahead {
 			m.numbers.corrected = now
 			m.config.Logger.Error("the last CRL number was allocated with a clock that is ahead; allocated a new one",
@@ -204,13 +197,13 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 // isAhead reports whether a CRL number's date is too far in the future to keep. Less suffices if a revocation's is too,
 // because no CRL may have an entry with a future date.
 func (m *Manager) isAhead(last document.CRL, now time.Time) bool {
-	inFuture := func(r authority.Revocation) bool { return clock.Future(r.Time, now) }
+	inFuture := func(r document.Revocation) bool { return clock.Future(r.Time, now) }
 	unsignable := clock.Future(last.Time, now) && slices.ContainsFunc(m.predicates.All, inFuture)
 	return last.Content != "" && (unsignable || last.Time.After(now.Add(maxSkew)))
 }
 
 // adoptListing adopts the latest CRL number if this replica can reproduce its content, and reports whether it did.
-func (m *Manager) adoptListing(doc *authority.Document, last document.CRL) bool {
+func (m *Manager) adoptListing(doc *document.Document, last document.CRL) bool {
 	if last.Content == "" {
 		return false
 	}
@@ -252,7 +245,7 @@ func due(last document.CRL, now time.Time, life time.Duration) bool {
 // prepareAllocation runs before a CRL number is allocated. It gives other replicas time to report, writes this
 // replica's status record, and reads theirs. It sets waiting if it is too early. Caller holds mu.
 func (m *Manager) prepareAllocation(
-	ctx context.Context, doc *authority.Document, last document.CRL, now time.Time,
+	ctx context.Context, doc *document.Document, last document.CRL, now time.Time,
 ) error {
 	b := m.config.Board
 	if b == nil {
@@ -289,7 +282,7 @@ func (m *Manager) prepareAllocation(
 
 // recordWait returns how long a server that has just started waits for a replica's missing status record. That of a
 // dead replica returns only if another server restores it, which a running one does at its next read.
-func recordWait(doc *authority.Document, l *authority.LogState) time.Duration {
+func recordWait(doc *document.Document, l *document.LogState) time.Duration {
 	switch {
 	case l.DeclaredDead == nil:
 		return missingCRLTimeout
@@ -300,7 +293,7 @@ func recordWait(doc *authority.Document, l *authority.LogState) time.Duration {
 }
 
 // gathering reports whether a live replica has yet to report its matches for the newest revocations.
-func (m *Manager) gathering(doc *authority.Document, now time.Time) bool {
+func (m *Manager) gathering(doc *document.Document, now time.Time) bool {
 	need := doc.Domains[m.config.Domain.String()].NeedsResolved()
 	for _, l := range m.others(doc) {
 		n := m.peers.statusOf(l)
@@ -330,7 +323,7 @@ func (m *Manager) behind() map[uint32]bool {
 	return out
 }
 
-func nameOf(l *authority.LogState) string {
+func nameOf(l *document.LogState) string {
 	if l.Replica == "" {
 		return fmt.Sprintf("with log ID %d", l.ID)
 	}
@@ -338,7 +331,7 @@ func nameOf(l *authority.LogState) string {
 }
 
 // missingLogs describes the logs whose revoked certificates may be missing from the CRLs. Caller holds mu.
-func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
+func (m *Manager) missingLogs(doc *document.Document) (out []string) {
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	need := max(doc.Domains[m.config.Domain.String()].NeedsResolved(), 1)
 	var rejections map[string]string
@@ -386,7 +379,7 @@ func (m *Manager) unseen() (out []string) {
 
 // acknowledge reports to other replicas that this one has published the CRLs of all issuers in a document, and can open
 // its prepared issuers. Caller holds mu.
-func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
+func (m *Manager) acknowledge(ctx context.Context, doc *document.Document) {
 	b := m.config.Board
 	if b == nil || m.ack.version >= doc.Version {
 		return
@@ -425,7 +418,7 @@ func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 
 // checkIssuerCurrent returns an error if the issuer in use does not match the document. Having no issuer is not an
 // error.
-func (m *Manager) checkIssuerCurrent(doc *authority.Document) error {
+func (m *Manager) checkIssuerCurrent(doc *document.Document) error {
 	i := m.config.Authority.InUse()
 	if i == nil {
 		return nil

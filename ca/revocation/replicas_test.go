@@ -2,7 +2,6 @@ package revocation
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -24,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
@@ -91,7 +91,6 @@ type fleet struct {
 	gather   time.Duration
 	config   func(name string, c *authority.Config) // adjusts a replica's config; may be nil
 	ids      map[string]uint32                      // overrides the log IDs derived from replica names
-	formats  map[string]int                         // that replicas announce; 2 by default
 
 	mu      sync.Mutex
 	bodies  map[string][]byte // the signed content of each CRL, by issuer and number
@@ -155,7 +154,7 @@ func (f *fleet) open(name string) *replica {
 	r.log.UseSerialKey(r.issuance.SerialKey())
 	c := authority.Config{
 		Domain: td, Store: f.shop, Sealer: f.sealer, Log: r.log, Logger: logger, Profiles: []*ca.Profile{f.profile}, Replica: name,
-		IssuanceLog: authority.LogState{ID: id, Key: r.issuance.PublicKey()},
+		IssuanceLog: document.LogState{ID: id, Key: r.issuance.PublicKey()},
 	}
 	if f.config != nil {
 		f.config(name, &c)
@@ -164,7 +163,7 @@ func (f *fleet) open(name string) *replica {
 		must(authority.Init(f.t.Context(), c, "test"))
 	}
 	r.keeper = must(authority.Open(f.t.Context(), c))
-	r.board = board.Open(board.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: name, Format: cmp.Or(f.formats[name], 2), Logger: logger})
+	r.board = board.Open(board.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: name, Logger: logger})
 	r.manager = New(Config{Domain: td, Authority: r.keeper, Issuance: r.issuance, Board: r.board, Logger: logger, Publish: r.publish})
 	r.manager.numbers.gather = f.gather
 	r.keeper.Announce(func(ctx context.Context) error { // as a server does
@@ -252,8 +251,8 @@ func (r *replica) issue(id, node string) *x509.Certificate {
 	return cert
 }
 
-func (r *replica) revoke(p authority.Predicate) (*Result, error) {
-	return r.manager.Revoke(r.t.Context(), authority.Revocation{Predicate: p, Time: time.Now(), Actor: "unix:test", Reason: 1}, false)
+func (r *replica) revoke(p document.Predicate) (*Result, error) {
+	return r.manager.Revoke(r.t.Context(), document.Revocation{Predicate: p, Time: time.Now(), Actor: "unix:test", Reason: 1}, false)
 }
 
 // listed returns the serials on the CRLs that a replica published last, and their number.
@@ -334,7 +333,7 @@ func testD13RevokedOnAllReplicas(t *testing.T) {
 	f.run()
 	f.settled("start")
 	version := f.shop.writes.Load()
-	r, err := a.revoke(authority.Predicate{SPIFFEID: web})
+	r, err := a.revoke(document.Predicate{SPIFFEID: web})
 	if err != nil || r.Delayed != nil || r.Count != 2 || len(r.Certificates) != 2 {
 		t.Fatalf("got %+v, %v", r, err)
 	}
@@ -350,11 +349,11 @@ func testD13RevokedOnAllReplicas(t *testing.T) {
 	if n := f.shop.writes.Load() - version; n > 4 {
 		t.Errorf("one revocation made %d versions of the document", n)
 	}
-	if r, err := c.revoke(authority.Predicate{Serial: serial(b2)}); err != nil || r.Count != 1 || r.Delayed != nil {
+	if r, err := c.revoke(document.Predicate{Serial: serial(b2)}); err != nil || r.Count != 1 || r.Delayed != nil {
 		t.Errorf("a serial of another replica: %+v, %v", r, err)
 	}
 	f.settled("by serial", a1, b1, b2)
-	if _, err := b.revoke(authority.Predicate{Cluster: "east", Node: "n1"}); err != nil {
+	if _, err := b.revoke(document.Predicate{Cluster: "east", Node: "n1"}); err != nil {
 		t.Fatal(err)
 	}
 	f.settled("by node", a1, b1, b2, c1)
@@ -382,7 +381,7 @@ func TestD13ReplicaThatIsDown(t *testing.T) {
 	c3 := c.issue("spiffe://cluster.local/ns/foo/sa/x", "n1")
 	f.run()
 	f.settled("start")
-	must(a.revoke(authority.Predicate{SPIFFEID: web}))
+	must(a.revoke(document.Predicate{SPIFFEID: web}))
 	f.settled("all are up", a1, c1)
 	c.end() // kill -9 would leave the same
 	a.end()
@@ -390,7 +389,7 @@ func TestD13ReplicaThatIsDown(t *testing.T) {
 	a.run()
 	f.settled("another start", a1, c1)
 	began := time.Now()
-	r, err := a.revoke(authority.Predicate{SPIFFEID: db})
+	r, err := a.revoke(document.Predicate{SPIFFEID: db})
 	if err != nil || r.Delayed != nil || r.Count != 0 {
 		t.Errorf("got %+v, %v", r, err)
 	}
@@ -415,11 +414,11 @@ func TestD13ReplicaThatIsDown(t *testing.T) {
 	for _, x := range f.replicas {
 		wait(t, "nothing is missing at "+x.name, func() bool { return len(x.manager.State().MissingLogs) == 0 })
 	}
-	if err := a.keeper.Change(t.Context(), func(d *authority.Document) error { _, err := d.Forget("c", time.Now()); return err }); err != nil {
+	if err := a.keeper.Change(t.Context(), func(d *document.Document) error { _, err := d.Forget("c", time.Now()); return err }); err != nil {
 		t.Fatal(err)
 	}
 	f.replicas["c"].end()
-	must(a.revoke(authority.Predicate{Serial: "abcd"}))
+	must(a.revoke(document.Predicate{Serial: "abcd"}))
 	f.settled("forgotten, with certificates that live", a1, c1, c2, &x509.Certificate{SerialNumber: big.NewInt(0xabcd)})
 }
 
@@ -433,10 +432,10 @@ func TestD13StoreThatIsDown(t *testing.T) {
 	b1 := b.issue(db, "n1")
 	f.run()
 	f.settled("start")
-	must(b.revoke(authority.Predicate{SPIFFEID: web}))
+	must(b.revoke(document.Predicate{SPIFFEID: web}))
 	f.settled("before", a1)
 	f.shop.down.Store(true)
-	if _, err := a.revoke(authority.Predicate{SPIFFEID: db}); !errors.Is(err, errDown) && (err == nil || !strings.Contains(err.Error(), errDown.Error())) {
+	if _, err := a.revoke(document.Predicate{SPIFFEID: db}); !errors.Is(err, errDown) && (err == nil || !strings.Contains(err.Error(), errDown.Error())) {
 		t.Errorf("revoked without a store: %v", err)
 	}
 	late := b.issue(web, "n1") // simulates a request authorized before the revocation
@@ -449,7 +448,7 @@ func TestD13StoreThatIsDown(t *testing.T) {
 	}
 	f.shop.down.Store(false)
 	f.settled("after", a1, late)
-	must(a.revoke(authority.Predicate{SPIFFEID: db}))
+	must(a.revoke(document.Predicate{SPIFFEID: db}))
 	f.settled("and on", a1, late, b1)
 }
 
@@ -468,7 +467,7 @@ func testD4AnIssuerWaitsForAllReplicas(t *testing.T) {
 	prepare := func() uint64 {
 		t.Helper()
 		doc := a.keeper.Document()
-		root := must(doc.Active(td, authority.KindRoot))
+		root := must(doc.Active(td, document.KindRoot))
 		signer := must(ca.NewIssuer(ca.IssuerConfig{
 			Domain: td, Key: must(root.OpenKey(t.Context(), td, f.sealer, nil)), Chain: []*x509.Certificate{must(root.X509())}, Bundle: must(doc.Bundle(td)),
 			LogID: a.keeper.LogID(), Log: a.log,
@@ -477,7 +476,7 @@ func testD4AnIssuerWaitsForAllReplicas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := a.keeper.Change(t.Context(), func(d *authority.Document) error { return d.Prepare(td, authority.Key{Signer: key}, f.sealer, cert) }); err != nil {
+		if err := a.keeper.Change(t.Context(), func(d *document.Document) error { return d.Prepare(td, document.Key{Signer: key}, f.sealer, cert) }); err != nil {
 			t.Fatal(err)
 		}
 		return a.keeper.Document().Version
@@ -501,7 +500,7 @@ func testD4AnIssuerWaitsForAllReplicas(t *testing.T) {
 		t.Errorf("c acknowledged with %d CRLs", n)
 	}
 	f.replicas["c"].end()
-	if err := a.keeper.Change(t.Context(), func(d *authority.Document) error { _, err := d.Forget("c", time.Now()); return err }); err != nil {
+	if err := a.keeper.Change(t.Context(), func(d *document.Document) error { _, err := d.Forget("c", time.Now()); return err }); err != nil {
 		t.Fatal(err)
 	}
 	version = prepare()
@@ -576,7 +575,7 @@ func (o *order) step() error {
 			return nil
 		}
 		o.revoked[id] = true
-		_, err := r.revoke(authority.Predicate{SPIFFEID: id})
+		_, err := r.revoke(document.Predicate{SPIFFEID: id})
 		return err
 	case 3:
 		r.keeper.Follow(ctx)

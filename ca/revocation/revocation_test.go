@@ -76,7 +76,7 @@ func start(t *testing.T, dir string, withLog bool, changes ...func(*authority.Co
 		}
 		w.issuance = must(issuelog.Open(issuelog.Config{Dir: logDir, Logger: w.config.Logger}))
 		w.log.Mirror(w.issuance.Write)
-		w.config.IssuanceLog = authority.LogState{ID: 16909060, Key: w.issuance.PublicKey()}
+		w.config.IssuanceLog = document.LogState{ID: 16909060, Key: w.issuance.PublicKey()}
 	}
 	for _, f := range changes {
 		f(&w.config)
@@ -140,9 +140,9 @@ func (w *world) last() *Lists {
 	return w.published[len(w.published)-1]
 }
 
-func (w *world) revoke(p authority.Predicate) *Result {
+func (w *world) revoke(p document.Predicate) *Result {
 	w.t.Helper()
-	return must(w.manager.Revoke(w.t.Context(), authority.Revocation{Predicate: p, Time: time.Now(), Actor: "unix:test", Reason: 1}, false))
+	return must(w.manager.Revoke(w.t.Context(), document.Revocation{Predicate: p, Time: time.Now(), Actor: "unix:test", Reason: 1}, false))
 }
 
 // crls parses and verifies what was published last: one CRL for each issuer, by its key identifier.
@@ -201,24 +201,24 @@ func (w *world) expect(what string, revoked, good []*x509.Certificate) {
 func TestD13PredicatesAreResolvedAgainstTheLog(t *testing.T) {
 	for _, tc := range []struct {
 		name      string
-		predicate func(first *x509.Certificate, between time.Time) authority.Predicate
+		predicate func(first *x509.Certificate, between time.Time) document.Predicate
 		revoked   []int // indexes into all, below
 	}{
-		{"serial", func(c *x509.Certificate, _ time.Time) authority.Predicate {
-			return authority.Predicate{Serial: serial(c)}
+		{"serial", func(c *x509.Certificate, _ time.Time) document.Predicate {
+			return document.Predicate{Serial: serial(c)}
 		}, []int{0}},
-		{"identity", func(*x509.Certificate, time.Time) authority.Predicate { return authority.Predicate{SPIFFEID: web} }, []int{0, 2}},
-		{"node", func(*x509.Certificate, time.Time) authority.Predicate {
-			return authority.Predicate{Cluster: "east", Node: "n1"}
+		{"identity", func(*x509.Certificate, time.Time) document.Predicate { return document.Predicate{SPIFFEID: web} }, []int{0, 2}},
+		{"node", func(*x509.Certificate, time.Time) document.Predicate {
+			return document.Predicate{Cluster: "east", Node: "n1"}
 		}, []int{0, 1}},
-		{"time", func(_ *x509.Certificate, at time.Time) authority.Predicate {
-			return authority.Predicate{IssuedBefore: &at}
+		{"time", func(_ *x509.Certificate, at time.Time) document.Predicate {
+			return document.Predicate{IssuedBefore: &at}
 		}, []int{0, 1}},
-		{"node and time", func(_ *x509.Certificate, at time.Time) authority.Predicate {
-			return authority.Predicate{IssuedBefore: &at, Cluster: "east", Node: "n2"}
+		{"node and time", func(_ *x509.Certificate, at time.Time) document.Predicate {
+			return document.Predicate{IssuedBefore: &at, Cluster: "east", Node: "n2"}
 		}, nil},
-		{"another cluster's node", func(*x509.Certificate, time.Time) authority.Predicate {
-			return authority.Predicate{Cluster: "west", Node: "n1"}
+		{"another cluster's node", func(*x509.Certificate, time.Time) document.Predicate {
+			return document.Predicate{Cluster: "west", Node: "n1"}
 		}, nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -235,7 +235,7 @@ func TestD13PredicatesAreResolvedAgainstTheLog(t *testing.T) {
 				}
 			}
 			p := tc.predicate(all[0], between)
-			dry := must(w.manager.Revoke(t.Context(), authority.Revocation{Predicate: p, Time: time.Now(), Actor: "unix:test"}, true))
+			dry := must(w.manager.Revoke(t.Context(), document.Revocation{Predicate: p, Time: time.Now(), Actor: "unix:test"}, true))
 			if int(dry.Count) != len(revoked) || dry.Revocation != "" || len(w.keeper.Document().Revocations(td)) > 0 {
 				t.Errorf("the dry run says %+v, and the document has %d revocations", dry, len(w.keeper.Document().Revocations(td)))
 			}
@@ -260,7 +260,7 @@ func TestKilledBetweenDocumentAndCRL(t *testing.T) {
 	good := w.issue(db, "n1")
 	w.refresh()
 	number := w.crls()[must(w.keeper.Issuer()).SKI()].Number
-	must(w.keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
+	must(w.keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
 
 	w = w.restart()
 	if !w.manager.Set().Identity(web) || w.manager.Set().Identity(db) {
@@ -292,7 +292,7 @@ func TestKilledBetweenDocumentAndCRL(t *testing.T) {
 func TestSignedWhileItWasRevoked(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	w.refresh()
-	w.revoke(authority.Predicate{SPIFFEID: web})
+	w.revoke(document.Predicate{SPIFFEID: web})
 	late := w.issue(web, "n1") // simulates a request authorized before the revocation
 	if err := w.issuance.Sequence(); err != nil {
 		t.Fatal(err)
@@ -310,7 +310,7 @@ func TestRestore(t *testing.T) {
 		t.Errorf("restoring what is not revoked: %v", err)
 	}
 	old := w.issue(web, "n1")
-	w.revoke(authority.Predicate{SPIFFEID: web})
+	w.revoke(document.Predicate{SPIFFEID: web})
 	if err := w.manager.Restore(t.Context(), "unix:test", id); err != nil {
 		t.Fatal(err)
 	}
@@ -369,7 +369,7 @@ func TestD22OneCRLOfEachIssuer(t *testing.T) {
 	}
 	w = w.activate(second)
 	fresh := w.issue(web, "n1")
-	w.revoke(authority.Predicate{Serial: serial(old)})
+	w.revoke(document.Predicate{Serial: serial(old)})
 	if n := len(w.crls()[first.SKI()].RevokedCertificateEntries); n != 1 {
 		t.Errorf("the retired issuer's CRL has %d entries", n)
 	}
@@ -386,7 +386,7 @@ func TestD22OneCRLOfEachIssuer(t *testing.T) {
 func (w *world) nextIssuer() (*x509.Certificate, crypto.Signer) {
 	w.t.Helper()
 	doc := w.keeper.Document()
-	root := must(doc.Active(td, authority.KindRoot))
+	root := must(doc.Active(td, document.KindRoot))
 	key := must(root.OpenKey(w.t.Context(), td, w.config.Sealer, nil))
 	signer := must(ca.NewIssuer(ca.IssuerConfig{
 		Domain: td, Key: key, Chain: []*x509.Certificate{must(root.X509())}, Bundle: must(doc.Bundle(td)), LogID: w.keeper.LogID(), Log: w.log,
@@ -399,13 +399,13 @@ func (w *world) nextIssuer() (*x509.Certificate, crypto.Signer) {
 }
 
 // change applies f to the stored document and restarts the world.
-func (w *world) change(f func(*authority.Document) error) *world {
+func (w *world) change(f func(*document.Document) error) *world {
 	w.t.Helper()
 	data, version, err := w.config.Store.Load(w.t.Context())
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	doc := must(must(authority.DecodeDocument(data, version, w.config.Sealer)).Next(data))
+	doc := must(must(document.Decode(data, version, w.config.Sealer)).Next(data))
 	if err := f(doc); err != nil {
 		w.t.Fatal(err)
 	}
@@ -416,13 +416,13 @@ func (w *world) change(f func(*authority.Document) error) *world {
 }
 
 func (w *world) prepare(cert *x509.Certificate, key crypto.Signer) *world {
-	return w.change(func(d *authority.Document) error {
-		return d.Prepare(td, authority.Key{Signer: key}, w.config.Sealer, cert)
+	return w.change(func(d *document.Document) error {
+		return d.Prepare(td, document.Key{Signer: key}, w.config.Sealer, cert)
 	})
 }
 
 func (w *world) activate(id string) *world {
-	return w.change(func(d *authority.Document) error { return d.Promote(td, id) })
+	return w.change(func(d *document.Document) error { return d.Promote(td, id) })
 }
 
 // TestCRLsAreSignedEarly checks that unchanged CRLs keep their number and content, even across a restart, until half of
@@ -446,7 +446,7 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 	if after := w.crls()[id]; !bytes.Equal(after.RawTBSRevocationList, before.RawTBSRevocationList) || w.keeper.Document().Version != version {
 		t.Errorf("a restart made CRL %v of %v; the document went from version %d to %d", after.Number, before.Number, version, w.keeper.Document().Version)
 	}
-	w = w.change(func(d *authority.Document) error {
+	w = w.change(func(d *document.Document) error {
 		c := d.State(td).CRL
 		c.Time = c.Time.Add(-crlLifetime / 2)
 		c.Until = c.Until.Add(-crlLifetime / 2)
@@ -466,7 +466,7 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 // number.
 func TestNumbersOfFormat1GoOn(t *testing.T) {
 	w := start(t, t.TempDir(), true)
-	w = w.change(func(d *authority.Document) error { d.State(td).CRLNumber = 41; return nil })
+	w = w.change(func(d *document.Document) error { d.State(td).CRLNumber = 41; return nil })
 	l := w.refresh()
 	for _, crl := range w.crls() {
 		if crl.Number.Int64() != 42 {
@@ -485,12 +485,12 @@ func TestWithoutAnIssuanceLog(t *testing.T) {
 	cert := w.issue(web, "n1")
 	other := w.issue(db, "n1")
 	now := time.Now()
-	for _, p := range []authority.Predicate{{IssuedBefore: &now}, {Cluster: "east", Node: "n1"}} {
-		if _, err := w.manager.Revoke(t.Context(), authority.Revocation{Predicate: p, Time: now, Actor: "a"}, false); err == nil || !strings.Contains(err.Error(), "set `issuanceLog`") {
+	for _, p := range []document.Predicate{{IssuedBefore: &now}, {Cluster: "east", Node: "n1"}} {
+		if _, err := w.manager.Revoke(t.Context(), document.Revocation{Predicate: p, Time: now, Actor: "a"}, false); err == nil || !strings.Contains(err.Error(), "set `issuanceLog`") {
 			t.Errorf("%s: %v", p.String(), err)
 		}
 	}
-	w.revoke(authority.Predicate{Serial: serial(cert)})
+	w.revoke(document.Predicate{Serial: serial(cert)})
 	w.expect("serial", []*x509.Certificate{cert}, []*x509.Certificate{other})
 	w = w.restart()
 	if revoked, sure := w.manager.Set().Serial(cert.SerialNumber); !revoked || !sure {
@@ -498,7 +498,7 @@ func TestWithoutAnIssuanceLog(t *testing.T) {
 	}
 	w.refresh()
 	w.expect("serial, after a restart", []*x509.Certificate{cert}, []*x509.Certificate{other})
-	w.revoke(authority.Predicate{SPIFFEID: db})
+	w.revoke(document.Predicate{SPIFFEID: db})
 	if missing := strings.Join(w.manager.State().MissingLogs, "; "); !w.manager.Set().Identity(db) || !strings.Contains(missing, "has no issuance log") {
 		t.Errorf("an identity is not blocked, or the gap is not reported: %q", missing)
 	}
@@ -512,17 +512,17 @@ func TestWithoutAnIssuanceLog(t *testing.T) {
 // being logged. Revoking it again changes nothing, and the issuer's own serial is refused.
 func TestSerialThatNoLogHas(t *testing.T) {
 	w := start(t, t.TempDir(), true)
-	if r := w.revoke(authority.Predicate{Serial: "abcd"}); r.Count != 0 {
+	if r := w.revoke(document.Predicate{Serial: "abcd"}); r.Count != 0 {
 		t.Errorf("%+v", r)
 	}
 	if !w.listed()["abcd"] {
 		t.Error("it is on no CRL")
 	}
-	if r := w.revoke(authority.Predicate{Serial: "abcd"}); len(w.keeper.Document().Revocations(td)) != 1 || r.Revocation != w.keeper.Document().Revocations(td)[0].ID {
+	if r := w.revoke(document.Predicate{Serial: "abcd"}); len(w.keeper.Document().Revocations(td)) != 1 || r.Revocation != w.keeper.Document().Revocations(td)[0].ID {
 		t.Errorf("revoked twice: %+v, %d in the document", r, len(w.keeper.Document().Revocations(td)))
 	}
 	issuer := must(w.keeper.Issuer()).Chain()[0]
-	_, err := w.manager.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{Serial: serial(issuer)}, Time: time.Now(), Actor: "a"}, false)
+	_, err := w.manager.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Serial: serial(issuer)}, Time: time.Now(), Actor: "a"}, false)
 	if err == nil || !strings.Contains(err.Error(), "signing certificate") {
 		t.Errorf("revoking the issuer's serial: %v", err)
 	}
@@ -532,8 +532,8 @@ func TestSerialThatNoLogHas(t *testing.T) {
 // absent.
 func TestD13OtherReplicasLogsAreNamed(t *testing.T) {
 	w := start(t, t.TempDir(), true)
-	w = w.change(func(d *authority.Document) error {
-		d.Logs = append(d.Logs, authority.LogState{ID: 20000000, Key: "cluster.local/chancery/log/20000000+aabbccdd+key"}, authority.LogState{ID: 20000001})
+	w = w.change(func(d *document.Document) error {
+		d.Logs = append(d.Logs, document.LogState{ID: 20000000, Key: "cluster.local/chancery/log/20000000+aabbccdd+key"}, document.LogState{ID: 20000001})
 		return nil
 	})
 	w.refresh()
@@ -555,7 +555,7 @@ func TestD22IssuerThatSignsNoCRLs(t *testing.T) {
 	if l := w.refresh(); len(l.CRLs) != 0 || len(l.Issuers) != 0 || l.Bundle == nil {
 		t.Errorf("%d CRLs, %d issuers", len(l.CRLs), len(l.Issuers))
 	}
-	w.revoke(authority.Predicate{SPIFFEID: web})
+	w.revoke(document.Predicate{SPIFFEID: web})
 	off := strings.Join(w.manager.State().Off, "; ")
 	if revoked, _ := w.manager.Set().Serial(cert.SerialNumber); !revoked || !w.manager.Set().Identity(web) || !strings.Contains(off, "lacks cRLSign") {
 		t.Errorf("revoked %v, state %q", revoked, off)
@@ -571,7 +571,7 @@ func TestD22PluggedInIssuerIsChanged(t *testing.T) {
 	first := must(w.keeper.Issuer())
 	gone := w.issue(web, "n1")
 	live := w.issue(db, "n1")
-	w.revoke(authority.Predicate{Serial: serial(gone)})
+	w.revoke(document.Predicate{Serial: serial(gone)})
 	replug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
 	w = w.restart(with)
 	if w.keeper.TakeLease(t.Context()) {
@@ -585,7 +585,7 @@ func TestD22PluggedInIssuerIsChanged(t *testing.T) {
 		t.Fatalf("%d CRLs", len(w.crls()))
 	}
 	w.expect("after the change", []*x509.Certificate{gone}, []*x509.Certificate{live})
-	w.revoke(authority.Predicate{Serial: serial(live)})
+	w.revoke(document.Predicate{Serial: serial(live)})
 	if stale := strings.Join(w.manager.State().Stale, "; "); !strings.Contains(stale, "lacks 1 revoked certificate,") {
 		t.Errorf("what the last CRL lacks is not said: %q", stale)
 	}
@@ -648,7 +648,7 @@ func TestStoreThatFails(t *testing.T) {
 	w.refresh()
 	cert := w.issue(web, "n1")
 	w.log.Close() // invariant 10: no audit, no effect
-	if _, err := w.manager.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "a"}, false); err == nil {
+	if _, err := w.manager.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "a"}, false); err == nil {
 		t.Error("revoked without a line in the audit log")
 	}
 	if len(w.keeper.Document().Revocations(td)) > 0 || w.manager.Set().Identity(web) {
@@ -658,7 +658,7 @@ func TestStoreThatFails(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- w.manager.Run(ctx) }()
-	must(w.keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
+	must(w.keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
 	patience.Until(t, "the certificate is revoked in the background", func() bool {
 		revoked, _ := w.manager.Set().Serial(cert.SerialNumber)
 		return revoked

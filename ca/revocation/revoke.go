@@ -10,7 +10,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
@@ -36,7 +35,7 @@ var errSearching = errors.New(
 	"the search of the issuance log has not finished; `chancery revoke list` shows when it has")
 
 // Revoke stores and applies a revocation, however many certificates it matches. With dryRun it only reports them.
-func (m *Manager) Revoke(ctx context.Context, r authority.Revocation, dryRun bool) (*Result, error) {
+func (m *Manager) Revoke(ctx context.Context, r document.Revocation, dryRun bool) (*Result, error) {
 	if err := r.Check(m.config.Authority.Document().Names(m.config.Domain), r.Time); err != nil {
 		return nil, err
 	}
@@ -111,7 +110,7 @@ func (m *Manager) sequence() error {
 }
 
 // dryRun reports what a revocation matches in as much of this replica's log as it can search within searchWait.
-func (m *Manager) dryRun(ctx context.Context, r authority.Revocation) (*Result, error) {
+func (m *Manager) dryRun(ctx context.Context, r document.Revocation) (*Result, error) {
 	within, cancel := context.WithTimeout(ctx, searchWait)
 	defer cancel()
 	result := new(Result)
@@ -131,12 +130,12 @@ func (m *Manager) dryRun(ctx context.Context, r authority.Revocation) (*Result, 
 }
 
 // preview adds the certificates that a revocation matches now to a result, and returns their latest expiry.
-func (m *Manager) preview(ctx context.Context, r authority.Revocation, out *Result) (ends time.Time, err error) {
+func (m *Manager) preview(ctx context.Context, r document.Revocation, out *Result) (ends time.Time, err error) {
 	if err := m.sequence(); err != nil {
 		return ends, err
 	}
 	now := time.Now()
-	p := NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []authority.Revocation{r})
+	p := NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []document.Revocation{r})
 	_, err = m.scan(ctx, p, 0, now, func(c Certificate) error {
 		switch {
 		case c.SPIFFEID != "" && document.IdentityPath(c.SPIFFEID) == c.SPIFFEID: // a trust domain alone

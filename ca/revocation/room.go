@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
 )
 
 // A revocation is stored however many certificates it matches, so the room for them has to be shared. Replicas divide
@@ -67,7 +67,7 @@ type demand struct {
 }
 
 // demands returns the demand of each other replica that has any, by log ID. Caller holds mu.
-func (m *Manager) demands(doc *authority.Document) map[uint32]demand {
+func (m *Manager) demands(doc *document.Document) map[uint32]demand {
 	if m.peers.demands != nil {
 		return m.peers.demands
 	}
@@ -96,13 +96,13 @@ func (m *Manager) demands(doc *authority.Document) map[uint32]demand {
 
 // quota returns how many certificates this replica may put on the CRLs: an equal part, plus what other replicas leave
 // of theirs. Caller holds mu.
-func (m *Manager) quota(doc *authority.Document) int {
+func (m *Manager) quota(doc *document.Document) int {
 	var others []int
 	for _, d := range m.demands(doc) {
 		others = append(others, d.count)
 	}
 	slices.Sort(others)
-	left := max(0, m.limit(doc)-len(m.predicates.Serials)) // those are listed even if no log has them
+	left := max(0, m.maxFull-len(m.predicates.Serials)) // those are listed even if no log has them
 	for len(others) > 0 && others[0] <= left/(len(others)+1) {
 		left -= others[0]
 		others = others[1:]
@@ -112,15 +112,13 @@ func (m *Manager) quota(doc *authority.Document) int {
 
 // sharedRevoked returns as much of found as fits into the quota and the status record. It requires a board. Caller
 // holds mu.
-func (m *Manager) sharedRevoked(doc *authority.Document) *board.Shared {
-	packs := m.config.Issuance != nil && len(m.outdated(doc)) == 0
+func (m *Manager) sharedRevoked(doc *document.Document) *board.Shared {
 	quota := m.quota(doc)
-	if m.own.shared != nil && m.own.packs == packs && len(m.own.shared.Revoked) <= quota {
+	if m.own.shared != nil && len(m.own.shared.Revoked) <= quota {
 		return m.own.shared
 	}
 	var key *[32]byte
-	m.own.packs = packs
-	if packs {
+	if m.config.Issuance != nil {
 		key = new(m.config.Issuance.SerialKey())
 	}
 	pack := func(list []Certificate) board.Shared {

@@ -15,7 +15,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/test/process"
@@ -30,10 +29,8 @@ const (
 // smallFleet opens replicas whose CRLs have the given limits. They do not run; see converge.
 func smallFleet(t *testing.T, short, full int, names ...string) *fleet {
 	f := newFleet(t)
-	f.formats = map[string]int{}
 	f.gather = 0
 	for _, name := range names {
-		f.formats[name] = board.PackedFormat
 		r := f.open(name)
 		r.manager.maxSmall = min(short*3/4, smallEntries)
 		r.manager.maxEntries = short
@@ -98,7 +95,7 @@ func lacking(crl map[string]bool, serials ...[]string) (n int) {
 func (r *replica) missing() string { return strings.Join(r.manager.State().MissingLogs, "; ") }
 
 // mustRevoke revokes at one replica, and lets the others follow.
-func (r *replica) mustRevoke(p authority.Predicate) *Result {
+func (r *replica) mustRevoke(p document.Predicate) *Result {
 	result := must(r.revoke(p))
 	r.converge()
 	return result
@@ -129,12 +126,12 @@ func testFlood(t *testing.T, maxShort, maxFull, n int) {
 	later := slices.Concat(a.seedFor(db, 2, time.Hour), b.seedFor(db, 2, time.Hour))
 	single := a.issue(web+"2", "n2")
 
-	a.mustRevoke(authority.Predicate{SPIFFEID: web})
-	if r := a.mustRevoke(authority.Predicate{SPIFFEID: flooder}); r.Delayed == nil && int(r.Count) != n+1 {
+	a.mustRevoke(document.Predicate{SPIFFEID: web})
+	if r := a.mustRevoke(document.Predicate{SPIFFEID: flooder}); r.Delayed == nil && int(r.Count) != n+1 {
 		t.Errorf("%d of %d certificates are counted", r.Count, n+1)
 	}
-	b.mustRevoke(authority.Predicate{SPIFFEID: db})
-	a.mustRevoke(authority.Predicate{Serial: serial(single)})
+	b.mustRevoke(document.Predicate{SPIFFEID: db})
+	a.mustRevoke(document.Predicate{Serial: serial(single)})
 	for _, r := range f.replicas {
 		short, full := r.onCRLs()
 		if k := lacking(short, earlier, later, serials(single)); k > 0 || len(short) != maxShort ||
@@ -176,11 +173,11 @@ func TestFloodInsideAWiderRevocation(t *testing.T) {
 				others = append(others, r.seedFor(web, 5, time.Hour)...)
 			}
 			a := f.replicas["a"]
-			p := authority.Predicate{Cluster: "east", Node: "n1"}
+			p := document.Predicate{Cluster: "east", Node: "n1"}
 			if kind == "time" {
-				p = authority.Predicate{IssuedBefore: new(time.Now())}
+				p = document.Predicate{IssuedBefore: new(time.Now())}
 			}
-			if dry := must(a.manager.Revoke(t.Context(), authority.Revocation{Predicate: p, Time: time.Now()}, true)); dry.Count != 305 {
+			if dry := must(a.manager.Revoke(t.Context(), document.Revocation{Predicate: p, Time: time.Now()}, true)); dry.Count != 305 {
 				t.Errorf("a dry run counts %d", dry.Count)
 			}
 			a.mustRevoke(p)
@@ -188,7 +185,7 @@ func TestFloodInsideAWiderRevocation(t *testing.T) {
 				!strings.Contains(a.missing(), "`chancery revoke "+flooder+"`") {
 				t.Errorf("%d entries lack %d of others; reported: %s", len(full), lacking(full, others), a.missing())
 			}
-			a.mustRevoke(authority.Predicate{SPIFFEID: flooder})
+			a.mustRevoke(document.Predicate{SPIFFEID: flooder})
 			if short, _ := a.onCRLs(); lacking(short, others) > 0 || strings.Contains(a.missing(), p.String()) {
 				t.Errorf("after revoking the identity, %d of others are missing: %s", lacking(short, others), a.missing())
 			}
@@ -203,10 +200,10 @@ func TestFloodOnAReplicaThatIsDown(t *testing.T) {
 		a := f.replicas["a"]
 		b := f.replicas["b"]
 		b.seedFor(flooder, 150, time.Hour)
-		a.mustRevoke(authority.Predicate{SPIFFEID: flooder})
+		a.mustRevoke(document.Predicate{SPIFFEID: flooder})
 		b.end()
 		others := a.seedFor(db, 30, day)
-		a.mustRevoke(authority.Predicate{SPIFFEID: db})
+		a.mustRevoke(document.Predicate{SPIFFEID: db})
 		if _, full := a.onCRLs(); lacking(full, others) > 0 || len(full) != 100 ||
 			!strings.Contains(a.missing(), "no room for 30 certificates") {
 			t.Errorf("%d entries lack %d of others; reported: %s", len(full), lacking(full, others), a.missing())
@@ -235,9 +232,9 @@ func TestStatusRecordIsSharedInTurns(t *testing.T) {
 	for i := range 8 { // revocation IDs are random, and a record is sorted by them
 		id := fmt.Sprint(web, i)
 		others = append(others, a.seedFor(id, 3, time.Hour)...)
-		must(a.keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{SPIFFEID: id}, Time: time.Now()}))
+		must(a.keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now()}))
 	}
-	a.mustRevoke(authority.Predicate{SPIFFEID: flooder})
+	a.mustRevoke(document.Predicate{SPIFFEID: flooder})
 	s := a.manager.State()
 	if short, _ := a.onCRLs(); lacking(short, others) > 0 || len(s.MissingLogs) != 1 || !strings.Contains(s.MissingLogs[0], flooder) ||
 		s.Shared != s.SharedMax || len(short)+int(a.board.Mine().Omitted) != 1524 {
@@ -250,7 +247,7 @@ func TestGapCloses(t *testing.T) {
 	for name, end := range map[string]func(*replica){
 		"expiry": func(*replica) { time.Sleep(time.Hour + expiryGrace + refillEvery) },
 		"new root": func(r *replica) {
-			must(0, r.keeper.Change(r.t.Context(), func(d *authority.Document) error {
+			must(0, r.keeper.Change(r.t.Context(), func(d *document.Document) error {
 				state := d.State(td)
 				state.Past = []document.PastRotation{{
 					Rotation: document.Rotation{Kind: document.KindRoot, Phase: document.PhaseRetire}, Ended: time.Now().Add(time.Second),
@@ -265,8 +262,8 @@ func TestGapCloses(t *testing.T) {
 				a := f.replicas["a"]
 				a.seedUnder("0123", flooder, 300, time.Hour) // an issuer that the document does not have
 				others := a.seedFor(db, 80, day)
-				a.mustRevoke(authority.Predicate{SPIFFEID: flooder})
-				a.mustRevoke(authority.Predicate{SPIFFEID: db})
+				a.mustRevoke(document.Predicate{SPIFFEID: flooder})
+				a.mustRevoke(document.Predicate{SPIFFEID: db})
 				if !strings.Contains(a.missing(), flooder) || !strings.Contains(a.missing(), db) {
 					t.Fatalf("reported: %s", a.missing())
 				}
@@ -282,41 +279,39 @@ func TestGapCloses(t *testing.T) {
 	}
 }
 
-// A 0.3.0 replica gives all CRL capacity to the earliest revocations. Its CRL numbers are signed with the same content,
-// and replaced rarely enough that the two versions do not allocate numbers in a loop.
-func TestOrderOfOlderReleaseIsReproduced(t *testing.T) {
+// The replicas of two releases must agree on the content of a number, also if one revocation overflows the CRLs.
+func TestTheContentOfANumberIsFixed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := smallFleet(t, 20, 100, "a")
 		a := f.replicas["a"]
-		first := a.seedFor(web, 30, day)
-		second := a.seedFor(db, 2, day)
-		a.mustRevoke(authority.Predicate{SPIFFEID: web})
-		a.mustRevoke(authority.Predicate{SPIFFEID: db})
-		slices.Sort(first)
+		serials := a.seedFor(web, 30, day)
+		a.mustRevoke(document.Predicate{SPIFFEID: web})
+		slices.Sort(serials)
 		h := sha256.New()
 		now := time.Now().UTC().Truncate(time.Second)
 		issuer := must(a.keeper.Issuer()).SKI()
 		fmt.Fprintln(h, "chancery CRL content 2")
-		for _, s := range first[:20] {
+		for _, s := range serials[:20] {
 			fmt.Fprintln(h, s, issuer, 1, now.Unix())
 		}
-		for _, s := range slices.Sorted(slices.Values(slices.Concat(first[20:], second))) {
+		for _, s := range serials[20:] {
 			fmt.Fprintln(h, s, issuer, 0, now.Unix())
 		}
-		var version uint64
-		for range 2 { // the first is replaced at once
+		take := func(content string) (adopted bool) {
 			must(0, a.keeper.TakeCRL(t.Context(), a.keeper.Document(),
-				document.CRL{Time: now, Until: now.Add(crlLifetime), Content: hex.EncodeToString(h.Sum(nil))}))
-			version = a.keeper.Document().Version
+				document.CRL{Time: now, Until: now.Add(crlLifetime), Content: content}))
+			version := a.keeper.Document().Version
 			f.converge()
+			if short, _ := a.onCRLs(); lacking(short, serials[:20]) > 0 {
+				t.Error("the CRL lacks some of the lowest serials")
+			}
+			return a.keeper.Document().Version == version
 		}
-		if short, _ := a.onCRLs(); lacking(short, first[:20]) > 0 || a.keeper.Document().Version != version {
-			t.Fatal("the older replica's number was not adopted")
+		if !take(hex.EncodeToString(h.Sum(nil))) {
+			t.Error("another replica's number was not adopted")
 		}
-		time.Sleep(upgradeEvery)
-		f.converge()
-		if short, _ := a.onCRLs(); lacking(short, second) > 0 {
-			t.Error("the later revocation never gets its turn")
+		if take(fmt.Sprintf("%x", sha256.Sum256([]byte("chancery CRL content 1\n")))) {
+			t.Error("a number with unknown content was not replaced")
 		}
 	})
 }
@@ -329,7 +324,7 @@ func TestRevokingDoesNotWaitForASearch(t *testing.T) {
 		good := w.issue(db, "n1")
 		w.refresh()
 		w.manager.mu.Lock() // as a search does
-		r := w.revoke(authority.Predicate{SPIFFEID: web})
+		r := w.revoke(document.Predicate{SPIFFEID: web})
 		s := w.manager.State()
 		set := w.manager.Set()
 		if !errors.Is(r.Delayed, errSearching) || !set.Identity(web) || len(s.Revocations) != 1 || len(s.MissingLogs) != 1 {
@@ -338,7 +333,7 @@ func TestRevokingDoesNotWaitForASearch(t *testing.T) {
 		if revoked, sure := set.Certificate(good); revoked || !sure {
 			t.Errorf("another identity's certificate: revoked %v, sure %v", revoked, sure)
 		}
-		w.revoke(authority.Predicate{Serial: "abcd"})
+		w.revoke(document.Predicate{Serial: "abcd"})
 		if revoked, _ := w.manager.Set().Serial(big.NewInt(0xabcd)); !revoked {
 			t.Error("a serial is not refused")
 		}
@@ -355,7 +350,7 @@ func TestIdentityIsRevokedWhileTheLogIsUnreadable(t *testing.T) {
 	must(0, w.issuance.Sequence())
 	checkpoint := w.issuance.Dir() + "/checkpoint"
 	must(0, os.Rename(checkpoint, checkpoint+".away"))
-	if r := w.revoke(authority.Predicate{SPIFFEID: web}); r.Delayed == nil || !w.manager.Set().Identity(web) {
+	if r := w.revoke(document.Predicate{SPIFFEID: web}); r.Delayed == nil || !w.manager.Set().Identity(web) {
 		t.Errorf("got %+v", r)
 	}
 	os.Rename(checkpoint+".away", checkpoint)
@@ -374,15 +369,15 @@ func TestSearchForAddedRevocationsAgreesWithAFullOne(t *testing.T) {
 		all = append(all, w.issue(id, node), w.issue(db, node))
 		switch random.IntN(6) {
 		case 0:
-			w.revoke(authority.Predicate{SPIFFEID: id})
+			w.revoke(document.Predicate{SPIFFEID: id})
 		case 1:
-			if r := w.revoke(authority.Predicate{Cluster: "east", Node: node}); r.Count < 2 {
+			if r := w.revoke(document.Predicate{Cluster: "east", Node: node}); r.Count < 2 {
 				t.Errorf("a node's certificates are not counted: %+v", r)
 			}
 		case 2:
-			w.revoke(authority.Predicate{Serial: serial(all[random.IntN(len(all))])})
+			w.revoke(document.Predicate{Serial: serial(all[random.IntN(len(all))])})
 		case 3:
-			w.revoke(authority.Predicate{IssuedBefore: new(time.Now())})
+			w.revoke(document.Predicate{IssuedBefore: new(time.Now())})
 		case 4:
 			_ = w.manager.Restore(t.Context(), "a", must(trust.ParseID(id))) // it may not be revoked
 		}

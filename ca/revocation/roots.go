@@ -40,7 +40,7 @@ type rootAttempt struct {
 // A root's key signs only at half of its CRL's lifetime, not for each revocation. Its failure is logged, and a
 // key that hangs delays the other CRLs only once. Caller holds mu.
 func (m *Manager) rootCRLs(
-	ctx context.Context, doc *authority.Document, issuers []authority.CRLSigner, now time.Time,
+	ctx context.Context, doc *document.Document, issuers []authority.CRLSigner, now time.Time,
 ) (lists [][]byte) {
 	next := map[string]rootCRL{}
 	for _, a := range doc.Of(m.config.Domain).Authorities {
@@ -75,9 +75,9 @@ func (m *Manager) rootCRLs(
 // signRoot starts to sign a root's CRL with the number and times of the current listing, so that replicas agree on the
 // content of each number. It works in the background, because a key store may ignore the context and never return.
 // Caller holds mu.
-func (m *Manager) signRoot(ctx context.Context, doc *authority.Document, id string) *rootAttempt {
+func (m *Manager) signRoot(ctx context.Context, doc *document.Document, id string) *rootAttempt {
 	a := &rootAttempt{done: make(chan struct{})}
-	at := &listing{CRL: m.at.CRL} // never in the legacy form, which does not cover issuers
+	at := m.at
 	go func() {
 		defer close(a.done)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rootOpenTimeout)

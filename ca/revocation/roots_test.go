@@ -51,7 +51,7 @@ func TestRootCRL(t *testing.T) {
 		t.Error("the audit log has no record of it")
 	}
 
-	w.revoke(authority.Predicate{Serial: serial(w.issue(web, "a"))})
+	w.revoke(document.Predicate{Serial: serial(w.issue(web, "a"))})
 	if !bytes.Equal(w.last().RootCRLs[0], crl.Raw) {
 		t.Error("a revocation used the root's key")
 	}
@@ -71,7 +71,7 @@ func TestRootCRL(t *testing.T) {
 	store.locked = root.KeyRef
 	w = w.restart(inStore)
 	leaf := w.issue(db, "a")
-	if r := w.revoke(authority.Predicate{Serial: serial(leaf)}); r.Delayed != nil || !w.listed()[serial(leaf)] ||
+	if r := w.revoke(document.Predicate{Serial: serial(leaf)}); r.Delayed != nil || !w.listed()[serial(leaf)] ||
 		len(w.last().RootCRLs) != 0 {
 		t.Errorf("revoking without the root's key: %v, %d CRLs of roots", r.Delayed, len(w.last().RootCRLs))
 	}
@@ -110,7 +110,7 @@ func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
 		return w.manager.rootCRLs(t.Context(), w.keeper.Document(), nil, time.Now().Add(2*reviewEvery))
 	}
 	leaf := w.issue(web, "a")
-	w.revoke(authority.Predicate{Serial: serial(leaf)})
+	w.revoke(document.Predicate{Serial: serial(leaf)})
 	if !w.listed()[serial(leaf)] || len(review()) != 0 {
 		t.Fatal("the revocation is not listed, or the root has a CRL without its key")
 	}

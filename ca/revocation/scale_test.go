@@ -5,13 +5,11 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -57,14 +55,13 @@ func (r *replica) agentCRLs() *trust.CRLs {
 	return must(short.WithFull(l.Bundle, l.FullCRLs, issuers, time.Now()))
 }
 
-// Beside an older replica the CRLs stay as that one can reproduce them, and the gap is reported. Its upgrade closes it.
-func TestD13FleetWideRevocationThroughAnUpgrade(t *testing.T) {
+// A revocation of more than MaxEntries certificates reaches the CRLs of every replica.
+func TestD13FleetWideRevocation(t *testing.T) {
 	n := MaxEntries + 100
 	if process.Full() {
 		n = 200_000
 	}
 	f := newFleet(t)
-	f.formats = map[string]int{"a": board.PackedFormat, "b": 5}
 	f.gather = 0
 	a := f.open("a")
 	b := f.open("b")
@@ -80,28 +77,11 @@ func TestD13FleetWideRevocationThroughAnUpgrade(t *testing.T) {
 	}
 	refresh(b, a)
 	for _, id := range []string{web, db} {
-		must(a.keeper.Revoke(t.Context(), authority.Revocation{
-			Predicate: authority.Predicate{SPIFFEID: id}, Time: time.Now(), Actor: "x", Reason: 1,
+		must(a.keeper.Revoke(t.Context(), document.Revocation{
+			Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now(), Actor: "x", Reason: 1,
 		}))
 	}
-	refresh(a)
-	missing := strings.Join(a.manager.State().MissingLogs, "; ")
-	if len(a.last.Load().FullCRLs) > 0 || !strings.Contains(missing, "until replica b is upgraded") {
-		t.Errorf("beside an older replica: %s", missing)
-	}
-	if raw := must(f.shop.Notes(t.Context()))["a"]; raw[0] != 2 {
-		t.Errorf("an older replica cannot read a status record of version %d", raw[0])
-	}
-
-	b.end()
-	f.formats["b"] = board.PackedFormat
-	b = f.open("b")
-	b.board.Own(func(n *board.Note) {
-		n.LogID = b.keeper.LogID()
-		n.Resolved = b.keeper.Document().Version
-	})
-	must(0, b.board.Write(t.Context()))
-	refresh(a, b)
+	refresh(a, b, a, b)
 	if raw := must(f.shop.Notes(t.Context()))["a"]; len(raw) > 64<<10 {
 		t.Errorf("the status record has %d bytes", len(raw))
 	}
@@ -114,7 +94,7 @@ func TestD13FleetWideRevocationThroughAnUpgrade(t *testing.T) {
 		t.Error("the replicas' CRLs differ, or lack the last revocation")
 	}
 	if short, _ := b.listed(); len(short) != MaxEntries || !slices.Contains(short, serial(last)) {
-		t.Errorf("older agents get %d entries", len(short))
+		t.Errorf("the short CRLs have %d entries", len(short))
 	}
 	if full := must(x509.ParseRevocationList(b.last.Load().FullCRLs[0])); len(full.RevokedCertificateEntries) != n+1 {
 		t.Errorf("the full CRL has %d entries", len(full.RevokedCertificateEntries))
@@ -124,7 +104,7 @@ func TestD13FleetWideRevocationThroughAnUpgrade(t *testing.T) {
 	a.end()
 	a = f.open("a")
 	must(0, a.manager.Refresh(t.Context()))
-	if raw := must(f.shop.Notes(t.Context()))["a"]; raw[0] == 2 {
+	if a.board.Mine().Omitted > 0 {
 		t.Error("after a restart, the status record omits revoked certificates")
 	}
 	f.open("c")

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 )
 
 func TestShorterCRLsKeepSmallRevocationsWhole(t *testing.T) {
@@ -12,11 +12,11 @@ func TestShorterCRLsKeepSmallRevocationsWhole(t *testing.T) {
 	a := smallFleet(t, 2000, 3000, "a").replicas["a"]
 	few := a.seedFor(web, 2, time.Hour)
 	a.seedFor(flooder, 1800, day)
-	a.mustRevoke(authority.Predicate{SPIFFEID: web})
+	a.mustRevoke(document.Predicate{SPIFFEID: web})
 	if l := a.last.Load(); len(l.ShorterCRLs[0])+len(l.ShorterCRLs[1]) > 0 {
 		t.Error("two entries have a shorter version")
 	}
-	a.mustRevoke(authority.Predicate{SPIFFEID: flooder})
+	a.mustRevoke(document.Predicate{SPIFFEID: flooder})
 	for step, want := range []int{small, tinyEntries} {
 		if listed := serialsOn(a.last.Load().ShorterCRLs[step]); len(listed) != want || lacking(listed, few) > 0 {
 			t.Errorf("got %d entries, want %d; %d early ones lack", len(listed), want, lacking(listed, few))

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 )
@@ -38,7 +37,6 @@ func TestAFloodDoesNotFillTheDocument(t *testing.T) {
 	dir := t.TempDir()
 	f := newFleet(t)
 	plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
-	f.formats = map[string]int{"a": board.PackedFormat}
 	f.gather = 0
 	f.config = func(_ string, c *authority.Config) {
 		c.Store = &tightShop{shop: f.shop}
@@ -50,7 +48,7 @@ func TestAFloodDoesNotFillTheDocument(t *testing.T) {
 	flood := a.seedFor(flooder, 1000, day)
 	others := a.seedFor(web, 2, time.Hour)
 	for _, id := range []string{flooder, web} {
-		if r := a.mustRevoke(authority.Predicate{SPIFFEID: id}); r.Delayed != nil {
+		if r := a.mustRevoke(document.Predicate{SPIFFEID: id}); r.Delayed != nil {
 			t.Fatalf("%s: %v", id, r.Delayed)
 		}
 	}

@@ -24,7 +24,7 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 		w.keeper.Mind(t.Context())
 	}
 	plan := func() string {
-		r := authority.Revocation{Predicate: authority.Predicate{Serial: serial(cert)}, Time: time.Now(), Actor: "test"}
+		r := document.Revocation{Predicate: document.Predicate{Serial: serial(cert)}, Time: time.Now(), Actor: "test"}
 		return strings.Join(must(w.manager.Revoke(t.Context(), r, true)).Unseen, "; ")
 	}
 	if got := plan(); !strings.Contains(got, "its key is no longer available, so no CRL can list") {
@@ -33,7 +33,7 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 	signers := slices.DeleteFunc(must(w.keeper.CRLSigners(t.Context())), func(s authority.CRLSigner) bool {
 		return s.ID == first
 	})
-	w.revoke(authority.Predicate{SPIFFEID: web})
+	w.revoke(document.Predicate{SPIFFEID: web})
 	w.manager.mu.Lock()
 	defer w.manager.mu.Unlock()
 	if _, _, _, err := w.manager.crls(t.Context(), signers, time.Now()); err != nil {

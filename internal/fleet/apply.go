@@ -28,7 +28,6 @@ const retryWrite = 2 * time.Second
 type writer struct {
 	doc     *document.Document  // that the last pass saw
 	crls    distribution.Shared // likewise
-	last    *state              // the newest that has arrived
 	at      time.Time
 	failed  bool
 	audited map[string]bool // the events of a change that is not stored yet
@@ -48,11 +47,6 @@ func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 	f.mu.Unlock()
 	doc := f.config.Authority.Document()
 	crls := f.config.Distribution.Shared()
-	if st != nil {
-		w.last = st
-	} else if w.doc != nil && doc.Format > w.doc.Format { // the document can now hold more of it
-		st = w.last
-	}
 	unchanged := st == nil && doc == w.doc && crls == w.crls
 	awaitsRetry := w.failed && now.Sub(w.at) < retryWrite
 	idle := !w.failed && unchanged && now.Sub(w.at) < heartbeat
@@ -114,7 +108,6 @@ func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Tim
 		case slices.ContainsFunc(events, func(event string) bool { return !w.audited[event] }):
 			return errUnaudited
 		}
-		next.PermitFormat(document.FleetFormat, "parent.chancery.bundleKey in the config")
 		return nil
 	})
 	if err != nil {
@@ -204,19 +197,8 @@ func withLocalFields(st *state, have *document.Parent, pin string, d *document.D
 	p.Stored = d.Version
 	p.Revoked = nil
 	p.Keys = endorsement.Trust{}
-	if st.keys.Epoch > 0 { // an overrule must be applied exactly once, and no earlier release follows it anyway
-		d.PermitFormat(document.UndoFormat, "the parent's recovery from a theft")
-	}
-	if st.keys.Epoch > 0 || (st.keys.Learned() && d.Allows(document.UndoFormat)) {
+	if st.keys.Epoch > 0 || st.keys.Learned() {
 		p.Keys = st.keys
-	}
-	if !d.Allows(document.UndoFormat) {
-		p.ForgetJWTKeys()
-		p.ForgetSigners()
-		p.Pins = nil
-	}
-	if !d.Allows(document.CrossFormat) {
-		p.CrossSigned = nil
 	}
 	var crls, ofRoots []document.IssuerCRL
 	switch {

@@ -52,7 +52,7 @@ func unlisted(stored, sent []document.IssuerCRL) string {
 		}
 		if n := len(onlyOn(c.CRL, have.CRL)); n > 0 {
 			return fmt.Sprintf("the CRL of issuer %s was discarded, because a copy of its CA has signed a later one, "+
-				"which lacks %s. Stop the copy, and upgrade the cluster if this lasts", c.Issuer,
+				"which lacks %s. Stop the copy", c.Issuer,
 				human.Count(n, "revoked certificate"))
 		}
 	}

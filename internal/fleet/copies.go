@@ -97,7 +97,7 @@ func checkKeepsEntries(
 		return ""
 	}
 	return fmt.Sprintf("the CRL of issuer %s was discarded, because it lacks %s of the previous one. A restored "+
-		"cluster adds them by itself; upgrade it if this lasts", c.Issuer, human.Count(lifted, "revoked certificate"))
+		"cluster adds them by itself", c.Issuer, human.Count(lifted, "revoked certificate"))
 }
 
 // copyProblems returns a finding for each cluster of which this replica sees two CAs. Forgetting the cluster

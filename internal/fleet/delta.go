@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -19,7 +18,7 @@ import (
 // This file sends only what has changed. A delta is a Zstandard frame whose dictionary is the previous state on the
 // same stream. The signature covers the whole state, so a delta needs no trust of its own.
 
-// deltasHeader asks for deltas. It is a header, because the parent sends first.
+// deltasHeader asks for deltas. Without it, a 0.8.0 parent sends the whole state each time.
 const deltasHeader = "chancery-deltas"
 
 // dictionaryID stands for the previous state.
@@ -27,10 +26,6 @@ const dictionaryID = 1
 
 func askForDeltas(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, deltasHeader, "1")
-}
-
-func wantsDeltas(ctx context.Context) bool {
-	return len(metadata.ValueFromIncomingContext(ctx, deltasHeader)) > 0
 }
 
 // responses encodes one state for all streams. They share the result, because gRPC would take a buffer of 1 MB for each
@@ -82,9 +77,9 @@ func makeDelta(previous, next []byte) ([]byte, error) {
 	return w.EncodeAll(next, nil), nil
 }
 
-// applyDelta returns the whole state. It accepts one in place of a delta, as a parent of an earlier release sends it.
+// applyDelta returns the whole state. The first message of a stream is not a delta.
 func applyDelta(previous, received []byte) ([]byte, error) {
-	if previous == nil || bytes.HasPrefix(received, []byte("{")) {
+	if previous == nil {
 		return received, nil
 	}
 	r, err := zstd.NewReader(nil, zstd.WithDecoderDictRaw(dictionaryID, previous), zstd.WithDecoderConcurrency(1),

@@ -39,7 +39,11 @@ func TestOneChangeIsSmallInEveryFleet(t *testing.T) {
 			if err != nil || len(message) > most || proto.Unmarshal(message, &got) != nil {
 				t.Fatalf("%d clusters: a message of %d bytes, %v; want at most %d", clusters, len(message), err, most)
 			}
-			whole, err := applyDelta(before.whole.GetState(), got.GetState())
+			var base []byte
+			if previous != nil {
+				base = previous.whole.GetState()
+			}
+			whole, err := applyDelta(base, got.GetState())
 			if err != nil || !bytes.Equal(whole, next.whole.GetState()) {
 				t.Errorf("%d clusters: the state arrives changed: %v", clusters, err)
 			}

@@ -23,15 +23,14 @@ const (
 )
 
 // obsolete reports whether a record neither admits nor refuses anybody, and covers no valid certificate.
-func obsolete(d *document.Document, x *document.DownstreamServer, now time.Time) bool {
+func obsolete(x *document.DownstreamServer, now time.Time) bool {
 	switch {
 	case x.Join == nil && (!x.Forgotten.IsZero() || x.JWTKeys == document.Separate):
 		return false // the config would admit it again, on the fleet's terms
 	case x.Forgotten.IsZero():
 		return !x.Join.Admits(now.Add(-keepExpired)) && now.Sub(clock.Later(x.Until, x.Contact)) > keepExpired
 	}
-	canRetireKey := !x.Join.Joined() || d.Allows(document.UndoFormat)
-	return canRetireKey && now.Sub(clock.Later(x.Until, x.Forgotten)) > keepForgotten
+	return now.Sub(clock.Later(x.Until, x.Forgotten)) > keepForgotten
 }
 
 // expire removes the obsolete records, if this replica is the leader.
@@ -40,7 +39,7 @@ func (s *Service) expire(ctx context.Context) {
 	doc := a.Document()
 	now := a.Clock().Earliest(time.Now())
 	for _, old := range doc.Of(s.env.Domain).Downstream {
-		if !obsolete(doc, &old, now) || !a.IsLeader() {
+		if !obsolete(&old, now) || !a.IsLeader() {
 			continue
 		}
 		event := "removing the record of cluster " + old.Cluster + ", which has no valid issuer and cannot get one"
@@ -49,12 +48,10 @@ func (s *Service) expire(ctx context.Context) {
 			err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
 				state := next.State(s.env.Domain)
 				x := state.DownstreamOf(old.Cluster, old.Account)
-				if x == nil || !obsolete(next, x, now) {
+				if x == nil || !obsolete(x, now) {
 					return replica.ErrUnchanged
 				}
-				if next.Allows(document.UndoFormat) {
-					state.Fleet.Retire(x.Join)
-				}
+				state.Fleet.Retire(x.Join)
 				state.Downstream = slices.DeleteFunc(state.Downstream, func(o document.DownstreamServer) bool {
 					return o.Cluster == old.Cluster && o.Account == old.Account
 				})

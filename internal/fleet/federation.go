@@ -76,8 +76,7 @@ func (s *Service) RotationNotes(urgent bool) (notes []string) {
 	}
 	if urgent && len(unknown) > 0 {
 		notes = append(notes, fmt.Sprintf("the federated peers of these clusters are unknown, and may need an import: "+
-			"%s. `chancery trust list` shows them there. Clusters report them from 0.5.0 on, to a parent with state "+
-			"format %d", human.List(unknown, maxNamed), document.UndoFormat))
+			"%s. `chancery trust list` shows them there", human.List(unknown, maxNamed)))
 	}
 	return notes
 }

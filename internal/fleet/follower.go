@@ -322,10 +322,8 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	r.LoadingCRLs = c.Distribution.LoadingCRLs()
 	r.Version = c.Version
 	r.Unenforced = c.Distribution.Unenforced()
-	r.FollowsKeys = true
-	doc := c.Authority.Document()
-	r.JWTKeys = jwtkeys.Reported(doc, doc.Of(c.Domain))
-	r.Unfinished = !doc.Allows(document.UndoFormat)
+	r.FollowsKeys = true // without it, a 0.8.0 parent holds back a rotation of its bundle key
+	r.JWTKeys = jwtkeys.Reported(c.Authority.Document().Of(c.Domain))
 	if failure != nil {
 		r.Trouble = failure.Error()
 	}
@@ -367,7 +365,6 @@ func (o *outgoing) repeats(last *outgoing) bool {
 func essence(r document.Report) document.Report {
 	out := document.Report{Roots: r.Roots, Signing: r.Signing, Applied: r.Applied, LoadingCRLs: r.LoadingCRLs}
 	out.JWTKeys = r.JWTKeys
-	out.Unfinished = r.Unfinished
 	if p := r.Progress; p != nil {
 		out.Progress = &document.Progress{
 			ToRoot: p.ToRoot, Phase: p.Phase, Responding: p.Responding, Waiting: make([]string, min(len(p.Waiting), 1)),

@@ -14,7 +14,7 @@ import (
 
 // AwaitFirstState holds back a new cluster's first issuer until the parent's state is stored. Without that state, its
 // workloads would lack the parent's CRLs, and the new root of a rotation that no longer waits for them. It returns an
-// error if the stream fails, unless the parent's upgrade is unfinished: such a parent has no state to send.
+// error if the stream fails, unless the parent's state is below format 11: such a parent has no state to send.
 func (f *Follower) AwaitFirstState(ctx context.Context) error {
 	for a := f.config.Authority; ; {
 		next := a.NextDocument()

@@ -2,12 +2,14 @@ package fleet
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/health"
+	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
@@ -27,7 +29,7 @@ func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 	c := f.connection()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out = append(out, differences(doc, f.latest)...)
+	out = append(out, recoveryKeyProblems(f.latest)...)
 	switch {
 	case !c.GetLeader() || c.GetConnected():
 	case f.lost == nil:
@@ -46,6 +48,18 @@ func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 		return out
 	}
 	return append(out, p)
+}
+
+// recoveryKeyProblems reports a followed recovery key that the parent's last state lacks. st may be nil.
+func recoveryKeyProblems(st *state) []*chanceryv1.GetStatusResponse_Problem {
+	followed := func(s endorsement.Statement) bool { return endorsement.PinOf(s.Recovery) == st.keys.Recovery }
+	if st == nil || st.keys.Recovery == "" || slices.ContainsFunc(st.history, followed) {
+		return nil
+	}
+	return []*chanceryv1.GetStatusResponse_Problem{{
+		Id: "recovery-key.differs", Subject: "recovery key " + st.keys.Recovery,
+		Text: "is the one that this cluster follows, but the parent's state lacks it",
+	}}
 }
 
 // CutOff reports whether the other clusters may have new issuers that the leader has not heard of. They may stop

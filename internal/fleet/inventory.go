@@ -62,9 +62,9 @@ func parseInventory(data []byte, last document.Inventory) (v document.Inventory)
 
 // recordInventory stores the inventory of one server, and reports whether it has changed. Machine IDs take at most an
 // eighth of the document's limit, so that they never crowd out a CRL or a root.
-func recordInventory(d *document.Document, s *document.DomainState, k key, r *received, limit int64) bool {
+func recordInventory(s *document.DomainState, k key, r *received, limit int64) bool {
 	x := s.DownstreamOf(k.cluster, k.account)
-	if r == nil || x == nil || !x.Forgotten.IsZero() || !d.Allows(document.UndoFormat) {
+	if r == nil || x == nil || !x.Forgotten.IsZero() {
 		return false
 	}
 	v := r.inventory

@@ -42,12 +42,11 @@ func TestOnlyTheValidPartOfAnInventoryIsTaken(t *testing.T) {
 }
 
 func TestMachineIDsTakeOnlyTheirShareOfTheDocument(t *testing.T) {
-	d := document.New()
 	s := &document.DomainState{Downstream: []document.DownstreamServer{{Cluster: "east"}, {Cluster: "west"}}}
 	r := &received{inventory: document.Inventory{Reported: true, Machines: packPaths([]string{"/" + rand.Text()})}}
 	limit := int64(len(r.inventory.Machines)) * 12
 	for _, name := range []string{"east", "west"} {
-		if k := (key{cluster: name}); !recordInventory(d, s, k, r, limit) || recordInventory(d, s, k, r, limit) {
+		if k := (key{cluster: name}); !recordInventory(s, k, r, limit) || recordInventory(s, k, r, limit) {
 			t.Errorf("the inventory of %s must cause exactly one write", name)
 		}
 	}
@@ -66,24 +65,21 @@ func TestOnlyARecordThatNoLongerMattersIsObsolete(t *testing.T) {
 	unused := &document.DownstreamJoin{Expires: long}
 	type record = document.DownstreamServer
 	for name, c := range map[string]struct {
-		x               record
-		want, inEarlier bool // in the newest format, and in one that cannot retire a key
+		x    record
+		want bool
 	}{
-		"forgotten":                   {record{Join: joined, Forgotten: long, Until: lately}, true, false},
-		"forgotten, issuer valid":     {record{Join: joined, Forgotten: long, Until: now}, false, false},
-		"just forgotten":              {record{Join: joined, Forgotten: now, Until: long}, false, false},
-		"forgotten before joining":    {record{Join: unused, Forgotten: lately}, true, true},
-		"forgotten service account":   {record{Forgotten: long, Until: long}, false, false},
-		"joined, and may return":      {record{Join: joined, Until: long}, false, false},
-		"expired token":               {record{Join: unused}, true, true},
-		"silent service account":      {record{Until: long}, true, true},
-		"the same, with an exclusion": {record{Until: long, JWTKeys: document.Separate}, false, false},
+		"forgotten":                   {record{Join: joined, Forgotten: long, Until: lately}, true},
+		"forgotten, issuer valid":     {record{Join: joined, Forgotten: long, Until: now}, false},
+		"just forgotten":              {record{Join: joined, Forgotten: now, Until: long}, false},
+		"forgotten before joining":    {record{Join: unused, Forgotten: lately}, true},
+		"forgotten service account":   {record{Forgotten: long, Until: long}, false},
+		"joined, and may return":      {record{Join: joined, Until: long}, false},
+		"expired token":               {record{Join: unused}, true},
+		"silent service account":      {record{Until: long}, true},
+		"the same, with an exclusion": {record{Until: long, JWTKeys: document.Separate}, false},
 	} {
-		earlier := &document.Document{Format: document.FleetFormat}
-		got := obsolete(document.New(), &c.x, now)
-		old := obsolete(earlier, &c.x, now)
-		if got != c.want || old != c.inEarlier {
-			t.Errorf("%s: obsolete is %t, and %t in the earlier format", name, got, old)
+		if got := obsolete(&c.x, now); got != c.want {
+			t.Errorf("%s: obsolete is %t", name, got)
 		}
 	}
 }

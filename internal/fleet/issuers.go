@@ -91,7 +91,7 @@ func (s issuerSigner) signingRoot(doc *document.Document, id string) (*document.
 	case id == "" && r != nil && r.Migration != nil: // the downstream server would pin the root of one trust domain
 		return nil, fmt.Errorf("cannot sign an issuer for a downstream CA while trust domain %s migrates to %s",
 			r.Migration.From, r.Migration.To)
-	case id != "" && r != nil && r.ToRoot == id && doc.Allows(document.FleetFormat):
+	case id != "" && r != nil && r.ToRoot == id:
 		root = doc.Of(s.domain).Get(document.KindRoot, id)
 	}
 	otherRoot := root != nil && id != "" && root.ID != id
@@ -135,7 +135,7 @@ func (s issuerSigner) signUnder(
 		if err := CheckAllowed(state, who); err != nil {
 			return err
 		}
-		follows := id != "" && next.Allows(document.FleetFormat)
+		follows := id != ""
 		changed, recorded := RecordIssuer(state, who, cert, follows, time.Now())
 		if !recorded {
 			given := document.DownstreamIssuers{To: who.SPIFFEID, Root: root.ID, Until: cert.NotAfter}

@@ -81,9 +81,9 @@ func (s *Service) Add(
 		}
 		state := next.State(s.env.Domain)
 		x := state.DownstreamOf(q.GetName(), document.JoinedAccount)
-		err = choose(next, &x.JWTKeys, q.ShareJwtKeys)
+		choose(&x.JWTKeys, q.ShareJwtKeys)
 		resp.SharesJwtKeys = state.SharesJWTKeys(x)
-		return err
+		return nil
 	}
 	detail := fmt.Sprintf("downstream add %s: join token until %s, issuers for %s", q.GetName(),
 		text.Time(join.Expires), human.FlagValue(join.MaxLifetime))
@@ -96,7 +96,7 @@ func (s *Service) Add(
 	resp.JoinToken = token
 	resp.Expires = prototime.New(join.Expires)
 	resp.IssuerLifetime = durationpb.New(join.MaxLifetime)
-	resp.RefusesReplaced = a.Document().Allows(document.UndoFormat)
+	resp.RefusesReplaced = true
 	return resp, nil
 }
 
@@ -113,9 +113,6 @@ func joinTerms(d *document.Document, td trust.Domain) (*downstreamv1.AddDownstre
 	root, err := d.Active(td, document.KindRoot)
 	if err != nil {
 		return nil, err
-	}
-	if !d.Allows(document.FleetFormat) || d.Of(td).BundleKey == nil {
-		return nil, errors.New("this CA's upgrade is not finished; run `chancery state upgrade` first")
 	}
 	cert, err := root.X509()
 	if err != nil {
@@ -146,10 +143,7 @@ func permitJoin(d *document.Document, td trust.Domain, name string, join *docume
 		return fmt.Errorf("cluster %s has already joined; choose another name, or pass --replace to refuse its "+
 			"present CA and admit a new one", name)
 	}
-	if d.Allows(document.UndoFormat) {
-		join = join.After(x.Join)
-	}
-	x.Join = join
+	x.Join = join.After(x.Join)
 	x.Forgotten = time.Time{}
 	x.Inventory.Pin = ""
 	return nil
@@ -213,7 +207,7 @@ func checkClaims(s *document.DomainState, c claims, now time.Time) (joined bool,
 	// A copy of the cluster may have that key too.
 	case x.Join.Refuses(trust.KeyFingerprint(c.Key)) || s.Fleet.Refuses(trust.KeyFingerprint(c.Key)):
 		return false, unauthenticated(csr.ReasonKeyReplaced, "an admin has replaced this key of cluster %s; its "+
-			"servers make another from 0.5.0 on", c.Cluster)
+			"servers make another", c.Cluster)
 	}
 	return false, nil
 }

@@ -9,8 +9,8 @@ import (
 
 // recordJWTKeys stores the JWT keys of a report that recordPeer has stored, and reports whether that changed anything.
 // r may be nil.
-func recordJWTKeys(d *document.Document, s *document.DomainState, k key, r *received, now time.Time) bool {
-	if r == nil || !d.Allows(document.UndoFormat) {
+func recordJWTKeys(s *document.DomainState, k key, r *received, now time.Time) bool {
+	if r == nil {
 		return false
 	}
 	x := s.DownstreamOf(k.cluster, k.account)

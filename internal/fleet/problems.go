@@ -24,7 +24,7 @@ func (s *Service) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 			Id: f.ID, Critical: f.Severity == checkup.Critical, Subject: f.Subject, Text: f.Problem,
 		})
 	}
-	return slices.Concat(out, s.copyProblems(now), s.signerProblems(now), s.machineProblems(now), s.unappliedProblems())
+	return slices.Concat(out, s.copyProblems(now), s.signerProblems(now), s.machineProblems(now))
 }
 
 // hasOtherRoots reports whether a server signs under another root than the parent, or trusts one that the parent does

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 )
 
 func TestAClusterLagsAMinuteAfterAChange(t *testing.T) {
@@ -45,6 +46,55 @@ func TestAClusterLagsAMinuteAfterAChange(t *testing.T) {
 				got.Critical != strings.Contains(want, "compromised") {
 				t.Errorf("%s, after %s: %+v", name, after, got)
 			}
+		}
+	}
+}
+
+func TestSettingsCountOnlyWhereTheyHaveEffect(t *testing.T) {
+	jwt := document.Fleet{JWTKeys: document.Shared}
+	report := new(document.Report)
+	keys := document.ClusterJWT{Keys: []document.ClusterJWTKey{{ID: "k"}}}
+	for name, c := range map[string]struct {
+		fleet   document.Fleet
+		cluster document.DownstreamServer
+		want    string
+	}{
+		"shared keys":       {jwt, document.DownstreamServer{Report: report, JWT: keys}, ""},
+		"no keys yet":       {jwt, document.DownstreamServer{Report: report}, "has none of them yet"},
+		"no report":         {jwt, document.DownstreamServer{}, "has not reported"},
+		"an excluded one":   {jwt, document.DownstreamServer{Report: report, JWTKeys: document.Separate}, ""},
+		"nothing is shared": {document.Fleet{}, document.DownstreamServer{Report: report}, ""},
+	} {
+		c.cluster.Cluster = "east"
+		s := &document.DomainState{Fleet: c.fleet, Downstream: []document.DownstreamServer{c.cluster}}
+		if got := unappliedOf(s)["east"]; !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%s: %q", name, got)
+		}
+	}
+}
+
+func TestAClusterReportsARecoveryKeyThatItsParentLacks(t *testing.T) {
+	first := []byte("first")
+	followsFirst := endorsement.Trust{Recovery: endorsement.PinOf(first)}
+	for name, c := range map[string]struct {
+		state *state
+		want  string
+	}{
+		"no state yet":          {nil, ""},
+		"no recovery key":       {new(state), ""},
+		"the same recovery key": {&state{keys: followsFirst, history: endorsement.History{{Recovery: first}}}, ""},
+		"a lost recovery key":   {&state{keys: followsFirst}, "recovery-key.differs"},
+		"another recovery key": {
+			&state{keys: followsFirst, history: endorsement.History{{Recovery: []byte("second")}}},
+			"recovery-key.differs",
+		},
+	} {
+		got := ""
+		for _, p := range recoveryKeyProblems(c.state) {
+			got += p.GetId()
+		}
+		if got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
 }

@@ -77,15 +77,9 @@ func (s *Service) store(ctx context.Context) error {
 		changed := false
 		for _, k := range slices.SortedFunc(maps.Keys(peers), compareKeys) {
 			p := peers[k]
-			if p.received != nil && !next.Allows(document.CrossFormat) {
-				p.received = new(*p.received)
-				p.received.report.NeedsCross = false
-				p.received.report.Unfinished = false
-				p.received.report.FollowsKeys = p.received.report.FollowsKeys && next.Allows(document.UndoFormat)
-			}
 			changed = recordPeer(state, k, p, next.Version, used > limit/4*3, now) || changed
-			changed = recordJWTKeys(next, state, k, p.received, now) || changed
-			changed = recordInventory(next, state, k, p.received, limit) || changed
+			changed = recordJWTKeys(state, k, p.received, now) || changed
+			changed = recordInventory(state, k, p.received, limit) || changed
 		}
 		if !changed {
 			return replica.ErrUnchanged

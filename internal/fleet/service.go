@@ -108,10 +108,6 @@ func NewService(e Env) *Service {
 // Follow serves the stream of an authorized caller.
 func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerStream) error {
 	k := key{c.Cluster, c.Namespace + "/" + c.ServiceAccount}
-	if !s.env.Authority.Allows(document.FleetFormat, "the reports of downstream servers") {
-		return status.Error(codes.FailedPrecondition,
-			"the parent's upgrade is not finished; run `chancery state upgrade` there")
-	}
 	p, err := s.join(k)
 	if err != nil {
 		return err
@@ -142,9 +138,7 @@ func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerSt
 				return err
 			}
 			sent = next
-			if wantsDeltas(stream.Context()) {
-				base = next.responses
-			}
+			base = next.responses
 		}
 		select {
 		case <-ctx.Done():

@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,25 +47,21 @@ func (s *Service) Set(
 		case x == nil:
 			return fmt.Errorf("%s does not follow this CA; its entry in `issuers` has its terms", q.GetName())
 		case lifetime != 0:
-			err = setLifetime(next, x, lifetime)
+			if err := setLifetime(x, lifetime); err != nil {
+				return err
+			}
 		}
-		err = cmp.Or(err, choose(next, &x.JWTKeys, q.ShareJwtKeys))
+		choose(&x.JWTKeys, q.ShareJwtKeys)
 		after = s.describe(next, x)
-		return err
+		return nil
 	})
 	return after, err
 }
 
-func setLifetime(d *document.Document, x *document.DownstreamServer, lifetime time.Duration) error {
-	switch earlierRelease := x.Report != nil && !x.Inventory.Reported; {
-	case x.Join == nil:
+func setLifetime(x *document.DownstreamServer, lifetime time.Duration) error {
+	if x.Join == nil {
 		return fmt.Errorf("cluster %s authenticates with a service account; change maxLifetime of its entry in "+
 			"`issuers`, and its own parent.lifetime", x.Cluster)
-	case !d.Allows(document.UndoFormat):
-		return errors.New("this CA's upgrade is not finished; run `chancery state upgrade` first")
-	case earlierRelease && lifetime < x.Join.MaxLifetime:
-		return fmt.Errorf("cluster %s has not shown that it runs 0.5.0 or later, and earlier releases may refuse a "+
-			"shorter issuer; upgrade it, or lower its own parent.lifetime", x.Cluster)
 	}
 	x.Join = new(*x.Join)
 	x.Join.MaxLifetime = lifetime
@@ -102,12 +97,10 @@ func (s *Service) SetDefaults(
 		if state.Parent != nil {
 			return errors.New("this CA follows a parent; run the command there")
 		}
-		if err := choose(next, &state.Fleet.JWTKeys, q.ShareJwtKeys); err != nil {
-			return err
-		}
-		err := choose(next, &state.Fleet.Federation, q.InheritFederation)
+		choose(&state.Fleet.JWTKeys, q.ShareJwtKeys)
+		choose(&state.Fleet.Federation, q.InheritFederation)
 		after = defaultsOf(next, state)
-		return err
+		return nil
 	})
 	return after, err
 }
@@ -119,7 +112,7 @@ func defaultsOf(d *document.Document, s *document.DomainState) *downstreamv1.Fle
 	out := &downstreamv1.FleetDefaults{
 		ShareJwtKeys:      begun.Fleet.JWTKeys == document.Shared,
 		InheritFederation: begun.Fleet.Federation == document.Shared,
-		Unapplied:         unappliedOf(d, s),
+		Unapplied:         unappliedOf(s),
 	}
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; s.SharesJWTKeys(x) {
@@ -129,19 +122,32 @@ func defaultsOf(d *document.Document, s *document.DomainState) *downstreamv1.Fle
 	return out
 }
 
+// unappliedOf says which clusters may share their JWT keys, but have none in the fleet yet.
+func unappliedOf(s *document.DomainState) map[string]string {
+	all := map[string]string{}
+	for i := range s.Downstream {
+		x := &s.Downstream[i]
+		switch name := s.DownstreamName(x); {
+		case !s.SharesJWTKeys(x) || len(x.JWT.Published()) > 0:
+		case x.Report == nil:
+			all[name] = "may share its JWT keys, but has not reported yet"
+		default:
+			all[name] = "may share its JWT keys, but the fleet has none of them yet. They arrive within a minute, if " +
+				"it issues JWT-SVIDs and has run `chancery state upgrade`"
+		}
+	}
+	return all
+}
+
 // choose stores an admin's choice, if there is one.
-func choose(d *document.Document, stored *document.Sharing, share *bool) error {
+func choose(stored *document.Sharing, share *bool) {
 	switch {
 	case share == nil:
-	case !d.Allows(document.UndoFormat):
-		return fmt.Errorf("a fleet shares neither JWT keys nor federated bundles before state format %d, and cannot "+
-			"store a choice; run `chancery state upgrade` first", document.UndoFormat)
 	case *share:
 		*stored = document.Shared
 	default:
 		*stored = document.Separate
 	}
-	return nil
 }
 
 // choiceText returns a choice for the audit log.

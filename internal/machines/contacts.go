@@ -126,8 +126,7 @@ func dueBatches(
 	return due
 }
 
-// storeContacts writes the contacts that the store lags behind. It stores nothing while the state's format lacks
-// last-seen times.
+// storeContacts writes the contacts that the store lags behind.
 func (r *Registry) storeContacts(ctx context.Context) error {
 	if r.env.Replica.Clock().MayLead() != nil { // it would replace true times with wrong ones
 		return nil
@@ -136,9 +135,6 @@ func (r *Registry) storeContacts(ctx context.Context) error {
 	resolution := r.resolution()
 	recovered := r.recovered()
 	due := dueBatches(r.env.Rows, all, resolution, recovered)
-	if len(due) == 0 || !r.env.Replica.Allows(document.FollowedFormat, "storing when machines were last seen") {
-		return nil
-	}
 	for _, machines := range due {
 		if backlogged(r.env.Rows) {
 			return nil

@@ -50,7 +50,6 @@ func newIdleFleet(tb testing.TB, st store.Store, size int) *idleFleet {
 	for _, name := range names {
 		f.check(doc.Register(name, doc.Logs[0]))
 	}
-	doc.SetFormat(document.RowsFormat, "a test")
 	f.check(st.Create(ctx, doc.Version, pkitest.Must(doc.Encode(sealer))))
 	for _, name := range names {
 		hold := pkitest.Must(replica.Open(ctx, replica.Config{Name: name, Domain: td, Store: st, Sealer: sealer}))

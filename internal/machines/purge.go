@@ -126,7 +126,6 @@ func (r *Registry) keepWatch(ctx context.Context, now time.Time) error {
 			return replica.ErrUnchanged
 		}
 		d.Purge = next
-		d.PermitFormat(document.FollowedFormat, "the config key machines.purgeAfter")
 		return nil
 	})
 	if err == nil && why != "" {

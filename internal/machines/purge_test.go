@@ -110,8 +110,10 @@ func TestInterruptionsPurgeNothing(t *testing.T) {
 		"unreachable servers": func(f fleet) { f.run(2 * period) },
 		"restore": func(f fleet) {
 			restored := pkitest.Must(f.document().ReissueBy(0, document.Import{Actor: "admin"}))
-			if restored.Needs() != document.MaxFormat {
-				f.t.Errorf("the restored document keeps last-seen times, and needs format %d", restored.Needs())
+			for name, m := range restored.Machines {
+				if !m.LastSeen.IsZero() || restored.Purge.After != 0 {
+					f.t.Errorf("the restored document keeps the last-seen time of %s, or the watch %+v", name, restored.Purge)
+				}
 			}
 			f.change(func(d *document.Document) {
 				d.Machines = restored.Machines
@@ -197,21 +199,6 @@ func TestLastSeenIsStoredCoarselyAndPurgesNothingByDefault(t *testing.T) {
 		up := list.Machines[1]
 		if !off.LastSeen.AsTime().Equal(off.Enrolled.AsTime()) || time.Since(up.LastSeen.AsTime()) > 3*time.Second {
 			t.Errorf("listed %v", list)
-		}
-	})
-}
-
-func TestLastSeenWaitsForOlderReplicas(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFleet(t, period, "up")
-		f.change(func(d *document.Document) {
-			d.SetFormat(document.MaxFormat, "a test")
-			if err := d.Register("old", document.LogState{}); err != nil {
-				t.Fatal(err)
-			}
-		})
-		if f.run(period/2, "up"); f.document().Format != document.MaxFormat {
-			t.Errorf("wrote format %d", f.document().Format)
 		}
 	})
 }

@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/machines/rows"
@@ -32,9 +31,7 @@ func (r *Registry) Survey(ctx context.Context, connected func(name string) bool)
 	// An SVID has at least a third of its lifetime left when its agent disappears.
 	grace := min(r.env.Profile.DefaultTTL()/6, maxGrace)
 	out := &fleetv1.MachineSurvey{Grace: durationpb.New(grace), Purged: r.purgeAfter > 0}
-	if r.document().Format >= document.FollowedFormat {
-		out.Lag = durationpb.New(r.resolution() + 2*r.round())
-	}
+	out.Lag = durationpb.New(r.resolution() + 2*r.round())
 	now := time.Now()
 	recovered := r.recovered()
 	rows.EachMachine(r.env.Rows.For(ctx), now, func(name, uid string, seen time.Time, expires bool) {

@@ -33,7 +33,6 @@ func TestSurveyCountsFromTheState(t *testing.T) {
 		}
 		expect("0 []")
 		change(func(d *document.Document) {
-			d.SetFormat(document.NewestFormat(), "a test")
 			for name, expires := range map[string]time.Time{
 				"here": {}, "vm": {}, "job": began.Add(time.Hour), "ended": began.Add(time.Second),
 			} {

@@ -122,13 +122,6 @@ func (m *Manager) crossNotes(doc *document.Document, q Asked, now time.Time) (no
 		if q.Force {
 			add("with --force, the rotation proceeds without a cross-certificate if the old root's key cannot sign")
 		}
-		if effect := document.FormatEffect(doc.Format, document.CrossFormat); effect != "" {
-			add("the cross-certificate raises the state's format to %d. %s", document.CrossFormat, effect)
-		}
-		if len(doc.Of(m.config.Domain).Downstream) > 0 {
-			add("each cluster needs state format %d. Otherwise its SVIDs lack the cross-certificate, and after a rollback "+
-				"it cannot revoke those of the abandoned root", document.CrossFormat)
-		}
 	}
 	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil && q.Reason == document.ReasonCompromised {
 		if exposed := m.trustsThief(doc, root.ID, now); exposed != "" {

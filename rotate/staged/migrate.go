@@ -7,9 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -36,22 +34,12 @@ func requestOf(r *document.Rotation) Asked {
 	return q
 }
 
-// checkServers checks the preconditions of a migration that package stages cannot see: this server's config, and the
-// document format that each live replica supports.
-func (m *Manager) checkServers(doc *document.Document, to trust.Domain) error {
-	if m.config.Refuses != nil {
-		if err := m.config.Refuses(to); err != nil {
-			return err
-		}
+// checkConfig returns an error if this server's config, which package stages cannot see, rules out a migration.
+func (m *Manager) checkConfig(to trust.Domain) error {
+	if m.config.Refuses == nil {
+		return nil
 	}
-	live := lists.Map(doc.Live(), func(l document.LogState) string { return l.Replica })
-	if outdated := board.Lagging(live, m.config.Notes(), document.Format); len(outdated) > 0 {
-		return fmt.Errorf(
-			"replica %s does not support migrations (document format %d); upgrade every server first, or remove a "+
-				"lost one with `chancery replica forget NAME`",
-			strings.Join(outdated, ", "), document.Format)
-	}
-	return nil
+	return m.config.Refuses(to)
 }
 
 // checkMigration returns an error if the migration could not start.
@@ -63,7 +51,7 @@ func (m *Manager) checkMigration(doc *document.Document, t *stages.Target) error
 	if doc.Rotating(m.config.Domain) != nil { // only a note in the plan, which is still useful
 		err = doc.CheckMigration(m.config.Domain, t.Domain)
 	}
-	return errors.Join(err, m.checkServers(doc, t.Domain))
+	return errors.Join(err, m.checkConfig(t.Domain))
 }
 
 // maxBreaks limits what migrationBreaks lists.
@@ -172,8 +160,7 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 	}
 	if len(doc.Of(m.config.Domain).Downstream) > 0 {
 		add("this plan has not checked the policies of downstream clusters; compare them with " +
-			"docs/reference/migration.md#policies. Upgrade those servers first: up to 0.5.0, a rule with a " +
-			"wildcard or a registered ID stops matching, also in a DENY policy")
+			"docs/reference/migration.md#policies")
 	}
 	for _, u := range m.federationUses(doc, from) {
 		add("%s federates: %s", u.Who, u.Detail)

@@ -114,13 +114,7 @@ func TestD24MigrationNeedsAllServers(t *testing.T) {
 				t.Error("it was begun")
 			}
 		}
-		refused("replica a, b does not support migrations")
 		w.acknowledge("a", "b")
-		n := w.notes["b"]
-		n.Format = document.Format - 1
-		w.notes["b"] = n
-		refused("replica b does not support")
-		w.acknowledge("b")
 		a.m.config.Refuses = func(d trust.Domain) error { return fmt.Errorf("%s is an alias", d) }
 		refused("new.example is an alias")
 		a.m.config.Refuses = nil

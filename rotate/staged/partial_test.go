@@ -65,16 +65,13 @@ func TestPartialRotationOutlastsItsIssuersAndRestarts(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.expectRoots(next, next, old)
-		if got := b.k.Document().Needs(); got != document.SuccessorFormat {
-			t.Errorf("it needs format %d, which earlier releases would misread", got)
-		}
 		if err := b.m.Change(t.Context(), "uid 0", Change{What: "issue", Share: new(stages.All)}); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", "")
 		w.expectRoots(next, next, next)
-		if got := b.k.Document().Needs(); got >= document.SuccessorFormat || w.state().Past[0].Outcome != stages.OutcomeDone {
-			t.Errorf("afterwards it needs format %d: %+v", got, w.state().Past)
+		if w.state().Past[0].Outcome != stages.OutcomeDone {
+			t.Errorf("afterwards: %+v", w.state().Past)
 		}
 	})
 }

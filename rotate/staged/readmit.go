@@ -19,9 +19,6 @@ func (m *Manager) readmit(ctx context.Context, actor string, c Change) error {
 	a := m.config.Authority
 	now := a.Clock().Earliest(time.Now())
 	do := func(d *document.Document) error {
-		if !d.Allows(document.UndoFormat) {
-			return &document.FormatError{Stored: d.Format, Needed: document.UndoFormat}
-		}
 		return d.Of(m.config.Domain).Readmit(c.Root, c.Stolen, now)
 	}
 	if err := do(a.Document().Clone()); err != nil {

@@ -142,7 +142,7 @@ func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
 	return m.start(ctx, change, stages.Request{
 		ID: p.id(), Kind: document.KindRoot, Reason: p.Reason, Actor: document.ActorConfig, Migrate: p.Migrate,
 		Deadline: p.Deadline, Root: root, Partial: p.Partial,
-	}, m.checkDeadlineFormat)
+	}, nil)
 }
 
 // steerReplacement makes the one change, if any, that brings the replacement's rotation closer to the config.

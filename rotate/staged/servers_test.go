@@ -31,7 +31,7 @@ type runningServer struct {
 func (w *world) run(name string) *runningServer {
 	w.t.Helper()
 	s := w.start(name, w.store)
-	b := board.Open(board.Config{Store: w.store, Sealer: w.config.Sealer, Domain: td, Replica: name, Format: document.Format, Logger: s.m.config.Logger})
+	b := board.Open(board.Config{Store: w.store, Sealer: w.config.Sealer, Domain: td, Replica: name, Logger: s.m.config.Logger})
 	s.m.config.Changed = b.Changed
 	s.m.config.Notes = func() []board.Note {
 		if r := s.k.Document().Rotating(td); r != nil && w.held != nil && w.held(r.Phase) {
@@ -41,7 +41,7 @@ func (w *world) run(name string) *runningServer {
 	}
 	r := revocation.New(revocation.Config{
 		Domain: td, Authority: s.k, Board: b, Logger: s.m.config.Logger, Publish: func(*revocation.Lists) {},
-		Acknowledge: func(ctx context.Context, doc *authority.Document) error {
+		Acknowledge: func(ctx context.Context, doc *document.Document) error {
 			b.Own(func(n *board.Note) {
 				n.Acknowledged = doc.Version
 				n.Evidence = board.Evidence{Goal: doc.Domains[td.String()].Goal()}

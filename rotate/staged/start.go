@@ -66,7 +66,7 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 	return m.start(ctx, m.config.Authority.Change, stages.Request{
 		Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline, Root: root,
 		Partial: q.Partial, Force: q.Force && (root != nil || q.Migrate != nil || crossSigns), Parented: m.config.Parent != nil,
-	}, m.checkDeadlineFormat)
+	}, nil)
 }
 
 // leavingParent is a Parent that can tell whether it no longer signs under a root.
@@ -99,19 +99,6 @@ func (m *Manager) checkParentSigns(ctx context.Context) error {
 		"`chancery rotate start --root --new-root %s`", pki.ID(active), newRoot)
 }
 
-// checkDeadlineFormat lets a deadline raise the stored format, unless a live replica could not read it.
-func (m *Manager) checkDeadlineFormat(next *document.Document) error {
-	next.PermitFormat(document.DeadlineFormat, "the deadline of a rotation")
-	if m.config.CheckFormat == nil || next.Rotating(m.config.Domain).Deadline.IsZero() {
-		return nil
-	}
-	if err := m.config.CheckFormat(next); err != nil {
-		return fmt.Errorf(
-			"cannot set a deadline: %w; without one, `chancery rotate retire --because TEXT` removes the root", err)
-	}
-	return nil
-}
-
 // changer stores a document change, either as the leader or from any replica.
 type changer func(ctx context.Context, f func(next *document.Document) error) error
 
@@ -126,9 +113,6 @@ func (m *Manager) start(
 		q.ID = newRotationID()
 	}
 	do := func(d *document.Document) error {
-		if q.Partial != nil {
-			d.PermitFormat(document.SuccessorFormat, "a root rotation with a share")
-		}
 		if err := m.checkFollowed(d, q.Root, m.newDomain(q.Migrate), now); err != nil {
 			return err
 		}
@@ -159,7 +143,7 @@ func (m *Manager) start(
 		detail += ", preempting rotation " + r.ID
 	}
 	if q.Migrate != nil {
-		if err := m.checkServers(trial, q.Migrate.Domain); err != nil {
+		if err := m.checkConfig(q.Migrate.Domain); err != nil {
 			return err
 		}
 		detail = "trust migrate start: " + stages.Told(trial.Rotating(c.Domain))
@@ -275,10 +259,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		case "retire":
 			return stages.Retire(d, td, actor, c.Because, now)
 		case "deadline":
-			if err := stages.SetDeadline(d, td, actor, c.Deadline, now); err != nil {
-				return err
-			}
-			return m.checkDeadlineFormat(d)
+			return stages.SetDeadline(d, td, actor, c.Deadline, now)
 		case "issue":
 			return stages.Issue(d, td, actor, c.Share, c.Namespaces, now)
 		}

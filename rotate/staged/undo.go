@@ -90,7 +90,7 @@ func (m *Manager) undoNote(doc *document.Document, q Asked) string {
 		return fmt.Sprintf("for %s after the migration, `chancery trust migrate rollback` starts the reverse one, in "+
 			"which the old trust domain gets a new root", human.Duration(m.config.UndoFor))
 	}
-	if why := stages.WhyNoUndo(doc, q.rotation(), m.config.UndoFor); why != "" {
+	if why := stages.WhyNoUndo(q.rotation(), m.config.UndoFor); why != "" {
 		return "it cannot be undone once the old root is removed: " + why
 	}
 	note := fmt.Sprintf("`chancery rotate rollback` returns to the old root for %s after its removal, so its keys stay "+

@@ -37,8 +37,8 @@ func TestDeadline(t *testing.T) {
 			err := Start(d, td, Request{
 				Kind: document.KindRoot, Reason: document.ReasonCompromised, Actor: "admin", ID: "01", Deadline: deadline,
 			}, epoch)
-			if err != nil || d.Needs() != 6 {
-				t.Fatalf("format %d, %v", d.Needs(), err)
+			if err != nil {
+				t.Fatal(err)
 			}
 			promised := RemovedBy(domain(d).Rotation, Evidence{ReissueTime: reissue}, epoch)
 			removed := time.Duration(-1)
@@ -66,8 +66,8 @@ func TestDeadline(t *testing.T) {
 			if removed < c.removed || removed > c.removed+stepTime || epoch.Add(removed).After(promised) {
 				t.Errorf("the root left after %s, want %s; status promised %s", removed, c.removed, promised.Sub(epoch))
 			}
-			if domain(d).Rotation != nil || now.After(promised.Add(DeadlineGrace)) || d.Needs() > document.MaxFormat {
-				t.Fatalf("after %s: format %d, %+v", now.Sub(epoch), d.Needs(), domain(d).Rotation)
+			if domain(d).Rotation != nil || now.After(promised.Add(DeadlineGrace)) {
+				t.Fatalf("after %s: %+v", now.Sub(epoch), domain(d).Rotation)
 			}
 			past := domain(d).Past[0]
 			named := slices.ContainsFunc(past.Overrides, func(o document.Override) bool {

@@ -83,7 +83,7 @@ func (v *view) followFailures(s *document.DomainState) []Action {
 	case r.Paused == nil && failure != "" && goOn == "" && r.Phase != document.PhasePrepare:
 		r.Paused = new(v.now.UTC())
 		r.PausedBy = document.ActorFailures + ": " + failure
-		r.Held = r.HasSigned() && v.d.Allows(document.UndoFormat) && !s.KeepsIssuerKey()
+		r.Held = r.HasSigned() && !s.KeepsIssuerKey()
 		v.extendNotBefore(s)
 		return []Action{v.event("paused in phase %s, because %s", r.Phase, failure)}
 	case paused && goOn != "":

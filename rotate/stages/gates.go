@@ -155,7 +155,7 @@ func (v *view) successor() Gate {
 }
 
 // leaderLag explains a missing successor if the leader has not applied the phase's document, for example because it is
-// down or too old to read it. Otherwise it returns "".
+// down. Otherwise it returns "".
 func (v *view) leaderLag() string {
 	if v.d.Driver == nil {
 		return ""

@@ -11,10 +11,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// rotatingIn returns a document of the newest format, with a rotation in a phase.
+// rotatingIn returns a document with a rotation in a phase.
 func rotatingIn(t *testing.T, what string, phase document.Phase) *document.Document {
 	s := new(world).first()
-	s.doc.Format = document.NewestFormat()
 	mustDo(s.begin(what))
 	advanceUntil(t, s.doc, phase, addSuccessor)
 	return s.doc
@@ -97,29 +96,18 @@ func TestAfterAPauseForFailures(t *testing.T) {
 	}
 }
 
-func TestAnOlderFormatPausesWithoutHolding(t *testing.T) {
-	d := rotatingIn(t, "root", document.PhaseReissue)
-	d.Format = document.FleetFormat
-	if r := takeStep(d, failingSince(d, epoch), epoch); r.PausedFor() == "" || d.Needs() > d.Format {
-		t.Errorf("needs format %d: %+v", d.Needs(), r)
-	}
-}
-
 func TestWhichRotationsKeepTheirRoot(t *testing.T) {
 	for what, keeps := range map[string]bool{"root": true, "root compromised": false, "migrate 100": false} {
-		for _, format := range []int{document.FleetFormat, document.UndoFormat} {
-			d := rotatingIn(t, what, document.PhaseReissue)
-			e := complete(d)
-			d.Format = format
-			e.UndoFor = time.Hour
-			takeStep(d, e, epoch)
-			_, err := Undoable(d, td, epoch.Add(59*time.Minute))
-			if want := keeps && format == document.UndoFormat; (err == nil) != want || d.KeyRefs()[td.String()+":R1"] != want {
-				t.Errorf("%s in format %d: %v; keys %v", what, format, err, d.KeyRefs())
-			}
-			if _, err := Undoable(d, td, epoch.Add(time.Hour)); err == nil {
-				t.Errorf("%s can be undone after its time", what)
-			}
+		d := rotatingIn(t, what, document.PhaseReissue)
+		e := complete(d)
+		e.UndoFor = time.Hour
+		takeStep(d, e, epoch)
+		_, err := Undoable(d, td, epoch.Add(59*time.Minute))
+		if (err == nil) != keeps || d.KeyRefs()[td.String()+":R1"] != keeps {
+			t.Errorf("%s: %v; keys %v", what, err, d.KeyRefs())
+		}
+		if _, err := Undoable(d, td, epoch.Add(time.Hour)); err == nil {
+			t.Errorf("%s can be undone after its time", what)
 		}
 	}
 }

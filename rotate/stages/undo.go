@@ -13,7 +13,7 @@ import (
 // An undo is a rotation like any other, whose successor is the root that the last planned rotation removed.
 
 // WhyNoUndo returns why a rotation will not keep its old root, or "" if it will. keep is Evidence.UndoFor.
-func WhyNoUndo(d *document.Document, r *document.Rotation, keep time.Duration) string {
+func WhyNoUndo(r *document.Rotation, keep time.Duration) string {
 	switch {
 	case r.Reason == document.ReasonCompromised:
 		return "a rotation for a compromised key keeps nothing"
@@ -23,8 +23,6 @@ func WhyNoUndo(d *document.Document, r *document.Rotation, keep time.Duration) s
 		return "it is itself a return to an earlier root"
 	case keep <= 0:
 		return "rotation.undoFor is 0s"
-	case !d.Allows(document.UndoFormat):
-		return "the state's format cannot keep the old root; run `chancery state upgrade` before the phase retire"
 	}
 	return ""
 }
@@ -40,7 +38,7 @@ func (v *view) keepForUndo(s *document.DomainState) {
 		s.Undo.Rotation = u.Rotation
 	}
 	tainted := slices.ContainsFunc(s.Authorities, func(a document.Authority) bool { return a.Tainted != nil })
-	if WhyNoUndo(v.d, r, v.e.UndoFor) == "" && !tainted {
+	if WhyNoUndo(r, v.e.UndoFor) == "" && !tainted {
 		s.KeepForUndo(v.now.Add(v.e.UndoFor))
 	}
 }
@@ -55,8 +53,8 @@ func Undoable(d *document.Document, td trust.Domain, now time.Time) (*document.U
 	u := s.Undo
 	if u == nil || u.Successor != active.ID || !now.Before(u.Until) {
 		return nil, errors.New("no old root is kept, so start another rotation instead. A planned root rotation keeps " +
-			"one for rotation.undoFor, in state format 12; a migration and an undo keep none. `chancery rotate " +
-			"commit`, a compromise, a restore or a downgrade deletes it sooner")
+			"one for rotation.undoFor; a migration and an undo keep none. `chancery rotate " +
+			"commit`, a compromise or a restore deletes it sooner")
 	}
 	if r := s.Rotation; r != nil && r.Kind == document.KindRoot && r.ID != u.Rotation {
 		return nil, inProgressError(r)

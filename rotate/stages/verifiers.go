@@ -203,7 +203,7 @@ func (v *view) census(current func(*board.Note) bool) (counts []board.VerifierCo
 		case live && v.now.Sub(n.Seen) > maxCensusAge:
 			gap("replica %s has not reported its consumers since %s", l.Replica, text.Time(n.Seen))
 		case live && len(n.Evidence.Verifiers) == 0:
-			gap("replica %s does not report the programs of its consumers; upgrade it", l.Replica)
+			gap("replica %s does not report the programs of its consumers", l.Replica)
 		case v.now.Before(n.Evidence.Lost.Add(clockSkew)):
 			gap("replica %s has lost track of some consumers; their programs are unknown until %s",
 				l.Replica, text.Time(n.Evidence.Lost))

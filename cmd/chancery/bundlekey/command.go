@@ -75,10 +75,10 @@ func rotateCommand(dev string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rotate", Short: "Replace the bundle key with a successor that clients follow", Args: cli.NoArgs,
 		Long: "Creates the next bundle key, in the key store if one is configured. The servers change to it once every\n" +
-			"replica can sign with it, and no known client runs a release before 0.5.0. Existing pins keep working.\n" +
+			"replica can sign with it. Existing pins keep working.\n" +
 			"The old key names its successor, so this does not end a theft; see `chancery state recover`.",
 	}
-	force := cmd.Flags().Bool("force", false, "do not wait for clients of earlier releases, which then stop renewing")
+	force := cmd.Flags().Bool("force", false, "has no effect: a rotation waits only for the replicas")
 	wait := cmd.Flags().Bool("wait", false, "return only when the new key is in use")
 	return subcommand(dev, cmd, func(o *online.Options, _ []string) (*status, error) {
 		st, err := call(cmd.Context(), o, keysClient.RotateBundleKey, &bundlekeysv1.RotateBundleKeyRequest{Force: *force})
@@ -129,16 +129,14 @@ type summary struct {
 	RecoveryKey string    `json:"recoveryKey,omitempty"`
 	NextPin     string    `json:"nextPin,omitempty"`
 	Waiting     []string  `json:"waiting,omitempty"`
-	// EarlierClients are those of the replica that answered.
-	EarlierClients []string `json:"earlierClients,omitempty"`
-	// OtherRecoveryKeys are those that its agents follow instead of RecoveryKey.
+	// OtherRecoveryKeys are those that the agents of the answering replica follow instead of RecoveryKey.
 	OtherRecoveryKeys []string `json:"otherRecoveryKeys,omitempty"`
 }
 
 func summarize(st *status) summary {
 	s := summary{
 		Created: st.GetCreated().AsTime(), KeyRef: st.GetKeyRef(), NextPin: st.GetNextPin(), Waiting: st.GetWaiting(),
-		EarlierClients: st.GetEarlierClients(), OtherRecoveryKeys: st.GetOtherRecoveryKeys(),
+		OtherRecoveryKeys: st.GetOtherRecoveryKeys(),
 	}
 	if len(st.GetKey()) > 0 {
 		s.Pin = endorsement.PinOf(st.GetKey())
@@ -180,9 +178,6 @@ func (s summary) print(out io.Writer, format string) error {
 	if s.NextPin != "" {
 		row("next key", s.NextPin+", not in use yet")
 		row("waiting", s.Waiting...)
-	} else if len(s.EarlierClients) > 0 {
-		fmt.Fprintln(out, "These clients may run a release before 0.5.0, which follows no rotation and no recovery:")
-		row("", s.EarlierClients...)
 	}
 	return nil
 }

@@ -31,14 +31,13 @@ func TestTheListHasTheReleasesOfConnectedAgents(t *testing.T) {
 		})
 	}
 	connect("new", "0.9.1")
-	connect("old", "")
 	mustJoin(t, s.run("join-token create --name off --server "+s.addr))
 	process.Eventually(t, process.Patience, "the list has the releases", func() error {
 		got := map[string]string{}
 		for _, m := range s.machines() {
 			got[m.Name] = m.Release
 		}
-		if fmt.Sprint(got) != "map[new:0.9.1 off:unknown old:older]" {
+		if fmt.Sprint(got) != "map[new:0.9.1 off:unknown]" {
 			return fmt.Errorf("got %v", got)
 		}
 		return nil

@@ -86,8 +86,7 @@ func (s service) RotateJWTKey(ctx context.Context, _ *jwtv1.RotateJWTKeyRequest)
 		}
 		id = fresh.ID
 		state.AddJWTKey(fresh)
-		next.PermitFormat(document.MaxFormat, "the config group jwt")
-		return s.env.Replicas.CheckFormat(next)
+		return nil
 	}); err != nil {
 		return nil, access.ChangeError(err, listCommand)
 	}
@@ -198,9 +197,6 @@ func (c *Controller) list() *jwtv1.JWTKeyList {
 	if _, err := c.Active(); err != nil && list.Enabled {
 		list.Error = err.Error()
 		list.Stalled = ""
-		if err := c.checkFormat(); err != nil {
-			failure = err.Error()
-		}
 		if failure != "" {
 			list.Error += ": " + failure
 		}

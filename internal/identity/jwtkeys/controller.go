@@ -44,7 +44,6 @@ type Agents interface {
 
 // Replicas holds the status records of the replicas; see board.Board.
 type Replicas interface {
-	CheckFormat(next *document.Document) error
 	Others() []board.Note
 }
 
@@ -140,7 +139,7 @@ func (c *Controller) loop(ctx context.Context) {
 		if unconfirmedHere || lacksActiveKey {
 			wait = pollUrgent
 		}
-		if _, waiting := errors.AsType[formatError](err); err == nil || waiting {
+		if err == nil {
 			retry.Reset()
 		} else {
 			wait = retry.Next() // each attempt is audited

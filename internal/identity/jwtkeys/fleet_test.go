@@ -3,7 +3,6 @@ package jwtkeys
 import (
 	"context"
 	"crypto/ed25519"
-	"errors"
 	"log/slog"
 	"path/filepath"
 	"strings"
@@ -39,12 +38,11 @@ type fleet struct {
 // member is a replica. It stands in for the lease, the agents and the status records.
 type member struct {
 	*replica.Hold
-	c          *Controller
-	leader     bool
-	down       bool // it runs no pass, and does not follow the store
-	behind     int  // agents that acknowledge nothing
-	sent       agents.JWTUpdate
-	oldReplica bool // a live replica cannot read format 5
+	c      *Controller
+	leader bool
+	down   bool // it runs no pass, and does not follow the store
+	behind int  // agents that acknowledge nothing
+	sent   agents.JWTUpdate
 }
 
 func (m *member) IsLeader() bool { return m.leader }
@@ -56,13 +54,6 @@ func (m *member) ChangeAsLeader(ctx context.Context, f func(*document.Document) 
 func (m *member) PublishJWT(u agents.JWTUpdate) error { m.sent = u; return nil }
 func (m *member) JWTBehind(uint64) int                { return m.behind }
 func (m *member) Others() []board.Note                { return nil }
-
-func (m *member) CheckFormat(next *document.Document) error {
-	if m.oldReplica && next.Needs() > next.Format {
-		return errors.New("replica old has not reported support")
-	}
-	return nil
-}
 
 func newFleet(t *testing.T) *fleet {
 	dir := t.TempDir()

@@ -54,7 +54,7 @@ func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 	if i := slices.IndexFunc(published, func(k document.JWTKey) bool { return clock.Future(k.Since, now) }); i >= 0 {
 		return step{redate, published[i].ID}
 	}
-	if t := c.fleetStep(doc, s, now); t != (step{}) {
+	if t := c.fleetStep(s, now); t != (step{}) {
 		return t
 	}
 	unused := len(published) == 0 && len(s.FleetJWTKeys()) == 0
@@ -142,9 +142,6 @@ func (c *Controller) lead(ctx context.Context) (err error) {
 	case "":
 		return nil
 	case create:
-		if err := c.checkFormat(); err != nil {
-			return err
-		}
 		if fresh, err = c.generate(); err != nil {
 			return err
 		}
@@ -164,26 +161,10 @@ func (c *Controller) lead(ctx context.Context) (err error) {
 			return replica.ErrUnchanged
 		}
 		t.apply(c.stateOf(next), fresh, now)
-		next.PermitFormat(document.MaxFormat, "the config group jwt")
-		return c.env.Replicas.CheckFormat(next)
+		return nil
 	})
 	if err == nil && changed {
 		c.env.Logger.Info("JWT keys changed", "action", string(t.action), "key", id)
 	}
 	return err
-}
-
-// formatError means that a live replica cannot read JWT keys.
-type formatError struct{ error }
-
-// checkFormat fails if adding a key would lock out a replica. It precedes the audit record, so that waiting for an
-// upgrade does not fill the log.
-func (c *Controller) checkFormat() error {
-	doc := c.env.Authority.Document()
-	if err := c.env.Replicas.CheckFormat(&document.Document{
-		Format: doc.Format, Logs: doc.Logs, Domains: map[string]*document.DomainState{"": {JWTChanges: 1}},
-	}); err != nil {
-		return formatError{err}
-	}
-	return nil
 }

@@ -21,32 +21,20 @@ func bubble(t *testing.T, test func(*testing.T, *fleet)) {
 	synctest.Test(t, func(t *testing.T) { test(t, newFleet(t)) })
 }
 
-func TestTheFormatRisesOnlyWhenEnabledAndReadable(t *testing.T) {
+func TestKeysAreStoredOnlyWhenEnabled(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		a := f.add("a", nil)
-		if err := a.Change(t.Context(), func(d *document.Document) error { d.SetFormat(3, "a test"); return nil }); err != nil {
-			t.Fatal(err)
-		}
 		version := a.Document().Version
 		f.after(0)
 		f.after(time.Hour)
 		if err := a.c.Await(t.Context()); !errors.Is(err, csr.ErrJWTDisabled) || a.Document().Version != version {
 			t.Fatalf("without the group: %v, and the version went from %d to %d", err, version, a.Document().Version)
 		}
-		a.oldReplica = true
 		f.restart(a, &Config{})
-		f.after(time.Minute)
-		if e := a.c.list().GetError(); !strings.Contains(e, "replica old") || a.Document().Version != version {
-			t.Fatalf("beside an old replica: error %q, version %d", e, a.Document().Version)
-		}
-		if _, err := a.c.Admin().RotateJWTKey(t.Context(), nil); err == nil {
-			t.Fatal("a rotation locked out an old replica")
-		}
-		a.oldReplica = false
 		f.after(0)
-		f.expect("after the upgrade", "active")
-		if list := a.c.list(); a.Document().Format != 5 || list.GetError()+list.GetStalled() != "" {
-			t.Errorf("format %d, status %v", a.Document().Format, list)
+		f.expect("with the group", "active")
+		if list := a.c.list(); list.GetError()+list.GetStalled() != "" {
+			t.Errorf("status %v", list)
 		}
 	})
 }
@@ -212,7 +200,7 @@ func TestACompromisedAuthorityTaintsAllKeys(t *testing.T) {
 	})
 }
 
-func TestDisablingRestoresTheFormat(t *testing.T) {
+func TestDisablingRemovesTheKeys(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		a := f.add("a", &Config{})
 		f.after(0)
@@ -225,8 +213,8 @@ func TestDisablingRestoresTheFormat(t *testing.T) {
 		sequence := a.c.state().Sequence()
 		f.after(6 * time.Minute)
 		f.expect("after the TTL", "")
-		if d := a.Document(); d.Needs() != 3 || d.Of(td).Sequence() <= sequence || !a.sent.Empty {
-			t.Errorf("format %d, sequence %d after %d, update %+v", d.Needs(), d.Of(td).Sequence(), sequence, a.sent)
+		if d := a.Document(); d.Of(td).Sequence() <= sequence || !a.sent.Empty {
+			t.Errorf("sequence %d after %d, update %+v", d.Of(td).Sequence(), sequence, a.sent)
 		}
 	})
 }

@@ -19,12 +19,8 @@ const (
 	arrivalTime = document.SilentAfter + 5*time.Minute
 )
 
-// Reported returns the keys for the parent, the newest first, because the parent admits them in that order. A CA that
-// cannot store the parent's answer reports none.
-func Reported(doc *document.Document, s *document.DomainState) (all []document.ReportedJWTKey) {
-	if !doc.Allows(document.UndoFormat) {
-		return nil
-	}
+// Reported returns the keys for the parent, the newest first, because the parent admits them in that order.
+func Reported(s *document.DomainState) (all []document.ReportedJWTKey) {
 	for _, k := range slices.Backward(s.JWTKeys) {
 		if k.State == document.JWTTainted {
 			k.Public = nil
@@ -105,7 +101,7 @@ func (c *Controller) mayArrive(s *document.DomainState, k *document.JWTKey, now 
 }
 
 // fleetStep returns the change that the state of the fleet calls for.
-func (c *Controller) fleetStep(doc *document.Document, s *document.DomainState, now time.Time) step {
+func (c *Controller) fleetStep(s *document.DomainState, now time.Time) step {
 	for _, k := range s.PublishedJWTKeys() {
 		// Another cluster may have reported the public key of this one, if the parent did not have it.
 		shared := fromParent(s, k.ID)
@@ -118,7 +114,7 @@ func (c *Controller) fleetStep(doc *document.Document, s *document.DomainState, 
 		return step{withdraw, x.JWT.Published()[0]}
 	}
 	k := s.JWTKeyIn(document.JWTPrepared)
-	if k == nil || !k.Arrived.IsZero() || s.JWTKeyIn(document.JWTActive) == nil || !doc.Allows(document.UndoFormat) {
+	if k == nil || !k.Arrived.IsZero() || s.JWTKeyIn(document.JWTActive) == nil {
 		return step{}
 	}
 	if shares(s, now) && len(lacking(s, k, now)) == 0 {
@@ -173,7 +169,7 @@ func (c *Controller) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 	if n := len(s.PublishedJWTKeys()) + len(s.FleetJWTKeys()); served && n > cloudKeys {
 		out = append(out, &chanceryv1.GetStatusResponse_Problem{
 			Id: "jwt.too-many-keys", Subject: "the JWT key set",
-			Text: fmt.Sprintf("has %d keys, but AWS, Azure and federated peers up to 0.4.0 accept only %d", n, cloudKeys),
+			Text: fmt.Sprintf("has %d keys, but AWS and Azure accept only %d", n, cloudKeys),
 		})
 	}
 	return out

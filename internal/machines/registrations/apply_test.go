@@ -253,17 +253,3 @@ func TestAuditRecordsOfRegistrations(t *testing.T) {
 		t.Errorf("got %v, %v, and the log %s", deleteErr, createErr, log)
 	}
 }
-
-// A server of format 7 cannot decode a row with names.
-func TestTermsWaitForEveryReplica(t *testing.T) {
-	f := newFixture(t)
-	if err := f.config.Rows.Flush(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	f.config.CheckFormat = func(d *document.Document) error { return fmt.Errorf("needs format %d", d.Needs()) }
-	f.create("/plain", "c", "")
-	f.refused(access.ReasonOldReplica, "needs format 8", func() error {
-		_, err := f.CreateRegistration(t.Context(), on("c", "/db", "uid:1", "db"))
-		return err
-	})
-}

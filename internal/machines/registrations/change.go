@@ -185,22 +185,10 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 		if c.before.Value != nil {
 			rows.RecordUpdate(tx, c.after.Name, time.Now())
 		}
-		if d := tx.Document(); r.DescribesPrograms() && !d.RegistrationPrograms {
-			d.RegistrationPrograms = true
-			d.PermitFormat(document.UndoFormat, "the probes, key type or keys-in-memory of a registration")
-			if err := g.config.CheckFormat(d); err != nil {
-				return access.Reject(access.ReasonOldReplica,
-					"probes, key types and keys-in-memory need every server to be upgraded: %v", err)
-			}
-		}
-		if d := tx.Document(); r.HasTerms() && !d.RegistrationTerms {
-			d.RegistrationTerms = true
-			d.PermitFormat(document.FollowedFormat, "the names or lifetimes of a registration")
-			if err := g.config.CheckFormat(d); err != nil {
-				return access.Reject(access.ReasonOldReplica,
-					"names and lifetimes need every server to be upgraded: %v", err)
-			}
-		}
+		// After a rollback, these keep the `state downgrade` of 0.8.0 from choosing a format that lacks such fields.
+		d := tx.Document()
+		d.RegistrationPrograms = d.RegistrationPrograms || r.DescribesPrograms()
+		d.RegistrationTerms = d.RegistrationTerms || r.HasTerms()
 	}
 	return nil
 }

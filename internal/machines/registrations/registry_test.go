@@ -31,11 +31,10 @@ type request = pb.CreateRegistrationRequest
 // fixture is a registry on a real store, with the machines a and b in the group web, and c in none.
 type fixture struct {
 	*Registry
-	t          *testing.T
-	replica    replica.Config
-	logPath    string
-	hold       *replica.Hold
-	oldReplica error // from CheckFormat
+	t       *testing.T
+	replica replica.Config
+	logPath string
+	hold    *replica.Hold
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -77,7 +76,6 @@ func (f *fixture) open(name string) (*replica.Hold, *Registry) {
 		Domain: c.Domain, Note: func(string, string) {}, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		ActorOf: func(context.Context) (string, error) { return "alice", nil },
 		Names:   reservedCA{}, Issuer: func() (*ca.Issuer, error) { return nil, ca.ErrNotReady },
-		CheckFormat: func(*document.Document) error { return f.oldReplica },
 	})
 }
 
@@ -245,10 +243,6 @@ func TestRefusalsStoreNothing(t *testing.T) {
 		},
 		"not an admin": func(f *fixture, _ *request) {
 			f.config.ActorOf = func(context.Context) (string, error) { return "", errors.New("not an admin") }
-		},
-		"old replica": func(f *fixture, q *request) {
-			f.oldReplica = errors.New("old replica")
-			q.DnsNames = []string{"db.example.org"}
 		},
 		"more than 400": func(f *fixture, _ *request) { f.fill(maxPerTarget, "a") },
 	} {

@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/notice"
 )
 
 const (
@@ -147,15 +146,10 @@ func (t *Table) commit(ctx context.Context, tx *Tx) error {
 		if change.Size() > maxRow {
 			return fmt.Errorf("entry %.160q has %d bytes; the limit is %d", key, change.Size(), maxRow)
 		}
-		if err := next.CountRow(change); err != nil {
-			return err
-		}
 		changes = append(changes, change)
 		written += change.Size()
 	}
 	grows := size > t.state.size
-	// The first entry always comes from an admin's command, or from an enrollment method that an admin has configured.
-	next.PermitFormat(document.MaxFormat, "machines, join tokens and registrations")
 	switch {
 	case len(changes) == 0:
 		return replica.ErrUnchanged
@@ -178,32 +172,15 @@ func (t *Table) commit(ctx context.Context, tx *Tx) error {
 	if count <= fewRows && size <= fewBytes {
 		return nil
 	}
-	full := grows && size > t.room/100*tx.Share
-	why := t.canMove(ctx, full && notice.Actor(ctx) != "")
+	why := t.loader.store.PrepareRows(ctx)
 	if why == nil {
-		next.PermitFormat(document.RowsFormat, "more machines and registrations than fit in the authority document")
 		return move(next)
 	}
-	if full {
+	if grows && size > t.room/100*tx.Share {
 		return fmt.Errorf("%w: they take %d of the %d KiB that the authority document has for them, and cannot "+
 			"move to rows: %v", ErrFull, t.state.size>>10, t.room>>10, why)
 	}
 	return nil
-}
-
-// canMove returns an error unless the state's format and the store allow rows. With raise, it is enough that the format
-// can be raised.
-func (t *Table) canMove(ctx context.Context, raise bool) error {
-	hold := t.config.Replica
-	if !hold.Allows(document.RowsFormat, "moving machines and registrations to rows, where more of them fit") {
-		if !raise {
-			return &document.FormatError{Stored: hold.Document().Format, Needed: document.RowsFormat}
-		}
-		if err := hold.CheckReplicas(ctx, document.RowsFormat); err != nil {
-			return err
-		}
-	}
-	return t.loader.store.PrepareRows(ctx)
 }
 
 // move turns a document's inline entries into pending changes.

@@ -32,7 +32,7 @@
 //
 // # Inline entries
 //
-// A few entries stay in the document's own maps, in the format that older servers read. Once there are more, the state's
-// format allows rows and the store can hold them, one change of the document turns them all into pending changes. No
-// entry is ever in both places.
+// A few entries stay in the document's own maps, so that a small CA needs neither tables nor permissions for rows. Once
+// there are more and the store can hold them, one change of the document turns them all into pending changes. No entry
+// is ever in both places.
 package rows

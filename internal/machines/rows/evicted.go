@@ -7,7 +7,7 @@ import (
 )
 
 // An evicted enrollment is recorded among the used tokens, as a credential that must not work again. The record lets a
-// restore tell an evicted machine from one that a state never had. Earlier releases keep and prune it like the others.
+// restore tell an evicted machine from one that a state never had.
 
 // keepEvicted is how long an eviction is recorded, and so the age of the oldest backup that it protects against.
 const keepEvicted = 400 * 24 * time.Hour

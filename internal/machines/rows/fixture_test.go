@@ -50,7 +50,15 @@ func newCluster(t *testing.T, machines map[string]*document.Machine) *cluster {
 // hooked calls hook before and after each write and each read of a shard. An error from hook is the call's.
 type hooked struct {
 	*store.SQLite
-	hook func(step string) error
+	hook   func(step string) error
+	noRows error // why the store cannot hold rows; may be nil
+}
+
+func (h *hooked) PrepareRows(ctx context.Context) error {
+	if h.noRows != nil {
+		return h.noRows
+	}
+	return h.SQLite.PrepareRows(ctx)
 }
 
 func (h *hooked) around(step string, call func() error) error {

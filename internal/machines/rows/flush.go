@@ -31,7 +31,7 @@ func (t *Table) Run(ctx context.Context) error {
 		if t.due() && t.config.Replica.IsLeader() {
 			err = t.Flush(ctx)
 		}
-		if _, waits := errors.AsType[*document.FormatError](err); err == nil || waits { // a finding reports the wait
+		if err == nil {
 			failure = ""
 		} else {
 			changed = nil
@@ -69,7 +69,7 @@ func (t *Table) due() bool {
 // Flush moves all entries and pending changes from the document to the store's rows. Run calls it when it is due.
 func (t *Table) Flush(ctx context.Context) error {
 	if d := t.Document(); d.Rows == nil {
-		if err := t.canMove(ctx, false); err != nil {
+		if err := t.loader.store.PrepareRows(ctx); err != nil {
 			return err
 		}
 		if err := t.config.Replica.Change(ctx, func(next *document.Document) error {

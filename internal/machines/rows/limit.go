@@ -5,8 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-
-	"github.com/chancery-project/chancery/ca/document"
 )
 
 // limitedShare is Tx.Share under a Limit. It leaves room for other callers, and for enrollments by methods.
@@ -112,7 +110,7 @@ func entryOf(r *row) any {
 	return r
 }
 
-// commitWithin is commit under a limit. Such a change does not raise the format, which would prevent a rollback.
+// commitWithin is commit under a limit.
 func (t *Table) commitWithin(ctx context.Context, tx *Tx, l Limit) error {
 	var writes []Write
 	for _, key := range slices.Sorted(maps.Keys(tx.writes)) {
@@ -122,11 +120,5 @@ func (t *Table) commitWithin(ctx context.Context, tx *Tx, l Limit) error {
 		return err
 	}
 	tx.Share = min(tx.Share, limitedShare)
-	if err := t.commit(ctx, tx); err != nil {
-		return err
-	}
-	if need := tx.next.Needs(); !tx.next.Allows(need) {
-		return &document.FormatError{Stored: tx.next.Format, Needed: need}
-	}
-	return nil
+	return t.commit(ctx, tx)
 }

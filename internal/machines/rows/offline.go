@@ -99,7 +99,7 @@ func (t *Table) Export(s *keys.Sealer, source document.ExportSource, now time.Ti
 }
 
 // Stage prepares a restore of next, whose entries are inline, over present, the stored document or nil. It returns the
-// document to store by compare-and-swap. Entries stay inline if they fit, so that older servers can read the result.
+// document to store by compare-and-swap. Entries stay inline if they fit, which needs no rows in the store.
 // Otherwise Stage writes them to shards that present does not use, which leaves the stored state intact.
 func Stage(ctx context.Context, st store.Document, next, present *document.Document) (*document.Document, error) {
 	parts, numbers, err := plan(st, next, present)
@@ -123,7 +123,6 @@ func Stage(ctx context.Context, st store.Document, next, present *document.Docum
 	staged := *next
 	staged.ClearInline()
 	staged.Rows = &document.Rows{Shards: map[int]document.Shard{}}
-	staged.Format = max(staged.Format, staged.Needs())
 	for i, number := range numbers {
 		stamp, err := rows.WriteShard(ctx, store.ShardWrite{Shard: number, Stamp: stamps[number], Rows: parts[i]})
 		if err != nil {

@@ -18,7 +18,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/notice"
 )
 
 func TestMigrationSurvivesACrashAtEachStep(t *testing.T) {
@@ -39,7 +38,7 @@ func TestMigrationSurvivesACrashAtEachStep(t *testing.T) {
 		a = c.open("a")
 		a.expect(want)
 		if d := a.Document(); len(d.Machines)+len(d.Rows.Pending) > 0 || len(d.Rows.Shards) != 2 {
-			t.Fatalf("after a crash at step %d: format %d, %+v", step, d.Format, d.Rows.Shards)
+			t.Fatalf("after a crash at step %d: %+v", step, d.Rows.Shards)
 		}
 		if !crashed && step != 8 {
 			t.Errorf("the migration has %d steps", step)
@@ -62,18 +61,18 @@ func TestEachRunningReplicaLogsTheMoveOnce(t *testing.T) {
 	}
 }
 
-func TestEntriesStayInlineUntilTheFormatAllowsRows(t *testing.T) {
+func TestEntriesStayInlineUntilTheStoreCanHoldRows(t *testing.T) {
 	c := newCluster(t, nil)
 	a := c.open("a")
-	check(t, a.hold.Change(t.Context(), func(d *document.Document) error { d.SetFormat(3, "a test"); return nil }))
 	a.put(fleet(fewRows, 10))
-	if format := a.Document().Format; format != 5 || len(a.hold.Waiting()) > 0 {
-		t.Errorf("format %d with a few entries, and %q waits", format, a.hold.Waiting())
+	if a.Document().Rows != nil {
+		t.Error("a few entries have moved to rows")
 	}
+	a.store.noRows = errors.New("no permission")
 	want := fleet(40, 100<<10)
 	a.put(want)
-	if err := a.Flush(t.Context()); err == nil || a.Document().Format != 5 || len(a.hold.Waiting()) != 1 {
-		t.Fatalf("format %d before the upgrade is finished: %v; %q waits", a.Document().Format, err, a.hold.Waiting())
+	if err := a.Flush(t.Context()); !errors.Is(err, a.store.noRows) || a.Document().Rows != nil {
+		t.Fatalf("a flush to a store without rows: %v", err)
 	}
 	more := fleet(50, 100<<10)
 	grow := func(tx *Tx) error {
@@ -83,16 +82,13 @@ func TestEntriesStayInlineUntilTheFormatAllowsRows(t *testing.T) {
 		return nil
 	}
 	err := a.Change(t.Context(), grow)
-	if used, limit := a.Usage(); !errors.Is(err, ErrFull) || !strings.Contains(err.Error(), "state upgrade") ||
+	if used, limit := a.Usage(); !errors.Is(err, ErrFull) || !strings.Contains(err.Error(), "no permission") ||
 		used*10 < limit*7 {
 		t.Errorf("with %d of %d bytes: %v", used, limit, err)
 	}
 	a.expect(want)
-	var told string
-	check(t, a.Change(notice.With(t.Context(), "admin", func(text string) { told = text }), grow))
-	if !strings.Contains(told, "raised from 5 to 7") {
-		t.Errorf("the admin whose change needs rows was told %q", told)
-	}
+	a.store.noRows = nil
+	check(t, a.Change(t.Context(), grow))
 	if _, limit := a.Usage(); limit != MaxBytes {
 		t.Errorf("the limit with rows is %d", limit)
 	}
@@ -371,7 +367,7 @@ func TestPagesFollowTheOrder(t *testing.T) {
 }
 
 func TestExportAndARestoreThatCrashes(t *testing.T) {
-	exported := fleet(55, 100<<10) // too many for the document, and for an export of the first format
+	exported := fleet(55, 100<<10) // too many for the document
 	c := newCluster(t, exported)
 	a := c.open("a")
 	a.flush()
@@ -387,7 +383,7 @@ func TestExportAndARestoreThatCrashes(t *testing.T) {
 	next := must(from.Reissue(a.Document().Version))
 	stored := a.Document()
 	crashed := false
-	if _, err := Stage(t.Context(), &hooked{c.store, crashAt(5, &crashed)}, next, stored); err == nil || !crashed {
+	if _, err := Stage(t.Context(), &hooked{SQLite: c.store, hook: crashAt(5, &crashed)}, next, stored); err == nil || !crashed {
 		t.Fatalf("got %v", err)
 	}
 	c.open("a").expect(present)
@@ -400,13 +396,13 @@ func TestExportAndARestoreThatCrashes(t *testing.T) {
 	}
 }
 
-func TestSmallExportsKeepTheOlderExportFormat(t *testing.T) {
+func TestASmallExportHasTheRows(t *testing.T) {
 	c := newCluster(t, fleet(40, 10))
 	c.open("a").flush()
 	stored := must(Load(t.Context(), c.store, c.sealer))
 	e, d, err := document.OpenExport(must(stored.Export(c.sealer, "a", time.Now())), c.sealer)
-	if err != nil || e.Format != 1 || d.Format != stored.Document.Format || len(d.Machines) != 40 {
-		t.Fatalf("export format %d, document format %d, %d machines: %v", e.Format, d.Format, len(d.Machines), err)
+	if err != nil || d.Format != stored.Document.Format || len(d.Machines) != 40 {
+		t.Fatalf("document format %d, %d machines: %v", d.Format, len(d.Machines), err)
 	}
 	if _, _, err := document.MakeExport(stored.Data, e.Version, c.sealer, "a", e.Source, e.Time); err == nil {
 		t.Error("exported a document without its rows")

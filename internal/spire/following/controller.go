@@ -36,7 +36,6 @@ type Authority interface {
 
 // Agents describes this server's agents; see agents.Hub.
 type Agents interface {
-	WithoutFollowedRoots() []string
 	Counts() (agents, acknowledged int)
 }
 
@@ -224,10 +223,6 @@ func (c *Controller) apply(next *document.Document, u update) error {
 	}
 	if _, err := next.Bundle(u.bundle.Domain); err != nil {
 		return access.Reject(ReasonTooLarge, "%v", err)
-	}
-	next.PermitFormat(document.FollowedFormat, "SPIRE's bundle")
-	if err := c.env.CheckFormat(next); err != nil {
-		return access.Reject(access.ReasonOldReplica, "%v", err)
 	}
 	return nil
 }

@@ -21,7 +21,6 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
@@ -35,20 +34,18 @@ var td = pkitest.Must(trust.ParseDomain("example.org"))
 type site struct {
 	*testing.T
 	*Controller
-	own        *pkitest.CA
-	auditFile  string
-	oldReplica bool
+	own       *pkitest.CA
+	auditFile string
 
 	mu  sync.Mutex
 	doc *document.Document
 }
 
-func (s *site) Replica() string                { return "a" }
-func (s *site) Domain() trust.Domain           { return td }
-func (s *site) NextDocument() <-chan struct{}  { return nil }
-func (s *site) IsLeader() bool                 { return true }
-func (s *site) WithoutFollowedRoots() []string { return nil }
-func (s *site) Counts() (int, int)             { return 0, 0 }
+func (s *site) Replica() string               { return "a" }
+func (s *site) Domain() trust.Domain          { return td }
+func (s *site) NextDocument() <-chan struct{} { return nil }
+func (s *site) IsLeader() bool                { return true }
+func (s *site) Counts() (int, int)            { return 0, 0 }
 
 func (s *site) Document() *document.Document {
 	s.mu.Lock()
@@ -78,12 +75,6 @@ func newSite(t *testing.T) *site {
 	s.Controller = New(Env{
 		Authority: s, Agents: s, Log: log, Logger: slog.New(slog.DiscardHandler), Note: func(string, string) {},
 		ActorOf: func(context.Context) (string, error) { return "alice", nil },
-		CheckFormat: func(*document.Document) error {
-			if s.oldReplica {
-				return errors.New("replica b is old")
-			}
-			return nil
-		},
 	})
 	return s
 }
@@ -175,7 +166,6 @@ func TestRefusalsHaveAReasonAndARecordAndChangeNothing(t *testing.T) {
 		{ReasonEndpoint, endpoint(&spirev1.FollowedEndpoint{Url: "http://" + missing.Listener.Addr().String()}), nil},
 		{ReasonEndpoint, endpoint(&spirev1.FollowedEndpoint{Url: missing.URL, SpiffeId: "spiffe://other/a"}), nil},
 		{ReasonFetch, endpoint(&spirev1.FollowedEndpoint{Url: missing.URL}), nil},
-		{access.ReasonOldReplica, &request{Bundle: bundle(6, cas(spire))}, func(s *site) { s.oldReplica = true }},
 		{ReasonNotFollowing, &request{Bundle: bundle(6, cas(spire)), UpdateOnly: true}, func(s *site) {
 			pkitest.Must(s.Admin().DropFollowed(s.Context(), nil))
 		}},
@@ -201,7 +191,6 @@ func TestOnlyChangedKeysRaiseTheGeneration(t *testing.T) {
 	s := newSite(t)
 	first := pkitest.New(t, "spire", nil)
 	second := pkitest.New(t, "spire", nil)
-	format := s.doc.Needs()
 	generation := s.state().Generation
 	expect := func(when string, st *spirev1.FollowedStatus, changed bool, raised uint64) {
 		t.Helper()
@@ -215,13 +204,11 @@ func TestOnlyChangedKeysRaiseTheGeneration(t *testing.T) {
 	expect("a JWT key", s.follow(bundle(3, cas(first, s.own), "K")), true, 1)
 	expect("a rotation", s.follow(bundle(4, cas(second, s.own), "K")), true, 1)
 	s.wantFollowed("after SPIRE's rotation", second)
-	if s.doc.Needs() <= format || s.audited("spire follow: sequence") != 4 {
-		t.Errorf("format %d, and %d records", s.doc.Needs(), s.audited("spire follow: sequence"))
+	if s.audited("spire follow: sequence") != 4 {
+		t.Errorf("%d records", s.audited("spire follow: sequence"))
 	}
 	expect("dropped", pkitest.Must(s.Admin().DropFollowed(t.Context(), nil)), true, 1)
-	if s.wantFollowed("after the drop"); s.doc.Needs() != format {
-		t.Errorf("the format stays at %d", s.doc.Needs())
-	}
+	s.wantFollowed("after the drop")
 }
 
 func TestFormerRootsAndKeysDoNotReturnThroughSPIRE(t *testing.T) {

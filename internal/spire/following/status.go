@@ -17,12 +17,10 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
 const (
-	maxNamedAgents = 5
 	// SPIRE publishes a root's successor when half of its lifetime or 30 days are left, and signs with it at a sixth or
 	// 7 days. A bundle without a successor is reported in between.
 	overdueShare = 3
@@ -67,11 +65,6 @@ func (c *Controller) Status(now time.Time) (*spirev1.FollowedStatus, error) {
 	}
 	st.Missing = missing(s)
 	st.Problems = append(st.Problems, problems(s, now)...)
-	if old := c.env.Agents.WithoutFollowedRoots(); len(old) > 0 {
-		st.Problems = append(st.Problems, fmt.Sprintf(
-			"%s too old to serve SPIRE's roots, so workloads there reject SPIRE's; upgrade %s",
-			human.Phrase(len(old), "agent is", "agents are"), strings.Join(old[:min(len(old), maxNamedAgents)], ", ")))
-	}
 	agents, acknowledged := c.env.Agents.Counts()
 	st.AgentsBehind = uint32(agents - acknowledged)
 	return st, nil

@@ -42,12 +42,9 @@ func (s service) GetBundleKeys(
 func (s service) status() *bundlekeysv1.BundleKeysStatus {
 	state := s.state()
 	st := &bundlekeysv1.BundleKeysStatus{
-		KeyHistory: state.KeyHistory, Waiting: s.waiting(), EarlierClients: s.earlierClients(time.Now()),
+		KeyHistory: state.KeyHistory, Waiting: s.waiting(),
 	}
 	st.OtherRecoveryKeys, _ = s.otherRecoveryKeys()
-	if s.env.Authority.Document().Allows(document.UndoFormat) { // before that, no cluster's support is stored
-		st.EarlierClients = append(st.EarlierClients, s.earlierClusters()...)
-	}
 	if b := state.BundleKey; b != nil {
 		st.Key = b.Public
 		st.KeyRef = b.KeyRef
@@ -69,13 +66,7 @@ func (s service) change(
 	}
 	var refusal error
 	err := a.Change(ctx, func(next *document.Document) error {
-		switch state := next.State(a.Domain()); {
-		case !next.Allows(document.UndoFormat) || state.BundleKey == nil:
-			refusal = errors.New("releases up to 0.4.0 know only one bundle key and no recovery key; run `chancery " +
-				"state upgrade` once you no longer need to roll back")
-		default:
-			refusal = apply(state)
-		}
+		refusal = apply(next.State(a.Domain()))
 		return refusal
 	})
 	switch {
@@ -88,26 +79,19 @@ func (s service) change(
 }
 
 func (s service) RotateBundleKey(
-	ctx context.Context, q *bundlekeysv1.RotateBundleKeyRequest,
+	ctx context.Context, _ *bundlekeysv1.RotateBundleKeyRequest,
 ) (*bundlekeysv1.BundleKeysStatus, error) {
-	detail := "bundle-key rotate"
-	if q.GetForce() {
-		detail += " --force"
-	}
 	var made *document.BundleKey
-	st, err := s.change(ctx, detail, func(state *document.DomainState) (err error) {
-		if next := state.NextBundleKey; next != nil {
-			if next.Forced || !q.GetForce() {
-				return replica.ErrUnchanged
-			}
-			next.Forced = true
-			return nil
+	st, err := s.change(ctx, "bundle-key rotate", func(state *document.DomainState) (err error) {
+		if state.NextBundleKey != nil {
+			return replica.ErrUnchanged
 		}
 		if made == nil {
 			made, err = s.generate(ctx)
 		}
 		if err == nil {
-			state.NextBundleKey = &document.NextBundleKey{BundleKey: *made, Forced: q.GetForce()}
+			// Forced makes a 0.8.0 leader use the same gate, which waits only for the replicas.
+			state.NextBundleKey = &document.NextBundleKey{BundleKey: *made, Forced: true}
 		}
 		return err
 	})

@@ -22,7 +22,6 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/tasks"
 	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
 const (
@@ -95,7 +94,7 @@ func (c *Controller) step(ctx context.Context) bool {
 		c.env.Consumers.SetNextBundleKey("")
 		return false
 	}
-	c.env.Consumers.SetNextBundleKey(c.readiness(ctx, next, now).String())
+	c.env.Consumers.SetNextBundleKey(c.readiness(ctx, next).String())
 	if !c.env.Authority.IsLeader() || now.Before(c.retry) || len(c.waiting()) > 0 {
 		return true
 	}
@@ -109,20 +108,20 @@ func (c *Controller) step(ctx context.Context) bool {
 }
 
 // readiness is a replica's answer to a next key, as in board.Evidence.NextBundleKey.
-type readiness struct{ pin, keyError, clients string }
+type readiness struct{ pin, keyError string }
 
 func (r readiness) String() string {
-	oneLine := strings.NewReplacer("\n", " ")
-	return text.Shorten(r.pin+"\n"+oneLine.Replace(r.keyError)+"\n"+oneLine.Replace(r.clients), board.MaxWhy-len("..."))
+	return text.Shorten(r.pin+"\n"+strings.ReplaceAll(r.keyError, "\n", " "), board.MaxWhy-len("..."))
 }
 
+// parseReadiness ignores any lines after the second.
 func parseReadiness(s string) (r readiness) {
 	r.pin, s, _ = strings.Cut(s, "\n")
-	r.keyError, r.clients, _ = strings.Cut(s, "\n")
+	r.keyError, _, _ = strings.Cut(s, "\n")
 	return r
 }
 
-func (c *Controller) readiness(ctx context.Context, next *document.NextBundleKey, now time.Time) readiness {
+func (c *Controller) readiness(ctx context.Context, next *document.NextBundleKey) readiness {
 	r := readiness{pin: next.Pin()}
 	if c.checked != r.pin {
 		key, err := next.Open(ctx, c.env.Authority.Domain(), c.env.Sealer, c.env.Keys)
@@ -135,26 +134,7 @@ func (c *Controller) readiness(ctx context.Context, next *document.NextBundleKey
 		}
 		c.checked = r.pin
 	}
-	if all := c.earlierClients(now); len(all) > 0 {
-		r.clients = human.Count(len(all), "client") + " that may run an earlier release: " + strings.Join(all, "; ")
-	}
 	return r
-}
-
-// earlierClients names this replica's clients that would reject another bundle key.
-func (c *Controller) earlierClients(now time.Time) []string {
-	return append(c.env.Consumers.WithoutKeyHistory(now), c.env.Readers(now)...)
-}
-
-// earlierClusters does so for the downstream servers, which all replicas know.
-func (c *Controller) earlierClusters() (names []string) {
-	s := c.state()
-	for i := range s.Downstream {
-		if x := &s.Downstream[i]; x.Forgotten.IsZero() && x.Report != nil && !x.Report.FollowsKeys {
-			names = append(names, "cluster "+s.DownstreamName(x))
-		}
-	}
-	return names
 }
 
 // waiting returns what holds the gate of the rotation in progress.
@@ -174,13 +154,6 @@ func (c *Controller) waiting() (lines []string) {
 			lines = append(lines, fmt.Sprintf("replica %s has not confirmed the new key", l.Replica))
 		case r.keyError != "":
 			lines = append(lines, fmt.Sprintf("replica %s cannot sign with the new key: %s", l.Replica, r.keyError))
-		case r.clients != "" && !next.Forced:
-			lines = append(lines, fmt.Sprintf("replica %s has %s", l.Replica, r.clients))
-		}
-	}
-	for _, name := range c.earlierClusters() {
-		if !next.Forced {
-			lines = append(lines, name+" has not reported that it runs release 0.5.0 or later")
 		}
 	}
 	return lines

@@ -1,9 +1,8 @@
 // Package bundlekeys rotates the bundle key, and records the recovery key.
 //
 // A rotation stores the next key, which signs nothing yet. Each replica then says in its status record whether it can
-// sign with that key, and which of its clients run a release that would reject it. Once none objects, the leader
-// activates the key, and adds the old key's statement to the key history in the same write. Clients follow that history
-// whenever they connect, so the gate need not wait for any client of this release.
+// sign with that key. Once all can, the leader activates the key, and adds the old key's statement to the key history
+// in the same write. Clients follow that history whenever they connect, so the gate waits for none of them.
 //
 // # Where the key is stored
 //
@@ -13,9 +12,4 @@
 //
 // The servers delete the old key after a rotation. The exception is the first bundle key of a downstream cluster that
 // joined with a token, because that key remains its credential at the parent.
-//
-// # Federated peers
-//
-// A replica notices a federated peer that cannot follow a rotation only when that peer fetches the bundle. After a
-// start, the replica therefore holds a rotation for twice bundleEndpoint.refreshHint.
 package bundlekeys

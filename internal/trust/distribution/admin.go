@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/clock"
@@ -30,7 +30,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	r := authority.Revocation{Time: time.Now(), Actor: actor}
+	r := document.Revocation{Time: time.Now(), Actor: actor}
 	r.Predicate, err = d.predicate(q.GetPredicate())
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
@@ -174,8 +174,8 @@ func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
 }
 
 // predicate converts and validates a revocation predicate.
-func (d Distributor) predicate(p *chanceryv1.Predicate) (out authority.Predicate, err error) {
-	out = authority.Predicate{Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId()}
+func (d Distributor) predicate(p *chanceryv1.Predicate) (out document.Predicate, err error) {
+	out = document.Predicate{Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId()}
 	if t := p.GetIssuedBefore(); t != nil {
 		if err := t.CheckValid(); err != nil {
 			return out, fmt.Errorf("issued_before: %w", err)

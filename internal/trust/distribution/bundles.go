@@ -40,7 +40,7 @@ type BundleSource struct {
 
 // snapshot holds what is derived from one document.
 type snapshot struct {
-	doc     *authority.Document
+	doc     *document.Document
 	bundle  *trust.Bundle
 	noRoots error // why there is no bundle
 	public  []byte
@@ -202,7 +202,7 @@ func (s *BundleSource) make(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	err := c.Authority.ChangeAsLeader(ctx, func(next *authority.Document) error {
+	err := c.Authority.ChangeAsLeader(ctx, func(next *document.Document) error {
 		made, err := document.MakeBundleKey(next, c.Domain, c.Sealer)
 		if err == nil && !made {
 			err = replica.ErrUnchanged

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
@@ -84,8 +85,8 @@ func (w *world) server(name string, st store.Store) *bundlesServer {
 }
 
 // taint taints the root.
-func taint(next *authority.Document) error {
-	root, err := next.Active(bundlesTd, authority.KindRoot)
+func taint(next *document.Document) error {
+	root, err := next.Active(bundlesTd, document.KindRoot)
 	if err == nil {
 		now := time.Now().UTC()
 		root.Tainted = &now
@@ -103,13 +104,13 @@ func TestD6BundleKeyOfAnInit(t *testing.T) {
 	if err := first.Sign(b.DER()).Verify(first.Public()); err != nil || len(b.Roots()) != 1 || b.Generation() != 1 {
 		t.Errorf("%v, %d roots", err, len(b.Roots()))
 	}
-	if err := s.Change(t.Context(), func(next *authority.Document) error { next.State(bundlesTd).CRLNumber++; return nil }); err != nil {
+	if err := s.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).CRLNumber++; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if must(s.source.Signer()) != first || must(s.source.Bundle()) != b {
 		t.Error("what did not change is another one after a change of the document")
 	}
-	if err := s.Change(t.Context(), func(next *authority.Document) error { next.State(bundlesTd).Generation++; return nil }); err != nil {
+	if err := s.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).Generation++; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if must(s.source.Bundle()).Generation() != 2 {
@@ -127,7 +128,7 @@ func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store)
 	b := w.server("b", w.store)
-	if err := a.Change(t.Context(), func(next *authority.Document) error { next.State(bundlesTd).BundleKey = nil; return nil }); err != nil {
+	if err := a.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).BundleKey = nil; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	b.Follow(t.Context())
@@ -172,7 +173,7 @@ func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
 func TestD6BundleKeyIsNotMadeUnaudited(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store)
-	if err := a.Change(t.Context(), func(next *authority.Document) error { next.State(bundlesTd).BundleKey = nil; return nil }); err != nil {
+	if err := a.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).BundleKey = nil; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if !a.TakeLease(t.Context()) {
@@ -195,7 +196,7 @@ func TestD6BundleKeyIsNotMadeUnaudited(t *testing.T) {
 func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store)
-	if err := a.Change(t.Context(), func(next *authority.Document) error { next.State(bundlesTd).BundleKey.Key[20] ^= 1; return nil }); err != nil {
+	if err := a.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).BundleKey.Key[20] ^= 1; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if !a.TakeLease(t.Context()) {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/evidence"
 )
@@ -36,10 +35,6 @@ func (d *Distributor) consumers() evidence.Config {
 	if c.File != "" {
 		c.Journal = filepath.Join(filepath.Dir(c.File), "consumers.journal")
 	}
-	c.Kin = func() bool {
-		b, err := d.source.Bundle()
-		return err == nil && len(b.MigrationBundles()) > 0
-	}
 	if p := d.config.Profile; p != nil {
 		c.Life = p.DefaultTTL()
 		c.MaxLife = p.MaxTTL()
@@ -57,7 +52,7 @@ func (d *Distributor) consumers() evidence.Config {
 }
 
 // acknowledge records in this replica's status that it uses doc, with the evidence that doc's rotation needs.
-func (d *Distributor) acknowledge(ctx context.Context, doc *authority.Document) error {
+func (d *Distributor) acknowledge(ctx context.Context, doc *document.Document) error {
 	d.resend() // the document may have CRLs of other clusters
 	d.awaitSiblings(ctx)
 	d.awaitDelivery(ctx)

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -54,7 +53,7 @@ func agent(t *testing.T, s *server) chanceryv1.Issuance_SyncClient {
 // rotate puts a rotation into the document, as the leader would.
 func rotate(t *testing.T, s *server, phase document.Phase, reason document.Reason) (issuer string) {
 	t.Helper()
-	err := s.keeper.Change(t.Context(), func(d *authority.Document) error {
+	err := s.keeper.Change(t.Context(), func(d *document.Document) error {
 		state := d.Domains[td.String()]
 		active, err := d.Active(td, document.KindIssuer)
 		if err != nil {
@@ -125,7 +124,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 		}
 	}
 	m := &chanceryv1.ConsumersState{Agent: id, Generation: generation, Until: timestamppb.New(time.Now().Add(time.Hour))}
-	if err := s.Send(&chanceryv1.SyncRequest{Consumers: m}); err != nil {
+	if err := s.Send(&chanceryv1.SyncRequest{Release: "devel", Consumers: m}); err != nil {
 		t.Fatal(err)
 	}
 	note("the agent has it", func(n board.Note) bool {
@@ -163,7 +162,7 @@ func TestD6AgentsHearWhichIssuersToLeave(t *testing.T) {
 		}
 		break
 	}
-	if err := a.keeper.Change(t.Context(), func(d *authority.Document) error { d.Domains[td.String()].Rotation = nil; return nil }); err != nil {
+	if err := a.keeper.Change(t.Context(), func(d *document.Document) error { d.Domains[td.String()].Rotation = nil; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	for next().GetReissue() != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
@@ -47,7 +48,7 @@ func start(t *testing.T, dir string, st *store.SQLite, sealer *keys.Sealer, name
 	issuance := must(issuelog.Open(issuelog.Config{Dir: folder, Logger: logger}))
 	log.Mirror(issuance.Write)
 	c := authority.Config{
-		Domain: td, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: name, IssuanceLog: authority.LogState{ID: id, Key: issuance.PublicKey()},
+		Domain: td, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: name, IssuanceLog: document.LogState{ID: id, Key: issuance.PublicKey()},
 	}
 	if _, _, err := st.Load(t.Context()); err != nil {
 		must(authority.Init(t.Context(), c, "test"))

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/trust"
@@ -16,7 +15,7 @@ import (
 // federation caches the federated bundles sent to agents. sent.mu guards it.
 type federation struct {
 	signed    answers.Federation
-	doc       *authority.Document // last document read
+	doc       *document.Document // last document read
 	from      map[string]*document.FederatedDomain
 	bundles   []*trust.Bundle // parsed from the field above
 	last      *chanceryv1.SignedFederation
@@ -68,7 +67,7 @@ func (d Distributor) signFederation(f *federation) (*chanceryv1.SignedFederation
 }
 
 // federatedBundles parses the document's federated bundles.
-func federatedBundles(doc *authority.Document) ([]*trust.Bundle, error) {
+func federatedBundles(doc *document.Document) ([]*trust.Bundle, error) {
 	var out []*trust.Bundle
 	for _, name := range slices.Sorted(maps.Keys(doc.Foreign)) {
 		td, err := trust.ParseDomain(name)

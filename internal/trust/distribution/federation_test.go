@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
@@ -39,7 +38,7 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 			}
 			next[name] = &document.FederatedDomain{Bundle: must(b.Marshal()), Since: time.Now().UTC().Truncate(time.Second), Actor: "test"}
 		}
-		if err := a.keeper.Change(t.Context(), func(d *authority.Document) error { d.Foreign = next; return nil }); err != nil {
+		if err := a.keeper.Change(t.Context(), func(d *document.Document) error { d.Foreign = next; return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -78,7 +77,7 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 	set(map[string]uint64{"b.test": 8})
 	update("b.test/8/1")
 	before := last
-	if err := a.keeper.Change(t.Context(), func(d *authority.Document) error {
+	if err := a.keeper.Change(t.Context(), func(d *document.Document) error {
 		d.Foreign["c.test"] = &document.FederatedDomain{Bundle: []byte("{}")}
 		return nil
 	}); err != nil {
@@ -95,24 +94,5 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 	update("")
 	if last <= before {
 		t.Errorf("version %d takes back what version %d said", last, before)
-	}
-}
-
-// TestD1WithASecondDomain checks that the Kin callback reports whether the bundle has a second trust domain. While it
-// has one, agents that cannot read migration bundles count as lagging.
-func TestD1WithASecondDomain(t *testing.T) {
-	dir := t.TempDir()
-	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	t.Cleanup(func() { st.Close() })
-	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
-	migrationBundles := a.consumers().Kin
-	if migrationBundles() {
-		t.Error("there is one from the start")
-	}
-	if err := a.keeper.Change(t.Context(), func(d *authority.Document) error { d.State(td).Former = []string{"former.test"}; return nil }); err != nil {
-		t.Fatal(err)
-	}
-	if !migrationBundles() {
-		t.Error("a former domain is none")
 	}
 }

@@ -251,7 +251,7 @@ func (d Distributor) downstreamGaps() (out []string) {
 // A cluster that knows the abandoned root's cross-certificate keeps its issuers under it, as this CA does.
 func (d Distributor) abandonedGaps() (out []string) {
 	const warning = "cluster %s cannot revoke any SVIDs that it issued under the abandoned root %s; " +
-		"that needs state format %d before the rollback"
+		"its CA did not keep the cross-certificate"
 	s, clusters := d.downstream(time.Now())
 	for _, c := range s.CrossSigned {
 		hasLeaves := func(a document.Authority) bool {
@@ -267,7 +267,7 @@ func (d Distributor) abandonedGaps() (out []string) {
 		}
 		for _, x := range clusters {
 			if !slices.ContainsFunc(x.CRLs, stillSigns) {
-				out = append(out, fmt.Sprintf(warning, s.DownstreamName(x), c.Root, document.CrossFormat))
+				out = append(out, fmt.Sprintf(warning, s.DownstreamName(x), c.Root))
 			}
 		}
 	}

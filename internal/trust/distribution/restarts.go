@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/enforcement"
@@ -59,7 +58,7 @@ func (d Distributor) restarts(revoked func(evidence.Holding) bool) (lines []stri
 }
 
 // restartWarnings says what must be restarted because of a revocation. Call it before that is stored.
-func (d Distributor) restartWarnings(p authority.Predicate) []string {
+func (d Distributor) restartWarnings(p document.Predicate) []string {
 	lines := d.restarts(func(h evidence.Holding) bool {
 		switch {
 		case p.Serial != "":

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/clock"
@@ -82,7 +81,7 @@ func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
 }
 
 // CheckIssuer implements authority.Siblings. It also waits for this CA's own sidecars and absent agents.
-func (s Siblings) CheckIssuer(next *authority.Authority) error {
+func (s Siblings) CheckIssuer(next *document.Authority) error {
 	if s.d.sidecarsLoading() {
 		return errSidecarsLoading
 	}

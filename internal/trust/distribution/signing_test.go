@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr/agents"
@@ -85,9 +85,9 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 		t.Fatalf("no update comes with %s", want)
 		return nil
 	}
-	change := func(f func(*authority.Document)) {
+	change := func(f func(*document.Document)) {
 		t.Helper()
-		if err := a.keeper.Change(t.Context(), func(next *authority.Document) error { f(next); return nil }); err != nil {
+		if err := a.keeper.Change(t.Context(), func(next *document.Document) error { f(next); return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -95,19 +95,19 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 	update("the key that init made", func(u *chanceryv1.SyncUpdate, _ *chanceryv1.Bundle) bool {
 		return bytes.Equal(u.GetSignedBundle().GetKey(), pinned) && u.GetDocumentMark().GetTainted() == 0
 	})
-	change(func(next *authority.Document) {
+	change(func(next *document.Document) {
 		now := time.Now().UTC()
-		must(next.Active(td, authority.KindRoot)).Tainted = &now
+		must(next.Active(td, document.KindRoot)).Tainted = &now
 	})
 	tainted := a.keeper.Document().Version
-	change(func(next *authority.Document) { next.State(td).Generation++ })
+	change(func(next *document.Document) { next.State(td).Generation++ })
 	update("another generation", func(u *chanceryv1.SyncUpdate, b *chanceryv1.Bundle) bool {
 		return b.GetGeneration() == 2 && bytes.Equal(u.GetSignedBundle().GetKey(), pinned) && u.GetDocumentMark().GetTainted() == tainted
 	})
 	if root := must(a.source.Bundle()).Roots()[0]; !a.Tainted(root) {
 		t.Error("the root is not tainted")
 	}
-	change(func(next *authority.Document) { next.State(td).BundleKey = nil })
+	change(func(next *document.Document) { next.State(td).BundleKey = nil })
 	update("a key that was made since", func(u *chanceryv1.SyncUpdate, b *chanceryv1.Bundle) bool {
 		return b.GetGeneration() == 2 && !bytes.Equal(u.GetSignedBundle().GetKey(), pinned)
 	})

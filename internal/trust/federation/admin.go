@@ -109,9 +109,6 @@ func (d *Controller) ImportTrust(
 	if err := d.refuseOurs(a.Document(), td); err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	if err := d.allRead(ctx); err != nil {
-		return nil, status.Error(codes.FailedPrecondition, err.Error())
-	}
 	detail := "trust import: " + describe(b)
 	if q.GetOlder() {
 		detail += ", though it may be older than the one before"
@@ -121,7 +118,7 @@ func (d *Controller) ImportTrust(
 	}
 	resp := new(chanceryv1.ImportTrustResponse)
 	err = a.Change(ctx, func(next *document.Document) (err error) {
-		if err := d.refuses(next, td); err != nil {
+		if err := d.refuseOurs(next, td); err != nil {
 			return err
 		}
 		next.Foreign, resp.Changed, err = document.StoreFederated(next.Foreign, b, actor, q.GetOlder(),

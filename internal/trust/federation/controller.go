@@ -60,7 +60,6 @@ type Controller struct {
 	listener net.Listener
 	last     atomic.Pointer[known]
 	verified sync.Map // by trust domain, the fetchKeys of its current fetch; the poller runs one at a time
-	readers  earlierReaders
 	skipped  sync.Map // by trust domain, why entries of the last fetched bundle were ignored
 
 	inheritance atomic.Pointer[Inheritance]      // nil unless this replica has heard from a parent as the leader
@@ -79,7 +78,7 @@ const (
 
 // Open creates a Controller. It fails if a required file is unusable.
 func Open(c Config) (*Controller, error) {
-	d := &Controller{config: c, readers: earlierReaders{since: time.Now()}, inherited: make(chan struct{}, 1)}
+	d := &Controller{config: c, inherited: make(chan struct{}, 1)}
 	peers, err := d.NewPeers(c.Place)
 	if err != nil {
 		return nil, err
@@ -172,9 +171,6 @@ func (d *Controller) tls() *tls.Config {
 				}
 				return nil, errors.New("the bundle endpoint has no certificate")
 			}
-			if endorsement.IgnoresHistory(hello) {
-				d.readers.saw(hello.Conn.RemoteAddr(), d.readerWindow())
-			}
 			if own := d.config.Own(); own != nil {
 				return endorsement.Attach(own.TLSCertificate(), hello, d.config.Endorse), nil
 			}
@@ -229,9 +225,6 @@ func (d *Controller) take(
 			return false, federation.ErrElsewhere
 		}
 	}
-	if err := d.allRead(ctx); err != nil {
-		return false, err
-	}
 	detail := fmt.Sprintf("federation: %s, from %s", describe(b), r.URL)
 	if err := d.config.Log.Append(audit.Record{
 		Event: audit.Admin, Actor: "server " + a.Replica(), Detail: detail,
@@ -240,7 +233,7 @@ func (d *Controller) take(
 	}
 	changed := false
 	err = change(ctx, func(next *document.Document) (err error) {
-		if err := d.refuses(next, r.Domain); err != nil {
+		if err := d.refuseOurs(next, r.Domain); err != nil {
 			return err
 		}
 		repinned, err := d.checkPin(next, configured, b)

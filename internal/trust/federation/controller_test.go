@@ -31,7 +31,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
@@ -141,51 +140,6 @@ type server struct {
 // federated returns a config that federates with the world's endpoint.
 func (w *world) federated() []RelationshipConfig {
 	return []RelationshipConfig{{TrustDomain: "b.example", URL: w.web, Profile: "https_web", Roots: w.pool}}
-}
-
-// The first federated bundle waits until every server supports documents that have one, because older servers could not
-// continue. Later bundles do not wait.
-func TestReplicasThatReadNone(t *testing.T) {
-	w := newWorld(t).serve()
-	a := w.server("a", w.federated())
-	w.server("b", nil)
-	must(0, a.k.Change(t.Context(), func(*document.Document) error { return nil }))
-	var mu sync.Mutex
-	notes := []board.Note{{Replica: "b", Format: 3}}
-	next := notes // what the reads after the next one return
-	a.config.Notes = func() (now []board.Note) {
-		mu.Lock()
-		defer mu.Unlock()
-		now = notes
-		notes = next
-		return now
-	}
-	const why = "replica b has not reported support for federated trust domains (document format 4)"
-	for what, err := range map[string]error{
-		"a fetch": a.peers.Load().poller.Refresh(t.Context(), partner),
-		"an import": func() error {
-			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond) // an admin need not wait
-			defer cancel()
-			_, err := a.ImportTrust(ctx, &chanceryv1.ImportTrustRequest{TrustDomain: "b.example", Bundle: w.json()})
-			return err
-		}(),
-	} {
-		if doc := a.k.Document(); err == nil || !strings.Contains(err.Error(), why) || doc.Needs() != 3 || len(doc.Foreign) > 0 {
-			t.Errorf("%s: %v; the document has format %d", what, err, doc.Needs())
-		}
-	}
-	mu.Lock()
-	next = []board.Note{{Replica: "b", Format: 4}} // its report arrives while an admin waits
-	mu.Unlock()
-	if err := a.peers.Load().poller.Refresh(t.Context(), partner); err != nil || a.k.Document().Needs() != 4 {
-		t.Fatalf("%v; the document has format %d", err, a.k.Document().Needs())
-	}
-	notes = nil
-	next = nil
-	w.show(8, root("second"))
-	if err := a.peers.Load().poller.Refresh(t.Context(), partner); err != nil || a.stored().Sequence != 8 {
-		t.Errorf("the next one: %v", err)
-	}
 }
 
 func (w *world) server(name string, all []RelationshipConfig, aliases ...trust.Domain) *server {

@@ -17,7 +17,7 @@ import (
 
 // An https_spiffe endpoint is verified by the roots that it served last. A peer that misses a rotation is therefore
 // locked out, and trusts only the old root, even if that was stolen. So a Chancery's bundle names its bundle key, and
-// peers verify the endpoint by that key's endorsement. The pin is stored inside the bundle, where earlier releases
+// peers verify the endpoint by that key's endorsement. The pin is stored inside the bundle, where other readers
 // ignore it.
 
 // servedByChancery reports whether the endpoint is a server of the trust domain's own CA. Any other endpoint may serve
@@ -75,7 +75,7 @@ func (d *Controller) verifiedBy(td trust.Domain) fetchKeys {
 }
 
 // underPin returns a fetched bundle as it is stored. Only a key history changes its keys. An endpoint can withdraw its
-// pin, as after `state downgrade`, unless the config has it or a recovery key is known.
+// pin, unless the config has it or a recovery key is known.
 func (d *Controller) underPin(r *relation, b *spiffebundle.Bundle) (*spiffebundle.Bundle, error) {
 	keys := d.verifiedBy(b.Domain).after
 	switch {
@@ -148,7 +148,7 @@ func (d *Controller) RotationNotes(urgent bool) []string {
 		pin = trust.KeyFingerprint(key.Public)
 	}
 	notes := []string{fmt.Sprintf("readers of the bundle endpoint that pin this CA's bundle key drop the old root at "+
-		"their first fetch after retire, within %s. Any other reader, such as SPIRE or Chancery before 0.4.0, keeps "+
+		"their first fetch after retire, within %s. Any other reader, such as SPIRE, keeps "+
 		"trusting it if it misses distribute, until it imports the new bundle", human.Duration(d.config.Place.hint))}
 	if peers := d.unpinned(k, pin); len(peers) > 0 {
 		notes = append(notes, fmt.Sprintf("federated peers that are not known to pin the bundle key need an import "+

@@ -15,7 +15,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/trust"
@@ -105,8 +104,6 @@ func (d *istiod) report(p *kubepublish.IstioProgress) {
 			m.Held = append(m.Held, &chanceryv1.HeldIssuer{Issuer: id, Until: timestamppb.New(until)})
 		}
 	}
-	// The ConfigMap holds the roots of both trust domains of a migration, and istiod pins no bundle key.
-	d.stream.Reads(syncwire.ReadsMigrationBundles | syncwire.ReadsKeyHistory)
 	if err := d.stream.Say(m); err != nil {
 		d.env.Logger.Error("cannot record istiod as a consumer", "reason", err.Error())
 	}

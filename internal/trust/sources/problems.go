@@ -72,12 +72,12 @@ func missing(key, why string) []*adminapi.Problem {
 // rotatesRoot reports whether a root rotation is in progress, which may need the sources of both sides.
 func (c *Checker) rotatesRoot() bool {
 	r := c.Authority.Document().Rotating(c.Domain)
-	return r != nil && r.Kind == authority.KindRoot
+	return r != nil && r.Kind == document.KindRoot
 }
 
 func (c *Checker) filesProblems() []*adminapi.Problem {
 	a := c.Authority
-	issuer, err := a.Document().Active(c.Domain, authority.KindIssuer)
+	issuer, err := a.Document().Active(c.Domain, document.KindIssuer)
 	if err != nil {
 		return nil
 	}

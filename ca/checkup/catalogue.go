@@ -307,8 +307,6 @@ var Catalogue = slices.Concat([]Entry{
 			"Service or admits others than ztunnel.",
 		"Restart the pod with a current Envoy and the annotation `chancery.dev/egress-secrets`, or correct the " +
 			"waypoint (docs/integrations/ztunnel.md#add-a-waypoint)."},
-	{"policy.degraded", warns,
-		"An agent is too old for a workload's policies, and denies what it cannot express.", "Upgrade the agent."},
 	{"policy.unwritten", warns,
 		"Policy statuses are not written, or the validating webhook is not configured. New routes do not attach " +
 			"without a status; other policies are enforced.",
@@ -319,22 +317,6 @@ var Catalogue = slices.Concat([]Entry{
 	{"requests.busy", warns, "More requests arrive than can be served within admission.maxWait. Agents retry.",
 		"A short burst needs no action. Otherwise find the callers in the audit log's `denied` records, or " +
 			"add CPUs."},
-
-	// Found by `kubectl chancery` while a server is from before 0.4.0.
-	{"release.feature-missing", criticals,
-		"Running pods use a feature that the Helm release does not have, as after a rollback. Their proxies get no " +
-			"updates, and their replacements may start unprotected.",
-		"Set the named values again with `helm upgrade`, or move the pods away from the feature " +
-			"(docs/reference/install.md)."},
-	{"proxy.draining", warns,
-		"After a rollback, the earlier agent replaces the listeners of proxies that started under the later release. " +
-			"Ten minutes later, they close the connections from before.",
-		"Restart the pods now, or have their clients reconnect, if the stated time is a bad one " +
-			"(docs/reference/upgrades.md)."},
-	{"proxy.not-injected", both,
-		"The pods or their namespaces opted in to injection, but they have no proxy, so no policy protects them. " +
-			"Critical while injection is off.",
-		"Set `mesh.enabled` in the chart if it is off, and then restart the pods (docs/reference/injection.md)."},
 
 	// Revocation.
 	{"crl.off", warns,
@@ -460,10 +442,6 @@ var Catalogue = slices.Concat([]Entry{
 		"Restore the right directory, or correct issuanceLog."},
 
 	// Store and replicas.
-	{"upgrade.unfinished", warns,
-		"The state keeps the format of an earlier release so that you can roll back, and some work needs a newer one.",
-		"Once every server is upgraded and you no longer need to roll back, run `chancery state upgrade`, or set " +
-			"`state.format` (docs/reference/upgrades.md#upgrade)."},
 	{"store.down", both,
 		"The store is unavailable. Issuance continues until the issuer expires, or for up to an hour during a root " +
 			"rotation, but revocations, issuer renewals and imports fail. Critical after 5 minutes, " +
@@ -540,17 +518,7 @@ var Catalogue = slices.Concat([]Entry{
 		"Bundles are not signed. Agents that pinned the bundle key keep their last roots and CRLs.",
 		"Restore an export from before the damage (docs/reference/recovery.md). Issuance continues meanwhile."},
 	{"bundle-key.waiting", warns, "The old bundle key stays in use. Nothing fails meanwhile.",
-		"Upgrade the named clients, or start or forget the named replicas. `chancery bundle-key rotate --force` goes on " +
-			"without those clients, which then stop renewing until they are upgraded. `chancery bundle-key abort` gives up."},
-	{"servers.unbound", warns,
-		"Another CA under the same root could pose as a server and collect tokens. Agents require the bundle key's " +
-			"endorsement of a server only once no earlier release can start on the state.",
-		"Upgrade every server, and run `chancery state upgrade`. Then give new agents roots.pem.pin with the roots " +
-			"(docs/integrations/shared-root.md)."},
-	{"bundle-key.missing", warns,
-		"An older version created this CA without a bundle key, so agents trust roots from any holder of a " +
-			"server certificate.",
-		"None needed: the leader creates it within a minute, or logs why it cannot."},
+		"Start or forget the named replicas. `chancery bundle-key abort` gives up."},
 	{"sealing-key.beside-state", warns, "Anyone with a copy of this directory, such as a backup, has the CA's keys.",
 		"Move the key to other storage, such as a tmpfs filled by a secrets manager, and set " +
 			"state.sealingKey."},
@@ -617,6 +585,10 @@ var Catalogue = slices.Concat([]Entry{
 		"A connected agent cannot get or renew an SVID. Critical if a workload has no valid one, or a new " +
 			"workload would get none.",
 		"Fix the stated cause. `chancery why NAMESPACE/POD` examines one pod, and `chancery why MACHINE` one machine."},
+	{"agent.unsupported", criticals,
+		"The servers send no updates to an agent from before 0.8.0. It keeps serving, but its workloads get no " +
+			"revocations, new roots or policies.",
+		"Upgrade the named agents (docs/reference/upgrades.md). The finding ends 2 minutes after their last attempt."},
 	{"agent.reported", warns,
 		"Agents have found a problem with their own token, roots or enrollment. The quoted text and the time are " +
 			"their claims, which the server cannot verify.",

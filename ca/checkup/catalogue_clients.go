@@ -8,9 +8,4 @@ var clientEntries = []Entry{
 		"Do not make a new key. At the CA that lacks it, run `chancery recovery-key create FILE` with the file of " +
 			"the key that they follow. If the state has another, add --replace with that one's file. If FILE is " +
 			"lost, or nobody made that key, see docs/reference/stolen-server.md#the-bundle-key."},
-	{"fleet.unapplied", warns,
-		"The parent has a setting for the fleet that a cluster cannot apply yet. JWT-SVIDs then fail between it and " +
-			"the other CAs, or its workloads reject the parent's federated peers.",
-		"Upgrade the named clusters' servers if they run an earlier release. Then run `chancery state upgrade` in " +
-			"each, once it no longer needs to roll back (docs/reference/upgrades.md#upgrade)."},
 }

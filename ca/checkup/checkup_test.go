@@ -217,12 +217,6 @@ func TestJudge(t *testing.T) {
 			s.Certs = append(s.Certs, Certificate{Kind: KindRoot, State: "retiring", NotBefore: s.Time, NotAfter: s.Time.Add(day), Tainted: ago(s, time.Hour)},
 				Certificate{Kind: KindIssuer, State: "retiring", NotBefore: s.Time, NotAfter: s.Time.Add(day), Tainted: ago(s, time.Hour)})
 		}, "critical authority.tainted, critical authority.tainted"},
-		{"no bundle key", func(s *State) { s.Document.BundleKey = "" }, "warning bundle-key.missing"},
-		{"no bundle key yet", func(s *State) { s.Document.BundleKey, s.Started = "", ago(s, time.Second) }, ""},
-		{"no bundle key in files", func(s *State) {
-			s.Document.BundleKey = ""
-			s.Running = false
-		}, ""},
 		{"bundle key does not open", func(s *State) { s.Document.BundleKeyError = "it was changed" }, "critical bundle-key.unusable"},
 		{"cluster never ready", func(s *State) { s.Clusters[0] = Cluster{Name: "east", NotReady: "no keys"} }, "critical cluster.not-ready"},
 		{"cluster not ready yet", func(s *State) {
@@ -255,7 +249,6 @@ func TestJudge(t *testing.T) {
 		{"a rejected policy", func(s *State) { s.Policies = &Policies{Rejected: 1, Rejections: []string{"no such filter"}} }, "critical policy.rejected"},
 		{"agents know newer policies", func(s *State) { s.Policies = &Policies{Older: 1, OlderNames: []string{"shop/web"}} }, "warning policy.older"},
 		{"an unresolved reference", func(s *State) { s.Policies = &Policies{Unresolved: 1} }, "warning policy.unresolved"},
-		{"an older agent denies more", func(s *State) { s.Policies = &Policies{Degraded: 1} }, "warning policy.degraded"},
 		{"statuses are not written", func(s *State) { s.Policies = &Policies{WriteError: "forbidden"} }, "warning policy.unwritten"},
 		{"signing key not published", func(s *State) { s.Clusters[0].LacksSigningKey = true }, "critical cluster.token-keys"},
 		{"cluster lost", func(s *State) { s.Clusters[0].NotReady = "no watch" }, "warning cluster.lost"},
@@ -318,7 +311,7 @@ func TestSpan(t *testing.T) {
 func TestCatalogue(t *testing.T) {
 	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status", "../../internal/server",
 		"../../internal/trust/distribution", "../../internal/trust/federation", "../../internal/identity/jwtkeys",
-		"../../internal/state/formats", "../../internal/adminapi", "../../internal/fleet", "../../internal/advice",
+		"../../csr/agents", "../../internal/adminapi", "../../internal/fleet", "../../internal/advice",
 		"../../internal/trust/bundlekeys", "../../internal/trust/sources", "../../internal/mesh/control",
 		"../../cmd/chancery/status")
 	seen := map[string]bool{}

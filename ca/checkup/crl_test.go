@@ -11,7 +11,7 @@ func TestCRLs(t *testing.T) {
 	healthy := func(s *State) *CRLs {
 		ends := s.Time.Add(3*day + 12*time.Hour)
 		published := s.Time.Add(-time.Hour)
-		return &CRLs{Ends: &ends, Published: &published, Agents: 3, Acknowledged: 3}
+		return &CRLs{Ends: &ends, Due: &ends, Published: &published, Agents: 3, Acknowledged: 3}
 	}
 	for _, c := range []struct {
 		name   string
@@ -22,6 +22,7 @@ func TestCRLs(t *testing.T) {
 		{"off", func(_ *State, c *CRLs) {
 			c.Off = []string{"no cRLSign"}
 			c.Ends = nil
+			c.Due = nil
 		}, []string{"warning crl.off"}},
 		{"off, with CRLs that run out unseen", func(s *State, c *CRLs) { c.Off = []string{"x"}; *c.Ends = s.Time }, []string{"warning crl.off"}},
 		{"lacking", func(_ *State, c *CRLs) { c.Stale = []string{"lacks 1"} }, []string{"warning crl.incomplete"}},
@@ -47,6 +48,7 @@ func TestCRLs(t *testing.T) {
 			old := certificate(t, "retired", s.Time.Add(-6*day), 7*day, true)
 			s.Certs = append(s.Certs, NewCertificate(KindIssuer, "retiring", false, old, s.Time))
 			*c.Ends = old.NotAfter
+			c.Due = nil
 		}, nil},
 		{"overdue behind one that ends with its issuer", func(s *State, c *CRLs) {
 			old := certificate(t, "retired", s.Time.Add(-6*day), 7*day, true)
@@ -60,6 +62,7 @@ func TestCRLs(t *testing.T) {
 		{"nothing was published", func(_ *State, c *CRLs) {
 			c.Published = nil
 			c.Ends = nil
+			c.Due = nil
 			c.Acknowledged = 0
 		}, nil},
 	} {

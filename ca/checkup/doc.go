@@ -12,8 +12,8 @@
 //
 //   - An agent's connected clients, pods' volumes, Istio's sidecars, Linkerd's proxies and ambient pods: `status`
 //     judges them.
-//   - Istio's gateways, files whose writer has exited, other direct clients, and the clients of agents up to 0.7.0:
-//     `status` counts them as not observed while their SVIDs last. That changes neither `complete` nor the exit code.
+//   - Istio's gateways, files whose writer has exited, and other direct clients: `status` counts them as not observed
+//     while their SVIDs last. That changes neither `complete` nor the exit code.
 //   - Pods that are starting, terminating or finished, or on a node that Kubernetes has given up; revoked identities;
 //     absent machines that come and go or are evicted: `status` ignores them.
 //
@@ -25,7 +25,7 @@
 // Chancery's file writers acknowledge an SVID. For other clients, sending it counts as delivery.
 //
 // A finding lasts until the workload has a good SVID or is gone, also across restarts of agents and servers. It is
-// unknown instead while pods are not listed, or while a replica that may have renewed the SVID is silent or older.
+// unknown instead while pods are not listed, or while a replica that may have renewed the SVID is silent.
 // After a replica is removed or loses its journal, it is unknown for the SVID's lifetime.
 //
 // A proxy without an agent is judged from its first certificate on. `status` cannot tell a new pod that never reaches a
@@ -59,15 +59,14 @@
 //
 // In place of a release, a server or an agent may have one of these words:
 //
-//   - `older`: it runs 0.7.0 or earlier, which report no release.
-//   - `unknown`: it did not answer or is not connected, its server is older, or you manage only a scope.
+//   - `unknown`: it did not answer or is not connected, or you manage only a scope.
 //   - `other`: the agent's text is malformed, or is not among the eight most common releases.
 //
 // # Settings that must agree
 //
 // `config.differs` names each key in which running replicas differ. It reports `admins`, `viewers`, `scopes` and the
 // federated trust domains at once. Other differences count as unknown until 10 minutes after the last start or reload
-// of a replica, which leaves time for a rollout. A replica of 0.6.0 is compared only in the first four.
+// of a replica, which leaves time for a rollout.
 //
 // Addresses, paths, the contents of files and key stores are not compared. Neither are `trustDomain`, `serverNames`,
 // `state`, the logs, `issuer`, `parent`, `previous`, `admission`, `connections` and `bundleEndpoint`. A default that
@@ -204,9 +203,8 @@
 //     cannot be read, and `writeError` is a failure to write statuses or the webhook's configuration.
 //   - `ca.policies.invalid`, `ca.policies.unresolved`: how many objects are invalid, and how many refer to missing or
 //     invalid ones. `invalidObjects` and `unresolvedObjects` name examples.
-//   - `ca.policies.rejected`, `ca.policies.older`, `ca.policies.degraded`: how many workloads have a proxy that rejects
-//     its policies, have newer policies than this server, or have the finding `policy.degraded`. `rejections`,
-//     `olderNames` and `degradedNames` name examples.
+//   - `ca.policies.rejected`, `ca.policies.older`: how many workloads have a proxy that rejects its policies, or have
+//     newer policies than this server. `rejections` and `olderNames` name examples.
 //   - `ca.federation`: each federated `trustDomain`, its number of `roots`, and when its bundle was accepted (`since`).
 //     `url` and `refreshHintSeconds` say where and how often to fetch it. `lastSuccess`, `lastTry`, `nextTry` (leader
 //     only) and `error` describe the fetches.

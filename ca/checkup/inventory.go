@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
@@ -23,7 +22,7 @@ type Inventory struct {
 
 // Take returns the inventory. chain is the active chain, starting with the issuer, and is empty if there is no issuer
 // yet. If plugged is set, it comes from plugged-in files, and roots may include some that the document lacks.
-func Take(d *authority.Document, td trust.Domain, chain, roots []*x509.Certificate, plugged bool,
+func Take(d *document.Document, td trust.Domain, chain, roots []*x509.Certificate, plugged bool,
 	now time.Time) (*Inventory, error) {
 	inv := &Inventory{RenewedBy: RenewedByServer, Stores: map[string]string{},
 		Document: Document{Version: d.Version, Logs: []Log{}}}
@@ -52,7 +51,7 @@ func Take(d *authority.Document, td trust.Domain, chain, roots []*x509.Certifica
 		if s, ok := states[pki.ID(c)]; ok {
 			return s
 		}
-		return string(authority.StateActive)
+		return string(document.StateActive)
 	}
 	for _, r := range roots {
 		add(KindRoot, stateOf(r), len(chain) > 0 && isParent(r, chain[len(chain)-1]), r)
@@ -94,17 +93,17 @@ func (inv *Inventory) read(d *document.DomainState, states map[string]string, ta
 	}
 	for i := range d.Authorities {
 		a := &d.Authorities[i]
-		if states[a.ID] != string(authority.StateActive) { // one key may have several certificates
+		if states[a.ID] != string(document.StateActive) { // one key may have several certificates
 			states[a.ID] = string(a.State)
 		}
 		tainted[string(a.Kind)+" "+a.ID] = a.Tainted
 		store := StoreOf(a)
 		inv.Stores[string(a.Kind)+" "+a.ID] = store
-		if a.Kind == authority.KindRoot && a.State == authority.StateActive && store == StoreElsewhere {
+		if a.Kind == document.KindRoot && a.State == document.StateActive && store == StoreElsewhere {
 			inv.RenewedBy = RenewedByImport
 		}
 		// A retired issuer may date from a clock that has been corrected since.
-		if a.State != authority.StateRetiring &&
+		if a.State != document.StateRetiring &&
 			(inv.Document.Created == nil || a.Created.After(*inv.Document.Created)) {
 			inv.Document.Created = &a.Created
 		}
@@ -119,7 +118,7 @@ const (
 )
 
 // StoreOf describes where an authority's key is stored.
-func StoreOf(a *authority.Authority) string {
+func StoreOf(a *document.Authority) string {
 	switch scheme, _, _ := strings.Cut(a.KeyRef, ":"); {
 	case scheme == "file":
 		return "encrypted file"

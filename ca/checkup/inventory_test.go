@@ -18,7 +18,7 @@ import (
 )
 
 // setup creates a real authority in a temporary directory.
-func setup(t *testing.T) (authority.Config, *authority.Document) {
+func setup(t *testing.T) (authority.Config, *document.Document) {
 	t.Helper()
 	dir := t.TempDir()
 	td, err := trust.ParseDomain("cluster.local")
@@ -48,13 +48,13 @@ func setup(t *testing.T) (authority.Config, *authority.Document) {
 }
 
 // parts returns the chain and roots of a document.
-func parts(t *testing.T, c authority.Config, doc *authority.Document) (chain, roots []*x509.Certificate) {
+func parts(t *testing.T, c authority.Config, doc *document.Document) (chain, roots []*x509.Certificate) {
 	t.Helper()
 	bundle, err := doc.Bundle(c.Domain)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a, err := doc.Active(c.Domain, authority.KindIssuer); err == nil {
+	if a, err := doc.Active(c.Domain, document.KindIssuer); err == nil {
 		if chain, err = a.Certificates(); err != nil {
 			t.Fatal(err)
 		}
@@ -75,7 +75,7 @@ func briefly(inv *Inventory) []string {
 	return out
 }
 
-func take(t *testing.T, c authority.Config, doc *authority.Document, plugged bool) *Inventory {
+func take(t *testing.T, c authority.Config, doc *document.Document, plugged bool) *Inventory {
 	t.Helper()
 	chain, roots := parts(t, c, doc)
 	inv, err := Take(doc, c.Domain, chain, roots, plugged, time.Now())
@@ -108,14 +108,14 @@ func TestTake(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := doc.Add(c.Domain, authority.KindRoot, authority.Key{}, c.Sealer, made.Root); err != nil {
+	if err := doc.Add(c.Domain, document.KindRoot, document.Key{}, c.Sealer, made.Root); err != nil {
 		t.Fatal(err)
 	}
 	next, err := ca.Create(t.Context(), ca.CreateConfig{Domain: c.Domain, LogID: doc.Logs[0].ID, Log: c.Log})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := doc.ReplaceIssuer(c.Domain, authority.Key{Ref: "file:ab"}, c.Sealer, made.Issuer, next.Issuer); err != nil {
+	if err := doc.ReplaceIssuer(c.Domain, document.Key{Ref: "file:ab"}, c.Sealer, made.Issuer, next.Issuer); err != nil {
 		t.Fatal(err)
 	}
 	inv = take(t, c, doc, false)
@@ -142,7 +142,7 @@ func TestTakeWithoutAnIssuer(t *testing.T) {
 		t.Fatal(err)
 	}
 	doc = document.New()
-	if err := doc.Add(c.Domain, authority.KindRoot, authority.Key{}, c.Sealer, made.Root); err != nil {
+	if err := doc.Add(c.Domain, document.KindRoot, document.Key{}, c.Sealer, made.Root); err != nil {
 		t.Fatal(err)
 	}
 	at := time.Now()
@@ -172,7 +172,7 @@ func TestTakeOfARootThatIssues(t *testing.T) {
 }
 
 func TestStoreOf(t *testing.T) {
-	for want, a := range map[string]authority.Authority{
+	for want, a := range map[string]document.Authority{
 		StoreElsewhere: {}, StoreState: {Key: []byte{1}}, "encrypted file": {KeyRef: "file:ab"}, "token": {KeyRef: "pkcs11:id=ab"}, "cloud KMS": {KeyRef: "awskms:x"}, "Kubernetes Secret": {KeyRef: "secret:ab"}, "key store other": {KeyRef: "other:x"},
 	} {
 		if got := StoreOf(&a); got != want {

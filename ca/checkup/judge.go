@@ -243,7 +243,7 @@ func (s *State) judgeCRLs() (all []Finding) {
 		all = append(all, Found("crl.stale", severity, subject, "has not been updated for %s: %s",
 			Span(s.Time.Sub(*c.Failing)), c.Error))
 	}
-	if due := s.crlDue(c); due != nil && len(c.Off) == 0 && !s.Starting() {
+	if due := c.Due; due != nil && len(c.Off) == 0 && !s.Starting() {
 		if left := due.Sub(s.Time); left < shortCRL {
 			severity := Warning
 			if left < criticalCRL {
@@ -260,22 +260,6 @@ func (s *State) judgeCRLs() (all []Finding) {
 			Span(s.Time.Sub(*c.Published))))
 	}
 	return all
-}
-
-// crlDue returns the earliest next update of the CRLs that must be renewed, or nil. A CRL that expires with its issuer
-// cannot be extended. An older server reports no Due, so such a CRL is then recognized by its time.
-func (s *State) crlDue(c *CRLs) *time.Time {
-	if c.Due != nil || c.Ends == nil {
-		return c.Due
-	}
-	for i := range s.Certs {
-		x := &s.Certs[i]
-		isCA := x.Kind == KindIssuer || x.Kind == KindIntermediate || x.Kind == KindRoot
-		if isCA && x.NotAfter.Sub(*c.Ends).Abs() < time.Minute {
-			return nil
-		}
-	}
-	return c.Ends
 }
 
 func (s *State) judgeClusters() (all []Finding) {

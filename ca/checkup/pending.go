@@ -21,9 +21,6 @@ func Pending(s *State) (all []string) {
 			add("key.unwatched", "key of "+k.Name, "the key of %s has not been checked yet", k.Name)
 		}
 	}
-	if d := s.Document; d != nil && d.BundleKey == "" && s.Running {
-		add("bundle-key.missing", "", "the bundle key has not been created yet")
-	}
 	if st := s.Store; st != nil && st.Confirmed == nil && s.Running {
 		add("store.down", "", "the store has not confirmed the authority document yet")
 	}

@@ -23,12 +23,9 @@ type Policies struct {
 	// Unresolved counts the objects that refer to missing or invalid ones.
 	Unresolved      int      `json:"unresolved,omitempty"`
 	UnresolvedNames []string `json:"unresolvedObjects,omitempty"`
-	// Degraded counts the workloads whose agents are too old for their policies, and deny more.
-	Degraded      int      `json:"degraded,omitempty"`
-	DegradedNames []string `json:"degradedNames,omitempty"`
 }
 
-// keysError starts each error of a JWKS fetch in Policies.Error. Servers of all versions list these last.
+// keysError starts each error of a JWKS fetch in Policies.Error. Servers list these last.
 const keysError = `keys of issuer "`
 
 func (s *State) judgePolicies() (all []Finding) {
@@ -68,11 +65,6 @@ func (s *State) judgePolicies() (all []Finding) {
 	if p.Unresolved > 0 {
 		all = append(all, Found("policy.unresolved", Warning, subject, "include %s with unresolved references: %s",
 			human.Count(p.Unresolved, "object"), strings.Join(p.UnresolvedNames, "; ")))
-	}
-	if p.Degraded > 0 {
-		all = append(all, Found("policy.degraded", Warning, subject,
-			"are stricter than written for %s with older agents: %s",
-			human.Count(p.Degraded, "workload"), strings.Join(p.DegradedNames, "; ")))
 	}
 	if p.WriteError != "" {
 		all = append(all, Found("policy.unwritten", Warning, subject, "%s", p.WriteError))

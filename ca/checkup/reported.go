@@ -2,8 +2,8 @@ package checkup
 
 import "slices"
 
-// Reported returns the finding for a problem that a server has judged itself. A newer server may use an ID that is not
-// in this catalogue.
+// Reported returns the finding for a problem that a server has judged itself. A server of another release may use an ID
+// that is not in this catalogue.
 func Reported(id string, critical bool, subject, problem string) Finding {
 	e, ok := entry(id)
 	if !ok {
@@ -17,7 +17,7 @@ func Reported(id string, critical bool, subject, problem string) Finding {
 	return Finding{id, severity, subject, OneLine(problem), e.Meaning, e.Remedy}
 }
 
-// withReported adds the server's own findings. One that was also derived from the fields for older clients only
+// withReported adds the server's own findings. One that was also derived from the status fields only
 // contributes its remedy.
 func (s *State) withReported(all []Finding) []Finding {
 	derived := len(all)

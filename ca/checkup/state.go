@@ -14,7 +14,7 @@ type State struct {
 	Time        time.Time     `json:"time"`
 	Running     bool          `json:"running"` // false if the state was read from files
 	Started     *time.Time    `json:"started,omitempty"`
-	Release     string        `json:"release,omitempty"` // of a running server; "older" if it reports none
+	Release     string        `json:"release,omitempty"` // of a running server
 	TrustDomain string        `json:"trustDomain"`
 	NotReady    string        `json:"notReady,omitempty"` // why nothing can be issued
 	WasReady    bool          `json:"wasReady"`           // at any time since startup

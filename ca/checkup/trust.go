@@ -18,16 +18,12 @@ func (s *State) judgeTaint(c *Certificate) []Finding {
 		stamp(*c.Tainted), effect, s.Rotation.exposure(s.Time))}
 }
 
-// judgeBundleKey reports a missing or unusable bundle key.
+// judgeBundleKey reports an unusable bundle key.
 func (s *State) judgeBundleKey() []Finding {
-	switch d := s.Document; {
-	case d == nil:
+	d := s.Document
+	if d == nil || d.BundleKeyError == "" {
 		return nil
-	case d.BundleKeyError != "":
-		return []Finding{Found("bundle-key.unusable", Critical, "bundle key "+d.BundleKey, "cannot be used: %s",
-			d.BundleKeyError)}
-	case d.BundleKey == "" && s.Running && !s.Starting():
-		return []Finding{Found("bundle-key.missing", Warning, "trust domain "+s.TrustDomain, "has no bundle key")}
 	}
-	return nil
+	return []Finding{Found("bundle-key.unusable", Critical, "bundle key "+d.BundleKey, "cannot be used: %s",
+		d.BundleKeyError)}
 }

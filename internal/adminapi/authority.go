@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/prototime"
@@ -18,7 +18,7 @@ import (
 )
 
 // DescribeAuthority converts a document to its public form, sorted by trust domain.
-func DescribeAuthority(d *authority.Document) (*chanceryv1.GetAuthoritiesResponse, error) {
+func DescribeAuthority(d *document.Document) (*chanceryv1.GetAuthoritiesResponse, error) {
 	resp := new(chanceryv1.GetAuthoritiesResponse)
 	for _, name := range slices.Sorted(maps.Keys(d.Domains)) {
 		state := d.Domains[name]
@@ -96,11 +96,11 @@ func (s Service) ImportIssuer(
 }
 
 // AwaitedBy returns the ID of the rotation that will activate an imported issuer, or "" if it is not a successor.
-func AwaitedBy(d *authority.Document, issuer *x509.Certificate) string {
+func AwaitedBy(d *document.Document, issuer *x509.Certificate) string {
 	for _, state := range d.Domains {
-		x := state.Get(authority.KindIssuer, pki.ID(issuer))
+		x := state.Get(document.KindIssuer, pki.ID(issuer))
 		r := state.Rotation
-		if x != nil && r != nil && x.State == authority.StatePrepared && (x.RootID() == r.ToRoot || x.ID == r.ToIssuer) {
+		if x != nil && r != nil && x.State == document.StatePrepared && (x.RootID() == r.ToRoot || x.ID == r.ToIssuer) {
 			return r.ID
 		}
 	}
@@ -108,7 +108,7 @@ func AwaitedBy(d *authority.Document, issuer *x509.Certificate) string {
 }
 
 // DescribeDocument returns the public form of an authority.
-func DescribeDocument(a *authority.Authority) (*chanceryv1.Authority, error) {
+func DescribeDocument(a *document.Authority) (*chanceryv1.Authority, error) {
 	cert, err := a.X509()
 	if err != nil {
 		return nil, err

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -87,7 +87,7 @@ func PrintAuthority(out io.Writer, format string, resp *chanceryv1.GetAuthoritie
 				}
 				fmt.Fprintf(out, "  %-6s  %-8s  %s  until %s  %s%s\n", a.Kind, a.State, a.ID,
 					a.NotAfter.Format(time.RFC3339), process.Printable(a.Subject), tainted)
-			case a.Kind == string(authority.KindRoot):
+			case a.Kind == string(document.KindRoot):
 				fmt.Fprint(out, a.Certificate)
 			}
 		}

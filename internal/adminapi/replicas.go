@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/clock"
@@ -165,7 +166,7 @@ func (d *Replicas) Status() *chanceryv1.GetStatusResponse_Store {
 
 // ListReplicas returns the replicas in a document, sorted by name, with their last status. own names this replica.
 func ListReplicas(
-	doc *authority.Document, own string, notes []board.Note, rejections map[string]string,
+	doc *document.Document, own string, notes []board.Note, rejections map[string]string,
 ) []*chanceryv1.Replica {
 	var all []*chanceryv1.Replica
 	for _, l := range doc.Logs {

@@ -4,13 +4,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 )
 
 // metrics exports the store status: last confirmation, leadership and replica heartbeats.
 type metrics struct {
 	status   func() *chanceryv1.GetStatusResponse_Store
-	document func() *authority.Document
+	document func() *document.Document
 }
 
 var (

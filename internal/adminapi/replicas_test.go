@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
@@ -40,7 +39,7 @@ func TestList(t *testing.T) {
 	dead := now.Add(-time.Hour)
 	doc := document.New()
 	doc.Driver = &document.Leader{Replica: "ca-2", Term: 3}
-	doc.Logs = []authority.LogState{
+	doc.Logs = []document.LogState{
 		{ID: 1<<24 + 2, Replica: "ca-2"}, {ID: 1<<24 + 1, Replica: "ca-1", Key: l.PublicKey()}, {ID: 1<<24 + 3, Replica: "ca-2", DeclaredDead: &dead},
 	}
 	all := ListReplicas(doc, "ca-1", []board.Note{
@@ -80,7 +79,7 @@ func TestStatusFromSeveralAtOnce(t *testing.T) {
 	}
 	var own *board.Board
 	for i := range 6 { // five other replicas, so that their slice has spare capacity
-		own = board.Open(board.Config{Store: st, Sealer: sealer, Domain: td, Replica: fmt.Sprintf("ca-%d", i), Format: document.Format, Logger: slog.New(slog.DiscardHandler)})
+		own = board.Open(board.Config{Store: st, Sealer: sealer, Domain: td, Replica: fmt.Sprintf("ca-%d", i), Logger: slog.New(slog.DiscardHandler)})
 		own.Own(func(n *board.Note) { n.LogID = 1<<24 + uint32(i) })
 		if err := own.Write(t.Context()); err != nil {
 			t.Fatal(err)
@@ -139,7 +138,7 @@ func TestMetrics(t *testing.T) {
 		return &chanceryv1.GetStatusResponse_Store{Confirmed: at, Error: "connection refused", Replica: "ca-1", Driver: "ca-1", Replicas: []*chanceryv1.Replica{
 			{Name: "ca-1", Own: true, Seen: at}, {Name: "ca-2", Seen: at}, {Name: "ca-2", Seen: at}, {Name: "ca-3"}, {Name: "ca-4", DeclaredDead: at},
 		}}
-	}, func() *authority.Document { return doc }}
+	}, func() *document.Document { return doc }}
 	if err := testutil.CollectAndCompare(m, strings.NewReader(`
 # HELP chancery_ca_document_version Version of the authority document that this server uses.
 # TYPE chancery_ca_document_version gauge

@@ -33,7 +33,6 @@ import (
 type ReportConfig struct {
 	Domain      trust.Domain
 	MaxTTL      time.Duration // of workload certificates
-	Plugged     bool          // Deprecated: the authority knows whether it uses plugged-in files
 	Parented    bool          // a parent CA is configured
 	Ready       func() error
 	WasReady    func() bool
@@ -55,32 +54,6 @@ type ReportConfig struct {
 	Rotation    func() *chanceryv1.Rotation // the rotation in progress, or nil
 	Federation  func() ([]*chanceryv1.GetStatusResponse_Federated, *chanceryv1.GetStatusResponse_BundleEndpoint)
 	Checks      []health.Check
-
-	Signing    func() string                        // Deprecated: use Checks
-	Publishing func() string                        // Deprecated: use Checks
-	Mesh       func() string                        // Deprecated: use Checks
-	Naming     func() (failure string, unread bool) // Deprecated: use Checks
-	Failures   []func() []string                    // Deprecated: use Checks
-	Problems   []func() []*Problem                  // Deprecated: use Checks
-}
-
-// addDeprecated adds the answers of the deprecated fields.
-func (c *ReportConfig) addDeprecated(resp *chanceryv1.GetStatusResponse) {
-	for field, why := range map[*string]func() string{
-		&resp.SigningError: c.Signing, &resp.PublishingError: c.Publishing, &resp.MeshError: c.Mesh,
-	} {
-		if why != nil {
-			*field = why()
-		}
-	}
-	if c.Naming != nil {
-		resp.NamingError, resp.NamingUnread = c.Naming()
-	}
-	for _, failures := range c.Failures {
-		for _, r := range health.Retrying(failures()...) {
-			resp.Retrying = append(resp.Retrying, r.GetText())
-		}
-	}
 }
 
 // Problem is the result of a check that is not good.
@@ -117,8 +90,7 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 func (r *Reporter) Health() (*chanceryv1.GetStatusResponse, error) {
 	c := r.config
 	now := time.Now()
-	resp := health.StatusOf(slices.Concat(c.Checks, c.Problems)...)
-	c.addDeprecated(resp)
+	resp := health.StatusOf(c.Checks...)
 	resp.Time = timestamppb.New(now)
 	resp.Started = optionalTime(r.started)
 	resp.TrustDomain = c.Authority.Present().String()

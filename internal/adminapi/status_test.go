@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -23,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -69,8 +71,14 @@ func partsWithStore(t *testing.T) (ReportConfig, store.Store) {
 	must(err)
 	return ReportConfig{
 		Domain: td, MaxTTL: p.MaxTTL(), Ready: func() error { return nil }, WasReady: func() bool { return true }, Authority: keeper, Own: func() *trust.Identity { return nil },
-		Health:  keys.NewHealth(keys.HealthConfig{Keys: func() []keys.Watched { return append(keeper.Keys(), gone) }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}),
-		Signing: func() string { return "no right" }, Publishing: func() string { return "another manager" }, Naming: func() (string, bool) { return "pods cannot be read", true },
+		Health: keys.NewHealth(keys.HealthConfig{Keys: func() []keys.Watched { return append(keeper.Keys(), gone) }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}),
+		Checks: []health.Check{func() []*health.Result {
+			return slices.Concat(
+				health.Bad("signing.failing", "signer", "fails", "no right"),
+				health.Bad("publishing.failing", "roots", "fail", "another manager"),
+				health.Bad("naming.failing", "naming", "fails", "pods cannot be read"),
+				[]*health.Result{{Id: health.NamingUnread, Unknown: true}})
+		}},
 		Recent: csr.NewTally(), Log: log, Notes: access.NewNotes(log), AuditLog: file, Issuance: issued, IssuanceLog: logDir,
 	}, st
 }

@@ -65,8 +65,8 @@ func Retrying(failures ...string) (all []*Result) {
 	return all
 }
 
-// StatusOf runs checks, and returns a status with only their results. Those that released clients read from a field of
-// their own go there.
+// StatusOf runs checks, and returns a status with only their results. Those that commands read from a field of their own
+// go there.
 func StatusOf(checks ...Check) *chanceryv1.GetStatusResponse {
 	var results []*Result
 	for _, check := range checks {

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-func TestReleasedFieldsAreDerived(t *testing.T) {
+func TestStatusFieldsAreDerived(t *testing.T) {
 	mesh := Bad("mesh.failing", "registry", "is stale", "a: b", "c")
 	other := Bad("other", "part", "fails", "why")
 	unknown := Unknown("whether it works", "not asked")

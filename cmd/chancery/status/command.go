@@ -65,7 +65,7 @@ func run(ctx context.Context, socket, again, format string, verbose bool, out io
 		return runScoped(ctx, socket, format, out)
 	}
 	r := (*Report)(survey)
-	if f, ok := FindingOf(err, socket); ok {
+	if f, ok := adminstatus.FindingOf(err, socket); ok {
 		r = NewReport([]checkup.Finding{f})
 	} else if err != nil {
 		return fmt.Errorf("status: %w", err)

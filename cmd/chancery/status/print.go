@@ -26,9 +26,6 @@ func (w summary) row(label, format string, args ...any) {
 	cli.Row(w.out, fmt.Sprintf("%-16s ", label), checkup.OneLine(fmt.Sprintf(format, args...)))
 }
 
-// Print prints the state of a server as an aligned summary.
-func Print(out io.Writer, s *checkup.State) { summary{out: out}.print(s) }
-
 func (w summary) print(s *checkup.State) {
 	w.server(s)
 	w.replicas(s)

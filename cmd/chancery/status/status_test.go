@@ -38,11 +38,11 @@ func shortDir(t *testing.T) string {
 	return dir
 }
 
-// TestServersThatDoNotAnswer checks that Ask distinguishes a server that is down (a missing or stale socket), one that
-// hangs, and one that is too old to have the admin service.
+// TestServersThatDoNotAnswer checks that Survey distinguishes a server that is down (a missing or stale socket), one that
+// hangs, and one that has no admin service.
 func TestServersThatDoNotAnswer(t *testing.T) {
 	socket := filepath.Join(shortDir(t), "admin.sock")
-	if _, err := Ask(t.Context(), socket); !errors.Is(err, ErrDown) {
+	if _, err := adminstatus.Survey(t.Context(), socket, nil); !errors.Is(err, adminstatus.ErrDown) {
 		t.Errorf("no socket: %v", err)
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket})
@@ -52,15 +52,15 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 	l.SetUnlinkOnClose(false)
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	_, err = Ask(ctx, socket)
-	if !errors.Is(err, ErrSilent) {
+	_, err = adminstatus.Survey(ctx, socket, nil)
+	if !errors.Is(err, adminstatus.ErrSilent) {
 		t.Errorf("a server that hangs: %v", err)
 	}
-	if f, ok := FindingOf(err, socket); !ok || f.ID != "server.silent" || f.Severity != checkup.Critical {
+	if f, ok := adminstatus.FindingOf(err, socket); !ok || f.ID != "server.silent" || f.Severity != checkup.Critical {
 		t.Errorf("found as %+v", f)
 	}
 	l.Close()
-	if _, err := Ask(t.Context(), socket); !errors.Is(err, ErrDown) {
+	if _, err := adminstatus.Survey(t.Context(), socket, nil); !errors.Is(err, adminstatus.ErrDown) {
 		t.Errorf("a socket that a crash left: %v", err)
 	}
 	var out bytes.Buffer
@@ -68,16 +68,16 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 	if e, ok := errors.AsType[*cli.ExitError](err); !ok || e.Code != 3 || !strings.Contains(out.String(), `"id": "server.down"`) || strings.Contains(out.String(), `"ca"`) {
 		t.Errorf("%v: %s", err, out.String())
 	}
-	l, err = net.ListenUnix("unix", &net.UnixAddr{Name: socket + ".old"})
+	l, err = net.ListenUnix("unix", &net.UnixAddr{Name: socket + ".other"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	older := grpc.NewServer() // has no Admin service
-	defer older.Stop()
-	go older.Serve(l)
-	_, err = Ask(t.Context(), socket+".old")
-	if _, ok := FindingOf(err, socket); err == nil || ok || !strings.Contains(err.Error(), "too old") {
-		t.Errorf("an older server: %v", err)
+	other := grpc.NewServer() // has no Admin service
+	defer other.Stop()
+	go other.Serve(l)
+	_, err = adminstatus.Survey(t.Context(), socket+".other", nil)
+	if _, ok := adminstatus.FindingOf(err, socket); err == nil || ok || !strings.Contains(err.Error(), "too old") {
+		t.Errorf("another kind of server: %v", err)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	at := func(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(-d)) }
 	s, err := adminstatus.StateOf(&chanceryv1.GetStatusResponse{
-		Time: timestamppb.New(now), Started: at(3 * time.Hour), TrustDomain: "cluster.local", NotReady: "bad\x1b[2J", IssuerRenewedBy: "import", MaxTtl: durationpb.New(time.Hour),
+		Time: timestamppb.New(now), Started: at(3 * time.Hour), Release: "1.2.0", TrustDomain: "cluster.local", NotReady: "bad\x1b[2J", IssuerRenewedBy: "import", MaxTtl: durationpb.New(time.Hour),
 		Document:     &chanceryv1.GetStatusResponse_Document{Version: 7, Generation: 3, Requested: at(time.Hour), BundleKey: []byte("public"), BundleKeyError: "changed", Logs: []*chanceryv1.GetStatusResponse_Log{{Id: 16909060, Key: "k"}}},
 		Certificates: []*chanceryv1.GetStatusResponse_Certificate{{Kind: "root", State: "active", InUse: true, Certificate: anyRoot(t), Tainted: at(time.Hour)}},
 		Keys: []*chanceryv1.GetStatusResponse_Key{
@@ -126,9 +126,9 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 		t.Errorf("requests: %+v", r)
 	}
 	var out bytes.Buffer
-	Print(&out, s)
+	summary{out: &out}.print(s)
 	for _, want := range []string{
-		"server           NOT READY, started 3 h ago; release older\ntrust domain     cluster.local\n",
+		"server           NOT READY, started 3 h ago; release 1.2.0\ntrust domain     cluster.local\n",
 		"rotation         a1 of the root, started 1 h ago, in phase distribute since " +
 			"2026-11-30T11:59:00Z, ROLLED BACK, PAUSED, waiting for consumers (1 of 2), FAILS: no key\n",
 		"  in use  TAINTED since 2026-11-30T11:00:00Z\n",
@@ -174,7 +174,7 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	}
 	out.Reset()
 	s.RenewedBy = checkup.RenewedByParent
-	Print(&out, s)
+	summary{out: &out}.print(s)
 	if !strings.Contains(out.String(), "renewed by: parent") || !strings.Contains(out.String(), "the parent has not signed it yet") {
 		t.Errorf("with a parent:\n%s", out.String())
 	}
@@ -189,7 +189,7 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	if s, err := adminstatus.StateOf(new(chanceryv1.GetStatusResponse)); err != nil {
 		t.Errorf("an empty answer: %v", err)
 	} else {
-		Print(&out, s) // must not panic
+		summary{out: &out}.print(s) // must not panic
 		checkup.Judge(s)
 	}
 }

@@ -7,10 +7,14 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/lib/notice"
 )
 
@@ -26,6 +30,8 @@ type Conn struct {
 	OnClose func()
 	// Relayed is set if another replica passes the calls on. Only read-only calls then work.
 	Relayed bool
+
+	described atomic.Pointer[operatorv1.ServerDescription] // by Identify
 }
 
 // NewConn returns a connection to a gRPC target, with the options that every admin connection needs.
@@ -97,7 +103,8 @@ func resolve(ctx context.Context, address string) ([]Target, error) {
 	return targets, err
 }
 
-// Dial connects to the first reachable server of an address. Its errors are ready for the user.
+// Dial connects to the first reachable server of an address. Its errors are ready for the user. A command must call
+// Identify before it uses the connection.
 func Dial(ctx context.Context, address string) (*Conn, error) {
 	targets, err := resolve(ctx, address)
 	if err != nil {
@@ -118,7 +125,7 @@ func Dial(ctx context.Context, address string) (*Conn, error) {
 }
 
 // DialAll connects to every server of an address, and through them to the other replicas. If some of its servers are
-// unreachable, it returns the connections to the others and an error that names those that failed.
+// unreachable or unsupported, it returns the connections to the others and an error that names those that failed.
 func DialAll(ctx context.Context, address string) ([]*Conn, error) {
 	return dialExcept(ctx, address, nil)
 }
@@ -134,6 +141,13 @@ func dialExcept(ctx context.Context, address string, open *Conn) ([]*Conn, error
 		conn, err := t.Dial(ctx)
 		if err != nil {
 			return nil, naming(t, err)
+		}
+		ctx, cancel := context.WithTimeout(ctx, relayTimeout)
+		defer cancel()
+		// The command's own call reports any other error.
+		if _, err := Identify(ctx, conn); errors.Is(err, errUnsupported) || status.Code(err) == codes.Unimplemented {
+			conn.Close()
+			return nil, naming(t, Explain(address, err))
 		}
 		return conn, nil
 	})

@@ -5,6 +5,8 @@
 // that it could not reach. It asks those that the address omits through one that it names. An agent counts as missing
 // only if every replica has reported and none has its stream.
 //
+// Identify refuses an unsupported server before a command's first request, so no command needs to test for one.
+//
 // # Credentials
 //
 // --admin-credentials names a directory with svid.pem, svid_key.pem and bundle.pem, or an agent's socket. Of an agent's

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -24,9 +23,13 @@ const relayTimeout = 3 * time.Second
 // dialRelayed connects through a server to the live replicas that the direct connections do not reach. One that does not
 // answer is no failure of the address: the user is told why, and the command names it as not asked.
 func dialRelayed(ctx context.Context, through Target, direct []*Conn) (relayed []*Conn) {
-	reached, errs := Parallel(ctx, direct, relayTimeout, Identify)
-	if errors.Join(errs...) != nil {
-		return nil // the command's own call reports that
+	var reached []*Replica
+	for _, conn := range direct {
+		d := conn.described.Load()
+		if d == nil {
+			return nil // the command's own call reports why
+		}
+		reached = append(reached, &Replica{d, conn})
 	}
 	others := slices.DeleteFunc((&Replicas{Reached: reached}).Unreached(), (*operatorv1.ListedReplica).GetDead)
 	dial := func(ctx context.Context, l *operatorv1.ListedReplica) (*Conn, error) {
@@ -39,8 +42,6 @@ func dialRelayed(ctx context.Context, through Target, direct []*Conn) (relayed [
 		case codes.OK:
 			relayed = append(relayed, conns[i])
 			continue
-		case codes.Unimplemented:
-			why = "one of them runs an earlier release; name all replicas in --admin tls://, or use `kubectl chancery`"
 		case codes.DeadlineExceeded:
 			why = "it does not answer; check that it runs, and that the servers can reach each other"
 		}
@@ -75,7 +76,7 @@ func relayTo(ctx context.Context, through Target, replica string) (*Conn, error)
 	}
 	conn.Relayed = true
 	conn.OnClose = func() { carrier.Close() }
-	if _, err := operatorv1.NewOperatorClient(conn).DescribeServer(ctx, new(operatorv1.DescribeServerRequest)); err != nil {
+	if _, err := Identify(ctx, conn); err != nil {
 		conn.Close()
 		return nil, err
 	}

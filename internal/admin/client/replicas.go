@@ -9,9 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 )
@@ -87,14 +84,25 @@ func DialPeers(ctx context.Context, address string, first *Replica) *Replicas {
 	return all
 }
 
-// Identify asks a server which replica it is. One that is too old to say is named after its connection.
+// errUnsupported refuses a server that would ignore parts of a request, or leave out parts of its answer.
+var errUnsupported = errors.New("it reports no release, so it is too old for this command; upgrade it to 0.8.0 or " +
+	"later, or use the chancery binary of its own release (docs/reference/upgrades.md)")
+
+// Identify asks a server which replica it is, once for each connection. It refuses a server that reports no release,
+// unless the caller has only scopes, because such a caller is never told the release.
 func Identify(ctx context.Context, conn *Conn) (*Replica, error) {
-	d, err := operatorv1.NewOperatorClient(conn).DescribeServer(ctx, new(operatorv1.DescribeServerRequest))
-	if status.Code(err) == codes.Unimplemented {
-		d = &operatorv1.ServerDescription{Replica: conn.Name}
-		err = nil
+	if d := conn.described.Load(); d != nil {
+		return &Replica{d, conn}, nil
 	}
-	return &Replica{d, conn}, err
+	d, err := operatorv1.NewOperatorClient(conn).DescribeServer(ctx, new(operatorv1.DescribeServerRequest))
+	if err != nil {
+		return nil, err
+	}
+	if d.GetRelease() == "" && !d.GetScoped() {
+		return nil, errUnsupported
+	}
+	conn.described.Store(d)
+	return &Replica{d, conn}, nil
 }
 
 func (r *Replica) same(other *Replica) bool {
@@ -159,8 +167,6 @@ func Ask[T any](
 		}
 	}
 	switch list := strings.Join(names, ", "); {
-	case len(names) == 0 && all.Failure != nil && len(all.Reached[0].GetReplicas()) == 0: // too old to list them
-		s.Failed = append(s.Failed, didNotAnswer("of unknown name", all.Failure))
 	case len(names) == 0:
 	case all.Failure != nil:
 		s.Failed = append(s.Failed, didNotAnswer(list, all.Failure))

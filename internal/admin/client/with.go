@@ -68,5 +68,8 @@ func WithConn(ctx context.Context, path string, timeout time.Duration,
 		return err
 	}
 	defer conn.Close()
+	if _, err := Identify(ctx, conn); err != nil {
+		return Explain(path, err)
+	}
 	return Explain(path, f(ctx, conn.ClientConn))
 }

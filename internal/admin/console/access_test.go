@@ -22,7 +22,7 @@ func policySelecting(label, value string) [][]byte {
 }
 
 func TestWorkloadsArePagedAcrossReplicas(t *testing.T) {
-	replicas := []*fakeReplica{{name: "a"}, {name: "b"}, {name: "c", released: true}}
+	replicas := []*fakeReplica{{name: "a"}, {name: "b"}, {name: "c"}}
 	var all, second, accounts []string
 	for i := range 230 {
 		name := fmt.Sprintf("web-%03d", i)

@@ -20,12 +20,6 @@ func hasFingerprint(sorted []uint64, s string) bool {
 func (f *fleet) joinAgents() {
 	for _, r := range f.Replicas {
 		r.keys = r.answer.Agents.GetSummary().GetKeys()
-		if r.answer.Agents.GetSummary() == nil {
-			for _, a := range r.answer.Agents.GetAgents() {
-				r.keys = append(r.keys, fingerprint(a.GetKey()))
-			}
-			slices.Sort(r.keys)
-		}
 	}
 	for _, r := range f.Replicas {
 		survey := r.answer.Agents

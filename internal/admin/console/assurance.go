@@ -27,10 +27,6 @@ func askAssurance(ctx context.Context, f *fleet) *assurance {
 	a := new(assurance)
 	listed := map[uint64]bool{}
 	for _, x := range answers {
-		if x.GetAssurance() == nil {
-			f.addGap("Replica " + x.GetReplica() + " is too old to count its consumers.")
-			continue
-		}
 		a.Proven += int(x.GetAssurance().GetProven())
 		a.Acknowledged += int(x.GetAssurance().GetAcknowledged())
 		a.Delivered += int(x.GetOmitted())

@@ -24,7 +24,7 @@ func (c cause) More() int { return c.Count - len(c.Agents) }
 
 var (
 	// agentWarning matches "agent ID at ADDRESS: TEXT" and "agent ID at ADDRESS VERB ...". The admin API has only this
-	// text, and older agents write a part of it.
+	// text.
 	agentWarning = regexp.MustCompile(`(?s)^agent (\S+) at (\S+?)(:?) (.+)$`)
 	counted      = regexp.MustCompile(`^\d`)
 )

@@ -8,9 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
@@ -30,7 +27,7 @@ type replica struct {
 	State  *checkup.State
 	answer *adminstatus.Answer
 	conn   *adminclient.Conn
-	jwt    *jwtv1.JWTKeyList // nil if it is too old to have JWT keys
+	jwt    *jwtv1.JWTKeyList
 
 	// agents waits for its survey of its agents, which goes on while the page loads.
 	agents func() (*fleetv1.SurveyAgentsResponse, error)
@@ -150,7 +147,7 @@ func askState(ctx context.Context, c *adminclient.Conn) (*checkup.State, *jwtv1.
 		return nil, nil, err
 	}
 	jwt, err := jwtv1.NewJWTKeysClient(c).ListJWTKeys(ctx, new(jwtv1.ListJWTKeysRequest))
-	if err != nil && status.Code(err) != codes.Unimplemented {
+	if err != nil {
 		return nil, nil, fmt.Errorf("querying the server's JWT keys: %w", err)
 	}
 	state.JWT = adminstatus.JWTOf(jwt)
@@ -247,12 +244,7 @@ func (f *fleet) Now() time.Time {
 func (f *fleet) admin() chanceryv1.AdminClient { return chanceryv1.NewAdminClient(f.Replicas[0].conn) }
 
 // explain makes the error of a call readable.
-func (f *fleet) explain(err error) error {
-	if status.Code(err) == codes.Unimplemented {
-		return errors.New("the server is too old for this page; upgrade it")
-	}
-	return adminclient.Explain(f.Address, err)
-}
+func (f *fleet) explain(err error) error { return adminclient.Explain(f.Address, err) }
 
 // gather calls all replicas. It fails only if all do, and records other failures in f.Gaps.
 func gather[R any](f *fleet, call func(*adminclient.Conn) (R, error)) ([]R, error) {

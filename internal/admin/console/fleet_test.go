@@ -27,10 +27,12 @@ import (
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/api/roles"
+	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
 	"github.com/chancery-project/chancery/policy"
@@ -59,22 +61,39 @@ type fakeReplica struct {
 	fleetv1.UnimplementedFleetServer
 	downstreamv1.UnimplementedDownstreamServer
 	machinesv1.UnimplementedMachinesServer
+	operatorv1.UnimplementedOperatorServer
+	jwtv1.UnimplementedJWTKeysServer
+	spirev1.UnimplementedSPIREServer
 	name, notReady string
-	released       bool                            // it ignores queries
+	problems       []*chanceryv1.GetStatusResponse_Problem
 	replicas       string                          // the live ones; empty for "a b c"
-	survey         *fleetv1.SurveyAgentsResponse   // nil if it has no such call
+	survey         *fleetv1.SurveyAgentsResponse   // nil fails the call
 	laggards       []*inspectionv1.Laggard         // likewise
 	refusals       []*inspectionv1.RecentRefusal   // likewise
-	identities     []*inspectionv1.IdentityInUse   // nil fails the call
+	identities     []*inspectionv1.IdentityInUse   // likewise
 	pods           []policy.Workload               // in the policy export
 	objects        [][]byte                        // likewise
 	notices        map[string][]enforcement.Notice // likewise, by pod
 	clusters       []*downstreamv1.DownstreamCluster
 	machines       []*machinesv1.EnrolledMachine
 	mesh           *chanceryv1.GetMeshStatusResponse   // nil if it has none
-	revocations    *chanceryv1.ListRevocationsResponse // nil if it has no such call
+	revocations    *chanceryv1.ListRevocationsResponse // nil fails the call
 	refused        uint64                              // in the last hour
 	called         sync.Map
+}
+
+func (r *fakeReplica) DescribeServer(
+	context.Context, *operatorv1.DescribeServerRequest,
+) (*operatorv1.ServerDescription, error) {
+	return &operatorv1.ServerDescription{Replica: r.name, Release: "9.1.0"}, nil
+}
+
+func (*fakeReplica) ListJWTKeys(context.Context, *jwtv1.ListJWTKeysRequest) (*jwtv1.JWTKeyList, error) {
+	return new(jwtv1.JWTKeyList), nil
+}
+
+func (*fakeReplica) GetFollowed(context.Context, *spirev1.GetFollowedRequest) (*spirev1.FollowedStatus, error) {
+	return new(spirev1.FollowedStatus), nil
 }
 
 func (r *fakeReplica) GetStatus(context.Context, *chanceryv1.GetStatusRequest) (*chanceryv1.GetStatusResponse, error) {
@@ -83,6 +102,7 @@ func (r *fakeReplica) GetStatus(context.Context, *chanceryv1.GetStatusRequest) (
 		replicas = append(replicas, &chanceryv1.Replica{Name: name})
 	}
 	return &chanceryv1.GetStatusResponse{Time: timestamppb.Now(), TrustDomain: "example.org", NotReady: r.notReady,
+		Release: "9.1.0", Problems: r.problems,
 		Outcomes: []*chanceryv1.GetStatusResponse_Outcome{{Outcome: "DENIED", Hour: r.refused}},
 		Policies: new(chanceryv1.GetStatusResponse_Policies),
 		Store:    &chanceryv1.GetStatusResponse_Store{Replica: r.name, Driver: "b", Replicas: replicas}}, nil
@@ -97,7 +117,7 @@ func (r *fakeReplica) GetRotation(context.Context, *chanceryv1.GetRotationReques
 				{Name: "consumers", Waits: []*chanceryv1.RotationWait{
 					{Gate: "consumers", Consumer: 1, Who: "pod a/b-1", Why: "<b>slow</b>"},
 				}},
-				{Name: "replicas", Waiting: []string{"replica c; run `chancery replica forget c`"}},
+				{Name: "replicas", Waits: []*chanceryv1.RotationWait{{Gate: "replicas", Who: "replica c"}}},
 			}}}, nil
 }
 
@@ -105,12 +125,9 @@ func (r *fakeReplica) ListIdentities(
 	_ context.Context, q *inspectionv1.ListIdentitiesRequest,
 ) (*inspectionv1.ListIdentitiesResponse, error) {
 	if r.identities == nil {
-		return nil, status.Error(codes.Unavailable, "overloaded")
+		return nil, errOverloaded
 	}
-	resp := &inspectionv1.ListIdentitiesResponse{Replica: r.name, Identities: r.identities}
-	if r.released {
-		return resp, nil
-	}
+	resp := &inspectionv1.ListIdentitiesResponse{Replica: r.name}
 	selector, err := paging.NewSelector(q.GetQuery())
 	if err != nil {
 		return nil, err
@@ -122,20 +139,17 @@ func (r *fakeReplica) ListIdentities(
 	return resp, nil
 }
 
-var errUnimplemented = status.Error(codes.Unimplemented, "unknown method")
+var errOverloaded = status.Error(codes.Unavailable, "overloaded")
 
 func (r *fakeReplica) ListRefusals(
 	_ context.Context, q *inspectionv1.ListRefusalsRequest,
 ) (*inspectionv1.ListRefusalsResponse, error) {
 	if r.refusals == nil {
-		return nil, errUnimplemented
+		return nil, errOverloaded
 	}
-	all := slices.Clone(r.refusals)
-	n := len(r.refusals)
-	if !r.released {
-		all = slices.DeleteFunc(all, func(x *inspectionv1.RecentRefusal) bool { return !strings.Contains(x.Detail, q.Search) })
-		n = min(len(all), int(q.Limit))
-	}
+	all := slices.DeleteFunc(slices.Clone(r.refusals),
+		func(x *inspectionv1.RecentRefusal) bool { return !strings.Contains(x.Detail, q.Search) })
+	n := min(len(all), int(q.Limit))
 	return &inspectionv1.ListRefusalsResponse{Refusals: all[:n], Omitted: uint64(len(all) - n)}, nil
 }
 
@@ -143,7 +157,7 @@ func (r *fakeReplica) ListLagging(
 	context.Context, *inspectionv1.ListLaggingRequest,
 ) (*inspectionv1.ListLaggingResponse, error) {
 	if r.laggards == nil {
-		return nil, errUnimplemented
+		return nil, errOverloaded
 	}
 	return &inspectionv1.ListLaggingResponse{Laggards: r.laggards}, nil
 }
@@ -152,7 +166,7 @@ func (r *fakeReplica) ListRevocations(
 	context.Context, *chanceryv1.ListRevocationsRequest,
 ) (*chanceryv1.ListRevocationsResponse, error) {
 	if r.revocations == nil {
-		return nil, errUnimplemented
+		return nil, errOverloaded
 	}
 	return r.revocations, nil
 }
@@ -161,7 +175,7 @@ func (r *fakeReplica) SurveyAgents(
 	context.Context, *fleetv1.SurveyAgentsRequest,
 ) (*fleetv1.SurveyAgentsResponse, error) {
 	if r.survey == nil {
-		return nil, errUnimplemented
+		return nil, errOverloaded
 	}
 	return r.survey, nil
 }
@@ -171,7 +185,7 @@ func (r *fakeReplica) ExportPolicies(
 ) (resp *chanceryv1.ExportPoliciesResponse, err error) {
 	resp = &chanceryv1.ExportPoliciesResponse{Objects: r.objects}
 	pods := r.pods
-	if !r.released && req.GetQuery().GetWantCoverage() {
+	if req.GetQuery().GetWantCoverage() {
 		var parser frontend.Parser
 		a := attach.NewWith(parser.Resolver(), policy.Mesh{TrustDomains: []string{"example.org"}})
 		for _, data := range r.objects {
@@ -179,7 +193,7 @@ func (r *fakeReplica) ExportPolicies(
 		}
 		pods, resp.Summary = nil, paging.CoverWorkloads(slices.Values(pods), r.objects, a.Preview,
 			func(_, _, pod string) []enforcement.Notice { return r.notices[pod] })
-	} else if !r.released {
+	} else {
 		pods, resp.Summary, err = paging.SelectWorkloads(req.GetQuery(), slices.Values(pods), r.objects)
 		if err != nil {
 			return nil, err
@@ -218,7 +232,9 @@ func (r *fakeReplica) serve(t *testing.T) string {
 	fleetv1.RegisterFleetServer(g, r)
 	downstreamv1.RegisterDownstreamServer(g, r)
 	machinesv1.RegisterMachinesServer(g, r)
-	operatorv1.RegisterOperatorServer(g, operatorv1.UnimplementedOperatorServer{})
+	operatorv1.RegisterOperatorServer(g, r)
+	jwtv1.RegisterJWTKeysServer(g, r)
+	spirev1.RegisterSPIREServer(g, r)
 	registrationsv1.RegisterRegistrationsServer(g, registrationsv1.UnimplementedRegistrationsServer{})
 	go g.Serve(l)
 	t.Cleanup(g.Stop)
@@ -255,7 +271,7 @@ func TestReplicasAreMerged(t *testing.T) {
 		identities: []*inspectionv1.IdentityInUse{inUse("x/moved", 3, time.Hour), inUse("x/two", 4, time.Hour)}}
 	get := browse(t, a.serve(t), "gone", b.serve(t))
 	get("", "its key is missing", "<br>on a</div>", "the agents of replica c,", "gone refused the connection",
-		"the health of the agents of replica a: its version does not report them")
+		"the health of the agents of replica a: rpc error: code = Unavailable desc = overloaded")
 	if body := get("identities", "1–3 of 3", "ab03", "missing: c."); strings.Contains(body, "ab01") {
 		t.Error("a certificate that was renewed at another replica is still listed")
 	}
@@ -264,7 +280,15 @@ func TestReplicasAreMerged(t *testing.T) {
 	failing := &fakeReplica{name: "c"}
 	get = browse(t, b.serve(t), failing.serve(t))
 	get("identities", "1–2 of 2", "Replica c did not answer: overloaded")
-	get("refusals", "too old for this page")
+	get("refusals", "overloaded")
+}
+
+func TestARefusedAgentOfAnyReplicaIsShown(t *testing.T) {
+	a := &fakeReplica{name: "a", replicas: "a b", problems: []*chanceryv1.GetStatusResponse_Problem{
+		{Id: "agent.unsupported", Critical: true, Subject: "some agents", Text: "are refused: machine vm1"},
+	}}
+	leader := &fakeReplica{name: "b", replicas: "a b"}
+	browse(t, leader.serve(t), a.serve(t))("", "are refused: machine vm1", "<br>on a</div>", "Upgrade the named agents")
 }
 
 func TestTruncatedExportIsMarked(t *testing.T) {

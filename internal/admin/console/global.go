@@ -24,7 +24,7 @@ type globalServices struct {
 func loadGlobalServices(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	answers, err := gather(f, func(c *adminclient.Conn) (*chanceryv1.GetMeshStatusResponse, error) {
 		resp, err := chanceryv1.NewMeshClient(c).GetMeshStatus(ctx, &chanceryv1.GetMeshStatusRequest{}, largeResponse)
-		if code := status.Code(err); code == codes.FailedPrecondition || code == codes.Unimplemented {
+		if status.Code(err) == codes.FailedPrecondition {
 			return nil, nil // it has no mesh
 		}
 		return resp, err

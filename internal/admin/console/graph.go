@@ -84,9 +84,6 @@ func (a account) source() source {
 func loadGraph(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	g := &graph{Search: query.Get("q"), Namespace: query.Get("namespace")}
 	q := &chanceryv1.WorkloadQuery{Search: g.Search, Namespace: g.Namespace, Limit: graphTargets, WantAccounts: true}
-	if g.Namespace != "" && g.Search == "" { // an older server knows only the search, which may find a few more
-		q.Search = g.Namespace + "/"
-	}
 	page, m, err := askTargets(ctx, f, "graph", query, q)
 	if m == nil {
 		return g, err

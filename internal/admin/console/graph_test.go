@@ -80,16 +80,13 @@ func smallMesh() *fakeReplica {
 }
 
 func TestCoverageCountsOnlyWhatIsEnforced(t *testing.T) {
-	for _, released := range []bool{false, true} {
-		r := smallMesh()
-		r.released = released
-		get := browse(t, r.serve(t))
-		wantRows(t, get("mesh"),
-			"bank 2 1 not enforced 0 of 2 1 on some ports 0 of 2 1 open to all",
-			"ops 2 0 of 2 2 with plaintext 0 of 2 2 open to all",
-			"shop 4 4 of 4 2 of 4 1 open to all 1 partly restricted")
-		get("mesh?q=OPS", "1–1 of 1")
-	}
+	get := browse(t, smallMesh().serve(t))
+	wantRows(t, get("mesh"),
+		"bank 2 1 not enforced 0 of 2 1 on some ports 0 of 2 1 open to all",
+		"ops 2 0 of 2 2 with plaintext 0 of 2 2 open to all",
+		"shop 4 4 of 4 2 of 4 1 open to all 1 partly restricted")
+	get("mesh?q=OPS", "1–1 of 1")
+
 	// Another replica knows the same pods, and a proxy for the one that seemed to have none.
 	a := smallMesh()
 	b := smallMesh()

@@ -92,35 +92,20 @@ func parseCursor(s string) *inspectionv1.IdentityInUse {
 // identitySource is one replica's answer to a query.
 type identitySource struct {
 	conn    *adminclient.Conn
-	whole   *inspectionv1.ListIdentitiesResponse // from a server that ignores queries
 	rows    []*inspectionv1.IdentityInUse
 	counts  *inspectionv1.IdentityCounts
 	omitted uint64
 }
 
 func (s *identitySource) ask(ctx context.Context, q *inspectionv1.IdentityQuery) error {
-	selector, err := paging.NewSelector(q)
+	resp, err := inspectionv1.NewInspectionClient(s.conn).ListIdentities(ctx,
+		&inspectionv1.ListIdentitiesRequest{Query: q}, largeResponse)
 	if err != nil {
 		return err
 	}
-	if s.whole == nil {
-		resp, err := inspectionv1.NewInspectionClient(s.conn).ListIdentities(ctx,
-			&inspectionv1.ListIdentitiesRequest{Query: q}, largeResponse)
-		if err != nil {
-			return err
-		}
-		s.rows = resp.GetIdentities()
-		s.counts = resp.GetCounts()
-		s.omitted = resp.GetOmitted()
-		if s.counts != nil {
-			return nil
-		}
-		s.whole = resp
-	}
-	for _, x := range s.whole.GetIdentities() {
-		selector.Add(x)
-	}
-	s.rows, s.counts = selector.Result()
+	s.rows = resp.GetIdentities()
+	s.counts = resp.GetCounts()
+	s.omitted = resp.GetOmitted()
 	return nil
 }
 

@@ -7,12 +7,10 @@ import (
 	"fmt"
 	"hash/crc32"
 	"net/url"
-	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
@@ -83,7 +81,6 @@ type export struct {
 	notices map[[2]string][]enforcement.Notice
 }
 
-// askExport applies the query itself if the server is too old to do so.
 func askExport(ctx context.Context, c *adminclient.Conn, q *chanceryv1.WorkloadQuery) (*export, error) {
 	resp, err := chanceryv1.NewAdminClient(c).ExportPolicies(ctx, &chanceryv1.ExportPoliciesRequest{Query: q}, largeResponse)
 	if err != nil {
@@ -100,10 +97,7 @@ func askExport(ctx context.Context, c *adminclient.Conn, q *chanceryv1.WorkloadQ
 		}
 		e.notices[[2]string{w.Cluster, w.String()}] = w.Enforcement
 	}
-	if e.Summary == nil {
-		e.pods, e.Summary, err = paging.SelectWorkloads(q, slices.Values(e.pods), e.Objects)
-	}
-	return e, err
+	return e, nil
 }
 
 // exportParser parses policy exports. It is safe for concurrent use.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/admin/paging"
-	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/policies/coverage"
 )
 
@@ -85,12 +84,6 @@ func (m *mesh) coverage() (all paging.Protections, unenforced map[uint64]bool) {
 	unenforced = map[uint64]bool{}
 	pods := newComplaints[uint64, uint64]()
 	for _, e := range m.exports {
-		if len(e.pods) > 0 { // an older server has sent them instead
-			e.Summary = paging.CoverWorkloads(slices.Values(e.pods), e.Objects, m.attacher().Preview,
-				func(cluster, namespace, pod string) []enforcement.Notice {
-					return e.notices[[2]string{cluster, namespace + "/" + pod}]
-				})
-		}
 		for _, g := range e.Summary.Coverage {
 			p := paging.Protection{
 				Namespace: g.Namespace, MutualTLS: coverage.Extent(g.MutualTls),

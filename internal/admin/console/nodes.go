@@ -3,15 +3,11 @@ package console
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"slices"
 	"strings"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/csr"
@@ -75,9 +71,8 @@ func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	table := nodeTable{}
 	reported := 0
 	for _, r := range f.Replicas {
-		if r.answer.Agents.GetSummary() == nil {
-			f.addGap(fmt.Sprintf("Replica %s did not report its nodes: %v", r.Name,
-				cmp.Or(r.answer.AgentsErr, errors.New("its version is too old; upgrade it"))))
+		if r.answer.Agents == nil {
+			f.addGap(fmt.Sprintf("Replica %s did not report its nodes: %v", r.Name, r.answer.AgentsErr))
 			continue
 		}
 		table.add(r)
@@ -171,11 +166,7 @@ func (t nodeTable) add(r *replica) {
 // each knows only its own contacts exactly.
 func (t nodeTable) addMachines(ctx context.Context, f *fleet) {
 	answers, err := gather(f, func(c *adminclient.Conn) (*machinesv1.ListMachinesResponse, error) {
-		resp, err := machinesv1.NewMachinesClient(c).ListMachines(ctx, new(machinesv1.ListMachinesRequest), largeResponse)
-		if status.Code(err) == codes.Unimplemented { // such a server cannot enroll machines
-			return nil, nil
-		}
-		return resp, err
+		return machinesv1.NewMachinesClient(c).ListMachines(ctx, new(machinesv1.ListMachinesRequest), largeResponse)
 	})
 	if err != nil {
 		f.addGap("Offline machines could not be listed: " + err.Error())

@@ -40,7 +40,7 @@ func TestNodesAreJoinedAcrossReplicas(t *testing.T) {
 	a := &fakeReplica{name: "a", replicas: "a b", survey: surveyOf(
 		&fleetv1.SurveyedNode{Name: "at-a", Agents: fingerprints("at-a"), Releases: map[string]uint32{"9.1.0": 1}},
 		&fleetv1.SurveyedNode{Name: "shared", Sidecars: fingerprints("one", "moving"),
-			Releases: map[string]uint32{"9.1.0": 1, "older": 1}},
+			Releases: map[string]uint32{"9.1.0": 1, "devel": 1}},
 		&fleetv1.SurveyedNode{Name: "<b>vm", Machine: true, Agents: fingerprints("vm")})}
 	a.survey.Agents = []*fleetv1.SurveyedAgent{{Key: "vm", Name: "machine <b>vm", Failure: "<b>denied"}}
 	a.survey.Rejecting = []*fleetv1.RejectingClient{{Host: "10.0.0.1", Count: 9, SinceLast: durationpb.New(time.Minute)}}
@@ -61,8 +61,8 @@ func TestNodesAreJoinedAcrossReplicas(t *testing.T) {
 	check(get("nodes", "3 sidecars", "a, b", "connected to no replica: node down", "&lt;b&gt;denied"),
 		"down critical, <b>vm warning, at-b updating, at-a healthy, shared healthy")
 	check(get("nodes?q=Machine"), "<b>vm warning")
-	check(get("nodes?q=9.1.0", ">9.1.0</td>", "9.1.0 (1), older (1)"), "at-a healthy, shared healthy")
-	get("authority", `"Release">older<`)
+	check(get("nodes?q=9.1.0", ">9.1.0</td>", "9.1.0 (1), devel (1)"), "at-a healthy, shared healthy")
+	get("authority", `"Release">9.1.0<`)
 	if body := get("", `<a href="./nodes">6</a>`, "<strong>1 node</strong>"); strings.Contains(body, "10.0.0.1") {
 		t.Error("a host whose agent has connected since is reported as rejecting the server")
 	}
@@ -70,9 +70,9 @@ func TestNodesAreJoinedAcrossReplicas(t *testing.T) {
 	// Without b's agents, none is known to be missing, and b may have more sidecars.
 	const partial = "<b>vm warning, at-b unknown, down unknown, shared unknown, at-a healthy"
 	check(browse(t, a.serve(t), "gone")("nodes", "missing: b."), partial)
-	released := &fakeReplica{name: "b", replicas: "a b"}
-	check(browse(t, a.serve(t), released.serve(t))("nodes", "Replica b did not report its nodes"), partial)
-	if body := browse(t, released.serve(t))("nodes", "No node was reported"); strings.Contains(body, "healthy") {
+	failing := &fakeReplica{name: "b", replicas: "a b"}
+	check(browse(t, a.serve(t), failing.serve(t))("nodes", "Replica b did not report its nodes"), partial)
+	if body := browse(t, failing.serve(t))("nodes", "No node was reported"); strings.Contains(body, "healthy") {
 		t.Error(body)
 	}
 }

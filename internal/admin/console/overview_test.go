@@ -23,7 +23,7 @@ func TestRefusalsAreNotCalledHealthy(t *testing.T) {
 		refusals: []*inspectionv1.RecentRefusal{
 			refused("x/web-1", 0), refused("x/served", time.Second),
 		}}
-	b := &fakeReplica{name: "b", replicas: "a b", survey: surveyOf(), released: true, refusals: a.refusals[:1],
+	b := &fakeReplica{name: "b", replicas: "a b", survey: surveyOf(), refusals: a.refusals[:1],
 		identities: []*inspectionv1.IdentityInUse{inUse("x/served", 2, time.Hour)}}
 	a.survey.Expected = nil
 	b.survey.Expected = nil
@@ -80,12 +80,6 @@ func TestTimelineShowsOnlyPlannedRenewals(t *testing.T) {
 			t.Errorf("the axis runs from %v to %v", first, last)
 		}
 	}
-}
-
-func TestAnOlderServerIsNamedAsTheCause(t *testing.T) {
-	get := browse(t, (&fakeReplica{name: "a"}).serve(t))
-	get("registrations", "too old for this page")
-	get("revocations", "too old for this page")
 }
 
 func TestAdaptingToWidthChangesOnlyWhereLinesBreak(t *testing.T) {

@@ -53,7 +53,7 @@ func walk(t *testing.T, get func(string, ...string) string, page, rowPattern str
 }
 
 func TestIdentitiesArePagedAcrossReplicas(t *testing.T) {
-	replicas := []*fakeReplica{{name: "a"}, {name: "b"}, {name: "c", released: true}}
+	replicas := []*fakeReplica{{name: "a"}, {name: "b"}, {name: "c"}}
 	var byName, onNode []string
 	for i := range 230 {
 		pod := fmt.Sprintf("x/web-%03d", i)
@@ -87,7 +87,7 @@ func TestIdentitiesArePagedAcrossReplicas(t *testing.T) {
 }
 
 func TestRefusalsArePagedAcrossReplicas(t *testing.T) {
-	replicas := []*fakeReplica{{name: "a"}, {name: "b", released: true}, {name: "c"}}
+	replicas := []*fakeReplica{{name: "a"}, {name: "b"}, {name: "c"}}
 	var all []string
 	now := time.Now()
 	for i := range 230 {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 )
@@ -43,19 +42,13 @@ func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) 
 // askRefusals returns the matching refusals of all replicas, the latest first, and the replicas' answers.
 func askRefusals(
 	ctx context.Context, f *fleet, request *inspectionv1.ListRefusalsRequest,
-) (all []refusal, answers []*inspectionv1.ListRefusalsResponse, _ error) {
-	search, err := paging.NewSearch(request.Search)
-	if err != nil {
-		return nil, nil, err
-	}
+) (all []refusal, answers []*inspectionv1.ListRefusalsResponse, err error) {
 	answers, err = gather(f, func(c *adminclient.Conn) (*inspectionv1.ListRefusalsResponse, error) {
 		return inspectionv1.NewInspectionClient(c).ListRefusals(ctx, request, largeResponse)
 	})
 	for _, a := range answers {
 		for _, r := range a.GetRefusals() {
-			if search.MatchesRefusal(r) { // an older server ignores the search
-				all = append(all, refusal{r, a.GetReplica()})
-			}
+			all = append(all, refusal{r, a.GetReplica()})
 		}
 	}
 	slices.SortStableFunc(all, func(a, b refusal) int { return timeOf(b.Last).Compare(timeOf(a.Last)) })

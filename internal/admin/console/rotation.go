@@ -5,8 +5,6 @@ import (
 	"context"
 	"net/url"
 	"slices"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -82,12 +80,6 @@ func (r *rotation) askWaits(ctx context.Context, f *fleet) {
 		f.addGap("The consumers that the rotation waits for could not be listed: " + err.Error())
 	}
 	listed := outlook.Join(answers)
-	sidecars := sync.OnceValue(func() map[string]string { return askSidecars(ctx, f) })
-	for _, l := range listed.Now {
-		if id, _, _ := strings.Cut(l.Name, " at "); l.Pod+l.Machine+l.Node == "" && l.Connected {
-			l.Pod = sidecars()[strings.TrimPrefix(id, "agent ")]
-		}
-	}
 	o := outlook.OfRotation(r.Rotation, listed, r.Time)
 	if o.Predictable {
 		r.Expected = outlook.About(o.End.Sub(r.Time))
@@ -110,25 +102,6 @@ func (r *rotation) askWaits(ctx context.Context, f *fleet) {
 	})
 	r.MoreLaggards = int(listed.Omitted)
 	r.limitLaggards(pageSize)
-}
-
-// askSidecars returns the pod of each identity that only one pod has. An older server that does not watch pods names a
-// lagging sidecar only by its identity. It also ignores the query, to which others answer with no rows.
-func askSidecars(ctx context.Context, f *fleet) map[string]string {
-	sources, _ := gather(f, func(c *adminclient.Conn) (*identitySource, error) {
-		s := &identitySource{conn: c}
-		return s, s.ask(ctx, new(inspectionv1.IdentityQuery))
-	})
-	pods := map[string]string{}
-	for _, s := range sources {
-		for _, x := range s.whole.GetIdentities() {
-			if other, seen := pods[x.SpiffeId]; seen && other != x.Pod {
-				x.Pod = ""
-			}
-			pods[x.SpiffeId] = x.Pod
-		}
-	}
-	return pods
 }
 
 func (r *rotation) limitLaggards(n int) {

@@ -45,7 +45,7 @@ func crossAdvice(in server.Examination) (lines []string) {
 
 // addProductionAdvice names what a running CA lacks of the production guide, after the recovery key and in its order.
 func (d *diagnoses) addProductionAdvice(ctx context.Context, r *status.Report) {
-	if len(d.production) == 0 { // the servers are of an earlier release, or did not answer
+	if len(d.production) == 0 {
 		return
 	}
 	all := status.Production{Scraped: true, AuditStdout: true}

@@ -311,7 +311,7 @@ func (e *exam) checkMark(context.Context) {
 	case errors.Is(err, fs.ErrPermission):
 		e.unchecked(subject, err)
 	case errors.Is(err, fs.ErrNotExist):
-		if registered && e.state.Document.Logs[0].Replica != "" { // older documents have no marks
+		if registered && e.state.Document.Logs[0].Replica != "" { // an unnamed entry has no mark
 			e.found("mark.unusable", checkup.Critical, subject,
 				"is missing, and the authority document lists this server, %s", e.settings.Place().Replica())
 		}

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
@@ -284,7 +283,7 @@ func TestTokenIsNotOpened(t *testing.T) {
 	p.must(err)
 	data, version, err := st.Load(t.Context())
 	p.must(err)
-	doc, err := authority.DecodeDocument(data, version, sealer)
+	doc, err := document.Decode(data, version, sealer)
 	p.must(err)
 	next, err := doc.Next(data)
 	p.must(err)
@@ -344,10 +343,6 @@ func TestTrustOfAServerThatIsDown(t *testing.T) {
 		if f.ID == "authority.tainted" && (!strings.Contains(f.Problem, at.UTC().Format(time.RFC3339)) || !strings.Contains(f.Remedy, "rotate start --root --reason compromised")) {
 			t.Errorf("%+v", f)
 		}
-	}
-	change(func(state *document.DomainState) { state.BundleKey = nil }) // as older versions left it; the server creates one at startup
-	if _, got = p.examine(true, time.Now()); slices.Contains(got, "critical bundle-key.unusable") {
-		t.Errorf("found %v", got)
 	}
 }
 

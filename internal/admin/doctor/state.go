@@ -71,7 +71,7 @@ func (e *exam) readState(ctx context.Context) {
 func (e *exam) stateName() string { return "state " + e.settings.Place().String() }
 
 // document reads and authenticates the document. On failure it adds a finding and returns nil.
-func (e *exam) document(ctx context.Context) (*authority.Document, *keys.Sealer) {
+func (e *exam) document(ctx context.Context) (*document.Document, *keys.Sealer) {
 	c := e.settings.Config.State
 	data, version, err := e.settings.Place().Read(ctx)
 	switch {
@@ -97,7 +97,7 @@ func (e *exam) document(ctx context.Context) (*authority.Document, *keys.Sealer)
 		e.found("sealing-key.unusable", checkup.Critical, "sealing key "+c.SealingKey, "cannot be used: %v", err)
 		return nil, nil
 	}
-	doc, err := authority.DecodeDocument(data, version, sealer)
+	doc, err := document.Decode(data, version, sealer)
 	if err != nil {
 		e.found("state.refused", checkup.Critical, e.stateName(), "is invalid: %v", err)
 		return nil, nil
@@ -123,7 +123,7 @@ func (e *exam) rows(ctx context.Context, sealer *keys.Sealer) {
 }
 
 // chain returns the active chain and the roots, and checks that the chain verifies against them.
-func (e *exam) chain(doc *authority.Document, td trust.Domain) (chain, roots []*x509.Certificate) {
+func (e *exam) chain(doc *document.Document, td trust.Domain) (chain, roots []*x509.Certificate) {
 	bundle, err := doc.Bundle(td)
 	if err != nil {
 		e.found("state.refused", checkup.Critical, e.stateName(), "cannot be used: %v", err)
@@ -134,7 +134,7 @@ func (e *exam) chain(doc *authority.Document, td trust.Domain) (chain, roots []*
 		chain = e.plugged(doc, td)
 	}
 	stored := !e.needsFiles(doc, td) || (e.settings.HasSavedKey(doc) && (chain == nil || !pki.Leads(chain, roots...)))
-	if a, err := doc.Active(td, authority.KindIssuer); err == nil && stored {
+	if a, err := doc.Active(td, document.KindIssuer); err == nil && stored {
 		if chain, err = a.Path(); err != nil {
 			e.found("state.refused", checkup.Critical, e.stateName(), "cannot be used: %v", err)
 			return nil, roots
@@ -159,13 +159,13 @@ func (e *exam) chain(doc *authority.Document, td trust.Domain) (chain, roots []*
 }
 
 // needsFiles reports whether the key of the active issuer is only in the plugged-in files.
-func (e *exam) needsFiles(doc *authority.Document, td trust.Domain) bool {
-	issuer, err := doc.Active(td, authority.KindIssuer)
+func (e *exam) needsFiles(doc *document.Document, td trust.Domain) bool {
+	issuer, err := doc.Active(td, document.KindIssuer)
 	return e.settings.Issuer != nil && (err != nil || !issuer.HasKey())
 }
 
 // plugged returns the chain in the plugged-in files, and checks that a server would accept them.
-func (e *exam) plugged(doc *authority.Document, td trust.Domain) []*x509.Certificate {
+func (e *exam) plugged(doc *document.Document, td trust.Domain) []*x509.Certificate {
 	severity := checkup.Critical
 	if e.settings.HasSavedKey(doc) {
 		severity = checkup.Warning
@@ -270,7 +270,7 @@ func (e *exam) checkWeak() {
 const pluggedLag = 30 * time.Second
 
 // keys makes a test signature with each active key. It does not open a PKCS#11 token, because wrong PINs lock it.
-func (e *exam) keys(ctx context.Context, doc *authority.Document, td trust.Domain, sealer *keys.Sealer,
+func (e *exam) keys(ctx context.Context, doc *document.Document, td trust.Domain, sealer *keys.Sealer,
 	stores map[string]string) []checkup.Key {
 	ctx, cancel := context.WithTimeout(ctx, keyTimeout)
 	defer cancel()
@@ -279,7 +279,7 @@ func (e *exam) keys(ctx context.Context, doc *authority.Document, td trust.Domai
 	if keyStore != nil {
 		defer keyStore.Close()
 	}
-	for _, kind := range []document.AuthorityKind{authority.KindIssuer, authority.KindRoot} {
+	for _, kind := range []document.AuthorityKind{document.KindIssuer, document.KindRoot} {
 		a, err := doc.Active(td, kind)
 		if err != nil || checkup.StoreOf(a) == checkup.StoreElsewhere {
 			continue
@@ -314,7 +314,7 @@ func (e *exam) openStore(ctx context.Context, sealer *keys.Sealer) (sources.KeyS
 }
 
 // tryKey makes a signature with an authority's key, and returns how long that took.
-func tryKey(ctx context.Context, a *authority.Authority, td trust.Domain, sealer *keys.Sealer,
+func tryKey(ctx context.Context, a *document.Authority, td trust.Domain, sealer *keys.Sealer,
 	keyStore sources.KeyStore, storeErr error) (time.Duration, error) {
 	if a.KeyRef != "" && storeErr != nil {
 		return 0, storeErr

@@ -7,15 +7,25 @@ import (
 	"crypto/x509"
 	"sync"
 
+	"google.golang.org/grpc"
+
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/adminapi/remote"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // echo is an admin service that reports its caller as the trust domain.
 type echo struct {
 	chanceryv1.UnimplementedAdminServer
+	operatorv1.UnimplementedOperatorServer
+}
+
+func (echo) Register(r grpc.ServiceRegistrar) { operatorv1.RegisterOperatorServer(r, echo{}) }
+
+func (echo) DescribeServer(context.Context, *operatorv1.DescribeServerRequest) (*operatorv1.ServerDescription, error) {
+	return &operatorv1.ServerDescription{Release: "devel"}, nil
 }
 
 func (echo) GetStatus(ctx context.Context, _ *chanceryv1.GetStatusRequest) (*chanceryv1.GetStatusResponse, error) {

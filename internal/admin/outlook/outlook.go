@@ -144,12 +144,6 @@ func (f *forecast) add(w Wait) {
 // addGate adds what a gate of the current phase waits for.
 func (f *forecast) addGate(g *chanceryv1.Gate) {
 	all := lists.Map(g.GetWaits(), f.waitOf)
-	if all == nil { // releases up to 0.6.0 have only sentences
-		for _, line := range g.GetWaiting() {
-			until := prototime.Time(g.GetUntil())
-			all = append(all, Wait{Wait: wait.Wait{Gate: g.Name, Who: g.Name, Why: line, Until: until}})
-		}
-	}
 	if g.GetName() == stages.GateConsumers {
 		all = f.withRows(all)
 	}
@@ -286,5 +280,5 @@ func (f *forecast) waitOf(x *chanceryv1.RotationWait) Wait {
 		w.Expected = f.start.Add(lasts)
 		w.Lasts = lasts
 	}
-	return Wait{Wait: stages.Complete(w)} // releases up to 0.7.0 give no remedies
+	return Wait{Wait: w}
 }

@@ -1,5 +1,5 @@
 // Package paging searches, sorts and pages the lists of the admin API. Each replica applies it to its own rows. The
-// console joins the results, and applies it to the whole list of a server that is too old to do so.
+// console joins the results.
 package paging
 
 import (

@@ -40,7 +40,7 @@ func only[T any](condition bool, value T) (zero T) {
 // plan repeats the chart's template chancery.plan as far as features and validity depend on it. Tests compare the two.
 func (i *Install) plan() *dependents.Plan {
 	v := &i.Values
-	p := &dependents.Plan{Namespace: i.Namespace, AgentNamespace: v.Agent.Namespace, WholeConfigs: true}
+	p := &dependents.Plan{Namespace: i.Namespace, AgentNamespace: v.Agent.Namespace}
 	p.Target.Injects = v.injects()
 	if v.Server.Enabled {
 		p.Target.Server = v.serverConfig()

@@ -148,14 +148,17 @@ func followAt[R report](
 ) (resp R, d Delivery, _ error) {
 	limited, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
+	first, err := adminclient.Identify(limited, conn)
+	if err != nil {
+		return resp, d, adminclient.Explain(address, err)
+	}
 	resp, revoked, err := call(limited, chanceryv1.NewAdminClient(conn))
 	if err != nil {
 		return resp, d, adminclient.Explain(address, err)
 	}
 	d = DeliveryOf(resp)
-	first, err := adminclient.Identify(limited, conn)
 	d.Scoped = first.GetScoped()
-	if err == nil && hasPeers(first) {
+	if hasPeers(first) {
 		err = d.askPeers(ctx, address, answer{Replica: first, Value: resp}, wait)
 	} else if lag := lagging(resp); lag != "" {
 		d.Undelivered = []string{lag}
@@ -220,11 +223,7 @@ func (d *Delivery) askPeers(ctx context.Context, address string, first answer, w
 func (d *Delivery) compare(a answer, want *chanceryv1.PublishedCRLs) {
 	name := a.GetReplica()
 	has := a.Value.GetPublished()
-	switch {
-	case has == nil || want == nil:
-		d.Unknown = append(d.Unknown, "whether the latest CRLs of replica "+name+" have every revocation, because "+
-			"a replica runs an older version")
-	case has.GetNumber() < want.GetNumber():
+	if has.GetNumber() < want.GetNumber() {
 		d.Acknowledged -= a.Value.GetAcknowledged()
 		d.Undelivered = append(d.Undelivered,
 			fmt.Sprintf("replica %s has not published CRL number %d yet", name, want.GetNumber()))

@@ -32,7 +32,7 @@ func (r *replica) PlanRevocation(context.Context, *chanceryv1.RevokeRequest) (*c
 }
 
 func (r *replica) DescribeServer(context.Context, *operatorv1.DescribeServerRequest) (*operatorv1.ServerDescription, error) {
-	return &operatorv1.ServerDescription{Replica: r.name, Replicas: []*operatorv1.ListedReplica{
+	return &operatorv1.ServerDescription{Replica: r.name, Release: "devel", Replicas: []*operatorv1.ListedReplica{
 		{Name: "a"}, {Name: "b"}, {Name: "c"}, {Name: "forgotten", Dead: true},
 	}}, nil
 }
@@ -93,7 +93,6 @@ func TestRevocationIsCompleteOnlyAtTheAgentsOfEveryReplica(t *testing.T) {
 		"lacks a key":    {func(_, c *replica) { c.published.Gaps = []string{"no key"} }, 6, 6, "replica c: no key", ""},
 		"down":           {func(_, c *replica) { c.down = true }, 4, 4, "replica c, which did not answer", ""},
 		"not named":      {func(_, c *replica) { c.hidden = true }, 4, 4, "", "the agents of replica c, which the server could not ask"},
-		"older version":  {func(_, c *replica) { c.published = nil }, 6, 6, "", "CRLs of replica c"},
 	} {
 		address := serve(t, x.change)
 		_, revoked, err := Revoke(t.Context(), address, &chanceryv1.RevokeRequest{Wait: durationpb.New(DefaultWait)})

@@ -2,7 +2,6 @@ package status
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,8 +9,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
@@ -32,17 +29,11 @@ const (
 	shortPodKey = len("pod ") + 16
 )
 
-var errNoSurvey = errors.New("its version does not report them; upgrade it")
-
 // AskAgents returns a server's survey of its agents.
 func AskAgents(
 	ctx context.Context, conn grpc.ClientConnInterface, q *fleetv1.SurveyAgentsRequest, options ...grpc.CallOption,
 ) (*fleetv1.SurveyAgentsResponse, error) {
-	r, err := fleetv1.NewFleetClient(conn).SurveyAgents(ctx, q, options...)
-	if status.Code(err) == codes.Unimplemented {
-		return nil, errNoSurvey
-	}
-	return r, err
+	return fleetv1.NewFleetClient(conn).SurveyAgents(ctx, q, options...)
 }
 
 // AgentSummary counts the agents of the replicas that answered, each agent once.

@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
@@ -177,14 +175,10 @@ func AskClusters(ctx context.Context, conn grpc.ClientConnInterface) ([]*downstr
 	return resp.GetClusters(), err
 }
 
-// askHierarchy returns what one replica knows of the CAs below and above it. The response may be nil.
+// askHierarchy returns what one replica knows of the CAs below and above it.
 func askHierarchy(ctx context.Context, conn grpc.ClientConnInterface) (*downstreamv1.ListDownstreamResponse, error) {
-	resp, err := downstreamv1.NewDownstreamClient(conn).ListDownstream(ctx, new(downstreamv1.ListDownstreamRequest),
+	return downstreamv1.NewDownstreamClient(conn).ListDownstream(ctx, new(downstreamv1.ListDownstreamRequest),
 		largeResponse)
-	if status.Code(err) == codes.Unimplemented { // an older server
-		return nil, nil
-	}
-	return resp, err
 }
 
 // SurveyClusters asks every replica that an address reaches for its downstream clusters. It fails only if none answers.

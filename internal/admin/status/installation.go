@@ -89,7 +89,7 @@ type ReplicaSummary struct {
 	Answered bool   `json:"answered"`
 	NotReady string `json:"notReady,omitempty"`
 	Agents   *int   `json:"agents,omitempty"` // nil if unknown
-	Release  string `json:"release"`          // "older" if it reports none, and "unknown" if it did not answer
+	Release  string `json:"release"`          // "unknown" if it did not answer
 }
 
 // Assess joins the answers, of which there is at least one and at most one from each replica. failures are the errors

@@ -95,9 +95,9 @@ func TestAssess(t *testing.T) {
 			w.agent.WithoutSvid = true
 		}, 1, "critical agent.failing, warning pod.annotation", ""},
 		{"mixed releases", func(w *world) {
-			w.a.State.Release = "older"
+			w.a.State.Release = "devel"
 			w.b.State.Release = "0.8.0"
-			w.agent.Release = "older"
+			w.agent.Release = "devel"
 		}, 1, "", ""},
 		{"replica not asked", func(w *world) { w.b = nil }, 0, "", "replica b, which last reported 0 s ago"},
 		{"replica cut off", func(w *world) {
@@ -105,11 +105,11 @@ func TestAssess(t *testing.T) {
 			w.failures = []error{errors.New("timeout")}
 		},
 			0, "warning replica.unreachable", "not seen at the replicas that reported theirs: node n"},
-		{"older replica", func(w *world) {
+		{"the survey of agents fails", func(w *world) {
 			w.b.Agents = nil
-			w.b.AgentsErr = errNoSurvey
+			w.b.AgentsErr = errors.New("overloaded")
 			w.b.State.CRLs = &checkup.CRLs{Agents: 1}
-		}, 1, "", "agents of replica b: its version"},
+		}, 1, "", "agents of replica b: overloaded"},
 		{"no pod watch", func(w *world) {
 			w.a.Agents.UnsyncedClusters = []string{"k"}
 			w.b.Agents.UnsyncedClusters = []string{"k"}

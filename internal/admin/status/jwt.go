@@ -5,8 +5,6 @@ import (
 	"fmt"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
@@ -15,10 +13,7 @@ import (
 // AskJWT returns the health of the JWT keys, or nil if the server does not use any.
 func AskJWT(ctx context.Context, conn grpc.ClientConnInterface) (*checkup.JWT, error) {
 	list, err := jwtv1.NewJWTKeysClient(conn).ListJWTKeys(ctx, new(jwtv1.ListJWTKeysRequest))
-	switch {
-	case status.Code(err) == codes.Unimplemented: // an older server
-		return nil, nil
-	case err != nil:
+	if err != nil {
 		return nil, fmt.Errorf("querying the server's JWT keys: %w", err)
 	}
 	return JWTOf(list), nil

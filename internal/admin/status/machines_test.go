@@ -53,7 +53,7 @@ func TestAbsentMachines(t *testing.T) {
 		{"one replica asked", func([]*Answer, surveys) {}, 1, "1 of 3", "", "2 of 3 machines not seen"},
 		{"one replica asked, long absent", old, 1, "1 of 3", "machine.absent", "1 of 3 machines not seen"},
 		{"contacts are not stored", func(a []*Answer, s surveys) { old(a, s); s[0].Lag = nil }, 1, "1 of 3", "", "2 of 3 machines"},
-		{"older replica", func(a []*Answer, _ surveys) { a[1].Agents.Machines = nil }, 2, "1 of 3", "", "2 of 3 machines not seen"},
+		{"no survey of machines", func(a []*Answer, _ surveys) { a[1].Agents.Machines = nil }, 2, "1 of 3", "", "2 of 3 machines not seen"},
 		{"with a lifetime", each(func(s *fleetv1.MachineSurvey) { s.Unconnected[0].Expires = true }), 2, "2 of 3", "", ""},
 		{"purged", each(func(s *fleetv1.MachineSurvey) { s.Purged = true }), 2, "2 of 3", "", ""},
 		{"purged, but all are absent", each(func(s *fleetv1.MachineSurvey) {

@@ -21,7 +21,7 @@ const askTimeout = 10 * time.Second
 // largeResponse admits the lists of a large fleet.
 var largeResponse = grpc.MaxCallRecvMsgSize(64 << 20)
 
-// Errors returned by Ask.
+// Errors returned by Survey.
 var (
 	// ErrDown means that nothing is listening on the socket.
 	ErrDown = adminclient.ErrDown
@@ -30,21 +30,6 @@ var (
 	// ErrScoped means that the caller may read only its scopes.
 	ErrScoped = errors.New("you manage only a scope, and this needs the role viewer")
 )
-
-// Ask queries the health of one running server at an admin address. Survey covers all replicas.
-func Ask(ctx context.Context, address string) (*checkup.State, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	if err := probe(ctx, address); err != nil {
-		return nil, err
-	}
-	conn, err := adminclient.Dial(ctx, address)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	return askState(ctx, address, conn)
-}
 
 func queryError(address string, err error) error {
 	return fmt.Errorf("querying the server %s: %w", adminclient.Describe(address), err)
@@ -62,12 +47,14 @@ func probe(ctx context.Context, address string) error {
 }
 
 func askState(ctx context.Context, address string, conn *adminclient.Conn) (*checkup.State, error) {
-	if adminclient.IsRemote(address) { // so that a team's status causes no refusal in the audit log
-		if r, _ := adminclient.Identify(ctx, conn); r.GetScoped() {
+	var resp *chanceryv1.GetStatusResponse
+	r, err := adminclient.Identify(ctx, conn)
+	if err == nil {
+		if r.GetScoped() { // so that a team's status causes no refusal in the audit log
 			return nil, ErrScoped
 		}
+		resp, err = chanceryv1.NewAdminClient(conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 	}
-	resp, err := chanceryv1.NewAdminClient(conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 	switch {
 	case status.Code(err) == codes.DeadlineExceeded:
 		err = fmt.Errorf("%w within %s", ErrSilent, askTimeout)
@@ -87,7 +74,7 @@ func askState(ctx context.Context, address string, conn *adminclient.Conn) (*che
 	return s, err
 }
 
-// FindingOf converts an error from Ask to a finding, if it describes the server's health.
+// FindingOf converts an error from Survey to a finding, if it describes the server's health.
 func FindingOf(err error, socket string) (checkup.Finding, bool) {
 	switch {
 	case errors.Is(err, ErrDown):

@@ -22,7 +22,7 @@ type Releases struct {
 	Agents  ReleaseCounts `json:"agents"`
 }
 
-// ReleaseCounts has a count for each release, and for "older", "unknown" and "other".
+// ReleaseCounts has a count for each release, and for "unknown" and "other".
 type ReleaseCounts map[string]int
 
 // byCount returns the releases, the most common first.
@@ -35,7 +35,7 @@ func (c ReleaseCounts) bounded() ReleaseCounts {
 	out := ReleaseCounts{}
 	for i, release := range c.byCount() {
 		name := release
-		if i >= maxReleases && release != syncwire.OlderRelease && release != syncwire.UnknownRelease {
+		if i >= maxReleases && release != syncwire.UnknownRelease {
 			name = syncwire.OtherRelease
 		}
 		out[name] += c[release]
@@ -43,7 +43,7 @@ func (c ReleaseCounts) bounded() ReleaseCounts {
 	return out
 }
 
-// String returns the only release, or a list such as "0.8.0 (3), older (1)".
+// String returns the only release, or a list such as "1.2.0 (3), unknown (1)".
 func (c ReleaseCounts) String() string {
 	c = c.bounded()
 	all := c.byCount()
@@ -90,7 +90,7 @@ func ReplicaReleases(ctx context.Context, address string) map[string]string {
 	releases := map[string]string{}
 	for _, r := range all.Reached {
 		if !r.GetScoped() {
-			releases[r.GetReplica()] = cmp.Or(r.GetRelease(), syncwire.OlderRelease)
+			releases[r.GetReplica()] = r.GetRelease()
 		}
 	}
 	return releases

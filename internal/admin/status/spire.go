@@ -5,8 +5,6 @@ import (
 	"fmt"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
@@ -15,10 +13,7 @@ import (
 // AskSPIRE returns the health of the followed bundle, or nil if the server follows none.
 func AskSPIRE(ctx context.Context, conn grpc.ClientConnInterface) (*checkup.SPIRE, error) {
 	st, err := spirev1.NewSPIREClient(conn).GetFollowed(ctx, new(spirev1.GetFollowedRequest))
-	switch {
-	case status.Code(err) == codes.Unimplemented: // an older server
-		return nil, nil
-	case err != nil:
+	if err != nil {
 		return nil, fmt.Errorf("querying the server about SPIRE's bundle: %w", err)
 	}
 	return SPIREOf(st), nil

@@ -12,7 +12,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -20,12 +19,11 @@ import (
 func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	s := &checkup.State{
 		Running: true, Time: r.GetTime().AsTime(), Started: TimeOf(r.GetStarted()), TrustDomain: r.GetTrustDomain(),
-		NotReady: r.GetNotReady(), WasReady: r.GetWasReady(),
+		NotReady: r.GetNotReady(), WasReady: r.GetWasReady(), Release: r.GetRelease(),
 		RenewedBy: r.GetIssuerRenewedBy(), MaxTTL: r.GetMaxTtl().AsDuration().Seconds(), Certs: []checkup.Certificate{},
 		Keys: []checkup.Key{}, Clusters: []checkup.Cluster{},
 		Requests: &checkup.Requests{Reasons: map[string]checkup.Count{}},
 	}
-	s.Release = cmp.Or(r.GetRelease(), syncwire.OlderRelease)
 	s.Document = documentOf(r)
 	s.Store = storeOf(r.GetStore())
 	for _, c := range r.GetCertificates() {
@@ -101,7 +99,6 @@ func policiesOf(r *chanceryv1.GetStatusResponse) *checkup.Policies {
 		Rejected: int(p.GetRejected()), Rejections: p.GetRejections(),
 		Older: int(p.GetOlder()), OlderNames: p.GetOlderNames(),
 		Unresolved: int(p.GetUnresolved()), UnresolvedNames: p.GetUnresolvedNames(),
-		Degraded: int(p.GetDegraded()), DegradedNames: p.GetDegradedNames(),
 	}
 }
 
@@ -214,9 +211,6 @@ func capacityOf(limits []*chanceryv1.Capacity) (all []checkup.Capacity) {
 }
 
 func storageOf(r *chanceryv1.GetStatusResponse) *checkup.Storage {
-	if r.GetLogRetention() == "" { // an older server
-		return nil
-	}
 	s := &checkup.Storage{Retention: r.GetLogRetention(), Error: r.GetLogMaintenanceError(), Disks: []checkup.Disk{}}
 	for _, d := range r.GetDisks() {
 		s.Disks = append(s.Disks, checkup.Disk{

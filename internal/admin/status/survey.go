@@ -6,23 +6,20 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 )
 
 // Examiner returns the findings of one replica, whose state is known. It is called concurrently.
 type Examiner func(context.Context, *adminclient.Conn, *checkup.State) ([]checkup.Finding, error)
 
-// Survey asks every replica that an admin address reaches, and reports on the whole installation. It fails as Ask does
-// if none answers. examine may be nil, and then checkup.Judge is used.
+// Survey asks every replica that an admin address reaches, and reports on the whole installation. It fails if none
+// answers. examine may be nil, and then checkup.Judge is used.
 func Survey(ctx context.Context, address string, examine Examiner) (*Report, error) {
 	conns, failures := dialAll(ctx, address)
 	type reply struct {
@@ -33,7 +30,6 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	}
 	replies := make([]reply, len(conns))
 	var wg sync.WaitGroup
-	var earlier, older atomic.Bool // a server in Kubernetes is from before 0.5.0, and from before 0.4.0
 	for i, conn := range conns {
 		defer conn.Close()
 		wg.Go(func() {
@@ -51,10 +47,6 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 			a.Clusters = hierarchy.GetClusters()
 			a.Parent = hierarchy.GetParent()
 			a.ClustersErr = err
-			if strings.HasPrefix(address, kubeadmin.Scheme) && isEarlier(limited, conn) {
-				earlier.Store(true)
-				older.CompareAndSwap(false, isOlder(limited, conn))
-			}
 			if examine == nil {
 				r.findings = checkup.Judge(a.State)
 			} else {
@@ -89,9 +81,6 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	}
 	in.AssessClusters(answers)
 	in.AssessWorkloads(workloads)
-	if earlier.Load() {
-		in.assessRollback(ctx, address, older.Load())
-	}
 	r := NewReport(append(in.Findings, MergeFindings(names, findings)...))
 	r.CA = answers[0].State
 	r.Installation = in

@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
@@ -65,11 +63,6 @@ func AskWorkloads(ctx context.Context, conn grpc.ClientConnInterface) *Workloads
 		return fleetv1.NewFleetClient(conn).SurveyWorkloads(ctx, q, largeResponse)
 	}}
 	a.Survey, a.Err = a.describe(nil)
-	refusal := status.Convert(a.Err)
-	notRelayed := strings.HasPrefix(refusal.Message(), "replicas do not relay") // by a server up to 0.7.0
-	if refusal.Code() == codes.Unimplemented || notRelayed {
-		a.Err = errNoSurvey
-	}
 	return a
 }
 
@@ -146,7 +139,7 @@ func CheckWorkloads(answers []*WorkloadsAnswer, answeredAll bool) *WorkloadsResu
 	r.Workloads.Unknown = counts[fleetv1.WorkloadState_WORKLOAD_STATE_UNKNOWN]
 	if n := r.Workloads.Unknown; n > 0 {
 		r.Unknown = append(r.Unknown, fmt.Sprintf("the SVIDs of %s: a renewal may have been missed here, because pods "+
-			"are not listed, an agent is reconnecting, or a replica is silent, older, removed or has lost its journal",
+			"are not listed, an agent is reconnecting, or a replica is silent, removed or has lost its journal",
 			human.Count(n, "workload")))
 	}
 	return r
@@ -232,8 +225,7 @@ func (in *Installation) AssessWorkloads(answers []*WorkloadsAnswer) {
 	in.Unknown = append(in.Unknown, r.Unknown...)
 }
 
-// WithoutCovered drops from a replica's own findings the one that its survey repeats. Servers send that for clients up
-// to 0.7.0.
+// WithoutCovered drops from a replica's own findings the one that its survey repeats.
 func (a *WorkloadsAnswer) WithoutCovered(findings []checkup.Finding) []checkup.Finding {
 	return slices.DeleteFunc(findings, func(f checkup.Finding) bool {
 		return a.Survey != nil && f.ID == "agent.undelivered" && f.Subject == syncwire.UndeliveredSubject

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -30,7 +31,7 @@ func TestTheLatestContactWithAHolderCounts(t *testing.T) {
 	}
 	type replicas = []*WorkloadsAnswer
 	expired := at(in(invalid, 2*time.Hour))
-	older := &WorkloadsAnswer{Err: errNoSurvey}
+	failed := &WorkloadsAnswer{Err: context.DeadlineExceeded}
 	for name, c := range map[string]struct {
 		answers replicas
 		want    Workloads
@@ -42,8 +43,8 @@ func TestTheLatestContactWithAHolderCounts(t *testing.T) {
 		},
 		"moving":                 {replicas{at(current(0)), at(current(0))}, Workloads{Current: 1, Complete: true}},
 		"two agents of one node": {replicas{at(current(0), current(0))}, Workloads{Current: 2, Complete: true}},
-		"an older replica":       {replicas{expired, older}, Workloads{Unknown: 1}},
-		"connected, and older":   {replicas{at(in(invalid, 0)), older}, Workloads{Invalid: 1}},
+		"a failed survey":        {replicas{expired, failed}, Workloads{Unknown: 1}},
+		"connected, and failed":  {replicas{at(in(invalid, 0)), failed}, Workloads{Invalid: 1}},
 		"just removed":           {replicas{expired, lost(time.Minute)}, Workloads{Unknown: 1, Complete: true}},
 		"removed long ago":       {replicas{expired, lost(time.Hour)}, Workloads{Invalid: 1, Complete: true}},
 		"issued since the removal": {

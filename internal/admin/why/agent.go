@@ -7,7 +7,6 @@ import (
 
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -16,7 +15,7 @@ const fixAgentLog = "read the agent's log"
 // checkAgent compares one connected agent with the server, and its consumers with the agent.
 func (d *diagnosis) checkAgent(from *answer, a *inspectionv1.InspectedAgent) {
 	d.add("agent", OK, "", "%s is connected from %s%s; release %s", nameOf(a), a.GetRemote(), d.on(from),
-		cmp.Or(a.GetRelease(), syncwire.UnknownRelease))
+		a.GetRelease())
 	for _, c := range a.GetClaims() {
 		d.add("agent", Problem, "run `chancery doctor` beside the agent", "%s %q is reported by the agent%s",
 			c.GetId(), c.GetText(), adminstatus.Deadline(c.GetHurts()))
@@ -28,7 +27,7 @@ func (d *diagnosis) checkAgent(from *answer, a *inspectionv1.InspectedAgent) {
 	r := a.GetReport()
 	if r == nil {
 		d.unsure = true
-		d.add("proxy", Unknown, "upgrade the agent if it is older than the server; otherwise read its log",
+		d.add("proxy", Unknown, fixAgentLog,
 			"the agent did not report on its proxies, roots and policies: %s", a.GetNoReport())
 		for _, c := range a.GetServed() {
 			registered := slices.ContainsFunc(d.pod().GetIds(), func(x *inspectionv1.PodID) bool {
@@ -51,7 +50,7 @@ func (d *diagnosis) checkAgent(from *answer, a *inspectionv1.InspectedAgent) {
 	}
 	for _, x := range d.pod().GetIds() {
 		if a.GetKind() == kindNode && x.GetError() == "" && !reported[pathOf(x.GetSpiffeId())] {
-			d.add("svid", Unknown, "ask again, or upgrade the agent", "the agent did not report on %s", x.GetSpiffeId())
+			d.add("svid", Unknown, "ask again", "the agent did not report on %s", x.GetSpiffeId())
 		}
 	}
 	d.checkBundle(a)

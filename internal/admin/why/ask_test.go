@@ -36,7 +36,7 @@ func (r *replica) InspectWorkload(context.Context, *pb.InspectWorkloadRequest) (
 	return r.answers[min(int(r.calls.Add(1)), len(r.answers))-1], nil
 }
 
-// serve starts a replica. Without answers it is too old for the Inspection service.
+// serve starts a replica. Without answers it lacks the Inspection service.
 func serve(t *testing.T, answers ...*answer) *adminclient.Conn {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -74,7 +74,7 @@ func TestRunAsksEveryReplica(t *testing.T) {
 		"update on its way": {conns{serve(t, b), serve(t, lagging, a)}, nil, "proxy agree"},
 		"one, twice":        {conns{serve(t, a), serve(t, a)}, nil, "replica b was not asked."},
 		"one is down":       {conns{serve(t, a)}, errors.New("refused"), "replica b could not be asked: refused"},
-		"one is older":      {conns{serve(t), serve(t, a)}, nil, "too old for this command"},
+		"one lacks the RPC": {conns{serve(t), serve(t, a)}, nil, "too old for this command"},
 		"all are down":      {nil, errors.New("refused"), "error: refused"},
 	} {
 		report, err := Run(t.Context(), "tls://servers", c.conns, c.dialErr, s.Request)

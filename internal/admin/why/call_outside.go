@@ -37,7 +37,7 @@ func (d *callDiagnosis) checkOutside() bool {
 	f := d.f
 	x := d.f.Outside
 	if x == nil && !f.Found && d.Ends.GetService() == "" {
-		d.add("egress", Unknown, "name the port, as in --to HOST:443; if you did, upgrade the server",
+		d.add("egress", Unknown, "name the port, as in --to HOST:443",
 			"the host is not in the mesh, and the server did not check it")
 		return true
 	} else if x == nil {

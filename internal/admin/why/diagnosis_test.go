@@ -105,7 +105,6 @@ var cases = []struct {
 	{"no proxy", func(s *site) { s.agent.Report.Consumers = nil }, Healthy, "Server and agent agree; no proxy"},
 	{"agent on another replica", func(s *site) { s.replica() }, Healthy, "on replica a"},
 	{"agent's release", func(s *site) { s.agent.Release = "0.8.0" }, Healthy, "; release 0.8.0"},
-	{"older server", func(*site) {}, Healthy, "; release unknown"},
 	{"agent's own finding", func(s *site) {
 		s.agent.Claims = []*pb.InspectedClaim{{Id: "token.ending", Text: "stale", Hurts: at(30)}}
 	}, Unhealthy, `token.ending "stale" is reported by the agent, whose requests fail from 2030-01-01T12:30:00Z`},
@@ -174,7 +173,7 @@ var cases = []struct {
 	{"replica not asked", func(s *site) { s.Unasked = []string{"b"} }, Incomplete, "replica b was not asked"},
 	{"no answer", func(s *site) { s.Answers = nil }, Incomplete, "no replica answered"},
 
-	{"older agent", func(s *site) {
+	{"agent without a report", func(s *site) {
 		s.agent.Report = nil
 		s.agent.Served = []*certificate{svid(2, 5, "")}
 	}, Incomplete,

@@ -63,8 +63,6 @@ func (t tally) fault(x delivered.Lease) (what string, invalid bool) {
 	expiry := time.Unix(int64(x.Expires), 0)
 	untrusted, known := t.issuers[x.Issuer]
 	switch reported := x.Fault != nil; {
-	case x.Expires == 0 && reported && !x.Fault.Invalid: // from an agent up to 0.7.0
-		return "is not the latest", false
 	case x.Expires == 0:
 		return "is missing or has expired", true
 	case !now.Before(expiry) || (reported && x.Fault.Invalid):

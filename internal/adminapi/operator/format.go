@@ -8,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/notice"
 )
 
-// ChangeFormat raises or lowers the stored format. The replica writes the audit record of the change.
+// ChangeFormat raises the stored format. The replica writes the audit record of the change.
 func (s *Service) ChangeFormat(
 	ctx context.Context, q *operatorv1.ChangeFormatRequest,
 ) (*operatorv1.FormatChange, error) {

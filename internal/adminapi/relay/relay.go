@@ -153,7 +153,7 @@ func (r *Relay) dial(replica string, own *trust.Identity) (*adminclient.Conn, er
 	case own == nil:
 		return nil, errors.New("this server has no certificate yet")
 	case len(state.Addresses) == 0:
-		return nil, errors.New("it has published no address of its own; it may be starting, or run an earlier release")
+		return nil, errors.New("it has published no address of its own; it may be starting")
 	}
 	addresses := manual.NewBuilderWithScheme("replica")
 	addresses.InitialState(state)

@@ -34,11 +34,8 @@ func (s *Service) mayRecord(ctx context.Context) bool {
 // keep records a new certificate in the authority document, or returns why it does not.
 func (s *Service) keep(ctx context.Context, leaf *x509.Certificate) error {
 	state := s.config.State
-	switch {
-	case !s.mayRecord(ctx):
+	if !s.mayRecord(ctx) {
 		return errors.New("your own certificate is not recorded; create it on the admin socket instead")
-	case !state.Allows(document.SuccessorFormat, "recording admin certificates"):
-		return errors.New("the state's format is too old; run `chancery state upgrade`, and create it again")
 	}
 	now := time.Now()
 	return state.Change(ctx, func(next *document.Document) error {

@@ -317,7 +317,7 @@ type ListIdentitiesResponse struct {
 	Identities []*IdentityInUse       `protobuf:"bytes,3,rep,name=identities,proto3" json:"identities,omitempty"`
 	// Certificates that are left out because there are too many.
 	Omitted uint64 `protobuf:"varint,4,opt,name=omitted,proto3" json:"omitted,omitempty"`
-	// Set if the query was applied. An older server ignores it, and lists all certificates.
+	// Set if the request has a query.
 	Counts        *IdentityCounts `protobuf:"bytes,5,opt,name=counts,proto3" json:"counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -575,7 +575,7 @@ type ListRefusalsResponse struct {
 	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
 	// The most recent first.
 	Refusals []*RecentRefusal `protobuf:"bytes,3,rep,name=refusals,proto3" json:"refusals,omitempty"`
-	// Matching refusals beyond the limit. An older server ignores the request, and lists all refusals.
+	// Matching refusals beyond the limit.
 	Omitted       uint64 `protobuf:"varint,4,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -842,16 +842,16 @@ type ListLaggingResponse struct {
 	Omitted  uint64     `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	// All replicas that are not declared dead. Any of them may know more about an agent that is not connected here.
 	LiveReplicas []string `protobuf:"bytes,4,rep,name=live_replicas,json=liveReplicas,proto3" json:"live_replicas,omitempty"`
-	// As in the request. Earlier releases ignore that field.
+	// As in the request.
 	Verifiers bool `protobuf:"varint,5,opt,name=verifiers,proto3" json:"verifiers,omitempty"`
-	// Set if the request asked for it. Earlier releases ignore that.
+	// Set if the request asked for it.
 	Assurance *ListLaggingResponse_Assurance `protobuf:"bytes,6,opt,name=assurance,proto3" json:"assurance,omitempty"`
 	// What the request's foresee asks for, and whether that list is whole.
 	Later    []*Laggard `protobuf:"bytes,7,rep,name=later,proto3" json:"later,omitempty"`
 	Foreseen bool       `protobuf:"varint,8,opt,name=foreseen,proto3" json:"foreseen,omitempty"`
 	// With foresee: the consumers that would hold a migration until they are corrected.
 	OneDomain []*Laggard `protobuf:"bytes,9,rep,name=one_domain,json=oneDomain,proto3" json:"one_domain,omitempty"`
-	// This replica applies the skip of an identity. Releases up to 0.7.0 ignore it.
+	// Always set. Commands of 0.8.0 require it, and the echo in verifiers.
 	SkipsIdentities bool `protobuf:"varint,10,opt,name=skips_identities,json=skipsIdentities,proto3" json:"skips_identities,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -976,7 +976,7 @@ type Laggard struct {
 	Machine string `protobuf:"bytes,8,opt,name=machine,proto3" json:"machine,omitempty"`
 	// One consumer of an agent, as the agent names it; empty for a client, or for an agent as a whole.
 	Process string `protobuf:"bytes,9,opt,name=process,proto3" json:"process,omitempty"`
-	// The fields of wait.Course. Releases up to 0.6.0 do not set them.
+	// The fields of wait.Course.
 	Ends          string                   `protobuf:"bytes,10,opt,name=ends,proto3" json:"ends,omitempty"`
 	Renewals      []*timestamppb.Timestamp `protobuf:"bytes,11,rep,name=renewals,proto3" json:"renewals,omitempty"`
 	Interval      *durationpb.Duration     `protobuf:"bytes,12,opt,name=interval,proto3" json:"interval,omitempty"`
@@ -1288,9 +1288,9 @@ type InspectWorkloadResponse struct {
 	ProgramFailures []string `protobuf:"bytes,17,rep,name=program_failures,json=programFailures,proto3" json:"program_failures,omitempty"`
 	// What shows that each of its programs uses new roots, such as a probe.
 	Assurances []string `protobuf:"bytes,18,rep,name=assurances,proto3" json:"assurances,omitempty"`
-	// Only if the request asks for them. Releases up to 0.6.0 ignore that.
+	// Only if the request asks for them.
 	Members []*Member `protobuf:"bytes,19,rep,name=members,proto3" json:"members,omitempty"`
-	// A serialized WorkloadSurvey of only its workloads, with examples. Absent up to release 0.7.0.
+	// A serialized WorkloadSurvey of only its workloads, with examples.
 	Workloads     []byte `protobuf:"bytes,20,opt,name=workloads,proto3,oneof" json:"workloads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1784,9 +1784,8 @@ type InspectedAgent struct {
 	UpdateRejected string `protobuf:"bytes,11,opt,name=update_rejected,json=updateRejected,proto3" json:"update_rejected,omitempty"`
 	// Of the workload's policies at this replica; 0 if the agent has not subscribed or they are not known.
 	PolicyGeneration uint64 `protobuf:"varint,12,opt,name=policy_generation,json=policyGeneration,proto3" json:"policy_generation,omitempty"`
-	// Why they cannot be sent, or where the agent denies more than they do.
-	PolicyError string `protobuf:"bytes,13,opt,name=policy_error,json=policyError,proto3" json:"policy_error,omitempty"`
-	// "older" if the agent reports none. Empty from servers up to 0.7.0.
+	// Why they cannot be sent.
+	PolicyError   string            `protobuf:"bytes,13,opt,name=policy_error,json=policyError,proto3" json:"policy_error,omitempty"`
 	Release       string            `protobuf:"bytes,14,opt,name=release,proto3" json:"release,omitempty"`
 	Claims        []*InspectedClaim `protobuf:"bytes,15,rep,name=claims,proto3" json:"claims,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2120,7 +2119,7 @@ type AgentReport struct {
 	Refusals []*RecentRefusal `protobuf:"bytes,6,rep,name=refusals,proto3" json:"refusals,omitempty"`
 	// The agent's clock. It also keeps a report from being empty.
 	Time *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=time,proto3" json:"time,omitempty"`
-	// A pod's SVIDs from ClusterSPIFFEIDs. Older commands expect only the service account's ID in identities.
+	// A pod's SVIDs from ClusterSPIFFEIDs. identities has only that of its service account.
 	Registered    []*AgentIdentity `protobuf:"bytes,8,rep,name=registered,proto3" json:"registered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2541,7 +2540,7 @@ type ListLaggingResponse_Assurance struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Proven       uint64                 `protobuf:"varint,1,opt,name=proven,proto3" json:"proven,omitempty"`
 	Acknowledged uint64                 `protobuf:"varint,2,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
-	// Unlike the other fields, this covers all replicas. Releases up to 0.5.0 do not set it.
+	// Unlike the other fields, this covers all replicas.
 	RootUse       *ListLaggingResponse_RootUse `protobuf:"bytes,3,opt,name=root_use,json=rootUse,proto3" json:"root_use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -325,11 +325,11 @@ type ServerDescription struct {
 	Replicas []*ListedReplica `protobuf:"bytes,6,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	// JSON in the shape of a server's config, with only the keys that decide how policies are read.
 	PolicySettings []byte `protobuf:"bytes,7,opt,name=policy_settings,json=policySettings,proto3" json:"policy_settings,omitempty"`
-	// The age at which the server rotates the root, or 0 if it never does. An older server leaves it unset.
+	// The age at which the server rotates the root, or 0 if it never does.
 	RootMaxAgeSeconds *int64 `protobuf:"varint,8,opt,name=root_max_age_seconds,json=rootMaxAgeSeconds,proto3,oneof" json:"root_max_age_seconds,omitempty"`
 	// The caller may read only its scopes. So it gets only the names and keys of replicas here, and no counts of agents.
 	Scoped bool `protobuf:"varint,9,opt,name=scoped,proto3" json:"scoped,omitempty"`
-	// Empty from servers up to 0.7.0, and for a scoped caller.
+	// Empty only for a scoped caller. Commands refuse a server that leaves it empty otherwise.
 	Release       string `protobuf:"bytes,10,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1126,9 +1126,9 @@ func (x *AuditRecords) GetIncomplete() string {
 
 type ChangeFormatRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 0 in an upgrade means the newest that the server reads.
+	// 0 means the newest that the server reads.
 	Format uint32 `protobuf:"varint,1,opt,name=format,proto3" json:"format,omitempty"`
-	// An upgrade never lowers the format, and a downgrade never raises it.
+	// The server refuses this, because the format is never lowered. `state downgrade` of 0.8.0 sets it.
 	Downgrade     bool `protobuf:"varint,2,opt,name=downgrade,proto3" json:"downgrade,omitempty"`
 	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -55,7 +55,7 @@ type OperatorClient interface {
 	CopyLog(ctx context.Context, in *CopyLogRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LogFilePart], error)
 	// ListAuditRecords returns the newest matching records of this replica's audit log.
 	ListAuditRecords(ctx context.Context, in *ListAuditRecordsRequest, opts ...grpc.CallOption) (*AuditRecords, error)
-	// ChangeFormat raises the format of the stored state to finish an upgrade, or lowers it for a rollback.
+	// ChangeFormat raises the format of the stored state to finish an upgrade.
 	ChangeFormat(ctx context.Context, in *ChangeFormatRequest, opts ...grpc.CallOption) (*FormatChange, error)
 	// ListSVIDs returns the X.509-SVIDs that this replica's agents and clients use, and the unexpired ones in its log.
 	ListSVIDs(ctx context.Context, in *ListSVIDsRequest, opts ...grpc.CallOption) (*SVIDList, error)
@@ -221,7 +221,7 @@ type OperatorServer interface {
 	CopyLog(*CopyLogRequest, grpc.ServerStreamingServer[LogFilePart]) error
 	// ListAuditRecords returns the newest matching records of this replica's audit log.
 	ListAuditRecords(context.Context, *ListAuditRecordsRequest) (*AuditRecords, error)
-	// ChangeFormat raises the format of the stored state to finish an upgrade, or lowers it for a rollback.
+	// ChangeFormat raises the format of the stored state to finish an upgrade.
 	ChangeFormat(context.Context, *ChangeFormatRequest) (*FormatChange, error)
 	// ListSVIDs returns the X.509-SVIDs that this replica's agents and clients use, and the unexpired ones in its log.
 	ListSVIDs(context.Context, *ListSVIDsRequest) (*SVIDList, error)

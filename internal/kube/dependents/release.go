@@ -1,7 +1,7 @@
 // Package dependents finds the running pods that depend on the features of a Helm release.
 //
-// The chart's hooks use it to refuse an upgrade, rollback or uninstall, `preflight` to warn of one, and `status` to
-// report what a rollback to a chart without these hooks has left. It only reads the cluster.
+// The chart's hooks use it to refuse an upgrade, rollback or uninstall, and `preflight` to warn of one. It only
+// reads the cluster.
 package dependents
 
 import (

@@ -27,8 +27,7 @@ type RootsFile struct {
 // agents get new roots over Sync.
 const rootsPollInterval = time.Second
 
-// Run maintains the file until ctx is canceled. A failed write is logged once and retried. It updates the files once
-// more before it returns, because an earlier release that starts next would leave a stale pin file in place.
+// Run maintains the file until ctx is canceled. A failed write is logged once and retried.
 func (r RootsFile) Run(ctx context.Context) error {
 	ticker := time.NewTicker(rootsPollInterval)
 	defer ticker.Stop()
@@ -36,7 +35,6 @@ func (r RootsFile) Run(ctx context.Context) error {
 	writtenPin := ""
 	logged := false
 	for {
-		last := ctx.Err() != nil
 		var changed <-chan struct{}
 		if r.Changed != nil && !logged {
 			changed = r.Changed()
@@ -57,11 +55,9 @@ func (r RootsFile) Run(ctx context.Context) error {
 			r.Logger.Warn("cannot update the roots file for agents", "file", r.Path, "reason", err.Error())
 		}
 		logged = err != nil
-		if last {
-			return nil
-		}
 		select {
 		case <-ctx.Done():
+			return nil
 		case <-changed:
 		case <-ticker.C:
 		}

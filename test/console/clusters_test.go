@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/chromedp/chromedp"
+	"github.com/klauspost/compress/zstd"
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -84,10 +85,10 @@ func (m *mesh) standIn(ctx context.Context, name string, change func(*document.R
 	})
 	return parent.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) (bool, error) {
 		stream, err := downstreamv1.NewParentClient(conn).Follow(ctx)
+		var state []byte
 		for answered := false; err == nil; answered = true {
-			var resp *downstreamv1.FollowResponse
 			var p document.Parent
-			if resp, err = stream.Recv(); err != nil || json.Unmarshal(resp.GetState(), &p) != nil {
+			if state, err = nextState(stream, state); err != nil || json.Unmarshal(state, &p) != nil {
 				return answered, err
 			}
 			r := document.Report{Version: "0.4.0", Domain: parts.TrustDomain, Roots: []string{p.Active}, Signing: p.Active,
@@ -98,6 +99,24 @@ func (m *mesh) standIn(ctx context.Context, name string, change func(*document.R
 		}
 		return false, err
 	})
+}
+
+// nextState receives the parent's state. Each but the first is compressed with the previous one as its dictionary.
+func nextState(stream downstreamv1.Parent_FollowClient, previous []byte) ([]byte, error) {
+	resp, err := stream.Recv()
+	if err != nil || previous == nil {
+		return resp.GetState(), err
+	}
+	var header zstd.Header
+	if err := header.Decode(resp.GetState()); err != nil {
+		return nil, err
+	}
+	r, err := zstd.NewReader(nil, zstd.WithDecoderDictRaw(header.DictionaryID, previous), zstd.WithDecoderConcurrency(1))
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return r.DecodeAll(resp.GetState(), nil)
 }
 
 // addStandIns connects clusters of which one is hostile, three have a warning, and one has another root.

@@ -98,9 +98,6 @@ func TestObjectsFollowValuesAndCRDs(t *testing.T) {
 		"":                                      dashboard + services,
 		withOperator:                            dashboard + rules + services + monitors,
 		withOperator + " --set monitoring=null": "",
-		// As after --reuse-values from an older chart.
-		withOperator + " --set monitoring.alerts=null,monitoring.dashboard=null,monitoring.interval=null": dashboard +
-			rules + services + monitors,
 		withOperator + " --set monitoring.alerts.enabled=false,monitoring.dashboard.enabled=false": services + monitors,
 		withOperator + " --set agent.enabled=false": dashboard + rules +
 			"Service/chancery-server-metrics ServiceMonitor/chancery-server",

@@ -101,7 +101,7 @@ func (s *servers) ask(ctx context.Context, byNode bool) (f *fleet, fresh bool) {
 		}
 		f.add(r)
 	}
-	if state := f.State(); state != nil && state.Store != nil {
+	if state := f.State(); state != nil {
 		for _, r := range state.Store.Replicas {
 			if r.DeclaredDead == nil && f.Replica(r.Name) == nil {
 				f.Unasked = append(f.Unasked, r.Name)
@@ -131,7 +131,7 @@ func askReplica(ctx context.Context, c *adminclient.Conn, byNode bool) (*replica
 	defer cancel()
 	answer.Clusters, answer.ClustersErr = adminstatus.AskClusters(limited, c)
 	return &replica{
-		Name: c.Name, State: state, answer: answer, conn: c, jwt: jwt, agents: agents, workloads: workloads,
+		Name: answer.Name(), State: state, answer: answer, conn: c, jwt: jwt, agents: agents, workloads: workloads,
 	}, nil
 }
 
@@ -157,11 +157,8 @@ func askState(ctx context.Context, c *adminclient.Conn) (*checkup.State, *jwtv1.
 
 func (f *fleet) add(r *replica) {
 	at := len(f.Replicas)
-	if store := r.State.Store; store != nil {
-		r.Name = store.Replica
-		if store.Driver == store.Replica {
-			at = 0
-		}
+	if r.State.Store.Driver == r.Name {
+		at = 0
 	}
 	if f.Replica(r.Name) == nil { // two addresses may reach one replica
 		f.Replicas = slices.Insert(f.Replicas, at, r)

@@ -27,12 +27,7 @@ type Answer struct {
 }
 
 // Name returns the replica's name.
-func (a *Answer) Name() string {
-	if a.State.Store == nil {
-		return "server"
-	}
-	return a.State.Store.Replica
-}
+func (a *Answer) Name() string { return a.State.Store.Replica }
 
 // Installation summarizes all replicas and their agents. Its JSON is part of the output of `chancery status`.
 type Installation struct {
@@ -177,9 +172,6 @@ func (in *Installation) unknown(format string, args ...any) {
 func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
 	var names []string
 	for _, a := range answers {
-		if a.State.Store == nil {
-			continue
-		}
 		for _, r := range a.State.Store.Replicas {
 			listed := slices.ContainsFunc(in.Replicas, func(x ReplicaSummary) bool { return x.Name == r.Name })
 			if listed || r.Own || r.DeclaredDead != nil {

@@ -165,9 +165,6 @@ func documentOf(r *chanceryv1.GetStatusResponse) *checkup.Document {
 }
 
 func storeOf(r *chanceryv1.GetStatusResponse_Store) *checkup.Store {
-	if r == nil {
-		return nil
-	}
 	s := &checkup.Store{
 		Kind: r.GetKind(), Place: r.GetPlace(), Replica: r.GetReplica(), Confirmed: TimeOf(r.GetConfirmed()),
 		Error: r.GetError(), Changed: TimeOf(r.GetChanged()),

@@ -94,9 +94,6 @@ const missedHeartbeat = board.Beat + 15*time.Second
 // silentReplicas reports those that have not answered through another replica, and have missed a heartbeat. With a
 // current heartbeat, the cause may be only a firewall between the servers.
 func silentReplicas(s *checkup.State, answered []string, known []checkup.Finding) (all []checkup.Finding) {
-	if s.Store == nil {
-		return nil
-	}
 	for _, r := range s.Store.Replicas {
 		subject := "replica " + r.Name
 		gone := func(f checkup.Finding) bool { return f.ID == "replica.gone" && f.Subject == subject }

@@ -59,8 +59,5 @@ func (s *SVIDs) recorded(leaf *x509.Certificate) (recorded, revoked bool) {
 // lasting returns the certificates that work after a rotation which their holders have missed. The server knows the
 // holder by the record, and the holder knows the server by the CA pin.
 func (s *SVIDs) lasting() []document.AdminCertificate {
-	if doc := s.Document(); doc.ServerPin(s.Domain) != "" {
-		return doc.Of(s.Domain).AdminCertificates
-	}
-	return nil
+	return s.Document().Of(s.Domain).AdminCertificates
 }

@@ -20,7 +20,7 @@ import (
 // itself, and delegates the others to the component that has the data.
 type Service struct {
 	chanceryv1.UnimplementedSealingServer
-	Desk // the distributor, for Revoke, Restore, ListRevocations and ListServed
+	distribution.Distributor // for Revoke, Restore, ListRevocations and ListServed
 
 	Rotations  *Rotations
 	Naming     *naming.Controller   // nil if not configured
@@ -47,9 +47,6 @@ func (s Service) Register(r grpc.ServiceRegistrar) {
 		r.RegisterService(desc, implementation)
 	}
 }
-
-// Desk is the distributor of bundles and CRLs. The alias only keeps the released name of the field in Service.
-type Desk = distribution.Distributor
 
 var (
 	_ chanceryv1.AdminServer   = Service{}

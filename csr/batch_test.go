@@ -133,7 +133,7 @@ func TestD19ANewPodOvertakesABatchThatHoldsTheOnlySlot(t *testing.T) {
 	}
 }
 
-// With a retry hint, a released agent pauses for a fiftieth of its SVID's remaining lifetime. Without one, it pauses
+// With a retry hint, an agent pauses for a fiftieth of its SVID's remaining lifetime. Without one, it pauses
 // for half a second.
 func TestABusyAnswerToAReissueHasNoHintAndSparesNewPods(t *testing.T) {
 	hub := agents.New(agents.Config{})
@@ -145,7 +145,7 @@ func TestABusyAnswerToAReissueHasNoHintAndSparesNewPods(t *testing.T) {
 	ctx, cancel := context.WithCancel(w.context(agent))
 	defer cancel()
 	stream := must(chanceryv1.NewIssuanceClient(w.dial(nil)).Sync(ctx))
-	if err := stream.Send(new(chanceryv1.SyncRequest)); err != nil {
+	if err := stream.Send(&chanceryv1.SyncRequest{Release: "devel"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := hub.Publish(&chanceryv1.SyncUpdate{Reissue: &chanceryv1.Reissue{Issuers: [][]byte{{1}}}}); err != nil {

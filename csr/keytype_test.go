@@ -51,7 +51,7 @@ func TestTheIssuerDecidesTheKeyTypeOfClientsThatOfferAChoice(t *testing.T) {
 		{ca.MLDSA65, ca.P256, all, csr.ReasonKeyType, "mldsa65"},
 		{ca.MLDSA65, ca.MLDSA65, all, "", ""},
 		{ca.MLDSA65, ca.MLDSA65, nil, "", ""},
-		{ca.MLDSA65, ca.P256, nil, "", ""}, // an older agent
+		{ca.MLDSA65, ca.P256, nil, "", ""}, // a client that offers no choice
 		{ca.MLDSA65, ca.MLDSA87, nil, csr.ReasonCSR, ""},
 		{ca.MLDSA87, ca.MLDSA65, all, csr.ReasonKeyType, "mldsa87"},
 		{ca.MLDSA87, ca.P256, all[:2], "", ""},

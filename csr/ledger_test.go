@@ -105,7 +105,7 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 	s := must(client.Sync(w.context(bearer(ztunnel()))))
 	say := func(m *chanceryv1.ConsumersState) {
 		t.Helper()
-		if err := s.Send(&chanceryv1.SyncRequest{Consumers: m}); err != nil {
+		if err := s.Send(&chanceryv1.SyncRequest{Release: "devel", Consumers: m}); err != nil {
 			t.Fatal(err)
 		}
 	}

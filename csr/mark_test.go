@@ -31,13 +31,12 @@ func TestMarksReachACutOffReplica(t *testing.T) {
 			Seen: func(_ context.Context, m *chanceryv1.DocumentMark) { seen.Store(m.GetVersion()) },
 		})
 	})
-	issue := func(c call, _ *chanceryv1.DocumentMark) error {
+	issue := func(c call) error {
 		_, err := w.native(c, askNative(""))
 		return err
 	}
-	sync := func(c call, first *chanceryv1.DocumentMark) error {
+	sync := func(c call) error {
 		s := must(chanceryv1.NewIssuanceClient(w.dial(nil)).Sync(w.context(c)))
-		s.Send(&chanceryv1.SyncRequest{DocumentMark: first}) // Recv reports an error
 		_, err := s.Recv()
 		return err
 	}
@@ -49,23 +48,21 @@ func TestMarksReachACutOffReplica(t *testing.T) {
 	good := token(claims{})
 	bad := token(claims{audience: "other"})
 	for name, c := range map[string]struct {
-		do     func(call, *chanceryv1.DocumentMark) error
+		do     func(call) error
 		call   call
 		reason string
 		want   uint64
 	}{
-		"served":                       {issue, bearer(good, header(newer)...), "", 6},
-		"redirected":                   {issue, bearer(good, header(newer, prefer...)...), csr.ReasonCutOff, 6},
-		"redirected stream":            {sync, bearer(good, header(newer, prefer...)...), csr.ReasonCutOff, 6},
-		"older agent":                  {sync, bearer(good, prefer...), csr.ReasonCutOff, 6},
-		"not newer":                    {issue, bearer(good, header(&chanceryv1.DocumentMark{Version: 5})...), "", 0},
-		"malformed":                    {issue, bearer(good, "chancery-document-mark-bin", "\xff"), "", 0},
-		"unauthenticated":              {issue, bearer(bad, header(newer)...), csr.ReasonTokenAudience, 0},
-		"unauthenticated, redirected":  {issue, bearer(bad, header(newer, prefer...)...), csr.ReasonCutOff, 0},
-		"unauthenticated, older agent": {sync, bearer(bad, prefer...), csr.ReasonCutOff, 0},
+		"served":                      {issue, bearer(good, header(newer)...), "", 6},
+		"redirected":                  {issue, bearer(good, header(newer, prefer...)...), csr.ReasonCutOff, 6},
+		"redirected stream":           {sync, bearer(good, header(newer, prefer...)...), csr.ReasonCutOff, 6},
+		"not newer":                   {issue, bearer(good, header(&chanceryv1.DocumentMark{Version: 5})...), "", 0},
+		"malformed":                   {issue, bearer(good, "chancery-document-mark-bin", "\xff"), "", 0},
+		"unauthenticated":             {issue, bearer(bad, header(newer)...), csr.ReasonTokenAudience, 0},
+		"unauthenticated, redirected": {issue, bearer(bad, header(newer, prefer...)...), csr.ReasonCutOff, 0},
 	} {
 		seen.Store(0)
-		if _, reason, _ := refusal(c.do(c.call, newer)); reason != c.reason || seen.Load() != c.want {
+		if _, reason, _ := refusal(c.do(c.call)); reason != c.reason || seen.Load() != c.want {
 			t.Errorf("%s: reason %q, version %d was seen", name, reason, seen.Load())
 		}
 	}

@@ -11,17 +11,12 @@ import (
 // authenticator (token, mtls, machine, enroll, downstream, none) and outcome (ok or a reason constant).
 type Metrics struct {
 	requests       *prometheus.HistogramVec
-	results        *resultCounters
+	byOutcome      map[string]prometheus.Counter
+	denied         prometheus.Counter // all other outcomes
 	deniedUnlogged prometheus.Counter
 	panics         prometheus.Counter
 	handshakes     prometheus.Counter // refused
 	recent         *Tally
-}
-
-// resultCounters is behind a pointer because Metrics must stay comparable.
-type resultCounters struct {
-	byOutcome map[string]prometheus.Counter
-	denied    prometheus.Counter // all other outcomes
 }
 
 // NewMetrics registers the metrics of the CSR endpoint.
@@ -50,11 +45,12 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		Name: "chancery_csr_requests_total",
 		Help: "Requests by result: ok, denied (the caller or its request), busy, not_ready or internal.",
 	}, []string{"result"})
-	m.results = &resultCounters{map[string]prometheus.Counter{}, results.WithLabelValues("denied")}
+	m.byOutcome = map[string]prometheus.Counter{}
+	m.denied = results.WithLabelValues("denied")
 	for outcome, result := range map[string]string{
 		outcome(nil): "ok", ReasonBusy: "busy", ReasonNotReady: "not_ready", ReasonInternal: "internal",
 	} {
-		m.results.byOutcome[outcome] = results.WithLabelValues(result)
+		m.byOutcome[outcome] = results.WithLabelValues(result)
 	}
 	r.MustRegister(results, m.requests, m.deniedUnlogged, m.panics, m.handshakes)
 	return m
@@ -63,7 +59,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 func (m *Metrics) observe(api, authenticator, outcome string, took time.Duration) {
 	authenticator = cmp.Or(authenticator, "none")
 	m.recent.Add(outcome)
-	cmp.Or(m.results.byOutcome[outcome], m.results.denied).Inc()
+	cmp.Or(m.byOutcome[outcome], m.denied).Inc()
 	m.requests.WithLabelValues(api, authenticator, outcome).Observe(took.Seconds())
 }
 

@@ -67,7 +67,6 @@ type syncCall struct {
 // openSync is apart from sync because its frame is large; see agents.Hub.ServeCaller.
 func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 	if err := s.redirect(g.Context()); err != nil {
-		s.takeFirstMark(g)
 		return nil, err
 	}
 	start := time.Now()
@@ -178,7 +177,7 @@ func (b *batch) result(x *batchItem) *chanceryv1.Result {
 		refusal := &chanceryv1.Refusal{
 			Code: uint32(d.Code), Reason: d.Reason, Message: d.message(b.caller), KeyType: d.keyType,
 		}
-		// With a hint, released agents would keep a compromised SVID for another minute.
+		// With a hint, the agent would keep a compromised SVID for another minute.
 		if d.RetryAfter > 0 && !b.reissue {
 			refusal.RetryAfter = durationpb.New(d.RetryAfter)
 		}

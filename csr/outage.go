@@ -9,19 +9,15 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
 // ReasonCutOff tells a client that prefers a synced replica to try another. It may then come back without the
 // preference.
 const ReasonCutOff = "REPLICA_CUT_OFF"
 
-const (
-	// preferSyncedHeader marks a call that a cut-off replica should turn away. The client decides, because a replica
-	// that has lost the API server, and often its store with it, cannot tell whether the others have too.
-	preferSyncedHeader = "chancery-prefer-synced"
-	// cutOffStreamAge bounds a Sync stream on a cut-off replica, so that its agent looks for a synced one again.
-	cutOffStreamAge = 5 * time.Minute
-)
+// cutOffStreamAge bounds a Sync stream on a cut-off replica, so that its agent looks for a synced one again.
+const cutOffStreamAge = 5 * time.Minute
 
 // OutageCluster is a Cluster that keeps answering from its last known state while its API server is unreachable.
 type OutageCluster interface {
@@ -34,7 +30,7 @@ type OutageCluster interface {
 // redirect returns an error if the caller prefers a synced replica and this one is cut off from the caller's cluster.
 // That is routing rather than a refusal, so it is neither logged nor counted.
 func (s *Service) redirect(ctx context.Context) error {
-	if len(metadata.ValueFromIncomingContext(ctx, preferSyncedHeader)) == 0 {
+	if len(metadata.ValueFromIncomingContext(ctx, syncwire.PreferSyncedHeader)) == 0 {
 		return nil
 	}
 	name := ""

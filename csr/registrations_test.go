@@ -128,7 +128,7 @@ func TestSyncSendsAMachineItsRegistrations(t *testing.T) {
 	}
 	w := newWorld(t, withRegisteredHost, func(_ *world, c *csr.Config) { c.Agents = hub })
 	stream := must(chanceryv1.NewIssuanceClient(w.dial(nil)).Sync(w.context(asHost)))
-	if err := stream.Send(&chanceryv1.SyncRequest{Machine: true}); err != nil {
+	if err := stream.Send(&chanceryv1.SyncRequest{Release: "devel", Machine: true}); err != nil {
 		t.Fatal(err)
 	}
 	var list []*chanceryv1.Registration

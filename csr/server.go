@@ -27,6 +27,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+// MaxPublicCalls limits the concurrent unauthenticated calls in each group: GetBundle, GetCRLs, enrollment, and
+// health with reflection.
+const MaxPublicCalls = 64
+
 // Limits per connection.
 const (
 	maxMessage        = 2 << 20  // from an authenticated caller; large enough that an oversized CSR gets a clear error

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -127,7 +126,7 @@ func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 			a := &scripted{ctx: ctx, requests: make(chan *chanceryv1.SyncRequest), got: map[string]bool{}}
 			caller := Caller{ID: "spiffe://td/ns/foo/sa/sa", Access: a, Node: a}
 			request := &chanceryv1.SyncRequest{
-				Reads: syncwire.ReadsJWT, Services: []string{"bank/db"}, Mesh: true, Node: true,
+				Release: "devel", Services: []string{"bank/db"}, Mesh: true, Node: true,
 				Workloads: []*chanceryv1.PolicyWorkload{workload("own", "web", ""), {Key: "pod", Namespace: "x", PodUid: "u"}},
 			}
 			const kept = "crls jwt policies:own"

@@ -1,6 +1,7 @@
 package agents
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
@@ -99,8 +101,11 @@ func recv(t *testing.T, s chanceryv1.Issuance_SyncClient) *chanceryv1.SyncUpdate
 	return u
 }
 
+// send sends a request, as a development build unless it has a release.
 func send(t *testing.T, s chanceryv1.Issuance_SyncClient, m *chanceryv1.SyncRequest) {
 	t.Helper()
+	m = proto.CloneOf(m)
+	m.Release = cmp.Or(m.Release, syncwire.DevelRelease)
 	if err := s.Send(m); err != nil {
 		t.Fatal(err)
 	}

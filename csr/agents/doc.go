@@ -9,4 +9,7 @@
 // Streams and reports are limited, in total and per quota key. That is an identity together with the node, pod or
 // address that it calls from. Reports are unverified and authorize nothing. A revoked identity may keep its stream: the
 // data is public, and an agent that serves other workloads still needs the CRLs.
+//
+// A stream whose first request names no release is refused, and nothing in that request counts; see package syncwire
+// and Hub.Unsupported. The first update does not wait for a request, so such an agent may still receive that one.
 package agents

@@ -33,18 +33,6 @@ func (h *Hub) Fallbacks() (withheld, others []string) {
 	return withheld, others
 }
 
-// IgnoringMeshTLS names the connected agents that configure proxies, and are too old for the mesh's demands on TLS.
-func (h *Hub) IgnoringMeshTLS() (names []string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for s := range h.streams {
-		if s.ignoresMeshTLS {
-			names = append(names, s.name())
-		}
-	}
-	return names
-}
-
 func withholdsCRLs(notice string) bool {
 	return strings.HasPrefix(notice, syncwire.NoticeWithheld) || strings.HasPrefix(notice, syncwire.NoticeNotServed)
 }

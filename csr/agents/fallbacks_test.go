@@ -20,7 +20,7 @@ func TestFallbacksThatAgentsReport(t *testing.T) {
 			return len(a) == withheld && len(b) == others
 		})
 	}
-	// Released agents send the first two texts.
+	// The texts are literal, because agents of 0.8.0 send them.
 	report(1, 0, "CRLs are withheld from its proxies, which would otherwise reject peers that are not revoked: no CRL")
 	report(0, 0, "1 Workload API stream: the client may ignore the CRLs that it receives, as go-spiffe does")
 	report(1, 0, "CRLs are not served to pod foo/a: no CRL", "CRLs are not served to pod foo/b: no CRL")
@@ -31,7 +31,7 @@ func TestUnacknowledgedJWTKeysAreAFallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{})
 		agent := h.jwt.open(new(stream), func() {})
-		agent.subscribe(&chanceryv1.SyncRequest{Reads: syncwire.ReadsJWT, JwtVersion: 1})
+		agent.subscribe(&chanceryv1.SyncRequest{JwtVersion: 1})
 		if err := h.PublishJWT(JWTUpdate{Bundles: new(chanceryv1.SignedJWTBundles), Version: 2, Since: 2}); err != nil {
 			t.Fatal(err)
 		}
@@ -45,18 +45,7 @@ func TestUnacknowledgedJWTKeysAreAFallback(t *testing.T) {
 		expect("at once", 0)
 		time.Sleep(jwtGrace)
 		expect("after the grace period", 1)
-		agent.subscribe(&chanceryv1.SyncRequest{Reads: syncwire.ReadsJWT, JwtVersion: 2})
+		agent.subscribe(&chanceryv1.SyncRequest{JwtVersion: 2})
 		expect("after the acknowledgment", 0)
 	})
-}
-
-func TestAReleasedAgentWithProxiesIgnoresMeshTLS(t *testing.T) {
-	h, connect := start(t)
-	s := connect("spiffe://td/ns/foo/sa/web")
-	for _, current := range []*chanceryv1.SyncRequest{{}, {Mesh: true, Reads: syncwire.ReadsMeshTLS}} {
-		send(t, s, &chanceryv1.SyncRequest{Mesh: true})
-		until(t, "the agent is named", func() bool { return len(h.IgnoringMeshTLS()) == 1 })
-		send(t, s, current)
-		until(t, "no agent is named", func() bool { return len(h.IgnoringMeshTLS()) == 0 })
-	}
 }

@@ -40,6 +40,7 @@ func (l *idleLink) RecvMsg(m any) error {
 	}
 	r := m.(*chanceryv1.SyncRequest)
 	l.requested = true
+	r.Release = "devel"
 	r.Node = true
 	r.Mesh = true
 	r.MeshInterest = new(chanceryv1.MeshInterest)

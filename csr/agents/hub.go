@@ -86,6 +86,8 @@ type Hub struct {
 	onUnknown atomic.Pointer[func(trust.Domain)] // see OnUnknown
 	istioCRLs atomic.Pointer[func(cluster string) (ztunnel, sidecars bool)]
 
+	unsupported unsupportedAgents
+
 	mu          sync.Mutex // guards all below
 	current     *update    // nil before the first Publish
 	published   time.Time  // see Published
@@ -133,7 +135,6 @@ type stream struct {
 	served             servedList
 	bytes              int    // size of served
 	omitted            uint64 // SVIDs of the report that were not kept
-	ignoresMeshTLS     bool
 	notEnforcing       []string
 	schedule           schedule
 	former             []string    // names of former domains that are asked for
@@ -160,8 +161,6 @@ type stream struct {
 	pod      string // as in Caller
 	reported bool   // the agent has sent a request
 	nodeMode bool   // its last request asked for the pods of its node
-	fullCRLs bool   // it accepts full CRLs
-	reads    uint32 // the capabilities in its last request
 
 	nearLimits  []*chanceryv1.Capacity // as it reported them
 	recoveryKey string                 // likewise; a valid pin, or empty
@@ -244,8 +243,8 @@ func (h *Hub) Ledger() *evidence.Ledger { return h.config.Ledger }
 // Policies returns the agents' reports about the policies of their workloads.
 func (h *Hub) Policies() []PolicyReport { return h.policies.Reports() }
 
-// PolicyProblems returns only the reports that have Trouble, Degraded, Rejections or Newer. Health checks run often,
-// and would otherwise visit every workload.
+// PolicyProblems returns only the reports that have Trouble, Rejections or Newer. Health checks run often, and
+// would otherwise visit every workload.
 func (h *Hub) PolicyProblems() []PolicyReport { return h.policies.problemReports() }
 
 // Again requests a fresh report from every agent, even if nothing has changed: each is resent the current update and

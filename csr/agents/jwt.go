@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
@@ -57,7 +56,7 @@ func (h *Hub) PublishJWT(u JWTUpdate) error {
 	return nil
 }
 
-// JWTBehind counts the connected agents that read JWT bundles and serve a version below the given one.
+// JWTBehind counts the connected agents that serve JWT bundles of a version below the given one.
 func (h *Hub) JWTBehind(version uint64) (n int) {
 	h.jwt.mu.Lock()
 	defer h.jwt.mu.Unlock()
@@ -98,7 +97,7 @@ func (s *jwtStream) subscribe(m *chanceryv1.SyncRequest) {
 	t := s.of
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s.closed || m.GetReads()&syncwire.ReadsJWT == 0 {
+	if s.closed {
 		return
 	}
 	t.streams = lazymap.With(t.streams, s, struct{}{})

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
 func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
@@ -16,10 +15,10 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 		subscriber
 		woken bool
 	}
-	connect := func(reads uint32, have uint64) *agent {
+	connect := func(have uint64) *agent {
 		a := new(agent)
 		a.subscriber = h.jwt.open(&stream{timer: time.NewTimer(time.Hour)}, func() { a.woken = true })
-		a.subscribe(&chanceryv1.SyncRequest{Reads: reads, JwtVersion: have})
+		a.subscribe(&chanceryv1.SyncRequest{JwtVersion: have})
 		return a
 	}
 	publish := func(version, since uint64, empty bool) {
@@ -47,21 +46,19 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 		}
 	}
 
-	old := connect(3, 0)
-	fresh := connect(syncwire.ReadsJWT, 0)
+	fresh := connect(0)
 	publish(1, 1, true)
 	expect("without keys", fresh, 0)
 	behind("without keys", 1, 0)
 	publish(2, 2, false)
 	expect("the first key", fresh, 2)
-	expect("an agent without the bit", old, 0)
 	behind("before the acknowledgment", 2, 1)
-	fresh.subscribe(&chanceryv1.SyncRequest{Reads: syncwire.ReadsJWT, JwtVersion: 2})
+	fresh.subscribe(&chanceryv1.SyncRequest{JwtVersion: 2})
 	behind("after it", 2, 0)
 	publish(3, 2, false)
 	expect("the same keys", fresh, 0)
 
-	ahead := connect(syncwire.ReadsJWT, 4)
+	ahead := connect(4)
 	expect("a new stream", ahead, 3)
 	publish(5, 2, false)
 	expect("an agent with a version that this server skipped", ahead, 5)
@@ -69,9 +66,9 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 
 	publish(6, 6, true)
 	expect("the last key is removed", fresh, 6)
-	expect("an agent that was away meanwhile", connect(syncwire.ReadsJWT, 2), 6)
+	expect("an agent that was away meanwhile", connect(2), 6)
 	behind("three agents have keys", 6, 3)
 	ahead.Close()
-	ahead.subscribe(&chanceryv1.SyncRequest{Reads: syncwire.ReadsJWT})
+	ahead.subscribe(&chanceryv1.SyncRequest{})
 	behind("one has left", 6, 2)
 }

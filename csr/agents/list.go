@@ -27,7 +27,7 @@ type Agent struct {
 	Omitted  uint64                   // SVIDs that were not kept
 	Pending  bool                     // it has not acknowledged the last roots and CRLs
 	Rejected string                   // why, if it rejected them
-	Release  string                   // "older" if it reports none, and "other" if its text is malformed
+	Release  string                   // as reported, or "other" if that text is malformed
 
 	findings []*chanceryv1.AgentFinding
 	stream   *stream
@@ -65,8 +65,8 @@ func (h *Hub) describe(s *stream) Agent {
 }
 
 // Policies returns the server's current generation of a workload's policies, and any reason why the agent does not get
-// them as they are. The generation is 0 if the agent has not subscribed or they are not known yet. The pod selects the
-// workload of a node agent. Of a machine, it is the workload with the first key.
+// them. The generation is 0 if the agent has not subscribed or they are not known yet. The pod selects the workload of
+// a node agent. Of a machine, it is the workload with the first key.
 func (a Agent) Policies(namespace, pod string) (generation uint64, problem string) {
 	s := a.stream.policies
 	s.registry.mu.Lock()
@@ -79,10 +79,8 @@ func (a Agent) Policies(namespace, pod string) (generation uint64, problem strin
 		if a.NodeMode && (it.entry.workload.Namespace != namespace || it.name != pod) {
 			continue
 		}
-		set := it.current()
-		p := it.failure()
-		if set != nil {
-			return set.Generation, cmp.Or(p.failure, p.degraded)
+		if set := it.current(); set != nil {
+			return set.Generation, it.failure().failure
 		}
 	}
 	return 0, ""

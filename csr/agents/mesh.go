@@ -25,10 +25,6 @@ type meshType struct {
 	server  meshsync.Server
 }
 
-// ServesWholeMesh reports whether a connected agent may have a proxy that gets every destination: one that 0.2.0
-// injected, or any proxy if the agent is of that release.
-func (h *Hub) ServesWholeMesh() bool { return h.mesh.server.ServesWholeMesh() }
-
 func (*meshType) check(m *chanceryv1.SyncRequest) error {
 	if err := interestOf(m).Check(); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
@@ -58,7 +54,7 @@ func (t *meshType) open(s *stream, wake func()) subscriber {
 type meshStream struct{ *meshsync.Stream }
 
 func (s meshStream) subscribe(m *chanceryv1.SyncRequest) {
-	s.Subscribe(meshsync.Request{Mesh: m.GetMesh(), Pods: m.GetMeshPods(), Interest: interestOf(m)})
+	s.Subscribe(meshsync.Request{Mesh: m.GetMesh(), Interest: interestOf(m)})
 }
 
 // interestOf returns the interest of a request, or nil.

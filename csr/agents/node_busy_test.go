@@ -33,7 +33,7 @@ func (l *busyLink) RecvMsg(m any) error {
 		<-l.ctx.Done()
 	}
 	l.asked = true
-	m.(*chanceryv1.SyncRequest).Node = true
+	proto.Merge(m.(proto.Message), &chanceryv1.SyncRequest{Release: "devel", Node: true})
 	return l.ctx.Err()
 }
 

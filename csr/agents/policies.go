@@ -60,8 +60,6 @@ type PolicyReport struct {
 	Consumers    int
 	Rejections   []*chanceryv1.PolicyRejection // must not be changed
 	Trouble      string                        // why the current set cannot be sent, or empty
-	// Degraded says where the agent, being older, denies more than Set does.
-	Degraded string
 	// Newer holds the resource versions of the agent's policies if it rejected Set as older, and Read those of Set.
 	// Neither may be modified.
 	Newer []*chanceryv1.PolicyReading
@@ -104,7 +102,6 @@ type PolicyStream struct {
 
 	items  []*policyItem // the registry's lock guards this and the fields below
 	closed bool
-	ports  bool                  // the agent reads port policies; otherwise it gets Set.Legacy
 	pods   []*chanceryv1.NodePod // of a node agent's node, sorted by UID
 }
 
@@ -126,7 +123,6 @@ type policyItem struct {
 // policyProblem is what is wrong with an item's policies.
 type policyProblem struct {
 	failure    string // why the set is not sent
-	degraded   string // see PolicyReport
 	rejections []*chanceryv1.PolicyRejection
 	newer      []*chanceryv1.PolicyReading
 }
@@ -190,12 +186,7 @@ func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
 	return s.policies
 }
 
-func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) {
-	s.registry.mu.Lock()
-	s.ports = m.GetReads()&syncwire.ReadsPorts != 0
-	s.registry.mu.Unlock()
-	s.Ask(m.GetWorkloads())
-}
+func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) { s.Ask(m.GetWorkloads()) }
 
 // Close releases the stream's subscriptions.
 func (s *PolicyStream) Close() {
@@ -353,7 +344,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 			continue
 		}
 		p := it.failure()
-		set, err := d.encode(sets[i], !s.ports)
+		set, err := d.encode(sets[i])
 		if err != nil { // the agent keeps its current set; a partial one could drop a DENY
 			it.resend = false
 			p.failure = err.Error()
@@ -375,7 +366,6 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 		it.sent = sets[i]
 		it.read = read
 		p.failure = ""
-		p.degraded = set.loss
 		d.setProblem(it, p)
 	}
 	return b.Parts
@@ -425,7 +415,7 @@ func (d *PolicyRegistry) problemReports() (out []PolicyReport) {
 
 // setProblem records an item's problem, or that it has none. The caller holds mu.
 func (d *PolicyRegistry) setProblem(it *policyItem, p policyProblem) {
-	if p.failure != "" || p.degraded != "" || len(p.rejections)+len(p.newer) > 0 {
+	if p.failure != "" || len(p.rejections)+len(p.newer) > 0 {
 		it.problem = new(p)
 		d.problems[it] = struct{}{}
 	} else if it.problem != nil {
@@ -438,7 +428,7 @@ func (it *policyItem) describe() PolicyReport {
 	p := it.failure()
 	return PolicyReport{
 		Agent: it.stream.agent, Remote: it.stream.remote, Workload: it.workload(), Set: it.sent,
-		Trouble: p.failure, Acknowledged: it.acknowledged, Degraded: p.degraded, Consumers: int(it.consumers),
+		Trouble: p.failure, Acknowledged: it.acknowledged, Consumers: int(it.consumers),
 		Rejections: p.rejections, Newer: p.newer, Read: it.read,
 	}
 }

@@ -15,29 +15,19 @@ const maxSet = 3 << 20 // bytes of one set
 
 // encodedSet is a set shared by all workloads that differ only in name. The cache holds it weakly.
 type encodedSet struct {
-	set    *policy.Set
-	data   []byte
-	legacy bool   // data is of set.Legacy
-	loss   string // what that lacks
+	set  *policy.Set
+	data []byte
 }
 
 var seed = maphash.MakeSeed()
 
 // encode encodes a set without the pod's name, so that a workload's replicas share the bytes. The caller holds mu.
-func (d *PolicyRegistry) encode(set *policy.Set, legacy bool) (*encodedSet, error) {
+func (d *PolicyRegistry) encode(set *policy.Set) (*encodedSet, error) {
 	key := hashOf(set)
-	if legacy {
-		key++
-	}
-	if e := d.cache[key].Value(); e != nil && e.legacy == legacy && sameButName(e.set, set) {
+	if e := d.cache[key].Value(); e != nil && sameButName(e.set, set) {
 		return e, nil
 	}
-	sent := set
-	loss := ""
-	if legacy {
-		sent, loss = set.Legacy()
-	}
-	nameless := *sent
+	nameless := *set
 	nameless.Workload.Name = ""
 	data, err := nameless.Encode()
 	if err != nil {
@@ -49,7 +39,7 @@ func (d *PolicyRegistry) encode(set *policy.Set, legacy bool) (*encodedSet, erro
 	if len(d.cache) > 2*len(d.entries)+64 {
 		maps.DeleteFunc(d.cache, func(_ uint64, p weak.Pointer[encodedSet]) bool { return p.Value() == nil })
 	}
-	e := &encodedSet{set, data, legacy, loss}
+	e := &encodedSet{set, data}
 	d.cache[key] = weak.Make(e)
 	return e, nil
 }

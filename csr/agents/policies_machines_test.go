@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -82,7 +81,7 @@ func TestAMachineGetsOnlyWhatItsRegistrationsAndEntriesGrant(t *testing.T) {
 			{Key: "other", Namespace: "bank", ServiceAccount: "sa", PodUid: mesh.MachinePodUID},
 		}
 		for _, sub := range s.subscribers {
-			sub.subscribe(&chanceryv1.SyncRequest{Mesh: true, Reads: syncwire.ReadsPorts, Workloads: asked})
+			sub.subscribe(&chanceryv1.SyncRequest{Mesh: true, Workloads: asked})
 		}
 		labeled := func(app string) *MachineEntry { return &MachineEntry{Labels: map[string]string{"app": app}} }
 		for i, step := range []struct {
@@ -106,7 +105,7 @@ func TestAMachineGetsOnlyWhatItsRegistrationsAndEntriesGrant(t *testing.T) {
 	})
 }
 
-// Released servers treat a machine's stream like this one, on which no node has listed pods.
+// On this stream, no node has listed pods.
 func TestAMachinesSubscriptionIsNotTakenForASidecars(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

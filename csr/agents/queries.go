@@ -16,7 +16,6 @@ import (
 
 // Errors of Agent.Query.
 var (
-	ErrNoQueries    = errors.New("its version does not answer queries")
 	errDisconnected = errors.New("it disconnected before it answered")
 	errQueriesBusy  = errors.New("it is busy with other queries")
 )
@@ -46,11 +45,10 @@ func (queriesType) open(s *stream, wake func()) subscriber {
 type queryStream struct {
 	wake func()
 
-	mu        sync.Mutex // guards the rest
-	supported bool
-	closed    bool
-	last      uint64 // ID
-	open      map[uint64]*query
+	mu     sync.Mutex // guards the rest
+	closed bool
+	last   uint64 // ID
+	open   map[uint64]*query
 }
 
 type query struct {
@@ -62,7 +60,6 @@ type query struct {
 func (q *queryStream) subscribe(m *chanceryv1.SyncRequest) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.supported = m.GetReads()&syncwire.ReadsQueries != 0
 	for _, a := range m.GetAnswers() {
 		if x := q.open[a.GetId()]; x != nil {
 			x.answer <- a.GetReport()
@@ -107,8 +104,6 @@ func (q *queryStream) add(x *query) (id uint64, err error) {
 	switch {
 	case q.closed:
 		return 0, errDisconnected
-	case !q.supported:
-		return 0, ErrNoQueries
 	case len(q.open) >= syncwire.MaxQueries:
 		return 0, errQueriesBusy
 	case q.open == nil:

@@ -12,32 +12,19 @@ import (
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
-// queried connects an agent that reads the given bits.
-func queried(t *testing.T, reads uint32) (Agent, chanceryv1.Issuance_SyncClient) {
+// queried connects an agent.
+func queried(t *testing.T) (Agent, chanceryv1.Issuance_SyncClient) {
 	h, dial := start(t)
 	publish(t, h, crl("a"))
 	stream := dial("agent")
 	recv(t, stream)
-	send(t, stream, &chanceryv1.SyncRequest{Reads: reads})
+	send(t, stream, new(chanceryv1.SyncRequest))
 	until(t, "the agent is listed", func() bool { return len(h.Agents()) == 1 })
-	a := h.Agents()[0]
-	until(t, "its request is handled", func() bool {
-		a.stream.queries.mu.Lock()
-		defer a.stream.queries.mu.Unlock()
-		return a.stream.queries.supported == (reads == syncwire.ReadsQueries)
-	})
-	return a, stream
-}
-
-func TestAnOlderAgentIsNotQueried(t *testing.T) {
-	a, _ := queried(t, syncwire.ReadsPorts)
-	if _, err := a.Query(t.Context(), ""); !errors.Is(err, ErrNoQueries) {
-		t.Error(err)
-	}
+	return h.Agents()[0], stream
 }
 
 func TestQueries(t *testing.T) {
-	a, stream := queried(t, syncwire.ReadsQueries)
+	a, stream := queried(t)
 	results := make(chan error, 1)
 	ask := func(ctx context.Context) uint64 {
 		go func() {
@@ -55,8 +42,7 @@ func TestQueries(t *testing.T) {
 	}
 	answer := func(id uint64, report []byte) {
 		one := &chanceryv1.AgentAnswer{Id: id, Report: report}
-		send(t, stream, &chanceryv1.SyncRequest{Reads: syncwire.ReadsQueries,
-			Answers: []*chanceryv1.AgentAnswer{one, one}})
+		send(t, stream, &chanceryv1.SyncRequest{Answers: []*chanceryv1.AgentAnswer{one, one}})
 	}
 
 	var late uint64

@@ -29,15 +29,16 @@ type receiver struct {
 
 	reports, interests *rate.Limiter
 	pace               *rate.Limiter // reports or interests, whichever the last message was
+	admitted           bool          // the first request has passed Hub.admit
 	seenMark           uint64        // the highest version passed to Config.Seen from this stream
 	journaled          uint64        // the last ConsumersState.unrecorded that was answered
 	unknown            []string      // the trust domains with unknown authorities in the last request
 }
 
 // startReceiving handles the agent's requests until the stream closes, at the latest after ServeCaller returns.
-func (h *Hub) startReceiving(s *stream, location string, g grpc.ServerStream, cancel context.CancelCauseFunc) {
+func (h *Hub) startReceiving(s *stream, g grpc.ServerStream, cancel context.CancelCauseFunc) {
 	r := &receiver{
-		hub: h, stream: s, transport: g, consumers: h.config.Ledger.Open(s.id, location, s.remote), cancel: cancel,
+		hub: h, stream: s, transport: g, consumers: h.config.Ledger.OpenStream(s.id, s.remote), cancel: cancel,
 		reports: rate.NewLimiter(messageRate, messageBurst), interests: rate.NewLimiter(interestRate, interestBurst),
 	}
 	r.pace = r.reports
@@ -68,6 +69,12 @@ func (r *receiver) receive() error {
 	if err := r.transport.RecvMsg(m); err != nil {
 		return err
 	}
+	if !r.admitted {
+		if err := h.admit(s, m); err != nil {
+			return err
+		}
+		r.admitted = true
+	}
 	if m.GetMeshInterest().GetAlone() {
 		if err := h.takeInterest(s, m); err != nil {
 			return err
@@ -84,7 +91,6 @@ func (r *receiver) receive() error {
 		sub.subscribe(m)
 	}
 	r.unknown = h.forwardUnknown(m.GetUnknownAuthorities(), r.unknown)
-	r.consumers.Reads(m.GetReads())
 	if err := r.consumers.Say(m.GetConsumers()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}

@@ -22,7 +22,8 @@ const resourceInterval = 50 * time.Millisecond
 // nothing, because another server may have sent good data.
 //
 // To add a type, implement this interface and list it in Hub.resourceTypes. If its resources are named after services,
-// embed a serviceRegistry, as naming does. If older agents do not know it, give it a capability in package syncwire.
+// embed a serviceRegistry, as naming does. An agent that does not know it must be able to ignore it; see package
+// syncwire.
 type resourceType interface {
 	// check validates the type's fields of a request. An error closes the stream.
 	check(*chanceryv1.SyncRequest) error

@@ -18,10 +18,7 @@ var releaseName = regexp.MustCompile(`^[0-9A-Za-z][0-9A-Za-z.+_~-]{0,63}$`)
 
 // validRelease returns what to show for a reported release.
 func validRelease(reported string) string {
-	switch {
-	case reported == "":
-		return syncwire.OlderRelease
-	case !releaseName.MatchString(reported):
+	if !releaseName.MatchString(reported) {
 		return syncwire.OtherRelease
 	}
 	return reported

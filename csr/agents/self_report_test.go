@@ -14,7 +14,7 @@ import (
 func TestReleasesAreValidated(t *testing.T) {
 	const pseudo = "v0.8.1-0.20270104185621-4805eb6b0123+dirty"
 	for reported, want := range map[string]string{
-		"0.8.0": "0.8.0", "devel": "devel", pseudo: pseudo, "": "older",
+		"0.8.0": "0.8.0", "devel": "devel", pseudo: pseudo,
 		"0.8.0\n": "other", "\x1b[2J": "other", "<b>": "other", "1 (9), 2": "other", strings.Repeat("1", 65): "other",
 	} {
 		if got := validRelease(reported); got != want {

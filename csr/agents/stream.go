@@ -48,17 +48,12 @@ type Caller struct {
 // ErrBusy means that there are too many streams.
 var ErrBusy = errors.New("too many Sync streams")
 
-// Serve is ServeCaller with a copy of the caller.
-//
-// Deprecated: Use ServeCaller. The copy can double the stack of each waiting stream.
-func (h *Hub) Serve(c Caller, g grpc.ServerStream) error { return h.ServeCaller(&c, g) }
-
 // ServeCaller serves one stream until it closes, at the latest shortly after the caller's credential expires.
 //
 // Keep its frame small, and those of its callers. The collector shrinks the stack of a waiting stream to 8 KiB only if
 // its frames, with gRPC's, take less than 3,296 bytes.
 func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
-	s, over := newStream(c, g)
+	s, over := newStream(c)
 	defer s.timer.Stop()
 	defer over.Stop()
 	if err := h.join(s); err != nil {
@@ -68,7 +63,7 @@ func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
 	ctx, cancel := context.WithCancelCause(g.Context())
 	defer cancel(nil)
 	h.watchAccess(s, cancel)
-	go h.startReceiving(s, c.Place, g, cancel)
+	go h.startReceiving(s, g, cancel)
 	for {
 		changed, err := h.sendDue(ctx, s, g)
 		if err != nil {
@@ -94,12 +89,11 @@ func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
 }
 
 // newStream returns a caller's stream, and the timer of its end.
-func newStream(c *Caller, g grpc.ServerStream) (s *stream, over *time.Timer) {
+func newStream(c *Caller) (s *stream, over *time.Timer) {
 	s = &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, quotaKey: c.ID + " " + c.Place}
 	s.origin = c.Origin
 	s.pod = c.Pod
 	s.access = c.Access
-	s.fullCRLs = readsFullCRLs(g.Context())
 	s.podNames = c.PodNames
 	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
 	return s, time.NewTimer(c.lifetime(time.Now()))
@@ -132,12 +126,12 @@ func (h *Hub) encode(s *stream, n message) (*encoded, error) {
 	if n.update != nil {
 		own, err := proto.Marshal(&chanceryv1.SyncUpdate{
 			Version: n.update.version, Checkpoints: h.config.Checkpoints(), DocumentMark: h.config.Mark(),
-			Reissue: n.reissue, Journals: true,
+			Reissue: n.reissue, Journals: true, // see syncwire.Reads
 		})
 		if err != nil {
 			return nil, fmt.Errorf("encoding an update: %w", err)
 		}
-		m.parts = append(s.readable(n.update.shared), mem.SliceBuffer(own))
+		m.parts = mem.BufferSlice{mem.SliceBuffer(n.update.shared), mem.SliceBuffer(own)}
 	}
 	if number := s.journaled.Swap(0); number > 0 {
 		own, _ := proto.Marshal(&chanceryv1.SyncUpdate{Journaled: number}) // only a number
@@ -254,8 +248,6 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	}
 	s.reported = true
 	s.nodeMode = m.GetNode()
-	s.reads = m.GetReads()
-	s.ignoresMeshTLS = m.GetMesh() && s.reads&syncwire.ReadsMeshTLS == 0
 	s.nearLimits = validLimits(m.GetNearLimits())
 	s.recoveryKey = recoveryKey
 	s.release = release

@@ -15,8 +15,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file follows the CA's key history. What it learns has a file of its own, because an agent of an earlier release
-// rejects a bundle file with unknown fields.
+// This file follows the CA's key history. What it learns has a file of its own, so that the bundle file, which is
+// decoded strictly, keeps its format.
 
 const (
 	keysFormat  = 1

@@ -1,17 +1,14 @@
 package client
 
 import (
-	"context"
 	"crypto/x509"
 	"fmt"
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -150,11 +147,6 @@ func restoredSince(b *trust.Bundle, crls, held *trust.CRLs) bool {
 		signedSinceRestore := number>>epochBits >= epoch
 		return number == 0 || (goesBack && signedSinceRestore)
 	})
-}
-
-// withFullCRLs requests SyncUpdate.full_crls. It is a header, because the first update does not wait for a request.
-func withFullCRLs(ctx context.Context) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, syncwire.FullCRLsHeader, "1")
 }
 
 // Introduce pins the key of a signed bundle that includes the configured trust domain, if the sender verifies against

@@ -20,8 +20,7 @@ import (
 )
 
 const (
-	// Released servers sync their audit log for each request of a batch, so several medium batches finish sooner there
-	// than one large one.
+	// A server signs the requests of a batch in turn, so several medium batches finish sooner than one large one.
 	maxBatchSize = 32
 	maxBatches   = 8
 	batchTimeout = 15 * time.Second

@@ -123,14 +123,7 @@ type Refused struct {
 }
 
 // KeyType returns the type of key with which the request may succeed at once, or "".
-func (r *Refused) KeyType() string {
-	if r.Reason == reasonCSR { // servers before 0.4.0 reject ML-DSA keys, and do not name a type
-		return "p256"
-	}
-	return r.keyType
-}
-
-const reasonCSR = "CSR_INVALID"
+func (r *Refused) KeyType() string { return r.keyType }
 
 // Error implements error.
 func (r *Refused) Error() string {

@@ -26,7 +26,6 @@ func TestPacing(t *testing.T) {
 		t.Fatal(err)
 	}
 	down := errors.New("connection refused")
-	unknown := status.Error(codes.Unimplemented, "unknown method Sync")
 	for range 200 { // of random draws
 		var p pacing
 		step := func(what string, err error, lived, least, most time.Duration, says bool) {
@@ -49,10 +48,6 @@ func TestPacing(t *testing.T) {
 		step("long denied", denied, 0, 30*time.Second, 90*time.Second, true)
 		step("ended after long", down, time.Hour, 250*time.Millisecond, 750*time.Millisecond, true)
 		step("refused", refusedBy(refused.Err()), 0, 20*time.Second, 22*time.Second, true)
-		step("an older server", unknown, 0, 5*time.Minute, 15*time.Minute, true)
-		step("still", unknown, 0, 5*time.Minute, 15*time.Minute, false)
-		step("down again", down, time.Hour, 250*time.Millisecond, 750*time.Millisecond, true)
-		step("older again", unknown, 0, 5*time.Minute, 15*time.Minute, true)
 	}
 }
 

@@ -73,7 +73,7 @@ func jwtRefusal(err error) error {
 		return converted
 	}
 	switch st := status.Convert(err); st.Code() {
-	case codes.Unimplemented, codes.FailedPrecondition, codes.InvalidArgument:
+	case codes.FailedPrecondition, codes.InvalidArgument:
 		return &Refused{Code: st.Code(), Message: st.Message()}
 	}
 	return converted

@@ -2,13 +2,11 @@ package client_test
 
 import (
 	"context"
-	"errors"
 	"net"
 	"sync/atomic"
 	"testing"
 
 	"github.com/go-jose/go-jose/v4"
-	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
@@ -92,11 +90,4 @@ func TestSignJWTFailsOver(t *testing.T) {
 	}
 	stopFirst()
 	signJWT(t, c, 3)
-}
-
-func TestSignJWTWithAnOlderServer(t *testing.T) {
-	_, err := client.New(newWorld(t).config()).SignJWT(t.Context(), &chanceryv1.SignJWTRequest{Audiences: []string{"a"}})
-	if r, ok := errors.AsType[*client.Refused](err); !ok || r.Code != codes.Unimplemented {
-		t.Errorf("got %v", err)
-	}
 }

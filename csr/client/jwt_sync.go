@@ -7,7 +7,6 @@ import (
 	"log/slog"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -68,7 +67,6 @@ func (r *jwtResource) apply() {
 
 func (r *jwtResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
 	r.apply()
-	m.Reads |= syncwire.ReadsJWT
 	m.JwtVersion = r.table.Version()
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 )
@@ -19,7 +20,7 @@ type Metrics struct {
 	inconsistencies *prometheus.CounterVec // by kind
 	registry        prometheus.Registerer  // has the agent's limits; may be nil
 
-	selfReport atomic.Pointer[selfReport] // nil before SetSelfReport
+	selfReport atomic.Pointer[selfReport] // never nil
 	reported   notify.Signal              // selfReport has changed
 }
 
@@ -42,6 +43,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 				"by kind (shrunk, changed, key, malformed).",
 		}, []string{"kind"}),
 	}
+	m.SetSelfReport(syncwire.DevelRelease, nil)
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_agent_sync_connected",
 		Help: "Open streams over which the server keeps roots and CRLs up to date.",

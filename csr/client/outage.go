@@ -11,13 +11,12 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
 // These match package csr.
 const (
-	preferSyncedHeader = "chancery-prefer-synced"
-	markHeader         = "chancery-document-mark-bin"
 	reasonCutOff       = "REPLICA_CUT_OFF"
 	reasonTokenExpired = "TOKEN_EXPIRED"
 	reasonNotReady     = "NOT_READY"
@@ -46,13 +45,13 @@ func withPreference(ctx context.Context, synced bool) context.Context {
 	if !synced {
 		return ctx
 	}
-	return metadata.AppendToOutgoingContext(ctx, preferSyncedHeader, "1")
+	return metadata.AppendToOutgoingContext(ctx, syncwire.PreferSyncedHeader, "1")
 }
 
 // withMark shows the highest high-water mark to the server, which stops issuing if it cannot catch up.
 func (c *Client) withMark(ctx context.Context) context.Context {
 	mark, _ := proto.Marshal(c.highest()) // it has no field that could be invalid
-	return metadata.AppendToOutgoingContext(ctx, markHeader, string(mark))
+	return metadata.AppendToOutgoingContext(ctx, syncwire.MarkHeader, string(mark))
 }
 
 // refusedFor reports whether a server, or any of several, refused a call for one of the reasons.

@@ -107,7 +107,7 @@ func TestOlderIsByClusterAndKind(t *testing.T) {
 	eq(t, "what both know is as new", p.enforced(), "[b]")
 	n.hear(t, setFor(web, 4, "c"), at("west", 49))
 	eq(t, "what was said of others stays known", p.enforced(), "[b]")
-	n.hear(t, setFor(web, 5, "c")) // as from an older release, or a server that reads only files
+	n.hear(t, setFor(web, 5, "c")) // as from a server that reads only files
 	eq(t, "without a revision it is taken", p.enforced(), "[c]")
 	n.hear(t, setFor(web, 6, "d"), at("east", 99))
 	eq(t, "and what was known stays known", p.enforced(), "[c]")

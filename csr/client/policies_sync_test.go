@@ -107,7 +107,7 @@ func TestPoliciesOverSync(t *testing.T) {
 }
 
 // TestAgentLeavesAServerWithOlderPolicies checks that an agent switches servers when its server keeps sending stale
-// policies, and that it accepts a set without resource versions, as older releases send.
+// policies, and that it accepts a set without resource versions, as a server sends that reads only files.
 func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 	w := newWorld(t)
 	key := bundleKey()

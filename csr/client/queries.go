@@ -20,7 +20,6 @@ func (r *queriesResource) receive(u *chanceryv1.SyncUpdate) {
 
 // subscribe sets the answers. A request that has any is always sent, and they are then cleared.
 func (r *queriesResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
-	m.Reads |= syncwire.ReadsQueries
 	for _, q := range r.unanswered {
 		a := &chanceryv1.AgentAnswer{Id: q.GetId()}
 		if report := r.report(q.GetPodUid()); len(report) <= syncwire.MaxAnswerBytes {

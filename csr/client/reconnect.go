@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/random"
@@ -17,20 +16,11 @@ const jitter = 0.5
 // pacing computes the delays between Sync's reconnections.
 type pacing struct {
 	failures int
-	warned   bool // it was logged that the server does not support Sync
 }
 
-// after returns the delay before the next stream, and a warning to log. There is no warning if it would be a repeat, or
-// if the server closed the stream normally, as it does on shutdown and at the maximum age.
+// after returns the delay before the next stream, and a warning to log. There is no warning if the server closed the
+// stream normally, as it does on shutdown and at the maximum age.
 func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, warning string) {
-	if status.Code(err) == codes.Unimplemented { // an older server; warn once
-		if !p.warned {
-			warning = "the server does not support Sync; revocations will not reach this agent"
-		}
-		p.warned = true
-		return backoff.Jitter(withoutSync, jitter), warning
-	}
-	p.warned = false
 	if lived > steady {
 		p.failures = 0
 	}

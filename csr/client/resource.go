@@ -12,8 +12,8 @@ import (
 // Federated bundles need no subscription. They come with the roots, and are applied after them, because they are
 // verified with the bundle key that the same update may pin.
 type resourceType interface {
-	// subscribe sets the type's fields of the next request, including its bit of Reads. It returns a channel that is
-	// closed when they change, or nil. It is also called after each update has been applied.
+	// subscribe sets the type's fields of the next request. It returns a channel that is closed when they change, or
+	// nil. It is also called after each update has been applied.
 	subscribe(*chanceryv1.SyncRequest) <-chan struct{}
 	// receive applies the type's fields of an update. A resource that the update omits stays as it is.
 	receive(*chanceryv1.SyncUpdate)

@@ -8,20 +8,20 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// The numbers are literal, because released servers read them.
+// The numbers are literal, because servers of 0.8.0 read them.
 func TestARequestAnnouncesWhatTheAgentUses(t *testing.T) {
 	for name, c := range map[string]struct {
 		config        SyncConfig
 		reads         uint32
 		node, machine bool
 	}{
-		"a sidecar":    {reads: 1 + 2 + 16 + 512 + 1024},
-		"a node agent": {config: SyncConfig{Pods: func(*chanceryv1.NodePods) {}}, reads: 1555, node: true},
+		"a sidecar":    {reads: 1567},
+		"a node agent": {config: SyncConfig{Pods: func(*chanceryv1.NodePods) {}}, reads: 1567, node: true},
 		"a machine agent": {
-			config: SyncConfig{Registrations: func(*chanceryv1.MachineRegistrations) {}}, reads: 1555, machine: true,
+			config: SyncConfig{Registrations: func(*chanceryv1.MachineRegistrations) {}}, reads: 1567, machine: true,
 		},
-		"queries":   {config: SyncConfig{Report: func(string) []byte { return nil }}, reads: 1555 + 8},
-		"pod names": {config: SyncConfig{Renew: func(*x509.Certificate) {}}, reads: 1555 + 256},
+		"queries":   {config: SyncConfig{Report: func(string) []byte { return nil }}, reads: 1567},
+		"pod names": {config: SyncConfig{Renew: func(*x509.Certificate) {}}, reads: 1567 + 256},
 	} {
 		c.config.Served = func() ([]*trust.Identity, <-chan struct{}) { return nil, nil }
 		w := &syncStream{
@@ -30,6 +30,9 @@ func TestARequestAnnouncesWhatTheAgentUses(t *testing.T) {
 		}
 		_, err := w.sendRequest()
 		w.unwatch()
+		if w.sent.GetRelease() == "" {
+			t.Errorf("%s: it names no release, and would be refused", name)
+		}
 		if r := w.sent; err != nil || r.GetReads() != c.reads || r.GetNode() != c.node || r.GetMachine() != c.machine {
 			t.Errorf("%s: sent %v, error %v; want reads %d, node %t, machine %t",
 				name, r, err, c.reads, c.node, c.machine)

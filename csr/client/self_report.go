@@ -9,6 +9,7 @@ type selfReport struct {
 }
 
 // SetSelfReport sets the release and the findings that Sync reports. The caller must not change the findings later.
+// A server refuses an empty release, so the default is that of a development build.
 func (m *Metrics) SetSelfReport(release string, findings []*chanceryv1.AgentFinding) {
 	m.selfReport.Store(&selfReport{release, findings})
 	m.reported.Notify()
@@ -17,9 +18,8 @@ func (m *Metrics) SetSelfReport(release string, findings []*chanceryv1.AgentFind
 // addSelfReport adds them to a request. The channel is closed when they change.
 func (m *Metrics) addSelfReport(to *chanceryv1.SyncRequest) <-chan struct{} {
 	changed := m.reported.Next()
-	if r := m.selfReport.Load(); r != nil {
-		to.Release = r.release
-		to.Findings = r.findings
-	}
+	r := m.selfReport.Load()
+	to.Release = r.release
+	to.Findings = r.findings
 	return changed
 }

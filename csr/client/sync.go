@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -42,8 +43,6 @@ const (
 	outageFailures = 3
 	// steady is how long a stream must stay open to reset the backoff.
 	steady = 10 * time.Second
-	// withoutSync is the retry delay for a server that does not support Sync.
-	withoutSync = 10 * time.Minute
 	// moveSpread bounds the random delay after a GOAWAY.
 	moveSpread = 5 * time.Second
 	// firstUpdate is the timeout for a stream's first update, which the server sends at once.
@@ -143,8 +142,7 @@ func (c *Client) Restore(u *chanceryv1.SyncUpdate) (*trust.Bundle, error) {
 }
 
 // Sync keeps roots, CRLs and resources up to date until ctx is canceled, reconnecting whenever the stream closes. Roots
-// and CRLs that fail any check are rejected together, and the last good ones stay in effect. A server that does not
-// support Sync is retried occasionally.
+// and CRLs that fail any check are rejected together, and the last good ones stay in effect.
 func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 	var p pacing
 	warnings := rate.NewLimiter(rate.Every(time.Minute), 10)
@@ -206,7 +204,6 @@ type syncStream struct {
 	loggedReason    string                 // the reason last logged for it
 	reissue         *chanceryv1.Reissue    // of the last update
 	older           bool                   // the last update was older than what another server has sent
-	noJournal       bool                   // the server is too old for ConsumersState.unrecorded
 	staleSince      time.Time              // since when the server has been stale; zero if it is not
 	staleTimeout    time.Duration          // how long to stay with a stale server
 	leave           func()                 // withdraws the active connection; nil before the first update
@@ -229,7 +226,8 @@ func (c *Client) runStream(
 		unwatch: func() {}, staleTimeout: cmp.Or(c.config.behind, behindTime)}
 	w.types = resourceTypes(&c.config, &w.config)
 	w.staleTimeout += random.N(w.staleTimeout / 2) // agents should not all leave at once
-	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(withFullCRLs(ctx),
+	announced := metadata.AppendToOutgoingContext(ctx, syncwire.FullCRLsHeader, "1")
+	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(announced,
 		grpc.MaxCallRecvMsgSize(maxUpdate+trust.MaxFullCRLBytes))
 	if err != nil {
 		return false, refusedBy(err)
@@ -330,7 +328,6 @@ func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 	if u.GetVersion() == 0 {
 		return
 	}
-	w.noJournal = !u.GetJournals()
 	w.active.Ask(u.GetReissue())
 	w.seeCheckpoints(u.GetCheckpoints(), w.known)
 	w.seeMark(u.GetDocumentMark())
@@ -383,9 +380,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	}
 	var served []*trust.Identity
 	served, next.served = w.config.Served()
-	// The resource types add their own bits.
-	w.state.Reads = syncwire.ReadsMigrationBundles | syncwire.ReadsPorts | syncwire.ReadsFollowed | syncwire.ReadsKeyHistory |
-		syncwire.ReadsMeshTLS
+	w.state.Reads = syncwire.Reads
 	w.state.Served = servedOf(served)
 	w.state.NotEnforcing = w.notices()
 	w.state.DocumentMark = w.highest()
@@ -394,9 +389,6 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	w.state.RecoveryKey = w.Client.config.Anchor.recoveryKey()
 	if w.config.Consumers != nil {
 		w.state.Consumers, next.consumers = w.config.Consumers()
-	}
-	if m := w.state.Consumers; w.noJournal && m.GetUnrecorded() > 0 {
-		m.Agent = m.GetStandIn() // that server takes the table for lost, and waits until its SVIDs expire
 	}
 	w.unwatch()
 	next.subscriptions, w.unwatch = subscribe(w.types, w.state)
@@ -422,9 +414,6 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	}
 	if err := w.stream.Send(w.state); err != nil {
 		return wakeups{}, err
-	}
-	if w.noJournal {
-		w.journaled(w.state.GetConsumers().GetUnrecorded())
 	}
 	w.state.Answers = nil
 	w.state.MeshInterest = nil

@@ -429,26 +429,6 @@ func TestSyncRefusesARevokedServer(t *testing.T) {
 	s.next(t).request()
 }
 
-func TestServerWithoutSync(t *testing.T) {
-	w := newWorld(t)
-	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(trust.ServerTLS(w.own.Load))))
-	chanceryv1.RegisterIssuanceServer(g, chanceryv1.UnimplementedIssuanceServer{})
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
-	go g.Serve(l)
-	t.Cleanup(g.Stop)
-	c := w.config()
-	c.Servers = []string{l.Addr().String()}
-	a := w.startSync(c)
-	for start := time.Now(); !strings.Contains(a.log.String(), "does not support Sync"); time.Sleep(5 * time.Millisecond) {
-		if time.Since(start) > 20*time.Second {
-			t.Fatalf("the log says %s", a.log)
-		}
-	}
-	if n := strings.Count(a.log.String(), "\n"); n != 1 {
-		t.Errorf("the log has %d lines: %s", n, a.log)
-	}
-}
-
 // issueLog signs checkpoints as an issuance log does.
 type issueLog struct {
 	origin string

@@ -13,8 +13,8 @@ import (
 const reasonNoTrial = "NO_TRIAL"
 
 // IssueTrial requests a trial certificate for the identity of a pod, of a registration, or with neither for the
-// client's own. The chain is nil if no rotation's successor is waiting, or if the server is too old to issue one.
-// generation is that of the bundle for which the server has answered, also if it has refused.
+// client's own. The chain is nil if no rotation's successor is waiting. generation is that of the bundle for which the
+// server has answered, also if it has refused.
 func (c *Client) IssueTrial(
 	ctx context.Context, id trust.ID, podUID, registration string, key crypto.Signer,
 ) (chain []*x509.Certificate, generation uint64, _ error) {

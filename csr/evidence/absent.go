@@ -52,7 +52,7 @@ func (l *Ledger) AbsentAgents(now time.Time) (all []AbsentAgent) {
 // Later ones say nothing, because an agent may renew here while its stream goes to another replica.
 func (l *Ledger) streamedUntil(e *entry, now time.Time) (until uint32) {
 	for i := range e.reports {
-		until = max(until, e.reports[i].lastExpiry(now.UnixMilli()))
+		until = max(until, e.reports[i].lastExpiry())
 	}
 	for _, x := range e.issued {
 		if e.recovered && x.at < l.start.UnixMilli() { // a crash has lost its reports

@@ -24,8 +24,8 @@ func (l *Ledger) isRecordedAdmin(e *entry) bool {
 		if c.Certificate != "" {
 			return c.Certificate == r.Hash
 		}
-		// An earlier release has left only the identity and the expiry, which its journal extends.
-		expiry := int64(e.lastExpiry(0))
+		// A stored entry may have only the identity and the expiry, which the journal extends.
+		expiry := int64(e.lastExpiry())
 		sameExpiry := expiry == r.NotAfter.Unix() || (e.recovered && expiry == r.NotAfter.Add(journalSlack).Unix())
 		return sameExpiry && r.Path == document.IdentityPath(c.Identity)
 	})

@@ -80,18 +80,14 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 
 // report is an agent's latest report on one stream.
 type report struct {
-	stream          *Stream           // nil once it has closed
-	opened          int64             // when the stream opened, in nanoseconds; orders two streams
-	at              int64             // when it was received, in milliseconds; with noTable, when the stream closed
-	noTable         bool              // the agent keeps no consumer table, so its consumers are unknown
-	readsMigration  bool              // the agent supports migration bundles
-	readsKeyHistory bool              // the agent follows a rotation of the bundle key
-	maxLifetime     uint32            // with noTable, the longest lifetime of its certificates, in seconds
-	generation      uint64            // the lowest bundle generation among the agent and its consumers
-	expiry          uint32            // of the last certificate that it holds
-	unverified      uint32            // see isVerified
-	held            []leaf            // the last expiry for each issuer
-	pods            map[uint64]string // by issuer, one pod that holds an SVID from it
+	stream     *Stream           // nil once it has closed
+	opened     int64             // when the stream opened, in nanoseconds; orders two streams
+	at         int64             // when it was received, in milliseconds
+	generation uint64            // the lowest bundle generation among the agent and its consumers
+	expiry     uint32            // of the last certificate that it holds
+	unverified uint32            // see isVerified
+	held       []leaf            // the last expiry for each issuer
+	pods       map[uint64]string // by issuer, one pod that holds an SVID from it
 
 	remainder *remainder // nil if single consumers cannot be skipped
 
@@ -102,7 +98,7 @@ type report struct {
 	omittedDelivered                   uint16 // those that the agent has described as merely delivered to
 	omittedFiles                       bool   // see mayOmitFiles
 
-	groups  []group // the agent and all its consumers, by program; nil if it does not report that
+	groups  []group // the agent and all its consumers, by program
 	watched []program
 	stale   *board.Tally // nil if no consumer keeps its old roots
 	unread  *board.Tally // nil if none seems to, judging by access times
@@ -113,18 +109,11 @@ type report struct {
 	workloads delivered.Workloads // while the stream is open
 }
 
-// lastExpiry returns when the last certificate that the report covers expires. An agent without a table may hold one of
-// the maximum lifetime from the last moment that it was connected.
-func (x *report) lastExpiry(now int64) uint32 {
+// lastExpiry returns when the last certificate that the report covers expires.
+func (x *report) lastExpiry() uint32 {
 	end := x.expiry
 	for _, h := range x.held {
 		end = max(end, h.until)
-	}
-	if x.noTable {
-		if x.stream == nil {
-			now = x.at
-		}
-		return uint32(now/1000) + x.maxLifetime
 	}
 	return end
 }
@@ -133,22 +122,14 @@ func (x *report) lastExpiry(now int64) uint32 {
 type Stream struct {
 	ledger   *Ledger
 	identity string
-	location string
 	pod      string // as in Client.Pod
 	remote   string
 	origin   Origin
 	opened   int64
 	consumer uint64  // 0 before the first report
-	reads    uint32  // see Reads
 	leased   bool    // the journal has a report with workloads
 	standIn  *Stream // nil until the agent needs one
 }
-
-// ReadsKin is the bit of SyncRequest.reads that stands for Bundle.kin.
-const ReadsKin = syncwire.ReadsMigrationBundles
-
-// Reads records which parts of an update the agent supports. It takes effect with the next report.
-func (s *Stream) Reads(bits uint32) { s.reads = bits }
 
 // InPod records the agent's pod, given as in Client.Pod.
 func (s *Stream) InPod(pod []byte) { s.pod = string(pod) }
@@ -156,19 +137,22 @@ func (s *Stream) InPod(pod []byte) { s.pod = string(pod) }
 // From records where the agent runs.
 func (s *Stream) From(o Origin) { s.origin = o }
 
-// Open returns the stream of an agent that authenticated as identity. location distinguishes agents without a table.
-func (l *Ledger) Open(identity, location, remote string) *Stream {
-	return &Stream{ledger: l, identity: identity, location: location, remote: remote, opened: time.Now().UnixNano()}
+// Open is OpenStream.
+func (l *Ledger) Open(identity, _, remote string) *Stream { return l.OpenStream(identity, remote) }
+
+// OpenStream returns the stream of an agent that authenticated as identity.
+func (l *Ledger) OpenStream(identity, remote string) *Stream {
+	return &Stream{ledger: l, identity: identity, remote: remote, opened: time.Now().UnixNano()}
 }
 
-// Say replaces the agent's report. It must have passed Check. m is nil for an agent without a consumer table, whose
-// consumers are unknown.
+// Say replaces the agent's report. It must have passed Check. A nil report changes nothing: a caller without a consumer
+// table requests its certificates without an agent ID, and so counts as a client.
 func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
-	consumer := hash("agent without a table", s.ledger.canonicalID(s.identity), s.location)
-	if m != nil {
-		consumer = Agent(s.ledger.canonicalID(s.identity), m.GetAgent())
+	if m == nil {
+		return nil
 	}
-	err := s.say(consumer, s.origin.agentName(s.identity)+" at "+s.remote, m)
+	consumer := Agent(s.ledger.canonicalID(s.identity), m.GetAgent())
+	err := s.say(consumer, s.origin.AgentName(s.identity)+" at "+s.remote, m)
 	if err != nil || len(m.GetStandIn()) == 0 {
 		return err
 	}
@@ -194,7 +178,7 @@ func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState)
 		e = l.add(sh, consumer, name)
 	}
 	if e == nil {
-		l.raiseExpiry(&l.overflowExpiry, time.Unix(int64(x.lastExpiry(now.UnixMilli())), 0))
+		l.raiseExpiry(&l.overflowExpiry, time.Unix(int64(x.lastExpiry()), 0))
 		return nil
 	}
 	e.agent = true
@@ -228,9 +212,6 @@ func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState)
 
 // covers reports whether a report includes an issued certificate, or shows that it was received and replaced since.
 func (x *report) covers(g leaf) bool {
-	if x.noTable {
-		return false
-	}
 	// The report is the later of the two, so a negative difference means that the clock was set back.
 	return max(x.at-g.at, g.at-x.at) > deliveryTime.Milliseconds() || slices.ContainsFunc(x.held, func(h leaf) bool {
 		return h.issuer == g.issuer && h.until >= g.until
@@ -239,13 +220,8 @@ func (x *report) covers(g leaf) bool {
 
 func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 	x := report{
-		stream: s, opened: s.opened, readsMigration: s.reads&ReadsKin != 0, at: now.UnixMilli(), noTable: m == nil,
+		stream: s, opened: s.opened, at: now.UnixMilli(),
 		generation: m.GetGeneration(), expiry: uint32(max(0, m.GetUntil().GetSeconds())),
-	}
-	x.readsKeyHistory = s.reads&syncwire.ReadsKeyHistory != 0
-	if x.noTable {
-		x.maxLifetime = uint32(s.ledger.config.MaxLife / time.Second)
-		return x
 	}
 	if m.GetUntil().GetNanos() > 0 {
 		x.expiry++
@@ -278,14 +254,14 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 	x.remainder = s.remainderOf(m, len(x.details))
 	x.groups = groupsOf(m)
 	x.watched = programsOf(m, now)
-	x.workloads = s.workloadsOf(m, x.watched)
+	x.workloads = s.workloadsOf(m)
 	return x
 }
 
 // addReport records a report. An agent has one stream, so a newer stream supersedes an older one. If the older one
 // keeps reporting, two processes share one table, and the worst of their reports applies.
 func (l *Ledger) addReport(e *entry, x report) error {
-	if !e.sharedTable && !x.noTable { // any number of agents without a table may share a consumer ID
+	if !e.sharedTable {
 		for i := range e.reports {
 			if o := &e.reports[i]; o.stream != nil && o.stream != x.stream && o.opened > x.opened {
 				e.sharedTable = true
@@ -304,9 +280,9 @@ func (l *Ledger) addReport(e *entry, x report) error {
 			return false
 		}
 		// The report of a closed stream may be the other process's, whose certificates count until they expire.
-		return !e.sharedTable || o.lastExpiry(x.at) <= uint32(x.at/1000)
+		return !e.sharedTable || o.lastExpiry() <= uint32(x.at/1000)
 	})
-	if len(e.reports) >= maxReports && !x.noTable {
+	if len(e.reports) >= maxReports {
 		i := slices.IndexFunc(e.reports, func(o report) bool { return o.stream == nil })
 		if i < 0 {
 			return fmt.Errorf("consumers: %d streams claim the same agent ID; each agent needs its own consumer table",
@@ -314,7 +290,7 @@ func (l *Ledger) addReport(e *entry, x report) error {
 		}
 		x.remainder = nil
 		x.generation = min(x.generation, e.reports[i].generation)
-		x.held = append(x.held, leaf{issuer: 0, until: e.reports[i].lastExpiry(x.at)})
+		x.held = append(x.held, leaf{issuer: 0, until: e.reports[i].lastExpiry()})
 		e.reports = slices.Delete(e.reports, i, i+1)
 	}
 	e.reports = append(e.reports, x)
@@ -353,7 +329,4 @@ func (s *Stream) Close() {
 	}
 	e.reports[i].stream = nil
 	e.reports[i].closed = time.Now().UnixMilli()
-	if e.reports[i].noTable {
-		e.reports[i].at = time.Now().UnixMilli()
-	}
 }

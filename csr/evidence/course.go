@@ -37,7 +37,8 @@ func renewalsOf(m *chanceryv1.ConsumersState) (all []renewal) {
 	return all
 }
 
-// renewals estimates those of an agent that does not report them, from the default lifetime.
+// renewals returns those that the agent has reported. A snapshot and istiod have none, so theirs are estimated from the
+// default lifetime.
 func (x *report) renewals(life time.Duration) (all []renewal) {
 	if x.remainder != nil {
 		return x.remainder.renewals
@@ -75,9 +76,6 @@ func (e *entry) withCourse(whole Laggard, a *target) Laggard {
 		c.Ends = wait.ByAgent
 	}
 	for _, x := range e.reports {
-		if x.noTable && x.stream != nil {
-			c.Ends = ""
-		}
 		for _, r := range x.renewals(a.life) {
 			if len(a.leave) == 0 || a.isLeaving(r.issuer) {
 				c.Renewals = append(c.Renewals, time.Unix(int64(r.first), 0), time.Unix(int64(r.last), 0))

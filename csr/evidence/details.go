@@ -40,12 +40,9 @@ type detail struct {
 // detailsOf returns up to limit consumers of a report, and the number of the others.
 func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted int) {
 	reported := m.GetDetails()
-	if len(reported) == 0 { // older agents name only a sample, without issuers
+	if len(reported) == 0 { // istiod's report names only what lags, without issuers
 		for _, c := range m.GetLagging() {
-			all = append(all, detail{
-				Name: c.GetName(), Pod: podOfConsumer(c.GetName()), Why: c.GetWhy(), Generation: c.GetGeneration(),
-				Issuers: []uint64{0},
-			})
+			all = append(all, detail{Name: c.GetName(), Why: c.GetWhy(), Generation: c.GetGeneration(), Issuers: []uint64{0}})
 		}
 		return all, 0
 	}
@@ -81,16 +78,6 @@ func shortenCopy(s string, limit int) string {
 		return s
 	}
 	return strings.Clone(shorten(s, limit))
-}
-
-// podOfConsumer returns the pod in the name of a node agent's consumer, which is "pod NAMESPACE/NAME, pid N".
-func podOfConsumer(name string) string {
-	rest, is := strings.CutPrefix(name, "pod ")
-	if !is {
-		return ""
-	}
-	pod, _, _ := strings.Cut(rest, ",")
-	return pod
 }
 
 // lagging returns the consumers of a report that have not reached the goal, each with a reason. Connected ones come
@@ -136,16 +123,9 @@ func (d detail) rank() int {
 // summary explains why an agent lags, in one line that fits a status record. It counts the consumers that do not fit.
 func (x *report) summary(a *target) (string, wait.Reason) {
 	var parts []string
-	switch {
-	case x.noTable:
-		parts = append(parts, "its version does not report consumers, so it blocks the gate as long as it renews: "+
-			"upgrade it, or override the gate")
-	case x.stream != nil && a.migrating && !x.readsMigration:
-		return "its version does not support trust domain migration: upgrade it", wait.Follows
-	}
 	if x.stream == nil {
 		parts = append(parts, fmt.Sprintf("disconnected since %s; its last reported certificate expires at %s",
-			formatMillis(max(x.at, x.closed)), formatSeconds(x.lastExpiry(a.now))))
+			formatMillis(max(x.at, x.closed)), formatSeconds(x.lastExpiry())))
 	}
 	lagging := x.lagging(a)
 	reason := wait.Follows

@@ -31,9 +31,6 @@ func (l *Ledger) holdsOnlyRemoved(e *entry) bool {
 	}
 	held := slices.Clone(e.issued)
 	for _, x := range e.reports {
-		if x.noTable {
-			return false
-		}
 		held = append(held, x.held...)
 	}
 	return len(held) > 0 && !slices.ContainsFunc(held, func(x leaf) bool {

@@ -17,15 +17,7 @@ import (
 func hasUnconfirmedFiles(c *chanceryv1.ReportedConsumer) bool {
 	assurance, _, _ := strings.Cut(c.GetAssurance(), ": ")
 	confirmed := assurance == syncwire.Proven || assurance == syncwire.Acknowledged
-	return !confirmed && writesFiles(c)
-}
-
-// writesFiles reads the consumer's name if its agent is of release 0.7.0 or earlier.
-func writesFiles(c *chanceryv1.ReportedConsumer) bool {
-	if c.WritesFiles != nil {
-		return c.GetWritesFiles()
-	}
-	return strings.Contains(c.GetName(), "files in ") || strings.Contains(c.GetName(), ", volume ")
+	return !confirmed && c.GetWritesFiles()
 }
 
 // mayOmitFiles reports whether such files may be among the consumers of a report that follow the first named.

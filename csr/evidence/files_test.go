@@ -38,13 +38,6 @@ func TestWhichConsumersHaveUnconfirmedFiles(t *testing.T) {
 		{Assurance: syncwire.Acknowledged, WritesFiles: new(true)}:                       false,
 		{Assurance: syncwire.ProvenWithControl, WritesFiles: new(true)}:                  false,
 		{Assurance: syncwire.Delivered, WritesFiles: new(false), Name: "sds files in x"}: false,
-
-		// These are from agents of 0.7.0.
-		{Assurance: notReloaded, Name: "files in /run/tls, uid 7, pid 8"}:     true,
-		{Assurance: notReloaded, Name: "pod a/b, pid 8, files in /tls"}:       true,
-		{Assurance: notReloaded, Name: "pod a/b, volume tls"}:                 true,
-		{Assurance: syncwire.Acknowledged, Name: "files in /run/tls, uid 7"}:  false,
-		{Assurance: syncwire.Delivered, Name: "Workload API, uid 7, pid 800"}: false,
 	} {
 		inWorld(t, func(w *world) {
 			r := w.start("a")

@@ -161,7 +161,7 @@ func TestRecordedAdminsAreExcluded(t *testing.T) {
 		}
 		add(1, "admin-cert", "recorded", 0)
 		add(2, "admin-cert", "another", 0)
-		add(3, "admin-cert", "", 0) // as earlier releases have stored them
+		add(3, "admin-cert", "", 0) // stored without the hash
 		add(4, "admin-cert", "", time.Second)
 		add(5, "mint", "", 0)
 		r = restart()

@@ -41,11 +41,8 @@ func (x *report) holder() delivered.Holder {
 }
 
 // workloadsOf returns the workloads of a report.
-func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState, programs []program) (h delivered.Workloads) {
+func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState) (h delivered.Workloads) {
 	w := m.GetWorkloads()
-	if w == nil {
-		return olderWorkloads(m, programs)
-	}
 	named := s.origin.detailLimit()
 	listed := w.GetListed()[:min(len(w.GetListed()), 10*named, syncwire.MaxWorkloads)]
 	h.Omitted = uint32(len(w.GetListed())-len(listed)) + min(w.GetOmitted(), maxClaimed)
@@ -75,19 +72,6 @@ func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState, programs []program) (
 
 // maxClaimed bounds a count in an agent's report. No table has more rows.
 const maxClaimed = 20_000
-
-// olderWorkloads returns what an agent up to 0.7.0 reports, which is only its connected consumers that lack an SVID.
-func olderWorkloads(m *chanceryv1.ConsumersState, programs []program) (h delivered.Workloads) {
-	for _, p := range programs {
-		lacks := p.failure == syncwire.Undelivered || p.failure == syncwire.Unserved
-		if lacks && p.name != syncwire.TheAgent {
-			f := &delivered.Fault{Name: p.name, Why: p.why, Invalid: p.failure == syncwire.Unserved, Undelivered: true}
-			h.Leases = append(h.Leases, delivered.Lease{Fault: f})
-		}
-	}
-	h.Unobserved = uint32(max(0, int(min(m.GetConsumers(), maxClaimed))-len(h.Leases)))
-	return h
-}
 
 // clientHolder sets h to the holder of a client's certificate. It reuses h.Leases.
 func clientHolder(h *delivered.Holder, c *Client, x leaf) *delivered.Holder {

@@ -10,7 +10,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/delivered"
 )
 
@@ -88,20 +87,10 @@ func TestHoldersOutlastExpiryAndRestarts(t *testing.T) {
 	})
 }
 
-func TestHoldersOfOlderAndOversizedReports(t *testing.T) {
+func TestHoldersOfOversizedReports(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a")
-		s := r.openNode(1)
 		m := state(1, 1, i1)
-		m.Consumers = 4
-		m.Programs = []*chanceryv1.ReportedProgram{
-			{Name: "envoy", Failure: syncwire.Undelivered}, {Name: syncwire.TheAgent, Failure: syncwire.Unserved},
-		}
-		r.report(s, m)
-		r.expectHolders("an older agent", "n1 connected=true unobserved=3 0 envoy")
-		s.Close()
-		r.ForgetHolders(func(*delivered.Holder) bool { return true })
-
 		long := &chanceryv1.ReportedWorkload{Name: strings.Repeat("n", 1e4), Why: strings.Repeat("w", 1e4)}
 		m.Workloads = &chanceryv1.WorkloadsState{Listed: slices.Repeat([]*chanceryv1.ReportedWorkload{long}, 5000)}
 		r.report(r.open(2), m)

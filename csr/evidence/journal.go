@@ -27,7 +27,7 @@ const (
 	journalContext = "chancery consumer journal, format 1\x00"
 	maxJournal     = 1 << 30
 	newSuffix      = ".new"
-	// A line is held in memory until it is authenticated. Earlier versions wrote all records in one line.
+	// A line is held in memory until it is authenticated. A stored journal may have all records in one line.
 	maxJournalLine = 48 << 20
 	recordsPerLine = 1000
 	// journalSlack is how far a record reaches beyond its certificate's expiry. A node agent that renews many SVIDs
@@ -74,7 +74,7 @@ type coverage struct {
 // journalRecord is a new coverage, a holder, the release of a consumer, or certificates of a consumer.
 type journalRecord struct {
 	Coverage *coverage         `json:",omitempty"`
-	Holder   *delivered.Holder `json:",omitempty"` // earlier releases ignore it
+	Holder   *delivered.Holder `json:",omitempty"`
 
 	Consumer uint64 `json:",omitempty"`
 	Released bool   `json:",omitempty"`

@@ -52,9 +52,6 @@ type Config struct {
 	// Own returns the issuer (as in Leaf) and the expiry of the server's own certificate; the issuer is empty if there
 	// is none. Optional.
 	Own func() (issuer string, notAfter time.Time)
-	// Kin reports whether there are migration bundles. An agent that does not support them is then behind. It must not
-	// block. Optional.
-	Kin func() bool
 	// AwaitDelivered makes a planned root rotation wait for the consumers that are merely delivered to.
 	AwaitDelivered bool
 	// File keeps the consumers across a clean restart, sealed by Sealer. Optional.
@@ -344,13 +341,13 @@ func (l *Ledger) ToAgentInPod(identity string, id, pod []byte, x Leaf) {
 
 // ToAgentFrom is ToAgentInPod for an agent whose origin is known. It returns once the agent is in the journal.
 func (l *Ledger) ToAgentFrom(identity string, id, pod []byte, o Origin, x Leaf) {
-	l.record(Agent(l.canonicalID(identity), id), x, func() string { return o.agentName(identity) }, func(e *entry) {
+	l.record(Agent(l.canonicalID(identity), id), x, func() string { return o.AgentName(identity) }, func(e *entry) {
 		o.NodeAgent = o.NodeAgent || e.origin.NodeAgent
 		e.agent = true
 		e.identity = identity
 		e.origin = o
 		e.setPod(pod)
-		if e.lastExpiry(0) == 0 || x.Generation < e.minGeneration {
+		if e.lastExpiry() == 0 || x.Generation < e.minGeneration {
 			e.minGeneration = x.Generation
 		}
 		issued := leaf{x.key(), uint32(x.NotAfter.Unix()), time.Now().UnixMilli()}
@@ -484,7 +481,7 @@ func (l *Ledger) confirmDelivery(consumer uint64, now int64) {
 	predecessor := e.predecessor
 	last := e.lastGeneration
 	sent := e.respondedAt
-	keep := e.lastExpiry(now)
+	keep := e.lastExpiry()
 	s.mu.Unlock()
 	if predecessor == 0 {
 		return
@@ -505,13 +502,13 @@ func (l *Ledger) confirmDelivery(consumer uint64, now int64) {
 }
 
 // lastExpiry returns when the last certificate that the consumer may hold expires.
-func (e *entry) lastExpiry(now int64) uint32 {
+func (e *entry) lastExpiry() uint32 {
 	end := e.keepUntil
 	for _, x := range e.issued {
 		end = max(end, x.until)
 	}
 	for i := range e.reports {
-		end = max(end, e.reports[i].lastExpiry(now))
+		end = max(end, e.reports[i].lastExpiry())
 	}
 	return end
 }

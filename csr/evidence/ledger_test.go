@@ -19,28 +19,27 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
-// An agent that was issued a certificate lags until it reports or the certificate expires. So do agents without a
-// table, and disconnected ones. One that expires while lagging is logged.
+// An agent that was issued a certificate lags until it reports or the certificate expires. So do disconnected ones.
+// One that expires while lagging is logged.
 func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a")
 		given := r.open(1)
 		old := r.open(2)
 		gone := r.open(3)
-		blind := r.open(4)
 		for i := 1; i <= 3; i++ {
 			r.ToAgent(nameOf(i), agentID(i), leaf(i1, 1, time.Hour))
 		}
 		r.report(old, state(2, 1, i1))
 		r.report(gone, state(3, 1, i1))
-		r.report(blind, nil)
+		r.report(r.open(4), nil) // records nothing
 		gone.Close()
 		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
-		e := r.expect("at first", 4, 0)
+		e := r.expect("at first", 3, 0)
 		for who, why := range map[string]string{
 			nameOf(1): "it was issued a certificate", nameOf(2): "has not acknowledged bundle generation 2",
-			nameOf(3): "disconnected since", nameOf(4): "does not report consumers",
+			nameOf(3): "disconnected since",
 		} {
 			if !named(e, who, why) {
 				t.Errorf("nobody says of %s that %s: %+v", who, why, e.Sample)
@@ -52,7 +51,7 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 				here++
 			}
 		}
-		if here != 2 || e.Total != 4 {
+		if here != 1 || e.Total != 3 {
 			t.Errorf("%d of %d are here and say so", here, e.Total)
 		}
 		m := state(2, 1, i1)
@@ -64,54 +63,12 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 		r.report(given, state(1, 2, i1))
 		r.report(old, state(2, 3, i1))
 		sleep(12 * time.Second)
-		r.expect("two have it", 2, 0)
+		r.expect("two have it", 1, 0)
 		sleep(time.Hour)
-		e = r.expect("the one that is gone has no certificate any more", 1, 0)
-		if !named(e, nameOf(4), "does not report") || r.logs.count("no longer waiting for an agent") != 1 || r.logs.count(nameOf(3)) != 1 {
+		e = r.expect("the one that is gone has no certificate any more", 0, 0)
+		if r.logs.count("no longer waiting for an agent") != 1 || r.logs.count(nameOf(3)) != 1 {
 			t.Errorf("left is %+v; logged was %q", e.Sample, r.logs.all)
 		}
-		blind.Close()
-		sleep(23 * time.Hour)
-		r.expect("nobody knows what it serves", 1, 0)
-		sleep(2 * time.Hour)
-		r.expect("whatever that is, it has ended", 0, 0)
-	})
-}
-
-// An agent without migration support lags while the bundle has a second trust domain, whatever it reports, because it
-// ignores that domain and would reject its certificates.
-func TestD1AgentWithoutMigrationSupportLags(t *testing.T) {
-	inWorld(t, func(w *world) {
-		var migrationBundles atomic.Bool
-		r := w.start("a", func(c *evidence.Config) { c.Kin = migrationBundles.Load })
-		reads := r.open(1)
-		old := r.open(2)
-		reads.Reads(evidence.ReadsKin)
-		r.report(reads, state(1, 2, i2))
-		r.report(old, state(2, 2, i2))
-		r.acknowledge(5, trustNewBundle)
-		sleep(2 * time.Second)
-		r.expect("as long as there is no kin", 0, 0)
-		migrationBundles.Store(true)
-		r.acknowledge(6, document.Goal{Generation: 2, Leave: []string{i1}})
-		sleep(2 * time.Second)
-		if e := r.expect("with kin", 1, 0); !named(e, nameOf(2), "does not support trust domain migration") || named(e, nameOf(1), "") {
-			t.Errorf("behind is %+v", e.Sample)
-		}
-		old.Close()
-		again := r.open(2) // it was updated
-		again.Reads(evidence.ReadsKin | 6)
-		r.report(again, state(2, 2, i2))
-		sleep(12 * time.Second)
-		r.expect("once it can", 0, 0)
-		r.report(r.open(3), nil)
-		sleep(12 * time.Second)
-		if e := r.expect("one without a table", 1, 0); !named(e, nameOf(3), "does not report consumers") {
-			t.Errorf("behind is %+v", e.Sample)
-		}
-		r.acknowledge(7, document.Goal{})
-		sleep(12 * time.Second)
-		r.expect("where nothing is asked for", 0, 0)
 	})
 }
 

@@ -17,8 +17,8 @@ func (o Origin) node() string {
 	return o.Cluster + "/" + o.Node
 }
 
-// agentName names an agent in messages. The identity is not enough: node agents share one, and so may machines.
-func (o Origin) agentName(identity string) string {
+// AgentName names an agent in messages. The identity is not enough: node agents share one, and so may machines.
+func (o Origin) AgentName(identity string) string {
 	name := "agent " + identity
 	switch {
 	case o.Machine != "":

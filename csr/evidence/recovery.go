@@ -96,9 +96,7 @@ func (l *Ledger) journalRecords(all []journalRecord, shard int) []journalRecord 
 	l.shards[shard].each(func(consumer uint64, e *entry) {
 		var held []leaf
 		for _, x := range e.reports {
-			if held = append(held, x.held...); x.noTable {
-				held = append(held, leaf{until: x.lastExpiry(time.Now().UnixMilli())})
-			}
+			held = append(held, x.held...)
 		}
 		if held = slices.Concat(held, e.issued); e.journaled.until > 0 {
 			held = append(held, e.journaled)

@@ -33,9 +33,7 @@ func isVerified(c *chanceryv1.ReportedConsumer) bool {
 // tally counts the consumers of an agent's report, including those that the ledger does not keep by name.
 func (e *entry) tally(x *report, m *chanceryv1.ConsumersState) {
 	x.unverified = m.GetOmitted()
-	if m == nil {
-		x.unverified = 1
-	} else if len(m.GetDetails()) == 0 {
+	if len(m.GetDetails()) == 0 {
 		x.unverified = m.GetConsumers()
 	}
 	for _, c := range m.GetDetails() {
@@ -57,7 +55,7 @@ func (e *entry) tally(x *report, m *chanceryv1.ConsumersState) {
 func (e *entry) tallyName(consumer string) string {
 	name := e.displayName()
 	if e.agent && e.identity != "" {
-		name = cmp.Or(consumer, "a consumer") + ", of " + e.origin.agentName(e.identity)
+		name = cmp.Or(consumer, "a consumer") + ", of " + e.origin.AgentName(e.identity)
 	}
 	return shortenCopy(strings.ReplaceAll(name, "\n", " "), maxName)
 }

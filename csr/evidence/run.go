@@ -274,7 +274,7 @@ func (l *Ledger) inherit(n *board.Note) {
 			// Lost also covered consumers that did not fit in the record, but the snapshot has those.
 			l.previous.lost = l.previous.unlisted
 		}
-	case e.Ahead.IsZero(): // written by a version that announced no maximum NotAfter
+	case e.Ahead.IsZero(): // it has announced no maximum NotAfter
 		l.previous.lost = l.start.Add(l.config.MaxLife + time.Minute)
 	// After a stale record, it may have kept signing while cut off from the store, beyond the announced maximum.
 	case l.start.Sub(n.Seen) > l.leeway():

@@ -20,7 +20,6 @@ import (
 type target struct {
 	generation uint64
 	leave      []uint64
-	migrating  bool  // the bundle includes migration bundles
 	now        int64 // milliseconds
 
 	life time.Duration // see Config.Life
@@ -47,7 +46,6 @@ func (l *Ledger) targetOf(g document.Goal, now time.Time) target {
 	a.live = g.Live
 	a.awaitDelivered = g.Switching && l.config.AwaitDelivered
 	a.generation = g.Generation
-	a.migrating = !g.IsZero() && l.config.Kin != nil && l.config.Kin()
 	for _, id := range g.Leave {
 		a.leave = append(a.leave, Leaf{Issuer: id}.key())
 	}
@@ -79,7 +77,7 @@ func formatMillis(at int64) string { return text.Time(time.UnixMilli(at)) }
 // judge reports whether a consumer lags behind the goal. It formats a reason only if explain is set, because a scan
 // needs few of them.
 func (e *entry) judge(a *target, explain bool) (v verdict) {
-	v.lastExpiry = e.lastExpiry(a.now)
+	v.lastExpiry = e.lastExpiry()
 	if int64(v.lastExpiry)*1000 <= a.now {
 		return v
 	}
@@ -112,14 +110,12 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 	for i := range e.reports {
 		x := &e.reports[i]
 		reported := func() (string, wait.Reason) { return x.summary(a) }
-		unknownConsumers := x.noTable && (a.generation > 0 || len(a.leave) > 0)
-		lacksMigrationBundles := a.migrating && !x.readsMigration
 		lacksGeneration := a.generation > 0 && x.generation < a.generation
-		if x.stream == nil && x.lastExpiry(a.now) == 0 && len(e.issued) > 0 { // it precedes the first SVID
+		if x.stream == nil && x.lastExpiry() == 0 && len(e.issued) > 0 { // it precedes the first SVID
 			reported = unreported
 			lacksGeneration = lacksGeneration && e.minGeneration < a.generation
 		}
-		if unknownConsumers || lacksMigrationBundles || lacksGeneration {
+		if lacksGeneration {
 			behind(v.lastExpiry, x.stream != nil, reported)
 		}
 		if end := a.oldExpiry(x.held); end > 0 {
@@ -138,7 +134,7 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 // silenceReason explains why a client lags.
 func (e *entry) silenceReason() (string, wait.Reason) {
 	return fmt.Sprintf("has not called again since %s; its certificate expires at %s",
-		formatMillis(e.respondedAt), formatSeconds(e.lastExpiry(0))), wait.Follows
+		formatMillis(e.respondedAt), formatSeconds(e.lastExpiry())), wait.Follows
 }
 
 // confirmedAfter reports whether a consumer has confirmed its state after a time. If not, ask reports whether it is a
@@ -324,7 +320,7 @@ func (e *entry) reportWouldHelp(a *target) bool {
 	if a.oldExpiry(e.issued) == 0 || a.now-e.issued[len(e.issued)-1].at <= deliveryTime.Milliseconds() {
 		return false
 	}
-	return slices.ContainsFunc(e.reports, func(x report) bool { return x.stream != nil && !x.noTable })
+	return e.connected()
 }
 
 // dropExpired removes a consumer whose certificates have all expired, and logs it if it is an agent that was lagging.

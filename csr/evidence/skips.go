@@ -25,7 +25,8 @@ type remainder struct {
 	renewals   []renewal
 }
 
-// remainderOf returns nil if the agent does not report its own state apart. named is how many details are kept.
+// remainderOf returns nil for istiod's report, which has no state apart from its consumers'. named is how many details
+// are kept.
 func (s *Stream) remainderOf(m *chanceryv1.ConsumersState, named int) *remainder {
 	if m.OwnGeneration == nil {
 		return nil

@@ -34,7 +34,7 @@ func TestSkippingExitedProgramsSkipsNobodyElse(t *testing.T) {
 	}{
 		"only exited":     {func(report) {}, 0},
 		"running program": {func(m report) { m.Details = append(m.Details, lags("envoy", false)) }, 1},
-		"earlier release": {func(m report) { m.OwnGeneration = nil }, 1},
+		"no own state":    {func(m report) { m.OwnGeneration = nil }, 1},
 		"omitted":         {func(m report) { m.Omitted = 1 }, 1},
 		"not kept by name": {func(m report) {
 			m.Details = append(slices.Repeat(m.Details, 5), lags("envoy", false))

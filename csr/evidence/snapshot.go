@@ -29,7 +29,7 @@ type snapshot struct {
 	Entries  map[uint64]savedEntry
 	Failed   map[string]failure  `json:",omitempty"`
 	Refused  map[uint64]failure  `json:",omitempty"`
-	Holders  []*delivered.Holder `json:",omitempty"` // earlier releases ignore it
+	Holders  []*delivered.Holder `json:",omitempty"`
 }
 
 // savedEntry, savedReport and savedLeaf are the stored forms of entry, report and leaf. Their field names are part of
@@ -51,15 +51,19 @@ type savedEntry struct {
 }
 
 type savedReport struct {
-	Began, At  int64
-	Blind, Kin bool
-	Life, Ends uint32
-	Low        uint64
-	Details    []detail `json:",omitempty"`
-	Omitted    int      `json:",omitempty"`
-	Groups     []group  `json:",omitempty"` // earlier releases ignore it
-	Keys       bool     `json:",omitempty"` // likewise
-	Held       []savedLeaf
+	Began, At int64
+	Ends      uint32
+	Low       uint64
+	Details   []detail `json:",omitempty"`
+	Omitted   int      `json:",omitempty"`
+	Groups    []group  `json:",omitempty"`
+	Held      []savedLeaf
+
+	// Kin and Keys are always written as true. A stored report without them is from an agent that is not supported.
+	Kin, Keys bool
+	// Blind is only read. It marks an agent without a table, whose certificates last for up to Life seconds after At.
+	Blind bool   `json:",omitempty"`
+	Life  uint32 `json:",omitempty"`
 }
 
 type savedLeaf struct {
@@ -87,17 +91,13 @@ func (e *entry) saved(now time.Time) savedEntry {
 		s.Holder = e.holder
 	}
 	for _, x := range e.reports {
-		if x.noTable && x.stream != nil { // as when its stream closes
-			x.at = now.UnixMilli()
-		}
 		if x.stream != nil || now.UnixMilli()-x.at < time.Minute.Milliseconds() { // it will report them again
 			x.details, x.omitted = nil, x.omitted+len(x.details)
 		}
 		x = x.withProgramsHeld()
 		s.Said = append(s.Said, savedReport{
-			Began: x.opened, At: x.at, Blind: x.noTable, Kin: x.readsMigration, Life: x.maxLifetime, Ends: x.expiry,
-			Low: x.generation, Held: saveLeaves(x.held), Details: x.details, Omitted: x.omitted, Groups: x.groups,
-			Keys: x.readsKeyHistory,
+			Began: x.opened, At: x.at, Ends: x.expiry, Low: x.generation, Held: saveLeaves(x.held),
+			Details: x.details, Omitted: x.omitted, Groups: x.groups, Kin: true, Keys: true,
 		})
 	}
 	return s
@@ -111,14 +111,28 @@ func (s *savedEntry) load() *entry {
 		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest, identity: s.Identity, origin: s.Origin,
 		recovered: s.Recovered, standIn: s.StandIn,
 	}
-	for _, x := range s.Said {
-		e.reports = append(e.reports, report{
-			opened: x.Began, at: x.At, noTable: x.Blind, readsMigration: x.Kin, maxLifetime: x.Life, expiry: x.Ends,
-			generation: x.Low, held: loadLeaves(x.Held), details: x.Details, omitted: x.Omitted, groups: x.Groups,
-			readsKeyHistory: x.Keys,
-		})
-	}
+	e.reports = lists.Map(s.Said, savedReport.load)
 	return e
+}
+
+// load takes nothing of an unsupported agent's report as an acknowledgment. Until the agent reports again, or its
+// certificates expire, it may have any roots and a certificate of any issuer.
+func (s savedReport) load() report {
+	x := report{
+		opened: s.Began, at: s.At, expiry: s.Ends, generation: s.Low, held: loadLeaves(s.Held),
+		details: s.Details, omitted: s.Omitted, groups: s.Groups,
+	}
+	if x.groups == nil {
+		x.groups = []group{{Count: 1}} // of an unknown program
+	}
+	if s.Blind {
+		x.expiry = uint32(s.At/1000) + s.Life
+	}
+	if s.Blind || !s.Kin || !s.Keys {
+		x.generation = 0
+		x.held = append(x.held, leaf{issuer: 0, until: x.lastExpiry(), at: x.at})
+	}
+	return x
 }
 
 // save writes the snapshot. The caller holds mu, and nothing is being signed.

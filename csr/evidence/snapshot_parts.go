@@ -15,7 +15,7 @@ import (
 // entries, and each of the others has those of one shard. Only one part at a time is held as JSON.
 const (
 	partsMagic = "chancery consumers 2\n"
-	// maxSinglePartEntries is the largest snapshot that is written in one piece, which earlier versions can read.
+	// maxSinglePartEntries is the largest snapshot that is written in one piece.
 	maxSinglePartEntries = 20_000
 	maxPart              = 256 << 20
 )

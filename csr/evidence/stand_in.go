@@ -24,8 +24,7 @@ func (s *Stream) followStandIn(m *chanceryv1.ConsumersState) error {
 		s.standIn = new(*s)
 		s.standIn.consumer = 0
 	}
-	s.standIn.reads = s.reads
-	name := "unrecorded consumers of " + s.origin.agentName(s.identity)
+	name := "unrecorded consumers of " + s.origin.AgentName(s.identity)
 	if err := s.standIn.say(consumer, name, m); err != nil {
 		return err
 	}

@@ -28,11 +28,8 @@ type group struct {
 	Name     string `json:",omitempty"` // of one of them; empty for the agent itself
 }
 
-// groupsOf summarizes a report. It returns nil for an agent that is too old to say what its consumers are.
+// groupsOf summarizes a report.
 func groupsOf(m *chanceryv1.ConsumersState) (all []group) {
-	if m.GetVerifier() == "" {
-		return nil
-	}
 	add := func(verifier, name string, n int) {
 		id := verifiers.Parse(verifier).Class().ID()
 		if i := slices.IndexFunc(all, func(g group) bool { return g.Verifier == id }); i >= 0 {
@@ -49,15 +46,6 @@ func groupsOf(m *chanceryv1.ConsumersState) (all []group) {
 	}
 	add(m.GetVerifier(), "", 1)
 	return all
-}
-
-var olderAgent = []group{{Count: 1, Name: "its version does not report programs"}}
-
-func (x *report) programs() []group {
-	if x.groups == nil {
-		return olderAgent
-	}
-	return x.groups
 }
 
 // verifier returns the program of a client, as far as its API shows that.
@@ -110,7 +98,7 @@ func (c *census) add(consumer uint64, e *entry) {
 		c.count(consumer, e, group{Verifier: e.holder.verifier(), Count: 1})
 	}
 	for i := range e.reports {
-		for _, g := range e.reports[i].programs() {
+		for _, g := range e.reports[i].groups {
 			c.count(consumer, e, g)
 		}
 	}
@@ -135,7 +123,7 @@ func (c *census) count(consumer uint64, e *entry, g group) {
 func (e *entry) example(g group) string {
 	name := cmp.Or(e.displayName(), "a client")
 	switch {
-	case podOfConsumer(g.Name) != "":
+	case strings.HasPrefix(g.Name, "pod "): // a node agent's consumer
 		name = g.Name
 	case e.agent && e.origin.PodName != "" && !e.origin.NodeAgent:
 		name = "pod " + e.origin.PodName
@@ -229,10 +217,10 @@ func (l *Ledger) Unfit(needs verifiers.Features, now time.Time, limit int) (all 
 
 // eachProgram calls f for each consumer that a report describes, and once for the rest of each group.
 func (x *report) eachProgram(f func(verifier, process, pod string)) {
-	for _, g := range x.programs() {
+	for _, g := range x.groups {
 		left := g.Count
 		for _, d := range x.details {
-			if x.groups != nil && verifiers.Parse(d.Verifier).Class().ID() == g.Verifier {
+			if verifiers.Parse(d.Verifier).Class().ID() == g.Verifier {
 				f(d.Verifier, d.Name, d.Pod)
 				left--
 			}

@@ -54,7 +54,7 @@ func TestCensusOfPrograms(t *testing.T) {
 		m := running(1, 1, "envoy/1.36.4", "envoy/1.36.2", "envoy/1.38", "nginx/1.0")
 		m.Omitted = 2
 		a.report(a.open(1), m)
-		a.report(a.open(2), state(2, 1, i1)) // an older agent
+		a.report(a.open(2), state(2, 1, i1)) // it names no program
 		sidecar := pod(3)
 		ztunnel := pod(4)
 		linkerd := pod(5)

@@ -227,7 +227,7 @@ func unhex(s string) []byte {
 
 // open opens the stream of agent n.
 func (r *replica) open(n int) *evidence.Stream {
-	return r.Open(nameOf(n), fmt.Sprint("node ", n), fmt.Sprintf("192.0.2.1:%d", n))
+	return r.OpenStream(nameOf(n), fmt.Sprintf("192.0.2.1:%d", n))
 }
 
 func (r *replica) report(s *evidence.Stream, m *chanceryv1.ConsumersState) {

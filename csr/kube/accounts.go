@@ -2,11 +2,9 @@ package kube
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	codes "google.golang.org/grpc/codes"
@@ -28,8 +26,6 @@ type accountWatch struct {
 	watch  *kube.Watch
 	gets   calls[string]
 
-	forbidden atomic.Bool // the last list was refused
-
 	mu   sync.RWMutex
 	uids map[accountName]string
 }
@@ -47,7 +43,6 @@ func newAccountWatch(client *Client, pods *podWatch, log *slog.Logger) *accountW
 		},
 		Put: func(o runtime.Object) { w.update(o, false) }, Drop: func(o runtime.Object) { w.update(o, true) },
 		Replace: func(all []runtime.Object) {
-			w.forbidden.Store(false)
 			w.mu.Lock()
 			clear(w.uids) // until they are back, check asks the API server
 			w.mu.Unlock()
@@ -59,8 +54,7 @@ func newAccountWatch(client *Client, pods *podWatch, log *slog.Logger) *accountW
 			if !apierrors.IsForbidden(err) {
 				return err
 			}
-			w.forbidden.Store(true)
-			return fmt.Errorf("%w; tokens of deleted ServiceAccounts are accepted until the server may get, list and watch serviceaccounts", err)
+			return fmt.Errorf("%w; %s", err, accountsPermission)
 		},
 	}
 	return w
@@ -77,28 +71,15 @@ func (w *accountWatch) update(o runtime.Object, deleted bool) {
 	}
 }
 
-// check returns a denial if a ServiceAccount was deleted, or if uid is set and the account was created again.
-// It passes without RBAC permission, so that an upgrade with an older role keeps issuing. w may be nil.
+const accountsPermission = "the server needs permission to get, list and watch serviceaccounts"
+
+// check returns a denial if a ServiceAccount was deleted, if uid is set and the account was created again, or if it
+// cannot tell. It asks the API server unless the index has the account and is current, or is the best there is during
+// an outage. w may be nil.
 func (w *accountWatch) check(ctx context.Context, namespace, name, uid string) error {
 	if w == nil {
 		return nil
 	}
-	if w.forbidden.Load() {
-		return nil
-	}
-	err := w.lookUp(ctx, namespace, name, uid)
-	if errors.Is(err, errAccountsForbidden) {
-		return nil
-	}
-	return err
-}
-
-var errAccountsForbidden = deny(codes.Unavailable, csr.ReasonPodUnknown,
-	"cannot look up the ServiceAccount: the server needs permission to get, list and watch serviceaccounts")
-
-// lookUp is check without the exception for missing permission. It asks the API server unless the index has the account
-// and is current, or is the best there is during an outage.
-func (w *accountWatch) lookUp(ctx context.Context, namespace, name, uid string) error {
 	matches := func(have string) bool { return have != "" && (uid == "" || uid == have) }
 	w.mu.RLock()
 	have := w.uids[accountName{namespace, name}]
@@ -122,7 +103,7 @@ func (w *accountWatch) lookUp(ctx context.Context, namespace, name, uid string) 
 	case matches(have):
 		return nil
 	case apierrors.IsForbidden(err):
-		return errAccountsForbidden
+		return deny(codes.Unavailable, csr.ReasonPodUnknown, "cannot look up the ServiceAccount: %s", accountsPermission)
 	case err != nil && known: // the pod watch has yet to notice the outage
 		return nil
 	case err != nil:
@@ -133,15 +114,11 @@ func (w *accountWatch) lookUp(ctx context.Context, namespace, name, uid string) 
 
 var _ csr.UnboundCluster = (*Cluster)(nil)
 
-// AccountAlive implements csr.UnboundCluster. The ServiceAccount is all that ties a VM to the cluster, so a server
-// that may not read it refuses the renewal.
+// AccountAlive implements csr.UnboundCluster. The ServiceAccount is all that ties a VM to the cluster.
 func (c *Cluster) AccountAlive(ctx context.Context, namespace, account, uid string) error {
-	switch {
-	case !c.unbound:
+	if !c.unbound {
 		return deny(codes.Unauthenticated, csr.ReasonTokenNoPod,
 			"the SVID is not bound to a pod, and cluster %s does not have allowUnboundTokens", c.name)
-	case c.accounts == nil:
-		return nil
 	}
-	return c.accounts.lookUp(ctx, namespace, account, uid)
+	return c.accounts.check(ctx, namespace, account, uid)
 }

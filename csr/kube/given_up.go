@@ -38,11 +38,6 @@ func (c *Cluster) NodeGivenUp(name string) bool {
 	return c.pods.givenUp(name, time.Now())
 }
 
-// NodeDrained is NodeGivenUp.
-//
-// Deprecated: Use NodeGivenUp.
-func (c *Cluster) NodeDrained(name string) bool { return c.NodeGivenUp(name) }
-
 // givenUp requires mu to be held.
 func (w *podWatch) givenUp(name string, now time.Time) bool {
 	if _, err := w.nodeWatch.Failing(); name == "" || err != nil || !isCurrent(w.nodeWatch.Lag(now)) {

@@ -31,7 +31,7 @@ func withNode(s *apiServer, cfg *Config) {
 func (w watching) givenUp(when string, want bool) {
 	w.Helper()
 	synctest.Wait()
-	if got := w.c.NodeGivenUp("node-1"); got != want || w.c.NodeDrained("node-1") != want {
+	if got := w.c.NodeGivenUp("node-1"); got != want {
 		w.Errorf("%s: given up is %t", when, got)
 	}
 }

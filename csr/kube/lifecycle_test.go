@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -83,13 +84,17 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 	_, err = c.Authenticate(ctx, token)
 	jwttest.WantDenial(t, err, codes.Unauthenticated, csr.ReasonAccountGone)
 
-	// With the role of an earlier release, the check is skipped.
+	// A server that may not read the accounts accepts none.
 	limited := filepath.Join(t.TempDir(), "kubeconfig")
 	token, err = api.RequestToken(ctx, "default", "job", authn.TokenRequestSpec{})
 	check(errors.Join(err, api.WriteKubeconfig(limited, &clientcmdapi.AuthInfo{Token: token})))
 	client, err = NewClient(limited)
 	check(err)
-	check(newAccountWatch(client, c.pods, c.log).check(ctx, "default", "web", "any"))
+	err = newAccountWatch(client, c.pods, c.log).check(ctx, "default", "web", "")
+	jwttest.WantDenial(t, err, codes.Unavailable, csr.ReasonPodUnknown)
+	if !strings.Contains(err.Error(), "permission to get, list and watch serviceaccounts") {
+		t.Errorf("the denial names no remedy: %v", err)
+	}
 
 	t.Run("VM", func(t *testing.T) { testVM(t, api) })
 }

@@ -96,16 +96,10 @@ func ReadLabels(file string) (map[string]string, error) {
 	return labels, nil
 }
 
-// WatchLabels polls a labels file until ctx is canceled, and calls onChange with new labels. A change must be read
+// watchLabels polls a labels file until ctx is canceled, and calls onChange with new labels. A change must be read
 // twice, because the file may not be written atomically. While the file is unreadable, the last labels stay in effect:
 // treating it as empty would let the workload escape the policies that select it.
-func WatchLabels(
-	ctx context.Context, file string, labels map[string]string, logger *slog.Logger, onChange func(map[string]string),
-) error {
-	return watchLabels(ctx, file, labels, logger, onChange, new(atomic.Value))
-}
-
-// watchLabels also stores in failure why the file is unreadable, or "".
+// failure receives why the file is unreadable, or "".
 func watchLabels(
 	ctx context.Context, file string, labels map[string]string, logger *slog.Logger, onChange func(map[string]string),
 	failure *atomic.Value,

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -93,7 +94,8 @@ func TestFollow(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() {
-			ended <- WatchLabels(ctx, file, first, slog.New(slog.NewTextHandler(&log, nil)), func(l map[string]string) { told = append(told, fmt.Sprint(l)) })
+			ended <- watchLabels(ctx, file, first, slog.New(slog.NewTextHandler(&log, nil)),
+				func(l map[string]string) { told = append(told, fmt.Sprint(l)) }, new(atomic.Value))
 		}()
 		time.Sleep(labelsPollInterval / 2)
 		for _, text := range []string{"app=\"web\"\n", "app=\"api\"\n", "nonsense", "nonsense", "", "app=\"api\"\n"} {

@@ -71,7 +71,7 @@ func (t *meshTable) Take(changes []*chanceryv1.MeshChange) {
 			t.session = meshSession{whole: true}
 			t.begin(true)
 		case c.GetLost():
-			t.session = meshSession{selective: true, lost: true}
+			t.session = meshSession{lost: true}
 			t.begin(false)
 		case c.GetComplete():
 			t.complete(c)
@@ -116,7 +116,7 @@ func (t *meshTable) complete(c *chanceryv1.MeshChange) {
 		return
 	case t.broken != nil:
 		t.logger.Warn("a server sent an invalid change of a destination; subscribing again", "reason", t.broken.Error())
-		t.session = meshSession{selective: true, lost: true}
+		t.session = meshSession{lost: true}
 		return
 	case answer:
 		t.applyAnswer(c.GetKept())

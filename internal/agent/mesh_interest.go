@@ -11,15 +11,15 @@ import (
 type meshSession struct {
 	asked   *chanceryv1.MeshInterest // is not answered yet
 	offered []string                 // the keys of asked.Held
-	// selective is set once the server has shown that it knows topics, and whole once it sends everything.
-	selective, whole bool
+	// whole is set once the server sends everything, because there are too many topics.
+	whole bool
 	// lost is set while the subscription has to restart. Updates do not apply until that is answered.
 	lost bool
 	// changed is closed when the topics may differ from the answered ones. It is nil if they may already.
 	changed <-chan struct{}
 }
 
-// FirstInterest implements client.SelectiveMesh.
+// FirstInterest implements client.Mesh.
 func (t *meshTable) FirstInterest() *chanceryv1.MeshInterest {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -28,12 +28,12 @@ func (t *meshTable) FirstInterest() *chanceryv1.MeshInterest {
 	return t.ask()
 }
 
-// NextInterest implements client.SelectiveMesh.
+// NextInterest implements client.Mesh.
 func (t *meshTable) NextInterest() (*chanceryv1.MeshInterest, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := &t.session
-	if !s.selective || s.whole || s.asked != nil {
+	if s.whole || s.asked != nil {
 		return nil, nil
 	}
 	t.topics.expire(time.Now())
@@ -109,5 +109,4 @@ func (t *meshTable) applyAnswer(kept []byte) {
 		t.pending[mesh.Topic(topic).Key()] = nil
 	}
 	s.asked = nil
-	s.selective = true
 }

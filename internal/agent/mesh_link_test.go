@@ -92,14 +92,14 @@ func (l *meshLink) SendMsg(m any) error {
 	}
 }
 
-// connect opens a stream. A released server does not see the interest.
-func (w *meshWorld) connect(replica int, released bool) {
+// connect opens a stream. With whole, the server sees no interest, and sends everything.
+func (w *meshWorld) connect(replica int, whole bool) {
 	w.disconnect()
 	l := &meshLink{requests: make(chan *chanceryv1.SyncRequest, 8), updates: make(chan *chanceryv1.SyncUpdate)}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	w.link = l
-	first := &chanceryv1.SyncRequest{Mesh: true, MeshPods: true, MeshInterest: w.agent.FirstInterest()}
-	if released {
+	first := &chanceryv1.SyncRequest{Release: "devel", Mesh: true, MeshPods: true, MeshInterest: w.agent.FirstInterest()}
+	if whole {
 		first.MeshInterest = nil
 	}
 	l.requests <- first
@@ -108,8 +108,8 @@ func (w *meshWorld) connect(replica int, released bool) {
 		for l.ctx.Err() == nil {
 			interest, changed := w.agent.NextInterest()
 			if interest != nil {
-				if released {
-					w.t.Error("a released server would take a request with only an interest for an empty report")
+				if whole {
+					w.t.Error("the agent changes its topics although it gets everything")
 				}
 				l.requests <- &chanceryv1.SyncRequest{MeshInterest: interest}
 			}
@@ -263,7 +263,7 @@ func TestMeshSubscriptionConverges(t *testing.T) {
 	inMeshWorld(t, func(t *testing.T, w *meshWorld) {
 		random := rand.New(rand.NewPCG(1, 2))
 		held := map[mesh.Topic]bool{}
-		released := false
+		whole := false
 		w.put(meshService(0))
 		w.connect(0, false)
 		for step := range 3000 {
@@ -286,8 +286,8 @@ func TestMeshSubscriptionConverges(t *testing.T) {
 					w.agent.topics.expire(time.Now().Add(time.Duration(step+2) * keepAddress))
 				}
 			case action < 34:
-				released = n == 0
-				w.connect(n%2, released)
+				whole = n == 0
+				w.connect(n%2, whole)
 			case action == 34:
 				w.link.corrupt.Store(true)
 			case action == 35: // more changes than the table's log holds
@@ -312,7 +312,7 @@ func TestMeshSubscriptionConverges(t *testing.T) {
 				} else {
 					topics = r.Destination.Topics()
 				}
-				if !released && !slices.ContainsFunc(topics, func(t mesh.Topic) bool { return held[t] }) {
+				if !whole && !slices.ContainsFunc(topics, func(t mesh.Topic) bool { return held[t] }) {
 					r = nil
 				}
 				if !reflect.DeepEqual(got.Put[key], r) {
@@ -325,7 +325,7 @@ func TestMeshSubscriptionConverges(t *testing.T) {
 				}
 			}
 			for topic, is := range held {
-				if w.has(topic.Key()) != (is && !released) || w.has(mesh.PartialKey) == released {
+				if w.has(topic.Key()) != (is && !whole) || w.has(mesh.PartialKey) == whole {
 					t.Fatalf("step %d: topic %x, held %v, has the wrong mark", step, topic, is)
 				}
 			}

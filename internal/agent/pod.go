@@ -22,7 +22,7 @@ type podSpec struct {
 	ServiceAccount string            `json:"serviceAccount"`
 	Labels         map[string]string `json:"labels,omitempty"`
 
-	// These are set only if the pod has the annotations, because earlier releases reject a cache that has them.
+	// These are set only if the pod has the annotations.
 	Probe        string `json:"probe,omitempty"`
 	IP           string `json:"ip,omitempty"`
 	KeysInMemory bool   `json:"keysInMemory,omitempty"`

@@ -48,7 +48,7 @@ func TestRevokedPodLearnsNothingNew(t *testing.T) {
 			}})
 		ctx, cancel := context.WithCancel(t.Context())
 		go k.Keeper.Run(ctx)
-		source := SourceOf(k, nil)
+		source := newViews(k, viewsConfig{}).current
 		must(0, k.config.Client.Naming.Hold("bank/db"))
 		var ids []string
 		for _, step := range []struct {

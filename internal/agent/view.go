@@ -13,12 +13,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// SourceOf returns views of a manager's identity, the federated bundles and the services' identities. Entries in naming
-// override the server's.
-func SourceOf(k *IdentityManager, naming map[string][]trust.ID) sds.Source {
-	return newViews(k, viewsConfig{naming: naming}).current
-}
-
 // viewsConfig has what a view contains besides the identity. All fields are optional.
 type viewsConfig struct {
 	naming        map[string][]trust.ID // from the agent's config

@@ -56,7 +56,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 		}},
 		Keeper: rotate.NewKeeper(rotate.KeeperConfig{ID: must(trust.ParseID("spiffe://own.test/web")), Logger: slog.New(slog.DiscardHandler)}),
 	}
-	source := SourceOf(k, config)
+	source := newViews(k, viewsConfig{naming: config}).current
 	text := func(v *sds.View) string {
 		var out []string
 		for _, b := range v.Bundles {

@@ -14,7 +14,7 @@ import (
 )
 
 // deliveries compares what the workloads were delivered with the agent's SVIDs. It also returns those that lack one as
-// programs, for the agent's metrics and for servers up to 0.7.0. It returns nil if the agent has no socket.
+// programs, for the agent's metrics and the servers' findings. It returns nil if the agent has no socket.
 func (a *assembly) deliveries() (*chanceryv1.WorkloadsState, []*chanceryv1.ReportedProgram) {
 	if a == nil {
 		return nil, nil

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
 var version atomic.Pointer[string]
@@ -21,8 +23,8 @@ func Version() string {
 	return ""
 }
 
-// Release returns the version that servers and agents report. It is never empty, because only older ones report none.
-func Release() string { return cmp.Or(Version(), "devel") }
+// Release returns the version that servers and agents report. It is never empty, because a server refuses that.
+func Release() string { return cmp.Or(Version(), syncwire.DevelRelease) }
 
 func buildInfo() prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{

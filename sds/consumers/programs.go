@@ -15,7 +15,7 @@ import (
 
 // program is what a writer says about the program that reads its files.
 type program struct {
-	Identity    string `json:"identity,omitempty"` // the path of the SVID in the files; empty from writers up to 0.4.0
+	Identity    string `json:"identity,omitempty"` // the path of the SVID in the files
 	Probes      string `json:"probes,omitempty"`   // separated by commas
 	Unconfirmed string `json:"unconfirmed,omitempty"`
 }

@@ -152,8 +152,8 @@ func (c *consumer) wasReplaced() bool {
 	return !c.replaced.IsZero() && time.Since(c.replaced) < closeTime
 }
 
-// The directories have a file of their own, because earlier releases reject unknown fields in the table. If that file
-// is lost, rotations wait longer for writers, and Java programs and followers are unknown until they reconnect.
+// The directories have a file of their own, so that the table, which is decoded strictly, keeps its format. If that
+// file is lost, rotations wait longer for writers, and Java programs and followers are unknown until they reconnect.
 
 // writerEntry is one consumer or follower in that file. Only a writer has a directory.
 type writerEntry struct {

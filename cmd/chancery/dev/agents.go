@@ -12,7 +12,6 @@ import (
 
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/sds"
 )
@@ -57,7 +56,6 @@ func (a *agents) run(ctx context.Context) error {
 func (a *agents) openAgent(uid uint32) (*agent.Embedded, error) {
 	account := accountOf(uid)
 	file := func(kind string) string { return a.path(fmt.Sprintf("%s.%s.%d", socketName, kind, uid)) }
-	sys.Remove(file("jwt")) // an earlier release's copy of the server's JWT keys, which the agent keeps beside its bundle
 	config := agent.Config{
 		Server: a.address, ServerRoots: a.path("roots.pem"), Cluster: clusterName, TokenFile: a.path("token"),
 		Socket: a.path(socketName), Bundle: file("bundle"), Consumers: file("consumers"),

@@ -25,7 +25,7 @@ func (r response) checkCRLs(federated bool, now time.Time) error {
 	if len(r.crls) == 0 {
 		return errors.New("crl.pem is empty, because the agent has no CRLs; do not use it for nginx's ssl_crl or " +
 			"libpq's sslcrl. Either the issuer cannot sign CRLs, which `chancery status` reports, or the agent has " +
-			"not reached a server yet, or one of the two is older than 0.4.0")
+			"not reached a server yet")
 	}
 	var lists []*x509.RevocationList
 	for _, der := range r.fileCRLs() {
@@ -49,7 +49,7 @@ func (r response) checkCRLs(federated bool, now time.Time) error {
 	names := lacking(slices.Concat(r.DefaultSVID().Certificates[1:], r.roots(false)))
 	remedy := "The server has no CRL of an offline, plugged-in or parent's CA: give these programs a copy with that " +
 		"CA's own CRL appended, or no CRL file. If the server has that CA's key, check the key with `chancery status`, " +
-		"and that the server and the agent are connected and upgraded"
+		"and that the server and the agent are connected"
 	if len(names) == 0 {
 		names = lacking(r.roots(federated))
 		remedy = "Federated trust domains publish no CRLs: append theirs to a copy, or omit --federated or the CRL file"

@@ -142,12 +142,12 @@ type sink struct {
 	out, stderr io.Writer
 	watching    bool
 
-	writer        *svidfiles.Writer // nil without --write
-	ready, warned bool
-	reloaded      bool        // the program has been found running, so its pid file is the right one
-	stopExpiry    func()      // see warnAtExpiry
-	crlWarning    *time.Timer // see warnAboutCRLs
-	crlProblem    string
+	writer     *svidfiles.Writer // nil without --write
+	ready      bool
+	reloaded   bool        // the program has been found running, so its pid file is the right one
+	stopExpiry func()      // see warnAtExpiry
+	crlWarning *time.Timer // see warnAboutCRLs
+	crlProblem string
 }
 
 func (s *sink) warn(err error) { warn(s.stderr, err) }
@@ -233,11 +233,6 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 func (s *sink) store(ctx context.Context, r response) error {
 	if err := s.open(); err != nil || s.writer == nil {
 		return err
-	}
-	if r.details == nil && r.Bundles.Len() > 1 && !s.federated && !s.warned {
-		s.warned = true
-		s.files.Warn(fmt.Errorf("this agent does not tell a migration's trust domain from a federated one, so only "+
-			"the roots of %s are written; upgrade the agent before a migration", r.DefaultSVID().ID.TrustDomain()))
 	}
 	svid := r.DefaultSVID()
 	c := svidfiles.Content{

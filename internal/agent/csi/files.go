@@ -30,7 +30,7 @@ import (
 const (
 	// volumeSize has room for two sets of files with the largest CRLs. A tmpfs takes only the memory that it uses.
 	volumeSize, sizeWithoutCRLs = "size=16384k", "size=4096k" // as the kernel prints them
-	// storesSuffix ends the source of a volume with PKCS#12 stores. 0.7.0 then leaves them alone.
+	// storesSuffix ends the source of a volume with PKCS#12 stores.
 	storesSuffix = ":" + volumes.PKCS12
 	// maxPodVolumes keeps one pod from exhausting the driver's memory.
 	maxPodVolumes = 8

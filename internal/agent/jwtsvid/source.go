@@ -333,8 +333,6 @@ func statusOf(err error) error {
 	switch {
 	case !refused:
 		return status.Error(codes.Unavailable, "the agent cannot get a JWT-SVID from a server; see its log")
-	case r.Code == codes.Unimplemented:
-		return status.Error(codes.Unimplemented, "the server is too old to issue JWT-SVIDs")
 	case r.Reason == reasonDisabled:
 		return status.Error(codes.Unimplemented, r.Message)
 	case r.Code == codes.PermissionDenied:

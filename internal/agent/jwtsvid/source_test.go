@@ -239,8 +239,8 @@ func TestTokenWaitsForItsKey(t *testing.T) {
 func TestServerErrors(t *testing.T) {
 	inRig(t, func(r *rig, s *Source) {
 		for from, to := range map[codes.Code]codes.Code{
-			codes.FailedPrecondition: codes.Unavailable, codes.Unimplemented: codes.Unimplemented,
-			codes.InvalidArgument: codes.InvalidArgument, codes.Internal: codes.Unavailable,
+			codes.FailedPrecondition: codes.Unavailable,
+			codes.InvalidArgument:    codes.InvalidArgument, codes.Internal: codes.Unavailable,
 		} {
 			r.err = client.Failures{{Who: "server", Err: &client.Refused{Code: from}}}
 			r.fails(s, to, "a")

@@ -39,7 +39,7 @@ type DeliveryClient interface {
 	// receipt is that of the latest response on an open stream of the calling process.
 	Acknowledge(ctx context.Context, in *AcknowledgeRequest, opts ...grpc.CallOption) (*AcknowledgeResponse, error)
 	// Reloading announces that the calling process has written its files, and now reloads its program. Until the
-	// timeout, its missing acknowledgment is no fault. Agents up to 0.7.0 lack this call.
+	// timeout, its missing acknowledgment is no fault.
 	Reloading(ctx context.Context, in *ReloadingRequest, opts ...grpc.CallOption) (*ReloadingResponse, error)
 	// FetchCRLs returns the CRLs that DeliveryDetails.crl_version stands for. It fails as Acknowledge does.
 	FetchCRLs(ctx context.Context, in *FetchCRLsRequest, opts ...grpc.CallOption) (*FetchCRLsResponse, error)
@@ -93,7 +93,7 @@ type DeliveryServer interface {
 	// receipt is that of the latest response on an open stream of the calling process.
 	Acknowledge(context.Context, *AcknowledgeRequest) (*AcknowledgeResponse, error)
 	// Reloading announces that the calling process has written its files, and now reloads its program. Until the
-	// timeout, its missing acknowledgment is no fault. Agents up to 0.7.0 lack this call.
+	// timeout, its missing acknowledgment is no fault.
 	Reloading(context.Context, *ReloadingRequest) (*ReloadingResponse, error)
 	// FetchCRLs returns the CRLs that DeliveryDetails.crl_version stands for. It fails as Acknowledge does.
 	FetchCRLs(context.Context, *FetchCRLsRequest) (*FetchCRLsResponse, error)

@@ -11,8 +11,7 @@ const (
 	Acknowledged = "acknowledged" // it has confirmed the update, as Envoy does, or a writer after a reload
 	Delivered    = "delivered"    // it was sent the update, and may never load it
 
-	// These show that the roots are in use, unlike a writer's reload or the probe of an agent up to 0.5.0. Servers up to
-	// 0.5.0 read only the first word.
+	// These show that the roots are in use, unlike a writer's reload. The assurance is the text before the colon.
 	ProvenWithControl   = Proven + ": with a control"
 	AcknowledgedByProxy = Acknowledged + ": over SDS"
 	// KeepsOldRoots follows Delivered and a colon if the program is known not to use its newest roots.
@@ -26,9 +25,7 @@ const UnreadSubject = "some readers of files"
 
 // OldRoots reports whether the reason for Delivered shows that a program keeps its old roots, or only suggests it.
 func OldRoots(why string) (known, guessed bool) {
-	const olderGuess = KeepsOldRoots + ": it was reloaded" // from a writer of 0.6.0
-	guessed = strings.HasPrefix(why, MayKeepOldRoots) || strings.HasPrefix(why, olderGuess)
-	return strings.HasPrefix(why, KeepsOldRoots) && !guessed, guessed
+	return strings.HasPrefix(why, KeepsOldRoots), strings.HasPrefix(why, MayKeepOldRoots)
 }
 
 // The values of ReportedProgram.failure.

@@ -25,8 +25,7 @@ type Claim struct {
 
 // What is shown in place of a release.
 const (
-	OlderRelease   = "older"   // the server or agent reports none
-	UnknownRelease = "unknown" // it did not answer, or its server does not pass releases on
+	UnknownRelease = "unknown" // it did not answer
 	OtherRelease   = "other"   // the text is malformed, or there are too many releases to list
 )
 

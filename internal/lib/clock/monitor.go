@@ -252,7 +252,7 @@ type Doubt struct {
 	Jumped bool // the reason is a jump of the running process's clock
 }
 
-// Doubt returns the largest suspected forward skew. The name is released API, through board.Config.Clock.
+// Doubt returns the largest suspected forward skew.
 func (m *Monitor) Doubt() (d Doubt) {
 	if m == nil {
 		return d

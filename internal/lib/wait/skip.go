@@ -9,8 +9,8 @@ import (
 // Skip names consumers that a rotation does not wait for: "exited", "node NAME", "machine NAME", "consumer ID" or
 // "id PATH".
 //
-// It is stored as an override of the gate "skip " followed by that text. A release that does not know the skip
-// keeps the override and ignores it, so it only waits longer: 0.6.0 knows none, and 0.7.0 all but "id PATH".
+// It is stored as an override of the gate "skip " followed by that text. A server that does not know a kind of skip
+// keeps the override and ignores it, so it only waits longer.
 type Skip string
 
 // Exited skips the programs that have exited, including those that exit later.

@@ -12,15 +12,13 @@ import (
 // MaxFiles limits the number of files, and of directories, in a directory tree.
 const MaxFiles = 10_000
 
-// Files returns path itself if it is not a directory, or else the .yaml, .yml and .json files below it, sorted by name.
+// FilesAnd returns path itself if it is not a directory, or else the files below it, sorted by name: those with the
+// extension .yaml, .yml or .json, and those with the given base names.
 //
 // It follows symlinks and skips hidden names, so each file of a ConfigMap volume is listed once. A broken symlink with
 // one of these extensions is listed, so that reading it fails. Anything else that may have held objects is an error, so
 // that they are not treated as deleted: an unreadable directory, any other broken symlink, or a pipe or device with one
 // of these extensions.
-func Files(path string) ([]string, error) { return FilesAnd(path) }
-
-// FilesAnd is like Files, but also lists the files with these base names.
 func FilesAnd(path string, names ...string) ([]string, error) {
 	info, err := os.Stat(path)
 	if err != nil {

@@ -20,7 +20,7 @@ func (h choosingHost) Terms(string) (csr.Terms, bool) { return csr.Terms{KeyType
 
 func TestAnAgentIsAskedForTheChosenKeyTypeOrOneThatTheProfileAccepts(t *testing.T) {
 	current := rotate.KeyTypes()
-	released := []string{"p256", "mldsa65", "mldsa87"}
+	fewer := []string{"p256", "mldsa65", "mldsa87"}
 	for _, tc := range []struct {
 		profile             []string
 		issuer, chosen, key ca.KeyType
@@ -33,11 +33,11 @@ func TestAnAgentIsAskedForTheChosenKeyTypeOrOneThatTheProfileAccepts(t *testing.
 		{[]string{"rsa", "p384"}, "", "", ca.P256, current, csr.ReasonKeyType, "p384"},
 		{[]string{"ed25519"}, "", "", ca.P256, current, csr.ReasonKeyType, "ed25519"},
 		{[]string{"p384"}, "", "", ca.P384, current, "", ""},
-		{[]string{"p384"}, "", "", ca.P256, released, csr.ReasonCSR, ""},
+		{[]string{"p384"}, "", "", ca.P256, fewer, csr.ReasonCSR, ""},
 		{nil, "", ca.RSA, ca.P256, current, csr.ReasonKeyType, "rsa"},
 		{nil, "", ca.RSA, ca.RSA, current, "", ""},
-		{nil, "", ca.RSA, ca.P256, released, "", ""},
-		{nil, "", ca.RSA, ca.MLDSA65, released, csr.ReasonKeyType, "p256"},
+		{nil, "", ca.RSA, ca.P256, fewer, "", ""},
+		{nil, "", ca.RSA, ca.MLDSA65, fewer, csr.ReasonKeyType, "p256"},
 		{[]string{"p256"}, "", ca.RSA, ca.P256, current, "CHOICE_INVALID", ""},
 		{nil, ca.MLDSA65, ca.P384, ca.MLDSA65, current, csr.ReasonKeyType, "p384"},
 		{[]string{"p384"}, ca.MLDSA65, "", ca.P384, current, csr.ReasonKeyType, "mldsa65"},

@@ -64,7 +64,7 @@ func TestInvariant4OnlyAcknowledgedResponsesCount(t *testing.T) {
 	want(t, "generation after delivery alone", table.State(2).Generation, 1)
 
 	must(t, answer(two, "disk full"))
-	if s := table.State(2); s.Generation != 0 || len(s.Lagging) != 1 || !strings.Contains(s.Lagging[0].Why, "disk full") {
+	if s := table.State(2); s.Generation != 0 || len(lagging(s, 2)) != 1 || !strings.Contains(lagging(s, 2)[0].Why, "disk full") {
 		t.Errorf("after a NACK: %+v", s)
 	}
 	must(t, answer(two, ""))

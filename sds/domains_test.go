@@ -233,7 +233,7 @@ func TestD1AContextThatAMigrationNarrows(t *testing.T) {
 	c := a.sotw("default", "ROOTCA", "spiffe://old.test")
 	c.next()
 	c.ack("default", "ROOTCA", "spiffe://old.test")
-	waitState(t, table, "before", 1, func(s consumers.State) bool { return s.Generation == 1 && len(s.Lagging) == 0 })
+	waitState(t, table, "before", 1, func(s consumers.State) bool { return s.Generation == 1 && len(lagging(s, 1)) == 0 })
 
 	box.set(at(line(t, old, next.bundle()), 2))
 	c.next()
@@ -242,11 +242,11 @@ func TestD1AContextThatAMigrationNarrows(t *testing.T) {
 		return len(st.Resources) == 3 && !slices.ContainsFunc(st.Resources, func(r ResourceStatus) bool { return r.Acked.Generation < 2 })
 	})
 	waitState(t, table, "behind with the one context of the old domain alone", 2, func(s consumers.State) bool {
-		return s.Generation == 1 && len(s.Lagging) == 1 && strings.Contains(s.Lagging[0].Why, "latest roots in spiffe://old.test")
+		return s.Generation == 1 && len(lagging(s, 2)) == 1 && strings.Contains(lagging(s, 2)[0].Why, "latest roots in spiffe://old.test")
 	})
 	c.ack("default", "ROOTCA") // unsubscribes from the old domain's context
 	c.next()
-	waitState(t, table, "without that", 2, func(s consumers.State) bool { return s.Generation == 2 && len(s.Lagging) == 0 })
+	waitState(t, table, "without that", 2, func(s consumers.State) bool { return s.Generation == 2 && len(lagging(s, 2)) == 0 })
 
 	c.ack("default", "ROOTCA", "spiffe://old.test")
 	c.next()
@@ -254,7 +254,7 @@ func TestD1AContextThatAMigrationNarrows(t *testing.T) {
 	box.set(at(line(t, next, former(t, "old.test")), 3))
 	c.next()
 	c.ack("default", "ROOTCA", "spiffe://old.test")
-	waitState(t, table, "the old domain is left", 3, func(s consumers.State) bool { return s.Generation == 3 && len(s.Lagging) == 0 })
+	waitState(t, table, "the old domain is left", 3, func(s consumers.State) bool { return s.Generation == 3 && len(lagging(s, 3)) == 0 })
 }
 
 // During a migration too, a leaf of the new domain is withheld until the proxy has acknowledged its root, and remains

@@ -92,8 +92,8 @@ func TestD1WhatAConsumerHas(t *testing.T) {
 	if !slices.Equal(s.Held[0].Issuer, ca.issuer.SubjectKeyId) || !s.Until.Equal(web.NotAfter()) {
 		t.Errorf("it holds %x until %s", s.Held[0].Issuer, s.Until)
 	}
-	if !strings.Contains(s.Lagging[0].Why, "no validation context") {
-		t.Errorf("it is behind since %q", s.Lagging[0].Why)
+	if !strings.Contains(s.Details[0].Why, "no validation context") {
+		t.Errorf("it is behind since %q", s.Details[0].Why)
 	}
 
 	roots := a.sotw("ROOTCA")
@@ -102,12 +102,12 @@ func TestD1WhatAConsumerHas(t *testing.T) {
 	roots.ack()
 	service.next()
 	waitState(t, table, "one of two contexts is no acknowledgement", g, func(s consumers.State) bool {
-		return s.Consumers == 1 && s.Generation == 0 && strings.Contains(s.Lagging[0].Why, "has not acknowledged")
+		return s.Consumers == 1 && s.Generation == 0 && strings.Contains(s.Details[0].Why, "has not acknowledged")
 	})
 	service.nackWith("Failed to load trusted CA certificates")
-	s = waitState(t, table, "a rejection in its own words", g, func(s consumers.State) bool { return strings.Contains(s.Lagging[0].Why, "Failed to load trusted CA") })
-	if !strings.Contains(s.Lagging[0].Name, "proxy-1") || !strings.Contains(s.Lagging[0].Name, "pid ") {
-		t.Errorf("it is called %q", s.Lagging[0].Name)
+	s = waitState(t, table, "a rejection in its own words", g, func(s consumers.State) bool { return strings.Contains(s.Details[0].Why, "Failed to load trusted CA") })
+	if !strings.Contains(s.Details[0].Name, "proxy-1") || !strings.Contains(s.Details[0].Name, "pid ") {
+		t.Errorf("it is called %q", s.Details[0].Name)
 	}
 	next := ca.bundle(newCA(t, "cluster.local").root)
 	box.set(View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{next}, Naming: map[string][]trust.ID{"foo/web": {web.ID}}})
@@ -115,7 +115,9 @@ func TestD1WhatAConsumerHas(t *testing.T) {
 		c.next()
 		c.ack()
 	}
-	waitState(t, table, "all have it", next.Generation(), func(s consumers.State) bool { return s.Generation == next.Generation() && len(s.Lagging) == 0 })
+	waitState(t, table, "all have it", next.Generation(), func(s consumers.State) bool {
+		return s.Generation == next.Generation() && len(lagging(s, next.Generation())) == 0
+	})
 
 	// A new generation with the same roots counts as already acknowledged.
 	again := next.WithGeneration(next.Generation() + 5)
@@ -135,7 +137,7 @@ func TestD1WhatAConsumerHas(t *testing.T) {
 	want(t, "one process, one consumer", table.State(1).Consumers, 1)
 	must(t, a.stop())
 	s = table.State(again.Generation() + 1)
-	if s.Consumers != 1 || s.Generation != again.Generation() || !strings.Contains(s.Lagging[0].Why, "not connected") {
+	if s.Consumers != 1 || s.Generation != again.Generation() || !strings.Contains(s.Details[0].Why, "not connected") {
 		t.Errorf("after its end it is %+v", s)
 	}
 }
@@ -301,4 +303,9 @@ func TestD5RootsBeforeTheLeafThatNeedsThem(t *testing.T) {
 		box.set(View{Identities: []*trust.Identity{fresh}, Bundles: []*trust.Bundle{other.bundle()}})
 		wantIdentity(t, leaf.next()["default"], fresh)
 	})
+}
+
+// lagging returns the consumers that have not acknowledged a generation.
+func lagging(s consumers.State, newest uint64) []consumers.Detail {
+	return slices.DeleteFunc(slices.Clone(s.Details), func(d consumers.Detail) bool { return d.Generation >= newest })
 }

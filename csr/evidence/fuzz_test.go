@@ -21,8 +21,8 @@ func FuzzSay(f *testing.F) {
 	}
 	l := evidence.New(evidence.Config{MaxLife: time.Hour})
 	f.Fuzz(func(t *testing.T, one, two []byte) {
-		a := l.Open("spiffe://cluster.local/ns/foo/sa/web", "place", "192.0.2.1:1")
-		b := l.Open("spiffe://cluster.local/ns/foo/sa/web", "place", "")
+		a := l.OpenStream("spiffe://cluster.local/ns/foo/sa/web", "192.0.2.1:1")
+		b := l.OpenStream("spiffe://cluster.local/ns/foo/sa/web", "")
 		for i, data := range [][]byte{one, two, one} {
 			m := new(chanceryv1.ConsumersState)
 			if proto.Unmarshal(data, m) != nil || evidence.Check(m, time.Now()) != nil {

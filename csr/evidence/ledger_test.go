@@ -229,7 +229,7 @@ func TestTwoWithOneTable(t *testing.T) {
 		if err == nil || len(many) > 10 || !strings.Contains(err.Error(), "its own consumer table") {
 			t.Errorf("%d streams are one agent: %v", len(many), err)
 		}
-		stranger := r.Open(nameOf(2), "", "") // the same agent ID under another identity
+		stranger := r.OpenStream(nameOf(2), "") // the same agent ID under another identity
 		r.report(stranger, state(1, 0))
 		sleep(12 * time.Second)
 		e := r.expect("another identity is a separate consumer", 1, 0)
@@ -327,7 +327,7 @@ func TestTwentyThousandConsumers(t *testing.T) {
 	l := evidence.New(evidence.Config{Board: b})
 	streams := make([]*evidence.Stream, 0, n)
 	for i := range n {
-		s := l.Open(nameOf(i), "node", "192.0.2.1:1")
+		s := l.OpenStream(nameOf(i), "192.0.2.1:1")
 		if err := s.Say(state(i, 1, i1)); err != nil {
 			t.Fatal(err)
 		}

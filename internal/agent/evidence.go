@@ -164,9 +164,6 @@ func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersSta
 			Issuer: h.Issuer, Until: timestamppb.New(h.Until), Consumers: uint32(h.Consumers), Pod: h.Pod,
 		})
 	}
-	for _, l := range known.Lagging {
-		s.Lagging = append(s.Lagging, &chanceryv1.LaggingConsumer{Name: l.Name, Generation: l.Generation, Why: l.Why})
-	}
 	for _, d := range known.Details {
 		c := &chanceryv1.ReportedConsumer{
 			Name: d.Name, Pod: d.Pod, Generation: d.Generation, Issuers: d.Issuers, Connected: d.Connected, Why: d.Why,

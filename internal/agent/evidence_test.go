@@ -300,13 +300,13 @@ func TestD1WhatIsReported(t *testing.T) {
 		}
 		<-changed
 		s, changed = w.evidence()
-		if s.GetGeneration() != 0 || s.GetConsumers() != 1 || len(s.GetHeld()) != 2 || !s.GetUntil().AsTime().Equal(end) || len(s.GetLagging()) != 1 ||
-			!strings.Contains(s.GetLagging()[0].GetWhy(), "no validation context") {
+		if s.GetGeneration() != 0 || s.GetConsumers() != 1 || len(s.GetHeld()) != 2 || !s.GetUntil().AsTime().Equal(end) || len(s.GetDetails()) != 1 ||
+			!strings.Contains(s.GetDetails()[0].GetWhy(), "no validation context") {
 			t.Errorf("with one that trusts nobody knows what it says %v", s)
 		}
 		stream.See(consumers.Observed{SVIDs: map[string]string{"default": "v"}, Contexts: map[string]uint64{"ROOTCA": 1}})
 		<-changed
-		if s, _ = w.evidence(); s.GetGeneration() != 1 || len(s.GetLagging()) != 0 {
+		if s, _ = w.evidence(); s.GetGeneration() != 1 || s.GetDetails()[0].GetWhy() != "" {
 			t.Errorf("with one that has acknowledged it says %v", s)
 		}
 		for _, c := range Evidence(func() []*IdentityManager { return []*IdentityManager{w.IdentityManager} }) {

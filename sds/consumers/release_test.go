@@ -118,7 +118,7 @@ func TestRevokedSVIDOfAConnectedProcess(t *testing.T) {
 	hand(t, s, svid("default", "v1", time.Hour))
 	s.See(acked("default", "v1", "ROOTCA", 1))
 	table.SetBundle(revoking(t, issuer))
-	if got := table.State(2); len(got.Held) != 0 || got.Generation != 1 || len(got.Lagging) != 1 {
+	if got := table.State(2); len(got.Held) != 0 || got.Generation != 1 || len(lagging(got, 2)) != 1 {
 		t.Errorf("%+v", got)
 	}
 }

@@ -17,7 +17,6 @@ import (
 // Limits of a State.
 const (
 	maxHeld    = 32
-	maxLagging = 5
 	maxDetails = 500
 )
 
@@ -28,7 +27,6 @@ type State struct {
 	Generation uint64    // the lowest acknowledged; 0 if there are no consumers or it is unknown for any
 	Until      time.Time // when the last SVID expires; zero without consumers
 	Held       []Held    // by issuer
-	Lagging    []Lagging // a sample of the lagging consumers, furthest behind first
 	Details    []Detail  // the consumers, furthest behind first
 	Omitted    int       // consumers that did not fit into Details
 }
@@ -62,13 +60,6 @@ type Held struct {
 	Until     time.Time
 	Consumers int
 	Pod       string // one pod among the consumers, in node mode
-}
-
-// Lagging is a consumer that has not acknowledged the latest generation.
-type Lagging struct {
-	Name       string
-	Generation uint64
-	Why        string
 }
 
 // State returns the current summary. newest is the generation that consumers should have.
@@ -121,12 +112,6 @@ func (t *Table) State(newest uint64) State {
 	})
 	s.Omitted = max(0, len(s.Details)-maxDetails)
 	s.Details = s.Details[:len(s.Details)-s.Omitted]
-	for _, d := range s.Details {
-		if d.Generation < newest {
-			s.Lagging = append(s.Lagging, Lagging{d.Name, d.Generation, d.Why})
-		}
-	}
-	s.Lagging = s.Lagging[:min(len(s.Lagging), maxLagging)]
 	s.Held = lists.Map(slices.Sorted(maps.Keys(held)), func(key string) Held { return *held[key] })
 	if len(s.Held) > maxHeld { // not expected in practice; keep those that expire last
 		slices.SortStableFunc(s.Held, func(a, b Held) int { return b.Until.Compare(a.Until) })

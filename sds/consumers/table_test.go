@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -83,7 +84,7 @@ func TestD1SurvivesARestart(t *testing.T) {
 	if log != "" || next.id != first.id {
 		t.Errorf("it is %x after %x and said %q", next.id, first.id, log)
 	}
-	if s := next.State(5); s.Consumers != 2 || s.Generation != 0 || len(s.Lagging) != 1 || !strings.Contains(s.Lagging[0].Name, "pid 8") {
+	if s := next.State(5); s.Consumers != 2 || s.Generation != 0 || len(lagging(s, 5)) != 1 || !strings.Contains(lagging(s, 5)[0].Name, "pid 8") {
 		t.Errorf("after a restart it is %+v", s)
 	}
 	s = next.Join(a, "sds_delta")
@@ -541,7 +542,7 @@ func TestD1ARejectionStands(t *testing.T) {
 	is := func(table *Table, generation uint64, why string) {
 		t.Helper()
 		got := table.State(6)
-		if got.Generation != generation || (why == "") != (len(got.Lagging) == 0) || (why != "" && !strings.Contains(got.Lagging[0].Why, why)) {
+		if got.Generation != generation || (why == "") != (len(lagging(got, 6)) == 0) || (why != "" && !strings.Contains(lagging(got, 6)[0].Why, why)) {
 			t.Errorf("it is %+v", got)
 		}
 	}
@@ -568,4 +569,9 @@ func TestD1ARejectionStands(t *testing.T) {
 		t.Errorf("%d rejections are kept", n)
 	}
 	is(next, 0, "rejected service:")
+}
+
+// lagging returns the consumers that have not acknowledged a generation.
+func lagging(s State, newest uint64) []Detail {
+	return slices.DeleteFunc(slices.Clone(s.Details), func(d Detail) bool { return d.Generation >= newest })
 }

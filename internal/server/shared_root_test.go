@@ -229,9 +229,11 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 	replayed := s.earlierBundle(0)
 	_, otherKey, _ := ed25519.GenerateKey(rand.Reader)
 	endorsements := map[string]endorsement.Func{
-		"none":        nil,
-		"a copy":      func(*x509.Certificate) []byte { return s.distributor.Endorse(s.own().Leaf()) },
-		"its own key": func(leaf *x509.Certificate) []byte { return endorsement.Sign(otherKey, leaf, false) },
+		"none":   nil,
+		"a copy": func(*x509.Certificate) []byte { return s.distributor.Endorse(s.own().Leaf()) },
+		"its own key": func(leaf *x509.Certificate) []byte {
+			return endorsement.Staple(endorsement.Sign(otherKey, leaf, false), nil)
+		},
 	}
 	pinned := s.agent(false)
 	must(pinned.Anchor.Take(nil, current))

@@ -11,7 +11,7 @@ import (
 
 func TestBackupValues(t *testing.T) {
 	for _, c := range []struct{ values, with, lacks string }{
-		{"backup=null,restoreFrom=null", "--keep=48", "--restore-from"}, // as after --reuse-values from an older chart
+		{"backup.enabled=true", "--keep=48", "--restore-from"},
 		{"backup.enabled=false,restoreFrom=mine", "--restore-from=mine", "kind: CronJob"},
 		{"backup.namespace=safe,backup.createNamespace=false", "--backup-namespace=safe", `name: "safe"`},
 		{"backup.namespace=ca", "backup.namespace must differ", "kind: CronJob"},

@@ -50,11 +50,11 @@ func TestMeshValues(t *testing.T) {
 		{"spire=null", nil, []string{"spiffe.io", "socketAliases", "--spiffe-driver"}},
 		{"spire.csiDriver=true", []string{"name: csi.spiffe.io", "--spiffe-driver"}, []string{"clusterspiffeids"}},
 		{"spire.clusterSPIFFEIDs.enabled=true", []string{"clusterSPIFFEIDs: {}", "nodes]"}, []string{"csi.spiffe.io"}},
-		{"jwt=null", nil, []string{"jwt", "chancery-oidc"}},
+		{"jwt.enabled=false", nil, []string{"jwt", "chancery-oidc"}},
 		{"jwt.enabled=true", []string{"jwt: {}"}, []string{"chancery-oidc"}},
 		{"jwt.enabled=true,jwt.config.issuer=https://id.example/a,jwt.config.discovery.maxAge=1m",
 			[]string{"issuer: https://id.example/a", "listen: :8081", "maxAge: 1m", "name: chancery-oidc"}, nil},
-		{"mesh=null", nil, []string{"mesh:", "inject"}}, // as after --reuse-values from an older chart
+		{"mesh.enabled=false", nil, []string{"mesh:", "inject"}},
 		{on + "naming.enabled=false", []string{
 			"passthrough: true", "- chancery-inject.ca.svc", "port: 10250}", `["kube-system","ca","chancery-agents"]`,
 			"[services]", "[endpointslices]", "nodes]", "[destinationrules, sidecars, envoyfilters]", "[events]", "workloadentries",

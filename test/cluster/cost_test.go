@@ -22,7 +22,7 @@ func TestCost(t *testing.T) {
 	images := buildImages(t)
 	t.Run("idle", func(t *testing.T) {
 		n := startCluster(t, images, 1)
-		installRelease(n, lastRelease, "idle", "")
+		installRelease(n, "idle", "")
 		measureIdleRequests(n, "the last release")
 		n.sh(upgrade)
 		measureIdleRequests(n, "this release")
@@ -31,7 +31,7 @@ func TestCost(t *testing.T) {
 		n := startCluster(t, images, 1)
 		n.sh(nameProxyImage)
 		n.sh("kubectl create namespace demo")
-		installRelease(n, lastRelease, "starts", " --set mesh.enabled=true,server.replicas=1")
+		installRelease(n, "starts", " --set mesh.enabled=true,server.replicas=1")
 		awaitWebhook(n)
 		n.sh(writeLayouts + "/root/released")
 		n.sh(upgrade)

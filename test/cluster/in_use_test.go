@@ -4,8 +4,7 @@ import (
 	"strings"
 )
 
-// testFeaturesInUse tries each Helm command that would take the mesh from injected pods under STRICT. It then rolls
-// back to 0.3.0, whose chart cannot refuse.
+// testFeaturesInUse tries each Helm command that would take the mesh from injected pods under STRICT.
 func testFeaturesInUse(n *node) {
 	const (
 		small   = " --set server.replicas=1,server.config.connections.drainDelay=1s"
@@ -13,7 +12,7 @@ func testFeaturesInUse(n *node) {
 		status  = "kubectl chancery status"
 	)
 	n.step("install the release, and upgrade it")
-	installRelease(n, "a5c620ea", "in-use", small)
+	installRelease(n, "in-use", small)
 	install := n.documented(guide, "Install the chart")
 	n.sh(install)
 	n.sh(`default=$(awk '/proxyImage:/ {print $2}' deploy/helm/chancery/values.yaml)
@@ -50,20 +49,6 @@ func testFeaturesInUse(n *node) {
 	if lost := n.sh("grep -v '^ok$' /results/requests | head -20 || true"); lost != "" {
 		n.Errorf("requests were lost:\n%s", lost)
 	}
-	n.sh(restart)
-	n.await(stranger, "refused")
-
-	n.step("roll back to the release")
-	n.sh("helm rollback chancery 1 -n chancery --wait")
-	n.await(status, "lacks the proxies' configuration (mesh.enabled), used by 2 pods")
-	n.sh(restart)
-	n.await(stranger, "hello")
-	n.await(status, "critical  proxy.not-injected  proxies were asked for, but are missing from 1 pod: demo/web-")
-	n.await("admin status", "whether pods are unprotected") // this user may not list pods
-
-	n.step("turn the mesh on again")
-	n.sh(n.documented(injectionGuide, "Enable injection"))
-	n.await(status, "policy.unenforced")
 	n.sh(restart)
 	n.await(stranger, "refused")
 

@@ -20,11 +20,8 @@ func watchAlarms(n *node) *alarms.Watch {
 	return alarms.Start(n.T, statusPause, status)
 }
 
-// expectCounted checks that the polls count the judges as current workloads, unless the release is too old for that.
+// expectCounted checks that the polls count the judges as current workloads.
 func (j *judges) expectCounted(n *node, w *alarms.Watch) {
-	if n.sh("readlink /usr/local/bin/kubectl-chancery") == releasedBinary {
-		return
-	}
 	if err := process.Poll(settling, func() (bool, error) { return false, w.Counts(j.pods) }); err != nil {
 		n.Error(err)
 	}

@@ -11,9 +11,6 @@ import (
 // The steps of TestLifecycle that follow a guide.
 
 const (
-	lastRelease    = "314c7f13" // 0.7.0
-	releasedBinary = "/images/released/image/chancery"
-
 	firstLifetime = 90 * time.Second // of SVIDs
 
 	productionGuide = "docs/guides/production.md"
@@ -44,7 +41,7 @@ func installLastRelease(n *node) {
 	n.step("install the last release")
 	n.sh(nameProxyImage)
 	n.sh(mishaps.MountDisk)
-	installRelease(n, lastRelease, "released",
+	installRelease(n, "released",
 		" --set 'mesh.enabled=true,mesh.installCRDs=true,mesh.config.egressNamespaces={demo}'"+
 			" --set server.config.profile.defaultTTL="+firstLifetime.String()+",server.config.profile.maxTTL=2m"+
 			" --set server.config.publishing.kubeletSync=1s,server.config.publishing.reread=1s")
@@ -60,7 +57,6 @@ func upgradeRelease(n *node) {
 	n.sh("admin state export -o /root/before-upgrade.json")
 	checkOut(n, "/src/deploy/helm/chancery", "/images/chancery-*/chancery")
 	upgrade(n, 3, inCheckout+n.documented(guide, "Upgrade"))
-	n.sh("admin state upgrade")
 }
 
 // prepareForProduction follows the guide until only the alerts are missing, because the cluster has no Prometheus.

@@ -46,7 +46,7 @@ func TestLifecycle(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes many minutes; set CHANCERY_FULL=1")
 	}
-	for _, tool := range []string{"released-" + lastRelease, "nginx", "jdk", "java-spiffe", "py-spiffe"} {
+	for _, tool := range []string{lastRelease, "nginx", "jdk", "java-spiffe", "py-spiffe"} {
 		process.Tool(t, tool)
 	}
 	images := buildImages(t)

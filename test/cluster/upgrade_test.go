@@ -1,36 +1,178 @@
 package cluster
 
 import (
+	"errors"
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// TestUpgrade upgrades each release that has a chart, on a one-node cluster of its own.
+const (
+	lastRelease    = "released-df11ecd09" // the tool with 0.8.0
+	releasedBinary = "/images/released/image/chancery"
+	upgradeData    = "test/cluster/testdata/upgrade/"
+
+	showRotation = "admin rotate status -o json 2>/dev/null | jq -c '.rotation | {id, phase}'"
+	showFormat   = "admin state upgrade --dry-run -o json 2>/dev/null | jq .from"
+)
+
+// TestUpgrade upgrades the last release from format 13, rolls back with Helm alone, and upgrades again. All that happens
+// during a root rotation that has moved some identities. No request may be lost, and no connection closed or drained.
 func TestUpgrade(t *testing.T) {
 	if !process.Full() {
 		t.Skip("set CHANCERY_FULL=1")
 	}
 	images := buildImages(t)
-	for _, commit := range []string{"01e23d2c", "a5c620ea", "a6956bb2", "33f4ec55", "f902e331", lastRelease} {
-		t.Run(commit, func(t *testing.T) {
-			t.Parallel()
-			testUpgrade(startCluster(t, images, 1), commit)
-		})
+	runImageScript(t, upgradeData+"image.sh", images)
+	n := startCluster(t, images, 1)
+
+	n.step("install the release")
+	n.sh(nameProxyImage)
+	installRelease(n, "released", fast+exposed+" --set mesh.enabled=true,mesh.installCRDs=true")
+	checkOut(n, "/images/released/chart", releasedBinary)
+	l := deployExample(n)
+	j := deployHeldConnections(n)
+	stop := l.start(n)
+	_, fromMachine := joinMachine(n)
+	fromMachine()
+
+	n.step("lower the format, and move one namespace to a new root")
+	oldRoot := n.sh(showRoots)
+	n.sh("admin state downgrade --to 13; admin rotate start --root --now --namespace back")
+	n.await(showRotation, `"phase":"issue"`)
+	rotation := n.sh(showRotation)
+	expectOutput(n, showFormat, "13")
+	draining := countDraining(n)
+	expectUndisturbed := func() {
+		n.Helper()
+		fromMachine()
+		expectCleanStatus(n)
+		j.awaitProgress(n)
+		j.reportLosses(n)
+		expectNoCrash(n)
+		if now := countDraining(n); now > draining {
+			n.Errorf("the proxies drain %d listeners and chains, and drained %d before the upgrade", now, draining)
+		}
+	}
+	upgradeToCurrent := func() {
+		checkOut(n, "/src/deploy/helm/chancery", "/images/chancery-*/chancery")
+		upgrade(n, 2, inCheckout+n.documented(guide, "Upgrade"))
+		expectOutput(n, showFormat, "14")
+		expectOutput(n, showRotation, rotation)
+	}
+
+	n.step("upgrade from format 13")
+	upgradeToCurrent()
+	l.awaitRenewal(n)
+	expectUndisturbed()
+
+	n.step("roll back")
+	upgrade(n, 2, "helm rollback chancery 1 -n chancery --wait")
+	checkOut(n, "/images/released/chart", releasedBinary)
+	expectOutput(n, showFormat, "14")
+	expectOutput(n, showRotation, rotation)
+	l.awaitRenewal(n)
+	expectUndisturbed()
+
+	n.step("upgrade from format 14, and finish the rotation")
+	upgradeToCurrent()
+	n.sh("admin rotate issue --share 100; admin rotate status -w")
+	if strings.Contains(n.sh(showRoots), oldRoot) {
+		n.Error("the old root is still trusted")
+	}
+	expectUndisturbed()
+	stop()
+	n.Logf("the judge reported %d successes and %d failures", j.successes, j.failures)
+}
+
+// deployHeldConnections starts two injected pods. One calls the other on new connections, and on an HTTP and a TCP
+// connection that must stay open. Its verdicts count from the time when all four succeed.
+func deployHeldConnections(n *node) *judges {
+	const tasks = 4
+	n.await("kubectl apply -f "+upgradeData+"namespaces.yaml && echo 'all applied'", "all applied")
+	n.await("kubectl -n back run test --image $IMAGE --dry-run=server -o json", "chancery-proxy")
+	n.sh("kubectl apply -f " + upgradeData + `pods.yaml
+		kubectl wait -A --for=condition=Ready --timeout=3m pod -l 'app in (ledger,caller)'`)
+	j := &judges{pods: 1, read: map[string]int{}}
+	process.Eventually(n, timeout, "each of the judge's tasks succeeds", func() error {
+		time.Sleep(time.Second)
+		byTask := verdicts(n)
+		if len(byTask) != tasks {
+			return fmt.Errorf("%d of %d tasks have a verdict", len(byTask), tasks)
+		}
+		for task, lines := range byTask {
+			if len(lines) < 3 {
+				return fmt.Errorf("%s has only just begun", task)
+			}
+			for _, line := range lines[len(lines)-3:] {
+				if !strings.HasPrefix(line.text, "ok") {
+					return errors.New(line.text)
+				}
+			}
+			j.read[task] = len(lines)
+		}
+		return nil
+	})
+	return j
+}
+
+// countDraining returns how many listeners and filter chains the two injected proxies drain. Envoy closes their
+// connections only after ten minutes, which is later than the test ends.
+func countDraining(n *node) (total int) {
+	n.Helper()
+	stats := n.sh(`for pid in $(pgrep -f '^envoy '); do # the example's Envoys have another admin port
+			nsenter -n -t "$pid" busybox wget -qO- \
+				'http://127.0.0.1:15000/stats?filter=listener_manager.total_.*_draining' 2>/dev/null || true
+		done`)
+	lines := strings.Split(stats, "\n")
+	if len(lines) != 4 {
+		n.Errorf("want two gauges of two proxies, got:\n%s", stats)
+		return 0
+	}
+	for _, line := range lines {
+		_, value, _ := strings.Cut(line, ": ")
+		count, err := strconv.Atoi(value)
+		n.check(err)
+		total += count
+	}
+	return total
+}
+
+func expectOutput(n *node, script, want string) {
+	n.Helper()
+	if got, err := n.try(script); err != nil || got != want {
+		n.Errorf("%s: want %q, got %q, %v", script, want, got, err)
 	}
 }
 
-// installRelease installs a release's chart and image. All scenarios share the images, so each names its own directory.
-func installRelease(n *node, commit, dir, flags string) {
+// expectCleanStatus allows for the doubt that `status` has about servers that have just started.
+func expectCleanStatus(n *node) {
+	n.Helper()
+	if err := process.Poll(settling, func() (bool, error) {
+		err := statusIsClean(n)
+		if err != nil {
+			time.Sleep(2 * time.Second) // kubectl is expensive
+		}
+		return false, err
+	}); err != nil {
+		n.Error(err)
+	}
+}
+
+// installRelease installs the last release's chart and image. Scenarios share the images, so each names a directory.
+func installRelease(n *node, dir, flags string) {
 	build := exec.Command("bash", "-euc", `install -D "$1/chancery" "$2/image/chancery"
 		cp -rL "$1/chart" "$2/chart"
 		go -C deploy/image run . -name images.test/chancery:released "$3=$2/image"`,
-		"bash", process.Tool(n, "released-"+commit), filepath.Join(n.images, dir), runtime.GOARCH)
+		"bash", process.Tool(n, lastRelease), filepath.Join(n.images, dir), runtime.GOARCH)
 	build.Dir = process.Root(n)
 	if out, err := build.CombinedOutput(); err != nil {
 		n.Fatalf("building the released image: %v\n%s", err, out)
@@ -38,42 +180,6 @@ func installRelease(n *node, commit, dir, flags string) {
 	n.sh(`ctr -n k8s.io images import /images/` + dir + `/image.tar
 		helm install chancery /images/` + dir + `/chart -n chancery --create-namespace --wait \
 			--set image=images.test/chancery:released` + flags)
-}
-
-// testUpgrade upgrades a release's chart and image to the current ones, under traffic.
-func testUpgrade(n *node, commit string) {
-	n.step("install the release")
-	installRelease(n, commit, "released-"+commit, fast+exposed)
-	l := deployExample(n)
-	stop := l.start(n)
-	_, fromMachine := joinMachine(n)
-	fromMachine()
-
-	// The current templates get the release's defaults, and so none for values that are new.
-	n.step("upgrade with --reuse-values")
-	documented := n.documented(guide, "Upgrade")
-	reusing := strings.Replace(documented, "--reset-then-reuse-values", "--reuse-values", 1)
-	if reusing == documented {
-		n.Fatalf("the guide no longer uses --reset-then-reuse-values: %s", documented)
-	}
-	n.sh(documented + " --dry-run=server")
-	upgrade(n, 2, reusing)
-	l.awaitRenewal(n)
-	fromMachine()
-
-	n.step("roll back to the release")
-	upgrade(n, 2, "helm rollback chancery 1 -n chancery --wait")
-	l.awaitRenewal(n)
-	fromMachine()
-
-	n.step("upgrade as the guide says")
-	n.sh("ctr -n k8s.io images tag $IMAGE images.test/chancery:2")
-	upgrade(n, 2, "IMAGE=images.test/chancery:2\n"+documented)
-
-	n.step("rotate the release's root")
-	rotateRoot(n, " --now")
-	stop()
-	fromMachine()
 }
 
 // upgrade runs a command that must replace all servers and agents, and keep the roots.

@@ -2,7 +2,11 @@ package e2e
 
 import (
 	"bufio"
+	"bytes"
+	"cmp"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -11,11 +15,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 )
@@ -47,25 +53,145 @@ func (p *netPod) awaitDrained() {
 	})
 }
 
-// A proxy that got its listeners from release 0.3.0 keeps their sockets and its outbound TCP connections.
+// switchAgent replaces the pod's agent by one of a binary, which is empty for the program under test. It returns when
+// the proxy has closed the connections that the change affects, if its drain time is a second.
+func (p *netPod) switchAgent(binary string) {
+	p.t.Helper()
+	p.agent.Kill()
+	p.agent.binary = binary
+	p.agent.Start(p.t)
+	p.awaitDrained()
+	time.Sleep(2 * time.Second) // an agent can report the proxy as synced before it has sent its listeners
+	p.awaitDrained()
+}
+
+// agentChange is a restart of an agent with some binary.
+type agentChange struct{ name, binary string }
+
+// upgradeAndRollback are the changes of an agent that begins with the last release.
+func upgradeAndRollback(t *testing.T) []agentChange {
+	return []agentChange{{"the upgrade", ""}, {"a restart", ""}, {"the rollback", releasedBinary(t)}}
+}
+
+// holdHTTP opens a connection, and returns a function that fails the test unless a request succeeds on it.
+func holdHTTP(t *testing.T, from netns, address, host string) (request func(after string)) {
+	t.Helper()
+	conn := pkitest.Must(from.Dial("tcp", address))
+	t.Cleanup(func() { conn.Close() })
+	responses := bufio.NewReader(conn)
+	request = func(after string) {
+		t.Helper()
+		conn.SetDeadline(time.Now().Add(patience))
+		fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", host)
+		r, err := http.ReadResponse(responses, nil)
+		if err != nil || r.StatusCode != http.StatusOK || r.Close {
+			t.Fatalf("after %s, the open connection to %s gives %v, %v", after, address, r, err)
+		}
+		io.Copy(io.Discard, r.Body)
+	}
+	request("its start")
+	return request
+}
+
+// keepCalling makes requests on new connections until stop is called. Each lost one fails the test.
+func (n *netHost) keepCalling(want string, urls ...string) (stop func()) {
+	ctx, cancel := context.WithCancel(n.t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		sent := 0
+		for ; clock.Sleep(ctx, 50*time.Millisecond); sent++ {
+			url := urls[sent%len(urls)]
+			if got := n.get(url); got != want {
+				n.t.Errorf("at %s, request %d to %s: got %q, want %q", time.Now().Format(time.StampMilli), sent, url, got, want)
+				return
+			}
+		}
+		n.t.Logf("lost none of %d requests", sent)
+	})
+	return func() { cancel(); wg.Wait() }
+}
+
+// The server and the agents go from the last release in format 13 to this one, back without a command, and forward
+// again. Meanwhile a root rotation has moved the called pod, and not its caller.
+func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
+	t.Parallel()
+	skipShort(t)
+	released := releasedBinary(t)
+	outside := newPodNetwork(t)
+	k := SharedKube(t)
+	front := k.Namespace(t, "front")
+	back := k.Namespace(t, "back")
+	cluster := k.Cluster(k.AdminKubeconfig)
+	policies := t.TempDir()
+	writeFile(t, filepath.Join(policies, "strict.yaml"), "{apiVersion: security.istio.io/v1, kind: PeerAuthentication, "+
+		"metadata: {name: default, namespace: "+back+"}, spec: {mtls: {mode: STRICT}}}", 0o644)
+	s := writeServer(t, serverYAML{
+		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{policies}},
+		Mesh:     map[string]any{"clusters": []map[string]string{{"name": cluster.Name}}},
+		Rotation: map[string]any{"readers": "1s"},
+	})
+	admin := func(args ...string) string {
+		t.Helper()
+		return mustRunBinary(t, cmp.Or(s.binary, ChanceryBinary(t)), append(args, "-c", s.Config)...)
+	}
+	s.binary = released
+	admin("authority", "init")
+	s.Start(t)
+	s.WaitReady(t)
+	options := podOptions{binary: released, envoyFlags: []string{"--drain-time-s", "1"}}
+	caller := outside.startPodWith(k, s, front, "caller", "node-a", "10.231.0.2", options)
+	ledger := outside.startPodWith(k, s, back, "ledger", "node-a", "10.231.0.3", options)
+	var urls []string
+	for protocol, port := range map[string]int32{"http": 8080, "tcp": 9000} { // on tcp, each request has a handshake
+		ledger.serve(int(port), func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "hello") })
+		url := exposePort(t, k, ledger, protocol, protocol, port, corev1.ServiceInternalTrafficPolicyCluster)
+		urls = append(urls, strings.Replace(url, "tcp", "http", 1))
+	}
+	var held []func(string)
+	for _, url := range urls {
+		caller.expect(caller.envoy, url, "hello")
+		caller.awaitDrained()
+		ledger.awaitDrained()
+		address := strings.Trim(strings.TrimPrefix(url, "http:"), "/")
+		held = append(held, holdHTTP(t, caller.netns, address, address))
+	}
+	defer caller.keepCalling("hello", urls...)()
+
+	admin("state", "downgrade", "--to", "13")
+	admin("rotate", "start", "--root", "--now", "--namespace", back)
+	Eventually(t, patience, "only the called pod has moved", func() error {
+		if bytes.Equal(ledger.agent.WaitSVID(t).AuthorityKeyId, caller.agent.WaitSVID(t).AuthorityKeyId) {
+			return errors.New("both have the same issuer")
+		}
+		return nil
+	})
+	check(t, contains(admin("state", "upgrade", "--dry-run"), "has format 13"))
+
+	for _, change := range []agentChange{{"the upgrade", ""}, {"the rollback", released}, {"the second upgrade", ""}} {
+		check(t, s.Stop(t, patience))
+		s.binary = change.binary
+		s.Start(t)
+		s.WaitReady(t)
+		ledger.switchAgent(change.binary)
+		caller.switchAgent(change.binary)
+		check(t, contains(admin("state", "upgrade", "--dry-run"), "has format 14"))
+		s.awaitPhase(t, "issue")
+		for _, request := range held {
+			request(change.name)
+		}
+	}
+	admin("rotate", "issue", "--share", "100")
+	s.awaitPhase(t, "done")
+	for _, request := range held {
+		request("the rotation")
+	}
+	if n := strings.Count(readFile(t, filepath.Join(s.Dir, s.yaml.AuditLog)), "state format 13 to 14"); n != 1 {
+		t.Errorf("the audit log has %d records of the migration; want 1", n)
+	}
+}
+
 func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 	t.Parallel()
-	testSocketsAndConnectionsStay(t, filepath.Join(Tool(t, "released-a5c620ea"), "chancery"), true)
-}
-
-func TestAnAgentsUpgradeFromTheLastRelease(t *testing.T) {
-	t.Parallel()
-	testSocketsAndConnectionsStay(t, filepath.Join(Tool(t, "released-314c7f13"), "chancery"), false)
-}
-
-func TestAnAgentsRestartKeepsSocketsAndOutboundConnections(t *testing.T) {
-	t.Parallel()
-	testSocketsAndConnectionsStay(t, "", false)
-}
-
-// testSocketsAndConnectionsStay opens the connections under a released agent, if it is given one. otherOptions says
-// that the listeners of that agent have other socket options.
-func testSocketsAndConnectionsStay(t *testing.T, released string, otherOptions bool) {
 	skipShort(t)
 	const publicIP = "198.51.100.1"
 	outside := newPodNetwork(t)
@@ -78,47 +204,11 @@ func testSocketsAndConnectionsStay(t *testing.T, released string, otherOptions b
 	})
 	s.Start(t)
 	s.WaitReady(t)
-	p := outside.startPod(k, s, k.Namespace(t, "upgrade"), "web", "node-a", "10.231.0.2", "--drain-time-s", "1")
-	restart := func(start func(testing.TB)) {
-		t.Helper()
-		p.agent.Kill()
-		start(t)
-		p.awaitDrained()
-	}
-	expectSockets := func(when string, want []string) {
-		t.Helper()
-		if got := p.listeningSockets(); !slices.Equal(got, want) {
-			t.Errorf("%s replaced the listening sockets %v by %v", when, want, got)
-		}
-	}
+	p := outside.startPodWith(k, s, k.Namespace(t, "upgrade"), "web", "node-a", "10.231.0.2",
+		podOptions{binary: releasedBinary(t), envoyFlags: []string{"--drain-time-s", "1"}})
 	p.expect(p.envoy, "http://127.0.0.1:15021/healthz/ready", "")
+	p.awaitDrained()
 	sockets := p.listeningSockets()
-	restart(p.agent.Start)
-	expectSockets("a restart", sockets)
-
-	restarts := []string{"a second restart"}
-	if released != "" {
-		restarts = []string{"the upgrade", "a restart after the upgrade"}
-		restart(func(t testing.TB) {
-			p.agent.Process = StartProcess(t, ProcessConfig{
-				Name: "released-agent", Path: released, Dir: p.agent.dir, Args: []string{"agent", "-c", "agent.yaml"},
-			})
-			if !otherOptions {
-				return
-			}
-			// It can report the proxy as synced before it has sent its listeners, whose other options need new sockets.
-			p.envoy.WaitFor(t, patience, "has the released agent's listeners", func() error {
-				if slices.Equal(p.listeningSockets(), sockets) {
-					return fmt.Errorf("it still has the sockets %v", sockets)
-				}
-				return nil
-			})
-		})
-		if otherOptions {
-			sockets = p.listeningSockets()
-		}
-		expectSockets("the rollback", sockets)
-	}
 	database := outside.listen(t, "0.0.0.0:5432")
 	links := map[string][2]net.Conn{}
 	database.(*net.TCPListener).SetDeadline(time.Now().Add(time.Minute))
@@ -129,25 +219,25 @@ func testSocketsAndConnectionsStay(t *testing.T, released string, otherOptions b
 		defer server.Close()
 		links[ip] = [2]net.Conn{client, server}
 	}
-	for _, when := range restarts {
-		restart(p.agent.Start)
-		expectSockets(when, sockets)
+	for _, change := range upgradeAndRollback(t) {
+		p.switchAgent(change.binary)
+		if got := p.listeningSockets(); !slices.Equal(got, sockets) {
+			t.Errorf("%s replaced the listening sockets %v by %v", change.name, sockets, got)
+		}
 		for ip, ends := range links {
 			io.WriteString(ends[0], "?")
 			ends[1].SetDeadline(time.Now().Add(time.Minute))
 			if _, err := ends[1].Read(make([]byte, 1)); err != nil {
-				t.Errorf("%s closed the connection to %s: %v", when, ip, err)
+				t.Errorf("%s closed the connection to %s: %v", change.name, ip, err)
 			}
 		}
 	}
 }
 
-// A 0.5.0 agent blocks the destinations that it does not support. Upgrading from 0.5.0 closes no connection to a
-// Service, and upgrading from 0.6.0 closes none to an external host either.
+// An upgrade and a rollback close no connection to a Service or to the host of a ServiceEntry.
 func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
-	Tool(t, "released-33f4ec55")
 	outside := newPodNetwork(t)
 	k := SharedKube(t)
 	outside.serveOutside()
@@ -173,12 +263,14 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	for _, host := range []string{"payments", "eu.storage", "db"} {
 		dns.Set(host+".example.com", paymentsIP)
 	}
+	options.binary = releasedBinary(t)
 	options.envoyFlags = []string{"--drain-time-s", "1"}
 	p := outside.startPodWith(k, s, namespace, "web", "node-a", "10.231.0.5", options)
-	expect := func(wildcard, database string) {
+	expectEntries := func() {
 		t.Helper()
 		for url, want := range map[string]string{
-			"payments.example.com": paymentsIP + ":80", "eu.storage.example.com": wildcard, "a:5432": database,
+			"payments.example.com": paymentsIP + ":80", "eu.storage.example.com": paymentsIP + ":80",
+			"a:5432": paymentsIP + ":5432",
 		} {
 			p.envoy.WaitFor(t, patience, url, func() error {
 				if got := p.getAt(paymentsIP, "http://"+url); got != want {
@@ -189,52 +281,25 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 		}
 		p.awaitDrained()
 	}
-	expect(paymentsIP+":80", paymentsIP+":5432")
-	conn := awaitEcho(t, p.netns, "10.96.7.7:5432")
-
-	rollBackTo := func(release string) {
-		p.agent.Kill()
-		p.agent.Process = StartProcess(t, ProcessConfig{
-			Name: release, Path: filepath.Join(Tool(t, release), "chancery"), Dir: p.agent.dir,
-			Args: []string{"agent", "-c", "agent.yaml"},
-		})
-	}
-	upgrade := func() {
-		p.agent.Kill()
-		p.agent.Start(t)
-		expect(paymentsIP+":80", paymentsIP+":5432")
-		check(t, carriesData(conn))
-	}
-	rollBackTo("released-33f4ec55")
-	expect("503", "closed")
-	check(t, carriesData(conn))
-	upgrade()
-
-	rollBackTo("released-f902e331")
-	expect(paymentsIP+":80", paymentsIP+":5432")
-	pooled := pkitest.Must(p.netns.Dial("tcp", paymentsIP+":80"))
-	defer pooled.Close()
-	responses := bufio.NewReader(pooled)
-	request := func() {
-		t.Helper()
-		pooled.SetDeadline(time.Now().Add(patience))
-		io.WriteString(pooled, "GET / HTTP/1.1\r\nHost: payments.example.com\r\n\r\n")
-		r, err := http.ReadResponse(responses, nil)
-		if err != nil || r.StatusCode != http.StatusOK || r.Close {
-			t.Fatalf("a connection to an outside host gives %v, %v", r, err)
+	expectEntries()
+	toService := awaitEcho(t, p.netns, "10.96.7.7:5432")
+	toHost := holdHTTP(t, p.netns, paymentsIP+":80", "payments.example.com")
+	toWildcard := holdHTTP(t, p.netns, paymentsIP+":80", "eu.storage.example.com")
+	for _, change := range upgradeAndRollback(t) {
+		p.switchAgent(change.binary)
+		expectEntries()
+		if err := carriesData(toService); err != nil {
+			t.Errorf("%s closed the connection to a Service: %v", change.name, err)
 		}
-		io.Copy(io.Discard, r.Body)
+		toHost(change.name)
+		toWildcard(change.name)
 	}
-	request()
-	upgrade()
-	request()
 }
 
-// A gateway and Kuma's egress get other HTTP chains than under 0.6.0, but Envoy drains none of the old ones.
+// A gateway and Kuma's egress get only chains that the last release gives them too, so Envoy drains none that is in use.
 func TestAnAgentsUpgradeDrainsNoGatewayOrEgress(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
-	released := filepath.Join(Tool(t, "released-f902e331"), "chancery")
 	outside := newPodNetwork(t)
 	k := SharedKube(t)
 	namespace := k.Namespace(t, "upgrade")
@@ -258,18 +323,18 @@ func TestAnAgentsUpgradeDrainsNoGatewayOrEgress(t *testing.T) {
 	s.WaitReady(t)
 	p := outside.startPodWith(k, s, namespace, "edge", "node-a", "10.231.0.6", podOptions{
 		labels: map[string]string{gateway.ProxiesLabel: "0", gateway.HTTPSLabel: "8443"}, certDir: gatewayCertificate(t),
-		envoyFlags: []string{"--drain-time-s", "1"},
+		envoyFlags: []string{"--drain-time-s", "1"}, binary: releasedBinary(t),
 	})
 	exposePort(t, k, p, "edge", "tls", 10002, corev1.ServiceInternalTrafficPolicyCluster)
 	p.serve(8080, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.URL.EscapedPath()) })
 	// follow waits until the proxy has an agent's listeners, and returns the chains of the gateway and the egress.
-	follow := func(path string, egressChains int) (chains []string) {
+	follow := func() (chains []string) {
 		t.Helper()
-		outside.expect(p.envoy, "http://"+p.addr+":8080/a%2Fb", path)
+		outside.expect(p.envoy, "http://"+p.addr+":8080/a%2Fb", "/a%2Fb")
 		var dump string
 		p.envoy.WaitFor(t, patience, "has the egress's chains", func() error {
 			dump = p.get("http://127.0.0.1:15000/config_dump?resource=dynamic_listeners&mask=active_state")
-			if n := strings.Count(dump, `"stat_prefix": "egress_`); n != egressChains {
+			if n := strings.Count(dump, `"stat_prefix": "egress_`); n < 3 { // the statistics of a's network filter count too
 				return fmt.Errorf("it has %d", n)
 			}
 			return nil
@@ -297,37 +362,19 @@ func TestAnAgentsUpgradeDrainsNoGatewayOrEgress(t *testing.T) {
 		}
 		return chains
 	}
-	const underReleased, underCurrent = 3, 6 // the statistics of a's network filter count too
-	follow("/a%2Fb", underCurrent)
-	p.agent.Kill()
-	p.agent.Process = StartProcess(t, ProcessConfig{
-		Name: "released-agent", Path: released, Dir: p.agent.dir, Args: []string{"agent", "-c", "agent.yaml"},
-	})
-	before := follow("/a/b", underReleased)
-	pooled := pkitest.Must(outside.Dial("tcp", p.addr+":8080"))
-	defer pooled.Close()
-	responses := bufio.NewReader(pooled)
-	request := func() {
-		t.Helper()
-		pooled.SetDeadline(time.Now().Add(patience))
-		io.WriteString(pooled, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-		r, err := http.ReadResponse(responses, nil)
-		if err != nil || r.StatusCode != http.StatusOK || r.Close {
-			t.Fatalf("a connection to the gateway gives %v, %v", r, err)
+	released := follow()
+	request := holdHTTP(t, outside.netns, p.addr+":8080", "a")
+	for _, change := range upgradeAndRollback(t) {
+		p.switchAgent(change.binary)
+		chains := follow()
+		request(change.name)
+		if len(chains) < 9 {
+			t.Fatalf("only %d chains after %s", len(chains), change.name)
 		}
-		io.Copy(io.Discard, r.Body)
-	}
-	request()
-	p.agent.Kill()
-	p.agent.Start(t)
-	after := follow("/a%2Fb", underCurrent)
-	request()
-	if len(before) < 9 {
-		t.Fatalf("only %d chains", len(before))
-	}
-	for _, chain := range before {
-		if !slices.Contains(after, chain) {
-			t.Errorf("the upgrade replaces the chain %.3000s", chain)
+		for _, chain := range chains {
+			if !slices.Contains(released, chain) {
+				t.Errorf("%s brings the new chain %.3000s", change.name, chain)
+			}
 		}
 	}
 }

@@ -97,7 +97,7 @@ func reportAndLeave(t *testing.T, s *Server, token, node string) {
 	defer conn.Close()
 	ctx := metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer "+token)
 	stream := pkitest.Must(chanceryv1.NewIssuanceClient(conn).Sync(ctx))
-	pkitest.Must(0, stream.Send(&chanceryv1.SyncRequest{Consumers: &chanceryv1.ConsumersState{
+	pkitest.Must(0, stream.Send(&chanceryv1.SyncRequest{Release: "devel", Consumers: &chanceryv1.ConsumersState{
 		Agent: fmt.Appendf(nil, "%16s", node), Generation: 1, Until: timestamppb.New(time.Now().Add(time.Hour)),
 	}}))
 	pkitest.Must(stream.Recv())

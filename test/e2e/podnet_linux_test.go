@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -80,15 +81,17 @@ type podOptions struct {
 	resolver   string // its resolv.conf
 	labels     map[string]string
 	certDir    string // Envoy's user must have access to it
+	binary     string // of the capture, the bootstrap and the agent; empty for the program under test
 }
 
 func (n *netHost) startPodWith(k *Kube, s *Server, namespace, name, node, ip string, o podOptions) *netPod {
 	t := n.t
+	binary := cmp.Or(o.binary, ChanceryBinary(t))
 	labels := map[string]string{"app": name}
 	maps.Copy(labels, o.labels)
 	p := &netPod{netHost: &netHost{newNetns(t), t}, Pod: k.RunPod(t, namespace, name, name, node), addr: ip}
 	n.attach(p.netHost, name, ip)
-	out, err := exec.Command("nsenter", "--net="+p.path(), ChanceryBinary(t), "proxy", "capture", "--node-ip",
+	out, err := exec.Command("nsenter", "--net="+p.path(), binary, "proxy", "capture", "--node-ip",
 		podGateway).CombinedOutput()
 	if err != nil {
 		t.Fatalf("proxy capture: %v: %s", err, out)
@@ -105,16 +108,16 @@ func (n *netHost) startPodWith(k *Kube, s *Server, namespace, name, node, ip str
 
 	a := StartAgent(t, s, AgentConfig{
 		Pod: p.Pod, Token: k.BoundToken(t, p.Pod, time.Hour, audience), TTL: time.Hour,
-		Labels: labels, UIDs: []uint32{capture.ProxyUID},
+		Labels: labels, UIDs: []uint32{capture.ProxyUID}, Binary: o.binary,
 	})
 	p.agent = a
 	check(t, os.Chmod(a.dir, 0o755))
 	// Envoy's user has no access to the parents of the agent's directory, and maybe none to the tools.
 	socket := "/proc/self/fd/8/" + filepath.Base(a.Socket)
 	uid := strconv.Itoa(capture.ProxyUID)
-	bootstrap := MustRun(t, "proxy", "bootstrap", "--socket", socket, "--pod-ip", ip)
+	bootstrap := mustRunBinary(t, binary, "proxy", "bootstrap", "--socket", socket, "--pod-ip", ip)
 	if out := filepath.Join(o.certDir, "envoy.json"); o.certDir != "" {
-		MustRun(t, "proxy", "bootstrap", "--socket", socket, "--pod-ip", ip, "--out", out,
+		mustRunBinary(t, binary, "proxy", "bootstrap", "--socket", socket, "--pod-ip", ip, "--out", out,
 			"--https-cert-dir", o.certDir)
 		bootstrap = string(pkitest.Must(os.ReadFile(out)))
 	}

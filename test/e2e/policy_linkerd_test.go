@@ -37,11 +37,10 @@ metadata: {name: api}
 spec: {parentRefs: [{kind: Server, name: web}], rules: [{matches: [{path: {value: /api}}]}]}
 `
 
-// TestLinkerdPoliciesOnEnvoy follows a pod's annotation and Linkerd's objects from a server, through a current and a
-// released agent, to real Envoys.
+// TestLinkerdPoliciesOnEnvoy follows a pod's annotation and Linkerd's objects from a server, through an agent, to
+// real Envoys.
 func TestLinkerdPoliciesOnEnvoy(t *testing.T) {
 	t.Parallel()
-	released := filepath.Join(Tool(t, "released"), "chancery")
 	host, _ := os.Hostname() // a sidecar agent's pod has its name
 	if len(validation.IsDNS1123Subdomain(host)) > 0 {
 		t.Skipf("the host name %q cannot be a pod's", host)
@@ -68,15 +67,8 @@ func TestLinkerdPoliciesOnEnvoy(t *testing.T) {
 	}
 	web := k.RunPod(t, "linkerd-envoy", "web", host, "node-a")
 	current := start(web, map[string]string{"app": "web"})
-	old := start(web, map[string]string{"app": "web"})
-	old.Kill()
-	old.Process = StartProcess(t, ProcessConfig{
-		Name: "released agent", Path: released, Args: []string{"agent", "-c", "agent.yaml"}, Dir: old.dir,
-	})
 	at := m.envoy(t, "envoy", current, 100, "")
-	now := []string{at["ecds"], at["authz"]}
-	legacy := []string{m.envoy(t, "envoy", old, 100, "")["ecds"]}
-	all := append(legacy, now...)
+	all := []string{at["ecds"], at["authz"]}
 	m.expectRemote(t, all, "linkerd-guest", "/", http.StatusOK)
 
 	patch := `{"metadata": {"annotations": {"config.linkerd.io/default-inbound-policy": "deny"}}}`
@@ -100,8 +92,7 @@ func TestLinkerdPoliciesOnEnvoy(t *testing.T) {
 	writeFile(t, filepath.Join(m.dir, "b.yaml"),
 		strings.Replace(linkerdRoute, "name: web}", "name: web}, {kind: Server, name: web2}", 1), 0o600)
 	m.expectRemote(t, all, "linkerd-clerk", "/", http.StatusForbidden)
-	m.expectRemote(t, now, "linkerd-clerk", "/api", http.StatusOK)
-	m.expectRemote(t, legacy, "linkerd-clerk", "/api", http.StatusForbidden)
+	m.expectRemote(t, all, "linkerd-clerk", "/api", http.StatusOK)
 }
 
 // expectRemote waits for a status from each listener. It calls from 127.0.0.2, because 127.0.0.1 is always admitted.

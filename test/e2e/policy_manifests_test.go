@@ -238,26 +238,18 @@ func TestExplainAgreesWithEnvoyFromManifests(t *testing.T) {
 			}
 		})
 	}
-	t.Run("released agent", m.releasedAgent)
+	t.Run("changed labels", m.changedLabels)
 	t.Run("rejected filter", m.rejectedFilter)
 }
 
-// releasedAgent shows that the server derives the gateway when labels change, and that one Service's ALLOW policy does
-// not open the others on an agent that pools them.
-func (m *manifestMesh) releasedAgent(t *testing.T) {
-	released := filepath.Join(Tool(t, "released"), "chancery")
+// changedLabels shows that the server derives the gateway when labels change.
+func (m *manifestMesh) changedLabels(t *testing.T) {
 	a, labels := m.workload(t, "shop")
-	a.Kill()
-	a.Process = StartProcess(t, ProcessConfig{
-		Name: "released agent", Path: released, Args: []string{"agent", "-c", "agent.yaml"}, Dir: a.dir,
-	})
 	at := m.envoy(t, "envoy", a, 100, "")["ecds"]
 	m.expect(t, at, manifestClerk, "/admin", true)
 	writeFile(t, labels, manifestLabels["door"], 0o600)
 	m.expect(t, at, manifestClerk, "/admin", false)
 	m.expect(t, at, "manifest-guest", "/", true)
-	writeFile(t, labels, manifestLabels["wp"], 0o600)
-	m.expect(t, at, "manifest-guest", "/", false)
 }
 
 // rejectedFilter shows that a new DENY takes effect on an Envoy that rejects its regular expression.

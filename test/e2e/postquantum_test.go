@@ -210,20 +210,11 @@ func TestPostQuantumRotationWaitsForAnUnconfiguredEnvoy(t *testing.T) {
 	noneLost(t, load, "while the gate waits")
 }
 
+// An agent verifies the server's ML-DSA certificate and its endorsement. An Envoy accepts its SVID from files until
+// that is on an ML-DSA CRL.
 func TestPostQuantumFromInit(t *testing.T) {
 	t.Parallel()
-	testPostQuantumFromInit(t, ca.MLDSA87, "")
-}
-
-// An agent of release 0.3.0 has only P-256 keys.
-func TestPostQuantumWithAnOlderAgent(t *testing.T) {
-	t.Parallel()
-	testPostQuantumFromInit(t, ca.P256, filepath.Join(Tool(t, "released-a5c620ea"), "chancery"))
-}
-
-// An agent, which may be a released one, verifies the server's ML-DSA certificate and its endorsement. An Envoy accepts
-// its SVID from files until that is on an ML-DSA CRL.
-func testPostQuantumFromInit(t *testing.T, want ca.KeyType, released string) {
+	const want = ca.MLDSA87
 	skipShort(t)
 	jwks := filepath.Join(t.TempDir(), "jwks.json")
 	m := &smallMesh{t: t, tokens: parts.Must(parts.NewTokens(jwks)), Server: writeServer(t, serverYAML{
@@ -238,11 +229,6 @@ func testPostQuantumFromInit(t *testing.T, want ca.KeyType, released string) {
 	inbound := StartServerEnvoy(t, EnvoyConfig{Name: "in", SDSSocket: apiAgent.Socket, Upstream: StartEcho(t), MLDSA: true})
 	inbound.WaitReady(t)
 	_, agent := m.agent("shop", string(want))
-	if released != "" {
-		agent.Kill()
-		agent.Process = StartProcess(t, ProcessConfig{Name: "released-agent", Path: released, Dir: agent.dir,
-			Args: []string{"agent", "-c", "agent.yaml"}})
-	}
 	leaf := agent.WaitSVID(t)
 	out := t.TempDir()
 	if keyTypeOf(leaf) != want || leaf.SignatureAlgorithm != x509.MLDSA87 {
@@ -260,9 +246,8 @@ func testPostQuantumFromInit(t *testing.T, want ca.KeyType, released string) {
 	client.WaitReady(t)
 	if _, err := Request(client.Listen, true); err != nil {
 		t.Fatal(err)
-	} else if want == ca.MLDSA87 {
-		m.checkTypes(client.Listen, want)
 	}
+	m.checkTypes(client.Listen, want)
 	MustRun(t, "revoke", serialOf(leaf), "-c", m.Config)
 	Eventually(t, patience, "Envoy enforces the CRL", func() error {
 		if _, err := Request(client.Listen, true); err == nil {
@@ -271,8 +256,4 @@ func testPostQuantumFromInit(t *testing.T, want ca.KeyType, released string) {
 		return nil
 	})
 	MustRun(t, "log", "verify", "-c", m.Config)
-	if _, says, err := Run(t, "", "state", "downgrade", "--to", "8", "-c", m.Config); err == nil ||
-		!strings.Contains(says, "ML-DSA") {
-		t.Errorf("a downgrade for a release that cannot sign: %v: %s", err, says)
-	}
 }

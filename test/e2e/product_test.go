@@ -103,15 +103,16 @@ func (k *Kube) StaticCluster(t testing.TB) clusterYAML {
 
 // A server's RBAC rules: watch pods, read the token keys and, if tokenReview is set, create TokenReviews.
 var (
-	followPods   = rbacv1.PolicyRule{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"get", "list", "watch"}}
-	readKeys     = rbacv1.PolicyRule{NonResourceURLs: []string{"/openid/v1/jwks"}, Verbs: []string{"get"}}
-	reviewTokens = rbacv1.PolicyRule{APIGroups: []string{"authentication.k8s.io"}, Resources: []string{"tokenreviews"}, Verbs: []string{"create"}}
+	followPods     = rbacv1.PolicyRule{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"get", "list", "watch"}}
+	followAccounts = rbacv1.PolicyRule{APIGroups: []string{""}, Resources: []string{"serviceaccounts"}, Verbs: []string{"get", "list", "watch"}}
+	readKeys       = rbacv1.PolicyRule{NonResourceURLs: []string{"/openid/v1/jwks"}, Verbs: []string{"get"}}
+	reviewTokens   = rbacv1.PolicyRule{APIGroups: []string{"authentication.k8s.io"}, Resources: []string{"tokenreviews"}, Verbs: []string{"create"}}
 )
 
 // ServerKubeconfig returns a kubeconfig with the minimum permissions of a server, plus the given rules.
 func (k *Kube) ServerKubeconfig(t testing.TB, more ...rbacv1.PolicyRule) string {
 	t.Helper()
-	return k.KubeconfigFor(t, k.Namespace(t, "chancery"), "server", append(more, followPods, readKeys)...)
+	return k.KubeconfigFor(t, k.Namespace(t, "chancery"), "server", append(more, followPods, followAccounts, readKeys)...)
 }
 
 // Server is a `chancery server` with all its files in one folder, to be killed and started again.
@@ -123,7 +124,8 @@ type Server struct {
 	Listen  string // HOST:PORT, the same over all starts
 	Metrics string // HOST:PORT, of the last start
 
-	yaml serverYAML
+	binary string // that Start runs; empty for the program under test
+	yaml   serverYAML
 }
 
 // NewServer writes a config file and runs `authority init` with the given extra arguments.
@@ -176,7 +178,7 @@ func (s *Server) Start(t testing.TB) {
 	addrFile := filepath.Join(s.Dir, s.yaml.AddrFile)
 	os.Remove(addrFile)
 	s.Process = StartProcess(t, ProcessConfig{
-		Name: "server", Path: ChanceryBinary(t), Args: []string{"server", "-c", s.Config}, Dir: s.Dir, Log: filepath.Join(s.Dir, "server.log"),
+		Name: "server", Path: cmp.Or(s.binary, ChanceryBinary(t)), Args: []string{"server", "-c", s.Config}, Dir: s.Dir, Log: filepath.Join(s.Dir, "server.log"),
 	})
 	var addrs map[string]string
 	err := s.Await(patience, "listens", func() (err error) {
@@ -364,8 +366,9 @@ type Agent struct {
 	Socket    string
 	TokenFile string
 
-	dir   string
-	roots string // file
+	dir    string
+	roots  string // file
+	binary string // that Start runs; empty for the program under test
 }
 
 // AgentConfig configures an agent and the workload it fetches SVIDs for.
@@ -379,6 +382,7 @@ type AgentConfig struct {
 	Labels  any           // of the workload, a map, or the path of a file with them; nil: no policies are served
 	UIDs    []uint32      // served besides the test's own user
 
+	Binary         string // empty: the program under test
 	Domain         string // empty: trustDomain
 	FederateROOTCA bool
 }
@@ -386,7 +390,7 @@ type AgentConfig struct {
 // StartAgent starts an agent of the server.
 func StartAgent(t testing.TB, s *Server, cfg AgentConfig) *Agent {
 	t.Helper()
-	a := &Agent{dir: SocketDir(t)}
+	a := &Agent{dir: SocketDir(t), binary: cfg.Binary}
 	a.Socket = filepath.Join(a.dir, "agent.sock")
 	a.TokenFile = filepath.Join(a.dir, "token")
 	WriteToken(t, a.TokenFile, cfg.Token)
@@ -431,7 +435,7 @@ func StartAgent(t testing.TB, s *Server, cfg AgentConfig) *Agent {
 func (a *Agent) Start(t testing.TB) {
 	t.Helper()
 	a.Process = StartProcess(t, ProcessConfig{
-		Name: "agent", Path: ChanceryBinary(t), Args: []string{"agent", "-c", filepath.Join(a.dir, "agent.yaml")}, Dir: a.dir, Log: filepath.Join(a.dir, "agent.log"),
+		Name: "agent", Path: cmp.Or(a.binary, ChanceryBinary(t)), Args: []string{"agent", "-c", filepath.Join(a.dir, "agent.yaml")}, Dir: a.dir, Log: filepath.Join(a.dir, "agent.log"),
 	})
 }
 
@@ -523,7 +527,10 @@ func (a *Agent) get(t testing.TB, path string) ([]byte, error) {
 // Run runs a chancery command to its end.
 func Run(t testing.TB, stdin string, args ...string) (stdout, stderr string, err error) {
 	t.Helper()
-	binary := ChanceryBinary(t) // the first one builds it, which may take minutes
+	return runBinary(t, ChanceryBinary(t), stdin, args...)
+}
+
+func runBinary(t testing.TB, binary, stdin string, args ...string) (stdout, stderr string, err error) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, args...)
@@ -538,7 +545,12 @@ func Run(t testing.TB, stdin string, args ...string) (stdout, stderr string, err
 // MustRun is Run for commands that should succeed; it returns standard output.
 func MustRun(t testing.TB, args ...string) string {
 	t.Helper()
-	stdout, stderr, err := Run(t, "", args...)
+	return mustRunBinary(t, ChanceryBinary(t), args...)
+}
+
+func mustRunBinary(t testing.TB, binary string, args ...string) string {
+	t.Helper()
+	stdout, stderr, err := runBinary(t, binary, "", args...)
 	if err != nil {
 		t.Fatalf("chancery %s: %v\n%s", strings.Join(args, " "), err, stderr)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // One replica has issued 200,000 certificates. Another revokes them all, and then one client, which only the full CRL
-// lists. Envoy refuses that client, and a released agent keeps accepting updates.
+// lists. Envoy refuses that client, and an agent of the last release keeps accepting updates.
 func TestD13RevokeAFleet(t *testing.T) {
 	if !process.Full() {
 		t.Skip("needs CHANCERY_FULL=1")
@@ -51,10 +51,8 @@ func TestD13RevokeAFleet(t *testing.T) {
 			bad := m.client(ns, "bad")
 			old := m.member(ns, "old", "node-a").agent
 			old.Kill()
-			StartProcess(t, ProcessConfig{
-				Name: "released agent", Path: process.Tool(t, "released/chancery"), Dir: old.dir,
-				Args: []string{"agent", "-c", filepath.Join(old.dir, "agent.yaml")},
-			})
+			old.binary = releasedBinary(t)
+			old.Start(t)
 
 			revoke := func(want int, args ...string) {
 				stdout, stderr, err := Run(t, "", append([]string{"revoke", "-c", m.server.Config}, args...)...)

@@ -15,7 +15,6 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
-	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -62,7 +61,6 @@ func TestFollowSPIRE(t *testing.T) {
 	m.chancery("spire", "status")
 	m.checkSPIREAccepts(web)
 	m.checkOnlyWorkloadsTrustSPIRE(web, theirs)
-	m.checkReleasedAgent()
 
 	root := m.prepareSPIRE("x509")
 	m.await("the workload has SPIRE's next root", func() error {
@@ -143,29 +141,5 @@ func (m *move) checkOnlyWorkloadsTrustSPIRE(w *instance, theirs *x509svid.SVID) 
 	writeFile(t, filepath.Join(dir, "svid_key.pem"), string(key), 0o600)
 	if stderr, err := whoami(); err == nil || !strings.Contains(stderr, "does not trust your certificate") {
 		t.Errorf("SPIRE's certificate for an admin: %v: %s", err, stderr)
-	}
-}
-
-// checkReleasedAgent checks that a released agent keeps working without SPIRE's roots, and is reported.
-func (m *move) checkReleasedAgent() {
-	dir := SocketDir(m.t)
-	m.chancery("registration", "create", "--machine", "old", "--id", "/old",
-		"--selector", fmt.Sprint("uid:", os.Getuid()))
-	agent := StartProcess(m.t, ProcessConfig{
-		Name: "released agent", Path: Tool(m.t, "released-01e23d2c/chancery"), Dir: dir, Args: []string{
-			"agent", "--join", strings.TrimSpace(m.chancery("join-token", "create", "--name", "old")),
-			"--state-dir", "state", "--socket", filepath.Join(dir, "agent.sock"), "--metrics", process.FreeAddr(m.t),
-		},
-	})
-	defer agent.Kill()
-	w := m.startInstance("/old", filepath.Join(dir, "agent.sock"))
-	defer w.stop()
-	if w.has(m.spire.authority("active")) {
-		m.t.Error("a released agent has SPIRE's root, with which it would verify servers")
-	}
-	m.fails("1 agent is too old", "spire", "status")
-	stdout, _, _ := Run(m.t, "", "status", "-o", "json", "-c", m.server.Config)
-	if err := contains(stdout, "spire.trust"); err != nil {
-		m.t.Error(err)
 	}
 }

@@ -10,6 +10,10 @@ import (
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -45,8 +49,6 @@ func TestARegistrationChoosesItsKeyType(t *testing.T) {
 	a.admin(t, append(create, "--key-type=rsa")...)
 	a.awaitLeaf(t, ca.RSA, "spiffe:db")
 	check(t, contains(a.admin(t, "registration", "list"), "key=rsa"))
-	_, stderr, _ := Run(t, "", "state", "downgrade", "--to", "11", "-c", a.server.Config)
-	check(t, contains(stderr, "key type"))
 
 	file := a.server.Dir + "/registrations.json"
 	listed := a.admin(t, "registration", "list", "-o", "json")
@@ -62,9 +64,15 @@ func TestARegistrationChoosesItsKeyType(t *testing.T) {
 
 func TestAnExistingInstallationTurnsOnDerivedNames(t *testing.T) {
 	t.Parallel()
-	s := startMachineServer(t, serverYAML{})
-	check(t, contains(MustRun(t, "state", "downgrade", "--to", "11", "-c", s.Config), "no longer get derived"))
-	MustRun(t, "state", "upgrade", "-c", s.Config)
+	s := NewServer(t, serverYAML{})
+	stored := pkitest.Must(pkitest.Must(server.Load(s.Config)).OpenState(t.Context()))
+	check(t, replica.Change(t.Context(), stored.Store, stored.Sealer, func(d *document.Document) error {
+		d.DerivedNames = false
+		return nil
+	}))
+	stored.Store.Close()
+	s.Start(t)
+	s.WaitReady(t)
 	a := joinMachineAgent(t, s, "vm")
 	id := a.register(t, "/db", fmt.Sprint("uid:", os.Getuid()))
 	a.awaitLeaf(t, ca.P256, "")

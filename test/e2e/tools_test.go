@@ -76,3 +76,9 @@ func readAddrs(file string) (map[string]string, error) {
 	}
 	return addrs, nil
 }
+
+// releasedBinary returns the program of the last release.
+func releasedBinary(t testing.TB) string {
+	t.Helper()
+	return Tool(t, "released-df11ecd09/chancery")
+}

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -128,15 +127,6 @@ func (r *ambientReplicas) awaitDomain(t *testing.T, want string) {
 	}
 }
 
-// restart restarts a replica with a value of mesh.ztunnel.trustDomain.
-func (r *ambientReplicas) restart(t *testing.T, s *Server, domain string) {
-	s.Kill()
-	s.yaml.Mesh["ztunnel"] = map[string]string{"trustDomain": domain}
-	s.writeConfig(t)
-	s.Start(t)
-	s.WaitReady(t)
-}
-
 // Where ZTUNNEL_BIN is set, traffic passes between the ztunnels of the two replicas.
 func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 	if !process.Full() {
@@ -164,16 +154,10 @@ func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 	stop := traffic()
 	startEmptyMigration(t, first)
 	first.awaitPhase(t, "issue")
-	for domain, why := range map[string]string{"mesh.exampel": "does not issue", "mesh.example": "replica chancery-0"} {
-		r.restart(t, second, domain)
-		r.awaitDomain(t, trustDomain)
-		Eventually(t, patience, "mesh status warns of "+domain, func() error {
-			if out, _, _ := Run(t, "", "mesh", "status", "-c", second.Config); !strings.Contains(out, why) {
-				return errors.New(out)
-			}
-			return nil
-		})
-	}
+	second.Kill()
+	second.Start(t)
+	second.WaitReady(t)
+	r.awaitDomain(t, trustDomain)
 	stop()
 
 	MustRun(t, "trust", "migrate", "issue", "--share", "100", "-c", first.Config)
@@ -190,29 +174,6 @@ func startEmptyMigration(t *testing.T, s *Server) {
 		_, _, err := Run(t, "", "trust", "migrate", "start", "--to", "mesh.example", "--share", "0", "-c", s.Config)
 		return err
 	})
-}
-
-// The steps that 0.3.0 documents still work.
-func TestZtunnelDomainKeyOnTwoReplicas(t *testing.T) {
-	if !process.Full() {
-		t.Skip("needs CHANCERY_FULL=1")
-	}
-	t.Parallel()
-	r := startAmbientReplicas(t, 2)
-	first := r.servers[0]
-	second := r.servers[1]
-	startEmptyMigration(t, first)
-	first.awaitPhase(t, "issue")
-	r.restart(t, first, "mesh.example")
-	r.awaitDomain(t, trustDomain)
-	r.restart(t, second, "mesh.example")
-	r.awaitDomain(t, "mesh.example")
-	r.restart(t, second, "mesh.example")
-	if got := r.domainAt(t, second); got != "mesh.example" {
-		t.Errorf("a restarted replica first sends %q", got)
-	}
-	r.restart(t, first, "")
-	r.awaitDomain(t, trustDomain)
 }
 
 func TestZtunnelFollowsARollback(t *testing.T) {

@@ -62,12 +62,7 @@ func (s *site) without(restarts func(*program) bool, action func()) {
 func (s *site) judge(step step) {
 	s.checkStatus(step.problem)
 	s.checkAlarms(step)
-	for _, l := range s.links {
-		if failures := l.takeFailures(); len(failures) > 0 {
-			s.lost += len(failures)
-			s.Errorf("%s: %d requests from %s failed, the first %v", step.name, len(failures), l, failures[0])
-		}
-	}
+	s.reportLosses(step.name)
 	if s.intruder == nil {
 		return
 	}
@@ -85,6 +80,16 @@ func (s *site) judge(step step) {
 				s.Errorf("%s: the forbidden request from %s was not refused: %v", step.name, l, err)
 			}
 			conn.Close()
+		}
+	}
+}
+
+// reportLosses fails for the requests that were lost, and the held connections that were closed, since the last call.
+func (s *site) reportLosses(during string) {
+	for _, l := range s.links {
+		if failures := l.takeFailures(); len(failures) > 0 {
+			s.lost += len(failures)
+			s.Errorf("%s: %d requests from %s failed, the first %v", during, len(failures), l, failures[0])
 		}
 	}
 }

@@ -23,12 +23,12 @@ func TestLifecycle(t *testing.T) {
 	s.live([]step{
 		{name: "install the release", do: s.install},
 		{name: "deploy the programs", do: s.deployPrograms},
-		{name: "upgrade the only server and the agents", do: s.upgrade, skip: long},
+		{name: "upgrade, roll back and upgrade one server and the agents", do: s.upgrade, skip: long},
 		{name: "restart Python", do: func() { s.restart("python") }},
 
 		{name: "protect the keys and schedule backups", do: s.protectKeys},
 		{name: "move to PostgreSQL and three servers", do: s.addReplicas},
-		{name: "upgrade three servers and the agents", do: s.upgrade, skip: !long},
+		{name: "upgrade, roll back and upgrade three servers and the agents", do: s.upgrade, skip: !long},
 		{name: "finish the production guide", do: s.finishProduction},
 		{name: "add two admins", do: s.addAdmins},
 		{name: "remove an admin", do: s.removeAdmin},

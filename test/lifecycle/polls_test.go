@@ -52,11 +52,10 @@ func (s *site) powerOnServer(h *hosts.Host) {
 	s.poller.add(h)
 }
 
-// checkAlarms fails for a false alarm. With the current package, the polls must also count the judges and the intruder,
-// once those are deployed.
+// checkAlarms fails for a false alarm. The polls must also count the judges and the intruder, once those are deployed.
 func (s *site) checkAlarms(step step) {
 	deployed := len(s.judges) > 0
-	if s.deb == currentPackage && deployed && step.problem == "" {
+	if deployed && step.problem == "" {
 		process.Eventually(s, statusLag, "the status counts every program", func() error {
 			return s.alarms.Counts(len(s.judges) + 1)
 		})

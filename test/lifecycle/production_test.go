@@ -1,8 +1,6 @@
 package lifecycle
 
 import (
-	"os"
-	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/test/internal/manual"
@@ -31,25 +29,6 @@ func (s *site) install() {
 	s.machines[0].Run("useradd billing")
 	s.enter(s.server(), register[0])
 	s.machines[0].Await(register[1], "spiffe://example.org/billing")
-}
-
-func (s *site) upgrade() {
-	if os.Getenv("LIFECYCLE_UPGRADE") == "never" {
-		return
-	}
-	s.deb = currentPackage
-	commands := manual.Commands(s, productionGuide, "Upgrade the hosts")
-	for i, h := range slices.Concat(s.servers, s.machines) {
-		s.installPackage(h, commands[0])
-		s.olderServers = i < len(s.servers)-1
-		var running string
-		s.poller.between(func() { running = h.Run("readlink /proc/[0-9]*/exe || true") })
-		if strings.Contains(running, "(deleted)") {
-			s.Errorf("%s still runs the old binary:\n%s", h.Name, running)
-		}
-		s.checkStatus("")
-	}
-	s.enter(s.server(), commands[1])
 }
 
 func (s *site) protectKeys() {

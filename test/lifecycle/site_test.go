@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	releaseCommit  = "314c7f13" // 0.7.0
-	currentPackage = "/dist/current.deb"
-	serverConfig   = "/etc/chancery/server.yaml"
+	releaseCommit   = "df11ecd09" // 0.8.0
+	releasedPackage = "/dist/released.deb"
+	currentPackage  = "/dist/current.deb"
+	serverConfig    = "/etc/chancery/server.yaml"
 )
 
 // site is the installation, and what its admin knows of it.
@@ -34,7 +35,7 @@ type site struct {
 	deb               string // the package that hosts get
 	domain            string
 	accepted          []string  // the trust domains in which the programs accept their peers
-	olderServers      bool      // during an upgrade, while some servers have the release
+	upgrading         bool      // servers may have only just started
 	diskFullSince     time.Time // zero while the agents have space
 
 	judges   []*program
@@ -53,7 +54,7 @@ func newSite(t *testing.T) *site {
 	needs.Program(t, "dpkg-deb")
 	dist := t.TempDir()
 	root := process.Root(t)
-	s := &site{T: t, deb: "/dist/released.deb", domain: "example.org", accepted: []string{"example.org"}}
+	s := &site{T: t, deb: releasedPackage, domain: "example.org", accepted: []string{"example.org"}}
 	s.network = hosts.NewNetwork(t, "host", dist+":/dist", tools+":"+tools, root+"/test/lifecycle/testdata:/testdata")
 
 	const script = `chmod 755 .

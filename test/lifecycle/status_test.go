@@ -17,7 +17,7 @@ const (
 	statusLag = time.Minute
 )
 
-// workloadCount matches the line that follows the verdict. Releases up to 0.7.0 do not print it.
+// workloadCount matches the line that may follow the verdict.
 const workloadCount = `( \d+ workloads? holds? a current SVID[^.]*\.)?`
 
 var finding = regexp.MustCompile(`(?m)^(warning|critical) `)
@@ -53,15 +53,11 @@ func (s *site) checkStatus(problem string) {
 }
 
 // cleanStatus matches a status that counts each server and agent. It has no finding or doubt, except about a full
-// disk or the workloads of older servers.
+// disk or a server that has just started.
 func (s *site) cleanStatus() *regexp.Regexp {
 	verdict := `No problems found\.`
-	if !process.Full() { // only the long form has 30 s to spare after each restart
+	if !process.Full() || s.upgrading { // only the long form has 30 s to spare after each restart
 		verdict += `|No findings so far[^.]*\.( unknown replica \w+ started only \d+ s ago)+`
-	}
-	if s.olderServers {
-		verdict = `No findings so far[^.]*\.( unknown the workloads of replica \w+: its version does not report them; ` +
-			`upgrade it)+`
 	}
 	if !s.diskFullSince.IsZero() {
 		verdict = mishaps.DiskFinding + " .*"

@@ -88,7 +88,7 @@ func report(u *chanceryv1.SyncUpdate, id string, i int) *chanceryv1.SyncRequest 
 	expiry := timestamppb.New(time.Now().Add(12*time.Hour + time.Duration(i*7919%43200)*time.Second))
 	account := fmt.Sprint("app-", i)
 	return &chanceryv1.SyncRequest{
-		Acknowledged: u.GetVersion(),
+		Release: "devel", Acknowledged: u.GetVersion(),
 		Consumers: &chanceryv1.ConsumersState{
 			Agent: random(16), Generation: u.GetBundle().GetGeneration(), Until: expiry, Consumers: 1,
 		},

@@ -75,7 +75,7 @@ func usageOf(server, console int) (u usage) {
 func main() {
 	identities := flag.Int("identities", 10_000, "number of identities")
 	rounds := flag.Int("rounds", 20, "requests for each page")
-	skip := flag.String("skip", "", "a page to leave out, such as one that an older CHANCERY_BIN lacks")
+	skip := flag.String("skip", "", "a page to leave out")
 	flag.Parse()
 	pages = slices.DeleteFunc(pages, func(p page) bool { return p.name == *skip })
 	dir := parts.Must(os.MkdirTemp("", "console"))

@@ -113,7 +113,7 @@ func (s *site) measure(certificates int) []time.Duration {
 	began := time.Now()
 	server := s.startServer()
 	defer func() { server.Stop() }()
-	if bundles > 0 { // as an earlier release has left it, the log is compressed and has no index
+	if bundles > 0 { // the filled log is compressed and has no index
 		s.await(server, func() bool { return exists(s.path("log/expiries")) })
 		fmt.Printf("certificates=%d indexed-once=%s\n", certificates, time.Since(began).Round(time.Millisecond))
 	}

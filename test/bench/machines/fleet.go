@@ -54,7 +54,7 @@ func (f *fleet) open(ctx context.Context, conn *grpc.ClientConn, name string, ke
 	if err != nil {
 		return err
 	}
-	state := &chanceryv1.SyncRequest{Machine: true}
+	state := &chanceryv1.SyncRequest{Release: "devel", Machine: true}
 	nextList := func() error {
 		for {
 			u, err := stream.Recv()

@@ -1,5 +1,5 @@
 // Command node measures a node agent and a server against a real API server that has streaming lists turned off.
-// The baseline for the server's memory is version 0.1.0. It needs the test tools.
+// It needs the test tools.
 //
 // With -baseline, it measures only the agent's start, in turns with the release that the flag names.
 package main
@@ -80,8 +80,8 @@ func main() {
 	b.install(b.binary).agent()
 	if *clusterPods > 0 {
 		b.fillCluster()
-		fmt.Printf("server peak at %d pods without streaming lists: %d MiB (target 200), 0.1.0 %d MiB\n",
-			*clusterPods, b.serverPeak(b.binary), b.serverPeak(tools+"/released/chancery"))
+		fmt.Printf("server peak at %d pods without streaming lists: %d MiB (target 200)\n",
+			*clusterPods, b.serverPeak(b.binary))
 	}
 }
 
@@ -89,7 +89,7 @@ func (b *bench) write(name, format string, args ...any) {
 	parts.Check(os.WriteFile(filepath.Join(b.dir, name), fmt.Appendf(nil, format, args...), 0o600))
 }
 
-// install gives a binary a state of its own, because an earlier release cannot open a later one's.
+// install gives a binary a state of its own.
 func (b *bench) install(binary string) *bench {
 	own := *b
 	own.dir = parts.Must(os.MkdirTemp(b.dir, ""))

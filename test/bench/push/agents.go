@@ -156,7 +156,7 @@ func (f *fleet) answer(s chanceryv1.Issuance_SyncClient, i int) error {
 	if err != nil {
 		return err
 	}
-	m := &chanceryv1.SyncRequest{Acknowledged: u.GetVersion(), Consumers: &chanceryv1.ConsumersState{
+	m := &chanceryv1.SyncRequest{Release: "devel", Acknowledged: u.GetVersion(), Consumers: &chanceryv1.ConsumersState{
 		Agent: fmt.Appendf(nil, "agent %010d", i), Generation: u.GetBundle().GetGeneration(), Until: timestamppb.New(time.Now().Add(time.Hour)), Consumers: 10,
 	}}
 	for _, issuer := range u.GetIssuers() {

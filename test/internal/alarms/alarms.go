@@ -21,7 +21,7 @@ const Arguments = " status -o json 2>/dev/null || true"
 type report struct {
 	Findings     []struct{ ID, Severity, Subject, Problem string }
 	Installation *struct {
-		Workloads *struct{ Current int } // nil up to 0.7.0
+		Workloads *struct{ Current int } // nil if no replica has answered
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 
 // Bounds of a set of CRLs.
 const (
-	// MaxIssuerCRLs limits the CRLs, and the certificates of their issuers. Releases before 0.4.0 accept MaxCRLs.
+	// MaxIssuerCRLs limits the CRLs, and the certificates of their issuers.
 	MaxIssuerCRLs = 1000
 	MaxCRLs       = 100     // of one CA, or of roots
 	MaxCRLBytes   = 4 << 20 // of all CRLs together

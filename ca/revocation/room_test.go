@@ -226,7 +226,7 @@ func TestStatusRecordIsSharedInTurns(t *testing.T) {
 	a := f.replicas["a"]
 	a.board = board.Open(board.Config{Store: narrowShop{f.shop}, Sealer: f.sealer, Domain: td, Replica: "a", Logger: a.manager.config.Logger})
 	a.manager.config.Board = a.board
-	a.log.UseSerialKey([32]byte{1}) // as in an earlier release: these serials cannot be packed
+	a.log.UseSerialKey([32]byte{1}) // these serials cannot be packed
 	a.seedFor(flooder, 1500, day)
 	var others []string
 	for i := range 8 { // revocation IDs are random, and a record is sorted by them

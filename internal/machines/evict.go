@@ -54,7 +54,7 @@ func (s Service) EvictMachine(
 			return nil
 		}
 		resp.Subject = m.Subject
-		if e := s.blockOf(name, m, q.BlockSubject); e != nil {
+		if e := s.blockOf(name, m, q.GetBlockSubject()); e != nil {
 			if rows.LimitOf(ctx) != nil && !q.GetBlockSubject() { // machines beyond the limit may share the subject
 				e.Subject = ""
 			}
@@ -75,16 +75,14 @@ func (s Service) EvictMachine(
 	return resp, nil
 }
 
-// blockOf returns what keeps an evicted machine from enrolling again, or nil. blockSubject is nil for callers that
-// predate the choice, and rely on a block.
+// blockOf returns what keeps an evicted machine from enrolling again, or nil.
 //
 // A CI job shares its subject with every other job of its repository. It is recognized as an OIDC machine with a
 // lifetime or a generated name. A generated name never recurs, so it needs no block.
-func (r *Registry) blockOf(name string, m *document.Machine, blockSubject *bool) *document.Eviction {
+func (r *Registry) blockOf(name string, m *document.Machine, blockSubject bool) *document.Eviction {
 	e := &document.Eviction{Method: m.Method, Subject: m.Subject, Time: time.Now().UTC().Truncate(time.Second)}
 	switch method := r.methods[m.Method]; {
-	case blockSubject == nil:
-	case *blockSubject:
+	case blockSubject:
 		e.Method = everyMethod
 	case name == generatedName(m.Method, m.Key):
 		return nil

@@ -50,9 +50,8 @@
 // replace the SVIDs that have moved at once, unless new plugged-in files started the rotation. A second rollback in
 // these phases goes forward again at the original pace, unless only a share or some namespaces had moved.
 //
-// An undo cannot itself be undone, and an issuer rotation has none. A downgrade of the state also ends the undo. A
-// compromise taints the kept root, because its key or its issuer's was stored beside the stolen one. Once the kept keys
-// are deleted, a generated root cannot return.
+// An undo cannot itself be undone, and an issuer rotation has none. A compromise taints the kept root, because its key
+// or its issuer's was stored beside the stolen one. Once the kept keys are deleted, a generated root cannot return.
 //
 // # A compromised key
 //

@@ -61,11 +61,6 @@ func SetDeadline(d *document.Document, td trust.Domain, actor string, in time.Du
 	return nil
 }
 
-// RemovedBy is RootRemovedBy for a CA that has no parent, no downstream servers and no external root.
-func RemovedBy(r *document.Rotation, e Evidence, now time.Time) time.Time {
-	return RootRemovedBy(&document.DomainState{Rotation: r}, e, now)
-}
-
 // RootRemovedBy returns the latest time at which the deadline of the rotation in progress removes the old root. In
 // retire, it returns the start of the last grace period. It is zero if the rotation has no deadline or is paused.
 //

@@ -40,7 +40,7 @@ func TestDeadline(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			promised := RemovedBy(domain(d).Rotation, Evidence{ReissueTime: reissue}, epoch)
+			promised := RootRemovedBy(domain(d), Evidence{ReissueTime: reissue}, epoch)
 			removed := time.Duration(-1)
 			now := epoch
 			for domain(d).Rotation != nil && now.Before(at(10)) {
@@ -101,7 +101,7 @@ func TestDeadlineNeedsASuccessorAndRespectsAPause(t *testing.T) {
 		t.Fatal(err)
 	}
 	next, _ := Next(s.doc, td, Evidence{}, at(60))
-	if r := domain(next).Rotation; r.Phase != document.PhaseDistribute || !RemovedBy(r, Evidence{}, at(60)).IsZero() {
+	if r := domain(next).Rotation; r.Phase != document.PhaseDistribute || !RootRemovedBy(domain(next), Evidence{}, at(60)).IsZero() {
 		t.Errorf("paused: %+v", r)
 	}
 }

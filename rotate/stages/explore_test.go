@@ -73,7 +73,7 @@ func (w *world) key(s *state, buf []byte) []byte {
 				if k.bool(e.known); !e.known {
 					continue
 				}
-				k.bool(e.noKin, e.seen != 0 && e.seen == version(v.doc), e.confirmed != 0 && e.confirmed == version(v.doc), e.version >= k.base, w.rules.settles && e.confirmed != 0)
+				k.bool(e.seen != 0 && e.seen == version(v.doc), e.confirmed != 0 && e.confirmed == version(v.doc), e.version >= k.base, w.rules.settles && e.confirmed != 0)
 				k.byte(byte(e.gen), byte(e.lastGen), byte(len(e.program)))
 				k.minute(e.held[0], 0)
 				k.minute(e.held[1], 0)
@@ -88,7 +88,7 @@ func (w *world) key(s *state, buf []byte) []byte {
 	}
 	for x := range s.con {
 		if c := &s.con[x]; w.consumer[x] {
-			k.bool(c.unfit, c.noKin, c.deleted, c.terminated)
+			k.bool(c.unfit, c.deleted, c.terminated)
 			k.byte(c.trust, byte(c.gen), byte(c.leaf), byte(c.key), c.incarnation, byte(c.known))
 			k.minute(c.until, 0)
 			k.minute(c.unknown, 0)

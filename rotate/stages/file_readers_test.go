@@ -105,14 +105,10 @@ func TestANewWriterDoesNotStartTheWaitAgain(t *testing.T) {
 }
 
 func TestFileReadersBesideARecordThatCannotTell(t *testing.T) {
-	for name, files := range map[string]string{"of release 0.7.0": "", "that no longer changes": oldFiles} {
-		r := newReissue(t, "root")
-		r.wantUnstarted("a record "+name, r.step(1, noFiles, files, true))
-		r.wantUntil("a record "+name, r.step(2, noFiles, files, false), 12)
-	}
-	if e := (board.Evidence{Unverified: board.Tally{}.Record()}); e.HasFiles(wait.FilesPresent) {
-		t.Error("a replica of 0.7.0 has files although all its consumers are verified")
-	}
+	const name = "a record that no longer changes"
+	r := newReissue(t, "root")
+	r.wantUnstarted(name, r.step(1, noFiles, oldFiles, true))
+	r.wantUntil(name, r.step(2, noFiles, oldFiles, false), 12)
 }
 
 func TestWhoDoesNotWaitForFileReaders(t *testing.T) {

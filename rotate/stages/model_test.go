@@ -32,7 +32,6 @@ func worlds() (small, large []*world) {
 		{name: "a clean restart", start: root(), consumer: onlyE, home: only2, faults: 1, kinds: "stop"},
 		{name: "overrides", start: root(), consumer: onlyC, home: only2, commands: overrides, maxCommands: 2},
 		{name: "a migration, an agent", start: []string{"migrate 0"}, consumer: onlyE, home: only2, commands: []string{"issue e", "issue 100"}, maxCommands: 1},
-		{name: "a migration, an agent without migration support", start: []string{"migrate 100"}, consumer: onlyE, home: only2, noKin: onlyE},
 		{name: "a migration that is rolled back", start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100", "rollback", "abort"}, maxCommands: 2},
 		{name: "a proxy that rejects the new root", start: root(), consumer: onlyE, home: only2, unfit: onlyE},
 		{name: "a partial rotation", start: []string{"root from x"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100", "rollback", "abort"}, maxCommands: 2},

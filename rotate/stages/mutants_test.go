@@ -218,7 +218,6 @@ func migrationMutants() []mutant {
 	client := world{start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "issue 100"}, maxCommands: 1}
 	agent := world{start: []string{"migrate 100"}, consumer: onlyE, home: only2}
 	both := world{start: []string{"migrate 100"}, consumer: eAndC, home: only2}
-	blind := world{start: []string{"migrate 100"}, consumer: eAndC, home: only2, noKin: onlyE}
 	back := world{start: []string{"migrate 0"}, consumer: onlyC, home: only2, commands: []string{"issue c", "rollback", "abort"}, maxCommands: 2}
 	sleeps := world{start: []string{"migrate 0"}, consumer: onlyC, commands: []string{"issue 100"}, faults: 1, kinds: "sleep"}
 	dies := world{start: []string{"migrate 100"}, consumer: onlyC, home: only2, commands: []string{"rollback"}, maxCommands: 1, faults: 1, kinds: "die"}
@@ -238,7 +237,6 @@ func migrationMutants() []mutant {
 				}
 			}}, both},
 		{"migration: distribute does not wait for consumers", without(document.PhaseDistribute, GateConsumers), both},
-		{"migration: an agent without migration support counts", rules{ignoresKin: true}, blind},
 		{"migration: phase issue ends before the share is whole", rules{input: func(d *document.Document, _ *Evidence, _ time.Time) {
 			if r := in(d, document.PhaseIssue); r != nil {
 				r.Migration.Share = All

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // rotatingIn returns a document with a rotation in a phase.
@@ -171,17 +172,13 @@ func TestAMigrationOutlastsItsJWTSVIDs(t *testing.T) {
 }
 
 func TestOnlyExitedProgramsBoundTheWaitForAConnectedAgent(t *testing.T) {
-	for why, bounded := range map[string]bool{
-		"pid 1: in any words" + board.OnlyExited:                                      true,
-		"pid 1: rejected default: not connected; the proxy is still running":          false,
-		"pid 2: has not acknowledged; pid 1: not connected; its SVID expires at noon": false,
-	} {
+	for reason, bounded := range map[wait.Reason]bool{wait.OnlyExited: true, wait.Follows: false} {
 		d := rotatingIn(t, "root", document.PhaseDistribute)
 		e := complete(d)
 		e.Notes[0].Evidence.Behind = []board.Behind{{Consumer: 1, Until: epoch.Add(time.Hour), Here: true}}
-		e.Notes[0].Evidence.Sample = []board.Laggard{{Consumer: 1, Name: "agent", Why: why}}
+		e.Notes[0].Evidence.Sample = []board.Laggard{{Consumer: 1, Name: "agent", Why: "in any words", Reason: reason}}
 		if g := newView(d, td, e, epoch).consumers(); g.Passed || g.Until.IsZero() == bounded {
-			t.Errorf("%s: %+v", why, g)
+			t.Errorf("%v: %+v", reason, g)
 		}
 	}
 }

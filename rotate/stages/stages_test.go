@@ -117,7 +117,7 @@ func TestNextInRandomWorlds(t *testing.T) {
 	}
 	for run := range runs {
 		w := &world{start: []string{[]string{"root", "issuer", "root compromised", "migrate 0"}[run%4]}, consumer: [numConsumers]bool{true, true, true}, reader: run%2 == 0, faults: 9, maxCommands: 9,
-			kinds: "die sleep forget", commands: slices.Concat(adminCommands, overrides, []string{"issue e", "issue 100"}), noKin: [numConsumers]bool{run%3 == 0}, board: run%5 == 0, lag: run%7 == 0}
+			kinds: "die sleep forget", commands: slices.Concat(adminCommands, overrides, []string{"issue e", "issue 100"}), board: run%5 == 0, lag: run%7 == 0}
 		s := w.first()
 		for range 120 {
 			all := w.steps(&s, "")

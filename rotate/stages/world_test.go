@@ -53,8 +53,6 @@ type rules struct {
 	neverKeeps, acknowledgesFirst bool
 	// settles makes servers settle a consumer by a call from any phase. This defect is in the servers' evidence.
 	settles bool
-	// ignoresKin makes servers count an agent without migration support as trusting both domains.
-	ignoresKin bool
 	// trustsDeletion releases a consumer whose pod was only deleted; emptySnapshot restarts cleanly without the entries.
 	trustsDeletion, emptySnapshot bool
 }
@@ -74,7 +72,6 @@ type world struct {
 	board       bool               // the leader may see stale status records
 	lag         bool               // server a may lag too; otherwise it reads and writes immediately
 	life        int16              // leaf lifetime in minutes; 0 means 1
-	noKin       [numConsumers]bool // agents without migration support until they are updated
 	unfit       [numConsumers]bool // agents whose proxies cannot verify the new root until they are upgraded
 	rules       rules
 
@@ -95,7 +92,6 @@ type entry struct {
 	version      uint64 // the server's document version at the last contact
 	seen         uint64 // phase of the last response, if another server had listed it in that phase; else 0
 	confirmed    uint64 // the value of seen for the last response that a call confirmed
-	noKin        bool   // it has no migration support
 	program      string // as it last reported; empty before its first report
 }
 
@@ -117,7 +113,6 @@ type consumer struct {
 	incarnation         uint8    // of the agent's table
 	unknown             int16    // after losing its table, until when its earlier consumers are unknown
 	known               int16    // the generation that its agent remembers, or 0
-	noKin               bool     // its agent has no migration support
 	unfit               bool     // see world
 	deleted, terminated bool     // of its pod; a pod that is only deleted keeps using its leaf
 }
@@ -188,9 +183,9 @@ func (w *world) first() state {
 		if !w.consumer[x] {
 			continue
 		}
-		s.con[x] = consumer{trust: 1, gen: 1, leaf: 0, until: leafLife, known: 1, noKin: w.noKin[x]}
+		s.con[x] = consumer{trust: 1, gen: 1, leaf: 0, until: leafLife, known: 1}
 		e := &s.srv[w.servedBy(x)].entries[x][0]
-		*e = entry{known: true, gen: 1, lastGen: 1, until: leafLife, version: 10, noKin: w.noKin[x]}
+		*e = entry{known: true, gen: 1, lastGen: 1, until: leafLife, version: 10}
 		e.held[0] = leafLife
 		s.con[x].unfit = w.unfit[x]
 		e.program = w.programOf(&s, x)
@@ -228,16 +223,6 @@ func accepts(d *document.Document) (bits uint8) {
 	return bits
 }
 
-// acceptsOwn is accepts for an agent without migration support, which reads only the current domain's roots.
-func acceptsOwn(d *document.Document) (bits uint8) {
-	for i := range issuerIDs {
-		if s := domain(d); accepts(d)&(1<<i) != 0 && certified(onSide(s, document.KindIssuer, int8(i))) == s.Present(td).String() {
-			bits |= 1 << i
-		}
-	}
-	return bits
-}
-
 // published returns the issuers that a reader of a document's roots accepts. It needs no CRL, so an external root is
 // enough.
 func published(d *document.Document) uint8 {
@@ -245,22 +230,6 @@ func published(d *document.Document) uint8 {
 		return accepts(d) | 2
 	}
 	return accepts(d)
-}
-
-// reads returns the issuers that a consumer accepts after syncing a document.
-func (c *consumer) reads(d *document.Document) uint8 {
-	if c.noKin {
-		return acceptsOwn(d)
-	}
-	return accepts(d)
-}
-
-// hasKin reports whether the bundle of a document has more than one domain.
-func hasKin(d *document.Document) bool {
-	s := domain(d)
-	return len(s.Former) > 0 || slices.ContainsFunc(s.Authorities, func(a document.Authority) bool {
-		return a.Kind == document.KindRoot && a.DomainOf(s.Present(td)) != s.Present(td)
-	})
 }
 
 // signing returns the issuer that a document selects for a consumer, or nil.
@@ -298,7 +267,7 @@ func (w *world) writeNote(s *state, i int) {
 	for x := range v.entries {
 		for life := range v.entries[x] {
 			e := &v.entries[x][life]
-			until := e.behind(goal, hasKin(v.doc) && !w.rules.ignoresKin)
+			until := e.behind(goal)
 			fresh := e.confirmed != 0 && (e.confirmed == version(v.doc) || w.rules.settles)
 			// An agent's generation never goes back. Its report of leaves counts only once the old issuer has stopped
 			// signing.
@@ -327,11 +296,11 @@ func (w *world) writeNote(s *state, i int) {
 func hash(x, life int) uint64 { return uint64(2*x + life + 1) }
 
 // behind returns until when a consumer lags behind a goal, or -1 if it has reached it.
-func (e *entry) behind(g document.Goal, migrationBundles bool) int16 {
+func (e *entry) behind(g document.Goal) int16 {
 	if g.PinnedOnly { // no consumer of the model asks by name
 		return -1
 	}
-	if g.Generation != 0 && (uint64(e.gen) < g.Generation || (migrationBundles && e.noKin)) {
+	if g.Generation != 0 && uint64(e.gen) < g.Generation {
 		return e.until
 	}
 	until := int16(-1)
@@ -371,7 +340,7 @@ func (s *state) receiveLeaf(x, i int, until int16) bool {
 		c.trust = accepts(v.doc)
 		c.gen = gen
 	} else if gen > c.known {
-		c.trust = c.reads(v.doc)
+		c.trust = accepts(v.doc)
 		c.gen = gen
 		c.known = gen
 	}
@@ -382,7 +351,6 @@ func (s *state) receiveLeaf(x, i int, until int16) bool {
 	e.held[key] = max(e.held[key], until)
 	e.until = max(e.until, until)
 	e.version = v.doc.Version
-	e.noKin = c.noKin
 	c.leaf = by
 	c.key = key
 	c.until = until
@@ -862,7 +830,7 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 		if gen := int16(domain(v.doc).Generation); gen > s.con[x].known {
 			do(name+" syncs "+serverNames[i], func(n *state) bool {
 				c := &n.con[x]
-				next := c.reads(v.doc)
+				next := accepts(v.doc)
 				if n.live(x) && next&(1<<c.leaf) == 0 {
 					return false // invariant 7
 				}
@@ -876,13 +844,6 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 	}
 	if s.con[x].unfit {
 		do(name+" is upgraded", func(n *state) bool { n.con[x].unfit = false; return true })
-	}
-	if s.con[x].noKin {
-		do(name+" is updated", func(n *state) bool { // its agent requests the roots again
-			n.con[x].noKin = false
-			n.con[x].known = 0
-			return true
-		})
 	}
 	if x < 2 && s.con[x].incarnation == 0 && w.can(s, "forget") {
 		do(name+" loses its table", func(n *state) bool {
@@ -926,7 +887,7 @@ func (s *state) report(x, i int, program string) bool {
 	if !s.live(x) {
 		return false
 	}
-	*e = entry{known: true, gen: c.known, until: c.until, version: s.srv[i].doc.Version, noKin: c.noKin, program: program}
+	*e = entry{known: true, gen: c.known, until: c.until, version: s.srv[i].doc.Version, program: program}
 	if c.unknown >= s.now {
 		e.gen = 0
 	}

@@ -18,7 +18,7 @@ import (
 const (
 	MaxBytes       = 1 << 20
 	MaxEntries     = 1000 // JWKs, with those that are ignored
-	MaxKeys        = 100  // authorities of JWT-SVIDs and WIT-SVIDs that releases up to 0.4.0 read; a fleet may have more
+	MaxKeys        = 100  // authorities of JWT-SVIDs and WIT-SVIDs that most verifiers accept; a fleet may have more
 	MaxRefreshHint = 365 * 24 * time.Hour
 )
 

@@ -116,7 +116,7 @@ func defaultsCommand() *cobra.Command {
 	const inheritFlag = "inherit-federation"
 	cmd := &cobra.Command{
 		Use: "defaults -c FILE|--admin ADDRESS", Short: "Show or change what the fleet shares", Args: cli.NoArgs,
-		Long: "Both settings are on in a fleet whose first cluster was added in state format 12, and off in an older one.\n" +
+		Long: "A new fleet starts with both settings on. An existing fleet keeps the settings that it has.\n" +
 			shareRisk + exclusionHelp,
 		Example: "  chancery downstream defaults --inherit-federation",
 	}

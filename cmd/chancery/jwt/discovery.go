@@ -32,9 +32,6 @@ func (o *options) discovery(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	d := list.GetDiscovery()
-	if d == nil {
-		return errors.New("the server is too old for this command; upgrade it")
-	}
 	dir := filepath.Join(args[0], ".well-known")
 	files := []string{filepath.Join(dir, "jwks.json"), filepath.Join(dir, "openid-configuration")}
 	if err := sys.MkdirAll(dir, 0o755); err != nil {

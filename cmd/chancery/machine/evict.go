@@ -61,8 +61,6 @@ func (e *eviction) blocks() (lines []string) {
 	case subject != "":
 		lines = append(lines, "Its subject "+subject+" is not blocked, so a new token still enrolls. To block it, "+
 			"evict another machine that has it with --block-subject, or change the method's config.")
-	case e.Blocked:
-		lines = append(lines, "This older server also blocks its subject, which `chancery machine list` shows.")
 	}
 	return lines
 }
@@ -77,10 +75,6 @@ func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error 
 	e.Subject = resp.GetSubject()
 	e.SubjectBlocked = resp.GetSubjectBlocked()
 	e.ExemptMethod = resp.GetExemptMethod()
-	if blockSubject && e.Blocked && e.Subject == "" {
-		e.Incomplete = append(e.Incomplete, "the server is too old for --block-subject: a method with a name "+
-			"template still admits the subject under other names")
-	}
 	for _, replica := range resp.GetUnconfirmed() {
 		e.Incomplete = append(e.Incomplete, "replica "+replica+" has not confirmed the eviction, and accepts the "+
 			"machine until it reads the store")

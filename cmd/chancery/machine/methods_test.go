@@ -15,12 +15,9 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
 	"github.com/chancery-project/chancery/internal/machines/enroll/proof"
@@ -148,7 +145,7 @@ func TestEvictingAJobSparesItsRepository(t *testing.T) {
 	// A job with a name of its own loses only that.
 	s.run("machine evict " + mustJoin(t, runs+i.file()).Name)
 	s.refusesJoin(csr.ReasonMachineEvicted, runs+i.file())
-	next := mustJoin(t, ci+i.file())
+	mustJoin(t, ci+i.file())
 
 	// On request the block covers every method, even the job's own.
 	named := mustJoin(t, runs+i.file(jwttest.Set("instance", "run-2")))
@@ -161,17 +158,6 @@ func TestEvictingAJobSparesItsRepository(t *testing.T) {
 	mustJoin(t, ci+i.file(jwttest.Set("sub", "account-2")))
 	s.run("machine allow " + named.Name)
 	mustJoin(t, ci+i.file())
-
-	// A released caller cannot ask for the block, and still gets it.
-	conn := pkitest.Must(grpc.NewClient("unix:"+s.settings.AdminSocket(),
-		grpc.WithTransportCredentials(insecure.NewCredentials())))
-	defer conn.Close()
-	resp, err := machinesv1.NewMachinesClient(conn).EvictMachine(t.Context(),
-		&machinesv1.EvictMachineRequest{Name: next.Name})
-	if err != nil || !resp.GetBlocked() {
-		t.Errorf("got %v, %v", resp, err)
-	}
-	s.refusesJoin(csr.ReasonMachineEvicted, ci+i.file())
 }
 
 func TestEnrollmentFollowsTheProfile(t *testing.T) {

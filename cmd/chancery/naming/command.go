@@ -59,9 +59,7 @@ func showCommand() *cobra.Command {
 				return err
 			}
 			if len(resp.GetServices()) != 1 {
-				return errors.New(
-					"naming show: the server did not return exactly one service; its version may differ from this " +
-						"command's")
+				return errors.New("naming show: the server did not return exactly one service")
 			}
 			return show(cmd.OutOrStdout(), o.Format, why, resp, time.Now())
 		},

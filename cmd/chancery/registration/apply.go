@@ -92,10 +92,7 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	if len(a.prefixes) > 0 && !resp.GetPrunedByPrefix() {
-		err = errors.New("registration apply: the server is too old for --prefix, and prunes nothing")
-	}
-	return errors.Join(a.print(cmd, resp, f), err)
+	return a.print(cmd, resp, f)
 }
 
 // refuse has the server audit the refusal of a file. The error names the cause even if no server answers.

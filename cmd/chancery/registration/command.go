@@ -3,7 +3,6 @@ package registration
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -57,18 +56,11 @@ func createCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := checkSupport(cmd, o, q); err != nil {
-				return err
-			}
 			resp, err := call(cmd, o, q, pb.RegistrationsClient.CreateRegistration)
 			if err != nil {
 				return err
 			}
 			r := viewOf(resp.GetRegistration())
-			if r.KeyType != q.GetKeyType() {
-				return fmt.Errorf("registration create: the server is too old for --key-type, and has stored "+
-					"registration %s without it", r.ID)
-			}
 			warn(cmd, append(resp.GetWarnings(), unmatched(r)...)...)
 			return printCreated(cmd.OutOrStdout(), o.Format, r, resp.GetExisted())
 		},

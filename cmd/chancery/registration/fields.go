@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
 )
 
@@ -67,17 +66,4 @@ func changedFields(cmd *cobra.Command) (names []string) {
 		}
 	}
 	return names
-}
-
-// checkSupport fails if the server is too old for the names or lifetimes of a request, which it would ignore.
-func checkSupport(cmd *cobra.Command, o *online.Options, q *pb.CreateRegistrationRequest) error {
-	if len(q.GetDnsNames()) == 0 && q.GetCommonName() == "" && q.GetTtlSeconds() == 0 && q.GetJwtTtlSeconds() == 0 {
-		return nil
-	}
-	none, err := pb.PackEntries(nil)
-	if err == nil {
-		_, err = call(cmd, o, &pb.ApplyRegistrationsRequest{Entries: none, DryRun: true},
-			pb.RegistrationsClient.ApplyRegistrations)
-	}
-	return err
 }

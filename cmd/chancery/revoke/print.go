@@ -134,9 +134,9 @@ func printRevoked(
 	return incomplete(d)
 }
 
-// blocked says where a revoked identity is refused. An older server shows a replica that is behind only by its log.
+// blocked says where a revoked identity is refused.
 func blocked(id predicateJSON, r *chanceryv1.RevokeResponse) string {
-	if r.GetConfirmed() || len(r.GetUnconfirmed())+len(r.GetMissingLogs()) == 0 {
+	if len(r.GetUnconfirmed()) == 0 {
 		return fmt.Sprintf("%s gets no new certificate until `chancery restore %[1]s`.", id)
 	}
 	return fmt.Sprintf(

@@ -95,11 +95,9 @@ func TestBlockIsClaimedOnlyIfEveryReplicaHasConfirmedIt(t *testing.T) {
 		claimed bool
 		failure string
 	}{
-		"confirmed":              {&chanceryv1.RevokeResponse{Confirmed: true}, true, ""},
-		"confirmed, CRLs full":   {&chanceryv1.RevokeResponse{Confirmed: true, MissingLogs: []string{"no room"}}, true, "no room"},
-		"unconfirmed":            {&chanceryv1.RevokeResponse{Unconfirmed: []string{"a", "b"}}, false, "replica b has not confirmed"},
-		"older server":           {&chanceryv1.RevokeResponse{}, true, ""},
-		"older server, one lags": {&chanceryv1.RevokeResponse{MissingLogs: []string{"log of b"}}, false, "log of b"},
+		"confirmed":            {&chanceryv1.RevokeResponse{Confirmed: true}, true, ""},
+		"confirmed, CRLs full": {&chanceryv1.RevokeResponse{Confirmed: true, MissingLogs: []string{"no room"}}, true, "no room"},
+		"unconfirmed":          {&chanceryv1.RevokeResponse{Unconfirmed: []string{"a", "b"}}, false, "replica b has not confirmed"},
 	} {
 		var out bytes.Buffer
 		err := showRevoked(&out, "text", q, c.r)

@@ -52,7 +52,7 @@ func (c *Asker) Ask(ctx context.Context, name string, do func(context.Context, c
 func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) error {
 	var resp *chanceryv1.PlanRotationResponse
 	err := c.Ask(cmd.Context(), "plan", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
-		resp, err = plan(ctx, a, q)
+		resp, err = a.PlanRotation(ctx, q)
 		return err
 	})
 	if err != nil {
@@ -81,11 +81,6 @@ func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) err
 func (c *Asker) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) error {
 	var resp *chanceryv1.RotationStatus
 	err := c.Ask(cmd.Context(), "start", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
-		if namesExternalRoot(q) { // an older server would ignore it and generate a root
-			if _, err := plan(ctx, a, q); err != nil {
-				return err
-			}
-		}
 		resp, err = a.StartRotation(ctx, q)
 		return err
 	})
@@ -93,13 +88,7 @@ func (c *Asker) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) er
 		return err
 	}
 	s := c.withConsumers(cmd.Context(), resp)
-	if err := printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), "started", s); err != nil {
-		return err
-	}
-	if r := resp.GetRotation(); q.GetDeadline() != nil && r != nil && r.GetDeadline() == nil {
-		return errDeadlineIgnored
-	}
-	return nil
+	return printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), "started", s)
 }
 
 // Command returns `chancery rotate`. dev is the admin socket of `chancery dev`, which is used if no server is selected.

@@ -1,7 +1,6 @@
 package rotate
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -17,9 +16,6 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
-
-var errDeadlineIgnored = errors.New("rotate start: the rotation has started WITHOUT a deadline, because this server's " +
-	"version has none; `chancery rotate retire --because TEXT` removes the root without waiting")
 
 func deadlineCommand(c *Asker) *cobra.Command {
 	var t changeFlags

@@ -6,7 +6,7 @@
 // wait has a safe remedy first, and may have a last resort with its cost.
 //
 // The time follows from the gates' fixed waits, the renewals that agents have scheduled, and the expiry of each SVID
-// that nobody renews. Clients without our agent, and agents up to 0.6.0, are assumed to renew at half of the lifetime.
+// that nobody renews. Clients without our agent are assumed to renew at half of the lifetime.
 //
 // The time cannot include a consumer that fails, goes offline or exits with its key later. On a host with frequent
 // jobs, each of three phases may wait one SVID lifetime for those that ran before it, unless you skip them. The plan

@@ -236,7 +236,7 @@ func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationRespon
 // foresee adds the waits and the expected times, and makes the bounds agree with them.
 func (p *planJSON) foresee(prospect *chanceryv1.RotationProspect, c outlook.Consumers) {
 	p.now = prospect.GetTime().AsTime()
-	p.foreseen = prospect != nil && c.Foreseen
+	p.foreseen = c.Foreseen
 	left := func(t time.Time) float64 { return t.Sub(p.now).Round(time.Second).Seconds() }
 	o := outlook.OfPlan(prospect, c, false)
 	hurried := outlook.OfPlan(prospect, c, true)

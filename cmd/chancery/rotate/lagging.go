@@ -117,10 +117,6 @@ func askLagging(
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", conn.Name, adminclient.Explain(address, err))
 		}
-		lacksAssurance := q.GetAssurance() && answer.GetAssurance() == nil
-		if lacksAssurance || answer.GetVerifiers() != q.GetVerifiers() {
-			return nil, fmt.Errorf("%s: its version does not report programs", conn.Name)
-		}
 		return answer, nil
 	}
 	answers, errs := adminclient.Parallel(ctx, conns, laggingTimeout, ask)

@@ -1,7 +1,6 @@
 package rotate
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
@@ -44,21 +43,6 @@ func (f *NewRootFlag) Fill(q *chanceryv1.StartRotationRequest) error {
 		q.NewRootCertificate = root.Certificate.Raw
 	}
 	return nil
-}
-
-func namesExternalRoot(q *chanceryv1.StartRotationRequest) bool {
-	return len(q.GetNewRootCertificate()) > 0 || (q.GetNewRoot() != "" && q.GetNewRoot() != staged.Generate)
-}
-
-// plan asks for a plan, and fails if the server has ignored the new root.
-func plan(
-	ctx context.Context, a chanceryv1.AdminClient, q *chanceryv1.StartRotationRequest,
-) (*chanceryv1.PlanRotationResponse, error) {
-	resp, err := a.PlanRotation(ctx, q)
-	if err == nil && namesExternalRoot(q) && resp.GetNewRoot() == "" {
-		return nil, errors.New("this server is too old for --new-root; upgrade every server first")
-	}
-	return resp, err
 }
 
 // newRootArgument returns the flag that repeats a request's new root.

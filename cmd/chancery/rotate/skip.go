@@ -101,18 +101,8 @@ func (c *Asker) previewSkip(ctx context.Context, skip wait.Skip) (notes []string
 	for _, name := range human.First(slices.Compact(slices.Sorted(slices.Values(names))), maxDelivered) {
 		notes = append(notes, "skipped: "+name)
 	}
-	for _, a := range s.listed.answers {
-		if a == nil || !skip.NamesIdentity() || a.GetSkipsIdentities() {
-			continue
-		}
-		if len(a.GetLiveReplicas()) == 1 {
-			return nil, fmt.Errorf("%s skip: the server is too old for --id; upgrade it, or use --consumer", c.name)
-		}
-		notes = append(notes, "replica "+a.GetReplica()+" ignores --id until it is upgraded, so it keeps waiting for "+
-			"the consumers of its agents")
-	}
 	if !s.listed.Foreseen {
-		notes = append(notes, "not every replica has listed its consumers; an older one may ignore the skip")
+		notes = append(notes, "not every replica has listed its consumers, so the skip may match more")
 	}
 	return notes, nil
 }

@@ -22,17 +22,16 @@ func TestPlanSummaryClaimsOnlyWhatWasChecked(t *testing.T) {
 		change              func()
 		verdict, time, risk string
 	}{
-		"verified":        {func() {}, "no obstacle", known, "none known"},
-		"issuer":          {func() { q.Kind = "issuer" }, "no obstacle", known, "roots do not change"},
-		"delivered":       {func() { a.Delivered = 2 }, "not every consumer", known, "2 consumers"},
-		"unverified":      {func() { a.RootUse.Unverified = 1 }, "not every consumer", known, "1 consumer,"},
-		"no answer":       {func() { a.Errors = []string{"b: timeout"} }, "not every replica", "unknown", "unknown"},
-		"no report":       {func() { a.RootUse.UnknownReplicas = []string{"b"} }, "not every replica", "unknown", "unknown"},
-		"no counts":       {func() { a.RootUse = nil }, "not every replica", "unknown", "unknown"},
-		"breaks":          {func() { r.Breaks = []string{"a name"} }, "do not start", known, "WILL BREAK"},
-		"deadline":        {func() { q.Deadline = durationpb.New(time.Minute) }, "can start", "after 1 min", ""},
-		"busy":            {func() { r.Busy = true }, "cannot start", known, ""},
-		"earlier release": {func() { r.Prospect = nil }, "may not finish", "unknown", "unknown"},
+		"verified":   {func() {}, "no obstacle", known, "none known"},
+		"issuer":     {func() { q.Kind = "issuer" }, "no obstacle", known, "roots do not change"},
+		"delivered":  {func() { a.Delivered = 2 }, "not every consumer", known, "2 consumers"},
+		"unverified": {func() { a.RootUse.Unverified = 1 }, "not every consumer", known, "1 consumer,"},
+		"no answer":  {func() { a.Errors = []string{"b: timeout"} }, "not every replica", "unknown", "unknown"},
+		"no report":  {func() { a.RootUse.UnknownReplicas = []string{"b"} }, "not every replica", "unknown", "unknown"},
+		"no counts":  {func() { a.RootUse = nil }, "not every replica", "unknown", "unknown"},
+		"breaks":     {func() { r.Breaks = []string{"a name"} }, "do not start", known, "WILL BREAK"},
+		"deadline":   {func() { q.Deadline = durationpb.New(time.Minute) }, "can start", "after 1 min", ""},
+		"busy":       {func() { r.Busy = true }, "cannot start", known, ""},
 		"open wait": {func() {
 			r.Prospect.Later = []*chanceryv1.RotationWait{{Phase: "retire", Why: "in any words"}}
 		}, "may not finish", "cannot be predicted", "unknown"},

@@ -62,7 +62,7 @@ func (*GetBundleKeysRequest) Descriptor() ([]byte, []int) {
 
 type RotateBundleKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The gate waits only for the replicas, and not for clients of earlier releases.
+	// Has no effect, except that a 0.8.0 server then waits only for the replicas too.
 	Force         bool `protobuf:"varint,1,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -196,8 +196,6 @@ type BundleKeysStatus struct {
 	// The pin of the key that a rotation has created, and what that rotation waits for. Both are empty without one.
 	NextPin string   `protobuf:"bytes,5,opt,name=next_pin,json=nextPin,proto3" json:"next_pin,omitempty"`
 	Waiting []string `protobuf:"bytes,6,rep,name=waiting,proto3" json:"waiting,omitempty"`
-	// The clients of earlier releases that this replica knows. They follow no rotation and no recovery.
-	EarlierClients []string `protobuf:"bytes,7,rep,name=earlier_clients,json=earlierClients,proto3" json:"earlier_clients,omitempty"`
 	// The pins of the recovery keys that agents of this replica follow, and that the key history lacks. Self-reported.
 	OtherRecoveryKeys []string `protobuf:"bytes,8,rep,name=other_recovery_keys,json=otherRecoveryKeys,proto3" json:"other_recovery_keys,omitempty"`
 	unknownFields     protoimpl.UnknownFields
@@ -276,13 +274,6 @@ func (x *BundleKeysStatus) GetWaiting() []string {
 	return nil
 }
 
-func (x *BundleKeysStatus) GetEarlierClients() []string {
-	if x != nil {
-		return x.EarlierClients
-	}
-	return nil
-}
-
 func (x *BundleKeysStatus) GetOtherRecoveryKeys() []string {
 	if x != nil {
 		return x.OtherRecoveryKeys
@@ -300,7 +291,7 @@ const file_chancery_bundlekeys_proto_rawDesc = "" +
 	"\x05force\x18\x01 \x01(\bR\x05force\"\x1f\n" +
 	"\x1dAbortBundleKeyRotationRequest\"5\n" +
 	"\x15SetRecoveryKeyRequest\x12\x1c\n" +
-	"\tstatement\x18\x01 \x01(\fR\tstatement\"\xa2\x02\n" +
+	"\tstatement\x18\x01 \x01(\fR\tstatement\"\xff\x01\n" +
 	"\x10BundleKeysStatus\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x17\n" +
 	"\akey_ref\x18\x02 \x01(\tR\x06keyRef\x124\n" +
@@ -308,9 +299,8 @@ const file_chancery_bundlekeys_proto_rawDesc = "" +
 	"\vkey_history\x18\x04 \x01(\fR\n" +
 	"keyHistory\x12\x19\n" +
 	"\bnext_pin\x18\x05 \x01(\tR\anextPin\x12\x18\n" +
-	"\awaiting\x18\x06 \x03(\tR\awaiting\x12'\n" +
-	"\x0fearlier_clients\x18\a \x03(\tR\x0eearlierClients\x12.\n" +
-	"\x13other_recovery_keys\x18\b \x03(\tR\x11otherRecoveryKeys2\xf0\x02\n" +
+	"\awaiting\x18\x06 \x03(\tR\awaiting\x12.\n" +
+	"\x13other_recovery_keys\x18\b \x03(\tR\x11otherRecoveryKeysJ\x04\b\a\x10\b2\xf0\x02\n" +
 	"\n" +
 	"BundleKeys\x12Q\n" +
 	"\rGetBundleKeys\x12!.chancery.v1.GetBundleKeysRequest\x1a\x1d.chancery.v1.BundleKeysStatus\x12U\n" +

@@ -449,7 +449,7 @@ type AddDownstreamResponse struct {
 	Root        []byte `protobuf:"bytes,3,opt,name=root,proto3" json:"root,omitempty"`
 	TrustDomain string `protobuf:"bytes,4,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
 	Pin         string `protobuf:"bytes,5,opt,name=pin,proto3" json:"pin,omitempty"`
-	// The parent never again accepts a key that this call has replaced. False before state format 12.
+	// The parent never again accepts a key that this call has replaced. False only in a state below format 12.
 	RefusesReplaced bool                 `protobuf:"varint,6,opt,name=refuses_replaced,json=refusesReplaced,proto3" json:"refuses_replaced,omitempty"`
 	SharesJwtKeys   bool                 `protobuf:"varint,7,opt,name=shares_jwt_keys,json=sharesJwtKeys,proto3" json:"shares_jwt_keys,omitempty"`
 	IssuerLifetime  *durationpb.Duration `protobuf:"bytes,8,opt,name=issuer_lifetime,json=issuerLifetime,proto3" json:"issuer_lifetime,omitempty"`

@@ -149,7 +149,7 @@ type SurveyAgentsResponse struct {
 	Rejecting []*RejectingClient     `protobuf:"bytes,3,rep,name=rejecting,proto3" json:"rejecting,omitempty"`
 	// Clusters with node agents whose pod watch is not synced, so that their nodes are missing from expected.
 	UnsyncedClusters []string `protobuf:"bytes,4,rep,name=unsynced_clusters,json=unsyncedClusters,proto3" json:"unsynced_clusters,omitempty"`
-	// Set if it was requested. An older server ignores the request, and lists all agents.
+	// Set if it was requested.
 	Summary *AgentSummary `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`
 	// While something is revoked or tainted: the agents that are not connected to this replica, and whose workloads may
 	// hold valid SVIDs from it. Only key and name are set. The key of a pod is a prefix of its key in agents.
@@ -608,11 +608,11 @@ type SurveyedAgent struct {
 	Unknown string `protobuf:"bytes,9,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// The UID of a machine's enrollment, once the stream is older than one whose agent has left it can become.
 	LastingEnrollment string `protobuf:"bytes,10,opt,name=lasting_enrollment,json=lastingEnrollment,proto3" json:"lasting_enrollment,omitempty"`
-	// "older" if the agent reports none. Empty from servers up to 0.7.0.
+	// As the agent reports it. "older" stands for none, which only a 0.8.0 server accepts.
 	Release string        `protobuf:"bytes,11,opt,name=release,proto3" json:"release,omitempty"`
 	Claims  []*AgentClaim `protobuf:"bytes,12,rep,name=claims,proto3" json:"claims,omitempty"`
 	// Its pods that are refused an SVID because of their own annotation, each as "pod NAME: WHY". Without another
-	// failure, the field failure repeats the first one for older commands.
+	// failure, the field failure repeats the first one.
 	Misannotated  []string `protobuf:"bytes,13,rep,name=misannotated,proto3" json:"misannotated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -813,7 +813,7 @@ type ExpectedAgent struct {
 	AgentPod string `protobuf:"bytes,4,opt,name=agent_pod,json=agentPod,proto3" json:"agent_pod,omitempty"`
 	// Since this replica last saw it connected, or else first saw the node with this agent pod.
 	AbsentFor *durationpb.Duration `protobuf:"bytes,5,opt,name=absent_for,json=absentFor,proto3" json:"absent_for,omitempty"`
-	// As in SurveyedNode. Empty from older servers.
+	// As in SurveyedNode.
 	Cluster       string `protobuf:"bytes,6,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	NodeName      string `protobuf:"bytes,7,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 	unknownFields protoimpl.UnknownFields

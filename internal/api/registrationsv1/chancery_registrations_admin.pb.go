@@ -39,7 +39,7 @@ type RegistrationInfo struct {
 	// 0 for the server's default.
 	TtlSeconds    int64 `protobuf:"varint,11,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
 	JwtTtlSeconds int64 `protobuf:"varint,12,opt,name=jwt_ttl_seconds,json=jwtTtlSeconds,proto3" json:"jwt_ttl_seconds,omitempty"`
-	// Its identity is revoked, so it gets no SVIDs. Servers up to 0.4.0 never set this.
+	// Its identity is revoked, so it gets no SVIDs.
 	Revoked      bool     `protobuf:"varint,13,opt,name=revoked,proto3" json:"revoked,omitempty"`
 	Probes       []string `protobuf:"bytes,14,rep,name=probes,proto3" json:"probes,omitempty"`
 	KeysInMemory bool     `protobuf:"varint,15,opt,name=keys_in_memory,json=keysInMemory,proto3" json:"keys_in_memory,omitempty"`
@@ -743,7 +743,7 @@ type ApplyRegistrationsRequest struct {
 	FileError string `protobuf:"bytes,4,opt,name=file_error,json=fileError,proto3" json:"file_error,omitempty"`
 	// The file is valid, but has entries that cannot be carried over.
 	Unsupported bool `protobuf:"varint,5,opt,name=unsupported,proto3" json:"unsupported,omitempty"`
-	// Prune, but only at and below these paths. Leave prune unset, because servers up to 0.5.0 ignore this field.
+	// Prune, but only at and below these paths. It overrules prune.
 	PrunePrefixes []string `protobuf:"bytes,6,rep,name=prune_prefixes,json=prunePrefixes,proto3" json:"prune_prefixes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -14,12 +14,12 @@ type AudienceConfig struct {
 	TTL string `json:"ttl"`
 }
 
-func parseAudiences(all *[]AudienceConfig) (map[string]time.Duration, error) {
-	if all == nil || len(*all) == 0 {
+func parseAudiences(all []AudienceConfig) (map[string]time.Duration, error) {
+	if len(all) == 0 {
 		return nil, nil
 	}
 	lifetimes := map[string]time.Duration{}
-	for i, a := range *all {
+	for i, a := range all {
 		field := fmt.Sprintf("jwt.audiences[%d]", i)
 		switch {
 		case a.Name == "" || a.TTL == "":

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-var withAudiences = &Config{Audiences: &[]AudienceConfig{{"cloud", "1h"}, {"batch", "20m"}, {"bank", "30s"}}}
+var withAudiences = &Config{Audiences: []AudienceConfig{{"cloud", "1h"}, {"batch", "20m"}, {"bank", "30s"}}}
 
 func TestATokenGetsTheShortestLifetimeOfItsAudiences(t *testing.T) {
 	c := must(Parse(withAudiences)).Open(Env{})
@@ -49,7 +49,7 @@ func TestInvalidAudiences(t *testing.T) {
 		"jwt.audiences[0].ttl: 25h must be between":          {{"a", "25h"}},
 		"jwt.keyLifetime: 2h must be between 3h":             {{"a", "3h"}},
 	} {
-		_, err := Parse(&Config{KeyLifetime: "2h", Audiences: &audiences})
+		_, err := Parse(&Config{KeyLifetime: "2h", Audiences: audiences})
 		if !strings.Contains(fmt.Sprint(err), message) {
 			t.Errorf("got %v, want %q", err, message)
 		}

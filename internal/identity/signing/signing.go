@@ -81,11 +81,6 @@ func (s *Signer) Run(ctx context.Context) error {
 	return s.controller.Run(ctx)
 }
 
-// Trouble describes why signing fails, or returns "".
-//
-// Deprecated: use Problems.
-func (s *Signer) Trouble() string { return health.Cause(s.Problems()...) }
-
 // Problems is the health check of signing. s may be nil.
 func (s *Signer) Problems() []*health.Result {
 	if s == nil {

@@ -179,7 +179,7 @@ func explain(err error) error {
 		}
 	}
 	if st.Code() == codes.Unimplemented {
-		return errors.New("it does not enroll machines; check the address, or upgrade the server")
+		return errors.New("it does not enroll machines; check the address")
 	}
 	return err
 }

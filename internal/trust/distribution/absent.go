@@ -20,7 +20,7 @@ import (
 // activated meanwhile, here or in another cluster (invariant 4).
 
 const (
-	// absentMark is the word of board.Evidence.SiblingCRLs that says so. Earlier releases ignore it.
+	// absentMark is the word of board.Evidence.SiblingCRLs that says so.
 	absentMark = "absent"
 	// acknowledgeTime is how long a connected agent may take to acknowledge a new issuer's CRL, without delaying it.
 	acknowledgeTime = 2 * time.Second

@@ -5,16 +5,13 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -24,7 +21,6 @@ type BundlesConfig struct {
 	Authority *authority.Manager
 	Sealer    *keys.Sealer
 	Keys      keys.Store // nil without one
-	Log       *audit.Log
 	Logger    *slog.Logger
 }
 
@@ -34,8 +30,7 @@ type BundleSource struct {
 	config   BundlesConfig
 	snapshot atomic.Pointer[snapshot]
 	endorsed atomic.Pointer[endorsed]
-	logged   string    // last logged reason for having no key; used by Mind
-	next     time.Time // earliest time of Mind's next attempt to create it
+	logged   string // last logged reason for having no key; used by Mind
 }
 
 // snapshot holds what is derived from one document.
@@ -56,8 +51,7 @@ type snapshot struct {
 // NewBundleSource returns a source.
 func NewBundleSource(c BundlesConfig) *BundleSource { return &BundleSource{config: c} }
 
-// ErrNoBundleKey means that an older version created the authority and no bundle key has been added yet.
-var ErrNoBundleKey = errors.New("the authority document has no bundle key yet; the leader creates it")
+var errNoBundleKey = errors.New("the authority document has no bundle key; restore the state from a backup")
 
 // of returns the snapshot of the current document, computing it if needed.
 func (s *BundleSource) of() *snapshot {
@@ -67,7 +61,7 @@ func (s *BundleSource) of() *snapshot {
 		return was
 	}
 	td := s.config.Domain
-	k := &snapshot{doc: doc, noKey: ErrNoBundleKey, issuers: map[string]bool{}, tainted: map[string]bool{}}
+	k := &snapshot{doc: doc, noKey: errNoBundleKey, issuers: map[string]bool{}, tainted: map[string]bool{}}
 	k.pin = doc.ServerPin(td)
 	k.bundle, k.noRoots = doc.Bundle(td)
 	if was != nil && k.bundle != nil && k.bundle.SameRoots(was.bundle) &&
@@ -144,12 +138,9 @@ func (s *BundleSource) Signer() (*trust.BundleSigner, error) {
 	return k.signer, k.noKey
 }
 
-// Key returns the public key, and why it cannot sign. Both are nil while there is no key.
+// Key returns the public key, and why it cannot sign.
 func (s *BundleSource) Key() (public []byte, err error) {
 	k := s.of()
-	if errors.Is(k.noKey, ErrNoBundleKey) {
-		return nil, nil
-	}
 	return k.public, k.noKey
 }
 
@@ -158,63 +149,20 @@ func (s *BundleSource) Tainted(cert *x509.Certificate) bool {
 	return s.of().tainted[string(cert.RawSubjectPublicKeyInfo)]
 }
 
-// keyRetryInterval spaces the attempts to create the key, each of which is audited.
-const keyRetryInterval = time.Minute
-
-// Mind creates a missing key if this server is the leader, and logs why bundles are unsigned. Call it periodically.
-func (s *BundleSource) Mind(ctx context.Context) {
+// Mind opens the key again after its store has failed, and logs why bundles are unsigned. Call it periodically.
+func (s *BundleSource) Mind() {
 	s.reopen()
-	k := s.of()
-	if k.noKey == nil {
+	err := s.of().noKey
+	if err == nil {
 		s.logged = ""
 		return
-	}
-	err := k.noKey
-	if now := time.Now(); errors.Is(err, ErrNoBundleKey) && s.config.Authority.IsLeader() && !now.Before(s.next) {
-		s.next = now.Add(keyRetryInterval)
-		if err = s.make(ctx); err == nil || errors.Is(err, replica.ErrNotLeader) {
-			return
-		}
 	}
 	if s.logged == err.Error() {
 		return
 	}
 	s.logged = err.Error()
-	if errors.Is(err, ErrNoBundleKey) {
-		s.config.Logger.Warn("bundles are not signed yet; agents that start now pin no key", "reason", err.Error())
-		return
-	}
 	s.config.Logger.Error(
 		"bundles are not signed: agents that pinned the bundle key reject roots and CRLs from this server and "+
 			"keep their current ones",
 		"reason", err.Error())
-}
-
-// make creates the key, after recording that in the audit log.
-func (s *BundleSource) make(ctx context.Context) error {
-	c := s.config
-	if c.Authority.Document().Domains[c.Domain.String()] == nil {
-		return fmt.Errorf("the authority document has no entry for trust domain %s", c.Domain)
-	}
-	if err := c.Log.Append(audit.Record{
-		Event: audit.Admin, Actor: "server",
-		Detail: "making the bundle key, which an authority of an older version lacks",
-	}); err != nil {
-		return err
-	}
-	err := c.Authority.ChangeAsLeader(ctx, func(next *document.Document) error {
-		made, err := document.MakeBundleKey(next, c.Domain, c.Sealer)
-		if err == nil && !made {
-			err = replica.ErrUnchanged
-		}
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	if b := c.Authority.Document().State(c.Domain).BundleKey; b != nil {
-		c.Logger.Info("bundle key created: agents pin it and accept only roots that it signs",
-			"fingerprint", trust.KeyFingerprint(b.Public))
-	}
-	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -67,21 +66,18 @@ func (w *world) config(name string, st store.Store) authority.Config {
 	}
 }
 
-// bundlesServer is a replica with its bundle source and the path of its audit log.
+// bundlesServer is a replica with its bundle source.
 type bundlesServer struct {
 	*authority.Manager
 	source *BundleSource
-	log    string
 }
 
 func (w *world) server(name string, st store.Store) *bundlesServer {
 	w.t.Helper()
-	path := filepath.Join(w.t.TempDir(), "audit.jsonl")
-	c := w.config(name, st)
-	c.Log = must(audit.Open(path))
-	w.t.Cleanup(func() { c.Log.Close() })
-	k := must(authority.Open(w.t.Context(), c))
-	return &bundlesServer{k, NewBundleSource(BundlesConfig{Domain: bundlesTd, Authority: k, Sealer: w.sealer, Log: c.Log, Logger: slog.New(slog.NewTextHandler(&w.logs, nil))}), path}
+	k := must(authority.Open(w.t.Context(), w.config(name, st)))
+	return &bundlesServer{k, NewBundleSource(BundlesConfig{
+		Domain: bundlesTd, Authority: k, Sealer: w.sealer, Logger: slog.New(slog.NewTextHandler(&w.logs, nil)),
+	})}
 }
 
 // taint taints the root.
@@ -116,79 +112,6 @@ func TestD6BundleKeyOfAnInit(t *testing.T) {
 	if must(s.source.Bundle()).Generation() != 2 {
 		t.Error("another generation is not seen")
 	}
-	s.source.Mind(t.Context())
-	if data := must(os.ReadFile(s.log)); bytes.Contains(data, []byte("bundle key")) {
-		t.Errorf("one was made: %s", data)
-	}
-}
-
-// TestD6BundleKeyOfAnOlderAuthority checks that the leader, and no other replica, creates a missing bundle key, once,
-// and records that in the audit log and the server log.
-func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
-	w := newWorld(t)
-	a := w.server("a", w.store)
-	b := w.server("b", w.store)
-	if err := a.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).BundleKey = nil; return nil }); err != nil {
-		t.Fatal(err)
-	}
-	b.Follow(t.Context())
-	for _, s := range []*bundlesServer{a, b} {
-		s.source.Mind(t.Context()) // there is no leader yet
-		if _, err := s.source.Signer(); !errors.Is(err, ErrNoBundleKey) {
-			t.Fatalf("got %v", err)
-		}
-		if _, err := s.source.Bundle(); err != nil {
-			t.Error(err)
-		}
-	}
-	if n := strings.Count(w.logs.String(), "bundles are not signed yet"); n != 2 {
-		t.Errorf("it is said %d times", n)
-	}
-	if !a.TakeLease(t.Context()) {
-		t.Fatal("nobody drives")
-	}
-	b.source.Mind(t.Context())
-	if a.Follow(t.Context()); a.Document().State(bundlesTd).BundleKey != nil {
-		t.Fatal("it was made by who does not drive")
-	}
-	a.source.Mind(t.Context())
-	a.source.Mind(t.Context())
-	b.Follow(t.Context())
-	b.source.Mind(t.Context())
-	made := must(a.source.Signer())
-	other := must(b.source.Signer())
-	if !made.Public().Equal(other.Public()) {
-		t.Error("two servers sign by two keys")
-	}
-	if n := bytes.Count(must(os.ReadFile(a.log)), []byte("making the bundle key")); n != 1 {
-		t.Errorf("%d lines in the audit log", n)
-	}
-	if !strings.Contains(w.logs.String(), "bundle key created") || !strings.Contains(w.logs.String(), trust.KeyFingerprint(made.Public())) {
-		t.Errorf("the log does not say it: %s", &w.logs)
-	}
-}
-
-// TestD6BundleKeyIsNotMadeUnaudited checks that no bundle key is created if the audit log cannot be written, and that
-// the reason is logged.
-func TestD6BundleKeyIsNotMadeUnaudited(t *testing.T) {
-	w := newWorld(t)
-	a := w.server("a", w.store)
-	if err := a.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).BundleKey = nil; return nil }); err != nil {
-		t.Fatal(err)
-	}
-	if !a.TakeLease(t.Context()) {
-		t.Fatal("nobody drives")
-	}
-	if err := a.source.config.Log.Close(); err != nil {
-		t.Fatal(err)
-	}
-	a.source.Mind(t.Context())
-	if a.Document().State(bundlesTd).BundleKey != nil {
-		t.Error("it was made")
-	}
-	if !strings.Contains(w.logs.String(), "audit") {
-		t.Errorf("the log does not say why: %s", &w.logs)
-	}
 }
 
 // TestD6BundleKeyThatDoesNotOpen checks that a bundle key that cannot be unsealed is not replaced, since agents would
@@ -204,7 +127,7 @@ func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 	}
 	version := a.Document().Version
 	for range 3 {
-		a.source.Mind(t.Context())
+		a.source.Mind()
 	}
 	if _, err := a.source.Signer(); err == nil || !strings.Contains(err.Error(), "unsealing bundle key") {
 		t.Errorf("got %v", err)

@@ -131,7 +131,7 @@ func Open(c Config) *Distributor {
 	d.phase = new(acknowledgedPhase)
 	d.delivery = new(delivery)
 	d.source = NewBundleSource(BundlesConfig{
-		Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Keys: c.Keys, Log: c.Log, Logger: c.Logger,
+		Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Keys: c.Keys, Logger: c.Logger,
 	})
 	d.service = new(siblings.Service)
 	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
@@ -234,7 +234,7 @@ func (d Distributor) Run(ctx context.Context) error {
 	g.Go(func() error { return d.ledger.Run(ctx) })
 	g.Go(func() error {
 		return eachSecond(ctx, func() {
-			d.source.Mind(ctx)
+			d.source.Mind()
 			d.resend()
 			d.recordDelivery()
 		})

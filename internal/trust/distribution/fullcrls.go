@@ -102,7 +102,7 @@ func (d Distributor) volumeWarnings(entries uint64) []string {
 func (d Distributor) shortReaders() (out []string) {
 	const effect = ", so the largest revocations are incomplete for them"
 	if d.manager.State().Entries > revocation.MaxEntries {
-		out = append(out, fmt.Sprintf("agents of earlier releases, Workload API clients and sibling CAs get only %d "+
+		out = append(out, fmt.Sprintf("Workload API clients and sibling CAs get only %d "+
 			"certificates%s", revocation.MaxEntries, effect))
 	}
 	if exceedsConfigMap(d.selection().CRLs) {

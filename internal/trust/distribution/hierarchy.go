@@ -150,7 +150,7 @@ func (d Distributor) selectCRLs(l *revocation.Lists, now time.Time) *siblings.Se
 			out.Lists = siblings.Lists{}
 		}
 	}
-	if len(out.Files.CRLs) > trust.MaxCRLs { // agents before 0.4.0 would refuse them, and the roots with them
+	if len(out.Files.CRLs) > trust.MaxCRLs { // every agent of a large fleet would get every new CRL
 		out.Files = own
 	}
 	return out

@@ -67,23 +67,6 @@ func (i Istio) CRLs() IstioCRLs {
 	return out
 }
 
-// CRLBundle returns the bundle for which CRLs were last published, or nil before the first time.
-//
-// Deprecated: Use Istio.CRLs.
-func (d Distributor) CRLBundle() *trust.Bundle { return (&d).Istio().CRLs().Bundle }
-
-// ProxyCRLs returns the CRLs that are safe to publish for Istio's proxies. They are empty if proxies must have none.
-// Before the first CRLs are signed, known is false, and a publisher should leave in place what it published before.
-//
-// Deprecated: Use Istio.CRLs.
-func (d Distributor) ProxyCRLs() (_ siblings.Lists, known bool) {
-	crls := (&d).Istio().CRLs()
-	if crls.Idle {
-		return siblings.Lists{}, true
-	}
-	return crls.Lists, crls.Bundle != nil
-}
-
 // WaitFor makes the new issuers of this CA and of the others under its roots wait for sidecars.
 func (i Istio) WaitFor(s Sidecars) { i.d.sent.sidecars.Store(&s) }
 

@@ -50,7 +50,7 @@ func (s *server) connect(t *testing.T) chanceryv1.Issuance_SyncClient {
 }
 
 // TestD6AgentsAreSentSignedBundles checks that bundles are signed with the document's bundle key, and signed again for
-// each generation and whenever the key changes, as in a CA created by an older release.
+// each generation and whenever the key changes.
 func TestD6AgentsAreSentSignedBundles(t *testing.T) {
 	synctest.Test(t, testD6AgentsAreSentSignedBundles)
 }
@@ -59,7 +59,8 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })
-	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
+	sealer := must(keys.CreateSealer(filepath.Join(dir, "k")))
+	a := start(t, dir, st, sealer, "a", 20_000_000)
 	stream := a.connect(t)
 	update := func(want string, ok func(u *chanceryv1.SyncUpdate, signed *chanceryv1.Bundle) bool) *chanceryv1.SyncUpdate {
 		t.Helper()
@@ -107,7 +108,10 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 	if root := must(a.source.Bundle()).Roots()[0]; !a.Tainted(root) {
 		t.Error("the root is not tainted")
 	}
-	change(func(next *document.Document) { next.State(td).BundleKey = nil })
+	change(func(next *document.Document) {
+		next.State(td).BundleKey = nil
+		must(document.MakeBundleKey(next, td, sealer))
+	})
 	update("a key that was made since", func(u *chanceryv1.SyncUpdate, b *chanceryv1.Bundle) bool {
 		return b.GetGeneration() == 2 && !bytes.Equal(u.GetSignedBundle().GetKey(), pinned)
 	})

@@ -133,7 +133,7 @@ func (d *Controller) inheritOne(ctx context.Context, name string, data []byte) e
 			return err
 		}
 		all, changed, err := document.StoreFederated(next.Foreign, b, document.ActorParent, true, time.Now())
-		if err == nil && !changed { // another release has encoded the same content
+		if err == nil && !changed { // the same content in another encoding
 			return replica.ErrUnchanged
 		}
 		next.Foreign = all

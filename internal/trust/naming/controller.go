@@ -361,19 +361,6 @@ func (d *Controller) Problems() []*health.Result {
 	return append(all, health.Bad("naming.failing", "secure naming", "is stale", d.failures(grace)...)...)
 }
 
-// Trouble describes lasting watch failures, if any, and reports whether naming has yet to sync.
-//
-// Deprecated: use Problems.
-func (d *Controller) Trouble() (failures string, unread bool) {
-	s := health.StatusOf(d.Problems)
-	return s.GetNamingError(), s.GetNamingUnread()
-}
-
-// Failures returns the current failures, including those that Trouble does not report yet.
-//
-// Deprecated: use Problems.
-func (d *Controller) Failures() []string { return health.StatusOf(d.Problems).GetRetrying() }
-
 // failures lists the watches that have failed for at least long, or have not synced.
 func (d *Controller) failures(long time.Duration) (all []string) {
 	for _, r := range d.readers {

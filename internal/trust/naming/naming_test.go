@@ -21,6 +21,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
@@ -118,10 +119,10 @@ func TestFollowsTheDocument(t *testing.T) {
 		if len(told) != 1 || told[0] != nil {
 			t.Errorf("told %q at the start; that all is known should be told once", told)
 		}
-		if ids, known := d.Source()("shop/web"); !known || !slices.Equal(ids, []string{"spiffe://alias/ns/shop/sa/web", "spiffe://foreign/x", "spiffe://td/ns/shop/sa/web"}) {
+		if ids, standing := d.SourceIn()("", "shop/web"); standing != trust.NamingKnown || !slices.Equal(ids, []string{"spiffe://alias/ns/shop/sa/web", "spiffe://foreign/x", "spiffe://td/ns/shop/sa/web"}) {
 			t.Errorf("%q, %t", ids, known)
 		}
-		if ids, known := d.Source()("shop/none"); known || len(ids) > 0 {
+		if ids, standing := d.SourceIn()("", "shop/none"); standing == trust.NamingKnown || len(ids) > 0 {
 			t.Errorf("%q, %t", ids, known)
 		}
 		time.Sleep(10 * time.Second)
@@ -255,8 +256,8 @@ func TestShowNaming(t *testing.T) {
 		t.Errorf("%v, %v", resp, err)
 	}
 	for _, one := range []*Controller{d, nil} {
-		if failure, unread := one.Trouble(); failure != "" || unread {
-			t.Errorf("%q, unread %t", failure, unread)
+		if s := health.StatusOf(one.Problems); s.GetNamingError() != "" || s.GetNamingUnread() {
+			t.Errorf("status %v", s)
 		}
 	}
 }
@@ -310,8 +311,9 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	if failure, unread := d.Trouble(); !unread || !strings.Contains(failure, "cluster east: pods unreadable since") {
-		t.Errorf("%q, unread %t", failure, unread)
+	s := health.StatusOf(d.Problems)
+	if !s.GetNamingUnread() || !strings.Contains(s.GetNamingError(), "cluster east: pods unreadable since") {
+		t.Errorf("status %v", s)
 	}
 	families, err := reg.Gather()
 	if err != nil {

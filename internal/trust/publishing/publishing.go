@@ -18,7 +18,6 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
-	"github.com/chancery-project/chancery/internal/trust/siblings"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
 	kubepublish "github.com/chancery-project/chancery/trust/publish/kube"
@@ -40,29 +39,12 @@ type Env struct {
 	MaxTTL time.Duration // of workload certificates
 	Ledger *evidence.Ledger
 	Istio  distribution.Istio
-	// CRLs returns those that are safe for proxies, and their bundle, which is nil until they are known.
-	//
-	// Deprecated: Set Istio, which also supplies the roots' CRLs. CRLs is used only without it.
-	CRLs func() (*trust.Bundle, siblings.Lists)
-}
-
-// crlSource returns the source of the CRLs for Istio's proxies.
-func (e Env) crlSource(c IstioConfig, floor time.Duration) *CRLSource {
-	if e.Istio == (distribution.Istio{}) {
-		return NewCRLSource(c, func() distribution.IstioCRLs {
-			bundle, lists := e.CRLs()
-			return distribution.IstioCRLs{Bundle: bundle, Lists: lists}
-		}, e.Drives, floor)
-	}
-	s := NewCRLSource(c, e.Istio.CRLs, e.Drives, floor)
-	e.Istio.WaitFor(s)
-	return s
 }
 
 // Publisher publishes roots. A nil Publisher does nothing.
 type Publisher struct {
 	publisher *kubepublish.Publisher
-	others    *[]other   // a pointer keeps the type comparable
+	others    []other
 	crls      *CRLSource // nil without `istio`
 	cluster   string
 }
@@ -99,20 +81,21 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	}
 	var crls *CRLSource
 	if p.istio != nil {
-		crls = e.crlSource(*p.istio, p.floor)
+		crls = NewCRLSource(*p.istio, e.Istio.CRLs, e.Drives, p.floor)
+		e.Istio.WaitFor(crls)
 		c.Istio = p.openIstio(e, crls)
 	}
 	k, err := p.open(e, c, p.cluster)
 	if err != nil {
 		return nil, fmt.Errorf("publishing: %w", err)
 	}
-	out := &Publisher{k, new([]other), crls, p.cluster.Name}
+	out := &Publisher{publisher: k, crls: crls, cluster: p.cluster.Name}
 	for _, cluster := range p.others {
 		k, err := p.openOther(e, c, cluster)
 		if err != nil {
 			return nil, fmt.Errorf("publishing.allClusters: %s: %w", cluster.Name, err)
 		}
-		*out.others = append(*out.others, other{cluster.Name, k})
+		out.others = append(out.others, other{cluster.Name, k})
 	}
 	return out, nil
 }
@@ -158,7 +141,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return p.publisher.Run(ctx) })
-	for _, o := range *p.others {
+	for _, o := range p.others {
 		g.Go(func() error { return o.Run(ctx) })
 	}
 	return g.Wait()
@@ -170,18 +153,13 @@ func (p *Publisher) Unpublished() []string {
 		return nil
 	}
 	all := p.publisher.Unpublished()
-	for _, o := range *p.others {
+	for _, o := range p.others {
 		for _, line := range o.Unpublished() {
 			all = append(all, "cluster "+o.name+": "+line)
 		}
 	}
 	return all
 }
-
-// Trouble describes why publishing fails, or returns "".
-//
-// Deprecated: use Problems.
-func (p *Publisher) Trouble() string { return health.Cause(p.Problems()...) }
 
 // Problems is the health check of publishing. p may be nil.
 func (p *Publisher) Problems() []*health.Result {
@@ -192,7 +170,7 @@ func (p *Publisher) Problems() []*health.Result {
 	if err := p.publisher.Err(); err != nil {
 		all = append(all, err.Error())
 	}
-	for _, o := range *p.others {
+	for _, o := range p.others {
 		if err := o.Err(); err != nil {
 			all = append(all, "cluster "+o.name+": "+err.Error())
 		}

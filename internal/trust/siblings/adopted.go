@@ -204,7 +204,7 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 	if !s.declared {
 		a.harms = append(a.harms, "other CAs may share the root; if the file has a CRL of each, set `siblings: []`")
 	}
-	if _, err := next.verifyUpTo(t.maxCRLs(), b, false, now); err != nil {
+	if _, err := next.verifyUpTo(trust.MaxIssuerCRLs, b, false, now); err != nil {
 		a.harms = append(a.harms, err.Error())
 		return all
 	}

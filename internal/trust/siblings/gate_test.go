@@ -99,7 +99,7 @@ func TestSiblingsWithoutAReport(t *testing.T) {
 			t.Errorf("%+v; want %q", g, want)
 		}
 	}
-	for data, want := range map[string]string{"": "a release before 0.4.0", "{": "its report is invalid"} {
+	for data, want := range map[string]string{"": "its report is invalid", "{": "its report is invalid"} {
 		s := withServer(w)
 		s.sources[0].hear([]byte(data), nil)
 		holds(s, now, want)

@@ -113,8 +113,6 @@ func (s *source) hear(data []byte, failed error) {
 	case failed != nil:
 		*next = *last
 		next.stale = true
-	case len(data) == 0:
-		next.flaw = "it runs a release before 0.4.0, which sends no report"
 	default:
 		r := new(Report)
 		if err := json.Unmarshal(data, r); err != nil {

@@ -22,14 +22,6 @@ type Topology struct {
 	Orphaned     bool     // see revocation.Lists
 }
 
-// maxCRLs returns how many CRLs proxies may get. Only a hierarchy needs more than agents before 0.4.0 accept.
-func (t Topology) maxCRLs() int {
-	if t.Hierarchy {
-		return trust.MaxIssuerCRLs
-	}
-	return trust.MaxCRLs
-}
-
 // Selection is what proxies get, and why. It is immutable.
 type Selection struct {
 	Lists       // empty if proxies get no CRLs
@@ -121,7 +113,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 	complete := len(out.Disabled) == 0 && len(out.Missing) == 0
 	if len(s.sources) > 0 {
 		// Agents would refuse the whole update, roots included.
-		if _, err := all.verifyUpTo(t.maxCRLs(), b, false, now); err != nil {
+		if _, err := all.verifyUpTo(trust.MaxIssuerCRLs, b, false, now); err != nil {
 			if complete {
 				out.Missing = append(out.Missing, fmt.Sprintf("the CRLs of all CAs together are unusable: %v", err))
 			}

@@ -133,7 +133,6 @@ func TestALargeHierarchyKeepsItsCRLsBesideASibling(t *testing.T) {
 	if expect(t, "a hierarchy", selected, trust.MaxCRLs+2, ""); !selected.All.Equal(&selected.Lists) {
 		t.Errorf("the other clusters get %d CRLs", len(selected.All.CRLs))
 	}
-	expect(t, "older agents", s.Select(own, w.bundle, Topology{ExternalRoot: true}, time.Now()), 0, "more than 100")
 }
 
 func TestLastGoodCRLs(t *testing.T) {

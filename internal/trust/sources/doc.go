@@ -3,7 +3,4 @@
 // disagree about them.
 //
 // The clients of each kind are in ca/parent and ca/keys, and ca/authority reads plugged-in files.
-//
-// Deprecated import paths alias the config types, ParentSettings, KeySettings, ParentEnv and Renewer, so their exported
-// methods and fields are released API. What only the server needs of them is therefore a function.
 package sources

@@ -6,8 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 
-	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/client"
@@ -50,10 +48,9 @@ type parentStream struct{ *fleet.Follower }
 
 // followedParent is a Chancery that this server follows. It signs under the root that a request names.
 type followedParent struct {
-	client   *client.Parent
-	root     string
-	unpinned *parentClients // the same parent, as a server without the pin reaches it
-	stream   *parentStream
+	client *client.Parent
+	root   string
+	stream *parentStream
 }
 
 // Connected reports whether the stream to the parent works. It is true without a follower, as in a command.
@@ -77,32 +74,7 @@ func (p followedParent) Sign(ctx context.Context, der []byte) ([]*x509.Certifica
 			return nil, err
 		}
 	}
-	chain, err := p.client.SignUnder(ctx, der, p.root)
-	e := p.unpinned.env
-	if lacksEndorsement(err) && p.unpinned.settings.RenewsUnpinned(e.Authority, e.Domain, p.root) {
-		return p.unpinned.Sign(ctx, der)
-	}
-	return chain, err
-}
-
-// lacksEndorsement reports whether a call failed because the server showed no endorsement at all.
-func lacksEndorsement(err error) bool {
-	if u, is := errors.AsType[*client.Untrusted](err); is {
-		err = u.Cause
-	}
-	e, is := errors.AsType[*endorsement.Error](err)
-	return is && e.Got == ""
-}
-
-// RenewsUnpinned reports whether a server that has an issuer under a root was given the pin, and has not heard from
-// that key yet. A parent before 0.4.0 shows no endorsement, so such a server renews as it did without the pin. The
-// first signed state ends that.
-func (p *ParentSettings) RenewsUnpinned(a *authority.Manager, td trust.Domain, root string) bool {
-	doc := a.Document()
-	c := p.config.Chancery
-	issuer, err := doc.Active(td, document.KindIssuer)
-	neverFollowed := err == nil && issuer.RootID() == root && doc.Of(td).Parent == nil
-	return neverFollowed && c.ServerRoots != "" && c.TokenFile != ""
+	return p.client.SignUnder(ctx, der, p.root)
 }
 
 // openFollowed returns the client of a parent whose bundle key is pinned. The document's roots verify the parent. If

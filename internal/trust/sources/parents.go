@@ -49,15 +49,11 @@ type Renewer struct {
 func OpenParents(
 	current, previous *ParentSettings, e ParentEnv, sealer *keys.Sealer, store keys.Store,
 ) (*Renewer, error) {
-	e.sealer = sealer
-	e.keys = store
-	return openParents(current, previous, e)
-}
-
-func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, error) {
 	if current == nil {
 		return nil, nil
 	}
+	e.sealer = sealer
+	e.keys = store
 	parent := &parentClients{settings: current, env: e}
 	c := renewal.Config{
 		Name: current.kind, Parent: parent, Authority: e.Authority, Domain: e.Domain, Asked: current.lifetime,
@@ -71,7 +67,7 @@ func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, erro
 	if current.pin != "" {
 		followed := current.openFollowed(e)
 		stream := new(parentStream)
-		c.Parent = followedParent{client: followed, unpinned: parent, stream: stream}
+		c.Parent = followedParent{client: followed, stream: stream}
 		return &Renewer{renewal.New(c), nil, followed, stream, vaultCredentials(nil, previous)}, nil
 	}
 	_, err := parent.client(e.Authority.Present())
@@ -84,9 +80,6 @@ func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, erro
 	}
 	return r, err
 }
-
-// Open creates the renewer of one parent without contacting it. Nil settings return nil.
-func (p *ParentSettings) Open(e ParentEnv) (*Renewer, error) { return openParents(p, nil, e) }
 
 // Wait blocks until the server has its first issuer, so that callers do not fail and back off meanwhile.
 func (*Renewer) Wait(ctx context.Context, a *authority.Manager) {

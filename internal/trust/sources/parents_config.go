@@ -91,8 +91,7 @@ type CertManagerConfig struct {
 	Group string `json:"group,omitempty"`
 }
 
-// VaultConfig names a PKI secrets engine; one of TokenFile, Kubernetes, AppRole and Cert is set. It must stay
-// comparable, so its list is behind a pointer.
+// VaultConfig names a PKI secrets engine; one of TokenFile, Kubernetes, AppRole and Cert is set.
 type VaultConfig struct {
 	// Address is the API's URL. Required. Plain http works only on loopback.
 	Address string `json:"address"`
@@ -118,7 +117,7 @@ type VaultConfig struct {
 	ClientKey string `json:"clientKey,omitempty"`
 	// RedirectHosts lists the hosts to which a standby may redirect, over HTTPS. They get the credential, and `roots`
 	// verifies them. A host without a port has that of `address`.
-	RedirectHosts *[]string `json:"redirectHosts,omitempty"`
+	RedirectHosts []string `json:"redirectHosts,omitempty"`
 }
 
 // VaultAppRoleConfig configures Vault's approle auth method.

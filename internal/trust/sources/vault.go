@@ -16,9 +16,7 @@ func (v *VaultConfig) open(td trust.Domain, lifetime time.Duration) (*vault.Pare
 		TokenFile: v.TokenFile, Domain: td, TTL: lifetime,
 		Options: &https.Options{Certificate: v.ClientCertificate, Key: v.ClientKey},
 	}
-	if v.RedirectHosts != nil {
-		c.Options.RedirectHosts = *v.RedirectHosts
-	}
+	c.Options.RedirectHosts = v.RedirectHosts
 	if k := v.Kubernetes; k != nil {
 		c.Kubernetes = &vault.Kubernetes{
 			Role: k.Role, Mount: cmp.Or(k.Mount, "kubernetes"),

@@ -6,8 +6,7 @@
 // comes with the key history that leads from any earlier pin to the present key.
 //
 // A list of the CA's issuers could not replace the endorsement. It would be stale in an agent that missed a rotation,
-// and would accept a stolen issuer. Signed bundles require the endorsement only from document format 9, on which no
-// server without one can start.
+// and would accept a stolen issuer.
 //
 // # Key history
 //

@@ -2,7 +2,6 @@ package endorsement
 
 import (
 	"crypto"
-	"crypto/ed25519"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -11,9 +10,9 @@ import (
 	"slices"
 )
 
-// Pseudo-protocols, which are never negotiated. By ALPN a client asks for the endorsement, and by HistoryALPN also for
-// the key history. The server answers in the place of an OCSP staple, which crypto/tls treats as opaque. Other clients
-// never get one.
+// Pseudo-protocols, which are never negotiated. By ALPN a client asks for the endorsement and the key history. The
+// server answers in the place of an OCSP staple, which crypto/tls treats as opaque. Other clients never get one. A
+// 0.8.0 server sends the history only if the client also offers HistoryALPN.
 const (
 	ALPN        = "chancery-endorsement"
 	HistoryALPN = "chancery-key-history"
@@ -22,21 +21,11 @@ const (
 // Ask returns a client's protocols, followed by those that ask for the endorsement and the history.
 func Ask(protocols ...string) []string { return slices.Concat(protocols, []string{ALPN, HistoryALPN}) }
 
-// IgnoresHistory reports whether a client pins a bundle key and cannot follow its rotation, as in release 0.4.0.
-func IgnoresHistory(hello *tls.ClientHelloInfo) bool {
-	return slices.Contains(hello.SupportedProtos, ALPN) && !slices.Contains(hello.SupportedProtos, HistoryALPN)
-}
-
 // prefix separates this signature from the others by the bundle key. It must never change.
 const prefix = "chancery server v1\n"
 
-// An endorsement consists of the public key, one byte of flags, and the signature. A staple is either a bare
-// endorsement by an Ed25519 key, or the length of an endorsement in one byte, that endorsement, and the history.
-const (
-	bareSize = ed25519.PublicKeySize + 1 + SignatureSize
-
-	sharedRoot = 1
-)
+// An endorsement consists of the public key, one byte of flags, and the signature. sharedRoot is the only flag.
+const sharedRoot = 1
 
 // Func returns the staple for a server's certificate, or nil if the server has no bundle key.
 type Func = func(leaf *x509.Certificate) []byte
@@ -66,14 +55,14 @@ func Sign(key crypto.Signer, leaf *x509.Certificate, shared bool) []byte {
 	return append(header, signature...)
 }
 
-// Staple returns an endorsement together with a key history.
+// Staple returns the length of an endorsement in one byte, that endorsement, and a key history.
 func Staple(endorsement, history []byte) []byte {
 	return slices.Concat([]byte{byte(len(endorsement))}, endorsement, history)
 }
 
 func split(staple []byte) (endorsement, history []byte) {
-	if len(staple) == bareSize || len(staple) == 0 || int(staple[0]) >= len(staple) {
-		return staple, nil
+	if len(staple) == 0 || int(staple[0]) >= len(staple) {
+		return nil, nil
 	}
 	end := 1 + int(staple[0])
 	return staple[1:end], staple[end:]
@@ -85,9 +74,6 @@ func Attach(c *tls.Certificate, hello *tls.ClientHelloInfo, endorse Func) *tls.C
 		return c
 	}
 	c.OCSPStaple = endorse(c.Leaf)
-	if IgnoresHistory(hello) {
-		c.OCSPStaple, _ = split(c.OCSPStaple)
-	}
 	return c
 }
 
@@ -121,7 +107,7 @@ func (e *Error) Error() string {
 			e.Got, e.Want)
 	}
 	return fmt.Sprintf("the server is not endorsed by the pinned key %s: its certificate is from another CA under the "+
-		"same root, or it runs a release before 0.4.0", e.Want)
+		"same root", e.Want)
 }
 
 // parts returns the key with its flags, and the signature, of the peer's endorsement. Both are nil if it has none.

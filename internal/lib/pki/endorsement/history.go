@@ -183,7 +183,7 @@ func (t Trust) Configured(pin string) Trust {
 	switch {
 	case pin == "" || pin == t.Origin:
 		return t
-	case t.Origin == "" && pin == t.Pin: // the same key was pinned on first use, or by an earlier release
+	case t.Origin == "" && pin == t.Pin: // the same key was pinned on first use
 		t.Origin = pin
 		return t
 	}

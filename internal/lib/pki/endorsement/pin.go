@@ -17,7 +17,7 @@ const (
 )
 
 // PinFile returns the name of the file with the CA pin that belongs to a file of roots. The pin has its own file,
-// because other programs and earlier releases read the roots.
+// because other programs read the roots.
 func PinFile(roots string) string { return roots + ".pin" }
 
 // ParsePin normalizes a CA pin.

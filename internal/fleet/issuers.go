@@ -22,19 +22,16 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Services returns the gRPC service that signs issuers for downstream servers and, unless followed is nil, the stream
-// by which they follow this one. It fails if there are grants that this server cannot sign for, unless a rotation has
-// caused that: each request then fails.
+// Services returns the gRPC service that signs issuers for downstream servers, and the stream by which they follow this
+// one. It fails if there are grants that this server cannot sign for, unless a rotation has caused that: each request
+// then fails.
 func Services(
 	service *csr.Service, td trust.Domain, a *authority.Manager, grants map[trust.ID]csr.DownstreamGrant,
 	followed *Service,
 ) ([]*grpc.ServiceDesc, error) {
-	if len(grants) == 0 && followed == nil { // otherwise an admin can add a cluster at any time
-		return nil, nil
-	}
 	state := a.Document().Of(td)
 	neverRotated := state.Rotation == nil && len(state.Past) == 0
-	if err := checkSignsIssuers(a, followed); err != nil && len(grants) > 0 && neverRotated {
+	if err := followed.CheckSigner(); err != nil && len(grants) > 0 && neverRotated {
 		return nil, fmt.Errorf("issuers: %w", err)
 	}
 	of := map[trust.ID]csr.DownstreamGrant{}
@@ -42,12 +39,7 @@ func Services(
 		of[id.WithDomain(td)] = g
 	}
 	s := issuerSigner{td, a}
-	c := csr.DownstreamConfig{Domain: td, Present: a.Present, Grants: of, Sign: s.sign}
-	if followed == nil {
-		return []*grpc.ServiceDesc{csr.DownstreamService(service, c)}, nil
-	}
-	c.Under = s.under
-	c.Joined = followed
+	c := csr.DownstreamConfig{Domain: td, Present: a.Present, Grants: of, Sign: s.sign, Under: s.under, Joined: followed}
 	return []*grpc.ServiceDesc{csr.DownstreamService(service, c), csr.FollowService(service, c, followed.Follow)}, nil
 }
 
@@ -156,13 +148,4 @@ func (s issuerSigner) signUnder(
 
 func cannotSign(err error) *csr.Denial {
 	return &csr.Denial{Code: codes.FailedPrecondition, Reason: csr.ReasonNotReady, Detail: err.Error()}
-}
-
-// checkSignsIssuers returns an error unless a server can sign issuers, or will once it has its own. followed may be
-// nil.
-func checkSignsIssuers(a *authority.Manager, followed *Service) error {
-	if followed == nil {
-		return a.SignsIssuers()
-	}
-	return followed.CheckSigner()
 }

@@ -126,7 +126,7 @@ func (s Service) CreateJoinToken(
 	content.TrustDomain = d.Present(td).String()
 	content.Generation = d.Of(td).Generation
 	content.Pin, _ = hex.DecodeString(trust.KeyFingerprint(key))
-	content.ServersEndorsed = d.ServerPin(td) != ""
+	content.ServersEndorsed = true
 	printed, err := enroll.EncodeJoinToken(content)
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())

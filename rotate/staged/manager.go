@@ -42,8 +42,6 @@ type Config struct {
 	Holders func() ([]publish.Holder, error)
 	// ReissueTime: see stages.Evidence. May be nil.
 	ReissueTime func() time.Duration
-	// CheckFormat refuses a change that a live replica could not read. May be nil.
-	CheckFormat func(next *document.Document) error
 	LeafTTL     time.Duration // maximum leaf lifetime
 	Typical     time.Duration // typical leaf lifetime, for estimates; zero means LeafTTL
 	Profile     *ca.Profile   // if it is set, its default lifetime replaces Typical

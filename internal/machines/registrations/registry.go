@@ -32,8 +32,6 @@ type Config struct {
 	Names  Names
 	Issuer func() (*ca.Issuer, error) // the active one, for its name constraints
 	JWTTTL time.Duration              // the longest lifetime of JWT-SVIDs; 0 if they are not enabled
-	// CheckFormat returns an error if a live replica could not read a document.
-	CheckFormat func(*document.Document) error
 	// Revoked reports whether an identity is revoked. It is optional.
 	Revoked func(id string) bool
 	// Scopes returns those of the config. It is optional.

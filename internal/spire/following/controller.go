@@ -41,13 +41,12 @@ type Agents interface {
 
 // Env holds the parts of the server that a Controller uses.
 type Env struct {
-	Authority   Authority
-	Agents      Agents
-	CheckFormat func(next *document.Document) error // see board.Board
-	Log         *audit.Log
-	ActorOf     access.ActorFunc
-	Note        access.NoteFunc
-	Logger      *slog.Logger
+	Authority Authority
+	Agents    Agents
+	Log       *audit.Log
+	ActorOf   access.ActorFunc
+	Note      access.NoteFunc
+	Logger    *slog.Logger
 }
 
 // Controller follows SPIRE's bundle.

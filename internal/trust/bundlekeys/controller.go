@@ -42,8 +42,6 @@ type Env struct {
 	Keys      keys.Store // nil without one
 	InStore   bool       // new keys go there
 	Joins     bool       // this CA authenticates at a parent with its bundle key
-	// Readers names the readers of the bundle endpoint that may run an earlier release.
-	Readers func(now time.Time) []string
 	// RecoveryKeys is agents.Hub.RecoveryKeys.
 	RecoveryKeys func(except []string) map[string][]string
 	Log          *audit.Log

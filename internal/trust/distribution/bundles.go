@@ -45,7 +45,6 @@ type snapshot struct {
 	noKey   error // why there is no signer
 	tainted map[string]bool
 	issuers map[string]bool // by public key, like tainted
-	pin     string          // see Document.ServerPin
 }
 
 // NewBundleSource returns a source.
@@ -62,7 +61,6 @@ func (s *BundleSource) of() *snapshot {
 	}
 	td := s.config.Domain
 	k := &snapshot{doc: doc, noKey: errNoBundleKey, issuers: map[string]bool{}, tainted: map[string]bool{}}
-	k.pin = doc.ServerPin(td)
 	k.bundle, k.noRoots = doc.Bundle(td)
 	if was != nil && k.bundle != nil && k.bundle.SameRoots(was.bundle) &&
 		k.bundle.Generation() == was.bundle.Generation() {

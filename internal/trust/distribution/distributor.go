@@ -68,9 +68,7 @@ type Config struct {
 	Leaf           func() *x509.Certificate // the server's own certificate; nil if it has none. May be nil
 	Profile        *ca.Profile              // workload profile; nil for the default lifetimes
 	ActorOf        access.ActorFunc
-	// Naming returns the identities that may serve a service; nil disables it. See agents.Config.
-	Naming func(service string) (ids []string, known bool)
-	// NamingIn replaces Naming for a source that answers by the agent's cluster.
+	// NamingIn returns the identities that may serve a service, for the agents of a cluster; nil disables it.
 	NamingIn func(cluster, service string) ([]string, trust.NamingStanding)
 	// Mesh holds the encoded destinations; nil disables them.
 	Mesh   *feed.Table[[]byte]
@@ -136,13 +134,13 @@ func Open(c Config) *Distributor {
 	d.service = new(siblings.Service)
 	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
 	d.bundles = answers.NewBundles(answers.Config{
-		Bundle: d.source.Bundle, Signer: d.source.Signer, ServersEndorsed: func() bool { return d.source.of().pin != "" },
+		Bundle: d.source.Bundle, Signer: d.source.Signer, ServersEndorsed: func() bool { return true },
 		KeyHistory: func() []byte { return d.source.of().history },
 	})
 	d.ledger = evidence.New(d.consumers())
 	d.hub = agents.New(agents.Config{
 		Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, Policies: c.Policies,
-		Naming: c.Naming, NamingIn: c.NamingIn, Mesh: c.Mesh, MeshIn: c.MeshIn,
+		NamingIn: c.NamingIn, Mesh: c.Mesh, MeshIn: c.MeshIn,
 		Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics,
 	})
 	d.manager = revocation.New(revocation.Config{

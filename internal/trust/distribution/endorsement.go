@@ -49,8 +49,10 @@ type endorsed struct {
 	previous *endorsed
 }
 
-// ServerPin returns the CA pin once clients can require an endorsement, and "" until then.
-func (d Distributor) ServerPin() string { return d.source.of().pin }
+// ServerPin returns the CA pin.
+func (d Distributor) ServerPin() string {
+	return d.config.Authority.Document().ServerPin(d.config.Domain)
+}
 
 // MayShareRoot reports whether another CA may be able to issue certificates under one of this CA's roots.
 func (d Distributor) MayShareRoot() bool {

@@ -20,7 +20,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
@@ -45,7 +44,6 @@ type Config struct {
 	Endorse   endorsement.Func       // of that certificate; optional
 	ActorOf   access.ActorFunc
 	Note      access.NoteFunc
-	Notes     func() []board.Note             // replica status records, to check format support; optional
 	Wrap      func(http.Handler) http.Handler // adds paths to the bundle endpoint; optional
 	Followed  func() []federation.Status      // the fetches of SPIRE's bundle, for the metrics; optional
 	Logger    *slog.Logger

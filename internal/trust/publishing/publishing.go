@@ -26,7 +26,7 @@ import (
 // Env holds the parts of a server that a Publisher needs.
 type Env struct {
 	Bundle   func() (*trust.Bundle, error) // of the newest document
-	Pin      func() string                 // the CA pin, or ""
+	Pin      func() string                 // the CA pin
 	Drives   func() bool
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer

@@ -1,6 +1,0 @@
-package federation
-
-import "time"
-
-// EarlierReaders names nobody.
-func (d *Controller) EarlierReaders(time.Time) []string { return nil }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 )
 
@@ -20,13 +21,13 @@ const reconnect = 2 * time.Minute
 
 // due reports whether a prepared issuer should be activated. That is once every consumer last seen before it was
 // prepared, which may lack its CRL, has only expired leaves; or sooner if the active issuer is about to expire.
-func (a *Manager) due(next *Authority, using *x509.Certificate, now time.Time) bool {
+func (a *Manager) due(next *document.Authority, using *x509.Certificate, now time.Time) bool {
 	lead := a.lead(using)
 	return (now.Sub(next.Created) >= lead && now.Sub(a.running) >= reconnect) || using.NotAfter.Sub(now) < lead
 }
 
 // announced returns an error if the next issuer's CRL is not distributed yet and there is still time to wait.
-func (a *Manager) announced(ctx context.Context, next *Authority, using *x509.Certificate, now time.Time) error {
+func (a *Manager) announced(ctx context.Context, next *document.Authority, using *x509.Certificate, now time.Time) error {
 	why := a.announce(ctx)
 	if why == nil && a.siblings != nil {
 		why = a.siblings.CheckIssuer(next)
@@ -45,7 +46,7 @@ func (a *Manager) lead(cert *x509.Certificate) time.Duration {
 // prepare creates the next issuer under the active root. Verifiers need only its CRL in advance, because each leaf is
 // sent with its issuer.
 func (a *Manager) prepare(ctx context.Context) error {
-	err := a.createSuccessor(ctx, func(next *Document, key Key, cert *x509.Certificate) (*Authority, error) {
+	err := a.createSuccessor(ctx, func(next *document.Document, key document.Key, cert *x509.Certificate) (*document.Authority, error) {
 		err := next.Prepare(a.config.Domain, key, a.config.Sealer, cert)
 		return next.Prepared(a.config.Domain), err
 	})
@@ -56,7 +57,7 @@ func (a *Manager) prepare(ctx context.Context) error {
 }
 
 // changer changes the document. It is Change or ChangeAsLeader.
-type changer func(ctx context.Context, f func(next *Document) error) error
+type changer func(ctx context.Context, f func(next *document.Document) error) error
 
 // activate makes a prepared issuer the active one. After a crash it is either still prepared or active at the next
 // start.
@@ -69,16 +70,16 @@ func (a *Manager) activate(ctx context.Context, change changer, id string) error
 			return err
 		}
 	}
-	return change(ctx, func(next *Document) error {
+	return change(ctx, func(next *document.Document) error {
 		was := ""
-		if now, err := next.Active(a.config.Domain, KindIssuer); err == nil {
+		if now, err := next.Active(a.config.Domain, document.KindIssuer); err == nil {
 			prepared := next.Prepared(a.config.Domain)
 			r := a.stateOf(next).Rotation
 			if now.ID == id && prepared == nil {
 				return replica.ErrUnchanged // another replica was faster
 			}
 			// While this issuer waited for its CRL, a rotation may have switched roots. It must not switch them back.
-			switched := r != nil && r.Kind == KindRoot && now.RootID() == r.ToRoot
+			switched := r != nil && r.Kind == document.KindRoot && now.RootID() == r.ToRoot
 			if switched && prepared != nil && prepared.RootID() == r.FromRoot {
 				return &pendingError{id, fmt.Errorf("rotation %s has left its root", r.ID)}
 			}
@@ -87,7 +88,7 @@ func (a *Manager) activate(ctx context.Context, change changer, id string) error
 		if err := next.Promote(a.config.Domain, id); err != nil {
 			return err
 		}
-		x, err := next.Active(a.config.Domain, KindIssuer)
+		x, err := next.Active(a.config.Domain, document.KindIssuer)
 		if err != nil {
 			return err
 		}
@@ -98,12 +99,12 @@ func (a *Manager) activate(ctx context.Context, change changer, id string) error
 
 // Vet sets the function that reports why consumers would reject an issuer that is activated outside a rotation. Call it
 // before Run.
-func (a *Manager) Vet(f func(doc *Document, next *Authority) error) { a.vet = f }
+func (a *Manager) Vet(f func(doc *document.Document, next *document.Authority) error) { a.vet = f }
 
 // Siblings knows about the other CAs under the same roots. Its errors name them.
 type Siblings interface {
 	// CheckIssuer returns an error while their consumers may lack an issuer's root or CRL.
-	CheckIssuer(*Authority) error
+	CheckIssuer(*document.Authority) error
 	// CheckRemoval returns an error while they may have certificates under a root.
 	CheckRemoval(root string) error
 }
@@ -175,7 +176,7 @@ func (a *Manager) HoldsPrepared(ctx context.Context) error {
 	state := a.stateOf(doc)
 	for i := range state.Authorities {
 		next := &state.Authorities[i]
-		if next.Kind != KindIssuer || next.State != StatePrepared {
+		if next.Kind != document.KindIssuer || next.State != document.StatePrepared {
 			continue
 		}
 		use, err := a.held.Open(ctx, doc, next)

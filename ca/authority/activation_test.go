@@ -26,11 +26,11 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 		k.reconcileIssuer(t.Context(), begin.Add(since))
 		next := k.Document().Prepared(c.Domain)
 		switch {
-		case want == "" && next != nil, want == StatePrepared && next == nil:
+		case want == "" && next != nil, want == document.StatePrepared && next == nil:
 			t.Errorf("after %s the document has the prepared issuer %+v", since, next)
-		case want == StateActive && (next != nil || k.issuer.Load().SKI() == first.SKI()):
+		case want == document.StateActive && (next != nil || k.issuer.Load().SKI() == first.SKI()):
 			t.Errorf("after %s the old issuer signs", since)
-		case want != StateActive && k.issuer.Load() != first:
+		case want != document.StateActive && k.issuer.Load() != first:
 			t.Errorf("after %s another issuer signs", since)
 		}
 		all, err := k.CRLSigners(t.Context())
@@ -44,9 +44,9 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 		}
 	}
 	at(3*day, "", 1)
-	at(4*day, StatePrepared, 2)
+	at(4*day, document.StatePrepared, 2)
 	prepared := k.Document().Prepared(c.Domain).ID
-	at(2*time.Minute, StatePrepared, 2) // its creation time is the real time, not the one passed to reconcileIssuer
+	at(2*time.Minute, document.StatePrepared, 2) // its creation time is the real time, not the one passed to reconcileIssuer
 	if again := k.Document().Prepared(c.Domain).ID; again != prepared {
 		t.Error("another one was prepared")
 	}
@@ -67,7 +67,7 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 	if k.issuer.Load() != first {
 		t.Error("it signs, though its CRL is not out")
 	}
-	at(6*day+12*time.Hour, StateActive, 2) // the old issuer is about to expire
+	at(6*day+12*time.Hour, document.StateActive, 2) // the old issuer is about to expire
 	if announced != first.SKI() {
 		t.Errorf("its CRL should be announced while the former issuer signs; announced %q", announced)
 	}
@@ -121,15 +121,15 @@ func TestIssuerRetiredByAnOlderVersion(t *testing.T) {
 		renewed time.Duration // time since the renewal
 		signers int
 	}{{time.Hour, 2}, {25 * time.Hour, 1}} {
-		err := k.Change(t.Context(), func(next *Document) error {
+		err := k.Change(t.Context(), func(next *document.Document) error {
 			as := next.Domains["cluster.local"].Authorities
 			for i := range as {
 				switch {
-				case as[i].State == StateRetiring:
+				case as[i].State == document.StateRetiring:
 					as[i].Retired = nil
 					as[i].Key = nil
 					as[i].Created = time.Now().Add(-50 * time.Hour)
-				case as[i].Kind == KindIssuer:
+				case as[i].Kind == document.KindIssuer:
 					as[i].Created = time.Now().Add(-tc.renewed)
 				}
 			}

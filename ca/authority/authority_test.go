@@ -118,7 +118,7 @@ func TestD9DocumentIsAuthenticated(t *testing.T) {
 		"cut off":                 {string(data[:len(data)/2]), version, "authority document"},
 		"a field too many":        {`{"document":{},"mac":"","x":1}`, version, "unknown field"},
 	} {
-		if _, err := DecodeDocument([]byte(tc.data), tc.version, c.Sealer); err == nil || !strings.Contains(err.Error(), tc.want) {
+		if _, err := document.Decode([]byte(tc.data), tc.version, c.Sealer); err == nil || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -126,7 +126,7 @@ func TestD9DocumentIsAuthenticated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := DecodeDocument(data, version, other); err == nil {
+	if _, err := document.Decode(data, version, other); err == nil {
 		t.Error("another sealing key opened the document")
 	}
 }
@@ -139,7 +139,7 @@ func TestNewerFormatIsRefusedWithAClearMessage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := DecodeDocument(data, 1, c.Sealer); err == nil || !strings.Contains(err.Error(), "use a newer one") {
+	if _, err := document.Decode(data, 1, c.Sealer); err == nil || !strings.Contains(err.Error(), "use a newer one") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -190,7 +190,7 @@ func TestIssuerIsRenewedUnderItsRoot(t *testing.T) {
 		t.Errorf("version %d, previous %q", doc.Version, doc.Previous)
 	}
 	for _, a := range doc.Domains["cluster.local"].Authorities {
-		if a.ID == before.SKI() && (a.State != StateRetiring || a.Key == nil) {
+		if a.ID == before.SKI() && (a.State != document.StateRetiring || a.Key == nil) {
 			t.Errorf("the former issuer is %s and its key, which its CRL needs, is kept: %v", a.State, a.Key != nil)
 		}
 	}
@@ -293,7 +293,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 	if k.issuer.Load().SKI() == first.SKI() || k.Document().Version != 4 {
 		t.Error("the new issuer under the same root is not in use")
 	}
-	if !slices.Equal(waiting, []document.AuthorityState{StateActive, StateActive, StatePrepared}) {
+	if !slices.Equal(waiting, []document.AuthorityState{document.StateActive, document.StateActive, document.StatePrepared}) {
 		t.Errorf("while its CRL was to go out the authorities were %v", waiting)
 	}
 
@@ -390,8 +390,8 @@ func TestRootThatEndedBesideTheOneInUse(t *testing.T) {
 	for _, add := range []struct {
 		kind document.AuthorityKind
 		cert *x509.Certificate
-	}{{KindRoot, made.Root}, {KindRoot, ended}, {KindIssuer, made.Issuer}} {
-		if err := doc.Add(c.Domain, add.kind, Key{}, c.Sealer, add.cert); err != nil {
+	}{{document.KindRoot, made.Root}, {document.KindRoot, ended}, {document.KindIssuer, made.Issuer}} {
+		if err := doc.Add(c.Domain, add.kind, document.Key{}, c.Sealer, add.cert); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -40,7 +40,7 @@ func TestD6EveryInitMakesABundleKey(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			doc, err := DecodeDocument(data, version, c.Sealer)
+			doc, err := document.Decode(data, version, c.Sealer)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -112,8 +112,8 @@ func TestSecondIssuerFromTheFutureIsReplaced(t *testing.T) {
 				k := driving(t, c)
 				migrate(t, k)
 				postdated := func() bool {
-					return slices.ContainsFunc(k.stateOf(k.Document()).Authorities, func(a Authority) bool {
-						return a.Domain == "new.example" && a.State != StateRetiring && a.Postdated(time.Now())
+					return slices.ContainsFunc(k.stateOf(k.Document()).Authorities, func(a document.Authority) bool {
+						return a.Domain == "new.example" && a.State != document.StateRetiring && a.Postdated(time.Now())
 					})
 				}
 				wall.Set(ahead)
@@ -150,7 +150,7 @@ func TestWrongClockDatesNoCutoff(t *testing.T) {
 		id := parseID(t, "spiffe://cluster.local/ns/shop/sa/cart")
 		expect := func(accepted bool, p document.Predicate) {
 			t.Helper()
-			_, err := k.Revoke(t.Context(), Revocation{Predicate: p, Time: time.Now(), Actor: "test"})
+			_, err := k.Revoke(t.Context(), document.Revocation{Predicate: p, Time: time.Now(), Actor: "test"})
 			if accepted != (err == nil) || (err != nil && !strings.Contains(err.Error(), "clock")) {
 				t.Errorf("revoking %s: %v", p.String(), err)
 			}

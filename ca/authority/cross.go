@@ -3,6 +3,7 @@ package authority
 import (
 	"crypto/x509"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
@@ -11,7 +12,7 @@ import (
 // withPathInUse selects the path of plugged-in files whose issuer leads to several roots. That is the path to the
 // active root, until a rotation leads to another. A path through the key of a rotation's old root does not leave that
 // root, so it counts only once the files no longer list it.
-func withPathInUse(set *files.Set, doc *Document, td trust.Domain) *files.Set {
+func withPathInUse(set *files.Set, doc *document.Document, td trust.Domain) *files.Set {
 	if set == nil {
 		return nil
 	}
@@ -22,7 +23,7 @@ func withPathInUse(set *files.Set, doc *Document, td trust.Domain) *files.Set {
 			return next
 		}
 	}
-	if root, err := doc.Active(td, KindRoot); err == nil {
+	if root, err := doc.Active(td, document.KindRoot); err == nil {
 		if active := set.Under(root.ID); active != nil {
 			return active
 		}
@@ -32,8 +33,8 @@ func withPathInUse(set *files.Set, doc *Document, td trust.Domain) *files.Set {
 
 // recertified returns the active issuer if a chain certifies its key under the new root of a rotation, and otherwise
 // nil.
-func recertified(doc *Document, td trust.Domain, root ExternalRoot, chain []*x509.Certificate) *Authority {
-	active, err := doc.Active(td, KindIssuer)
+func recertified(doc *document.Document, td trust.Domain, root ExternalRoot, chain []*x509.Certificate) *document.Authority {
+	active, err := doc.Active(td, document.KindIssuer)
 	if err != nil || !root.Successor || len(chain) == 0 {
 		return nil
 	}

@@ -20,8 +20,8 @@ import (
 var ErrCrossSignOff = errors.New("rotation.crossSign is off")
 
 // CheckCrossSign returns why the active root will not cross-sign the root that a rotation generates, or nil.
-func (a *Manager) CheckCrossSign(doc *Document, r *document.Rotation) error {
-	old, err := doc.Active(a.config.Domain, KindRoot)
+func (a *Manager) CheckCrossSign(doc *document.Document, r *document.Rotation) error {
+	old, err := doc.Active(a.config.Domain, document.KindRoot)
 	if err != nil {
 		return err
 	}
@@ -57,8 +57,8 @@ func (a *Manager) CheckCrossSign(doc *Document, r *document.Rotation) error {
 func (a *Manager) ServesNewCross() bool { return a.config.CrossSign != nil && *a.config.CrossSign }
 
 // crossSigner opens the root that must cross-sign the one that a rotation is about to generate, or returns nil.
-func (a *Manager) crossSigner(ctx context.Context, doc *Document, r *document.Rotation) (*ca.Issuer, error) {
-	generatesRoot := r.Kind == KindRoot && r.ToRoot == ""
+func (a *Manager) crossSigner(ctx context.Context, doc *document.Document, r *document.Rotation) (*ca.Issuer, error) {
+	generatesRoot := r.Kind == document.KindRoot && r.ToRoot == ""
 	if !generatesRoot || a.CheckCrossSign(doc, r) != nil {
 		return nil, nil
 	}

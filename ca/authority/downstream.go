@@ -10,13 +10,14 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 )
 
 // SignsIssuers returns an error if this server cannot sign issuers for downstream CAs.
 func (a *Manager) SignsIssuers() error {
 	doc := a.Document()
-	root, err := doc.Active(a.config.Domain, KindRoot)
+	root, err := doc.Active(a.config.Domain, document.KindRoot)
 	if err != nil {
 		return err
 	}
@@ -32,7 +33,7 @@ func (a *Manager) SignIssuer(
 	ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
 ) ([]*x509.Certificate, error) {
 	doc := a.Document()
-	root, err := doc.Active(a.config.Domain, KindRoot)
+	root, err := doc.Active(a.config.Domain, document.KindRoot)
 	if err != nil {
 		return nil, err
 	}
@@ -48,12 +49,12 @@ func (a *Manager) SignIssuer(
 }
 
 // ClusterSigner opens what Document.ClusterSigner returns.
-func (a *Manager) ClusterSigner(ctx context.Context, doc *Document, root *Authority) (*ca.Issuer, error) {
+func (a *Manager) ClusterSigner(ctx context.Context, doc *document.Document, root *document.Authority) (*ca.Issuer, error) {
 	x, err := doc.ClusterSigner(a.config.Domain, root)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("the root key is held externally, and this server cannot sign issuers: %w", err)
-	case x.Kind == KindRoot:
+	case x.Kind == document.KindRoot:
 		return a.RootSigner(ctx, doc, x.ID)
 	}
 	if err := a.MaySign(); err != nil {
@@ -65,13 +66,13 @@ func (a *Manager) ClusterSigner(ctx context.Context, doc *Document, root *Author
 
 // checkFitsClusters refuses an imported issuer that could not sign those of the clusters. path lacks the root. One that
 // is needed to keep this CA's own workloads running is accepted.
-func (a *Manager) checkFitsClusters(doc *Document, root string, path []*x509.Certificate, now time.Time) error {
+func (a *Manager) checkFitsClusters(doc *document.Document, root string, path []*x509.Certificate, now time.Time) error {
 	state := a.stateOf(doc)
-	x := state.Get(KindRoot, root)
+	x := state.Get(document.KindRoot, root)
 	if x == nil || !state.NeedsIntermediate(now) {
 		return nil
 	}
-	active, err := doc.Active(a.config.Domain, KindIssuer)
+	active, err := doc.Active(a.config.Domain, document.KindIssuer)
 	if err != nil || (active.RootID() == root && runsOut(active, now)) {
 		return nil
 	}
@@ -87,13 +88,13 @@ func (a *Manager) checkFitsClusters(doc *Document, root string, path []*x509.Cer
 }
 
 // runsOut reports whether an issuer is invalid, or in the last quarter of its lifetime.
-func runsOut(x *Authority, now time.Time) bool {
+func runsOut(x *document.Authority, now time.Time) bool {
 	begin, life, err := x.Life()
 	return err != nil || outsideValidity(x, now) || now.Sub(begin) > life/4*3
 }
 
 // checkKeepsSigning holds back a prepared issuer that cannot sign those of the clusters, while the active one can.
-func (a *Manager) checkKeepsSigning(doc *Document, next *Authority, now time.Time) error {
+func (a *Manager) checkKeepsSigning(doc *document.Document, next *document.Authority, now time.Time) error {
 	td := a.config.Domain
 	if !a.offline() || !a.stateOf(doc).NeedsIntermediate(now) || a.SignsIssuers() != nil {
 		return nil

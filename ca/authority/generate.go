@@ -94,7 +94,7 @@ func (h *Issuers) NewIssuer(
 	if err != nil {
 		return nil, document.Key{}, err
 	}
-	svids := h.svidKeyType(d, d.Of(h.config.Domain).Get(KindRoot, signer.SKI()))
+	svids := h.svidKeyType(d, d.Of(h.config.Domain).Get(document.KindRoot, signer.SKI()))
 	key, err := GenerateAuthorities(ctx, h.config.Keys, issuerType(kt, svids))
 	if err != nil {
 		return nil, document.Key{}, err

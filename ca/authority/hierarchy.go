@@ -22,7 +22,7 @@ func (a *Manager) awaitClusters(id string, using *x509.Certificate, now time.Tim
 	if s.Parent != nil && !s.Parent.Distributed(id) {
 		return &pendingError{id, errUndistributed}
 	}
-	next := s.Get(KindIssuer, id)
+	next := s.Get(document.KindIssuer, id)
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
 		silent := next != nil && x.Contact.Before(next.Created) && now.Sub(x.Contact) > document.SilentAfter

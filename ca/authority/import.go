@@ -101,7 +101,7 @@ func (a *Manager) prepareImport(
 	if err := c.Log.Announce(ctx, audit.Record{Actor: actor, Detail: detail}); err != nil {
 		return "", err
 	}
-	return id, change(ctx, func(next *Document) error {
+	return id, change(ctx, func(next *document.Document) error {
 		state := next.State(c.Domain)
 		answered := func(r *document.RequestedIssuer) bool { return sameRequest(r, requested.open) }
 		if requested.open != nil && !slices.ContainsFunc(state.Requests(), answered) {
@@ -125,7 +125,7 @@ func (a *Manager) prepareImport(
 		if err := checkSigningRoot(next, c.Domain, requested.root); err != nil {
 			return err
 		}
-		if _, err := next.Active(c.Domain, KindIssuer); err == nil {
+		if _, err := next.Active(c.Domain, document.KindIssuer); err == nil {
 			id = pki.ID(cert)
 			if err := next.Prepare(c.Domain, requested.key, c.Sealer, cert, between...); err != nil {
 				return err
@@ -133,10 +133,10 @@ func (a *Manager) prepareImport(
 			next.Prepared(c.Domain).Wanted = true
 			return nil
 		}
-		if err := next.Add(c.Domain, KindIssuer, requested.key, c.Sealer, cert, between...); err != nil {
+		if err := next.Add(c.Domain, document.KindIssuer, requested.key, c.Sealer, cert, between...); err != nil {
 			return err
 		}
-		x, err := next.Active(c.Domain, KindIssuer)
+		x, err := next.Active(c.Domain, document.KindIssuer)
 		if err != nil {
 			return err
 		}
@@ -147,16 +147,16 @@ func (a *Manager) prepareImport(
 // requested is a pending request with its key.
 type requested struct {
 	open *document.RequestedIssuer
-	key  Key
+	key  document.Key
 	root string // the ID of the root that its certificate is under
 }
 
 // checkSigningRoot returns an error unless an issuer under a root may replace the active one: that is the active root,
 // or without a rotation any root that was pinned with it.
-func checkSigningRoot(doc *Document, td trust.Domain, id string) error {
-	active, err := doc.Active(td, KindRoot)
+func checkSigningRoot(doc *document.Document, td trust.Domain, id string) error {
+	active, err := doc.Active(td, document.KindRoot)
 	state := doc.Of(td)
-	switch root := state.Get(KindRoot, id); {
+	switch root := state.Get(document.KindRoot, id); {
 	case err != nil:
 		return err
 	case active.ID == id:
@@ -164,7 +164,7 @@ func checkSigningRoot(doc *Document, td trust.Domain, id string) error {
 	case state.Rotation != nil:
 		return fmt.Errorf("the issuer is under root %s, but rotation %s (phase %s) needs one under root %s",
 			id, state.Rotation.ID, state.Rotation.Phase, cmp.Or(state.Rotation.ToRoot, active.ID))
-	case root == nil || root.State != StateActive || active.HasKey():
+	case root == nil || root.State != document.StateActive || active.HasKey():
 		return fmt.Errorf("the issuer is under root %s, which is not in use; `chancery rotate start --root "+
 			"--new-root FILE` moves to it", id)
 	}
@@ -256,13 +256,13 @@ func requestOf(s *document.DomainState, chain []*x509.Certificate) (open *docume
 // bundleOfChain returns the roots that an imported chain is checked against: the new root of a rotation if the chain
 // leads there, and otherwise those of the active issuer's trust domain.
 func bundleOfChain(
-	doc *Document, all *trust.Bundle, first ExternalRoot, chain []*x509.Certificate,
+	doc *document.Document, all *trust.Bundle, first ExternalRoot, chain []*x509.Certificate,
 ) (*trust.Bundle, error) {
 	only := []*x509.Certificate{first.Certificate}
 	if first.Successor && pki.Leads(chain, only...) {
 		return trust.NewBundle(first.Domain, all.Generation(), only)
 	}
-	active, err := doc.Active(all.Domain(), KindRoot)
+	active, err := doc.Active(all.Domain(), document.KindRoot)
 	if err != nil {
 		return nil, err
 	}

@@ -135,7 +135,7 @@ func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Au
 		// The roots or the key's certificate changed. A key store that hangs must not delay the new document.
 		if trust.SameKey(chain[0].PublicKey, have.Key.Public()) {
 			key = have.Key
-			if len(chain) == 1 && !x.HasKey() { // older versions stored no chain
+			if len(chain) == 1 && !x.HasKey() { // stored without its path; see UpdateChains
 				chain = append(chain, have.Chain()...)
 			}
 		}

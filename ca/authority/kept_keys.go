@@ -28,7 +28,7 @@ func (a *Manager) KeepSigningKeys(ctx context.Context) error {
 	if a.unsealedKey(a.Document()) == nil {
 		return nil
 	}
-	err := a.Change(ctx, func(next *Document) error {
+	err := a.Change(ctx, func(next *document.Document) error {
 		if a.unsealedKey(next) == nil {
 			return replica.ErrUnchanged
 		}
@@ -42,7 +42,7 @@ func (a *Manager) KeepSigningKeys(ctx context.Context) error {
 
 // SealSigningKeys is KeepSigningKeys as part of another change. A change that makes a rotation need a key calls it, so
 // that no stop between two writes can lose the key. A change that is retried may repeat the audit record.
-func (a *Manager) SealSigningKeys(next *Document) error {
+func (a *Manager) SealSigningKeys(next *document.Document) error {
 	for _, x := range a.keysToKeep(next) {
 		key := a.heldKey(x)
 		if key == nil {
@@ -52,7 +52,7 @@ func (a *Manager) SealSigningKeys(next *Document) error {
 		if err := a.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "files", Detail: detail}); err != nil {
 			return err
 		}
-		if err := x.Seal(Key{Signer: key}, a.config.Domain, a.config.Sealer); err != nil {
+		if err := x.Seal(document.Key{Signer: key}, a.config.Domain, a.config.Sealer); err != nil {
 			return err
 		}
 	}
@@ -60,12 +60,12 @@ func (a *Manager) SealSigningKeys(next *Document) error {
 }
 
 // unsealedKey returns an issuer whose key this process can seal into the document and should, or nil.
-func (a *Manager) unsealedKey(doc *Document) *Authority {
+func (a *Manager) unsealedKey(doc *document.Document) *document.Authority {
 	return lists.Find(a.keysToKeep(doc), func(x *document.Authority) bool { return a.heldKey(x) != nil })
 }
 
 // heldKey returns an issuer's key if this process has it, and otherwise nil.
-func (a *Manager) heldKey(x *Authority) crypto.Signer {
+func (a *Manager) heldKey(x *document.Authority) crypto.Signer {
 	have, ok := a.held.Get(x.ID)
 	if cert, err := x.X509(); !ok || err != nil || !trust.SameKey(cert.PublicKey, have.Key.Public()) {
 		return nil
@@ -74,11 +74,11 @@ func (a *Manager) heldKey(x *Authority) crypto.Signer {
 }
 
 // keysToKeep returns the plugged-in issuers whose keys belong in the document and are not there yet.
-func (a *Manager) keysToKeep(doc *Document) (all []*Authority) {
+func (a *Manager) keysToKeep(doc *document.Document) (all []*document.Authority) {
 	state := a.stateOf(doc)
 	set := a.pluggedFiles()
 	r := state.Rotation
-	if r == nil || r.Kind != KindRoot || set == nil {
+	if r == nil || r.Kind != document.KindRoot || set == nil {
 		return nil
 	}
 	// The first manual step may last for weeks, and the files still have the key.
@@ -87,7 +87,7 @@ func (a *Manager) keysToKeep(doc *Document) (all []*Authority) {
 		all = append(all, x)
 	}
 	// The files were replaced again, so the successor is the predecessor of the next rotation.
-	again := state.Get(KindRoot, FilesRootID(set)) == nil && FilesRootID(set) != r.FromRoot
+	again := state.Get(document.KindRoot, FilesRootID(set)) == nil && FilesRootID(set) != r.FromRoot
 	if x := state.Successor(); x != nil && !x.HasKey() && again && r.HasSigned() {
 		all = append(all, x)
 	}
@@ -99,7 +99,7 @@ func (a *Manager) dropKeptKeys(ctx context.Context, now time.Time) error {
 	if len(a.needlessKeys(a.Document(), now)) == 0 {
 		return nil
 	}
-	return a.ChangeAsLeader(ctx, func(next *Document) error {
+	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		all := a.needlessKeys(next, now)
 		if len(all) == 0 {
 			return replica.ErrUnchanged
@@ -112,7 +112,7 @@ func (a *Manager) dropKeptKeys(ctx context.Context, now time.Time) error {
 }
 
 // needlessKeys returns the plugged-in issuers whose kept key is in the files again, or has no valid certificates left.
-func (a *Manager) needlessKeys(doc *Document, now time.Time) (all []*Authority) {
+func (a *Manager) needlessKeys(doc *document.Document, now time.Time) (all []*document.Authority) {
 	state := a.stateOf(doc)
 	set := a.pluggedFiles()
 	seen := a.seen.Load()
@@ -123,15 +123,15 @@ func (a *Manager) needlessKeys(doc *Document, now time.Time) (all []*Authority) 
 	for i := range state.Authorities {
 		x := &state.Authorities[i]
 		named := func(p document.PastRotation) bool {
-			return p.Kind == KindRoot && (p.FromIssuer == x.ID || p.ToIssuer == x.ID)
+			return p.Kind == document.KindRoot && (p.FromIssuer == x.ID || p.ToIssuer == x.ID)
 		}
 		// A restart forgets which issuers the files have held.
 		plugged := seen.issuers[x.ID] || (x.RootID() == FilesRootID(set) && slices.ContainsFunc(state.Past, named))
-		if x.Kind != KindIssuer || len(x.Key) == 0 || !plugged {
+		if x.Kind != document.KindIssuer || len(x.Key) == 0 || !plugged {
 			continue
 		}
 		if x.ID == CertificateID(set.Chain[0]) ||
-			(x.State == StateRetiring && now.Sub(state.LastSigned(x)) > MaxTTL(a.config.Profiles)+keptKeyGrace) {
+			(x.State == document.StateRetiring && now.Sub(state.LastSigned(x)) > MaxTTL(a.config.Profiles)+keptKeyGrace) {
 			all = append(all, x)
 		}
 	}

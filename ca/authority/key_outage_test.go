@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 )
 
@@ -53,7 +54,7 @@ func TestFailedRenewalLeavesNoKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	root, err := doc.Active(c.Domain, KindRoot)
+	root, err := doc.Active(c.Domain, document.KindRoot)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +104,7 @@ func TestAKeyStoreThatHangsHoldsUpNoChange(t *testing.T) {
 		store.hangs = true
 		ctx, cancel := context.WithTimeout(t.Context(), 2*deleteWait)
 		defer cancel()
-		err := k.Change(ctx, func(next *Document) error {
+		err := k.Change(ctx, func(next *document.Document) error {
 			next.DropEndedIssuers(c.Domain, time.Now().Add(2*ca.DefaultIssuerTTL))
 			next.State(c.Domain).Generation++
 			return nil

@@ -5,6 +5,7 @@ import (
 	"crypto"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 )
 
@@ -12,7 +13,7 @@ import (
 const deleteWait = 5 * time.Second
 
 // dropKeys deletes the keys that a change by this replica made unnecessary.
-func (a *Manager) dropKeys(ctx context.Context, before, after *Document) {
+func (a *Manager) dropKeys(ctx context.Context, before, after *document.Document) {
 	if a.config.Keys != nil {
 		a.deleteKeys(ctx, before.KeyRefs(), after.KeyRefs())
 	}
@@ -63,11 +64,11 @@ func (a *Manager) Keys() []keys.Watched {
 	}
 	for i := range state.Authorities {
 		root := &state.Authorities[i]
-		if root.Kind != KindRoot || !root.HasKey() {
+		if root.Kind != document.KindRoot || !root.HasKey() {
 			continue
 		}
 		aboveSecond := state.Second() != nil && root.ID == state.Rotation.ToRoot
-		if root.State != StateActive && !aboveSecond {
+		if root.State != document.StateActive && !aboveSecond {
 			continue
 		}
 		out = append(out, keys.Watched{Name: "root " + root.ID, Open: func(ctx context.Context) (crypto.Signer, error) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
 	"github.com/chancery-project/chancery/trust"
@@ -89,7 +90,7 @@ func TestKeysLieWhereTheyShould(t *testing.T) {
 			issue(t, k)
 			issue(t, open(t, c))
 			for _, a := range k.Document().Domains["cluster.local"].Authorities {
-				if (a.State == StateActive && (len(a.Key) > 0) != (store == nil)) || (a.KeyRef != "") != (store != nil) {
+				if (a.State == document.StateActive && (len(a.Key) > 0) != (store == nil)) || (a.KeyRef != "") != (store != nil) {
 					t.Errorf("%s %s: sealed %v, reference %q", a.State, a.Kind, len(a.Key) > 0, a.KeyRef)
 				}
 				cert, err := a.X509()
@@ -133,7 +134,7 @@ func TestKeyStoreThatIsSetLater(t *testing.T) {
 		t.Fatal(err)
 	}
 	issue(t, k)
-	if a, err := k.Document().Active(c.Domain, KindIssuer); err != nil || a.KeyRef == "" || a.Key != nil {
+	if a, err := k.Document().Active(c.Domain, document.KindIssuer); err != nil || a.KeyRef == "" || a.Key != nil {
 		t.Errorf("the new issuer's key does not lie in the store: %+v, %v", a, err)
 	}
 }
@@ -158,7 +159,7 @@ func TestKeysOfEndedIssuersAreDeleted(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := driving(t, c)
-	first, err := k.Document().Active(c.Domain, KindIssuer)
+	first, err := k.Document().Active(c.Domain, document.KindIssuer)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +169,7 @@ func TestKeysOfEndedIssuersAreDeleted(t *testing.T) {
 	if len(store.deleted) > 0 {
 		t.Errorf("deleted %v while its certificate lives", store.deleted)
 	}
-	err = k.Change(t.Context(), func(next *Document) error {
+	err = k.Change(t.Context(), func(next *document.Document) error {
 		next.DropEndedIssuers(c.Domain, time.Now().Add(2*ca.DefaultIssuerTTL))
 		return nil
 	})

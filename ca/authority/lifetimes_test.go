@@ -17,7 +17,7 @@ func TestLifetimes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lives := func(doc *Document, kind document.AuthorityKind) time.Duration {
+	lives := func(doc *document.Document, kind document.AuthorityKind) time.Duration {
 		t.Helper()
 		a, err := doc.Active(c.Domain, kind)
 		if err != nil {
@@ -29,7 +29,7 @@ func TestLifetimes(t *testing.T) {
 		}
 		return cert.NotAfter.Sub(cert.NotBefore.Add(ca.DefaultBackdate)).Round(time.Minute)
 	}
-	if root, issuer := lives(doc, KindRoot), lives(doc, KindIssuer); root != c.RootTTL || issuer != c.IssuerTTL {
+	if root, issuer := lives(doc, document.KindRoot), lives(doc, document.KindIssuer); root != c.RootTTL || issuer != c.IssuerTTL {
 		t.Errorf("root and issuer live %s and %s, want %s and %s", root, issuer, c.RootTTL, c.IssuerTTL)
 	}
 	c.IssuerTTL = 12 * time.Hour // changed in the config
@@ -37,7 +37,7 @@ func TestLifetimes(t *testing.T) {
 	if err := k.renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if root, issuer := lives(k.Document(), KindRoot), lives(k.Document(), KindIssuer); root != c.RootTTL || issuer != c.IssuerTTL {
+	if root, issuer := lives(k.Document(), document.KindRoot), lives(k.Document(), document.KindIssuer); root != c.RootTTL || issuer != c.IssuerTTL {
 		t.Errorf("after a renewal root and issuer live %s and %s, want %s and %s", root, issuer, c.RootTTL, c.IssuerTTL)
 	}
 }

@@ -45,7 +45,7 @@ type Config struct {
 	SavedKeys string        // file in which the server saves the keys from Plugged for its next start; empty for none
 	// IssuanceLog is the issuance log that Log is mirrored to; zero for none. The document must list the same for this
 	// server.
-	IssuanceLog LogState
+	IssuanceLog document.LogState
 	Keys        keys.Store // where new keys are made; nil = in memory, to be sealed into the document
 	KeyType     ca.KeyType // of new keys; default p256. See ca.IssuerType for issuers
 	// SVIDKeyType is the type of the issuers and SVIDs under a new ML-DSA root. The default is P-256.
@@ -81,7 +81,9 @@ type Plugged struct {
 func (c Config) name() string { return cmp.Or(c.Replica, "server") }
 
 // Own returns the entry of this server in a document; nil if it is not registered there.
-func (c Config) Own(d *Document) *LogState { return d.Own(c.name(), c.IssuanceLog.Key) }
+func (c Config) Own(d *document.Document) *document.LogState {
+	return d.Own(c.name(), c.IssuanceLog.Key)
+}
 
 // Manager manages the CA. It holds the issuer that the newest authority document marks active.
 type Manager struct {
@@ -102,14 +104,14 @@ type Manager struct {
 	invalid  bool   // the active issuer was outside its validity at the last take; guarded by the change lock
 	taken    uint64 // last version that take saw; guarded by the change lock
 	held     *Issuers
-	announce func(context.Context) error       // see Announce
-	vet      func(*Document, *Authority) error // see Vet
-	siblings Siblings                          // see WaitFor; may be nil
-	wake     chan struct{}                     // wakes reconcileLoop
-	used     func()                            // see OnUse
-	seen     atomic.Pointer[SwapHistory]       // history of the plugged-in roots
-	staged   bool                              // see Staged
-	making   atomic.Pointer[makeFailure]       // error of the last MakeSuccessors, if any
+	announce func(context.Context) error                         // see Announce
+	vet      func(*document.Document, *document.Authority) error // see Vet
+	siblings Siblings                                            // see WaitFor; may be nil
+	wake     chan struct{}                                       // wakes reconcileLoop
+	used     func()                                              // see OnUse
+	seen     atomic.Pointer[SwapHistory]                         // history of the plugged-in roots
+	staged   bool                                                // see Staged
+	making   atomic.Pointer[makeFailure]                         // error of the last MakeSuccessors, if any
 	saver    keySaver
 
 	undeleted sync.Map // the references of keys that the key store has not deleted in time
@@ -117,7 +119,7 @@ type Manager struct {
 
 // Init creates the first document, with a new root and issuer or from existing ones. It returns store.ErrConflict if a
 // document exists. A crash leaves the store without a document, so Init can be called again.
-func Init(ctx context.Context, c Config, actor string) (*Document, error) {
+func Init(ctx context.Context, c Config, actor string) (*document.Document, error) {
 	if _, _, err := c.Store.Load(ctx); err == nil {
 		return nil, fmt.Errorf(
 			"creating authorities: %w: an authority document already exists; `authority show` prints it",
@@ -199,7 +201,7 @@ func (a *Manager) openActive(ctx context.Context, rejected error) error {
 	c := a.config
 	doc := a.Document()
 	now := time.Now()
-	issuer, err := doc.Active(c.Domain, KindIssuer)
+	issuer, err := doc.Active(c.Domain, document.KindIssuer)
 	switch {
 	case err != nil && a.offline() && c.Parented:
 		return nil
@@ -258,7 +260,7 @@ func (a *Manager) newIssuers() *Issuers {
 
 // offline reports whether the root key is external.
 func (a *Manager) offline() bool {
-	root, err := a.Document().Active(a.config.Domain, KindRoot)
+	root, err := a.Document().Active(a.config.Domain, document.KindRoot)
 	return err == nil && !root.HasKey()
 }
 
@@ -304,7 +306,7 @@ func (a *Manager) OnUse(f func()) { a.used = f }
 
 // take switches to the active issuer of a newly adopted document. If that issuer cannot be opened, issuing stops: a
 // server never falls back to another issuer.
-func (a *Manager) take(ctx context.Context, doc *Document) {
+func (a *Manager) take(ctx context.Context, doc *document.Document) {
 	if a.taken != doc.Version {
 		defer a.wakeReconcile()
 		a.evictIssuers(doc)
@@ -333,7 +335,7 @@ func (a *Manager) take(ctx context.Context, doc *Document) {
 }
 
 // evictIssuers forgets the issuers, with their keys, that are neither in the document nor in the plugged-in files.
-func (a *Manager) evictIssuers(doc *Document) {
+func (a *Manager) evictIssuers(doc *document.Document) {
 	keep := map[string]bool{}
 	for _, state := range doc.Domains {
 		for i := range state.Authorities {
@@ -347,8 +349,8 @@ func (a *Manager) evictIssuers(doc *Document) {
 }
 
 // activeOf opens and checks the document's active issuer, reusing the current one if it matches.
-func (a *Manager) activeOf(ctx context.Context, doc *Document) (KeyedIssuer, error) {
-	x, err := doc.Active(a.config.Domain, KindIssuer)
+func (a *Manager) activeOf(ctx context.Context, doc *document.Document) (KeyedIssuer, error) {
+	x, err := doc.Active(a.config.Domain, document.KindIssuer)
 	if err == nil {
 		err = a.Ours(doc)
 	}
@@ -491,7 +493,7 @@ func (a *Manager) logResult(err error, i *ca.Issuer, now time.Time) {
 // or the last attempt failed, for example because the root key does not open. Plugged-in files may lack the active
 // issuer's key and still supply the next one.
 func (a *Manager) checkCanLead() error {
-	active, err := a.Document().Active(a.config.Domain, KindIssuer)
+	active, err := a.Document().Active(a.config.Domain, document.KindIssuer)
 	replacing := err == nil && !active.HasKey() && pendingRoot(a.stateOf(a.Document())) != nil // no replica may have it
 	if a.issuer.Load() == nil && !replacing && !a.mayReplaceIssuer() {
 		_, err := a.Issuer()
@@ -522,8 +524,8 @@ func (a *Manager) mayReplaceIssuer() bool {
 // renew creates an issuer under the active root and activates it at once. It is for when no issuer works; otherwise see
 // prepare.
 func (a *Manager) renew(ctx context.Context) error {
-	return a.createSuccessor(ctx, func(next *Document, key Key, cert *x509.Certificate) (*Authority, error) {
-		old, err := next.Active(a.config.Domain, KindIssuer)
+	return a.createSuccessor(ctx, func(next *document.Document, key document.Key, cert *x509.Certificate) (*document.Authority, error) {
+		old, err := next.Active(a.config.Domain, document.KindIssuer)
 		if err != nil {
 			return nil, err
 		}
@@ -531,7 +533,7 @@ func (a *Manager) renew(ctx context.Context) error {
 		if err := next.ReplaceIssuer(a.config.Domain, key, a.config.Sealer, cert); err != nil {
 			return nil, err
 		}
-		x, err := next.Active(a.config.Domain, KindIssuer)
+		x, err := next.Active(a.config.Domain, document.KindIssuer)
 		if err == nil {
 			next.State(a.config.Domain).Renewed(was, x.ID)
 		}
@@ -542,11 +544,11 @@ func (a *Manager) renew(ctx context.Context) error {
 // createSuccessor creates the next issuer and calls put to add it to the document. The issuer is checked before the
 // document is stored, so that the next start never finds an unusable one.
 func (a *Manager) createSuccessor(
-	ctx context.Context, put func(next *Document, key Key, cert *x509.Certificate) (*Authority, error),
+	ctx context.Context, put func(next *document.Document, key document.Key, cert *x509.Certificate) (*document.Authority, error),
 ) error {
 	c := a.config
 	doc := a.Document()
-	before, err := doc.Active(c.Domain, KindIssuer)
+	before, err := doc.Active(c.Domain, document.KindIssuer)
 	if err != nil {
 		return err
 	}
@@ -556,8 +558,8 @@ func (a *Manager) createSuccessor(
 		return fmt.Errorf("creating the next issuer: %w", err)
 	}
 	tried := false
-	err = a.ChangeAsLeader(ctx, func(next *Document) error {
-		now, err := next.Active(c.Domain, KindIssuer)
+	err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
+		now, err := next.Active(c.Domain, document.KindIssuer)
 		if err != nil || now.ID != before.ID || next.Prepared(c.Domain) != nil || a.underOtherRoot(next, cert) {
 			return cmp.Or(err, replica.ErrUnchanged) // another one was created concurrently
 		}

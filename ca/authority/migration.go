@@ -91,8 +91,8 @@ func (a *Manager) Migratable(to trust.Domain) error {
 }
 
 // checkMigration refuses a migration while downstream CAs pin the root, because they sign for one trust domain.
-func checkMigration(d *Document, td, to trust.Domain, now time.Time) error {
-	root, err := d.Active(td, KindRoot)
+func checkMigration(d *document.Document, td, to trust.Domain, now time.Time) error {
+	root, err := d.Active(td, document.KindRoot)
 	if err := cmp.Or(err, ca.CheckDomain(to)); err != nil {
 		return err
 	}
@@ -111,13 +111,13 @@ func checkMigration(d *Document, td, to trust.Domain, now time.Time) error {
 
 // preparePluggedSecond makes a new issuer in the files the successor of the second issuer.
 func (a *Manager) preparePluggedSecond(ctx context.Context) error {
-	isNew := func(doc *Document) *files.Set {
+	isNew := func(doc *document.Document) *files.Set {
 		state := a.stateOf(doc)
 		if state.Second() == nil {
 			return nil
 		}
 		set := a.filesUnder(state.Rotation.ToRoot)
-		if set == nil || state.Get(KindIssuer, CertificateID(set.Chain[0])) != nil {
+		if set == nil || state.Get(document.KindIssuer, CertificateID(set.Chain[0])) != nil {
 			return nil
 		}
 		return set
@@ -125,7 +125,7 @@ func (a *Manager) preparePluggedSecond(ctx context.Context) error {
 	if isNew(a.Document()) == nil {
 		return nil
 	}
-	return a.ChangeAsLeader(ctx, func(next *Document) error {
+	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		set := isNew(next)
 		if set == nil {
 			return replica.ErrUnchanged
@@ -148,7 +148,7 @@ func (a *Manager) reconcileSecond(ctx context.Context, now time.Time) {
 	err := ReconcileSecond(ctx, SecondConfig{
 		Domain: c.Domain, Sealer: c.Sealer, TTL: a.lifetimes().issuer, Held: a.held,
 		Drive: a.ChangeAsLeader, Drop: a.deleteUnusedKeys,
-		Ready: func(next *Authority, using *x509.Certificate) (bool, error) {
+		Ready: func(next *document.Authority, using *x509.Certificate) (bool, error) {
 			if !next.Wanted && !a.due(next, using, now) {
 				return false, nil
 			}

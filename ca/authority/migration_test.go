@@ -36,9 +36,9 @@ func parseID(t *testing.T, text string) trust.ID {
 }
 
 // change applies f to the document's state for the configured trust domain.
-func change(t *testing.T, k *Manager, f func(next *Document, s *document.DomainState)) {
+func change(t *testing.T, k *Manager, f func(next *document.Document, s *document.DomainState)) {
 	t.Helper()
-	if err := k.Change(t.Context(), func(next *Document) error { f(next, next.State(k.config.Domain)); return nil }); err != nil {
+	if err := k.Change(t.Context(), func(next *document.Document) error { f(next, next.State(k.config.Domain)); return nil }); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -47,8 +47,8 @@ func change(t *testing.T, k *Manager, f func(next *Document, s *document.DomainS
 // the new trust domain.
 func migrate(t *testing.T, k *Manager) {
 	t.Helper()
-	rotating(t, k, KindRoot)
-	change(t, k, func(_ *Document, s *document.DomainState) {
+	rotating(t, k, document.KindRoot)
+	change(t, k, func(_ *document.Document, s *document.DomainState) {
 		s.Rotation.Migration = &document.Migration{From: "cluster.local", To: "new.example", Namespaces: []string{"moved"}}
 	})
 	if err := k.MakeSuccessors(t.Context(), "0123456789abcdef"); err != nil {
@@ -60,7 +60,7 @@ func migrate(t *testing.T, k *Manager) {
 
 func phase(t *testing.T, k *Manager, p document.Phase) {
 	t.Helper()
-	change(t, k, func(_ *Document, s *document.DomainState) { s.Rotation.Phase = p })
+	change(t, k, func(_ *document.Document, s *document.DomainState) { s.Rotation.Phase = p })
 }
 
 // give issues a certificate for id. It returns the ID that was issued, which may be in another trust domain, and the
@@ -143,8 +143,8 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		}
 	}
 	check(web, from)
-	rotating(t, k, KindRoot)
-	change(t, k, func(_ *Document, s *document.DomainState) {
+	rotating(t, k, document.KindRoot)
+	change(t, k, func(_ *document.Document, s *document.DomainState) {
 		s.Rotation.Migration = &document.Migration{From: "cluster.local", To: "new.example", Namespaces: []string{"moved"}}
 	})
 	before := k.Document().State(from).Generation
@@ -152,8 +152,8 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := k.Document().State(from)
-	root := s.Get(KindRoot, s.Rotation.ToRoot)
-	issuer := s.Get(KindIssuer, s.Rotation.ToIssuer)
+	root := s.Get(document.KindRoot, s.Rotation.ToRoot)
+	issuer := s.Get(document.KindIssuer, s.Rotation.ToIssuer)
 	if root == nil || issuer == nil || root.Domain != "new.example" || issuer.Domain != "new.example" || issuer.RootID() != root.ID || s.Generation == before {
 		t.Fatalf("the successors are %+v and %+v, generation %d", root, issuer, s.Generation)
 	}
@@ -183,10 +183,10 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		t.Errorf("keys: %+v", all)
 	}
 
-	change(t, k, func(_ *Document, s *document.DomainState) {
+	change(t, k, func(_ *document.Document, s *document.DomainState) {
 		now := time.Now()
-		s.Activate(KindRoot, s.Rotation.ToRoot, now)
-		s.Activate(KindIssuer, s.Rotation.ToIssuer, now)
+		s.Activate(document.KindRoot, s.Rotation.ToRoot, now)
+		s.Activate(document.KindIssuer, s.Rotation.ToIssuer, now)
 		s.Rotation.Phase = document.PhaseActivate
 	})
 	check(web, to)
@@ -200,7 +200,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		t.Errorf("the new issuer is followed by %+v", next)
 	}
 
-	change(t, k, func(d *Document, s *document.DomainState) {
+	change(t, k, func(d *document.Document, s *document.DomainState) {
 		s.Become(from, to)
 		s.DropRoot(s.Rotation.FromRoot)
 		s.EndRotation("done", time.Now())
@@ -263,7 +263,7 @@ func TestSecondIssuerIsRenewed(t *testing.T) {
 	}
 	failure = nil
 	k.reconcileSecond(t.Context(), begin.Add(5*day+time.Hour))
-	if second() != next.ID || k.stateOf(k.Document()).Get(KindIssuer, was).State != StateRetiring {
+	if second() != next.ID || k.stateOf(k.Document()).Get(document.KindIssuer, was).State != document.StateRetiring {
 		t.Fatalf("%s signs, want %s", second(), next.ID)
 	}
 	if as, chain := give(t, k, parseID(t, "spiffe://cluster.local/ns/moved/sa/web")); as.Domain() != parse(t, "new.example") || !chain[0].NotAfter.After(time.Now()) {
@@ -286,8 +286,8 @@ func TestMigrationGoesOnWhereASecondIssuerCannotBeOpened(t *testing.T) {
 	if err := k.Whole(); err != nil {
 		t.Fatal(err)
 	}
-	change(t, k, func(_ *Document, s *document.DomainState) {
-		x := s.Get(KindIssuer, s.Rotation.ToIssuer)
+	change(t, k, func(_ *document.Document, s *document.DomainState) {
+		x := s.Get(document.KindIssuer, s.Rotation.ToIssuer)
 		x.Key = nil
 		x.KeyRef = "token:gone"
 	})
@@ -365,7 +365,7 @@ func TestWhatCannotMigrate(t *testing.T) {
 	ended := doc.Clone()
 	ended.State(c.Domain).Below = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: now.Add(-time.Hour)}}
 	for name, tc := range map[string]struct {
-		doc      *Document
+		doc      *document.Document
 		to       string
 		plugged  string
 		parented bool
@@ -379,7 +379,7 @@ func TestWhatCannotMigrate(t *testing.T) {
 		"a dot":        {doc, "mesh.", "", false, []string{"cannot issue certificates in trust domain mesh.:", "like prod or mesh.example"}},
 		"servers gone": {ended, "mesh.example", "", false, nil},
 	} {
-		err := CheckMigratable(tc.doc, c.Domain, parse(t, tc.to), tc.plugged, tc.parented, now)
+		err := checkMigration(tc.doc, c.Domain, parse(t, tc.to), now)
 		if (err == nil) != (tc.want == nil) || slices.ContainsFunc(tc.want, func(w string) bool { return !strings.Contains(err.Error(), w) }) {
 			t.Errorf("%s: %v", name, err)
 		}

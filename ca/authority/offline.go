@@ -60,7 +60,7 @@ func (a *Manager) RequestUnder(ctx context.Context, actor, id string, fresh bool
 
 // byRenewal orders roots by the middle of their issuer's lifetime. A root without an issuer is first.
 func byRenewal(x, y ExternalRoot) int {
-	middle := func(a *Authority) time.Time {
+	middle := func(a *document.Authority) time.Time {
 		if a == nil {
 			return time.Time{}
 		}
@@ -103,9 +103,9 @@ type request struct {
 }
 
 // slot returns where a document has the pending request for a root.
-func (a *Manager) slot(doc *Document, root ExternalRoot) **document.RequestedIssuer {
+func (a *Manager) slot(doc *document.Document, root ExternalRoot) **document.RequestedIssuer {
 	state := a.stateOf(doc)
-	if root.Successor && doc.Allows(document.UndoFormat) {
+	if root.Successor {
 		return &state.RequestedNext
 	}
 	return &state.Requested
@@ -114,7 +114,7 @@ func (a *Manager) slot(doc *Document, root ExternalRoot) **document.RequestedIss
 func (a *Manager) request(ctx context.Context, change changer, q request) ([]byte, error) {
 	c := a.config
 	doc := a.Document()
-	var key Key
+	var key document.Key
 	var err error
 	open := *a.slot(doc, q.root)
 	// The old parent may have certified the key of a request that was not made for this admin.
@@ -152,25 +152,25 @@ func (a *Manager) importingRoots() ([]ExternalRoot, error) {
 // newRequest generates the key and stores the request, replacing any pending one.
 func (a *Manager) newRequest(
 	ctx context.Context, change changer, q request, open *document.RequestedIssuer,
-) (Key, error) {
+) (document.Key, error) {
 	c := a.config
 	key, err := GenerateAuthorities(ctx, c.Keys, a.requestType())
 	if err != nil {
-		return Key{}, err
+		return document.Key{}, err
 	}
 	id, err := keys.IDOf(key.Signer.Public())
 	if err != nil {
-		return Key{}, err
+		return document.Key{}, err
 	}
 	if err := c.Log.Announce(ctx, audit.Record{Actor: q.actor,
 		Detail: "authority csr: issuer with key " + id}); err != nil {
-		return Key{}, err
+		return document.Key{}, err
 	}
 	made, err := document.NewRequestedIssuer(c.Domain, id, key, c.Sealer)
 	if err != nil {
-		return Key{}, err
+		return document.Key{}, err
 	}
-	return key, change(ctx, func(next *Document) error {
+	return key, change(ctx, func(next *document.Document) error {
 		slot := a.slot(next, q.root)
 		forNextRoot := slot == &a.stateOf(next).RequestedNext
 		// The leader may have just asked the old parent. An admin's request replaces that one anyway.
@@ -187,11 +187,11 @@ func (a *Manager) newRequest(
 // dropNeedlessRequest removes the requests that a rotation has left behind, with their keys. One stays if the root is
 // external.
 func (a *Manager) dropNeedlessRequest(ctx context.Context) {
-	generated := func(doc *Document) bool {
-		root, err := doc.Active(a.config.Domain, KindRoot)
+	generated := func(doc *document.Document) bool {
+		root, err := doc.Active(a.config.Domain, document.KindRoot)
 		return err == nil && root.HasKey()
 	}
-	needless := func(doc *Document) bool {
+	needless := func(doc *document.Document) bool {
 		s := a.stateOf(doc)
 		if s.Rotation != nil {
 			return false
@@ -201,7 +201,7 @@ func (a *Manager) dropNeedlessRequest(ctx context.Context) {
 	if !needless(a.Document()) {
 		return
 	}
-	a.logResult(a.ChangeAsLeader(ctx, func(next *Document) error {
+	a.logResult(a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		if !needless(next) {
 			return replica.ErrUnchanged
 		}

@@ -13,7 +13,7 @@ import (
 // A root whose keys may be stolen is not returned, nor is the new root that a rollback removes.
 func (a *Manager) OutgoingRoot() string {
 	r := a.stateOf(a.Document()).Rotation
-	if r == nil || r.Kind != KindRoot {
+	if r == nil || r.Kind != document.KindRoot {
 		return ""
 	}
 	stoppedIssuing := r.Phase == document.PhaseActivate || r.Phase == document.PhaseReissue

@@ -21,8 +21,8 @@ type Pair struct {
 
 	line  trust.Domain
 	state *document.DomainState
-	held  *ca.Issuer                                 // see Held
-	trial *func(context.Context) (*ca.Issuer, error) // see Trial; a pointer, so that a Pair stays comparable
+	held  *ca.Issuer                                // see Held
+	trial func(context.Context) (*ca.Issuer, error) // see Trial
 }
 
 // Held returns the predecessor while failures hold a rotation, and otherwise nil. It then signs for every identity that
@@ -46,7 +46,7 @@ func (p *Pair) Trial(ctx context.Context) (*ca.Issuer, error) {
 	if p.trial == nil {
 		return nil, nil
 	}
-	return (*p.trial)(ctx)
+	return p.trial(ctx)
 }
 
 // addRotation gives a pair the issuers that sign only in special cases. If the predecessor cannot be opened, the
@@ -64,7 +64,7 @@ func (h *Issuers) addRotation(ctx context.Context, d *document.Document, p *Pair
 		return
 	}
 	if x := p.state.Successor(); !r.HasSigned() && x != nil && x.Tainted == nil {
-		p.trial = new(func(ctx context.Context) (*ca.Issuer, error) { return open(ctx, x) })
+		p.trial = func(ctx context.Context) (*ca.Issuer, error) { return open(ctx, x) }
 	}
 	if x := p.state.Predecessor(); r.Held && x != nil && x.Tainted == nil {
 		p.held, _ = open(ctx, x)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -121,7 +122,7 @@ func TestSignsIssuersOfOthers(t *testing.T) {
 	if chain, err = k.SignIssuer(t.Context(), key.Public(), ca.IssuerTerms{TTL: 5 * ca.DefaultRootTTL}, audit.Requester{}); err != nil {
 		t.Fatal(err)
 	}
-	root, err := k.Document().Active(c.Domain, KindRoot)
+	root, err := k.Document().Active(c.Domain, document.KindRoot)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -204,7 +205,7 @@ func TestIssuerUnderASecondPinnedRoot(t *testing.T) {
 	}
 	id := must(k.prepareImport(t.Context(), k.Change, "test", ask(second)))
 	k.reconcileIssuer(t.Context(), time.Now())
-	if root := must(k.Document().Active(c.Domain, KindRoot)); k.InUse().SKI() != id || root.ID != CertificateID(secondCert) {
+	if root := must(k.Document().Active(c.Domain, document.KindRoot)); k.InUse().SKI() != id || root.ID != CertificateID(secondCert) {
 		t.Errorf("issuer %s signs under root %s; want issuer %s", k.InUse().SKI(), root.ID, id)
 	}
 }

@@ -63,7 +63,7 @@ func (a *Manager) openPrevious() error {
 	if err != nil {
 		return err
 	}
-	x := a.stateOf(doc).Get(KindIssuer, CertificateID(set.Chain[0]))
+	x := a.stateOf(doc).Get(document.KindIssuer, CertificateID(set.Chain[0]))
 	if x == nil {
 		return nil
 	}
@@ -98,7 +98,7 @@ func (a *Manager) acceptFiles(set *files.Set) error {
 	}
 	td := have.Domain()
 	set = withPathInUse(set, a.Document(), c.Domain)
-	if root := a.stateOf(a.Document()).Get(KindRoot, FilesRootID(set)); root != nil {
+	if root := a.stateOf(a.Document()).Get(document.KindRoot, FilesRootID(set)); root != nil {
 		td = root.DomainOf(td)
 	}
 	issuer, err := InitConfig{Domain: td, Log: c.Log}.IssuerOf(set, have.Generation(), a.LogID())
@@ -131,11 +131,11 @@ func (a *Manager) acceptFiles(set *files.Set) error {
 // signsWith reports whether a set has the active issuer. If so, a root that was added or removed too early must not
 // fail a start, because there is no earlier set to fall back on.
 func (a *Manager) signsWith(set *files.Set) bool {
-	x, err := a.Document().Active(a.config.Domain, KindIssuer)
+	x, err := a.Document().Active(a.config.Domain, document.KindIssuer)
 	if err != nil {
 		return false
 	}
-	root := a.stateOf(a.Document()).Get(KindRoot, FilesRootID(set))
+	root := a.stateOf(a.Document()).Get(document.KindRoot, FilesRootID(set))
 	return x.ID == CertificateID(set.Chain[0]) && root != nil
 }
 
@@ -152,7 +152,7 @@ func (a *Manager) Swap(now time.Time) (*files.Set, SwapStep, error) {
 }
 
 // lacksKey returns the error for a plugged-in issuer that is missing from this server's files.
-func (a *Manager) lacksKey(x *Authority) error {
+func (a *Manager) lacksKey(x *document.Authority) error {
 	if a.config.Plugged == nil {
 		return errPlugged
 	}
@@ -170,15 +170,15 @@ func (a *Manager) lacksKey(x *Authority) error {
 
 // filesApply reports whether the files' issuer may replace the active one without a rotation: it is under the active
 // root, or under a spare one if the files are in use.
-func (a *Manager) filesApply(doc *Document) bool {
+func (a *Manager) filesApply(doc *document.Document) bool {
 	set := a.pluggedFiles()
 	state := a.stateOf(doc)
-	using, err := doc.Active(a.config.Domain, KindIssuer)
+	using, err := doc.Active(a.config.Domain, document.KindIssuer)
 	if set == nil || err != nil {
 		return false
 	}
-	root := state.Get(KindRoot, FilesRootID(set))
-	if root == nil { // older versions stored other IDs, which syncFiles corrects
+	root := state.Get(document.KindRoot, FilesRootID(set))
+	if root == nil { // it may be stored under another ID, which syncFiles corrects
 		bundle, err := doc.Bundle(a.config.Domain)
 		return err == nil && state.Rotation == nil && !using.HasKey() && pki.Leads(set.Chain, bundle.Roots()...)
 	}
@@ -189,7 +189,7 @@ func (a *Manager) filesApply(doc *Document) bool {
 
 // checkFilesCurrent returns an error if the files went back to a root that a rotation has stopped using, so that a
 // replica with current files leads.
-func (a *Manager) checkFilesCurrent(doc *Document) error {
+func (a *Manager) checkFilesCurrent(doc *document.Document) error {
 	r := a.stateOf(doc).Rotation
 	if r == nil || r.Back || !r.HasSigned() || r.Phase == document.PhaseIssue || a.filesUnder(r.FromRoot) == nil {
 		return nil
@@ -202,7 +202,7 @@ func (a *Manager) checkFilesCurrent(doc *Document) error {
 // reconcilePlugged is reconcileIssuer for plugged-in files. A new issuer is prepared, and activated once every replica
 // has its key and its CRL is distributed. A single server activates it regardless, because that is what its admin asked
 // for.
-func (a *Manager) reconcilePlugged(ctx context.Context, doc *Document, now time.Time) error {
+func (a *Manager) reconcilePlugged(ctx context.Context, doc *document.Document, now time.Time) error {
 	c := a.config
 	set := a.pluggedFiles()
 	if a.syncFiles(doc.Clone(), set, now) == nil {
@@ -213,7 +213,7 @@ func (a *Manager) reconcilePlugged(ctx context.Context, doc *Document, now time.
 	}
 	cert := set.Chain[0]
 	id := pki.ID(set.Chain[0])
-	using, err := doc.Active(c.Domain, KindIssuer)
+	using, err := doc.Active(c.Domain, document.KindIssuer)
 	if err != nil {
 		return err
 	}
@@ -249,25 +249,25 @@ func (a *Manager) reconcilePlugged(ctx context.Context, doc *Document, now time.
 func (a *Manager) preparePlugged(ctx context.Context, set *files.Set) error {
 	c := a.config
 	cert := set.Chain[0]
-	return a.ChangeAsLeader(ctx, func(next *Document) error {
+	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		if p := next.Prepared(c.Domain); p != nil {
 			if have, err := p.X509(); err == nil && have.Equal(cert) {
 				return replica.ErrUnchanged
 			}
 		}
-		return next.Prepare(c.Domain, Key{}, c.Sealer, cert, set.Served()[1:]...)
+		return next.Prepare(c.Domain, document.Key{}, c.Sealer, cert, set.Served()[1:]...)
 	})
 }
 
 // syncFiles applies the changes in plugged-in files that need no rotation: renewed roots and middle CAs, and removed
 // roots under which no certificate can be valid. It returns replica.ErrUnchanged if there are none.
-func (a *Manager) syncFiles(doc *Document, set *files.Set, now time.Time) error {
+func (a *Manager) syncFiles(doc *document.Document, set *files.Set, now time.Time) error {
 	state := doc.State(a.config.Domain)
 	changed := state.RenewRoots(set.Roots, now)
 	changed = state.UpdateChains(set.Served(), now) || changed
 	for _, x := range slices.Clone(state.Authorities) {
 		cert, err := x.X509()
-		if err != nil || x.Kind != KindRoot || x.HasKey() || state.Rotation != nil || set.RootsImplied {
+		if err != nil || x.Kind != document.KindRoot || x.HasKey() || state.Rotation != nil || set.RootsImplied {
 			continue
 		}
 		listed := slices.ContainsFunc(set.Roots, func(r *x509.Certificate) bool { return pki.SameCA(r, cert) })
@@ -276,8 +276,8 @@ func (a *Manager) syncFiles(doc *Document, set *files.Set, now time.Time) error 
 			!a.siblingsUse(x.ID):
 			state.DropRoot(x.ID)
 			changed = true
-		case x.State == StateRetiring && x.ID == FilesRootID(set): // an adopted spare root comes into use
-			changed = state.Activate(KindRoot, x.ID, now) || changed
+		case x.State == document.StateRetiring && x.ID == FilesRootID(set): // an adopted spare root comes into use
+			changed = state.Activate(document.KindRoot, x.ID, now) || changed
 		}
 	}
 	if !changed {
@@ -294,7 +294,7 @@ func (a *Manager) storeFiles(ctx context.Context, set *files.Set, now time.Time)
 	if err := a.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "files", Detail: detail}); err != nil {
 		return err
 	}
-	return a.ChangeAsLeader(ctx, func(next *Document) error { return a.syncFiles(next, set, now) })
+	return a.ChangeAsLeader(ctx, func(next *document.Document) error { return a.syncFiles(next, set, now) })
 }
 
 func (a *Manager) warnWeak(td trust.Domain, certs ...*x509.Certificate) {

@@ -13,8 +13,8 @@ import (
 // effect only through a root rotation and its gates, and a rollback restores the old type.
 
 // StaysClassical tells an admin what ML-DSA SVIDs do not protect.
-const StaysClassical = "JWT keys, the bundle key, tokens, and the keys of admins, older agents and other projects' " +
-	"clients stay classical, and the key exchange remains each program's default (docs/reference/post-quantum.md)"
+const StaysClassical = "JWT keys, the bundle key, tokens, and the keys of admins and other projects' clients stay " +
+	"classical, and the key exchange remains each program's default (docs/reference/post-quantum.md)"
 
 // svidKeyTypeUnder returns the SVIDKeyType for a new root. A classical root keeps classical SVIDs, because ML-DSA keys
 // under it would have the cost and none of the protection.
@@ -26,8 +26,8 @@ func svidKeyTypeUnder(root *x509.Certificate, configured ca.KeyType) ca.KeyType 
 }
 
 // setSVIDKeyType records the configured type in a root that the change in progress adds.
-func setSVIDKeyType(root *Authority, configured ca.KeyType) {
-	if cert, err := root.X509(); err == nil && root.Kind == KindRoot {
+func setSVIDKeyType(root *document.Authority, configured ca.KeyType) {
+	if cert, err := root.X509(); err == nil && root.Kind == document.KindRoot {
 		root.SVIDKeyType = string(svidKeyTypeUnder(cert, configured))
 	}
 }
@@ -42,13 +42,10 @@ func issuerType(root, svids ca.KeyType) ca.KeyType {
 
 // SetSVIDKeyType records Config.SVIDKeyType in the new root of the rotation in progress. Only the change that adds that
 // root may call it.
-func (a *Manager) SetSVIDKeyType(next *Document) {
+func (a *Manager) SetSVIDKeyType(next *document.Document) {
 	state := next.State(a.config.Domain)
 	if root := pendingRoot(state); root != nil {
 		setSVIDKeyType(root, a.config.SVIDKeyType)
-		if root.SVIDKeyType != "" || (root.HasKey() && a.config.KeyType == ca.MLDSA87) {
-			next.PermitFormat(document.SuccessorFormat, "the ML-DSA keys that `keys` in the config asks for")
-		}
 	}
 }
 
@@ -57,7 +54,7 @@ func (a *Manager) requestType() ca.KeyType {
 	svids := ""
 	if roots := a.ExternalRoots(); len(roots) > 0 {
 		state := a.stateOf(a.Document())
-		svids = state.SVIDKeyType(state.Get(KindRoot, pki.ID(slices.MinFunc(roots, byRenewal).Certificate)))
+		svids = state.SVIDKeyType(state.Get(document.KindRoot, pki.ID(slices.MinFunc(roots, byRenewal).Certificate)))
 	}
 	return issuerType(a.config.KeyType, ca.KeyType(svids))
 }

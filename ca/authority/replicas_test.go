@@ -103,13 +103,13 @@ func (r *recorded) Hold(ctx context.Context, holder string, life time.Duration) 
 }
 
 // history decodes every stored version, and fails the test unless each has the hash of its predecessor.
-func (r *recorded) history(t *testing.T, c Config) []*Document {
+func (r *recorded) history(t *testing.T, c Config) []*document.Document {
 	t.Helper()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var all []*Document
+	var all []*document.Document
 	for i, data := range r.data {
-		d, err := DecodeDocument(data, uint64(i+1), c.Sealer)
+		d, err := document.Decode(data, uint64(i+1), c.Sealer)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -139,7 +139,7 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	revoke := func(k *Manager) error {
-		_, err := k.Revoke(t.Context(), Revocation{Predicate: Predicate{SPIFFEID: id.String()}, Time: time.Now(), Actor: who})
+		_, err := k.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: id.String()}, Time: time.Now(), Actor: who})
 		return err
 	}
 	offline := func(c *Config) {
@@ -158,22 +158,22 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 		config func(*Config)
 		before func(k *Manager)
 		do     func(k *Manager) error
-		done   func(d *Document) bool
+		done   func(d *document.Document) bool
 	}{
-		"revoke":  {do: revoke, done: func(d *Document) bool { return d.Revocations(id.Domain())[1].SPIFFEID == id.String() }},
-		"restore": {before: func(k *Manager) { _ = revoke(k) }, do: func(k *Manager) error { return k.Restore(t.Context(), who, id, time.Now()) }, done: func(d *Document) bool { return d.Revocations(id.Domain())[0].Restored != nil }},
-		"forget":  {do: func(k *Manager) error { return k.Forget(t.Context(), who, "c") }, done: func(d *Document) bool { return len(d.Live()) == 2 }},
-		"prepare": {do: func(k *Manager) error { return k.prepare(t.Context()) }, done: func(d *Document) bool { return d.Prepared(id.Domain()) != nil }},
+		"revoke":  {do: revoke, done: func(d *document.Document) bool { return d.Revocations(id.Domain())[1].SPIFFEID == id.String() }},
+		"restore": {before: func(k *Manager) { _ = revoke(k) }, do: func(k *Manager) error { return k.Restore(t.Context(), who, id, time.Now()) }, done: func(d *document.Document) bool { return d.Revocations(id.Domain())[0].Restored != nil }},
+		"forget":  {do: func(k *Manager) error { return k.Forget(t.Context(), who, "c") }, done: func(d *document.Document) bool { return len(d.Live()) == 2 }},
+		"prepare": {do: func(k *Manager) error { return k.prepare(t.Context()) }, done: func(d *document.Document) bool { return d.Prepared(id.Domain()) != nil }},
 		"activate": {before: func(k *Manager) { _ = k.prepare(t.Context()) }, do: func(k *Manager) error {
 			return k.activate(t.Context(), k.ChangeAsLeader, k.Document().Prepared(id.Domain()).ID)
-		}, done: func(d *Document) bool {
+		}, done: func(d *document.Document) bool {
 			return len(d.State(id.Domain()).Authorities) == 3 && d.Prepared(id.Domain()) == nil
 		}},
-		"renew":             {do: func(k *Manager) error { return k.renew(t.Context()) }, done: func(d *Document) bool { return len(d.State(id.Domain()).Authorities) == 3 }},
-		"request":           {config: offline, do: func(k *Manager) error { request(k); return nil }, done: func(d *Document) bool { return d.State(id.Domain()).Requested != nil }},
-		"import":            {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.Import(t.Context(), who, chain) }, done: func(d *Document) bool { return d.State(id.Domain()).Requested == nil }},
-		"request by driver": {config: offline, do: func(k *Manager) error { _, err := k.RequestAsLeader(t.Context(), who); return err }, done: func(d *Document) bool { return d.State(id.Domain()).Requested != nil }},
-		"import by driver":  {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.ImportAsLeader(t.Context(), who, chain) }, done: func(d *Document) bool { return d.State(id.Domain()).Requested == nil }},
+		"renew":             {do: func(k *Manager) error { return k.renew(t.Context()) }, done: func(d *document.Document) bool { return len(d.State(id.Domain()).Authorities) == 3 }},
+		"request":           {config: offline, do: func(k *Manager) error { request(k); return nil }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested != nil }},
+		"import":            {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.Import(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
+		"request by driver": {config: offline, do: func(k *Manager) error { _, err := k.RequestAsLeader(t.Context(), who); return err }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested != nil }},
+		"import by driver":  {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.ImportAsLeader(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, r := record(quick(t, t.TempDir()))
@@ -191,7 +191,7 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 			if tc.before != nil {
 				tc.before(a)
 			}
-			other := Revocation{Predicate: Predicate{Serial: "01"}, Time: time.Now(), Actor: who}
+			other := document.Revocation{Predicate: document.Predicate{Serial: "01"}, Time: time.Now(), Actor: who}
 			if _, err := b.Revoke(t.Context(), other); err != nil {
 				t.Fatal(err)
 			}
@@ -407,9 +407,9 @@ func TestIssuersThatAreGoneAreNotHeld(t *testing.T) {
 	if n := a.held.Len(); n != 4 {
 		t.Errorf("%d issuers are held, of 4 that have live leaves", n)
 	}
-	err := a.Change(t.Context(), func(next *Document) error {
+	err := a.Change(t.Context(), func(next *document.Document) error {
 		state := next.State(c.Domain)
-		state.Authorities = slices.DeleteFunc(state.Authorities, func(x Authority) bool { return x.State == StateRetiring })
+		state.Authorities = slices.DeleteFunc(state.Authorities, func(x document.Authority) bool { return x.State == document.StateRetiring })
 		return nil
 	})
 	if n := a.held.Len(); err != nil || n != 1 {
@@ -468,7 +468,7 @@ func TestStoreDownAndBack(t *testing.T) {
 			if !errors.Is(why, errDown) || at.After(began) || k.Err() != nil || k.IsLeader() {
 				t.Errorf("confirmed at %s, %v; %v; drives %v", at, why, k.Err(), k.IsLeader())
 			}
-			if _, err := k.Revoke(t.Context(), Revocation{Predicate: Predicate{Serial: "01"}, Time: time.Now(), Actor: "test"}); !errors.Is(err, errDown) {
+			if _, err := k.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Serial: "01"}, Time: time.Now(), Actor: "test"}); !errors.Is(err, errDown) {
 				t.Errorf("a revocation that nobody stored: %v", err)
 			}
 			if k.issuer.Load().SKI() != first.SKI() {
@@ -791,67 +791,6 @@ func TestD9MarkOfInit(t *testing.T) {
 	}
 }
 
-// TestFormat1 checks that a format 1 document is upgraded without loss when three replicas open it concurrently. One
-// inherits the existing log ID, the others register, and all can issue.
-func TestFormat1(t *testing.T) {
-	c := quick(t, t.TempDir())
-	data, err := os.ReadFile("testdata/format1.json")
-	if err != nil {
-		t.Fatal(err)
-	}
-	key, err := os.ReadFile("testdata/format1.key")
-	if err != nil {
-		t.Fatal(err)
-	}
-	path := filepath.Join(t.TempDir(), "state.key")
-	if err := os.WriteFile(path, key, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	c.Sealer, err = keys.LoadSealer(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := c.Store.Create(t.Context(), 5, data); err != nil {
-		t.Fatal(err)
-	}
-	was, err := DecodeDocument(data, 5, c.Sealer)
-	if err != nil || was.Format != 1 {
-		t.Fatal(was, err)
-	}
-	ks := make([]*Manager, 3)
-	var wg sync.WaitGroup
-	for i := range ks {
-		own := beside(t, c, fmt.Sprintf("r%d", i))
-		wg.Go(func() { ks[i] = open(t, own) })
-	}
-	wg.Wait()
-	kept := 0
-	for _, k := range ks {
-		k.Follow(t.Context())
-		issue(t, k)
-		if k.LogID() == was.Logs[0].ID {
-			kept++
-		}
-	}
-	doc := ks[0].Document()
-	state := doc.State(c.Domain)
-	if doc.Format != 3 || doc.Format != doc.Needs() || doc.Version != 8 || len(doc.Live()) != 3 || kept != 1 {
-		t.Errorf("format %d, version %d, %d of them have the log ID that was; %+v", doc.Format, doc.Version, kept, doc.Logs)
-	}
-	before := was.State(c.Domain)
-	if len(state.Authorities) != len(before.Authorities) || state.CRLNumber != before.CRLNumber || len(state.Revocations) != 1 || state.Generation != before.Generation || doc.Prepared(c.Domain) == nil {
-		t.Errorf("something of the document is lost: %+v", state)
-	}
-	drive(t, ks[1])
-	if err := ks[1].activate(t.Context(), ks[1].ChangeAsLeader, doc.Prepared(c.Domain).ID); err != nil {
-		t.Fatal(err)
-	}
-	for _, k := range ks {
-		k.Follow(t.Context())
-		issue(t, k)
-	}
-}
-
 // TestAnyInterleaving checks that random restarts, pauses, late updates and leader changes leave a linear version
 // history, and that each replica always uses the issuer that is active in its copy of the document.
 func TestAnyInterleaving(t *testing.T) {
@@ -923,9 +862,9 @@ func interleave(t *testing.T, rng *rand.Rand) {
 			}
 		}
 		history := r.history(t, c)
-		active := func(d *Document) (ids []string) {
+		active := func(d *document.Document) (ids []string) {
 			for _, x := range d.State(c.Domain).Authorities {
-				if x.Kind == KindIssuer && x.State == document.StateActive {
+				if x.Kind == document.KindIssuer && x.State == document.StateActive {
 					ids = append(ids, x.ID)
 				}
 			}

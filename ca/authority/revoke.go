@@ -14,7 +14,7 @@ import (
 
 // Revoke writes the actor to the audit log, then stores a revocation and returns it. If an equal one is in effect, it
 // returns that. Package revocation finds the matching certificates.
-func (a *Manager) Revoke(ctx context.Context, r Revocation) (Revocation, error) {
+func (a *Manager) Revoke(ctx context.Context, r document.Revocation) (document.Revocation, error) {
 	c := a.config
 	r.Time = r.Time.UTC()
 	if err := r.Check(a.Document().Names(c.Domain), r.Time); err != nil {
@@ -28,7 +28,7 @@ func (a *Manager) Revoke(ctx context.Context, r Revocation) (Revocation, error) 
 		return r, err
 	}
 	have := r
-	err := a.Change(ctx, func(next *Document) (err error) {
+	err := a.Change(ctx, func(next *document.Document) (err error) {
 		if have, err = next.RevokeAt(c.Domain, r, a.Clock().Earliest(r.Time)); err == nil && have.Time != r.Time {
 			err = replica.ErrUnchanged
 		}
@@ -42,7 +42,7 @@ const afterJump = "correct the clock or, if it is right, restart the server"
 // checkCutoff refuses a revocation by node or time whose cutoff may be wrongly dated. It cannot be undone, and a cutoff
 // in the future revokes every new certificate until then. A jump may be only a suspension, so it does not block the
 // revocation of one node.
-func (a *Manager) checkCutoff(r *Revocation) error {
+func (a *Manager) checkCutoff(r *document.Revocation) error {
 	if r.Serial != "" || r.SPIFFEID != "" {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (a *Manager) Restore(ctx context.Context, actor string, id trust.ID, now ti
 		Detail: "restore " + id.String()}); err != nil {
 		return err
 	}
-	return a.Change(ctx, func(next *Document) error { return next.Restore(c.Domain, id, now) })
+	return a.Change(ctx, func(next *document.Document) error { return next.Restore(c.Domain, id, now) })
 }
 
 // ErrMoved means that the document changed after a change to it was computed.
@@ -77,8 +77,8 @@ var ErrMoved = errors.New("the authority document was changed concurrently")
 
 // TakeCRL allocates the next CRL number for the content c, and stores it before anything is signed with it. If seen is
 // not the newest document, it returns ErrMoved, and Document then returns a newer one.
-func (a *Manager) TakeCRL(ctx context.Context, seen *Document, c document.CRL) error {
-	return a.ChangeQuietly(ctx, func(next *Document) error {
+func (a *Manager) TakeCRL(ctx context.Context, seen *document.Document, c document.CRL) error {
+	return a.ChangeQuietly(ctx, func(next *document.Document) error {
 		if next.Version != seen.Version+1 {
 			return ErrMoved
 		}
@@ -93,7 +93,7 @@ func (a *Manager) KeepCRLs(ctx context.Context, crls map[string][]byte) error {
 	if len(crls) == 0 {
 		return nil
 	}
-	return a.ChangeQuietly(ctx, func(next *Document) error {
+	return a.ChangeQuietly(ctx, func(next *document.Document) error {
 		if !next.State(a.config.Domain).KeepCRLs(crls) {
 			return replica.ErrUnchanged
 		}

@@ -113,11 +113,11 @@ func CheckSwap(
 	}
 	set = withPathInUse(set, doc, td)
 	j := &swapCheck{state: doc.Of(td), set: set, under: FilesRootID(set), seen: seen, dir: dir}
-	j.root, err = doc.Active(td, KindRoot)
+	j.root, err = doc.Active(td, document.KindRoot)
 	if err != nil {
 		return SwapStep{}, err
 	}
-	j.issuer, _ = doc.Active(td, KindIssuer)
+	j.issuer, _ = doc.Active(td, document.KindIssuer)
 	for _, r := range set.Roots {
 		isNew, err := j.needsRotation(r, have.All(), now)
 		if err != nil {
@@ -186,7 +186,7 @@ func (j *swapCheck) checkNewCertificates(now time.Time) error {
 		checkRoot = pki.CheckCA // verifiers already accept an intermediate as their anchor
 	}
 	for _, root := range j.added {
-		if j.state.Get(KindRoot, CertificateID(root)) != nil {
+		if j.state.Get(document.KindRoot, CertificateID(root)) != nil {
 			return fmt.Errorf(
 				"the new root %q in %s has the same key as an existing root: a replacement root needs its own key",
 				root.Subject, j.dir)
@@ -197,7 +197,7 @@ func (j *swapCheck) checkNewCertificates(now time.Time) error {
 	}
 	// A tainted predecessor signs until its successor does, and its files may stay after that.
 	underPredecessor := j.state.Rotation != nil && j.under == j.state.Rotation.FromRoot
-	underUnlisted := j.state.Get(KindRoot, j.under) == nil
+	underUnlisted := j.state.Get(document.KindRoot, j.under) == nil
 	if underPredecessor || (underUnlisted && j.addedAbove() == nil) {
 		return nil
 	}
@@ -286,7 +286,7 @@ func (j *swapCheck) replacesSuccessor(r *document.Rotation) bool {
 
 // certificateOf returns a root of the document, or nil.
 func (j *swapCheck) certificateOf(id string) (cert *x509.Certificate) {
-	if root := j.state.Get(KindRoot, id); root != nil {
+	if root := j.state.Get(document.KindRoot, id); root != nil {
 		cert, _ = root.X509()
 	}
 	return cert

@@ -19,7 +19,7 @@ import (
 func (a *Manager) Staged() { a.staged = true }
 
 // stateOf returns the document's state for this CA, never nil. Callers must not change it.
-func (a *Manager) stateOf(doc *Document) *document.DomainState {
+func (a *Manager) stateOf(doc *document.Document) *document.DomainState {
 	if state := doc.Of(a.config.Domain); state != nil {
 		return state
 	}
@@ -29,31 +29,31 @@ func (a *Manager) stateOf(doc *Document) *document.DomainState {
 // leftToRotation reports whether a rotation, and not reconcileIssuer, prepares the next issuer. During a root rotation
 // no issuer rotation can start, and a gate may wait longer than an issuer's lifetime, so the issuer is renewed as
 // usual.
-func (a *Manager) leftToRotation(doc *Document) bool {
+func (a *Manager) leftToRotation(doc *document.Document) bool {
 	r := a.stateOf(doc).Rotation
-	return a.staged && (r == nil || r.Kind != KindRoot)
+	return a.staged && (r == nil || r.Kind != document.KindRoot)
 }
 
 // isStray reports whether a prepared issuer cannot sign: it is outside its validity period, has left the plugged-in
 // files, or is under a root that a rotation has since deactivated.
-func (a *Manager) isStray(doc *Document, x *Authority) bool {
+func (a *Manager) isStray(doc *document.Document, x *document.Authority) bool {
 	if outsideValidity(x, time.Now()) || a.leftFiles(x) {
 		return true
 	}
-	root := a.stateOf(doc).Get(KindRoot, x.RootID()) // several pinned roots may be active
-	return x.RootID() != "" && (root == nil || root.State != StateActive)
+	root := a.stateOf(doc).Get(document.KindRoot, x.RootID()) // several pinned roots may be active
+	return x.RootID() != "" && (root == nil || root.State != document.StateActive)
 }
 
 // leftFiles reports whether a prepared issuer, which may be nil, came from plugged-in files that have another one now.
 // A replica that never read it could neither sign its CRL nor acknowledge the document.
-func (a *Manager) leftFiles(x *Authority) bool {
+func (a *Manager) leftFiles(x *document.Authority) bool {
 	set := a.pluggedFiles()
 	return x != nil && !x.HasKey() && set != nil && x.ID != CertificateID(set.Chain[0])
 }
 
 // dropStray forgets a prepared issuer that will not sign.
 func (a *Manager) dropStray(ctx context.Context) error {
-	return a.ChangeAsLeader(ctx, func(next *Document) error {
+	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		x := next.Prepared(a.config.Domain)
 		if x == nil || !a.isStray(next, x) {
 			return replica.ErrUnchanged
@@ -86,7 +86,7 @@ type makeFailure struct {
 	err      error
 }
 
-func (a *Manager) makeSuccessors(ctx context.Context, doc *Document, r *document.Rotation) error {
+func (a *Manager) makeSuccessors(ctx context.Context, doc *document.Document, r *document.Rotation) error {
 	signer, err := a.crossSigner(ctx, doc, r)
 	if err != nil {
 		return err
@@ -109,9 +109,9 @@ func (a *Manager) makeSuccessors(ctx context.Context, doc *Document, r *document
 
 // rootBackdate returns how far the clock may be ahead. A compromised root is replaced even then, and its successor must
 // be valid after a correction. The right time is not before the active root's creation.
-func (a *Manager) rootBackdate(doc *Document) time.Duration {
+func (a *Manager) rootBackdate(doc *document.Document) time.Duration {
 	ahead := a.Clock().Doubt().Ahead
-	if root, err := doc.Active(a.config.Domain, KindRoot); err == nil {
+	if root, err := doc.Active(a.config.Domain, document.KindRoot); err == nil {
 		if cert, err := root.X509(); err == nil {
 			return min(ahead, time.Since(cert.NotBefore))
 		}
@@ -130,14 +130,14 @@ func (a *Manager) addSuccessors(
 ) error {
 	td := a.config.Domain
 	tried := false
-	err := a.ChangeAsLeader(ctx, func(next *Document) error {
+	err := a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		state := next.State(td)
 		r := state.Rotation
 		if r == nil || r.ToRoot != was.ToRoot || r.ToIssuer != was.ToIssuer ||
 			!state.LacksSuccessor(was.ID, time.Now()) {
 			return replica.ErrUnchanged // the rotation finished, or another replica was faster
 		}
-		if r.Kind == KindIssuer && a.underOtherRoot(next, issuer.Certificate) {
+		if r.Kind == document.KindIssuer && a.underOtherRoot(next, issuer.Certificate) {
 			return errors.New("the active root was changed concurrently")
 		}
 		state.DropIssuer(r.ToIssuer)
@@ -149,13 +149,12 @@ func (a *Manager) addSuccessors(
 			a.SetSVIDKeyType(next)
 		}
 		if cross != nil {
-			next.PermitFormat(document.CrossFormat, "the config key rotation.crossSign")
 			state.AddCrossSigned(*cross)
 		}
 		tried = true
-		return a.held.Try(ctx, next, state.Get(KindIssuer, r.ToIssuer))
+		return a.held.Try(ctx, next, state.Get(document.KindIssuer, r.ToIssuer))
 	})
-	if now := a.stateOf(a.Document()).Get(KindIssuer, fmt.Sprintf("%x", issuer.Certificate.SubjectKeyId)); now == nil &&
+	if now := a.stateOf(a.Document()).Get(document.KindIssuer, fmt.Sprintf("%x", issuer.Certificate.SubjectKeyId)); now == nil &&
 		(!tried || err == nil) {
 		a.deleteUnusedKeys(ctx, issuer.Key)
 		if root != nil {
@@ -165,8 +164,8 @@ func (a *Manager) addSuccessors(
 	return err
 }
 
-func (a *Manager) underOtherRoot(doc *Document, issuer *x509.Certificate) bool {
-	root, err := doc.Active(a.config.Domain, KindRoot)
+func (a *Manager) underOtherRoot(doc *document.Document, issuer *x509.Certificate) bool {
+	root, err := doc.Active(a.config.Domain, document.KindRoot)
 	return err != nil || document.RootOf([]*x509.Certificate{issuer}) != root.ID
 }
 
@@ -178,7 +177,7 @@ func (a *Manager) deleteUnusedKeys(ctx context.Context, made ...Key) {
 // Rotatable returns an error, with the alternative, if this server cannot rotate the issuer under the same root. Every
 // root can be rotated.
 func (a *Manager) Rotatable(kind document.AuthorityKind) error {
-	if kind == KindRoot {
+	if kind == document.KindRoot {
 		return nil
 	}
 	dir := ""

@@ -17,8 +17,8 @@ import (
 // rotating starts a rotation in the document, as package rotate/stages does.
 func rotating(t *testing.T, k *Manager, kind document.AuthorityKind) {
 	t.Helper()
-	err := k.Change(t.Context(), func(next *Document) error {
-		from, err := next.Active(k.config.Domain, KindIssuer)
+	err := k.Change(t.Context(), func(next *document.Document) error {
+		from, err := next.Active(k.config.Domain, document.KindIssuer)
 		if err != nil {
 			return err
 		}
@@ -26,7 +26,7 @@ func rotating(t *testing.T, k *Manager, kind document.AuthorityKind) {
 			ID: "0123456789abcdef", Kind: kind, Reason: document.ReasonAsked, Actor: "test", FromIssuer: from.ID, Phase: document.PhasePrepare,
 			Started: time.Now(), Since: time.Now(), Version: next.Version, NotBefore: time.Now().Add(time.Hour),
 		}
-		if kind == KindRoot {
+		if kind == document.KindRoot {
 			r.FromRoot = from.RootID()
 		}
 		next.State(k.config.Domain).Rotation = r
@@ -47,7 +47,7 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 			t.Fatal(err)
 		}
 		k := driving(t, c)
-		rotating(t, k, KindRoot)
+		rotating(t, k, document.KindRoot)
 		last := k.Document().Domains["cluster.local"].Rotation.NotBefore
 		begun := time.Now()
 		life := func(want time.Duration) {
@@ -87,13 +87,13 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 		// The cap does not apply unless the rotation is about to replace this issuer's root.
 		for name, change := range map[string]func(*document.Rotation){
 			"the rotation of an issuer": func(r *document.Rotation) {
-				r.Kind = KindIssuer
+				r.Kind = document.KindIssuer
 				r.FromRoot = ""
 			},
 			"another root's":         func(r *document.Rotation) { r.FromRoot = "aa" },
 			"one that was activated": func(r *document.Rotation) { r.Phase = document.PhaseReissue },
 		} {
-			if err := k.Change(t.Context(), func(next *Document) error { change(next.State(c.Domain).Rotation); return nil }); err != nil {
+			if err := k.Change(t.Context(), func(next *document.Document) error { change(next.State(c.Domain).Rotation); return nil }); err != nil {
 				t.Fatal(err)
 			}
 			r.down.Store(true)
@@ -102,12 +102,12 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 			r.down.Store(false)
-			rotating(t, k, KindRoot)
+			rotating(t, k, document.KindRoot)
 		}
 
 		// Issuance continues if the store fails after a rotation has started but before the leader's first step.
 		begun = time.Now()
-		if err := k.Change(t.Context(), func(next *Document) error {
+		if err := k.Change(t.Context(), func(next *document.Document) error {
 			next.State(c.Domain).Rotation.Since = begun
 			next.State(c.Domain).Rotation.NotBefore = time.Time{}
 			return nil
@@ -128,7 +128,7 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 // issuer, in one document change with the configured lifetimes. The prepared issuer signs only CRLs.
 func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 	for name, st := range stores(t) {
-		for _, kind := range []document.AuthorityKind{KindRoot, KindIssuer} {
+		for _, kind := range []document.AuthorityKind{document.KindRoot, document.KindIssuer} {
 			test := func(t *testing.T) {
 				c := quick(t, t.TempDir())
 				c.Keys = st
@@ -159,11 +159,11 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 				if doc.Version != old.Version+2 || state.Generation != was.Generation()+1 {
 					t.Errorf("version %d after %d, generation %d after %d", doc.Version, old.Version, state.Generation, was.Generation())
 				}
-				issuer := state.Get(KindIssuer, r.ToIssuer)
-				if issuer == nil || issuer.State != StatePrepared || !issuer.HasKey() || len(state.Authorities) != map[document.AuthorityKind]int{KindRoot: 4, KindIssuer: 3}[kind] {
+				issuer := state.Get(document.KindIssuer, r.ToIssuer)
+				if issuer == nil || issuer.State != document.StatePrepared || !issuer.HasKey() || len(state.Authorities) != map[document.AuthorityKind]int{document.KindRoot: 4, document.KindIssuer: 3}[kind] {
 					t.Fatalf("issuer %+v of %d authorities", issuer, len(state.Authorities))
 				}
-				lives := func(x *Authority, want time.Duration) {
+				lives := func(x *document.Authority, want time.Duration) {
 					t.Helper()
 					cert, err := x.X509()
 					if err != nil {
@@ -174,13 +174,13 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 					}
 				}
 				lives(issuer, 10*time.Hour)
-				if kind == KindRoot {
-					root := state.Get(KindRoot, r.ToRoot)
-					if root == nil || root.State != StatePrepared || !root.HasKey() || issuer.RootID() != root.ID {
+				if kind == document.KindRoot {
+					root := state.Get(document.KindRoot, r.ToRoot)
+					if root == nil || root.State != document.StatePrepared || !root.HasKey() || issuer.RootID() != root.ID {
 						t.Fatalf("root %+v above %s", root, issuer.RootID())
 					}
 					lives(root, 100*time.Hour)
-				} else if r.ToRoot != "" || issuer.RootID() != state.Get(KindIssuer, r.FromIssuer).RootID() {
+				} else if r.ToRoot != "" || issuer.RootID() != state.Get(document.KindIssuer, r.FromIssuer).RootID() {
 					t.Errorf("it is under root %s, and a root was made: %q", issuer.RootID(), r.ToRoot)
 				}
 				signs, err := k.Issuer()
@@ -208,7 +208,7 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 // TestSuccessorsFaultsAtEachStep checks that the document stays usable after each kind of fault at each step of
 // MakeSuccessors, and that a retry prepares the successors.
 func TestSuccessorsFaultsAtEachStep(t *testing.T) {
-	for _, kind := range []document.AuthorityKind{KindRoot, KindIssuer} {
+	for _, kind := range []document.AuthorityKind{document.KindRoot, document.KindIssuer} {
 		one := func(t *testing.T, n int, mode durabletest.Mode) int {
 			dir := t.TempDir()
 			c := quick(t, dir)
@@ -237,8 +237,8 @@ func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 				t.Errorf("%s: the next try: %v", name, err)
 			}
 			state := k.Document().Domains["cluster.local"]
-			issuer := state.Get(KindIssuer, state.Rotation.ToIssuer)
-			if issuer == nil || issuer.State != StatePrepared || (kind == KindRoot && state.Get(KindRoot, issuer.RootID()).State != StatePrepared) {
+			issuer := state.Get(document.KindIssuer, state.Rotation.ToIssuer)
+			if issuer == nil || issuer.State != document.StatePrepared || (kind == document.KindRoot && state.Get(document.KindRoot, issuer.RootID()).State != document.StatePrepared) {
 				t.Errorf("%s: there is %+v", name, issuer)
 			}
 			issue(t, k)
@@ -271,7 +271,7 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	if k.Document().Prepared(c.Domain) != nil {
 		t.Error("whoever stages rotations prepares issuers; this one did")
 	}
-	rotating(t, k, KindRoot)
+	rotating(t, k, document.KindRoot)
 	if err := k.MakeSuccessors(t.Context(), "0123456789abcdef"); err != nil {
 		t.Fatal(err)
 	}
@@ -292,7 +292,7 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	if now := k.issuer.Load().SKI(); now != next.ID || state.Rotation.FromIssuer != next.ID || state.Rotation.ToIssuer != r.ToIssuer {
 		t.Errorf("%s signs; the rotation goes from %s to %s", now, state.Rotation.FromIssuer, state.Rotation.ToIssuer)
 	}
-	if x := state.Get(KindIssuer, r.ToIssuer); x == nil || x.State != StatePrepared {
+	if x := state.Get(document.KindIssuer, r.ToIssuer); x == nil || x.State != document.StatePrepared {
 		t.Errorf("the rotation's successor is %+v", x)
 	}
 	if leaving := state.Leaving(); len(leaving) != 2 {
@@ -305,13 +305,13 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	if k.Document().Prepared(c.Domain) == nil {
 		t.Fatal("nothing is prepared")
 	}
-	err := k.Change(t.Context(), func(next *Document) error {
+	err := k.Change(t.Context(), func(next *document.Document) error {
 		s := next.State(c.Domain)
-		for _, x := range []*Authority{s.Get(KindRoot, r.FromRoot), s.Get(KindIssuer, s.Rotation.FromIssuer)} {
-			x.State = StateRetiring
+		for _, x := range []*document.Authority{s.Get(document.KindRoot, r.FromRoot), s.Get(document.KindIssuer, s.Rotation.FromIssuer)} {
+			x.State = document.StateRetiring
 		}
-		for _, x := range []*Authority{s.Get(KindRoot, r.ToRoot), s.Get(KindIssuer, r.ToIssuer)} {
-			x.State = StateActive
+		for _, x := range []*document.Authority{s.Get(document.KindRoot, r.ToRoot), s.Get(document.KindIssuer, r.ToIssuer)} {
+			x.State = document.StateActive
 		}
 		s.Rotation.Phase = document.PhaseActivate
 		return nil
@@ -348,7 +348,7 @@ func TestImportRenewsThePredecessor(t *testing.T) {
 	if err := bring(); err != nil {
 		t.Fatal(err)
 	}
-	rotating(t, k, KindRoot)
+	rotating(t, k, document.KindRoot)
 	first := k.InUse().SKI()
 	if err := bring(); err != nil {
 		t.Fatal(err)
@@ -356,7 +356,7 @@ func TestImportRenewsThePredecessor(t *testing.T) {
 	if r := k.Document().Rotating(c.Domain); r.FromIssuer == first || r.FromIssuer != k.InUse().SKI() {
 		t.Errorf("issuer %s signs in rotation %+v", k.InUse().SKI(), r)
 	}
-	if err := k.Rotatable(KindIssuer); err == nil || !strings.Contains(err.Error(), "chancery authority csr") {
+	if err := k.Rotatable(document.KindIssuer); err == nil || !strings.Contains(err.Error(), "chancery authority csr") {
 		t.Errorf("rotating the issuer: %v", err)
 	}
 }
@@ -367,16 +367,16 @@ func TestAPreparedIssuerDoesNotUndoARootRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := driving(t, c)
-	rotating(t, k, KindRoot)
+	rotating(t, k, document.KindRoot)
 	if err := errors.Join(k.MakeSuccessors(t.Context(), "0123456789abcdef"), k.prepare(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	late := k.Document().Prepared(c.Domain).ID
 	successor := k.Document().Of(c.Domain).Rotation.ToIssuer
-	if err := k.Change(t.Context(), func(next *Document) error {
+	if err := k.Change(t.Context(), func(next *document.Document) error {
 		state := next.State(c.Domain)
-		state.Activate(KindRoot, state.Rotation.ToRoot, time.Now())
-		state.Activate(KindIssuer, successor, time.Now())
+		state.Activate(document.KindRoot, state.Rotation.ToRoot, time.Now())
+		state.Activate(document.KindIssuer, successor, time.Now())
 		return nil
 	}); err != nil {
 		t.Fatal(err)

@@ -42,15 +42,15 @@ func (p *Plugged) savesFrom(dir string) bool {
 
 // worthSaving returns the plugged-in issuers that may sign. A tainted one may not: if the rotation that replaces it
 // needs its key, the document has that.
-func (c Config) worthSaving(doc *Document) (all []*Authority) {
+func (c Config) worthSaving(doc *document.Document) (all []*document.Authority) {
 	state := cmp.Or(doc.Of(c.Domain), new(document.DomainState))
 	now := time.Now()
 	for i := range state.Authorities {
 		x := &state.Authorities[i]
-		if x.Kind != KindIssuer || x.State == StateRetiring || x.HasKey() || x.Ended(now) {
+		if x.Kind != document.KindIssuer || x.State == document.StateRetiring || x.HasKey() || x.Ended(now) {
 			continue
 		}
-		root := state.Get(KindRoot, x.RootID())
+		root := state.Get(document.KindRoot, x.RootID())
 		tainted := x.Tainted != nil || (root != nil && root.Tainted != nil)
 		if path, err := x.Path(); err == nil && !tainted && state.CheckUntainted(path...) == nil {
 			all = append(all, x)
@@ -80,14 +80,14 @@ func (a *Manager) keepPlugged(use KeyedIssuer, dir string) {
 }
 
 // HasSavedKey reports whether Open would find the key of a document's active issuer in SavedKeys.
-func (c Config) HasSavedKey(doc *Document) bool {
-	active, _ := doc.Active(c.Domain, KindIssuer)
+func (c Config) HasSavedKey(doc *document.Document) bool {
+	active, _ := doc.Active(c.Domain, document.KindIssuer)
 	saved, _ := c.usableSavedKeys(doc)
 	return saved[active].signer != nil
 }
 
 // usableSavedKeys returns the saved keys of the issuers that may sign, unless the config no longer names their directory.
-func (c Config) usableSavedKeys(doc *Document) (map[*Authority]savedKey, error) {
+func (c Config) usableSavedKeys(doc *document.Document) (map[*document.Authority]savedKey, error) {
 	if c.SavedKeys == "" {
 		return nil, nil
 	}
@@ -95,7 +95,7 @@ func (c Config) usableSavedKeys(doc *Document) (map[*Authority]savedKey, error) 
 	if err != nil {
 		return nil, err
 	}
-	usable := map[*Authority]savedKey{}
+	usable := map[*document.Authority]savedKey{}
 	for _, key := range saved {
 		if !c.Plugged.savesFrom(key.Dir) {
 			continue

@@ -25,9 +25,9 @@ import (
 type ExternalRoot struct {
 	Certificate *x509.Certificate
 	Domain      trust.Domain
-	Issuer      *Authority // its newest issuer with a stored key; nil if there is none, or a rotation needs another
-	Successor   bool       // it is the new root of a rotation, and not the active root yet
-	Unused      bool       // it is the successor, and has not started to sign
+	Issuer      *document.Authority // its newest issuer with a stored key; nil if there is none, or a rotation needs another
+	Successor   bool                // it is the new root of a rotation, and not the active root yet
+	Unused      bool                // it is the successor, and has not started to sign
 }
 
 // ExternalRoots returns the roots that need imported issuers: the new root of a rotation first, then the active one.
@@ -35,7 +35,7 @@ func (a *Manager) ExternalRoots() (all []ExternalRoot) {
 	doc := a.Document()
 	state := a.stateOf(doc)
 	present := doc.Present(a.config.Domain)
-	add := func(root, issuer *Authority, successor, unused bool) {
+	add := func(root, issuer *document.Authority, successor, unused bool) {
 		cert, err := root.X509()
 		if err != nil || root.HasKey() || a.filesUnder(root.ID) != nil {
 			return
@@ -55,10 +55,10 @@ func (a *Manager) ExternalRoots() (all []ExternalRoot) {
 		}
 		add(root, issuer, true, state.Second() == nil)
 	}
-	if root, err := doc.Active(a.config.Domain, KindRoot); err == nil {
+	if root, err := doc.Active(a.config.Domain, document.KindRoot); err == nil {
 		issuer := doc.Prepared(a.config.Domain) // newer than the active one, whatever the clock showed
 		if issuer == nil || !issuer.HasKey() {
-			issuer, _ = doc.Active(a.config.Domain, KindIssuer)
+			issuer, _ = doc.Active(a.config.Domain, document.KindIssuer)
 		}
 		if state.AwaitsIssuer(time.Now()) {
 			issuer = nil
@@ -69,12 +69,12 @@ func (a *Manager) ExternalRoots() (all []ExternalRoot) {
 }
 
 // pendingRoot returns the new root of a rotation until it becomes the active one, and otherwise nil.
-func pendingRoot(state *document.DomainState) *Authority {
+func pendingRoot(state *document.DomainState) *document.Authority {
 	r := state.Rotation
 	if r == nil || (r.HasSigned() && r.Phase != document.PhaseIssue) {
 		return nil
 	}
-	return state.Get(KindRoot, r.ToRoot)
+	return state.Get(document.KindRoot, r.ToRoot)
 }
 
 // filesUnder returns the plugged-in files if their issuer is under a root, and otherwise nil.
@@ -91,7 +91,7 @@ func (a *Manager) UsesFiles() bool {
 		return false
 	}
 	doc := a.Document()
-	issuer, err := doc.Active(a.config.Domain, KindIssuer)
+	issuer, err := doc.Active(a.config.Domain, document.KindIssuer)
 	return err == nil && (!issuer.HasKey() || a.filesUnder(issuer.RootID()) != nil)
 }
 
@@ -109,11 +109,11 @@ func (a *Manager) FilesRoots() []*x509.Certificate {
 // plugged in. Generating the next root then does not move a root key to a less protected place.
 func (a *Manager) HoldsRootKey() bool {
 	doc := a.Document()
-	root, err := doc.Active(a.config.Domain, KindRoot)
+	root, err := doc.Active(a.config.Domain, document.KindRoot)
 	if err != nil || root.HasKey() {
 		return err == nil
 	}
-	issuer, err := doc.Active(a.config.Domain, KindIssuer)
+	issuer, err := doc.Active(a.config.Domain, document.KindIssuer)
 	return err == nil && issuer.Certificate == root.Certificate
 }
 
@@ -122,8 +122,8 @@ func (a *Manager) HoldsRootKey() bool {
 func (a *Manager) IsNewRoot(root *x509.Certificate) bool {
 	state := a.stateOf(a.Document())
 	id := pki.ID(root)
-	if have := state.Get(KindRoot, id); have != nil {
-		return have.State == StateRetiring && state.Rotation == nil
+	if have := state.Get(document.KindRoot, id); have != nil {
+		return have.State == document.StateRetiring && state.Rotation == nil
 	}
 	removed := func(p document.PastRotation) bool { return p.FromRoot == id && p.Outcome == "done" }
 	leaving := state.Rotation != nil && state.Rotation.FromRoot == id
@@ -133,7 +133,7 @@ func (a *Manager) IsNewRoot(root *x509.Certificate) bool {
 // checkIssuerRotation returns an error, with the alternative, unless this server or its parent CA creates the issuers.
 // plugged is the directory of the plugged-in files if they are in use.
 func checkIssuerRotation(d *document.Document, td trust.Domain, plugged string, parented bool) error {
-	root, err := d.Active(td, KindRoot)
+	root, err := d.Active(td, document.KindRoot)
 	switch {
 	case err != nil:
 		return err

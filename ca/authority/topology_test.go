@@ -74,7 +74,7 @@ func (e *existing) expect(chain cas, roots ...*pkitest.CA) {
 	if len(b.Roots()) != len(roots) || slices.ContainsFunc(roots, func(r *pkitest.CA) bool { return !b.HasRoot(r.Cert) }) {
 		e.t.Errorf("the bundle has other roots: %d, want %d", len(b.Roots()), len(roots))
 	}
-	if root, err := e.Document().Active(e.c.Domain, KindRoot); err != nil || root.ID != pki.ID(roots[0].Cert) {
+	if root, err := e.Document().Active(e.c.Domain, document.KindRoot); err != nil || root.ID != pki.ID(roots[0].Cert) {
 		e.t.Errorf("the active root is not %q: %v", roots[0].Cert.Subject, err)
 	}
 }
@@ -171,15 +171,15 @@ func TestOlderDocumentsWithPluggedInFiles(t *testing.T) {
 			state := doc.State(e.c.Domain)
 			add := func(kind document.AuthorityKind, x *pkitest.CA, above []byte) {
 				state.Generation++
-				state.Authorities = append(state.Authorities, Authority{
-					ID: hex.EncodeToString(x.Cert.SubjectKeyId), Kind: kind, State: StateActive, Generation: state.Generation,
+				state.Authorities = append(state.Authorities, document.Authority{
+					ID: hex.EncodeToString(x.Cert.SubjectKeyId), Kind: kind, State: document.StateActive, Generation: state.Generation,
 					Certificate: pkitest.PEM(x), Root: hex.EncodeToString(above), Created: time.Now(),
 				})
 			}
 			for _, r := range c.roots {
-				add(KindRoot, r, nil)
+				add(document.KindRoot, r, nil)
 			}
-			add(KindIssuer, issuer, issuer.Cert.AuthorityKeyId)
+			add(document.KindIssuer, issuer, issuer.Cert.AuthorityKeyId)
 			if err := e.c.Store.Create(t.Context(), 1, pkitest.Must(doc.Encode(e.c.Sealer))); err != nil {
 				t.Fatal(err)
 			}

@@ -118,7 +118,7 @@ func Open(c Config) *Board {
 	rand.Read(b[:])
 	return &Board{
 		config: c, started: time.Now(), wake: make(chan struct{}, 1), others: map[string]*other{},
-		own: Note{Replica: c.Replica, Instance: binary.BigEndian.Uint64(b[:]), Format: c.Format},
+		own: Note{Replica: c.Replica, Instance: binary.BigEndian.Uint64(b[:]), Format: document.NewestFormat()},
 	}
 }
 
@@ -345,7 +345,6 @@ func (b *Board) bequeath(ctx context.Context, logID uint32) error {
 	}
 	old := *former
 	old.Replica = HeirName(b.config.Replica, old.LogID)
-	old.named = false
 	old.Evidence = Evidence{} // this replica's note carries it on
 	data, err := old.encode(b.config.Sealer, b.config.Domain)
 	if err != nil {
@@ -529,9 +528,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	n.Evidence.config = b.digests
 	n.Evidence.facts = b.facts
 	b.mu.Unlock()
-	n.Evidence.ZtunnelDomain = b.config.ZtunnelDomain
-	// No process would rewrite the last note before a rollback.
-	n.named = b.config.State != nil && b.config.State.Document().Format >= document.NamedFormat && !n.Stopped()
+	n.Evidence.unknown = nil // those of the previous process, which nothing would update
 	data, shown, err := b.encode(&n)
 	if err != nil {
 		return fmt.Errorf("writing this replica's status record: %w", err)
@@ -568,7 +565,7 @@ func (b *Board) encode(n *Note) (data []byte, shown *Note, err error) {
 	if data, err = none.encode(b.config.Sealer, b.config.Domain); err != nil {
 		return nil, nil, err
 	}
-	less.Evidence = n.Evidence.trim(most-len(data), n.named)
+	less.Evidence = n.Evidence.trim(most - len(data))
 	data, err = less.encode(b.config.Sealer, b.config.Domain)
 	return data, &less, err
 }

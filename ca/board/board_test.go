@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 )
@@ -68,7 +69,7 @@ func inYard(t *testing.T, f func(y *yard)) {
 }
 
 func (y *yard) open(name string) *Board {
-	b := Open(Config{Store: y.shop, Sealer: y.sealer, Domain: td, Replica: name, Format: 2, Logger: slog.New(slog.NewTextHandler(y.t.Output(), nil))})
+	b := Open(Config{Store: y.shop, Sealer: y.sealer, Domain: td, Replica: name, Logger: slog.New(slog.NewTextHandler(y.t.Output(), nil))})
 	b.Own(func(*Note) {})
 	return b
 }
@@ -140,7 +141,7 @@ func TestD13NotesReachAll(t *testing.T) {
 		}
 		for _, b := range boards[1:] {
 			all := b.Others()
-			if len(all) != 2 || all[0].Replica != "a" || all[0].LogID != 5 || all[0].Resolved != 8 || len(all[0].Revoked) != 3 || all[0].Format != 2 {
+			if len(all) != 2 || all[0].Replica != "a" || all[0].LogID != 5 || all[0].Resolved != 8 || len(all[0].Revoked) != 3 || all[0].Format != document.NewestFormat() {
 				t.Errorf("%s has %+v", b.Replica(), all)
 			}
 			if err := b.Err(); err != nil || len(b.Rejections()) > 0 {

@@ -9,6 +9,5 @@
 // Notes that fail authentication or strict decoding are rejected. A second process that writes under this replica's
 // name is reported as an error.
 //
-// Under document format 14, a note has version 4, whose named fields are optional (fields.go). Releases up to 0.7.0
-// decode notes strictly, so in earlier formats those fields are stored in entries that they ignore (legacy.go).
+// A note can grow by optional named fields (fields.go). Package migrate converts the notes of earlier versions.
 package board

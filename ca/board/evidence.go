@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 	"unicode/utf8"
 
+	"github.com/chancery-project/chancery/ca/board/migrate"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/wait"
@@ -55,7 +57,7 @@ type Evidence struct {
 	// Stale and Unverified are the replica's part of RootUse; see Tally.Record. Stale is empty if there can be none, and
 	// Unverified if the replica does not know. A change of Unverified's count alone waits for the next heartbeat.
 	Stale, Unverified string
-	// Files describes the files whose use nothing confirms; see HasFiles. It is empty up to release 0.7.0.
+	// Files describes the files whose use nothing confirms; see HasFiles.
 	Files string
 
 	unread    string  // like Stale, for RootUse.Unread
@@ -63,7 +65,7 @@ type Evidence struct {
 	addresses string  // see Board.SetAddresses
 	config    string  // see Board.SetConfig
 	facts     string  // see Board.SetFacts
-	unknown   []field // of a later release
+	unknown   []field // that this binary does not know
 }
 
 // Behind is a consumer that has not reached the goal.
@@ -81,6 +83,21 @@ type Laggard struct {
 	Name     string      // at most MaxName bytes
 	Why      string      // at most MaxWhy bytes
 	Reason   wait.Reason // 0 if it is in Why; see Cause
+}
+
+// NeedsAction starts the Why of a consumer that will not catch up by itself, so that its Until keeps moving. It is
+// stored, so it must not be reworded.
+const NeedsAction = "needs action: "
+
+// Cause returns the consumer's Reason, or else the one that its sentence has.
+func (l Laggard) Cause() wait.Reason {
+	switch {
+	case l.Reason != 0:
+		return l.Reason
+	case strings.Contains(l.Why, NeedsAction):
+		return wait.NeedsAction
+	}
+	return wait.Follows
 }
 
 // Limits on evidence.
@@ -124,13 +141,10 @@ func (b *Board) EvidenceRoom() (behind, settled int) {
 }
 
 // trim shrinks the evidence to fit into room bytes. That is safe, because Lost covers the omitted consumers.
-func (e Evidence) trim(room int, named bool) Evidence {
+func (e Evidence) trim(room int) Evidence {
 	over := func() int {
-		texts := min(MaxSample, len(e.Sample)+e.reservedSlots()) * (12 + MaxName + MaxWhy)
-		if named {
-			fields, _ := e.appendFields(nil) // encoding reports an error
-			texts = len(e.Sample)*(14+MaxName+MaxWhy) + len(fields)
-		}
+		fields, _ := e.appendFields(nil) // encoding reports an error
+		texts := len(e.Sample)*(14+MaxName+MaxWhy) + len(fields)
 		return texts + len(e.Settled)*8 + len(e.Behind)*14 + 40 + len(e.Goal.Leave)*(1+maxIssuer) - room
 	}
 	if over() > 0 {
@@ -167,15 +181,11 @@ func (e Evidence) cut(n int) Evidence {
 }
 
 // append encodes the evidence: the goal, times in seconds, Total, Behind, Settled and Sample. Behind is a count, the
-// earliest expiry, and for each consumer 8 bytes and a number that holds its expiry offset and Here. If named is
-// set, each entry of Sample ends in its reason, and the named fields follow.
-func (e *Evidence) append(b []byte, named bool) ([]byte, error) {
+// earliest expiry, and for each consumer 8 bytes and a number that holds its expiry offset and Here. Each entry of
+// Sample ends in its reason, and the named fields follow.
+func (e *Evidence) append(b []byte) ([]byte, error) {
 	if len(e.Verifiers) > MaxVerifiers {
 		return nil, fmt.Errorf("status record lists %d programs; the limit is %d", len(e.Verifiers), MaxVerifiers)
-	}
-	if !named {
-		e = new(*e)
-		e.Sample = e.storedSample()
 	}
 	if err := e.check(); err != nil {
 		return nil, err
@@ -207,14 +217,9 @@ func (e *Evidence) append(b []byte, named bool) ([]byte, error) {
 	b = binary.AppendUvarint(b, uint64(len(e.Sample)))
 	for _, x := range e.Sample {
 		b = appendText(binary.BigEndian.AppendUint64(b, x.Consumer), x.Name, x.Why)
-		if named {
-			b = append(b, byte(x.Reason))
-		}
+		b = append(b, byte(x.Reason))
 	}
-	if named {
-		return e.appendFields(b)
-	}
-	return b, nil
+	return e.appendFields(b)
 }
 
 // check returns an error for evidence that a reader would reject.
@@ -297,7 +302,7 @@ func (r *reader) moment() time.Time {
 	return time.Unix(int64(s), 0).UTC()
 }
 
-// evidence reads what append wrote.
+// evidence reads what append wrote. Unless named is set, it has the form that package migrate describes.
 func (r *reader) evidence(named bool) (e Evidence) {
 	e.Goal.Generation = r.number(math.MaxUint64)
 	for n := r.number(MaxLeave); n > 0 && !r.bad; n-- {
@@ -337,9 +342,26 @@ func (r *reader) evidence(named bool) (e Evidence) {
 	if named {
 		r.fields(&e)
 	} else {
-		e.splitSample()
+		r.migrateSample(&e)
 	}
 	return e
+}
+
+// migrateSample moves the fields and the reasons out of a sample that holds them.
+func (r *reader) migrateSample(e *Evidence) {
+	stored := e.Sample
+	e.Sample = nil
+	var fields []field
+	for _, l := range stored {
+		if name, value := migrate.Field(l.Consumer, l.Name, l.Why); name != "" {
+			fields = append(fields, field{name, value})
+		} else {
+			l.Reason = migrate.Reason(l.Why)
+			e.Sample = append(e.Sample, l)
+		}
+	}
+	slices.SortFunc(fields, byName)
+	r.bad = r.bad || !e.setFields(fields)
 }
 
 func (r *reader) behind() (all []Behind) {

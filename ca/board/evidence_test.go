@@ -33,8 +33,8 @@ func TestD2TenThousandConsumersInANote(t *testing.T) {
 		}
 	}
 	for _, room := range []int{1 << 20, 200_000, 100_000, 20_000, 500, 0} {
-		e := full.trim(room, false)
-		b := must(e.append(nil, false))
+		e := full.trim(room)
+		b := must(e.append(nil))
 		if len(b) > max(room, 100) {
 			t.Errorf("room for %d: %d bytes", room, len(b))
 		}

@@ -9,11 +9,10 @@ import (
 	"strings"
 )
 
-// Version 4 of a note ends its evidence with named fields, in the order of their names. Each is optional, and a reader
-// keeps those that it does not know. So a later release can add one without a new version or document format.
+// A note's evidence ends with named fields, in the order of their names. Each is optional, and a reader keeps those
+// that it does not know. So a field can be added without a new version or document format.
 const (
-	namedVersion = 4
-	maxFields    = 256
+	maxFields = 256
 	// programPrefix starts the name of one of Evidence.Verifiers. Its value is the count and the names, in lines.
 	programPrefix = "program "
 	maxValue      = 4 * MaxWhy
@@ -22,14 +21,15 @@ const (
 // field is a name and a value that is not empty.
 type field struct{ name, value string }
 
+func byName(a, b field) int { return cmp.Compare(a.name, b.name) }
+
 // textField is a field of Evidence that is stored as text of at most MaxWhy bytes.
 type textField struct {
 	name  string
 	value *string
 }
 
-// textFields lists them. Add a new one at the top, because earlier versions store them by their distance from the end,
-// and omit the first ones if they lack room.
+// textFields lists them.
 func (e *Evidence) textFields() []textField {
 	return []textField{
 		{"files", &e.Files},
@@ -42,7 +42,6 @@ func (e *Evidence) textFields() []textField {
 		{"unverified", &e.Unverified},
 		{"next bundle key", &e.NextBundleKey},
 		{"failure", &e.Failure},
-		{"ztunnel domain", &e.ZtunnelDomain},
 		{"sibling CRLs", &e.SiblingCRLs},
 	}
 }
@@ -58,7 +57,7 @@ func (e *Evidence) fields() []field {
 	for _, c := range e.Verifiers {
 		all = append(all, c.field())
 	}
-	slices.SortFunc(all, func(a, b field) int { return cmp.Compare(a.name, b.name) })
+	slices.SortFunc(all, byName)
 	return all
 }
 
@@ -96,23 +95,35 @@ func (e *Evidence) appendFields(b []byte) ([]byte, error) {
 
 // fields reads what appendFields wrote.
 func (r *reader) fields(e *Evidence) {
+	var all []field
+	for n := r.number(maxFields); n > 0 && !r.bad; n-- {
+		all = append(all, field{r.text(MaxName), r.text(maxValue)})
+	}
+	r.bad = r.bad || !e.setFields(all)
+}
+
+// setFields reverses fields, and reports whether they are valid.
+func (e *Evidence) setFields(all []field) bool {
 	known := e.textFields()
 	last := ""
-	for n := r.number(maxFields); n > 0 && !r.bad; n-- {
-		f := field{r.text(MaxName), r.text(maxValue)}
-		r.bad = r.bad || f.name <= last || f.value == ""
+	for _, f := range all {
+		valid := f.name > last && f.value != ""
 		last = f.name
 		if i := slices.IndexFunc(known, func(k textField) bool { return k.name == f.name }); i >= 0 {
-			r.bad = r.bad || len(f.value) > MaxWhy
+			valid = valid && len(f.value) <= MaxWhy
 			*known[i].value = f.value
 		} else if program, is := strings.CutPrefix(f.name, programPrefix); is {
 			c := verifierCountOf(program, f.value)
-			r.bad = r.bad || c.field() != f || len(e.Verifiers) == MaxVerifiers
+			valid = valid && c.field() == f && len(e.Verifiers) < MaxVerifiers
 			e.Verifiers = append(e.Verifiers, c)
 		} else {
 			e.unknown = append(e.unknown, f)
 		}
+		if !valid {
+			return false
+		}
 	}
+	return true
 }
 
 func verifierCountOf(program, value string) VerifierCount {

@@ -36,3 +36,6 @@ func (b *Board) CheckFormat(next *document.Document) error {
 	}
 	return nil
 }
+
+// OnlyExited is unused.
+const OnlyExited = " [exited]"

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/board/migrate"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/trust"
@@ -50,11 +51,23 @@ type Note struct {
 
 	packed      *packing // of Revoked, if that is too long for the plain encoding; see Share
 	sharedBytes int      // see Shared.Bytes
-	named       bool     // it has namedVersion
 }
 
-// Stopped reports whether the replica wrote this note as it shut down. Releases up to 0.5.0 never say so.
+// Stopped reports whether the replica wrote this note as it shut down.
 func (n *Note) Stopped() bool { return n.Evidence.stopped != "" }
+
+// quiet is how long a replica must be unseen to count as stopped: the heartbeat interval plus a margin.
+const quiet = Beat + 30*time.Second
+
+// RunsFor returns how much longer the replica counts as running if it writes no other note, or 0 if it does not. A note
+// from the far future has an unknown age, like one from a slow clock, and does not count.
+func (n *Note) RunsFor(now time.Time) time.Duration {
+	age := now.Sub(n.Seen)
+	if n.Stopped() || age.Abs() >= quiet {
+		return 0
+	}
+	return quiet - age
+}
 
 // Revoked is a certificate that matches a revocation in the document.
 type Revoked struct {
@@ -86,8 +99,8 @@ func (n *Note) means(o *Note) bool {
 	return identical(n.Revoked, o.Revoked) || slices.Equal(n.Revoked, o.Revoked)
 }
 
-// version of the encoding. Version 1 had no evidence, and is read as empty evidence.
-const version = 2
+// version of the encoding. Package migrate has the earlier ones.
+const version = 4
 
 const macBytes = 32
 
@@ -139,20 +152,14 @@ func (n *Note) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
 		b = binary.AppendUvarint(b, x)
 	}
 	b = append(b, n.Checkpoint...)
-	b, err := n.Evidence.append(b, n.named)
+	b, err := n.Evidence.append(b)
 	if err != nil {
 		return nil, err
 	}
-	switch {
-	case n.named && packed != nil: // a byte says whether a packed list follows
-		b[0] = namedVersion
+	if packed != nil { // a byte says whether a packed list follows
 		b = packed.append(append(b, 1), s)
-	case n.named:
-		b[0] = namedVersion
+	} else {
 		b = append(b, 0)
-	case packed != nil:
-		b[0] = packedVersion
-		b = packed.append(b, s)
 	}
 	b = binary.AppendUvarint(b, uint64(first))
 	if b, err = appendRevoked(b, plain, first); err != nil {
@@ -278,9 +285,9 @@ func decodeAfter(previous *Note, data []byte, s *keys.Sealer, td trust.Domain, r
 		return nil, errors.New(
 			"it was not written with this sealing key for this replica and trust domain, or was modified")
 	}
-	if body[0] < 1 || body[0] > namedVersion {
-		return nil, fmt.Errorf("it has version %d; this binary supports 1 to %d: use a newer one", body[0],
-			namedVersion)
+	if body[0] < migrate.PlainVersion || body[0] > version {
+		return nil, fmt.Errorf("it has version %d; this binary supports %d to %d: use a newer one", body[0],
+			migrate.PlainVersion, version)
 	}
 	r := &reader{rest: body[1:]}
 	n := &Note{
@@ -293,11 +300,8 @@ func decodeAfter(previous *Note, data []byte, s *keys.Sealer, td trust.Domain, r
 	n.Resolved = r.number(math.MaxUint64)
 	n.Omitted = r.number(math.MaxUint64)
 	n.Checkpoint = string(r.take(int(r.number(MaxCheckpoint))))
-	n.named = body[0] == namedVersion
-	if body[0] > 1 {
-		n.Evidence = r.evidence(n.named)
-	}
-	if body[0] == packedVersion || (n.named && r.number(1) == 1) {
+	n.Evidence = r.evidence(body[0] == version)
+	if body[0] == migrate.PackedVersion || (body[0] == version && r.number(1) == 1) {
 		var err error
 		n.packed, err = r.packed(s, cmp.Or(previous, n).packed)
 		if err != nil {

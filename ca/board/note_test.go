@@ -196,23 +196,14 @@ func TestNoteRefusesToSay(t *testing.T) {
 
 func errOfEncode(_ []byte, err error) error { return err }
 
-// TestNotesOfOtherBinaries checks that decode rejects a record of a newer version, and reads a version 1 record as
-// having no evidence. Both can occur during an upgrade.
-func TestNotesOfOtherBinaries(t *testing.T) {
+func TestNotesOfUnknownVersionsAreRejected(t *testing.T) {
 	s := newSealer(t)
-	signed := func(body []byte) []byte { return append(body, s.MAC(bound(td, "a", body))...) }
-	if _, err := decode(signed([]byte{namedVersion + 1, 1, 2, 3}), s, td, "a"); err == nil || !strings.Contains(err.Error(), "version 5") {
-		t.Errorf("got %v", err)
-	}
-	n := sample()
-	n.Evidence = Evidence{}
-	data := must(n.encode(s, td))
-	none := must((&Evidence{}).append(nil, false))
-	body := bytes.Replace(data[:len(data)-macBytes], slices.Concat([]byte("root\n"), none), []byte("root\n"), 1)
-	body[0] = 1
-	got := must(decode(signed(body), s, td, "a"))
-	if !reflect.DeepEqual(*got, n) || !got.Evidence.Goal.IsZero() {
-		t.Errorf("of the first version %+v was read", got)
+	for _, v := range []byte{1, version + 1} {
+		body := []byte{v, 1, 2, 3}
+		_, err := decode(append(body, s.MAC(bound(td, "a", body))...), s, td, "a")
+		if err == nil || !strings.Contains(err.Error(), fmt.Sprint("version ", v)) {
+			t.Errorf("version %d: %v", v, err)
+		}
 	}
 }
 
@@ -223,13 +214,12 @@ func FuzzNote(f *testing.F) {
 	for _, n := range []Note{sample(), {Replica: "a", Seen: time.UnixMilli(0)}, {Replica: "a", Seen: time.UnixMilli(5), Revoked: many(20, 3), Evidence: Evidence{Behind: behindOf(5), Settled: settledOf(3)}}} {
 		data := must(n.encode(s, td))
 		f.Add(data[:len(data)-macBytes])
-		n.named = true
 		n.Evidence.Verifiers = []VerifierCount{{Verifier: "envoy/1.40", Count: 2, Names: []string{"a"}}}
 		n.Evidence.Failure = "x"
 		data = must(n.encode(s, td))
 		f.Add(data[:len(data)-macBytes])
 	}
-	f.Add([]byte{1, 0, 0, 0, 0, 0, 0, 0, 1, 1, 2, 3, 4, 7, 0, 2, 9, 8, 0, 1, 'c', 0})
+	f.Add(plainRecord())
 	f.Fuzz(func(t *testing.T, body []byte) {
 		if _, err := decode(body, s, td, "a"); err == nil {
 			t.Fatalf("%x was accepted without an authentication code of ours", body)
@@ -240,8 +230,8 @@ func FuzzNote(f *testing.F) {
 			return
 		}
 		again, err := n.encode(s, td)
-		if body[0] == 1 {
-			if e := n.Evidence; err != nil || !e.says(&Evidence{}) || !reflect.DeepEqual(must(decode(again, s, td, "a")), n) {
+		if body[0] != version {
+			if err != nil || !must(decode(again, s, td, "a")).says(n) {
 				t.Fatalf("%x was read as %+v (%v)", data, n, err)
 			}
 			return

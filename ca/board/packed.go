@@ -24,10 +24,9 @@ const (
 	// PackedFormat is the lowest Note.Format of a replica that reads packed lists.
 	PackedFormat = 7
 
-	packedVersion = 3 // of the encoding: version 2, with a packed list before the plain one
-	keyContext    = "serial key of a status record"
-	logIDBytes    = 4
-	maxUnpacked   = 32 << 20
+	keyContext  = "serial key of a status record"
+	logIDBytes  = 4
+	maxUnpacked = 32 << 20
 	// packedOverhead covers the sealed key and two lengths.
 	packedOverhead = 128
 )
@@ -71,7 +70,7 @@ func identical(a, b []Revoked) bool { return len(a) == len(b) && (len(a) == 0 ||
 func (b *Board) Room() int { return store.NoteRoom(b.config.Store) - restOfNote }
 
 // Pack is like Fit. If the list is long and key is not nil, it stores the serials that were generated with that key in
-// about a byte each. Only replicas of PackedFormat can read the resulting note.
+// about a byte each.
 func (b *Board) Pack(all []Revoked, key *[32]byte) Shared {
 	slices.SortStableFunc(all, compare)
 	all = slices.CompactFunc(all, func(a, b Revoked) bool { return compare(a, b) == 0 })
@@ -188,7 +187,7 @@ func (p *packing) append(b []byte, s *keys.Sealer) []byte {
 
 var errMalformed = errors.New("it is malformed")
 
-// packed reads the rest of a note of packedVersion. It returns known, which may be nil, if that is the same.
+// packed reads the rest of a note with a packed list. It returns known, which may be nil, if that is the same.
 func (r *reader) packed(s *keys.Sealer, known *packing) (*packing, error) {
 	key, err := s.Open(r.take(int(r.number(packedOverhead))), keyContext)
 	if err != nil || r.bad || len(key) != len(serials.Key{}) {

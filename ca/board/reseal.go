@@ -37,7 +37,7 @@ func (b *Board) Reseal(ctx context.Context, live []string) error {
 		if err != nil {
 			continue
 		} // no key opens it, so removing one loses nothing
-		if raw, err = n.encode(sealer, td); err != nil {
+		if raw, _, err = b.encode(n); err != nil {
 			return err
 		}
 		if err := b.put(ctx, name, raw); err != nil {

@@ -12,7 +12,7 @@ func (b *Board) SetAddresses(all []string) {
 	b.address = strings.Join(all, " ")
 }
 
-// Addresses returns those that the replica has published. Releases up to 0.5.0 publish none.
+// Addresses returns those that the replica has published.
 func (n *Note) Addresses() []string { return strings.Fields(n.Evidence.addresses) }
 
 // SetConfig publishes digests of the settings that all replicas should share. None may contain a space.
@@ -27,7 +27,6 @@ func (b *Board) SetConfig(digests []string) {
 func (n *Note) Config() []string { return strings.Fields(n.Evidence.config) }
 
 // SetFacts publishes text for the findings of other replicas. Text above MaxWhy bytes is ignored.
-// Releases up to 0.6.0 do not read it, whereas they report any digest of SetConfig that they lack.
 func (b *Board) SetFacts(text string) {
 	b.mu.Lock()
 	changed := text != b.facts && len(text) <= MaxWhy

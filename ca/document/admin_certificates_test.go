@@ -41,10 +41,6 @@ func TestRecordedAdminCertificatesAreBounded(t *testing.T) {
 	if s.RecordAdminCertificate(adminLeaf("/bob", 2, later), now, now) == nil {
 		t.Error("a certificate was recorded after the taint")
 	}
-	d := &Document{Domains: map[string]*DomainState{"td": s}}
-	if d.DropOptional(FollowedFormat); d.Needs() > FollowedFormat {
-		t.Error("the records prevent a downgrade")
-	}
 }
 
 func TestRevocationsCoverRecordedAdmins(t *testing.T) {

@@ -169,7 +169,7 @@ func (a *Authority) RootID() string {
 		return a.Root
 	}
 	chain, err := a.Certificates()
-	if err != nil { // older versions did not store Root
+	if err != nil {
 		return ""
 	}
 	return RootOf(chain)

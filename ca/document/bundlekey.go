@@ -34,7 +34,6 @@ func MakeBundleKey(d *Document, td trust.Domain, s *keys.Sealer) (bool, error) {
 // ReplaceCredential gives a cluster a new key with which it authenticates at its parent. Agents pin only the bundle key,
 // so they are not affected.
 func (d *Document) ReplaceCredential(td trust.Domain, s *keys.Sealer) (err error) {
-	d.PermitFormat(UndoFormat, "a new credential for the parent")
 	d.State(td).Credential, err = newBundleKey(td, s)
 	return err
 }
@@ -109,7 +108,7 @@ func (b *BundleKey) Pin() string {
 // NextBundleKey is the successor of the bundle key, which signs nothing until a rotation activates it.
 type NextBundleKey struct {
 	BundleKey
-	Forced bool `json:"forced,omitempty"` // the rotation does not wait for clients of earlier releases
+	Forced bool `json:"forced,omitempty"` // only 0.8.0 reads it: its leader then waits only for replicas too
 }
 
 // bundleKeys returns the keys of the type BundleKey that the state has.

@@ -96,7 +96,7 @@ func (s *DomainState) EndRotation(outcome string, now time.Time) {
 	s.EndHold(now)
 	s.Past = append([]PastRotation{{Rotation: *s.Rotation, Ended: now.UTC(), Outcome: outcome}}, s.Past...)
 	s.trimPast()
-	s.Past[0].dropNewerFields()
+	s.Past[0].dropControls()
 	s.Rotation = nil
 }
 
@@ -108,8 +108,8 @@ func (s *DomainState) EndHold(now time.Time) {
 	s.Rotation.Held = false
 }
 
-// dropNewerFields lets the document return to the format that it had before a rotation.
-func (r *Rotation) dropNewerFields() {
+// dropControls removes what applies only while a rotation runs.
+func (r *Rotation) dropControls() {
 	r.Deadline = time.Time{}
 	r.Partial = nil
 	r.Held = false

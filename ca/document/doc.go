@@ -3,7 +3,7 @@
 //
 // The document is authenticated with an HMAC, and its private keys are sealed with AES-GCM, under keys derived from the
 // sealing key. Each version carries the hash of the previous one. Decoding rejects modified documents and unknown
-// fields, so an older binary never ignores what a newer one wrote.
+// fields, so a binary never ignores data that it does not understand.
 //
 // The package neither stores documents nor signs certificates; see packages replica and authority.
 //
@@ -30,7 +30,7 @@
 //
 // Up to 32 machines, join tokens, evictions and registrations, or 16 KiB of them, are kept in the document. Beyond
 // that, the leader moves them to the store's rows. The move waits while the servers lack a permission for rows, which
-// the leader's log names, or while the state's format is too old.
+// the leader's log names.
 //
 // The document authenticates the rows. If someone changes or deletes a row, or puts an old one back, no server starts,
 // and doctor reports the damage. A running leader repairs it from memory. If no server is running, an admin must import
@@ -47,26 +47,7 @@
 //
 // # State formats
 //
-// A new installation starts with the newest format. Releases up to 0.3.0 stored the lowest format that their data
-// needed. A command that needs a newer format fails with REPLICA_TOO_OLD while any server cannot read it. The variable
-// releases in format.go says which release reads which format. Each format adds the following:
-//
-//   - Format 3 has replicas, the bundle key and rotations.
-//   - Format 4 adds migrations and federated bundles.
-//   - Format 5 adds machines, registrations and JWT keys.
-//   - Format 6 adds a rotation's deadline.
-//   - Format 7 adds rows.
-//   - Format 8 adds SPIRE's bundle, the names and lifetimes of registrations, and machines' last-seen times.
-//   - Format 9 adds each replica's profile.maxTTL, which tells when the certificates of a lost log have expired.
-//     Clients may require endorsed servers.
-//   - Format 10 adds a root with ML-DSA SVIDs, a root or issuer that signs with ML-DSA-87, recorded admin certificates,
-//     and a running root rotation with a share.
-//   - Format 11 adds a followed parent, and the reports and CRLs of the downstream servers that follow this one.
-//   - Format 12 adds, for rotations, the undo, a pause that holds identities, a readmitted root, and a pending request
-//     for each root. For registrations, it adds probes, keys in memory and key types. For fleets, it adds a replaced
-//     credential, the settings of "downstream set", sharing and global Services. It also adds a recovery key and a
-//     rotated bundle key.
-//   - Format 13 adds the cross-certificates of generated roots.
-//   - Format 14 adds status records with named fields, which have room for more of the consumers that a rotation waits
-//     for.
+// The format limits what servers may store, and a binary refuses a document whose format it does not know. Decode
+// converts an earlier format with package migrate, so all other code knows only the present one. Package replica stores
+// the result, and has the gate through which an admin raises the format.
 package document

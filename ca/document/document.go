@@ -21,7 +21,7 @@ import (
 // Document is the authority document: the state that all replicas must agree on. It is kept in a compare-and-swap
 // store, authenticated, with sealed keys.
 type Document struct {
-	Format   int                     `json:"format"`             // see Allows
+	Format   int                     `json:"format"`             // see NewestFormat
 	Version  uint64                  `json:"version"`            // equals the store's version
 	Previous string                  `json:"previous,omitempty"` // hex SHA-256 of the previous version, MAC included
 	Domains  map[string]*DomainState `json:"domains"`            // by the first trust domain of each lineage
@@ -39,9 +39,9 @@ type Document struct {
 	Machines      map[string]*Machine      `json:"machines,omitempty"`      // by name
 	JoinTokens    map[string]*JoinToken    `json:"joinTokens,omitempty"`    // by ID
 	Registrations map[string]*Registration `json:"registrations,omitempty"` // by ID
-	// RegistrationTerms is set once a registration has had names or lifetimes, because rows do not show in Needs.
-	RegistrationTerms bool `json:"registrationTerms,omitempty"`
-	// RegistrationPrograms is the same for probes, keys in memory and key types.
+	// RegistrationTerms is set once a registration has had names or lifetimes, and RegistrationPrograms once one has had
+	// probes, keys in memory or a key type. Only 0.8.0 reads them.
+	RegistrationTerms    bool `json:"registrationTerms,omitempty"`
 	RegistrationPrograms bool `json:"registrationPrograms,omitempty"`
 	// DerivedNames makes derived common names the default. Only a new installation sets it, because it changes the user
 	// that databases see.
@@ -56,6 +56,9 @@ type Document struct {
 	Rows *Rows `json:"rows,omitempty"`
 	// Purge is zero unless stale machines are purged.
 	Purge PurgeWatch `json:"purge,omitzero"`
+
+	// MigratedFrom is the format that the store has, if Decode has migrated the document from it. It is otherwise 0.
+	MigratedFrom int `json:"-"`
 
 	intent formatIntent
 }
@@ -72,7 +75,7 @@ type DomainState struct {
 	CRLNumber   uint64           `json:"crlNumber,omitempty"` // the latest CRL number, if its content is unknown
 	Rotation    *Rotation        `json:"rotation,omitempty"`  // in progress, or nil
 	Past        []PastRotation   `json:"past,omitempty"`      // finished rotations, newest first
-	BundleKey   *BundleKey       `json:"bundleKey,omitempty"` // signs bundles for agents; nil if not generated yet
+	BundleKey   *BundleKey       `json:"bundleKey,omitempty"` // signs bundles for agents
 	// TaintedAt is the version that last tainted an authority; see NoteTaints.
 	TaintedAt uint64              `json:"taintedAt,omitempty"`
 	Below     []DownstreamIssuers `json:"below,omitempty"`  // issuers of downstream CAs
@@ -93,7 +96,7 @@ type DomainState struct {
 	Undo *Undo `json:"undo,omitempty"`
 	// Credential replaces BundleKey towards the parent, once that has refused the latter. It is nil until then.
 	Credential *BundleKey `json:"credential,omitempty"`
-	// RequestedNext is the pending request for the new root of a rotation. Before UndoFormat, both roots share Requested.
+	// RequestedNext is the pending request for the new root of a rotation.
 	RequestedNext *RequestedIssuer `json:"requestedNext,omitempty"`
 	// KeyHistory holds the signed statements about the bundle keys and the recovery keys; see History.
 	KeyHistory    []byte         `json:"keyHistory,omitempty"`
@@ -235,11 +238,6 @@ func (d *Document) Encode(s *keys.Sealer) ([]byte, error) {
 	if err := d.checkLineages(); err != nil {
 		return nil, fmt.Errorf("encoding authority document: %w", err)
 	}
-	if need := d.Needs(); d.Format < need { // older servers must reject it rather than misread it
-		as := *d
-		as.Format = need
-		d = &as
-	}
 	raw, err := json.Marshal(d)
 	if err != nil {
 		return nil, fmt.Errorf("encoding authority document: %w", err)
@@ -248,7 +246,8 @@ func (d *Document) Encode(s *keys.Sealer) ([]byte, error) {
 	return fmt.Appendf(nil, `{"document":%s,"mac":%q}`, raw, base64.StdEncoding.EncodeToString(s.MAC(raw))), nil
 }
 
-// Decode reads and authenticates a document that a store holds as the given version.
+// Decode reads and authenticates a document that a store holds as the given version. It migrates one of an earlier
+// format in memory.
 func Decode(data []byte, version uint64, s *keys.Sealer) (*Document, error) {
 	if len(data) > store.MaxDocument {
 		return nil, fmt.Errorf("authority document has %d bytes; the limit is %d", len(data), store.MaxDocument)
@@ -262,16 +261,9 @@ func Decode(data []byte, version uint64, s *keys.Sealer) (*Document, error) {
 			"authority document: it was modified, or was not written with %s; all servers that share a store need "+
 				"the same sealing key", s)
 	}
-	var format struct{ Format int }
-	if err := json.Unmarshal(e.Document, &format); err != nil {
-		return nil, fmt.Errorf("authority document: %w", err)
-	}
-	if format.Format > NewestFormat() {
-		return nil, errNewerFormat(format.Format)
-	}
-	d := new(Document)
-	if err := strictjson.Unmarshal(e.Document, d); err != nil {
-		return nil, fmt.Errorf("authority document: %w", err)
+	d, err := decodeAnyFormat(e.Document)
+	if err != nil {
+		return nil, err
 	}
 	if d.Version != version {
 		return nil, fmt.Errorf(

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -21,11 +20,14 @@ import (
 // is authenticated with the sealing key. It does not contain the sealing key, key store contents, files or logs, and
 // lists them as missing.
 
-// ExportFormat is the format of an export whose document has all entries inline.
-const ExportFormat = 1
+// The formats of an export.
+const (
+	inlineExportFormat = 1 // the document has all entries
+	rowsExportFormat   = 2 // Export.Entries has them
+)
 
-// MaxExportSize limits an export of ExportFormat, in bytes: a document in base64 plus metadata.
-const MaxExportSize = store.MaxDocument/3*4 + 1<<20
+// MaxRowsExportSize limits an export of any format, in bytes.
+const MaxRowsExportSize = 64 << 20
 
 // Export is the content of an export file.
 type Export struct {
@@ -40,7 +42,7 @@ type Export struct {
 	KeyRefs      []string     `json:"keyRefs,omitempty"`
 	NotIncluded  []string     `json:"notIncluded"` // for human readers
 	Document     []byte       `json:"document"`    // in stored form: authenticated, with sealed keys
-	// Entries holds the entries if there are too many for the document, as JSON lines in gzip.
+	// Entries holds the entries that are not in the document, as JSON lines in gzip.
 	Entries []byte `json:"entries,omitempty"`
 }
 
@@ -95,8 +97,8 @@ func makeExport(
 		return nil, nil, errors.New("the export would lack the machines and registrations in the store's rows")
 	}
 	e := &Export{
-		Kind: exportKind, Format: ExportFormat, TrustDomains: slices.Sorted(maps.Keys(doc.Domains)), Version: version,
-		Time: now.UTC().Truncate(time.Second), Replica: replica,
+		Kind: exportKind, Format: inlineExportFormat, TrustDomains: slices.Sorted(maps.Keys(doc.Domains)),
+		Version: version, Time: now.UTC().Truncate(time.Second), Replica: replica,
 		Source: source, SealingKey: sealingKeyID(s), KeyRefs: slices.Sorted(maps.Keys(doc.KeyRefs())),
 		NotIncluded: notIncluded, Document: data, Entries: entries,
 	}

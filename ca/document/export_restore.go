@@ -44,9 +44,6 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 		}
 		restored.keepDomains(name, old)
 		state.keepPastTaints(old)
-		if !restored.Allows(UndoFormat) {
-			state.forgetThefts()
-		}
 		state.Credential = cmp.Or(old.Credential, state.Credential) // the parent refuses every earlier one
 		kept = append(kept, state.keepBundleKey(old)...)
 	}

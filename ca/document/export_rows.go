@@ -11,17 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-)
-
-const (
-	// rowsExportFormat adds Export.Entries.
-	rowsExportFormat = 2
-	// maxInlineExport is the size of the rows up to which an export has them inline, where older binaries read them.
-	maxInlineExport = 5 << 20
-
-	// MaxRowsExportSize limits an export of any format, in bytes.
-	MaxRowsExportSize = 64 << 20
 )
 
 // exportedRow is one line of Export.Entries.
@@ -34,16 +23,14 @@ type exportedRow struct {
 func MakeExportWithRows(
 	d *Document, rows []store.Row, s *keys.Sealer, replica string, source ExportSource, now time.Time,
 ) ([]byte, *Export, error) {
-	size := lists.Sum(rows, store.Row.Size)
 	var entries []byte
 	var err error
-	if size > maxInlineExport {
+	if len(rows) > 0 {
 		if entries, err = packEntries(rows); err != nil {
 			return nil, nil, fmt.Errorf("encoding the export: %w", err)
 		}
-		rows = nil
 	}
-	if d, err = d.WithInline(rows); err != nil {
+	if d, err = d.WithInline(nil); err != nil {
 		return nil, nil, err
 	}
 	data, err := d.Encode(s)

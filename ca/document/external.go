@@ -67,7 +67,7 @@ func (s *DomainState) RenewRoots(certs []*x509.Certificate, now time.Time) (chan
 				changed = true
 			}
 		}
-		// Older versions stored no ID for a root without a key identifier.
+		// A renewal may have another key identifier, and a stored root that has none may lack an ID.
 		if a.Kind == KindRoot && a.ID != pki.ID(cert) {
 			s.renameRoot(a, pki.ID(cert))
 			changed = true
@@ -113,7 +113,7 @@ func (s *DomainState) CheckRenewal(next *x509.Certificate, now time.Time) error 
 	return nil
 }
 
-// dropRepeatedRoots keeps one entry of each root. Older versions adopted a root and its renewal as two.
+// dropRepeatedRoots keeps one entry of each root. Two become equal if both a root and its renewal were stored.
 func (s *DomainState) dropRepeatedRoots() {
 	seen := map[string]bool{}
 	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool {
@@ -143,7 +143,7 @@ func (s *DomainState) renameRoot(root *Authority, id string) {
 }
 
 // UpdateChains stores the path of each plugged-in issuer if certs give a better one, and reports whether anything
-// changed. That follows a renewed middle CA, and completes documents of older versions, which stored no path. The
+// changed. That follows a renewed middle CA, and completes an issuer that was stored without its path. The
 // issuer that is first in certs also gets its cross-certificates from there.
 func (s *DomainState) UpdateChains(certs []*x509.Certificate, now time.Time) (changed bool) {
 	for i := range s.Authorities {

@@ -17,8 +17,8 @@ const (
 	Separate Sharing = "separate"
 )
 
-// Fleet holds a parent's choices for all of its clusters. It is stored from UndoFormat on. A fleet that began earlier
-// shares nothing until an admin says so, because both choices widen whom a cluster trusts.
+// Fleet holds a parent's choices for all of its clusters. Without a choice, a fleet shares nothing,
+// because both choices widen whom a cluster trusts.
 type Fleet struct {
 	JWTKeys    Sharing `json:"jwtKeys,omitempty"`    // the default of DownstreamServer.JWTKeys
 	Federation Sharing `json:"federation,omitempty"` // whether the clusters inherit the parent's federated bundles
@@ -47,7 +47,7 @@ func (f Fleet) Refuses(pin string) bool { return slices.Contains(strings.Fields(
 
 // BeginFleet makes sharing the default if this CA is about to get its first cluster. It keeps an admin's choices.
 func (d *Document) BeginFleet(s *DomainState) {
-	if d.Allows(UndoFormat) && len(s.Downstream)+len(s.Below) == 0 {
+	if len(s.Downstream)+len(s.Below) == 0 {
 		s.Fleet.JWTKeys = cmp.Or(s.Fleet.JWTKeys, Shared)
 		s.Fleet.Federation = cmp.Or(s.Fleet.Federation, Shared)
 	}

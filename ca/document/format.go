@@ -1,11 +1,15 @@
 package document
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/ca/document/migrate"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/strictjson"
 )
 
 // A document's Format is the format at which the state was initialized, or to which it was raised since. It is the
@@ -265,12 +269,33 @@ func FormatEffect(from, to int) string {
 		"`chancery state downgrade --to %d`.", last, to, max(from, legacyFormat))
 }
 
-// errNewerFormat returns the error for a document that a later release wrote.
-func errNewerFormat(format int) error {
-	return fmt.Errorf("authority document has format %d; this binary supports up to %d: use a newer one. To go back "+
-		"to this release, run `chancery state downgrade --to %[2]d` with the newer one, or import an export from "+
-		"before the upgrade into an empty store (docs/reference/upgrades.md#roll-back)", format, NewestFormat())
+// decodeAnyFormat decodes the JSON of a document.
+func decodeAnyFormat(raw []byte) (*Document, error) {
+	var stored struct{ Format int }
+	err := json.Unmarshal(raw, &stored)
+	d := new(Document)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("authority document: %w", err)
+	case stored.Format > NewestFormat():
+		return nil, fmt.Errorf("authority document has format %d; this binary supports up to %d: use a newer one. To "+
+			"go back to this release, import an export from before `chancery state upgrade` into an empty store "+
+			"(docs/reference/upgrades.md#roll-back)", stored.Format, NewestFormat())
+	case stored.Format < migrate.Target:
+		d.MigratedFrom = stored.Format
+		raw, err = migrate.Document(raw, stored.Format)
+		if err != nil {
+			return nil, fmt.Errorf("migrating the authority document from format %d: %w", stored.Format, err)
+		}
+	}
+	if err := strictjson.Unmarshal(raw, d); err != nil {
+		return nil, fmt.Errorf("authority document: %w", err)
+	}
+	return d, nil
 }
+
+// StoredFormat returns the format that the document has in the store.
+func (d *Document) StoredFormat() int { return cmp.Or(d.MigratedFrom, d.Format) }
 
 // anyDomain reports whether the state of some trust domain matches. It skips the nil states of an unchecked document.
 func (d *Document) anyDomain(match func(*DomainState) bool) bool {

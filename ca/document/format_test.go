@@ -1,48 +1,21 @@
 package document
 
 import (
+	"bytes"
 	"encoding/json"
-	"errors"
 	"os"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
-
-func TestAFormatAllowsOnlyWhatTheSameReleasesRead(t *testing.T) {
-	for stored, limit := range map[int]int{1: 4, 3: 4, 4: 4, 5: 5, 6: 8, 7: 8, 8: 8, 9: 11, 10: 11, 11: 11} {
-		for format := 1; format <= 13; format++ {
-			allowed := (&Document{Format: stored}).Allows(format)
-			if effect := FormatEffect(stored, format); allowed != (format <= limit) || allowed != (effect == "") {
-				t.Errorf("format %d allows %d: %v, with the effect %q", stored, format, allowed, effect)
-			}
-		}
-	}
-	if effect := FormatEffect(FollowedFormat, UndoFormat); !strings.Contains(effect, "up to 0.4.0") {
-		t.Error(effect)
-	}
-	if effect := FormatEffect(UndoFormat, UndoFormat+1); !strings.Contains(effect, "up to 0.5.0") {
-		t.Error(effect)
-	}
-	if d := New(); !d.Allows(NewestFormat()) || must(d.Reissue(0)).Format != NewestFormat() {
-		t.Error("a new installation, or its restore, lacks features")
-	}
-}
-
-func TestRowsPassTheSameGate(t *testing.T) {
-	before := &Document{Format: MaxFormat}
-	next := before.Clone()
-	row := store.Row{Key: MachinePrefix + "vm", Value: must(json.Marshal(Machine{LastSeen: time.Now()}))}
-	must(0, next.CountRow(row))
-	_, err := next.SettleFormat(before)
-	if e, ok := errors.AsType[*FormatError](err); !ok || e.Needed != FollowedFormat {
-		t.Errorf("a row of a newer format: %v", err)
-	}
-}
 
 // eachField calls visit for each stored field below v, while only that field and the path to it are set.
 func eachField(v reflect.Value, path string, visit func(path string)) {
@@ -83,25 +56,92 @@ func eachField(v reflect.Value, path string, visit func(path string)) {
 	visit(path)
 }
 
-// Releases reject unknown fields, so a field that Needs ignores would lock them out unnoticed. Never add to the list.
-func TestEveryNewFieldNeedsANewFormat(t *testing.T) {
-	released := strings.Fields(string(must(os.ReadFile("testdata/format8-fields.txt"))))
-	var d Document
-	found := 0
-	eachField(reflect.ValueOf(&d).Elem(), "Document", func(path string) {
-		if slices.Contains(released, path) {
-			found++
-		} else if d.Needs() <= FollowedFormat {
-			t.Errorf("%s is not in format 8, so Needs must return a later format when it is set", path)
+// The previous release rejects unknown fields, so a new one would lock it out unnoticed. Never change the list.
+func TestTheStoredFieldsAreThoseOfFormat14(t *testing.T) {
+	want := strings.Fields(string(must(os.ReadFile("testdata/format14-fields.txt"))))
+	eachField(reflect.ValueOf(new(Document)).Elem(), "Document", func(path string) {
+		if i := slices.Index(want, path); i >= 0 {
+			want = slices.Delete(want, i, i+1)
+		} else {
+			t.Errorf("%s is not in format 14; see format.go", path)
 		}
 	})
-	if found != len(released) {
-		t.Errorf("only %d of the %d released fields exist", found, len(released))
+	if len(want) > 0 {
+		t.Errorf("stored documents may have the fields %q, which no longer decode", want)
 	}
 }
 
-func TestANewerFormatNamesTheWayBack(t *testing.T) {
-	if text := errNewerFormat(NewestFormat() + 1).Error(); !strings.Contains(text, "`chancery state downgrade --to ") {
-		t.Error(text)
+// decodeAs stores a document in a format, and decodes it.
+func decodeAs(t *testing.T, d *Document, format int) (*Document, error) {
+	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
+	d = d.Clone()
+	d.Format = format
+	data := must(d.Encode(sealer))
+	got, err := Decode(data, d.Version, sealer)
+	if err != nil {
+		return nil, err
+	}
+	export, _, err := MakeExport(data, d.Version, sealer, "a", ExportFromStore, time.Now())
+	if _, exported, err := OpenExport(must(export, err), sealer); err != nil || exported.Format != got.Format {
+		t.Errorf("an export of format %d reads as %+v: %v", format, exported, err)
+	}
+	return got, nil
+}
+
+func TestAMigrationKeepsTheContentAndTheDefaults(t *testing.T) {
+	for _, defaults := range []bool{false, true} {
+		d, _ := migrating(t, PhaseIssue)
+		d.DerivedNames = defaults
+		d.CrossSigns = defaults
+		d.State(td).CRLNumber = 1<<62 + 1 // a float would round it
+		for format := 3; format <= NewestFormat(); format++ {
+			got := must(decodeAs(t, d, format))
+			if got.StoredFormat() != format || must(got.Next(nil)).StoredFormat() != NewestFormat() {
+				t.Errorf("format %d is reported as %d", format, got.StoredFormat())
+			}
+			if got.Logs[0].Until.IsZero() != (format >= 9) {
+				t.Errorf("format %d gets the bound %v", format, got.Logs[0].Until)
+			}
+			got.Logs[0].Until = time.Time{}
+			if have, want := must(json.Marshal(got)), must(json.Marshal(d)); !bytes.Equal(have, want) {
+				t.Errorf("format %d reads as %s, want %s", format, have, want)
+			}
+		}
+	}
+}
+
+func TestAMigrationKeepsTheBoundOnUnknownLifetimes(t *testing.T) {
+	root := pkitest.New(t, "root", nil)
+	issuer := pkitest.New(t, "issuer", root).Cert
+	now := time.Now().Truncate(time.Second)
+	longAgo := now.Add(-ca.LeafTTLLimit)
+	d := New()
+	must(0, d.Add(td, KindRoot, Key{}, nil, root.Cert))
+	must(0, d.Add(td, KindIssuer, Key{}, nil, issuer))
+	for i := range d.Of(td).Authorities {
+		d.Of(td).Authorities[i].Created = longAgo.Add(-time.Hour)
+	}
+	d.Logs = []LogState{{ID: 1}, {ID: 2, DeclaredDead: &longAgo}, {ID: 3, DeclaredDead: new(longAgo.Add(-2 * time.Hour))}}
+	got := must(decodeAs(t, d, 8))
+	if live := got.Logs[0].Until; live.Before(clock.Earlier(issuer.NotAfter, now.Add(ca.LeafTTLLimit))) ||
+		live.After(issuer.NotAfter) {
+		t.Errorf("a live replica has %v, and its issuer expires at %v", live, issuer.NotAfter)
+	}
+	if last := got.LastExpiry(td, &got.Logs[1], time.Hour); !last.Equal(now.Add(lastSignature)) {
+		t.Errorf("a forgotten replica has %v", last)
+	}
+	if until := got.Logs[2].Until; !until.IsZero() {
+		t.Errorf("a replica that was forgotten before the issuer existed has %v", until)
+	}
+}
+
+func TestAnUnknownFormatIsRefusedWithTheRemedy(t *testing.T) {
+	for format, want := range map[int]string{
+		2:                  "from format 2: no release has written a format below 3; create a new CA",
+		NewestFormat() + 1: "import an export from before `chancery state upgrade`",
+	} {
+		if _, err := decodeAs(t, New(), format); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("format %d: %v", format, err)
+		}
 	}
 }

@@ -24,7 +24,7 @@ type DownstreamServer struct {
 	Report    *Report   `json:"report,omitempty"`
 	// Join is set if an admin has added the cluster. Cluster is then not in the config, and Account is JoinedAccount.
 	Join *DownstreamJoin `json:"join,omitempty"`
-	// JWTKeys is an admin's choice for this server; see SharesJWTKeys. It is stored from UndoFormat on.
+	// JWTKeys is an admin's choice for this server; see SharesJWTKeys.
 	JWTKeys Sharing `json:"jwtKeys,omitempty"`
 	// Inventory has its peers and machines.
 	Inventory Inventory `json:"inventory,omitzero"`
@@ -98,9 +98,9 @@ type Parent struct {
 	Tainted  []string        `json:"tainted,omitempty"` // IDs of the compromised roots, also of removed ones
 	Former   []string        `json:"former,omitempty"`  // trust domains
 	Rotation *ParentRotation `json:"rotation,omitempty"`
-	// Readmitted has the IDs of the roots whose taints an admin has lifted. It is stored from UndoFormat on.
+	// Readmitted has the IDs of the roots whose taints an admin has lifted.
 	Readmitted []string `json:"readmitted,omitempty"`
-	// CrossSigned has the cross-certificates of the roots. It is stored from CrossFormat on.
+	// CrossSigned has the cross-certificates of the roots.
 	CrossSigned []CrossSigned `json:"crossSigned,omitempty"`
 
 	// CRLs are those of all other CAs under the roots. Pending lists the issuers whose CRL some cluster still lacks,
@@ -114,11 +114,11 @@ type Parent struct {
 	Gaps     []string    `json:"gaps,omitempty"`
 
 	// JWTKeys are those of the parent and of the clusters that share theirs, by cluster. JWTIssuer is the parent's OIDC
-	// issuer, and JWTLead how long the readers of its endpoints need for a new key. All are stored from UndoFormat on.
+	// issuer, and JWTLead how long the readers of its endpoints need for a new key.
 	JWTKeys   []SharedJWTKey `json:"jwtKeys,omitempty"`
 	JWTIssuer string         `json:"jwtIssuer,omitempty"`
 	JWTLead   time.Duration  `json:"jwtLead,omitempty"`
-	// Pins has the CA pin of each cluster that exchanges global Services, by name. It is stored from UndoFormat on.
+	// Pins has the CA pin of each cluster that exchanges global Services, by name.
 	Pins map[string]string `json:"pins,omitempty"`
 
 	// The downstream server sets the fields below.
@@ -127,7 +127,7 @@ type Parent struct {
 	Replaced []string `json:"replaced,omitempty"` // pins that were declared stolen, and are never accepted again
 	Stored   uint64   `json:"stored,omitempty"`   // the version of this document that first had Revision
 	Revoked  []string `json:"revoked,omitempty"`  // IDs of the parent's revocations that deny an identity now
-	// Keys is what the parent's key history has added to Pin, if anything. It is stored from UndoFormat on.
+	// Keys is what the parent's key history has added to Pin, if anything.
 	Keys endorsement.Trust `json:"keys,omitzero"`
 }
 
@@ -144,7 +144,7 @@ type ParentRoot struct {
 	Domain      string `json:"domain"`
 	SVIDKeyType string `json:"svidKeyType,omitempty"`
 	// Signer is the ID of the intermediate that signs the clusters' issuers, or NoSigner. It is empty if the root does.
-	// SignerExpiry is when its chain expires. Both are stored from UndoFormat on.
+	// SignerExpiry is when its chain expires.
 	Signer       string    `json:"signer,omitempty"`
 	SignerExpiry time.Time `json:"signerExpiry,omitzero"`
 }

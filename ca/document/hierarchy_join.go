@@ -17,12 +17,11 @@ type DownstreamJoin struct {
 	Created     time.Time     `json:"created"`
 	Expires     time.Time     `json:"expires"` // of the join token
 	MaxLifetime time.Duration `json:"maxLifetime"`
-	// Exact is set if the issuers get MaxLifetime even if the cluster asks for less. It is stored from UndoFormat on.
+	// Exact is set if the issuers get MaxLifetime even if the cluster asks for less.
 	Exact bool `json:"exact,omitempty"`
 	// Pin is the fingerprint of the credential that has used the token, or empty.
 	Pin string `json:"pin,omitempty"`
-	// Replaced holds the Pins of the cluster's earlier permissions, which are never accepted again. It is stored from
-	// UndoFormat on. Spaces separate them, so that the type stays comparable.
+	// Replaced holds the Pins of the cluster's earlier permissions, separated by spaces. None is accepted again.
 	Replaced string `json:"replaced,omitempty"`
 }
 

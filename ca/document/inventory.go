@@ -2,7 +2,7 @@ package document
 
 import "bytes"
 
-// Inventory is what a downstream server has reported of its peers and machines. It is stored from UndoFormat on.
+// Inventory is what a downstream server has reported of its peers and machines.
 type Inventory struct {
 	Reported bool `json:"reported,omitempty"`
 	// Peers names its own federated trust domains that are not known to follow the fleet's roots, separated by spaces.

@@ -29,7 +29,7 @@ type JWTKey struct {
 	Replicas []string  `json:"replicas,omitempty"`
 	Until    time.Time `json:"until,omitzero"`
 	// Shared is the document version from which a parent has sent the key to its clusters. Arrived is when the other
-	// CAs of the fleet all had the prepared key. Both are stored from UndoFormat on.
+	// CAs of the fleet all had the prepared key.
 	Shared  uint64    `json:"shared,omitempty"`
 	Arrived time.Time `json:"arrived,omitzero"`
 }
@@ -139,8 +139,8 @@ func (s *DomainState) DropJWTKey(id string) {
 	s.JWTChanges++
 }
 
-// ClearJWTKeys removes all that needs format 5 for JWT keys, without lowering Sequence. It raises the bundle's
-// generation, so it must not be called during a rotation.
+// ClearJWTKeys removes the JWT keys and their counter, without lowering Sequence. It raises the bundle's generation,
+// so it must not be called during a rotation.
 func (s *DomainState) ClearJWTKeys() {
 	s.Generation = s.Sequence() + 1
 	s.JWTChanges = 0

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// This file has the JWT keys that the CAs of a fleet share. All of it is stored from UndoFormat on. Package jwtkeys
+// This file has the JWT keys that the CAs of a fleet share. Package jwtkeys
 // describes the protocol.
 
 // ReportedJWTKey is one of a cluster's own keys, as it tells its parent.

@@ -201,36 +201,6 @@ func TestSecondIssuerIsFollowed(t *testing.T) {
 	}
 }
 
-// TestFormatGrowsWithWhatIsSaid checks that a document is encoded as format 4 only if it uses migration or federation,
-// so that the previous release can read all others.
-func TestFormatGrowsWithWhatIsSaid(t *testing.T) {
-	plain := New()
-	plain.State(td).Generation = 1
-	migrates, _ := migrating(t, PhaseIssue)
-	ended, _ := migrating(t, PhaseIssue)
-	ended.State(td).EndRotation("aborted", time.Now())
-	ended.State(td).DropRoot(ended.State(td).Authorities[2].ID)
-	moved := New()
-	moved.State(td).Become(td, domain("new.example"))
-	federates := New()
-	federates.Foreign = map[string]*FederatedDomain{"partner.example": {}}
-	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
-	for name, tc := range map[string]struct {
-		d    *Document
-		want int
-	}{"plain": {plain, 3}, "migrates": {migrates, 4}, "migrated": {moved, 4}, "migration that ended": {ended, 4}, "federates": {federates, 4}} {
-		var e envelope
-		tc.d.Format = legacyFormat
-		if err := json.Unmarshal(must(tc.d.Encode(sealer)), &e); err != nil {
-			t.Fatal(err)
-		}
-		var got struct{ Format int }
-		if err := json.Unmarshal(e.Document, &got); err != nil || got.Format != tc.want || tc.d.Needs() != tc.want {
-			t.Errorf("%s: format %d, want %d", name, got.Format, tc.want)
-		}
-	}
-}
-
 // TestOddLinesAreRefused checks that Encode and Decode both reject invalid trust domain lineages, migrations and
 // federated domains.
 func TestOddLinesAreRefused(t *testing.T) {

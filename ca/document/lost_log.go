@@ -25,16 +25,11 @@ func storedMaxTTL(maxTTL time.Duration) int64 {
 	return int64((maxTTL + time.Second - 1) / time.Second)
 }
 
-// NeedsMaxTTL reports whether SetMaxTTL would change a replica's entry.
-func (d *Document) NeedsMaxTTL(l *LogState, maxTTL time.Duration) bool {
-	return d.Allows(MaxTTLFormat) && l.MaxTTL != storedMaxTTL(maxTTL)
-}
+// HasMaxTTL reports whether SetMaxTTL would leave the entry as it is.
+func (l *LogState) HasMaxTTL(maxTTL time.Duration) bool { return l.MaxTTL == storedMaxTTL(maxTTL) }
 
-// SetMaxTTL records the longest lifetime that a replica signs from now on, if the format allows that.
-func (d *Document) SetMaxTTL(l *LogState, maxTTL time.Duration, now time.Time) {
-	if !d.NeedsMaxTTL(l, maxTTL) {
-		return
-	}
+// SetMaxTTL records the longest lifetime that a replica signs from now on.
+func (l *LogState) SetMaxTTL(maxTTL time.Duration, now time.Time) {
 	next := storedMaxTTL(maxTTL)
 	if next < l.MaxTTL {
 		l.Until = clock.Later(l.Until, now.Add(time.Duration(l.MaxTTL)*time.Second).UTC().Truncate(time.Second))
@@ -58,29 +53,14 @@ func (d *Document) forgetMaxTTLs() {
 // may not know.
 func (d *Document) LastExpiry(td trust.Domain, dead *LogState, maxTTL time.Duration) time.Time {
 	declared := dead.DeclaredDead.Truncate(time.Second)
-	stopped := declared.Add(lastSignature)
-	until := clock.Later(dead.Until.Add(lastSignature),
-		stopped.Add(max(ca.DefaultMaxTTL, maxTTL, time.Duration(dead.MaxTTL)*time.Second)))
-	trusted := false
-	for _, a := range d.Of(td).Authorities {
-		// A replica that reads the document revives itself, so it never used a later authority. One that a rotation
-		// added in the same second was not active yet.
-		if a.Created.After(declared) || (a.Created.Equal(declared) && a.Generation > 1) {
-			continue
-		}
-		trusted = true
-		if a.Kind != KindIssuer || d.Allows(MaxTTLFormat) {
-			continue
-		}
-		// Its earlier profiles are unknown, but no certificate outlives its issuer.
-		limit := stopped.Add(ca.LeafTTLLimit)
-		if cert, err := a.X509(); err == nil && cert.NotAfter.Before(limit) {
-			limit = cert.NotAfter
-		}
-		until = clock.Later(until, limit)
+	// A replica that reads the document revives itself, so it never used a later authority. One that a rotation added
+	// in the same second was not active yet.
+	mayHaveUsed := func(a Authority) bool {
+		return a.Created.Before(declared) || (a.Created.Equal(declared) && a.Generation <= 1)
 	}
-	if !trusted {
+	if !slices.ContainsFunc(d.Of(td).Authorities, mayHaveUsed) {
 		return time.Time{}
 	}
-	return until
+	longest := max(ca.DefaultMaxTTL, maxTTL, time.Duration(dead.MaxTTL)*time.Second)
+	return clock.Later(dead.Until, declared.Add(longest)).Add(lastSignature)
 }

@@ -12,9 +12,9 @@ func TestLastExpiryOfADeadReplica(t *testing.T) {
 	const day = 24 * time.Hour
 	domain := must(trust.ParseDomain("td"))
 	d := New()
-	add := func(name string, created time.Time) (root, issuer *pkitest.CA) {
-		root = pkitest.New(t, name, nil)
-		issuer = pkitest.New(t, name+" issuer", root)
+	add := func(name string, created time.Time) {
+		root := pkitest.New(t, name, nil)
+		issuer := pkitest.New(t, name+" issuer", root)
 		for _, err := range []error{
 			d.Add(domain, KindRoot, Key{}, nil, root.Cert), d.Add(domain, KindIssuer, Key{}, nil, issuer.Cert),
 		} {
@@ -25,13 +25,12 @@ func TestLastExpiryOfADeadReplica(t *testing.T) {
 		all := d.Of(domain).Authorities
 		all[len(all)-2].Created = created
 		all[len(all)-1].Created = created
-		return root, issuer
 	}
 	// It is declared dead in the second in which the CA was created, and in which its root is replaced.
 	declared := time.Now().Add(-30 * day).Truncate(time.Second)
 	dead := &d.Logs[0]
 	dead.DeclaredDead = &declared
-	_, issuer := add("old", declared)
+	add("old", declared)
 	add("new", declared)
 	expect := func(when string, maxTTL time.Duration, want time.Time) {
 		t.Helper()
@@ -42,23 +41,10 @@ func TestLastExpiryOfADeadReplica(t *testing.T) {
 	expect("with short SVIDs, its own certificate lasts longest", time.Hour, declared.Add(day+lastSignature))
 	expect("with a profile that is newer than the document", 3*day, declared.Add(3*day+lastSignature))
 
-	d.Format = FollowedFormat
-	if d.SetMaxTTL(dead, 3*day, declared); d.Needs() > FollowedFormat {
-		t.Error("the previous release cannot read the entry")
-	}
-	want := declared.Add(90*day + lastSignature)
-	if issuer.Cert.NotAfter.Before(want) {
-		want = issuer.Cert.NotAfter
-	}
-	expect("while entries cannot record their profile", day, want)
-
-	d.Format = NewestFormat()
-	if d.SetMaxTTL(dead, 3*day, declared); d.Needs() != MaxTTLFormat {
-		t.Errorf("an entry with a lifetime needs format %d", d.Needs())
-	}
+	dead.SetMaxTTL(5*day, declared)
+	expect("with a lifetime in its entry", day, declared.Add(5*day+lastSignature))
+	dead.SetMaxTTL(day, declared.Add(-day))
+	expect("after its profile was shortened", day, declared.Add(4*day+lastSignature))
 	d.Of(domain).DropRoot(d.Of(domain).Authorities[0].ID)
 	expect("after its root has left", day, time.Time{})
-	if d.DropOptional(FollowedFormat); d.Needs() > FollowedFormat {
-		t.Error("a downgrade keeps the lifetime")
-	}
 }

@@ -89,7 +89,7 @@ func (d *Document) hasLastSeen() bool {
 	return d.Purge.After != 0
 }
 
-// forgetContacts drops the last-seen times. Those of a backup are outdated, and older servers cannot read them.
+// forgetContacts drops the last-seen times. Those of a backup are outdated.
 func (d *Document) forgetContacts() {
 	for _, m := range d.Machines {
 		if m != nil {

@@ -96,7 +96,7 @@ func (s *DomainState) keepPastTaints(replaced *DomainState) {
 			r.Paused = nil
 			r.Overrides = nil
 			r.Migration = nil
-			r.dropNewerFields()
+			r.dropControls()
 			s.Past = append(slices.Clip(s.Past), r)
 		}
 	}

@@ -10,14 +10,12 @@ import (
 // EndorsedFormat is the first format that only servers with an endorsement by the bundle key can read.
 const EndorsedFormat = 9
 
-// ServerPin returns the CA pin, if clients can require every server to be endorsed by that key. It returns "" while a
-// release without endorsements can still start on the document, because a rollback would then lock clients out.
+// ServerPin returns the CA pin, with which clients require every server to be endorsed by the bundle key.
 func (d *Document) ServerPin(td trust.Domain) string {
-	state := d.Of(td)
-	if d.Format < EndorsedFormat || state == nil || state.BundleKey == nil {
-		return ""
+	if state := d.Of(td); state != nil {
+		return state.BundleKey.Pin()
 	}
-	return trust.KeyFingerprint(state.BundleKey.Public)
+	return ""
 }
 
 // endEndorsements raises the bundle generation if a change lowers the format below EndorsedFormat. Agents accept a server

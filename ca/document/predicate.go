@@ -36,7 +36,7 @@ type Revocation struct {
 	// identity stays revoked.
 	Until *time.Time `json:"until,omitempty"`
 	// Version is the document version that added the revocation. A log that was searched at an earlier version may hold
-	// more matches. It is zero in format 1.
+	// more matches.
 	Version uint64 `json:"version,omitempty"`
 }
 

@@ -30,7 +30,7 @@ type Theft struct {
 func (d *Document) NoteTheft(td trust.Domain, r *Rotation, stolen AuthorityKind) {
 	s := d.Of(td)
 	root := s.Get(KindRoot, r.FromRoot)
-	if root == nil || root.HasKey() || s.Parent != nil || !d.Allows(UndoFormat) {
+	if root == nil || root.HasKey() || s.Parent != nil {
 		return
 	}
 	s.noteTheft(r, root, stolen == KindRoot)

@@ -18,7 +18,7 @@ type LogState struct {
 	ID uint32 `json:"id"` // ca.MinLogID to ca.MaxLogID; the prefix of every serial
 	// Key is the public key of the issuance log, or empty for a replica without one.
 	Key          string     `json:"key,omitempty"`
-	Replica      string     `json:"replica,omitempty"`      // its name; empty in a document of format 1, see Own
+	Replica      string     `json:"replica,omitempty"`      // its name; see New for an empty one
 	DeclaredDead *time.Time `json:"declaredDead,omitempty"` // when an admin declared that it will not return
 	// MaxTTL is the longest lifetime in seconds that it signs, if that is above ca.DefaultMaxTTL. Until is when the
 	// certificates of an earlier, longer MaxTTL have expired. See LastExpiry.
@@ -37,8 +37,8 @@ func NewLogID() uint32 {
 }
 
 // OwnReplica returns the entry of the replica with this name and issuance log key (empty without a log), or nil. The
-// key takes precedence, so a renamed host is the same replica. An unnamed entry comes from a single-server version, and
-// belongs to the first server that opens it.
+// key takes precedence, so a renamed host is the same replica. The unnamed entry of a new document belongs to the
+// first server that registers.
 func OwnReplica(logs []LogState, name, key string) *LogState {
 	fits := []func(l *LogState) bool{
 		func(l *LogState) bool { return key != "" && l.Key == key },

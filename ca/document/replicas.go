@@ -50,7 +50,6 @@ func (d *Document) Reissue(seen uint64) (*Document, error) {
 	if epoch >= 1<<(62-epochBits) { // a store's version has 62 bits
 		return nil, fmt.Errorf("version %d is in the last possible epoch", max(d.Version, seen))
 	}
-	n.Format = max(n.Format, n.Needs())
 	n.Version = epoch << epochBits
 	n.By = ""
 	n.Driver = nil

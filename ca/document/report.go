@@ -26,11 +26,11 @@ type Report struct {
 	// Trouble is why it cannot follow its parent's roots, and Unenforced why its revocations may be incomplete.
 	Trouble    string `json:"trouble,omitempty"`
 	Unenforced string `json:"unenforced,omitempty"`
-	// FollowsKeys is set if it follows a rotation of the parent's bundle key. It is stored from UndoFormat on.
+	// FollowsKeys is set if it follows a rotation of the parent's bundle key.
 	FollowsKeys bool `json:"followsKeys,omitempty"`
-	// NeedsCross is set while one of its programs may depend on the cross-certificate. It is stored from CrossFormat on.
+	// NeedsCross is set while one of its programs may depend on the cross-certificate.
 	NeedsCross bool `json:"needsCross,omitempty"`
-	// Unfinished is set while its state's format is below UndoFormat. It is stored from CrossFormat on.
+	// Unfinished is only decoded: a 0.8.0 cluster sets it while its state's format is below 12.
 	Unfinished bool `json:"unfinished,omitempty"`
 	// JWTKeys are its own keys. The parent moves them to DownstreamServer.JWT, so they are never stored here.
 	JWTKeys []ReportedJWTKey `json:"jwtKeys,omitempty"`

@@ -98,7 +98,7 @@ type Rotation struct {
 	Overrides []Override `json:"overrides,omitempty"`
 	// Held is set during a pause for failures in which the predecessor signs for every identity that has not moved.
 	Held bool `json:"held,omitempty"`
-	// Theft is set if the reason is ReasonCompromised and the old root is external, from UndoFormat on.
+	// Theft is set if the reason is ReasonCompromised and the old root is external.
 	Theft *Theft `json:"theft,omitempty"`
 
 	// Migration is set if the successor is in another trust domain. Kind is then KindRoot. See PhaseIssue.

@@ -125,7 +125,6 @@ func (d *Document) WithInline(rows []store.Row) (*Document, error) {
 			return nil, err
 		}
 	}
-	n.Format = max(n.Format, n.Needs())
 	return n, nil
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// PublicBundleKey returns the key that agents pin; nil if there is none yet.
+// PublicBundleKey returns the key that agents pin, or nil.
 func (s *DomainState) PublicBundleKey() []byte {
 	if s.BundleKey == nil {
 		return nil
@@ -39,9 +39,6 @@ func (d *Document) NoteTaints(before *Document) {
 			state.TaintedAt = d.Version
 		}
 		state.noteSharedJWTKeys(before.Domains[name], d.Version)
-		if to := d.intent.set; to != 0 && to < UndoFormat { // a downgrade cannot record that it has withdrawn them
-			state.forgetSharedJWTKeys()
-		}
 	}
 }
 

@@ -9,10 +9,12 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// AttachLog records a new issuance log for a replica that has none in the document. The log must have the replica's log
-// ID.
-func AttachLog(ctx context.Context, st store.Store, s *keys.Sealer, name string, have document.LogState) error {
-	return Change(ctx, st, s, func(next *document.Document) error {
+// AttachLog records Issuance as the new log of a replica that has none in the document. The log must have the replica's
+// log ID.
+func (c Config) AttachLog(ctx context.Context) error {
+	name := c.Name
+	have := c.Issuance
+	return c.change(ctx, func(next *document.Document) error {
 		own := next.Own(name, "")
 		switch {
 		case own == nil:
@@ -30,4 +32,9 @@ func AttachLog(ctx context.Context, st store.Store, s *keys.Sealer, name string,
 		own.Key = have.Key
 		return nil
 	})
+}
+
+// AttachLog is Config.AttachLog.
+func AttachLog(ctx context.Context, st store.Store, s *keys.Sealer, name string, have document.LogState) error {
+	return Config{Name: name, Store: st, Sealer: s, Issuance: have}.AttachLog(ctx)
 }

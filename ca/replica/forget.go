@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/notice"
 )
 
 // Forget writes the actor to the audit log and declares another replica dead, so that no one waits for it. Its
@@ -29,7 +30,8 @@ func Forget(ctx context.Context, st store.Store, s *keys.Sealer, log *audit.Log,
 	if err := noteForget(ctx, log, actor, name); err != nil {
 		return err
 	}
-	return Change(ctx, st, s, func(next *document.Document) error { return forget(next, name) })
+	c := Config{Store: st, Sealer: s, Log: log}
+	return c.change(notice.With(ctx, actor, nil), func(next *document.Document) error { return forget(next, name) })
 }
 
 func noteForget(ctx context.Context, log *audit.Log, actor, name string) error {

@@ -8,129 +8,137 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/ca/document/migrate"
 	"github.com/chancery-project/chancery/internal/lib/notice"
+	"github.com/chancery-project/chancery/trust"
 )
 
-// formatChange takes one change through the gate of the stored format, in all its attempts.
-type formatChange struct {
-	hold    *Hold
-	reason  string
+// The stored format rises in two ways, and every write passes formatGate for both.
+//
+// A migration stores what document.Decode has converted. It needs no admin, because every release that may run beside
+// this one reads the result. An upgrade sets a format above that. It locks out the previous release, so only an admin
+// or the config asks for it.
+
+// ErrOldReplica means that another replica is running, and cannot read a migrated document.
+var ErrOldReplica = errors.New("they cannot run together")
+
+// formatGate takes one change through the checks for a higher stored format, in all its attempts.
+type formatGate struct {
+	config  Config
+	atStart bool
 	audited string
 }
 
-// check settles the format of next. If that differs from the stored one, it checks the replicas and writes the audit
-// record.
-func (c *formatChange) check(ctx context.Context, before, next *document.Document) (err error) {
-	h := c.hold
-	c.reason, err = next.SettleFormat(before)
-	if e, waits := errors.AsType[*document.FormatError](err); waits {
-		h.waiting.Store("storing "+e.Feature(), e.Needed)
+// pass checks the other replicas and writes the audit record, if storing next raises the stored format.
+func (g *formatGate) pass(ctx context.Context, before, next *document.Document) error {
+	c := g.config
+	from := before.StoredFormat()
+	if next.Format <= from {
+		return nil
 	}
-	if err != nil || next.Format == before.Format {
+	reason := "the migration"
+	if g.atStart {
+		reason += " at start"
+	}
+	var err error
+	if next.Format > before.Format {
+		reason = "an upgrade"
+		err = c.checkReplicas(ctx, next, next.Format)
+	} else {
+		err = c.refuseOld(ctx, next)
+	}
+	detail := fmt.Sprintf("state format %d to %d for %s", from, next.Format, reason)
+	if err != nil || c.Log == nil || detail == g.audited {
 		return err
 	}
-	if !before.Allows(next.Format) {
-		if err := h.checkReplicas(ctx, next, next.Format); err != nil {
-			return err
-		}
-	}
-	if next.Format < document.NamedFormat && before.Format >= document.NamedFormat {
-		live := lists.Map(next.Live(), func(l document.LogState) string { return l.Replica })
-		if err := h.records().UseEarlierVersion(ctx, live); err != nil {
-			return fmt.Errorf("rewriting the status records for an earlier release: %w", err)
-		}
-	}
-	detail := fmt.Sprintf("state format %d to %d for %s", before.Format, next.Format, c.reason)
-	if h.config.Log == nil || detail == c.audited {
+	g.audited = detail
+	return c.Log.Announce(ctx, audit.Record{Actor: cmp.Or(notice.Actor(ctx), "server "+c.Name), Detail: detail})
+}
+
+// migrate stores the document if the store has it in an earlier format. Caller holds the lock or has exclusive access.
+func (h *Hold) migrate(ctx context.Context) error {
+	from := h.Document().MigratedFrom
+	if from == 0 {
 		return nil
 	}
-	actor := cmp.Or(notice.Actor(ctx), "server "+h.config.Name)
-	c.audited = detail
-	return h.config.Log.Announce(ctx, audit.Record{Actor: actor, Detail: detail})
-}
-
-// announce reports a stored change of the format in the log, and to the admin who caused it.
-func (c *formatChange) announce(ctx context.Context, before, next *document.Document) {
-	if next.Format == before.Format {
-		return
-	}
-	c.hold.logFormat(before, next, "reason", c.reason)
-	if effect := document.FormatEffect(before.Format, next.Format); effect != "" {
-		notice.Tell(ctx, fmt.Sprintf("The state's format was raised from %d to %d for %s. %s",
-			before.Format, next.Format, c.reason, effect))
-	}
-}
-
-func (h *Hold) logFormat(before, next *document.Document, more ...any) {
-	level := slog.LevelInfo
-	args := append([]any{"from", before.Format, "to", next.Format}, more...)
-	if effect := document.FormatEffect(before.Format, next.Format); effect != "" {
-		level = slog.LevelWarn
-		args = append(args, "effect", effect)
-	}
-	h.config.Logger.Log(context.Background(), level, "the state's format changed", args...)
-}
-
-// CheckReplicas returns an error unless every other live replica has reported that it reads a format. It reads the
-// status records from the store.
-func (h *Hold) CheckReplicas(ctx context.Context, format int) error {
-	return h.checkReplicas(ctx, h.Document(), format)
-}
-
-func (h *Hold) checkReplicas(ctx context.Context, d *document.Document, format int) error {
-	c := h.config
-	var others []string
-	for _, l := range d.Live() {
-		if l.Replica != c.Name {
-			others = append(others, l.Replica)
+	err := h.change(ctx, true, func(*document.Document) error {
+		if h.Document().MigratedFrom == 0 { // another replica was faster
+			return ErrUnchanged
 		}
-	}
-	if len(others) == 0 {
 		return nil
-	}
-	records := h.records()
-	if err := records.Read(ctx); err != nil {
-		return fmt.Errorf("checking which formats the replicas read: %w", err)
-	}
-	if old := board.Lagging(others, records.Others(), format); len(old) > 0 {
-		return fmt.Errorf("replica %s has not reported support for document format %d: upgrade every server first, "+
-			"or run `chancery replica forget NAME` for one that is gone for good", strings.Join(old, ", "), format)
+	})
+	if err != nil {
+		return fmt.Errorf("migrating the state from format %d to %d: %w", from, migrate.Target, err)
 	}
 	return nil
 }
 
-// records returns a board that writes no record of its own.
-func (h *Hold) records() *board.Board {
-	c := h.config
-	return board.Open(board.Config{
-		Store: c.Store, Sealer: c.Sealer, Domain: c.Domain, Replica: c.Name, Logger: slog.New(slog.DiscardHandler),
-	})
-}
-
-// Allows reports whether unattended work may store data of a format. If not, Waiting lists the work from then on.
-func (h *Hold) Allows(format int, work string) bool {
-	allowed := h.Document().Allows(format)
-	if !allowed {
-		h.waiting.Store(work, format)
-	}
-	return allowed
-}
-
-// Waiting returns the work that this replica has put off until an admin finishes the upgrade, in order.
-func (h *Hold) Waiting() (all []string) {
-	d := h.Document()
-	for work, format := range h.waiting.Range {
-		if d.Allows(format.(int)) {
-			h.waiting.Delete(work)
-		} else {
-			all = append(all, work.(string))
+// refuseOld returns ErrOldReplica if another live replica is running, and cannot read a migrated document.
+func (c Config) refuseOld(ctx context.Context, d *document.Document) error {
+	others, err := c.statusOfOthers(ctx, d)
+	for _, n := range others {
+		if left := n.RunsFor(time.Now()); left > 0 && n.Format < migrate.Target {
+			return fmt.Errorf("replica %s is running a release that reads only state format %d, and this one needs "+
+				"%d: %w. Upgrade it to 0.8.0 first, or stop it. If it has stopped, retry in %d s",
+				n.Replica, n.Format, migrate.Target, ErrOldReplica, int(left.Seconds())+1)
 		}
 	}
-	slices.Sort(all)
-	return all
+	return err
 }
+
+// CheckReplicas returns an error unless every other live replica has reported that it reads a format.
+func (h *Hold) CheckReplicas(ctx context.Context, format int) error {
+	return h.config.checkReplicas(ctx, h.Document(), format)
+}
+
+func (c Config) checkReplicas(ctx context.Context, d *document.Document, format int) error {
+	others, err := c.statusOfOthers(ctx, d)
+	var lagging []string
+	for _, n := range others {
+		if n.Format < format {
+			lagging = append(lagging, n.Replica)
+		}
+	}
+	if len(lagging) > 0 {
+		return fmt.Errorf("replica %s has not reported support for document format %d: upgrade every server first, "+
+			"or run `chancery replica forget NAME` for one that is gone for good", strings.Join(lagging, ", "), format)
+	}
+	return err
+}
+
+// statusOfOthers reads the status record of each other live replica from the store. That of a replica without one has
+// only its name.
+func (c Config) statusOfOthers(ctx context.Context, d *document.Document) (others []board.Note, err error) {
+	own := d.Own(c.Name, c.Issuance.Key) // a host that was renamed has an entry with another name
+	for _, l := range d.Live() {
+		if l.Replica != c.Name && (own == nil || l.ID != own.ID) {
+			others = append(others, board.Note{Replica: l.Replica})
+		}
+	}
+	if len(others) == 0 {
+		return nil, nil
+	}
+	for line := range d.Domains { // an offline command names none, and a record opens only under its own
+		td, _ := trust.ParseDomain(line)
+		records := board.Open(board.Config{
+			Store: c.Store, Sealer: c.Sealer, Domain: td, Replica: c.Name, Logger: slog.New(slog.DiscardHandler),
+		})
+		if err := records.Read(ctx); err != nil {
+			return nil, fmt.Errorf("checking which formats the replicas read: %w", err)
+		}
+		for _, n := range records.Others() {
+			if i := slices.IndexFunc(others, func(o board.Note) bool { return o.Replica == n.Replica }); i >= 0 {
+				others[i] = n
+			}
+		}
+	}
+	return others, nil
+}
+
+// Allows is always true.
+func (h *Hold) Allows(int, string) bool { return true }

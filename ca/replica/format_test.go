@@ -1,133 +1,283 @@
 package replica
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/lib/notice"
 )
 
-// upgraded returns a world whose state an earlier release left in a format.
-func upgraded(t *testing.T, format int) *world {
-	w := newWorld(t)
-	must(0, Change(t.Context(), w.store, w.sealer, func(d *document.Document) error {
-		d.SetFormat(format, "a test")
+// lower stores the document in an earlier format.
+func (w *world) lower(format int) {
+	must(0, Change(w.t.Context(), w.store, w.sealer, func(d *document.Document) error {
+		d.Format = format
 		return nil
 	}))
-	return w
 }
 
-func watchMachines(d *document.Document) error {
-	d.Purge.After = time.Hour
-	return nil
+// audited returns the config of a replica with an audit log, and a function that reads the log.
+func (w *world) audited(name string) (Config, func() string) {
+	c := w.config(name)
+	path := filepath.Join(w.dir, name+".jsonl")
+	c.Log = must(audit.Open(path))
+	w.t.Cleanup(func() { c.Log.Close() })
+	return c, func() string { return string(must(os.ReadFile(path))) }
 }
 
-func TestNoChangeRaisesTheFormatByAccident(t *testing.T) {
-	w := upgraded(t, 5)
-	h := w.open(w.config("a"))
-	h.TakeLease(t.Context())
-	for path, change := range map[string]func(context.Context, func(*document.Document) error) error{
-		"Change": h.Change, "ChangeQuietly": h.ChangeQuietly, "Drive": h.ChangeAsLeader,
-		"offline": func(ctx context.Context, f func(*document.Document) error) error {
-			return Change(ctx, w.store, w.sealer, f)
-		},
-	} {
-		for what, f := range map[string]func(*document.Document) error{
-			"a newer field":      watchMachines,
-			"an assigned format": func(d *document.Document) error { d.Format = 8; return watchMachines(d) },
-			"a lower permit":     func(d *document.Document) error { d.PermitFormat(7, "rows"); return watchMachines(d) },
-		} {
-			err := change(notice.With(t.Context(), "alice", nil), f)
-			if _, ok := errors.AsType[*document.FormatError](err); !ok || !strings.Contains(err.Error(), "state upgrade") {
-				t.Errorf("%s with %s: %v", path, what, err)
-			}
-		}
-		must(0, change(t.Context(), func(d *document.Document) error { d.PermitFormat(8, "nothing"); return count(d) }))
-		if d, _ := w.stored(); d.Format != 5 {
-			t.Fatalf("%s stored format %d", path, d.Format)
-		}
-	}
-	if waiting := h.Waiting(); len(waiting) != 1 {
-		t.Errorf("waiting: %q", waiting)
+// report writes the status record of a replica that reads formats up to the given one.
+func (w *world) report(name string, format int) *board.Board {
+	b := board.Open(board.Config{
+		Store: w.store, Sealer: w.sealer, Domain: td, Replica: name, Logger: slog.New(slog.DiscardHandler),
+	})
+	b.Own(func(n *board.Note) { n.Format = format })
+	must(0, b.Write(w.t.Context()))
+	return b
+}
+
+func (w *world) expectFormat(want int) {
+	w.t.Helper()
+	if d, _ := w.stored(); d.StoredFormat() != want {
+		w.t.Errorf("the store has format %d, want %d", d.StoredFormat(), want)
 	}
 }
 
-func TestAPermittedRaiseWaitsForReplicasAndIsReported(t *testing.T) {
-	w := upgraded(t, 5)
-	var logged, followed strings.Builder
-	var told string
-	c := w.config("a")
-	other := w.config("b")
-	auditFile := filepath.Join(w.dir, "audit.jsonl")
-	c.Log = must(audit.Open(auditFile))
-	c.Logger = slog.New(slog.NewTextHandler(&logged, nil))
-	other.Logger = slog.New(slog.NewTextHandler(&followed, nil))
-	defer c.Log.Close()
-	a := w.open(c)
-	b := w.open(other)
-	a.Follow(t.Context())
-	raise := func(bReads int) error {
-		records := board.Open(board.Config{
-			Store: w.store, Sealer: w.sealer, Domain: td, Replica: "b", Format: bReads, Logger: w.config("b").Logger,
-		})
-		records.Own(func(n *board.Note) { n.LogID = b.LogID() })
-		must(0, records.Write(t.Context()))
-		return a.Change(notice.With(t.Context(), "alice", func(text string) { told += text }),
-			func(d *document.Document) error { d.PermitFormat(8, "purging"); return watchMachines(d) })
-	}
-	if a.Allows(8, "purging") || len(a.Waiting()) != 1 {
-		t.Errorf("format 5 allows format 8, or %q waits", a.Waiting())
-	}
-	if err := raise(5); err == nil || !strings.Contains(err.Error(), "replica b has not reported") || told != "" {
-		t.Fatalf("beside an older replica: %v, and the admin was told %q", err, told)
-	}
-	must(0, raise(8))
-	must(0, a.Change(t.Context(), func(d *document.Document) error { d.Purge = document.PurgeWatch{}; return nil }))
-	b.Follow(t.Context())
-	if d, _ := w.stored(); d.Format != 8 || len(a.Waiting()) > 0 {
-		t.Errorf("format %d once the feature is off again, and %q waits", d.Format, a.Waiting())
-	}
-	for _, c := range []struct{ text, want string }{
-		{told, "raised from 5 to 8 for purging. Releases up to 0.2.0 cannot start"},
-		{told, "`chancery state downgrade --to 5`"},
-		{logged.String(), `level=WARN msg="the state's format changed" from=5 to=8 reason=purging`},
-		{followed.String(), "from=5 to=8"},
-		{string(must(os.ReadFile(auditFile))), "state format 5 to 8 for purging"},
-		{string(must(os.ReadFile(auditFile))), "alice"},
-	} {
-		if strings.Count(c.text, c.want) != 1 {
-			t.Errorf("want %q once in %s", c.want, c.text)
-		}
-	}
-}
-
-func TestInvariant10TheFormatIsNotRaisedWithoutAnAuditRecord(t *testing.T) {
-	w := upgraded(t, 5)
-	c := w.config("a")
-	c.Log = must(audit.Open(filepath.Join(w.dir, "audit.jsonl")))
-	h := w.open(c)
-	c.Log.Close()
-	err := h.Change(t.Context(), func(d *document.Document) error { d.SetFormat(8, "a test"); return nil })
-	if d, _ := w.stored(); err == nil || d.Format != 5 {
-		t.Errorf("format %d: %v", d.Format, err)
-	}
-}
-
-func TestALongLifetimeWaitsForTheUpgrade(t *testing.T) {
-	w := upgraded(t, 8)
-	c := w.config("a")
+func TestOpenMigratesInOneAuditedStepBeforeItRegisters(t *testing.T) {
+	w := newWorld(t)
+	w.lower(8)
+	c, log := w.audited("a")
+	writes := &history{Store: w.store}
+	c.Store = writes
 	c.MaxTTL = 48 * time.Hour
-	h := w.open(c)
-	if d := h.Document(); d.Format != 8 || len(h.Waiting()) != 1 {
-		t.Errorf("format %d, and %q waits", d.Format, h.Waiting())
+	w.open(c)
+	if len(writes.data) != 2 || !bytes.Contains(writes.data[0], []byte(`"format":14`)) ||
+		bytes.Contains(writes.data[0], []byte(`"replica"`)) {
+		t.Fatalf("the start wrote %s", writes.data)
+	}
+	if d, _ := w.stored(); !d.Own("a", "").HasMaxTTL(c.MaxTTL) {
+		t.Errorf("the replica's entry is %+v", d.Logs)
+	}
+	if w.open(c); len(writes.data) != 2 {
+		t.Error("the second start wrote again")
+	}
+	for _, want := range []string{`"state format 8 to 14 for the migration at start"`, `"server a"`} {
+		if strings.Count(log(), want) != 1 {
+			t.Errorf("want %s once in %s", want, log())
+		}
+	}
+}
+
+func TestReplicasThatStartTogetherMigrateOnce(t *testing.T) {
+	w := newWorld(t)
+	w.lower(13)
+	before, data := w.stored()
+	writes := &history{Store: w.store}
+	const replicas = 5
+	var wg sync.WaitGroup
+	for i := range replicas {
+		c, _ := w.audited(fmt.Sprint("r", i))
+		c.Store = writes
+		wg.Go(func() {
+			if _, err := Open(t.Context(), c); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+	w.expectFormat(14)
+	writes.linear(t, data, w.sealer, before.Version)
+	if d, _ := w.stored(); len(d.Live()) != replicas || len(writes.data) != replicas+1 {
+		t.Errorf("%d writes registered %+v", len(writes.data), d.Logs)
+	}
+}
+
+var errRefused = errors.New("the store refuses")
+
+type readOnly struct{ store.Store }
+
+func (readOnly) Replace(context.Context, uint64, uint64, []byte) error { return errRefused }
+
+type withoutRecords struct{ store.Store }
+
+func (withoutRecords) Notes(context.Context) (map[string][]byte, error) { return nil, errRefused }
+
+func TestAFailedMigrationChangesNothing(t *testing.T) {
+	const failed = "migrating the state from format 13 to 14: "
+	for name, tc := range map[string]struct {
+		fault func(*Config)
+		want  string
+	}{
+		"no audit record":       {func(c *Config) { c.Log.Close() }, failed},
+		"no write":              {func(c *Config) { c.Store = readOnly{c.Store} }, failed + "the store refuses"},
+		"no status records":     {func(c *Config) { c.Store = withoutRecords{c.Store} }, failed + "checking which formats"},
+		"it could not register": {func(c *Config) { c.Issuance.Key = "another" }, "lists no issuance log"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			c, _ := w.audited("a")
+			w.open(c)
+			w.open(w.config("b"))
+			w.lower(13)
+			_, before := w.stored()
+			tc.fault(&c)
+			if _, err := Open(t.Context(), c); err == nil || !strings.Contains(err.Error(), tc.want) {
+				t.Errorf("got %v, want %q", err, tc.want)
+			}
+			if _, after := w.stored(); !bytes.Equal(before, after) {
+				t.Errorf("the store has %s", after)
+			}
+			w.open(w.config("a"))
+			w.expectFormat(14)
+		})
+	}
+}
+
+func TestOnlyARunningOldReplicaPreventsTheStart(t *testing.T) {
+	for name, tc := range map[string]struct {
+		prepare func(w *world, c *Config)
+		refused bool
+	}{
+		"running": {func(w *world, _ *Config) { w.report("b", 13) }, true},
+		"between heartbeats": {func(w *world, _ *Config) {
+			w.report("b", 4)
+			time.Sleep(board.Beat)
+		}, true},
+		"the previous release": {func(w *world, _ *Config) { w.report("b", 14) }, false},
+		"no record":            {func(*world, *Config) {}, false},
+		"crashed": {func(w *world, _ *Config) {
+			w.report("b", 13)
+			time.Sleep(2 * board.Beat)
+		}, false},
+		"stopped": {func(w *world, _ *Config) {
+			ctx, cancel := context.WithCancel(w.t.Context())
+			cancel()
+			must(0, w.report("b", 13).Run(ctx))
+		}, false},
+		"forgotten": {func(w *world, c *Config) {
+			w.report("b", 13)
+			must(0, Change(w.t.Context(), w.store, w.sealer, func(d *document.Document) error { return forget(d, "b") }))
+		}, false},
+		"its own record": {func(w *world, _ *Config) { w.report("a", 13) }, false},
+		"its own record under a former name": {func(w *world, c *Config) {
+			w.report("a", 13)
+			c.Name = "renamed"
+		}, false},
+	} {
+		for _, format := range []int{13, 14} {
+			t.Run(fmt.Sprint(name, " in format ", format), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					w := newWorld(t)
+					must(0, Change(t.Context(), w.store, w.sealer, func(d *document.Document) error {
+						d.Logs[0].Key = "log a"
+						return nil
+					}))
+					c, log := w.audited("a")
+					d, _ := w.stored()
+					c.Issuance = d.Logs[0]
+					w.open(c)
+					w.open(w.config("b"))
+					tc.prepare(w, &c)
+					w.lower(format)
+					_, before := w.stored()
+					_, err := Open(t.Context(), c)
+					if !tc.refused {
+						must(0, err)
+						w.expectFormat(14)
+						return
+					}
+					if !errors.Is(err, ErrOldReplica) || !strings.HasPrefix(err.Error(), "replica b is running") ||
+						!strings.Contains(err.Error(), "Upgrade it to 0.8.0 first, or stop it") {
+						t.Errorf("got %v", err)
+					}
+					if _, after := w.stored(); !bytes.Equal(before, after) || log() != "" {
+						t.Errorf("the store has %s, and the audit log %s", after, log())
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestAMigratedStateOpensWithoutTheStatusRecords(t *testing.T) {
+	w := newWorld(t)
+	w.open(w.config("b"))
+	c := w.config("a")
+	c.Store = withoutRecords{c.Store}
+	w.open(c)
+}
+
+// A 0.8.0 replica stores a lower format for `state downgrade`, and a 0.8.0 command for an import.
+func TestARunningReplicaMigratesALoweredFormatAgain(t *testing.T) {
+	for name, next := range map[string]func(*Hold){
+		"following": func(h *Hold) { h.Follow(t.Context()) },
+		"changing":  func(h *Hold) { must(0, h.Change(t.Context(), count)) },
+	} {
+		w := newWorld(t)
+		c, log := w.audited("a")
+		h := w.open(c)
+		w.lower(8)
+		next(h)
+		w.expectFormat(14)
+		if strings.Count(log(), `"state format 8 to 14 for the migration"`) != 1 {
+			t.Errorf("%s: the audit log has %s", name, log())
+		}
+	}
+}
+
+func TestAnOfflineChangeMigratesOnlyThroughTheGate(t *testing.T) {
+	w := newWorld(t)
+	c, log := w.audited("a")
+	w.open(c)
+	w.open(w.config("b"))
+	w.lower(13)
+	w.report("b", 13)
+	if err := Change(t.Context(), w.store, w.sealer, count); err == nil {
+		t.Error("it migrated without an audit record")
+	}
+	if err := Forget(t.Context(), w.store, w.sealer, c.Log, "alice", "a"); !errors.Is(err, ErrOldReplica) {
+		t.Errorf("beside an old replica: %v", err)
+	}
+	w.expectFormat(13)
+	must(0, Forget(t.Context(), w.store, w.sealer, c.Log, "alice", "b"))
+	w.expectFormat(14)
+	if !strings.Contains(log(), "state format 13 to 14 for the migration") || strings.Contains(log(), `"server `) {
+		t.Errorf("the audit log has %s", log())
+	}
+}
+
+func TestAnUpgradeWaitsForEveryReplicaAndIsAudited(t *testing.T) {
+	w := newWorld(t)
+	c, log := w.audited("a")
+	a := w.open(c)
+	w.open(w.config("b"))
+	upgrade := func() error {
+		return a.Change(notice.With(t.Context(), "alice", nil), func(d *document.Document) error {
+			d.Format = 15
+			return nil
+		})
+	}
+	for _, report := range []func(){func() {}, func() { w.report("b", 14) }} {
+		report()
+		if err := upgrade(); err == nil || !strings.Contains(err.Error(), "replica b has not reported") || log() != "" {
+			t.Fatalf("got %v, and the audit log has %s", err, log())
+		}
+	}
+	w.report("b", 15)
+	must(0, upgrade())
+	if !strings.Contains(log(), "state format 14 to 15 for an upgrade") || !strings.Contains(log(), "alice") {
+		t.Errorf("the audit log has %s", log())
 	}
 }

@@ -12,11 +12,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
+	"slices"
 	"sync/atomic"
 	"time"
 
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -66,7 +65,7 @@ type Config struct {
 	Log      *audit.Log        // for Forget and changes of the format
 	Mark     string            // high-water mark file; empty for none
 	Issuance document.LogState // its issuance log; zero without one
-	MaxTTL   time.Duration     // the longest lifetime that it signs; see document.Document.SetMaxTTL
+	MaxTTL   time.Duration     // the longest lifetime that it signs; see document.LogState.SetMaxTTL
 	// Idle promises that the process signs no SVID before it calls Hold.Serve. A command or a failed start then does
 	// not count as the replica's first process; see Hold.First.
 	Idle bool
@@ -91,7 +90,6 @@ type Hold struct {
 	reported chan struct{} // the store has reported a change of the document; see Watch
 	elected  chan struct{} // see Elected
 	adopted  notify.Signal // see NextDocument
-	waiting  sync.Map      // the format that each piece of work needs; see Waiting
 
 	clock *clock.Monitor // see UseClock
 	unfit func() error   // see SetLeaderCheck
@@ -104,6 +102,7 @@ type Hold struct {
 	data   []byte // stored form of the document
 	marked uint64 // version that the mark has
 	first  bool   // see First; not changed after Open
+	opened bool   // Open has returned
 	unused bool   // no process of this replica has served yet, so the mark stays at version 0
 	take   func(context.Context, *document.Document)
 	wrote  func(ctx context.Context, before, after *document.Document)
@@ -119,7 +118,8 @@ type freshness struct {
 	loud      bool  // why was logged as an error
 }
 
-// Open loads the document, checks it against the high-water mark, and registers this replica if necessary.
+// Open loads the document, checks it against the high-water mark, stores its migration and registers this replica if
+// necessary. It fails with ErrOldReplica beside a replica that cannot read a migrated document.
 func Open(ctx context.Context, c Config) (*Hold, error) {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	h := &Hold{
@@ -144,6 +144,14 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	if err := h.checkMark(doc, data); err != nil {
 		return nil, err
 	}
+	// A start that is going to fail must not migrate.
+	if _, err := document.RegisterReplica(slices.Clone(doc.Logs), c.Name, c.Issuance); err != nil {
+		return nil, err
+	}
+	// Only a migration needs the status records to be readable, and it reads them again.
+	if err := c.refuseOld(ctx, doc); errors.Is(err, ErrOldReplica) {
+		return nil, err
+	}
 	h.data = data
 	h.unused = c.Idle && h.first
 	h.size.Store(int64(len(data)))
@@ -152,9 +160,13 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	if err := h.putMark(); err != nil { // before the document lists us: from then on a missing mark is an error
 		return nil, err
 	}
+	if err := h.migrate(ctx); err != nil {
+		return nil, err
+	}
 	if err := h.register(ctx); err != nil {
 		return nil, err
 	}
+	h.opened = true
 	return h, nil
 }
 
@@ -236,16 +248,13 @@ func (h *Hold) Ours(d *document.Document) error {
 func (h *Hold) register(ctx context.Context) error {
 	doc := h.snapshot.Load()
 	c := h.config
-	if c.MaxTTL > ca.DefaultMaxTTL {
-		h.Allows(document.MaxTTLFormat, "storing this server's longest certificate lifetime") // for the finding
-	}
 	own := doc.Own(c.Name, c.Issuance.Key)
 	if own != nil {
 		if err := own.Check(c.Issuance); err != nil {
 			return err
 		}
 		h.logID.Store(own.ID)
-		if own.DeclaredDead == nil && own.Replica == c.Name && !doc.NeedsMaxTTL(own, c.MaxTTL) {
+		if own.DeclaredDead == nil && own.Replica == c.Name && own.HasMaxTTL(c.MaxTTL) {
 			return nil
 		}
 	}
@@ -256,7 +265,7 @@ func (h *Hold) register(ctx context.Context) error {
 	err := h.change(ctx, false, func(next *document.Document) error {
 		err := next.Register(c.Name, have)
 		if err == nil {
-			next.SetMaxTTL(next.Own(c.Name, have.Key), c.MaxTTL, time.Now())
+			next.Own(c.Name, have.Key).SetMaxTTL(c.MaxTTL, time.Now())
 		}
 		return err
 	})
@@ -271,8 +280,6 @@ func (h *Hold) register(ctx context.Context) error {
 
 // Change applies f to a copy of the newest document and stores it as the next version. After a conflict f runs again on
 // the newer document, so it must have no other effects. It takes the change lock.
-//
-// A change that needs a newer format than the state has fails with a *document.FormatError, unless f permits it.
 func (h *Hold) Change(ctx context.Context, f func(next *document.Document) error) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
@@ -305,7 +312,7 @@ func (h *Hold) release() { <-h.lock }
 // change is Change for a caller that holds the lock or has exclusive access.
 func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Document) error) error {
 	retry := backoff.Backoff{Initial: firstPause / 2, Max: maxPause / 2, Jitter: 1} // uniform between 0 and the pause
-	format := formatChange{hold: h}
+	gate := formatGate{config: h.config, atStart: !h.opened}
 	for n := 1; ; n++ {
 		before := h.snapshot.Load()
 		next, err := before.Next(h.data)
@@ -315,7 +322,7 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 		next.By = h.by
 		if err = f(next); err == nil {
 			next.NoteTaints(before)
-			err = format.check(ctx, before, next)
+			err = gate.pass(ctx, before, next)
 		}
 		if err != nil {
 			unconfirmed := h.reload(ctx)
@@ -330,7 +337,6 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 			return nil
 		}
 		if err = h.write(ctx, next, quiet); err == nil {
-			format.announce(ctx, before, next)
 			if h.wrote != nil {
 				h.wrote(context.WithoutCancel(ctx), before, next)
 			}
@@ -349,9 +355,17 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 	}
 }
 
-// Change is like Hold.Change without a Hold. It checks no high-water mark and registers no replica. It
-// never raises the format beyond what the state allows, because it cannot check the replicas or write an audit record.
+// Change is like Hold.Change without a Hold. It checks no high-water mark and registers no replica. It never raises the
+// stored format, because it cannot write an audit record.
 func Change(ctx context.Context, st store.Store, s *keys.Sealer, f func(next *document.Document) error) error {
+	return Config{Store: st, Sealer: s}.change(ctx, f)
+}
+
+// change is the function Change. With an audit log, it also stores a migration.
+func (c Config) change(ctx context.Context, f func(next *document.Document) error) error {
+	st := c.Store
+	s := c.Sealer
+	gate := formatGate{config: c}
 	for n := 1; ; n++ {
 		data, version, err := st.Load(ctx)
 		if err != nil {
@@ -372,10 +386,11 @@ func Change(ctx context.Context, st store.Store, s *keys.Sealer, f func(next *do
 		}
 		next.NoteTaints(doc)
 		next.By = ""
-		if _, err := next.SettleFormat(doc); err != nil {
+		if from := doc.StoredFormat(); next.Format > from && c.Log == nil {
+			return fmt.Errorf("raising the state's format from %d to %d needs an audit log", from, next.Format)
+		}
+		if err := gate.pass(ctx, doc, next); err != nil {
 			return err
-		} else if !doc.Allows(next.Format) {
-			return &document.FormatError{Stored: doc.Format, Needed: next.Format}
 		}
 		if data, err = next.Encode(s); err != nil {
 			return err
@@ -444,8 +459,8 @@ type hidden struct{ error }
 
 // adopt makes a document the current one. Caller holds the lock or has exclusive access.
 func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, quiet bool) {
-	if before := h.snapshot.Load(); before.Format != next.Format && next.By != h.by {
-		h.logFormat(before, next)
+	if from := h.snapshot.Load().StoredFormat(); from != next.StoredFormat() {
+		h.config.Logger.Info("the state's format changed", "from", from, "to", next.StoredFormat())
 	}
 	h.data = data
 	h.size.Store(int64(len(data)))

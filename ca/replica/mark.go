@@ -44,8 +44,8 @@ func (m *markFile) text() []byte {
 
 // ReadMark reads a mark. It returns fs.ErrNotExist if there is none.
 //
-// The mark of a document may name another trust domain, because its hash identifies the CA. Versions up to 0.3.0 wrote
-// such marks when they were started with a wrong trustDomain.
+// The mark of a document may name another trust domain, because its hash identifies the CA. A start with a wrong
+// trustDomain may have left such a mark.
 func ReadMark(path string, td trust.Domain, s *keys.Sealer) (Mark, error) {
 	m, err := readMark(path, td, s)
 	if err != nil {
@@ -218,8 +218,7 @@ type told struct {
 // supplies it at once.
 const behindFor = 30 * time.Second
 
-// markText returns the input of a mark's MAC. A mark without a taint uses the first form, which older servers also
-// read.
+// markText returns the input of a mark's MAC. It has one form without a taint and one with; both are in use.
 func (h *Hold) markText(version, tainted uint64) []byte {
 	if tainted == 0 {
 		return fmt.Appendf(nil, "chancery document mark v1\n%s\n%d\n", h.config.Domain, version)

@@ -30,7 +30,7 @@ import (
 )
 
 // Each sh block of recovery.md and kubernetes-state.md begins with "# NAME" or "# NAME: when". The test of that name
-// runs those blocks unchanged. Of upgrades.md, only the blocks named "upgrade" are run.
+// runs those blocks unchanged.
 
 // hostSections is the part of recovery.md for a host with the package. test/docs and test/lifecycle run its blocks.
 var hostSections = regexp.MustCompile(`(?s)## Back up a host\n.*?## Servers with other paths\n`)
@@ -38,15 +38,14 @@ var hostSections = regexp.MustCompile(`(?s)## Back up a host\n.*?## Servers with
 func allBlocks(t *testing.T) map[string][]string {
 	t.Helper()
 	all := map[string][]string{}
-	const upgrades = "../../docs/reference/upgrades.md"
-	for _, file := range []string{"../../docs/reference/recovery.md", "../../docs/reference/kubernetes-state.md", upgrades} {
+	for _, file := range []string{"../../docs/reference/recovery.md", "../../docs/reference/kubernetes-state.md"} {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, block := range strings.Split(hostSections.ReplaceAllString(string(data), ""), "```") {
 			text, ok := strings.CutPrefix(block, "sh\n")
-			if i%2 == 0 || !ok || (file == upgrades && !strings.HasPrefix(text, "# upgrade:")) {
+			if i%2 == 0 || !ok {
 				continue
 			}
 			text = regexp.MustCompile(`(?m)^   `).ReplaceAllString(text, "") // in a list
@@ -65,7 +64,7 @@ func allBlocks(t *testing.T) map[string][]string {
 var recoveries = map[string]func(t *testing.T, blocks []string){
 	"keep": keepTest, "store-lost": storeLostTest, "store-lost-running": storeLostRunningTest, "rolled-back": rolledBackTest, "server-lost": serverLostTest,
 	"servers-lost": serversLostTest, "log-lost": logLostTest, "key-lost-offline-root": keyLostTest, "new-root": newRootTest, "move": moveTest, "look": lookTest,
-	"machine-lost": machineLostTest, "sqlite-lost": sqliteLostTest, "reseal": resealTest, "upgrade": upgradeTest,
+	"machine-lost": machineLostTest, "sqlite-lost": sqliteLostTest, "reseal": resealTest,
 }
 
 // TestRecovery runs each recipe of those pages in the situation that it is meant for, and checks the result.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/clock"
@@ -98,13 +99,8 @@ type Renewer struct {
 	up       *prometheus.GaugeVec
 	requests *prometheus.CounterVec
 
-	mu  sync.Mutex // guards all below
-	err error      // of the last try
-	*learned
-}
-
-// learned is what a Renewer has found out so far. It is behind a pointer so that Renewer stays comparable.
-type learned struct {
+	mu         sync.Mutex          // guards all below
+	err        error               // of the last try
 	schedules  map[string]schedule // by issuer ID
 	offer      Offer
 	asked      time.Time // when offer was last updated
@@ -123,7 +119,7 @@ func New(c Config) *Renewer {
 		c.MinLife = min(c.MinLife, c.Asked/2)
 	}
 	r := &Renewer{
-		config: c, learned: &learned{},
+		config: c,
 		up: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "chancery_ca_parent_up",
 			Help: "0 if a renewal by the parent CA is failing, or the stream to a followed parent is down, else 1. " +
@@ -292,7 +288,7 @@ func (r *Renewer) dueUnder(root authority.ExternalRoot, now time.Time) time.Time
 }
 
 // endOf returns the earliest expiry in an issuer's chain, root included, or an error if any part has expired.
-func (r *Renewer) endOf(a *authority.Authority) (time.Time, error) {
+func (r *Renewer) endOf(a *document.Authority) (time.Time, error) {
 	bundle, err := r.config.Authority.Document().Bundle(r.config.Domain)
 	if err != nil {
 		return time.Time{}, err

@@ -16,7 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/parenttest"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
@@ -330,7 +330,7 @@ func TestKeysLieInTheStore(t *testing.T) {
 		stop()
 		c.w.Issue(t)
 		for _, a := range c.w.Keeper.Document().Domains[c.w.Domain.String()].Authorities {
-			if len(a.Key) > 0 || (a.Kind == authority.KindIssuer && a.KeyRef == "") {
+			if len(a.Key) > 0 || (a.Kind == document.KindIssuer && a.KeyRef == "") {
 				t.Errorf("the key of %s %s is not in the store", a.Kind, a.ID)
 			}
 		}

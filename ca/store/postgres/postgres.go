@@ -47,8 +47,8 @@ type Store struct {
 	callTimeout, keepAlive time.Duration // tests shorten both
 
 	closing sync.Once
-	life    context.Context     // until Close
-	end     *context.CancelFunc // a pointer keeps the type comparable
+	life    context.Context // until Close
+	end     context.CancelFunc
 }
 
 var _ store.Store = (*Store)(nil)
@@ -76,7 +76,7 @@ func open(ctx context.Context, c Config, prepare func(*Store, context.Context) e
 	life, end := context.WithCancel(context.Background())
 	s := &Store{
 		target: t, log: slog.New(slog.DiscardHandler), sql: newStatements(t),
-		callTimeout: callTimeout, keepAlive: keepAlive, life: life, end: &end,
+		callTimeout: callTimeout, keepAlive: keepAlive, life: life, end: end,
 	}
 	pc, err := t.poolConfig()
 	if err == nil {
@@ -170,7 +170,7 @@ func explain(err error) error {
 // Close cancels all calls and closes the connections. It does not wait for an unresponsive database.
 func (s *Store) Close() error {
 	s.closing.Do(func() {
-		(*s.end)()
+		s.end()
 		done := make(chan struct{})
 		go func() {
 			s.pool.Close()

@@ -29,7 +29,7 @@ const (
 	pollEvery = 250 * time.Millisecond
 )
 
-// A notification's payload says what has changed. Earlier releases send none and ignore it.
+// A notification's payload says what has changed.
 const (
 	documentPayload = "document "
 	notesPayload    = "notes"

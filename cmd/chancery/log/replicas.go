@@ -42,11 +42,6 @@ func dialReplicas(ctx context.Context, address string) (*replicas, error) {
 	}
 	all := &replicas{Replicas: dialed}
 	for _, r := range dialed.Reached {
-		if r.GetTrustDomain() == "" {
-			dialed.Close()
-			return nil, fmt.Errorf("%s is not a server's admin address, or the server is too old for this command",
-				r.Conn.Name)
-		}
 		all.reached = append(all.reached,
 			&replica{r.ServerDescription, r.Conn, operatorv1.NewOperatorClient(r.Conn), address})
 	}

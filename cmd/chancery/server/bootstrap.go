@@ -38,11 +38,9 @@ func BootstrapCommand() *cobra.Command {
 		Long: "Checks the release's configs, and then verifies, restores or prepares the CA.\n" + jobExitCodes,
 		Args: cli.NoArgs, PreRunE: parse,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if os.Getenv(planEnv) != "" { // older charts do not set it
-				c.Plan, err = guard(cmd, "upgrade")
-				if err != nil {
-					return err
-				}
+			c.Plan, err = guard(cmd, "upgrade")
+			if err != nil {
+				return err
 			}
 			if sources := os.Getenv("CHANCERY_SOURCES"); sources != "" { // set by the chart
 				c.Sources, err = server.ParseSources([]byte(sources))

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/board"
-	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock/clocktest"
 )
 
@@ -19,7 +18,7 @@ func TestRecordFromTheFutureBlocksNoImport(t *testing.T) {
 		wall.Set(ahead)
 		wall.Do(func() {
 			b := board.Open(board.Config{
-				Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1", Format: document.Format,
+				Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1",
 				Logger: slog.New(slog.DiscardHandler),
 			})
 			b.Own(func(n *board.Note) { n.LogID = st.Document.Logs[0].ID })

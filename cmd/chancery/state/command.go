@@ -38,7 +38,7 @@ import (
 func Command() *cobra.Command {
 	return cli.NewGroup(&cobra.Command{Use: "state", Short: "Export, restore and upgrade the state of a server"},
 		exportCommand(), importCommand(), moveCommand(), recoverCommand(), resealCommand(),
-		upgradeCommand(), downgradeCommand())
+		upgradeCommand())
 }
 
 func exportCommand() *cobra.Command {

@@ -171,9 +171,6 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 		return err
 	}
 	report := r.report(ctx, next, kept, keyChecks)
-	if warning := recovery.SettleFormat(r.room, next, r.present, r.from); warning != "" {
-		report.Warnings = append(report.Warnings, warning)
-	}
 	text := out
 	if ask.format == "json" {
 		text = io.Discard

@@ -50,15 +50,11 @@ func (r *restoring) readServer(ctx context.Context) error {
 	return nil
 }
 
-// quiet is how long a replica must be unseen to count as stopped: the heartbeat interval plus a margin.
-const quiet = board.Beat + 30*time.Second
-
-// readBoard fails if a replica has recently written its status record, other than to say that it stops. A record from
-// the far future has an unknown age, like one from a slow clock; the lease still shows whether a replica leads.
+// readBoard fails if a replica has recently written its status record, other than to say that it stops. If a wrong clock
+// hides that, the lease still shows whether a replica leads.
 func (r *restoring) readBoard(ctx context.Context) error {
 	b := board.Open(board.Config{
 		Store: r.store, Sealer: r.sealer, Domain: r.settings.Domain(), Replica: "state-import",
-		Format: document.NewestFormat(),
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	if err := b.Read(ctx); err != nil {
@@ -66,12 +62,12 @@ func (r *restoring) readBoard(ctx context.Context) error {
 	}
 	for _, n := range b.Others() {
 		ofClosedLog := strings.HasSuffix(n.Replica, board.HeirName("", n.LogID)) // no process writes that record
-		stopped := n.Stopped() || ofClosedLog || slices.Contains(r.ask.stopped, n.Replica)
-		if since := time.Since(n.Seen); since.Abs() < quiet && !stopped {
+		stopped := ofClosedLog || slices.Contains(r.ask.stopped, n.Replica)
+		if left := n.RunsFor(time.Now()); left > 0 && !stopped {
 			return fmt.Errorf(
 				"replica %s wrote to the store %d s ago: stop all servers that use it and retry in %d s, or pass "+
 					"--stopped %[1]s if it is stopped",
-				process.Printable(n.Replica), max(0, int(since.Seconds())), int((quiet-since).Seconds())+1)
+				process.Printable(n.Replica), max(0, int(time.Since(n.Seen).Seconds())), int(left.Seconds())+1)
 		}
 	}
 	return nil

@@ -13,7 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
@@ -280,13 +279,13 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 	at := time.Now().Add(-time.Minute)
 	var root string
 	if err := replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
-		active, err := next.Active(s.Domain(), authority.KindRoot)
+		active, err := next.Active(s.Domain(), document.KindRoot)
 		if err != nil {
 			return err
 		}
 		root = active.ID
 		active.Tainted = &at
-		_, err = next.Revoke(s.Domain(), authority.Revocation{Predicate: authority.Predicate{Serial: "abcd"}, Time: at, Actor: "unix:bob"})
+		_, err = next.Revoke(s.Domain(), document.Revocation{Predicate: document.Predicate{Serial: "abcd"}, Time: at, Actor: "unix:bob"})
 		return err
 	}); err != nil {
 		t.Fatal(err)
@@ -318,7 +317,7 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 		t.Fatal(err)
 	}
 	doc := stored(t, s).Document
-	if active, err := doc.Active(s.Domain(), authority.KindRoot); err != nil || active.Tainted == nil || !active.Tainted.Equal(at) || doc.TaintedAt(s.Domain()) != doc.Version {
+	if active, err := doc.Active(s.Domain(), document.KindRoot); err != nil || active.Tainted == nil || !active.Tainted.Equal(at) || doc.TaintedAt(s.Domain()) != doc.Version {
 		t.Errorf("an import makes a tainted root one like any other (decision D6): %+v, %v", active, err)
 	}
 	if doc.Version != 8<<32 || len(doc.Revocations(s.Domain())) != 1 || doc.Imported == nil || !strings.HasPrefix(doc.Imported.Actor, "Alice (unix:") || doc.Imported.Version != 1 {
@@ -500,7 +499,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	b := board.Open(board.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1", Format: document.Format, Logger: slog.New(slog.DiscardHandler)})
+	b := board.Open(board.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1", Logger: slog.New(slog.DiscardHandler)})
 	b.Own(func(n *board.Note) { n.LogID = st.Document.Logs[0].ID })
 	if err := b.Write(t.Context()); err != nil {
 		t.Fatal(err)

@@ -70,9 +70,6 @@ func (r restoration) write(ctx context.Context, st store.Store) (report string, 
 			next.Logs[i].DeclaredDead = &now
 		}
 	}
-	if warning := recovery.SettleFormat(st, next, present, r.backup); warning != "" {
-		lines = append(lines, "Warning: "+warning)
-	}
 	if next, err = rows.Stage(ctx, st, next, present); err != nil {
 		return "", err
 	}

@@ -138,8 +138,8 @@ func restoredAt(source *corev1.Secret) string {
 	return source.Annotations[usedAt]
 }
 
-// checkRestored checks a Secret that an earlier release has marked as restored. That release did not record the data,
-// and could mark a backup that it had ignored.
+// checkRestored checks a Secret that is marked as restored without the hash of its data. Such a mark does not prove
+// that this backup was used.
 func (k *cluster) checkRestored(ctx context.Context, c Config, source *corev1.Secret, sealer *keys.Sealer) error {
 	if source.Annotations[usedData] != "" {
 		return nil

@@ -20,7 +20,7 @@ var ErrCannotStart = errors.New("the release is refused, because its pods could 
 // CheckConfigs fails if the servers or agents of a plan cannot start. It needs neither a server nor the installed
 // configs, so a valid config can replace a broken one. The plan and the CA's document may be nil.
 func CheckConfigs(ctx context.Context, plan *dependents.Plan, doc *document.Document) error {
-	if plan == nil || !plan.WholeConfigs {
+	if plan == nil {
 		return nil
 	}
 	var serverErr, agentErr error
@@ -53,8 +53,9 @@ func checkFormat(ctx context.Context, c kubestore.Config, out io.Writer) error {
 	if err != nil {
 		fmt.Fprintf(out, "The state's format was not checked: %v\n", err)
 	} else if format := stored.Document.Format; format > document.NewestFormat() {
-		return fmt.Errorf("%w: the state has format %d, and that release reads up to %d; first run `chancery state "+
-			"downgrade --to %[3]d` (docs/reference/upgrades.md#roll-back)", ErrCannotStart, format, document.NewestFormat())
+		return fmt.Errorf("%w: the state has format %d, and that release reads up to %d; the way back is a "+
+			"backup from before `chancery state upgrade` (docs/reference/upgrades.md#roll-back)",
+			ErrCannotStart, format, document.NewestFormat())
 	}
 	return nil
 }

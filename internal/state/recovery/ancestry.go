@@ -115,8 +115,8 @@ func publicKeys(d *document.Document, s *document.DomainState) []string {
 }
 
 // predatesRecovery reports whether the keys of d must count as stolen because of a recovery of other. Unlike
-// recoveredSince, it needs no record of them: release 0.5.0 recorded only logs, and a recovery that starts from an old
-// backup does not know the later keys.
+// recoveredSince, it needs no record of them, because a recovery that starts from an old backup does not know the later
+// keys.
 func predatesRecovery(d, other *document.Document, domain string) bool {
 	s := d.Domains[domain]
 	theirs := other.Domains[domain]

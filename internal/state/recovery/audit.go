@@ -180,7 +180,6 @@ func (h history) migrated(id string, m *document.Migration, at time.Time) {
 		ID: document.Hash([]byte(id))[:16], Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "restore",
 		Phase: document.PhasePrepare, Started: at, Since: at, Migration: m,
 	}})
-	h.d.Format = max(h.d.Format, h.d.Needs())
 	h.set("migration to "+m.To, true, lostMigration, m.To, h.d.Present(from))
 }
 

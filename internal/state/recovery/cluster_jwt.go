@@ -10,9 +10,6 @@ import (
 // replaceFleetKeys removes the JWT keys of other CAs from a restored document, because those may have tainted them
 // since. They send their keys again. Until then, d has those of the newest state that it replaces, if there is one.
 func replaceFleetKeys(d *document.Document, others []State, _ time.Time) {
-	if !d.Allows(document.UndoFormat) {
-		return
-	}
 	for name, s := range d.Domains {
 		newest := new(document.DomainState)
 		version := d.Version

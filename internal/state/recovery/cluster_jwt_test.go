@@ -16,7 +16,7 @@ func TestARestoreBringsBackNoJWTKeyOfAnotherCA(t *testing.T) {
 			Parent:     &document.Parent{JWTKeys: []document.SharedJWTKey{{ID: fromParent, JWK: []byte("{}")}}},
 			Downstream: []document.DownstreamServer{{Cluster: "east", JWT: document.ClusterJWT{Keys: keys}}},
 		}}
-		return &document.Document{Format: document.UndoFormat, Version: version, Domains: domains}
+		return &document.Document{Version: version, Domains: domains}
 	}
 	type key = document.ClusterJWTKey
 	for version, want := range map[uint64][]string{6: {"new above", "new"}, 4: nil} {

@@ -16,12 +16,9 @@ func TestARestoreAdmitsNoClusterThatWasShutOut(t *testing.T) {
 		}}
 	}
 	listed := record{Cluster: "east", Account: "chancery/server"} // it authenticates with that account's tokens
-	beforeUpgrade := &document.Document{Format: document.RowsFormat, Domains: map[string]*document.DomainState{"a": {}}}
 	forgotten := func(x record) record { x.Forgotten = now; return x }
 	with := func(all ...record) *document.Document {
-		return &document.Document{
-			Format: document.FleetFormat, Domains: map[string]*document.DomainState{"a": {Downstream: all}},
-		}
+		return &document.Document{Domains: map[string]*document.DomainState{"a": {Downstream: all}}}
 	}
 	for name, c := range map[string]struct {
 		backup, stored *document.Document
@@ -41,7 +38,6 @@ func TestARestoreAdmitsNoClusterThatWasShutOut(t *testing.T) {
 		"an account":                  {with(listed), with(listed), Later, "account"},
 		"a forgotten account":         {with(listed), with(forgotten(listed)), Later, ""},
 		"a later, forgotten account":  {with(), with(forgotten(listed)), Later, ""},
-		"a backup of an older format": {beforeUpgrade, with(forgotten(listed)), Later, ""},
 		"an account that was allowed": {with(listed), with(forgotten(listed)), Earlier, "account"},
 	} {
 		keepAll(c.backup, c.stored, c.relation)

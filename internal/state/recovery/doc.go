@@ -9,7 +9,7 @@
 //
 // A restore starts a new epoch of versions, so that no high-water mark takes it for a rollback. The chart's hook cannot
 // read the marks of surviving volumes and agents. It therefore derives the epoch from the clock, and declares every
-// replica dead until that replica returns. An eviction is recorded as a used token, which needs no new format.
+// replica dead until that replica returns. An eviction is recorded as a used token.
 //
 // # What a restore keeps
 //

@@ -93,8 +93,8 @@ func listEvictions(t *stolenState) {
 	}
 }
 
-// keepEvictions removes the machines that were evicted, which the used tokens of both states record. Earlier releases
-// wrote no such record, so a machine that a descendant lacks counts as evicted too.
+// keepEvictions removes the machines that were evicted, which the used tokens of both states record. A stored state may
+// lack that record, so a machine that a descendant lacks counts as evicted too.
 func keepEvictions(p *pair) {
 	d := p.d
 	for _, name := range slices.Sorted(maps.Keys(d.Machines)) {

@@ -293,7 +293,7 @@ func TestBothResetWhatTheTableSays(t *testing.T) {
 func TestARecoveryDoesWhatTheTableSays(t *testing.T) {
 	now := time.Now()
 	c := changes{
-		"Document.Format":   func(v parts) { v.Format = document.UndoFormat; v.s.CrossSigned = nil },
+		"Document.Format":   func(v parts) { v.Format++ },
 		"Document.Rows":     func(v parts) { v.Rows = new(document.Rows) },
 		"Document.Domains":  func(v parts) { v.Domains["other.example"] = new(document.DomainState) },
 		"Document.Logs":     func(v parts) { v.Logs[0].Key = "key" },

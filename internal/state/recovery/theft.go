@@ -104,7 +104,6 @@ func Recover(stolen *document.Document, seen uint64, t Theft) (*document.Documen
 	if err != nil {
 		return nil, nil, err
 	}
-	next.Format = max(next.Format, document.UndoFormat)
 	next.Of(line).TaintedAt = next.Version
 	return next, t.report(stolen, next), nil
 }

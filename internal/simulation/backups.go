@@ -327,17 +327,6 @@ func (s *sim) reseal(c *site, _ []string) bool {
 	return true
 }
 
-// changeFormat takes the format to which the state is lowered, or "newest".
-func (s *sim) changeFormat(c *site, args []string) bool {
-	if args[0] == "newest" {
-		return s.run(c, "state", "upgrade").stored()
-	}
-	r := s.run(c, "state", "downgrade", "--to", args[0])
-	s.lowered = s.lowered || r.stored()
-	s.reviewClusters(c) // a lower format has no place for forgotten clusters
-	return r.stored()
-}
-
 func later(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a

@@ -196,7 +196,7 @@ func (c *chooser) state(s *sim, at *site) {
 	c.add(3, true, "restore %s %d", at.Name, backup)
 	c.add(1.2, true, "copy %s %d %s", at.Name, backup, c.one("20s", "90s"))
 	c.add(0.6, true, "reseal %s", at.Name)
-	c.add(0.8, true, "format %s %s", at.Name, c.one("9", "11", "newest"))
+	c.add(0.8, true, "old-format %s %s", at.Name, c.one("8", "11", "13"))
 	c.add(1.5, at.rotation.TrustDomain != at.Domain, "rename-domain %s", at.Name)
 	c.add(0.4, true, "set-lifetime %s %s", at.Name, pick(c.Rand, s.layout.TTL, s.layout.TTL*2/3))
 	c.add(0.7, true, "restart %s", at.Name)

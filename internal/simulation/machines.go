@@ -124,13 +124,10 @@ func (s *sim) register(w *workload) bool {
 	args := []string{
 		"registration", "create", "--machine", w.Agent.Name, "--id", w.Path, "--selector", uidSelector(w.UID),
 	}
-	var r reply
 	if w.program != nil {
-		r = s.change(w.site, s.isRegistered(w, true), append(args, "--probe", world.ProgramPort)...)
+		args = append(args, "--probe", world.ProgramPort)
 	}
-	if w.program == nil || (!r.stored() && s.lowered) { // an earlier format has no place for probes
-		r = s.change(w.site, s.isRegistered(w, true), args...)
-	}
+	r := s.change(w.site, s.isRegistered(w, true), args...)
 	// A refusal may mean that an earlier deletion has failed, unless it comes from an outdated state.
 	if w.registration == "" && (r.stored() || s.answersCurrent(w.site, []string{"registration", "list"})) {
 		w.registration, _ = s.registrationID(w)

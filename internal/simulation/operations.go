@@ -117,7 +117,7 @@ func stateOperations() []operation {
 		{"rotate-bundle-key", "<ca> [flags]", "bundle key or recovery key", at((*sim).rotateBundleKey)},
 		{"recovery-key", "<ca>", "bundle key or recovery key", at((*sim).nameRecoveryKey)},
 		{"steal-server", "<ca> [agent|ca|evict]...", "bundle key or recovery key", at((*sim).stealServer)},
-		{"format", "<ca> <number|newest>", "state format", at((*sim).changeFormat)},
+		{"old-format", "<ca> <number>", "state format", at((*sim).startFromOldFormat)},
 
 		{"forget-cluster", "<cluster>", "forget or allow cluster", at((*sim).forgetCluster)},
 		{"allow-cluster", "<cluster>", "forget or allow cluster", at((*sim).allowCluster)},

@@ -71,7 +71,6 @@ func (s *sim) rejoin(c *site, _ []string) bool {
 	if c.parent == nil {
 		return false
 	}
-	s.run(c.parent, "state", "upgrade") // `downstream add` asks for it after a downgrade
 	added, ok := s.invite(c.Name, "--replace")
 	if ok {
 		c.Write("join-token", added.JoinToken)

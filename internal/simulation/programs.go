@@ -26,7 +26,7 @@ type move struct {
 
 // endProtection has the steps after which a probe may be gone, or a root may sign without a planned rotation's gates.
 var endProtection = []string{
-	"restore", "lose-store", "lose-disk", "format", "forget-cluster", "rebuild-cluster", "set-clock",
+	"restore", "lose-store", "lose-disk", "forget-cluster", "rebuild-cluster", "set-clock",
 }
 
 // changeProgram takes a machine, and what its program does with its roots from now on: reload, keep or lose them.
@@ -138,7 +138,7 @@ func (r *rotation) pausedByFailures() bool {
 // checkHold fails if a workload has moved to the new root while failures have paused its site's rotation.
 func (s *sim) checkHold(c *site) {
 	r := c.rotation.Rotation
-	if !r.pausedByFailures() || s.lowered || s.inWindow("wrong clock") {
+	if !r.pausedByFailures() || s.inWindow("wrong clock") {
 		return
 	}
 	for _, w := range s.workloads {

@@ -13,8 +13,6 @@ var remedies = map[string][]struct{ says, step string }{
 	"config.other-domain":   {{"set `trustDomain` to the current domain", "rename-domain CA"}},
 	"config.differs":        {{"Give every server the same", "restart CA"}},
 	"config.unapplied":      {{"restart the server", "restart CA"}},
-	"upgrade.unfinished":    {{"chancery state upgrade", "format CA newest"}},
-	"servers.unbound":       {{"chancery state upgrade", "format CA newest"}},
 	"source.unused":         {{"Remove it from the config", "fix-sources CA"}},
 	"source.missing":        {{"Correct the named key", "fix-sources CA"}},
 	"root.offered":          {{"Confirm the fingerprint", "fix-sources CA"}},
@@ -135,12 +133,6 @@ func (s *sim) followRemedies() (left []string) {
 			if f.ID == "parent.unfollowed" && strings.Contains(f.Problem, replaceAtParent) {
 				if r := c.parent.rotation.Rotation; r == nil || r.Reason != "compromised" {
 					addOnce(&steps, "compromise "+c.parent.Name+" issuer sealed") // it has lost a taint with its disk
-				}
-			}
-			for _, x := range s.family() {
-				named := strings.Contains(f.Subject, x.Name) || (x == c && f.Subject == "this cluster")
-				if f.ID == "fleet.unapplied" && named && strings.Contains(f.Remedy, "chancery state upgrade") {
-					addOnce(&steps, "format "+x.Name+" newest")
 				}
 			}
 			for _, remedy := range remedies[f.ID] {

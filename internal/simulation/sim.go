@@ -66,7 +66,6 @@ type sim struct {
 	external      []*pkitest.CA // the roots that no server has generated, oldest first
 	siblingsAgree bool          // on their root, as far as the operator has seen
 	strict        bool          // during a theft and its recovery, when fewer exceptions apply
-	lowered       bool          // the format of a state has been, so it may lack what the newest has
 	replacing     *site         // runs a command that taints its keys
 	sharing       sharing       // of JWT keys
 	voidKeys      []string      // JWT keys whose tokens may be rejected, because a compromise has tainted them or will

@@ -65,7 +65,7 @@ func (s *sim) awaitCalm(c *site) bool {
 	unwell := func(w *workload) bool { return !w.site.gone && w.program != nil && !w.program.Reloads() }
 	refused := func(x *site) bool { return x.forgotten || x.unknown }
 	ownsKeys := c.keyStore == nil && top.Source.Root == nil && !s.layout.Sibling
-	if !ownsKeys || s.lowered || len(s.faults) > 0 || slices.ContainsFunc(s.workloads, unwell) ||
+	if !ownsKeys || len(s.faults) > 0 || slices.ContainsFunc(s.workloads, unwell) ||
 		slices.ContainsFunc(s.family(), refused) {
 		return false
 	}

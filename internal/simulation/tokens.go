@@ -26,7 +26,7 @@ type sharing struct {
 // changesSharing lists the steps after which other clusters may share their keys.
 var changesSharing = []string{
 	"set-cluster", "set-fleet", "forget-cluster", "allow-cluster", "rebuild-cluster", "rejoin-cluster", "steal-cluster",
-	"restore", "lose-store", "lose-disk", "steal-server", "format",
+	"restore", "lose-store", "lose-disk", "steal-server",
 }
 
 // aroundSharing takes a step, and then asks the parent which clusters share their keys, unless that is known.
@@ -46,7 +46,7 @@ func (s *sim) aroundSharing(name string, do func() bool) bool {
 }
 
 // sharesKeys reports whether the verifier must have the JWT keys of the prover's CA. If known is false, it may or may
-// not: the answer is changing, or a CA may have a format that cannot store them.
+// not, because the answer is changing.
 func (s *sim) sharesKeys(verifier, prover *workload) (shares, known bool) {
 	main := s.site("main")
 	from := prover.site
@@ -62,7 +62,7 @@ func (s *sim) sharesKeys(verifier, prover *workload) (shares, known bool) {
 		lag += 2 * refreshHint
 	}
 	x := &s.sharing
-	known = !x.since.IsZero() && time.Since(x.since) > lag && !s.lowered && !from.gone && !to.gone
+	known = !x.since.IsZero() && time.Since(x.since) > lag && !from.gone && !to.gone
 	if from == main {
 		return true, known && (x.ShareJWTKeys || len(x.SharingClusters) > 0)
 	}

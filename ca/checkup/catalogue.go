@@ -179,8 +179,7 @@ var Catalogue = slices.Concat([]Entry{
 			"(docs/integrations/kubernetes.md)."},
 	{"jwt.failing", both,
 		"JWT-SVIDs are enabled, but this server has no key that may sign.",
-		"Upgrade or forget the replica that the message names, and enable `jwt` on every server " +
-			"(docs/reference/jwt.md)."},
+		"Fix the stated cause, and enable `jwt` on every server (docs/reference/jwt.md)."},
 	{"jwt.refused", warns,
 		"The parent does not distribute a JWT key of a cluster, so the rest of the fleet would reject its tokens.",
 		"At the limit, wait until the cluster's retiring keys are removed. Otherwise run `chancery jwt taint KEY` in " +
@@ -366,9 +365,9 @@ var Catalogue = slices.Concat([]Entry{
 			"shortly before the active issuer expires.",
 		"Restore the connections between the servers. If the sibling is gone for good, remove it from `siblings`."},
 	{"sibling.no-report", warns,
-		"A sibling sends no evidence. A root rotation waits for an override, and a new issuer may sign before the " +
+		"A sibling sends no valid evidence. A root rotation waits for an override, and a new issuer may sign before the " +
 			"sibling has its CRL.",
-		"Upgrade the sibling's servers (docs/reference/upgrades.md)."},
+		"Check that its address in `siblings` is that of its Chancery servers, and run `chancery status` there."},
 	{"sibling.other-root", criticals,
 		"This CA or a sibling signs under a root that the other lacks, so calls between their workloads fail.",
 		"Finish the rotation to the same root at both, or roll it back. If each waits for the other, override the gate " +

@@ -10,9 +10,6 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 )
 
-// ReasonOldReplica rejects a change that needs a document format that a running replica cannot read.
-const ReasonOldReplica = "REPLICA_TOO_OLD"
-
 // Rejection is why the request of an admitted caller changed nothing. Its reason is stable.
 type Rejection struct {
 	Code            codes.Code

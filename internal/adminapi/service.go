@@ -20,7 +20,7 @@ import (
 // itself, and delegates the others to the component that has the data.
 type Service struct {
 	chanceryv1.UnimplementedSealingServer
-	distribution.Distributor // for Revoke, Restore, ListRevocations and ListServed
+	*distribution.Distributor // for Revoke, Restore, ListRevocations and ListServed
 
 	Rotations  *Rotations
 	Naming     *naming.Controller   // nil if not configured

@@ -25,7 +25,7 @@ import (
 // service assembles the admin service.
 func (s *Server) service() adminapi.Service {
 	return s.withOperator(adminapi.Service{
-		Distributor: *s.distributor, Rotations: s.rotations, Federation: s.federation, Naming: s.naming, Policies: s.policies,
+		Distributor: s.distributor, Rotations: s.rotations, Federation: s.federation, Naming: s.naming, Policies: s.policies,
 		Mesh:      s.mesh,
 		Authority: s.authority, Log: s.log, Report: s.report, Replicas: s.replicas,
 		Export: s.exporter().Export, Reseal: s.reseal,

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
@@ -49,6 +50,13 @@ func TestCompletionOffersTheServersNames(t *testing.T) {
 // blockedMachines is a server with an evicted machine that is blocked, which takes an enrollment method.
 type blockedMachines struct {
 	machinesv1.UnimplementedMachinesServer
+	operatorv1.UnimplementedOperatorServer
+}
+
+func (blockedMachines) DescribeServer(context.Context, *operatorv1.DescribeServerRequest) (
+	*operatorv1.ServerDescription, error,
+) {
+	return &operatorv1.ServerDescription{Release: "devel"}, nil
 }
 
 func (blockedMachines) ListMachines(context.Context, *machinesv1.ListMachinesRequest) (
@@ -63,6 +71,7 @@ func TestCompletionOffersBlockedMachinesToAllow(t *testing.T) {
 	t.Chdir(t.TempDir())
 	server := grpc.NewServer()
 	machinesv1.RegisterMachinesServer(server, blockedMachines{})
+	operatorv1.RegisterOperatorServer(server, blockedMachines{})
 	go server.Serve(pkitest.Must(net.Listen("unix", "admin.sock")))
 	defer server.Stop()
 	if got := completionsOf(t, "machine allow --admin admin.sock"); !slices.Equal(got, []string{"vm2", ":4"}) {

@@ -185,9 +185,7 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 		}
 		have = fmt.Errorf("%w; %s was missing and has been written", have, s.RootsFile())
 	}
-	made, err := AttachIssuanceLog(ctx, s.IssuanceLog, authority.Config{
-		Domain: s.domain, Store: st, Sealer: sealer, Replica: s.stateStore.Replica(), Mark: s.stateStore.Mark(),
-	}, doc)
+	made, err := s.attachIssuanceLog(ctx, st, sealer, doc)
 	if err != nil {
 		return err
 	}
@@ -200,7 +198,7 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 // printAgentFiles names the files by which agents verify the server.
 func (s *Settings) printAgentFiles(out io.Writer, doc *document.Document) {
 	fmt.Fprintf(out, "Agents need the roots in %s (serverRoots).\n", s.RootsFile())
-	if doc.ServerPin(s.domain) != "" && doc.Of(s.domain).MayShareRoot(time.Now()) {
+	if doc.Of(s.domain).MayShareRoot(time.Now()) {
 		fmt.Fprintf(out, "Copy %s with them, so that no other CA under these roots can pose as a server.\n",
 			endorsement.PinFile(s.RootsFile()))
 	}

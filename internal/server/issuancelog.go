@@ -14,7 +14,9 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -83,19 +85,27 @@ func FirstIssuanceLog(dir string, c authority.Config, doc *document.Document) (m
 	return err == nil, err
 }
 
-// AttachIssuanceLog creates a log for an authority that was initialized without one, and lists it in the document.
-func AttachIssuanceLog(
-	ctx context.Context, dir string, c authority.Config, doc *document.Document,
+// attachIssuanceLog creates a log for an authority that was initialized without one, and lists it in the document.
+func (s *Settings) attachIssuanceLog(
+	ctx context.Context, st store.Store, sealer *keys.Sealer, doc *document.Document,
 ) (made bool, err error) {
-	own := c.Own(doc)
-	if dir == "" || own == nil || own.Key != "" {
+	c := replica.Config{Name: cmp.Or(s.stateStore.Replica(), "server"), Domain: s.domain, Store: st, Sealer: sealer}
+	own := doc.Own(c.Name, "")
+	if s.IssuanceLog == "" || own == nil || own.Key != "" {
 		return false, nil
 	}
-	c.IssuanceLog, err = CreateIssuanceLog(dir, c.Domain, own.ID)
+	if doc.MigratedFrom != 0 { // the change then stores the migration, which is audited
+		c.Log, err = s.OpenAuditLog()
+		if err != nil {
+			return false, err
+		}
+		defer c.Log.Close()
+	}
+	c.Issuance, err = CreateIssuanceLog(s.IssuanceLog, s.domain, own.ID)
 	if err != nil {
 		return false, err
 	}
-	if err := replica.AttachLog(ctx, c.Store, c.Sealer, cmp.Or(c.Replica, "server"), c.IssuanceLog); err != nil {
+	if err := c.AttachLog(ctx); err != nil {
 		return false, fmt.Errorf("creating the issuance log for an existing authority: %w", err)
 	}
 	return true, nil

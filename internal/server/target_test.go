@@ -6,13 +6,25 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 )
 
 // deadlineAdmin answers a request for an issuer with the time that its caller allows.
 type deadlineAdmin struct {
 	chanceryv1.UnimplementedAdminServer
+	operatorv1.UnimplementedOperatorServer
+}
+
+func (a deadlineAdmin) Register(g grpc.ServiceRegistrar) { operatorv1.RegisterOperatorServer(g, a) }
+
+func (deadlineAdmin) DescribeServer(
+	context.Context, *operatorv1.DescribeServerRequest,
+) (*operatorv1.ServerDescription, error) {
+	return &operatorv1.ServerDescription{Release: "devel"}, nil
 }
 
 func (deadlineAdmin) RequestIssuer(

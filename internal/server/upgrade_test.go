@@ -68,7 +68,14 @@ func testMigrationAtTheStart(w *world.World, format int) {
 	if m.activeRoot() == oldRoot {
 		t.Error("the rotation has kept the root")
 	}
-	m.Within(time.Minute, m.trustsOnly(m.activeRoot()), m.reportsOnly())
+	m.Within(time.Minute, m.trustsOnly(m.activeRoot()), m.hasNoFindings)
+}
+
+func (m *testCA) hasNoFindings() error {
+	if all := m.allFindings(); len(all) > 0 {
+		return fmt.Errorf("the status has %q", all)
+	}
+	return nil
 }
 
 // revokeNewLeaf revokes a certificate that no pod holds.
@@ -93,12 +100,32 @@ func TestALowerConfiguredFormatDoesNotHoldTheMigration(t *testing.T) {
 		if got := m.document().MigratedFrom; got != 0 {
 			t.Errorf("the store still has format %d", got)
 		}
-		m.Check(m.reportsOnly()())
+		m.Check(m.hasNoFindings())
 		change := must(m.servers[0].formats.Change(t.Context(), new(operatorv1.ChangeFormatRequest)))
 		if newest := uint32(document.NewestFormat()); change.GetFrom() != newest || change.GetTo() != newest {
 			t.Errorf("`state upgrade` reports %v", change)
 		}
 	})
+}
+
+func TestInitAuditsTheMigrationWhenItAddsAnIssuanceLog(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s := configIn(t, dir, "")
+	must(0, Init(t.Context(), s, t.Output()))
+	stored := must(s.OpenState(t.Context()))
+	must(0, replica.Change(t.Context(), stored.Store, stored.Sealer, func(d *document.Document) error {
+		d.Format = 13
+		return nil
+	}))
+	stored.Store.Close()
+
+	s = configIn(t, dir, "issuanceLog: log\n")
+	checkRefusal(t, Init(t.Context(), s, t.Output()), "has been created")
+	must(0, openAndClose(t, s))
+	if n := strings.Count(string(must(os.ReadFile(s.AuditLog))), "state format 13 to"); n != 1 {
+		t.Errorf("the audit log has %d records of the migration; want 1", n)
+	}
 }
 
 // unsupportedAgents returns the findings agent.unsupported in the status of the first replica.
@@ -153,7 +180,7 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 
 		t.Log("it stops")
 		stop()
-		m.Within(3*time.Minute, namesNone, m.reportsOnly())
+		m.Within(3*time.Minute, namesNone, m.hasNoFindings)
 		m.Throughout(time.Now().Add(5*time.Minute), namesNone)
 	})
 }

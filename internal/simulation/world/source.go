@@ -108,9 +108,9 @@ func (s *Source) ServerRoots() string { return s.Above.Path("copied-roots.pem") 
 // CopyRoots copies a Chancery parent's roots.pem and its pin.
 func (s *Source) CopyRoots() { s.world.Check(copyRoots(s.Above.RootsFile(), s.ServerRoots())) }
 
-// copyRoots also copies the pin, which a server on a new disk has yet to write.
+// copyRoots also copies the pin.
 func copyRoots(from, to string) error {
-	if err := copyFile(endorsement.PinFile(from), endorsement.PinFile(to)); err != nil && !os.IsNotExist(err) {
+	if err := copyFile(endorsement.PinFile(from), endorsement.PinFile(to)); err != nil {
 		return err
 	}
 	return copyFile(from, to)

@@ -40,7 +40,7 @@ func (p *Plan) openIstio(e Env, crls *CRLSource) *kubepublish.Istio {
 	d := &istiod{env: e, config: p.istio, profile: ca.IstiodProfile(lifetime), name: "istiod", crls: crls}
 	sum := sha256.Sum256([]byte(p.cluster.Name + "/" + p.istio.Namespace))
 	d.id = sum[:evidence.AgentID]
-	d.stream = e.Ledger.Open(d.name, "", "namespace "+p.istio.Namespace)
+	d.stream = e.Ledger.OpenStream(d.name, "namespace "+p.istio.Namespace)
 	return &kubepublish.Istio{
 		Namespace: p.istio.Namespace, ZtunnelNamespace: p.istio.ZtunnelNamespace, DNSNames: p.istio.DNSNames,
 		Lifetime: lifetime, Propagation: p.floor, Issuer: d.issuer, Issue: d.issue, CRLs: crls.Current,

@@ -462,9 +462,8 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 	}
 }
 
-// TestNumbersOfFormat1GoOn checks that CRL numbering continues from a format 1 document, which records only the last
-// number.
-func TestNumbersOfFormat1GoOn(t *testing.T) {
+// A restore records only the last CRL number, without its content.
+func TestNumbersGoOnWithoutTheLastContent(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	w = w.change(func(d *document.Document) error { d.State(td).CRLNumber = 41; return nil })
 	l := w.refresh()

@@ -88,14 +88,6 @@ func (e *Engine) Saying(d trust.Domain, most int) (objects []string, ids []trust
 }
 
 // Pods returns up to most pods that have not terminated, unordered and without UIDs.
-func (e *Engine) Pods(most int) (all []Pod) {
-	for _, c := range e.clusters {
-		all = append(all, c.Pods(most-len(all))...)
-	}
-	return all
-}
-
-// Pods is like Engine.Pods for one cluster.
 func (c *Cluster) Pods(most int) (all []Pod) {
 	c.engine.mu.Lock()
 	defer c.engine.mu.Unlock()

@@ -12,12 +12,18 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 )
 
 // replica is a server with one client that holds a revoked certificate.
 type replica struct {
 	chanceryv1.UnimplementedAdminServer
+	operatorv1.UnimplementedOperatorServer
 	restart string
+}
+
+func (replica) DescribeServer(context.Context, *operatorv1.DescribeServerRequest) (*operatorv1.ServerDescription, error) {
+	return &operatorv1.ServerDescription{Release: "devel"}, nil
 }
 
 func (r replica) Revoke(context.Context, *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
@@ -43,6 +49,7 @@ func TestEveryReplicaIsAskedWhatToRestart(t *testing.T) {
 		}
 		g := grpc.NewServer()
 		chanceryv1.RegisterAdminServer(g, replica{restart: "restart ztunnel-" + name})
+		operatorv1.RegisterOperatorServer(g, replica{})
 		go g.Serve(l)
 		t.Cleanup(g.Stop)
 		targets = append(targets, adminclient.Target{Name: name, Dial: func(context.Context) (*adminclient.Conn, error) {

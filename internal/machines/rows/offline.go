@@ -140,12 +140,6 @@ func CheckStage(st store.Document, next, present *document.Document) error {
 	return err
 }
 
-// FitInline reports whether Stage leaves the entries of next in the document.
-func FitInline(st store.Document, next *document.Document) bool {
-	parts, _, err := plan(st, next, nil)
-	return parts == nil && err == nil
-}
-
 // plan splits the entries of next into parts, and returns a free shard for each. It returns none if they fit inline.
 func plan(st store.Document, next, present *document.Document) (parts [][]store.Row, numbers []int, err error) {
 	all, err := next.InlineRows()

@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // siblingGrace is how long a sibling may take to distribute a new issuer's CRL before that is a finding.
@@ -30,25 +29,17 @@ func (s Siblings) Set() *siblings.Set { return s.d.siblings }
 // Exchange starts the exchange of evidence. rotation returns this CA's. Call it before Run.
 func (s Siblings) Exchange(as siblings.Caller, rotation func() document.Report) {
 	d := s.d
-	as.Pin = d.pin
+	as.Pin = d.ServerPin
 	d.siblings.CallAs(as)
 	d.config.Authority.WaitFor(s)
 	d.service.Bundle = d.source.Bundle
 	d.service.Report = func() siblings.Report {
 		doc := d.config.Authority.Document()
 		r := d.selection().Complete(rotation(), doc.Live(), d.config.Board.All())
-		r.Pin = d.pin()
+		r.Pin = d.ServerPin()
 		r.Idle = siblings.IdleRoots(doc.Of(d.config.Domain), d.config.Profile.MaxTTL(), time.Now())
 		return r
 	}
-}
-
-// pin returns the fingerprint of the bundle key, or "".
-func (d Distributor) pin() string {
-	if key := d.source.of().public; key != nil {
-		return trust.KeyFingerprint(key)
-	}
-	return ""
 }
 
 func (d Distributor) state() *document.DomainState {

@@ -22,14 +22,14 @@ var td = must(trust.ParseDomain("cluster.local"))
 
 const web = "spiffe://cluster.local/ns/foo/sa/web"
 
-// TestDocumentFromBeforeRevocationsLoads checks that a document that predates the revocation fields decodes and
+// TestOptionalFieldsAreOmittedAndUnknownOnesRejected checks that a document without optional fields decodes and
 // re-encodes unchanged, and that unknown fields are rejected.
-func TestDocumentFromBeforeRevocationsLoads(t *testing.T) {
+func TestOptionalFieldsAreOmittedAndUnknownOnesRejected(t *testing.T) {
 	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
 	enclose := func(raw string) []byte {
 		return must(json.Marshal(envelope{json.RawMessage(raw), sealer.MAC([]byte(raw))}))
 	}
-	old := `{"format":1,"version":3,"domains":{"cluster.local":{"generation":1,"authorities":[]}},"logs":[{"id":16909060}]}`
+	old := `{"format":14,"version":3,"domains":{"cluster.local":{"generation":1,"authorities":[]}},"logs":[{"id":16909060}]}`
 	d, err := Decode(enclose(old), 3, sealer)
 	if err != nil || len(d.Revocations(td)) != 0 || d.State(td).CRLNumber != 0 {
 		t.Fatalf("%+v, %v", d, err)

@@ -5,8 +5,6 @@ import (
 	"fmt"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/ca/store"
 )
 
 // AttachLog records Issuance as the new log of a replica that has none in the document. The log must have the replica's
@@ -32,9 +30,4 @@ func (c Config) AttachLog(ctx context.Context) error {
 		own.Key = have.Key
 		return nil
 	})
-}
-
-// AttachLog is Config.AttachLog.
-func AttachLog(ctx context.Context, st store.Store, s *keys.Sealer, name string, have document.LogState) error {
-	return Config{Name: name, Store: st, Sealer: s, Issuance: have}.AttachLog(ctx)
 }

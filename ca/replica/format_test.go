@@ -263,6 +263,7 @@ func TestAnUpgradeWaitsForEveryReplicaAndIsAudited(t *testing.T) {
 	c, log := w.audited("a")
 	a := w.open(c)
 	w.open(w.config("b"))
+	a.Follow(t.Context())
 	upgrade := func() error {
 		return a.Change(notice.With(t.Context(), "alice", nil), func(d *document.Document) error {
 			d.Format = 15

@@ -160,7 +160,7 @@ func print(
 ) error {
 	all := []listedReplica{}
 	for _, r := range resp.GetReplicas() {
-		one := listedReplica{Replica: status.ReplicaOf(r)}
+		one := listedReplica{Replica: adminstatus.ReplicaOf(r)}
 		if one.DeclaredDead == nil { // its name may belong to its successor
 			one.Release = cmp.Or(releases[one.Name], syncwire.UnknownRelease)
 		}

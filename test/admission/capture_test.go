@@ -10,7 +10,7 @@ func TestCaptureValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"mesh.enabled=true":                              "capture: node,captureInstaller,--capture-socket",
 		"mesh.enabled=true,mesh.injection.capture=pod":   "capture: pod,captureInstaller,--capture-socket",
-		"mesh.enabled=true,mesh.injection.capture=null":  "captureInstaller,--capture-socket", // as with --reuse-values
+		"mesh.enabled=true,mesh.injection.capture=null":  "captureInstaller,--capture-socket",
 		"mesh.enabled=true,mesh.injection.enabled=false": "",
 	} {
 		manifests := render(t, values)

@@ -243,46 +243,6 @@ func testUnusedFeatures(h *hooked) {
 	h.succeeds("uninstall chancery --no-hooks")
 }
 
-// TestRollbackToAnOlderChart checks what `status` reads from the cluster while the servers are older.
-func TestRollbackToAnOlderChart(t *testing.T) {
-	if !process.Full() {
-		t.Skip("needs CHANCERY_FULL=1")
-	}
-	released := filepath.Join(process.Tool(t, "released-a5c620ea"), "chart")
-	h := newHooked(t, "kubernetes/bin/helm")
-	survey := func() string {
-		d, err := dependents.Survey(t.Context(), h.Client.RESTClient(), "chancery")
-		check(t, err)
-		return fmt.Sprint(d.Removals, " ", d.NotInjected.Workloads)
-	}
-	h.upgrade(t, released)
-	h.succeeds(upgradeWith + ",mesh.enabled=true")
-	h.pod("default", "client", "", injectedPod)
-	if got := survey(); got != "[] 0" {
-		t.Errorf("before the rollback: %s", got)
-	}
-	h.succeeds("rollback chancery 1")
-	_, err := h.Client.CoreV1().Namespaces().Patch(t.Context(), "default", types.MergePatchType,
-		[]byte(`{"metadata": {"labels": {"chancery.dev/inject": "enabled"}}}`), metav1.PatchOptions{})
-	check(t, err)
-	process.Eventually(t, timeout, "the webhook is gone", func() error {
-		_, err := h.Client.CoreV1().Pods("default").Create(t.Context(), &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: "web"},
-			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "a", Image: "a"}}},
-		}, metav1.CreateOptions{})
-		return err
-	})
-	h.pod("default", "stranger", "chancery.dev/inject: disabled", "")
-	h.pod("default", "host", "", "hostNetwork: true")
-	h.pod("linkerd", "opted-in", "chancery.dev/inject: enabled", "")
-	h.pod("linkerd", "other", "", "")
-	want := "[the proxies' configuration (mesh.enabled), used by 1 pod: default/client " +
-		"proxy injection (mesh.enabled, mesh.injection.enabled), used by 1 pod: default/client] 2"
-	if got := survey(); got != want {
-		t.Errorf("got  %s\nwant %s", got, want)
-	}
-}
-
 func TestRootNamespace(t *testing.T) {
 	const mesh = "--set=mesh.enabled=true"
 	for _, c := range []struct{ args, created, configured string }{

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -24,11 +23,10 @@ const (
 	webhooks = "--set=mesh.enabled=true,policy.webhook=true"
 )
 
-// TestPlatforms runs its steps in order. Where it can, a step first shows that the imitation stops the released chart.
+// TestPlatforms runs its steps in order. Where it can, a step first shows that the imitation stops the default values.
 func TestPlatforms(t *testing.T) {
-	releasedChart := filepath.Join(process.Tool(t, "released-01e23d2c"), "chart")
 	w := newWorld(t)
-	released := w.upgrade(t, releasedChart, webhooks)
+	released := w.upgrade(t, releasedChart(t), webhooks)
 	var current objects
 	if !t.Run("AKS", func(t *testing.T) { current = testAKS(t, w) }) {
 		return
@@ -40,20 +38,16 @@ func TestPlatforms(t *testing.T) {
 	t.Run("GKE", func(t *testing.T) { testGKE(t, w, current) })
 	t.Run("Fargate", func(t *testing.T) { testFargate(t, current) })
 	t.Run("the hook follows the servers", func(t *testing.T) { testPrepareFollowsServers(t, w) })
-	t.Run("OpenShift", func(t *testing.T) { testOpenShift(t, w, released) })
-	t.Run("Autopilot", func(t *testing.T) { testAutopilot(t, w, released) })
+	t.Run("OpenShift", func(t *testing.T) { testOpenShift(t, w, current) })
+	t.Run("Autopilot", func(t *testing.T) { testAutopilot(t, w, current) })
 	t.Run("EKS", func(t *testing.T) { testEKS(t, w) })
 	t.Run("Linkerd's roots", func(t *testing.T) { testLinkerdRoots(t, w) })
 	t.Run("Linkerd's webhook", func(t *testing.T) { testLinkerdWebhook(t, w) })
 }
 
-// TestUpgradeFromLastRelease upgrades a chart that already supports these platforms, so AKS needs no --force-conflicts.
-func TestUpgradeFromLastRelease(t *testing.T) {
-	releasedChart := filepath.Join(process.Tool(t, "released-314c7f13"), "chart")
-	w := newWorld(t)
-	released := w.upgrade(t, releasedChart, webhooks)
-	enforceAKS(t, w)
-	testWebhookPorts(t, released, w.upgrade(t, chart, webhooks))
+// releasedChart returns the chart of the previous release.
+func releasedChart(t *testing.T) string {
+	return filepath.Join(process.Tool(t, "released-df11ecd09"), "chart")
 }
 
 // enforceAKS edits the injection webhook as the admissions enforcer of AKS does.
@@ -74,10 +68,7 @@ func enforceAKS(t *testing.T, w *world) {
 
 func testAKS(t *testing.T, w *world) objects {
 	enforceAKS(t, w)
-	if _, err := w.tryUpgrade(t, chart, webhooks); err == nil || !strings.Contains(err.Error(), "admissionsenforcer") {
-		t.Fatalf("upgrading an edited webhook: got %v, want a conflict", err)
-	}
-	w.upgrade(t, chart, webhooks, "--force-conflicts")
+	w.upgrade(t, chart, webhooks)
 	enforceAKS(t, w)
 	return w.upgrade(t, chart, webhooks)
 }
@@ -143,8 +134,8 @@ func testFargate(t *testing.T, all objects) {
 	}
 }
 
-func testOpenShift(t *testing.T, w *world, released objects) {
-	for _, pod := range released.pods(t) {
+func testOpenShift(t *testing.T, w *world, defaults objects) {
+	for _, pod := range defaults.pods(t) {
 		w.await(t, "openshift", pod, "no SCC admits the pod")
 	}
 	all := w.upgrade(t, chart, webhooks, "-f", chart+"/values-openshift.yaml")
@@ -168,8 +159,8 @@ func testOpenShift(t *testing.T, w *world, released objects) {
 	}
 }
 
-func testAutopilot(t *testing.T, w *world, released objects) {
-	w.await(t, "autopilot", released.pods(t)[agents], "Autopilot forbids host access")
+func testAutopilot(t *testing.T, w *world, defaults objects) {
+	w.await(t, "autopilot", defaults.pods(t)[agents], "Autopilot forbids host access")
 	all := w.upgrade(t, chart, "-f", chart+"/values-autopilot.yaml")
 	w.admitsAll(t, "autopilot", all)
 	example := readObjects(t, sidecarExample).pods(t)["Pod/whoami"]

@@ -6,7 +6,7 @@ imagePullPolicy: {{ .Values.imagePullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
-{{/* These three are empty for false. With --reuse-values from an older chart, .Values.linkerd lacks its defaults. */}}
+{{/* These are empty for false. Any group may be missing: Helm drops the defaults of a key that has no entries. */}}
 {{- define "chancery.linkerdProxies" -}}
 {{- $linkerd := .Values.linkerd | default dict }}
 {{- if and $linkerd.enabled (dig "proxies" true $linkerd) (include "chancery.servers" .) }}true{{ end }}
@@ -79,7 +79,7 @@ global: {clusters: {{ toJson . }}}
 {{- fail "mesh.injection.enabled needs agent.enabled and policy.enabled" }}
 {{- end }}
 injection:
-  listen: ":{{ (.Values.server.ports).injection | default 9445 }}"
+  listen: ":{{ (.Values.server.ports).injection | default 10250 }}"
   cluster: {{ .Values.cluster.name | quote }}
   pod:
     image: {{ .Values.image | quote }}
@@ -173,8 +173,7 @@ clusters:
 publishing:
   configMaps: {name: chancery-roots}
 {{- if $istio.enabled }}
-  {{- /* Earlier servers reject the key noSidecarCRLs. */}}
-  istio: {{ omit $istio "enabled" "tokenAudience" (ternary "" "noSidecarCRLs" (eq true ($istio.noSidecarCRLs | default false))) | toJson }}
+  istio: {{ omit $istio "enabled" "tokenAudience" | toJson }}
 {{- end }}
 {{- if .Values.naming.enabled }}
 naming:
@@ -192,7 +191,7 @@ policy:
     linkerdStatus: {{ if include "chancery.linkerdStatus" . }}write{{ else }}none{{ end }}
     {{- end }}
   {{- if include "chancery.webhook" . }}
-  webhook: {listen: ":{{ (.Values.server.ports).policy | default 9444 }}"}
+  webhook: {listen: ":{{ (.Values.server.ports).policy | default 443 }}"}
   {{- end }}
 {{- end }}
 {{- if (.Values.jwt).enabled }}

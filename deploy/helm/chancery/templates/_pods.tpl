@@ -1,4 +1,4 @@
-{{/* Parts of pod templates. The defaults are here, because --reuse-values omits those of newer values. */}}
+{{/* Parts of pod templates. */}}
 
 {{/* Empty for false. */}}
 {{- define "chancery.openshift" -}}

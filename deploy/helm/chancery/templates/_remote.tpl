@@ -1,6 +1,6 @@
 {{/* One CA for several clusters (docs/reference/one-ca.md). */}}
 
-{{/* "true" unless the release has agents alone. With --reuse-values from an older chart, the value is missing. */}}
+{{/* "true" unless the release has agents alone. */}}
 {{- define "chancery.servers" -}}
 {{- if dig "enabled" true (.Values.server | default dict) }}true{{ end }}
 {{- end }}

@@ -20,7 +20,6 @@ same for an upgrade. They also refuse a config that cannot start, and a rollback
 {{- $_ = set $target "agent" (merge $agent (pick .Values.agent "nodeSelector" "tolerations")) }}
 {{- end }}
 {{- $plan := dict "namespace" .Release.Namespace "agentNamespace" .Values.agent.namespace "target" $target }}
-{{- $_ := set $plan "wholeConfigs" true }}
 {{- if include "chancery.servers" . }}{{ $_ = set $plan "stateNamespace" .Values.stateNamespace }}{{ end }}
 {{- toJson (merge $plan (dict "release" .Release.Name "force" (.Values.force | default ""))) }}
 {{- end }}

@@ -11,7 +11,7 @@
   "serviceentries.networking.istio.io" "ServiceEntry"
   "workloadentries.networking.istio.io" "WorkloadEntry" }}
 {{- $parts := splitn "." 2 $name }}
-{{- /* Earlier charts lacked Sidecar and the entries. If an admin has added them, an upgrade uses them as they are. */}}
+{{- /* If an admin has added the CRDs of Sidecar or the entries, the chart uses them as they are. */}}
 {{- $added := false }}
 {{- if or (hasSuffix "Entry" $kind) (eq $kind "Sidecar") }}
 {{- with (lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $name).metadata }}

@@ -41,7 +41,7 @@ template:
       {{- end }}
       {{- $config := include "chancery.serverConfig" . | fromYaml }}
       {{- $sources := pick $config "issuer" "parent" "keys" "previous" "rotation" }}
-      env: # older images would reject flags
+      env:
       - {name: CHANCERY_SOURCES, value: {{ toJson $sources | toJson }}}
       - {name: CHANCERY_PLAN, value: {{ include "chancery.plan" . | toJson }}}
       resources: {{ toJson .Values.server.resources }}

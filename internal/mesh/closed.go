@@ -14,8 +14,8 @@ const SystemRoots = "/etc/ssl/certs/ca-certificates.crt"
 // SecretsDir has a directory for each Secret that a pod mounts for its proxy's connections.
 const SecretsDir = "/etc/chancery-secrets/"
 
-// ClosedTLS returns the settings that refuse all connections. An agent that does not know the mode uses mesh mTLS, and
-// then accepts no server, because the name is not a valid URI.
+// ClosedTLS returns the settings that refuse all connections. Such a port has no endpoints. Its cluster also uses
+// mesh mTLS and accepts no server, because the name is not a valid URI.
 func ClosedTLS() TLS { return TLS{Mode: Closed, SANs: []string{"://closed"}} }
 
 // withoutClosed removes the endpoints of closed ports.

@@ -57,8 +57,7 @@ type AccessRule struct {
 	Clients []Selector `json:"clients,omitempty"`
 	// Peers are the IDs of the Clients. They stand in for them at the egress, which sees only a certificate.
 	Peers []string `json:"peers,omitempty"`
-	// Prefixes may end within a path segment. Older agents ignore them, so IDs also has the known clients that they
-	// match.
+	// Prefixes may end within a path segment.
 	Prefixes []string `json:"prefixes,omitempty"`
 }
 

@@ -34,12 +34,12 @@ type Resource struct {
 	Zone        string       `json:"zone,omitempty"`
 	// Reserved stands in for a Pod at the address of a Service, or of a pod without a proxy. No subnet opens it.
 	Reserved bool `json:"reserved,omitempty"`
-	// OnDemand is set if the destination is too large only for proxies that get the whole mesh. Destination is then its
-	// closed form, for those proxies and for agents that do not know this field.
+	// OnDemand is the open form of a large Service, from a server of 0.8.0, whose Destination is then closed. Agents
+	// therefore read a destination with Current.
 	OnDemand *Destination `json:"onDemand,omitempty"`
 }
 
-// Current returns the destination for proxies of the current release, or nil. r may be nil.
+// Current returns the destination that proxies get, or nil. r may be nil.
 func (r *Resource) Current() *Destination {
 	if r == nil {
 		return nil
@@ -124,8 +124,6 @@ type Destination struct {
 	RemoteAddresses []netip.Addr `json:"remoteAddresses,omitempty"`
 	// Pods are the addresses of the pods that use its waypoint. Such a destination has nothing else; see PodsPrefix.
 	Pods []netip.Addr `json:"pods,omitempty"`
-	// ForWholeMesh is set by the agent. It replaces the destination for proxies that get the whole mesh.
-	ForWholeMesh *Destination `json:"-"`
 }
 
 // IsPods reports whether the destination stands for the pods of a waypoint.
@@ -150,8 +148,8 @@ type Port struct {
 	Protocol  Protocol   `json:"protocol,omitempty"`
 	TLS       TLS        `json:"tls,omitzero"`
 	Endpoints []Endpoint `json:"endpoints,omitempty"`
-	// Remote are the ready endpoints of a global Service in other clusters, each with that Cluster. They are apart from
-	// Endpoints, so that agents which do not know them keep the traffic local.
+	// Remote are the ready endpoints of a global Service in other clusters, each with that Cluster. Proxies use them
+	// only as the last fallback.
 	Remote []Endpoint `json:"remote,omitempty"`
 	// RewriteHost replaces the Host of a request with that of the external backend that it goes to.
 	RewriteHost bool `json:"rewriteHost,omitempty"`
@@ -224,8 +222,6 @@ type TLS struct {
 type Client struct {
 	Cluster, Namespace, ServiceAccount string
 	Labels                             map[string]string
-	// WholeMesh marks a proxy that gets every destination, as those do that 0.2.0 injected.
-	WholeMesh bool
 	// Waypoint is the name of the proxy's Gateway, if it is a waypoint behind ztunnel.
 	Waypoint string
 }

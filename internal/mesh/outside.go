@@ -10,8 +10,7 @@ import (
 // Outside marks a destination that a ServiceEntry opens: one port of one host or address outside the mesh. Clients
 // reach it as they do an External one, but need no permission and use no egress.
 //
-// The name is not in Destination.Hosts. Agents that do not know this type would apply it to every namespace, and it
-// would stand in for an ext_authz provider of that name.
+// The name is not in Destination.Hosts. There, it would stand in for an ext_authz provider of that name.
 type Outside struct {
 	// By is the entry's NAMESPACE/NAME.
 	By string `json:"by"`

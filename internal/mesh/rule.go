@@ -11,8 +11,8 @@ type Rule struct {
 	Labels     map[string]string `json:"labels,omitempty"`
 	TLS        TLS               `json:"tls,omitzero"`
 	Ports      map[uint16]TLS    `json:"ports,omitempty"`
-	// WholeMesh limits a rule that closes to the clients with that mark. Agents that do not know it apply it to all.
-	WholeMesh bool `json:"wholeMesh,omitempty"`
+	// Skipped marks a rule that applies to no client. Only servers of 0.8.0 send one, for proxies that agents refuse.
+	Skipped bool `json:"wholeMesh,omitempty"`
 }
 
 func (r *Rule) applies(c Client) bool {
@@ -22,9 +22,8 @@ func (r *Rule) applies(c Client) bool {
 		}
 	}
 	inCluster := r.Cluster == "" || r.Cluster == c.Cluster
-	inReach := !r.WholeMesh || c.WholeMesh
 	inNamespace := len(r.Namespaces) == 0 || slices.Contains(r.Namespaces, c.Namespace)
-	return inCluster && inReach && inNamespace
+	return !r.Skipped && inCluster && inNamespace
 }
 
 // withRule applies the first rule for the client. The result has no rules, so it does not depend on other clients'.

@@ -27,12 +27,8 @@ func hashedTopic(parts ...string) Topic {
 	return Topic(sum[:hashedTopicSize])
 }
 
-var (
-	// AllDestinations selects every destination, but no pod.
-	AllDestinations = hashedTopic("all")
-	// DialedByName selects the destinations for which Destination.Preloaded holds, except those of one namespace.
-	DialedByName = hashedTopic("by name")
-)
+// DialedByName selects the destinations for which Destination.Preloaded holds, except those of one namespace.
+var DialedByName = hashedTopic("by name")
 
 // DialedByNameIn selects the destinations that only the clients of a namespace dial by name.
 func DialedByNameIn(namespace string) Topic { return hashedTopic("by name", namespace) }
@@ -68,7 +64,7 @@ func (d *Destination) DialedByName() bool { return d.DialedName() != "" }
 
 // Topics returns the topics that select the destination, sorted.
 func (d *Destination) Topics() []Topic {
-	all := []Topic{AllDestinations, NameTopic(d.Name)}
+	all := []Topic{NameTopic(d.Name)}
 	for _, host := range d.Hosts {
 		all = append(all, HostTopic(host))
 	}

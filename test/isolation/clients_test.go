@@ -27,7 +27,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
 	"github.com/chancery-project/chancery/api/istioworkload"
@@ -81,9 +80,37 @@ func followDelta(
 	}
 }
 
-// followADS is the Envoy of a pod with traffic capture and the released bootstrap, which gets the whole mesh.
-func followADS(socket, podIP string) func(context.Context, *observer) error {
-	node := &corev3.Node{Id: "test", Metadata: must(structpb.NewStruct(object{"chancery": `{"ips":["` + podIP + `"]}`}))}
+// victimPorts are the ports of the victims' destinations, and the heartbeat's.
+var victimPorts = []string{
+	"shop/web:80", "bank/ledger:80", "bank/db:5432", "bank/waypoint:15008", "kuma.service/rates:80", "heartbeat/pulse:80",
+}
+
+// tenantPorts names the destinations that tenants write, and the heartbeat's. A proxy gets all ports of each.
+func tenantPorts() []string {
+	all := []string{"heartbeat/pulse:80"}
+	for _, namespace := range tenants {
+		for _, name := range append(load("tenant.yaml")[0]["name"].([]any), "flood-true-0", "flood-false-0") {
+			all = append(all, fmt.Sprint(namespace, "/", name, ":80"))
+		}
+	}
+	return all
+}
+
+// listenersTo returns a value of the flag --outbound for each port.
+func listenersTo(ports []string) (all []string) {
+	for i, port := range ports {
+		all = append(all, fmt.Sprint(7000+i, "=", port))
+	}
+	return all
+}
+
+// followExplicit is the Envoy of the pod web, with a listener for each of some ports.
+func followExplicit(socket string, ports ...string) func(context.Context, *observer) error {
+	proxy := &ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr("10.1.0.1")}}
+	for _, listener := range listenersTo(ports) {
+		proxy.Outbound = append(proxy.Outbound, must(ads.ParseOutbound(listener)))
+	}
+	node := must(proxy.Node())
 	return func(ctx context.Context, o *observer) error {
 		return followDelta(ctx, o, "unix:"+socket, insecure.NewCredentials(), deltaADS,
 			&request{Node: node, TypeUrl: ads.ClusterType}, &request{TypeUrl: ads.ListenerType})
@@ -96,8 +123,8 @@ var dialed = []string{
 	"10.1.0.3:15008", "198.51.100.1:443", "198.51.100.2:80", "198.51.100.3:443",
 }
 
-// followOnDemand is the Envoy of a pod that has dialed those addresses.
-func followOnDemand(socket, podIP string) func(context.Context, *observer) error {
+// followOnDemand is the Envoy of a pod that has dialed those addresses, and any further ones.
+func followOnDemand(socket, podIP string, further ...string) func(context.Context, *observer) error {
 	proxy := &ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(podIP)}, OnDemand: true}
 	node := must(proxy.Node())
 	return func(ctx context.Context, o *observer) error {
@@ -105,7 +132,7 @@ func followOnDemand(socket, podIP string) func(context.Context, *observer) error
 		g.Go(func() error {
 			return followDelta(ctx, o, "unix:"+socket, insecure.NewCredentials(),
 				cdsv3.ClusterDiscoveryService_DeltaClusters_FullMethodName,
-				&request{Node: node, TypeUrl: ads.ClusterType, ResourceNamesSubscribe: dialed})
+				&request{Node: node, TypeUrl: ads.ClusterType, ResourceNamesSubscribe: slices.Concat(dialed, further)})
 		})
 		g.Go(func() error {
 			return followDelta(ctx, o, "unix:"+socket, insecure.NewCredentials(), deltaADS,

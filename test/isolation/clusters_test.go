@@ -102,7 +102,7 @@ func TestInvariant13ClustersDoNotAffectEachOther(t *testing.T) {
 	w.lose(other)
 }
 
-// Without policy.isolateClusters, the other cluster's restrictions apply, as they did in earlier releases.
+// Without policy.isolateClusters, the other cluster's restrictions apply.
 func TestAnotherClusterOnlyRestricts(t *testing.T) {
 	if !process.Full() {
 		t.Skip("it takes two API servers and a minute; set CHANCERY_FULL=1")

@@ -69,7 +69,7 @@ func TestInvariant13ARemoteClusterAddsOnlyEndpoints(t *testing.T) {
 	begin(t)
 	w, other := startTwoClusters(t, true)
 	shared := observe(t, &observer{name: "web's ADS for the global Service", intrudes: checkShared},
-		followADS(w.path("web.sock"), "10.1.0.1"))
+		followExplicit(w.path("web.sock"), append([]string{"heartbeat/shared:80", "bank/absent:80"}, victimPorts...)...))
 	shared.mu.Lock()
 	shared.baseline = map[string]proto.Message{} // so that every resource is checked
 	shared.mu.Unlock()

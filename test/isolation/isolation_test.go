@@ -16,12 +16,20 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
+// pulseIP is the address of the heartbeat's Service.
+const pulseIP = "10.0.0.99"
+
 // heartbeat changes one object of each source in a namespace of its own.
 const heartbeat = `
 apiVersion: networking.istio.io/v1
 kind: DestinationRule
 metadata: {name: pulse, namespace: heartbeat}
-spec: {host: service-%[1]d, trafficPolicy: {tls: {mode: ISTIO_MUTUAL, sni: rule-%[1]d.example}}}
+spec: {host: pulse, trafficPolicy: {tls: {mode: ISTIO_MUTUAL, sni: rule-%[1]d.example}}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: pulse, namespace: heartbeat}
+spec: {clusterIP: ` + pulseIP + `, ports: [{name: tcp, port: 80}]}
 ---
 apiVersion: v1
 kind: Service
@@ -49,18 +57,24 @@ spec:
 type watchers struct {
 	*mesh
 	client, onDemand, server, filters, ztunnel, port, pulse *observer
-	round                                                   int
+	// neighbor calls the tenants. What it gets may change, but must never harm it.
+	neighbor *observer
+	round    int
 }
 
 func watch(m *mesh, intrudesWDS func(proto.Message) error) *watchers {
 	t := m.t
 	return &watchers{
-		mesh:   m,
-		client: observe(t, &observer{name: "web's ADS", intrudes: intrudesADS}, followADS(m.path("web.sock"), "10.1.0.1")),
+		mesh: m,
+		client: observe(t, &observer{name: "web's ADS", intrudes: intrudesADS},
+			followExplicit(m.path("web.sock"), victimPorts...)),
+		neighbor: observe(t, &observer{
+			name: "web's ADS for the tenants", intrudes: intrudesADS, baseline: map[string]proto.Message{},
+		}, followExplicit(m.path("web.sock"), tenantPorts()...)),
 		onDemand: observe(t, &observer{name: "web's on-demand ADS", intrudes: intrudesADS},
 			followOnDemand(m.path("web.sock"), "10.1.0.1")),
 		server: observe(t, &observer{name: "ledger's ADS", intrudes: intrudesADS},
-			followADS(m.path("ledger.sock"), "10.1.0.2")),
+			followOnDemand(m.path("ledger.sock"), "10.1.0.2", pulseIP+":80")),
 		filters: observe(t, &observer{name: "ledger's ECDS"}, followECDS(m.path("ledger.sock"))),
 		ztunnel: observe(t, &observer{name: "WDS", intrudes: intrudesWDS},
 			m.followWDS("east", m.token("istio-system", "ztunnel", "chancery"))),
@@ -80,7 +94,7 @@ func (w *watchers) settle(after string) {
 	w.apply(parse(fmt.Sprintf(heartbeat, w.round)))
 	word := func(format string) string { return fmt.Sprintf(format, w.round) }
 	err := process.Poll(patience, func() (bool, error) {
-		for _, o := range w.victims() {
+		for _, o := range append(w.victims(), w.neighbor) {
 			if err := o.fault(); err != nil {
 				return true, err
 			}
@@ -97,7 +111,8 @@ func (w *watchers) settle(after string) {
 			w.ztunnel.has(word("service-%d.heartbeat"), word("policy-%d-end"), "waypoint.bank.svc", "ns/shop/sa/web"),
 			w.port.has("/accounts", "web.shop.serviceaccount"),
 			w.pulse.has(word("/route-%d-end")),
-			w.envoyHas(word("heartbeat/service-%d:")),
+			w.neighbor.has(word("rule-%d.example")),
+			w.envoyHas(word("rule-%d.example")),
 		)
 	})
 	if err != nil {

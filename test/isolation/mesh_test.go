@@ -73,12 +73,15 @@ mesh: {clusters: [%[5]s], ztunnel: {}, egressNamespaces: ["*"], enforceRegistryO
 	return m
 }
 
-// startEnvoy starts a proxy that is not on demand, so that it must accept every destination. Its ports are fixed, so it
-// has its own network namespace, and its admin API on a socket.
+// startEnvoy starts a proxy that must accept the destinations of the victims and the tenants. Its ports are fixed, so
+// it has its own network namespace, and its admin API on a socket.
 func (m *mesh) startEnvoy() {
-	m.run(m.bin, "proxy", "bootstrap", "--socket", m.path("web.sock"), "--pod-ip", "10.1.0.1", "--out", m.path("envoy.json"))
+	args := []string{"proxy", "bootstrap", "--socket", m.path("web.sock"), "--pod-ip", "10.1.0.1", "--out", m.path("envoy.json")}
+	for _, listener := range listenersTo(append(tenantPorts(), victimPorts...)) {
+		args = append(args, "--outbound", listener)
+	}
+	m.run(m.bin, args...)
 	bootstrap := parse(string(must(os.ReadFile(m.path("envoy.json")))))[0]
-	bootstrap["node"].(object)["metadata"] = object{"chancery": `{"ips":["10.1.0.1"]}`}
 	bootstrap["admin"] = object{"address": object{"pipe": object{"path": m.path("envoy.sock")}}}
 	process.Start(m.t, process.Config{Name: "envoy", Path: "unshare", Args: []string{
 		"--map-root-user", "--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh", process.Tool(m.t, "envoy"),
@@ -127,11 +130,11 @@ func (m *mesh) stop() {
 	}
 }
 
-// envoyHas checks that the real Envoy has a cluster.
-func (m *mesh) envoyHas(cluster string) error {
-	page, err := m.envoyPage("/clusters")
-	if err == nil && !strings.Contains(page, cluster) {
-		err = fmt.Errorf("the real Envoy lacks %s", cluster)
+// envoyHas checks that the real Envoy has a cluster that mentions a word.
+func (m *mesh) envoyHas(word string) error {
+	page, err := m.envoyPage("/config_dump?resource=dynamic_active_clusters")
+	if err == nil && !strings.Contains(page, word) {
+		err = fmt.Errorf("the real Envoy lacks %s", word)
 	}
 	return err
 }

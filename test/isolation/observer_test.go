@@ -83,7 +83,7 @@ func (o *observer) freeze() {
 	defer o.mu.Unlock()
 	o.baseline = maps.Clone(o.current)
 	maps.DeleteFunc(o.baseline, func(name string, m proto.Message) bool {
-		return strings.Contains(name, "heartbeat") || mentions(m, "heartbeat")
+		return strings.Contains(name, "heartbeat") || strings.Contains(name, pulseIP) || mentions(m, "heartbeat")
 	})
 }
 

@@ -8,35 +8,14 @@ import (
 	"net/netip"
 	"os"
 
-	"github.com/spf13/cobra"
-
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/mesh/inject/probe"
 )
 
-func probesCommand() *cobra.Command {
-	var podIP string
-	var logs cli.LogFlags
-	cmd := &cobra.Command{
-		Use: "probes", Short: "Run the kubelet's probes inside an injected pod", Args: cli.NoArgs,
-		Long: "Run the kubelet's probes inside an injected pod. The webhook defines them in " + probe.Env + ".",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			logger, err := logs.Logger(cmd.ErrOrStderr())
-			if err != nil {
-				return err
-			}
-			return serveProbes(cmd.Context(), podIP, logger)
-		},
-	}
-	cmd.Flags().StringVar(&podIP, "pod-ip", "", "the pod's primary IP address")
-	logs.Add(cmd)
-	return cmd
-}
-
+// serveProbes runs the kubelet's probes inside an injected pod. The webhook defines them in probe.Env.
 func serveProbes(ctx context.Context, podIP string, logger *slog.Logger) error {
 	pod, err := netip.ParseAddr(podIP)
 	if err != nil {
-		return fmt.Errorf("--pod-ip: %.60q is not an IP address", podIP)
+		return fmt.Errorf("$%s: %.60q is not an IP address", probe.AddressEnv, podIP)
 	}
 	targets, err := probe.Parse(os.Getenv(probe.Env))
 	if err != nil {

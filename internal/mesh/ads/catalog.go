@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
-	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
@@ -22,9 +21,7 @@ const maxVariants = 128
 type entry struct {
 	settings    *mesh.Settings
 	destination *mesh.Destination
-	addresses   []dialed // those that no other destination takes
-	local       []dialed // likewise, but only for clients of its own namespace
-	wholeMesh   *entry   // if set, it stands in for this one in proxies that get the whole mesh
+	addresses   []dialed // those for all clients that no other destination takes
 
 	mu       sync.Mutex // guards variants
 	variants []variant
@@ -33,39 +30,33 @@ type entry struct {
 type variant struct {
 	seen      *mesh.Destination
 	style     *style
-	local     bool
 	resources *resources
 }
 
 // resourcesFor returns a client's resources. Clients that see the destination alike get the same ones.
 func (e *entry) resourcesFor(c mesh.Client, s *style) *resources {
 	seen := e.destination.For(c)
-	local := len(e.local) > 0 && c.Namespace == mesh.NamespaceOf(seen.Name)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, v := range e.variants {
-		if v.local == local && v.style.equal(s) && (v.seen == seen || reflect.DeepEqual(v.seen, seen)) {
+		if v.style.equal(s) && (v.seen == seen || reflect.DeepEqual(v.seen, seen)) {
 			return v.resources
 		}
 	}
 	if len(e.variants) == maxVariants {
 		e.variants = slices.Delete(e.variants, 0, 1)
 	}
-	addresses := e.addresses
-	if local {
-		addresses = slices.Concat(addresses, e.local)
-	}
-	r := outbound(seen, addresses, *s)
-	e.variants = append(e.variants, variant{seen, s, local, r})
+	r := outbound(seen, *s)
+	e.variants = append(e.variants, variant{seen, s, r})
 	return r
 }
 
 func (s *style) equal(o *style) bool {
-	return s.captured == o.captured && s.log == o.log && slices.Equal(s.trust.Local, o.trust.Local) &&
+	return s.explicit == o.explicit && slices.Equal(s.trust.Local, o.trust.Local) &&
 		slices.Equal(s.trust.Former, o.trust.Former) && slices.Equal(s.trust.Federated, o.trust.Federated) &&
-		s.trust.mldsa == o.trust.mldsa && s.trust.MLDSARoot == o.trust.MLDSARoot && s.earlier == o.earlier &&
-		s.released == o.released && s.trust.OwnRoot == o.trust.OwnRoot && s.trust.onlyTLS13 == o.trust.onlyTLS13 &&
-		slices.Equal(s.trust.cipherSuites, o.trust.cipherSuites) && s.trust.family == o.trust.family && s.explicit == o.explicit
+		s.trust.mldsa == o.trust.mldsa && s.trust.MLDSARoot == o.trust.MLDSARoot &&
+		s.trust.OwnRoot == o.trust.OwnRoot && s.trust.onlyTLS13 == o.trust.onlyTLS13 &&
+		slices.Equal(s.trust.cipherSuites, o.trust.cipherSuites) && s.trust.family == o.trust.family
 }
 
 // catalog follows the mesh table for all proxies of an agent.
@@ -156,7 +147,7 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 		if r.Settings != nil {
 			put[name] = &entry{settings: r.Settings}
 		} else if r.Destination != nil {
-			c.set(name, c.delay(name, withBothForms(r), now), dirty)
+			c.set(name, c.delay(name, r.Current(), now), dirty)
 		} else if a, ok := mesh.ParsePodKey(name); ok && r.Reserved {
 			c.setPod(a, reservedAddress, now)
 		} else if ok {
@@ -181,7 +172,9 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 			removed = append(removed, name)
 			continue
 		}
-		put[name] = c.entryOf(d)
+		put[name] = &entry{
+			destination: onNode(d, c.node, c.zone), addresses: c.claims.won(addressesOf(d, c.clusterName())),
+		}
 	}
 	if u.Full && put[mesh.SettingsKey] == nil {
 		put[mesh.SettingsKey] = &entry{settings: new(mesh.Settings)}
@@ -213,29 +206,6 @@ func (c *catalog) locate(u feed.Update[*mesh.Resource], dirty map[string]bool) {
 			dirty[name] = true
 		}
 	}
-}
-
-// withBothForms returns a resource's destination, with ForWholeMesh set if it has one.
-func withBothForms(r *mesh.Resource) *mesh.Destination {
-	if r.OnDemand == nil {
-		return r.Destination
-	}
-	d := *r.OnDemand
-	d.ForWholeMesh = r.Destination
-	return &d
-}
-
-func (c *catalog) entryOf(d *mesh.Destination) *entry {
-	e := &entry{destination: onNode(d, c.node, c.zone)}
-	e.addresses, e.local = c.claims.won(addressesOf(d, c.clusterName()))
-	if closed := d.ForWholeMesh; closed != nil {
-		has := lists.Set(addressesOf(closed, c.clusterName()), func(a claim) netip.AddrPort { return a.address })
-		narrow := func(all []dialed) []dialed {
-			return slices.Clone(slices.DeleteFunc(slices.Clone(all), func(a dialed) bool { return !has[a.address] }))
-		}
-		e.wholeMesh = &entry{destination: closed, addresses: narrow(e.addresses), local: narrow(e.local)}
-	}
-	return e
 }
 
 // missingFrom returns the keys of what the catalog has and a whole table lacks. The caller holds mu.

@@ -5,16 +5,11 @@ import (
 	"net/netip"
 	"slices"
 
-	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
-	"google.golang.org/protobuf/types/known/wrapperspb"
-
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
-// precedence orders the destinations that have the same address. Envoy allows one listener for it: the first one's.
+// precedence orders the destinations that have the same address. The first one gets it.
 type precedence int
 
 const (
@@ -116,22 +111,18 @@ func (cs claims) of(a netip.AddrPort, namespace string) []claimant {
 	return shared
 }
 
-// won returns the addresses that a destination gets, for all clients and for those of its namespace only.
-func (cs claims) won(all []claim) (shared, local []dialed) {
+// won returns the addresses that a destination gets for all clients.
+func (cs claims) won(all []claim) (shared []dialed) {
 	for _, c := range all {
-		if list := cs.shared[c.address]; len(list) > 0 {
-			if list[0] == c.claimant {
-				shared = append(shared, c.dialed)
-			}
-		} else if cs.local[c.address][mesh.NamespaceOf(c.name)][0] == c.claimant {
-			local = append(local, c.dialed)
+		if list := cs.shared[c.address]; len(list) > 0 && list[0] == c.claimant {
+			shared = append(shared, c.dialed)
 		}
 	}
-	return shared, local
+	return shared
 }
 
 // addressesOf returns the addresses of a destination in a cluster. They do not depend on rules or permissions: a client
-// that may use no endpoint must still have the listener, or its traffic would pass through.
+// that may use no endpoint must still know the address, or its traffic would pass through.
 func addressesOf(d *mesh.Destination, cluster string) (out []claim) {
 	if d == nil {
 		return nil
@@ -177,24 +168,4 @@ func addressesOf(d *mesh.Destination, cluster string) (out []claim) {
 		}
 	}
 	return out
-}
-
-// blockedChains returns the filter chain, if one is needed, that keeps connections to blocked addresses from passing
-// through.
-func (o *own) blockedChains(logs []*accesslogv3.AccessLog) []*listenerv3.FilterChain {
-	var all []netip.Addr
-	for _, d := range o.related {
-		all = append(append(all, d.Blocked[""]...), d.Blocked[o.client.Cluster]...)
-	}
-	if len(all) == 0 || !o.passthrough {
-		return nil
-	}
-	slices.SortFunc(all, netip.Addr.Compare)
-	chain := tcpChain(blockedCluster, logs)
-	chain.FilterChainMatch = new(listenerv3.FilterChainMatch)
-	for _, ip := range slices.Compact(all) {
-		chain.FilterChainMatch.PrefixRanges = append(chain.FilterChainMatch.PrefixRanges,
-			&corev3.CidrRange{AddressPrefix: ip.String(), PrefixLen: wrapperspb.UInt32(uint32(ip.BitLen()))})
-	}
-	return []*listenerv3.FilterChain{chain}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func TestClosedAndContestedAddresses(t *testing.T) {
-	eachBootstrap(t, func(t *testing.T, w *world, tool string) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		plain := web(barePort, false)
 		ruled := func(name string, n int, e mesh.Endpoint, tls mesh.TLS) *mesh.Destination {
 			d := service(name, n, port(80, mesh.HTTP, e))

@@ -18,7 +18,8 @@ func TestInvariant13LocalAddressesCountOnlyInTheirNamespace(t *testing.T) {
 	for _, c := range all {
 		cs.change(c, true, map[string]bool{})
 	}
-	if shared, local := cs.won(all); len(shared) != 0 || len(local) != 1 || local[0].direct {
+	if shared, local := cs.won(all), cs.of(a, "tenant"); len(shared) != 0 || len(local) != 1 ||
+		local[0].precedence.direct() {
 		t.Errorf("it has %v for all clients, and %v for its namespace", shared, local)
 	}
 	if len(cs.shared) != 0 || len(cs.local[a]) != 1 || len(cs.local[a]["tenant"]) != 1 {

@@ -98,7 +98,7 @@ func secure(c *clusterv3.Cluster, d *mesh.Destination, p *mesh.Port, t Trust) {
 	switch p.TLS.Mode {
 	case mesh.Disable:
 	case mesh.Simple, mesh.Mutual:
-		if !p.TLS.SafeFiles() { // an older server does not check them
+		if !p.TLS.SafeFiles() { // the server checks them too, but a bad file would stall Envoy
 			c.TransportSocket = meshClient(t, nil, "", p.Protocol)
 			return
 		}

@@ -52,7 +52,7 @@ type proxyID struct {
 
 func proxyIDOf(ctx context.Context, p *Proxy) proxyID {
 	peer, _ := socket.PeerOf(ctx)
-	return proxyID{peer.Caller(), peer.PID, keyOf(fmt.Sprint(p.IPs, p.Inbound, p.Outbound, p.OnDemand))}
+	return proxyID{peer.Caller(), peer.PID, keyOf(fmt.Sprint(p.IPs, p.Inbound, p.Outbound))}
 }
 
 // attach makes st the ADS stream that gets its proxy's requests and reports, until detach is called.
@@ -65,7 +65,7 @@ func (s *Server) attach(st *stream, node *corev3.Node) (detach func()) {
 	}
 	streams := s.callers[id.caller]
 	streams.Add(1)
-	if st.own.proxy.onDemand() {
+	if st.own.proxy.captured() {
 		st.startOnDemand(node, streams)
 	}
 	s.byProxy[id] = st

@@ -1,7 +1,7 @@
 package ads
 
 import (
-	"bytes"
+	"encoding/json"
 	"net/netip"
 	"slices"
 	"strings"
@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/wasm/httpguard"
+	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -41,7 +41,7 @@ func TestClientsShareResources(t *testing.T) {
 	e := &entry{destination: destination("spiffe://td/a", true)}
 	e.destination.Rules = []mesh.Rule{{Labels: map[string]string{"old": ""}, TLS: mesh.TLS{Mode: mesh.Disable}}}
 	of := func(namespace string, labels map[string]string) *resources {
-		return e.resourcesFor(mesh.Client{Namespace: namespace, Labels: labels}, &style{captured: true})
+		return e.resourcesFor(mesh.Client{Namespace: namespace, Labels: labels}, new(style))
 	}
 	old := map[string]string{"old": ""}
 	if of("a", nil) != of("b", nil) || of("a", old) != of("b", old) || of("a", nil) == of("a", old) {
@@ -49,22 +49,9 @@ func TestClientsShareResources(t *testing.T) {
 	}
 }
 
-// An agent holds one such listener for each port of each Service, and sends them all to each of these proxies.
-func TestListenersForEachAddressAreSmall(t *testing.T) {
-	d := destination("spiffe://td/a", true)
-	for _, protocol := range []mesh.Protocol{mesh.HTTP, mesh.Unknown} {
-		d.Ports[0].Protocol = protocol
-		r := outbound(d, []dialed{{address: netip.MustParseAddrPort("10.96.0.1:80"), port: 80}}, style{captured: true})
-		data := r.listeners[0].Resource.GetValue()
-		if hasModule := bytes.Contains(data, httpguard.Module()); hasModule || len(data) > 4<<10 {
-			t.Errorf("protocol %v: %d bytes; with the guard's module: %v", protocol, len(data), hasModule)
-		}
-	}
-}
-
 func TestEndpointsOfOtherNamesAreNotSent(t *testing.T) {
-	before := outbound(destination("spiffe://td/a", true), nil, style{})
-	after := outbound(destination("spiffe://td/b", true), nil, style{})
+	before := outbound(destination("spiffe://td/a", true), style{})
+	after := outbound(destination("spiffe://td/b", true), style{})
 	old := before.endpoints[0]
 	next := after.endpoints[0]
 	s := &stream{sent: map[key]*resources{keyOf("shop/web"): after}, subscribed: []key{keyOf(old.Name)}}
@@ -101,4 +88,27 @@ func TestCatalogDelaysTransportAndInfersCluster(t *testing.T) {
 			t.Error("the endpoint is still reached in plaintext")
 		}
 	})
+}
+
+// A server of 0.8.0 closes a large Service twice, for the proxies that agents now refuse.
+func TestWhatTheReleasedServerClosesForRefusedProxiesIsOpen(t *testing.T) {
+	var r *mesh.Resource
+	err := json.Unmarshal([]byte(`{
+		"destination": {"name": "shop/web", "blocked": {"": ["10.96.0.1"]}},
+		"onDemand": {"name": "shop/web", "addresses": {"": ["10.96.0.1"]},
+			"ports": [{"number": 80, "endpoints": [{"address": "10.0.0.1", "port": 80}]}],
+			"rules": [{"tls": {"mode": "CLOSED"}, "wholeMesh": true}, {"tls": {"mode": "ISTIO_MUTUAL"}}]}}`), &r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := new(catalog)
+	c.cluster.Store("")
+	c.apply(feed.Update[*mesh.Resource]{Put: map[string]*mesh.Resource{"shop/web": r}})
+	m := c.find("shop", netip.MustParseAddrPort("10.96.0.1:80"))
+	if m.entry == nil {
+		t.Fatalf("the address leads to %+v", m)
+	}
+	if p := m.entry.destination.For(mesh.Client{}).Ports[0]; p.TLS.Mode != mesh.MeshMutual || len(p.Endpoints) != 1 {
+		t.Errorf("a client gets %+v", p)
+	}
 }

@@ -45,12 +45,6 @@ func (o *own) egressPort() uint16 {
 
 // addExternal adds the proxy's own resources for external destinations.
 func (o *own) addExternal(r *resources) {
-	if o.proxy.captured() && !o.proxy.onDemand() {
-		for _, p := range o.namedPorts() {
-			l := o.namedListener(p)
-			r.listeners = append(r.listeners, newResource(l.Name, l))
-		}
-	}
 	o.addForwarding(r)
 	if port := o.egressPort(); port != 0 {
 		o.addEgress(r, port)
@@ -78,8 +72,9 @@ func (o *own) addEgress(r *resources, port uint16) {
 		cluster := egressPrefix + b.Name
 		direct := &mesh.Port{Endpoints: []mesh.Endpoint{{Address: b.Address, Port: b.Port, Backend: b.Name}}}
 		r.clusters = append(r.clusters, newResource(cluster, externalCluster(cluster, d, direct, o.trust)))
-		l.FilterChains = append(l.FilterChains, o.egressChains(b, cluster, d.External.Report)...)
-		byName[b.SNI()] = useChain(l.FilterChains[len(l.FilterChains)-1].Name)
+		chain := o.egressChain(b, cluster, d.External.Report)
+		l.FilterChains = append(l.FilterChains, chain)
+		byName[b.SNI()] = useChain(chain.Name)
 	}
 	l.FilterChainMatcher = byValue(input("name", &inputsv3.ServerNameInput{}), byName, nil)
 	r.addReachable(l)
@@ -97,9 +92,9 @@ func (o *own) egressBackends(yield func(*mesh.Destination, *mesh.Backend) bool) 
 	}
 }
 
-// egressChains returns a backend's chains, of which the last takes new connections. The first is that of 0.6.0, with its
-// unused match, because replacing it would close the connections from before an upgrade.
-func (o *own) egressChains(b *mesh.Backend, cluster string, report bool) []*listenerv3.FilterChain {
+// egressChain returns a backend's chain. Envoy ignores its match, because the listener has a matcher, but removing it
+// would drain the chain.
+func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listenerv3.FilterChain {
 	chain := func(name string, filters ...*listenerv3.Filter) *listenerv3.FilterChain {
 		return &listenerv3.FilterChain{
 			Name: name, Filters: filters, FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{b.SNI()}},
@@ -111,7 +106,7 @@ func (o *own) egressChains(b *mesh.Backend, cluster string, report bool) []*list
 	rules, shadow := egressAccess(b, report)
 	closeDenied := networkFilter("rbac", &tcprbacv3.RBAC{StatPrefix: stats + ".", Rules: rules, ShadowRules: shadow})
 	if b.Protocol == mesh.TCP {
-		return []*listenerv3.FilterChain{chain(b.Name, closeDenied, networkFilter("tcp", tcpProxy(stats, cluster, logs)))}
+		return chain(b.Name, closeDenied, networkFilter("tcp", tcpProxy(stats, cluster, logs)))
 	}
 	nobody := &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_ALLOW}} // for a backend that has lost its routes
 	m := httpProxy(stats, cluster, logs, httpFilter("rbac", nobody))
@@ -119,18 +114,11 @@ func (o *own) egressChains(b *mesh.Backend, cluster string, report bool) []*list
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_Rds{
 		Rds: &hcmv3.Rds{RouteConfigName: egressPrefix, ConfigSource: fromAgent},
 	}
-	name := b.Name + "|" + currentChain // no backend has that name
+	name := b.Name + "|-2" // another name would drain the chain
 	if b.CloseDenied {
-		return []*listenerv3.FilterChain{
-			chain(b.Name, closeDenied, networkFilter("http", httpProxy(stats, cluster, logs))),
-			chain(name, closeDenied, networkFilter("http", m)),
-		}
+		return chain(name, closeDenied, networkFilter("http", m))
 	}
-	inline := httpFilter("rbac", &httprbacv3.RBAC{Rules: rules, ShadowRules: shadow})
-	return []*listenerv3.FilterChain{
-		chain(b.Name, networkFilter("http", httpProxy(stats, cluster, logs, inline))),
-		chain(name, networkFilter("http", m)),
-	}
+	return chain(name, networkFilter("http", m))
 }
 
 // egressRoutes returns the routes of all HTTP backends, each with its permissions. Those are not in the filter chains,

@@ -52,17 +52,6 @@ func eachEnvoy(t *testing.T, test func(t *testing.T, w *world, tool string)) {
 	})
 }
 
-// eachBootstrap is eachEnvoy, and also runs a test with a client that has the released bootstrap.
-func eachBootstrap(t *testing.T, test func(t *testing.T, w *world, tool string)) {
-	eachEnvoy(t, test)
-	t.Run("released", func(t *testing.T) {
-		t.Parallel()
-		w := newWorld(t)
-		w.client.released = true
-		test(t, w, "envoy")
-	})
-}
-
 // load repeats a call until the returned function is called, which fails the test if any result was not a good one.
 func load(t *testing.T, call func() string, good ...string) (stop func()) {
 	var stopped atomic.Bool
@@ -163,7 +152,7 @@ func TestModesSwitchWithoutLoss(t *testing.T) {
 }
 
 func TestOutbound(t *testing.T) {
-	eachBootstrap(t, func(t *testing.T, w *world, tool string) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		c := w.client
 		write := func(name, content string) string {
 			must(t, os.WriteFile(filepath.Join(c.dir, name), []byte(content), 0o644))

@@ -27,7 +27,7 @@ const (
 	failuresToEject = 2
 
 	// unsentHeader marks the response of a server's proxy whose last attempt could not connect to its application. Its
-	// value is the number of bytes that an earlier attempt has sent there. Up to release 0.4.0, it is always 1.
+	// value is the number of bytes that an earlier attempt has sent there.
 	unsentHeader = "x-chancery-unsent"
 )
 
@@ -51,29 +51,17 @@ var (
 	anyEndpointSuffices = &endpointv3.ClusterLoadAssignment_Policy{OverprovisioningFactor: wrapperspb.UInt32(100_000)}
 )
 
-const whenUnsent = "connect-failure,refused-stream,retriable-headers"
-
 // retryUnsent takes a request to another endpoint only if no application can have seen it. That also goes for methods
 // without side effects, because the request may be what made the application exit.
 var retryUnsent = sync.OnceValue(func() *routev3.RetryPolicy {
 	nothingSent := &routev3.HeaderMatcher{Name: unsentHeader, HeaderMatchSpecifier: &routev3.HeaderMatcher_RangeMatch{
 		RangeMatch: &typev3.Int64Range{Start: 0, End: 2},
 	}}
-	p := retryElsewhere(whenUnsent+",reset-before-request", nothingSent)
-	// An endpoint whose proxy answers is never ejected. So the last attempt goes to a fallback, if there is one.
-	p.RetryPriority = &routev3.RetryPolicy_RetryPriority{
-		Name: "envoy.retry_priorities.previous_priorities", ConfigType: &routev3.RetryPolicy_RetryPriority_TypedConfig{
-			TypedConfig: pack(&prioritiesv3.PreviousPrioritiesConfig{UpdateFrequency: maxAttempts - 1}),
-		},
-	}
-	return p
-})
-
-func retryElsewhere(on string, mark *routev3.HeaderMatcher) *routev3.RetryPolicy {
 	return &routev3.RetryPolicy{
-		RetryOn: on, NumRetries: wrapperspb.UInt32(maxAttempts - 1),
+		RetryOn:          "connect-failure,refused-stream,retriable-headers,reset-before-request",
+		NumRetries:       wrapperspb.UInt32(maxAttempts - 1),
 		RetryBackOff:     &routev3.RetryPolicy_RetryBackOff{BaseInterval: attemptPause},
-		RetriableHeaders: []*routev3.HeaderMatcher{mark},
+		RetriableHeaders: []*routev3.HeaderMatcher{nothingSent},
 		RetryHostPredicate: []*routev3.RetryPolicy_RetryHostPredicate{{
 			Name: "envoy.retry_host_predicates.previous_hosts",
 			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{
@@ -81,5 +69,12 @@ func retryElsewhere(on string, mark *routev3.HeaderMatcher) *routev3.RetryPolicy
 			},
 		}},
 		HostSelectionRetryMaxAttempts: maxAttempts,
+		// An endpoint whose proxy answers is never ejected. So the last attempt goes to a fallback, if there is one.
+		RetryPriority: &routev3.RetryPolicy_RetryPriority{
+			Name: "envoy.retry_priorities.previous_priorities",
+			ConfigType: &routev3.RetryPolicy_RetryPriority_TypedConfig{
+				TypedConfig: pack(&prioritiesv3.PreviousPrioritiesConfig{UpdateFrequency: maxAttempts - 1}),
+			},
+		},
 	}
-}
+})

@@ -72,56 +72,30 @@ func certificateSource(c *tlsv3.TlsCertificate) ([]byte, error) {
 
 func (o *own) edge() gateway.Edge {
 	w := &o.policies.Set().Workload
-	e := gateway.Of(w.Labels, w.IsIngress())
-	e.Released = o.releasedEdge
-	return e
+	return gateway.Of(w.Labels, w.IsIngress())
 }
 
-// keepGatewayChains adds a gateway's HTTP chains of 0.6.0, because replacing them would close the connections from before
-// an upgrade. New connections get the current chains, under other names. Build returns the listener without its matcher.
-func (o *own) keepGatewayChains(l *listenerv3.Listener, build func(*own) *listenerv3.Listener) {
-	if !o.edge().StrictPaths {
-		return
+// httpChain returns the name under which a listener has an HTTP chain. Its logs and filters use the plain name.
+func (o *own) httpChain(name string) string {
+	if o.edge().StrictPaths {
+		return name + "-2" // another name would drain the chain
 	}
-	released := *o
-	released.releasedEdge = true
-	for i, chain := range build(&released).FilterChains {
-		if slices.Contains([]string{mtlsHTTPChain, plainHTTPChain, httpsChain}, chain.Name) {
-			l.FilterChains[i].Name += currentChain
-			l.FilterChains = append(l.FilterChains, chain)
-			redirectChain(nested(l.FilterChainMatcher), chain.Name, chain.Name+currentChain)
-		}
-	}
-}
-
-// redirectChain makes a matcher select another chain in place of one.
-func redirectChain(m *onMatch, from, to string) {
-	if m.GetAction().GetName() == from {
-		m.OnMatch = useChain(to).OnMatch
-	} else if inner := m.GetMatcher(); inner != nil {
-		redirectChain(inner.GetOnNoMatch(), from, to)
-		for _, c := range inner.GetMatcherList().GetMatchers() {
-			redirectChain(c.GetOnMatch(), from, to)
-		}
-		for _, c := range inner.GetMatcherTree().GetExactMatchMap().GetMap() {
-			redirectChain(c, from, to)
-		}
-	}
+	return name
 }
 
 // portMatcher returns the matcher of one port. On an HTTPS port, no connection reaches the application unparsed.
 func (o *own) portMatcher(port uint16, declared mesh.Protocol) *matcher {
 	mode := o.modes.at(port)
-	https := useChain(httpsChain)
+	https := useChain(o.httpChain(httpsChain))
 	switch {
 	case !o.edge().Terminates(port):
-		return selectChain(mode, o.protocolAt(port, declared))
+		return o.selectChain(mode, o.protocolAt(port, declared))
 	case mode == policy.Disable:
 		return ifTLS(https, https)
 	case mode == policy.Permissive:
-		return ifTLS(ifALPN(slices.Concat(meshHTTP, meshTCP), mtlsHTTPChain, https), https)
+		return ifTLS(ifALPN(slices.Concat(meshHTTP, meshTCP), o.httpChain(mtlsHTTPChain), https), https)
 	}
-	return selectChain(mode, mesh.HTTP)
+	return o.selectChain(mode, mesh.HTTP)
 }
 
 // terminatingChain returns httpsChain. Envoy selects among the certificates by SNI, and otherwise takes the first.
@@ -141,7 +115,7 @@ func (o *own) terminatingChain(cluster, scope string) *listenerv3.FilterChain {
 		})
 	}
 	return &listenerv3.FilterChain{
-		Name: httpsChain, Filters: o.inboundHTTP(httpsChain, cluster, scope),
+		Name: o.httpChain(httpsChain), Filters: o.inboundHTTP(httpsChain, cluster, scope),
 		TransportSocket:               tlsSocket(&tlsv3.DownstreamTlsContext{CommonTlsContext: c}),
 		TransportSocketConnectTimeout: durationpb.New(closer.HandshakeTimeout),
 	}

@@ -97,10 +97,7 @@ func metadataPath(namespace, key string) *metadatav3.MetadataKey {
 }
 
 // addHandshakeLogs adds the reports to a proxy's own listeners.
-func (o *own) addHandshakeLogs(r *resources) {
-	if o.unreported {
-		return
-	}
+func (r *resources) addHandshakeLogs() {
 	r.editListeners(func(l *listenerv3.Listener) {
 		switch l.TrafficDirection {
 		case corev3.TrafficDirection_INBOUND:

@@ -144,7 +144,7 @@ var keepCase = sync.OnceValue(func() *corev3.Http1ProtocolOptions_HeaderKeyForma
 var retrySafe = &routev3.RetryPolicy{
 	RetryOn: "reset", NumRetries: wrapperspb.UInt32(1),
 	RetryBackOff:            &routev3.RetryPolicy_RetryBackOff{BaseInterval: durationpb.New(time.Millisecond)},
-	RetriableRequestHeaders: safeMethods(false),
+	RetriableRequestHeaders: safeMethods(),
 }
 
 // noRetries returns the limits of a cluster that leads to the egress, which denies a request by closing its connection,
@@ -156,11 +156,9 @@ func noRetries() *clusterv3.CircuitBreakers {
 }
 
 // safeMethods returns a matcher for each method without side effects.
-func safeMethods(invert bool) (all []*routev3.HeaderMatcher) {
+func safeMethods() (all []*routev3.HeaderMatcher) {
 	for _, method := range []string{"GET", "HEAD", "OPTIONS"} {
-		m := headerIs(":method", method)
-		m.InvertMatch = invert
-		all = append(all, m)
+		all = append(all, headerIs(":method", method))
 	}
 	return all
 }
@@ -248,7 +246,7 @@ var (
 
 func markReset(condition, value string, flags ...string) *hcmv3.ResponseMapper {
 	applies := satisfies(condition + " && !upstream.transport_failure_reason.contains('TLS')")
-	applies.GetExtensionFilter().Name = "cel" // another name would drain the connections from before an upgrade
+	applies.GetExtensionFilter().Name = "cel" // another name would drain the chain
 	return &hcmv3.ResponseMapper{
 		Filter: allFilters(flagged(flags...), applies),
 		HeadersToAdd: []*corev3.HeaderValueOption{

@@ -106,23 +106,25 @@ func ifTLS(then, otherwise *onMatch) *matcher {
 var meshHTTP, meshTCP = []string{alpnHTTP, alpnHTTP2, "istio-http/1.0"}, []string{alpnTCP, "istio-peer-exchange"}
 
 // selectChain returns the matcher of a port with a mode and a protocol.
-func selectChain(mode policy.Mode, protocol mesh.Protocol) *matcher {
+func (o *own) selectChain(mode policy.Mode, protocol mesh.Protocol) *matcher {
+	mtlsChain := o.httpChain(mtlsHTTPChain)
+	plainChain := o.httpChain(plainHTTPChain)
 	opaque := useChain(plainTCPChain + guarded)
 	var plain, strict, permissive *onMatch
 	switch protocol {
 	case mesh.HTTP, mesh.HTTP2:
-		plain = useChain(plainHTTPChain)
-		strict = useChain(mtlsHTTPChain)
-		permissive = ifALPN(append(meshHTTP, meshTCP...), mtlsHTTPChain, opaque)
+		plain = useChain(plainChain)
+		strict = useChain(mtlsChain)
+		permissive = ifALPN(append(meshHTTP, meshTCP...), mtlsChain, opaque)
 	case mesh.TCP:
 		opaque = useChain(plainTCPChain)
 		plain = opaque
 		strict = useChain(mtlsTCPChain)
 		permissive = ifALPN(append(meshHTTP, meshTCP...), mtlsTCPChain, opaque)
 	default:
-		plain = ifALPN(plainHTTP, plainHTTPChain, opaque)
-		strict = ifALPN(append(meshHTTP, "h2", "http/1.1"), mtlsHTTPChain, useChain(mtlsTCPChain+guarded))
-		permissive = ifALPN(meshHTTP, mtlsHTTPChain, ifALPN(meshTCP, mtlsTCPChain+guarded, opaque))
+		plain = ifALPN(plainHTTP, plainChain, opaque)
+		strict = ifALPN(append(meshHTTP, "h2", "http/1.1"), mtlsChain, useChain(mtlsTCPChain+guarded))
+		permissive = ifALPN(meshHTTP, mtlsChain, ifALPN(meshTCP, mtlsTCPChain+guarded, opaque))
 	}
 	switch mode {
 	case policy.Disable:
@@ -167,12 +169,8 @@ func (o *own) capturedInbound() *listenerv3.Listener {
 	for _, port := range []int{AdminPort, OutboundPort, InboundPort} { // they would lead back to the proxy
 		cases[strconv.Itoa(port)] = useChain(noChain)
 	}
-	build := func(o *own) *listenerv3.Listener {
-		return o.inboundListener(netip.AddrPortFrom(netip.IPv4Unspecified(), InboundPort), inboundCluster, "", plaintext)
-	}
-	l := build(o)
+	l := o.inboundListener(netip.AddrPortFrom(netip.IPv4Unspecified(), InboundPort), inboundCluster, "", plaintext)
 	l.FilterChainMatcher = byValue(input("port", &inputsv3.DestinationPortInput{}), cases, others)
-	o.keepGatewayChains(l, build)
 	readProxyProtocolOn(l, o.edge().ProxyProtocol)
 	l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, originalDestination())
 	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Unspecified(), InboundPort))
@@ -186,12 +184,8 @@ func (o *own) explicitInbound(in Inbound, cluster string) *listenerv3.Listener {
 	if declared == mesh.Unknown {
 		declared = o.declaredProtocols()[in.Listen.Port()]
 	}
-	build := func(o *own) *listenerv3.Listener {
-		return o.inboundListener(in.Listen, cluster, fmt.Sprint("@", in.Port), mode != policy.Strict)
-	}
-	l := build(o)
+	l := o.inboundListener(in.Listen, cluster, fmt.Sprint("@", in.Port), mode != policy.Strict)
 	l.FilterChainMatcher = o.portMatcher(in.Port, declared)
-	o.keepGatewayChains(l, build)
 	if slices.Contains(o.edge().ProxyProtocol, in.Port) {
 		l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, proxyProtocol())
 	}
@@ -209,7 +203,7 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 	roots := o.proxy.clientRoots()
 	l.FilterChains = []*listenerv3.FilterChain{
 		{
-			Name: mtlsHTTPChain, Filters: o.inboundHTTP(mtlsHTTPChain, cluster, scope),
+			Name: o.httpChain(mtlsHTTPChain), Filters: o.inboundHTTP(mtlsHTTPChain, cluster, scope),
 			TransportSocket: meshServer(o.trust, roots, "h2", "http/1.1"),
 		},
 	}
@@ -224,8 +218,9 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 		chain.TransportSocketConnectTimeout = durationpb.New(closer.HandshakeTimeout)
 	}
 	if plaintext {
-		l.FilterChains = append(l.FilterChains,
-			&listenerv3.FilterChain{Name: plainHTTPChain, Filters: o.inboundHTTP(plainHTTPChain, cluster, scope)})
+		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
+			Name: o.httpChain(plainHTTPChain), Filters: o.inboundHTTP(plainHTTPChain, cluster, scope),
+		})
 		addTCP(plainTCPChain, nil)
 		if len(o.proxy.Certificates) > 0 {
 			l.FilterChains = append(l.FilterChains, o.terminatingChain(cluster, scope))
@@ -272,10 +267,7 @@ func (f policyFilter) http(scope string) *hcmv3.HttpFilter {
 
 func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	var filters []*hcmv3.HttpFilter
-	paths := o.policies.Set().Paths()
-	if o.releasedEdge {
-		paths = policy.PathDecodeMerge
-	} else if o.edge().StrictPaths {
+	if o.edge().StrictPaths {
 		filters = append(filters, decodeFilter.http(scope))
 	}
 	for _, f := range httpPolicyFilters {
@@ -292,7 +284,7 @@ func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_SANITIZE_SET
 	m.SetCurrentClientCertDetails = &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{Uri: true}
 	o.atEdge(m, chain, cluster)
-	envoy.PathNormalization(paths, m)
+	envoy.PathNormalization(o.policies.Set().Paths(), m)
 	return []*listenerv3.Filter{closeFilter.network(""), networkFilter("http", m)}
 }
 

@@ -51,7 +51,7 @@ func innerListenerOf(p *mesh.Port) (name string) {
 // innerListeners returns every listener that innerListenerOf can name, and the twins.
 func (o *own) innerListeners() (all []*listenerv3.Listener) {
 	add := func(prefix string, p mesh.Port) {
-		l := outboundListener(netip.AddrPort{}, blockedCluster, &p, style{log: o.proxy.logLevel()})
+		l := outboundListener(netip.AddrPort{}, blockedCluster, &p, o.proxy.logLevel())
 		for _, chain := range l.FilterChains {
 			chain.Filters = o.byAddress(chain.Filters)
 		}
@@ -76,8 +76,6 @@ func (o *own) innerListeners() (all []*listenerv3.Listener) {
 func makeInternal(l *listenerv3.Listener, name string) *listenerv3.Listener {
 	l.Name = name
 	l.Address = nil
-	l.AdditionalAddresses = nil
-	l.BindToPort = nil
 	l.ListenerSpecifier = &listenerv3.Listener_InternalListener{
 		InternalListener: new(listenerv3.Listener_InternalListenerConfig),
 	}

@@ -3,7 +3,6 @@ package ads
 import (
 	"cmp"
 	"fmt"
-	"net/netip"
 	"strings"
 	"sync"
 
@@ -24,7 +23,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -99,9 +97,6 @@ func (o *own) addForwarding(r *resources) {
 	o.unsupported = ""
 	added := map[string]bool{}
 	for _, p := range o.ports {
-		if !o.proxy.onDemand() && len(p.ranges()) > 0 {
-			o.unsupported = "subnets and TCP hosts stay closed until the pod restarts with a current bootstrap"
-		}
 		for _, d := range p.names {
 			switch to, socket := o.pathOf(d, p.number); {
 			case to.guarded && to.cluster == blockedCluster:
@@ -114,14 +109,10 @@ func (o *own) addForwarding(r *resources) {
 	}
 }
 
-// namedListener returns the listener for the captured connections to a port that no address accounts for.
+// namedListener returns the listener for the captured connections to a port that no address accounts for, without a
+// name.
 func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
-	address := netip.AddrPortFrom(netip.IPv4Unspecified(), p.number)
-	l := &listenerv3.Listener{
-		Name: "outbound|" + address.String(), Address: addressOf(address), StatPrefix: "outbound",
-		TrafficDirection: corev3.TrafficDirection_OUTBOUND, BindToPort: wrapperspb.Bool(false),
-	}
-	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Unspecified(), p.number))
+	l := &listenerv3.Listener{StatPrefix: "outbound", TrafficDirection: corev3.TrafficDirection_OUTBOUND}
 	detect(l, tlsInspector(), httpInspector())
 	if p.waits {
 		l.ListenerFiltersTimeout = noTimeout
@@ -131,20 +122,15 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 		return useChain(name)
 	}
 	logs := o.proxy.logLevel().outbound(map[string]string{"host": stateText(hostState)})
-	others := p.others
-	if o.proxy.onDemand() {
-		others = "%DYNAMIC_METADATA(" + clusterMetadata + ":" + othersKey + ")%"
-	}
+	const others = "%DYNAMIC_METADATA(" + clusterMetadata + ":" + othersKey + ")%"
 	m := httpProxy("outbound", "", logs, httpFilter(hostFilter, &httpstatev3.Config{}))
 	routeToCluster(m, stateText(othersKey))
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_Rds{
 		Rds: &hcmv3.Rds{RouteConfigName: fmt.Sprint(p.number), ConfigSource: fromAgent},
 	}
-	const httpChain = "http-explained"
-	selectOthers := selectCluster(others, textState(othersKey, others))
-	chain("http", selectOthers, networkFilter("http", m)) // removing it would drain the connections from before an upgrade
 	m.LocalReplyConfig = explainRefusals()
-	chain(httpChain, selectOthers, networkFilter("http", m))
+	const httpChain = "http-explained"
+	chain(httpChain, selectCluster(others, textState(othersKey, others)), networkFilter("http", m))
 	byAddress := waitForCluster(tcpProxy("outbound", blockedCluster, logs))
 	if p.others == blockedCluster {
 		awaitDNS(byAddress)
@@ -243,7 +229,7 @@ func setState(values ...*statev3.FilterStateValue) map[string]*anypb.Any {
 	return map[string]*anypb.Any{hostFilter: pack(&httpstatev3.Config{OnRequestHeaders: values})}
 }
 
-// routeRequests is the RDS service. It is apart from ADS, whose stream an older agent would end because of it.
+// routeRequests is the RDS service. Each set of routes has a stream of its own.
 type routeRequests struct {
 	rdsv3.UnimplementedRouteDiscoveryServiceServer
 	server *Server

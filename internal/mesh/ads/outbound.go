@@ -14,7 +14,6 @@ import (
 	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
 	httpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_filter_state/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/internal/mesh"
 )
@@ -22,10 +21,6 @@ import (
 // style is everything, besides the destination, that its resources depend on.
 type style struct {
 	trust    Trust
-	captured bool // each address has a listener
-	earlier  bool // those listeners are from an agent before 0.4.0
-	released bool // or from one up to 0.4.0
-	log      logLevel
 	explicit bool // the proxy has no capture
 }
 
@@ -53,8 +48,8 @@ func portOf(d *mesh.Destination, number uint16) *mesh.Port {
 	return &mesh.Port{Number: number}
 }
 
-// outbound returns the resources of a destination as one client sees it.
-func outbound(d *mesh.Destination, addresses []dialed, s style) *resources {
+// outbound returns the clusters and endpoints of a destination as one client sees it.
+func outbound(d *mesh.Destination, s style) *resources {
 	r := new(resources)
 	for i := range d.Ports {
 		// The other preloaded ports have their clusters among a proxy's own resources, or with a dial target.
@@ -62,32 +57,6 @@ func outbound(d *mesh.Destination, addresses []dialed, s style) *resources {
 		if s.explicit || !d.Preloaded() || (d.DialedByName() && !forwarded(p)) {
 			r.addPort(d, p, s.trust)
 		}
-	}
-	if !s.captured {
-		return r
-	}
-	for _, a := range addresses {
-		p := portOf(d, a.port)
-		cluster := clusterName(d.Name, a.port)
-		if a.direct {
-			cluster += "@" + a.address.String()
-			var only []mesh.Endpoint // stays empty if the client may not use the endpoint
-			for _, e := range p.Endpoints {
-				if ip, _ := netip.ParseAddr(e.Address); netip.AddrPortFrom(ip, e.Port) == a.address {
-					only = []mesh.Endpoint{e}
-				}
-			}
-			r.clusters = append(r.clusters, newResource(cluster, inlineCluster(cluster, d, p, only, s.trust)))
-		}
-		l := outboundListener(a.address, cluster, p, s)
-		l.BindToPort = wrapperspb.Bool(false) // the listener on OutboundPort hands connections over
-		if s.released {
-			withReleasedRetries(l)
-		}
-		if s.earlier {
-			asEarlier(l)
-		}
-		r.listeners = append(r.listeners, newResource(l.Name, l))
 	}
 	return r
 }
@@ -152,19 +121,16 @@ func detectOutbound(l *listenerv3.Listener, port uint16, inspectors ...*listener
 
 // outboundListener returns a listener that leads to a cluster. It does not depend on endpoints or identities, so their
 // changes drain no connection.
-func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, s style) *listenerv3.Listener {
+func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, log logLevel) *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: "outbound|" + address.String(), Address: addressOf(address), StatPrefix: "outbound",
 		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
 	}
-	logs := s.log.outbound()
+	logs := log.outbound()
 	http := func(filters ...*hcmv3.HttpFilter) *listenerv3.FilterChain {
 		m := httpProxy("outbound", cluster, logs, filters...)
 		if p.RewriteHost {
 			rewriteHost(m)
-		}
-		if s.captured {
-			removeGuard(m)
 		}
 		return &listenerv3.FilterChain{Filters: []*listenerv3.Filter{networkFilter("http", m)}}
 	}
@@ -180,14 +146,6 @@ func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, s st
 	}
 	l.FilterChains = append(l.FilterChains, tcpChain(cluster, logs))
 	return l
-}
-
-// removeGuard is for proxies with a listener for each address of the mesh. Each listener would carry the guard's
-// module, which triples the memory of their agent. Their applications get 503 in place of a reset. Policies do not
-// depend on an outbound guard: the server's proxy has its own.
-func removeGuard(m *hcmv3.HttpConnectionManager) {
-	m.HttpFilters = slices.DeleteFunc(m.HttpFilters, func(f *hcmv3.HttpFilter) bool { return f == outboundGuard() })
-	m.LocalReplyConfig = nil
 }
 
 func tcpChain(cluster string, logs []*accesslogv3.AccessLog) *listenerv3.FilterChain {

@@ -62,13 +62,13 @@ func (o *own) sortOutside() {
 }
 
 func (o *own) explains(port uint16) bool {
-	return !o.passthrough && o.proxy.onDemand() && slices.Contains(explainedPorts, port)
+	return !o.passthrough && o.proxy.captured() && slices.Contains(explainedPorts, port)
 }
 
 // keepListeners keeps the listeners that have lost their last name. Removing one would drain the connections that it
 // has passed through, or led to a subnet or a TCP host.
 func (o *own) keepListeners() {
-	if !o.proxy.onDemand() || len(o.listening) > len(o.ports)+maxEmptyListeners {
+	if !o.proxy.captured() || len(o.listening) > len(o.ports)+maxEmptyListeners {
 		clear(o.listening)
 	}
 	for number, waits := range o.listening {

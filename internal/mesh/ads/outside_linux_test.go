@@ -16,7 +16,7 @@ import (
 
 // Envoy would reject a listener with a name twice, and a proxy must ignore the entries of other namespaces.
 func TestOneDestinationGetsEachOutsideName(t *testing.T) {
-	eachBootstrap(t, func(t *testing.T, w *world, tool string) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		entry := func(namespace, host string, reachable bool) *mesh.Destination {
 			d := &mesh.Destination{
 				Name: namespace + "/istio.entry/" + host, Outside: &mesh.Outside{Namespace: namespace, Host: host},
@@ -51,7 +51,7 @@ func TestOneDestinationGetsEachOutsideName(t *testing.T) {
 }
 
 func TestPlaintextIsRefusedWhereARuleRequiresTLS(t *testing.T) {
-	eachBootstrap(t, func(t *testing.T, w *world, tool string) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		refusal := func(namespace, host string, port uint16) *mesh.Destination {
 			return &mesh.Destination{
 				Name: fmt.Sprint("istio.entry/tls-only:", host, "/", port), Outside: &mesh.Outside{TLSOnly: host},

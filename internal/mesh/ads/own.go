@@ -13,7 +13,6 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy"
@@ -50,12 +49,6 @@ type own struct {
 	unsupported string
 	// ready is set once the proxy has accepted its first configuration.
 	ready bool
-	// earlierListeners is set if the proxy got its listeners from an agent before 0.4.0; see upgrade.go.
-	earlierListeners bool
-	// unreported is set if it got them from an agent up to 0.4.0, and so reports no handshakes.
-	unreported bool
-	// releasedEdge is set while keepGatewayChains builds the chains of 0.6.0.
-	releasedEdge bool
 
 	// For an on-demand proxy; see ranges and onDemandChain.
 	publicRanges  []netip.Prefix
@@ -65,8 +58,7 @@ type own struct {
 
 // relates reports whether the proxy's own resources depend on a destination.
 func (o *own) relates(d *mesh.Destination) bool {
-	if o.dials(d.Name) || o.serves(d) || len(o.servedPorts(d)) > 0 || o.needsExternal(d) ||
-		(len(d.Blocked) > 0 && !o.proxy.onDemand()) {
+	if o.dials(d.Name) || o.serves(d) || len(o.servedPorts(d)) > 0 || o.needsExternal(d) {
 		return true
 	}
 	for _, p := range o.policies.Set().Mesh.Providers {
@@ -131,11 +123,7 @@ func (o *own) resources() *resources {
 		cluster(remoteCluster(passthroughCluster, clusterv3.Cluster_ORIGINAL_DST))
 		cluster(newCluster(blockedCluster, clusterv3.Cluster_STATIC))
 		r.addReachable(o.capturedInbound())
-		if o.proxy.onDemand() {
-			o.addDispatch(r)
-		} else {
-			r.listeners = append(r.listeners, newResource(captureListener, o.capturedOutbound()))
-		}
+		o.addDispatch(r)
 	}
 	for _, in := range o.proxy.Inbound {
 		c := toApplication(staticCluster(fmt.Sprintf("inbound|%d||", in.Port), hostPort(loopback.String(), in.Port)))
@@ -148,7 +136,7 @@ func (o *own) resources() *resources {
 			p = portOf(d.For(o.client), out.Port)
 		}
 		cluster := clusterName(out.Destination, out.Port)
-		r.addReachable(outboundListener(out.Listen, cluster, p, style{log: o.proxy.logLevel()}))
+		r.addReachable(outboundListener(out.Listen, cluster, p, o.proxy.logLevel()))
 	}
 	o.addExternal(r)
 	if o.proxy.Waypoint {
@@ -166,10 +154,10 @@ func (o *own) resources() *resources {
 	if o.ready && o.proxy.Ready.IsValid() {
 		r.addReachable(o.readiness())
 	}
-	o.addHandshakeLogs(r)
+	r.addHandshakeLogs()
 	o.addCounters(r)
 	o.addOutsideReports(r)
-	o.finishListeners(r)
+	r.markListeners()
 	return r
 }
 
@@ -188,23 +176,6 @@ func (o *own) applicationCluster() *clusterv3.Cluster {
 		c.UpstreamBindConfig.ExtraSourceAddresses = []*corev3.ExtraSourceAddress{{Address: socketAddress("::6", 0)}}
 	}
 	return c
-}
-
-// capturedOutbound returns the listener that hands each connection to the listener of its original address, and
-// handles those that have none. It is for a proxy that gets the whole mesh.
-func (o *own) capturedOutbound() *listenerv3.Listener {
-	logs := o.proxy.logLevel().outbound()
-	unknown := o.unknownCluster()
-	loop := tcpChain(blockedCluster, logs)
-	loop.FilterChainMatch = &listenerv3.FilterChainMatch{DestinationPort: wrapperspb.UInt32(OutboundPort)}
-	l := &listenerv3.Listener{
-		Name: captureListener, Address: addressOf(netip.AddrPortFrom(loopback, OutboundPort)),
-		TrafficDirection: corev3.TrafficDirection_OUTBOUND, UseOriginalDst: wrapperspb.Bool(true),
-		FilterChains: []*listenerv3.FilterChain{loop, tcpChain(unknown, logs)},
-	}
-	l.FilterChains = append(l.FilterChains, o.blockedChains(logs)...)
-	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Loopback(), OutboundPort))
-	return l
 }
 
 // alsoListen adds an IPv6 address to a listener, if the pod has IPv6.

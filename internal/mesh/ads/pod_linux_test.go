@@ -2,7 +2,6 @@ package ads_test
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -45,8 +44,6 @@ type pod struct {
 	*agent
 	netns *os.File
 	envoy *process.Process
-	// released starts the client's Envoy from the bootstrap of the last release, which gets the whole mesh.
-	released bool
 	// resolver is the file with its resolv.conf, or empty.
 	resolver string
 	// flags are further arguments of Envoy.
@@ -143,10 +140,6 @@ func (p *pod) startEnvoy(tool string, proxy ads.Proxy) {
 	file := filepath.Join(p.dir, "envoy.json")
 	admin := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), ads.AdminPort)
 	bootstrap := pkitest.Must(proxy.Bootstrap(p.socket(), admin))
-	if p.released {
-		bootstrap = pkitest.Must(os.ReadFile("testdata/released-bootstrap.json"))
-		bootstrap = bytes.Replace(bootstrap, []byte("/SOCKET"), []byte(p.socket()), 1)
-	}
 	must(p.t, os.WriteFile(file, bootstrap, 0o644))
 	p.runEnvoy(tool, file)
 }

@@ -34,6 +34,9 @@ const (
 	maxMetadata = 256 << 10
 )
 
+var errNotOnDemand = errors.New("cannot configure this proxy: its bootstrap is outdated, and lacks onDemand; restart " +
+	"the pod, or on a host run `chancery proxy bootstrap` again and restart Envoy")
+
 // Proxy is what an Envoy reports about itself. It decides where the proxy listens, never what it may reach.
 type Proxy struct {
 	// IPs are the pod's addresses, by which its Service ports are found.
@@ -47,10 +50,10 @@ type Proxy struct {
 	Federated bool `json:"federated,omitempty"`
 	// NoAccessLog turns access logs off.
 	NoAccessLog bool `json:"noAccessLog,omitempty"`
-	// AccessLog may be mesh.LogExceptions. Agents up to 0.6.0 ignore it, and so log everything.
+	// AccessLog may be mesh.LogExceptions.
 	AccessLog string `json:"accessLog,omitempty"`
-	// OnDemand is set by Bootstrap, whose Envoy has internal listeners. With capture, such a proxy gets a destination
-	// when it dials it. One with an older bootstrap gets the whole mesh.
+	// OnDemand is set by Bootstrap, whose Envoy has internal listeners. Capture needs them, because the proxy gets a
+	// destination when it dials it.
 	OnDemand bool `json:"onDemand,omitempty"`
 	// Metrics serves /metrics on the Ready address.
 	Metrics bool `json:"metrics,omitempty"`
@@ -77,8 +80,6 @@ type Outbound struct {
 }
 
 func (p *Proxy) captured() bool { return len(p.Inbound)+len(p.Outbound) == 0 && !p.Waypoint }
-
-func (p *Proxy) onDemand() bool { return p.OnDemand && p.captured() }
 
 // clientRoots names the secret that the proxy verifies its clients with.
 func (p *Proxy) clientRoots() string {
@@ -202,6 +203,9 @@ func proxyOf(node *corev3.Node) (*Proxy, error) {
 	}
 	if err != nil {
 		return nil, fmt.Errorf("node metadata %q: %w", metadataKey, err)
+	}
+	if p.captured() && !p.OnDemand {
+		return nil, errNotOnDemand
 	}
 	return p, nil
 }

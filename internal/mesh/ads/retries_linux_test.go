@@ -47,7 +47,7 @@ func (p *pod) serveFragile(port int, hits *atomic.Int32) {
 
 func TestADeliveredRequestGoesToNoFurtherPod(t *testing.T) {
 	const replicas = 5
-	eachBootstrap(t, func(t *testing.T, w *world, tool string) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		type variant struct {
 			proxied, http2 bool
 			hits           [replicas]atomic.Int32

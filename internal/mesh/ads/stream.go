@@ -75,7 +75,7 @@ type stream struct {
 	version  uint64 // of the catalog
 	sent     map[key]*resources
 	topics   ownTopics
-	demand   *demand // nil unless the proxy is on demand
+	demand   *demand // nil without capture
 }
 
 // inputs are the channels that are closed when a stream's inputs change.
@@ -182,11 +182,6 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 			s.own.ready = true
 			s.ownStale = true
 		}
-		if sub == &s.listeners && lacksMark(sub.initial, reportingListener) {
-			s.own.unreported = true
-			s.own.earlierListeners = lacksMark(sub.initial, currentListener)
-			s.ownStale = true
-		}
 	}
 	sub.requested = true
 	if nack := sub.answer(r); nack != "" {
@@ -248,7 +243,6 @@ func (s *stream) update() (out []*response, changed inputs) {
 	differ := func(old, next *resources) {
 		before := len(clusters.put)
 		clusters.add(old.clusters, next.clusters)
-		listeners.add(old.listeners, next.listeners)
 		for _, r := range next.endpoints {
 			// A cluster that returns to an earlier version warms again without a new subscription.
 			same := func(o *resource) bool { return o.Name == r.Name && o.Version == r.Version }
@@ -291,7 +285,7 @@ func (s *stream) update() (out []*response, changed inputs) {
 }
 
 // rank orders listeners. Envoy starts once those of the first response are warm, so the inbound ones come first. The
-// capture listener comes after those that it hands over to, or their traffic would briefly pass through.
+// capture listener comes after the internal ones that it hands over to.
 func rank(listener *resource) int {
 	switch {
 	case strings.HasPrefix(listener.Name, "inbound|"):
@@ -371,20 +365,13 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	policies := is.policies
 	client.Cluster = o.client.Cluster
 	client.Waypoint = o.proxy.waypointName(policies)
-	next := &style{trust: *is.trust, captured: o.proxy.captured() && !o.proxy.onDemand(), log: o.proxy.logLevel()}
+	next := &style{trust: *is.trust, explicit: !o.proxy.captured()}
 	next.trust.mldsa = o.mldsa
-	client.WholeMesh = next.captured
 	next.trust.family = familyOf(o.proxy.IPs...)
-	next.explicit = !o.proxy.captured()
 	if e, known := c.entries.Get(mesh.SettingsKey); known && e.settings != nil {
 		next.trust.onlyTLS13 = e.settings.OnlyTLS13
 		next.trust.cipherSuites = e.settings.CipherSuites
 	}
-	if next.captured { // it reports no outbound handshakes, and would get the whole mesh again
-		next.trust.OwnRoot = ""
-	}
-	next.earlier = next.captured && o.earlierListeners
-	next.released = next.captured && o.unreported
 	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) ||
 		(o.policies != policies && !reflect.DeepEqual(o.policies.Set().Mesh.Providers, policies.Set().Mesh.Providers)) {
 		s.style = next
@@ -436,14 +423,11 @@ func (s *stream) follow(u feed.Update[*entry], differ func(old, next *resources)
 		}
 	}
 	for name, e := range u.Put {
-		if s.style.captured && e.wholeMesh != nil {
-			e = e.wholeMesh
-		}
 		switch {
 		case e.settings != nil:
 			o.settings = *e.settings
 			s.ownStale = true
-		case s.style.captured, o.dials(name), o.serves(e.destination), s.demand != nil && e.destination.DialedByName():
+		case o.dials(name), o.serves(e.destination), s.demand != nil && e.destination.DialedByName():
 			set(name, e.destination, e.resourcesFor(o.client, s.style))
 		default:
 			set(name, e.destination, none)

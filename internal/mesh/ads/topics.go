@@ -62,15 +62,9 @@ type ownTopics struct {
 // topics returns the topics of the destinations on which the proxy's own resources may depend (see own.relates), and of
 // those that the proxy gets without requesting them.
 func (p *Proxy) topics(client mesh.Client, policies *policy.Effective) []mesh.Topic {
-	if p.captured() && !p.onDemand() {
-		return []mesh.Topic{mesh.AllDestinations}
-	}
 	all := []mesh.Topic{mesh.EgressTopic(client.Namespace, client.ServiceAccount)}
 	if p.captured() {
-		all = append(all, mesh.DialedByName, mesh.DialedByNameIn(client.Namespace))
-	}
-	if p.onDemand() {
-		all = append(all, mesh.NameTopic(apiServer))
+		all = append(all, mesh.DialedByName, mesh.DialedByNameIn(client.Namespace), mesh.NameTopic(apiServer))
 	}
 	if name := p.waypointName(policies); name != "" {
 		all = append(all, mesh.WaypointTopic(client.Namespace, name))

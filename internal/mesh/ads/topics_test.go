@@ -95,7 +95,4 @@ func TestAProxysTopicsSelectEachRelatedDestination(t *testing.T) {
 			}
 		}
 	}
-	if topics := new(Proxy).topics(client, policies); !slices.Contains(topics, mesh.AllDestinations) {
-		t.Error("a proxy with the released bootstrap would lack destinations")
-	}
 }

@@ -69,8 +69,8 @@ func TestTopologyHintsAreFollowed(t *testing.T) {
 	})
 }
 
-func TestALargeServiceIsClosedOnlyWithTheReleasedBootstrap(t *testing.T) {
-	eachBootstrap(t, func(t *testing.T, w *world, tool string) {
+func TestALargeServiceLoadsOnlyTheDialedEndpoint(t *testing.T) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		endpoints := []mesh.Endpoint{web(httpPort, true)}
 		for i := range 6000 {
 			ip := fmt.Sprint("10.2.", i/250, ".", i%250)
@@ -79,13 +79,11 @@ func TestALargeServiceIsClosedOnlyWithTheReleasedBootstrap(t *testing.T) {
 		open := service("large", 0, port(80, mesh.HTTP, endpoints...))
 		open.Headless = true
 		open.Addresses = nil
-		closed := *open
-		closed.Ports = []mesh.Port{{Number: 80, TLS: mesh.ClosedTLS(), Endpoints: endpoints[:2]}}
-		w.table.Apply(map[string]*mesh.Resource{open.Name: {Destination: &closed, OnDemand: open}}, nil)
+		put(w.table, open)
 		setPassthrough(w.table, true)
 		w.startCaptured(tool)
 		c := w.client
-		c.first("http://"+webIP+":8080/", map[bool]string{false: "mtls client", true: "closed"}[c.released])
+		c.first("http://"+webIP+":8080/", "mtls client")
 		if n := c.loaded("10.2."); n > 1 {
 			t.Errorf("the proxy has %d clusters for addresses that it has not dialed", n)
 		}

@@ -5,19 +5,14 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-const (
-	// verifyTimeout limits a connection on the loopback interface, which the kernel answers at once.
-	verifyTimeout = 10 * time.Second
-	// dropTimeout is how long such a connection must get no answer to count as dropped.
-	dropTimeout = time.Second
-)
+// verifyTimeout limits a connection on the loopback interface, which the kernel answers at once.
+const verifyTimeout = 10 * time.Second
 
 var loopback4 = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
@@ -38,7 +33,7 @@ func Verify() error {
 	if err == nil && usesIPv6(local) {
 		err = connectThrough(testAddress6, netip.IPv6Loopback())
 	}
-	if err == nil || (errors.Is(err, unix.ECONNREFUSED) && dropsProxyPort()) {
+	if err == nil {
 		return nil
 	}
 	return fmt.Errorf("this pod's traffic is not captured: the rules did not redirect a test connection: %w. %s",
@@ -65,7 +60,7 @@ func connectThrough(address, loopback netip.Addr) error {
 	}
 	// The kernel adds the route of a new IPv6 address in the background, which takes a while on a busy node.
 	for deadline := time.Now().Add(verifyTimeout); ; time.Sleep(10 * time.Millisecond) {
-		err = connect(loopback, to, verifyTimeout)
+		err = connect(loopback, to)
 		if !errors.Is(err, unix.ENETUNREACH) || time.Now().After(deadline) {
 			break
 		}
@@ -82,24 +77,14 @@ func connectThrough(address, loopback netip.Addr) error {
 }
 
 // connect resets its connection at once. A socket in TIME_WAIT would keep the application from listening on its port.
-func connect(from netip.Addr, to netip.AddrPort, timeout time.Duration) error {
-	d := net.Dialer{Timeout: timeout, LocalAddr: &net.TCPAddr{IP: from.AsSlice()}}
+func connect(from netip.Addr, to netip.AddrPort) error {
+	d := net.Dialer{Timeout: verifyTimeout, LocalAddr: &net.TCPAddr{IP: from.AsSlice()}}
 	conn, err := d.Dial("tcp", to.String())
 	if err == nil {
 		conn.(*net.TCPConn).SetLinger(0)
 		conn.Close()
 	}
 	return err
-}
-
-// dropsProxyPort recognizes the rules of an agent of 0.3.0 or earlier, which do not redirect the test addresses. They
-// drop connections to the proxy's ports. A stalled process also sees a timeout, so this takes one for each port, and
-// another connection must succeed in between.
-func dropsProxyPort() bool {
-	dropped := func(port uint16) bool {
-		return os.IsTimeout(connect(loopback4, netip.AddrPortFrom(loopback4, port), dropTimeout))
-	}
-	return dropped(OutboundPort) && connectThrough(loopback4, loopback4) == nil && dropped(InboundPort)
 }
 
 // sharedIntoSandbox reports whether a directory is on 9P or virtio-fs, through which gVisor and Kata provide volumes.

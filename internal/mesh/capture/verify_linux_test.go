@@ -3,9 +3,7 @@ package capture
 import (
 	"fmt"
 	"os"
-	"reflect"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -160,15 +158,4 @@ func (n *namespace) installOutbound(family nftables.TableFamily, rules []rule) {
 		}
 		return c.Flush()
 	})
-}
-
-func TestRulesOfAnOlderAgentAreVerified(t *testing.T) {
-	t.Parallel()
-	pod := newNamespace(t)
-	isNew := func(r rule) bool { return reflect.DeepEqual(r[len(r)-1:], toLoopback) }
-	pod.installOutbound(nftables.TableFamilyINet, slices.DeleteFunc(outboundRules(Exclusions{}), isNew))
-	if pod.try(func() error { return connectThrough(testAddress4, loopback4) }) == nil {
-		t.Fatal("the older rules redirect the test address")
-	}
-	pod.do(Verify)
 }

@@ -1,8 +1,6 @@
 package control
 
 import (
-	"sync/atomic"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
@@ -12,56 +10,28 @@ import (
 
 // budgetUsage is the usage of each namespace, for readers other than publish.
 type budgetUsage struct {
-	forWholeMesh, forOnDemand, largestService quota.Quota[string]
-
-	wholeMesh atomic.Pointer[func() bool] // see CountWholeMesh
-}
-
-// CountWholeMesh sets the function that reports whether a connected agent needs the whole mesh. Only then do the limits
-// for its proxies count as used. c may be nil.
-func (c *Controller) CountWholeMesh(needed func() bool) {
-	if c == nil {
-		return
-	}
-	for _, v := range c.deriving() {
-		v.derived.usage.wholeMesh.Store(&needed)
-	}
-}
-
-func (u *budgetUsage) servesWholeMesh() bool {
-	needed := u.wholeMesh.Load()
-	return needed != nil && (*needed)()
+	namespace, largestService quota.Quota[string]
 }
 
 // measure updates the usage after the given Services have changed.
 func (u *budgetUsage) measure(all map[string]*budget, changed map[string][]registry.Name) {
 	for namespace := range changed {
-		var total cost
+		total := 0
+		largest := 0
 		if b := all[namespace]; b != nil {
-			total = b.total
+			total = b.derived
 			for _, a := range b.services {
-				total.encoded = max(total.encoded, a.cost.encoded)
+				largest = max(largest, a.cost.encoded)
 			}
 		}
-		u.forWholeMesh.Set(namespace, total.forWholeMesh())
-		u.forOnDemand.Set(namespace, total.forOnDemand())
-		u.largestService.Set(namespace, quota.Cost{Bytes: total.encoded})
+		u.namespace.Set(namespace, quota.Cost{Bytes: total})
+		u.largestService.Set(namespace, quota.Cost{Bytes: largest})
 	}
-}
-
-// fullest returns the highest usage of the quotas that apply to the connected proxies.
-func (u *budgetUsage) fullest() quota.Cost {
-	if !u.servesWholeMesh() {
-		return u.forOnDemand.Fullest()
-	}
-	return u.forOnDemand.Fullest().Max(u.forWholeMesh.Fullest())
 }
 
 func (u *budgetUsage) declare(reg prometheus.Registerer) {
-	capacity.Declare(reg, "mesh_namespace_ports",
-		func() (int64, int64) { return int64(u.fullest().Count), maxListeners })
 	capacity.Declare(reg, "mesh_namespace_bytes",
-		func() (int64, int64) { return int64(u.fullest().Bytes), maxNamespaceBytes })
+		func() (int64, int64) { return int64(u.namespace.Fullest().Bytes), maxNamespaceBytes })
 	capacity.Declare(reg, "mesh_service_bytes",
 		func() (int64, int64) { return int64(u.largestService.Fullest().Bytes), maxServiceBytes })
 }

@@ -59,9 +59,7 @@ type Controller struct {
 	watch    *registry.Watch
 	clusters []*registry.Cluster
 	wds      *wds.Server // may be nil
-	// These are set with wds.
-	scopes        wds.Scopes
-	ztunnelDomain func() (name, ignored string)
+	scopes   wds.Scopes  // set with wds
 
 	injection *webhook.Server // may be nil
 

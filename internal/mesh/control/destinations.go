@@ -207,7 +207,7 @@ func (c *Controller) deriveNamespace(namespace string, dirty []registry.Name, ne
 	for name, in := range inputs {
 		d.addresses.forget(name)
 		if next[name.String()] = nil; len(in.instances) > 0 {
-			next[name.String()] = c.resource(in, b.services[name.Name])
+			next[name.String()] = &mesh.Resource{Destination: c.destination(in, b.services[name.Name])}
 		}
 		if len(in.found) > 0 {
 			d.found.Store(name, in.found)
@@ -239,16 +239,8 @@ func (c *Controller) inputOf(name registry.Name) *input {
 	return in
 }
 
-// resource builds a Service's resource, as far as its account allows.
-func (c *Controller) resource(in *input, a *account) *mesh.Resource {
-	r := &mesh.Resource{Destination: c.destination(in, a.cost, a.allowance)}
-	if a.onDemand {
-		r.OnDemand = c.destination(in, a.cost, allowance{})
-	}
-	return r
-}
-
-func (c *Controller) destination(in *input, size cost, a allowance) *mesh.Destination {
+// destination builds a Service's destination, as far as its account allows.
+func (c *Controller) destination(in *input, a *account) *mesh.Destination {
 	d := &mesh.Destination{
 		Name: in.name.String(), Addresses: map[string][]netip.Addr{}, Headless: in.headless,
 		Hosts: c.namesOf(in.name)[:3],
@@ -258,24 +250,18 @@ func (c *Controller) destination(in *input, size cost, a allowance) *mesh.Destin
 		d.Hosts = nil
 	}
 	if a.closed != "" {
-		c.buildClosed(d, in, a)
+		c.buildClosed(d, in, a.allowance)
 		return d
 	}
 	d.Identities = in.identities
 	c.addWaypoints(d, in.instances[0].Object)
 	if !isEntry {
 		var problems []destinationrule.Problem
-		d.Rules, problems = c.derived.rules.Load().For(in.name, size.ports, size.listeners)
-		for _, f := range ruleFindings(problems) {
-			if !f.closed {
-				f.effect = closedForOld
-				f.warning = true
-			}
-			in.found = append(in.found, f)
-		}
+		d.Rules, problems = c.derived.rules.Load().For(in.name, a.cost.ports)
+		in.found = append(in.found, ruleFindings(problems)...)
 	}
 	c.addInstances(d, in, in.instances)
-	limitHints(d, in, size)
+	limitHints(d, in, a.cost)
 	c.reportUnnamed(d, in)
 	return d
 }

@@ -158,7 +158,7 @@ func (c *Controller) identitiesOf(p globalPart, account string) []string {
 // addRemote adds the other clusters' endpoints and identities to a destination. They count towards no budget, so that
 // they never close a Service. Instead, each cluster has an equal share of the room that the Service has left.
 func (c *Controller) addRemote(p globalPart) {
-	used := c.derived.budgets[p.service.Namespace].services[p.service.Name.Name].cost.withBoth
+	used := c.derived.budgets[p.service.Namespace].services[p.service.Name.Name].cost.encoded
 	for _, s := range c.global.others {
 		x, ok := s.Accepted.Get(p.Name)
 		if !ok || len(x.Accounts) == 0 {

@@ -84,12 +84,11 @@ func TestServicesOverTheBudgetStayClosed(t *testing.T) {
 		m.setPolicies("")
 		before, _ := m.table.encoded.Get("shop/cart")
 		many := repeated(300, func(i int) string { return fmt.Sprintf("{addresses: [10.2.%d.%d]}", i/250, i%250) })
-		rest := cartService + cartPod + tenantService("b", "10.96.1.2", 2, "{addresses: [10.2.0.1]}") +
-			tenantService("large", "10.96.1.3", 100, many) +
-			tenantService("wide", "10.96.1.4", maxListeners+1, "{addresses: [10.2.0.1]}")
-		m.write(rest + tenantService("a", "10.96.1.1", maxListeners-1, ""))
-		m.expectFaulty("acme/large true") // the others only for proxies that get the whole mesh
-		for name, ports := range map[string]int{"acme/b": 2, "acme/large": 100, "acme/wide": maxClosedListeners - 102} {
+		rest := cartService + cartPod + tenantService("large", "10.96.1.3", 100, many) +
+			tenantService("wide", "10.96.1.4", maxClosedClaims+1, many)
+		m.write(rest + tenantService("b", "10.96.1.2", 90, many))
+		m.expectFaulty("acme/b true", "acme/large true", "acme/wide true")
+		for name, ports := range map[string]int{"acme/b": 90, "acme/large": 100, "acme/wide": maxClosedClaims - 190} {
 			d := m.sent(name).Destination
 			open := func(p mesh.Port) bool { return p.TLS.Mode != mesh.Closed || len(p.Endpoints) > 0 }
 			if len(d.Ports) != ports || slices.ContainsFunc(d.Ports, open) || len(d.Addresses[""]) != 1 ||
@@ -100,10 +99,10 @@ func TestServicesOverTheBudgetStayClosed(t *testing.T) {
 		if after, _ := m.table.encoded.Get("shop/cart"); &after[0] != &before[0] {
 			t.Error("another namespace's service has changed")
 		}
-		m.write(rest)
-		m.expectFaulty("acme/large true")
+		m.write(rest + tenantService("b", "10.96.1.2", 2, "{addresses: [10.2.0.1]}"))
+		m.expectFaulty("acme/large true", "acme/wide true")
 		if p := m.sent("acme/b").Destination.Ports[0]; p.TLS.Mode != mesh.Auto || len(p.Endpoints) != 1 {
-			t.Errorf("once there is room: %+v", p)
+			t.Errorf("once it fits: %+v", p)
 		}
 	})
 }

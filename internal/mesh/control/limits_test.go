@@ -22,7 +22,7 @@ func (m *fileMesh) sent(key string) (r mesh.Resource) {
 	return r
 }
 
-func TestALargeHeadlessServiceIsClosedOnlyForOldProxies(t *testing.T) {
+func TestALargeHeadlessServiceIsOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startFileMesh(t)
 		m.setPolicies("")
@@ -32,39 +32,30 @@ func TestALargeHeadlessServiceIsClosedOnlyForOldProxies(t *testing.T) {
 			repeated(pods, func(i int) string { return fmt.Sprintf("{addresses: [10.2.%d.%d]}", i/250, i%250) })),
 			"{name: p1, port: 80}", list, 1))
 		m.expectFaulty()
-		r := m.sent("acme/workers")
-		if open := r.Current().For(mesh.Client{}).Ports; len(open) != ports || len(open[ports-1].Endpoints) != pods {
-			t.Errorf("current proxies get %d ports, the first with %d endpoints", len(open), len(open[0].Endpoints))
+		open := m.sent("acme/workers").Destination.For(mesh.Client{}).Ports
+		if len(open) != ports || len(open[ports-1].Endpoints) != pods {
+			t.Errorf("proxies get %d ports, the first with %d endpoints", len(open), len(open[0].Endpoints))
 		}
-		for _, p := range r.Destination.Ports {
-			if p.TLS.Mode != mesh.Closed || len(p.Endpoints) > maxClosedListeners/ports {
-				t.Errorf("old proxies get the mode %q and %d endpoints", p.TLS.Mode, len(p.Endpoints))
-			}
-		}
-		if got := m.warnings(); len(got) != 1 || !strings.Contains(got[0], closedForOld) {
+		if got := m.warnings(); len(got) > 0 {
 			t.Errorf("warnings: %q", got)
 		}
 	})
 }
 
-func TestServicesForCurrentProxiesShareWhatIsLeft(t *testing.T) {
+func TestTheOldestServicesThatFitStayOpen(t *testing.T) {
 	b := &budget{services: map[string]*account{}}
-	add := func(name string, listeners, mib int) {
-		b.set(name, &account{
-			created: time.Unix(int64(len(b.services)), 0),
-			cost:    cost{listeners: listeners, derived: mib << 20, onDemand: mib << 20},
-		})
+	add := func(name string, mib int) {
+		b.set(name, &account{created: time.Unix(int64(len(b.services)), 0), cost: cost{claims: 1, derived: mib << 20}})
 	}
-	add("first", maxListeners+1, 6)
-	add("second", maxListeners+1, 6)
-	add("small", 1, 6) // the newest, which must not lose its place to those that were closed for all proxies
-	b.assign()
-	var got []string
-	for name, a := range b.services {
-		got = append(got, fmt.Sprint(name, " ", a.closed == "", a.onDemand))
+	add("first", 10)
+	add("second", 10)
+	add("small", 6)
+	if changed := b.assign(); !slices.Equal(changed, []string{"second"}) ||
+		b.services["second"].allowance != (allowance{namespaceTooLarge, 1}) {
+		t.Errorf("%q have changed; the second has %+v", changed, b.services["second"].allowance)
 	}
-	slices.Sort(got)
-	if want := []string{"first false true", "second false false", "small true false"}; !slices.Equal(got, want) {
-		t.Errorf("open for all, and only on demand: %q, want %q", got, want)
+	b.set("first", nil)
+	if changed := b.assign(); !slices.Equal(changed, []string{"second"}) || b.services["second"].closed != "" {
+		t.Errorf("once there is room, %q have changed; the second has %+v", changed, b.services["second"].allowance)
 	}
 }

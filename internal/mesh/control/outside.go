@@ -27,7 +27,7 @@ import (
 const (
 	maxOutsideEndpoints = 2000
 	maxOutsideRuleBytes = 4 << 20
-	// A range with more host bits is one destination. A smaller one has one for each address, as older agents need.
+	// A range with more host bits is one destination. A smaller one has one for each address.
 	maxRangeBits = 8
 )
 

@@ -57,7 +57,7 @@ func (m *fileMesh) opened(namespace string) string {
 			return
 		}
 		if len(d.Hosts) > 0 || (d.Outside.Namespace != "" && len(d.Addresses) > 0) {
-			m.Errorf("an older agent would apply %s to every namespace", d.Name)
+			m.Errorf("%s has host names, and so would stand in for a provider", d.Name)
 		}
 		dialed := cmp.Or(d.DialedName(), d.Outside.Resolved)
 		if d.Outside.Subnet.IsValid() {

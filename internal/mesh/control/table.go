@@ -23,14 +23,12 @@ func (t *table) Has(key string) bool {
 	return ok
 }
 
-// Get decodes a published resource. Its destination is the one that current proxies get.
+// Get decodes a published resource.
 func (t *table) Get(key string) (r *mesh.Resource, ok bool) {
 	data, ok := t.encoded.Get(key)
 	if !ok || json.Unmarshal(data, &r) != nil {
 		return nil, false
 	}
-	r.Destination = r.Current()
-	r.OnDemand = nil
 	return r, true
 }
 
@@ -49,7 +47,7 @@ func (t *table) eachDestination(visit func(*mesh.Destination)) (known bool) {
 	for _, data := range all.Put {
 		var r mesh.Resource
 		if json.Unmarshal(data, &r) == nil && r.Destination != nil {
-			visit(r.Current())
+			visit(r.Destination)
 		}
 	}
 	return all.Version != 0
@@ -84,7 +82,7 @@ func (c *Controller) apply(next map[string]*mesh.Resource) error {
 		if r.Pod != nil {
 			data = c.table.sharedPod(data)
 		} else if len(data) > maxEncodedBytes {
-			data, err = json.Marshal(c.closeEncoded(r.Current(), len(data)))
+			data, err = json.Marshal(c.closeEncoded(r.Destination, len(data)))
 		}
 		if err != nil {
 			return err

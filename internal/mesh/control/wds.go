@@ -11,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
@@ -28,9 +27,6 @@ type ZtunnelConfig struct {
 	ServiceScopeConfigs []wds.ScopeConfig `json:"serviceScopeConfigs,omitempty"`
 	// SingleCluster sends each ztunnel only its own cluster, and no scope.
 	SingleCluster bool `json:"singleCluster,omitempty"`
-	// TrustDomain is deprecated: ztunnels follow a migration when its share reaches 100. In the phase issue, it selects
-	// the old or the new domain instead, if every replica has the same value. Otherwise it has no effect.
-	TrustDomain string `json:"trustDomain,omitempty"`
 	// GatewayNamespaces may hold east-west Gateways, besides the root namespace. Their writers control the way into a
 	// network.
 	GatewayNamespaces []string `json:"gatewayNamespaces,omitempty"`
@@ -42,9 +38,6 @@ func (z *ZtunnelConfig) validate() error {
 	}
 	if _, _, err := wds.NewScopes(z.ServiceScopeConfigs); err != nil {
 		return fmt.Errorf("mesh.ztunnel.%w", err)
-	}
-	if _, err := trust.ParseDomain(z.TrustDomain); err != nil && z.TrustDomain != "" {
-		return fmt.Errorf("mesh.ztunnel.trustDomain: %w", err)
 	}
 	for i, name := range z.GatewayNamespaces {
 		if len(validation.IsDNS1123Label(name)) > 0 {
@@ -66,8 +59,6 @@ type ZtunnelEnv struct {
 		Document() *document.Document
 		NextDocument() <-chan struct{}
 	}
-	// Replicas returns the status records of the other replicas.
-	Replicas func() []board.Note
 }
 
 // ServeZtunnel returns the gRPC service for ztunnels, if `mesh.ztunnel` is set. Call it before Run.
@@ -76,21 +67,13 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) []*grpc.ServiceDesc {
 		return nil
 	}
 	z := c.settings.config.Ztunnel
-	c.ztunnelDomain = func() (name, ignored string) {
-		return ztunnelDomain(env.Authority.Document(), env.Domain, z.TrustDomain, env.Replicas())
-	}
-	if z.TrustDomain != "" {
-		name, _ := c.ztunnelDomain()
-		c.env.Logger.Warn("mesh.ztunnel.trustDomain is deprecated: ztunnels switch when a migration's share reaches "+
-			"100 (docs/reference/migration.md#ztunnel)", "configured", z.TrustDomain, "sent", name)
-	}
 	scopes, warnings, _ := wds.NewScopes(z.ServiceScopeConfigs) // see validate
 	for _, why := range warnings {
 		c.env.Logger.Warn("an entry of mesh.ztunnel.serviceScopeConfigs is skipped", "reason", why.Error())
 	}
 	config := wds.Config{
 		Registry: c.registry, Networks: map[string]string{}, ClusterDomain: c.settings.config.ClusterDomain,
-		TrustDomain:   func() string { name, _ := c.ztunnelDomain(); return name },
+		TrustDomain:   func() string { return ztunnelDomain(env.Authority.Document(), env.Domain) },
 		DomainChanged: env.Authority.NextDocument, Scopes: scopes, SingleCluster: z.SingleCluster, PerPod: env.Linkerd,
 		RootNamespace: c.settings.config.RootNamespace, GatewayNamespaces: z.GatewayNamespaces,
 		WaitUntil: c.waitUntil, Logger: c.env.Logger, Metrics: c.env.Metrics,
@@ -139,10 +122,6 @@ func (c *Controller) addAmbient(ctx context.Context, resp *chanceryv1.GetMeshSta
 	warnings, err := c.wds.Warnings(ctx)
 	if err != nil {
 		warnings = []string{"ztunnel's configuration was not checked: " + err.Error()}
-	}
-	if name, ignored := c.ztunnelDomain(); ignored != "" {
-		warnings = append(warnings, fmt.Sprintf("mesh.ztunnel.trustDomain has no effect, because %s; ztunnels are "+
-			"sent %s (docs/reference/migration.md#ztunnel)", ignored, name))
 	}
 	resp.Warnings = append(resp.Warnings, warnings...)
 }

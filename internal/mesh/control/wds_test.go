@@ -17,7 +17,6 @@ func TestStatusCoversAmbient(t *testing.T) {
 			Registry: m.registry, TrustDomain: func() string { return "td" }, Logger: slog.New(slog.DiscardHandler),
 		})
 		defer m.wds.Close()
-		m.ztunnelDomain = func() (name, ignored string) { return "td", "" }
 		m.policies.Ready("test")
 		m.write(strings.Replace(cartService, "{name: old, namespace: shop}",
 			"{name: old, namespace: shop, annotations: {ambient.istio.io/redirection: enabled}},"+

@@ -53,7 +53,7 @@ func limitHints(d *mesh.Destination, in *input, c cost) {
 			}
 		}
 	}
-	room := max(min(endpoints*endpointBytes, maxServiceBytes-c.withBoth), 0)
+	room := max(min(endpoints*endpointBytes, maxServiceBytes-c.encoded), 0)
 	if size <= room {
 		d.Hinted = size > 0
 		return

@@ -205,7 +205,7 @@ func FuzzParse(f *testing.F) {
 		if o.Closed != (len(o.Errors) > 0) || anyTLS(&s.Rule, unsafe) {
 			t.Errorf("%+v with errors %v", s, o.Errors)
 		}
-		index(o).For(cart, 1, 1)
+		index(o).For(cart, 1)
 	})
 }
 

@@ -18,7 +18,6 @@ type share struct {
 	// size counts the rules that would be sent, and wildcardSize those of them that have a wildcard.
 	size, wildcardSize int
 	exceeded           string // the limit that closes it, if any
-	wholeMesh          bool   // it is closed for proxies that get the whole mesh
 }
 
 // matching calls f for each host of a rule that matches a host, in order of precedence.
@@ -71,10 +70,9 @@ func (x *Index) Cost(service registry.Name) (c Cost) {
 }
 
 // For returns a service's rules in Istio's order: a client uses one of its own namespace, or else one that the
-// service's namespace exports to it, or else one of the root namespace. The service has the given number of ports, and
-// of listeners in a proxy that gets the whole mesh. A problem without Closed affects only those.
-func (x *Index) For(service registry.Name, ports, listeners int) (rules []mesh.Rule, problems []Problem) {
-	return x.rulesOf(x.shares(x.hostOf(service), service.Namespace, ports, listeners), service.Namespace)
+// service's namespace exports to it, or else one of the root namespace. The service has the given number of ports.
+func (x *Index) For(service registry.Name, ports int) (rules []mesh.Rule, problems []Problem) {
+	return x.rulesOf(x.shares(x.hostOf(service), service.Namespace, ports), service.Namespace)
 }
 
 // ForHost is like For, for a host outside the mesh that is open to the clients of a namespace or, with "", to all. Its
@@ -83,7 +81,7 @@ func (x *Index) ForHost(
 	host, namespace string, copies int,
 ) (rules []mesh.Rule, used []*registry.Object, problems []Problem) {
 	owner := cmp.Or(namespace, x.config.RootNamespace)
-	shares := x.shares(host, owner, copies, copies)
+	shares := x.shares(host, owner, copies)
 	maps.DeleteFunc(shares, func(_ string, s *share) bool { return namespace != "" && !s.exports })
 	for _, s := range shares {
 		for _, g := range s.groups {
@@ -106,11 +104,6 @@ func (x *Index) rulesOf(shares map[string]*share, owner string) (rules []mesh.Ru
 			problems = append(problems, Problem{s.largest(), s.exceeded,
 				"the traffic that those rules target is closed", true})
 			continue
-		}
-		if s.wholeMesh {
-			rules = append(rules, mesh.Rule{Namespaces: []string{namespace}, TLS: mesh.ClosedTLS(), WholeMesh: true})
-			problems = append(problems, Problem{Object: s.largest(), Cause: exceed(
-				"the namespace's rules for a service, times its ports and headless endpoints,", maxCopiedBytes)})
 		}
 		for _, g := range s.groups {
 			rules = append(rules, g.own...)
@@ -146,7 +139,7 @@ func (s *share) largest() *registry.Object {
 func exceed(what string, limit int) string { return fmt.Sprintf("%s exceed %d bytes", what, limit) }
 
 // shares returns the share of each namespace that has rules for a host of the namespace owner, with the limits applied.
-func (x *Index) shares(host, owner string, ports, listeners int) map[string]*share {
+func (x *Index) shares(host, owner string, ports int) map[string]*share {
 	shares := map[string]*share{}
 	x.matching(host, func(byNamespace map[string]*group, wildcard bool) {
 		for namespace, g := range byNamespace {
@@ -169,7 +162,6 @@ func (x *Index) shares(host, owner string, ports, listeners int) map[string]*sha
 			s.exceeded = exceed("the namespace's rules for a service, times its ports,", maxCopiedBytes)
 		default:
 			clients = append(clients, s)
-			s.wholeMesh = s.size*listeners > maxCopiedBytes
 		}
 	}
 	slices.SortFunc(clients, func(a, b *share) int {

@@ -70,7 +70,7 @@ func TestPrecedenceAndReach(t *testing.T) {
 			objects = append(objects, object(t, namespace, "host: "+spec))
 		}
 		x := index(objects...)
-		rules, problems := x.For(cart, 1, 1)
+		rules, problems := x.For(cart, 1)
 		problems = append(problems, x.Problems...)
 		if got := modes(rules); got != c.want || (c.problem == "") != (len(problems) == 0) ||
 			!strings.Contains(fmt.Sprint(problems), c.problem) {
@@ -104,7 +104,7 @@ func TestLimitsCloseOnlyTheNamespaceThatExceedsThem(t *testing.T) {
 		"all namespaces":                    {append(crowd, times(4, sized("acme", cartHost, 15))...), 1},
 	} {
 		x := index(slices.Concat(others, c.objects)...)
-		rules, problems := x.For(cart, c.clusters, c.clusters)
+		rules, problems := x.For(cart, c.clusters)
 		problems = append(problems, x.Problems...)
 		if got := modes(rules); got != "MUTUAL DISABLE CLOSED MUTUAL" ||
 			!strings.Contains(fmt.Sprint(problems), cause) ||
@@ -113,17 +113,6 @@ func TestLimitsCloseOnlyTheNamespaceThatExceedsThem(t *testing.T) {
 		}
 		if x.Cost(cart) != index(others...).Cost(cart) {
 			t.Errorf("%s: the rules count against the service's namespace", cause)
-		}
-	}
-
-	// Only a proxy that gets the whole mesh has a copy for each headless endpoint.
-	rules, problems := index(sized("acme", cartHost, 15)).For(cart, 1, 1000)
-	d := &mesh.Destination{Rules: rules, Ports: []mesh.Port{{Number: 80}}}
-	for _, whole := range []bool{false, true} {
-		seen := d.For(mesh.Client{Namespace: "acme", WholeMesh: whole})
-		closed := seen.Ports[0].TLS.Mode == mesh.Closed
-		if closed != whole || len(problems) != 1 || problems[0].Closed {
-			t.Errorf("with the whole mesh: %v; closed: %v; %v", whole, closed, problems)
 		}
 	}
 }

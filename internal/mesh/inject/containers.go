@@ -17,7 +17,6 @@ import (
 
 // Names of what is injected.
 const (
-	probesContainer = "chancery-probes" // only in pods from releases up to 0.6.0, and their copies
 	initContainer   = "chancery-init"
 	proxyContainer  = "chancery-proxy"
 	drainContainer  = "chancery-drain"
@@ -53,7 +52,7 @@ func isInjected(c corev1.Container) bool {
 	return c.Name == initContainer || c.Name == proxyContainer || isHelper(&c)
 }
 
-func isHelper(c *corev1.Container) bool { return c.Name == probesContainer || c.Name == drainContainer }
+func isHelper(c *corev1.Container) bool { return c.Name == drainContainer }
 
 // containers returns the init containers that precede the pod's own, which therefore can use the mesh.
 func (in *Injector) containers(pod *corev1.Pod, targets probe.Targets) ([]corev1.Container, error) {

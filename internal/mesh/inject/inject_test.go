@@ -131,7 +131,7 @@ func TestInjectionIsIdempotent(t *testing.T) {
 func TestReinvocationAfterAnotherWebhook(t *testing.T) {
 	data, _ := admit("{metadata: {}, spec: {containers: [{name: a}]}}")
 	pod, names := decode(data)
-	if slices.Contains(names, probesContainer) || strings.Contains(data, "15020") {
+	if strings.Contains(data, "15020") {
 		t.Errorf("a pod without probes has the probe port: %s", data)
 	}
 	other, _ := decode(`{"spec": {"containers": [{"name": "vault", "livenessProbe": {"tcpSocket": {"port": 1}}}]}}`)
@@ -235,21 +235,5 @@ func TestAPodCannotLogLessThanTheMesh(t *testing.T) {
 		if slices.Contains(setup.Args, "--access-log=exceptions") != smaller {
 			t.Errorf("mesh and pod %q: %q", c, setup.Args)
 		}
-	}
-}
-
-func TestACopyOfAReleasedPodKeepsItsProbes(t *testing.T) {
-	data, rejection := admit(`
-spec:
-  initContainers:
-  - {name: chancery-probes, env: [{name: CHANCERY_PROBES, value: '{"/A": {"protocol": "tcp", "port": 70}}'}]}
-  - {name: chancery-init}
-  - {name: chancery-proxy}
-  - {name: chancery-drain}
-  containers: [{name: a, livenessProbe: {httpGet: {port: 15020, path: /A}}}]
-metadata: {}`)
-	pod, names := decode(data)
-	if rejection != "" || len(names) != 3 || must(probe.Parse(pod.Spec.InitContainers[2].Env[2].Value))["/A"].Port != 70 {
-		t.Error(rejection, data)
 	}
 }

@@ -108,7 +108,7 @@ func (c *constraints) modestLimits(container *corev1.Container) corev1.ResourceL
 // request is the limit. A missing limit counts as the request. chancery-init needs no more than the proxy, and exits
 // before it starts.
 func sidecarTotals(containers []corev1.Container, name corev1.ResourceName) (requests, limits int64) {
-	for _, sidecar := range []string{probesContainer, proxyContainer, drainContainer} {
+	for _, sidecar := range []string{proxyContainer, drainContainer} {
 		i := slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == sidecar })
 		if i < 0 {
 			continue

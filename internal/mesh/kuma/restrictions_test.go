@@ -77,12 +77,6 @@ func TestDenyPrefixEndsAnywhere(t *testing.T) {
 		if m := compile(t, text); reaches(m, job) || reaches(m, other) != want["td/ns/bank/sa/a"] {
 			t.Errorf("%s: the clients' proxies disagree with the egress", prefix)
 		}
-		// A released agent ignores Prefixes.
-		m := compile(t, text, workloads(Workload{Client: job}, Workload{Client: other}))
-		for _, d := range m.Destinations {
-			d.External.Backends[0].Access[0].Prefixes = nil
-		}
-		passes(t, m, 0, want)
 	}
 }
 

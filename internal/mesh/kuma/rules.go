@@ -106,37 +106,11 @@ func (m *Mesh) identities(one *match) (r mesh.AccessRule) {
 			r.Prefixes = append(r.Prefixes, everyone+d+path)
 		}
 	}
-	switch {
-	case !partial:
-	case path == "" && slices.ContainsFunc(local, func(d string) bool { return strings.HasPrefix(d, domain) }):
+	beginsLocal := slices.ContainsFunc(local, func(d string) bool { return strings.HasPrefix(d, domain) })
+	if partial && path == "" && beginsLocal {
 		r.IDs = append(r.IDs, m.patterns([]mesh.Selector{{}})...)
-	case slices.Contains(local, domain):
-		r.IDs = append(r.IDs, m.patterns(m.knownWithPrefix(path))...)
 	}
 	return r
-}
-
-// knownWithPrefix selects the known clients in whose path a prefix ends within a segment.
-func (m *Mesh) knownWithPrefix(prefix string) []mesh.Selector {
-	m.UsesWorkloads = true
-	known := newSelection(true)
-	add := func(namespace, account string) {
-		for _, s := range []mesh.Selector{{}, {Namespace: namespace}, {Namespace: namespace, ServiceAccount: account}} {
-			if rest, ok := strings.CutPrefix(pathOf(s), prefix); ok {
-				if rest != "" && rest[0] != '/' {
-					known.add(s)
-				}
-				return
-			}
-		}
-	}
-	for _, w := range m.in.Workloads {
-		add(w.Namespace, w.ServiceAccount)
-	}
-	for _, d := range m.dataplanes {
-		add(d.Of.Namespace, d.Of.ServiceAccount)
-	}
-	return m.selected(known)
 }
 
 // peers returns the patterns of the SPIFFE IDs of the selected clients. A certificate has no labels or cluster, so a

@@ -3,7 +3,6 @@ package meshsync
 import (
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/lib/lists"
@@ -27,8 +26,6 @@ type index struct {
 	table *Table
 	done  <-chan struct{}
 	start sync.Once // of watchTable
-	// oldAgents counts the streams whose agents are too old to subscribe by topic.
-	oldAgents atomic.Int32
 
 	mu      sync.Mutex // guards the rest, and all selections
 	loaded  bool       // the table has been read once

@@ -23,7 +23,6 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
-	"github.com/chancery-project/chancery/internal/mesh"
 )
 
 // Table holds the JSON of the mesh's resources by key.
@@ -96,15 +95,6 @@ func (s *Server) Usage() (used, limit int64) {
 		x.mu.Unlock()
 	}
 	return used, maxAllTopics
-}
-
-// ServesWholeMesh reports whether an agent subscribes to mesh.AllDestinations, or is too old to subscribe by topic.
-func (s *Server) ServesWholeMesh() bool {
-	return slices.ContainsFunc(s.allIndexes(), func(x *index) bool {
-		x.mu.Lock()
-		defer x.mu.Unlock()
-		return x.oldAgents.Load() > 0 || len(x.subscribers[idOf(mesh.AllDestinations)]) > 0
-	})
 }
 
 // seesPodsOf reports whether the agent gets the pods of a cluster. An agent that authenticates with a certificate may

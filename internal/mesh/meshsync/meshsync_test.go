@@ -67,31 +67,29 @@ func TestMeshSpansUpdates(t *testing.T) {
 	expect("0]")
 }
 
-func TestPodsGoOnlyToAgentsOfTheirClusterThatAsk(t *testing.T) {
-	for pods, want := range map[bool]string{
-		false: `shop/cart={}`,
-		true:  `node={"node":"a"} pod:10.1.0.1={} pod:fd00::1@east={} shop/cart={} zone:a={}`,
-	} {
-		var table Table
-		value := []byte("{}")
-		table.Apply(map[string][]byte{
-			"shop/cart": value, "pod:10.1.0.1": value, "pod:fd00::1@east": value, "pod:10.1.0.2@west": value,
-			"zone:a": value, "zone:b": value,
-		}, nil)
-		_, s := open(t, &table, Agent{Cluster: "east", Node: "a"})
-		s.Subscribe(Request{Mesh: true, Pods: pods})
-		var got []string
-		for _, c := range sent(t, s) {
-			if c.GetKey() != "" {
-				got = append(got, c.GetKey()+"="+string(c.GetValue()))
-			}
+func TestPodsGoOnlyToAgentsOfTheirCluster(t *testing.T) {
+	var table Table
+	value := []byte("{}")
+	table.Apply(map[string][]byte{
+		"shop/cart": value, "pod:10.1.0.1": value, "pod:fd00::1@east": value, "pod:10.1.0.2@west": value,
+		"zone:a": value, "zone:b": value,
+	}, nil)
+	_, s := open(t, &table, Agent{Cluster: "east", Node: "a"})
+	s.Subscribe(Request{Mesh: true})
+	var got []string
+	for _, c := range sent(t, s) {
+		if c.GetKey() != "" {
+			got = append(got, c.GetKey()+"="+string(c.GetValue()))
 		}
-		if slices.Sort(got); strings.Join(got, " ") != want {
-			t.Errorf("with pods %v: sent %q; want %s", pods, got, want)
-		}
-		table.Apply(nil, []string{"pod:10.1.0.1"})
-		if sent := len(s.Parts()) > 0; sent != pods {
-			t.Errorf("with pods %v: a pod's removal caused an update: %v", pods, sent)
+	}
+	const want = `node={"node":"a"} pod:10.1.0.1={} pod:fd00::1@east={} shop/cart={} zone:a={}`
+	if slices.Sort(got); strings.Join(got, " ") != want {
+		t.Errorf("sent %q; want %s", got, want)
+	}
+	for key, want := range map[string]bool{"pod:10.1.0.1": true, "pod:10.1.0.2@west": false} {
+		table.Apply(nil, []string{key})
+		if sent := len(s.Parts()) > 0; sent != want {
+			t.Errorf("the removal of %s caused an update: %v", key, sent)
 		}
 	}
 }
@@ -100,7 +98,7 @@ func TestPodsGoOnlyToAgentsOfTheirClusterThatAsk(t *testing.T) {
 // returns the keys that it is sent.
 func startSelective(t *testing.T, table *Table) (*Server, func(*Interest) string) {
 	server, s := open(t, table, Agent{Node: "a"})
-	s.Subscribe(Request{Mesh: true, Pods: true, Interest: new(Interest)})
+	s.Subscribe(Request{Mesh: true, Interest: new(Interest)})
 	synctest.Wait()
 	s.Parts() // the "lost" marker
 	return server, func(in *Interest) (keys string) {
@@ -132,20 +130,15 @@ func TestAnAgentFollowsOnlyTheZoneOfItsNode(t *testing.T) {
 	})
 }
 
-func TestAddressesOfTheOnDemandFormAreTopics(t *testing.T) {
+func TestAddressesOfHeadlessEndpointsAreTopics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var table Table
-		table.Apply(map[string][]byte{"a/large": []byte(`{"destination": {"name": "a/large"}, "onDemand":
+		table.Apply(map[string][]byte{"a/large": []byte(`{"destination":
 			{"name": "a/large", "headless": true, "ports": [{"endpoints": [{"address": "10.0.0.1"}]}]}}`)}, nil)
-		server, next := startSelective(t, &table)
+		_, next := startSelective(t, &table)
 		got := next(&Interest{Serial: 1, Restart: true, Add: [][]byte{{10, 0, 0, 1}}})
-		if !strings.Contains(got, "a/large") || !strings.Contains(got, "range:10.0.0.0/16") ||
-			server.ServesWholeMesh() {
-			t.Errorf("sent %q; serves the whole mesh: %v", got, server.ServesWholeMesh())
-		}
-		next(&Interest{Serial: 2, Add: [][]byte{[]byte(mesh.AllDestinations)}})
-		if !server.ServesWholeMesh() {
-			t.Error("a subscription to all destinations does not count")
+		if !strings.Contains(got, "a/large") || !strings.Contains(got, "range:10.0.0.0/16") {
+			t.Errorf("sent %q", got)
 		}
 	})
 }
@@ -208,20 +201,15 @@ func TestMeshSelectionsAreBoundedAndWokenOnlyForTheirTopics(t *testing.T) {
 // An index holds its lock while Agent.Wake waits for the hub's, and the hub holds its own while it calls Open. If Open
 // waited for a reader that waits for the index, the three would deadlock.
 func TestOpenDoesNotWaitForAnIndex(t *testing.T) {
-	for name, read := range map[string]func(*Server){
-		"Usage": func(s *Server) { s.Usage() }, "ServesWholeMesh": func(s *Server) { s.ServesWholeMesh() },
-	} {
-		server, s := open(t, new(Table), Agent{})
-		s.index.mu.Lock()
-		go read(server)
-		waitUntilBlockedIn("meshsync.(*Server)." + name)
-		if server.mu.TryLock() {
-			server.mu.Unlock()
-		} else {
-			t.Errorf("%s holds the server's lock while it waits for an index", name)
-		}
-		s.index.mu.Unlock()
+	server, s := open(t, new(Table), Agent{})
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+	go server.Usage()
+	waitUntilBlockedIn("meshsync.(*Server).Usage")
+	if !server.mu.TryLock() {
+		t.Fatal("Usage holds the server's lock while it waits for an index")
 	}
+	server.mu.Unlock()
 }
 
 // waitUntilBlockedIn returns once a goroutine waits for a mutex within a function.

@@ -25,7 +25,6 @@ type Stream struct {
 	mu         sync.Mutex // guards the rest
 	index      *index     // of the agent's table; nil while it has none
 	subscribed bool
-	wantsPods  bool
 	selection  *selection // nil unless the agent subscribes by topic
 	version    uint64     // of the table, up to which changes were queued; only used without a selection
 	queue      []change   // the rest of a group of changes that did not fit in one update
@@ -48,7 +47,6 @@ func (s *Stream) Subscribe(r Request) {
 	if s.index == nil {
 		if first && s.findIndex != nil {
 			s.subscribed = true
-			s.wantsPods = r.Pods
 			s.wantsAll = in == nil || in.All
 			s.agent.Wake()
 		}
@@ -56,12 +54,8 @@ func (s *Stream) Subscribe(r Request) {
 	}
 	if first {
 		s.subscribed = true
-		s.wantsPods = r.Pods
 		if in == nil {
-			x := s.index
-			x.oldAgents.Add(1)
-			context.AfterFunc(s.ctx, func() { x.oldAgents.Add(-1) })
-			go s.wakeOnEveryChange(x.table)
+			go s.wakeOnEveryChange(s.index.table)
 			return
 		}
 		s.selection = s.index.newSelection(&s.agent)
@@ -166,10 +160,7 @@ func (s *Stream) takeTableChanges() (changes []change) {
 	}
 	s.version = u.Version
 	if u.Full {
-		changes = append(changes, change{field: fieldRestart})
-		if s.wantsPods {
-			changes = appendNode(changes, s.agent.Node)
-		}
+		changes = appendNode([]change{{field: fieldRestart}}, s.agent.Node)
 	}
 	changes = slices.Grow(changes, len(u.Put)+len(u.Removed)+1)
 	for key, value := range u.Put {
@@ -187,8 +178,8 @@ func (s *Stream) takeTableChanges() (changes []change) {
 // wants reports whether an agent that gets the whole table gets a resource. Pods and zones are the exceptions.
 func (s *Stream) wants(key string) bool {
 	if mesh.IsZoneKey(key) {
-		return s.wantsPods && key == mesh.ZoneKey(s.agent.Node)
+		return key == mesh.ZoneKey(s.agent.Node)
 	}
 	at, isPod := mesh.ParsePodKey(key)
-	return !isPod || (s.wantsPods && s.agent.seesPodsOf(at.Cluster))
+	return !isPod || s.agent.seesPodsOf(at.Cluster)
 }

@@ -64,13 +64,13 @@ func newVersion(key string, value []byte) *version {
 		v.topics = []topicID{everyAgent}
 		return v
 	}
-	topics := r.Current().Topics()
+	topics := r.Destination.Topics()
 	v.topics = make([]topicID, len(topics))
 	for i, t := range topics {
 		v.topics[i] = idOf(t)
 	}
 	slices.Sort(v.topics)
-	v.ranges = mesh.RangesOf(r.Current())
+	v.ranges = mesh.RangesOf(r.Destination)
 	return v
 }
 

@@ -15,7 +15,6 @@ import (
 // Request holds the fields of a SyncRequest that concern the mesh.
 type Request struct {
 	Mesh     bool      // the agent subscribes to the mesh
-	Pods     bool      // it also wants the pods of its cluster, and the name and zone of its node
 	Interest *Interest // nil if it does not change its topics
 }
 

@@ -88,7 +88,7 @@ func (e Edge) Describe() string {
 	if e.DecodesSlashes {
 		said += ". Policies and the application get %2F as /"
 	} else if e.StrictPaths {
-		said += ". It forwards %2F, which 0.6.0 decoded, so an ALLOW of /a/* refuses /a%2Fb and one of /a/{*} admits /a/b%2Fc"
+		said += ". It forwards %2F, so an ALLOW of /a/* refuses /a%2Fb and one of /a/{*} admits /a/b%2Fc"
 	}
 	return said + " (docs/guides/gateways.md#ingress)"
 }

@@ -42,8 +42,6 @@ type Edge struct {
 	// StrictPaths is set if slashes are merged, an AmbiguousPath or a HiddenDotSegment is refused, and restrictions also
 	// match the decoded path. DecodesSlashes is set if, in addition, the application gets escaped slashes as slashes.
 	StrictPaths, DecodesSlashes bool
-	// Released asks for the listener of release 0.6.0, which decodes slashes and refuses no HiddenDotSegment.
-	Released bool
 	// Err describes an invalid label. The workload is then a gateway, and the label counts as empty.
 	Err error
 }

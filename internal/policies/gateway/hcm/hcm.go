@@ -82,8 +82,6 @@ func Adapt(m *hcmv3.HttpConnectionManager, e gateway.Edge) {
 	}
 	if e.StrictPaths {
 		refusals = append(refusals, fmt.Sprintf(refusePath, "ambiguous-path", gateway.AmbiguousPath))
-	}
-	if e.StrictPaths && !e.Released {
 		refusals = append(refusals, fmt.Sprintf(refusePath, "hidden-dot-segment", gateway.HiddenDotSegment))
 	}
 	added := new(hcmv3.HttpConnectionManager)

@@ -248,7 +248,7 @@ type Set struct {
 	Requests []*RequestAuthentication `json:"requests,omitempty"`
 	// Peer is the mTLS mode, merged over all scopes.
 	Peer PeerModes `json:"peer"`
-	// Ports are sorted by port. Agents that cannot read them get Legacy.
+	// Ports are sorted by port.
 	Ports []PortPolicy `json:"ports,omitempty"`
 }
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// linkerdOnly encodes RouteRule.LinkerdOnly. Released agents reject a set with a new field, but they deny what a match
-// with a query pattern selects. A route that has this very condition is denied in the same way.
+// linkerdOnly encodes RouteRule.LinkerdOnly. It is no field of its own, because agents of 0.8.0 reject unknown fields.
+// A route that has this very condition is denied like any match with a query pattern.
 var linkerdOnly = NamedValue{Name: "(needs Linkerd's proxy)", Value: Value{Type: Regex, Text: ".*"}}
 
 type wireRule struct {

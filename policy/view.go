@@ -221,8 +221,7 @@ func newView(e *Effective, c Capability) *view {
 	policies := e.expanded
 	switch c {
 	case Ztunnel:
-		denials, _ := e.set.portDenials(false)
-		policies = slices.Concat(policies, denials)
+		policies = slices.Concat(policies, e.set.portDenials())
 	case HTTP:
 		v.problems = e.portProblems()
 	}

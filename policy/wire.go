@@ -14,7 +14,7 @@ const MaxSetBytes = 3 << 20
 // Encode returns the set as JSON for DecodeSet.
 func (s *Set) Encode() ([]byte, error) {
 	sent := *s
-	sent.Mesh.Lineage = nil // the policies already follow it, and released agents reject unknown fields
+	sent.Mesh.Lineage = nil // the policies already follow it, and DecodeSet rejects fields that it does not know
 	sent.Mesh.TLS = MeshTLS{}
 	data, err := json.Marshal(&sent)
 	if err != nil {

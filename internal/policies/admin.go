@@ -43,7 +43,6 @@ func (d *Controller) ListPolicies(
 	resp := &chanceryv1.ListPoliciesResponse{
 		Trouble: append(d.failures(0), older...), Generation: d.views.Generation(), Warnings: d.files.Warnings(),
 	}
-	_, resp.Degraded = Degraded(said)
 	reached := d.rollouts(said)
 	cohorts := newCohortList()
 	if q.GetWantCohorts() {
@@ -104,7 +103,6 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 	said := d.problems()
 	out.Rejected, out.Rejections = Rejected(said)
 	out.Older, out.OlderNames = Older(said)
-	out.Degraded, out.DegradedNames = Degraded(said)
 	out.Unresolved, out.UnresolvedNames = d.unresolved()
 	return out
 }
@@ -120,11 +118,6 @@ func (d *Controller) Problems() []*health.Result {
 	}
 	return health.Retrying(all...)
 }
-
-// Failures returns the current failures.
-//
-// Deprecated: use Problems.
-func (d *Controller) Failures() []string { return health.StatusOf(d.Problems).GetRetrying() }
 
 // unresolved counts the objects with unresolved references, and describes the first few.
 func (d *Controller) unresolved() (n uint32, some []string) {

@@ -180,10 +180,8 @@ func (d *Controller) Views() *scoped.Views {
 	return d.views
 }
 
-// Reported sets the source of the agents' policy reports. Call it before Run. It is public through the alias Desk.
-func (d *Controller) Reported(reports func() []agents.PolicyReport) { d.ReportedBy(reports, reports) }
-
-// ReportedBy is Reported with a cheaper source for health checks, which need only the reports of a problem.
+// ReportedBy sets the sources of the agents' policy reports: of all, and a cheaper one for health checks, which need
+// only the reports of a problem. Call it before Run.
 func (d *Controller) ReportedBy(all, problems func() []agents.PolicyReport) {
 	if d != nil {
 		d.reports = all

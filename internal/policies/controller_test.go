@@ -351,7 +351,7 @@ func TestReached(t *testing.T) {
 	set := w.until("the set", func(s *policy.Set) bool { return s != nil })
 	pod := set.Workload
 	pod.Name = "web-1" // a report has the name, which a shared set lacks
-	w.Reported(func() []agents.PolicyReport {
+	w.reportedBy(func() []agents.PolicyReport {
 		return []agents.PolicyReport{
 			{Agent: "a", Set: set, Acknowledged: set.Generation, Consumers: 1},
 			{Agent: "b", Workload: pod, Set: set, Rejections: []*chanceryv1.PolicyRejection{{Resource: "chancery.http.deny", Why: "no such filter"}}},
@@ -484,7 +484,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	w := newWorld(t, &Config{}, nil)
 	w.env.Proxies.Name = "east"
 	w.env.Linkerd = new(linkerd.Defaults())
-	w.ServeLinkerd(grpc.NewServer(), nil)
+	w.ServeLinkerdRechecked(grpc.NewServer(), nil, nil)
 	data, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
@@ -571,3 +571,6 @@ func TestHalfWrittenMesh(t *testing.T) {
 		return slices.Contains(s.Mesh.TrustDomains, "older")
 	})
 }
+
+// reportedBy sets one source for all reports and for those of problems.
+func (w *world) reportedBy(reports func() []agents.PolicyReport) { w.ReportedBy(reports, reports) }

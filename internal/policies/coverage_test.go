@@ -168,7 +168,7 @@ func TestOnlyAnEnvoyThatHasThePolicyCountsAsAnEnforcer(t *testing.T) {
 		{"excluding", 1, set.Generation,
 			"; enforced for 1 pod with an injected Envoy (shop/excluding): except on its excluded ports"},
 	} {
-		w.Reported(func() []agents.PolicyReport {
+		w.reportedBy(func() []agents.PolicyReport {
 			return []agents.PolicyReport{{
 				Workload: policy.Workload{Cluster: "c", Namespace: "shop", Name: x.pod}, Set: set,
 				Consumers: x.consumers, Acknowledged: x.acknowledged,

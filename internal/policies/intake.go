@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/internal/policies/scoped"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
 )
@@ -53,9 +52,6 @@ type objectVersion struct {
 	valid bool
 	cost  int
 }
-
-// NewIntake returns an empty Intake.
-func NewIntake(a *attach.Attacher, f *fetch.Fetcher) *Intake { return newIntake(scoped.Of(a), f) }
 
 func newIntake(v *scoped.Views, f *fetch.Fetcher) *Intake {
 	return &Intake{

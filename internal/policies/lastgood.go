@@ -45,8 +45,8 @@ func (o goodObject) size() int { return framing + len(o.From) + len(o.Source) + 
 const (
 	goodVersion = 1
 	maxGood     = 256 << 20 // bytes of the file
-	// completeMark ends From in an entry that has no object, and says that the file has all of that source's. Earlier
-	// releases skip it. These entries come last, so a damaged file never counts as complete.
+	// completeMark ends From in an entry that has no object, and says that the file has all of that source's. These
+	// entries come last, so a damaged file never counts as complete.
 	completeMark = " (complete)"
 	// Delays between writes, and before a failed write is retried.
 	goodPause = 2 * time.Second

@@ -34,7 +34,7 @@ func (d *Controller) openNamespaces() error {
 		w := &namespaceWatch{controller: d, source: namespacesOf(c.name)}
 		w.Watch = view.Watch(kube.Namespaces, &kube.Watch{
 			Put: w.put, Drop: func(o runtime.Object) { w.drop(o.(*corev1.Namespace).Name) }, Replace: w.replace,
-			Hint: w.hint, Logger: d.env.Logger.With("cluster", c.name),
+			Hint: namespacesHint, Logger: d.env.Logger.With("cluster", c.name),
 		})
 		d.namespaces = append(d.namespaces, w)
 	}
@@ -80,15 +80,13 @@ func (w *namespaceWatch) replace(list []runtime.Object) {
 	w.controller.intake.ready(w.source)
 }
 
-// hint lets the server go on without the permission, which the RBAC rules of earlier releases lack: waiting would stop
-// all policy updates after an upgrade. The stored Namespaces stay in effect, and the failure is reported.
-func (w *namespaceWatch) hint(err error) error {
+// namespacesHint adds the remedy to a missing permission. Policies wait for it, because a default may close ports.
+func namespacesHint(err error) error {
 	if !apierrors.IsForbidden(err) {
 		return err
 	}
-	w.controller.intake.ready(w.source)
-	return fmt.Errorf("their default inbound policies are not enforced until the server's service account may list and "+
-		"watch namespaces (see deploy/kubernetes/linkerd): %w", err)
+	return fmt.Errorf("policies need their default inbound policies, and wait until the server's service account may "+
+		"list and watch namespaces (see deploy/kubernetes/linkerd): %w", err)
 }
 
 // watchFailures describes a watch that has not listed its objects yet, or has failed for at least long.

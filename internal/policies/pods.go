@@ -63,13 +63,6 @@ func (d *Controller) follow(w policy.Workload) subscription {
 	return d.pods.Follow(d.views, w)
 }
 
-// ServeLinkerd is ServeLinkerdRechecked without a cheaper check. It is public through the alias Desk.
-func (d *Controller) ServeLinkerd(
-	r grpc.ServiceRegistrar, caller func(context.Context) (namespace, account string, err error),
-) {
-	d.ServeLinkerdRechecked(r, caller, nil)
-}
-
 // ServeLinkerdRechecked registers InboundServerPolicies, if policies are configured. The functions are those of
 // inbound.Service.
 func (d *Controller) ServeLinkerdRechecked(

@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
+	"github.com/chancery-project/chancery/internal/policies/scoped"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
@@ -40,7 +41,7 @@ func isClosed(set *policy.Set) bool {
 
 func TestQuotaCountsObjectsPerNamespace(t *testing.T) {
 	a := attach.New(policy.Mesh{})
-	in := NewIntake(a, fetch.New(fetch.Config{}))
+	in := newIntake(scoped.Of(a), fetch.New(fetch.Config{}))
 	in.limit(defaultRoot, slog.New(slog.DiscardHandler))
 	closed := func(namespace string) bool {
 		set, _, _ := a.Follow(policy.Workload{Namespace: namespace}).Set()
@@ -95,7 +96,7 @@ func TestClosureDoesNotDependOnOrder(t *testing.T) {
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		a := attach.New(policy.Mesh{})
-		in := NewIntake(a, fetch.New(fetch.Config{}))
+		in := newIntake(scoped.Of(a), fetch.New(fetch.Config{}))
 		in.limit(defaultRoot, slog.New(slog.DiscardHandler))
 		in.quotas.used.Limit.Count = limit
 		in.quotas.wanted.Limit.Count = limit
@@ -173,8 +174,10 @@ func TestClustersNamespaceDefaultsAndQuota(t *testing.T) {
 	c.must(err)
 	w.run()
 
-	w.until("policies are served without the permission", func(s *policy.Set) bool { return s != nil })
 	w.eventually("the permission is asked for", func() bool { return troubled("may list and watch namespaces") })
+	if set, _, _ := w.sub.Set(); set != nil {
+		t.Errorf("without the defaults of namespaces, a workload gets %+v", set)
+	}
 	c.allow(3)
 	w.until("the default applies", func(s *policy.Set) bool { return s.Port(80).Ref.Name == "deny" })
 	shop.Annotations = nil

@@ -21,12 +21,7 @@ type Rollout struct {
 	Rejections           []*chanceryv1.PolicyRejection
 }
 
-// RolloutOf aggregates the agents' reports by object.
-func RolloutOf(reports []agents.PolicyReport) map[policy.Ref]*Rollout {
-	return rolloutWith(reports, nil)
-}
-
-// rolloutWith is RolloutOf, and counts the objects that a policy requires along with it.
+// rolloutWith aggregates the agents' reports by object. It counts the objects that a policy requires along with it.
 func rolloutWith(reports []agents.PolicyReport, required map[policy.Ref][]policy.Ref) map[policy.Ref]*Rollout {
 	all := map[policy.Ref]*Rollout{}
 	for _, r := range reports {
@@ -121,11 +116,6 @@ func Older(reports []agents.PolicyReport) (n uint32, some []string) {
 		}
 		return text
 	})
-}
-
-// Degraded counts the workloads whose agents are too old for their policies, and describes the first few.
-func Degraded(reports []agents.PolicyReport) (n uint32, some []string) {
-	return summarize(reports, func(r *agents.PolicyReport) string { return r.Degraded })
 }
 
 // summarize counts the workloads for which say is not empty, and returns the first few messages.

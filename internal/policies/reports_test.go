@@ -36,7 +36,7 @@ func TestOlderIsNoRejection(t *testing.T) {
 	if n, some := Rejected(all); n != 1 || !slices.Equal(some, []string{"shop/c of x: chancery.http.deny: no"}) {
 		t.Errorf("rejected are %d: %s", n, strings.Join(some, "\n"))
 	}
-	if r := RolloutOf(all)[ref]; r.Agents != 3 || r.Acknowledged != 1 || len(r.Rejections) != 1 {
+	if r := rolloutWith(all, nil)[ref]; r.Agents != 3 || r.Acknowledged != 1 || len(r.Rejections) != 1 {
 		t.Errorf("of the object it is said %+v", r)
 	}
 }
@@ -45,16 +45,11 @@ func TestRolloutOfPortPolicies(t *testing.T) {
 	ref := func(kind string) policy.Ref { return policy.Ref{Group: "policy.linkerd.io", Kind: kind, Name: "x"} }
 	route := &policy.Route{Ref: ref("HTTPRoute"), Grants: []*policy.Grant{{Ref: ref("AuthorizationPolicy")}}}
 	set := &policy.Set{Generation: 2, Ports: []policy.PortPolicy{{Ref: ref("Server"), Routes: []*policy.Route{route}}}}
-	reports := []agents.PolicyReport{
-		{Set: set, Acknowledged: 2}, {Set: set, Agent: "old", Degraded: "port 80 is closed"},
-	}
+	reports := []agents.PolicyReport{{Set: set, Acknowledged: 2}, {Set: set}}
 	all := rolloutWith(reports, map[policy.Ref][]policy.Ref{ref("AuthorizationPolicy"): {ref("NetworkAuthentication")}})
 	for _, kind := range []string{"Server", "HTTPRoute", "AuthorizationPolicy", "NetworkAuthentication"} {
 		if r := all[ref(kind)]; r == nil || r.Agents != 2 || r.Acknowledged != 1 {
 			t.Errorf("%s: %+v", kind, r)
 		}
-	}
-	if n, some := Degraded(reports); n != 1 || !strings.HasSuffix(some[0], "of old: port 80 is closed") {
-		t.Errorf("degraded: %d, %q", n, some)
 	}
 }

@@ -39,18 +39,17 @@ func (d *Controller) ServeOutbound(
 
 func serviceWatch(index *outbound.Index, logger *slog.Logger) *kube.Watch {
 	reader := kube.Reader[*outbound.Target]{Parse: targetOf, Put: index.Put, Drop: index.Drop, Replace: index.Replace}
-	w := reader.Attach(&kube.Watch{Logger: logger})
-	// The RBAC rules of earlier releases lack the permission, and waiting for it would stop all outbound traffic after
-	// an upgrade. So proxies go on as they did with those releases, and the failure is reported.
-	w.Hint = func(err error) error {
-		if !apierrors.IsForbidden(err) {
-			return err
-		}
-		index.Waive()
-		return fmt.Errorf("all Linkerd proxies reach Services without mutual TLS until the server's service "+
-			"account may list and watch services (see deploy/kubernetes/linkerd): %w", err)
+	return reader.Attach(&kube.Watch{Logger: logger, Hint: servicesHint})
+}
+
+// servicesHint adds the remedy to a missing permission. Proxies wait for it, because they reach an address without a
+// Service in plaintext.
+func servicesHint(err error) error {
+	if !apierrors.IsForbidden(err) {
+		return err
 	}
-	return w
+	return fmt.Errorf("outbound connections of Linkerd's proxies fail until the server's service account may list "+
+		"and watch services (see deploy/kubernetes/linkerd): %w", err)
 }
 
 func targetOf(o runtime.Object) *outbound.Target {

@@ -52,8 +52,7 @@ func (d *Controller) parseMeshObject(data []byte, namespace string) (_ policy.Ob
 	return policy.Object{}, false
 }
 
-// ownsCRDsVariable is set by a chart that installs Istio's CRDs. It is no config key, because a server of an earlier
-// release that restarts during an upgrade reads the new config.
+// ownsCRDsVariable is set by a chart that installs Istio's CRDs.
 const ownsCRDsVariable = "CHANCERY_OWNS_MESH_CRDS"
 
 // refuseEntry returns why Istio would refuse a ServiceEntry. An update that leaves a stored spec as it is may proceed.

@@ -49,8 +49,7 @@ func onWaypoint(r *rand.Rand, s *policy.Set) (*policy.Set, map[string]*policy.Se
 }
 
 // TestInvariant9Services checks that a waypoint decides and compiles for each Service as a workload with only that
-// Service's policies would. If the Service is unknown, or the agent is of an earlier release, it allows nothing that
-// either Service denies.
+// Service's policies would. If the Service is unknown, it allows nothing that either Service denies.
 func TestInvariant9Services(t *testing.T) {
 	differ := 0
 	for capability, protocol := range map[policy.Capability]envoy.Protocol{
@@ -61,15 +60,8 @@ func TestInvariant9Services(t *testing.T) {
 		for _, c := range all[len(all)-composites:] {
 			set, own := onWaypoint(r, c.Set)
 			waypoint := effectiveOf(t, set)
-			legacy, _ := set.Legacy()
-			released := *legacy
-			released.Workload.Gateway = nil // an earlier release applies all policies that it receives
-			pooled := effectiveOf(t, &released)
 			for _, q := range c.Queries[:min(len(c.Queries), 8)] {
 				unknown := decided(waypoint, q)
-				if got := decided(pooled, q); got != unknown {
-					t.Fatalf("%s: a released agent says %s, not %s, for %s", c.Name, got, unknown, q)
-				}
 				for _, q.Service = range []string{"", "foo/a", "foo/b"} {
 					got := decided(waypoint, q)
 					if envoy := evaluated(t, waypoint, protocol, q); envoy != got {

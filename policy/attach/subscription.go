@@ -17,8 +17,8 @@ type Subscription struct {
 	name string // of its workload
 
 	// Guarded by the Attacher's lock.
-	onChange *func() // a pointer keeps the type comparable
-	index    int     // in node.users; negative once it is closed
+	onChange func()
+	index    int // in node.users; negative once it is closed
 }
 
 // Follow keeps a workload's set up to date until Close.
@@ -67,7 +67,7 @@ func (s *Subscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 func (s *Subscription) OnChange(f func()) {
 	s.a.mu.Lock()
 	defer s.a.mu.Unlock()
-	s.onChange = &f
+	s.onChange = f
 }
 
 // Close ends the subscription.
@@ -98,7 +98,7 @@ func (n *node) announce() {
 	n.changed.Notify()
 	for _, s := range n.users {
 		if s.onChange != nil {
-			(*s.onChange)()
+			s.onChange()
 		}
 	}
 }

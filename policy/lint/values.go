@@ -44,7 +44,7 @@ func (l *linter) migrated(a *policy.Authorization) {
 	asAliases.Lineage = nil
 	for _, p := range l.Mesh.Gains(&asAliases, a, l.Mesh.TrustDomains[0]) {
 		l.add(formerDomain, a.Ref, p.Field, p.Message+
-			" because of a migration, but not in Istio or with servers up to 0.5.0; write the current trust domain")
+			" because of a migration, but not in Istio; write the current trust domain")
 	}
 }
 

@@ -87,7 +87,6 @@
 //   - `omitted`: how many objects the list leaves out.
 //   - `trouble`: the errors of sources that the server cannot read.
 //   - `warnings`: objects in policy files that are not enforced.
-//   - `degraded`: workloads with the finding `policy.degraded`.
 //   - `unknown`: what the command could not find out, such as the proxies of a replica that did not answer.
 //   - `policies`: the objects, each with the fields below.
 //

@@ -221,9 +221,6 @@ func (w *World) policy(o policy.Object) {
 	w.Objects = append(w.Objects, o)
 }
 
-// ForTest loads a test's policies and workloads, from the files that it names or from its own file.
-func ForTest(t *assert.Test) (*World, error) { return forTest(t, nil) }
-
 func forTest(t *assert.Test, stdin *input) (*World, error) {
 	w := &World{stdin: stdin}
 	if t.MeshConfig != "" {

@@ -28,7 +28,7 @@ func sampleTests(t *testing.T) map[*assert.Test]*World {
 	}
 	out := map[*assert.Test]*World{}
 	for _, one := range w.Tests {
-		world, err := ForTest(one)
+		world, err := forTest(one, nil)
 		if err != nil {
 			t.Fatalf("%s: %v", one.Source, err)
 		}

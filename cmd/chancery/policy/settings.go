@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
@@ -59,13 +57,11 @@ func (w *World) linkerdConfig(file string) error {
 
 // serverConfig is a server's config as JSON, or the part of it that decides how objects are read.
 type serverConfig struct {
-	name  string // a file or an admin address
-	text  []byte
-	whole bool
+	name string // a file or an admin address
+	text []byte
 }
 
-// serverConfig reads the file of -c, or else asks the server of --admin. It returns nil if there is neither, or if the
-// server is too old to answer.
+// serverConfig reads the file of -c, or else asks the server of --admin. It returns nil if there is neither.
 func (s *shared) serverConfig(ctx context.Context) (*serverConfig, error) {
 	file := s.server.Config
 	address := s.server.Socket
@@ -76,15 +72,13 @@ func (s *shared) serverConfig(ctx context.Context) (*serverConfig, error) {
 		if err != nil {
 			return nil, fmt.Errorf("config %s: %w", file, err)
 		}
-		s.config = &serverConfig{file, text, true}
+		s.config = &serverConfig{file, text}
 	case address != "":
 		err := server.Target{Address: address}.Operator(ctx,
 			func(ctx context.Context, c operatorv1.OperatorClient) error {
 				d, err := c.DescribeServer(ctx, new(operatorv1.DescribeServerRequest))
 				if err == nil {
-					s.config = &serverConfig{"of " + address, d.GetPolicySettings(), false}
-				} else if status.Code(err) == codes.Unimplemented {
-					return nil
+					s.config = &serverConfig{"of " + address, d.GetPolicySettings()}
 				}
 				return err
 			})
@@ -106,7 +100,7 @@ func (w *World) serverConfig(config *serverConfig) error {
 	if err := (yamldoc.Document{JSON: config.text}).DecodePart(&c); err != nil {
 		return fmt.Errorf("config %s: %w", config.name, err)
 	}
-	if c.Mesh != nil && (config.whole || c.Mesh.EgressNamespaces != nil) { // servers before 0.6.0 do not send it
+	if c.Mesh != nil {
 		w.registry.config = c.Mesh
 	}
 	s, err := c.Linkerd.Settings()

@@ -139,7 +139,7 @@ func TestForTest(t *testing.T) {
 		if len(w.Tests) != 1 || len(w.Objects) != 0 {
 			t.Fatalf("%s: %+v", path, w)
 		}
-		about, err := ForTest(w.Tests[0])
+		about, err := forTest(w.Tests[0], nil)
 		if want != "" {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v", path, err)
@@ -150,7 +150,7 @@ func TestForTest(t *testing.T) {
 			t.Errorf("%s: %+v, %v", path, about, err)
 		}
 	}
-	if _, err := ForTest(&assert.Test{File: own, MeshConfig: "none.yaml"}); err == nil {
+	if _, err := forTest(&assert.Test{File: own, MeshConfig: "none.yaml"}, nil); err == nil {
 		t.Error("a mesh config that is not there is none")
 	}
 }

@@ -33,8 +33,7 @@ func StatusCommand() *cobra.Command {
 			"enforce it\n" +
 			"and which do not, and its errors and warnings. Exits with 1 if an object is invalid or has an " +
 			"unresolved\n" +
-			"reference, a proxy rejects its compiled configuration, an older agent denies more, a source cannot be " +
-			"read, or\n" +
+			"reference, a proxy rejects its compiled configuration, a source cannot be read, or\n" +
 			"the named object does not exist. Every replica that answers is counted; the output names the " +
 			"others.",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -79,7 +78,6 @@ type listJSON struct {
 	Policies   []policyJSON `json:"policies"`
 	Omitted    uint64       `json:"omitted,omitempty"`
 	Trouble    []string     `json:"trouble,omitempty"`
-	Degraded   []string     `json:"degraded,omitempty"`
 	Warnings   []string     `json:"warnings,omitempty"`
 	Generation uint64       `json:"generation"`
 	Unknown    []string     `json:"unknown,omitempty"`
@@ -119,8 +117,6 @@ func showStatus(out io.Writer, format string, all *listJSON) error {
 		return errors.New("some policy sources cannot be read; their last known policies remain in effect")
 	case unresolved > 0:
 		return fmt.Errorf("%s unresolved references", human.Phrase(unresolved, "object has", "objects have"))
-	case len(all.Degraded) > 0:
-		return errors.New("some agents are too old for their policies and deny more; upgrade them")
 	}
 	return nil
 }
@@ -164,9 +160,6 @@ func printStatus(out io.Writer, all *listJSON) {
 	}
 	for _, w := range all.Warnings {
 		line("warning: %s", w)
-	}
-	for _, d := range all.Degraded {
-		line("degraded: %s; upgrade the agent", d)
 	}
 	for _, what := range all.Unknown {
 		line("unknown: %s", what)

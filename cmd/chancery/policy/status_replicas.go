@@ -49,24 +49,19 @@ func askStatus(ctx context.Context, server *admin.Flags, q *chanceryv1.ListPolic
 type opinion struct {
 	policyJSON
 	Cohorts []enforcement.CohortVerdict `json:"cohorts"`
-	cohorts *chanceryv1.WorkloadCohorts // nil from an older replica
+	cohorts *chanceryv1.WorkloadCohorts // nil if only one replica was asked
 }
 
 func joinStatuses(answers []statusAnswer) (*listJSON, error) {
 	all := &listJSON{
 		Policies: []policyJSON{}, Generation: answers[0].Value.GetGeneration(),
 		Trouble:  adminclient.Lines(answers, (*statusResponse).GetTrouble),
-		Degraded: adminclient.Lines(answers, (*statusResponse).GetDegraded),
 		Warnings: adminclient.Lines(answers, (*statusResponse).GetWarnings),
 	}
 	var order []statusKey
 	opinions := map[statusKey][]*opinion{}
 	for _, a := range answers {
 		all.Omitted = max(all.Omitted, a.Value.GetOmitted())
-		if len(answers) > 1 && a.Value.GetCohorts() == nil {
-			all.Unknown = append(all.Unknown, "which pods have their proxies at replica "+a.GetReplica()+
-				", because it runs an older version")
-		}
 		repeats := map[statusKey]int{}
 		for _, p := range a.Value.GetPolicies() {
 			o, err := opinionOf(p, a.Value.GetCohorts())
@@ -135,9 +130,7 @@ func joinOpinions(all []*opinion) policyJSON {
 		p.Acknowledged += o.Acknowledged
 		p.Rejections = append(p.Rejections, o.Rejections...)
 	}
-	if slices.ContainsFunc(all, func(o *opinion) bool { return o.cohorts != nil }) {
-		p.setEnforcement(joinShares(all))
-	}
+	p.setEnforcement(joinShares(all))
 	return p
 }
 

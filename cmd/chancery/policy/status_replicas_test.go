@@ -54,9 +54,6 @@ func replicaWith(t *testing.T, connected ...string) *statusResponse {
 }
 
 func TestStatusCountsEachPodOnceAcrossReplicas(t *testing.T) {
-	older := replicaWith(t)
-	older.Cohorts = nil
-	older.Policies[0].Status = []byte(`{"ref":{"kind":"AuthorizationPolicy","namespace":"shop","name":"p"},"accepted":true}`)
 	for name, c := range map[string]struct {
 		replicas []*statusResponse
 		want     []string
@@ -75,10 +72,6 @@ func TestStatusCountsEachPodOnceAcrossReplicas(t *testing.T) {
 		"a gap": {
 			[]*statusResponse{replicaWith(t, "web-1"), replicaWith(t, "web-2"), replicaWith(t, "web-3")},
 			[]string{"NOT ENFORCED for 1", "enforced for 3 pods"}, "unconfirmed",
-		},
-		"an older replica": {
-			[]*statusResponse{older, replicaWith(t, "web-1", "own")},
-			[]string{"enforced for 2 pods", "unknown: which pods have their proxies at replica a"}, "not enforced",
 		},
 	} {
 		var out strings.Builder

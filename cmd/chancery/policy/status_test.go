@@ -54,8 +54,6 @@ func TestShow(t *testing.T) {
 		{"revoked", "text", &chanceryv1.ListPoliciesResponse{
 			Policies: []*chanceryv1.PolicyStatus{one(linkerdRef+`"accepted":false}`, 0, 0)},
 		}, "AuthorizationPolicy.policy.linkerd.io shop/a: INVALID, grants nothing, 0 workloads ()\n", "invalid"},
-		{"degraded", "text", &chanceryv1.ListPoliciesResponse{Degraded: []string{"shop/web: port 80 is closed"}},
-			"no policies\ndegraded: shop/web: port 80 is closed; upgrade the agent\n", "upgrade them"},
 		{"no JSON", "text", &chanceryv1.ListPoliciesResponse{Policies: []*chanceryv1.PolicyStatus{one("x", 7, 6)}}, "", "may be a different version"},
 	} {
 		var out bytes.Buffer

@@ -39,16 +39,6 @@ func (x *Index) Replace(all []*Target) {
 	x.changed.Notify()
 }
 
-// Waive makes an Index that has not been filled answer as an empty one.
-func (x *Index) Waive() {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.byAddress == nil {
-		x.byName = map[string]*Target{}
-		x.byAddress = map[netip.Addr]*Target{}
-	}
-}
-
 // Put adds or updates a Service.
 func (x *Index) Put(t *Target) {
 	x.mu.Lock()

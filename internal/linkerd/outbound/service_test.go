@@ -81,13 +81,12 @@ func TestEachServiceHasABalancer(t *testing.T) {
 		}
 	}
 	expect(spec(cart, 80), codes.Unavailable, "") // after NotFound, the proxy would send plaintext
-	s.Index.Waive()
+	s.Index.Replace(nil)
 	expect(spec(cart, 80), codes.NotFound, "")
 	s.Index.Replace([]*Target{target("cart", map[uint16]Protocol{
 		1: ProtocolOf("linkerd.io/opaque"), 2: ProtocolOf("http"), 3: ProtocolOf("kubernetes.io/h2c"),
 		4: ProtocolOf("mysql"), 5: ProtocolOf("HTTP"), 80: Detect,
 	}, "10.96.0.1", "fd96::1")})
-	s.Index.Waive()
 	const name = "cart.shop.svc.example:"
 	for _, ip := range []*pbnet.IPAddress{cart, v6(0xfd96<<48, 1), v6(0, 0xffff0a600001)} {
 		expect(spec(ip, 80), codes.OK, "tcp="+name+"80 h1="+name+"80 h2="+name+"80 ")

@@ -161,7 +161,7 @@ var scenarios = []row{
 	}},
 }
 
-// Older agents and ztunnel get port policies as DENY rules, which must decide alike for random networks and accounts.
+// ztunnel gets port policies as DENY rules, which must decide alike for random networks and accounts.
 func TestGrantsAsDenials(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func(from ...string) string { return from[random.IntN(len(from))] }
@@ -177,23 +177,17 @@ func TestGrantsAsDenials(t *testing.T) {
 			network := ref("NetworkAuthentication", name)
 			w.apply(authorize(name, toSrv, pick(identity, network, identity+", "+network)))
 		}
-		legacy, loss := w.set().Legacy()
-		if loss != "" || len(legacy.Ports) > 0 {
-			t.Fatalf("legacy set has %d ports and the loss %q", len(legacy.Ports), loss)
-		}
 		e := w.effective(w.set())
-		old := w.effective(legacy)
 		compiled := ztunnel.Compile(e)
 		for _, c := range []client{clients["M"][1], clients["W"][1], clients["U"][0], clients["X"][0], clients["L"][0]} {
 			for _, port := range []uint16{8080, 9090} {
 				q := w.at(port).sending("").query(c, policy.TCP)
 				want := e.Decide(q).Outcome
 				outcomes[want]++
-				onOld := old.Decide(q).Outcome
 				q.Capability = policy.Ztunnel
 				onZtunnel, _ := evaluate.Decide(compiled.Authorizations, evaluate.Of(q))
-				if onOld != want || e.Decide(q).Outcome != want || onZtunnel != (want == policy.Allowed) {
-					t.Fatalf("%v to port %d: older agent %s, ztunnel allows: %v; want %s", c, port, onOld, onZtunnel, want)
+				if e.Decide(q).Outcome != want || onZtunnel != (want == policy.Allowed) {
+					t.Fatalf("%v to port %d: ztunnel allows: %v; want %s", c, port, onZtunnel, want)
 				}
 			}
 		}

@@ -230,7 +230,7 @@ func (w *world) expect(allowed, denied string) {
 	}
 }
 
-// onEnvoy returns Decide's outcome, having checked that each Envoy agrees and that an older agent allows no more.
+// onEnvoy returns Decide's outcome, having checked that each Envoy agrees.
 func (w *world) onEnvoy(e *policy.Effective, c client) policy.Outcome {
 	w.Helper()
 	q := w.query(c, "")
@@ -245,13 +245,6 @@ func (w *world) onEnvoy(e *policy.Effective, c client) policy.Outcome {
 			!strings.Contains(details, "srv_name="+d.Scope.Server.Name+"]") {
 			w.Errorf("%s denies by %s; want the labels %s", p.name, details, d.Scope)
 		}
-	}
-	legacy, loss := e.Set().Legacy()
-	switch old := w.effective(legacy).Decide(q).Outcome; {
-	case old == policy.Allowed && d.Outcome == policy.Denied && c.dns == "":
-		w.Errorf("%v, %q: an older agent allows it", c, w.request)
-	case old != d.Outcome && loss == "" && c.dns == "" && !c.tls && q.Request != nil:
-		w.Errorf("%v, %q: an older agent says %s without reporting a loss", c, w.request, old)
 	}
 	return d.Outcome
 }

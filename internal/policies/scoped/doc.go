@@ -2,8 +2,8 @@
 //
 // Each cluster has an attach.Attacher with its own objects and those of the files. One more has the objects of all
 // clusters. It serves the workloads that belong to no watched cluster. Unless the clusters are isolated, it also
-// supplies the restrictions that a workload inherits from other clusters: earlier releases applied every cluster's
-// objects everywhere, and an upgrade must not drop them. Another cluster's object never grants anything.
+// supplies the restrictions that a workload inherits from other clusters. Another cluster's object never grants
+// anything.
 //
 // # Workloads without a cluster
 //

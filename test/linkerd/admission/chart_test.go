@@ -19,7 +19,7 @@ func TestChartValues(t *testing.T) {
 	}{
 		{"agent.enabled=false", nil,
 			[]string{"linkerd", "validatingwebhook", "ValidatingWebhook", "gateway.networking"}},
-		{"linkerd=null", nil, []string{"linkerd"}}, // as after --reuse-values from an older chart
+		{"linkerd=null", nil, []string{"linkerd"}}, // a key without entries
 		{"policy.webhook=true", []string{"kind: ValidatingWebhookConfiguration", "- chancery-policy.chancery.svc"},
 			[]string{"linkerd"}},
 		{"linkerd.enabled=true,linkerd.config.defaultPolicy=deny",

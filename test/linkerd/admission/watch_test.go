@@ -54,9 +54,9 @@ func TestCluster(t *testing.T) {
 	c.awaitAttached(t, server, -1)
 }
 
-// testServicesPermission takes away the chart's permission for Services, which the rules of earlier releases lack.
+// testServicesPermission takes away the chart's permission for Services.
 func (c *cluster) testServicesPermission(t *testing.T) {
-	const finding = "Linkerd proxies reach Services without mutual TLS"
+	const finding = "outbound connections of Linkerd's proxies fail"
 	if log := c.server.Log(); strings.Contains(log, finding) {
 		t.Errorf("with the chart's permissions:\n%s", log)
 	}

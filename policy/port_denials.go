@@ -9,51 +9,14 @@ import (
 // KindPort is the Ref.Kind of a DENY policy that stands in for a port policy.
 const KindPort = "PortPolicy"
 
-// Legacy returns the set for an agent that cannot read port policies, which become DENY policies, and cannot tell a
-// waypoint's Services apart. It never allows more than the original. The string says where it allows less, and is
-// empty if it is exact for clients with SPIFFE IDs.
-func (s *Set) Legacy() (*Set, string) {
-	services := s.unknownService()
-	if services != "" {
-		s = s.ForService("")
-	}
-	if len(s.Ports) == 0 {
-		return s, services
-	}
-	out := *s
-	denials, loss := s.portDenials(true)
-	if loss != "" && services != "" {
-		loss += "; "
-	}
-	loss += services
-	out.Ports = nil
-	out.Authorizations = slices.Concat(s.Authorizations, denials)
-	return &out, loss
-}
-
-// portDenials expresses the port policies as DENY policies, for requests or only for connections.
-func (s *Set) portDenials(http bool) (all []*Authorization, loss string) {
+// portDenials expresses the port policies as DENY policies, for an enforcer that sees only connections.
+func (s *Set) portDenials() (all []*Authorization) {
 	for _, p := range s.Ports {
 		on := s.portClause(p.Port)
-		grants := append(slices.Clip(p.Grants), localhost)
-		var probe *Route
-		routed := false
-		for _, r := range p.Routes {
-			if r.Ref == Default(DefaultProbe) {
-				probe = r
-			}
-			routed = routed || r.Ref.Kind != KindDefault
-		}
-		var rules []Rule
-		switch {
-		case routed && (http || !passesEveryRequest(p.Routes)):
-			rules = []Rule{{To: []Clause{on}}}
-			loss = fmt.Sprintf("port %d is closed, because %s has routes", p.Port, p.Ref)
-		case http && probe != nil:
-			rules = slices.Concat(s.denials(grants, notProbe(on, probe)...),
-				s.denials(slices.Concat(grants, probe.Grants), on))
-		default:
-			rules = s.denials(grants, on)
+		rules := []Rule{{To: []Clause{on}}}
+		routed := slices.ContainsFunc(p.Routes, func(r *Route) bool { return r.Ref.Kind != KindDefault })
+		if !routed || passesEveryRequest(p.Routes) {
+			rules = s.denials(append(slices.Clip(p.Grants), localhost), on)
 		}
 		if len(rules) > 0 {
 			w := &s.Workload
@@ -63,7 +26,7 @@ func (s *Set) portDenials(http bool) (all []*Authorization, loss string) {
 			})
 		}
 	}
-	return all, loss
+	return all
 }
 
 // passesEveryRequest reports whether routes leave all requests to the port's grants. Only then can an enforcer that
@@ -95,21 +58,9 @@ func (s *Set) portClause(port uint16) Clause {
 	return Clause{m}
 }
 
-// notProbe returns the clauses that match a port's requests other than its probes.
-func notProbe(on Clause, probe *Route) []Clause {
-	paths := Match{Field: FieldPath}
-	for _, rule := range probe.Rules {
-		for _, m := range rule.Matches {
-			paths.Not = append(paths.Not, m.Path)
-		}
-	}
-	method := Match{Field: FieldMethod, Not: []Value{{Type: Exact, Text: "GET"}}}
-	return []Clause{append(slices.Clip(on), paths), append(slices.Clip(on), method)}
-}
-
 // denials returns rules that match the clients that no grant admits. A DENY rule cannot negate "network and identity",
 // so the addresses are split into regions in which the same grants apply: each network without those inside it.
-func (s *Set) denials(grants []*Grant, to ...Clause) (rules []Rule) {
+func (s *Set) denials(grants []*Grant, to Clause) (rules []Rule) {
 	var nets []netip.Prefix
 	for _, g := range grants {
 		for _, n := range g.Networks {
@@ -140,7 +91,7 @@ func (s *Set) denials(grants []*Grant, to ...Clause) (rules []Rule) {
 		if len(admitted) > 0 {
 			from = append(from, Match{Field: FieldPrincipal, Not: admitted})
 		}
-		rules = append(rules, Rule{From: []Clause{from}, To: to})
+		rules = append(rules, Rule{From: []Clause{from}, To: []Clause{to}})
 	}
 	return rules
 }

@@ -164,14 +164,6 @@ func (d *Controller) Follow() agents.PolicySource {
 	return agents.PolicySource{Follow: d.checkingWaypoints(d.follow), At: d.revisions.At}
 }
 
-// Attacher returns the Attacher that has the objects of all sources, or nil if policies are not configured.
-func (d *Controller) Attacher() *attach.Attacher {
-	if d == nil {
-		return nil
-	}
-	return d.views.All()
-}
-
 // Views returns the policies of each cluster, or nil if policies are not configured.
 func (d *Controller) Views() *scoped.Views {
 	if d == nil {

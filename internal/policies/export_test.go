@@ -23,7 +23,7 @@ func TestExportSendsOnlyTheRequestedPage(t *testing.T) {
 	w.run()
 	w.until("the set", func(s *policy.Set) bool { return s != nil })
 	for i := range 9 {
-		w.Attacher().Share(pod(i))
+		w.views.All().Share(pod(i))
 	}
 	admin := context.WithValue(t.Context(), who{}, true)
 	q := &chanceryv1.WorkloadQuery{Search: "bank", Cursor: paging.WorkloadKey("bank/api2", new(pod(2)), nil), Limit: 1}

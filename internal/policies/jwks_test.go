@@ -75,7 +75,7 @@ func TestKeysOverRestarts(t *testing.T) {
 	if set := second.until("the set", func(s *policy.Set) bool { return s != nil }); !keyed(set) {
 		t.Errorf("the first set that is told after a restart has no keys: %+v", set.Requests[0])
 	}
-	for _, s := range second.Attacher().Statuses(nil) {
+	for _, s := range second.views.All().Statuses(nil) {
 		if !s.Accepted {
 			t.Errorf("%+v", s)
 		}
@@ -89,7 +89,7 @@ func TestKeysThatFailAreTold(t *testing.T) {
 	w := newWorld(t, &Config{JWKS: JWKSConfig{AllowHTTP: true, AllowNetworks: []string{"127.0.0.0/8"}}}, map[string]string{"a.yaml": tokens(server.URL)})
 	w.run()
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		all := w.Attacher().Statuses(nil)
+		all := w.views.All().Statuses(nil)
 		if len(all) == 1 && slices.ContainsFunc(all[0].Warnings, func(p policy.Problem) bool {
 			return p.Field == "spec.jwtRules[0].jwksUri" && strings.Contains(p.Message, "HTTP status 502")
 		}) {

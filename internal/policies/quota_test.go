@@ -165,7 +165,7 @@ func TestClustersNamespaceDefaultsAndQuota(t *testing.T) {
 	var err error
 	w.Controller, err = w.settings.Open(env)
 	c.must(err)
-	w.sub = w.Attacher().Follow(policy.Workload{Namespace: "shop"})
+	w.sub = w.views.All().Follow(policy.Workload{Namespace: "shop"})
 	troubled := func(text string) bool { return strings.Contains(strings.Join(w.failures(0), "\n"), text) }
 	shop := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name: "shop", Annotations: map[string]string{"config.linkerd.io/default-inbound-policy": "deny"},
@@ -202,7 +202,7 @@ func TestClustersNamespaceDefaultsAndQuota(t *testing.T) {
 	})
 	c.must(objects.Delete(t.Context(), "first", metav1.DeleteOptions{}))
 	w.until("the namespace is open", func(s *policy.Set) bool { return !isClosed(s) })
-	if all := w.Attacher().Objects(); len(all) != 1 || all[0].Ref.Name != "second" {
+	if all := w.views.All().Objects(); len(all) != 1 || all[0].Ref.Name != "second" {
 		t.Errorf("%d objects are kept; want the refused one", len(all))
 	}
 }

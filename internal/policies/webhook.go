@@ -2,10 +2,7 @@ package policies
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"log/slog"
-	"net"
 	"net/http"
 	"os"
 	"strings"
@@ -46,13 +43,6 @@ func NewReader(cfg *rest.Config, client *http.Client, name string) (*WebhookBund
 		Kind: "ValidatingWebhookConfiguration", Name: name,
 		Manifest: "deploy/kubernetes/policy/webhook.yaml", RBAC: "deploy/kubernetes/policy/rbac.yaml",
 	})
-}
-
-// ServeWebhook serves h at WebhookPath over HTTPS, until ctx is canceled.
-func ServeWebhook(
-	ctx context.Context, l net.Listener, own func() *trust.Identity, h http.Handler, logger *slog.Logger,
-) error {
-	return webhook.Serve(ctx, l, own, WebhookPath, h, logger)
 }
 
 // openHook prepares the validating admission webhook. It is deployed with failurePolicy Ignore, because invalid objects

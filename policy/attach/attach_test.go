@@ -75,7 +75,7 @@ func names(s *policy.Set) string {
 
 func one(t *testing.T, w policy.Workload, objects ...policy.Object) *policy.Set {
 	t.Helper()
-	sets, _ := attach.Sets(mesh, objects, []policy.Workload{w})
+	sets, _ := attach.SetsWith(nil, mesh, objects, []policy.Workload{w})
 	if _, err := policy.NewEffective(sets[0]); err != nil {
 		t.Fatal(err)
 	}
@@ -426,7 +426,7 @@ func TestChangesComeToTheSame(t *testing.T) {
 		}
 		var objects []policy.Object
 		objects = append(objects, a.Objects()...)
-		want, _ := attach.Sets(mesh, objects, workloads)
+		want, _ := attach.SetsWith(nil, mesh, objects, workloads)
 		for i, s := range subs {
 			got, generation, _ := s.Set()
 			if generation < last[i] {
@@ -449,7 +449,7 @@ func TestTwoOfAName(t *testing.T) {
 	second := object("shop", "p", []policy.Problem{{Message: "bad"}})
 	first.Source = "a.yaml:1"
 	second.Source = "b.yaml:7"
-	sets, statuses := attach.Sets(mesh, []policy.Object{first, second}, []policy.Workload{workload("shop", "web"), workload("shop", "api", "app", "api")})
+	sets, statuses := attach.SetsWith(nil, mesh, []policy.Object{first, second}, []policy.Workload{workload("shop", "web"), workload("shop", "api", "app", "api")})
 	if names(sets[0]) != "" || names(sets[1]) != "shop/p" {
 		t.Errorf("web has %q, api %q", names(sets[0]), names(sets[1]))
 	}

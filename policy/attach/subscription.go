@@ -150,17 +150,6 @@ func (a *Attacher) AllWorkloads() iter.Seq[policy.Workload] {
 	}
 }
 
-// EncodedWorkloads iterates over the subscribed workloads and their JSON, in the order of Workloads.
-func (a *Attacher) EncodedWorkloads() iter.Seq2[policy.Workload, string] {
-	return func(yield func(policy.Workload, string) bool) {
-		for _, w := range a.Workloads() {
-			if !yield(w, keyOf(w)) {
-				return
-			}
-		}
-	}
-}
-
 // namedNode is a subscribed workload. The key and the workload of a node never change, so reading them needs no lock.
 type namedNode struct {
 	node *node

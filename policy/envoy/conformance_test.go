@@ -119,7 +119,7 @@ func effective(t testing.TB, data []byte, source string, mesh policy.Mesh) *poli
 		}
 	}
 	w := policy.Workload{Namespace: "foo", Labels: map[string]string{"app": "httpbin", "version": "v1"}}
-	sets, _ := attach.Sets(mesh, objects, []policy.Workload{w})
+	sets, _ := attach.SetsWith(nil, mesh, objects, []policy.Workload{w})
 	if len(sets) != 1 || len(sets[0].Authorizations) != len(objects) {
 		t.Fatalf("%s: %d objects, and not all are for the workload: %+v", source, len(objects), sets)
 	}
@@ -223,7 +223,10 @@ func readYAML(t testing.TB, file string, into proto.Message) {
 
 func text(t testing.TB, m proto.Message) string {
 	t.Helper()
-	b, err := envoy.YAML(m)
+	b, err := envoy.JSON(m)
+	if err == nil {
+		b, err = yaml.JSONToYAML(b)
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -193,9 +193,6 @@ func TestSeveralProviders(t *testing.T) {
 		names(r.GetRules().GetPolicies()) != "istio-ext-authz-b-ns[foo]-policy[x]-rule[0]-deny-due-to-bad-CUSTOM-action" {
 		t.Errorf("extension: %v", r)
 	}
-	if problems := c.ECDSProblems(); len(problems) != 1 || !strings.Contains(problems[0].String(), "foo/x") {
-		t.Errorf("problems: %v", problems)
-	}
 }
 
 // TestD26ECDS checks that every ECDS extension is always present with the right type. Without policies the extensions

@@ -1,7 +1,6 @@
 package envoy
 
 import (
-	"fmt"
 	"maps"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -157,7 +156,7 @@ func (c *Config) encode() (err error) {
 }
 
 // ECDS returns all extensions by name. They can call only one provider; requests that match other providers' CUSTOM
-// policies are denied, and ECDSProblems reports that.
+// policies are denied.
 func (c *Config) ECDS() (map[string]*corev3.TypedExtensionConfig, error) {
 	out := map[string]*corev3.TypedExtensionConfig{}
 	for _, http := range []bool{true, false} {
@@ -174,27 +173,6 @@ func (c *Config) ECDS() (map[string]*corev3.TypedExtensionConfig, error) {
 		}
 	}
 	return out, nil
-}
-
-// ECDSProblems returns the problems that affect only the extensions, in addition to Problems.
-func (c *Config) ECDSProblems() []policy.Problem {
-	var out []policy.Problem
-	var first string
-	for _, cu := range c.http.custom { // a provider that is unusable on TCP was already reported
-		if len(cu.asked) == 0 {
-			continue
-		}
-		if first == "" {
-			first = cu.name
-			continue
-		}
-		for _, ref := range cu.refs {
-			out = append(out, policy.Problem{Field: ref.String() + ": spec.provider.name", Message: fmt.Sprintf(
-				"an Envoy that gets its filters by ECDS can call only one provider, %q: requests that match this "+
-					"policy are denied there", first)})
-		}
-	}
-	return out
 }
 
 // extensions returns the stack's filters by ECDS name.

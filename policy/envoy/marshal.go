@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
-	"sigs.k8s.io/yaml"
 )
 
 // Pack encodes a message deterministically, which anypb.New does not do for maps.
@@ -32,13 +31,4 @@ func JSON(m proto.Message) ([]byte, error) {
 	}
 	b.WriteByte('\n')
 	return b.Bytes(), nil
-}
-
-// YAML is like JSON, but returns YAML.
-func YAML(m proto.Message) ([]byte, error) {
-	j, err := JSON(m)
-	if err != nil {
-		return nil, err
-	}
-	return yaml.JSONToYAML(j)
 }

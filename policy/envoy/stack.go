@@ -37,7 +37,6 @@ type stack struct {
 type custom struct {
 	name          string
 	provider      policy.Provider
-	refs          []policy.Ref // of those in asked
 	asked, denied map[string]*rbacv3.Policy
 }
 
@@ -140,7 +139,6 @@ func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as polic
 		if p.Action == policy.Custom {
 			err := ExtAuthzCheck(cu.provider, o.AgentCluster, as == policy.HTTP)
 			if err == nil {
-				cu.refs = append(cu.refs, p.Ref)
 				return AddRules(cu.asked, p, options)
 			}
 			c.problem(p, "spec.provider.name", fmt.Sprintf("%v: requests that match the policy are denied", err))

@@ -82,7 +82,8 @@ func followDelta(
 
 // victimPorts are the ports of the victims' destinations, and the heartbeat's.
 var victimPorts = []string{
-	"shop/web:80", "bank/ledger:80", "bank/db:5432", "bank/waypoint:15008", "kuma.service/rates:80", "heartbeat/pulse:80",
+	"shop/web:80", "bank/ledger:80", "bank/db:5432", "bank/waypoint:15008", "kuma.service/rates:80",
+	"heartbeat/pulse:80",
 }
 
 // tenantPorts names the destinations that tenants write, and the heartbeat's. A proxy gets all ports of each.

@@ -76,11 +76,11 @@ mesh: {clusters: [%[5]s], ztunnel: {}, egressNamespaces: ["*"], enforceRegistryO
 // startEnvoy starts a proxy that must accept the destinations of the victims and the tenants. Its ports are fixed, so
 // it has its own network namespace, and its admin API on a socket.
 func (m *mesh) startEnvoy() {
-	args := []string{"proxy", "bootstrap", "--socket", m.path("web.sock"), "--pod-ip", "10.1.0.1", "--out", m.path("envoy.json")}
+	args := []string{"proxy", "bootstrap", "--socket", m.path("web.sock"), "--pod-ip", "10.1.0.1"}
 	for _, listener := range listenersTo(append(tenantPorts(), victimPorts...)) {
 		args = append(args, "--outbound", listener)
 	}
-	m.run(m.bin, args...)
+	m.run(m.bin, append(args, "--out", m.path("envoy.json"))...)
 	bootstrap := parse(string(must(os.ReadFile(m.path("envoy.json")))))[0]
 	bootstrap["admin"] = object{"address": object{"pipe": object{"path": m.path("envoy.sock")}}}
 	process.Start(m.t, process.Config{Name: "envoy", Path: "unshare", Args: []string{

@@ -189,16 +189,15 @@ func TestListenersAreThoseOfThePreviousRelease(t *testing.T) {
 	}
 	for form, f := range proxyForms() {
 		released := golden[ads.ReportEvery().String()][form]
-		if got, want := slices.Sorted(maps.Keys(current[form])), slices.Sorted(maps.Keys(released)); !slices.Equal(got, want) {
-			t.Errorf("%s: the listeners are %q; want %q", form, got, want)
+		if len(current[form]) != len(released) {
+			t.Errorf("%s: the listeners are %q; want %d", form, slices.Sorted(maps.Keys(current[form])), len(released))
 		}
 		versions := map[string]string{}
 		for name, want := range released {
 			versions[name] = want.Version
 			got := current[form][name]
-			sameChains := slices.Equal(slices.Sorted(strings.SplitSeq(got.Chains, ";")), slices.Sorted(slices.Values(want.usedChains())))
-			if got.Rest != want.Rest || !sameChains {
-				t.Errorf("%s: listener %s would be drained; if that is intended, change listenerMark\n got %+v\nwant %+v",
+			if got.Rest != want.Rest || !slices.Equal(strings.Split(got.Chains, ";"), want.usedChains()) {
+				t.Errorf("%s: listener %s would drain; if intended, change listenerMark\n got %+v\nwant %+v",
 					form, name, got, want)
 			}
 			if !strings.HasPrefix(got.Version, "2/h/") || (got.Chains == want.Chains && got.Version != want.Version) {

@@ -282,14 +282,3 @@ func (x *outside) refusal(client mesh.Client, host string, port uint16) (by stri
 	}
 	return by
 }
-
-// NeedsCurrentAgents reports whether proxies must apply meshMTLS or a Sidecar, or refuse some plaintext to outside
-// hosts. c may be nil.
-func (c *Controller) NeedsCurrentAgents() bool {
-	if c == nil {
-		return false
-	}
-	refuses := func(v *Controller) bool { x := v.outside.Load(); return x != nil && len(x.refused)+len(x.sidecars) > 0 }
-	s := c.proxySettings()
-	return s.OnlyTLS13 || len(s.CipherSuites) > 0 || slices.ContainsFunc(c.serving(), refuses)
-}

@@ -695,3 +695,12 @@ func testWebhook(t *testing.T, s *apiserver.Server) {
 		t.Errorf("the refusal is not in the log: %s", b.log)
 	}
 }
+
+// Whole reports whether every kind has synced once.
+func (r *Reader) Whole() bool {
+	return !slices.ContainsFunc(r.feeds, func(f *feed) bool {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return !f.read
+	})
+}

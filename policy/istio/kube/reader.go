@@ -115,15 +115,6 @@ func (r *Reader) Run(ctx context.Context) error {
 	return nil
 }
 
-// Whole reports whether every kind has synced once.
-func (r *Reader) Whole() bool {
-	return !slices.ContainsFunc(r.feeds, func(f *feed) bool {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		return !f.read
-	})
-}
-
 // Failures describes the kinds that have been unreadable for at least long.
 func (r *Reader) Failures(long time.Duration) (all []string) {
 	for _, f := range r.feeds {

@@ -55,7 +55,7 @@ func TestEditedTrustDomainChangesNothingAndCanBeUndone(t *testing.T) {
 	s.sh(undo)
 	s.serve().stop()
 
-	// Version 0.3.0 wrote the mark of the right document under the wrong name.
+	// A stored mark of the right document may have the wrong name.
 	sealer, err := keys.LoadSealer(s.path("secret/state.key"))
 	right, _ := trust.ParseDomain("cluster.local")
 	wrong, _ := trust.ParseDomain("corp.example")
@@ -122,7 +122,7 @@ func TestCommandsOfRootKeepTheOwnerOfTheState(t *testing.T) {
 	}
 	s.sh(`test "$(stat -c %u backup.json)" = 0`)
 
-	// Earlier versions left such files.
+	// doctor names the files that belong to root.
 	left := []string{"lib/state.db", "lib/state.db.lock", "lib/admin.sock.lock", "srv/log/journal.0", "srv/log/tile"}
 	s.sh("chown 54321 passphrase; mkdir -p -m 700 srv/log/tile; chown 0 " + strings.Join(left, " "))
 	out := s.failsWith("chancery doctor --offline -c server.yaml", "file.owner")

@@ -181,8 +181,8 @@ func (s *sharedRoot) otherServer(bundle *chanceryv1.SignedBundle, e endorsement.
 	return o
 }
 
-// earlierBundle returns the current roots as an earlier release signs them, some generations later.
-func (s *sharedRoot) earlierBundle(later uint64) *chanceryv1.SignedBundle {
+// unendorsedBundle returns the current roots as 0.8.0 signs them below format 9, some generations later.
+func (s *sharedRoot) unendorsedBundle(later uint64) *chanceryv1.SignedBundle {
 	var b chanceryv1.Bundle
 	if err := proto.Unmarshal(must(s.distributor.Bundles().Newest()).GetBundle(), &b); err != nil {
 		s.t.Fatal(err)
@@ -226,7 +226,7 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 		&machinesv1.CreateJoinTokenRequest{Ttl: durationpb.New(time.Hour)})).GetToken()
 	admin, _ := s.create(alice)
 	current := must(s.distributor.Bundles().Newest())
-	replayed := s.earlierBundle(0)
+	replayed := s.unendorsedBundle(0)
 	_, otherKey, _ := ed25519.GenerateKey(rand.Reader)
 	endorsements := map[string]endorsement.Func{
 		"none":   nil,
@@ -288,31 +288,31 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 	}
 }
 
-// A server of an earlier release has a certificate from this CA's issuer, and no endorsement.
+// A 0.8.0 server below format 9 has a certificate from this CA's issuer, and no endorsement.
 func TestOnlyANewerBundleEndsTheRequirementOfEndorsements(t *testing.T) {
 	s := newSharedRoot(t)
 	c := s.agent(false)
 	reaches := func(bundle *chanceryv1.SignedBundle) bool {
-		earlier := s.otherServer(bundle, nil, s.issuer)
-		t.Log(s.issue(c, earlier.addr))
-		return earlier.calls.Load() > 0
+		other := s.otherServer(bundle, nil, s.issuer)
+		t.Log(s.issue(c, other.addr))
+		return other.calls.Load() > 0
 	}
-	must(c.Anchor.Take(nil, s.earlierBundle(0)))
-	if s.wantTrusted(c); !reaches(s.earlierBundle(0)) {
-		t.Error("before the upgrade is finished, the agent refuses an earlier release")
+	must(c.Anchor.Take(nil, s.unendorsedBundle(0)))
+	if s.wantTrusted(c); !reaches(s.unendorsedBundle(0)) {
+		t.Error("the agent refuses a server whose bundle requires no endorsement")
 	}
 	must(c.Anchor.Take(nil, must(s.distributor.Bundles().Newest())))
-	must(c.Anchor.Take(nil, s.earlierBundle(0))) // from a replica that is behind
-	if c.restart(); reaches(s.earlierBundle(0)) {
+	must(c.Anchor.Take(nil, s.unendorsedBundle(0))) // from a replica that is behind
+	if c.restart(); reaches(s.unendorsedBundle(0)) {
 		t.Error("a replayed bundle ends the requirement")
 	}
-	forged := s.earlierBundle(1)
-	forged.Signature = s.earlierBundle(0).GetSignature()
+	forged := s.unendorsedBundle(1)
+	forged.Signature = s.unendorsedBundle(0).GetSignature()
 	if reaches(forged) {
 		t.Error("a forged bundle ends the requirement")
 	}
-	if !reaches(s.earlierBundle(1)) {
-		t.Error("the agent refuses an earlier release that has the bundle key and a newer bundle")
+	if !reaches(s.unendorsedBundle(1)) {
+		t.Error("the agent refuses a server without an endorsement that has the bundle key and a newer bundle")
 	}
 }
 

@@ -184,3 +184,33 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 		m.Throughout(time.Now().Add(5*time.Minute), namesNone)
 	})
 }
+
+// Replicas of two releases compare these during an upgrade, so an equal config must give the digests of 0.8.0.
+func TestDigestsMatchTheLastRelease(t *testing.T) {
+	const base = "trustDomain: td\nstate: {sqlite: s/db, sealingKey: k/key}\nauditLog: audit\n"
+	const nobody = "admins=e3b0c44298fc1c14 viewers=e3b0c44298fc1c14 scopes=e3b0c44298fc1c14 federation=e3b0c44298fc1c14"
+	for config, want := range map[string]string{
+		"":                     "OAXgROjW 8zCkWjoR GQDUV9Wa " + nobody,
+		"jwt: {audiences: []}": "/JPiX+oN OAXgROjW 8zCkWjoR GQDUV9Wa " + nobody,
+		`admins: [spiffe://td/admin/a]
+viewers: [spiffe://td/admin/v]
+adminListen: ':8445'
+scopes: [{name: team, idPaths: [/team]}]
+clusters: [{name: c, inCluster: true, issuer: 'https://i', audiences: [a], nodeAgents: [ns/agent]}]
+federation: [{trustDomain: peer, url: 'https://peer/bundle', profile: https_web}]
+profile: {defaultTTL: 2h, idPaths: [/ns/*, /team/*]}
+rotation: {readers: 3s, crossSign: false}
+machines: {purgeAfter: 30d}
+jwt: {ttl: 2m, audiences: [{name: billing, ttl: 1m}]}
+policy: {files: [p], clusters: [{name: c}]}
+mesh: {clusters: [{name: c}], passthrough: false, ztunnel: {singleCluster: true}}`: "634WKiau jOMgk5IO " +
+			"/JPY3K/c OAXgROjW VwnX57qT 0wy9vyvb 8zCkWjoR gjQqiATF GQD31Kpg IkYku089 " +
+			"admins=3defe132a55494e9 viewers=cc901885edd6c330 scopes=67584c0f0286ac73 federation=b7216580e29672c1",
+	} {
+		s := must(parseConfig([]byte(base+config), "/etc/server.yaml"))
+		_, facts := (&sharedConfig{core: &core{settings: s}}).own()
+		if got := facts.Rules + strings.Join(s.sharedDigests(), " "); got != want {
+			t.Errorf("the digests of\n%s\nare %q; want %q", config, got, want)
+		}
+	}
+}

@@ -21,10 +21,7 @@ type CRLRequest struct {
 	ThisUpdate time.Time
 	NextUpdate time.Time
 	Revoked    []x509.RevocationListEntry // serial, time and reason are used; none makes an empty CRL
-	// UserCertsOnly adds a critical issuing distribution point with onlyContainsUserCerts (RFC 5280 section 5.2.5).
-	// rustls refuses to load such a CRL.
-	UserCertsOnly bool
-	Requester     audit.Requester
+	Requester  audit.Requester
 }
 
 // DraftCRL validates the request, writes the CRL and lints it. Draft.Prepare and IssueCRL do the rest, in the two steps
@@ -37,7 +34,6 @@ func (i *Issuer) DraftCRL(r CRLRequest) (*Draft, error) {
 	c := &tbs.CRL{
 		Algorithm: i.algorithm.ID, Issuer: i.name, ThisUpdate: r.ThisUpdate, NextUpdate: r.NextUpdate,
 		Number: r.Number, AKI: i.ski,
-		UserCertsOnly: r.UserCertsOnly,
 	}
 	for _, e := range r.Revoked {
 		if e.SerialNumber == nil {
@@ -61,8 +57,7 @@ func (i *Issuer) DraftCRL(r CRLRequest) (*Draft, error) {
 	}
 	l := lint.CRL{
 		CRL: crl, Now: now, IssuerName: i.name, IssuerSKI: i.ski, IssuerNotAfter: i.notAfter, Number: r.Number,
-		Entries:       len(r.Revoked),
-		UserCertsOnly: r.UserCertsOnly,
+		Entries: len(r.Revoked),
 	}
 	if err := l.Run(); err != nil {
 		return nil, err

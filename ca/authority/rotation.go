@@ -170,7 +170,7 @@ func (a *Manager) underOtherRoot(doc *document.Document, issuer *x509.Certificat
 }
 
 // deleteUnusedKeys deletes generated keys that were never stored in the document.
-func (a *Manager) deleteUnusedKeys(ctx context.Context, made ...Key) {
+func (a *Manager) deleteUnusedKeys(ctx context.Context, made ...document.Key) {
 	DropKeys(ctx, a.config.Keys, a.config.Logger, made...)
 }
 

@@ -55,14 +55,8 @@ type Config struct {
 	Sealer  *keys.Sealer
 	Domain  trust.Domain
 	Replica string
-	Format  int // highest format of the document that this process reads
 	Logger  *slog.Logger
 	Clock   *clock.Monitor // is told the times in other replicas' notes; may be nil
-	// ZtunnelDomain is the trust domain that this process's config sets for ztunnels, if any.
-	ZtunnelDomain string
-	// State has the document, whose format limits the version of the notes. If it is nil, they have one that releases
-	// up to 0.7.0 read. It must not block.
-	State interface{ Document() *document.Document }
 }
 
 // Board writes this replica's note and reads those of the others. All methods are safe for concurrent use.

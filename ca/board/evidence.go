@@ -46,8 +46,6 @@ type Evidence struct {
 	// SiblingCRLs stands for the issuers of other CAs whose CRLs the replica has sent to its agents, in at most MaxWhy
 	// bytes of text. It does not depend on the goal.
 	SiblingCRLs string
-	// ZtunnelDomain is Config.ZtunnelDomain. The Board sets it in what it writes.
-	ZtunnelDomain string
 	// Failure is the last failure of a program to begin, among those of the connected agents: its start in Unix
 	// seconds, a space, and its description. It is empty between rotations.
 	Failure string

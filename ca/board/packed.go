@@ -21,8 +21,6 @@ import (
 const (
 	// MaxPacked limits the revoked certificates of a note with a packed list.
 	MaxPacked = 300_000
-	// PackedFormat is the lowest Note.Format of a replica that reads packed lists.
-	PackedFormat = 7
 
 	keyContext  = "serial key of a status record"
 	logIDBytes  = 4

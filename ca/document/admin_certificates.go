@@ -94,15 +94,3 @@ func (s *DomainState) revokesAdmin(serial, path string, issued time.Time) bool {
 		return r.Node == "" && r.Covers(issued)
 	})
 }
-
-func (d *Document) hasAdminCertificates() bool {
-	return d.anyDomain(func(s *DomainState) bool { return len(s.AdminCertificates) > 0 })
-}
-
-func (d *Document) forgetAdminCertificates() {
-	for _, s := range d.Domains {
-		if s != nil {
-			s.AdminCertificates = nil
-		}
-	}
-}

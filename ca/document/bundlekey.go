@@ -163,33 +163,3 @@ func (s *DomainState) keepBundleKey(replaced *DomainState) (kept []string) {
 	s.KeyHistory = replaced.KeyHistory
 	return kept
 }
-
-// hasKeyHistory reports whether the state has what only releases with a key history know.
-func (s *DomainState) hasKeyHistory() bool {
-	reportsIt := func(x DownstreamServer) bool { return x.Report != nil && x.Report.FollowsKeys }
-	inKeyStore := func(b *BundleKey) bool { return b.KeyRef != "" }
-	changedKeys := len(s.KeyHistory) > 0 || s.NextBundleKey != nil || s.Recovered != nil
-	followsParentKeys := s.Parent != nil && s.Parent.Keys != (endorsement.Trust{})
-	return changedKeys || slices.ContainsFunc(s.bundleKeys(), inKeyStore) || followsParentKeys ||
-		slices.ContainsFunc(s.Downstream, reportsIt)
-}
-
-// forgetKeyNews removes the part of that which an earlier format can do without.
-func (s *DomainState) forgetKeyNews() {
-	s.Recovered = nil
-	if s.Parent != nil {
-		s.Parent.Keys = endorsement.Trust{}
-	}
-	for i := range s.Downstream {
-		if x := &s.Downstream[i]; x.Report != nil {
-			x.Report = new(*x.Report)
-			x.Report.FollowsKeys = false
-		}
-	}
-}
-
-// ResealedBundleKey returns a copy of the key that is sealed with the primary sealing key.
-func ResealedBundleKey(b BundleKey, td trust.Domain, s *keys.Sealer) (_ *BundleKey, err error) {
-	b.Key, err = s.Reseal(b.Key, bundleKeyContext(td, b.Public))
-	return &b, err
-}

@@ -207,29 +207,3 @@ func missingFrom(have, others []CrossSigned) []CrossSigned {
 		return slices.ContainsFunc(have, func(x CrossSigned) bool { return x.Root == c.Root })
 	})
 }
-
-func (d *Document) hasCrossSigning() bool {
-	needsCross := func(x DownstreamServer) bool {
-		return x.Report != nil && (x.Report.NeedsCross || x.Report.Unfinished)
-	}
-	return d.CrossSigns || d.anyDomain(func(s *DomainState) bool {
-		return len(s.AllCrossSigned()) > 0 || slices.ContainsFunc(s.Downstream, needsCross)
-	})
-}
-
-func (d *Document) forgetCrossSigning() {
-	d.CrossSigns = false
-	for _, s := range d.Domains {
-		s.CrossSigned = nil
-		if s.Parent != nil {
-			s.Parent.CrossSigned = nil
-		}
-		for i := range s.Downstream {
-			if x := &s.Downstream[i]; x.Report != nil {
-				x.Report = new(*x.Report)
-				x.Report.NeedsCross = false
-				x.Report.Unfinished = false
-			}
-		}
-	}
-}

@@ -59,8 +59,6 @@ type Document struct {
 
 	// MigratedFrom is the format that the store has, if Decode has migrated the document from it. It is otherwise 0.
 	MigratedFrom int `json:"-"`
-
-	intent formatIntent
 }
 
 // DomainState holds the authorities of one trust domain lineage: the trust domains that one CA has had through
@@ -339,15 +337,4 @@ func (d *Document) Follows(version uint64, hash string) bool {
 func (d *Document) Has(version uint64, hash string) bool {
 	gap := d.Version - version
 	return d.Follows(version, hash) && (gap == 1 || gap-2 < uint64(len(d.Before)))
-}
-
-// Request records a pending issuer request for a key with the given ID.
-func (d *Document) Request(td trust.Domain, id string, key Key, s *keys.Sealer) error {
-	state := d.State(td)
-	line, _ := d.Line(td)
-	r, err := NewRequestedIssuer(line, id, key, s)
-	if err == nil {
-		state.Requested = r
-	}
-	return err
 }

@@ -37,16 +37,6 @@ func (s *DomainState) rootAbove(chain []*x509.Certificate) string {
 	return hex.EncodeToString(pki.NearestRoot(chain, s.roots()))
 }
 
-// ExternalCertificates returns the certificates and chains of the authorities whose keys are kept elsewhere.
-func (s *DomainState) ExternalCertificates() (all []*x509.Certificate) {
-	for i := range s.Authorities {
-		if chain, err := s.Authorities[i].Path(); err == nil && !s.Authorities[i].HasKey() {
-			all = append(all, chain...)
-		}
-	}
-	return all
-}
-
 // RenewRoots replaces each external root for which certs has a renewal with the same subject and key, and reports
 // whether anything changed. It needs no rotation, because it skips the renewals that CheckRenewal rejects. Nothing
 // authenticates a certificate that is not self-signed, so only plugged-in files may supply one.

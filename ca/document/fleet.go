@@ -57,25 +57,3 @@ func (d *Document) BeginFleet(s *DomainState) {
 func (s *DomainState) SharesJWTKeys(x *DownstreamServer) bool {
 	return x != nil && x.Forgotten.IsZero() && cmp.Or(x.JWTKeys, s.Fleet.JWTKeys) == Shared
 }
-
-func (s *DomainState) hasFleetChoices() bool {
-	if s.Parent != nil && len(s.Parent.Pins) > 0 {
-		return true
-	}
-	return s.Fleet != Fleet{} || slices.ContainsFunc(s.Downstream, func(x DownstreamServer) bool {
-		exactJoin := x.Join != nil && x.Join.Exact
-		return x.JWTKeys != "" || !x.Inventory.Equal(Inventory{}) || exactJoin
-	})
-}
-
-// forgetFleetChoices returns to a fleet that shares nothing.
-func (s *DomainState) forgetFleetChoices() {
-	s.Fleet = Fleet{}
-	if s.Parent != nil {
-		s.Parent.Pins = nil
-	}
-	for i := range s.Downstream {
-		s.Downstream[i].JWTKeys = ""
-		s.Downstream[i].Inventory = Inventory{}
-	}
-}

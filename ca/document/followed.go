@@ -93,7 +93,3 @@ func (f *Followed) retiring(id string) *Followed {
 	next.Retired = append([]string{id}, f.Retired[:min(len(f.Retired), maxRetiredRoots-1)]...)
 	return &next
 }
-
-func (d *Document) hasFollowed() bool {
-	return d.anyDomain(func(s *DomainState) bool { return s.Followed != nil })
-}

@@ -228,11 +228,6 @@ func (s *DomainState) Revoking(now time.Time) bool {
 		slices.ContainsFunc(s.HierarchyCRLs(), func(c IssuerCRL) bool { return c.Entries > 0 && now.Before(c.Next) })
 }
 
-// hasHierarchy reports whether a CA follows a parent, or is followed.
-func (d *Document) hasHierarchy() bool {
-	return d.anyDomain(func(s *DomainState) bool { return s.Parent != nil || len(s.Downstream) > 0 })
-}
-
 func (x *DownstreamServer) unshare() {
 	x.Report = clone(x.Report)
 	x.Join = clone(x.Join)

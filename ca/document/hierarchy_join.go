@@ -1,7 +1,6 @@
 package document
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -41,23 +40,6 @@ func (j DownstreamJoin) After(earlier *DownstreamJoin) *DownstreamJoin {
 	return &j
 }
 
-// hasReplacedCredentials reports whether this CA has replaced its own credential, or one of a cluster.
-func (s *DomainState) hasReplacedCredentials() bool {
-	return s.Credential != nil ||
-		slices.ContainsFunc(s.Downstream, func(x DownstreamServer) bool { return x.Join != nil && x.Join.Replaced != "" })
-}
-
-// forgetReplacedCredentials removes the records that an earlier format lacks.
-func (s *DomainState) forgetReplacedCredentials() {
-	for i := range s.Downstream {
-		if x := &s.Downstream[i]; x.Join != nil {
-			x.Join = new(*x.Join)
-			x.Join.Replaced = ""
-			x.Join.Exact = false
-		}
-	}
-}
-
 // Admits reports whether a server has joined, or still can. j may be nil.
 func (j *DownstreamJoin) Admits(now time.Time) bool {
 	return j != nil && (j.Joined() || now.Before(j.Expires))
@@ -69,32 +51,4 @@ func (j *DownstreamJoin) Supersedes(other *DownstreamJoin) bool {
 		return j.Joined() && !other.Joined()
 	}
 	return j.Created.After(other.Created)
-}
-
-// dropForgottenJoins removes the records of added clusters that an admin has forgotten. Such a cluster is refused
-// without its record too, unlike one that authenticates with a service account token.
-func (d *Document) dropForgottenJoins() {
-	for _, s := range d.Domains {
-		if s != nil {
-			s.Downstream = slices.DeleteFunc(s.Downstream, func(x DownstreamServer) bool {
-				return x.Join != nil && !x.Forgotten.IsZero()
-			})
-		}
-	}
-}
-
-// exampleOfDownstream names a downstream server, and the commands that remove its record.
-func (d *Document) exampleOfDownstream() string {
-	for _, s := range d.Domains {
-		if s == nil || len(s.Downstream) == 0 {
-			continue
-		}
-		x := &s.Downstream[0]
-		if x.Join != nil {
-			return fmt.Sprintf(", beginning with `chancery downstream forget %s`", s.DownstreamName(x))
-		}
-		return fmt.Sprintf(", beginning with cluster %s: remove its parent.chancery.bundleKey, and then run `chancery "+
-			"downstream forget %[1]s` and `chancery downstream allow %[1]s`", s.DownstreamName(x))
-	}
-	return ""
 }

@@ -86,22 +86,3 @@ func (d *Document) ClusterSigner(td trust.Domain, root *Authority) (*Authority, 
 		return x, nil
 	}
 }
-
-// hasSigners reports whether a parent's state, which may be nil, has a field that ForgetSigners removes.
-func (p *Parent) hasSigners() bool {
-	return p != nil && (len(p.Readmitted) > 0 ||
-		slices.ContainsFunc(p.Roots, func(r ParentRoot) bool { return r.Signer != "" || !r.SignerExpiry.IsZero() }))
-}
-
-// ForgetSigners removes what a format before UndoFormat cannot store about external roots. p may be nil.
-func (p *Parent) ForgetSigners() {
-	if !p.hasSigners() {
-		return
-	}
-	p.Roots = slices.Clone(p.Roots)
-	p.Readmitted = nil
-	for i := range p.Roots {
-		p.Roots[i].Signer = ""
-		p.Roots[i].SignerExpiry = time.Time{}
-	}
-}

@@ -192,10 +192,6 @@ func (s *DomainState) keepJWTTaints(replaced *DomainState, version uint64) (kept
 	return kept
 }
 
-func (d *Document) hasJWTKeys() bool {
-	return d.anyDomain(func(s *DomainState) bool { return len(s.JWTKeys) > 0 || s.JWTChanges > 0 })
-}
-
 func cloneJWTKeys(keys []JWTKey) []JWTKey {
 	keys = slices.Clone(keys)
 	for i := range keys {

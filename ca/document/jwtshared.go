@@ -165,25 +165,3 @@ func (p *Parent) ForgetJWTKeys() {
 	p.JWTIssuer = ""
 	p.JWTLead = 0
 }
-
-func (s *DomainState) hasSharedJWTKeys() bool {
-	inherited := func(p *Parent) bool { return len(p.JWTKeys) > 0 || p.JWTIssuer != "" || p.JWTLead != 0 }
-	recorded := func(x DownstreamServer) bool { return len(x.JWT.Keys) > 0 || x.JWT.Changed > 0 || x.JWT.Refused != "" }
-	shared := func(k JWTKey) bool { return k.Shared != 0 || !k.Arrived.IsZero() }
-	fromParent := s.Parent != nil && inherited(s.Parent)
-	return fromParent || slices.ContainsFunc(s.Downstream, recorded) || slices.ContainsFunc(s.JWTKeys, shared)
-}
-
-// forgetSharedJWTKeys returns to a CA that has only its own keys.
-func (s *DomainState) forgetSharedJWTKeys() {
-	if s.Parent != nil {
-		s.Parent.ForgetJWTKeys()
-	}
-	for i := range s.Downstream {
-		s.Downstream[i].JWT = ClusterJWT{}
-	}
-	for i := range s.JWTKeys {
-		s.JWTKeys[i].Shared = 0
-		s.JWTKeys[i].Arrived = time.Time{}
-	}
-}

@@ -37,17 +37,6 @@ func (l *LogState) SetMaxTTL(maxTTL time.Duration, now time.Time) {
 	l.MaxTTL = next
 }
 
-func (d *Document) hasMaxTTLs() bool {
-	return slices.ContainsFunc(d.Logs, func(l LogState) bool { return l.MaxTTL != 0 || !l.Until.IsZero() })
-}
-
-func (d *Document) forgetMaxTTLs() {
-	for i := range d.Logs {
-		d.Logs[i].MaxTTL = 0
-		d.Logs[i].Until = time.Time{}
-	}
-}
-
 // LastExpiry returns the time by which all certificates of a replica that was declared dead have expired. It is zero if
 // their roots have left the bundle. maxTTL is the longest lifetime that is configured now, which a restored document
 // may not know.

@@ -74,21 +74,6 @@ func (t *JoinToken) clone() *JoinToken {
 	return &n
 }
 
-// hasEnrollment reports whether the document has any state of machine enrollment.
-func (d *Document) hasEnrollment() bool {
-	return len(d.Machines)+len(d.JoinTokens)+len(d.UsedTokens)+len(d.Evictions) > 0
-}
-
-// hasLastSeen reports whether the document tracks the contacts of machines.
-func (d *Document) hasLastSeen() bool {
-	for _, m := range d.Machines {
-		if m != nil && !m.LastSeen.IsZero() {
-			return true
-		}
-	}
-	return d.Purge.After != 0
-}
-
 // forgetContacts drops the last-seen times. Those of a backup are outdated.
 func (d *Document) forgetContacts() {
 	for _, m := range d.Machines {

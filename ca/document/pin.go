@@ -7,26 +7,12 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// EndorsedFormat is the first format that only servers with an endorsement by the bundle key can read.
-const EndorsedFormat = 9
-
 // ServerPin returns the CA pin, with which clients require every server to be endorsed by the bundle key.
 func (d *Document) ServerPin(td trust.Domain) string {
 	if state := d.Of(td); state != nil {
 		return state.BundleKey.Pin()
 	}
 	return ""
-}
-
-// endEndorsements raises the bundle generation if a change lowers the format below EndorsedFormat. Agents accept a server
-// without an endorsement again only on a newer bundle, which an earlier release then signs too.
-func (d *Document) endEndorsements(before *Document) {
-	if before.Format < EndorsedFormat || d.Format >= EndorsedFormat {
-		return
-	}
-	for _, state := range d.Domains {
-		state.Generation++
-	}
 }
 
 // MayShareRoot reports whether another CA may be under one of the roots: a root's key is kept elsewhere, or a

@@ -90,10 +90,3 @@ func (r *Rotation) checkPartial() error {
 	}
 	return r.Partial.check("rotation")
 }
-
-// hasPartial reports whether a root rotation has a portion. A finished one keeps none.
-func (d *Document) hasPartial() bool {
-	return d.anyDomain(func(s *DomainState) bool {
-		return slices.ContainsFunc(s.rotations(), func(r PastRotation) bool { return r.Partial != nil })
-	})
-}

@@ -146,16 +146,6 @@ func (p *PastRotation) checkTheftOver(stolen *x509.Certificate, now time.Time) e
 	return nil
 }
 
-// forgetThefts removes the records that an earlier format lacks.
-func (s *DomainState) forgetThefts() {
-	if s.Rotation != nil {
-		s.Rotation.Theft = nil
-	}
-	for i := range s.Past {
-		s.Past[i].Theft = nil
-	}
-}
-
 // readmitHint continues the refusal of a tainted certificate, if that is a root which can be readmitted.
 func (s *DomainState) readmitHint(c *x509.Certificate) string {
 	for _, p := range s.Past {

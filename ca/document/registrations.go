@@ -32,27 +32,9 @@ func (r *Registration) DescribesPrograms() bool {
 	return len(r.Probes) > 0 || r.KeysInMemory || r.KeyType != ""
 }
 
-func (d *Document) hasRegistrationPrograms() bool {
-	for _, r := range d.Registrations {
-		if r != nil && r.DescribesPrograms() {
-			return true
-		}
-	}
-	return d.RegistrationPrograms
-}
-
 // HasTerms reports whether the registration sets a name or a lifetime.
 func (r *Registration) HasTerms() bool {
 	return len(r.DNSNames) > 0 || r.CommonName != "" || r.TTL != 0 || r.JWTTTL != 0
-}
-
-func (d *Document) hasRegistrationTerms() bool {
-	for _, r := range d.Registrations {
-		if r != nil && r.HasTerms() {
-			return true
-		}
-	}
-	return d.RegistrationTerms
 }
 
 func (r *Registration) clone() *Registration {

@@ -134,31 +134,3 @@ func (u *Undo) clone() *Undo {
 	}
 	return u
 }
-
-func (d *Document) hasUndo() bool {
-	uses := func(p PastRotation) bool { return p.Held || p.Theft != nil || len(p.Exposed)+len(p.Readmitted) > 0 }
-	return d.anyDomain(func(s *DomainState) bool {
-		if s.Parent.hasSigners() {
-			return true
-		}
-		hasSecondRequest := s.RequestedNext != nil || (s.Requested != nil && s.Requested.ByAdmin)
-		hasKeyNews := s.hasReplacedCredentials() || s.hasKeyHistory() || s.hasFleetChoices() || s.hasSharedJWTKeys()
-		return s.Undo != nil || hasSecondRequest || hasKeyNews || slices.ContainsFunc(s.rotations(), uses)
-	})
-}
-
-func (d *Document) forgetUndo() {
-	for _, s := range d.Domains {
-		s.Undo = nil
-		s.MergeRequests()
-		s.forgetThefts()
-		s.Parent.ForgetSigners()
-		s.forgetReplacedCredentials()
-		s.forgetKeyNews()
-		s.forgetFleetChoices()
-		s.forgetSharedJWTKeys()
-		for i := range s.Past {
-			s.Past[i].Exposed = nil
-		}
-	}
-}

@@ -3,9 +3,10 @@ package lint
 import (
 	"bytes"
 	"crypto/x509"
-	"errors"
+	"crypto/x509/pkix"
 	"fmt"
 	"math/big"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/tbs"
@@ -22,8 +23,6 @@ type CRL struct {
 
 	Number  *big.Int // as asked for
 	Entries int      // how many
-
-	UserCertsOnly bool // an issuing distribution point was asked for
 }
 
 // Run returns the first rule that the CRL breaks.
@@ -32,6 +31,7 @@ func (l *CRL) Run() error {
 	fail := func(name, section, format string, args ...any) error {
 		return fmt.Errorf("lint %s (%s): %w", name, section, fmt.Errorf(format, args...))
 	}
+	isScope := func(e pkix.Extension) bool { return e.Id.Equal(tbs.OIDIssuingDistributionPoint) }
 	switch {
 	case !bytes.Equal(c.RawIssuer, l.IssuerName) || !bytes.Equal(c.AuthorityKeyId, l.IssuerSKI):
 		return fail("crl_issuer", "RFC 5280 5.1.2.3, 5.2.1", "issuer or authority key identifier is not the issuer's")
@@ -48,9 +48,8 @@ func (l *CRL) Run() error {
 		return fail("crl_validity", "within the issuer's validity",
 			"nextUpdate %s is after its issuer's chain expires at %s",
 			text.Time(c.NextUpdate), text.Time(l.IssuerNotAfter))
-	}
-	if err := l.distributionPoint(); err != nil {
-		return fail("crl_idp", "RFC 5280 5.2.5", "%w", err)
+	case slices.ContainsFunc(c.Extensions, isScope):
+		return fail("crl_idp", "RFC 5280 5.2.5", "an issuing distribution point makes verifiers ignore or reject it")
 	}
 	seen := map[string]bool{}
 	for n, e := range c.RevokedCertificateEntries {
@@ -68,25 +67,6 @@ func (l *CRL) Run() error {
 			return fail("crl_entry", "RFC 5280 5.3.1", "entry %d: reason %d is invalid in a full CRL", n, e.ReasonCode)
 		}
 		seen[serial] = true
-	}
-	return nil
-}
-
-// distributionPoint checks that the issuing distribution point is as requested: absent, or only onlyContainsUserCerts.
-// Any other would make verifiers ignore the CRL.
-func (l *CRL) distributionPoint() error {
-	found := 0
-	for _, e := range l.CRL.Extensions {
-		if !e.Id.Equal(tbs.OIDIssuingDistributionPoint) {
-			continue
-		}
-		found++
-		if !e.Critical || !bytes.Equal(e.Value, tbs.UserCertsOnlyIDP) {
-			return errors.New("the issuing distribution point must be critical and contain only onlyContainsUserCerts")
-		}
-	}
-	if want := l.UserCertsOnly; (found == 1) != want || found > 1 {
-		return fmt.Errorf("there are %d issuing distribution points; requested: %v", found, want)
 	}
 	return nil
 }

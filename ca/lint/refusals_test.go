@@ -57,21 +57,14 @@ func TestReadNamesTheMalformedPart(t *testing.T) {
 func TestACRLMustBeTheRequestedOne(t *testing.T) {
 	now := time.Now()
 	for want, change := range map[string]func(*lint.CRL){
-		"<nil>":                  func(*lint.CRL) {},
-		"crl_issuer":             func(l *lint.CRL) { l.IssuerSKI = []byte("other") },
-		"crl_what_was_asked":     func(l *lint.CRL) { l.Entries = 1 },
-		"must be critical":       func(l *lint.CRL) { l.CRL.Extensions[0].Critical = false },
-		"0 issuing distribution": func(l *lint.CRL) { l.CRL.Extensions = nil },
-		"1 issuing distribution": func(l *lint.CRL) { l.UserCertsOnly = false },
+		"<nil>":              func(*lint.CRL) {},
+		"crl_issuer":         func(l *lint.CRL) { l.IssuerSKI = []byte("other") },
+		"crl_what_was_asked": func(l *lint.CRL) { l.Entries = 1 },
+		"crl_idp":            func(l *lint.CRL) { l.CRL.Extensions = []pkix.Extension{{Id: tbs.OIDIssuingDistributionPoint}} },
 	} {
 		l := &lint.CRL{
-			Now: now, IssuerNotAfter: now.Add(time.Hour), Number: big.NewInt(1), UserCertsOnly: true,
-			CRL: &x509.RevocationList{
-				Number: big.NewInt(1), ThisUpdate: now, NextUpdate: now.Add(time.Hour),
-				Extensions: []pkix.Extension{
-					{Id: tbs.OIDIssuingDistributionPoint, Critical: true, Value: tbs.UserCertsOnlyIDP},
-				},
-			},
+			Now: now, IssuerNotAfter: now.Add(time.Hour), Number: big.NewInt(1),
+			CRL: &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: now, NextUpdate: now.Add(time.Hour)},
 		}
 		change(l)
 		if err := l.Run(); !strings.Contains(fmt.Sprint(err), want) {

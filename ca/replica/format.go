@@ -139,6 +139,3 @@ func (c Config) statusOfOthers(ctx context.Context, d *document.Document) (other
 	}
 	return others, nil
 }
-
-// Allows is always true.
-func (h *Hold) Allows(int, string) bool { return true }

@@ -21,7 +21,6 @@ type CRL struct {
 	ThisUpdate, NextUpdate time.Time
 	Number                 *big.Int // from 0
 	AKI                    []byte
-	UserCertsOnly          bool // adds an issuing distribution point with only onlyContainsUserCerts
 	Entries                []CRLEntry
 }
 
@@ -31,9 +30,6 @@ type CRLEntry struct {
 	Time   time.Time // of revocation
 	Reason int       // CRLReason of RFC 5280 section 5.3.1; 0, unspecified, is left out, as that section asks
 }
-
-// UserCertsOnlyIDP is an issuing distribution point without a name whose onlyContainsUserCerts is true, in DER.
-var UserCertsOnlyIDP = []byte{0x30, 3, 0x81, 1, 0xff}
 
 // Marshal writes the to-be-signed bytes.
 func (c *CRL) Marshal() ([]byte, error) {
@@ -55,9 +51,6 @@ func (c *CRL) Marshal() ([]byte, error) {
 			e.sequence(func() {
 				e.authorityKeyID(c.AKI)
 				e.extension(OIDCRLNumber, false, func() { e.integer(cbasn1.INTEGER, c.Number) })
-				if c.UserCertsOnly {
-					e.extension(OIDIssuingDistributionPoint, true, func() { e.raw(UserCertsOnlyIDP...) })
-				}
 			})
 		})
 	})

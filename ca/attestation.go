@@ -106,7 +106,7 @@ func parseAttestation(der []byte) (*Attestation, error) {
 	return nil, nil
 }
 
-// parseLegacyAttestation reads the private extension of earlier releases.
+// parseLegacyAttestation reads the private extension tbs.OIDAttestation.
 func parseLegacyAttestation(der []byte) (*Attestation, error) {
 	var a struct {
 		Cluster string `asn1:"utf8"`

@@ -200,9 +200,6 @@ type Token struct {
 	used     atomic.Bool
 }
 
-// NotAfter returns the expiry of the token's certificate.
-func (t *Token) NotAfter() time.Time { return t.notAfter }
-
 // check verifies a certificate against its issuer, as a peer would.
 func (c *Certificate) check() error {
 	cert, err := x509.ParseCertificate(c.DER)

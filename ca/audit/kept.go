@@ -56,7 +56,7 @@ func startLine(t time.Time) []byte {
 	return append((&Record{Time: t, Event: Started}).AppendJSON(nil), '\n')
 }
 
-// catchUp repeats what keep has failed to do, and does it for a file that an earlier release has started.
+// catchUp repeats what keep has failed to do, and does it for a file whose start was never noted.
 func (l *Log) catchUp() error {
 	first := l.firstTime()
 	starts, _ := infile.Read(l.path+startsSuffix, maxSegment) // if it is unreadable, appending fails too

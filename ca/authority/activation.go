@@ -27,7 +27,9 @@ func (a *Manager) due(next *document.Authority, using *x509.Certificate, now tim
 }
 
 // announced returns an error if the next issuer's CRL is not distributed yet and there is still time to wait.
-func (a *Manager) announced(ctx context.Context, next *document.Authority, using *x509.Certificate, now time.Time) error {
+func (a *Manager) announced(
+	ctx context.Context, next *document.Authority, using *x509.Certificate, now time.Time,
+) error {
 	why := a.announce(ctx)
 	if why == nil && a.siblings != nil {
 		why = a.siblings.CheckIssuer(next)
@@ -46,7 +48,9 @@ func (a *Manager) lead(cert *x509.Certificate) time.Duration {
 // prepare creates the next issuer under the active root. Verifiers need only its CRL in advance, because each leaf is
 // sent with its issuer.
 func (a *Manager) prepare(ctx context.Context) error {
-	err := a.createSuccessor(ctx, func(next *document.Document, key document.Key, cert *x509.Certificate) (*document.Authority, error) {
+	err := a.createSuccessor(ctx, func(
+		next *document.Document, key document.Key, cert *x509.Certificate,
+	) (*document.Authority, error) {
 		err := next.Prepare(a.config.Domain, key, a.config.Sealer, cert)
 		return next.Prepared(a.config.Domain), err
 	})

@@ -33,7 +33,9 @@ func withPathInUse(set *files.Set, doc *document.Document, td trust.Domain) *fil
 
 // recertified returns the active issuer if a chain certifies its key under the new root of a rotation, and otherwise
 // nil.
-func recertified(doc *document.Document, td trust.Domain, root ExternalRoot, chain []*x509.Certificate) *document.Authority {
+func recertified(
+	doc *document.Document, td trust.Domain, root ExternalRoot, chain []*x509.Certificate,
+) *document.Authority {
 	active, err := doc.Active(td, document.KindIssuer)
 	if err != nil || !root.Successor || len(chain) == 0 {
 		return nil

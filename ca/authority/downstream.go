@@ -49,7 +49,9 @@ func (a *Manager) SignIssuer(
 }
 
 // ClusterSigner opens what Document.ClusterSigner returns.
-func (a *Manager) ClusterSigner(ctx context.Context, doc *document.Document, root *document.Authority) (*ca.Issuer, error) {
+func (a *Manager) ClusterSigner(
+	ctx context.Context, doc *document.Document, root *document.Authority,
+) (*ca.Issuer, error) {
 	x, err := doc.ClusterSigner(a.config.Domain, root)
 	switch {
 	case err != nil:
@@ -66,7 +68,9 @@ func (a *Manager) ClusterSigner(ctx context.Context, doc *document.Document, roo
 
 // checkFitsClusters refuses an imported issuer that could not sign those of the clusters. path lacks the root. One that
 // is needed to keep this CA's own workloads running is accepted.
-func (a *Manager) checkFitsClusters(doc *document.Document, root string, path []*x509.Certificate, now time.Time) error {
+func (a *Manager) checkFitsClusters(
+	doc *document.Document, root string, path []*x509.Certificate, now time.Time,
+) error {
 	state := a.stateOf(doc)
 	x := state.Get(document.KindRoot, root)
 	if x == nil || !state.NeedsIntermediate(now) {

@@ -10,12 +10,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// IssuerExpired reports whether the document's active issuer is missing or has expired.
-func IssuerExpired(doc *document.Document, td trust.Domain, now time.Time) bool {
-	x, err := doc.Active(td, document.KindIssuer)
-	return err != nil || x.Ended(now)
-}
-
 // outsideValidity reports whether an authority has expired or is not yet valid. Both are handled alike.
 func outsideValidity(x *document.Authority, now time.Time) bool {
 	return x.Ended(now) || x.Postdated(now)

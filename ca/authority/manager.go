@@ -524,7 +524,9 @@ func (a *Manager) mayReplaceIssuer() bool {
 // renew creates an issuer under the active root and activates it at once. It is for when no issuer works; otherwise see
 // prepare.
 func (a *Manager) renew(ctx context.Context) error {
-	return a.createSuccessor(ctx, func(next *document.Document, key document.Key, cert *x509.Certificate) (*document.Authority, error) {
+	return a.createSuccessor(ctx, func(
+		next *document.Document, key document.Key, cert *x509.Certificate,
+	) (*document.Authority, error) {
 		old, err := next.Active(a.config.Domain, document.KindIssuer)
 		if err != nil {
 			return nil, err
@@ -544,7 +546,8 @@ func (a *Manager) renew(ctx context.Context) error {
 // createSuccessor creates the next issuer and calls put to add it to the document. The issuer is checked before the
 // document is stored, so that the next start never finds an unusable one.
 func (a *Manager) createSuccessor(
-	ctx context.Context, put func(next *document.Document, key document.Key, cert *x509.Certificate) (*document.Authority, error),
+	ctx context.Context,
+	put func(next *document.Document, key document.Key, cert *x509.Certificate) (*document.Authority, error),
 ) error {
 	c := a.config
 	doc := a.Document()

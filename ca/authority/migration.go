@@ -71,9 +71,6 @@ func (a *Manager) IssuerFor(id trust.ID) (*ca.Issuer, trust.ID, error) {
 	return p.For(id)
 }
 
-// Names returns the CA's trust domains, the current one first.
-func (a *Manager) Names() []trust.Domain { return a.Document().Names(a.config.Domain) }
-
 // Present returns the CA's current trust domain.
 func (a *Manager) Present() trust.Domain { return a.Document().Present(a.config.Domain) }
 

@@ -365,19 +365,16 @@ func TestWhatCannotMigrate(t *testing.T) {
 	ended := doc.Clone()
 	ended.State(c.Domain).Below = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: now.Add(-time.Hour)}}
 	for name, tc := range map[string]struct {
-		doc      *document.Document
-		to       string
-		plugged  string
-		parented bool
-		want     []string
+		doc  *document.Document
+		to   string
+		want []string
 	}{
-		"plugged in":   {doc, "mesh.example", "/certs", false, nil},
-		"a parent":     {doc, "mesh.example", "", true, nil},
-		"offline":      {offline, "mesh.example", "", false, nil},
-		"servers":      {over, "mesh.example", "", false, []string{"spiffe://cluster.local/ns/chancery/sa/east until", "`issuers`"}},
-		"one label":    {doc, "new-td", "", false, nil},
-		"a dot":        {doc, "mesh.", "", false, []string{"cannot issue certificates in trust domain mesh.:", "like prod or mesh.example"}},
-		"servers gone": {ended, "mesh.example", "", false, nil},
+		"generated":    {doc, "mesh.example", nil},
+		"offline":      {offline, "mesh.example", nil},
+		"servers":      {over, "mesh.example", []string{"spiffe://cluster.local/ns/chancery/sa/east until", "`issuers`"}},
+		"one label":    {doc, "new-td", nil},
+		"a dot":        {doc, "mesh.", []string{"cannot issue certificates in trust domain mesh.:", "like prod or mesh.example"}},
+		"servers gone": {ended, "mesh.example", nil},
 	} {
 		err := checkMigration(tc.doc, c.Domain, parse(t, tc.to), now)
 		if (err == nil) != (tc.want == nil) || slices.ContainsFunc(tc.want, func(w string) bool { return !strings.Contains(err.Error(), w) }) {

@@ -14,21 +14,13 @@ import (
 	"github.com/chancery-project/chancery/ca/parent"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/trust"
 )
 
 // Init or a rotation fixes an external root, and its issuers arrive through Request and Import. Parent CAs and
 // `authority import` share this path. Import accepts only the requested key under the known roots, so it never changes
 // trust.
 
-// Request returns a DER certificate signing request for the next issuer, whose key it generates. A pending request is
-// returned again unless fresh is set, which discards its key. No server may have the store open; a running server uses
-// Manager.Request.
-func Request(ctx context.Context, c Config, actor string, fresh bool) ([]byte, error) {
-	return RequestUnder(ctx, c, actor, "", fresh)
-}
-
-// RequestUnder is Request for the root with an ID; see Manager.RequestUnder.
+// RequestUnder is Manager.RequestUnder without a running server. No server may have the store open.
 func RequestUnder(ctx context.Context, c Config, actor, root string, fresh bool) ([]byte, error) {
 	c.Idle = true
 	a, err := load(ctx, c)
@@ -38,7 +30,8 @@ func RequestUnder(ctx context.Context, c Config, actor, root string, fresh bool)
 	return a.RequestUnder(ctx, actor, root, fresh)
 }
 
-// Request is the function Request in a running server.
+// Request returns a DER certificate signing request for the next issuer, whose key it generates. A pending request is
+// returned again unless fresh is set, which discards its key.
 func (a *Manager) Request(ctx context.Context, actor string, fresh bool) ([]byte, error) {
 	return a.RequestUnder(ctx, actor, "", fresh)
 }
@@ -68,16 +61,6 @@ func byRenewal(x, y ExternalRoot) int {
 		return begin.Add(life / 2)
 	}
 	return middle(x.Issuer).Compare(middle(y.Issuer))
-}
-
-// RequestAsLeader is RequestFor the current trust domain.
-func (a *Manager) RequestAsLeader(ctx context.Context, actor string) ([]byte, error) {
-	return a.RequestFor(ctx, actor, a.Present())
-}
-
-// RequestFor is RequestOfParent for the active root, with a request that names a trust domain.
-func (a *Manager) RequestFor(ctx context.Context, actor string, td trust.Domain) ([]byte, error) {
-	return a.RequestOfParent(ctx, actor, ExternalRoot{Domain: td})
 }
 
 // RequestOfParent is like RequestUnder, but only the leader may call it. It replaces a pending request whose key cannot

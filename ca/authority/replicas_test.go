@@ -169,11 +169,14 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 		}, done: func(d *document.Document) bool {
 			return len(d.State(id.Domain()).Authorities) == 3 && d.Prepared(id.Domain()) == nil
 		}},
-		"renew":             {do: func(k *Manager) error { return k.renew(t.Context()) }, done: func(d *document.Document) bool { return len(d.State(id.Domain()).Authorities) == 3 }},
-		"request":           {config: offline, do: func(k *Manager) error { request(k); return nil }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested != nil }},
-		"import":            {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.Import(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
-		"request by driver": {config: offline, do: func(k *Manager) error { _, err := k.RequestAsLeader(t.Context(), who); return err }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested != nil }},
-		"import by driver":  {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.ImportAsLeader(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
+		"renew":   {do: func(k *Manager) error { return k.renew(t.Context()) }, done: func(d *document.Document) bool { return len(d.State(id.Domain()).Authorities) == 3 }},
+		"request": {config: offline, do: func(k *Manager) error { request(k); return nil }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested != nil }},
+		"import":  {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.Import(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
+		"request by driver": {config: offline, do: func(k *Manager) error {
+			_, err := k.RequestOfParent(t.Context(), who, ExternalRoot{Domain: k.Present()})
+			return err
+		}, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested != nil }},
+		"import by driver": {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.ImportAsLeader(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, r := record(quick(t, t.TempDir()))

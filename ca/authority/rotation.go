@@ -154,8 +154,8 @@ func (a *Manager) addSuccessors(
 		tried = true
 		return a.held.Try(ctx, next, state.Get(document.KindIssuer, r.ToIssuer))
 	})
-	if now := a.stateOf(a.Document()).Get(document.KindIssuer, fmt.Sprintf("%x", issuer.Certificate.SubjectKeyId)); now == nil &&
-		(!tried || err == nil) {
+	stored := a.stateOf(a.Document()).Get(document.KindIssuer, fmt.Sprintf("%x", issuer.Certificate.SubjectKeyId))
+	if stored == nil && (!tried || err == nil) {
 		a.deleteUnusedKeys(ctx, issuer.Key)
 		if root != nil {
 			a.deleteUnusedKeys(ctx, root.Key)

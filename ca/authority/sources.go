@@ -25,9 +25,10 @@ import (
 type ExternalRoot struct {
 	Certificate *x509.Certificate
 	Domain      trust.Domain
-	Issuer      *document.Authority // its newest issuer with a stored key; nil if there is none, or a rotation needs another
-	Successor   bool                // it is the new root of a rotation, and not the active root yet
-	Unused      bool                // it is the successor, and has not started to sign
+	// Issuer is its newest issuer with a stored key. It is nil if there is none, or a rotation needs another.
+	Issuer    *document.Authority
+	Successor bool // it is the new root of a rotation, and not the active root yet
+	Unused    bool // it is the successor, and has not started to sign
 }
 
 // ExternalRoots returns the roots that need imported issuers: the new root of a rotation first, then the active one.

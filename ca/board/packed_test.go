@@ -42,7 +42,7 @@ func TestPackedListFitsKubernetes(t *testing.T) {
 	}
 	sealer := newSealer(t)
 	for _, every := range []int{1, 3} {
-		all := append(issued(n, every), many(50, 2)...) // also of an earlier release
+		all := append(issued(n, every), many(50, 2)...) // also random serials
 		slices.SortFunc(all, compare)
 		shared := pack(slices.Clone(all), serialKey, room)
 		note := sample()
@@ -78,7 +78,7 @@ func TestPackedListCountsWhatDoesNotFit(t *testing.T) {
 	}
 }
 
-// Released replicas reject a packed list, so it is written only on request and when it is needed.
+// A packed list is written only with a key, and when it is needed.
 func TestShortListsStayPlain(t *testing.T) {
 	inYard(t, func(y *yard) {
 		b := y.open("a")

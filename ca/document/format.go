@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 )
 
-// A document's Format limits everything that the servers store, and a binary refuses a document whose Format it does not
-// know. A change keeps it, unless an admin or the config raises it; see package replica.
+// A document's Format limits everything that the servers store, and a binary refuses a document whose Format it does
+// not know. A change keeps it, unless an admin or the config raises it; see package replica.
 //
 // The previous release decodes strictly, so a new stored field needs the next format. Raise NewestFormat, and let a
 // change that sets the field fail while Format is lower, with an error that names `chancery state upgrade`.

@@ -26,9 +26,6 @@ type Migration struct {
 	Share      int      `json:"share"`
 }
 
-// Takes reports whether an identity gets certificates in To while both domains sign.
-func (m *Migration) Takes(id trust.ID) bool { return Portion{m.Namespaces, m.Share}.Takes(id) }
-
 // Check validates the migration.
 func (m *Migration) Check() error {
 	from, err := trust.ParseDomain(m.From)

@@ -54,7 +54,7 @@ func (l *Log) loadExpiries() *expiries {
 	return new(expiries)
 }
 
-// keepIndex extends the index until ctx is canceled. The first pass covers whatever an earlier release has written.
+// keepIndex extends the index until ctx is canceled. The first pass covers whatever the index lacks.
 func (l *Log) keepIndex(ctx context.Context) {
 	saved := l.expiries.Load().end()
 	for ok := true; ok; ok = clock.Sleep(ctx, indexEvery) {

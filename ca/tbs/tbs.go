@@ -41,8 +41,8 @@ var (
 	// OIDDescription is the description attribute of X.520.
 	OIDDescription = asn1.ObjectIdentifier{2, 5, 4, 13}
 
-	// OIDAttestation marks the extension in which earlier releases wrote ca.Attestation. It is still read. It is no
-	// longer issued, because Rust's x509-cert 0.2 cannot parse its third arc.
+	// OIDAttestation marks an extension with a ca.Attestation, which logged certificates may have. It is only read,
+	// because Rust's x509-cert 0.2 cannot parse its third arc.
 	OIDAttestation = asn1.ObjectIdentifier{2, 25, 0x43484E43, 1}
 
 	// Of extended key usages.
@@ -225,13 +225,6 @@ func (t *Template) addSAN(e *encoder) {
 			e.bytes(cbasn1.Tag(7).ContextSpecific(), ip.AsSlice())
 		}
 	})
-}
-
-// AddKeyUsage writes the named bit list: bit i of usage is bit i of the list, trailing zero bits are left out (DER).
-func AddKeyUsage(b *cryptobyte.Builder, usage x509.KeyUsage) {
-	var e encoder
-	e.keyUsage(usage)
-	b.AddBytes(e.out)
 }
 
 func (e *encoder) keyUsage(usage x509.KeyUsage) {

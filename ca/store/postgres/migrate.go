@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// migrations create the tables; the n-th upgrades version n to n+1. Older replicas keep running beside newer ones, so
-// migrations only add things that have a default.
+// migrations create the tables; the n-th upgrades version n to n+1. Replicas keep running while one of them does that,
+// so migrations only add things that have a default.
 var migrations = []string{`
 	CREATE TABLE @schema.document (
 		id integer PRIMARY KEY CHECK (id = 1),

@@ -12,8 +12,8 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// rowTables is not a migration, because a higher schema version would keep older servers from starting, and would need
-// the owner's role for an upgrade that may never store a row.
+// rowTables is not a migration, because a higher schema version would prevent a rollback, and would need the
+// owner's role for an upgrade that may never store a row.
 const rowTables = `
 	CREATE TABLE IF NOT EXISTS @schema.shard (
 		id integer PRIMARY KEY,

@@ -35,7 +35,8 @@ func upgradeCommand() *cobra.Command {
 		return cli.Print(cmd.OutOrStdout(), o.Format, result,
 			func(out io.Writer) { printFormatChange(out, change, q.GetDryRun()) })
 	}
-	cmd.Flags().Uint32Var(&q.Format, "to", 0, "format to raise the state to (default: the newest that the server reads)")
+	cmd.Flags().Uint32Var(&q.Format, "to", 0,
+		"format to raise the state to (default: the newest that the server reads)")
 	cmd.Flags().BoolVar(&q.DryRun, "dry-run", false, "show the stored format and check the change, without making it")
 	return o.AddTo(cmd)
 }

@@ -50,8 +50,8 @@ func (r *restoring) readServer(ctx context.Context) error {
 	return nil
 }
 
-// readBoard fails if a replica has recently written its status record, other than to say that it stops. If a wrong clock
-// hides that, the lease still shows whether a replica leads.
+// readBoard fails if a replica has recently written its status record, other than to say that it stops. If a wrong
+// clock hides that, the lease still shows whether a replica leads.
 func (r *restoring) readBoard(ctx context.Context) error {
 	b := board.Open(board.Config{
 		Store: r.store, Sealer: r.sealer, Domain: r.settings.Domain(), Replica: "state-import",

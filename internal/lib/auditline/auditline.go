@@ -1,4 +1,4 @@
-// Package auditline reads the lines of an audit log in bounded memory. Earlier releases did not limit a record's size.
+// Package auditline reads the lines of an audit log in bounded memory. A stored line may have any length.
 // A reader gets a short record in place of such a line, so that it neither fails nor hides that there was one.
 package auditline
 

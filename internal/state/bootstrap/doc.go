@@ -40,7 +40,7 @@
 // The Job chancery-prepare also refuses values that would leave the servers without their issuer's key. It does not see
 // files in server.extraVolumes, and cannot tell two key stores of one kind apart.
 //
-// For a rollback, Helm runs the Job of the earlier release. That Job also fails if its release cannot read the state's
+// For a rollback, Helm runs the Job of the target revision. That Job also fails if its release cannot read the state's
 // format.
 //
 // # Helm's history

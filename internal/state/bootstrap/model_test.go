@@ -419,7 +419,7 @@ func TestModelOfBackupsAndRestores(t *testing.T) {
 	}
 }
 
-// The mutants order states by their versions, as release 0.3.0 did.
+// The mutants order states by their versions.
 func TestModelCatchesTheComparisonOfVersions(t *testing.T) {
 	t.Parallel()
 	restoreByVersion := func(r restoration, ctx context.Context, st store.Store) (string, error) {

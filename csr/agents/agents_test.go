@@ -402,24 +402,25 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestAgain checks that Hub.Again resends the same update to make agents report again, without counting them as
-// lagging.
+// TestAgain checks that requestReports resends the same update to make agents report again, without counting them as
+// lagging. The update is large, so that two requests become one.
 func TestAgain(t *testing.T) {
 	h, dial := start(t)
-	publish(t, h, crl("1"))
+	large := strings.Repeat("1", checkpointBytes)
+	publish(t, h, crl(large))
 	s := dial("a")
 	u := recv(t, s)
 	send(t, s, &chanceryv1.SyncRequest{Acknowledged: u.GetVersion()})
 	if n, have := h.Wait(t.Context()); n != 1 || have != 1 {
 		t.Errorf("%d of %d", have, n)
 	}
-	h.Again()
-	h.Again()
+	h.requestReports()
+	h.requestReports()
 	now := time.Now()
 	for i := range 3 {
 		h.PushCheckpoints(now.Add(time.Duration(i) * time.Minute))
 	}
-	if again := recv(t, s); again.GetVersion() != u.GetVersion()+1 || string(again.GetCrls()[0]) != "1" {
+	if again := recv(t, s); again.GetVersion() != u.GetVersion()+1 || string(again.GetCrls()[0]) != large {
 		t.Errorf("got %v", again)
 	}
 	if n, have := h.Counts(); n != 1 || have != 1 || h.current.version != u.GetVersion()+1 {

@@ -99,7 +99,7 @@ type Hub struct {
 	pushed      time.Time   // when checkpoints were last pushed
 	checkpoints []string    // the checkpoints pushed then
 	markVersion uint64      // the high-water mark's version then
-	wantReports bool        // the next push is sent even if nothing has changed; see Again
+	wantReports bool        // the next push is sent even if nothing has changed; see requestReports
 	checking    bool        // checkAccess is scheduled
 	former      int         // bytes of the names of former domains, of all streams
 	reissuer    reissuer
@@ -247,16 +247,9 @@ func (h *Hub) Policies() []PolicyReport { return h.policies.Reports() }
 // would otherwise visit every workload.
 func (h *Hub) PolicyProblems() []PolicyReport { return h.policies.problemReports() }
 
-// Again requests a fresh report from every agent, even if nothing has changed: each is resent the current update and
-// acknowledges it. This happens with the next PushCheckpoints, subject to its rate limit.
-func (h *Hub) Again() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.wantReports = true
-}
-
-// requestReports is Again for the ledger, which limits how often it asks. So only a large update waits for the rate
-// limit. The update is spread over the streams either way.
+// requestReports requests a fresh report from every agent, even if nothing has changed: each is resent the current
+// update and acknowledges it. The ledger limits how often it asks, so only a large update waits for the rate limit of
+// PushCheckpoints. The update is spread over the streams either way.
 func (h *Hub) requestReports() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -332,14 +332,10 @@ func (l *Ledger) raiseExpiry(at *atomic.Int64, notAfter time.Time) {
 }
 
 // ToAgent records a certificate issued to an agent with a table.
-func (l *Ledger) ToAgent(identity string, id []byte, x Leaf) { l.ToAgentInPod(identity, id, nil, x) }
+func (l *Ledger) ToAgent(identity string, id []byte, x Leaf) { l.ToAgentFrom(identity, id, nil, Origin{}, x) }
 
-// ToAgentInPod is ToAgent for an agent that runs in a pod, given as in Client.Pod.
-func (l *Ledger) ToAgentInPod(identity string, id, pod []byte, x Leaf) {
-	l.ToAgentFrom(identity, id, pod, Origin{}, x)
-}
-
-// ToAgentFrom is ToAgentInPod for an agent whose origin is known. It returns once the agent is in the journal.
+// ToAgentFrom is ToAgent for an agent whose origin is known, and whose pod is given as in Client.Pod. It returns once
+// the agent is in the journal.
 func (l *Ledger) ToAgentFrom(identity string, id, pod []byte, o Origin, x Leaf) {
 	l.record(Agent(l.canonicalID(identity), id), x, func() string { return o.AgentName(identity) }, func(e *entry) {
 		o.NodeAgent = o.NodeAgent || e.origin.NodeAgent

@@ -294,7 +294,7 @@ func TestD1WhatIsReported(t *testing.T) {
 			t.Errorf("an agent without consumers says %v", s)
 		}
 		end := id.NotAfter().Add(time.Hour)
-		stream := table.Join(consumers.Process{UID: 1, PID: 2, Start: 3}, "sds_delta")
+		stream := table.JoinFor(consumers.Process{UID: 1, PID: 2, Start: 3}, "", "sds_delta")
 		if err := stream.Hand(t.Context(), []consumers.SVID{{Name: "default", Version: "v", Issuer: other.root.SubjectKeyId, Serial: "1", NotAfter: end}}); err != nil {
 			t.Fatal(err)
 		}

@@ -8,7 +8,8 @@ import (
 
 // A broker has a row for each workload that it represents, because it keeps separate SVIDs and roots for each.
 
-// JoinFor is Join for a stream that a broker has opened for a workload. An empty workload is the process itself.
+// JoinFor registers a stream that a process has opened: for itself if workload is empty, and otherwise as its broker.
+// Call Leave when it closes.
 func (t *Table) JoinFor(p Process, workload, api string) *Stream {
 	return t.joinRow(row{UID: p.UID, PID: p.PID, Start: p.Start, For: text.Clip(workload, maxPod)}, api)
 }

@@ -163,9 +163,6 @@ func (t *Table) Close() error {
 	return disk.Unlock(t.lock)
 }
 
-// Join registers a stream that a process has opened. Call Leave when it closes.
-func (t *Table) Join(p Process, api string) *Stream { return t.JoinFor(p, "", api) }
-
 // joinRow registers a stream of the consumer that r identifies.
 func (t *Table) joinRow(r row, api string) *Stream {
 	t.mu.Lock()

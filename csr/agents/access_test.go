@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // scripted is an agent that subscribes to everything, together with its access, its node and its machine.
@@ -105,7 +106,10 @@ func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 			var version atomic.Uint64
 			text := func() string { return strings.Repeat("a", int(version.Load())) }
 			h := New(Config{
-				Naming: func(string) ([]string, bool) { return []string{"spiffe://td/" + text()}, true }, Mesh: mesh,
+				NamingIn: func(_, _ string) ([]string, trust.NamingStanding) {
+					return []string{"spiffe://td/" + text()}, trust.NamingKnown
+				},
+				Mesh:     mesh,
 				Policies: PolicySource{Follow: func(w policy.Workload) PolicySubscription { return source.Follow(w) }},
 			})
 			h.SetMachineEntries(func(_, _, _ string) (*MachineEntry, <-chan struct{}) { return new(MachineEntry), nil })

@@ -52,12 +52,9 @@ type Config struct {
 	// back, or the mark is forged. It verifies the mark and may block, which delays only that stream. ctx is canceled
 	// when the stream closes. Optional.
 	Seen func(ctx context.Context, mark *chanceryv1.DocumentMark)
-	// Naming returns the SPIFFE IDs that may serve a service, "NS/NAME"; known is false if there is no such service. It
-	// must not block. See NamingChanged. If it is nil, agents are sent nothing and keep what another server sent,
-	// because replicas get a config change one at a time.
-	Naming func(service string) (ids []string, known bool)
-	// NamingIn replaces Naming for a source that answers by the agent's cluster. Agents are sent nothing for a service
-	// while it is trust.NamingUnread.
+	// NamingIn returns the SPIFFE IDs that may serve a service, "NS/NAME", for a cluster's agents. It must not block. See
+	// NamingChanged. If it is nil, or returns trust.NamingUnread, agents are sent nothing and keep what another server
+	// sent, because replicas get a config change one at a time.
 	NamingIn func(cluster, service string) ([]string, trust.NamingStanding)
 	// Policies supplies the policies of the workloads that agents subscribe to. If it is unset, agents are sent none.
 	Policies PolicySource
@@ -192,7 +189,7 @@ func New(c Config) *Hub {
 	}
 	h.naming = naming{
 		newServiceRegistry((*chanceryv1.SyncRequest).GetServices, h.naming.encodeService, c.Logger),
-		c.Naming, c.NamingIn,
+		c.NamingIn,
 	}
 	if c.Mesh != nil {
 		h.mesh = meshType{all: c.Mesh, tableOf: c.MeshIn, server: meshsync.Server{Done: h.ending}}

@@ -18,29 +18,24 @@ const (
 // naming is the resource type for secure naming: the identities that may serve each service.
 type naming struct {
 	*serviceRegistry
-	source   func(service string) (ids []string, known bool)                // Config.Naming
-	sourceIn func(cluster, service string) ([]string, trust.NamingStanding) // Config.NamingIn
+	source func(cluster, service string) ([]string, trust.NamingStanding) // Config.NamingIn
 }
 
-// NamingChanged reports that Config.Naming may return new results for the given services, or for all if none is given.
+// NamingChanged reports that Config.NamingIn may return new results for the given services, or for all if none is given.
 // Agents are sent no naming data before the first call, so make it once the source is synced. The caller must not hold
-// a lock that Config.Naming takes.
+// a lock that Config.NamingIn takes.
 func (h *Hub) NamingChanged(services ...string) { h.naming.changed(services) }
 
 // encodeService returns nil if the list cannot be sent in full. Agents then keep the list that they have, because a
 // partial one would reject legitimate servers.
 func (n *naming) encodeService(cluster, name string) []byte {
 	m := &chanceryv1.ServiceIdentities{Service: name, Unknown: true}
-	if n.sourceIn != nil {
-		ids, standing := n.sourceIn(cluster, name)
+	if n.source != nil {
+		ids, standing := n.source(cluster, name)
 		if standing == trust.NamingUnread {
 			return nil
 		}
 		m.Unknown = standing != trust.NamingKnown
-		m.SpiffeIds = slices.Compact(slices.Sorted(slices.Values(ids)))
-	} else if n.source != nil {
-		ids, known := n.source(name)
-		m.Unknown = !known
 		m.SpiffeIds = slices.Compact(slices.Sorted(slices.Values(ids)))
 	}
 	data, err := marshalIdentities(m)

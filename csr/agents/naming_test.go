@@ -34,7 +34,13 @@ func (b *book) set(service string, ids ...string) {
 
 func newBook(h *Hub) *book {
 	b := &book{all: map[string][]string{}}
-	h.naming.source = b.of
+	h.naming.source = func(_, service string) ([]string, trust.NamingStanding) {
+		ids, known := b.of(service)
+		if !known {
+			return ids, trust.NamingUnknown
+		}
+		return ids, trust.NamingKnown
+	}
 	return b
 }
 

@@ -60,7 +60,6 @@ type PolicyReport struct {
 	Consumers    int
 	Rejections   []*chanceryv1.PolicyRejection // must not be changed
 	Trouble      string                        // why the current set cannot be sent, or empty
-	Degraded     string
 	// Newer holds the resource versions of the agent's policies if it rejected Set as older, and Read those of Set.
 	// Neither may be modified.
 	Newer []*chanceryv1.PolicyReading

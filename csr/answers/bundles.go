@@ -35,7 +35,7 @@ type Config struct {
 	// Signer returns the bundle signer, or why there is none. It returns the same pointer as long as the key is the
 	// same.
 	Signer func() (*trust.BundleSigner, error)
-	// ServersEndorsed reports whether clients must require servers that the bundle key endorses. Optional.
+	// ServersEndorsed is not read.
 	ServersEndorsed func() bool
 	// KeyHistory returns the statements that lead to the signer's key. Optional.
 	KeyHistory func() []byte
@@ -49,10 +49,9 @@ type Bundles struct {
 
 // signed is the bundle that was signed last.
 type signed struct {
-	bundle   *trust.Bundle
-	by       *trust.BundleSigner
-	endorsed bool
-	message  *chanceryv1.SignedBundle
+	bundle  *trust.Bundle
+	by      *trust.BundleSigner
+	message *chanceryv1.SignedBundle
 }
 
 // covers reports whether the message has a bundle's generation and roots.
@@ -74,17 +73,15 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 	if err != nil {
 		return nil, err
 	}
-	endorsed := s.config.ServersEndorsed != nil && s.config.ServersEndorsed()
 	var history []byte
 	if s.config.KeyHistory != nil {
 		history = s.config.KeyHistory()
 	}
-	if was := s.last.Load(); was != nil && was.by == by && was.endorsed == endorsed &&
-		bytes.Equal(was.message.GetKeyHistory(), history) && was.covers(b) {
+	if was := s.last.Load(); was != nil && was.by == by && bytes.Equal(was.message.GetKeyHistory(), history) && was.covers(b) {
 		return was.message, nil
 	}
 	roots := Roots(b)
-	roots.ServersEndorsed = endorsed
+	roots.ServersEndorsed = true // clients then require servers that the bundle key endorses
 	encoded, err := proto.Marshal(roots)
 	if err != nil {
 		return nil, fmt.Errorf("encoding a bundle: %w", err)
@@ -98,7 +95,7 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 		return nil, err
 	}
 	m := &chanceryv1.SignedBundle{Bundle: x.Bundle, Signature: x.Signature, Key: x.Key, KeyHistory: history}
-	s.last.Store(&signed{b, by, endorsed, m})
+	s.last.Store(&signed{b, by, m})
 	return m, nil
 }
 

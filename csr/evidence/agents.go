@@ -137,9 +137,6 @@ func (s *Stream) InPod(pod []byte) { s.pod = string(pod) }
 // From records where the agent runs.
 func (s *Stream) From(o Origin) { s.origin = o }
 
-// Open is OpenStream.
-func (l *Ledger) Open(identity, _, remote string) *Stream { return l.OpenStream(identity, remote) }
-
 // OpenStream returns the stream of an agent that authenticated as identity.
 func (l *Ledger) OpenStream(identity, remote string) *Stream {
 	return &Stream{ledger: l, identity: identity, remote: remote, opened: time.Now().UnixNano()}

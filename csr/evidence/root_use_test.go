@@ -16,9 +16,8 @@ import (
 )
 
 const (
-	stale       = syncwire.Delivered + ": " + syncwire.KeepsOldRoots + ": listener 127.0.0.1:443 has refused the new chain"
-	unread      = syncwire.Delivered + ": " + syncwire.MayKeepOldRoots + ": it was reloaded"
-	unreadIn060 = "delivered: keeps its old roots: it was reloaded, but has not opened the new ones"
+	stale  = syncwire.Delivered + ": " + syncwire.KeepsOldRoots + ": listener 127.0.0.1:443 has refused the new chain"
+	unread = syncwire.Delivered + ": " + syncwire.MayKeepOldRoots + ": it was reloaded"
 )
 
 func assured(n int, assurances ...string) *chanceryv1.ConsumersState {
@@ -166,22 +165,20 @@ func TestStaleReaderHoldsAGateOnlyOnRequestAndIsNoFailure(t *testing.T) {
 }
 
 func TestAccessTimesAreAGuessAtEveryReplica(t *testing.T) {
-	for _, guess := range []string{unread, unreadIn060} {
-		for _, await := range []bool{false, true} {
-			inWorld(t, func(w *world) {
-				a := w.start("a", func(c *evidence.Config) { c.AwaitDelivered = await })
-				b := w.start("b")
-				a.report(a.open(1), assured(1, guess))
-				a.acknowledge(2, document.Goal{Generation: 2, Live: true, Planned: true, Switching: true})
-				sleep(time.Minute)
-				u := b.RootUse([]document.LogState{{Replica: "a"}}, time.Now())
-				if u.MayBeStale || u.Unread().Count != 1 || !u.Suspected() {
-					t.Errorf("%s: %+v", guess, u)
-				}
-				if e := a.stored(); (len(e.Behind) > 0) != await || named(e, nameOf(1), "its old roots") != await {
-					t.Errorf("%s, with awaitDelivered %t: %+v", guess, await, e)
-				}
-			})
-		}
+	for _, await := range []bool{false, true} {
+		inWorld(t, func(w *world) {
+			a := w.start("a", func(c *evidence.Config) { c.AwaitDelivered = await })
+			b := w.start("b")
+			a.report(a.open(1), assured(1, unread))
+			a.acknowledge(2, document.Goal{Generation: 2, Live: true, Planned: true, Switching: true})
+			sleep(time.Minute)
+			u := b.RootUse([]document.LogState{{Replica: "a"}}, time.Now())
+			if u.MayBeStale || u.Unread().Count != 1 || !u.Suspected() {
+				t.Errorf("%+v", u)
+			}
+			if e := a.stored(); (len(e.Behind) > 0) != await || named(e, nameOf(1), "its old roots") != await {
+				t.Errorf("with awaitDelivered %t: %+v", await, e)
+			}
+		})
 	}
 }

@@ -123,7 +123,7 @@ func (s savedReport) load() report {
 		details: s.Details, omitted: s.Omitted, groups: s.Groups,
 	}
 	if x.groups == nil {
-		x.groups = []group{{Count: 1}} // of an unknown program
+		x.groups = unknownProgram
 	}
 	if s.Blind {
 		x.expiry = uint32(s.At/1000) + s.Life

@@ -28,8 +28,14 @@ type group struct {
 	Name     string `json:",omitempty"` // of one of them; empty for the agent itself
 }
 
+// unknownProgram is shared by the reports that name no program.
+var unknownProgram = []group{{Count: 1}}
+
 // groupsOf summarizes a report.
 func groupsOf(m *chanceryv1.ConsumersState) (all []group) {
+	if m.GetVerifier() == "" && len(m.GetDetails()) == 0 && m.GetOmitted() == 0 {
+		return unknownProgram
+	}
 	add := func(verifier, name string, n int) {
 		id := verifiers.Parse(verifier).Class().ID()
 		if i := slices.IndexFunc(all, func(g group) bool { return g.Verifier == id }); i >= 0 {

@@ -127,7 +127,7 @@ func TestCensusFitsBesideAFullSample(t *testing.T) {
 			total += c.Count
 		}
 		if len(e.Behind) != agents || len(e.Verifiers) != board.MaxVerifiers || total != 5*agents+1 ||
-			len(e.Sample) != board.MaxSample-board.MaxVerifiers-2 { // Unverified and Files have an entry each
+			len(e.Sample) != board.MaxSample {
 			t.Errorf("%d behind, %d named, and %d consumers in %+v", len(e.Behind), len(e.Sample), total, e.Verifiers)
 		}
 	})

@@ -148,7 +148,7 @@ func (x *report) summary(a *target) (string, wait.Reason) {
 		}
 		return "has not replaced its certificates from the old issuer", wait.Follows
 	}
-	maxLength := board.MaxWhy - len("; and 1000 more") - len(board.OnlyExited)
+	maxLength := board.MaxWhy - len("; and 1000 more")
 	line := shorten(parts[0], maxLength)
 	for i, p := range parts[1:] {
 		if len(line)+len("; ")+len(p) > maxLength {

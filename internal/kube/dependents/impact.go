@@ -7,9 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
@@ -111,52 +109,4 @@ func countUser(all []Removal, p *pod, onlyFirst bool) {
 
 func inUse(all []Removal) []Removal {
 	return slices.DeleteFunc(all, func(r Removal) bool { return r.feature.usedBy != nil && r.pods.Workloads == 0 })
-}
-
-// Damage is what running pods lack.
-type Damage struct {
-	Removals    []Removal // features that pods evidently use, and that the release does not have
-	NotInjected Pods      // opted in to injection, but have no proxy
-	Injects     bool      // the release has the injection webhook
-	Draining    Draining
-}
-
-// Survey compares the running pods with the release in a namespace, which must have servers.
-func Survey(ctx context.Context, client rest.Interface, namespace string) (*Damage, error) {
-	c := cluster{client, namespace}
-	installed, _, err := c.installed(ctx, "")
-	if err != nil {
-		return nil, err
-	}
-	if installed.Server == nil {
-		return nil, fmt.Errorf("ConfigMap %s/chancery has no valid server.yaml", namespace)
-	}
-	d := &Damage{Injects: installed.Injects}
-	for _, f := range features {
-		if f.evident && len(f.in(&installed)) == 0 {
-			d.Removals = append(d.Removals, Removal{feature: f})
-		}
-	}
-	optedIn := map[string]bool{}
-	err = each(ctx, c, "namespaces", enforcement.InjectLabel+"=enabled",
-		func(n *corev1.Namespace) { optedIn[n.Name] = true })
-	if err != nil {
-		return nil, err
-	}
-	drains := drainSurvey{agents: map[string]release{}}
-	err = c.pods(ctx, "", func(p *pod) {
-		countUser(d.Removals, p, false)
-		drains.add(p)
-		// This follows the webhook's selectors. enforcement.OptedIn and OptedOut also count Istio's labels.
-		label, labeled := p.Labels[enforcement.InjectLabel]
-		_, mirror := p.Annotations[corev1.MirrorPodAnnotationKey]
-		exempt := mirror || p.Spec.HostNetwork || p.isOwn() || p.Namespace == namespace || p.Namespace == "kube-system"
-		if (label == "enabled" || (!labeled && optedIn[p.Namespace])) && !exempt && !p.isInjected("") &&
-			p.DeletionTimestamp == nil {
-			d.NotInjected.add(p)
-		}
-	})
-	d.Removals = inUse(d.Removals)
-	d.Draining = drains.draining(time.Now())
-	return d, err
 }

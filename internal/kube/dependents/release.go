@@ -41,12 +41,9 @@ type Plan struct {
 	Name           string  `json:"release"`
 	Namespace      string  `json:"namespace"`
 	AgentNamespace string  `json:"agentNamespace"`
+	StateNamespace string  `json:"stateNamespace"` // empty without servers
 	Target         Release `json:"target"`
 	Force          string  `json:"force"` // the chart's value; see Impact.Token
-
-	// Older charts set neither of these, and pass only parts of the configs.
-	WholeConfigs   bool   `json:"wholeConfigs"`
-	StateNamespace string `json:"stateNamespace"`
 }
 
 // ParsePlan reads the JSON that the chart passes to its Jobs.

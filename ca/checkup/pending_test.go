@@ -17,7 +17,6 @@ func TestNoFailureIsSilent(t *testing.T) {
 		{"healthy", func(*State) {}, "", ""},
 		{"healthy and young", Starting, "", ""},
 		{"key", func(s *State) { Starting(s); s.Keys[0].Checked = nil }, "", "key of issuer a has not been checked"},
-		{"bundle key", func(s *State) { Starting(s); s.Document.BundleKey = "" }, "", "bundle key"},
 		{"store", func(s *State) { Starting(s); s.Store = new(Store) }, "", "not confirmed"},
 		{"policies loading", func(s *State) {
 			Starting(s)

@@ -81,7 +81,7 @@ type Log struct {
 
 // Store is the state of the store and of the replicas that share it.
 type Store struct {
-	Kind      string     `json:"kind"`  // StoreSQLite, StorePostgres or StoreKubernetes
+	Kind      string     `json:"kind"`  // "sqlite", "postgres" or "kubernetes"
 	Place     string     `json:"place"` // where the store is, for messages
 	Replica   string     `json:"replica"`
 	Confirmed *time.Time `json:"confirmed,omitempty"` // when it last confirmed that the document is current
@@ -93,12 +93,8 @@ type Store struct {
 	By        string     `json:"importedBy,omitempty"`
 }
 
-// Kinds of stores.
-const (
-	StoreSQLite     = "sqlite"
-	StorePostgres   = "postgres"
-	StoreKubernetes = "kubernetes"
-)
+// StoreSQLite is the kind of store that only one server can use.
+const StoreSQLite = "sqlite"
 
 // Replica is one of the servers that share a store.
 type Replica struct {

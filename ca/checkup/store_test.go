@@ -62,7 +62,7 @@ func TestStores(t *testing.T) {
 	} {
 		s := caWith(t, RenewedByServer)
 		s.Document.Version = 5
-		s.Store = &Store{Kind: StorePostgres, Place: "db", Replica: "a", Confirmed: ago(s, 9*time.Second), Changed: ago(s, time.Hour), Driver: "a", Replicas: []Replica{
+		s.Store = &Store{Kind: "postgres", Place: "db", Replica: "a", Confirmed: ago(s, 9*time.Second), Changed: ago(s, time.Hour), Driver: "a", Replicas: []Replica{
 			{Name: "a", Own: true, Drives: true}, {Name: "b", Seen: ago(s, time.Second), Acknowledged: 5},
 		}}
 		c.change(s, s.Store)

@@ -41,7 +41,7 @@ func addressOf(t *testing.T, servers ...*describing) string {
 		operatorv1.RegisterOperatorServer(g, d)
 		go g.Serve(l)
 		t.Cleanup(g.Stop)
-		name := "server " + d.description.GetReplica()
+		name := "pod-" + d.description.GetReplica()
 		targets = append(targets, Target{Name: name, Dial: func(context.Context) (*Conn, error) {
 			return NewConn(name, l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 		}})
@@ -87,11 +87,11 @@ func TestARefusedServerIsNamedBesideTheOthers(t *testing.T) {
 	conns, err := DialAll(t.Context(), addressOf(t,
 		&describing{description: &operatorv1.ServerDescription{Replica: "a"}},
 		&describing{description: &operatorv1.ServerDescription{Replica: "b", Release: "devel"}}))
-	if len(conns) != 1 || conns[0].Name != "server b" {
+	if len(conns) != 1 || conns[0].Name != "pod-b" {
 		t.Fatalf("got %d connections and %v", len(conns), err)
 	}
 	defer conns[0].Close()
-	if !errors.Is(err, errUnsupported) || !strings.HasPrefix(err.Error(), "server a: ") {
+	if !errors.Is(err, errUnsupported) || !strings.HasPrefix(err.Error(), "pod-a: ") {
 		t.Errorf("got %v", err)
 	}
 }

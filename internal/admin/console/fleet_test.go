@@ -117,7 +117,9 @@ func (r *fakeReplica) GetRotation(context.Context, *chanceryv1.GetRotationReques
 				{Name: "consumers", Waits: []*chanceryv1.RotationWait{
 					{Gate: "consumers", Consumer: 1, Who: "pod a/b-1", Why: "<b>slow</b>"},
 				}},
-				{Name: "replicas", Waits: []*chanceryv1.RotationWait{{Gate: "replicas", Who: "replica c"}}},
+				{Name: "replicas", Waits: []*chanceryv1.RotationWait{
+					{Gate: "replicas", Who: "replica c", Why: "replica c; run `chancery replica forget c`"},
+				}},
 			}}}, nil
 }
 

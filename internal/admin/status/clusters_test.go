@@ -52,7 +52,7 @@ func assessClusters(lists ...[]*wireCluster) (*Installation, []checkup.Finding) 
 	in := &Installation{Replicas: make([]ReplicaSummary, len(lists))}
 	var answers []*Answer
 	for _, list := range lists {
-		answers = append(answers, &Answer{State: &checkup.State{Time: clustersNow}, Clusters: list})
+		answers = append(answers, &Answer{State: &checkup.State{Time: clustersNow, Store: new(checkup.Store)}, Clusters: list})
 	}
 	in.AssessClusters(answers)
 	return in, JudgeClusters(in.Clusters, clustersNow)
@@ -99,7 +99,7 @@ func TestTheReplicaWithTheStreamDescribesACluster(t *testing.T) {
 		t.Errorf("got %+v", in)
 	}
 	in := new(Installation)
-	in.AssessClusters([]*Answer{{State: new(checkup.State), ClustersErr: errors.New("timeout")}})
+	in.AssessClusters([]*Answer{{State: &checkup.State{Store: new(checkup.Store)}, ClustersErr: errors.New("timeout")}})
 	if len(in.Unknown) != 1 {
 		t.Errorf("a failed call leaves unknown: %q", in.Unknown)
 	}
@@ -208,7 +208,7 @@ func TestTheLeaderDescribesTheParent(t *testing.T) {
 	} {
 		var answers []*Answer
 		for _, p := range replicas {
-			answers = append(answers, &Answer{State: &checkup.State{Time: clustersNow}, Parent: p})
+			answers = append(answers, &Answer{State: &checkup.State{Time: clustersNow, Store: new(checkup.Store)}, Parent: p})
 		}
 		in := new(Installation)
 		if in.AssessClusters(answers); in.Parent.Summary(clustersNow) != "ca:8443, as cluster east; "+want {

@@ -14,6 +14,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
@@ -45,12 +46,21 @@ const crossRelease = "f902e331"
 // program, and a status record's facts and unread roots. Its cross-certificates are stopped from the start.
 const volumesRelease = "314c7f13"
 
+// namedRelease added document format 14, status records with named fields, Linkerd's settings, shorter CRLs, the
+// attributes of volumes, and the CRLs of an adopted CA.
+const namedRelease = "df11ecd09"
+
 // release is an installed release.
 type release struct {
 	commit, dir string
 }
 
 func (r release) binary() string { return filepath.Join(r.dir, "chancery") }
+
+// version returns the release's number.
+func (r release) version() string {
+	return fmt.Sprintf("0.%d.0", 1+strings.Count(releases[:strings.Index(releases, r.commit)], "\n"))
+}
 
 // since reports whether r is the release with this commit or a later one. Every release is since "".
 func (r release) since(commit string) bool {
@@ -59,6 +69,9 @@ func (r release) since(commit string) bool {
 
 // format returns the document format of a CA that r has created, and whose data needs this format.
 func (r release) format(needed int) int {
+	if r.since(namedRelease) {
+		return document.NamedFormat
+	}
 	if r.since(crossRelease) {
 		return document.CrossFormat
 	}
@@ -143,6 +156,7 @@ func TestMain(m *testing.M) {
 		os.Exit(1)
 	}
 	code := apiserver.Run(m)
+	pgtest.Stop()
 	os.RemoveAll(buildDir)
 	os.Exit(code)
 }

@@ -24,7 +24,7 @@ func TestRollback(t *testing.T) {
 	}
 	eachRelease(t, "", func(t *testing.T, r release) {
 		old, now := newSite(t, r)
-		u := upgrade{t, r, old, now}
+		u := upgrade{T: t, release: r, old: old, now: now}
 		format := u.install()
 
 		running := u.startAll(now)

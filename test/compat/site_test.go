@@ -67,7 +67,9 @@ func newSite(t *testing.T, r release) (old, now site) {
 	check(t, err)
 	old.write("token", workload.Token)
 	now = old
-	now.binary = currentBinary(t)
+	if !recording() {
+		now.binary = currentBinary(t)
+	}
 	return old, now
 }
 
@@ -150,7 +152,7 @@ func (s site) configureNodeIn(api *apiserver.Server, name string) (serverKeys st
 const nodeSVID = `chancery_agent_svid_expiry_seconds{certificate="spiffe://` + parts.TrustDomain + `/ns/default/sa/db"}`
 
 func postgresStore(t *testing.T) string {
-	db := pgtest.New(t)
+	db := pgtest.Shared(t)
 	return fmt.Sprintf("postgres: {url: %q}", db.URL(db.Database(t), pgtest.Admin))
 }
 

@@ -13,8 +13,7 @@ import (
 
 // startFleet starts a parent and its cluster east, with the release's default for cross-signing.
 func (u upgrade) startFleet() (east upgrade, parent, child *process.Process) {
-	east = upgrade{T: u.T, release: u.release}
-	east.old, east.now = newSite(u.T, u.release)
+	east = u.another("east")
 	u.old.configureServer("server", sqlite, shortLived)
 	u.old.run("authority init" + c)
 	parent = u.old.startServer()
@@ -151,7 +150,7 @@ func (u upgrade) staleReader() {
 		}
 		return n.Evidence.Stale, err
 	}, "/sa/web")
-	west, _ := newSite(u.T, u.release)
+	west := u.another("west").old
 	old.invite("west", west, shortLived)
 	unfinished := west.startServer()
 	west.await("state downgrade --to 11" + c)

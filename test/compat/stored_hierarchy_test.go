@@ -26,9 +26,8 @@ func (u upgrade) hierarchy() {
 	const list = "downstream list -o json"
 	old := u.old
 	now := u.now
-	east := upgrade{T: u.T, release: u.release}
-	east.old, east.now = newSite(u.T, u.release)
-	_, west := newSite(u.T, u.release)
+	east := u.another("east")
+	west := u.another("west").now
 	var keys string
 	if u.since(undoRelease) {
 		keys = configureSharing(old, east.old)

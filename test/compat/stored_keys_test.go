@@ -119,3 +119,26 @@ func (u upgrade) siblings() {
 		u.Errorf("the ceremony's audit log was not continued:\n%s", after)
 	}
 }
+
+// adoptedCRL covers the last good content of a plugged-in ca-crl.pem.
+func (u upgrade) adoptedCRL() {
+	old := u.old
+	now := u.now
+	u.holdCeremony()
+	old.write("issuer/ca-crl.pem", old.read("made/other-crl.pem")+old.read("made/other.pem"))
+	old.configureServer("server", sqlite, "issuer: {cacerts: issuer}, siblings: []")
+	old.configureSidecar("agent", "")
+	old.run("authority init" + c)
+	server := old.startServer()
+	old.awaitFiles("sibling-*.pem")
+	serial := old.issue(1, time.Hour)
+	old.await("log search "+serial+c, workloadID)
+	old.try("revoke " + serial + c) // exits with 2, because the root has no CRL
+	old.stop(server)
+	u.handOver("issuer.sealed", "made/*.pem", "ceremony.jsonl", "sibling-*.pem")
+
+	now.write("issuer/ca-crl.pem", "invalid")
+	server = now.startServer()
+	now.awaitOnCRLs(`"4711"`)
+	now.stopDespite(server, "issuer/ca-crl.pem")
+}

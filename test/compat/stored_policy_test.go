@@ -6,6 +6,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 const closedPolicy = `apiVersion: security.istio.io/v1
@@ -96,5 +102,43 @@ spec: {host: db.default.svc.cluster.local, trafficPolicy: {tls: {mode: ISTIO_MUT
 		out, _ := now.try("mesh status -o json" + c) // exits with 1 for the invalid rule
 		return out, nil
 	}, `"released"`, `"lastGood": true`)
+	now.stop(server)
+}
+
+// linkerd covers the last settings that a server has read from Linkerd's ConfigMap.
+func (u upgrade) linkerd() {
+	const (
+		file    = "policy-objects-linkerd.json"
+		explain = "policy explain --from a/b --to default/meshed:8080" + c
+	)
+	old := u.old
+	now := u.now
+	api := apiserver.Start(u, "")
+	pod := apiserver.NewPod("meshed", "web", "node-1")
+	pod.Labels = map[string]string{"linkerd.io/control-plane-ns": "default"}
+	pod.Spec.Containers[0].Name = "linkerd-proxy"
+	_, err := api.CreatePod(u.Context(), pod)
+	check(u.T, err)
+	configMaps := api.Client.CoreV1().ConfigMaps("default")
+	settings := &corev1.ConfigMap{Data: map[string]string{"values": "proxy: {defaultInboundPolicy: deny}"}}
+	settings.Name = "linkerd-config"
+	_, err = configMaps.Create(u.Context(), settings, metav1.CreateOptions{})
+	check(u.T, err)
+	old.write("policy.yaml", "")
+	old.configureServer("server", sqlite, fmt.Sprintf(`linkerd: {listen: %q, controlNamespace: default},
+  policy: {files: [policy.yaml]}, clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q}]`,
+		process.FreeAddr(u), api.Issuer, api.AdminKubeconfig))
+	old.run("authority init" + c)
+	server := old.startServer()
+	old.awaitFile(file, "deny")
+	old.stop(server)
+	u.handOver(file, "policy-objects.json")
+
+	check(u.T, configMaps.Delete(u.Context(), settings.Name, metav1.DeleteOptions{}))
+	server = now.startServer()
+	now.eventually("the default policy stays in effect", func() (string, error) {
+		out, _ := now.try(explain) // a denial changes the exit code
+		return out, nil
+	}, "denied")
 	now.stop(server)
 }

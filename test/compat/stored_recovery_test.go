@@ -98,7 +98,9 @@ func (s site) checkLearnedKeys(pin, recoveryKey string) {
 
 // federatePeer has a CA of the release fetch the bundle. The check upgrades that CA, which must follow to a later pin.
 func (u upgrade) federatePeer(endpoint, pin, recoveryKey string) (verify func(laterPin string)) {
-	old, now := newSite(u.T, u.release)
+	peer := u.another("peer")
+	old := peer.old
+	now := peer.now
 	old.configureServer("server", sqlite, fmt.Sprintf(`federation: [{trustDomain: %[1]s, url: "https://%[2]s/%[1]s",
   profile: https_spiffe, endpointID: "spiffe://%[1]s/chancery/server", bundleKey: %[3]q}]`,
 		parts.TrustDomain, endpoint, pin))

@@ -15,19 +15,25 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
-// fillRows adds registrations /PREFIX/N with random selectors of about 500 bytes each, which compress little, and
-// waits until all entries are in rows. That takes more than 32 changes.
+// fillRows adds registrations /PREFIX/N with selectors of about 500 bytes each, and waits until all entries are in
+// rows. That takes more than 32 changes.
 func (s site) fillRows(prefix string, count, selectors int) {
+	s.Helper()
+	s.fillRowsWith(func() string { return strings.Repeat("X", 26) }, prefix, count, selectors)
+}
+
+// fillRowsWith is fillRows with a source of the selectors' text.
+func (s site) fillRowsWith(text func() string, prefix string, count, selectors int) {
 	s.Helper()
 	var all []map[string]any
 	for i := range count {
 		var groups []string
-		for range selectors {
+		for j := range selectors {
 			var name strings.Builder
 			for name.Len() < 480 {
-				name.WriteString(rand.Text())
+				name.WriteString(text())
 			}
-			groups = append(groups, "group:g"+name.String())
+			groups = append(groups, fmt.Sprintf("group:g%d%s", j, &name))
 		}
 		all = append(all, map[string]any{
 			"spiffeId": fmt.Sprintf("/%s/%d", prefix, i), "machine": fmt.Sprint(prefix, i%8), "selectors": groups,

@@ -76,7 +76,9 @@ func (u upgrade) shareWithParent(east upgrade) (verify func()) {
 
 // replaceCluster covers a credential that the parent refuses for good, even with the new join token.
 func (u upgrade) replaceCluster() (verify func()) {
-	released, current := newSite(u.T, u.release)
+	north := u.another("north")
+	released := north.old
+	current := north.now
 	u.old.invite("north", released, "")
 	released.stop(released.startServer())
 	invitation := u.old.run("downstream add north --replace -o json --server " + u.old.listen + c)

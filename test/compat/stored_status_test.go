@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"math"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -19,7 +20,7 @@ import (
 
 // statusRecord covers the reserved entries of a status record: the programs of a replica's consumers, the siblings whose
 // CRLs it has, and its trust domain for ztunnels.
-func (u upgrade) statusRecord() {
+func (u upgrade) statusRecord(crash bool) {
 	old := u.old
 	serverKeys, _ := u.holdCeremony()
 	old.write("mesh.yaml", "")
@@ -48,10 +49,22 @@ func (u upgrade) statusRecord() {
 			return e.Unverified, err
 		}, "/sa/web")
 	}
-	old.stop(agent, server)
+	var sockets []string
+	if crash {
+		server.Kill()
+		sockets = []string{"admin.sock"}
+	} else {
+		old.stop(agent, server)
+	}
+	old.stop(agent)
 	last, err := old.record()
 	check(u.T, err)
-	old.equal("the record of an orderly stop", fmt.Sprint(last.Stopped()), fmt.Sprint(u.since(crossRelease)))
+	old.equal("whether the record shows an orderly stop", fmt.Sprint(last.Stopped()),
+		fmt.Sprint(!crash && u.since(crossRelease)))
+	u.handOver(slices.Concat(sockets, u.addedBy(undoRelease, "issuer.sealed"), []string{
+		"made/*.pem", "ceremony.jsonl", "sibling-*.pem", "agent.sock.consumers.writers", "tls/*", "tls/*/*",
+		"mesh-objects.json",
+	})...)
 }
 
 // replicas covers the addresses, config digests and facts in the status records of a shared store, in both directions.
@@ -101,6 +114,9 @@ func (u upgrade) replicas() {
 		}
 	}
 	now.stop(current, released)
+	if recording() { // both replicas ran the release
+		u.record()
+	}
 }
 
 // shareBackup checks that a backup at the release's replica counts at the current replica b.

@@ -26,6 +26,18 @@ type upgrade struct {
 	*testing.T
 	release
 	old, now site
+	sites    map[string]site // all directories of the case, as the release uses them
+}
+
+func newUpgrade(t *testing.T, r release) upgrade {
+	return upgrade{T: t, release: r, sites: map[string]site{}}.another("ca")
+}
+
+// another adds a directory to the case.
+func (u upgrade) another(name string) upgrade {
+	u.old, u.now = newSite(u.T, u.release)
+	u.sites[name] = u.old
+	return u
 }
 
 // TestStored has each release write everything that it stores, and the current binary use the content.
@@ -65,7 +77,9 @@ func TestStored(t *testing.T) {
 		{"pins", fleetRelease, upgrade.pins},
 		{"writers", fleetRelease, upgrade.writers},
 		{"reserved names", fleetRelease, upgrade.reservedNames},
-		{"status record", fleetRelease, upgrade.statusRecord},
+		{"status record", fleetRelease, func(u upgrade) { u.statusRecord(false) }},
+		{"running status record", fleetRelease, func(u upgrade) { u.statusRecord(true) }},
+		{"recovery in kubernetes", undoRelease, upgrade.recoveryInKubernetes},
 		{"recovery", undoRelease, upgrade.recovery},
 		{"interrupted recovery", undoRelease, upgrade.interruptedRecovery},
 		{"readmitted root", undoRelease, upgrade.readmittedRoot},
@@ -88,16 +102,18 @@ func TestStored(t *testing.T) {
 		{"saved stand-in", volumesRelease, func(u upgrade) { u.standIn(false) }},
 		{"journaled stand-in", volumesRelease, func(u upgrade) { u.standIn(true) }},
 		{"skips", volumesRelease, upgrade.skips},
-		{"volume", volumesRelease, upgrade.volume},
+		{"volume", volumesRelease, func(u upgrade) { u.volume("pem", "") }},
 		{"access log", volumesRelease, upgrade.accessLog},
+		{"volume with stores", namedRelease, func(u upgrade) { u.volume("pkcs12", "none") }},
+		{"adopted CRL", namedRelease, upgrade.adoptedCRL},
+		{"linkerd", namedRelease, upgrade.linkerd},
 	}
 	eachRelease(t, "", func(t *testing.T, r release) {
 		for _, tc := range cases {
 			if r.since(tc.since) {
 				t.Run(tc.name, func(t *testing.T) {
 					t.Parallel()
-					old, now := newSite(t, r)
-					tc.run(upgrade{t, r, old, now})
+					tc.run(newUpgrade(t, r))
 				})
 			}
 		}
@@ -127,6 +143,9 @@ func (u upgrade) handOver(patterns ...string) {
 		return err
 	}))
 	u.checkCovered(files, patterns, commonFiles)
+	if recording() {
+		u.record()
+	}
 }
 
 // addedBy returns the patterns if the release is this one or a later one.

@@ -20,8 +20,9 @@ import (
 // bothDrivers runs the release's driver and then the current one in one mount namespace, which stands for the node's.
 const bothDrivers = `old=$1 now=$2; shift 2; "$old" "$@" & echo $! >driver.pid; wait $! && exec "$now" "$@"`
 
-// volume covers a pod's CSI volume: its files, and its mount, which is the driver's only record.
-func (u upgrade) volume() {
+// volume covers a pod's CSI volume: its files, and its mount, which is the driver's only record of the
+// attributes files and crl.
+func (u upgrade) volume(files, crl string) {
 	old := u.old
 	now := u.now
 	api := apiserver.Start(u, "")
@@ -52,16 +53,20 @@ func (u upgrade) volume() {
 	kubelet := csi.NewNodeClient(conn)
 	volume := "kubelet/pods/" + uidOf("db") + "/volumes/kubernetes.io~csi/tls/mount"
 	group := cmp.Or(os.Getgid(), 2000) // only root can choose any group
+	attributes := map[string]string{"files": files}
+	if crl != "" {
+		attributes["crl"] = crl
+	}
 	old.eventually("the volume is published", func() (string, error) {
 		mount := &csi.VolumeCapability_MountVolume{VolumeMountGroup: fmt.Sprint(group)}
 		_, err := kubelet.NodePublishVolume(u.Context(), &csi.NodePublishVolumeRequest{
-			TargetPath: old.path(volume), Readonly: true, VolumeContext: map[string]string{"files": "pem"},
+			TargetPath: old.path(volume), Readonly: true, VolumeContext: attributes,
 			VolumeCapability: &csi.VolumeCapability{AccessType: &csi.VolumeCapability_Mount{Mount: mount}},
 		})
 		return "", err
 	})
 	old.stop(agent, server)
-	u.handOver(nodeFiles("driver.pid", socket, "node/agent.consumers.writers")...)
+	old.write("mounts", old.mountOf(driver.PID(), volume))
 
 	// pod has the volume's files, as the drivers' namespace shows them.
 	pod := now
@@ -72,21 +77,30 @@ func (u upgrade) volume() {
 	for _, e := range entries {
 		names = append(names, e.Name())
 	}
-	u.checkCovered(names, []string{"svid.pem", "svid_key.pem", "bundle.pem", "..data"}, []string{"..*", "*.pem"})
+	keyFile := map[string]string{"pem": "svid_key.pem", "pkcs12": "keystore.p12"}[files]
+	u.checkCovered(names, []string{keyFile, "bundle.pem", "..data"}, []string{"..*", "*.pem", "*.p12"})
+	u.sites["pod"] = site{T: u.T, dir: pod.dir}
+	u.handOver(nodeFiles("driver.pid", socket, "node/agent.consumers.writers")...)
+
 	check(u.T, syscall.Kill(released, syscall.SIGTERM))
 	now.eventually("the current driver runs", func() (string, error) {
 		return os.Readlink(fmt.Sprintf("/proc/%d/exe", driver.PID()))
 	}, filepath.Base(now.binary))
-	before := pod.read("mount/svid.pem")
+	before := pod.read("mount/" + keyFile)
 
 	// The kubelet does not publish the volume again.
 	server = now.startServer()
 	agent = now.seesInPod(driver.PID(), uidOf("agent")).start("agent", "node", "/readyz")
 	now.eventually("the SVID is renewed", func() (string, error) {
-		return fmt.Sprint(pod.read("mount/svid.pem") != before), nil
+		return fmt.Sprint(pod.read("mount/"+keyFile) != before), nil
 	}, "true")
-	check(u.T, pod.verify("mount", now.read("roots.pem")))
-	key, err := os.Stat(pod.path("mount/svid_key.pem"))
+	if files == "pem" {
+		check(u.T, pod.verify("mount", now.read("roots.pem")))
+	}
+	after, err := filepath.Glob(pod.path("mount/*"))
+	check(u.T, err)
+	now.equal("the number of files", fmt.Sprint(len(after)), fmt.Sprint(len(names)))
+	key, err := os.Stat(pod.path("mount/" + keyFile))
 	check(u.T, err)
 	now.equal("the key's group and mode",
 		fmt.Sprintf("%d %o", key.Sys().(*syscall.Stat_t).Gid, key.Mode()), fmt.Sprint(group, " 640"))
@@ -98,4 +112,17 @@ func (u upgrade) volume() {
 		u.Errorf("the volume remains: %v", err)
 	}
 	now.stop(driver, agent, server)
+}
+
+// mountOf returns the line of a process's mount table for a directory of the site.
+func (s site) mountOf(pid int, name string) string {
+	mounts, err := os.ReadFile(fmt.Sprintf("/proc/%d/mounts", pid))
+	check(s.T, err)
+	for line := range strings.Lines(string(mounts)) {
+		if strings.Contains(line, s.path(name)) {
+			return line
+		}
+	}
+	s.Fatalf("%s is not mounted", name)
+	return ""
 }

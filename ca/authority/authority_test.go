@@ -134,7 +134,7 @@ func TestD9DocumentIsAuthenticated(t *testing.T) {
 func TestNewerFormatIsRefusedWithAClearMessage(t *testing.T) {
 	c := setup(t, t.TempDir())
 	doc := document.New()
-	doc.Format = document.NewestFormat() + 1
+	doc.Format = document.NewestFormat + 1
 	data, err := doc.Encode(c.Sealer)
 	if err != nil {
 		t.Fatal(err)

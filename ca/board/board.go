@@ -112,7 +112,7 @@ func Open(c Config) *Board {
 	rand.Read(b[:])
 	return &Board{
 		config: c, started: time.Now(), wake: make(chan struct{}, 1), others: map[string]*other{},
-		own: Note{Replica: c.Replica, Instance: binary.BigEndian.Uint64(b[:]), Format: document.NewestFormat()},
+		own: Note{Replica: c.Replica, Instance: binary.BigEndian.Uint64(b[:]), Format: document.NewestFormat},
 	}
 }
 

@@ -141,7 +141,7 @@ func TestD13NotesReachAll(t *testing.T) {
 		}
 		for _, b := range boards[1:] {
 			all := b.Others()
-			if len(all) != 2 || all[0].Replica != "a" || all[0].LogID != 5 || all[0].Resolved != 8 || len(all[0].Revoked) != 3 || all[0].Format != document.NewestFormat() {
+			if len(all) != 2 || all[0].Replica != "a" || all[0].LogID != 5 || all[0].Resolved != 8 || len(all[0].Revoked) != 3 || all[0].Format != document.NewestFormat {
 				t.Errorf("%s has %+v", b.Replica(), all)
 			}
 			if err := b.Err(); err != nil || len(b.Rejections()) > 0 {

@@ -118,7 +118,7 @@ type BundleKey struct {
 // New returns an initial document in the newest format, with one unnamed replica and no authorities.
 func New() *Document {
 	return &Document{
-		Format: NewestFormat(), Version: 1, Domains: map[string]*DomainState{}, Logs: []LogState{{ID: NewLogID()}},
+		Format: NewestFormat, Version: 1, Domains: map[string]*DomainState{}, Logs: []LogState{{ID: NewLogID()}},
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 // The previous release decodes strictly, so a new stored field needs the next format. Raise NewestFormat, and let a
 // change that sets the field fail while Format is lower, with an error that names `chancery state upgrade`.
 
-// NewestFormat returns the newest document format that this binary reads. A new installation starts with it.
-func NewestFormat() int { return 14 }
+// NewestFormat is the newest document format that this binary reads. A new installation starts with it.
+const NewestFormat = 14
 
 // decodeAnyFormat decodes the JSON of a document.
 func decodeAnyFormat(raw []byte) (*Document, error) {
@@ -26,10 +26,10 @@ func decodeAnyFormat(raw []byte) (*Document, error) {
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("authority document: %w", err)
-	case stored.Format > NewestFormat():
+	case stored.Format > NewestFormat:
 		return nil, fmt.Errorf("authority document has format %d; this binary supports up to %d: use a newer one. To "+
 			"go back to this release, import an export from before `chancery state upgrade` into an empty store "+
-			"(docs/reference/upgrades.md#roll-back)", stored.Format, NewestFormat())
+			"(docs/reference/upgrades.md#roll-back)", stored.Format, NewestFormat)
 	case stored.Format < migrate.Target:
 		d.MigratedFrom = stored.Format
 		raw, err = migrate.Document(raw, stored.Format)

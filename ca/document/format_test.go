@@ -94,9 +94,9 @@ func TestAMigrationKeepsTheContentAndTheDefaults(t *testing.T) {
 		d.DerivedNames = defaults
 		d.CrossSigns = defaults
 		d.State(td).CRLNumber = 1<<62 + 1 // a float would round it
-		for format := 3; format <= NewestFormat(); format++ {
+		for format := 3; format <= NewestFormat; format++ {
 			got := must(decodeAs(t, d, format))
-			if got.StoredFormat() != format || must(got.Next(nil)).StoredFormat() != NewestFormat() {
+			if got.StoredFormat() != format || must(got.Next(nil)).StoredFormat() != NewestFormat {
 				t.Errorf("format %d is reported as %d", format, got.StoredFormat())
 			}
 			if got.Logs[0].Until.IsZero() != (format >= 9) {
@@ -138,7 +138,7 @@ func TestAMigrationKeepsTheBoundOnUnknownLifetimes(t *testing.T) {
 func TestAnUnknownFormatIsRefusedWithTheRemedy(t *testing.T) {
 	for format, want := range map[int]string{
 		2:                  "from format 2: no release has written a format below 3; create a new CA",
-		NewestFormat() + 1: "import an export from before `chancery state upgrade`",
+		NewestFormat + 1: "import an export from before `chancery state upgrade`",
 	} {
 		if _, err := decodeAs(t, New(), format); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("format %d: %v", format, err)

@@ -54,7 +54,7 @@ func testMigrationAtTheStart(w *world.World, format int) {
 	if got := m.document().MigratedFrom; got != 0 {
 		t.Errorf("the store still has format %d", got)
 	}
-	record := fmt.Sprintf("state format %d to %d", format, document.NewestFormat())
+	record := fmt.Sprintf("state format %d to %d", format, document.NewestFormat)
 	for i, want := range []int{1, 0} {
 		if got := strings.Count(string(must(os.ReadFile(m.Replicas[i].Path("audit.jsonl")))), record); got != want {
 			t.Errorf("the audit log of replica %d has %q %d times; want %d", i, record, got, want)
@@ -102,7 +102,7 @@ func TestALowerConfiguredFormatDoesNotHoldTheMigration(t *testing.T) {
 		}
 		m.Check(m.hasNoFindings())
 		change := must(m.servers[0].formats.Change(t.Context(), new(operatorv1.ChangeFormatRequest)))
-		if newest := uint32(document.NewestFormat()); change.GetFrom() != newest || change.GetTo() != newest {
+		if newest := uint32(document.NewestFormat); change.GetFrom() != newest || change.GetTo() != newest {
 			t.Errorf("`state upgrade` reports %v", change)
 		}
 	})

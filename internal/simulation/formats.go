@@ -23,7 +23,7 @@ func (s *sim) startFromOldFormat(c *site, args []string) bool {
 	s.roll(c)
 	var change struct{ From, To int }
 	if r := s.run(c, "state", "upgrade", "-o", "json"); r.code == exitOK {
-		if r.decode(&change); change.From != document.NewestFormat() || change.To != change.From {
+		if r.decode(&change); change.From != document.NewestFormat || change.To != change.From {
 			s.fail("effect: no migration", "after a start from format %d, `state upgrade` at %s reports %+v",
 				format, c.Name, change)
 		}

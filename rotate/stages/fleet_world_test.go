@@ -154,7 +154,7 @@ func (f *fleet) first() fleetState {
 	root := f.certificate(rootID(0), rootID(0))
 	s.domains[0] = td.String()
 	for i := range f.size() {
-		d := &document.Document{Format: document.NewestFormat(), Version: 10, Logs: []document.LogState{{ID: 1, Replica: "a"}}}
+		d := &document.Document{Format: document.NewestFormat, Version: 10, Logs: []document.LogState{{ID: 1, Replica: "a"}}}
 		d.Domains = map[string]*document.DomainState{td.String(): {}}
 		mustDo(d.Add(td, document.KindRoot, root.Key, nil, root.Certificate))
 		root.Key = (document.Key{})

@@ -167,7 +167,7 @@ var identities = [numConsumers]trust.ID{must(trust.WorkloadID(td, "e", "x")), mu
 // first returns the initial state, in which every consumer holds a leaf of I1.
 func (w *world) first() state {
 	leafLife := w.leafLifetime()
-	doc := &document.Document{Format: document.NewestFormat(), Version: 10, Domains: map[string]*document.DomainState{td.String(): {
+	doc := &document.Document{Format: document.NewestFormat, Version: 10, Domains: map[string]*document.DomainState{td.String(): {
 		Generation: 1, Authorities: []document.Authority{authority(document.KindRoot, "R1", "", document.StateActive), authority(document.KindIssuer, "I1", "R1", document.StateActive)},
 	}}}
 	for i, n := range serverNames {

@@ -41,7 +41,7 @@ func TestRollback(t *testing.T) {
 		now.storedDocument(format)
 		u.rollBack()
 		old.run("state import upgraded.json --as test --confirm cluster.local --dry-run" + c)
-		if format == document.NewestFormat() {
+		if format == document.NewestFormat {
 			return // there is no upgrade to finish
 		}
 
@@ -53,7 +53,7 @@ func TestRollback(t *testing.T) {
 				from = f // that release raises the format by itself, if it has run long enough
 			}
 		}
-		raised := fmt.Sprintf("%d to %d", from, document.NewestFormat())
+		raised := fmt.Sprintf("%d to %d", from, document.NewestFormat)
 		now.contains("the output", out, raised, fmt.Sprintf("state downgrade --to %d", from))
 		now.awaitFile("audit.jsonl", "state format "+raised)
 		if r.since(machinesRelease) {

@@ -48,9 +48,9 @@ func testUnusableRelease(h *hooked) {
 	check(h.T, err)
 	defer st.Close()
 	ofFormat := func(n int) []byte { return fmt.Appendf(nil, `{"document": {"format": %d}}`, n) }
-	check(h.T, st.Create(h.Context(), 1, ofFormat(document.NewestFormat()+1)))
-	h.forgetRollback(h.refuses("rollback chancery 2", fmt.Sprint("the state has format ", document.NewestFormat()+1)))
-	check(h.T, st.Replace(h.Context(), 1, 2, ofFormat(document.NewestFormat())))
+	check(h.T, st.Create(h.Context(), 1, ofFormat(document.NewestFormat+1)))
+	h.forgetRollback(h.refuses("rollback chancery 2", fmt.Sprint("the state has format ", document.NewestFormat+1)))
+	check(h.T, st.Replace(h.Context(), 1, 2, ofFormat(document.NewestFormat)))
 	if process.Full() {
 		h.succeeds("rollback chancery 2")
 	}

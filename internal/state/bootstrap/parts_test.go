@@ -56,7 +56,7 @@ func (r *release) largeState() {
 		lose()
 		r.check(r.restore(data(layout.LatestBackup)))
 		restored := must(rows.Load(ctx, st.Store, st.Sealer))
-		if got := fmt.Sprint(len(restored.Rows), restored.Document.Format); got != fmt.Sprint(machines, document.NewestFormat()) {
+		if got := fmt.Sprint(len(restored.Rows), restored.Document.Format); got != fmt.Sprint(machines, document.NewestFormat) {
 			r.Fatalf("machines and format after the restore: %s", got)
 		}
 	}

@@ -52,10 +52,10 @@ func checkFormat(ctx context.Context, c kubestore.Config, out io.Writer) error {
 	}
 	if err != nil {
 		fmt.Fprintf(out, "The state's format was not checked: %v\n", err)
-	} else if format := stored.Document.Format; format > document.NewestFormat() {
+	} else if format := stored.Document.Format; format > document.NewestFormat {
 		return fmt.Errorf("%w: the state has format %d, and that release reads up to %d; the way back is a "+
 			"backup from before `chancery state upgrade` (docs/reference/upgrades.md#roll-back)",
-			ErrCannotStart, format, document.NewestFormat())
+			ErrCannotStart, format, document.NewestFormat)
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func (c *Controller) Change(ctx context.Context, q *operatorv1.ChangeFormatReque
 		return nil, errors.New("this server cannot lower the state's format; a rollback to the previous release " +
 			"needs no command (docs/reference/upgrades.md#roll-back)")
 	}
-	result := &operatorv1.FormatChange{Newest: uint32(document.NewestFormat())}
+	result := &operatorv1.FormatChange{Newest: document.NewestFormat}
 	err := c.Replica.Change(ctx, func(next *document.Document) error {
 		result.From = uint32(next.Format)
 		err := raise(next, int(cmp.Or(q.GetFormat(), result.GetNewest())))
@@ -67,8 +67,8 @@ func (c *Controller) Change(ctx context.Context, q *operatorv1.ChangeFormatReque
 
 func raise(next *document.Document, to int) error {
 	switch {
-	case to > document.NewestFormat():
-		return fmt.Errorf("format %d is unknown; this binary supports up to %d", to, document.NewestFormat())
+	case to > document.NewestFormat:
+		return fmt.Errorf("format %d is unknown; this binary supports up to %d", to, document.NewestFormat)
 	case to <= next.Format:
 		return replica.ErrUnchanged
 	}

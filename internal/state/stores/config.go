@@ -96,9 +96,9 @@ func (c *Config) check() error {
 		return errors.New(
 			"state.sealingKey is missing; set the path of the sealing key, which all servers on this store share " +
 				"and which must be kept separate from the store")
-	case c.Format < 0 || c.Format > document.NewestFormat():
+	case c.Format < 0 || c.Format > document.NewestFormat:
 		return fmt.Errorf("state.format: %d is out of range; this release supports formats up to %d",
-			c.Format, document.NewestFormat())
+			c.Format, document.NewestFormat)
 	}
 	if err := store.CheckName(c.Replica); err != nil {
 		return fmt.Errorf("state.replica: %.80q is not a valid replica name: %w; use one such as server-1",

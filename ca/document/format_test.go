@@ -137,7 +137,7 @@ func TestAMigrationKeepsTheBoundOnUnknownLifetimes(t *testing.T) {
 
 func TestAnUnknownFormatIsRefusedWithTheRemedy(t *testing.T) {
 	for format, want := range map[int]string{
-		2:                  "from format 2: no release has written a format below 3; create a new CA",
+		2:                "from format 2: no release has written a format below 3; create a new CA",
 		NewestFormat + 1: "import an export from before `chancery state upgrade`",
 	} {
 		if _, err := decodeAs(t, New(), format); err == nil || !strings.Contains(err.Error(), want) {

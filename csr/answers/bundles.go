@@ -35,8 +35,6 @@ type Config struct {
 	// Signer returns the bundle signer, or why there is none. It returns the same pointer as long as the key is the
 	// same.
 	Signer func() (*trust.BundleSigner, error)
-	// ServersEndorsed is not read.
-	ServersEndorsed func() bool
 	// KeyHistory returns the statements that lead to the signer's key. Optional.
 	KeyHistory func() []byte
 }

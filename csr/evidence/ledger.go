@@ -332,7 +332,9 @@ func (l *Ledger) raiseExpiry(at *atomic.Int64, notAfter time.Time) {
 }
 
 // ToAgent records a certificate issued to an agent with a table.
-func (l *Ledger) ToAgent(identity string, id []byte, x Leaf) { l.ToAgentFrom(identity, id, nil, Origin{}, x) }
+func (l *Ledger) ToAgent(identity string, id []byte, x Leaf) {
+	l.ToAgentFrom(identity, id, nil, Origin{}, x)
+}
 
 // ToAgentFrom is ToAgent for an agent whose origin is known, and whose pod is given as in Client.Pod. It returns once
 // the agent is in the journal.

@@ -26,9 +26,6 @@ const (
 // reviews is the budget that all webhooks share. A review has an object of at most 3 MiB, or two policies.
 var reviews = limits.NewBodies(4<<20, 32<<20)
 
-	return serve(ctx, l, own, map[string]http.Handler{path: h}, logger)
-}
-
 // serve serves the handlers over HTTPS with the server's current certificate, until ctx is canceled. Callers are not
 // authenticated: a response depends only on the request and on public information.
 func serve(

@@ -134,7 +134,7 @@ func Open(c Config) *Distributor {
 	d.service = new(siblings.Service)
 	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
 	d.bundles = answers.NewBundles(answers.Config{
-		Bundle: d.source.Bundle, Signer: d.source.Signer, ServersEndorsed: func() bool { return true },
+		Bundle: d.source.Bundle, Signer: d.source.Signer,
 		KeyHistory: func() []byte { return d.source.of().history },
 	})
 	d.ledger = evidence.New(d.consumers())

@@ -22,37 +22,35 @@ const chart = "deploy/helm/chancery"
 // TestChart renders the current chart as `helm upgrade --reuse-values` does: the released values.yaml takes the place
 // of its own, so that every newer value is missing. test/cluster upgrades a running installation.
 func TestChart(t *testing.T) {
-	eachRelease(t, machinesRelease, func(t *testing.T, r release) {
-		released := filepath.Join(r.dir, "chart")
-		reused := t.TempDir()
-		values, err := os.ReadFile(filepath.Join(released, "values.yaml"))
-		check(t, err)
-		checkKept(t, valuePaths(t, string(values)), valuePaths(t, readCurrent(t, chart+"/values.yaml")))
-		check(t, os.CopyFS(reused, os.DirFS(filepath.Join(process.Root(t), chart))))
-		write(t, filepath.Join(reused, "values.yaml"), string(values))
-		for _, set := range []string{
-			"",
-			"server.replicas=1,agent.enabled=false,admin.enabled=false," +
-				"networkPolicy.enabled=false,policy.enabled=false",
-			"jwt.enabled=true,mesh.enabled=true,mesh.installCRDs=true,linkerd.enabled=true,linkerd.installCRDs=true," +
-				"kuma.installCRDs=true,istio.enabled=true,monitoring.enabled=true,policy.webhook=true," +
-				"server.externalService.type=NodePort",
-		} {
-			before := render(t, released, set)
-			after := render(t, reused, set)
-			checkKept(t, slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
-			for name, want := range before {
-				if got, ok := after[name]; ok && !reflect.DeepEqual(got, want) {
-					t.Errorf("%s: an immutable field changed from %v to %v", name, want, got)
-				}
+	t.Parallel()
+	previous := released(t, "chart")
+	reused := t.TempDir()
+	values, err := os.ReadFile(filepath.Join(previous, "values.yaml"))
+	check(t, err)
+	checkKept(t, valuePaths(t, string(values)), valuePaths(t, readCurrent(t, chart+"/values.yaml")))
+	check(t, os.CopyFS(reused, os.DirFS(filepath.Join(process.Root(t), chart))))
+	write(t, filepath.Join(reused, "values.yaml"), string(values))
+	for _, set := range []string{
+		"",
+		"server.replicas=1,agent.enabled=false,admin.enabled=false," +
+			"networkPolicy.enabled=false,policy.enabled=false",
+		"jwt.enabled=true,mesh.enabled=true,mesh.installCRDs=true,linkerd.enabled=true,linkerd.installCRDs=true," +
+			"kuma.installCRDs=true,istio.enabled=true,monitoring.enabled=true,policy.webhook=true," +
+			"server.externalService.type=NodePort",
+	} {
+		before := render(t, previous, set)
+		after := render(t, reused, set)
+		checkKept(t, slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
+		for name, want := range before {
+			if got, ok := after[name]; ok && !reflect.DeepEqual(got, want) {
+				t.Errorf("%s: an immutable field changed from %v to %v", name, want, got)
 			}
 		}
-	})
+	}
 }
 
-// TestTheChartFinishesAnUpgradeOnlyWhenAsked also guards rollbacks: earlier releases reject the config key.
 func TestTheChartFinishesAnUpgradeOnlyWhenAsked(t *testing.T) {
-	for set, want := range map[string]bool{"": false, "stateFormat=8": true} {
+	for set, want := range map[string]bool{"": false, "stateFormat=14": true} {
 		out, err := exec.CommandContext(t.Context(), filepath.Join(process.Tool(t, "kubernetes"), "bin/helm"),
 			"template", "chancery", filepath.Join(process.Root(t), chart),
 			"--set", "image=images.test/chancery:1,"+set).CombinedOutput()
@@ -62,7 +60,7 @@ func TestTheChartFinishesAnUpgradeOnlyWhenAsked(t *testing.T) {
 	}
 }
 
-var stateFormat = regexp.MustCompile(`(?m)^ +state:\n +format: 8$`)
+var stateFormat = regexp.MustCompile(`(?m)^ +state:\n +format: 14$`)
 
 // valuePaths returns the path of every key in a values file.
 func valuePaths(t *testing.T, text string) (paths []string) {

@@ -10,40 +10,35 @@ import (
 // TestCommands runs the commands of one version against the other version's server. The current ones must print every
 // JSON key that the released ones do.
 func TestCommands(t *testing.T) {
-	eachRelease(t, sinceForSlowTests(), func(t *testing.T, r release) {
-		for _, name := range []string{"released server", "current server"} {
-			t.Run(name, func(t *testing.T) {
-				t.Parallel()
-				old, now := newSite(t, r)
-				if name == "released server" {
-					testCommands(r, old, now, old)
-				} else {
-					testCommands(r, old, now, now)
-				}
-			})
-		}
-	})
+	t.Parallel()
+	for _, name := range []string{"released server", "current server"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			old, now := newSite(t)
+			if name == "released server" {
+				testCommands(old, now, old)
+			} else {
+				testCommands(old, now, now)
+			}
+		})
+	}
 }
 
 var jsonKey = regexp.MustCompile(`"(\w+)":`)
 
-func testCommands(r release, old, now, server site) {
+func testCommands(old, now, server site) {
 	keys := `policy: {files: [policy.yaml]}, naming: {rules: [{service: a/web, identities: []}]},
-  rotation: {readers: 1h}`
+  rotation: {readers: 1h}, jwt: {}`
 	reports := []string{
 		"status", "doctor", "authority show", "replica list", "revoke list", "rotate plan --root", "rotate status",
 		"trust list", "naming list", "naming show a/web", "policy status", "log search " + workloadID,
-		"log audit --against agents",
-	}
-	if r.since(machinesRelease) {
-		keys += ", jwt: {}"
-		reports = append(reports, "whoami", "jwt keys", "machine list", "join-token list", "registration list",
-			"log events --event admin")
+		"log audit --against agents", "whoami", "jwt keys", "machine list", "join-token list", "registration list",
+		"log events --event admin",
 	}
 	server.write("policy.yaml", closedPolicy)
 	server.configureServer("server", sqlite, keys)
 	server.configureSidecar("agent", "labels: {}")
-	old.run("authority init" + c) // the release's `state export` refuses a newer format
+	old.run("authority init" + c)
 	server.startServer()
 	server.start("agent", "agent", "/readyz")
 	for i, s := range []site{old, now} {
@@ -52,10 +47,8 @@ func testCommands(r release, old, now, server site) {
 		s.run("revoke " + id + c)
 		server.await("revoke list"+c, id)
 		s.run(fmt.Sprintf("state export -o export%d", i) + c)
-		if r.since(machinesRelease) {
-			s.joinToken(fmt.Sprint("vm", i))
-			s.register()
-		}
+		s.joinToken(fmt.Sprint("vm", i))
+		s.register()
 	}
 	for _, report := range reports {
 		// Both are repeated, because some keys depend on the moment.

@@ -23,57 +23,37 @@ const shortLived = "profile: {defaultTTL: 10s, maxTTL: 10s}"
 
 // TestMixed runs released and current processes together, through issuance, renewal and a root rotation.
 func TestMixed(t *testing.T) {
-	eachRelease(t, sinceForSlowTests(), func(t *testing.T, r release) {
-		var wg sync.WaitGroup // the cases mostly wait, so they share one slot of -parallel
-		defer wg.Wait()
-		for name, run := range map[string]func(old, now site){
-			"released agents": func(old, now site) { testAgents(r, now, old) },
-			"released server": func(old, now site) { testAgents(r, old, now) },
-			"released leader": func(old, now site) { testReplicas(old, old, now) },
-			"current leader":  func(old, now site) { testReplicas(old, now, old) },
-		} {
-			wg.Go(func() { t.Run(name, func(t *testing.T) { run(newSite(t, r)) }) })
-		}
-	})
+	t.Parallel()
+	var wg sync.WaitGroup // the cases mostly wait, so they share one slot of -parallel
+	defer wg.Wait()
+	for name, run := range map[string]func(old, now site){
+		"released agents": func(old, now site) { testAgents(now, old) },
+		"released server": func(old, now site) { testAgents(old, now) },
+		"released leader": func(old, now site) { testReplicas(old, old, now) },
+		"current leader":  func(old, now site) { testReplicas(old, now, old) },
+	} {
+		wg.Go(func() { t.Run(name, func(t *testing.T) { run(newSite(t)) }) })
+	}
 }
 
 // testAgents runs each mode of one version's agent, and that version's commands, against the other version's server.
-func testAgents(r release, server, client site) {
-	keys := shortLived
-	if r.since(machinesRelease) {
-		keys += ", jwt: {}, " + client.configureNode("node")
-	}
-	crossSigns := client.binary == r.binary() && r.since(fleetRelease)
-	serverKeys := keys
-	if crossSigns {
-		serverKeys += ", rotation: {crossSign: true}"
-	}
-	server.configureServer("server", sqlite, serverKeys)
+func testAgents(server, client site) {
+	server.configureServer("server", sqlite,
+		shortLived+", rotation: {crossSign: true}, jwt: {}, "+client.configureNode("node"))
 	server.run("authority init" + c)
 	server.startServer()
-	server.configureServer("server", sqlite, keys) // commands before 0.6.0 reject a file with that key
 	client.configureSidecar("agent", "")
 	client.start("agent", "agent", "/readyz")
-	workloads := []*workload{client.watch("agent.sock")}
-	if r.since(machinesRelease) {
-		client.joinToken("vm")
-		client.run("join --token-file vm.token --state-dir vm")
-		client.register()
-		client.start("agent", "machine", "/readyz")
-		workloads = append(workloads, client.watch("machine.sock"))
-		client.write("jwt", server.await(fetchJWT))
-		server.await("svid validate --audience test --socket machine.sock <jwt", billingID)
-		client.start("agent", "node", "/readyz")
-		client.awaitHTTP("node", "/metrics", nodeSVID)
-	}
+	client.startMachine()
+	workloads := []*workload{client.watch("agent.sock"), client.watch("machine.sock")}
+	client.write("jwt", server.await(fetchJWT))
+	server.await("svid validate --audience test --socket machine.sock <jwt", billingID)
+	client.start("agent", "node", "/readyz")
+	client.awaitHTTP("node", "/metrics", nodeSVID)
 	before := client.read("roots.pem")
 	root := client.rotateRoot(c, workloads)
-	if r.since(machinesRelease) {
-		client.checkNode(before, root)
-	}
-	if crossSigns {
-		client.checkCrossSigned(before)
-	}
+	client.checkNode(before, root)
+	client.checkCrossSigned(before)
 }
 
 // checkCrossSigned checks that the agents and the writer pass on a chain that the retired root verifies.

@@ -39,7 +39,8 @@ func (s site) inCluster(api *apiserver.Server) site {
 	s.write("admin.token", config.BearerToken)
 	return s.withMounts(fmt.Sprintf(`account=/var/run/secrets/kubernetes.io/serviceaccount &&
 		mount -t tmpfs none /var/run && mkdir -p $account && cp admin.token $account/token && cp %q $account/ca.crt &&
-		export KUBERNETES_SERVICE_HOST=%s KUBERNETES_SERVICE_PORT=%s`, api.CAFile, address.Hostname(), address.Port()))
+		export KUBERNETES_SERVICE_HOST=%s KUBERNETES_SERVICE_PORT=%s CHANCERY_PLAN='{"namespace": "chancery"}'`,
+		api.CAFile, address.Hostname(), address.Port()))
 }
 
 // calledFromPod returns a site whose agents see the test's process in a pod. No control group is created: the

@@ -12,62 +12,57 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// Releases up to 0.6.0 stop updating their objects once trustDomain has changed.
+// The objects that the release has published name its first trust domain as their manager.
 func TestPublishedRootsSurviveAMigration(t *testing.T) {
-	eachReleaseIf(t, func(r release) bool { return r.since(undoRelease) }, func(t *testing.T, r release) {
-		old, now := newSite(t, r)
-		cluster := newPublishedRoots(old)
-		old.run("authority init" + c)
-		server := old.startServer()
-		restart := func(as site, from, to string) {
-			old.stop(server)
-			as.replace("server.yaml", "trustDomain: "+from, "trustDomain: "+to)
-			server = as.startServer()
-		}
-		finish := func(as site, command string) {
-			as.await(command + " --now" + c)
-			as.run("rotate status -w" + c)
-		}
-		finish(old, "trust migrate start --to b.example")
-		cluster.awaitCurrent(old)
-
-		restart(old, parts.TrustDomain, "b.example")
-		if process.Full() && r.since(volumesRelease) {
-			finish(old, "rotate start --root")
-			cluster.awaitCurrent(old)
-		} else if process.Full() { // the objects then have no root that is still trusted
-			old.await("rotate start --root --now" + c)
-			old.await("rotate override readers --because frozen" + c)
-			old.run("rotate status -w" + c)
-		}
+	t.Parallel()
+	old, now := newSite(t)
+	cluster := newPublishedRoots(old)
+	old.run("authority init" + c)
+	server := old.startServer()
+	restart := func(as site, from, to string) {
 		old.stop(server)
-		cluster.giveAway("kube-system")
-		cluster.giveAway("kube-public")
-		server = now.startServer()
-		cluster.awaitCurrent(now)
-		now.await("rotate start --root --now" + c)
-		now.await("rotate status"+c, "1 ConfigMap does not have the new roots yet: kube-system/chancery-roots")
-		now.eventually("status", func() (string, error) { return now.report("status" + c) },
-			"(kube-system/chancery-roots), which holds", "(kube-public/chancery-roots), which does not hold")
-		if !process.Full() {
-			return
-		}
-		cluster.remove("kube-system")
-		now.run("rotate status -w" + c)
-		cluster.awaitCurrent(now)
+		as.replace("server.yaml", "trustDomain: "+from, "trustDomain: "+to)
+		server = as.startServer()
+	}
+	finish := func(as site, command string) {
+		as.await(command + " --now" + c)
+		as.run("rotate status -w" + c)
+	}
+	finish(old, "trust migrate start --to b.example")
+	cluster.awaitCurrent(old)
 
-		restart(old, "b.example", "b.example") // a rollback
+	restart(old, parts.TrustDomain, "b.example")
+	if process.Full() {
 		finish(old, "rotate start --root")
 		cluster.awaitCurrent(old)
-		restart(now, "b.example", parts.TrustDomain)
-		restart(now, parts.TrustDomain, "b.example")
-		for _, step := range [][2]string{{"b.example", "c.example"}, {"c.example", parts.TrustDomain}} {
-			finish(now, "trust migrate start --to "+step[1])
-			restart(now, step[0], step[1])
-			finish(now, "rotate start --root")
-			cluster.awaitCurrent(now)
-		}
-	})
+	}
+	old.stop(server)
+	cluster.giveAway("kube-system")
+	cluster.giveAway("kube-public")
+	server = now.startServer()
+	cluster.awaitCurrent(now)
+	now.await("rotate start --root --now" + c)
+	now.await("rotate status"+c, "1 ConfigMap does not have the new roots yet: kube-system/chancery-roots")
+	now.eventually("status", func() (string, error) { return now.report("status" + c) },
+		"(kube-system/chancery-roots), which holds", "(kube-public/chancery-roots), which does not hold")
+	if !process.Full() {
+		return
+	}
+	cluster.remove("kube-system")
+	now.run("rotate status -w" + c)
+	cluster.awaitCurrent(now)
+
+	restart(old, "b.example", "b.example") // a rollback
+	finish(old, "rotate start --root")
+	cluster.awaitCurrent(old)
+	restart(now, "b.example", parts.TrustDomain)
+	restart(now, parts.TrustDomain, "b.example")
+	for _, step := range [][2]string{{"b.example", "c.example"}, {"c.example", parts.TrustDomain}} {
+		finish(now, "trust migrate start --to "+step[1])
+		restart(now, step[0], step[1])
+		finish(now, "rotate start --root")
+		cluster.awaitCurrent(now)
+	}
 }
 
 // publishedRoots is a cluster in which a server publishes. Its node agents are in kube-system.

@@ -1,204 +1,142 @@
 package compat
 
 import (
-	"encoding/json"
+	"cmp"
 	"flag"
+	"io/fs"
 	"maps"
-	"net"
-	"net/http"
 	"os"
-	"os/exec"
-	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
+	"testing"
 	"time"
-
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/client-go/dynamic"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/chancery-project/chancery/test/process"
 )
 
-var recordTo = flag.String("record", "", "end each case of TestStored at its hand-over, and write its fixture below "+
-	"this `directory`")
+var recordTo = flag.String("record", "", "keep the fixtures of TestRecord in this `directory`")
 
-func recording() bool { return *recordTo != "" }
-
-// record writes the fixture of a case, and ends the case.
-func (u upgrade) record() {
-	m := manifest{Time: time.Now().UTC(), UID: os.Getuid()}
-	a := newArchive(u.T)
-	names := slices.Sorted(maps.Keys(u.sites))
-	for _, name := range names {
-		a.addDir(name, u.sites[name].dir)
+// TestRecord has the previous release write a fixture for each case of TestStored.
+func TestRecord(t *testing.T) {
+	if !process.Full() {
+		t.Skip("issues 100,000 certificates; set CHANCERY_FULL=1")
 	}
-	config, _ := os.ReadFile(u.old.path("server.yaml")) // some cases have no server
-	if match := postgresURL.FindSubmatch(config); match != nil {
-		m.Postgres = u.dumpPostgres(string(match[1]))
-	}
-	if match := kubeconfigPath.FindSubmatch(config); match != nil {
-		m.Kubernetes = u.dumpKubernetes(string(match[1]))
-	}
-	for _, name := range names {
-		s := u.sites[name]
-		m.Sites = append(m.Sites, recordedSite{name, s.dir, slices.Sorted(maps.Keys(s.inputs)), s.answers()})
-	}
-	if !u.Failed() {
-		a.save(filepath.Join(*recordTo, u.version(), path.Base(u.Name())+fixtureSuffix), m)
-	}
-	u.Skip("recorded")
-}
-
-var (
-	postgresURL    = regexp.MustCompile(`postgres: \{url: "([^"]+)"`)
-	kubeconfigPath = regexp.MustCompile(`kubeconfig: "([^"]+)"`)
-	notSQL         = regexp.MustCompile(`(?m)^(--|\\).*\n`) // comments, and commands of psql
-)
-
-func (u upgrade) dumpPostgres(url string) string {
-	dump := exec.CommandContext(u.Context(), process.Tool(u, "postgresql"), "pg_dump", "--inserts", "--no-owner", url)
-	dump.Stderr = u.Output()
-	out, err := dump.Output()
-	check(u.T, err)
-	return notSQL.ReplaceAllString(string(out), "")
-}
-
-// storedKinds are the kinds of objects in which Chancery stores something.
-var storedKinds = map[string]schema.GroupVersionResource{
-	"Secret":                    {Version: "v1", Resource: "secrets"},
-	"Lease":                     {Group: "coordination.k8s.io", Version: "v1", Resource: "leases"},
-	"CertificateSigningRequest": {Group: "certificates.k8s.io", Version: "v1", Resource: "certificatesigningrequests"},
-}
-
-func (u upgrade) dumpKubernetes(kubeconfig string) (objects []json.RawMessage) {
-	config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
-	check(u.T, err)
-	client, err := dynamic.NewForConfig(config)
-	check(u.T, err)
-	for _, kind := range slices.Sorted(maps.Keys(storedKinds)) {
-		all, err := client.Resource(storedKinds[kind]).List(u.Context(), metav1.ListOptions{})
-		check(u.T, err)
-		for _, o := range all.Items {
-			if !strings.HasPrefix(o.GetName(), "apiserver-") {
-				o.SetManagedFields(nil)
-				data, err := o.MarshalJSON()
-				check(u.T, err)
-				objects = append(objects, data)
+	for _, tc := range storedCases {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			file := tc.fileIn(cmp.Or(*recordTo, t.TempDir()))
+			recorded := t.Run("record", func(t *testing.T) {
+				r := newRecorder(t)
+				tc.record(r)
+				r.save(file)
+			})
+			if recorded {
+				openFixture(t, file, latest, tc.open)
 			}
-		}
+		})
 	}
-	return objects
 }
 
-// questions are the commands that a server is asked, by a text in its config or in the names of its site's files.
-var questions = map[string][]string{
-	"": {
-		showRoots, "authority show -o json", "trust export", "trust list -o json", "revoke list -o json",
-		"rotate status -o json", "rotate plan --root -o json", "replica list -o json", "status -o json",
-		"bundle-key show -o json", "log search -o json " + workloadID, "log events --event admin -o json",
-	},
-	"jwt:":        {"jwt keys -o json"},
-	".token":      {"machine list -o json", "join-token list -o json", "registration list -o json"},
-	"10s":         {"downstream list -o json"},
-	"global:":     {"downstream list -o json"},
-	"export":      {"downstream list -o json"},
-	"spire.json":  {"spire status -o json"},
-	"minted":      {"svid list -o json"},
-	"policy:":     {"policy status -o json"},
-	"naming:":     {"naming list -o json"},
-	"mesh:":       {"mesh status -o json"},
-	"federation:": {"trust show cluster.local -o json"},
+// recorder has the previous release write the files of one directory of a case.
+type recorder struct {
+	site
+	sites map[string]site // all directories of the case
 }
 
-// answers starts each of a site's programs alone, the agents first, and asks them what they have.
-func (s site) answers() map[string]map[string]string {
-	all := map[string]map[string]string{}
-	var agents, servers []string
-	for _, pattern := range []string{"*.yaml", "b/server.yaml"} {
-		files, err := filepath.Glob(s.path(pattern))
-		check(s.T, err)
-		for _, file := range files {
-			name := strings.TrimSuffix(strings.TrimPrefix(file, s.dir+"/"), ".yaml")
-			if path.Base(name) == "server" {
-				servers = append(servers, name)
-			} else if s.metrics[name] != "" {
-				agents = append(agents, name)
-			}
-		}
-	}
-	s.wrapper = nil
-	for _, name := range agents {
-		all[name] = s.askAgent(name)
-	}
-	for _, name := range servers {
-		all[name] = s.askServer(name)
-	}
-	return all
+func newRecorder(t *testing.T) recorder {
+	return recorder{site{T: t}, map[string]site{}}.another("ca")
 }
 
-func (s site) askAgent(name string) map[string]string {
-	p := s.start("agent", name, "/healthz")
-	defer p.Kill()
-	answers := map[string]string{}
-	if name == "machine" {
-		const command = "svid fetch -o json --socket machine.sock"
-		s.wrapper = []string{"timeout", "5"} // its cache may be empty
-		if out, err := s.try(command); err == nil {
-			answers[command] = abridged(out)
-		}
-	} else {
-		time.Sleep(time.Second) // a node agent loads its pods in the background
-	}
-	s.addPages(answers, name, "/metrics", "/policies")
-	return answers
+// another adds a directory to the case.
+func (r recorder) another(name string) recorder {
+	r.site = releasedSite(r.T)
+	r.sites[name] = r.site
+	return r
 }
 
-// askServer returns nothing for a server that cannot start. It omits the commands that the release lacks.
-func (s site) askServer(name string) map[string]string {
-	p := s.launch(name, "server -c "+name+".yaml")
-	defer p.Kill()
-	if err := p.Await(timeout, "listens", func() error {
-		conn, err := net.Dial("unix", s.path(path.Join(path.Dir(name), "admin.sock")))
-		if err == nil {
-			conn.Close()
+// commonFiles are written in many cases, and checked by fixture.auditHistory, authority, contacts, crash,
+// credentials, cutoffs, dailyWork, pins, policies, retention or sidecarCRLs. Those in the last line have no content.
+var commonFiles = strings.Fields(`
+	state.db* state.key state.mark roots.pem roots.pem.pin consumers.sealed consumers.journal server-names
+	policy-keys.json audit.jsonl audit.jsonl.admin audit.jsonl.starts last-backup backup-times
+	agents-seen machine-contacts log/revocations log.before-*/revocations
+	log/checkpoint log/checkpoints/* log/log.key log/log.pub log/journal.? log/tile/*/*.p/* log.before-*/checkpoints/*
+	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation agent.sock.bundle.update
+	*.lock */*.lock disk.reserve audit.jsonl.bounded`)
+
+// handOver fails if the release left a file that no check covers. The patterns name the files that the case's other
+// half checks, so each must match one.
+func (r recorder) handOver(patterns ...string) {
+	r.Helper()
+	var files []string
+	check(r.T, fs.WalkDir(os.DirFS(r.dir), ".", func(name string, d fs.DirEntry, err error) error {
+		// A process that stops during an atomic write leaves NAME.new, which nothing reads.
+		if err == nil && !d.IsDir() && !r.inputs[name] && !strings.HasSuffix(name, ".new") {
+			files = append(files, name)
 		}
 		return err
-	}); err != nil {
-		s.Log(err)
-		return nil
-	}
-	process.Poll(5*time.Second, func() (bool, error) { // a cluster that has not joined is never ready
-		_, err := process.HTTPGet(http.DefaultClient, "http://"+s.metrics[name]+"/readyz")
-		return s.metrics[name] == "", err
-	})
-	files, err := filepath.Glob(s.path("*"))
-	check(s.T, err)
-	features := s.read(name+".yaml") + strings.Join(files, " ")
-	answers := map[string]string{}
-	for _, feature := range slices.Sorted(maps.Keys(questions)) {
-		for _, command := range questions[feature] {
-			if strings.Contains(features, feature) && answers[command] == "" {
-				if out, _ := s.try(command + " -c " + name + ".yaml"); out != "" { // findings change the exit code
-					answers[command] = abridged(out)
-				}
-			}
-		}
-	}
-	s.addPages(answers, name, "/metrics")
-	return answers
+	}))
+	r.checkCovered(files, patterns, commonFiles)
 }
 
-// uninformative matches the lines of a page of metrics that say nothing about stored data.
-var uninformative = regexp.MustCompile(`(?m)^(#|go_|process_|grpc_|\w+_(bucket|sum|count)[{ ]).*\n`)
-
-func (s site) addPages(answers map[string]string, name string, paths ...string) {
-	for _, page := range paths {
-		if body, err := process.HTTPGet(http.DefaultClient, "http://"+s.metrics[name]+page); err == nil {
-			answers[page] = uninformative.ReplaceAllString(string(body), "")
+// checkCovered fails for a name that matches no pattern, and for a required pattern that matches no name.
+func (r recorder) checkCovered(names, required, optional []string) {
+	r.Helper()
+	matches := func(pattern, name string) bool {
+		ok, err := filepath.Match(pattern, name)
+		check(r.T, err)
+		return ok
+	}
+	for _, name := range names {
+		if !slices.ContainsFunc(slices.Concat(required, optional), func(p string) bool { return matches(p, name) }) {
+			r.Errorf("the release stores %s, which no check covers", name)
 		}
 	}
+	for _, p := range required {
+		if !slices.ContainsFunc(names, func(name string) bool { return matches(p, name) }) {
+			r.Errorf("the release did not write %s", p)
+		}
+	}
+}
+
+// omit leaves the audit log and other large files out of a fixture. If one is the issuance log, the release first
+// forgets the replica, which can then start with a new log.
+func (r recorder) omit(patterns ...string) {
+	if slices.Contains(patterns, "log") {
+		server := r.startServer()
+		name := r.field(r.run(listReplicas+c), "name")
+		r.stop(server)
+		r.run("replica forget " + name + c)
+	}
+	for _, pattern := range append(patterns, "audit.jsonl*") {
+		for _, file := range r.glob(pattern) {
+			check(r.T, os.RemoveAll(file))
+		}
+	}
+}
+
+// save writes the fixture of the whole case.
+func (r recorder) save(file string) {
+	m := manifest{Time: time.Now().UTC(), UID: os.Getuid()}
+	a := newArchive(r.T)
+	names := slices.Sorted(maps.Keys(r.sites))
+	for _, name := range names {
+		a.addDir(name, r.sites[name].dir)
+	}
+	config, _ := os.ReadFile(r.path("server.yaml")) // some cases have no server
+	if match := postgresURL.FindSubmatch(config); match != nil {
+		m.Postgres = dumpPostgres(r.T, string(match[1]))
+	}
+	if match := kubeconfigPath.FindSubmatch(config); match != nil {
+		m.Kubernetes = dumpKubernetes(r.T, string(match[1]))
+	}
+	for _, name := range names {
+		s := r.sites[name]
+		m.Sites = append(m.Sites, recordedSite{name, s.dir, slices.Sorted(maps.Keys(s.inputs)), s.askAll()})
+	}
+	if r.Failed() {
+		r.FailNow()
+	}
+	a.save(file, m)
 }

@@ -50,27 +50,41 @@ type site struct {
 	metrics     map[string]string // the HTTP address of each process, by the name of its config file
 	inputs      map[string]bool   // the files that the test wrote
 	wrapper     []string          // a command that runs the binary, if any
+	env         []string          // more variables of its processes
 }
 
-// newSite returns one directory as the release and as this tree use it. It has the token of workloadID.
-func newSite(t *testing.T, r release) (old, now site) {
+// emptySite returns a site without files and without a binary.
+func emptySite(t *testing.T) site {
 	dir, err := os.MkdirTemp("", "compat") // t.TempDir can be too long for a socket's path
 	check(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	old = site{
-		T: t, dir: dir, binary: r.binary(), listen: process.FreeAddr(t),
-		metrics: map[string]string{}, inputs: map[string]bool{"jwks.json": true},
-	}
-	tokens, err := parts.NewTokens(old.path("jwks.json"))
+	return site{T: t, dir: dir, listen: process.FreeAddr(t), metrics: map[string]string{}, inputs: map[string]bool{}}
+}
+
+// releasedSite returns a directory as the previous release uses it. It has the token of workloadID.
+func releasedSite(t *testing.T) site {
+	binary := released(t, "chancery")
+	s := emptySite(t)
+	s.binary = binary
+	s.inputs["jwks.json"] = true
+	tokens, err := parts.NewTokens(s.path("jwks.json"))
 	check(t, err)
 	workload, err := tokens.Pod("default", "web", "web-1", "node-1")
 	check(t, err)
-	old.write("token", workload.Token)
-	now = old
-	if !recording() {
-		now.binary = currentBinary(t)
-	}
-	return old, now
+	s.write("token", workload.Token)
+	return s
+}
+
+// upgraded returns the same directory as this tree uses it.
+func (s site) upgraded() site {
+	s.binary = currentBinary(s.T)
+	return s
+}
+
+// newSite returns one directory as the previous release and as this tree use it.
+func newSite(t *testing.T) (old, now site) {
+	old = releasedSite(t)
+	return old, old.upgraded()
 }
 
 func (s site) path(name string) string { return filepath.Join(s.dir, name) }
@@ -86,6 +100,19 @@ func (s site) read(name string) string {
 	data, err := os.ReadFile(s.path(name))
 	check(s.T, err)
 	return string(data)
+}
+
+func (s site) has(name string) bool {
+	_, err := os.Lstat(s.path(name))
+	return err == nil
+}
+
+// glob returns the paths that match a pattern.
+func (s site) glob(pattern string) []string {
+	s.Helper()
+	paths, err := filepath.Glob(s.path(pattern))
+	check(s.T, err)
+	return paths
 }
 
 func (s site) replace(name, from, to string) {
@@ -128,7 +155,8 @@ func (s site) configureNode(name string) (serverKeys string) {
 	return s.configureNodeIn(apiserver.Start(s, ""), name)
 }
 
-func (s site) configureNodeIn(api *apiserver.Server, name string) (serverKeys string) {
+// createNodePods creates the pods agent and db, and writes the agent's token.
+func (s site) createNodePods(api *apiserver.Server) {
 	agent, err := api.CreatePod(s.Context(), apiserver.NewPod("agent", "agent", "node-1"))
 	check(s.T, err)
 	_, err = api.CreatePod(s.Context(), apiserver.NewPod("db", "db", "node-1"))
@@ -136,9 +164,13 @@ func (s site) configureNodeIn(api *apiserver.Server, name string) (serverKeys st
 	token, err := api.PodToken(s.Context(), agent)
 	check(s.T, err)
 	s.write("node.token", token)
+}
+
+func (s site) configureNodeIn(api *apiserver.Server, name string) (serverKeys string) {
+	s.createNodePods(api)
 	web, err := api.CreatePod(s.Context(), apiserver.NewPod("web", "web", "node-2"))
 	check(s.T, err)
-	token, err = api.PodToken(s.Context(), web)
+	token, err := api.PodToken(s.Context(), web)
 	check(s.T, err)
 	s.write("token", token)
 	check(s.T, os.MkdirAll(s.path("run"), 0o700))
@@ -175,6 +207,7 @@ func (s site) try(args string) (string, error) {
 	line := s.commandLine(args)
 	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
 	cmd.Dir = s.dir
+	cmd.Env = append(os.Environ(), s.env...)
 	cmd.Stderr = &stderr
 	if redirected {
 		cmd.Stdin = strings.NewReader(s.read(input))
@@ -200,6 +233,13 @@ func (s site) run(args string) string {
 	out, err := s.try(args)
 	check(s.T, err)
 	return out
+}
+
+// combined runs a command, and returns its standard output and standard error.
+func (s site) combined(args string) string {
+	s.Helper()
+	s.wrapper = []string{"sh", "-c", `exec "$@" 2>&1`, "sh"}
+	return s.run(args)
 }
 
 // eventually repeats get until it succeeds and its result has all the texts. Each attempt may start a process, so it
@@ -269,10 +309,10 @@ func (s site) equal(what, got, want string) {
 	}
 }
 
-// field returns the first string with this key in a JSON text.
+// field returns the first string with this key in a JSON text or a config.
 func (s site) field(text, key string) string {
 	s.Helper()
-	m := regexp.MustCompile(`"` + key + `": ?"([^"]+)"`).FindStringSubmatch(text)
+	m := regexp.MustCompile(`\b` + key + `"?: ?"([^"]+)"`).FindStringSubmatch(text)
 	if m == nil {
 		s.Fatalf("no %s in %s", key, text)
 	}
@@ -281,7 +321,9 @@ func (s site) field(text, key string) string {
 
 func (s site) launch(name, args string) *process.Process {
 	line := s.commandLine(args)
-	return process.Start(s, process.Config{Name: filepath.Base(name), Path: line[0], Dir: s.dir, Args: line[1:]})
+	return process.Start(s, process.Config{
+		Name: filepath.Base(name), Path: line[0], Dir: s.dir, Args: line[1:], Env: append(os.Environ(), s.env...),
+	})
 }
 
 // start runs a server or an agent with NAME.yaml until the probe, /readyz or /healthz, succeeds.

@@ -19,118 +19,112 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
+const (
+	aliceID    = "spiffe://" + parts.TrustDomain + "/admin/alice"
+	formerName = ", serverNames: [localhost, former.example.org]"
+)
+
+// adminKeys returns the keys of a server that aliceID administers.
+func (s site) adminKeys() string {
+	return fmt.Sprintf("admins: [%q], adminListen: %q", aliceID, process.FreeAddr(s))
+}
+
+// asAdmin returns the flags that reach such a server with a directory of credentials.
+func (s site) asAdmin(dir string) string {
+	return " --admin tls://" + s.field(s.read("server.yaml"), "adminListen") + " --admin-credentials " + dir
+}
+
 // crash covers what a killed server leaves: the journal of its consumers, its former names and nodes, and the marker
 // that turns log retention on.
-func (u upgrade) crash() {
-	const register = "registration create --machine vm --id /db --selector uid:1 --dns-name "
-	old := u.old
-	now := u.now
-	const alice = "spiffe://" + parts.TrustDomain + "/admin/alice"
-	admins := fmt.Sprintf("admins: [%q], adminListen: %q", alice, process.FreeAddr(u))
-	old.configureServer("server", sqlite, admins+", serverNames: [localhost, former.example.org]")
-	old.run("authority init" + c)
-	old.wrapper = []string{"env", "CHANCERY_NODE=former-node"}
-	server := old.startServer()
-	old.run("admin-cert create /admin/alice --write alice" + c)
-	u.displaceAdminRecord()
-	retention := old.field(old.run("status -o json"+c), "retention")
+func (r recorder) crash() {
+	r.configureServer("server", sqlite, r.adminKeys()+formerName)
+	r.run("authority init" + c)
+	r.wrapper = []string{"env", "CHANCERY_NODE=former-node"}
+	server := r.startServer()
+	r.run("admin-cert create /admin/alice --write alice" + c)
+	r.displaceAdminRecord()
 	server.Kill()
 	<-server.Done()
-	if info, err := os.Stat(old.path("consumers.sealed")); err == nil && info.Size() > 0 {
-		u.Fatal("the killed server saved its consumers")
+	if info, err := os.Stat(r.path("consumers.sealed")); err == nil && info.Size() > 0 {
+		r.Fatal("the killed server saved its consumers")
 	}
-	added := append(u.addedBy(fleetRelease, "alice/bundle.pem.pin"), u.addedBy(undoRelease, "server-nodes")...)
-	u.handOver(append(added,
-		"consumers.journal", "server-names", "audit.jsonl.bounded", "admin.sock", "alice/admin-cert.txt", "alice/*.pem")...)
+	r.handOver("consumers.journal", "server-names", "server-nodes", "audit.jsonl.bounded", "admin.sock",
+		"alice/admin-cert.txt", "alice/*.pem", "alice/bundle.pem.pin")
+}
 
-	now.configureServer("server", sqlite, admins)
-	server = now.startServer()
-	now.eventually("retention stays on", func() (string, error) { return now.report("status -o json" + c) },
-		`"retention": "`+retention)
-	_, err := now.try(register + "former.example.org" + c)
-	now.contains("the refusal of the server's former name", fmt.Sprint(err), "reserved")
-	now.run(register + "other.example.org" + c)
-	if u.since(undoRelease) {
-		out, err := now.report("revoke --node former-node --dry-run -o json" + c)
-		check(u.T, err)
-		now.contains("the revocation of the server's former node", out, "sealing key")
+func (f fixture) crash() {
+	const register = "registration create --machine vm --id /db --selector uid:1 --dns-name "
+	f.replace("server.yaml", formerName, "")
+	server := f.resume()
+	f.eventually("retention stays on", func() (string, error) { return f.report("status -o json" + c) },
+		`"retention": "168h`)
+	_, err := f.try(register + "former.example.org" + c)
+	f.contains("the refusal of the server's former name", fmt.Sprint(err), "reserved")
+	f.run(register + "other.example.org" + c)
+	if f.since("0.5.0") {
+		out, err := f.report("revoke --node former-node --dry-run -o json" + c)
+		check(f.T, err)
+		f.contains("the revocation of the server's former node", out, "sealing key")
 	}
-	now.await("rotate start --root" + c)
-	now.await("rotate status"+c, "/admin/alice")
-	if out := now.run("rotate status" + c); u.since(crossRelease) && strings.Count(out, "/admin/alice") != 1 {
-		u.Errorf("the rotation also waits for the recorded certificate:\n%s", out)
+	f.await("rotate start --root" + c)
+	f.await("rotate status"+c, "/admin/alice")
+	if out := f.run("rotate status" + c); f.since("0.6.0") && strings.Count(out, "/admin/alice") != 1 {
+		f.Errorf("the rotation also waits for the recorded certificate:\n%s", out)
 	}
-	now.stop(server)
+	f.stop(server)
 }
 
 // displaceAdminRecord makes the old release record so many admin certificates for Alice that her first one is displaced
 // from the record, and blocks a rotation.
-func (u upgrade) displaceAdminRecord() {
-	dir := u.TempDir()
+func (r recorder) displaceAdminRecord() {
+	dir := r.TempDir()
 	for range 8 {
-		u.old.run("admin-cert create /admin/alice --ttl 30m --write " + dir + c)
+		r.run("admin-cert create /admin/alice --ttl 30m --write " + dir + c)
 	}
 }
 
+// Each is the least that needs the form for large numbers.
+const fleetPods, fleetCertificates = 20_001, board.MaxRevoked + 1
+
 // fleet covers the forms that only large numbers bring about: consumers.sealed in parts, a status record with a packed
 // list of revoked certificates, and the full CRLs beside an agent's cache.
-func (u upgrade) fleet() {
-	if !process.Full() {
-		u.Skip("issues 50,000 certificates; set CHANCERY_FULL=1")
+func (r recorder) fleet() {
+	tokens := r.podTokens(fleetPods)
+	r.configureServer("server", "replica: a, "+postgresStore(r.T), "jwt: {}")
+	r.run("authority init" + c)
+	server := r.startServer()
+	r.await("log search "+r.issueTo(tokens, fleetCertificates, time.Hour)+c, workloadID)
+	_, err := r.report("revoke " + workloadID + c)
+	check(r.T, err)
+	agent := r.startMachine()
+	r.awaitFiles("vm/agent.cache.crls", "log/expiries") // see expiries
+	r.await(fetchBilling, billingID)
+	r.stop(agent, server)
+	if !strings.HasPrefix(r.read("consumers.sealed"), "chancery consumers 2\n") {
+		r.Fatal("the release did not write consumers.sealed in version 2")
 	}
-	const (
-		pods, certificates = 20_001, board.MaxRevoked + 1 // each is the least that needs the new form
-		fetchBilling       = "svid fetch -o json --id /billing --socket machine.sock"
-	)
-	old := u.old
-	now := u.now
-	store := postgresStore(u.T)
-	tokens := old.podTokens(pods)
-	old.configureServer("server", "replica: a, "+store, "jwt: {}")
-	old.run("authority init" + c)
-	server := old.startServer()
-	old.joinToken("vm")
-	old.run("join --token-file vm.token --state-dir vm")
-	old.register()
-	last := old.issueTo(tokens, certificates, time.Hour)
-	old.await("log search "+last+c, workloadID)
-	_, err := old.report("revoke " + workloadID + c)
-	check(u.T, err)
-	agent := old.start("agent", "machine", "/readyz")
-	old.awaitFiles("vm/agent.cache.crls")
-	serial := old.field(old.await(fetchBilling, billingID), "serial")
-	index := u.addedBy(volumesRelease, "log/expiries") // see upgrade.expiries
-	old.awaitFiles(index...)
-	old.stop(agent, server)
-	if !strings.HasPrefix(old.read("consumers.sealed"), "chancery consumers 2\n") {
-		u.Fatal("the release did not write consumers.sealed in version 2")
+	r.handOver(machineFiles("log/expiries", "consumers.sealed", "vm/agent.cache.crls", "log/tile/*/???*")...)
+	r.omit("log", "consumers.*", "vm", "machine.yaml")
+}
+
+func (f fixture) fleet() {
+	whole := f.release == "0.3.0"
+	if whole { // an agent discards its cache unless it can verify the full CRLs
+		agent := f.start("agent", "machine", "/healthz")
+		f.awaitSVID("machine.sock", "/billing")
+		f.stop(agent)
 	}
-	old.write("checkpoint", old.read("log/checkpoint"))
-	u.handOver(machineFiles(append(index, "consumers.sealed", "vm/agent.cache.crls", "log/tile/*/???*")...)...)
 
-	// An agent discards its whole cache unless it can verify the full CRLs.
-	agent = now.start("agent", "machine", "/healthz")
-	now.equal("the cached SVID", now.field(now.await(fetchBilling), "serial"), serial)
-	now.stop(agent)
-
-	// A new replica has another log, so it knows these certificates only from the release's status record. A plain list
+	// The server has a new log, so it knows these certificates only from the release's status record. A plain list
 	// could not have that many.
-	b := now
-	b.listen = process.FreeAddr(u)
-	b.configureServer("b/server", "replica: b, "+store, "jwt: {}")
-	server = b.start("server", "b/server", "/readyz")
-	b.awaitHTTP("b/server", "/metrics", fmt.Sprintf("%s%d\n", used("revoked_certificates"), certificates))
-	b.stop(server)
-
-	check(u.T, os.Remove(now.path("consumers.journal"))) // it has the same consumers
-	server = now.startServer()
+	server := f.resume(listReplicas)
+	metrics := f.awaitHTTP("server", "/metrics", fmt.Sprintf("%s%d\n", used("revoked_certificates"), fleetCertificates))
 	var consumers int
-	_, sample, _ := strings.Cut(now.awaitHTTP("server", "/metrics", used("consumers")), used("consumers"))
-	if fmt.Sscan(sample, &consumers); consumers < pods {
-		u.Errorf("the server has %d consumers, want at least %d", consumers, pods)
+	_, sample, _ := strings.Cut(metrics, used("consumers"))
+	if fmt.Sscan(sample, &consumers); whole && consumers < fleetPods {
+		f.Errorf("the server has %d consumers, want at least %d", consumers, fleetPods)
 	}
-	now.stop(server)
-	now.run("log verify log --checkpoint checkpoint --key log/log.pub")
+	f.stop(server)
 }
 
 // used returns the prefix of the metric sample for a capacity limit's usage.

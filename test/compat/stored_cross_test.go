@@ -12,13 +12,13 @@ import (
 )
 
 // startFleet starts a parent and its cluster east, with the release's default for cross-signing.
-func (u upgrade) startFleet() (east upgrade, parent, child *process.Process) {
-	east = u.another("east")
-	u.old.configureServer("server", sqlite, shortLived)
-	u.old.run("authority init" + c)
-	parent = u.old.startServer()
-	u.old.invite("east", east.old, shortLived)
-	return east, parent, east.old.startServer()
+func (r recorder) startFleet() (east recorder, parent, child *process.Process) {
+	east = r.another("east")
+	r.configureServer("server", sqlite, shortLived)
+	r.run("authority init" + c)
+	parent = r.startServer()
+	r.invite("east", east.site, shortLived)
+	return east, parent, east.startServer()
 }
 
 // The commands that decide whether SVIDs carry a cross-certificate.
@@ -30,152 +30,147 @@ const (
 // crossCertificate covers the record of a cross-certificate at a parent, at its cluster and in an export. An upgrade
 // does not change whether SVIDs carry it, because programs may depend on either choice. The release runs the
 // commands after its rotation.
-func (u upgrade) crossCertificate(commands ...string) {
-	if len(commands) > 1 && !process.Full() {
-		u.Skip("differs little from a certificate that was never served; set CHANCERY_FULL=1")
-	}
-	old := u.old
-	now := u.now
-	east, parent, child := u.startFleet()
-	former := old.run(showRoots + c)
-	old.rotateRoot(c, nil)
-	carries := func(s site, config string) string {
-		s.await("svid mint /test --write minted" + config)
-		check(u.T, s.verify("minted", s.read("minted/bundle.pem")))
-		return fmt.Sprint(s.verify("minted", former) == nil)
-	}
-	var minted []string
-	served := !u.since(volumesRelease)
+func (r recorder) crossCertificate(commands ...string) {
+	east, parent, child := r.startFleet()
+	former := r.run(showRoots + c)
+	r.write("former.pem", former)
+	r.rotateRoot(c, nil)
+	served := false
 	for _, command := range commands {
-		if served == (command == resume) {
-			continue
-		}
-		served = !served
-		minted = []string{"minted/*.pem"}
-		old.run(command + c)
-		east.old.awaitDocument(`"changed"`)
-		east.old.eventually(command+" takes effect", func() (string, error) { return carries(east.old, c), nil },
-			fmt.Sprint(served))
+		served = command == resume
+		r.run(command + c)
+		east.awaitDocument(`"changed"`)
+		east.awaitServed(c, former, served)
 	}
-	reverse := stop
 	if !served {
-		east.old.awaitDocument(`"stopped":true`)
-		reverse = resume
+		east.awaitDocument(`"stopped":true`)
 	}
-	expect := func(who string, s site, config string) {
-		s.equal("whether the old root verifies an SVID of "+who, carries(s, config), fmt.Sprint(served))
+	r.awaitServed(c, former, served)
+	east.awaitServed(c, former, served)
+	r.export(1)
+	r.stop(child, parent)
+	r.contains("the parent's document", r.document(), `"crossSigns":true`, `"crossSigned"`)
+	r.contains("the cluster's document", east.document(), `"crossSigned"`)
+	r.handOver("export", "minted/*.pem")
+	east.handOver("minted/*.pem")
+}
+
+func (f fixture) crossCertificate(served bool) {
+	east := f.others["east"]
+	former := f.read("former.pem")
+	expect := func(who string, s fixture, config string) {
+		s.equal("whether the old root verifies an SVID of "+who, s.isServed(config, former), fmt.Sprint(served))
 	}
-	expect("the release", old, c)
-	u.export(13)
-	old.stop(child, parent)
-	old.contains("the parent's document", old.storedDocument(u.format(13)), `"crossSigns":true`, `"crossSigned"`)
-	old.contains("the cluster's document", east.old.storedDocument(u.format(13)), `"crossSigned"`)
-	u.handOver("export", "minted/*.pem")
-	east.handOver(minted...)
+	child := east.resume()
+	expect("the cluster without its parent", east, c)
+	parent := f.resume()
+	f.await("revoke " + workloadID + c) // so that both have written their documents
+	east.await("revoke list"+c, workloadID)
+	expect("the parent", f, c)
+	expect("the cluster", east, c)
 
-	child = east.now.startServer()
-	expect("the cluster without its parent", east.now, c)
-	parent = now.startServer()
-	now.await("revoke " + workloadID + c) // so that both have written their documents
-	east.now.await("revoke list"+c, workloadID)
-	expect("the parent", now, c)
-	expect("the cluster", east.now, c)
+	f.run(map[bool]string{true: stop, false: resume}[served] + c)
+	f.awaitServed(c, former, !served)
+	east.awaitServed(c, former, !served)
+	f.stop(child, parent)
 
-	now.run(reverse + c)
-	for _, s := range []site{now, east.now} {
-		s.eventually(reverse+" takes effect", func() (string, error) { return carries(s, c), nil }, fmt.Sprint(!served))
-	}
-	now.stop(child, parent)
+	restored, parent := f.startRestored(shortLived)
+	expect("the restored parent", f, restored)
+	f.stop(parent)
+}
 
-	restored, parent := u.startRestored(shortLived)
-	expect("the restored parent", now, restored)
-	now.stop(parent)
+// isServed returns "true" if the former roots verify a new SVID, and otherwise "false".
+func (s site) isServed(config, former string) string {
+	s.Helper()
+	s.await("svid mint /test --write minted" + config)
+	check(s.T, s.verify("minted", s.read("minted/bundle.pem")))
+	return fmt.Sprint(s.verify("minted", former) == nil)
+}
+
+func (s site) awaitServed(config, former string, served bool) {
+	s.Helper()
+	s.eventually("the old root verifies an SVID", func() (string, error) { return s.isServed(config, former), nil },
+		fmt.Sprint(served))
 }
 
 // writeAndReload is completed by the program's reload command.
 const writeAndReload = " --socket agent.sock --write tls -- "
 
 // readRoots has a writer of the release record that its program has read the roots.
-func (u upgrade) readRoots() {
-	u.Helper()
-	out := u.old.combined("svid fetch" + writeAndReload + "cat tls/bundle.pem")
-	if _, err := os.Stat(u.old.path("tls/..reads")); err != nil && strings.Contains(out, "cannot tell") {
-		u.Skip("the temporary directory has no access times")
+func (r recorder) readRoots() {
+	r.Helper()
+	out := r.combined("svid fetch" + writeAndReload + "cat tls/bundle.pem")
+	if _, err := os.Stat(r.path("tls/..reads")); err != nil && strings.Contains(out, "cannot tell") {
+		r.Skip("the temporary directory has no access times")
 	}
 }
 
 // reads covers a writer's record of the roots that its program has read.
-func (u upgrade) reads() {
-	old := u.old
-	now := u.now
-	old.configureServer("server", sqlite, "")
-	old.configureSidecar("agent", "")
-	old.run("authority init" + c)
-	server := old.startServer()
-	agent := old.start("agent", "agent", "/readyz")
-	u.readRoots()
-	read := old.field(old.read("tls/..reads"), "roots")
-	old.stop(agent)
-	agent = old.start("agent", "agent", "/readyz")
-	old.run("svid fetch" + writeAndReload + "true") // the access times of this new SVID's files show no read
-	old.stop(agent, server)
-	u.handOver("tls/..reads", "agent.sock.consumers.writers", "tls/*", "tls/*/*")
+func (r recorder) reads() {
+	r.configureServer("server", sqlite, "")
+	r.configureSidecar("agent", "")
+	r.run("authority init" + c)
+	server := r.startServer()
+	agent := r.start("agent", "agent", "/readyz")
+	r.readRoots()
+	r.stop(agent)
+	agent = r.start("agent", "agent", "/readyz")
+	r.run("svid fetch" + writeAndReload + "true") // the access times of this new SVID's files show no read
+	r.stop(agent, server)
+	r.handOver("tls/..reads", "agent.sock.consumers.writers", "tls/*", "tls/*/*")
+}
+
+func (f fixture) reads() {
+	read := f.field(f.read("tls/..reads"), "roots")
 
 	// Without the record, a writer would take the program for one that needs no roots.
-	server = now.startServer()
-	now.await("rotate start --root" + c)
-	agent = now.start("agent", "agent", "/readyz")
-	writer := now.launch("writer", "svid watch"+writeAndReload+"true")
-	now.awaitFile("tls/..reads", read, `"reloaded"`)
-	now.stop(writer, agent, server)
+	server := f.resume()
+	f.await("rotate start --root" + c)
+	agent := f.start("agent", "agent", "/readyz")
+	writer := f.launch("writer", "svid watch"+writeAndReload+"true")
+	f.awaitFile("tls/..reads", read, `"reloaded"`)
+	f.stop(writer, agent, server)
 }
 
 // staleReader covers a program that keeps its old roots: in its agent's files, its server's status record, and that
 // cluster's report to the parent. It also covers the report of a cluster whose upgrade is unfinished.
-func (u upgrade) staleReader() {
-	if !process.Full() {
-		u.Skip("waits until a program counts as stale; set CHANCERY_FULL=1")
-	}
-	old := u.old
-	east, parent, child := u.startFleet()
-	agent := east.old.start("agent", "agent", "/readyz")
+func (r recorder) staleReader() {
+	east, parent, child := r.startFleet()
+	agent := east.start("agent", "agent", "/readyz")
 	east.readRoots()
-	writer := east.old.launch("writer", "svid watch"+writeAndReload+"true")
-	old.rotateRoot(c, nil)
-	old.eventually("the status record names the program", func() (string, error) {
-		n, err := east.old.record()
+	writer := east.launch("writer", "svid watch"+writeAndReload+"true")
+	r.rotateRoot(c, nil)
+	r.eventually("the status record names the program", func() (string, error) {
+		n, err := east.record()
 		use := board.RootUseOf([]document.LogState{{Replica: n.Replica}}, []board.Note{n}, time.Now())
-		if u.since(volumesRelease) { // access times are only a guess
-			return use.Unread().String(), err
-		}
-		return n.Evidence.Stale, err
+		return use.Unread().String(), err
 	}, "/sa/web")
-	west := u.another("west").old
-	old.invite("west", west, shortLived)
+	west := r.another("west")
+	r.invite("west", west.site, shortLived)
 	unfinished := west.startServer()
 	west.await("state downgrade --to 11" + c)
-	reports := []string{`"needsCross":true`, `"unfinished":true`}
-	if u.since(volumesRelease) {
-		reports[0] = `"subject":"some readers of files"`
-	}
-	old.awaitDocument(reports...)
-	old.stop(parent, unfinished, child, agent, writer)
-	old.contains("the parent's document", old.storedDocument(u.format(13)), reports...)
-	u.handOver()
+	reports := []string{`"subject":"some readers of files"`, `"unfinished":true`}
+	r.awaitDocument(reports...)
+	r.stop(parent, unfinished, child, agent, writer)
+	r.contains("the parent's document", r.document(), reports...)
+	r.handOver()
 	east.handOver("tls/..reads", "agent.sock.consumers.writers", "tls/*", "tls/*/*")
+}
 
-	if u.since(volumesRelease) {
-		parent = u.now.startServer()
-		u.now.eventually("the parent's finding", func() (string, error) { return u.now.report("status -o json" + c) },
+func (f fixture) staleReader() {
+	parent := f.resume()
+	if f.since("0.7.0") {
+		f.eventually("the parent's finding", func() (string, error) { return f.report("status -o json" + c) },
 			"judging by access times: programs in cluster east")
-		u.now.stop(parent)
 	}
+	f.stop(parent)
+	f.stop(f.others["west"].resume())
 
-	now := east.now
-	child = now.startServer()
-	agent = now.start("agent", "agent", "/readyz")
-	writer = now.launch("writer", "svid watch"+writeAndReload+"true")
-	now.eventually("the finding", func() (string, error) { return now.report("status -o json" + c) },
+	east := f.others["east"]
+	child := east.resume()
+	agent := east.start("agent", "agent", "/readyz")
+	writer := east.launch("writer", "svid watch"+writeAndReload+"true")
+	east.eventually("the finding", func() (string, error) { return east.report("status -o json" + c) },
 		"program.stale-roots")
-	now.stop(writer, agent, child)
+	f.stop(writer, agent, child)
 }

@@ -2,6 +2,7 @@ package compat
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -22,69 +23,83 @@ func (s site) invite(name string, child site, more string) {
 
 // hierarchy covers what format 11 added: a downstream server's copy of its parent's state, and the parent's records of
 // a cluster that has joined, with its report and CRL, and of one that has not. It also covers the parent's export.
-func (u upgrade) hierarchy() {
-	const list = "downstream list -o json"
-	old := u.old
-	now := u.now
-	east := u.another("east")
-	west := u.another("west").now
-	var keys string
-	if u.since(undoRelease) {
-		keys = configureSharing(old, east.old)
-	}
-	old.configureServer("server", sqlite, keys)
-	old.configureSidecar("agent", "")
-	old.run("authority init" + c)
-	parent := old.startServer()
-	old.invite("east", east.old, keys)
-	old.invite("west", west, "")
-	child := east.old.startServer()
+func (r recorder) hierarchy() {
+	east := r.another("east")
+	keys := configureSharing(r.site, east.site)
+	r.configureServer("server", sqlite, keys)
+	r.configureSidecar("agent", "")
+	r.run("authority init" + c)
+	parent := r.startServer()
+	r.invite("east", east.site, keys)
+	r.invite("west", r.another("west").site, "")
+	child := east.startServer()
 
 	// Each side revokes a certificate, and waits until its CRL has reached the other.
-	revoke := func(s site) (serial string) {
-		serial = s.issue(1, time.Hour)
-		s.await("log search "+serial+c, workloadID)
-		s.await("revoke " + serial + c)
-		return strings.TrimLeft(serial, "0")
-	}
-	serials := []string{revoke(old), revoke(east.old)}
-	for _, s := range []site{old, east.old} {
-		s.awaitOnCRLs(serials...)
-	}
-	signing := old.field(old.await(list+c, `"signingRoot"`), "signingRoot")
-	checkParent := u.extend(undoRelease, func() func() { return u.shareWithParent(east) })
+	serials := []string{r.revokeOne(), east.revokeOne()}
+	r.awaitOnCRLs(serials...)
+	east.awaitOnCRLs(serials...)
+	r.await(listClusters+c, `"signingRoot"`)
+	r.shareWithParent(east)
 	// The parent would soon refuse the stream with the cluster's earlier bundle key, which drops the stored endpoints.
-	old.stop(child)
-	child = east.old.startServer()
-	checkCluster := u.extend(undoRelease, func() func() { return u.shareWithCluster(east) })
-	checkReplaced := u.extend(undoRelease, u.replaceCluster)
-	u.export(11)
-	old.stop(child, parent)
-	old.contains("the parent's document", old.storedDocument(u.format(11)),
-		`"downstream"`, `"join"`, `"report"`, `"crls"`)
-	old.contains("the cluster's document", east.old.storedDocument(u.format(11)), `"parent"`, `"crls"`)
-	shared := u.addedBy(undoRelease, "mesh-global.json", "mesh-objects.json", "agent.sock.bundle.jwt")
-	u.handOver(slices.Concat(shared, u.addedBy(undoRelease, "recovery.key"), []string{"export"})...)
-	east.handOver(slices.Concat(shared, u.addedBy(undoRelease, enrolledFiles...))...)
+	r.stop(child)
+	child = east.startServer()
+	r.shareWithCluster(east)
+	r.replaceCluster()
+	r.export(1)
+	r.stop(child, parent)
+	r.contains("the parent's document", r.document(), `"downstream"`, `"join"`, `"report"`, `"crls"`)
+	r.contains("the cluster's document", east.document(), `"parent"`, `"crls"`)
+	shared := []string{"mesh-global.json", "mesh-objects.json", "agent.sock.bundle.jwt"}
+	r.handOver(append(shared, "recovery.key", "export")...)
+	east.handOver(append(shared, enrolledFiles...)...)
+}
+
+func (f fixture) hierarchy() {
+	east := f.others["east"]
+	var serials []string
+	for _, ca := range []fixture{f, east} {
+		for _, match := range revokedSerial.FindAllStringSubmatch(ca.answer(listRevocations), -1) {
+			serials = append(serials, match[1])
+		}
+	}
+	if len(slices.Compact(slices.Sorted(slices.Values(serials)))) != 2 {
+		f.Fatalf("the revoked serials are %v, want one of each CA", serials)
+	}
+	clusters := []string{`"east"`, `"west"`, f.field(f.answer(listClusters), "signingRoot")}
 
 	// Each side runs alone at first, so it knows the other only from its document.
-	child = east.now.startServer()
-	east.now.awaitOnCRLs(serials...)
-	checkCluster()
-	now.stop(child)
-	parent = now.startServer()
-	now.await(list+c, `"east"`, `"west"`, signing)
-	now.awaitOnCRLs(serials...)
-	checkParent()
-	checkReplaced()
+	child := east.resume()
+	east.awaitOnCRLs(serials...)
+	if f.since("0.5.0") {
+		f.shareWithCluster(east)
+	}
+	f.stop(child)
+	parent := f.resume()
+	f.await(listClusters+c, clusters...)
+	f.awaitOnCRLs(serials...)
+	if f.since("0.5.0") {
+		f.shareWithParent(east)
+		f.replaceCluster()
+	}
 
-	child = east.now.startServer()
-	now.awaitOnCRLs(revoke(east.now))
-	now.stop(west.startServer(), child, parent) // it is ready once it has an issuer
+	child = east.startServer()
+	f.awaitOnCRLs(east.revokeOne())
+	f.stop(f.others["west"].startServer(), child, parent) // it is ready once it has an issuer
 
-	restored, parent := u.startRestored("")
-	now.await(list+restored, `"east"`, `"west"`, signing)
-	now.stop(parent)
+	restored, parent := f.startRestored("")
+	f.await(listClusters+restored, clusters...)
+	f.stop(parent)
+}
+
+var revokedSerial = regexp.MustCompile(`"serial": "0*(\w+)"`)
+
+// revokeOne revokes a new certificate, and returns its serial as CRLs show it.
+func (s site) revokeOne() (serial string) {
+	s.Helper()
+	serial = s.issue(1, time.Hour)
+	s.await("log search "+serial+c, workloadID)
+	s.await("revoke " + serial + c)
+	return strings.TrimLeft(serial, "0")
 }
 
 // awaitOnCRLs starts an agent without a cache, and waits until it gets CRLs with these serials.

@@ -19,41 +19,44 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+const (
+	perBundle = issuelog.TileWidth / 2 // a certificate has two entries
+	bundles   = 64                     // the fewest whose index is saved
+)
+
 // expiries covers the issuance log's index of expiries.
-func (u upgrade) expiries() {
-	const (
-		perBundle = issuelog.TileWidth / 2 // a certificate has two entries
-		bundles   = 64                     // the fewest whose index is saved
-	)
-	old := u.old
-	now := u.now
-	old.configureServer("server", sqlite, "")
-	old.run("authority init" + c)
-	server := old.startServer()
-	old.issue(2*perBundle, 10*time.Minute) // fills the second bundle; the first has the server's certificate
-	old.issue((bundles-1)*perBundle, time.Hour)
-	old.stop(server)
-	server = old.startServer() // it indexes at once
-	old.awaitFile("log/expiries")
-	old.stop(server)
-	checkKept := old.keepsFile("log/expiries")
-	u.handOver("log/expiries", "log/tile/*/???*")
+func (r recorder) expiries() {
+	r.configureServer("server", sqlite, "")
+	r.run("authority init" + c)
+	server := r.startServer()
+	r.issue(2*perBundle, 10*time.Minute) // fills the second bundle; the first has the server's certificate
+	r.issue((bundles-1)*perBundle, time.Hour)
+	r.stop(server)
+	server = r.startServer() // it indexes at once
+	r.awaitFile("log/expiries")
+	r.stop(server)
+	r.handOver("log/expiries", "log/tile/*/???*")
+	r.omit()
+}
+
+func (f fixture) expiries() {
+	checkKept := f.keepsFile("log/expiries")
 
 	// A server skips a bundle only an hour after its expiry, so this tree's code is asked about the future.
-	log, err := issuelog.Open(issuelog.Config{Dir: now.path("log"), Logger: slog.New(slog.DiscardHandler)})
-	check(u.T, err)
+	log, err := issuelog.Open(issuelog.Config{Dir: f.path("log"), Logger: slog.New(slog.DiscardHandler)})
+	check(f.T, err)
 	expired := func(after time.Duration) string {
 		at := time.Now().Add(after)
 		return fmt.Sprint(log.Expired(1, at), log.Expired(bundles-1, at))
 	}
-	now.equal("whether the second and the last bundle have expired", expired(0), "false false")
-	now.equal("the same in half an hour", expired(30*time.Minute), "true false")
-	now.equal("the same in two hours", expired(2*time.Hour), "true true")
-	check(u.T, log.Close())
+	f.equal("whether the second and the last bundle have expired", expired(0), "false false")
+	f.equal("the same in half an hour", expired(30*time.Minute), "true false")
+	f.equal("the same in two hours", expired(2*time.Hour), "true true")
+	check(f.T, log.Close())
 
-	server = now.startServer()
-	now.await("revoke --dry-run "+workloadID+c, fmt.Sprint((bundles+1)*perBundle, " "))
-	now.stop(server)
+	server := f.resume()
+	f.await("revoke --dry-run "+workloadID+c, fmt.Sprint((bundles+1)*perBundle, " "))
+	f.stop(server)
 	checkKept()
 }
 
@@ -72,49 +75,53 @@ func (s site) keepsFile(name string) (verify func()) {
 	}
 }
 
+const positions = "log/revocations"
+
 // cutoffs covers the record of where each revocation falls in the issuance log.
-func (u upgrade) cutoffs() {
-	const file = "log/revocations"
-	old := u.old
-	now := u.now
+func (r recorder) cutoffs() {
 	issue := func() (serial string) {
-		serial = old.issue(1, time.Hour)
-		old.await("log search "+serial+c, workloadID)
+		serial = r.issue(1, time.Hour)
+		r.await("log search "+serial+c, workloadID)
 		return serial
 	}
-	old.configureServer("server", sqlite, "")
-	old.configureSidecar("agent", "")
-	old.run("authority init" + c)
-	server := old.startServer()
+	r.configureServer("server", sqlite, "")
+	r.configureSidecar("agent", "")
+	r.run("authority init" + c)
+	server := r.startServer()
 	named := issue()
-	old.await("revoke " + named + c)
-	covered := issue()
-	old.stop(server)
-	old.storeCutoff(time.Now().Add(30 * time.Minute))
-	server = old.startServer()
-	old.awaitFile(file, `"cutoff"`, `"learned"`, `"logged"`, `"end"`, `"entry"`)
-	spared := issue()
-	old.stop(server)
-	released := old.signedObject(file)
-	u.handOver(file)
+	r.await("revoke " + named + c)
+	r.write("covered.serial", issue())
+	r.stop(server)
+	r.storeCutoff(time.Now().Add(30 * time.Minute))
+	server = r.startServer()
+	r.awaitFile(positions, `"cutoff"`, `"learned"`, `"logged"`, `"end"`, `"entry"`)
+	r.write("spared.serial", issue())
+	r.stop(server)
+	r.handOver(positions)
+}
+
+func (f fixture) cutoffs() {
+	released := f.signedObject(positions)
+	covered := f.read("covered.serial")
+	spared := f.read("spared.serial")
 
 	// By its time alone, the cutoff would also cover the last certificate.
-	server = now.startServer()
-	agent := now.start("agent", "agent", "/readyz")
-	now.await("revoke " + workloadID + "-barred" + c)
-	if out := now.await(fetch, strings.TrimLeft(covered, "0")); strings.Contains(out, strings.TrimLeft(spared, "0")) {
-		u.Error("a certificate that was logged after the revocation is on a CRL")
+	server := f.resume()
+	agent := f.start("agent", "agent", "/readyz")
+	f.await("revoke " + barredWorkload + c)
+	if out := f.await(fetch, strings.TrimLeft(covered, "0")); strings.Contains(out, strings.TrimLeft(spared, "0")) {
+		f.Error("a certificate that was logged after the revocation is on a CRL")
 	}
-	last := now.issue(1, time.Hour)
-	now.await("log search "+last+c, workloadID)
-	now.await("revoke " + last + c) // so that the file is written again
-	now.stop(agent, server)
-	current := now.signedObject(file)
+	last := f.issue(1, time.Hour)
+	f.await("log search "+last+c, workloadID)
+	f.await("revoke " + last + c) // so that the file is written again
+	f.stop(agent, server)
+	current := f.signedObject(positions)
 	if len(current) <= len(released) {
-		u.Errorf("%s has not gained an entry: %s", file, current)
+		f.Errorf("%s has not gained an entry: %s", positions, current)
 	}
 	for id, place := range released {
-		now.equal("the place of revocation "+id, string(current[id]), string(place))
+		f.equal("the place of revocation "+id, string(current[id]), string(place))
 	}
 }
 
@@ -150,34 +157,35 @@ func (s site) storeCutoff(at time.Time) {
 	check(s.T, errors.Join(st.Replace(s.Context(), version, doc.Version, data), st.Close()))
 }
 
-// auditHistory covers the fields of admin records, and the two files that outlast an audit log that was moved away.
-func (u upgrade) auditHistory() {
-	const barred = workloadID + "-barred"
-	old := u.old
-	now := u.now
-	old.configureServer("server", sqlite, "")
-	old.run("authority init" + c)
-	server := old.startServer()
-	old.await("revoke --reason superseded " + barred + c)
-	old.stop(server)
-	check(u.T, os.Remove(old.path("audit.jsonl"))) // as logrotate does in the end
-	old.stop(old.startServer())
-	u.handOver("audit.jsonl.admin", "audit.jsonl.starts")
+const barredWorkload = workloadID + "-barred"
 
-	server = now.startServer()
-	_, err := now.try("log events" + c)
-	now.contains("a search of all events", fmt.Sprint(err), "exit status 2", "was moved away or deleted")
-	now.await("log events --event admin"+c, barred+": succeeded]")
+// auditHistory covers the fields of admin records, and the two files that outlast an audit log that was moved away.
+func (r recorder) auditHistory() {
+	r.configureServer("server", sqlite, "")
+	r.run("authority init" + c)
+	server := r.startServer()
+	r.await("revoke --reason superseded " + barredWorkload + c)
+	r.stop(server)
+	check(r.T, os.Remove(r.path("audit.jsonl"))) // as logrotate does in the end
+	r.stop(r.startServer())
+	r.handOver("audit.jsonl.admin", "audit.jsonl.starts")
+}
+
+func (f fixture) auditHistory() {
+	server := f.resume()
+	_, err := f.try("log events" + c)
+	f.contains("a search of all events", fmt.Sprint(err), "exit status 2", "was moved away or deleted")
+	f.await("log events --event admin"+c, barredWorkload+": succeeded]")
 	var outcomes []string
-	for line := range strings.Lines(now.run("log events --event admin -o json" + c)) {
+	for line := range strings.Lines(f.run("log events --event admin -o json" + c)) {
 		var event struct{ Record audit.Record }
-		check(u.T, json.Unmarshal([]byte(line), &event))
+		check(f.T, json.Unmarshal([]byte(line), &event))
 		if r := event.Record; r.Action == "Revoke" {
-			now.contains("the target", r.Target, barred)
-			now.contains("the change", r.Change, "superseded")
+			f.contains("the target", r.Target, barredWorkload)
+			f.contains("the change", r.Change, "superseded")
 			outcomes = append(outcomes, r.Outcome)
 		}
 	}
-	now.equal("the outcomes", fmt.Sprint(slices.Compact(outcomes)), "[pending succeeded]")
-	now.stop(server)
+	f.equal("the outcomes", fmt.Sprint(slices.Compact(outcomes)), "[pending succeeded]")
+	f.stop(server)
 }

@@ -19,56 +19,53 @@ import (
 	"google.golang.org/grpc/metadata"
 	securityv1alpha1 "istio.io/api/security/v1alpha1"
 
-	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // retention covers an issuance log with pruned and compressed bundles, and a rotated audit log.
-func (u upgrade) retention() {
-	const (
-		perBundle = issuelog.TileWidth / 2 // a certificate has two entries
-		barred    = workloadID + "-barred"
-	)
-	old := u.old
-	now := u.now
-	old.configureServer("server", sqlite, "")
-	old.run("authority init" + c)
-	server := old.startServer()
-	old.issue(2*perBundle, 5*time.Second) // fills the second bundle with certificates that expire
-	kept := old.issue(perBundle, time.Hour)
-	old.issue(perBundle, time.Hour)
-	old.run("revoke " + barred + c)
-	old.stop(server)
+func (r recorder) retention() {
+	r.configureServer("server", sqlite, "")
+	r.run("authority init" + c)
+	server := r.startServer()
+	r.issue(2*perBundle, 5*time.Second) // fills the second bundle with certificates that expire
+	r.write("kept.serial", r.issue(perBundle, time.Hour))
+	r.issue(perBundle, time.Hour)
+	r.run("revoke " + barredWorkload + c)
+	r.stop(server)
 
 	// The server would rotate its audit log only after hours. This is what a crash during that rotation leaves.
 	segment := "audit.jsonl." + time.Now().UTC().Format("20060102T150405.000Z")
-	check(u.T, os.Rename(old.path("audit.jsonl"), old.path(segment)))
+	check(r.T, os.Rename(r.path("audit.jsonl"), r.path(segment)))
 	// Retention starts only now: a server that stops between pruning and compressing leaves some bundles uncompressed.
-	old.configureServer("server", sqlite, "logs: {retention: 1s}")
-	server = old.startServer()
-	old.awaitFiles("audit.jsonl.admin", "log/pruned", "log/tile/entries/003.zst")
-	old.eventually("the second bundle is pruned", func() (string, error) {
-		left, err := filepath.Glob(old.path("log/tile/entries/001*"))
+	r.configureServer("server", sqlite, "logs: {retention: 1s}")
+	server = r.startServer()
+	r.awaitFiles("audit.jsonl.admin", "log/pruned", "log/tile/entries/003.zst")
+	r.eventually("the second bundle is pruned", func() (string, error) {
+		left, err := filepath.Glob(r.path("log/tile/entries/001*"))
 		return fmt.Sprint(left), err
 	}, "[]")
-	old.stop(server)
-	u.handOver(segment+".zst", "audit.jsonl.admin", "log/pruned", "log/checkpoints/*", "log/tile/entries/*.zst",
+	r.stop(server)
+	r.handOver(segment+".zst", "audit.jsonl.admin", "log/pruned", "log/checkpoints/*", "log/tile/entries/*.zst",
 		"log/tile/0/00?")
-	archived, err := filepath.Glob(old.path("log/checkpoints/*"))
-	check(u.T, err)
-	old.write("checkpoint", old.read("log/checkpoint"))
+}
 
-	server = now.startServer()
-	now.await("log search "+kept+c, workloadID)
-	now.write("proof", now.run("log prove "+kept+" -o json"+c))
-	now.run("log check-proof proof --key log/log.pub")
-	now.await("log events --event issued --limit 1000"+c, kept)
-	check(u.T, os.Remove(now.path(segment+".zst")))
-	now.await("log events --event admin"+c, barred)
-	now.await("log search "+now.issue(perBundle, time.Hour)+c, workloadID)
-	now.stop(server)
+func (f fixture) retention() {
+	kept := f.read("kept.serial")
+	archived := f.glob("log/checkpoints/*")
+	segment := f.glob("audit.jsonl.*.zst")[0]
+	f.write("checkpoint", f.read("log/checkpoint"))
+
+	server := f.resume(searchLog) // whose answer lacks what retention has removed meanwhile
+	f.await("log search "+kept+c, workloadID)
+	f.write("proof", f.run("log prove "+kept+" -o json"+c))
+	f.run("log check-proof proof --key log/log.pub")
+	f.await("log events --event issued --limit 1000"+c, kept)
+	check(f.T, os.Remove(segment))
+	f.await("log events --event admin"+c, barredWorkload)
+	f.await("log search "+f.issue(perBundle, time.Hour)+c, workloadID)
+	f.stop(server)
 	for _, checkpoint := range append(archived, "checkpoint") {
-		now.run("log verify log --key log/log.pub --checkpoint " + checkpoint)
+		f.run("log verify log --key log/log.pub --checkpoint " + checkpoint)
 	}
 }
 

@@ -1,107 +1,90 @@
 package compat
 
 import (
+	"crypto"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/test/process"
 )
 
-// keepOldRoot covers the root that a rotation keeps. The check undoes the rotation. Each runs its own server.
-func (u upgrade) keepOldRoot() (undo func()) {
-	old := u.old
-	server := old.startServer()
-	old.rotateRoot(c, nil)
-	old.stop(server)
-	old.contains("the document", old.storedDocument(u.format(12)), `"undo"`)
-	return func() {
-		now := u.now
-		server := now.startServer()
-		now.await("rotate undo" + c)
-		now.run("rotate status -w" + c)
-		now.stop(server)
+// readmittedRoot covers the record of a stolen issuer, its readmitted root, and the pending request for a new root.
+func (r recorder) readmittedRoot() {
+	root := pkitest.New(r, "root", nil)
+	stolen := pkitest.New(r, "stolen", root, func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(20 * time.Second) })
+	for name, text := range pkitest.CACerts([]*pkitest.CA{stolen}, root) {
+		r.write("cacerts/"+name, text)
 	}
+	r.configureServer("server", sqlite, "issuer: {cacerts: cacerts}, "+shortLived)
+	r.run("authority init" + c)
+	server := r.startServer()
+	r.await("rotate start --issuer --reason compromised --new-root generate" + c)
+	r.run("rotate status -w" + c)
+	r.stop(server)
+	r.configureServer("server", sqlite, shortLived)
+	server = r.startServer()
+	time.Sleep(time.Until(stolen.Cert.NotAfter))
+	r.await("rotate readmit cacerts/root-cert.pem --confirm --because test" + c)
+	r.await("rotate start --root --new-root cacerts/root-cert.pem" + c)
+	r.write("request.pem", r.await("authority csr"+c, "BEGIN CERTIFICATE REQUEST"))
+	r.write("root-key.pem", pkitest.KeyPEM(root.Key))
+	r.stop(server)
+	r.contains("the document", r.document(),
+		`"theft"`, `"readmitted"`, `"requestedNext"`, `"byAdmin"`)
+	r.handOver()
 }
 
-// readmittedRoot covers the record of a stolen issuer, its readmitted root, and the pending request for a new root.
-func (u upgrade) readmittedRoot() {
-	if !process.Full() {
-		u.Skip("waits for an issuer to expire; set CHANCERY_FULL=1")
-	}
-	old := u.old
-	now := u.now
-	root := pkitest.New(u, "root", nil)
-	stolen := pkitest.New(u, "stolen", root, func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(20 * time.Second) })
-	for name, text := range pkitest.CACerts([]*pkitest.CA{stolen}, root) {
-		old.write("cacerts/"+name, text)
-	}
-	old.configureServer("server", sqlite, "issuer: {cacerts: cacerts}, "+shortLived)
-	old.run("authority init" + c)
-	server := old.startServer()
-	old.await("rotate start --issuer --reason compromised --new-root generate" + c)
-	old.run("rotate status -w" + c)
-	old.stop(server)
-	old.configureServer("server", sqlite, shortLived)
-	server = old.startServer()
-	time.Sleep(time.Until(stolen.Cert.NotAfter))
-	old.await("rotate readmit cacerts/root-cert.pem --confirm --because test" + c)
-	old.await("rotate start --root --new-root cacerts/root-cert.pem" + c)
-	block, _ := pem.Decode([]byte(old.await("authority csr"+c, "BEGIN CERTIFICATE REQUEST")))
-	old.stop(server)
-	old.contains("the document", old.storedDocument(u.format(12)),
-		`"theft"`, `"readmitted"`, `"requestedNext"`, `"byAdmin"`)
-	u.handOver()
-
+func (f fixture) readmittedRoot() {
+	pair, err := tls.LoadX509KeyPair(f.path("cacerts/root-cert.pem"), f.path("root-key.pem"))
+	check(f.T, err)
+	root := &pkitest.CA{Cert: pair.Leaf, Key: pair.PrivateKey.(crypto.Signer)}
+	block, _ := pem.Decode([]byte(f.read("request.pem")))
 	request, err := x509.ParseCertificateRequest(block.Bytes)
-	check(u.T, err)
-	template := pkitest.New(u, "next", root).Cert
+	check(f.T, err)
+	template := pkitest.New(f, "next", root).Cert
 	template.SubjectKeyId = nil
 	der, err := x509.CreateCertificate(rand.Reader, template, root.Cert, request.PublicKey, root.Key)
-	check(u.T, err)
-	now.write("next.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
-	server = now.startServer()
-	now.await("authority import next.pem" + c)
-	now.run("rotate status -w" + c)
-	now.equal("the roots", now.run(showRoots+c), pkitest.PEM(root))
-	now.stop(server)
+	check(f.T, err)
+	f.write("next.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
+	server := f.resume()
+	f.await("authority import next.pem" + c)
+	f.run("rotate status -w" + c)
+	f.equal("the roots", f.run(showRoots+c), pkitest.PEM(root))
+	f.stop(server)
 }
 
 // heldRotation covers a pause that holds identities, and the failure in the status record that has caused it.
-func (u upgrade) heldRotation() {
-	if !process.Full() {
-		u.Skip("waits until a failure counts; set CHANCERY_FULL=1")
-	}
-	old := u.old
-	now := u.now
-	old.configureServer("server", sqlite, "")
-	old.configureSidecar("agent", "")
-	old.run("authority init" + c)
-	server := old.startServer()
-	agent := old.start("agent", "agent", "/readyz")
-	old.write("reload", "test -e first.pem || cp tls/svid.pem first.pem; cmp tls/svid.pem first.pem")
-	writer := old.launch("writer", "svid watch --socket agent.sock --write tls -- sh reload")
-	old.awaitFile("first.pem")
+func (r recorder) heldRotation() {
+	r.configureServer("server", sqlite, "")
+	r.configureSidecar("agent", "")
+	r.run("authority init" + c)
+	server := r.startServer()
+	agent := r.start("agent", "agent", "/readyz")
+	r.write("reload", "test -e first.pem || cp tls/svid.pem first.pem; cmp tls/svid.pem first.pem")
+	writer := r.launch("writer", "svid watch --socket agent.sock --write tls -- sh reload")
+	r.awaitFile("first.pem")
 	time.Sleep(10 * time.Second) // an agent takes a failure so soon after its start for an old one
-	old.await("rotate start --root --now" + c)
-	old.awaitDocument(`"held":true`)
-	old.eventually("the status record has the failure", func() (string, error) {
-		e, err := old.evidence()
+	r.await("rotate start --root --now" + c)
+	r.awaitDocument(`"held":true`)
+	r.eventually("the status record has the failure", func() (string, error) {
+		e, err := r.evidence()
 		return e.Failure, err
 	}, "reload")
-	issuer := old.field(old.run("rotate status -o json"+c), "fromIssuer")
-	because := old.field(old.run("rotate status -o json"+c), "pausedBecause")
-	old.stop(server, writer, agent)
-	old.storedDocument(u.format(12))
-	u.handOver("first.pem", "agent.sock.consumers.writers", "tls/*", "tls/*/*")
+	r.stop(server, writer, agent)
+	r.handOver("first.pem", "agent.sock.consumers.writers", "tls/*", "tls/*/*")
+}
+
+func (f fixture) heldRotation() {
+	issuer := f.field(f.answer(showRotation), "fromIssuer")
 
 	// An agent without an SVID has not moved yet.
-	server = now.startServer()
-	now.await("rotate status -o json"+c, because)
-	agent = now.start("agent", "agent", "/readyz")
-	now.equal("the issuer", fmt.Sprintf("%x", now.awaitSVID("agent.sock", "/sa/web").AuthorityKeyId), issuer)
-	now.stop(agent, server)
+	server := f.resume()
+	f.await(showRotation+c, f.field(f.answer(showRotation), "pausedBecause"))
+	agent := f.start("agent", "agent", "/readyz")
+	f.equal("the issuer", fmt.Sprintf("%x", f.awaitSVID("agent.sock", "/sa/web").AuthorityKeyId), issuer)
+	f.stop(agent, server)
 }

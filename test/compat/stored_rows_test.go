@@ -19,21 +19,11 @@ import (
 // rows. That takes more than 32 changes.
 func (s site) fillRows(prefix string, count, selectors int) {
 	s.Helper()
-	s.fillRowsWith(func() string { return strings.Repeat("X", 26) }, prefix, count, selectors)
-}
-
-// fillRowsWith is fillRows with a source of the selectors' text.
-func (s site) fillRowsWith(text func() string, prefix string, count, selectors int) {
-	s.Helper()
 	var all []map[string]any
 	for i := range count {
 		var groups []string
 		for j := range selectors {
-			var name strings.Builder
-			for name.Len() < 480 {
-				name.WriteString(text())
-			}
-			groups = append(groups, fmt.Sprintf("group:g%d%s", j, &name))
+			groups = append(groups, fmt.Sprintf("group:g%d%0494d", j, 0))
 		}
 		all = append(all, map[string]any{
 			"spiffeId": fmt.Sprintf("/%s/%d", prefix, i), "machine": fmt.Sprint(prefix, i%8), "selectors": groups,
@@ -44,24 +34,6 @@ func (s site) fillRowsWith(text func() string, prefix string, count, selectors i
 	s.write("registrations.json", string(data))
 	s.await("registration apply -f registrations.json" + c)
 	s.awaitHTTP("server", "/metrics", inRows, noBacklog)
-}
-
-// entries is what a server lists of its rows.
-type entries struct{ registrations, machines string }
-
-func (s site) entries(config string) entries {
-	s.Helper()
-	machines := machinePath.FindAllString(s.run("machine list"+config), -1)
-	return entries{s.run("registration list -o json" + config), fmt.Sprint(machines)}
-}
-
-func (s site) hasEntries(config string, want entries) {
-	s.Helper()
-	got := s.entries(config)
-	s.equal("the machines", got.machines, want.machines)
-	if got.registrations != want.registrations { // too long to print
-		s.Errorf("the registrations changed from %d to %d bytes", len(want.registrations), len(got.registrations))
-	}
 }
 
 // configureMethod writes a certificate for the machine "evicted", and returns the keys of a server that enrolls it.
@@ -89,74 +61,63 @@ func (s site) joinByCertificate(stateDir string) string {
 
 // writeRows has the running release store a row of each kind: a machine, a registration for it, a used and an unused
 // join token, and an eviction. Its last change is too small to be written to a shard, so it stays in the document.
-func (u upgrade) writeRows() entries {
-	old := u.old
-	old.joinToken("vm")
-	old.joinToken("later")
-	old.run("join --token-file vm.token --state-dir vm")
-	old.run(old.joinByCertificate("evicted"))
-	old.run("machine evict evicted" + c)
-	old.register()
-	old.fillRows("small", 40, 1)
-	old.run("registration create --machine other --id /pending --selector uid:1" + c)
-	return old.entries(c)
+func (r recorder) writeRows() {
+	r.joinToken("vm")
+	r.joinToken("later")
+	r.run("join --token-file vm.token --state-dir vm")
+	r.run(r.joinByCertificate("evicted"))
+	r.run("machine evict evicted" + c)
+	r.register()
+	r.fillRows("small", 40, 1)
+	r.run("registration create --machine other --id /pending --selector uid:1" + c)
 }
 
 // enrolledFiles are those that writeRows leaves.
 var enrolledFiles = []string{"*/machine.json", "*/machine-roots.pem", "*/machine-bundle.json"}
 
 // useRows has the current server use each row of writeRows, and change them.
-func (u upgrade) useRows(want entries) {
-	now := u.now
-	server := now.startServer()
-	now.awaitHTTP("server", "/metrics", inRows)
-	now.hasEntries(c, want)
-	agent := now.start("agent", "machine", "/readyz")
-	now.await("svid fetch -o json --id /billing --socket machine.sock", billingID)
-	now.refusesReplay("vm")
-	_, err := now.try(now.joinByCertificate("again"))
-	now.contains("an evicted machine's refusal", fmt.Sprint(err), "machine allow")
-	now.run("join --token-file later.token --state-dir later")
-	now.awaitMachines(c, "/machine/later", "/machine/vm")
-	now.fillRows("current", 40, 1) // rewrites the release's shards
-	now.stop(agent, server)
+func (f fixture) useRows() {
+	server := f.resume()
+	f.awaitHTTP("server", "/metrics", inRows)
+	agent := f.start("agent", "machine", "/readyz")
+	f.await("svid fetch -o json --id /billing --socket machine.sock", billingID)
+	f.refusesReplay("vm")
+	_, err := f.try(f.joinByCertificate("again"))
+	f.contains("an evicted machine's refusal", fmt.Sprint(err), "machine allow")
+	f.run("join --token-file later.token --state-dir later --server " + f.listen)
+	f.awaitMachines(c, "/machine/later", "/machine/vm")
+	f.fillRows("current", 40, 1) // rewrites the release's shards
+	f.stop(agent, server)
 }
 
 // rowsInSQLite covers document format 7 with its rows, and export format 2.
-func (u upgrade) rowsInSQLite() {
-	old := u.old
-	old.configureServer("server", sqlite, old.configureMethod())
-	old.run("authority init" + c)
-	server := old.startServer()
-	u.writeRows()
+func (r recorder) rowsInSQLite() {
+	r.configureServer("server", sqlite, r.configureMethod())
+	r.run("authority init" + c)
+	server := r.startServer()
+	r.writeRows()
 	for i := range 5 { // each fits in one file, and together they exceed the 5 MiB of export format 1
-		old.fillRows(fmt.Sprintf("large%d-", i), 140, 16)
+		r.fillRows(fmt.Sprintf("large%d-", i), 140, 16)
 	}
-	want := old.entries(c)
-	u.exportAs(2, u.format(3))
-	old.stop(server)
-	old.storedDocument(u.format(7))
-	u.handOver(append([]string{"export"}, enrolledFiles...)...)
-
-	u.useRows(want)
-	restored, server := u.startRestored("")
-	u.now.hasEntries(restored, want)
-	u.now.stop(server)
+	r.export(2)
+	r.stop(server)
+	r.handOver(append([]string{"export"}, enrolledFiles...)...)
 }
 
 // rowsInPostgres covers the rows in PostgreSQL, and an export of format 1 that was made from rows.
-func (u upgrade) rowsInPostgres() {
-	old := u.old
-	old.configureServer("server", "replica: server, "+postgresStore(u.T), old.configureMethod())
-	old.run("authority init" + c)
-	server := old.startServer()
-	want := u.writeRows()
-	u.export(5)
-	old.stop(server)
-	u.handOver(append([]string{"export"}, enrolledFiles...)...)
+func (r recorder) rowsInPostgres() {
+	r.configureServer("server", "replica: server, "+postgresStore(r.T), r.configureMethod())
+	r.run("authority init" + c)
+	server := r.startServer()
+	r.writeRows()
+	r.export(1)
+	r.stop(server)
+	r.handOver(append([]string{"export"}, enrolledFiles...)...)
+}
 
-	u.useRows(want)
-	restored, server := u.startRestored("")
-	u.now.hasEntries(restored, want)
-	u.now.stop(server)
+func (f fixture) rows() {
+	f.useRows()
+	restored, server := f.startRestored("")
+	f.awaitAnswers(restored, listMachines, listRegistrations)
+	f.stop(server)
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// This file extends upgrade.hierarchy by what a fleet stores in format 12.
+// This file extends the case hierarchy by what a fleet stores in format 12.
 
 const globalService = `{apiVersion: v1, kind: Service,
  metadata: {name: cart, namespace: shop, labels: {istio.io/global: "true"}},
@@ -30,73 +30,66 @@ func configureSharing(parent, east site) (serverKeys string) {
 
 // shareWithCluster covers what a cluster keeps of its parent: endpoints, a JWT key, a federated bundle and the recovery
 // key. The check needs the cluster's server alone.
-func (u upgrade) shareWithCluster(east upgrade) (verify func()) {
-	old := u.old
-	old.writeSPIREBundle("partner.json")
-	old.run("trust import partner.test partner.json" + c)
-	recoveryKey := old.field(old.run("recovery-key create recovery.key -o json"+c), "recoveryKey")
-	jwtKey := old.jwtKey()
-	east.old.awaitDocument("partner.test", recoveryKey, jwtKey, `"pins"`)
-	east.old.awaitRemoteEndpoint("k") // a cluster drops it until the parent knows its new bundle key
-	east.old.awaitFile("mesh-global.json", "10.1.0.1:8080")
-	return func() {
-		east.now.await("trust show partner.test"+c, "parent")
-		east.now.await(listJWTKeys, jwtKey)
-		east.now.awaitDocument(recoveryKey)
-		east.now.awaitRemoteEndpoint("k")
-	}
+func (r recorder) shareWithCluster(east recorder) {
+	r.writeSPIREBundle("partner.json")
+	r.run("trust import partner.test partner.json" + c)
+	recoveryKey := r.field(r.run("recovery-key create recovery.key -o json"+c), "recoveryKey")
+	east.awaitDocument("partner.test", recoveryKey, r.jwtKey(), `"pins"`)
+	east.awaitRemoteEndpoint("k") // a cluster drops it until the parent knows its new bundle key
+	east.awaitFile("mesh-global.json", "10.1.0.1:8080")
+}
+
+func (f fixture) shareWithCluster(east fixture) {
+	east.await("trust show partner.test"+c, "parent")
+	east.await(listJWTKeys+c, f.field(f.answer(listJWTKeys), "id"))
+	east.awaitDocument(f.field(f.answer(showBundleKey), "recoveryKey"))
+	east.awaitRemoteEndpoint("k")
 }
 
 // shareWithParent covers what a parent keeps of a cluster: its terms, endpoints, JWT key and machine IDs. The check
 // needs the parent's server alone. It also gives the cluster a credential that is not its bundle key.
-func (u upgrade) shareWithParent(east upgrade) (verify func()) {
-	old := u.old
-	old.run("downstream set east --issuer-lifetime 100h --share-jwt-keys" + c)
-	east.old.joinToken("vm")
-	east.old.run("join --token-file vm.token --state-dir vm")
-	old.awaitFile("mesh-global.json", "10.2.0.1:8080")
-	east.old.run("bundle-key rotate --wait" + c)
-	east.old.awaitDocument(`"credential"`)
-	jwtKey := east.old.jwtKey()
-	lifetime := old.field(old.run("downstream list -o json"+c), "issuerLifetime")
-	old.awaitDocument(jwtKey, east.old.caPin(), `"fleet"`, `"machines":"`, `"followsKeys":true`)
-	return func() {
-		now := u.now
-		now.await("downstream list -o json"+c, `"sharesJWTKeys": true`, lifetime)
-		now.await(listJWTKeys, jwtKey)
-		now.awaitRemoteEndpoint("east")
-		now.joinToken("vm")
-		now.run("join --token-file vm.token --state-dir vm")
-		now.eventually("both CAs have the machine's ID", func() (string, error) {
-			out, _ := now.try("status -o json" + c) // a stopped cluster's last report may be critical
-			return out, nil
-		}, "downstream.machine-id", "/machine/vm")
-	}
+func (r recorder) shareWithParent(east recorder) {
+	r.run("downstream set east --issuer-lifetime 100h --share-jwt-keys" + c)
+	east.joinToken("vm")
+	east.run("join --token-file vm.token --state-dir vm")
+	r.awaitFile("mesh-global.json", "10.2.0.1:8080")
+	east.run("bundle-key rotate --wait" + c)
+	east.awaitDocument(`"credential"`)
+	r.awaitDocument(east.jwtKey(), east.caPin(), `"fleet"`, `"machines":"`, `"followsKeys":true`)
+}
+
+func (f fixture) shareWithParent(east fixture) {
+	f.await(listClusters+c, `"sharesJWTKeys": true`, f.field(f.answer(listClusters), "issuerLifetime"))
+	f.await(listJWTKeys+c, f.field(east.answer(listJWTKeys), "id"))
+	f.awaitRemoteEndpoint("east")
+	f.joinToken("vm")
+	f.run("join --token-file vm.token --state-dir vm")
+	f.eventually("both CAs have the machine's ID", func() (string, error) {
+		out, _ := f.try("status -o json" + c) // a stopped cluster's last report may be critical
+		return out, nil
+	}, "downstream.machine-id", "/machine/vm")
 }
 
 // replaceCluster covers a credential that the parent refuses for good, even with the new join token.
-func (u upgrade) replaceCluster() (verify func()) {
-	north := u.another("north")
-	released := north.old
-	current := north.now
-	u.old.invite("north", released, "")
-	released.stop(released.startServer())
-	invitation := u.old.run("downstream add north --replace -o json --server " + u.old.listen + c)
-	current.write("join.token", u.old.field(invitation, "joinToken"))
-	u.old.awaitDocument(`"replaced":"` + strings.TrimSpace(released.read("roots.pem.pin")))
-	return func() {
-		server := current.start("server", "server", "/healthz")
-		server.WaitLog(u, timeout, "the parent has replaced this cluster's credential")
-		current.stop(server)
-	}
+func (r recorder) replaceCluster() {
+	north := r.another("north")
+	r.invite("north", north.site, "")
+	north.stop(north.startServer())
+	invitation := r.run("downstream add north --replace -o json --server " + r.listen + c)
+	north.write("join.token", r.field(invitation, "joinToken"))
+	r.awaitDocument(`"replaced":"` + strings.TrimSpace(north.read("roots.pem.pin")))
 }
 
-const listJWTKeys = "jwt keys -o json" + c
+func (f fixture) replaceCluster() {
+	server := f.others["north"].start("server", "server", "/healthz")
+	server.WaitLog(f, timeout, "the parent has replaced this cluster's credential")
+	f.stop(server)
+}
 
 // jwtKey returns the ID of the server's own JWT key.
 func (s site) jwtKey() string {
 	s.Helper()
-	return s.field(s.await(listJWTKeys, `"id"`), "id")
+	return s.field(s.await(listJWTKeys+c, `"id"`), "id")
 }
 
 // awaitRemoteEndpoint waits until the global Service has its endpoint in another cluster.

@@ -1,10 +1,8 @@
 package compat
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,261 +19,177 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// upgrade is one test of stored files: old writes them, calls handOver, and now continues from there.
-type upgrade struct {
-	*testing.T
-	release
-	old, now site
-	sites    map[string]site // all directories of the case, as the release uses them
+// storedCase is something that the releases since one have stored.
+type storedCase struct {
+	name, since string
+	record      func(recorder)
+	open        func(fixture)
 }
 
-func newUpgrade(t *testing.T, r release) upgrade {
-	return upgrade{T: t, release: r, sites: map[string]site{}}.another("ca")
+func (c storedCase) fileIn(dir string) string {
+	return filepath.Join(dir, strings.ReplaceAll(c.name, " ", "_")+fixtureSuffix)
 }
 
-// another adds a directory to the case.
-func (u upgrade) another(name string) upgrade {
-	u.old, u.now = newSite(u.T, u.release)
-	u.sites[name] = u.old
-	return u
+// The commands whose rotations needed document formats 3 and 4.
+const rotateRoot, migrateDomain = "rotate start --root", "trust migrate start --to next.test"
+
+var storedCases = []storedCase{
+	{"sqlite3", "0.1.0", func(r recorder) { r.authority(sqlite, rotateRoot) }, fixture.authority},
+	{"sqlite4", "0.1.0", func(r recorder) { r.authority(sqlite, migrateDomain) }, fixture.authority},
+	{"postgres", "0.1.0", func(r recorder) {
+		r.authority("replica: a, "+postgresStore(r.T), migrateDomain)
+	}, fixture.authority},
+	{"kubernetes", "0.1.0", func(r recorder) {
+		r.authority("replica: a, "+kubernetesStore(r.T), rotateRoot)
+	}, fixture.authority},
+	{"key files", "0.1.0", recorder.keyFiles, fixture.keyFiles},
+	{"dev", "0.1.0", recorder.dev, fixture.dev},
+	{"policies", "0.1.0", recorder.policies, fixture.policies},
+	{"sealing keys", "0.2.0", recorder.sealingKeys, fixture.sealingKeys},
+	{"machines", "0.2.0", recorder.machines, fixture.machines},
+	{"node", "0.2.0", recorder.node, fixture.node},
+	{"credentials", "0.2.0", recorder.credentials, fixture.credentials},
+	{"retention", "0.2.0", recorder.retention, fixture.retention},
+	{"mesh", "0.2.0", recorder.mesh, fixture.mesh},
+	{"siblings", "0.2.0", recorder.siblings, fixture.siblings},
+	{"pod policies", "0.2.0", recorder.podPolicies, fixture.podPolicies},
+	{"session", "0.2.0", recorder.session, fixture.session},
+	{"deadline", "0.3.0", recorder.deadline, fixture.deadline},
+	{"format 8", "0.3.0", recorder.format8, fixture.format8},
+	{"rows in sqlite", "0.3.0", recorder.rowsInSQLite, fixture.rows},
+	{"rows in postgres", "0.3.0", recorder.rowsInPostgres, fixture.rows},
+	{"rows in kubernetes", "0.3.0", recorder.rowsInKubernetes, fixture.rowsInKubernetes},
+	{"crash", "0.3.0", recorder.crash, fixture.crash},
+	{"machine workloads", "0.3.0", recorder.machineWorkloads, fixture.machineWorkloads},
+	{"fleet", "0.3.0", recorder.fleet, fixture.fleet},
+	{"format 9", "0.4.0", recorder.format9, fixture.format9},
+	{"format 10", "0.4.0", recorder.format10, fixture.format10},
+	{"hierarchy", "0.4.0", recorder.hierarchy, fixture.hierarchy},
+	{"pins", "0.4.0", recorder.pins, fixture.pins},
+	{"writers", "0.4.0", recorder.writers, fixture.writers},
+	{"reserved names", "0.4.0", recorder.reservedNames, fixture.reservedNames},
+	{"status record", "0.4.0", func(r recorder) { r.statusRecord(false) }, func(f fixture) { f.statusRecord(false) }},
+	{"running status record", "0.4.0", func(r recorder) { r.statusRecord(true) }, func(f fixture) { f.statusRecord(true) }},
+	{"recovery in kubernetes", "0.5.0", recorder.recoveryInKubernetes, fixture.recoveryInKubernetes},
+	{"recovery", "0.5.0", recorder.recovery, fixture.recovery},
+	{"interrupted recovery", "0.5.0", recorder.interruptedRecovery, fixture.interruptedRecovery},
+	{"readmitted root", "0.5.0", recorder.readmittedRoot, fixture.readmittedRoot},
+	{"held rotation", "0.5.0", recorder.heldRotation, fixture.heldRotation},
+	{"served cross-certificate", "0.6.0", func(r recorder) { r.crossCertificate(resume) },
+		func(f fixture) { f.crossCertificate(true) }},
+	{"stopped cross-certificate", "0.6.0", func(r recorder) { r.crossCertificate(resume, stop) },
+		func(f fixture) { f.crossCertificate(false) }},
+	{"stale reader", "0.6.0", recorder.staleReader, fixture.staleReader},
+	{"reads", "0.6.0", recorder.reads, fixture.reads},
+	{"replicas", "0.6.0", recorder.replicas, fixture.replicas},
+	{"daily work", "0.6.0", recorder.dailyWork, fixture.dailyWork},
+	{"gateway", "0.6.0", recorder.gateway, fixture.gateway},
+	{"unserved cross-certificate", "0.7.0", func(r recorder) { r.crossCertificate() },
+		func(f fixture) { f.crossCertificate(false) }},
+	{"expiries", "0.7.0", recorder.expiries, fixture.expiries},
+	{"cutoffs", "0.7.0", recorder.cutoffs, fixture.cutoffs},
+	{"audit history", "0.7.0", recorder.auditHistory, fixture.auditHistory},
+	{"contacts", "0.7.0", recorder.contacts, fixture.contacts},
+	{"sidecar CRLs", "0.7.0", func(r recorder) { r.sidecarCRLs(1) }, fixture.sidecarCRLs},
+	{"sidecar full CRLs", "0.7.0", func(r recorder) { r.sidecarCRLs(board.MaxRevoked + 1) }, fixture.sidecarCRLs},
+	{"java writer", "0.7.0", recorder.javaWriter, fixture.javaWriter},
+	{"saved stand-in", "0.7.0", func(r recorder) { r.standIn(false) }, fixture.standIn},
+	{"journaled stand-in", "0.7.0", func(r recorder) { r.standIn(true) }, fixture.standIn},
+	{"skips", "0.7.0", recorder.skips, fixture.skips},
+	{"volume", "0.7.0", func(r recorder) { r.volume("pem", "") }, fixture.volume},
+	{"access log", "0.7.0", recorder.accessLog, fixture.accessLog},
+	{"volume with stores", "0.8.0", func(r recorder) { r.volume("pkcs12", "none") }, fixture.volume},
+	{"adopted CRL", "0.8.0", recorder.adoptedCRL, fixture.adoptedCRL},
+	{"linkerd", "0.8.0", recorder.linkerd, fixture.linkerd},
 }
 
-// TestStored has each release write everything that it stores, and the current binary use the content.
+// keptOnce are the cases of which only the first release has a fixture, because no part of them is small.
+var keptOnce = []string{"expiries", "sidecar full CRLs"}
+
+// TestStored opens everything that each release has stored.
 func TestStored(t *testing.T) {
-	const format3, format4 = "rotate start --root", "trust migrate start --to next.test"
-	cases := []struct {
-		name, since string
-		run         func(upgrade)
-	}{
-		{"sqlite3", "", func(u upgrade) { u.authority(sqlite, format3, 3) }},
-		{"sqlite4", "", func(u upgrade) { u.authority(sqlite, format4, 4) }},
-		{"postgres", "", func(u upgrade) { u.authority("replica: a, "+postgresStore(u.T), format4, 4) }},
-		{"kubernetes", "", func(u upgrade) { u.authority("replica: a, "+kubernetesStore(u.T), format3, 3) }},
-		{"key files", sinceForSlowTests(), upgrade.keyFiles},
-		{"dev", sinceForSlowTests(), upgrade.dev},
-		{"policies", sinceForSlowTests(), upgrade.policies},
-		{"sealing keys", machinesRelease, upgrade.sealingKeys},
-		{"machines", machinesRelease, upgrade.machines},
-		{"node", machinesRelease, upgrade.node},
-		{"credentials", machinesRelease, upgrade.credentials},
-		{"retention", machinesRelease, upgrade.retention},
-		{"mesh", machinesRelease, upgrade.mesh},
-		{"siblings", machinesRelease, upgrade.siblings},
-		{"pod policies", machinesRelease, upgrade.podPolicies},
-		{"session", machinesRelease, upgrade.session},
-		{"deadline", rowsRelease, upgrade.deadline},
-		{"format 8", rowsRelease, upgrade.format8},
-		{"rows in sqlite", rowsRelease, upgrade.rowsInSQLite},
-		{"rows in postgres", rowsRelease, upgrade.rowsInPostgres},
-		{"rows in kubernetes", rowsRelease, upgrade.rowsInKubernetes},
-		{"crash", rowsRelease, upgrade.crash},
-		{"machine workloads", rowsRelease, upgrade.machineWorkloads},
-		{"fleet", rowsRelease, upgrade.fleet},
-		{"format 9", fleetRelease, upgrade.format9},
-		{"format 10", fleetRelease, upgrade.format10},
-		{"hierarchy", fleetRelease, upgrade.hierarchy},
-		{"pins", fleetRelease, upgrade.pins},
-		{"writers", fleetRelease, upgrade.writers},
-		{"reserved names", fleetRelease, upgrade.reservedNames},
-		{"status record", fleetRelease, func(u upgrade) { u.statusRecord(false) }},
-		{"running status record", fleetRelease, func(u upgrade) { u.statusRecord(true) }},
-		{"recovery in kubernetes", undoRelease, upgrade.recoveryInKubernetes},
-		{"recovery", undoRelease, upgrade.recovery},
-		{"interrupted recovery", undoRelease, upgrade.interruptedRecovery},
-		{"readmitted root", undoRelease, upgrade.readmittedRoot},
-		{"held rotation", undoRelease, upgrade.heldRotation},
-		{"served cross-certificate", crossRelease, func(u upgrade) { u.crossCertificate(resume) }},
-		{"stopped cross-certificate", crossRelease, func(u upgrade) { u.crossCertificate(resume, stop) }},
-		{"stale reader", crossRelease, upgrade.staleReader},
-		{"reads", crossRelease, upgrade.reads},
-		{"replicas", crossRelease, upgrade.replicas},
-		{"daily work", crossRelease, upgrade.dailyWork},
-		{"gateway", crossRelease, upgrade.gateway},
-		{"unserved cross-certificate", volumesRelease, func(u upgrade) { u.crossCertificate() }},
-		{"expiries", volumesRelease, upgrade.expiries},
-		{"cutoffs", volumesRelease, upgrade.cutoffs},
-		{"audit history", volumesRelease, upgrade.auditHistory},
-		{"contacts", volumesRelease, upgrade.contacts},
-		{"sidecar CRLs", volumesRelease, func(u upgrade) { u.sidecarCRLs(1) }},
-		{"sidecar full CRLs", volumesRelease, func(u upgrade) { u.sidecarCRLs(board.MaxRevoked + 1) }},
-		{"java writer", volumesRelease, upgrade.javaWriter},
-		{"saved stand-in", volumesRelease, func(u upgrade) { u.standIn(false) }},
-		{"journaled stand-in", volumesRelease, func(u upgrade) { u.standIn(true) }},
-		{"skips", volumesRelease, upgrade.skips},
-		{"volume", volumesRelease, func(u upgrade) { u.volume("pem", "") }},
-		{"access log", volumesRelease, upgrade.accessLog},
-		{"volume with stores", namedRelease, func(u upgrade) { u.volume("pkcs12", "none") }},
-		{"adopted CRL", namedRelease, upgrade.adoptedCRL},
-		{"linkerd", namedRelease, upgrade.linkerd},
+	t.Parallel()
+	all := recordedReleases(t)
+	for _, tc := range storedCases {
+		if !slices.Contains(all, tc.since) {
+			t.Fatalf("release %s has no fixtures", tc.since)
+		}
 	}
-	eachRelease(t, "", func(t *testing.T, r release) {
-		for _, tc := range cases {
-			if r.since(tc.since) {
+	for _, release := range all {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			dir := filepath.Join("testdata", release)
+			unopened, err := filepath.Glob(filepath.Join(dir, "*"))
+			check(t, err)
+			for _, tc := range storedCases {
+				if release != tc.since && (!atLeast(release, tc.since) || slices.Contains(keptOnce, tc.name)) {
+					continue
+				}
+				unopened = slices.DeleteFunc(unopened, func(file string) bool { return file == tc.fileIn(dir) })
 				t.Run(tc.name, func(t *testing.T) {
 					t.Parallel()
-					tc.run(newUpgrade(t, r))
+					openFixture(t, tc.fileIn(dir), release, tc.open)
 				})
 			}
-		}
-	})
-}
-
-// commonFiles are written in many cases, and checked by upgrade.auditHistory, authority, contacts, crash,
-// credentials, cutoffs, dailyWork, pins, policies, retention or sidecarCRLs. Those in the last line have no content.
-var commonFiles = strings.Fields(`
-	state.db* state.key state.mark roots.pem roots.pem.pin consumers.sealed consumers.journal server-names
-	policy-keys.json audit.jsonl audit.jsonl.admin audit.jsonl.starts last-backup backup-times
-	agents-seen machine-contacts log/revocations log.before-*/revocations
-	log/checkpoint log/checkpoints/* log/log.key log/log.pub log/journal.? log/tile/*/*.p/* log.before-*/checkpoints/*
-	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation agent.sock.bundle.update
-	*.lock */*.lock disk.reserve audit.jsonl.bounded`)
-
-// handOver fails if the release left a file that no check covers. The patterns name the files that the rest of the
-// case checks, so each must match one.
-func (u upgrade) handOver(patterns ...string) {
-	u.Helper()
-	var files []string
-	check(u.T, fs.WalkDir(os.DirFS(u.old.dir), ".", func(name string, d fs.DirEntry, err error) error {
-		// A process that stops during an atomic write leaves NAME.new, which nothing reads.
-		if err == nil && !d.IsDir() && !u.old.inputs[name] && !strings.HasSuffix(name, ".new") {
-			files = append(files, name)
-		}
-		return err
-	}))
-	u.checkCovered(files, patterns, commonFiles)
-	if recording() {
-		u.record()
+			if len(unopened) > 0 {
+				t.Errorf("no case opens %v", unopened)
+			}
+		})
 	}
 }
 
-// addedBy returns the patterns if the release is this one or a later one.
-func (u upgrade) addedBy(commit string, patterns ...string) []string {
-	if u.since(commit) {
-		return patterns
-	}
-	return nil
-}
-
-// extend adds to a case what only the releases since a commit store. It runs store, and returns its check for the
-// current version. For an earlier release, both do nothing.
-func (u upgrade) extend(commit string, store func() (verify func())) (verify func()) {
-	if u.since(commit) {
-		return store()
-	}
-	return func() {}
-}
-
-// checkCovered fails for a name that matches no pattern, and for a required pattern that matches no name.
-func (u upgrade) checkCovered(names, required, optional []string) {
-	u.Helper()
-	matches := func(pattern, name string) bool {
-		ok, err := filepath.Match(pattern, name)
-		check(u.T, err)
-		return ok
-	}
-	for _, name := range names {
-		if !slices.ContainsFunc(slices.Concat(required, optional), func(p string) bool { return matches(p, name) }) {
-			u.Errorf("the release stores %s, which no check covers", name)
-		}
-	}
-	for _, p := range required {
-		if !slices.ContainsFunc(names, func(name string) bool { return matches(p, name) }) {
-			u.Errorf("the release did not write %s", p)
-		}
-	}
-}
-
-// export has the release write the file "export", whose document needs this format.
-func (u upgrade) export(needed int) {
-	u.Helper()
-	u.exportAs(1, u.format(needed))
-}
-
-// exportAs is export for exact formats of the file itself and of its document.
-func (u upgrade) exportAs(exportFormat, format int) {
-	u.Helper()
-	u.old.run("state export -o export" + c)
-	var file struct {
-		Export struct {
-			Format   int
-			Document []byte
-		}
-	}
-	var stored struct{ Document struct{ Format int } }
-	check(u.T, json.Unmarshal([]byte(u.old.read("export")), &file))
-	check(u.T, json.Unmarshal(file.Export.Document, &stored))
-	u.old.equal("the formats of the export and its document",
-		fmt.Sprint(file.Export.Format, stored.Document.Format), fmt.Sprint(exportFormat, format))
-}
-
-// restore imports the export into a new store, and returns the flag that selects its server.
-func (u upgrade) restore(keys string) string {
-	u.Helper()
-	u.now.configureServer("r/server", sqlite, keys)
-	u.now.run("state import export -c r/server.yaml --as test --confirm " + parts.TrustDomain)
-	return " -c r/server.yaml"
-}
-
-// startRestored is restore, and also starts the new store's server.
-func (u upgrade) startRestored(keys string) (config string, server *process.Process) {
-	u.Helper()
-	config = u.restore(keys)
-	u.now.run("replica forget server" + config) // its issuance log stayed behind
-	return config, u.now.start("server", "r/server", "/readyz")
-}
+const barredID = "spiffe://" + parts.TrustDomain + "/ns/a/sa/barred"
 
 // authority covers the document in the middle of a rotation, its export, the replica's record, both logs and the
 // files of a sidecar agent.
-func (u upgrade) authority(store, rotation string, format int) {
-	const barred = "spiffe://" + parts.TrustDomain + "/ns/a/sa/barred"
-	old := u.old
-	now := u.now
-	keys := fmt.Sprintf(`policy: {files: [%s]}, rotation: {readers: 1h},
-  naming: {rules: [{service: a/web, identities: [%q]}]}`, old.path("policy.yaml"), workloadID)
-	old.configureServer("server", store, keys)
-	old.configureSidecar("agent", "labels: {}")
-	old.write("policy.yaml", closedPolicy)
-
-	old.run("authority init" + c)
-	server := old.startServer()
-	agent := old.start("agent", "agent", "/readyz")
-	serial := old.field(old.run(fetch), "serial")
-	old.awaitService()
-	old.awaitFile("agent.sock.bundle.naming", workloadID)
-	old.awaitFile("policy-objects.json", "closed")
-	old.await("log search "+serial+c, workloadID)
-	old.run("revoke " + serial + c)
-	old.run("revoke " + barred + c)
-	old.await(rotation + c)
-	wantRotation := old.field(old.await("rotate status -o json"+c, `"distribute"`), "id")
-	wantRoots := old.run(showRoots + c)
-	u.export(format)
-	old.stop(agent, server)
-	old.write("checkpoint", old.read("log/checkpoint"))
-	wantAgent := old.field(old.read("agent.sock.consumers"), "agent")
-	wantAudit := old.read("audit.jsonl")
-	u.handOver("export", "policy-objects.json", "agent.sock.consumers", "agent.sock.bundle",
+func (r recorder) authority(store, rotation string) {
+	r.configureServer("server", store, r.authorityKeys())
+	r.configureSidecar("agent", "labels: {}")
+	r.write("policy.yaml", closedPolicy)
+	r.run("authority init" + c)
+	server := r.startServer()
+	agent := r.start("agent", "agent", "/readyz")
+	serial := r.field(r.run(fetch), "serial")
+	r.awaitService()
+	r.awaitFile("agent.sock.bundle.naming", workloadID)
+	r.awaitFile("policy-objects.json", "closed")
+	r.await("log search "+serial+c, workloadID)
+	r.run("revoke " + serial + c)
+	r.run("revoke " + barredID + c)
+	r.await(rotation + c)
+	r.await(showRotation+c, `"distribute"`)
+	r.export(1)
+	r.stop(agent, server)
+	r.write("checkpoint", r.read("log/checkpoint"))
+	r.handOver("export", "policy-objects.json", "agent.sock.consumers", "agent.sock.bundle",
 		"agent.sock.bundle.federation", "agent.sock.bundle.naming", "agent.sock.bundle.policies")
+}
+
+func (s site) authorityKeys() string {
+	return fmt.Sprintf(`policy: {files: [%s]}, rotation: {readers: 1h},
+  naming: {rules: [{service: a/web, identities: [%q]}]}`, s.path("policy.yaml"), workloadID)
+}
+
+func (f fixture) authority() {
+	serial := f.field(f.answer(listRevocations), "serial")
+	table := f.field(f.read("agent.sock.consumers"), "agent")
 
 	// The agent starts without a server and without serverRoots, so it depends on its own files.
-	now.replace("agent.yaml", "roots.pem", "missing.pem")
-	agent = now.start("agent", "agent", "/healthz")
-	now.awaitHTTP("agent", "/policies", "closed")
+	f.replace("agent.yaml", "roots.pem", "missing.pem")
+	agent := f.start("agent", "agent", "/healthz")
+	f.awaitHTTP("agent", "/policies", "closed")
 	if strings.Contains(agent.Log(), "ERROR") {
-		u.Error("the agent did not load its files")
+		f.Error("the agent did not load its files")
 	}
-	server = now.startServer()
-	now.await(fetch, strings.TrimLeft(serial, "0")) // on a CRL
-	now.equal("the consumer table's ID", now.field(now.read("agent.sock.consumers"), "agent"), wantAgent)
-	now.await(showRoots+c, wantRoots)
-	now.await("revoke list"+c, barred)
-	now.await("rotate status -o json"+c, wantRotation)
-	now.run("log prove " + serial + c)
-	now.await("log events --event admin"+c, barred)
-	now.contains("the audit log", now.read("audit.jsonl"), wantAudit)
-	now.stop(agent, server)
-	now.run("log verify log --checkpoint checkpoint --key log/log.pub")
-	now.await(showRoots+u.restore(keys), wantRoots)
+	server := f.resume()
+	f.await(fetch, strings.TrimLeft(serial, "0")) // on a CRL
+	f.equal("the consumer table's ID", f.field(f.read("agent.sock.consumers"), "agent"), table)
+	f.await("revoke list"+c, barredID)
+	f.run("log prove " + serial + c)
+	f.await("log events --event admin"+c, barredID)
+	f.stop(agent, server)
+	f.run("log verify log --checkpoint checkpoint --key log/log.pub")
+	f.await(showRoots+f.restore(f.authorityKeys()), f.answer(showRoots))
 }
 
 // awaitService waits until the agent serves the identities of the service a/web.
@@ -291,34 +205,38 @@ func (s site) awaitService() {
 	})
 }
 
+var devTable = fmt.Sprint("agent.sock.consumers.", os.Getuid())
+
+// runDev runs `chancery dev` until it has written some files, and returns its roots.
+func (s site) runDev(files ...string) (roots string) {
+	p := s.launch("dev", fmt.Sprintf("dev --dir %s --listen %s --metrics %s", s.dir, s.listen, process.FreeAddr(s)))
+	s.await(fetch, "spiffe://")
+	s.awaitFiles(files...)
+	roots = s.run(showRoots + c)
+	s.stop(p)
+	return roots
+}
+
 // dev covers the directory of `chancery dev`.
-func (u upgrade) dev() {
-	objects := u.addedBy(crossRelease, "policy-objects.json", "mesh-objects.json") // see upgrade.policies and mesh
-	run := func(s site) (roots string) {
-		p := s.launch("dev", fmt.Sprintf("dev --dir %s --listen %s --metrics %s", s.dir, s.listen, process.FreeAddr(u)))
-		s.await(fetch, "spiffe://")
-		s.awaitFiles(objects...)
-		roots = s.run(showRoots + c)
-		s.stop(p)
-		return roots
+func (r recorder) dev() {
+	for name := range r.inputs {
+		check(r.T, os.Remove(r.path(name)))
 	}
-	for name := range u.old.inputs {
-		check(u.T, os.Remove(u.old.path(name)))
+	clear(r.inputs)
+	objects := []string{"policy-objects.json", "mesh-objects.json"} // see policies and mesh
+	r.runDev(objects...)
+	r.handOver(append(objects, "server.yaml", "tokens.key", "jwks.json", "token", devTable, "agent.sock.bundle.*")...)
+}
+
+func (f fixture) dev() {
+	key := f.read("tokens.key")
+	table := f.field(f.read(devTable), "agent")
+	checkMigrated := f.expectMigration()
+	f.equal("the roots", f.runDev(), f.answer(showRoots))
+	checkMigrated()
+	if f.has("server.yaml.edited") && f.since("0.7.0") {
+		f.Error("the release's server.yaml counts as edited, despite its checksum")
 	}
-	clear(u.old.inputs)
-	want := run(u.old)
-	table := fmt.Sprint("agent.sock.consumers.", os.Getuid())
-	wantKey := u.old.read("tokens.key")
-	wantAgent := u.old.field(u.old.read(table), "agent")
-	written := []string{"server.yaml", "tokens.key", "jwks.json", "token", table, "agent.sock.bundle.*"}
-	if u.since(machinesRelease) && !u.since(crossRelease) { // later, the JWT keys are beside the bundle
-		written = append(written, "agent.sock.jwt.*")
-	}
-	u.handOver(append(written, objects...)...)
-	u.now.equal("the roots", run(u.now), want)
-	if _, err := os.Stat(u.now.path("server.yaml.edited")); err == nil && u.since(volumesRelease) {
-		u.Error("the release's server.yaml counts as edited, despite its checksum")
-	}
-	u.now.equal("the token issuer's key", u.now.read("tokens.key"), wantKey)
-	u.now.equal("the consumer table's ID", u.now.field(u.now.read(table), "agent"), wantAgent)
+	f.equal("the token issuer's key", f.read("tokens.key"), key)
+	f.equal("the consumer table's ID", f.field(f.read(devTable), "agent"), table)
 }

@@ -1,117 +1,107 @@
 package compat
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 
 	csi "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/process"
 )
 
-// bothDrivers runs the release's driver and then the current one in one mount namespace, which stands for the node's.
-const bothDrivers = `old=$1 now=$2; shift 2; "$old" "$@" & echo $! >driver.pid; wait $! && exec "$now" "$@"`
+const driverSocket = "kubelet/plugins_registry/csi.chancery.dev.sock"
 
-// volume covers a pod's CSI volume: its files, and its mount, which is the driver's only record of the
-// attributes files and crl.
-func (u upgrade) volume(files, crl string) {
-	old := u.old
-	now := u.now
-	api := apiserver.Start(u, "")
-	old.configureServer("server", sqlite, shortLived+", jwt: {}, "+old.configureNodeIn(api, "node"))
-	uidOf := func(name string) string {
-		pod, err := api.Client.CoreV1().Pods("default").Get(u.Context(), name, metav1.GetOptions{})
-		check(u.T, err)
-		return string(pod.UID)
-	}
-	old.run("authority init" + c)
-	server := old.startServer()
+func volumeOf(podUID string) string {
+	return "kubelet/pods/" + podUID + "/volumes/kubernetes.io~csi/tls/mount"
+}
 
-	check(u.T, os.MkdirAll(old.path("kubelet/plugins_registry"), 0o700))
-	node := now.withMounts("true")
-	node.wrapper = append(node.wrapper, "sh", "-c", bothDrivers, "sh", old.binary)
-	driver := node.launch("driver", fmt.Sprintf("csi --node node-1 --socket-dir %s --kubelet-dir %s",
-		old.path("run"), old.path("kubelet")))
-	old.awaitFile("driver.pid", "\n")
-	released, err := strconv.Atoi(strings.TrimSpace(old.read("driver.pid")))
-	check(u.T, err)
-	agent := old.seesInPod(released, uidOf("agent")).start("agent", "node", "/readyz")
-	old.awaitHTTP("node", "/metrics", nodeSVID)
+func (s site) driverCommand() string {
+	check(s.T, os.MkdirAll(s.path("kubelet/plugins_registry"), 0o700))
+	return fmt.Sprintf("csi --node node-1 --socket-dir %s --kubelet-dir %s", s.path("run"), s.path("kubelet"))
+}
 
-	const socket = "kubelet/plugins_registry/csi.chancery.dev.sock"
-	conn, err := grpc.NewClient("unix:"+old.path(socket), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	check(u.T, err)
-	defer conn.Close()
-	kubelet := csi.NewNodeClient(conn)
-	volume := "kubelet/pods/" + uidOf("db") + "/volumes/kubernetes.io~csi/tls/mount"
-	group := cmp.Or(os.Getgid(), 2000) // only root can choose any group
+// kubelet returns a client of the site's driver.
+func (s site) kubelet() csi.NodeClient {
+	conn, err := grpc.NewClient("unix:"+s.path(driverSocket), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	check(s.T, err)
+	s.Cleanup(func() { conn.Close() })
+	return csi.NewNodeClient(conn)
+}
+
+// volume covers a pod's CSI volume: its files, and its mount, which is the driver's only record of the attributes
+// files and crl. The volume is the directory "mount" of the site "pod".
+func (r recorder) volume(files, crl string) {
+	api := apiserver.Start(r, "")
+	r.configureServer("server", sqlite, shortLived+", jwt: {}, "+r.configureNodeIn(api, "node"))
+	r.run("authority init" + c)
+	server := r.startServer()
+	driver := r.withMounts("true").launch("driver", r.driverCommand())
+	agent := r.seesInPod(driver.PID(), r.uidOf(api, "agent")).start("agent", "node", "/readyz")
+	r.awaitHTTP("node", "/metrics", nodeSVID)
+
+	volume := volumeOf(r.uidOf(api, "db"))
 	attributes := map[string]string{"files": files}
 	if crl != "" {
 		attributes["crl"] = crl
 	}
-	old.eventually("the volume is published", func() (string, error) {
-		mount := &csi.VolumeCapability_MountVolume{VolumeMountGroup: fmt.Sprint(group)}
-		_, err := kubelet.NodePublishVolume(u.Context(), &csi.NodePublishVolumeRequest{
-			TargetPath: old.path(volume), Readonly: true, VolumeContext: attributes,
+	kubelet := r.kubelet()
+	r.eventually("the volume is published", func() (string, error) {
+		mount := &csi.VolumeCapability_MountVolume{VolumeMountGroup: "2000"}
+		_, err := kubelet.NodePublishVolume(r.Context(), &csi.NodePublishVolumeRequest{
+			TargetPath: r.path(volume), Readonly: true, VolumeContext: attributes,
 			VolumeCapability: &csi.VolumeCapability{AccessType: &csi.VolumeCapability_Mount{Mount: mount}},
 		})
 		return "", err
 	})
-	old.stop(agent, server)
-	old.write("mounts", old.mountOf(driver.PID(), volume))
+	r.stop(agent, server)
+	r.write("mounts", r.mountOf(driver.PID(), volume))
+	r.sites["pod"] = r.seenBy(driver, filepath.Dir(volume))
+	r.handOver(nodeFiles(driverSocket, "node/agent.consumers.writers")...)
+}
 
-	// pod has the volume's files, as the drivers' namespace shows them.
-	pod := now
-	pod.dir = fmt.Sprintf("/proc/%d/root%s", driver.PID(), old.path(filepath.Dir(volume)))
-	entries, err := os.ReadDir(pod.path("mount"))
-	check(u.T, err)
-	var names []string
-	for _, e := range entries {
-		names = append(names, e.Name())
+func (f fixture) volume() {
+	var source, target, kind, options string
+	fmt.Sscan(f.read("mounts"), &source, &target, &kind, &options)
+	f.rejoinCluster()
+	volume := volumeOf(f.uidOf(f.api, "db"))
+	check(f.T, os.MkdirAll(f.path(volume), 0o755))
+	keyFile := "mount/svid_key.pem"
+	if !f.others["pod"].has(keyFile) {
+		keyFile = "mount/keystore.p12"
 	}
-	keyFile := map[string]string{"pem": "svid_key.pem", "pkcs12": "keystore.p12"}[files]
-	u.checkCovered(names, []string{keyFile, "bundle.pem", "..data"}, []string{"..*", "*.pem", "*.p12"})
-	u.sites["pod"] = site{T: u.T, dir: pod.dir}
-	u.handOver(nodeFiles("driver.pid", socket, "node/agent.consumers.writers")...)
 
-	check(u.T, syscall.Kill(released, syscall.SIGTERM))
-	now.eventually("the current driver runs", func() (string, error) {
-		return os.Readlink(fmt.Sprintf("/proc/%d/exe", driver.PID()))
-	}, filepath.Base(now.binary))
-	before := pod.read("mount/" + keyFile)
+	// The driver finds the release's mount, and the kubelet does not publish the volume again.
+	server := f.resume()
+	driver := f.withMounts(fmt.Sprintf("mount -t %s -o %s %s %s && cp -a %s/mount/..?* %[5]s/mount/* %[4]s",
+		kind, options, source, f.path(volume), f.others["pod"].dir)).launch("driver", f.driverCommand())
+	driver.WaitLog(f, timeout, "a volume is not being updated")
+	pod := f.seenBy(driver, filepath.Dir(volume))
+	before := pod.read(keyFile)
+	names := pod.glob("mount/[^.]*")
 
-	// The kubelet does not publish the volume again.
-	server = now.startServer()
-	agent = now.seesInPod(driver.PID(), uidOf("agent")).start("agent", "node", "/readyz")
-	now.eventually("the SVID is renewed", func() (string, error) {
-		return fmt.Sprint(pod.read("mount/"+keyFile) != before), nil
-	}, "true")
-	if files == "pem" {
-		check(u.T, pod.verify("mount", now.read("roots.pem")))
+	agent := f.seesInPod(driver.PID(), f.uidOf(f.api, "agent")).start("agent", "node", "/healthz")
+	f.eventually("the SVID is renewed", func() (string, error) { return fmt.Sprint(pod.read(keyFile) != before), nil }, "true")
+	f.equal("the files", fmt.Sprint(pod.glob("mount/[^.]*")), fmt.Sprint(names))
+	key, err := os.Stat(pod.path(keyFile))
+	check(f.T, err)
+	f.equal("the key's group and mode", fmt.Sprintf("%d %o", key.Sys().(*syscall.Stat_t).Gid, key.Mode()), "2000 640")
+	_, err = f.kubelet().NodeUnpublishVolume(f.Context(), &csi.NodeUnpublishVolumeRequest{TargetPath: f.path(volume)})
+	check(f.T, err)
+	if pod.has("mount") {
+		f.Error("the volume remains")
 	}
-	after, err := filepath.Glob(pod.path("mount/*"))
-	check(u.T, err)
-	now.equal("the number of files", fmt.Sprint(len(after)), fmt.Sprint(len(names)))
-	key, err := os.Stat(pod.path("mount/" + keyFile))
-	check(u.T, err)
-	now.equal("the key's group and mode",
-		fmt.Sprintf("%d %o", key.Sys().(*syscall.Stat_t).Gid, key.Mode()), fmt.Sprint(group, " 640"))
-	now.eventually("the volume is unpublished", func() (string, error) {
-		_, err := kubelet.NodeUnpublishVolume(u.Context(), &csi.NodeUnpublishVolumeRequest{TargetPath: now.path(volume)})
-		return "", err
-	})
-	if _, err := os.Stat(pod.path("mount")); !os.IsNotExist(err) {
-		u.Errorf("the volume remains: %v", err)
-	}
-	now.stop(driver, agent, server)
+	f.stop(driver, agent, server)
+}
+
+// seenBy returns a directory of the site as a process's mount namespace shows it.
+func (s site) seenBy(p *process.Process, dir string) site {
+	return site{T: s.T, dir: fmt.Sprintf("/proc/%d/root%s", p.PID(), s.path(dir))}
 }
 
 // mountOf returns the line of a process's mount table for a directory of the site.

@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"os"
+	"path/filepath"
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	extensionv3 "github.com/envoyproxy/go-control-plane/envoy/service/extension/v3"
@@ -43,38 +44,42 @@ func (s site) awaitFilter(socket string) {
 }
 
 // podPolicies covers the policies and the further SVIDs that a node agent keeps for each pod.
-func (u upgrade) podPolicies() {
-	old := u.old
-	now := u.now
-	api := apiserver.Start(u, "")
-	old.write("policy.yaml", pathPolicy)
-	old.configureServer("server", sqlite, "jwt: {}, policy: {files: [policy.yaml]}, "+old.configureNodeIn(api, "node"))
-	pod, err := api.Client.CoreV1().Pods("default").Get(u.Context(), "db", metav1.GetOptions{})
-	check(u.T, err)
-	uid := string(pod.UID)
-	if u.since(undoRelease) {
-		old.addClusterSPIFFEID(api)
-	}
-	old.run("authority init" + c)
-	server := old.startServer()
-	agent := old.calledFromPod(uid).start("agent", "node", "/readyz")
-	old.awaitHTTP("node", "/metrics", nodeSVID)
-	old.awaitFilter("run/agent.sock")
-	checkFurtherSVID := u.extend(undoRelease, func() func() {
-		serial := func(s site) string { return s.awaitSVID("run/agent.sock", "/further/db").SerialNumber.String() }
-		want := serial(old)
-		return func() { now.equal("the cached SVID", serial(now), want) }
-	})
-	old.awaitFile("node/policies/"+uid, "/released")
-	old.awaitFile("node/agent.bundle.jwt")
-	old.awaitFile("policy-objects.json")
-	old.stop(agent, server)
-	u.handOver(nodeFiles("node/policies/"+uid, "policy-objects.json")...)
+func (r recorder) podPolicies() {
+	api := apiserver.Start(r, "")
+	r.write("policy.yaml", pathPolicy)
+	r.configureServer("server", sqlite, "jwt: {}, policy: {files: [policy.yaml]}, "+r.configureNodeIn(api, "node"))
+	uid := r.uidOf(api, "db")
+	r.addClusterSPIFFEID(api)
+	r.run("authority init" + c)
+	server := r.startServer()
+	agent := r.calledFromPod(uid).start("agent", "node", "/readyz")
+	r.awaitHTTP("node", "/metrics", nodeSVID)
+	r.awaitFilter("run/agent.sock")
+	r.write("further.serial", r.awaitSVID("run/agent.sock", "/further/db").SerialNumber.String())
+	r.awaitFile("node/policies/"+uid, "/released")
+	r.awaitFile("node/agent.bundle.jwt")
+	r.awaitFile("policy-objects.json")
+	r.stop(agent, server)
+	r.handOver(nodeFiles("node/policies/"+uid, "policy-objects.json")...)
+}
 
-	agent = now.calledFromPod(uid).start("agent", "node", "/healthz")
-	now.awaitFilter("run/agent.sock")
-	checkFurtherSVID()
-	now.stop(agent)
+func (f fixture) podPolicies() {
+	uid := filepath.Base(f.glob("node/policies/*")[0])
+	agent := f.calledFromPod(uid).start("agent", "node", "/healthz")
+	f.awaitFilter("run/agent.sock")
+	if f.since("0.5.0") {
+		serial := f.awaitSVID("run/agent.sock", "/further/db").SerialNumber
+		f.equal("the cached SVID", serial.String(), f.read("further.serial"))
+	}
+	f.stop(agent)
+	f.stop(f.resume())
+}
+
+// uidOf returns the UID of a pod in the namespace default.
+func (s site) uidOf(api *apiserver.Server, name string) string {
+	pod, err := api.Client.CoreV1().Pods("default").Get(s.Context(), name, metav1.GetOptions{})
+	check(s.T, err)
+	return string(pod.UID)
 }
 
 // addClusterSPIFFEID has the server of configureNodeIn give each pod the further ID /further/NAME.
@@ -111,50 +116,51 @@ func (s site) awaitSVID(socket, path string) (leaf *x509.Certificate) {
 	return leaf
 }
 
+const (
+	dbID     = "spiffe://" + parts.TrustDomain + "/ns/default/sa/db"
+	writeJWT = "svid fetch --socket machine.sock --jwt --write jwt --audience "
+)
+
 // machineWorkloads covers the policies that a machine's agent keeps for each workload, a broker's row in its consumer
 // table, and a directory with a JWT-SVID.
-func (u upgrade) machineWorkloads() {
-	const (
-		id       = "spiffe://" + parts.TrustDomain + "/ns/default/sa/db"
-		policies = "vm/default+db.policies"
-		files    = "svid fetch --socket machine.sock --jwt --write jwt --audience "
-	)
-	old := u.old
-	now := u.now
-	old.write("policy.yaml", pathPolicy)
-	old.write("mesh.yaml", `apiVersion: networking.istio.io/v1
+func (r recorder) machineWorkloads() {
+	const policies = "vm/default+db.policies"
+	r.write("policy.yaml", pathPolicy)
+	r.write("mesh.yaml", `apiVersion: networking.istio.io/v1
 kind: WorkloadEntry
 metadata: {name: vm, namespace: default}
 spec: {serviceAccount: db, labels: {app: db}}
 `)
-	old.configureServer("server", sqlite, "jwt: {}, policy: {files: [policy.yaml]}, mesh: {files: [mesh.yaml]}")
-	old.run("authority init" + c)
-	server := old.startServer()
-	old.joinToken("vm")
-	old.run("join --token-file vm.token --state-dir vm")
-	old.run(fmt.Sprintf("registration create --machine vm --id %s --selector uid:%d", id, os.Getuid()) + c)
-	old.configure("machine", fmt.Sprintf(
-		"machine: {stateDir: vm}, socket: machine.sock, broker: {ids: [%q], socket: broker.sock}", id))
-	agent := old.start("agent", "machine", "/readyz")
-	old.awaitFilter("machine.sock")
-	old.awaitFile(policies, "/released")
-	old.await(files + "first")
-	old.brokerSelf()
-	old.awaitFile("vm/agent.consumers", `"for"`)
-	old.awaitFiles("policy-objects.json", "mesh-objects.json")
-	old.stop(agent, server)
-	table := old.read("vm/agent.consumers")
-	u.handOver(machineFiles(policies, "policy-objects.json", "mesh-objects.json", "jwt/..data",
+	r.configureServer("server", sqlite, "jwt: {}, policy: {files: [policy.yaml]}, mesh: {files: [mesh.yaml]}")
+	r.run("authority init" + c)
+	server := r.startServer()
+	r.joinToken("vm")
+	r.run("join --token-file vm.token --state-dir vm")
+	r.run(fmt.Sprintf("registration create --machine vm --id %s --selector uid:%d", dbID, os.Getuid()) + c)
+	r.configure("machine", fmt.Sprintf(
+		"machine: {stateDir: vm}, socket: machine.sock, broker: {ids: [%q], socket: broker.sock}", dbID))
+	agent := r.start("agent", "machine", "/readyz")
+	r.awaitFilter("machine.sock")
+	r.awaitFile(policies, "/released")
+	r.await(writeJWT + "first")
+	r.brokerSelf()
+	r.awaitFile("vm/agent.consumers", `"for"`)
+	r.awaitFiles("policy-objects.json", "mesh-objects.json")
+	r.stop(agent, server)
+	r.handOver(machineFiles(policies, "policy-objects.json", "mesh-objects.json", "jwt/..data",
 		"jwt/jwt_svid.token", "jwt/jwt_bundle.json", "jwt/..*/jwt_svid.token", "jwt/..*/jwt_bundle.json")...)
+}
 
-	agent = now.start("agent", "machine", "/healthz")
-	now.awaitFilter("machine.sock")
-	server = now.startServer()
-	now.await(files + "second") // also has the agent write its table
-	now.await("svid validate --audience second --socket machine.sock <jwt/jwt_svid.token", id)
-	now.stop(agent, server)
+func (f fixture) machineWorkloads() {
+	table := f.read("vm/agent.consumers")
+	agent := f.start("agent", "machine", "/healthz")
+	f.awaitFilter("machine.sock")
+	server := f.resume()
+	f.await(writeJWT + "second") // also has the agent write its table
+	f.await("svid validate --audience second --socket machine.sock <jwt/jwt_svid.token", dbID)
+	f.stop(agent, server)
 	for _, key := range []string{"agent", "for"} {
-		now.equal("the consumer table's "+key, now.field(now.read("vm/agent.consumers"), key), now.field(table, key))
+		f.equal("the consumer table's "+key, f.field(f.read("vm/agent.consumers"), key), f.field(table, key))
 	}
 }
 

@@ -13,14 +13,18 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// checkKept fails for each released name that the current tree lacks.
+// removed matches the released names that are gone on purpose. The changelog has an upgrade step for each.
+var removed = regexp.MustCompile(
+	`^(state downgrade|proxy probes)\b|mesh\.ztunnel\.trustDomain|repeated string earlier_clients = 7`)
+
+// checkKept fails for each other released name that the current tree lacks.
 func checkKept(t *testing.T, released, current []string) {
 	t.Helper()
 	if len(released) == 0 {
 		t.Fatal("found nothing in the release to compare")
 	}
 	for _, name := range released {
-		if !slices.Contains(current, name) {
+		if !slices.Contains(current, name) && !removed.MatchString(name) {
 			t.Errorf("removed or changed: %s", name)
 		}
 	}
@@ -34,32 +38,16 @@ func readCurrent(t *testing.T, name string) string {
 }
 
 // references returns a page of the docs in the release and in this tree. These pages are generated, and other tests
-// keep them equal to the code. The first release had none, and machinesRelease has all of its names.
-func references(t *testing.T, r release, page string) (released, current string) {
+// keep them equal to the code.
+func references(t *testing.T, page string) (released, current string) {
 	path := "docs/reference/" + page
-	current = readCurrent(t, path)
-	if strings.TrimSpace(git(t, "ls-tree", "--full-tree", r.commit, path)) == "" { // the manual was one directory
-		path = "docs/" + page
-	}
-	return git(t, "show", r.commit+":"+path), current
+	return git(t, "show", releaseCommit+":"+path), readCurrent(t, path)
 }
 
 func TestFlags(t *testing.T) {
-	eachRelease(t, machinesRelease, func(t *testing.T, r release) {
-		released, current := references(t, r, "cli.md")
-		documented := commandLines(current)
-		_, now := newSite(t, r)
-		checkKept(t, commandLines(released), slices.DeleteFunc(commandLines(released), func(line string) bool {
-			return !slices.Contains(documented, line) && !accepts(now, line)
-		}))
-	})
-}
-
-// accepts reports whether the binary still has a command or flag that the reference omits, as it does deprecated ones.
-func accepts(s site, line string) bool {
-	command, _, _ := strings.Cut(line, " -")
-	help, err := s.try(line + " --help")
-	return err == nil && strings.Contains(help, "chancery "+command)
+	t.Parallel()
+	released, current := references(t, "cli.md")
+	checkKept(t, commandLines(released), commandLines(current))
 }
 
 var (
@@ -101,10 +89,9 @@ func referenceRows(reference string, cells int) (rows []string) {
 }
 
 func TestConfigKeys(t *testing.T) {
-	eachRelease(t, machinesRelease, func(t *testing.T, r release) {
-		released, current := references(t, r, "config.md")
-		checkKept(t, configKeys(released), configKeys(current))
-	})
+	t.Parallel()
+	released, current := references(t, "config.md")
+	checkKept(t, configKeys(released), configKeys(current))
 }
 
 var sharedGroup = regexp.MustCompile("(?m)^\\| `(\\S+)` .* It is configured like `(\\S+)`")
@@ -123,10 +110,9 @@ func configKeys(reference string) []string {
 }
 
 func TestMetrics(t *testing.T) {
-	eachRelease(t, machinesRelease, func(t *testing.T, r release) {
-		released, current := references(t, r, "metrics.md")
-		checkKept(t, metrics(released), metrics(current))
-	})
+	t.Parallel()
+	released, current := references(t, "metrics.md")
+	checkKept(t, metrics(released), metrics(current))
 }
 
 // metrics returns each metric with its type, once for each label.
@@ -141,21 +127,20 @@ func metrics(reference string) (all []string) {
 	return all
 }
 
-// TestProtos compares the RPCs, fields and enum values, also of the private APIs that TestGoAPI does not see.
+// TestProtos compares the RPCs, fields and enum values, also of the private APIs that apidiff does not see.
 func TestProtos(t *testing.T) {
-	eachRelease(t, "", func(t *testing.T, r release) {
-		var released, current []string
-		for name := range strings.FieldsSeq(git(t, "ls-tree", "-r", "--name-only", r.commit)) {
-			if strings.HasSuffix(name, ".proto") {
-				released = append(released, declarations(git(t, "show", r.commit+":"+name))...)
-			}
+	t.Parallel()
+	var released, current []string
+	for name := range strings.FieldsSeq(git(t, "ls-tree", "-r", "--name-only", releaseCommit)) {
+		if strings.HasSuffix(name, ".proto") {
+			released = append(released, declarations(git(t, "show", releaseCommit+":"+name))...)
 		}
-		files := git(t, "ls-files", "--cached", "--others", "--exclude-standard", "*.proto")
-		for name := range strings.FieldsSeq(files) {
-			current = append(current, declarations(readCurrent(t, name))...)
-		}
-		checkKept(t, released, current)
-	})
+	}
+	files := git(t, "ls-files", "--cached", "--others", "--exclude-standard", "*.proto")
+	for name := range strings.FieldsSeq(files) {
+		current = append(current, declarations(readCurrent(t, name))...)
+	}
+	checkKept(t, released, current)
 }
 
 var (

@@ -63,11 +63,20 @@ func (c *Clock) Do(f func()) {
 	f()
 }
 
+var processOffset atomic.Int64 // in seconds
+
+// SetProcess puts the clock of all goroutines ahead of the right time. It is for a process that a test has started.
+func SetProcess(offset time.Duration) error {
+	processOffset.Store(int64(offset / time.Second))
+	return installed
+}
+
 // runtimeNow is the function that time.Now would call.
 var runtimeNow func() (sec int64, nsec int32, mono int64)
 
 func now() (sec int64, nsec int32, mono int64) {
 	sec, nsec, mono = runtimeNow()
+	sec += processOffset.Load()
 	if l := labels(); l != nil {
 		if c, ok := clocks.Load(l); ok {
 			if mono == 0 { // a bubble has no monotonic clock

@@ -1,0 +1,105 @@
+package compat
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/server"
+)
+
+// load returns the document in a site's store. The server may be running.
+func (s site) load() (data []byte, version uint64) {
+	s.Helper()
+	if s.has("state.db") {
+		data, version, err := store.Read(s.Context(), s.path("state.db"))
+		check(s.T, err)
+		return data, version
+	}
+	settings, err := server.Load(s.path("server.yaml"))
+	check(s.T, err)
+	stored, err := settings.OpenState(s.Context())
+	check(s.T, err)
+	defer stored.Store.Close()
+	return stored.Data, stored.Document.Version
+}
+
+// document returns the stored document as text.
+func (s site) document() string {
+	s.Helper()
+	data, _ := s.load()
+	return string(data)
+}
+
+// awaitDocument waits until the stored document has the texts.
+func (s site) awaitDocument(texts ...string) {
+	s.Helper()
+	s.eventually("the document", func() (string, error) {
+		data, _, err := store.Read(s.Context(), s.path("state.db"))
+		return string(data), err
+	}, texts...)
+}
+
+// valuesOf returns the fields of a stored document.
+func (s site) valuesOf(data []byte) map[string]any {
+	s.Helper()
+	var envelope struct{ Document map[string]any }
+	check(s.T, json.Unmarshal(data, &envelope))
+	return envelope.Document
+}
+
+func (s site) storedFormat() int {
+	s.Helper()
+	data, _ := s.load()
+	return int(s.valuesOf(data)["format"].(float64))
+}
+
+var (
+	formatField   = regexp.MustCompile(`^\.format$`)
+	migrationLine = regexp.MustCompile(`state format \d+ to \d+`)
+)
+
+// expectMigration checks that this tree decodes the stored document without a loss. It returns a check for after the
+// first start: the store has the newest format and its former defaults, and the audit log has one record of that.
+func (s site) expectMigration() (verify func()) {
+	s.Helper()
+	data, version := s.load()
+	before := s.valuesOf(data)
+	from := s.storedFormat()
+	sealer, err := keys.LoadSealer(s.path("state.key"))
+	check(s.T, err)
+	decoded, err := document.Decode(data, version, sealer)
+	check(s.T, err)
+	encoded, err := decoded.Encode(sealer)
+	check(s.T, err)
+	check(s.T, holds("", s.valuesOf(encoded), before, formatField))
+	audited, _ := os.ReadFile(s.path("audit.jsonl")) // some fixtures omit it
+
+	return func() {
+		s.Helper()
+		data, _ := s.load()
+		after := s.valuesOf(data)
+		s.equal("the stored format", fmt.Sprint(after["format"]), fmt.Sprint(document.NewestFormat))
+		for _, key := range []string{"derivedNames", "crossSigns"} {
+			s.equal("the default "+key, fmt.Sprint(after[key]), fmt.Sprint(before[key]))
+		}
+		// Such a replica's longest lifetime is unknown, so the migration must store when its certificates have expired.
+		if logs := fmt.Sprint(after["logs"]); from < 9 && !strings.Contains(logs, "until:") {
+			s.Errorf("the replicas of format %d have no last expiry: %s", from, logs)
+		}
+		var want []string
+		if from < document.NewestFormat {
+			want = []string{fmt.Sprintf("state format %d to %d", from, document.NewestFormat)}
+		}
+		added, continued := strings.CutPrefix(s.read("audit.jsonl"), string(audited))
+		if !continued {
+			s.Error("the audit log has lost records")
+		}
+		s.equal("the audited migrations", fmt.Sprint(migrationLine.FindAllString(added, -1)), fmt.Sprint(want))
+	}
+}

@@ -54,7 +54,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # test/compat builds the released commits
+          fetch-depth: 0 # test/compat builds the previous release
           persist-credentials: false
       - uses: ./.github/actions/setup
         with:

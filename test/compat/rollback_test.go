@@ -105,9 +105,9 @@ func TestAReplicaMigratesBesideTheRelease(t *testing.T) {
 	old.await("state upgrade --dry-run"+c, "has format 14")
 	now.await("status" + b)
 	old.await("status" + c)
-	now.stop(current)
-	old.await("replica forget b" + c)
 	old.rotateRoot(c, workloads)
+	now.stop(current)
+	old.await("svid mint /alone --write minted" + c)
 	old.stop(agent, a)
 }
 

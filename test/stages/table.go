@@ -97,7 +97,7 @@ var (
 		"TestAFleetMovesBetweenAnyTwoSources", "TestRecovery/new-root",
 	}
 	disasterScripts   = []string{"TestSimulationScripts/.*(restor|stolen|sibling|clock|cluster|fleet|parent|-files).*"}
-	slowBesideRelease = []string{"TestStored/.*/rows_in_sqlite", "TestMixed/.*/current_leader"}
+	slowBesideRelease = []string{"TestMixed/.*/current_leader"}
 	slowUnderRace     = []string{
 		"TestChangeFaultsAtEachStep", "TestKeysLieWhereTheyShould", "TestD6EveryInitMakesABundleKey", "TestOfflineRoot",
 		"TestSuccessorsAreMadeOnceAndWait", "TestD1ManyThatCameAndWent", "TestNoteThatIsTooSmall", "TestBounds",
@@ -202,9 +202,9 @@ var ciStages = []stage{{
 	covers: "the manual's commands and their output",
 	Steps:  []step{{Packages: []string{"test/docs"}, Flags: fewTests}},
 }, {
-	Name: "compat", Suite: "ci", Tools: with(apiServerTools, "postgresql", newestRelease), Binary: true,
+	Name: "compat", Suite: "ci", Tools: with(apiServerTools, "postgresql", newestRelease), Root: true, Binary: true,
 	covers: "every release's stored data; the interfaces and mixed installations, against the newest release",
-	Steps:  []step{{Packages: compat, Except: slowBesideRelease, Flags: fewTests}},
+	Steps:  []step{{Packages: compat, Except: slowBesideRelease, Flags: manyTests}},
 }, {
 	Name: "race", Suite: "ci", Tools: []string{"softhsm2"},
 	covers: "the race detector on the concurrent packages and PKCS #11",

@@ -32,10 +32,10 @@ func Explain(address string, err error) error {
 		return errors.New(st.Message())
 	case code == codes.Unimplemented && remote:
 		return fmt.Errorf("%s is not a server's admin address, or the server is too old for this command; use "+
-			"the port of adminListen, not of listen (%s)", address, st.Message())
+			"the port of adminListen, not of listen, or upgrade the server (%s)", address, st.Message())
 	case code == codes.Unimplemented:
-		return fmt.Errorf("%s is not a server's admin socket, or the server is too old for this command; the "+
-			"socket is admin.sock in the state directory (%s)", address, st.Message())
+		return fmt.Errorf("%s is not a server's admin socket, or the server is too old for this command; use "+
+			"admin.sock in the state directory, or upgrade the server (%s)", address, st.Message())
 	}
 	return fmt.Errorf("querying the server %s: %w", Describe(address), err)
 }

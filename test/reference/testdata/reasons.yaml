@@ -143,6 +143,9 @@ sections:
   - code: REPLICA_CUT_OFF
     cause: This server has lost its connection to the API server, and tells the agent to try another server first.
     remedy: Nothing, if other servers work. Otherwise see [what survives an outage](outages.md).
+  - code: AGENT_UNSUPPORTED
+    cause: The agent is from before 0.8.0, so it gets no new roots, CRLs or policies.
+    remedy: "[Upgrade](upgrades.md) the agent."
   - code: MOVE
     cause: >-
       This is not a refusal. The server closed an agent's stream normally, because the stream was old or the server is
@@ -449,10 +452,6 @@ sections:
   - code: ENTRY_UNSUPPORTED
     cause: An entry that was exported from SPIRE has no equivalent.
     remedy: Change the entry, or apply the others with `--skip-unsupported`.
-  - code: REPLICA_TOO_OLD
-    cause: >-
-      The change needs a state format that one of the servers cannot read. Other admin commands give this code too.
-    remedy: Upgrade every server.
 - title: DNS names
   introduction: |
     The server checks [DNS names](naming.md#dns-names-for-pods) when it stores a registration, and again for each certificate. It writes

@@ -20,7 +20,7 @@ same for an upgrade. They also refuse a config that cannot start, and a rollback
 {{- $_ = set $target "agent" (merge $agent (pick .Values.agent "nodeSelector" "tolerations")) }}
 {{- end }}
 {{- $plan := dict "namespace" .Release.Namespace "agentNamespace" .Values.agent.namespace "target" $target }}
-{{- if include "chancery.servers" . }}{{ $_ = set $plan "stateNamespace" .Values.stateNamespace }}{{ end }}
+{{- if include "chancery.servers" . }}{{ $_ := set $plan "stateNamespace" .Values.stateNamespace }}{{ end }}
 {{- toJson (merge $plan (dict "release" .Release.Name "force" (.Values.force | default ""))) }}
 {{- end }}
 

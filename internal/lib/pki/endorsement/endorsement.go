@@ -10,9 +10,9 @@ import (
 	"slices"
 )
 
-// Pseudo-protocols, which are never negotiated. By ALPN a client asks for the endorsement and the key history. The
-// server answers in the place of an OCSP staple, which crypto/tls treats as opaque. Other clients never get one. A
-// 0.8.0 server sends the history only if the client also offers HistoryALPN.
+// Pseudo-protocols, which are never negotiated. By ALPN a client asks for the endorsement, and by HistoryALPN also for
+// the key history. The server answers in the place of an OCSP staple, which crypto/tls treats as opaque. Other clients
+// never get one.
 const (
 	ALPN        = "chancery-endorsement"
 	HistoryALPN = "chancery-key-history"
@@ -74,6 +74,9 @@ func Attach(c *tls.Certificate, hello *tls.ClientHelloInfo, endorse Func) *tls.C
 		return c
 	}
 	c.OCSPStaple = endorse(c.Leaf)
+	if !slices.Contains(hello.SupportedProtos, HistoryALPN) { // an unsupported agent must connect to get its refusal
+		c.OCSPStaple, _ = split(c.OCSPStaple)
+	}
 	return c
 }
 

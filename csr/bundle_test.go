@@ -118,6 +118,7 @@ func TestD6AnswersCarryTheSignedBundle(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		resp.Bundle.ServersEndorsed = true // only the signed one says so
 		if b := read(t, resp.GetSignedBundle(), pinned); !proto.Equal(b, resp.GetBundle()) || b.GetGeneration() != 1 {
 			t.Errorf("signed is %v, beside %v", b, resp.GetBundle())
 		}

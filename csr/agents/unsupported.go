@@ -13,7 +13,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
-	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
@@ -97,15 +96,13 @@ func (u *unsupportedAgents) expire(now time.Time) {
 	maps.DeleteFunc(u.named, func(_ agentKey, a refusedAgent) bool { return a.stopped(now) })
 }
 
-// Unsupported is the health.Check for agents whose streams are refused. An agent is named until it is admitted here, or
-// has stopped trying.
-func (h *Hub) Unsupported() []*health.Result {
+// Unsupported names the agents whose streams are refused, until they are admitted here or have stopped trying.
+func (h *Hub) Unsupported() (names []string) {
 	u := &h.unsupported
 	now := time.Now()
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.expire(now)
-	var names []string
 	for _, a := range u.named {
 		names = append(names, a.name)
 	}
@@ -113,11 +110,5 @@ func (h *Hub) Unsupported() []*health.Result {
 	if now.Sub(u.unnamed) < unsupportedTime {
 		names = append(names, "further agents, which were too many to name")
 	}
-	results := health.Bad("agent.unsupported", "some agents",
-		"are refused, because they are older than "+syncwire.Baseline+", and get no new roots, CRLs or policies",
-		names...)
-	for _, r := range results {
-		r.Critical = true
-	}
-	return results
+	return names
 }

@@ -21,17 +21,7 @@ func withTable(release string, n int) *chanceryv1.SyncRequest {
 	}}
 }
 
-func unsupportedText(t *testing.T, h *Hub) string {
-	t.Helper()
-	all := h.Unsupported()
-	if len(all) == 0 {
-		return ""
-	}
-	if len(all) != 1 || all[0].GetId() != "agent.unsupported" || !all[0].GetCritical() {
-		t.Fatal(all)
-	}
-	return all[0].GetText()
-}
+func unsupportedText(h *Hub) string { return strings.Join(h.Unsupported(), "; ") }
 
 func TestAnAgentWithoutAReleaseIsRefused(t *testing.T) {
 	h, dial := start(t)
@@ -54,7 +44,7 @@ func TestAnAgentWithoutAReleaseIsRefused(t *testing.T) {
 	if _, consumers := h.Ledger().Goal(); agents+acknowledged+consumers != 0 {
 		t.Errorf("it counts as %d agents, %d acknowledgments and %d consumers", agents, acknowledged, consumers)
 	}
-	if got := unsupportedText(t, h); !strings.HasSuffix(got, ": agent spiffe://td/web at 192.0.2.1:1") {
+	if got := unsupportedText(h); got != "agent spiffe://td/web at 192.0.2.1:1" {
 		t.Errorf("the finding is %q", got)
 	}
 }
@@ -66,7 +56,7 @@ func TestAnyReleaseIsAdmitted(t *testing.T) {
 		send(t, dial("a"), &chanceryv1.SyncRequest{Release: release})
 	}
 	until(t, "all are listed", func() bool { return len(h.Agents()) == len(releases) })
-	if got := unsupportedText(t, h); got != "" {
+	if got := unsupportedText(h); got != "" {
 		t.Error(got)
 	}
 }
@@ -83,7 +73,7 @@ func TestARefusedAgentIsNamedWhileItRuns(t *testing.T) {
 		}
 		expect := func(when string, want int) {
 			t.Helper()
-			if got := unsupportedText(t, h); strings.Count(got, "agent of node east/n1") != want {
+			if got := unsupportedText(h); strings.Count(got, "agent of node east/n1") != want {
 				t.Errorf("%s: %q", when, got)
 			}
 		}
@@ -117,19 +107,19 @@ func TestRefusedAgentsAreBounded(t *testing.T) {
 				t.Fatal("admitted")
 			}
 		}
-		if n := len(h.unsupported.named); n != maxUnsupported || len(unsupportedText(t, h)) > 4000 {
-			t.Errorf("%d agents are named in %d bytes", n, len(unsupportedText(t, h)))
+		if n := len(h.unsupported.named); n != maxUnsupported || len(h.Unsupported()[0]) > 1000 {
+			t.Errorf("%d agents are named, each in %d bytes", n, len(h.Unsupported()[0]))
 		}
 		for n := range maxUnsupported {
 			if err := h.admit(s, withTable("devel", n)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if got := unsupportedText(t, h); !strings.Contains(got, "too many to name") {
+		if got := unsupportedText(h); !strings.Contains(got, "too many to name") {
 			t.Errorf("with one left that did not fit: %q", got)
 		}
 		time.Sleep(unsupportedTime)
-		if got := unsupportedText(t, h); got != "" {
+		if got := unsupportedText(h); got != "" {
 			t.Errorf("after it has stopped: %q", got)
 		}
 	})

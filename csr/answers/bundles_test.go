@@ -59,7 +59,9 @@ func TestD6BundlesAreSignedOnce(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		said := new(chanceryv1.Bundle)
-		if err := proto.Unmarshal(m.GetBundle(), said); err != nil || !proto.Equal(said, Roots(b)) {
+		want := Roots(b)
+		want.ServersEndorsed = true
+		if err := proto.Unmarshal(m.GetBundle(), said); err != nil || !proto.Equal(said, want) {
 			t.Errorf("%s: it says %v, %v", name, said, err)
 		}
 		return m

@@ -226,8 +226,7 @@ func (c *Client) runStream(
 		unwatch: func() {}, staleTimeout: cmp.Or(c.config.behind, behindTime)}
 	w.types = resourceTypes(&c.config, &w.config)
 	w.staleTimeout += random.N(w.staleTimeout / 2) // agents should not all leave at once
-	announced := metadata.AppendToOutgoingContext(ctx, syncwire.FullCRLsHeader, "1")
-	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(announced,
+	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(metadata.AppendToOutgoingContext(ctx, syncwire.FullCRLsHeader, "1"),
 		grpc.MaxCallRecvMsgSize(maxUpdate+trust.MaxFullCRLBytes))
 	if err != nil {
 		return false, refusedBy(err)

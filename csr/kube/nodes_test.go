@@ -56,9 +56,9 @@ func TestADeletedServiceAccountAuthenticatesNothing(t *testing.T) {
 		w.gone(csr.ReasonAccountGone)
 		jwttest.WantDenial(w, w.c.AccountAlive(w.Context(), "foo", "vm", ""), codes.Unauthenticated, csr.ReasonTokenNoPod)
 
-		// Without permission to look, a pod's token passes, but nothing else ties a VM to the cluster.
+		// Without permission to look, the server cannot tell, for a pod's token as for a VM.
 		s.with(func() { s.noAccounts = true })
-		w.auth(0, "")
+		w.auth(codes.Unavailable, csr.ReasonPodUnknown)
 		w.c = newCluster(t, Config{Client: s.client(t), CheckAccounts: true, AllowUnboundTokens: true})
 		jwttest.WantDenial(w, w.c.AccountAlive(w.Context(), "foo", "vm", ""), codes.Unavailable, csr.ReasonPodUnknown)
 	})

@@ -73,7 +73,7 @@ func (s *Server) newReport() *adminapi.Reporter {
 			s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,
 			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.theftProblems, s.ambiguousIDProblems,
 			s.configProblems, s.compareConfigs(), s.mirrorProblems, s.backupProblems, s.watchTasks(),
-			s.chainProblems, s.distributor.Agents().Unsupported,
+			s.chainProblems, s.unsupportedAgents,
 		},
 	}
 	for _, k := range s.clusters {

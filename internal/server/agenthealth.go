@@ -4,6 +4,8 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/adminapi/agenthealth"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 )
 
@@ -40,4 +42,15 @@ func (s *Server) openAgentHealth(d *distribution.Distributor, clusters map[strin
 	})
 	s.add(f)
 	return f
+}
+
+// unsupportedAgents reports the agents that keep serving without updates, because Sync refuses them.
+func (s *Server) unsupportedAgents() []*health.Result {
+	results := health.Bad("agent.unsupported", "some agents",
+		"are refused, because they are older than "+syncwire.Baseline+", and get no new roots, CRLs or policies",
+		s.distributor.Agents().Unsupported()...)
+	for _, r := range results {
+		r.Critical = true
+	}
+	return results
 }

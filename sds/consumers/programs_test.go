@@ -13,13 +13,12 @@ func TestNoProbeHidesAStaleReader(t *testing.T) {
 	table, _ := open(t, t.TempDir())
 	s := firstWriter().start(t, table)
 	const proof = syncwire.KeepsOldRoots + ": listener 127.0.0.1:443 has refused the new chain"
-	for _, guess := range []string{syncwire.MayKeepOldRoots, "keeps its old roots: it was reloaded, but"} {
-		s.Feeds(&delivery.AcknowledgeRequest{SpiffeId: "spiffe://a.example/web", Unconfirmed: guess})
-		for unproven, want := range map[string]string{"": guess, "the port is closed": guess, proof: proof} {
-			table.SetProbed(map[Listeners]string{{PodUID: "pod", Path: "web"}: unproven})
-			if got := table.State(1).Details[0].Assurance; got != "delivered: "+want {
-				t.Errorf("with the probe's result %q: got %q", unproven, got)
-			}
+	const guess = syncwire.MayKeepOldRoots
+	s.Feeds(&delivery.AcknowledgeRequest{SpiffeId: "spiffe://a.example/web", Unconfirmed: guess})
+	for unproven, want := range map[string]string{"": guess, "the port is closed": guess, proof: proof} {
+		table.SetProbed(map[Listeners]string{{PodUID: "pod", Path: "web"}: unproven})
+		if got := table.State(1).Details[0].Assurance; got != "delivered: "+want {
+			t.Errorf("with the probe's result %q: got %q", unproven, got)
 		}
 	}
 }

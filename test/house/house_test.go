@@ -81,7 +81,7 @@ var layers = map[string][]string{
 var shared = []string{
 	"internal/advice/stolen", "internal/api/delivery", "internal/api/syncwire", "internal/enforcement", "internal/kube",
 	"internal/kube/podwatch", "internal/kube/podwatch/choice", "internal/mesh", "internal/mesh/meshsync",
-	"internal/delivered", "internal/health", "internal/kube/volumes",
+	"internal/delivered", "internal/kube/volumes",
 	"internal/policies/gateway", "internal/policies/gateway/hcm", "internal/policies/gateway/waypoint",
 }
 

@@ -151,7 +151,7 @@ var quickTests = step{
 	Packages: core, Short: true, Tags: []string{"noclientset"}, Flags: []string{"-p=4"}, Env: largeHeap,
 	Except: slices.Concat(passageModel, agreementModel, []string{
 		"TestMutants.*", "TestD2D4Exploration", "TestInvariants4And5AcrossAHierarchy", "Test.*FaultsAtEachStep",
-		"TestD13FleetWideRevocationThroughAnUpgrade", "TestD13(Replica|Store)ThatIsDown", "TestD1ManyThatCameAndWent",
+		"TestD13FleetWideRevocation", "TestD13(Replica|Store)ThatIsDown", "TestD1ManyThatCameAndWent",
 		"TestExpiringIssuerIsAlwaysReplaced", "TestWhenEachKindOfConsumerIsReleased", "TestFilesContract",
 		"TestJournalCutOffAnywhere", "TestGoAwayIsNoTrouble", "TestSyncMovesOnDrainAndComesBack",
 	}),

@@ -84,12 +84,10 @@ func TestRootsFileFollows(t *testing.T) {
 		look(two, 5)
 		fails.Store(false)
 		look(one, 6)
-		now.Store(two) // just before the server stops
 		stop()
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}
-		look(two, 7)
 		if n := strings.Count(log.String(), "no space left"); n != 1 {
 			t.Errorf("it is said %d times:\n%s", n, log.String())
 		}

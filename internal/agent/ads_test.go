@@ -30,7 +30,8 @@ func (s *nodeSite) checkADS(local, remote *corev1.Pod) {
 		ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
 		defer cancel()
 		stream := must(discoveryv3.NewAggregatedDiscoveryServiceClient(conn).DeltaAggregatedResources(ctx))
-		stream.Send(&discoveryv3.DeltaDiscoveryRequest{Node: must(new(ads.Proxy).Node()), TypeUrl: ads.ClusterType})
+		proxy := ads.Proxy{Outbound: []ads.Outbound{must(ads.ParseOutbound("7000=default/db:5432"))}}
+		stream.Send(&discoveryv3.DeltaDiscoveryRequest{Node: must(proxy.Node()), TypeUrl: ads.ClusterType})
 		r, err := stream.Recv()
 		return r.GetResources(), err
 	}

@@ -179,7 +179,7 @@ func TestClustersNamespaceDefaultsAndQuota(t *testing.T) {
 		t.Errorf("without the defaults of namespaces, a workload gets %+v", set)
 	}
 	c.allow(3)
-	w.until("the default applies", func(s *policy.Set) bool { return s.Port(80).Ref.Name == "deny" })
+	w.until("the default applies", func(s *policy.Set) bool { return s != nil && s.Port(80).Ref.Name == "deny" })
 	shop.Annotations = nil
 	_, err = c.Client.CoreV1().Namespaces().Update(t.Context(), shop, metav1.UpdateOptions{})
 	c.must(err)

@@ -19,11 +19,13 @@ import (
 type replica struct {
 	chanceryv1.UnimplementedAdminServer
 	operatorv1.UnimplementedOperatorServer
-	restart string
+	name, restart string
 }
 
-func (replica) DescribeServer(context.Context, *operatorv1.DescribeServerRequest) (*operatorv1.ServerDescription, error) {
-	return &operatorv1.ServerDescription{Release: "devel"}, nil
+func (r replica) DescribeServer(context.Context, *operatorv1.DescribeServerRequest) (*operatorv1.ServerDescription, error) {
+	return &operatorv1.ServerDescription{
+		Replica: r.name, Release: "devel", Replicas: []*operatorv1.ListedReplica{{Name: "a"}, {Name: "b"}, {Name: "c"}},
+	}, nil
 }
 
 func (r replica) Revoke(context.Context, *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
@@ -49,7 +51,7 @@ func TestEveryReplicaIsAskedWhatToRestart(t *testing.T) {
 		}
 		g := grpc.NewServer()
 		chanceryv1.RegisterAdminServer(g, replica{restart: "restart ztunnel-" + name})
-		operatorv1.RegisterOperatorServer(g, replica{})
+		operatorv1.RegisterOperatorServer(g, replica{name: name})
 		go g.Serve(l)
 		t.Cleanup(g.Stop)
 		targets = append(targets, adminclient.Target{Name: name, Dial: func(context.Context) (*adminclient.Conn, error) {

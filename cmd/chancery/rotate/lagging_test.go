@@ -111,7 +111,7 @@ func TestStatusSaysHowLongAStolenRootIsTrusted(t *testing.T) {
 func TestProgressKeepsThePhasesOnASmallTerminal(t *testing.T) {
 	r := full()
 	for i := range 20 {
-		r.Rotation.Gates[1].Waiting = append(r.Rotation.Gates[1].Waiting, fmt.Sprint(strings.Repeat("long name ", 12), i))
+		waitingFor(r.Rotation.Gates[1], fmt.Sprint(strings.Repeat("long name ", 12), i))
 	}
 	s := statusOf(r)
 	got := progress(&s, &screen{size: func() (int, int) { return 80, 24 }}).wrap(80)

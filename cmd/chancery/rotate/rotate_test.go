@@ -22,6 +22,13 @@ var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 
 func at(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(d)) }
 
+// waitingFor adds a wait to a gate, in both forms that a server sends.
+func waitingFor(g *chanceryv1.Gate, why string) *chanceryv1.Gate {
+	g.Waiting = append(g.Waiting, why)
+	g.Waits = append(g.Waits, &chanceryv1.RotationWait{Gate: g.Name, Who: g.Name, Why: why, Until: g.Until})
+	return g
+}
+
 // full returns a status with every field set, and with terminal escape sequences in its free text.
 func full() *chanceryv1.RotationStatus {
 	return &chanceryv1.RotationStatus{
@@ -31,7 +38,8 @@ func full() *chanceryv1.RotationStatus {
 			Started: at(-time.Minute), Phase: "distribute", Since: at(-12 * time.Second), PhaseEstimate: durationpb.New(time.Hour), Latest: at(2 * time.Hour),
 			Gates: []*chanceryv1.Gate{
 				{Name: "replicas", Passed: true, Have: 2, Want: 2},
-				{Name: "consumers", Have: 2, Want: 5, Waiting: []string{"spiffe://cluster.local/ns/foo/sa/web: \x1b[2Jrejected it"}, Until: at(50 * time.Minute)},
+				waitingFor(&chanceryv1.Gate{Name: "consumers", Have: 2, Want: 5, Until: at(50 * time.Minute)},
+					"spiffe://cluster.local/ns/foo/sa/web: \x1b[2Jrejected it"),
 				{Name: "readers", Until: at(25 * time.Minute)},
 				{Name: "stragglers", Passed: true, Overridden: true},
 			},
@@ -141,7 +149,7 @@ func migrating() *chanceryv1.RotationStatus {
 	x.Share = 50
 	x.Namespaces = []string{"web", "shop"}
 	x.Phase = "issue"
-	x.Gates = []*chanceryv1.Gate{{Name: "share", Have: 50, Want: 100, Waiting: []string{"50 of them"}}}
+	x.Gates = []*chanceryv1.Gate{waitingFor(&chanceryv1.Gate{Name: "share", Have: 50, Want: 100}, "50 of them")}
 	x.Overrides = nil
 	x.Trouble = ""
 	x.Latest = nil

@@ -156,10 +156,13 @@ func (r *fakeReplica) ListRefusals(
 }
 
 func (r *fakeReplica) ListLagging(
-	context.Context, *inspectionv1.ListLaggingRequest,
+	_ context.Context, q *inspectionv1.ListLaggingRequest,
 ) (*inspectionv1.ListLaggingResponse, error) {
 	if r.laggards == nil {
 		return nil, errOverloaded
+	}
+	if q.GetAssurance() {
+		return new(inspectionv1.ListLaggingResponse), nil
 	}
 	return &inspectionv1.ListLaggingResponse{Laggards: r.laggards}, nil
 }

@@ -1,5 +1,5 @@
 // Command ads measures how long one changed endpoint takes to reach simulated proxies, beside go-control-plane's
-// snapshot cache, and the memory of a real agent that serves the whole mesh to each of its proxies. As root, it also
+// snapshot cache, and the memory of a real agent with many proxies. As root, it also
 // measures real sidecars that load their destinations on demand, and their DNS queries. Last, it compares
 // the CPU time of an inbound proxy with that of a minimal Envoy with mutual TLS, in alternating rounds.
 package main
@@ -24,7 +24,7 @@ var (
 	changes   = flag.Int("changes", 7, "changes to time")
 	pods      = flag.Int("pods", 100, "proxies of the agent whose memory is measured; 0 skips this part")
 	among     = flag.Int("among", 10000, "services in the mesh of the real sidecars; 0 skips this part")
-	called    = flag.Int("called", 50, "services that the application calls")
+	called    = flag.Int("called", 50, "services that an application calls")
 	hosts     = flag.Int("hosts", 300, "hosts that ServiceEntries open, beside a tenth of them and none; 0 skips this part")
 	rounds    = flag.Int("rounds", 31, "rounds that compare the inbound proxy's CPU time; 0 skips this part")
 )
@@ -48,8 +48,8 @@ func main() {
 		return
 	}
 	flag.Parse()
-	if *services < 1 || *endpoints < *services || *changes < 1 || *called < 1 || (*among > 0 && *among < *called) {
-		fmt.Fprintln(os.Stderr, "ads: need at least one service, one endpoint for each, one change and one call")
+	if *services < *called || *endpoints < *services || *changes < 1 || *called < 1 || (*among > 0 && *among < *called) {
+		fmt.Fprintln(os.Stderr, "ads: need a service for each call, an endpoint for each service, one change and one call")
 		os.Exit(2)
 	}
 	dir := parts.Must(os.MkdirTemp("", "ads"))

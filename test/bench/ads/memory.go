@@ -65,7 +65,7 @@ func startMesh(ctx context.Context, parent, objects string, settings ...string) 
 }
 
 // measureAgent runs a real server and agent, whose proxies all connect at once, open every stream that an Envoy does,
-// and get the whole mesh. The agent is a sidecar, because a node agent identifies pods by cgroup; test/bench/node has the
+// and get the called services. The agent is a sidecar, because a node agent identifies pods by cgroup; test/bench/node has the
 // memory of their identities.
 func measureAgent(ctx context.Context, dir string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
@@ -20,7 +22,14 @@ import (
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
-var node = parts.Must(new(ads.Proxy).Node())
+// node describes a proxy that has a listener for each of the called services.
+var node = sync.OnceValue(func() *corev3.Node {
+	var p ads.Proxy
+	for i := range *called {
+		p.Outbound = append(p.Outbound, parts.Must(ads.ParseOutbound(fmt.Sprintf("%d=%s:80", 7000+i, name(i)))))
+	}
+	return parts.Must(p.Node())
+})
 
 type request = discoveryv3.DeltaDiscoveryRequest
 
@@ -46,10 +55,10 @@ func (p *proxy) receive() ([]*discoveryv3.Resource, error) {
 	return r.Resources, p.stream.Send(&request{TypeUrl: r.TypeUrl, ResponseNonce: r.Nonce})
 }
 
-// fetch subscribes, and receives resources until count has accepted one for each service.
+// fetch subscribes, and receives resources until count has accepted one for each called service.
 func (p *proxy) fetch(url string, names []string, count func(*discoveryv3.Resource) bool) {
-	parts.Check(p.stream.Send(&request{Node: node, TypeUrl: url, ResourceNamesSubscribe: names}))
-	for n := 0; n < *services; {
+	parts.Check(p.stream.Send(&request{Node: node(), TypeUrl: url, ResourceNamesSubscribe: names}))
+	for n := 0; n < *called; {
 		for _, r := range parts.Must(p.receive()) {
 			if count(r) {
 				n++
@@ -74,7 +83,7 @@ func (p *proxy) clusters() (names []string) {
 func each(*discoveryv3.Resource) bool { return true }
 
 // timeChanges returns, for each change, the time until the last proxy has it. To keep the run short, the proxies
-// subscribe to all endpoints but not to clusters and listeners, which an endpoint does not change.
+// subscribe to their endpoints but not to clusters and listeners, which an endpoint does not change.
 func timeChanges(ctx context.Context, dir, server string) (took []time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()

@@ -84,7 +84,7 @@ func startOurs(g *grpc.Server) (change func(revision int)) {
 	return func(revision int) { table.Apply(map[string]*mesh.Resource{name(0): destination(0, revision)}, nil) }
 }
 
-// startSnapshot serves one snapshot to all proxies, which is the cache's cheapest use.
+// startSnapshot serves one snapshot of the called services to all proxies, which is the cache's cheapest use.
 func startSnapshot(g *grpc.Server) (change func(revision int)) {
 	assignment := func(service, revision int) types.Resource {
 		group := new(endpointv3.LocalityLbEndpoints)
@@ -103,7 +103,7 @@ func startSnapshot(g *grpc.Server) (change func(revision int)) {
 		}
 	}
 	var clusters, assignments []types.Resource
-	for i := range *services {
+	for i := range *called {
 		eds := &clusterv3.Cluster_EdsClusterConfig{ServiceName: name(i)}
 		clusters = append(clusters, &clusterv3.Cluster{Name: name(i), EdsClusterConfig: eds})
 		assignments = append(assignments, assignment(i, 0))
@@ -112,7 +112,7 @@ func startSnapshot(g *grpc.Server) (change func(revision int)) {
 	snapshots := cache.NewSnapshotCache(true, cache.IDHash{}, nil)
 	change = func(revision int) {
 		assignments[0] = assignment(0, revision)
-		parts.Check(snapshots.SetSnapshot(ctx, node.Id, parts.Must(cache.NewSnapshot(fmt.Sprint(revision),
+		parts.Check(snapshots.SetSnapshot(ctx, node().Id, parts.Must(cache.NewSnapshot(fmt.Sprint(revision),
 			map[string][]types.Resource{ads.ClusterType: clusters, ads.EndpointType: assignments}))))
 	}
 	change(0)

@@ -32,6 +32,10 @@ func (r replica) Revoke(context.Context, *chanceryv1.RevokeRequest) (*chanceryv1
 	return &chanceryv1.RevokeResponse{Count: 2, Warnings: []string{"after revoking, " + r.restart}}, nil
 }
 
+func (replica) ListRevocations(context.Context, *chanceryv1.ListRevocationsRequest) (*chanceryv1.ListRevocationsResponse, error) {
+	return new(chanceryv1.ListRevocationsResponse), nil
+}
+
 func (replica) Restore(context.Context, *chanceryv1.RestoreRequest) (*chanceryv1.RestoreResponse, error) {
 	return new(chanceryv1.RestoreResponse), nil
 }
@@ -70,10 +74,10 @@ func TestEveryReplicaIsAskedWhatToRestart(t *testing.T) {
 		}
 		cmd.SetArgs([]string{arg, "--admin=replicas://all"})
 		cmd.SetOut(out)
-		if err := cmd.ExecuteContext(t.Context()); err != nil {
-			t.Fatal(err)
+		if err := cmd.ExecuteContext(t.Context()); (err != nil) != (cmd.Name() == "revoke") { // c's agents are unconfirmed
+			t.Fatalf("%s: %v", cmd.Name(), err)
 		}
-		for _, want := range []string{"restart ztunnel-a", "restart ztunnel-b", "c is down"} {
+		for _, want := range []string{"restart ztunnel-a", "restart ztunnel-b", "the clients of replica c"} {
 			if strings.Count(out.String(), want) != 1 {
 				t.Errorf("%s should print %q once:\n%s", cmd.Name(), want, out)
 			}

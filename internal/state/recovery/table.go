@@ -49,7 +49,7 @@ func table() []rule {
 	return []rule{
 		{of: ofDocument, fields: "Version Previous Before By Driver Imported", reset: "a new epoch begins"},
 		{of: ofDomain, fields: "Generation CRL CRLNumber TaintedAt", reset: "they move to the new epoch"},
-		{of: ofDocument, fields: "Format MigratedFrom Rows", dropped: "the backup and the store decide", stays: onlyRefuses},
+		{of: ofDocument, fields: "Format Rows", dropped: "the backup and the store decide", stays: onlyRefuses},
 		{of: ofDocument, fields: "DerivedNames CrossSigns", dropped: "only a new CA sets them", stays: onlyRefuses},
 		{of: ofDocument, fields: "Domains", lose: loseDomains, stays: "its fields have rules"},
 

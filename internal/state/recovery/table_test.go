@@ -92,7 +92,7 @@ func TestEveryStoredFieldHasARule(t *testing.T) {
 	for of, record := range partsOf(d).records() {
 		for f := range reflect.TypeOf(record).Elem().Fields() {
 			path := of + "." + f.Name
-			if f.IsExported() && !slices.Contains(nested, path) && rules[path] != 1 {
+			if f.IsExported() && f.Tag.Get("json") != "-" && !slices.Contains(nested, path) && rules[path] != 1 {
 				t.Errorf("%s has %d rules in table.go; it needs one", path, rules[path])
 			}
 			delete(rules, path)

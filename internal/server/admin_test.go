@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 	reflection "google.golang.org/grpc/reflection/grpc_reflection_v1"
@@ -21,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -56,7 +58,9 @@ func TestD14AdminSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	admin := adminapi.Service{Authority: a, Log: log}
+	admin := adminapi.Service{
+		Authority: a, Log: log, More: map[*grpc.ServiceDesc]any{&operatorv1.Operator_ServiceDesc: withRelease{}},
+	}
 	for name, ctx := range map[string]context.Context{
 		"another user": peer.NewContext(t.Context(), &peer.Peer{AuthInfo: socket.Info{Peer: socket.Peer{UID: 54321}}}),
 		"nobody":       t.Context(),
@@ -109,4 +113,13 @@ func TestAdminSocketHasReflection(t *testing.T) {
 			t.Errorf("%s: %v", service, answer)
 		}
 	}
+}
+
+// withRelease is the least that a command accepts as a server's description.
+type withRelease struct {
+	operatorv1.UnimplementedOperatorServer
+}
+
+func (withRelease) DescribeServer(context.Context, *operatorv1.DescribeServerRequest) (*operatorv1.ServerDescription, error) {
+	return &operatorv1.ServerDescription{Release: "devel"}, nil
 }

@@ -62,13 +62,13 @@ func testMigrationAtTheStart(w *world.World, format int) {
 	}
 
 	m.Within(time.Minute, m.issues, m.signsJWTs, m.trustsOnly(oldRoot))
-	m.Within(time.Minute, m.revokes(m.revokeNewLeaf()))
 	m.Check(m.rotateAt(0, rotationOf(document.KindRoot)))
 	m.Within(time.Hour, m.inPhase(""))
 	if m.activeRoot() == oldRoot {
 		t.Error("the rotation has kept the root")
 	}
 	m.Within(time.Minute, m.trustsOnly(m.activeRoot()), m.hasNoFindings)
+	m.Within(time.Minute, m.revokes(m.revokeNewLeaf()))
 }
 
 func (m *testCA) hasNoFindings() error {

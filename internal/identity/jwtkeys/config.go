@@ -25,7 +25,7 @@ type Config struct {
 	MaxTTL string `json:"maxTTL,omitempty"`
 	// Audiences gives the tokens for some audiences another lifetime than `ttl`. A token for several audiences gets the
 	// shortest of their lifetimes.
-	Audiences []AudienceConfig `json:"audiences,omitempty"`
+	Audiences []AudienceConfig `json:"audiences,omitzero"`
 	// KeyLifetime is how long a key signs before its rotation starts. At least the longest token lifetime. Default 24h.
 	KeyLifetime string `json:"keyLifetime,omitempty"`
 	// KeyType is ES256 (default) or RS256, which is much slower. Changing it starts a rotation.

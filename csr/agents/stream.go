@@ -297,6 +297,9 @@ const maxNotEnforcingLines = 100
 // NotEnforcing describes the consumers that, as far as this server knows, do not enforce CRLs.
 func (h *Hub) NotEnforcing(now time.Time) []string {
 	out, reported := h.behind()
+	for _, name := range h.Unsupported() {
+		out = append(out, name+" is refused and gets no CRLs; "+upgradeAgent)
+	}
 	var istio, linkerd, native []string
 	h.issuedMu.Lock()
 	for who, last := range h.issued {

@@ -178,6 +178,12 @@ func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
 		m.roll()
 		m.Within(2*time.Minute, namesIt)
 
+		t.Log("a revocation does not count as delivered to it")
+		list := must(m.servers[0].distributor.ListRevocations(m.asAdmin(), nil))
+		if list.GetAgents() != list.GetAcknowledged()+1 || !strings.Contains(fmt.Sprint(list.GetNotEnforcing()), "outdated") {
+			t.Errorf("the revocations are listed as %v", list)
+		}
+
 		t.Log("it stops")
 		stop()
 		m.Within(3*time.Minute, namesNone, m.hasNoFindings)

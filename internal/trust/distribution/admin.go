@@ -81,7 +81,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 		d.await(ctx, min(q.GetWait().AsDuration(), MaxWait), result.Delayed, resp)
 		resp.Published = d.published()
 	}
-	all, have := d.hub.Counts()
+	all, have := d.countAgents()
 	resp.Agents = uint32(all)
 	resp.Acknowledged = uint32(have)
 	resp.MissingLogs = slices.Concat(d.manager.State().MissingLogs, result.Unseen)
@@ -126,6 +126,12 @@ func (d Distributor) await(ctx context.Context, wait time.Duration, delayed erro
 	resp.Delayed = cmp.Or(resp.Delayed, d.parentGap())
 	resp.Unconfirmed = d.unconfirmed()
 	resp.Confirmed = len(resp.Unconfirmed) == 0
+}
+
+// countAgents is Hub.Counts with the refused agents, which keep serving and never get a revocation.
+func (d Distributor) countAgents() (all, acknowledged int) {
+	all, acknowledged = d.hub.Counts()
+	return all + len(d.hub.Unsupported()), acknowledged
 }
 
 // notEnforcing lists the proxies that do not enforce CRLs, and why.
@@ -263,7 +269,7 @@ func (d Distributor) ListRevocations(
 	}
 	s := d.manager.State()
 	published := d.published()
-	all, have := d.hub.Counts()
+	all, have := d.countAgents()
 	resp := &chanceryv1.ListRevocationsResponse{
 		Agents: uint32(all), Acknowledged: uint32(have), NotEnforcing: d.notEnforcing(), Published: published,
 		MissingLogs: slices.Concat(s.MissingLogs, published.Gaps, d.downstreamGaps()), Unconfirmed: d.unconfirmed(),

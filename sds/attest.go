@@ -3,7 +3,6 @@ package sds
 import (
 	"cmp"
 	"context"
-	"net"
 
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -21,15 +20,9 @@ func (s Source) forWorkloadAPI() Source {
 	}
 }
 
-// Peer is the process at the other end of a connection.
-type Peer = socket.Peer
-
-// Listen opens the agent's socket; see socket.Listen.
-func Listen(path string) (net.Listener, error) { return socket.Listen(path) }
-
 // Attest identifies a peer and returns the source of its views. It is called once per stream, when the stream opens. An
 // error results in PermissionDenied: its text is logged, and the caller sees only the Reason of a *Refused.
-type Attest func(ctx context.Context, p Peer) (Source, error)
+type Attest func(ctx context.Context, p socket.Peer) (Source, error)
 
 // Refused is an Attest error whose Reason is safe to send to the caller and to use as a metric label. Reason must come
 // from a small fixed set of snake_case codes, such as "uid_not_allowed".

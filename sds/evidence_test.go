@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -30,7 +31,7 @@ func openTable(t *testing.T, dir string) *consumers.Table {
 }
 
 func withTable(box *viewBox, table *consumers.Table) Config {
-	return Config{Attest: box.attest, Consumers: func(Peer) *consumers.Table { return table }}
+	return Config{Attest: box.attest, Consumers: func(socket.Peer) *consumers.Table { return table }}
 }
 
 // waitState waits until the table's state satisfies is.

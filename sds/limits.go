@@ -62,13 +62,13 @@ func callerOf(info credentials.AuthInfo) limits.Caller {
 }
 
 // logger returns the logger for records that a peer can cause at will.
-func (s *Server) logger(p Peer) *slog.Logger { return limits.Logger(s.cfg.Logger, p.Caller()) }
+func (s *Server) logger(p socket.Peer) *slog.Logger { return limits.Logger(s.cfg.Logger, p.Caller()) }
 
 type attestedKey struct{}
 
 // attested is the result of attestFirst.
 type attested struct {
-	peer   Peer
+	peer   socket.Peer
 	source Source
 }
 

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // A pod may use half of the services and files that an agent can watch.
@@ -24,7 +25,7 @@ type podShare struct {
 }
 
 // shareOf returns the share that a name counts against. It is zero outside pods, and for names that need no watch.
-func shareOf(p Peer, name string) podShare {
+func shareOf(p socket.Peer, name string) podShare {
 	if _, isService := IsService(name); isService && p.PodUID != "" {
 		return podShare{p.PodUID, maxPodServices}
 	}
@@ -62,7 +63,7 @@ func (s *podShares) add(share podShare, name string, n int) bool {
 }
 
 // hold starts watching what a name refers to, within the peer's share. If it returns true, drop must be called later.
-func (s *Server) hold(p Peer, name string) bool {
+func (s *Server) hold(p socket.Peer, name string) bool {
 	share := shareOf(p, name)
 	if !s.shares.add(share, name, 1) {
 		s.logger(p).Warn("a pod subscribes to too many services or files; the resource stays pending",
@@ -76,7 +77,7 @@ func (s *Server) hold(p Peer, name string) bool {
 	return true
 }
 
-func (s *Server) drop(p Peer, name string) {
+func (s *Server) drop(p socket.Peer, name string) {
 	s.watches.Drop(name)
 	s.shares.add(shareOf(p, name), name, -1)
 }

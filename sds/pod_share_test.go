@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"testing"
+
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 type anyServices struct{}
@@ -12,19 +14,19 @@ func (anyServices) Hold(string) error { return nil }
 func (anyServices) Drop(string)       {}
 
 func TestAPodCannotTakeAllSubscriptions(t *testing.T) {
-	s, err := NewServer(Config{Services: anyServices{}, Attest: func(context.Context, Peer) (Source, error) { return nil, nil }})
+	s, err := NewServer(Config{Services: anyServices{}, Attest: func(context.Context, socket.Peer) (Source, error) { return nil, nil }})
 	if err != nil {
 		t.Fatal(err)
 	}
 	name := func(i int) string { return fmt.Sprint("service:shop/s", i) }
-	greedy := s.newSubscription(APIDelta, Peer{PodUID: "a"}, nil)
+	greedy := s.newSubscription(APIDelta, socket.Peer{PodUID: "a"}, nil)
 	for i := range maxPodServices + 1 {
 		if held := greedy.Add(name(i)).held; held != (i < maxPodServices) {
 			t.Fatalf("name %d: held is %t", i, held)
 		}
 	}
-	same := s.newSubscription(APIDelta, Peer{PodUID: "a"}, nil)
-	other := s.newSubscription(APIDelta, Peer{PodUID: "b"}, nil)
+	same := s.newSubscription(APIDelta, socket.Peer{PodUID: "a"}, nil)
+	other := s.newSubscription(APIDelta, socket.Peer{PodUID: "b"}, nil)
 	if !same.Add(name(0)).held || !other.Add(name(-1)).held {
 		t.Error("a name that the pod already has, or one of another pod, was refused")
 	}

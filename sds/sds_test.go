@@ -62,7 +62,7 @@ func (b *viewBox) set(v View) {
 	b.changed = make(chan struct{})
 }
 
-func (b *viewBox) attest(context.Context, Peer) (Source, error) { return b.source, nil }
+func (b *viewBox) attest(context.Context, socket.Peer) (Source, error) { return b.source, nil }
 
 // agent is a server under test with a client connection to it.
 type agent struct {
@@ -96,7 +96,7 @@ func (s *safeBuffer) String() string {
 func start(t *testing.T, cfg Config) *agent {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "run", "agent.sock")
-	ln, err := Listen(path)
+	ln, err := socket.Listen(path)
 	must(t, err)
 	a := newAgent(t, cfg, ln, socket.Credentials{})
 	a.socket = "unix://" + path
@@ -118,7 +118,7 @@ func startInBubble(t *testing.T, cfg Config) *agent {
 type knownPeer struct{ socket.Credentials }
 
 func (knownPeer) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return c, socket.Info{Peer: Peer{UID: 1000}}, nil
+	return c, socket.Info{Peer: socket.Peer{UID: 1000}}, nil
 }
 
 func (k knownPeer) Clone() credentials.TransportCredentials { return k }
@@ -511,7 +511,7 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestAttestRefuses(t *testing.T) {
-	a := start(t, Config{Attest: func(_ context.Context, p Peer) (Source, error) {
+	a := start(t, Config{Attest: func(_ context.Context, p socket.Peer) (Source, error) {
 		if p.UID != uint32(os.Getuid()) {
 			return nil, errors.New("wrong peer")
 		}
@@ -702,7 +702,7 @@ func TestSharedMarshalling(t *testing.T) {
 	must(t, err)
 	var made []*Secret
 	for range 2 {
-		sub := s.newSubscription(APIDelta, Peer{}, nil)
+		sub := s.newSubscription(APIDelta, socket.Peer{}, nil)
 		must(t, sub.Replace([]string{"default", "ALL"}))
 		made = append(made, s.takeChanges(sub, box.view).Full...)
 	}

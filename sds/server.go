@@ -43,7 +43,7 @@ type Config struct {
 
 	// Consumers returns the table that records a caller before it gets an SVID. If it is nil or returns nil, the caller
 	// is not recorded.
-	Consumers func(Peer) *consumers.Table
+	Consumers func(socket.Peer) *consumers.Table
 
 	// Services is notified of subscriptions to service: names; see View.Asks. Optional.
 	Services Services
@@ -247,20 +247,20 @@ func (s *Server) close(sub *subscription) {
 	s.cfg.Metrics.streams.WithLabelValues(sub.api).Dec()
 }
 
-func (s *Server) attest(ctx context.Context) (Peer, Source, error) {
+func (s *Server) attest(ctx context.Context) (socket.Peer, Source, error) {
 	if a, ok := ctx.Value(attestedKey{}).(attested); ok {
 		return a.peer, a.source, nil
 	}
 	p, ok := socket.PeerOf(ctx)
 	if !ok {
-		return Peer{}, nil, status.Error(codes.Internal, "connection has no peer credentials")
+		return socket.Peer{}, nil, status.Error(codes.Internal, "connection has no peer credentials")
 	}
 	source, err := s.cfg.Attest(ctx, p)
 	switch {
 	case err == nil:
 		return p, source, nil
 	case ctx.Err() != nil: // the caller has disconnected
-		return Peer{}, nil, status.FromContextError(ctx.Err()).Err()
+		return socket.Peer{}, nil, status.FromContextError(ctx.Err()).Err()
 	}
 	r := &Refused{Reason: "not_attested"}
 	errors.As(err, &r)
@@ -273,5 +273,5 @@ func (s *Server) attest(ctx context.Context) (Peer, Source, error) {
 	if r.Temporary {
 		denial = status.Error(codes.Unavailable, status.Convert(denial).Message())
 	}
-	return Peer{}, nil, denial
+	return socket.Peer{}, nil, denial
 }

@@ -5,12 +5,14 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // StreamStatus describes what an open stream was sent and has acknowledged.
 type StreamStatus struct {
 	API       string // APIStateOfTheWorld and so on
-	Peer      Peer
+	Peer      socket.Peer
 	Node      string // the proxy's node ID, which is self-reported
 	Since     time.Time
 	Resources []ResourceStatus // sorted by name

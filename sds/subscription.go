@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -47,7 +48,7 @@ const (
 type subscription struct {
 	server *Server
 	api    string
-	peer   Peer
+	peer   socket.Peer
 	pod    *Pod // nil outside node mode
 	since  time.Time
 	pump   *xds.Pump[*View] // nil for a Fetch call
@@ -92,7 +93,7 @@ func itemsFrom(v *View) func(*Secret) item {
 	return func(r *Secret) item { return item{r.Name, r.Version, v.Generation, v.Own()} }
 }
 
-func (s *Server) newSubscription(api string, p Peer, pod *Pod) *subscription {
+func (s *Server) newSubscription(api string, p socket.Peer, pod *Pod) *subscription {
 	sub := &subscription{server: s, api: api, peer: p, pod: pod, since: time.Now()}
 	sub.Subscription = xds.NewSubscription(secretType, sub)
 	return sub

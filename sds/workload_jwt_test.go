@@ -205,7 +205,7 @@ func TestValidateJWTSVID(t *testing.T) {
 
 // TestEveryWorkloadMethodIsGuarded calls each method of the standard's service.
 func TestEveryWorkloadMethodIsGuarded(t *testing.T) {
-	a := start(t, Config{Attest: func(context.Context, Peer) (Source, error) { return nil, &Refused{Reason: "unknown"} }})
+	a := start(t, Config{Attest: func(context.Context, socket.Peer) (Source, error) { return nil, &Refused{Reason: "unknown"} }})
 	service := workload.SpiffeWorkloadAPI_ServiceDesc
 	call := func(method string, header ...string) error {
 		ctx := a.context()

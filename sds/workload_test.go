@@ -136,7 +136,7 @@ func TestWorkloadAPIRefusals(t *testing.T) {
 	want(t, "SVIDs", len(r.GetSvids()), 1)
 	want(t, "CRLs", len(r.GetCrl()), 0)
 
-	refusing := start(t, Config{Attest: func(context.Context, Peer) (Source, error) { return nil, &Refused{Reason: "unknown_uid"} }})
+	refusing := start(t, Config{Attest: func(context.Context, socket.Peer) (Source, error) { return nil, &Refused{Reason: "unknown_uid"} }})
 	_, err = refusing.workload().FetchX509Context(t.Context())
 	wantCode(t, err, codes.PermissionDenied, "no identity issued: unknown_uid")
 }

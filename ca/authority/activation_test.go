@@ -106,7 +106,7 @@ func TestCRLNumbersNeverGoBack(t *testing.T) {
 	}
 }
 
-// TestIssuerRetiredByAnOlderVersion checks that an issuer that an older release retired without keeping its key signs
+// TestIssuerRetiredByAnOlderVersion checks that an issuer that was stored as retired without its key signs
 // no CRL, and is listed as a CRL signer only until its leaves have expired.
 func TestIssuerRetiredByAnOlderVersion(t *testing.T) {
 	c := setup(t, t.TempDir())

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/state/stores"
@@ -81,7 +82,7 @@ func (d *Replicas) note(version uint64) time.Time {
 const leaderlessAfter = 30 * time.Second
 
 // Problems checks that the holder of the lease leads.
-func (d *Replicas) Problems() []*Problem {
+func (d *Replicas) Problems() []*health.Result {
 	a := d.config.Authority
 	holder := a.LeaseHolder()
 	leads := a.IsLeader() || slices.ContainsFunc(d.list(), func(r *chanceryv1.Replica) bool {
@@ -100,9 +101,9 @@ func (d *Replicas) Problems() []*Problem {
 		if _, unreachable := a.Fresh(); holder == "" && unreachable == nil { // perhaps none is fit to lead
 			text += `; if that lasts, look for "releasing the lease" in the servers' logs, which gives the reason`
 		}
-		return []*Problem{{Unknown: true, Text: text}}
+		return []*health.Result{{Unknown: true, Text: text}}
 	default:
-		return []*Problem{{
+		return []*health.Result{{
 			Id: "leader.missing", Critical: true, Subject: "replica " + holder,
 			Text: "holds the lease but does not lead; there has been no leader for " + checkup.Span(since),
 		}}

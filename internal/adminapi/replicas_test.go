@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/state/stores"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -106,7 +107,7 @@ func TestMissingLeaderNamesTheHolderOfTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, st := partsWithStore(t)
 		d := OpenReplicas(ReplicasConfig{Place: new(stores.Settings), Authority: c.Authority, Board: board.Open(board.Config{Store: st})})
-		after := func(wait time.Duration) []*Problem {
+		after := func(wait time.Duration) []*health.Result {
 			time.Sleep(wait)
 			c.Authority.TakeLease(t.Context())
 			return d.Problems()

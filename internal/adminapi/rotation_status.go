@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/prototime"
@@ -50,14 +51,14 @@ func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 }
 
 // Problems reports the issuers whose chains some consumers reject, and the dependents of a cross-certificate.
-func (d *Rotations) Problems() (all []*Problem) {
+func (d *Rotations) Problems() (all []*health.Result) {
 	m, ok := d.config.Manager.(*staged.Manager)
 	if !ok {
 		return nil
 	}
 	rejected := m.Rejected()
 	for _, id := range slices.Sorted(maps.Keys(rejected)) {
-		all = append(all, &Problem{
+		all = append(all, &health.Result{
 			Id: "chain.unsupported", Subject: "issuer " + id,
 			Text: "has a chain that consumers cannot verify: " + rejected[id].Error(),
 		})
@@ -65,20 +66,20 @@ func (d *Rotations) Problems() (all []*Problem) {
 	stale, ending, compromised := m.CrossProblems()
 	if stale != "" {
 		text := "keep their old roots: " + stale
-		all = append(all, &Problem{Id: "program.stale-roots", Subject: "some programs", Text: text})
+		all = append(all, &health.Result{Id: "program.stale-roots", Subject: "some programs", Text: text})
 	}
 	if unread := m.UnreadRoots(); unread != "" {
 		text := "may keep their old roots, judging by access times: " + unread
-		all = append(all, &Problem{Id: "program.stale-roots", Subject: syncwire.UnreadSubject, Text: text})
+		all = append(all, &health.Result{Id: "program.stale-roots", Subject: syncwire.UnreadSubject, Text: text})
 	}
 	if harm, seen := m.CrossHarm(); seen {
-		all = append(all, &Problem{Id: "cross.rejected", Subject: "the cross-certificate", Text: harm})
+		all = append(all, &health.Result{Id: "cross.rejected", Subject: "the cross-certificate", Text: harm})
 	}
 	if ending != "" {
-		all = append(all, &Problem{Id: "cross.ending", Subject: "the cross-certificate", Text: ending})
+		all = append(all, &health.Result{Id: "cross.ending", Subject: "the cross-certificate", Text: ending})
 	}
 	if compromised != "" {
-		all = append(all, &Problem{
+		all = append(all, &health.Result{
 			Id: "cross.compromised", Critical: true, Subject: "the compromised root",
 			Text: "is cross-signed: " + compromised,
 		})

@@ -56,9 +56,6 @@ type ReportConfig struct {
 	Checks      []health.Check
 }
 
-// Problem is the result of a check that is not good.
-type Problem = chanceryv1.GetStatusResponse_Problem
-
 // ReportCluster is a cluster whose tokens are accepted.
 type ReportCluster struct {
 	Name     string

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/process/memlimit"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // startTimeout is how long an agent lets systemd wait for its readiness. Without a server it still serves the SVIDs
@@ -27,12 +28,12 @@ const startTimeout = 10 * time.Second
 // mode is the part of an agent that differs between the modes: a *sidecar, a *node or a *machine.
 type mode interface {
 	// attest identifies a caller of the socket, and returns the source of what it may see.
-	attest(context.Context, sds.Peer) (sds.Source, error)
+	attest(context.Context, socket.Peer) (sds.Source, error)
 	// configure adds the policy services, and what the socket must learn about its callers.
 	configure(*sds.Config)
-	rulesOf(sds.Peer) (*Rules, error)
+	rulesOf(socket.Peer) (*Rules, error)
 	// revocationOf returns a function that reports whether a proxy's identity is revoked, until ctx is canceled.
-	revocationOf(context.Context, sds.Peer) func() bool
+	revocationOf(context.Context, socket.Peer) func() bool
 	managers() []*IdentityManager
 	workloads() []workload
 	ready() error

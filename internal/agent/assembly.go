@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // Credentials are what an agent needs for its first call to a server.
@@ -74,7 +75,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 
 	serving := sds.Config{
 		Files: s.Files, Logger: logger, Metrics: sds.NewMetrics(reg), Services: services{named, s.naming},
-		Attest: a.attest, Consumers: func(sds.Peer) *consumers.Table { return table },
+		Attest: a.attest, Consumers: func(socket.Peer) *consumers.Table { return table },
 		FederateROOTCA: s.FederateROOTCA,
 	}
 	a.mode.configure(&serving)
@@ -95,7 +96,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 }
 
 // attest identifies a caller of the socket, and records a refusal for `chancery why`.
-func (a *assembly) attest(ctx context.Context, peer sds.Peer) (sds.Source, error) {
+func (a *assembly) attest(ctx context.Context, peer socket.Peer) (sds.Source, error) {
 	source, err := a.mode.attest(ctx, peer)
 	if err != nil && ctx.Err() == nil {
 		a.refusals.add(peer, err)

@@ -105,7 +105,7 @@ func notReady(err error) error {
 type nodeHost struct{ node *node }
 
 func (h *nodeHost) Own() *trust.Identity {
-	if k := h.node.managerOf(sds.Peer{PodUID: h.node.ownPodUID()}); k != nil {
+	if k := h.node.managerOf(socket.Peer{PodUID: h.node.ownPodUID()}); k != nil {
 		return k.identity()
 	}
 	return nil
@@ -136,7 +136,7 @@ func (p *pod) brokered() *broker.Workload {
 	return &broker.Workload{Views: p.current, PodUID: p.uid, Gone: p.views.evicted, Revoked: p.revoked}
 }
 
-func (h *nodeHost) Process(ctx context.Context, peer sds.Peer) (*broker.Workload, error) {
+func (h *nodeHost) Process(ctx context.Context, peer socket.Peer) (*broker.Workload, error) {
 	p, err := h.node.podOf(ctx, peer)
 	if err != nil {
 		return nil, notReady(err)
@@ -199,7 +199,7 @@ func (h machineHost) Own() *trust.Identity {
 	return nil
 }
 
-func (h machineHost) Process(ctx context.Context, peer sds.Peer) (*broker.Workload, error) {
+func (h machineHost) Process(ctx context.Context, peer socket.Peer) (*broker.Workload, error) {
 	views, err := h.machine.attest(ctx, peer)
 	if err != nil {
 		return nil, notReady(err)

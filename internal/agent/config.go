@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/machines/enroll"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -166,10 +166,10 @@ type Settings struct {
 	file   string
 	id     trust.ID // zero outside sidecar mode
 	domain trust.Domain
-	podUID func(sds.Peer) (string, error) // [attest.Attestor.PodUID], unless a test replaces it; for node mode
-	ttl    time.Duration                  // 0 = the server's default
-	naming map[string][]trust.ID          // by NAMESPACE/NAME
-	rules  *policy.Workload               // the workload whose policies are served; nil if none are
+	podUID func(socket.Peer) (string, error) // [attest.Attestor.PodUID], unless a test replaces it; for node mode
+	ttl    time.Duration                     // 0 = the server's default
+	naming map[string][]trust.ID             // by NAMESPACE/NAME
+	rules  *policy.Workload                  // the workload whose policies are served; nil if none are
 
 	brokers  []trust.ID      // broker.ids
 	enrolled *enroll.Machine // set by LoadEnrollment

@@ -5,13 +5,14 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // Consumers that do not enforce CRLs are reported, so that an admin who revokes a certificate knows about them.
 func TestD23NotEnforcing(t *testing.T) {
 	const svid, id = "default", "spiffe://cluster.local/ns/foo/sa/web"
 	stream := func(pid int32, node string, names ...string) sds.StreamStatus {
-		st := sds.StreamStatus{API: sds.APIStateOfTheWorld, Peer: sds.Peer{PID: pid}, Node: node}
+		st := sds.StreamStatus{API: sds.APIStateOfTheWorld, Peer: socket.Peer{PID: pid}, Node: node}
 		for _, n := range names {
 			st.Resources = append(st.Resources, sds.ResourceStatus{Name: n, Unknown: n == "unknown"})
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/selector"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -233,7 +234,7 @@ func (m *machine) configure(c *sds.Config) {
 	c.Executables = true
 }
 
-func (m *machine) rulesOf(peer sds.Peer) (*Rules, error) { return m.policies.of(peer) }
+func (m *machine) rulesOf(peer socket.Peer) (*Rules, error) { return m.policies.of(peer) }
 
 func (m *machine) ready() error { return m.readyFor(kindRegistration) }
 

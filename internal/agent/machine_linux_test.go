@@ -75,7 +75,7 @@ func offlineMachine(t *testing.T) (*machine, func(version uint64, selectors ...s
 	}
 }
 
-func refusalOf(t *testing.T, m *machine, peer sds.Peer) string {
+func refusalOf(t *testing.T, m *machine, peer socket.Peer) string {
 	_, err := m.attest(t.Context(), peer)
 	if r, ok := errors.AsType[*sds.Refused](err); ok {
 		return r.Reason
@@ -104,11 +104,11 @@ func TestMachineListsAndRefusals(t *testing.T) {
 		{"the eviction's version after the refusal", reasonEvicted, func() { m.evict("test", 12); list(11, "uid:7") }},
 	} {
 		c.change()
-		if got := refusalOf(t, m, sds.Peer{UID: 7}); got != c.want {
+		if got := refusalOf(t, m, socket.Peer{UID: 7}); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}
 	}
-	if _, err := m.rulesOf(sds.Peer{UID: 7}); err == nil || !strings.Contains(err.Error(), "was evicted") {
+	if _, err := m.rulesOf(socket.Peer{UID: 7}); err == nil || !strings.Contains(err.Error(), "was evicted") {
 		t.Errorf("policies after the eviction: %v", err)
 	}
 }
@@ -136,7 +136,7 @@ func TestMachineRequestsOnlyTheSVIDsThatProcessesNeed(t *testing.T) {
 	}
 	list(1, "uid:7", "uid:8")
 	expect("[]")
-	source := must(m.attest(t.Context(), sds.Peer{UID: 7, GID: 9}))
+	source := must(m.attest(t.Context(), socket.Peer{UID: 7, GID: 9}))
 	expect("[registration uid:7]")
 	_, changed := source()
 	list(2, "uid:8", "gid:9", "gid:10")

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/machines/selector"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -29,7 +30,7 @@ const (
 // caller is the process behind one call in machine mode.
 type caller struct {
 	machine *machine
-	peer    sds.Peer
+	peer    socket.Peer
 	// verdicts holds whether the process matches a registration. It is decided once per call, so that a stream
 	// survives an upgrade of its process's binary. Only match uses it.
 	verdicts map[*registration]bool
@@ -42,7 +43,7 @@ type caller struct {
 }
 
 // attest implements sds.Attest. The source follows the registrations until ctx is canceled.
-func (m *machine) attest(ctx context.Context, peer sds.Peer) (sds.Source, error) {
+func (m *machine) attest(ctx context.Context, peer socket.Peer) (sds.Source, error) {
 	c, list, err := m.callerOf(ctx, peer)
 	if u, ok := errors.AsType[unmatched](err); ok {
 		return nil, &sds.Refused{Reason: reasonNotRegistered, Err: u.explain()}
@@ -56,7 +57,7 @@ func (m *machine) attest(ctx context.Context, peer sds.Peer) (sds.Source, error)
 }
 
 // callerOf returns a caller that matches at least one registration of the returned list.
-func (m *machine) callerOf(ctx context.Context, peer sds.Peer) (*caller, *registrationList, error) {
+func (m *machine) callerOf(ctx context.Context, peer socket.Peer) (*caller, *registrationList, error) {
 	list := m.current()
 	if !list.known {
 		select {

@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // manyProxies is the number of remembered proxy processes from which those that have exited are dropped.
@@ -67,7 +68,7 @@ func (p *machinePolicies) all() []*machineRules {
 }
 
 // of returns the policies of a process's default identity, which is the one that a proxy presents.
-func (p *machinePolicies) of(peer sds.Peer) (*Rules, error) {
+func (p *machinePolicies) of(peer socket.Peer) (*Rules, error) {
 	c, _, err := p.machine.callerOf(context.Background(), peer)
 	if err != nil {
 		return nil, err
@@ -80,7 +81,7 @@ func (p *machinePolicies) of(peer sds.Peer) (*Rules, error) {
 	return r.Rules, nil
 }
 
-func (p *machinePolicies) subscribe(peer sds.Peer, of *registration) (*machineRules, error) {
+func (p *machinePolicies) subscribe(peer socket.Peer, of *registration) (*machineRules, error) {
 	w, err := WorkloadOf(of.id, p.machine.settings.enrolled.Name)
 	if err != nil {
 		return nil, fmt.Errorf("the process's default identity is not in the mesh: %w", err)
@@ -128,7 +129,7 @@ func withLabelsOf(set []byte, w policy.Workload) policy.Workload {
 }
 
 // remember records whose policies a process enforces. The caller holds mu.
-func (p *machinePolicies) remember(peer sds.Peer, path string) {
+func (p *machinePolicies) remember(peer socket.Peer, path string) {
 	process := consumers.ProcessOf(peer)
 	if process.PID == 0 || p.proxies[process] == path { // without a PID, processes cannot be told apart
 		return
@@ -144,7 +145,7 @@ func (p *machinePolicies) remember(peer sds.Peer, path string) {
 
 // keepDefault orders the registrations of a process so that a proxy keeps the identity whose policies it enforces. If
 // it has lost that identity it gets none, because it would serve another one without that one's policies.
-func (p *machinePolicies) keepDefault(peer sds.Peer, matched []*registration) []*registration {
+func (p *machinePolicies) keepDefault(peer socket.Peer, matched []*registration) []*registration {
 	p.mu.Lock()
 	path, isProxy := p.proxies[consumers.ProcessOf(peer)]
 	p.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 func TestAProxyOnAMachineKeepsTheIdentityOfItsPolicies(t *testing.T) {
@@ -23,9 +23,9 @@ func TestAProxyOnAMachineKeepsTheIdentityOfItsPolicies(t *testing.T) {
 		}
 		m.setRegistrations(t.Context(), l)
 	}
-	proxy := sds.Peer{UID: 7, PID: 1}
-	other := sds.Peer{UID: 7, PID: 2}
-	expect := func(peer sds.Peer, want string) {
+	proxy := socket.Peer{UID: 7, PID: 1}
+	other := socket.Peer{UID: 7, PID: 2}
+	expect := func(peer socket.Peer, want string) {
 		t.Helper()
 		var got []*registration
 		if c, _, err := m.callerOf(context.Background(), peer); err == nil {
@@ -59,7 +59,7 @@ func TestAProxyOnAMachineKeepsTheIdentityOfItsPolicies(t *testing.T) {
 func TestRevocationFollowsAnUpdatedRegistration(t *testing.T) {
 	m, list := offlineMachine(t)
 	list(1, "uid:7")
-	revoked := m.revocationOf(t.Context(), sds.Peer{UID: 7, GID: 9})
+	revoked := m.revocationOf(t.Context(), socket.Peer{UID: 7, GID: 9})
 	await := func(want bool) {
 		for changed := m.viewChanged.Next(); revoked() != want; changed = m.viewChanged.Next() {
 			<-changed

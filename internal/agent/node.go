@@ -56,7 +56,7 @@ func newNode(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *node,
 			Help: "Seconds from learning of a pod to receiving its first SVID (node mode).",
 		}),
 	}
-	n.conns.InOwnPod = func(p sds.Peer) bool {
+	n.conns.InOwnPod = func(p socket.Peer) bool {
 		return (p.PodUID != "" && p.PodUID == n.ownPodUID()) || attest.IsSibling(p)
 	}
 	n.policies, err = newNodePolicies(n, s.rulesConfig(c, reg))
@@ -190,7 +190,7 @@ func (n *node) mayLackPods() error {
 }
 
 // podOf returns the pod of a caller. The error is an *sds.Refused, unless ctx was canceled.
-func (n *node) podOf(ctx context.Context, peer sds.Peer) (*pod, error) {
+func (n *node) podOf(ctx context.Context, peer socket.Peer) (*pod, error) {
 	if peer.PodError != nil {
 		return nil, peer.PodError
 	}
@@ -224,7 +224,7 @@ func (n *node) configure(c *sds.Config) {
 	c.Also = n.policies.services
 }
 
-func (n *node) attest(ctx context.Context, peer sds.Peer) (sds.Source, error) {
+func (n *node) attest(ctx context.Context, peer socket.Peer) (sds.Source, error) {
 	p, err := n.podOf(ctx, peer)
 	if err != nil {
 		return nil, err

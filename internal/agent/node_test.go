@@ -36,6 +36,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
@@ -91,7 +92,7 @@ func (s *nodeSite) startAgent(mode string) (stop func()) {
 	settings := must(parseConfig(fmt.Appendf(nil, `{server: %q, serverRoots: roots.pem, trustDomain: cluster.local,
   tokenFile: token, socket: s/a.sock, metrics: "127.0.0.1:0", files: [files], cache: {keyFile: cache.key}, %s}`,
 		s.listen, mode), s.dir+"/agent.yaml"))
-	settings.podUID = func(p sds.Peer) (string, error) {
+	settings.podUID = func(p socket.Peer) (string, error) {
 		if uid, known := s.processes.Load(int(p.PID)); known {
 			return uid.(string), nil
 		}

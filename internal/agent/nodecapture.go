@@ -13,7 +13,6 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
-	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -50,7 +49,7 @@ func (n *node) serveCapture(ctx context.Context) error {
 	return nil
 }
 
-func (n *node) relayCapture(ctx context.Context, conn *net.UnixConn, from sds.Peer, rate *limits.Rate[string]) {
+func (n *node) relayCapture(ctx context.Context, conn *net.UnixConn, from socket.Peer, rate *limits.Rate[string]) {
 	log := limits.Logger(n.config.Logger, from.Caller()).With("caller", from.Caller())
 	err := capture.Relay(ctx, conn, n.settings.Node.CaptureInstaller, func() error {
 		p, err := n.podOf(ctx, from)

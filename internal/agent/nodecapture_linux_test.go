@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/internal/mesh/capture"
-	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -22,7 +21,7 @@ func TestOnlyInjectedPodsReachTheInstaller(t *testing.T) {
 	s := must(parseConfig([]byte(`{server: "localhost:1", serverRoots: r, trustDomain: td, tokenFile: t, socket: s/a,
   node: {stateDir: ., captureInstaller: i}}`), dir+"/agent.yaml"))
 	var caller atomic.Value
-	n := &node{pool: new(pool), pods: map[string]*pod{}, conns: &socket.Pods{Of: func(sds.Peer) (string, error) {
+	n := &node{pool: new(pool), pods: map[string]*pod{}, conns: &socket.Pods{Of: func(socket.Peer) (string, error) {
 		if uid := caller.Load().(string); uid != "" {
 			return uid, nil
 		}

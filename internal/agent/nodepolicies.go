@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // firstPoliciesWait is how long a pod's first callers wait for its policies.
@@ -66,7 +67,7 @@ func (p *nodePolicies) all() []*podRules {
 }
 
 // of returns the policies of a caller's pod.
-func (p *nodePolicies) of(peer sds.Peer) (*Rules, error) {
+func (p *nodePolicies) of(peer socket.Peer) (*Rules, error) {
 	pod, err := p.node.podOf(context.Background(), peer)
 	if err != nil {
 		return nil, err

@@ -27,8 +27,8 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -333,7 +333,7 @@ func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedPr
 }
 
 // recordHandshake implements rbac.Config.Handshake. p may be nil.
-func (p *programs) recordHandshake(peer sds.Peer, h proxytls.Handshake) {
+func (p *programs) recordHandshake(peer socket.Peer, h proxytls.Handshake) {
 	if p != nil {
 		p.handshakes.Record(peer.PodUID, h)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 const (
@@ -31,7 +32,7 @@ type refusalRow struct {
 	first, last            time.Time
 }
 
-func (l *refusalLog) add(p sds.Peer, err error) {
+func (l *refusalLog) add(p socket.Peer, err error) {
 	now := time.Now()
 	row := refusalRow{podUID: p.PodUID, reason: "not_attested", first: now, last: now, count: 1}
 	if r, ok := errors.AsType[*sds.Refused](err); ok && r.Err != nil {

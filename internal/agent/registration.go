@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/machines/selector"
-	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -131,7 +131,7 @@ func (r *registration) is(spec *registrationSpec) bool {
 }
 
 // matches reports whether a process gets this identity. An error means that this could not be decided.
-func (r *registration) matches(peer sds.Peer, p *selector.Process) (bool, error) {
+func (r *registration) matches(peer socket.Peer, p *selector.Process) (bool, error) {
 	if r.spec.ID == ownRegistration && len(r.selectors) == 0 {
 		return peer.UID == 0 || int(peer.UID) == os.Getuid(), nil
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // refusalRevoked is csr.ReasonRevoked.
@@ -49,14 +50,14 @@ func unlessRevoked(revoked func() bool, source sds.Source) sds.Source {
 	}
 }
 
-func (s *sidecar) revocationOf(context.Context, sds.Peer) func() bool { return s.manager.revoked }
+func (s *sidecar) revocationOf(context.Context, socket.Peer) func() bool { return s.manager.revoked }
 
-func (n *node) revocationOf(_ context.Context, peer sds.Peer) func() bool {
+func (n *node) revocationOf(_ context.Context, peer socket.Peer) func() bool {
 	k := n.managerOf(peer)
 	return func() bool { return k == nil || k.revoked() }
 }
 
-func (n *node) managerOf(peer sds.Peer) *IdentityManager {
+func (n *node) managerOf(peer socket.Peer) *IdentityManager {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if p := n.pods[peer.PodUID]; p != nil {
@@ -66,7 +67,7 @@ func (n *node) managerOf(peer sds.Peer) *IdentityManager {
 }
 
 // revocationOf follows the process's default registration, because an update replaces that and its manager.
-func (m *machine) revocationOf(ctx context.Context, peer sds.Peer) func() bool {
+func (m *machine) revocationOf(ctx context.Context, peer socket.Peer) func() bool {
 	c, list, err := m.callerOf(ctx, peer)
 	if err != nil {
 		return func() bool { return true }

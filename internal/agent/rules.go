@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/extauthz"
 	"github.com/chancery-project/chancery/sds/rbac"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // Rules connects one workload's policies, as received from servers, to the proxies that enforce them.
@@ -64,7 +65,7 @@ func (r *Rules) announce(ctx context.Context, known func(), to *notify.Signal) {
 // RulesConfig configures RuleServices.
 type RulesConfig struct {
 	// Of returns the policies that a peer enforces. An error refuses the peer.
-	Of      func(sds.Peer) (*Rules, error)
+	Of      func(socket.Peer) (*Rules, error)
 	Tell    bool // ext_authz denials name the policy
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
@@ -79,7 +80,7 @@ func (s *Settings) rulesConfig(c IdentityConfig, reg prometheus.Registerer) Rule
 
 // RuleServices returns the ECDS and ext_authz services.
 func RuleServices(c RulesConfig) ([]sds.Service, error) {
-	of := func(p sds.Peer) (*rbac.Workload, error) {
+	of := func(p socket.Peer) (*rbac.Workload, error) {
 		r, err := c.Of(p)
 		if err != nil {
 			return nil, err
@@ -87,14 +88,14 @@ func RuleServices(c RulesConfig) ([]sds.Service, error) {
 		return r.enforced, nil
 	}
 	filters, err := rbac.New(rbac.Config{
-		Attest: func(_ context.Context, p sds.Peer) (*rbac.Workload, error) { return of(p) }, Logger: c.Logger,
+		Attest: func(_ context.Context, p socket.Peer) (*rbac.Workload, error) { return of(p) }, Logger: c.Logger,
 		Metrics: c.Metrics, Handshake: c.programs.recordHandshake,
 	})
 	if err != nil {
 		return nil, err
 	}
 	checks := extauthz.New(extauthz.Config{
-		Policies: func(_ context.Context, p sds.Peer) (*policy.Effective, error) {
+		Policies: func(_ context.Context, p socket.Peer) (*policy.Effective, error) {
 			w, err := of(p)
 			if err != nil {
 				return nil, err

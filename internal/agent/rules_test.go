@@ -21,7 +21,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -107,7 +106,7 @@ func TestServices(t *testing.T) {
 	r := NewRules("", rulesWeb, slog.New(slog.DiscardHandler))
 	take(t, r, 1, "admin")
 	var refuse error
-	services, err := RuleServices(RulesConfig{Of: func(sds.Peer) (*Rules, error) { return r, refuse }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()})
+	services, err := RuleServices(RulesConfig{Of: func(socket.Peer) (*Rules, error) { return r, refuse }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // sidecar serves one configured identity.
@@ -48,7 +49,7 @@ func (s *sidecar) cacheEntries() ([]cacheEntry, <-chan struct{}) {
 
 func (s *sidecar) configure(c *sds.Config) { c.Also = s.policies.services }
 
-func (s *sidecar) attest(_ context.Context, peer sds.Peer) (sds.Source, error) {
+func (s *sidecar) attest(_ context.Context, peer socket.Peer) (sds.Source, error) {
 	return s.views.current, s.settings.admit(peer)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // sidecarPolicies serves the policies of a sidecar's workload.
@@ -86,7 +87,7 @@ func (s *Settings) newSidecarPolicies(c RulesConfig) (_ *sidecarPolicies, err er
 }
 
 // admit returns an error unless the peer's Unix user may use the socket.
-func (s *Settings) admit(p sds.Peer) error {
+func (s *Settings) admit(p socket.Peer) error {
 	if s.allowed(p.UID) {
 		return nil
 	}
@@ -94,7 +95,7 @@ func (s *Settings) admit(p sds.Peer) error {
 }
 
 // of returns the policies for a peer.
-func (p *sidecarPolicies) of(peer sds.Peer) (*Rules, error) {
+func (p *sidecarPolicies) of(peer socket.Peer) (*Rules, error) {
 	if err := p.settings.admit(peer); err != nil {
 		return nil, err
 	}

@@ -29,16 +29,13 @@ import (
 // WebhookPath is the URL path that the API server calls.
 const WebhookPath = "/validate"
 
-// WebhookBundle maintains the caBundle of one ValidatingWebhookConfiguration, and changes nothing else.
-type WebhookBundle = webhook.Bundle
-
 // Connect returns a client for a kubeconfig, or for the pod's own cluster if it is empty.
 func Connect(kubeconfig string) (*rest.Config, *http.Client, error) {
 	return kubeclient.Client(kubeconfig)
 }
 
-// NewReader returns the WebhookBundle of the named configuration, without contacting the API server.
-func NewReader(cfg *rest.Config, client *http.Client, name string) (*WebhookBundle, error) {
+// NewReader returns the webhook.Bundle of the named configuration, without contacting the API server.
+func NewReader(cfg *rest.Config, client *http.Client, name string) (*webhook.Bundle, error) {
 	return webhook.NewBundle(cfg, client, webhook.Configuration{
 		Kind: "ValidatingWebhookConfiguration", Name: name,
 		Manifest: "deploy/kubernetes/policy/webhook.yaml", RBAC: "deploy/kubernetes/policy/rbac.yaml",

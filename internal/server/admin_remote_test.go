@@ -178,15 +178,15 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		cert    *tls.Certificate
-		role    access.Role
+		role    roles.Role
 		refusal codes.Code
 		reason  string
 	}{
 		{"", new(tls.Certificate), 0, codes.Unauthenticated, access.ReasonNoCredential},
 		{"spiffe://cluster.local/ns/a/sa/b", s.valid("spiffe://cluster.local/ns/a/sa/b"), 0, codes.PermissionDenied,
 			access.ReasonNoRole},
-		{victor, s.valid(victor), access.Viewer, codes.PermissionDenied, access.ReasonViewer},
-		{alice, s.valid(alice), access.Admin, codes.OK, ""},
+		{victor, s.valid(victor), roles.Viewer, codes.PermissionDenied, access.ReasonViewer},
+		{alice, s.valid(alice), roles.Admin, codes.OK, ""},
 	} {
 		before := content()
 		refused := 0
@@ -211,12 +211,12 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 		invalid := []string{"FILE_INVALID", "REGISTRATION_INVALID", "REGISTRATION_UNKNOWN", "BUNDLE_INVALID"}
 		records := s.audited(func(r audit.Record) bool {
 			return r.Event == audit.Denied && r.Actor == c.name &&
-				(c.role < access.Admin || !slices.Contains(invalid, r.Reason))
+				(c.role < roles.Admin || !slices.Contains(invalid, r.Reason))
 		})
 		if len(records) != min(refused, 60) || (refused > 0 && records[0].Reason != c.reason) {
 			t.Errorf("%q was refused %d times, with the audit records %+v", c.name, refused, records)
 		}
-		if after := content(); (after == before) != (c.role < access.Admin) { // an admin's empty request rotates a key
+		if after := content(); (after == before) != (c.role < roles.Admin) { // an admin's empty request rotates a key
 			t.Errorf("the calls of %q turned the document\n%s\ninto\n%s", c.name, before, after)
 		}
 	}

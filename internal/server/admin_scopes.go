@@ -72,7 +72,7 @@ func (s *core) unmintablePaths() map[string]string {
 
 // ambiguousIDProblems names the stored IDs that policies take for a namespace or an account with which they do not
 // begin. A scope that has both the path and that owner shows that this is intended.
-func (s *Server) ambiguousIDProblems() []*adminapi.Problem {
+func (s *Server) ambiguousIDProblems() []*health.Result {
 	var cases []string
 	collect := func(kind string) func(name, path string) {
 		return func(name, path string) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -76,24 +75,24 @@ func (s *core) watchClock(ctx context.Context) error {
 }
 
 // clockProblems names the clocks that are in the minority.
-func (s *core) clockProblems() (all []*adminapi.Problem) {
+func (s *core) clockProblems() (all []*health.Result) {
 	own := "clock of replica " + s.authority.Replica()
 	if err := s.clock.MayLead(); errors.Is(err, clock.ErrWrong) {
-		return []*adminapi.Problem{{
+		return []*health.Result{{
 			Id: "clock.wrong", Critical: true, Subject: own, Text: "stops it from issuing and leading: " + err.Error(),
 		}}
 	} else if err != nil {
-		return []*adminapi.Problem{{
+		return []*health.Result{{
 			Id: "clock.disputed", Critical: true, Subject: own, Text: "stops it from leading: " + err.Error(),
 		}}
 	}
 	for _, d := range s.clock.Dissenters() {
-		all = append(all, &adminapi.Problem{
+		all = append(all, &health.Result{
 			Id: "clock.wrong", Subject: "clock of " + d.Name(), Text: "is " + clock.Offset(d.Ahead) + " the majority",
 		})
 	}
 	if skew := s.clock.Doubt(); skew.Jumped {
-		all = append(all, &adminapi.Problem{Id: "clock.jumped", Subject: own, Text: "is unconfirmed: " + skew.Why})
+		all = append(all, &health.Result{Id: "clock.jumped", Subject: own, Text: "is unconfirmed: " + skew.Why})
 	}
 	var future []string
 	for _, r := range s.authority.Document().Revocations(s.settings.domain) {

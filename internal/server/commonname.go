@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -32,7 +32,7 @@ func (s *core) derivesNames() bool {
 }
 
 // sharedNameProblems reports the first common name that several service accounts get from a Service.
-func (s *Server) sharedNameProblems() []*adminapi.Problem {
+func (s *Server) sharedNameProblems() []*health.Result {
 	if s.derivesNames() {
 		return nil
 	}
@@ -45,5 +45,5 @@ func (s *Server) sharedNameProblems() []*adminapi.Problem {
 	if len(shared) > 1 {
 		problem += fmt.Sprintf("; %d names are shared in all", len(shared))
 	}
-	return []*adminapi.Problem{{Id: "names.shared", Subject: name, Text: problem}}
+	return []*health.Result{{Id: "names.shared", Subject: name, Text: problem}}
 }

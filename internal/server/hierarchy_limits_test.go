@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/adminapi/remote"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
@@ -84,7 +85,7 @@ func TestADownstreamClustersTokensReachNoOtherRole(t *testing.T) {
 			chain, _, err := client.New(parent.callAs(cluster, "ops", "ci")).Issue(t.Context(), key)
 			parent.Check(err)
 			caller, err := svids.Authenticate(t.Context(), access.Peer{Chain: chain})
-			if err == nil && caller.Role != access.Admin {
+			if err == nil && caller.Role != roles.Admin {
 				return fmt.Errorf("the caller is %+v", caller)
 			}
 			return err

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/rotate/staged"
 )
@@ -185,7 +186,7 @@ func settled(clusters ...*testCA) func() error {
 
 // asAdmin returns the context of an admin's call.
 func (s *testCA) asAdmin() context.Context {
-	return access.WithCaller(s.T.Context(), access.Caller{Name: "test", Role: access.Admin})
+	return access.WithCaller(s.T.Context(), access.Caller{Name: "test", Role: roles.Admin})
 }
 
 // revoke revokes what a predicate selects, and waits as the command does.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/machines"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 )
@@ -27,12 +27,12 @@ func (s *core) openMachines(d *distribution.Distributor, listen func() net.Addr)
 	return r, err
 }
 
-func (s *Server) machineProblems() []*adminapi.Problem {
+func (s *Server) machineProblems() []*health.Result {
 	why := s.machines.Unknown()
 	if why == "" {
 		return nil
 	}
-	return []*adminapi.Problem{{Id: "machine.unknown", Subject: "machines", Text: why}}
+	return []*health.Result{{Id: "machine.unknown", Subject: "machines", Text: why}}
 }
 
 // outsideAddress guesses where machines reach the server: at the address that it listens on or, if that is every

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/adminapi/remote"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/simulation/world"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -92,7 +93,7 @@ func TestMintIsRateLimited(t *testing.T) {
 		m.startReplicas()
 		minter := m.servers[0].adminAPI.More[&accessv1.Mint_ServiceDesc].(accessv1.MintServer)
 		limited := func(name string) bool {
-			ctx := access.WithCaller(t.Context(), access.Caller{Name: name, Role: access.Admin})
+			ctx := access.WithCaller(t.Context(), access.Caller{Name: name, Role: roles.Admin})
 			_, err := minter.MintSVID(ctx, new(accessv1.MintSVIDRequest))
 			return status.Code(err) == codes.Unavailable
 		}

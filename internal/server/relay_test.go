@@ -62,7 +62,7 @@ func TestRelayNeedsTheBundleKeyAndOnlyReads(t *testing.T) {
 		own := first.own()
 		staple := first.distributor.Endorse(own.Leaf())
 		call := func(staple []byte, method string) codes.Code {
-			admin := access.Caller{Name: alice, Role: access.Admin}
+			admin := access.Caller{Name: alice, Role: roles.Admin}
 			return status.Code(m.relayAs(own, staple, admin, method, new(emptypb.Empty), new(emptypb.Empty)))
 		}
 		const read = chanceryv1.Admin_GetStatus_FullMethodName
@@ -100,14 +100,14 @@ func TestRelayKeepsTheCallersScope(t *testing.T) {
 		m := threeReplicas(w)
 		minter := m.servers[1].adminAPI.More[&accessv1.Mint_ServiceDesc].(accessv1.MintServer)
 		for _, id := range []string{"/team/web", "/secret"} {
-			must(minter.MintSVID(access.WithCaller(t.Context(), access.Caller{Name: alice, Role: access.Admin}),
+			must(minter.MintSVID(access.WithCaller(t.Context(), access.Caller{Name: alice, Role: roles.Admin}),
 				&accessv1.MintSVIDRequest{SpiffeId: id, Csr: requestFor(must(ca.GenerateKey(ca.P256)))}))
 		}
 		time.Sleep(5 * time.Second)
 		own := m.servers[0].own()
 		call := func(method string, response proto.Message) error {
 			return m.relayAs(own, m.servers[0].distributor.Endorse(own.Leaf()),
-				access.Caller{Name: sam, Role: access.Scoped, Scopes: []string{"team"}}, method, new(emptypb.Empty), response)
+				access.Caller{Name: sam, Role: roles.Scoped, Scopes: []string{"team"}}, method, new(emptypb.Empty), response)
 		}
 		list := new(operatorv1.SVIDList)
 		m.Check(call(operatorv1.Operator_ListSVIDs_FullMethodName, list))

@@ -166,7 +166,7 @@ func TestViewerCannotFillTheAuditLog(t *testing.T) {
 	callAll := func() int {
 		for service, info := range access.NewServer(s.service()).GetServiceInfo() {
 			for _, m := range info.Methods {
-				if role, _ := roles.RoleFor("/" + service + "/" + m.Name); role == access.Viewer {
+				if role, _ := roles.RoleFor("/" + service + "/" + m.Name); role == roles.Viewer {
 					_ = callEmpty(t.Context(), conn, "/"+service+"/"+m.Name)
 				}
 			}

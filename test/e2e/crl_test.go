@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -310,14 +311,14 @@ func TestD22LargeCRL(t *testing.T) {
 func serveView(t *testing.T, view *sds.View) string {
 	t.Helper()
 	never := make(chan struct{})
-	agent, err := sds.NewServer(sds.Config{Attest: func(context.Context, sds.Peer) (sds.Source, error) {
+	agent, err := sds.NewServer(sds.Config{Attest: func(context.Context, socket.Peer) (sds.Source, error) {
 		return func() (*sds.View, <-chan struct{}) { return view, never }, nil
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	socket := filepath.Join(SocketDir(t), "agent.sock")
-	l, err := sds.Listen(socket)
+	path := filepath.Join(SocketDir(t), "agent.sock")
+	l, err := socket.Listen(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -330,5 +331,5 @@ func serveView(t *testing.T, view *sds.View) string {
 			t.Error(err)
 		}
 	})
-	return socket
+	return path
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // agents runs an agent in sidecar mode for each Unix user that connects.
@@ -27,7 +28,7 @@ type agents struct {
 
 // run serves the agents' socket until ctx is canceled. It prints the banner once the owner has an SVID.
 func (a *agents) run(ctx context.Context) error {
-	socket, err := sds.Listen(a.path(socketName))
+	socket, err := socket.Listen(a.path(socketName))
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
-	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // TestAccountNames checks that a user name is kept only if it is a valid service account name that cannot collide with
@@ -37,7 +37,7 @@ func TestAccountNames(t *testing.T) {
 
 func TestUsersAreBounded(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "sock")
-	socket, err := sds.Listen(path)
+	socket, err := socket.Listen(path)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -89,7 +89,7 @@ func (u *users) agentFor(conn net.Conn) (*handoff, error) {
 	return u.agentOf(peer.UID)
 }
 
-func (u *users) refuse(_ context.Context, p sds.Peer) (sds.Source, error) {
+func (u *users) refuse(_ context.Context, p socket.Peer) (sds.Source, error) {
 	if _, err := u.agentOf(p.UID); err != nil {
 		return nil, err
 	}

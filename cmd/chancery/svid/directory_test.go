@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/patience"
 )
 
@@ -25,10 +26,10 @@ func TestAWriterReplacesTheEarlierOneOfItsDirectory(t *testing.T) {
 	var table atomic.Pointer[consumers.Table]
 	view := viewOf(t, "/web")
 	server := pkitest.Must(sds.NewServer(sds.Config{
-		Attest: func(context.Context, sds.Peer) (sds.Source, error) {
+		Attest: func(context.Context, socket.Peer) (sds.Source, error) {
 			return func() (*sds.View, <-chan struct{}) { return view, nil }, nil
 		},
-		Consumers: func(sds.Peer) *consumers.Table { return table.Load() },
+		Consumers: func(socket.Peer) *consumers.Table { return table.Load() },
 	}))
 	listener := pkitest.Must(net.Listen("unix", "agent.sock"))
 	done := make(chan error)

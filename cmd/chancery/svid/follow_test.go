@@ -21,23 +21,24 @@ import (
 	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // serveViews runs an agent's socket that serves the view last given to the returned function.
-func serveViews(t *testing.T, socket string) (set func(*sds.View)) {
+func serveViews(t *testing.T, path string) (set func(*sds.View)) {
 	var mu sync.Mutex
 	view := &sds.View{}
 	changed := make(chan struct{})
-	server := pkitest.Must(sds.NewServer(sds.Config{Attest: func(context.Context, sds.Peer) (sds.Source, error) {
+	server := pkitest.Must(sds.NewServer(sds.Config{Attest: func(context.Context, socket.Peer) (sds.Source, error) {
 		return func() (*sds.View, <-chan struct{}) {
 			mu.Lock()
 			defer mu.Unlock()
 			return view, changed
 		}, nil
 	}}))
-	listener := pkitest.Must(net.Listen("unix", socket))
+	listener := pkitest.Must(net.Listen("unix", path))
 	done := make(chan error)
 	go func() { done <- server.Run(t.Context(), listener) }()
 	t.Cleanup(func() { <-done })

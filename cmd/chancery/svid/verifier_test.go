@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -76,20 +77,20 @@ func TestTheAgentLearnsTheVerifier(t *testing.T) {
 }
 
 // serveRecorded serves a view, and records the callers.
-func serveRecorded(t *testing.T, view *sds.View) (socket string, _ *consumers.Table) {
+func serveRecorded(t *testing.T, view *sds.View) (path string, _ *consumers.Table) {
 	dir := pkitest.Must(os.MkdirTemp("", "svid")) // short enough for a socket
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	table := pkitest.Must(consumers.Open(consumers.Config{File: filepath.Join(dir, "consumers")}))
 	server := pkitest.Must(sds.NewServer(sds.Config{
-		Consumers: func(sds.Peer) *consumers.Table { return table },
-		Attest: func(context.Context, sds.Peer) (sds.Source, error) {
+		Consumers: func(socket.Peer) *consumers.Table { return table },
+		Attest: func(context.Context, socket.Peer) (sds.Source, error) {
 			return func() (*sds.View, <-chan struct{}) { return view, nil }, nil
 		},
 	}))
-	socket = filepath.Join(dir, "agent.sock")
-	listener := pkitest.Must(net.Listen("unix", socket))
+	path = filepath.Join(dir, "agent.sock")
+	listener := pkitest.Must(net.Listen("unix", path))
 	done := make(chan error)
 	go func() { done <- server.Run(t.Context(), listener) }()
 	t.Cleanup(func() { <-done; table.Close() })
-	return socket, table
+	return path, table
 }

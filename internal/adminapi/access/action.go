@@ -65,7 +65,7 @@ var userInfo = pattern.New(`://[^/"]*@`)
 // describe returns the audit fields of an RPC. Its change is the request as JSON, without files such as CSRs.
 func describe(method string, request any) action.Description {
 	r := action.Description{Action: path.Base(method), Outcome: action.Read}
-	if need, _ := roles.RoleFor(method); need < Admin {
+	if need, _ := roles.RoleFor(method); need < roles.Admin {
 		return r
 	}
 	r.Outcome = action.Pending

@@ -10,20 +10,10 @@ import (
 	"github.com/chancery-project/chancery/internal/api/roles"
 )
 
-// Role is what a caller may do.
-type Role = roles.Role
-
-// The roles.
-const (
-	Scoped = roles.Scoped
-	Viewer = roles.Viewer
-	Admin  = roles.Admin
-)
-
 // Caller is an authenticated caller of the admin API.
 type Caller struct {
 	Name string // the actor in the audit log
-	Role Role
+	Role roles.Role
 	// Scopes names the scopes that it manages. A viewer may have some too.
 	Scopes []string
 }

@@ -125,7 +125,7 @@ func (g *Guard) admit(ctx context.Context, method string, confinable bool) (cont
 	need, listed := roles.RoleFor(method)
 	caller, refusal := g.identify(ctx, from)
 	if w, ok := from.LocalAddr.(Watcher); ok {
-		w.Called(refusal == nil && caller.Role >= Scoped)
+		w.Called(refusal == nil && caller.Role >= roles.Scoped)
 	}
 	allowed := caller.Role >= need || (confinable && len(caller.Scopes) > 0)
 	code := codes.PermissionDenied
@@ -135,18 +135,18 @@ func (g *Guard) admit(ctx context.Context, method string, confinable bool) (cont
 	case refusal != nil && refusal.Reason != ReasonUnixUser:
 		code = codes.Unauthenticated
 	case refusal != nil:
-	case caller.Role < Scoped:
+	case caller.Role < roles.Scoped:
 		refusal = &Refusal{Reason: ReasonNoRole, Actor: caller.Name, Message: caller.Name +
 			" is neither an admin nor a viewer of this server; ask an admin for a role (docs/reference/admin.md)"}
 	case !listed:
 		refusal = &Refusal{Reason: ReasonUnknownRPC, Actor: caller.Name, Message: "no role may call " + method}
-	case !allowed && caller.Role == Scoped:
+	case !allowed && caller.Role == roles.Scoped:
 		refusal = &Refusal{Reason: ReasonScope, Actor: caller.Name, Message: fmt.Sprintf(
 			"%s manages only a scope, and %s needs the role %s", caller.Name, path.Base(method), need)}
 	case !allowed:
 		refusal = &Refusal{Reason: ReasonViewer, Actor: caller.Name, Message: fmt.Sprintf(
 			"%s is a %s, and %s needs the role %s", caller.Name, caller.Role, path.Base(method), need)}
-	case caller.Role < Admin && need == Viewer: // every change is recorded
+	case caller.Role < roles.Admin && need == roles.Viewer: // every change is recorded
 		return WithCaller(context.WithValue(ctx, budgetKey{}, g.reads), caller), nil
 	default:
 		return WithCaller(ctx, caller), nil
@@ -187,7 +187,7 @@ func (g *Guard) identify(ctx context.Context, from *peer.Peer) (Caller, *Refusal
 func SocketCaller(ctx context.Context) (Caller, *Refusal) {
 	p, ok := socket.PeerOf(ctx)
 	if ok && (p.UID == 0 || int(p.UID) == os.Getuid()) {
-		return Caller{Name: process.UserName(p.UID), Role: Admin}, nil
+		return Caller{Name: process.UserName(p.UID), Role: roles.Admin}, nil
 	}
 	refusal := &Refusal{Reason: ReasonUnixUser, Message: "only root and the server's own user may use the admin socket"}
 	if ok {

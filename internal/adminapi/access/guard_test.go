@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -32,7 +33,7 @@ func (byHeader) Authenticate(_ context.Context, p Peer) (Caller, error) {
 	case "later":
 		return Caller{}, status.Error(codes.Unavailable, "try again")
 	default:
-		return Caller{Name: name, Role: Admin}, nil
+		return Caller{Name: name, Role: roles.Admin}, nil
 	}
 }
 

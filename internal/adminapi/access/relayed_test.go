@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/roles"
 )
 
 func TestReplicasRelayOnlyTheCallsOfViewers(t *testing.T) {
@@ -22,7 +23,7 @@ func TestReplicasRelayOnlyTheCallsOfViewers(t *testing.T) {
 	for method, want := range map[string]codes.Code{
 		"GetStatus": codes.Unimplemented, "Revoke": codes.PermissionDenied, "Unknown": codes.PermissionDenied,
 	} {
-		err := r.Serve(Caller{Name: "alice", Role: Admin}, "/chancery.v1.Admin/"+method, client)
+		err := r.Serve(Caller{Name: "alice", Role: roles.Admin}, "/chancery.v1.Admin/"+method, client)
 		if status.Code(err) != want {
 			t.Errorf("%s: got %v, want %s", method, err, want)
 		}
@@ -35,7 +36,7 @@ func TestAStreamEndsWhenItsAdminBecomesAViewer(t *testing.T) {
 		began := time.Now()
 		g.authenticators = []Authenticator{authenticatorFunc(func(context.Context) (Caller, error) {
 			if time.Since(began) < time.Minute {
-				return Caller{Name: victor.Name, Role: Admin}, nil
+				return Caller{Name: victor.Name, Role: roles.Admin}, nil
 			}
 			return victor, nil
 		})}

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/api/roles"
 )
 
 const searchLog = "/chancery.v1.Operator/SearchLog"
@@ -19,7 +21,7 @@ type authenticatorFunc func(context.Context) (Caller, error)
 
 func (f authenticatorFunc) Authenticate(ctx context.Context, _ Peer) (Caller, error) { return f(ctx) }
 
-var victor = Caller{Name: "victor", Role: Viewer}
+var victor = Caller{Name: "victor", Role: roles.Viewer}
 
 // stalled is the stream of a client that sends and reads nothing until resumed is closed.
 type stalled struct {
@@ -84,7 +86,7 @@ func TestViewerRecordsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, records := newGuard(t)
 		actorOf := func(ctx context.Context) (string, error) { c, _ := CallerOf(ctx); return c.Name, nil }
-		for _, caller := range []Caller{victor, {Name: "vera", Role: Viewer}, {Name: "alice", Role: Admin}} {
+		for _, caller := range []Caller{victor, {Name: "vera", Role: roles.Viewer}, {Name: "alice", Role: roles.Admin}} {
 			g.authenticators = []Authenticator{authenticatorFunc(func(context.Context) (Caller, error) { return caller, nil })}
 			ctx, err := g.admit(overTLS(""), searchLog, false)
 			for i := 0; i < readsPerWindow+5 && err == nil; i++ {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/kubesession"
+	"github.com/chancery-project/chancery/internal/api/roles"
 )
 
 const (
@@ -28,7 +29,7 @@ const (
 
 var sessionName = regexp.MustCompile("^" + kubesession.SessionPrefix + "[0-9a-f]{32}$")
 
-var verbs = map[access.Role]string{access.Viewer: kubesession.VerbView, access.Admin: kubesession.VerbAdmin}
+var verbs = map[roles.Role]string{roles.Viewer: kubesession.VerbView, roles.Admin: kubesession.VerbAdmin}
 
 // user is a verified session.
 type user struct {
@@ -118,7 +119,7 @@ func (a *Authenticator) lookup(ctx context.Context, name string, leaf *x509.Cert
 	}
 	u := user{checked: now, expires: session.CreationTimestamp.Add(kubesession.SessionLifetime)}
 	u.Name = "kubernetes:" + session.Spec.Username
-	for _, role := range []access.Role{access.Admin, access.Viewer} {
+	for _, role := range []roles.Role{roles.Admin, roles.Viewer} {
 		if allowed, err := a.reviewer.allowed(ctx, session.Spec, verbs[role]); err != nil {
 			return user{}, err
 		} else if allowed {
@@ -126,14 +127,14 @@ func (a *Authenticator) lookup(ctx context.Context, name string, leaf *x509.Cert
 			break
 		}
 	}
-	if a.ScopesOf == nil || u.Role == access.Admin {
+	if a.ScopesOf == nil || u.Role == roles.Admin {
 		return u, nil
 	}
 	if scopes := a.ScopesOf(session.Spec.Username, session.Spec.Groups); len(scopes) > 0 {
 		if allowed, err := a.reviewer.allowed(ctx, session.Spec, kubesession.VerbManage); err != nil {
 			return user{}, err
 		} else if allowed {
-			u.Role = max(u.Role, access.Scoped)
+			u.Role = max(u.Role, roles.Scoped)
 			u.Scopes = scopes
 		}
 	}

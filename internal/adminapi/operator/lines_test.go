@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/auditline"
 )
 
-// Earlier releases wrote records of any size.
+// A stored record may have any size.
 func TestLongLinesDoNotBlindReaders(t *testing.T) {
 	const head = `{"time":"2026-01-01T00:00:0%dZ","event":"admin","actor":"victor","detail":"`
 	var text strings.Builder

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
@@ -46,7 +47,7 @@ func (s *slots) take(ctx context.Context) (release func(), err error) {
 }
 
 // limited reports whether a caller shares the viewers' slots.
-func limited(c access.Caller) bool { return c.Role == access.Viewer || c.Role == access.Scoped }
+func limited(c access.Caller) bool { return c.Role == roles.Viewer || c.Role == roles.Scoped }
 
 func (s *slots) add(caller access.Caller, n int) {
 	s.all += n

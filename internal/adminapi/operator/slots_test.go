@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/roles"
 )
 
 func TestViewersCannotTakeAllReaders(t *testing.T) {
@@ -12,12 +13,12 @@ func TestViewersCannotTakeAllReaders(t *testing.T) {
 	for range 2 { // the second round shows that all slots came back
 		for i, c := range []struct {
 			name string
-			role access.Role
+			role roles.Role
 			want bool
 		}{
-			{"victor", access.Viewer, true}, {"victor", access.Viewer, true}, {"victor", access.Viewer, false},
-			{"vera", access.Viewer, true}, {"vic", access.Viewer, false},
-			{"alice", access.Admin, true}, {"alice", access.Admin, false},
+			{"victor", roles.Viewer, true}, {"victor", roles.Viewer, true}, {"victor", roles.Viewer, false},
+			{"vera", roles.Viewer, true}, {"vic", roles.Viewer, false},
+			{"alice", roles.Admin, true}, {"alice", roles.Admin, false},
 		} {
 			release, err := s.take(access.WithCaller(t.Context(), access.Caller{Name: c.name, Role: c.role}))
 			if (err == nil) != c.want {

@@ -5,7 +5,7 @@ import (
 	"net"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -29,24 +29,24 @@ type Config struct {
 // Settings is a validated Config.
 type Settings struct {
 	Listen string // empty if nothing listens
-	roles  map[trust.ID]access.Role
+	roles  map[trust.ID]roles.Role
 	scopes map[trust.ID][]string
 }
 
 // Parse validates the config.
 func Parse(c Config) (*Settings, error) {
-	s := &Settings{Listen: c.AdminListen, roles: map[trust.ID]access.Role{}, scopes: c.Scopes}
+	s := &Settings{Listen: c.AdminListen, roles: map[trust.ID]roles.Role{}, scopes: c.Scopes}
 	if n := len(c.Admins) + len(c.Viewers); n > maxEntries {
 		return nil, fmt.Errorf("admins and viewers list %d identities; the limit is %d", n, maxEntries)
 	}
-	if err := s.add("admins", c.Admins, access.Admin); err != nil {
+	if err := s.add("admins", c.Admins, roles.Admin); err != nil {
 		return nil, err
 	}
-	if err := s.add("viewers", c.Viewers, access.Viewer); err != nil {
+	if err := s.add("viewers", c.Viewers, roles.Viewer); err != nil {
 		return nil, err
 	}
 	for id := range c.Scopes {
-		s.roles[id] = max(s.roles[id], access.Scoped)
+		s.roles[id] = max(s.roles[id], roles.Scoped)
 	}
 	switch {
 	case s.Listen != "":
@@ -68,7 +68,7 @@ func Parse(c Config) (*Settings, error) {
 	return s, nil
 }
 
-func (s *Settings) add(field string, entries []string, role access.Role) error {
+func (s *Settings) add(field string, entries []string, role roles.Role) error {
 	for i, entry := range entries {
 		id, err := trust.ParseID(strings.TrimSpace(entry))
 		switch {

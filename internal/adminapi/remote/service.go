@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
@@ -321,7 +322,7 @@ func (s *Service) response(issuer *ca.Issuer, id trust.ID) *accessv1.AdminCertif
 // record tells the rotation's gates that a certificate was issued, or that its holder has shown it. The key takes the
 // place of a pod: it identifies the holder across refreshes and replicas.
 func (s *Service) record(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate, shown bool) {
-	if s.config.SVIDs.roleOf(id) < access.Admin {
+	if s.config.SVIDs.roleOf(id) < roles.Admin {
 		return
 	}
 	key := sha256.Sum256(leaf.RawSubjectPublicKeyInfo)

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
@@ -57,7 +58,7 @@ func (s *SVIDs) local(d trust.Domain) bool { return slices.Contains(s.Document()
 
 // roleOf returns the role of an identity. An entry in one of the CA's own trust domains applies in all of them, so that
 // it follows a migration.
-func (s *SVIDs) roleOf(id trust.ID) (role access.Role) {
+func (s *SVIDs) roleOf(id trust.ID) (role roles.Role) {
 	for _, listed := range s.listings(id) {
 		role = max(role, s.Settings().roles[listed])
 	}
@@ -167,7 +168,7 @@ func (s *SVIDs) fromDownstreamCluster(leaf *x509.Certificate) bool {
 // Warn logs the entries that are probably mistakes.
 func (s *SVIDs) Warn(logger *slog.Logger) {
 	for id, role := range s.Settings().roles {
-		if _, _, workload := id.Workload(); workload && role == access.Admin {
+		if _, _, workload := id.Workload(); workload && role == roles.Admin {
 			logger.Warn("a service account is an admin: anyone who can run a pod with it, and the node of such a pod, "+
 				"controls the CA", "spiffe_id", id.String())
 		}

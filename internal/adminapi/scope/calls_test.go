@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/api/trafficv1"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/machines/rows"
@@ -57,7 +58,7 @@ func newTeam(t *testing.T, revocations ...document.Revocation) team {
 // no error if that is empty.
 func (m team) expect(method string, request, answer any, want string) {
 	m.Helper()
-	ctx := access.WithCaller(m.Context(), access.Caller{Name: "tess", Role: access.Scoped, Scopes: []string{"team"}})
+	ctx := access.WithCaller(m.Context(), access.Caller{Name: "tess", Role: roles.Scoped, Scopes: []string{"team"}})
 	_, err := m.Call(ctx, "/chancery.v1."+method, request, func(context.Context, any) (any, error) {
 		if err, fails := answer.(error); fails {
 			return nil, err

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 	"github.com/chancery-project/chancery/trust"
@@ -161,7 +162,7 @@ func (c call) listRevocations(ctx context.Context, request any) (any, error) {
 
 // revoked returns the part of a response that the caller may read.
 func (c call) revoked(r *chanceryv1.RevokeResponse, waited bool) *chanceryv1.RevokeResponse {
-	if c.caller.Role >= access.Viewer {
+	if c.caller.Role >= roles.Viewer {
 		return r
 	}
 	out := &chanceryv1.RevokeResponse{

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // Reasons for refusing a caller. They are sent to the caller and used as metric labels.
@@ -72,7 +73,7 @@ func rootPatterns(cgroups string) (roots []string) {
 }
 
 // PodUID returns the UID of a peer's pod. The error is an *sds.Refused.
-func (a *Attestor) PodUID(p sds.Peer) (string, error) {
+func (a *Attestor) PodUID(p socket.Peer) (string, error) {
 	cgroups, err := cgroupsOf(p)
 	if err != nil {
 		return "", err
@@ -91,12 +92,12 @@ var sibling = regexp.MustCompile(
 	`(?m)^[^:\n]*:[^:\n]*:/\.\./(?:[^./:\n][^/:\n]*|\.\./[a-z][a-z0-9-]*-[0-9a-f]+\.scope/container)$`)
 
 // IsSibling reports whether a peer for which PodUID finds no pod is root in another container of the agent's pod.
-func IsSibling(p sds.Peer) bool {
+func IsSibling(p socket.Peer) bool {
 	cgroups, _ := cgroupsOf(p)
 	return p.UID == 0 && p.PodUID == "" && sibling.MatchString(cgroups)
 }
 
-func cgroupsOf(p sds.Peer) (string, error) {
+func cgroupsOf(p socket.Peer) (string, error) {
 	if p.PID <= 0 {
 		return "", &sds.Refused{Reason: ReasonNotVisible,
 			Err: errors.New("the agent needs the host's PID namespace (hostPID)")}

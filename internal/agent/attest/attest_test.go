@@ -77,7 +77,7 @@ func TestNestedNodes(t *testing.T) {
 }
 
 func TestUnverifiableProcesses(t *testing.T) {
-	for want, peer := range map[string]sds.Peer{
+	for want, peer := range map[string]socket.Peer{
 		ReasonNotVisible: {},
 		ReasonExited:     {PID: int32(os.Getpid()), Start: 1}, // an earlier process with this PID
 	} {

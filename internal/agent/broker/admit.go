@@ -18,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -78,7 +79,7 @@ func (r *Refusal) GRPCStatus() *status.Status {
 
 // caller is the broker behind one call.
 type caller struct {
-	peer sds.Peer
+	peer socket.Peer
 	leaf *x509.Certificate
 	id   trust.ID
 	self *Workload

@@ -19,8 +19,8 @@ var podUID = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 // target is a resolved reference.
 type target struct {
 	*Workload
-	name    string    // for the consumer table and for errors
-	process *sds.Peer // nil for a pod
+	name    string       // for the consumer table and for errors
+	process *socket.Peer // nil for a pod
 }
 
 // stopped returns an error once the workload is gone.

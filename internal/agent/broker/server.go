@@ -46,7 +46,7 @@ type Host interface {
 	// Own returns the agent's own SVID, or nil if it has none yet.
 	Own() *trust.Identity
 	// Process attests a process. The error is an *sds.Refused if it has no identity.
-	Process(context.Context, sds.Peer) (*Workload, error)
+	Process(context.Context, socket.Peer) (*Workload, error)
 	// Pod finds a pod of this node that has the name and the UID. Either may be empty.
 	Pod(ctx context.Context, namespace, name, uid string) (*Workload, error)
 }
@@ -156,7 +156,7 @@ type transport struct {
 // connection is the result of a handshake.
 type connection struct {
 	credentials.TLSInfo
-	peer      sds.Peer
+	peer      socket.Peer
 	raw       net.Conn
 	ownIssuer *atomic.Bool // the client's certificate was found to be from an issuer of this CA
 }

@@ -89,7 +89,7 @@ func (w *world) Own() *trust.Identity {
 	return w.own
 }
 
-func (w *world) Process(_ context.Context, p sds.Peer) (*Workload, error) {
+func (w *world) Process(_ context.Context, p socket.Peer) (*Workload, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if f := w.processes[p.PID]; f != nil && int(p.UID) == os.Geteuid() {
@@ -159,8 +159,8 @@ func newWorld(t *testing.T) *world {
 		IDs: []trust.ID{idOf("/proxy"), idOf("/elsewhere")}, Host: w, Consumers: w.table,
 		Logger: slog.New(slog.NewTextHandler(log, nil)),
 		Workloads: must(sds.NewServer(sds.Config{
-			Attest:    func(context.Context, sds.Peer) (sds.Source, error) { panic("the broker has no socket there") },
-			Consumers: func(sds.Peer) *consumers.Table { return w.table },
+			Attest:    func(context.Context, socket.Peer) (sds.Source, error) { panic("the broker has no socket there") },
+			Consumers: func(socket.Peer) *consumers.Table { return w.table },
 		})),
 	})
 	w.server = server

@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/rbac"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -86,8 +87,8 @@ func (a *agent) start(table *mesh.Table) {
 	a.metrics = prometheus.NewRegistry()
 	logger := slog.New(slog.NewTextHandler(a.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	filters := pkitest.Must(rbac.New(rbac.Config{
-		Attest:    func(context.Context, sds.Peer) (*rbac.Workload, error) { return a.policies, nil },
-		Handshake: func(_ sds.Peer, h proxytls.Handshake) { a.handshakes.Record("", h) },
+		Attest:    func(context.Context, socket.Peer) (*rbac.Workload, error) { return a.policies, nil },
+		Handshake: func(_ socket.Peer, h proxytls.Handshake) { a.handshakes.Record("", h) },
 	}))
 	trusted := &ads.Trust{Local: []string{"td"}, MLDSARoot: a.identity.Leaf().PublicKeyAlgorithm == x509.MLDSA}
 	trusted.OwnRoot = "root"
@@ -107,11 +108,11 @@ func (a *agent) start(table *mesh.Table) {
 	view := &sds.View{Identities: []*trust.Identity{a.identity}, Bundles: []*trust.Bundle{a.identity.Bundle}}
 	server := pkitest.Must(sds.NewServer(sds.Config{
 		Also: []sds.Service{a.Server},
-		Attest: func(context.Context, sds.Peer) (sds.Source, error) {
+		Attest: func(context.Context, socket.Peer) (sds.Source, error) {
 			return func() (*sds.View, <-chan struct{}) { return view, nil }, nil
 		},
 	}))
-	l := pkitest.Must(sds.Listen(a.socket()))
+	l := pkitest.Must(socket.Listen(a.socket()))
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { server.Run(ctx, l) })

@@ -15,12 +15,9 @@ import (
 	"github.com/chancery-project/chancery/policy/istio"
 )
 
-// Kind describes a kind of object in the Kubernetes API.
-type Kind = linkerd.Kind
-
 // Frontend reads one policy language.
 type Frontend interface {
-	Kinds() []Kind
+	Kinds() []linkerd.Kind
 	// Claims reports whether a document is meant to be in the language, even if it is invalid.
 	Claims(yamldoc.Document) bool
 	// Parse parses a claimed document. Its errors are in the object.
@@ -41,7 +38,7 @@ type Parser struct {
 }
 
 // Kinds returns all kinds of policy objects.
-func Kinds() (all []Kind) {
+func Kinds() (all []linkerd.Kind) {
 	for _, f := range slices.Backward(frontends) {
 		all = append(all, f.Kinds()...)
 	}
@@ -97,9 +94,9 @@ func (p Parser) ParseYAML(data []byte, source string) (objects []policy.Object, 
 
 type istioFrontend struct{}
 
-func (istioFrontend) Kinds() []Kind {
+func (istioFrontend) Kinds() []linkerd.Kind {
 	versions := []string{"v1", "v1beta1"}
-	return []Kind{
+	return []linkerd.Kind{
 		{Group: istio.Group, Kind: istio.KindAuthorization, Resource: "authorizationpolicies", Versions: versions},
 		{Group: istio.Group, Kind: istio.KindPeer, Resource: "peerauthentications", Versions: versions},
 		{Group: istio.Group, Kind: istio.KindRequest, Resource: "requestauthentications", Versions: versions},
@@ -114,7 +111,7 @@ func (istioFrontend) Parse(p Parser, data []byte, source string) policy.Object {
 
 type linkerdFrontend struct{}
 
-func (linkerdFrontend) Kinds() []Kind { return linkerd.Kinds }
+func (linkerdFrontend) Kinds() []linkerd.Kind { return linkerd.Kinds }
 
 func (linkerdFrontend) Claims(d yamldoc.Document) bool { return linkerd.Claims(d) }
 

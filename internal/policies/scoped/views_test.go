@@ -116,7 +116,7 @@ func admitted(t *testing.T, s *policy.Set) map[string]bool {
 }
 
 // TestInvariant13NoClusterWeakensAnother compares each cluster's set with that of its objects alone, and with that of
-// all objects, which earlier releases sent.
+// all objects.
 func TestInvariant13NoClusterWeakensAnother(t *testing.T) {
 	choice := regexp.MustCompile(`<[^>]*>`)
 	inherited := 0

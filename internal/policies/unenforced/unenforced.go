@@ -107,7 +107,7 @@ func Misspelled(kinds []*registry.Kind, d yamldoc.Document) *registry.Kind {
 
 // resembled returns the enforced kind that a document names with a typo.
 func resembled(d yamldoc.Document) (group, kind string, ok bool) {
-	kinds := lists.Map(frontend.Kinds(), func(k frontend.Kind) [2]string { return [2]string{k.Group, k.Kind} })
+	kinds := lists.Map(frontend.Kinds(), func(k linkerd.Kind) [2]string { return [2]string{k.Group, k.Kind} })
 	for _, k := range MeshKinds() {
 		kinds = append(kinds, [2]string{k.Group, k.Kind})
 	}

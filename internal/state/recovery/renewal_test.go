@@ -7,7 +7,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// In 0.3.0, a rotation names only the latest issuer under the compromised root. Forgetting the one before is no
+// A stored rotation may name only the latest issuer under the compromised root. Forgetting the one before is no
 // rollback.
 func TestIssuerRenewalDuringACompromiseIsProgress(t *testing.T) {
 	now := time.Now()

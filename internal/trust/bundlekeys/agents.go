@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -29,7 +29,7 @@ func (c *Controller) otherRecoveryKeys() (pins []string, agents map[string][]str
 	return pins[:min(len(pins), maxNamed)], agents
 }
 
-func (c *Controller) recoveryKeyProblems() (all []*adminapi.Problem) {
+func (c *Controller) recoveryKeyProblems() (all []*health.Result) {
 	has := "none"
 	if key := c.state().History().Last().Recovery; len(key) > 0 {
 		has = endorsement.PinOf(key)
@@ -37,7 +37,7 @@ func (c *Controller) recoveryKeyProblems() (all []*adminapi.Problem) {
 	pins, agents := c.otherRecoveryKeys()
 	for _, pin := range pins {
 		slices.Sort(agents[pin])
-		all = append(all, &adminapi.Problem{
+		all = append(all, &health.Result{
 			Id: "recovery-key.differs", Subject: "recovery key " + pin,
 			Text: fmt.Sprintf("is the one that these agents follow, but the state has %s: %s", has,
 				human.List(agents[pin], maxNamed)),

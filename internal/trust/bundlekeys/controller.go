@@ -17,8 +17,8 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/tasks"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -193,18 +193,18 @@ func (c *Controller) activate(ctx context.Context, next *document.NextBundleKey)
 }
 
 // Problems reports a rotation that has waited for long, and agents that follow another recovery key.
-func (c *Controller) Problems() []*adminapi.Problem {
+func (c *Controller) Problems() []*health.Result {
 	return append(c.rotationProblems(), c.recoveryKeyProblems()...)
 }
 
-func (c *Controller) rotationProblems() []*adminapi.Problem {
+func (c *Controller) rotationProblems() []*health.Result {
 	next := c.state().NextBundleKey
 	now := time.Now()
 	if next == nil || now.Sub(next.Created) < overdueAfter {
 		return nil
 	}
 	why := cmp.Or(strings.Join(c.waiting(), "; "), "the leader has not activated it, and logs why")
-	return []*adminapi.Problem{{
+	return []*health.Result{{
 		Id: "bundle-key.waiting", Subject: "bundle key " + next.Pin(),
 		Text: fmt.Sprintf("has waited since %s: %s", text.Time(next.Created), why),
 	}}

@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
-	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
@@ -39,7 +39,7 @@ type Checker struct {
 }
 
 // Problems returns the findings about offered roots, and about sources that are missing or no longer used.
-func (c *Checker) Problems() []*adminapi.Problem {
+func (c *Checker) Problems() []*health.Result {
 	all := slices.Concat(c.filesProblems(), c.parentProblems(), c.keyStoreProblems())
 	for _, p := range all {
 		if u := c.Authority.Document().Of(c.Domain).Undo; u != nil && p.Id == "source.unused" {
@@ -47,26 +47,26 @@ func (c *Checker) Problems() []*adminapi.Problem {
 		}
 	}
 	if err := c.Rotation.ReplacementError(); err != nil {
-		all = append(all, &adminapi.Problem{
+		all = append(all, &health.Result{
 			Id: "rotation.config", Subject: "rotation.replace", Text: "is not applied: " + err.Error(),
 		})
 	}
 	return all
 }
 
-func offered(subject string, root *x509.Certificate) *adminapi.Problem {
-	return &adminapi.Problem{Id: "root.offered", Subject: subject, Text: fmt.Sprintf(
+func offered(subject string, root *x509.Certificate) *health.Result {
+	return &health.Result{Id: "root.offered", Subject: subject, Text: fmt.Sprintf(
 		"offers a new root; compare the fingerprint with its owner, then run `chancery rotate start --root "+
 			"--new-root %s`. The root is %.200q, with ID %s",
 		pki.Fingerprint(root), root.Subject.String(), pki.ID(root))}
 }
 
-func unused(key, why string) []*adminapi.Problem {
-	return []*adminapi.Problem{{Id: "source.unused", Subject: key, Text: "in the config is not in use: " + why}}
+func unused(key, why string) []*health.Result {
+	return []*health.Result{{Id: "source.unused", Subject: key, Text: "in the config is not in use: " + why}}
 }
 
-func missing(key, why string) []*adminapi.Problem {
-	return []*adminapi.Problem{{Id: "source.missing", Subject: key, Text: "in the config " + why}}
+func missing(key, why string) []*health.Result {
+	return []*health.Result{{Id: "source.missing", Subject: key, Text: "in the config " + why}}
 }
 
 // rotatesRoot reports whether a root rotation is in progress, which may need the sources of both sides.
@@ -75,7 +75,7 @@ func (c *Checker) rotatesRoot() bool {
 	return r != nil && r.Kind == document.KindRoot
 }
 
-func (c *Checker) filesProblems() []*adminapi.Problem {
+func (c *Checker) filesProblems() []*health.Result {
 	a := c.Authority
 	issuer, err := a.Document().Active(c.Domain, document.KindIssuer)
 	if err != nil {
@@ -90,7 +90,7 @@ func (c *Checker) filesProblems() []*adminapi.Problem {
 	case set == nil || err != nil || c.rotatesRoot() || step.Kind == authority.SwapAdd:
 		return nil
 	case step.Kind == authority.SwapOffer:
-		return []*adminapi.Problem{offered("issuer", step.Root)}
+		return []*health.Result{offered("issuer", step.Root)}
 	case !a.UsesFiles():
 		why := fmt.Sprintf("its issuer is under root %s, and the active root is %s. Remove `issuer`, "+
 			"or after a rollback restore the previous files", authority.FilesRootID(set), issuer.RootID())
@@ -128,12 +128,12 @@ func (c *Checker) OfferedRootGauge() prometheus.Collector {
 		Name: "chancery_ca_parent_root_offered",
 		Help: "1 while the parent CA signs under a root that an admin must accept before the issuer expires, else 0.",
 	}, func() float64 {
-		offers := func(p *adminapi.Problem) bool { return p.Id == "root.offered" }
+		offers := func(p *health.Result) bool { return p.Id == "root.offered" }
 		return process.Truth(len(c.Authority.ExternalRoots()) > 0 && slices.ContainsFunc(c.parentProblems(), offers))
 	})
 }
 
-func (c *Checker) parentProblems() []*adminapi.Problem {
+func (c *Checker) parentProblems() []*health.Result {
 	if c.Parent == nil || c.Parent.followed != nil { // a followed parent's roots need no admin
 		return nil
 	}
@@ -149,7 +149,7 @@ func (c *Checker) parentProblems() []*adminapi.Problem {
 		if i := a.InUse(); i != nil && len(roots) > 0 {
 			p.Text += ". The issuer under the old root expires at " + text.Time(i.NotAfter())
 		}
-		return []*adminapi.Problem{p}
+		return []*health.Result{p}
 	} else if c.Rotation.RootToFollow() != nil {
 		return nil
 	}
@@ -162,7 +162,7 @@ func (c *Checker) parentProblems() []*adminapi.Problem {
 		return missing(key, "cannot be used: "+c.ParentErr.Error())
 	case c.rotatesRoot():
 	case offer.Chain != nil && !trusted && len(offer.Roots) == 0 && len(roots) > 0 && !c.leftRoot(offer.Chain):
-		return []*adminapi.Problem{{Id: "root.offered", Subject: key, Text: fmt.Sprintf(
+		return []*health.Result{{Id: "root.offered", Subject: key, Text: fmt.Sprintf(
 			"signs under an unknown root, %.200q, and does not send it; get that certificate from its owner, then "+
 				"run `chancery rotate start --root --new-root FILE`", offer.Chain[len(offer.Chain)-1].Issuer.String())}}
 	case offer.Err != nil && offer.Chain == nil && len(roots) == 0: // such as a former parent after a migration
@@ -196,11 +196,11 @@ func (c *Checker) leftRoot(chain []*x509.Certificate) bool {
 	})
 }
 
-func (c *Checker) keyStoreProblems() []*adminapi.Problem {
+func (c *Checker) keyStoreProblems() []*health.Result {
 	k := c.Keys
 	switch {
 	case k.throttled():
-		return []*adminapi.Problem{{Id: "keys.throttled", Subject: "keys.kms", Text: fmt.Sprintf(
+		return []*health.Result{{Id: "keys.throttled", Subject: "keys.kms", Text: fmt.Sprintf(
 			"has refused signatures; this server now makes at most %.0f signatures a second", k.SignRate())}}
 	case k.Err() != nil:
 		key := "keys"
@@ -215,7 +215,7 @@ func (c *Checker) keyStoreProblems() []*adminapi.Problem {
 }
 
 // CredentialProblems reports a credential for Vault that cannot be renewed.
-func (c *Checker) CredentialProblems() (all []*adminapi.Problem) {
+func (c *Checker) CredentialProblems() (all []*health.Result) {
 	if c.Parent == nil {
 		return nil
 	}
@@ -224,7 +224,7 @@ func (c *Checker) CredentialProblems() (all []*adminapi.Problem) {
 			continue
 		}
 		if err := v.failure.Load(); err != nil && *err != nil {
-			all = append(all, &adminapi.Problem{
+			all = append(all, &health.Result{
 				Id: "parent.credential", Subject: "Vault at " + v.address,
 				Text: "needs another credential: " + renewal.Shorten(*err),
 			})
@@ -234,7 +234,7 @@ func (c *Checker) CredentialProblems() (all []*adminapi.Problem) {
 }
 
 // SVIDTypeProblems reports SVIDs that are not what the config suggests.
-func (c *Checker) SVIDTypeProblems() []*adminapi.Problem {
+func (c *Checker) SVIDTypeProblems() []*health.Result {
 	issuer := c.Authority.InUse()
 	if issuer == nil || c.rotatesRoot() {
 		return nil
@@ -250,7 +250,7 @@ func (c *Checker) SVIDTypeProblems() []*adminapi.Problem {
 	} else {
 		return nil
 	}
-	return []*adminapi.Problem{{Id: "keys.svid-type", Subject: "keys.svidType", Text: text}}
+	return []*health.Result{{Id: "keys.svid-type", Subject: "keys.svidType", Text: text}}
 }
 
 func isClassical(c *x509.Certificate) bool { return c.PublicKeyAlgorithm != x509.MLDSA }

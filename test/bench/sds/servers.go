@@ -26,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -54,11 +55,11 @@ func startChancery(dir string, first *sds.View) func(*sds.View) {
 	}
 	table := parts.Must(consumers.Open(consumers.Config{File: dir + "/consumers"}))
 	server := parts.Must(sds.NewServer(sds.Config{
-		Attest:    func(context.Context, sds.Peer) (sds.Source, error) { return source, nil },
-		Consumers: func(sds.Peer) *consumers.Table { return table },
+		Attest:    func(context.Context, socket.Peer) (sds.Source, error) { return source, nil },
+		Consumers: func(socket.Peer) *consumers.Table { return table },
 	}))
 	go table.Run(context.Background())
-	go server.Run(context.Background(), parts.Must(sds.Listen(dir+"/sock")))
+	go server.Run(context.Background(), parts.Must(socket.Listen(dir+"/sock")))
 	return func(v *sds.View) {
 		current.Store(v)
 		changed.Notify()

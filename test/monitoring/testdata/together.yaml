@@ -87,7 +87,7 @@ tests:
     exp_samples:
     - {labels: '{alertname="ChanceryWorkloadsStale", severity="warning"}', value: 1}
     - {labels: '{alertname="ChanceryFinding", severity="critical"}', value: 1}
-- name: a server of 0.7.0 has only the finding
+- name: a server has only the finding
   interval: 1m
   input_series:
   - series: 'chancery_findings{job="chancery-server", instance="s0", code="agent.undelivered", severity="critical"}'

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
+	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/internal/policies/unenforced"
 )
 
@@ -45,7 +46,7 @@ type Cluster struct {
 	RuleNotes []string
 }
 
-var serviceKinds = []frontend.Kind{
+var serviceKinds = []linkerd.Kind{
 	{Kind: "Service", Resource: "services", Versions: []string{"v1"}},
 	{Kind: "Namespace", Resource: "namespaces", Versions: []string{"v1"}},
 	{Group: "networking.istio.io", Kind: "ServiceEntry", Resource: "serviceentries",
@@ -103,7 +104,7 @@ func (r *reader) cluster(ctx context.Context) (out *Cluster, err error) {
 		out.Services = append(out.Services, objects...)
 	}
 	for _, k := range []*registry.Kind{kuma.ExternalServices, kuma.TrafficPermissions, kuma.MeshTrafficPermissions} {
-		objects, err := r.kind(ctx, frontend.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource,
+		objects, err := r.kind(ctx, linkerd.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource,
 			Versions: k.Versions})
 		if errors.Is(err, errForbidden) {
 			out.KumaNotes = append(out.KumaNotes, "the kubeconfig's user may not list "+k.Resource+"."+k.Group+
@@ -114,11 +115,11 @@ func (r *reader) cluster(ctx context.Context) (out *Cluster, err error) {
 		out.Kuma = append(out.Kuma, objects...)
 	}
 	rule := destinationrule.Kind
-	kinds := []frontend.Kind{{Group: rule.Group, Kind: rule.Kind, Resource: rule.Resource, Versions: rule.Versions}}
+	kinds := []linkerd.Kind{{Group: rule.Group, Kind: rule.Kind, Resource: rule.Resource, Versions: rule.Versions}}
 	for _, k := range unenforced.Kinds {
 		if k.Resource != "" {
 			kinds = append(kinds,
-				frontend.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: []string{k.Version}})
+				linkerd.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: []string{k.Version}})
 		}
 	}
 	for _, k := range kinds {
@@ -136,7 +137,7 @@ func (r *reader) cluster(ctx context.Context) (out *Cluster, err error) {
 
 // kind lists a kind in the first version that is served, if any. It asks discovery, which every user may read, because
 // a list is forbidden without permission even if the kind does not exist.
-func (r *reader) kind(ctx context.Context, k frontend.Kind) ([][]byte, error) {
+func (r *reader) kind(ctx context.Context, k linkerd.Kind) ([][]byte, error) {
 	for _, version := range k.Versions {
 		prefix := "/api/"
 		if k.Group != "" {

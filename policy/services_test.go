@@ -35,7 +35,7 @@ func waypointSet(t *testing.T, services []string, policies ...string) *policy.Se
 			w.Gateway.Services = append(w.Gateway.Services, policy.TargetRef{Kind: "Service", Name: name})
 		}
 	}
-	sets, _ := attach.SetsWith(nil, policy.Mesh{}, objects, []policy.Workload{w})
+	sets, _ := attach.Sets(nil, policy.Mesh{}, objects, []policy.Workload{w})
 	if (sets[0].Workload.Gateway == nil) != (services == nil) {
 		t.Fatal("the set's workload differs from the requested one, so an agent would reject it")
 	}

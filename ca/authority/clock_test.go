@@ -88,7 +88,7 @@ func TestImportedIssuerFromTheFutureCanBeReplaced(t *testing.T) {
 			return []*x509.Certificate{pkitest.Must(x509.ParseCertificate(der))}
 		}
 		wall.Set(48 * time.Hour)
-		future := sign(pkitest.Must(RequestUnder(t.Context(), c, "test", "", false)))
+		future := sign(pkitest.Must(Request(t.Context(), c, "test", "", false)))
 		if err := Import(t.Context(), c, "test", future); err != nil {
 			t.Fatal(err)
 		}
@@ -96,7 +96,7 @@ func TestImportedIssuerFromTheFutureCanBeReplaced(t *testing.T) {
 		k := driving(t, c)
 		k.Mind(t.Context())
 		expectUnusable(t, k, "in the future")
-		if err := k.Import(t.Context(), "test", sign(pkitest.Must(k.Request(t.Context(), "test", false)))); err != nil {
+		if err := k.Import(t.Context(), "test", sign(pkitest.Must(k.Request(t.Context(), "test", "", false)))); err != nil {
 			t.Fatal(err)
 		}
 		pkitest.Must(k.Issuer())

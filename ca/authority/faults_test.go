@@ -120,7 +120,7 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 		"request and import": {
 			prepare: func(_ *testing.T, c *Config) { c.Roots = []*x509.Certificate{rootCert} },
 			do: func(t *testing.T, k *Manager) error {
-				der, err := k.Request(t.Context(), "test", false)
+				der, err := k.Request(t.Context(), "test", "", false)
 				if err != nil {
 					return err
 				}

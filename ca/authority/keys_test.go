@@ -299,11 +299,11 @@ func TestOfflineRoot(t *testing.T) {
 			if err := Import(t.Context(), c, "test", []*x509.Certificate{cert}); err == nil || !strings.Contains(err.Error(), "no issuer request is pending") {
 				t.Errorf("importing without a request: %v", err)
 			}
-			first, err := RequestUnder(t.Context(), c, "test", "", false)
+			first, err := Request(t.Context(), c, "test", "", false)
 			if err != nil {
 				t.Fatal(err)
 			}
-			again, err := RequestUnder(t.Context(), c, "test", "", false)
+			again, err := Request(t.Context(), c, "test", "", false)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -311,7 +311,7 @@ func TestOfflineRoot(t *testing.T) {
 			if other := answer(t, root, again, time.Hour); !trust.SameKey(old.PublicKey, other.PublicKey) {
 				t.Error("the open request has another key the second time")
 			}
-			fresh, err := RequestUnder(t.Context(), c, "test", "", true)
+			fresh, err := Request(t.Context(), c, "test", "", true)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -340,7 +340,7 @@ func TestOfflineRoot(t *testing.T) {
 			}
 
 			// The next one replaces it.
-			next, err := RequestUnder(t.Context(), c, "test", "", false)
+			next, err := Request(t.Context(), c, "test", "", false)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -363,7 +363,7 @@ func TestImportThatFailsChangesNothing(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	der, err := RequestUnder(t.Context(), c, "test", "", false)
+	der, err := Request(t.Context(), c, "test", "", false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -429,7 +429,7 @@ func TestOfflineIssuerPastHalfOfItsLifeIsLogged(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	der, err := RequestUnder(t.Context(), c, "test", "", false)
+	der, err := Request(t.Context(), c, "test", "", false)
 	if err != nil {
 		t.Fatal(err)
 	}

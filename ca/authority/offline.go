@@ -20,25 +20,20 @@ import (
 // `authority import` share this path. Import accepts only the requested key under the known roots, so it never changes
 // trust.
 
-// RequestUnder is Manager.RequestUnder without a running server. No server may have the store open.
-func RequestUnder(ctx context.Context, c Config, actor, root string, fresh bool) ([]byte, error) {
+// Request is Manager.Request without a running server. No server may have the store open.
+func Request(ctx context.Context, c Config, actor, root string, fresh bool) ([]byte, error) {
 	c.Idle = true
 	a, err := load(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	return a.RequestUnder(ctx, actor, root, fresh)
+	return a.Request(ctx, actor, root, fresh)
 }
 
 // Request returns a DER certificate signing request for the next issuer, whose key it generates. A pending request is
-// returned again unless fresh is set, which discards its key.
-func (a *Manager) Request(ctx context.Context, actor string, fresh bool) ([]byte, error) {
-	return a.RequestUnder(ctx, actor, "", fresh)
-}
-
-// RequestUnder is Request for one of the two roots of a rotation, each of which has its own pending request. Without
-// an ID, it takes the root whose issuer is needed sooner.
-func (a *Manager) RequestUnder(ctx context.Context, actor, id string, fresh bool) ([]byte, error) {
+// returned again unless fresh is set, which discards its key. Each root of a rotation has its own pending request.
+// Without a root's ID, Request takes the one whose issuer is needed sooner.
+func (a *Manager) Request(ctx context.Context, actor, id string, fresh bool) ([]byte, error) {
 	roots, err := a.importingRoots()
 	if err != nil {
 		return nil, err
@@ -63,7 +58,7 @@ func byRenewal(x, y ExternalRoot) int {
 	return middle(x.Issuer).Compare(middle(y.Issuer))
 }
 
-// RequestOfParent is like RequestUnder, but only the leader may call it. It replaces a pending request whose key cannot
+// RequestOfParent is like Request, but only the leader may call it. It replaces a pending request whose key cannot
 // be opened, as after a change of the key store.
 func (a *Manager) RequestOfParent(ctx context.Context, actor string, root ExternalRoot) ([]byte, error) {
 	if _, err := a.importingRoots(); err != nil {

@@ -29,7 +29,7 @@ func TestParentedOpensWithoutAnIssuer(t *testing.T) {
 			t.Errorf("there is an issuer: %v", err)
 		}
 		k.reconcileIssuer(t.Context(), time.Now()) // does nothing, and tolerates the missing issuer
-		der, err := k.Request(t.Context(), "test", false)
+		der, err := k.Request(t.Context(), "test", "", false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func TestParentBesideOwnRoot(t *testing.T) {
 	c.Parented = true
 	k := open(t, c)
 	issue(t, k)
-	if _, err := k.Request(t.Context(), "test", false); err == nil || !strings.Contains(err.Error(), "--new-root FILE") {
+	if _, err := k.Request(t.Context(), "test", "", false); err == nil || !strings.Contains(err.Error(), "--new-root FILE") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -79,7 +79,7 @@ func TestPluggedInGoesOverToAParent(t *testing.T) {
 	c.Plugged = nil
 	c.Parented = true
 	k := open(t, c)
-	der, err := k.Request(t.Context(), "test", false)
+	der, err := k.Request(t.Context(), "test", "", false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,7 +165,7 @@ func TestParentedTakesUpAPreparedIssuer(t *testing.T) {
 		}
 		k := open(t, c)
 		ask := func(ttl time.Duration) []*x509.Certificate {
-			der, err := k.Request(t.Context(), "test", false)
+			der, err := k.Request(t.Context(), "test", "", false)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -198,7 +198,7 @@ func TestIssuerUnderASecondPinnedRoot(t *testing.T) {
 	must(Init(t.Context(), c, "test"))
 	k := driving(t, c)
 	ask := func(root *ca.Issuer) []*x509.Certificate {
-		return []*x509.Certificate{answer(t, root, must(k.Request(t.Context(), "test", false)), time.Hour)}
+		return []*x509.Certificate{answer(t, root, must(k.Request(t.Context(), "test", "", false)), time.Hour)}
 	}
 	if err := k.Import(t.Context(), "test", ask(first)); err != nil {
 		t.Fatal(err)

@@ -147,7 +147,7 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 		c.Parented = true
 	}
 	request := func(k *Manager) []*x509.Certificate {
-		der, err := k.Request(t.Context(), who, false)
+		der, err := k.Request(t.Context(), who, "", false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -259,14 +259,14 @@ func TestRequestsAtTheSameTime(t *testing.T) {
 	}
 	a := open(t, c)
 	b := open(t, beside(t, c, "b"))
-	der, err := b.Request(t.Context(), "test", false)
+	der, err := b.Request(t.Context(), "test", "", false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.Request(t.Context(), "test", false); err == nil || !strings.Contains(err.Error(), "concurrently; try again") {
+	if _, err := a.Request(t.Context(), "test", "", false); err == nil || !strings.Contains(err.Error(), "concurrently; try again") {
 		t.Errorf("got %v", err)
 	}
-	if again, err := a.Request(t.Context(), "test", false); err != nil || len(again) == 0 {
+	if again, err := a.Request(t.Context(), "test", "", false); err != nil || len(again) == 0 {
 		t.Errorf("asked again: %v", err)
 	}
 	chain := []*x509.Certificate{answer(t, root, der, time.Hour)}
@@ -652,7 +652,7 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 				a.Follow(t.Context())
 			}
 			ask := func() []*x509.Certificate {
-				der, err := a.Request(t.Context(), "test", false)
+				der, err := a.Request(t.Context(), "test", "", false)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -29,7 +29,7 @@ func (a *Manager) Revoke(ctx context.Context, r document.Revocation) (document.R
 	}
 	have := r
 	err := a.Change(ctx, func(next *document.Document) (err error) {
-		if have, err = next.RevokeAt(c.Domain, r, a.Clock().Earliest(r.Time)); err == nil && have.Time != r.Time {
+		if have, err = next.Revoke(c.Domain, r, a.Clock().Earliest(r.Time)); err == nil && have.Time != r.Time {
 			err = replica.ErrUnchanged
 		}
 		return err

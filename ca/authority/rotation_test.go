@@ -339,7 +339,7 @@ func TestImportRenewsThePredecessor(t *testing.T) {
 		t.Fatal(err)
 	}
 	bring := func() error {
-		der, err := k.Request(t.Context(), "test", false)
+		der, err := k.Request(t.Context(), "test", "", false)
 		if err != nil {
 			return err
 		}

@@ -211,7 +211,7 @@ func TestImportUnderSeveralRootsAndARenewedOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, top := range (cas{root, renewed}) {
-		csr := pkitest.Must(x509.ParseCertificateRequest(pkitest.Must(RequestUnder(t.Context(), e.c, "test", "", false))))
+		csr := pkitest.Must(x509.ParseCertificateRequest(pkitest.Must(Request(t.Context(), e.c, "test", "", false))))
 		template := pkitest.New(t, "issuer", middle).Cert
 		template.SubjectKeyId = nil
 		issuer := &pkitest.CA{Cert: pkitest.Sign(template, middle.Cert, csr.PublicKey, middle.Key)}

@@ -210,9 +210,3 @@ func (s *step) parseRevoked() error {
 	}
 	return nil
 }
-
-// Check validates a ceremony file without reading any other file.
-func Check(c *Config) error {
-	_, _, err := parse(c)
-	return err
-}

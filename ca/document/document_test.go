@@ -43,7 +43,7 @@ func TestOptionalFieldsAreOmittedAndUnknownOnesRejected(t *testing.T) {
 		}
 	}
 	now := time.Now().UTC()
-	if _, err := d.Revoke(td, Revocation{Predicate: Predicate{Cluster: "east", Node: "n", IssuedBefore: &now}, Time: now, Actor: "a", Reason: 1}); err != nil {
+	if _, err := d.Revoke(td, Revocation{Predicate: Predicate{Cluster: "east", Node: "n", IssuedBefore: &now}, Time: now, Actor: "a", Reason: 1}, now); err != nil {
 		t.Fatal(err)
 	}
 	back, err := Decode(must(d.Encode(sealer)), 3, sealer)
@@ -93,14 +93,14 @@ func TestRevocationsAreBoundedAndForgotten(t *testing.T) {
 		}
 		d.State(td).Revocations = append(d.State(td).Revocations, r)
 	}
-	first, err := d.Revoke(td, Revocation{Predicate: Predicate{SPIFFEID: web}, Time: now, Actor: "a"})
+	first, err := d.Revoke(td, Revocation{Predicate: Predicate{SPIFFEID: web}, Time: now, Actor: "a"}, now)
 	if err != nil || len(d.Revocations(td)) != MaxRevocations || d.Revocations(td)[0].ID != "1" {
 		t.Fatalf("what is over makes no room: %d, %v", len(d.Revocations(td)), err)
 	}
-	if again, err := d.Revoke(td, Revocation{Predicate: Predicate{SPIFFEID: web}, Time: now.Add(time.Second), Actor: "b"}); err != nil || again != first {
+	if again, err := d.Revoke(td, Revocation{Predicate: Predicate{SPIFFEID: web}, Time: now.Add(time.Second), Actor: "b"}, now.Add(time.Second)); err != nil || again != first {
 		t.Errorf("twice: %+v, %v", again, err)
 	}
-	if _, err := d.Revoke(td, Revocation{Predicate: Predicate{Serial: "ff"}, Time: now, Actor: "a"}); err == nil || !strings.Contains(err.Error(), "revocations is reached") {
+	if _, err := d.Revoke(td, Revocation{Predicate: Predicate{Serial: "ff"}, Time: now, Actor: "a"}, now); err == nil || !strings.Contains(err.Error(), "revocations is reached") {
 		t.Errorf("one too many: %v", err)
 	}
 	id := must(trust.ParseID(web))
@@ -113,7 +113,7 @@ func TestRevocationsAreBoundedAndForgotten(t *testing.T) {
 	if r := d.Revocations(td)[MaxRevocations-1]; r.Until == nil || !r.Until.Equal(now.Add(ca.LeafTTLLimit)) {
 		t.Errorf("a restored identity is remembered until %v", r.Until)
 	}
-	if _, err := New().Revoke(td, Revocation{Predicate: Predicate{Serial: "ff"}, Time: now, Actor: strings.Repeat("a", 300)}); err == nil {
+	if _, err := New().Revoke(td, Revocation{Predicate: Predicate{Serial: "ff"}, Time: now, Actor: strings.Repeat("a", 300)}, now); err == nil {
 		t.Error("an actor without end was taken")
 	}
 }
@@ -182,17 +182,17 @@ func TestOtherRevocationsLeaveRoomForIdentities(t *testing.T) {
 	for i := range MaxRevocations - 1 {
 		state.Revocations = append(state.Revocations, Revocation{Predicate: Predicate{SPIFFEID: fmt.Sprint(web, i)}})
 	}
-	if _, err := d.Revoke(td, Revocation{Predicate: Predicate{SPIFFEID: web}, Time: now}); err != nil {
+	if _, err := d.Revoke(td, Revocation{Predicate: Predicate{SPIFFEID: web}, Time: now}, now); err != nil {
 		t.Fatal(err)
 	}
 	next := Revocation{Predicate: Predicate{SPIFFEID: web + "-next"}, Time: now}
-	if _, err := d.Revoke(td, next); err == nil || !strings.Contains(err.Error(), "chancery restore") {
+	if _, err := d.Revoke(td, next, next.Time); err == nil || !strings.Contains(err.Error(), "chancery restore") {
 		t.Fatalf("one identity too many: %v", err)
 	}
 	if err := d.Restore(td, must(trust.ParseID(web)), now); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := d.Revoke(td, next); err != nil {
+	if _, err := d.Revoke(td, next, next.Time); err != nil {
 		t.Errorf("the remedy does not help: %v", err)
 	}
 }

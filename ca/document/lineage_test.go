@@ -268,8 +268,8 @@ func TestD17RevokedInOneDomainIsRevokedInAll(t *testing.T) {
 			t.Errorf("%s: %v", id, err)
 		}
 	}
-	first := must(d.Revoke(td, Revocation{Predicate: Predicate{SPIFFEID: moved}, Time: time.Now(), Actor: "a"}))
-	if again := must(d.Revoke(domain("new.example"), Revocation{Predicate: Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "b"})); again.ID != first.ID {
+	first := must(d.Revoke(td, Revocation{Predicate: Predicate{SPIFFEID: moved}, Time: time.Now(), Actor: "a"}, time.Now()))
+	if again := must(d.Revoke(domain("new.example"), Revocation{Predicate: Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "b"}, time.Now())); again.ID != first.ID {
 		t.Error("one identity is revoked twice")
 	}
 	if err := d.Restore(td, must(trust.ParseID(web)), time.Now()); err != nil || d.Revocations(td)[0].Restored == nil {

@@ -71,13 +71,9 @@ func (s *DomainState) revokedIdentities() int {
 	return lists.Count(s.Revocations, func(r Revocation) bool { return r.SPIFFEID != "" && r.Restored == nil })
 }
 
-// Revoke adds a revocation and gives it an ID. If an equal one is in effect, it returns that.
-func (d *Document) Revoke(td trust.Domain, r Revocation) (Revocation, error) {
-	return d.RevokeAt(td, r, r.Time)
-}
-
-// RevokeAt is Revoke for a clock that may be ahead: it removes only the revocations that had expired at earliest.
-func (d *Document) RevokeAt(td trust.Domain, r Revocation, earliest time.Time) (Revocation, error) {
+// Revoke adds a revocation and gives it an ID. If an equal one is in effect, it returns that. The clock may be ahead,
+// so Revoke removes only the revocations that had expired at earliest.
+func (d *Document) Revoke(td trust.Domain, r Revocation, earliest time.Time) (Revocation, error) {
 	state := d.State(td)
 	state.dropExpired(earliest)
 	// A node without a time covers everything issued so far, so repeating it revokes more.

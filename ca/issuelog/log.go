@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -569,10 +568,4 @@ func IDOf(publicKey string) (uint32, error) {
 		return 0, fmt.Errorf("the log's name %q does not end in a log ID", name)
 	}
 	return uint32(id), nil
-}
-
-// Exists reports whether a directory holds a log or the remains of one.
-func Exists(dir string) bool {
-	_, err := os.Lstat(filepath.Join(dir, keyFile))
-	return !errors.Is(err, fs.ErrNotExist)
 }

@@ -146,7 +146,7 @@ func (f *fleet) open(name string) *replica {
 	if other := f.ids[name]; other != 0 {
 		id = other
 	}
-	if !issuelog.Exists(dir) {
+	if _, err := issuelog.PublicKey(dir); err != nil {
 		must(issuelog.Create(dir, fmt.Sprintf("cluster.local/chancery/log/%d", id)))
 	}
 	r.issuance = must(issuelog.Open(issuelog.Config{Dir: dir, Logger: logger}))

@@ -71,7 +71,7 @@ func start(t *testing.T, dir string, withLog bool, changes ...func(*authority.Co
 	}
 	if withLog {
 		logDir := filepath.Join(dir, "log")
-		if !issuelog.Exists(logDir) {
+		if _, err := issuelog.PublicKey(logDir); err != nil {
 			must(issuelog.Create(logDir, "cluster.local/chancery/log/16909060"))
 		}
 		w.issuance = must(issuelog.Open(issuelog.Config{Dir: logDir, Logger: w.config.Logger}))

@@ -14,24 +14,15 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/infile"
 )
 
-// maxCopy bounds what Read copies, in bytes of database and write-ahead log each.
+// maxCopy bounds what ReadCopy copies, in bytes of database and write-ahead log each.
 const maxCopy = 256 << 20
 
 // ErrChanging means that the database changed during every attempt to copy it.
 var ErrChanging = errors.New("database is being written to")
 
-// Read returns a database's document without taking its lock or writing to its directory, so it needs only read
-// permission and works while a server runs. It reads a copy of the database and write-ahead log in a private temporary
-// directory. It returns ErrMissing as OpenSQLite and Load do.
-func Read(ctx context.Context, path string) (data []byte, version uint64, err error) {
-	err = ReadCopy(ctx, path, func(s *SQLite) (err error) {
-		data, version, err = s.Load(ctx)
-		return err
-	})
-	return data, version, err
-}
-
-// ReadCopy is like Read, but calls f with the copy.
+// ReadCopy calls f with a copy of a database and its write-ahead log in a private temporary directory. It neither takes
+// the lock nor writes to the database's directory, so it needs only read permission and works while a server runs. It
+// returns ErrMissing as OpenSQLite and Load do.
 func ReadCopy(ctx context.Context, path string, f func(*SQLite) error) error {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("reading state %s: %w", path, ErrMissing)

@@ -35,11 +35,11 @@ func TestReadLeavesNoTrace(t *testing.T) {
 	t.Setenv("TMPDIR", tmp)
 	dir := t.TempDir()
 	path := filepath.Join(dir, "state.db")
-	if _, _, err := Read(t.Context(), path); !errors.Is(err, ErrMissing) {
+	if _, _, err := readDocument(t.Context(), path); !errors.Is(err, ErrMissing) {
 		t.Errorf("no file: %v", err)
 	}
 	s := create(t, path)
-	if _, _, err := Read(t.Context(), path); !errors.Is(err, ErrMissing) {
+	if _, _, err := readDocument(t.Context(), path); !errors.Is(err, ErrMissing) {
 		t.Errorf("no document: %v", err)
 	}
 	if err := s.Create(t.Context(), 1, []byte("one")); err != nil {
@@ -51,7 +51,7 @@ func TestReadLeavesNoTrace(t *testing.T) {
 	read := func(when string) {
 		t.Helper()
 		before := listing(t, dir)
-		data, version, err := Read(t.Context(), path)
+		data, version, err := readDocument(t.Context(), path)
 		if string(data) != "two" || version != 2 || err != nil {
 			t.Errorf("%s: %q, version %d, %v", when, data, version, err)
 		}
@@ -85,7 +85,7 @@ func TestReadNeverTakesTheLock(t *testing.T) {
 	for range 2 {
 		wg.Go(func() {
 			for ctx.Err() == nil {
-				data, _, err := Read(ctx, path)
+				data, _, err := readDocument(ctx, path)
 				if (err != nil && !errors.Is(err, ErrChanging) && ctx.Err() == nil) || (err == nil && string(data) != "one") {
 					t.Errorf("read %q, %v", data, err)
 					return
@@ -103,4 +103,13 @@ func TestReadNeverTakesTheLock(t *testing.T) {
 	}
 	cancel()
 	wg.Wait()
+}
+
+// readDocument returns the document in a database, which a server may have open.
+func readDocument(ctx context.Context, path string) (data []byte, version uint64, err error) {
+	err = ReadCopy(ctx, path, func(s *SQLite) (err error) {
+		data, version, err = s.Load(ctx)
+		return err
+	})
+	return data, version, err
 }

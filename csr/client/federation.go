@@ -202,13 +202,8 @@ func (d *Federation) save() {
 	})
 }
 
-// Bundles returns the federated bundles, sorted by trust domain, and a channel that is closed when they change.
-func (d *Federation) Bundles() ([]*trust.Bundle, <-chan struct{}) {
-	bundles, _, changed := d.Current()
-	return bundles, changed
-}
-
-// Current is like Bundles, and also reports whether a server has sent them. Those from the cache may lack some.
+// Current returns the federated bundles, sorted by trust domain, and a channel that is closed when they change. It also
+// reports whether a server has sent them. Those from the cache may lack some.
 func (d *Federation) Current() (bundles []*trust.Bundle, synced bool, changed <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

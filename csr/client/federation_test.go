@@ -41,7 +41,7 @@ func signFederation(key ed25519.PrivateKey, own string, version uint64, bundles 
 }
 
 func (d *Federation) text() string {
-	all, _ := d.Bundles()
+	all, _, _ := d.Current()
 	var out []string
 	for _, b := range all {
 		out = append(out, fmt.Sprintf("%s/%d/%d", b.Domain(), b.Generation(), len(b.Roots())))
@@ -59,7 +59,7 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 	b := newRoot("b")
 	take := func(m *chanceryv1.SignedFederation, want string) {
 		t.Helper()
-		_, before := d.Bundles()
+		_, _, before := d.Current()
 		was := d.text()
 		if err := d.Take(m); err != nil {
 			t.Errorf("refused: %v", err)
@@ -210,7 +210,7 @@ func FuzzFederation(f *testing.F) {
 		if d.Take(&chanceryv1.SignedFederation{Federation: s.Federation, Signature: s.Signature, Key: s.Key}) != nil {
 			return
 		}
-		all, _ := d.Bundles()
+		all, _, _ := d.Current()
 		for i, b := range all {
 			if i > 0 && b.Domain().String() <= all[i-1].Domain().String() {
 				t.Errorf("%s comes after %s", b.Domain(), all[i-1].Domain())

@@ -169,7 +169,7 @@ func TestD6ForeignDomainsAndNamingOverSync(t *testing.T) {
 		return &chanceryv1.SignedFederation{Federation: x.Federation, Signature: x.Signature, Key: x.Key}
 	}
 	known := func() uint64 {
-		all, _ := c.Foreign.Bundles()
+		all, _, _ := c.Foreign.Current()
 		if len(all) == 0 {
 			return 0
 		}

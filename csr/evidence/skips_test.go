@@ -2,6 +2,7 @@ package evidence_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -178,7 +179,7 @@ func TestAnIdentityIsOfferedOnlyForSeveralConsumers(t *testing.T) {
 		r.report(r.open(1), followed(wrote("a", "/job"), wrote("b", "/job"), wrote("c", "/web")))
 		r.acknowledge(5, trustNewBundle)
 		all, _ := r.Laggards(time.Now(), 100)
-		if len(all) != 3 || all[0].Course().Skip != "id /job" || all[2].Course().Skip.NamesIdentity() {
+		if len(all) != 3 || all[0].Course().Skip != "id /job" || strings.HasPrefix(string(all[2].Course().Skip), "id ") {
 			t.Errorf("got %v", all)
 		}
 	})

@@ -62,7 +62,7 @@ func (s Service) RequestIssuer(
 	if err != nil {
 		return nil, err
 	}
-	der, err := s.Authority.RequestUnder(ctx, actor, r.GetRoot(), r.GetFresh())
+	der, err := s.Authority.Request(ctx, actor, r.GetRoot(), r.GetFresh())
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}

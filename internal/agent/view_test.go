@@ -118,7 +118,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	v := &views{manager: k, naming: config, view: &sds.View{Asks: true}, logged: map[string]string{}}
 	line := must(must(trust.NewBundle(domainOf("own.test"), 2, []*x509.Certificate{own})).WithMigrationBundles(must(trust.NewBundle(domainOf("next.test"), 2, []*x509.Certificate{next}))))
 	federation(2, "foreign.test", "next.test")
-	bundles, federated := k.config.Client.Foreign.Bundles()
+	bundles, _, federated := k.config.Client.Foreign.Current()
 	known, named := k.config.Client.Naming.Known()
 	id := &trust.Identity{ID: must(trust.ParseID("spiffe://own.test/web")), Bundle: line}
 	in := inputs{id: id, federated: bundles, known: known, federatedChanged: federated, named: named}

@@ -322,7 +322,7 @@ func TestOneScopeCannotUseUpTheRevocations(t *testing.T) {
 	must(0, s.authority.Hold.Change(t.Context(), func(next *document.Document) error {
 		for i := range 500 {
 			id := document.Predicate{SPIFFEID: fmt.Sprint(local, "/team/", i)}
-			must(next.Revoke(s.settings.domain, document.Revocation{Predicate: id, Time: time.Now()}))
+			must(next.Revoke(s.settings.domain, document.Revocation{Predicate: id, Time: time.Now()}, time.Now()))
 		}
 		return nil
 	}))

@@ -58,7 +58,7 @@ func (s *core) openDistribution(src feeds, all []*clusters.Cluster, clusterNames
 	d := distribution.Open(distribution.Config{
 		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
 		Keys: s.keys.Store(), Log: s.log, Clusters: clusterNames,
-		ActorOf: access.ActorOf, NamingIn: src.naming.SourceIn(), Policies: src.policies.Follow(),
+		ActorOf: access.ActorOf, NamingIn: src.naming.Source(), Policies: src.policies.Follow(),
 		Own: s.certificate.Serial, MeshIn: src.mesh.ResourcesIn(),
 		Leaf: s.certificate.Leaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),

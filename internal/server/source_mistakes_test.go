@@ -52,7 +52,7 @@ func TestCompromiseAwaitsItsIssuer(t *testing.T) {
 			}
 			return nil
 		})
-		csr := must(s.authority.Request(ctx, "test", false))
+		csr := must(s.authority.Request(ctx, "test", "", false))
 		checkRefusal(t, s.authority.Import(ctx, "test", must(old.Sign(ctx, csr))), "removes as compromised")
 		m.Check(s.authority.Import(ctx, "test", must(next.Sign(ctx, csr))))
 		m.Within(sourceTTL, m.trustsOnly(pki.ID(next.Root.Cert)))
@@ -74,7 +74,7 @@ func TestRenewalDuringACompromiseKeepsTheTaint(t *testing.T) {
 			NewRoot: staged.NewRoot{Certificate: next.Root.Cert},
 		}))
 		time.Sleep(time.Until(stolen.NotBefore.Add(stolen.NotAfter.Sub(stolen.NotBefore) * 2 / 5)))
-		m.Check(s.authority.Import(ctx, "test", must(old.Sign(ctx, must(s.authority.Request(ctx, "test", false))))))
+		m.Check(s.authority.Import(ctx, "test", must(old.Sign(ctx, must(s.authority.Request(ctx, "test", "", false))))))
 		m.Within(time.Minute, func() error {
 			if x := m.state().Predecessor(); x.ID == pki.ID(stolen) {
 				return fmt.Errorf("the predecessor is still %s", x.ID)
@@ -86,7 +86,7 @@ func TestRenewalDuringACompromiseKeepsTheTaint(t *testing.T) {
 		}
 		checkRefusal(t, abort(), "the rotation has to finish")
 
-		m.Check(s.authority.Import(ctx, "test", must(next.Sign(ctx, must(s.authority.Request(ctx, "test", false))))))
+		m.Check(s.authority.Import(ctx, "test", must(next.Sign(ctx, must(s.authority.Request(ctx, "test", "", false))))))
 		m.Within(4*sourceTTL, m.trustsOnly(pki.ID(next.Root.Cert)), m.inPhase(""))
 		checkRefusal(t, m.state().CheckUntainted(stolen), "given up as compromised")
 	})

@@ -132,7 +132,7 @@ func TestEachRootHasItsOwnRequest(t *testing.T) {
 		time.Sleep(time.Minute)
 		request := func(root string) (der []byte) {
 			m.Check(m.on(1, func() (err error) {
-				der, err = m.servers[1].authority.RequestUnder(t.Context(), "test", root, false)
+				der, err = m.servers[1].authority.Request(t.Context(), "test", root, false)
 				return err
 			}))
 			return der

@@ -56,9 +56,6 @@ func withDefaults(m policy.Mesh) policy.Mesh {
 // Put adds or updates one of a source's objects.
 func (a *Attacher) Put(source string, o policy.Object) { a.Change(source, []policy.Object{o}, nil) }
 
-// Drop removes one of a source's objects.
-func (a *Attacher) Drop(source string, ref policy.Ref) { a.Change(source, nil, []policy.Ref{ref}) }
-
 // Change adds and removes several of a source's objects atomically.
 func (a *Attacher) Change(source string, put []policy.Object, gone []policy.Ref) {
 	a.mu.Lock()
@@ -184,10 +181,4 @@ func (a *Attacher) Objects() []policy.Object {
 		out = append(out, *e.now.object)
 	}
 	return out
-}
-
-// Sets computes each workload's set from the objects, for commands that have all input at once. It also returns the
-// objects' statuses with respect to these workloads.
-func Sets(mesh policy.Mesh, objects []policy.Object, workloads []policy.Workload) ([]*policy.Set, []policy.Status) {
-	return SetsWith(nil, mesh, objects, workloads)
 }

@@ -75,7 +75,7 @@ func names(s *policy.Set) string {
 
 func one(t *testing.T, w policy.Workload, objects ...policy.Object) *policy.Set {
 	t.Helper()
-	sets, _ := attach.SetsWith(nil, mesh, objects, []policy.Workload{w})
+	sets, _ := attach.Sets(nil, mesh, objects, []policy.Workload{w})
 	if _, err := policy.NewEffective(sets[0]); err != nil {
 		t.Fatal(err)
 	}
@@ -200,7 +200,7 @@ func TestD26_LastGood(t *testing.T) {
 	if s := a.Statuses(nil)[0]; s.Accepted || !s.LastGood || s.Attached != 1 || s.Examples[0] != "shop/api" || s.Errors[0] != bad[0] {
 		t.Errorf("status %+v", s)
 	}
-	a.Drop("x", object("shop", "p", nil).Ref)
+	a.Change("x", nil, []policy.Ref{object("shop", "p", nil).Ref})
 	a.Put("x", object("shop", "p", bad, "app", "web"))
 	if s, _, _ := sub.Set(); len(s.Authorizations) != 0 {
 		t.Errorf("a broken object denies what it does not select: %+v", s.Authorizations[0])
@@ -356,8 +356,8 @@ func TestChangesTouchTheirOwn(t *testing.T) {
 		{"another label", func() { a.Put("x", object("ns1", "q", nil, "app", "a2")) }, 4},
 		{"label of all namespaces", func() { a.Put("x", object(root, "r", nil, "app", "a2")) }, 6},
 		{"nobody", func() { a.Put("x", object("none", "p", nil)) }, 0},
-		{"dropped", func() { a.Drop("x", object("ns0", "p", nil).Ref) }, 10},
-		{"dropped again", func() { a.Drop("x", object("ns0", "p", nil).Ref) }, 0},
+		{"dropped", func() { a.Change("x", nil, []policy.Ref{object("ns0", "p", nil).Ref}) }, 10},
+		{"dropped again", func() { a.Change("x", nil, []policy.Ref{object("ns0", "p", nil).Ref}) }, 0},
 		{"replaced", func() { a.Replace("x", []policy.Object{object("ns1", "q", nil, "app", "a2"), object("ns2", "n", nil)}) }, 14},
 		{"mesh", func() { a.SetMesh(policy.Mesh{RootNamespace: "ns0"}) }, 30},
 		{"same mesh", func() { a.SetMesh(policy.Mesh{RootNamespace: "ns0"}) }, 0},
@@ -413,7 +413,7 @@ func TestChangesComeToTheSame(t *testing.T) {
 		case 0:
 			a.Replace(source, []policy.Object{random(), random(), random()})
 		case 1, 2:
-			a.Drop(source, random().Ref)
+			a.Change(source, nil, []policy.Ref{random().Ref})
 		default:
 			a.Put(source, random())
 		}
@@ -426,7 +426,7 @@ func TestChangesComeToTheSame(t *testing.T) {
 		}
 		var objects []policy.Object
 		objects = append(objects, a.Objects()...)
-		want, _ := attach.SetsWith(nil, mesh, objects, workloads)
+		want, _ := attach.Sets(nil, mesh, objects, workloads)
 		for i, s := range subs {
 			got, generation, _ := s.Set()
 			if generation < last[i] {
@@ -449,7 +449,7 @@ func TestTwoOfAName(t *testing.T) {
 	second := object("shop", "p", []policy.Problem{{Message: "bad"}})
 	first.Source = "a.yaml:1"
 	second.Source = "b.yaml:7"
-	sets, statuses := attach.SetsWith(nil, mesh, []policy.Object{first, second}, []policy.Workload{workload("shop", "web"), workload("shop", "api", "app", "api")})
+	sets, statuses := attach.Sets(nil, mesh, []policy.Object{first, second}, []policy.Workload{workload("shop", "web"), workload("shop", "api", "app", "api")})
 	if names(sets[0]) != "" || names(sets[1]) != "shop/p" {
 		t.Errorf("web has %q, api %q", names(sets[0]), names(sets[1]))
 	}
@@ -495,7 +495,7 @@ func TestConcurrent(t *testing.T) {
 			for i := range 300 {
 				a.Put(source, object("shop", fmt.Sprint(i%150), nil, "app", fmt.Sprint(i%3)))
 				if i%10 == 0 {
-					a.Drop(source, object("shop", fmt.Sprint(i%150), nil).Ref)
+					a.Change(source, nil, []policy.Ref{object("shop", fmt.Sprint(i%150), nil).Ref})
 				}
 			}
 			a.Replace(source, []policy.Object{object("shop", "end-"+source, nil)})

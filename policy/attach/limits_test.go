@@ -121,7 +121,7 @@ func TestOversizedSetClosesOnlyItsWorkload(t *testing.T) {
 			if after, _, _ := other.Set(); after != before {
 				t.Error("another namespace's set changed")
 			}
-			if l.Drop("", objects[0].Ref); !l.allows(own, policy.HTTP, "") || l.Closed() != nil {
+			if l.Change("", nil, []policy.Ref{objects[0].Ref}); !l.allows(own, policy.HTTP, "") || l.Closed() != nil {
 				t.Errorf("the workload stays closed: %q", l.Closed())
 			}
 		})

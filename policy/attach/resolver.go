@@ -33,8 +33,9 @@ func (a *Attacher) shareMesh() {
 	}
 }
 
-// SetsWith is like Sets, and resolves objects that have a Spec with r, which must be unused.
-func SetsWith(
+// Sets computes each workload's set, for commands that have all input at once. It also returns the objects' statuses
+// with respect to these workloads. It resolves objects that have a Spec with r, which must be nil or unused.
+func Sets(
 	r Resolver, mesh policy.Mesh, objects []policy.Object, workloads []policy.Workload,
 ) ([]*policy.Set, []policy.Status) {
 	a := NewWith(r, mesh)

@@ -24,7 +24,7 @@ func effective(t *testing.T, w *workloads.Workload, text string) *policy.Effecti
 			t.Fatalf("%s: %v", o.Ref, o.Errors)
 		}
 	}
-	sets, _ := attach.SetsWith(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects, []policy.Workload{w.Workload})
+	sets, _ := attach.Sets(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects, []policy.Workload{w.Workload})
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)

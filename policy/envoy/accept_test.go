@@ -197,7 +197,7 @@ func TestConformanceIsAccepted(t *testing.T) {
 		m.Providers = providers
 		m.SeveralProviders = true
 		m.Paths = []policy.PathNormalization{policy.PathNone, policy.PathBase, policy.PathMerge, policy.PathDecodeMerge}[i%4]
-		of, _ := attach.SetsWith(nil, m, objects, []policy.Workload{httpbin})
+		of, _ := attach.Sets(nil, m, objects, []policy.Workload{httpbin})
 		set := *of[0]
 		set.Peer.Mode = []policy.Mode{policy.Strict, policy.Permissive, policy.Disable}[i%3]
 		sets = append(sets, &set)

@@ -119,7 +119,7 @@ func effective(t testing.TB, data []byte, source string, mesh policy.Mesh) *poli
 		}
 	}
 	w := policy.Workload{Namespace: "foo", Labels: map[string]string{"app": "httpbin", "version": "v1"}}
-	sets, _ := attach.SetsWith(nil, mesh, objects, []policy.Workload{w})
+	sets, _ := attach.Sets(nil, mesh, objects, []policy.Workload{w})
 	if len(sets) != 1 || len(sets[0].Authorizations) != len(objects) {
 		t.Fatalf("%s: %d objects, and not all are for the workload: %+v", source, len(objects), sets)
 	}

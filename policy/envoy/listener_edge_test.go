@@ -68,7 +68,7 @@ func TestOddObjectsAreAccepted(t *testing.T) {
 	// Bisect to find the object that Envoy rejects.
 	var find func(lo, hi int)
 	find = func(lo, hi int) {
-		set, _ := attach.SetsWith(nil, mesh, taken[lo:hi], []policy.Workload{httpbin})
+		set, _ := attach.Sets(nil, mesh, taken[lo:hi], []policy.Workload{httpbin})
 		switch {
 		case acceptable(t, set):
 		case hi-lo == 1:

@@ -93,7 +93,7 @@ var (
 
 func effective(t *testing.T, w policy.Workload, o policy.Object) *policy.Effective {
 	t.Helper()
-	sets, _ := attach.SetsWith(nil, policy.Mesh{TrustDomains: []string{"td"}}, []policy.Object{o}, []policy.Workload{w})
+	sets, _ := attach.Sets(nil, policy.Mesh{TrustDomains: []string{"td"}}, []policy.Object{o}, []policy.Workload{w})
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)

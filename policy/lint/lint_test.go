@@ -56,7 +56,7 @@ func run(t *testing.T, text string, mesh policy.Mesh, all []*workloads.Workload,
 	for _, w := range all {
 		plain = append(plain, w.Workload)
 	}
-	sets, statuses := attach.SetsWith(linkerd.NewResolver(linkerd.Defaults()), mesh, objects, plain)
+	sets, statuses := attach.Sets(linkerd.NewResolver(linkerd.Defaults()), mesh, objects, plain)
 	in.Statuses = statuses
 	for _, s := range sets {
 		e, err := policy.NewEffective(s)

@@ -76,7 +76,7 @@ func judge(t *testing.T, text string) *Judge {
 			t.Fatalf("%s: %v", o.Ref, o.Errors)
 		}
 	}
-	sets, _ := attach.SetsWith(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects, []policy.Workload{{Namespace: "shop", Name: "web"}})
+	sets, _ := attach.Sets(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects, []policy.Workload{{Namespace: "shop", Name: "web"}})
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ func set(t *testing.T, text string) *policy.Set {
 			t.Fatalf("%s: %v", o.Ref, o.Errors)
 		}
 	}
-	sets, _ := attach.SetsWith(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects, []policy.Workload{{Namespace: "shop", Name: "web"}})
+	sets, _ := attach.Sets(nil, policy.Mesh{TrustDomains: []string{"td"}}, objects, []policy.Workload{{Namespace: "shop", Name: "web"}})
 	return sets[0]
 }
 

@@ -38,7 +38,7 @@ func goldenSet(t *testing.T, file, compat string) *policy.Effective {
 			t.Fatalf("%s: %v", file, o.Errors)
 		}
 	}
-	sets, _ := attach.SetsWith(nil, policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}, Compat: compat}, objects, []policy.Workload{w})
+	sets, _ := attach.Sets(nil, policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}, Compat: compat}, objects, []policy.Workload{w})
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)

@@ -33,7 +33,7 @@ func effective(t *testing.T, mesh policy.Mesh, documents string) *policy.Effecti
 	if mesh.TrustDomains == nil {
 		mesh.TrustDomains = []string{"cluster.local"}
 	}
-	sets, _ := attach.SetsWith(nil, mesh, objects, []policy.Workload{{Namespace: "foo", Name: "web", Labels: map[string]string{"app": "web"}}})
+	sets, _ := attach.Sets(nil, mesh, objects, []policy.Workload{{Namespace: "foo", Name: "web", Labels: map[string]string{"app": "web"}}})
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {
 		t.Fatal(err)

@@ -64,7 +64,7 @@ func TestImportedIssuerWaitsForAConsumerThatRejectsIt(t *testing.T) {
 			template := pkitest.New(t, "issuer", root).Cert
 			template.SubjectKeyId = nil
 			template.PermittedURIDomains = constraints
-			key := must(x509.ParseCertificateRequest(must(a.k.Request(t.Context(), "test", false)))).PublicKey
+			key := must(x509.ParseCertificateRequest(must(a.k.Request(t.Context(), "test", "", false)))).PublicKey
 			cert := pkitest.Sign(template, root.Cert, key, root.Key)
 			return pki.ID(cert), a.k.Import(t.Context(), "test", []*x509.Certificate{cert})
 		}

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -17,7 +18,7 @@ import (
 func (s site) load() (data []byte, version uint64) {
 	s.Helper()
 	if s.has("state.db") {
-		data, version, err := store.Read(s.Context(), s.path("state.db"))
+		data, version, err := readDocument(s.Context(), s.path("state.db"))
 		check(s.T, err)
 		return data, version
 	}
@@ -40,7 +41,7 @@ func (s site) document() string {
 func (s site) awaitDocument(texts ...string) {
 	s.Helper()
 	s.eventually("the document", func() (string, error) {
-		data, _, err := store.Read(s.Context(), s.path("state.db"))
+		data, _, err := readDocument(s.Context(), s.path("state.db"))
 		return string(data), err
 	}, texts...)
 }
@@ -102,4 +103,13 @@ func (s site) expectMigration() (verify func()) {
 		}
 		s.equal("the audited migrations", fmt.Sprint(migrationLine.FindAllString(added, -1)), fmt.Sprint(want))
 	}
+}
+
+// readDocument returns the document in a database, which a server may have open.
+func readDocument(ctx context.Context, path string) (data []byte, version uint64, err error) {
+	err = store.ReadCopy(ctx, path, func(s *store.SQLite) (err error) {
+		data, version, err = s.Load(ctx)
+		return err
+	})
+	return data, version, err
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
-	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -64,7 +63,7 @@ func (r recorder) format8() {
 	r.awaitBundle("machine.sock", spire)
 	r.eventually("a contact is stored", func() (string, error) {
 		_, fetchErr := r.try("svid fetch --jwt --socket machine.sock --audience " + rand.Text())
-		document, _, readErr := store.Read(r.Context(), r.path("state.db"))
+		document, _, readErr := readDocument(r.Context(), r.path("state.db"))
 		return string(document), errors.Join(fetchErr, readErr)
 	}, `"lastSeen"`)
 	r.export(1)

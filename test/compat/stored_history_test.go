@@ -148,7 +148,7 @@ func (s site) storeCutoff(at time.Time) {
 	check(s.T, err)
 	doc, err = doc.Next(data)
 	check(s.T, err)
-	_, err = doc.RevokeAt(domain, document.Revocation{
+	_, err = doc.Revoke(domain, document.Revocation{
 		Predicate: document.Predicate{IssuedBefore: &at}, Time: at, Actor: "test", Until: new(at.Add(time.Hour)),
 	}, time.Now())
 	check(s.T, err)

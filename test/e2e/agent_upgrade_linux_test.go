@@ -161,7 +161,7 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 	admin("rotate", "start", "--root", "--now", "--namespace", back)
 	Eventually(t, patience, "only the called pod has moved", func() error {
 		if bytes.Equal(ledger.agent.WaitSVID(t).AuthorityKeyId, caller.agent.WaitSVID(t).AuthorityKeyId) {
-			return errors.New("both have the same issuer")
+			return errors.New("both have the same issuer:\n" + admin("rotate", "status"))
 		}
 		return nil
 	})

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -49,9 +50,11 @@ func TestLinkerdPoliciesOnEnvoy(t *testing.T) {
 	k.EnsureNamespace(t, "linkerd-envoy")
 	m := &manifestMesh{dir: t.TempDir(), echo: StartEcho(t), callers: map[string]*tls.Config{}}
 	m.server = NewServer(t, serverYAML{
-		Clusters: []clusterYAML{k.Cluster(k.ServerKubeconfig(t))},
-		Policy:   map[string]any{"files": []string{m.dir}, "defaultNamespace": "linkerd-envoy"},
-		Linkerd:  map[string]any{"listen": "127.0.0.1:0", "identityDomain": "mesh.example"},
+		Clusters: []clusterYAML{k.Cluster(k.ServerKubeconfig(t, rbacv1.PolicyRule{
+			APIGroups: []string{""}, Resources: []string{"namespaces"}, Verbs: []string{"list", "watch"},
+		}))},
+		Policy:  map[string]any{"files": []string{m.dir}, "defaultNamespace": "linkerd-envoy"},
+		Linkerd: map[string]any{"listen": "127.0.0.1:0", "identityDomain": "mesh.example"},
 	})
 	m.server.Start(t)
 	m.server.WaitReady(t)

@@ -140,7 +140,7 @@ func TestInvariant10ParentInFilesSignsNothingWithoutALog(t *testing.T) {
 	w := parenttest.NewWorld(t)
 	dir := filepath.Join(t.TempDir(), "parent")
 	lay(t, dir, w.Above, w.Root.Cert)
-	der, err := w.Keeper.Request(context.Background(), "test", false)
+	der, err := w.Keeper.Request(context.Background(), "test", "", false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -347,7 +347,7 @@ func TestImportByHand(t *testing.T) {
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(5 * time.Second)
-		der, err := c.w.Keeper.Request(t.Context(), "admin", false)
+		der, err := c.w.Keeper.Request(t.Context(), "admin", "", false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -418,7 +418,7 @@ func TestDiscardedRequestsAreAbandoned(t *testing.T) {
 		go r.Run(ctx)
 		time.Sleep(5 * time.Minute)
 		r.Probe(ctx, w.Keeper.Present())
-		kept := keyOf(pkitest.Must(w.Keeper.Request(ctx, "admin", true)))
+		kept := keyOf(pkitest.Must(w.Keeper.Request(ctx, "admin", "", true)))
 		time.Sleep(5 * time.Minute)
 		var keys []any
 		for key := range p.pending.Range {

@@ -5,7 +5,7 @@
 // labels, annotations and fields set by others. A resourceVersion in the patch makes it a compare-and-swap.
 //
 // Open never creates objects, and rejects a Secret of another type or with unknown data. The store needs only get,
-// watch and patch on the three objects; Create also needs create. Rows need get, create and patch on ShardNames.
+// watch and patch on the three objects; Create also needs create. Rows need get, create and patch on NAME-rows-N.
 //
 // # Objects
 //

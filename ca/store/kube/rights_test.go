@@ -28,10 +28,14 @@ func shippedRowRule(t *testing.T) rbacv1.PolicyRule {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var shards []string
+	for i := range store.MaxShards {
+		shards = append(shards, shardName(DefaultName, i))
+	}
 	var role rbacv1.Role
 	text, _, _ := strings.Cut(string(data), "\n---\n")
 	if err := yaml.UnmarshalStrict([]byte(text), &role); err != nil || len(role.Rules) != 1 ||
-		!slices.Equal(role.Rules[0].ResourceNames, ShardNames(DefaultName)) {
+		!slices.Equal(role.Rules[0].ResourceNames, shards) {
 		t.Fatalf("the role is %v: %v", role, err)
 	}
 	return role.Rules[0]

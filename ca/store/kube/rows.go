@@ -29,15 +29,6 @@ const (
 
 var _ store.Rows = (*Store)(nil)
 
-// ShardNames returns the names of the Secrets that may hold the rows of the state with this name.
-func ShardNames(name string) []string {
-	names := make([]string, store.MaxShards)
-	for i := range names {
-		names[i] = shardName(name, i)
-	}
-	return names
-}
-
 func shardName(name string, shard int) string { return name + "-rows-" + strconv.Itoa(shard) }
 
 // DocumentRoom returns the limit for store.DocumentRoom. The document must fit in 1 MiB after compression.

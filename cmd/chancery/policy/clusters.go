@@ -52,7 +52,7 @@ func (w *World) inherit(sets []*policy.Set, of []policy.Workload) {
 	if w.all == nil {
 		return
 	}
-	all, _ := attach.SetsWith(w.Parser().Resolver(), w.Mesh, w.all, of)
+	all, _ := attach.Sets(w.Parser().Resolver(), w.Mesh, w.all, of)
 	for i := range sets {
 		annotated := slices.ContainsFunc(w.Objects, func(o policy.Object) bool {
 			return o.Ref.Kind == linkerd.KindNamespace && o.Ref.Name == of[i].Namespace && o.Source == sourceServer

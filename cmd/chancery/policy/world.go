@@ -103,7 +103,7 @@ func (w *World) Effective(one *workloads.Workload) (*policy.Effective, error) {
 // Effectives returns the policies that apply to each workload, and the status of each object.
 func (w *World) Effectives(of []*workloads.Workload) ([]*policy.Effective, []policy.Status, error) {
 	plain := lists.Map(of, func(one *workloads.Workload) policy.Workload { return one.Workload })
-	sets, statuses := attach.SetsWith(w.Parser().Resolver(), w.Mesh, w.Objects, plain)
+	sets, statuses := attach.Sets(w.Parser().Resolver(), w.Mesh, w.Objects, plain)
 	w.inherit(sets, plain)
 	out := make([]*policy.Effective, len(of))
 	for i, set := range sets {

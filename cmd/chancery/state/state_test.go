@@ -285,7 +285,7 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 		}
 		root = active.ID
 		active.Tainted = &at
-		_, err = next.Revoke(s.Domain(), document.Revocation{Predicate: document.Predicate{Serial: "abcd"}, Time: at, Actor: "unix:bob"})
+		_, err = next.Revoke(s.Domain(), document.Revocation{Predicate: document.Predicate{Serial: "abcd"}, Time: at, Actor: "unix:bob"}, at)
 		return err
 	}); err != nil {
 		t.Fatal(err)

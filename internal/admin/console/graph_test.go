@@ -238,7 +238,7 @@ func TestAccountsThatShareADecisionAreAlike(t *testing.T) {
 			objects = append(objects, frontend.Parser{}.ParseJSON(data, ""))
 			texts = append(texts, spec)
 		}
-		sets, _ := attach.SetsWith(nil, policy.Mesh{TrustDomains: []string{"example.org", "old.org"}}, objects, podsOf("a/web"))
+		sets, _ := attach.Sets(nil, policy.Mesh{TrustDomains: []string{"example.org", "old.org"}}, objects, podsOf("a/web"))
 		e, err := policy.NewEffective(sets[0])
 		if err != nil {
 			t.Fatal(err)

@@ -32,9 +32,6 @@ const maxWorkload = 200
 // Identity skips the disconnected consumers of the identity with a path, including those that disconnect later.
 func Identity(path string) Skip { return Skip(identityPrefix + path) }
 
-// NamesIdentity reports whether s is from Identity.
-func (s Skip) NamesIdentity() bool { return strings.HasPrefix(string(s), identityPrefix) }
-
 // IdentityOf returns the skip for the identity of a workload, which agents name as "PROGRAM as PATH". It returns "" if
 // the name has no path, or may have been cut.
 func IdentityOf(workload string) Skip {

@@ -52,7 +52,7 @@ func TestRegistryFollowsAnAPIServer(t *testing.T) {
 	}
 	expect("east", "80/http 10.1.0.1:8080 10.1.0.2:8080,mtls,unready")
 	expect("north", "80/http")
-	if ids, _ := c.env.Naming.SourceIn()("", "shop/cart"); len(ids) != 2 {
+	if ids, _ := c.env.Naming.Source()("", "shop/cart"); len(ids) != 2 {
 		t.Errorf("secure naming has %v; want both pods' accounts", ids)
 	}
 	err := api.Patch(types.MergePatchType).AbsPath("/api/v1/namespaces/shop/pods/old").

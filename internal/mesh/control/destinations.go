@@ -234,7 +234,7 @@ func (c *Controller) inputOf(name registry.Name) *input {
 	in.instances, in.found = c.instancesOf(name)
 	in.instances = slices.DeleteFunc(in.instances, func(i registry.Instance) bool { return i.External })
 	in.headless = slices.ContainsFunc(in.instances, func(i registry.Instance) bool { return i.Headless })
-	in.identities, _ = c.env.Naming.SourceIn()(c.cluster, name.String())
+	in.identities, _ = c.env.Naming.Source()(c.cluster, name.String())
 	slices.Sort(in.identities)
 	return in
 }

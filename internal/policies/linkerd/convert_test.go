@@ -47,7 +47,7 @@ func conversionBase(t *testing.T, s linkerd.Settings) []policy.Object {
 // outcomesOf decides connections to three ports from many clients and addresses.
 func outcomesOf(t *testing.T, s linkerd.Settings, objects []policy.Object) (out []policy.Outcome) {
 	t.Helper()
-	sets, _ := attach.SetsWith(linkerd.NewResolver(s), policy.Mesh{TrustDomains: []string{"td"}}, objects,
+	sets, _ := attach.Sets(linkerd.NewResolver(s), policy.Mesh{TrustDomains: []string{"td"}}, objects,
 		[]policy.Workload{{Namespace: "shop", Name: "cart"}})
 	e, err := policy.NewEffective(sets[0])
 	if err != nil {

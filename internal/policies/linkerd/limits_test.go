@@ -24,7 +24,7 @@ func TestComplexNamespaceClosesOnlyItself(t *testing.T) {
 	if after, _, _ := other.Set(); after != before {
 		t.Error("another namespace's set changed")
 	}
-	w.attacher.Drop("test", wide)
+	w.attacher.Change("test", nil, []policy.Ref{wide})
 	w.expect(everyone, "")
 }
 

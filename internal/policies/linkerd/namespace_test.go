@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
+	"github.com/chancery-project/chancery/policy"
 )
 
 func namespace(name, annotations string) string {
@@ -32,7 +33,7 @@ func TestNamespaceSetsTheDefaultPolicy(t *testing.T) {
 	w.workload.Pod = nil // not known to the server
 	w.follow()
 	w.at(9000).expect("", "M")
-	w.attacher.Drop("test", typo.Ref)
+	w.attacher.Change("test", nil, []policy.Ref{typo.Ref})
 	w.at(9000).expect("U", "")
 
 	if objects, err := w.parser.ParseYAML([]byte(namespace("emoji", "a: b")), ""); len(objects) > 0 || err != nil {

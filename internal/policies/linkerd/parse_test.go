@@ -116,7 +116,7 @@ func FuzzParse(f *testing.F) {
 		p := frontend.Parser{DefaultNamespace: "emoji"}
 		objects, _ := p.ParseYAML([]byte(manifest+"\n---\n"+srv+"---\n"+authorize("ap", toSrv, ref("MeshTLSAuthentication", "a"))), "")
 		w := policy.Workload{Namespace: "emoji", Labels: map[string]string{"app": "web"}}
-		sets, _ := attach.SetsWith(p.Resolver(), policy.Mesh{}, objects, []policy.Workload{w})
+		sets, _ := attach.Sets(p.Resolver(), policy.Mesh{}, objects, []policy.Workload{w})
 		e, err := policy.NewEffective(sets[0])
 		if err == nil {
 			_, err = envoy.Compile(e, envoy.Options{})

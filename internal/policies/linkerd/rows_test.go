@@ -149,7 +149,7 @@ var attachment = []row{
 			authorize("ap", toSrv, ref("MeshTLSAuthentication", "tls, namespace: linkerd")),
 			identities("tls, namespace: linkerd", "prom.viz"+local))
 		w.sending("").expect("M", "W")
-		w.emits(func() { w.attacher.Drop("test", shared) })
+		w.emits(func() { w.attacher.Change("test", nil, []policy.Ref{shared}) })
 		w.sending("").expect("", "M")
 	}},
 	{name: "L22", run: func(w *world) {
@@ -309,7 +309,7 @@ var attachment = []row{
 		for _, ap := range refs {
 			w.sending("GET /metrics").expect("U", "")
 			w.sending("GET /metrics").labels("U", "authz_name="+ap.Name)
-			w.attacher.Drop("test", ap)
+			w.attacher.Change("test", nil, []policy.Ref{ap})
 		}
 		w.sending("GET /metrics").labels("U", "authz_name=all-unauthenticated")
 	}},

@@ -62,7 +62,7 @@ var scenarios = []row{
 		o := w.put(server("srv", "accesPolicy: audit"))
 		w.expect("L", "M")
 		w.at(9090).expect("M", "")
-		w.attacher.Drop("test", o.Ref)
+		w.attacher.Change("test", nil, []policy.Ref{o.Ref})
 		w.put(object("Server", "srv", "podSelector: {}, port: 0"))
 		w.at(9090).expect("", "M")
 	}},

@@ -152,7 +152,7 @@ func TestInvariant13NoClusterWeakensAnother(t *testing.T) {
 			return slices.ContainsFunc(objects["west"], func(y policy.Object) bool { return x.Ref == y.Ref })
 		})
 		for cluster, s := range subscriptions {
-			alone, _ := attach.SetsWith(parser().Resolver(), testMesh, objects[cluster], []policy.Workload{web("")})
+			alone, _ := attach.Sets(parser().Resolver(), testMesh, objects[cluster], []policy.Workload{web("")})
 			own := admitted(t, alone[0])
 			now := admitted(t, setOf(s[0]))
 			if got := admitted(t, setOf(s[1])); fmt.Sprint(got) != fmt.Sprint(own) {

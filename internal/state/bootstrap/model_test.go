@@ -180,7 +180,7 @@ func (m *model) renew(_ *document.Document, s *document.DomainState) string {
 
 func (m *model) revoke(d *document.Document, _ *document.DomainState) string {
 	serial := m.name("")
-	must(d.Revoke(m.config.Domain, document.Revocation{Predicate: document.Predicate{Serial: serial}, Time: time.Now()}))
+	must(d.Revoke(m.config.Domain, document.Revocation{Predicate: document.Predicate{Serial: serial}, Time: time.Now()}, time.Now()))
 	m.state.facts = with(m.state.facts, "revoked "+serial)
 	return "revoke " + serial
 }

@@ -49,7 +49,7 @@ func (r *release) largeState() {
 	r.put(partName(layout.RestoreSecret, 1), "part", data(parts[0]))
 
 	for _, lose := range []func(){
-		func() { r.remove(r.c.State.Namespace, kubestore.ShardNames(kubestore.DefaultName)[0]) },
+		func() { r.remove(r.c.State.Namespace, kubestore.DefaultName+"-rows-0") },
 		func() {},
 		r.loseState,
 	} {

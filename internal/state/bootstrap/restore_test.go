@@ -189,7 +189,7 @@ func (r *release) revoke(serial string) {
 	r.check(replica.Change(r.Context(), st.Store, st.Sealer, func(next *document.Document) error {
 		_, err := next.Revoke(r.c.Domain, document.Revocation{
 			Predicate: document.Predicate{Serial: serial}, Time: time.Now(), Actor: "test",
-		})
+		}, time.Now())
 		return err
 	}))
 }

@@ -42,7 +42,7 @@ func start(t *testing.T, dir string, st *store.SQLite, sealer *keys.Sealer, name
 	logger := slog.New(slog.NewTextHandler(t.Output(), nil)).With("replica", name)
 	log := must(audit.Open(filepath.Join(dir, name+".jsonl")))
 	folder := filepath.Join(dir, name)
-	if !issuelog.Exists(folder) {
+	if _, err := issuelog.PublicKey(folder); err != nil {
 		must(issuelog.Create(folder, fmt.Sprintf("cluster.local/chancery/log/%d", id)))
 	}
 	issuance := must(issuelog.Open(issuelog.Config{Dir: folder, Logger: logger}))

@@ -116,20 +116,9 @@ func (d *Controller) OnChange(f func(services ...string)) {
 	}
 }
 
-// Source returns the lookup that agents use. It is nil if naming is not configured: the server then sends nothing,
-// since another one may have the data.
-func (d *Controller) Source() func(service string) (ids []string, known bool) {
-	if d == nil {
-		return nil
-	}
-	return func(service string) ([]string, bool) {
-		ids, standing := d.SourceIn()("", service)
-		return ids, standing == trust.NamingKnown
-	}
-}
-
-// SourceIn is like Controller.Source for the clients of one cluster.
-func (d *Controller) SourceIn() func(cluster, service string) ([]string, trust.NamingStanding) {
+// Source returns the lookup for the clients of a cluster. It is nil if naming is not configured: the server then sends
+// nothing, since another one may have the data.
+func (d *Controller) Source() func(cluster, service string) ([]string, trust.NamingStanding) {
 	if d == nil {
 		return nil
 	}

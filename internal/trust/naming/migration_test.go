@@ -57,7 +57,7 @@ func TestMigrationBreaks(t *testing.T) {
 	if len(got) != 2 || !strings.Contains(got[0], "a/early: spiffe://new/x") || !strings.Contains(got[1], "a/large") {
 		t.Errorf("got %q", got)
 	}
-	if ids, _ := open(domain(t, "new")).SourceIn()("", "a/large"); len(ids) != maxListed {
+	if ids, _ := open(domain(t, "new")).Source()("", "a/large"); len(ids) != maxListed {
 		t.Errorf("the engine lists %d identities, not %d", len(ids), maxListed)
 	}
 }

@@ -119,10 +119,10 @@ func TestFollowsTheDocument(t *testing.T) {
 		if len(told) != 1 || told[0] != nil {
 			t.Errorf("told %q at the start; that all is known should be told once", told)
 		}
-		if ids, standing := d.SourceIn()("", "shop/web"); standing != trust.NamingKnown || !slices.Equal(ids, []string{"spiffe://alias/ns/shop/sa/web", "spiffe://foreign/x", "spiffe://td/ns/shop/sa/web"}) {
+		if ids, standing := d.Source()("", "shop/web"); standing != trust.NamingKnown || !slices.Equal(ids, []string{"spiffe://alias/ns/shop/sa/web", "spiffe://foreign/x", "spiffe://td/ns/shop/sa/web"}) {
 			t.Errorf("%q, %v", ids, standing)
 		}
-		if ids, standing := d.SourceIn()("", "shop/none"); standing == trust.NamingKnown || len(ids) > 0 {
+		if ids, standing := d.Source()("", "shop/none"); standing == trust.NamingKnown || len(ids) > 0 {
 			t.Errorf("%q, %v", ids, standing)
 		}
 		time.Sleep(10 * time.Second)

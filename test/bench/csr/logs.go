@@ -34,7 +34,7 @@ func reportLogs(ctx context.Context, w io.Writer, dir string, server *target) er
 		auditBytes += len(data)
 		lines += bytes.Count(parts.Must(decoder.DecodeAll(data, nil)), []byte{'\n'})
 	}
-	if issuelog.Exists(dir + "/log") {
+	if _, err := issuelog.PublicKey(dir + "/log"); err == nil {
 		log := parts.Must(issuelog.Open(issuelog.Config{Dir: dir + "/log", Logger: slog.Default()}))
 		parts.Check(errors.Join(log.Maintain(ctx, issuelog.Retention{}, time.Now()), log.Close()))
 		parts.Check(filepath.Walk(dir+"/log", func(_ string, info fs.FileInfo, err error) error {

@@ -5,7 +5,10 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/x509"
+	"encoding/base64"
 	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +16,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -63,6 +67,19 @@ func (p *netPod) switchAgent(binary string) {
 	p.awaitDrained()
 	time.Sleep(2 * time.Second) // an agent can report the proxy as synced before it has sent its listeners
 	p.awaitDrained()
+}
+
+// issuerInUse returns the key ID of the issuer of the proxy's SVID. It asks the proxy: a test that called the agent would
+// be a consumer for which rotations wait.
+func (p *netPod) issuerInUse() []byte {
+	p.t.Helper()
+	dump := p.get("http://127.0.0.1:15000/config_dump?resource=dynamic_active_secrets")
+	chain := regexp.MustCompile(`"certificate_chain": \{\s*"inline_bytes": "(.*?)"`).FindStringSubmatch(dump)
+	if chain == nil {
+		p.t.Fatalf("the proxy has no SVID: %s", dump)
+	}
+	leaf, _ := pem.Decode(pkitest.Must(base64.StdEncoding.DecodeString(chain[1])))
+	return pkitest.Must(x509.ParseCertificate(leaf.Bytes)).AuthorityKeyId
 }
 
 // agentChange is a restart of an agent with some binary.
@@ -160,7 +177,7 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 	admin("state", "downgrade", "--to", "13")
 	admin("rotate", "start", "--root", "--now", "--namespace", back)
 	Eventually(t, patience, "only the called pod has moved", func() error {
-		if bytes.Equal(ledger.agent.WaitSVID(t).AuthorityKeyId, caller.agent.WaitSVID(t).AuthorityKeyId) {
+		if bytes.Equal(ledger.issuerInUse(), caller.issuerInUse()) {
 			return errors.New("both have the same issuer:\n" + admin("rotate", "status"))
 		}
 		return nil

@@ -130,14 +130,14 @@ func TestInjectionIsIdempotent(t *testing.T) {
 
 func TestReinvocationAfterAnotherWebhook(t *testing.T) {
 	data, _ := admit("{metadata: {}, spec: {containers: [{name: a}]}}")
-	pod, names := decode(data)
+	pod, _ := decode(data)
 	if strings.Contains(data, "15020") {
 		t.Errorf("a pod without probes has the probe port: %s", data)
 	}
 	other, _ := decode(`{"spec": {"containers": [{"name": "vault", "livenessProbe": {"tcpSocket": {"port": 1}}}]}}`)
 	pod.Spec.InitContainers = append(other.Spec.Containers, pod.Spec.InitContainers...)
 	data, _ = admit(string(must(json.Marshal(pod))))
-	pod, names = decode(data)
+	pod, names := decode(data)
 	if !slices.Equal(names, []string{initContainer, proxyContainer, drainContainer, "vault"}) ||
 		pod.Spec.InitContainers[3].LivenessProbe.HTTPGet == nil {
 		t.Error(data)

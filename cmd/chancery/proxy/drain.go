@@ -29,8 +29,8 @@ func drainCommand(defaultSocket string) *cobra.Command {
 		Use: "drain", Short: "Keep an injected pod's proxy running until its data is delivered", Args: cli.NoArgs,
 		Long: "Keep an injected pod's proxy running until its data is delivered. This runs in an injected sidecar.\n" +
 			"It waits for SIGTERM, and exits once the peers have received all that the application sent.\n" +
-			"At a gateway, it also does the work of `proxy certificates`. With $" + probe.AddressEnv + ", it also\n" +
-			"runs the kubelet's probes that $" + probe.Env + " defines.",
+			"At a gateway, it also does the work of `proxy certificates`. With $" + probe.AddressEnv + ", it also does\n" +
+			"that of `proxy probes`.",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			p.Logger, err = logs.Logger(cmd.ErrOrStderr())
 			if err != nil {

@@ -8,14 +8,35 @@ import (
 	"net/netip"
 	"os"
 
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/mesh/inject/probe"
 )
 
-// serveProbes runs the kubelet's probes inside an injected pod. The webhook defines them in probe.Env.
+func probesCommand() *cobra.Command {
+	var podIP string
+	var logs cli.LogFlags
+	cmd := &cobra.Command{
+		Use: "probes", Short: "Run the kubelet's probes inside an injected pod", Args: cli.NoArgs,
+		Long: "Run the kubelet's probes inside an injected pod. The webhook defines them in " + probe.Env + ".",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			logger, err := logs.Logger(cmd.ErrOrStderr())
+			if err != nil {
+				return err
+			}
+			return serveProbes(cmd.Context(), podIP, logger)
+		},
+	}
+	cmd.Flags().StringVar(&podIP, "pod-ip", "", "the pod's primary IP address")
+	logs.Add(cmd)
+	return cmd
+}
+
 func serveProbes(ctx context.Context, podIP string, logger *slog.Logger) error {
 	pod, err := netip.ParseAddr(podIP)
 	if err != nil {
-		return fmt.Errorf("$%s: %.60q is not an IP address", probe.AddressEnv, podIP)
+		return fmt.Errorf("--pod-ip: %.60q is not an IP address", podIP)
 	}
 	targets, err := probe.Parse(os.Getenv(probe.Env))
 	if err != nil {

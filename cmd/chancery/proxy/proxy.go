@@ -12,6 +12,6 @@ func Command(defaultSocket string) *cobra.Command {
 	return cli.NewGroup(&cobra.Command{
 		Use: "proxy", Short: "Run Envoy as a sidecar with automatic mTLS",
 		Long: "The agent configures a stock Envoy over ADS. docs/reference/proxy.md describes what the proxy does.",
-	}, bootstrapCommand(defaultSocket), plaintextCommand(), captureCommand(defaultSocket),
+	}, bootstrapCommand(defaultSocket), plaintextCommand(), captureCommand(defaultSocket), probesCommand(),
 		drainCommand(defaultSocket), certificatesCommand(defaultSocket), waypointCommand())
 }

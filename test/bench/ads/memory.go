@@ -79,14 +79,12 @@ func measureAgent(ctx context.Context, dir string) {
 	agent, socket, stop := startMesh(ctx, dir, objects.String())
 	defer stop()
 
-	first := connect(ctx, socket)
-	first.subscribe(ctx, nil)
-	names := first.clusters()
+	connect(ctx, socket).subscribe(ctx)
 	one := parts.Must(parts.ReadMemory(agent.PID())).Private
 	var wg sync.WaitGroup
 	began := time.Now()
 	for range *pods {
-		wg.Go(func() { connect(ctx, socket).subscribe(ctx, names) })
+		wg.Go(func() { connect(ctx, socket).subscribe(ctx) })
 	}
 	done := make(chan struct{})
 	peak := 0.0
@@ -103,8 +101,8 @@ func measureAgent(ctx context.Context, dir string) {
 		*pods, time.Since(began).Seconds(), peak, one)
 }
 
-// subscribe opens a proxy's SDS and ECDS streams and, given the EDS names, fetches its whole configuration.
-func (p *proxy) subscribe(ctx context.Context, names []string) {
+// subscribe opens a proxy's SDS and ECDS streams, and fetches its configuration.
+func (p *proxy) subscribe(ctx context.Context) {
 	type stream interface {
 		Send(*discoveryv3.DiscoveryRequest) error
 		Recv() (*discoveryv3.DiscoveryResponse, error)
@@ -127,12 +125,6 @@ func (p *proxy) subscribe(ctx context.Context, names []string) {
 		get(parts.Must(extensionv3.NewExtensionConfigDiscoveryServiceClient(p.conn).StreamExtensionConfigs(ctx)),
 			"config.core.v3.TypedExtensionConfig", name)
 	}
-	if names != nil {
-		ofService := func(r *discoveryv3.Resource) bool { return strings.ContainsAny(r.Name, "/|") }
-		p.fetch(ads.ClusterType, nil, ofService)
-		p.fetch(ads.EndpointType, names, each)
-		p.fetch(ads.ListenerType, nil, func(r *discoveryv3.Resource) bool {
-			return strings.HasPrefix(r.Name, "outbound|")
-		})
-	}
+	p.load()
+	p.fetch(&request{TypeUrl: ads.ListenerType}, 1, each)
 }

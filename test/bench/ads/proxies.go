@@ -7,12 +7,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync"
+	"slices"
 	"syscall"
 	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
@@ -22,14 +21,7 @@ import (
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
-// node describes a proxy that has a listener for each of the called services.
-var node = sync.OnceValue(func() *corev3.Node {
-	var p ads.Proxy
-	for i := range *called {
-		p.Outbound = append(p.Outbound, parts.Must(ads.ParseOutbound(fmt.Sprintf("%d=%s:80", 7000+i, name(i)))))
-	}
-	return parts.Must(p.Node())
-})
+var node = parts.Must((&ads.Proxy{OnDemand: true}).Node())
 
 type request = discoveryv3.DeltaDiscoveryRequest
 
@@ -55,10 +47,11 @@ func (p *proxy) receive() ([]*discoveryv3.Resource, error) {
 	return r.Resources, p.stream.Send(&request{TypeUrl: r.TypeUrl, ResponseNonce: r.Nonce})
 }
 
-// fetch subscribes, and receives resources until count has accepted one for each called service.
-func (p *proxy) fetch(url string, names []string, count func(*discoveryv3.Resource) bool) {
-	parts.Check(p.stream.Send(&request{Node: node(), TypeUrl: url, ResourceNamesSubscribe: names}))
-	for n := 0; n < *called; {
+// fetch subscribes, and receives resources until count has accepted as many as wanted.
+func (p *proxy) fetch(r *request, want int, count func(*discoveryv3.Resource) bool) {
+	r.Node = node
+	parts.Check(p.stream.Send(r))
+	for n := 0; n < want; {
 		for _, r := range parts.Must(p.receive()) {
 			if count(r) {
 				n++
@@ -67,23 +60,31 @@ func (p *proxy) fetch(url string, names []string, count func(*discoveryv3.Resour
 	}
 }
 
-// clusters fetches the clusters, and returns their EDS names.
-func (p *proxy) clusters() (names []string) {
-	p.fetch(ads.ClusterType, nil, func(r *discoveryv3.Resource) bool {
-		var c clusterv3.Cluster
-		parts.Check(r.Resource.UnmarshalTo(&c))
-		if c.EdsClusterConfig != nil {
-			names = append(names, c.EdsClusterConfig.ServiceName)
-		}
-		return c.EdsClusterConfig != nil
-	})
-	return names
+// load fetches the clusters and endpoints of the called services. Like a proxy that reconnects, it names their addresses.
+func (p *proxy) load() {
+	dialed := map[string]string{}
+	for i := range *called {
+		dialed[ip(240, i+1)+":80"] = "outdated"
+	}
+	var names []string
+	p.fetch(&request{TypeUrl: ads.ClusterType, InitialResourceVersions: dialed}, *called,
+		func(r *discoveryv3.Resource) bool {
+			var c clusterv3.Cluster
+			parts.Check(r.Resource.UnmarshalTo(&c))
+			name := c.GetEdsClusterConfig().GetServiceName()
+			if name == "" || slices.Contains(names, name) {
+				return false
+			}
+			names = append(names, name)
+			return true
+		})
+	p.fetch(&request{TypeUrl: ads.EndpointType, ResourceNamesSubscribe: names}, *called, each)
 }
 
 func each(*discoveryv3.Resource) bool { return true }
 
-// timeChanges returns, for each change, the time until the last proxy has it. To keep the run short, the proxies
-// subscribe to their endpoints but not to clusters and listeners, which an endpoint does not change.
+// timeChanges returns, for each change, the time until the last proxy has it. The proxies do not subscribe to
+// listeners, which an endpoint does not change.
 func timeChanges(ctx context.Context, dir, server string) (took []time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
@@ -92,14 +93,13 @@ func timeChanges(ctx context.Context, dir, server string) (took []time.Duration)
 		fmt.Sprint("-services=", *services), fmt.Sprint("-endpoints=", *endpoints)))
 	defer child.Stop()
 	parts.Check(child.WaitFor(ctx, "the socket", func() bool { _, err := os.Stat(socket); return err == nil }))
-	names := connect(ctx, socket).clusters()
 	received := make(chan []byte, *proxies)
 	var g errgroup.Group
 	g.SetLimit(4)
 	for range *proxies {
 		g.Go(func() error {
 			p := connect(ctx, socket)
-			p.fetch(ads.EndpointType, names, each)
+			p.load()
 			go func() {
 				for all, err := p.receive(); err == nil; all, err = p.receive() {
 					for _, r := range all {

@@ -112,7 +112,7 @@ func startSnapshot(g *grpc.Server) (change func(revision int)) {
 	snapshots := cache.NewSnapshotCache(true, cache.IDHash{}, nil)
 	change = func(revision int) {
 		assignments[0] = assignment(0, revision)
-		parts.Check(snapshots.SetSnapshot(ctx, node().Id, parts.Must(cache.NewSnapshot(fmt.Sprint(revision),
+		parts.Check(snapshots.SetSnapshot(ctx, node.Id, parts.Must(cache.NewSnapshot(fmt.Sprint(revision),
 			map[string][]types.Resource{ads.ClusterType: clusters, ads.EndpointType: assignments}))))
 	}
 	change(0)

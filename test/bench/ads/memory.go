@@ -13,7 +13,6 @@ import (
 	extensionv3 "github.com/envoyproxy/go-control-plane/envoy/service/extension/v3"
 	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
 
-	"github.com/chancery-project/chancery/internal/mesh/ads"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/test/bench/parts"
@@ -126,5 +125,4 @@ func (p *proxy) subscribe(ctx context.Context) {
 			"config.core.v3.TypedExtensionConfig", name)
 	}
 	p.load()
-	p.fetch(&request{TypeUrl: ads.ListenerType}, 1, each)
 }

@@ -60,7 +60,7 @@ func (p *proxy) fetch(r *request, want int, count func(*discoveryv3.Resource) bo
 	}
 }
 
-// load fetches the clusters and endpoints of the called services. Like a proxy that reconnects, it names their addresses.
+// load fetches the called services and the listeners. Like a proxy that reconnects, it names the services' addresses.
 func (p *proxy) load() {
 	dialed := map[string]string{}
 	for i := range *called {
@@ -79,12 +79,12 @@ func (p *proxy) load() {
 			return true
 		})
 	p.fetch(&request{TypeUrl: ads.EndpointType, ResourceNamesSubscribe: names}, *called, each)
+	p.fetch(&request{TypeUrl: ads.ListenerType}, 1, each)
 }
 
 func each(*discoveryv3.Resource) bool { return true }
 
-// timeChanges returns, for each change, the time until the last proxy has it. The proxies do not subscribe to
-// listeners, which an endpoint does not change.
+// timeChanges returns, for each change, the time until the last proxy has it.
 func timeChanges(ctx context.Context, dir, server string) (took []time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
@@ -103,7 +103,9 @@ func timeChanges(ctx context.Context, dir, server string) (took []time.Duration)
 			go func() {
 				for all, err := p.receive(); err == nil; all, err = p.receive() {
 					for _, r := range all {
-						received <- r.Resource.Value
+						if r.Resource.TypeUrl == ads.EndpointType {
+							received <- r.Resource.Value
+						}
 					}
 				}
 			}()

@@ -13,6 +13,7 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"github.com/envoyproxy/go-control-plane/pkg/cache/types"
 	"github.com/envoyproxy/go-control-plane/pkg/cache/v3"
@@ -113,7 +114,10 @@ func startSnapshot(g *grpc.Server) (change func(revision int)) {
 	change = func(revision int) {
 		assignments[0] = assignment(0, revision)
 		parts.Check(snapshots.SetSnapshot(ctx, node.Id, parts.Must(cache.NewSnapshot(fmt.Sprint(revision),
-			map[string][]types.Resource{ads.ClusterType: clusters, ads.EndpointType: assignments}))))
+			map[string][]types.Resource{
+				ads.ClusterType: clusters, ads.EndpointType: assignments,
+				ads.ListenerType: {&listenerv3.Listener{Name: "outbound"}},
+			}))))
 	}
 	change(0)
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(g, xds.NewServer(ctx, snapshots, nil))

@@ -169,7 +169,8 @@ func (f fixture) staleReader() {
 	east := f.others["east"]
 	child := east.resume()
 	agent := east.start("agent", "agent", "/readyz")
-	writer := east.launch("writer", "svid watch"+writeAndReload+"true")
+	writer := east.launch("writer", "svid watch"+writeAndReload+"touch reloaded")
+	east.awaitFile("reloaded")
 	east.eventually("the finding", func() (string, error) { return east.report("status -o json" + c) },
 		"program.stale-roots")
 	f.stop(writer, agent, child)

@@ -20,6 +20,9 @@ const (
 	MaxFederatedBytes  = 1 << 20   // for all bundles, previous ones included
 )
 
+// DefaultRefreshHint applies to a bundle that has no refresh hint (SPIFFE Federation section 4.3).
+const DefaultRefreshHint = 5 * time.Minute
+
 // FederatedDomain holds the bundle of a federated trust domain, whose roots verify only that domain's identities. It is
 // immutable.
 type FederatedDomain struct {

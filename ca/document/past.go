@@ -67,7 +67,7 @@ func (r *PastRotation) tainted() []string {
 // rotations returns the past rotations, and the current one as if it were aborted.
 func (s *DomainState) rotations() []PastRotation {
 	if r := s.Rotation; r != nil {
-		return append([]PastRotation{{Rotation: *r, Ended: r.Since, Outcome: "aborted"}}, s.Past...)
+		return append([]PastRotation{{Rotation: *r, Ended: r.Since, Outcome: OutcomeAborted}}, s.Past...)
 	}
 	return s.Past
 }

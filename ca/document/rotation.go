@@ -45,8 +45,13 @@ const (
 // Urgent reports whether a rotation with this reason replaces certificates before their renewal is due.
 func (r Reason) Urgent() bool { return r == ReasonCompromised || r == ReasonNow || r == ReasonUndo }
 
-// OutcomePreempted is the outcome of a rotation that was replaced by one for a compromised key.
-const OutcomePreempted = "preempted"
+// Outcomes of rotations.
+const (
+	OutcomeDone       = "done"
+	OutcomeAborted    = "aborted"
+	OutcomeRolledBack = "rolled back"
+	OutcomePreempted  = "preempted" // replaced by a rotation for a compromised key
+)
 
 // OverrideAll is the gate of the Override that records the forced removal of a compromised root.
 const OverrideAll = "all"
@@ -144,7 +149,7 @@ func (r *Rotation) Skips() (all []wait.Skip) {
 type PastRotation struct {
 	Rotation
 	Ended   time.Time `json:"ended"`
-	Outcome string    `json:"outcome"` // "done", "aborted", "rolled back", "preempted"
+	Outcome string    `json:"outcome"`
 	// Exposed holds the kinds and IDs of the root and issuer that were still kept for its undo at a later compromise.
 	Exposed []string `json:"exposed,omitempty"`
 	// Readmitted holds the IDs of the roots that it gave up, and that an admin has allowed again.

@@ -13,7 +13,7 @@ const maxWithdrawn = 64
 // abandoned returns the trust domain that the rotation published and gave up, or "".
 func (r *PastRotation) abandoned() string {
 	switch m := r.Migration; {
-	case m == nil || r.Outcome == "done":
+	case m == nil || r.Outcome == OutcomeDone:
 		return ""
 	case r.Back:
 		return m.From
@@ -52,7 +52,7 @@ func (d *Document) keepDomains(key string, replaced *DomainState) {
 			continue
 		}
 		// It gets another ID, because a migration that the config asks for must start again.
-		s.Past = append(slices.Clip(s.Past), PastRotation{Ended: r.Ended, Outcome: "aborted", Rotation: Rotation{
+		s.Past = append(slices.Clip(s.Past), PastRotation{Ended: r.Ended, Outcome: OutcomeAborted, Rotation: Rotation{
 			ID: Hash([]byte(r.ID))[:16], Kind: r.Kind, Reason: r.Reason, Actor: "restore", Phase: r.Phase,
 			Started: r.Started, Since: r.Since, Back: r.Back, Migration: r.Migration.Clone(),
 		}})

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
@@ -41,7 +42,7 @@ func configCheckCommand() *cobra.Command {
 			case len(args) > 0:
 				file = args[0]
 			}
-			data, err := process.ReadConfig(file)
+			data, err := cfgsplit.ReadConfig(file)
 			if err != nil {
 				return err
 			}
@@ -57,9 +58,9 @@ func configCheckCommand() *cobra.Command {
 	return cmd
 }
 
-func printCheck(out io.Writer, format, file, kind string, c *process.Check) error {
+func printCheck(out io.Writer, format, file, kind string, c *cfgsplit.Check) error {
 	if format == "json" {
-		result := map[string]any{"file": file, "kind": kind, "skipped": append([]process.Skipped{}, c.Skipped...)}
+		result := map[string]any{"file": file, "kind": kind, "skipped": append([]cfgsplit.Skipped{}, c.Skipped...)}
 		if len(c.Warnings) > 0 {
 			result["warnings"] = c.Warnings
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/ceremony"
 	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
@@ -60,7 +60,7 @@ func TestEmptyConfigGroupIsEnabledOrRefused(t *testing.T) {
 	for _, config := range configTypes {
 		decode := func(text string) (any, error) {
 			into := reflect.New(config).Interface()
-			return into, process.DecodeConfig([]byte(text), into)
+			return into, cfgsplit.DecodeConfig([]byte(text), into)
 		}
 		walkConfig(config, "", func(path string, typ reflect.Type) {
 			if typ.Kind() == reflect.Pointer {
@@ -100,7 +100,7 @@ func TestEmptyConfigGroupInOtherNotations(t *testing.T) {
 		"admission:\nadmins:\nlisten:\n":                      "",
 		"# nothing\n":                                         "",
 	} {
-		err := process.DecodeConfig([]byte(text), new(server.Config))
+		err := cfgsplit.DecodeConfig([]byte(text), new(server.Config))
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
 		}

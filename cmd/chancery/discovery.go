@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/admin/doctor"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
@@ -235,7 +235,7 @@ func agentIsSetUp(config string) bool {
 }
 
 func isAgentConfig(file string) bool {
-	data, _ := process.ReadConfig(file)
+	data, _ := cfgsplit.ReadConfig(file)
 	return doctor.IsAgentConfig(data)
 }
 

@@ -98,7 +98,7 @@ func (s *metricScan) walk(root ast.Node, scope metricScope, followCalls bool) {
 				scope[types.ExprString(n.Lhs[0])] = n.Rhs[0]
 			}
 		case *ast.CompositeLit:
-			if f := literalFields(n); n.Type != nil && types.ExprString(n.Type) == "process.Expiries" {
+			if f := literalFields(n); n.Type != nil && types.ExprString(n.Type) == "health.Expiries" {
 				s.add(n, "gauge", scope.text(f["Name"]), scope.text(f["Help"]), []string{"certificate"})
 			}
 		case *ast.CallExpr:
@@ -116,7 +116,7 @@ func (s *metricScan) definition(call *ast.CallExpr, scope metricScope) {
 		return
 	}
 	if types.ExprString(call.Fun) == "prometheus.NewDesc" {
-		if _, field := call.Args[0].(*ast.SelectorExpr); field { // process.Expiries, which is read where it is used
+		if _, field := call.Args[0].(*ast.SelectorExpr); field { // health.Expiries, which is read where it is used
 			return
 		}
 		name := scope.text(call.Args[0])

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
@@ -149,7 +149,7 @@ func TestUnknownFieldsAreNamed(t *testing.T) {
 		{new(agent.Config), "naming: [{%: 1}]", "naming[0].%"},
 	} {
 		const name = "colour"
-		err := process.DecodeConfig([]byte(strings.ReplaceAll(c.yaml, "%", name)), c.into)
+		err := cfgsplit.DecodeConfig([]byte(strings.ReplaceAll(c.yaml, "%", name)), c.into)
 		if want := `"` + strings.ReplaceAll(c.path, "%", name) + `"`; err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", c.yaml, err, want)
 		}

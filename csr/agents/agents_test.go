@@ -25,6 +25,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // server serves a hub on loopback; callers name themselves in the metadata.
@@ -105,7 +106,7 @@ func recv(t *testing.T, s chanceryv1.Issuance_SyncClient) *chanceryv1.SyncUpdate
 func send(t *testing.T, s chanceryv1.Issuance_SyncClient, m *chanceryv1.SyncRequest) {
 	t.Helper()
 	m = proto.CloneOf(m)
-	m.Release = cmp.Or(m.Release, syncwire.DevelRelease)
+	m.Release = cmp.Or(m.Release, process.DevelRelease)
 	if err := s.Send(m); err != nil {
 		t.Fatal(err)
 	}

@@ -7,9 +7,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // Metrics holds the metrics of the Sync stream.
@@ -43,7 +43,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 				"by kind (shrunk, changed, key, malformed).",
 		}, []string{"kind"}),
 	}
-	m.SetSelfReport(syncwire.DevelRelease, nil)
+	m.SetSelfReport(process.DevelRelease, nil)
 	f.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_agent_sync_connected",
 		Help: "Open streams over which the server keeps roots and CRLs up to date.",

@@ -16,9 +16,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/trust/publish"
+	"github.com/chancery-project/chancery/rotate/stages"
 )
 
 // This file finds the roots of Linkerd proxies. They come from an environment variable, which is immutable in a pod's
@@ -57,14 +58,14 @@ func (c *Cluster) WatchLinkerd(namespace string) bool {
 	l := &linkerdRoots{namespace: namespace, parsed: map[[sha256.Size]byte][]string{}}
 	l.watch = &kube.Watch{
 		Client: c.client.core, Scheme: c.client.scheme, Resource: "configmaps", Namespace: namespace, Logger: c.log,
-		Fields: "metadata.name=" + publish.LinkerdConfigMap,
+		Fields: "metadata.name=" + layout.LinkerdConfigMap,
 		Object: &corev1.ConfigMap{}, List: func() runtime.Object { return &corev1.ConfigMapList{} },
 		Put: l.put, Drop: func(runtime.Object) { l.put(&corev1.ConfigMap{}) },
 		Replace: func(all []runtime.Object) { l.put(append(all, &corev1.ConfigMap{})[0]) },
 		Hint: func(err error) error {
 			if apierrors.IsForbidden(err) {
 				return fmt.Errorf("%w; the service account needs permission to list and watch the ConfigMap %s/%s",
-					err, namespace, publish.LinkerdConfigMap)
+					err, namespace, layout.LinkerdConfigMap)
 			}
 			return err
 		},
@@ -77,11 +78,11 @@ func (c *Cluster) WatchLinkerd(namespace string) bool {
 
 func (l *linkerdRoots) put(o runtime.Object) {
 	m := o.(*corev1.ConfigMap)
-	roots := l.parse(m.Data[publish.LinkerdKey])
+	roots := l.parse(m.Data[layout.LinkerdKey])
 	var written time.Time // changing a key makes the writer its manager, with a new time
 	for _, e := range m.ManagedFields {
 		if e.Time != nil && e.Time.After(written) && e.FieldsV1 != nil &&
-			bytes.Contains(e.FieldsV1.GetRawBytes(), []byte(`"f:`+publish.LinkerdKey+`"`)) {
+			bytes.Contains(e.FieldsV1.GetRawBytes(), []byte(`"f:`+layout.LinkerdKey+`"`)) {
 			written = e.Time.Time
 		}
 	}
@@ -133,7 +134,7 @@ func (l *linkerdRoots) proxiesOf(p *corev1.Pod) (all []podwatch.Proxy) {
 			}
 		case v.ValueFrom != nil && p.Namespace == l.namespace:
 			ref := v.ValueFrom.ConfigMapKeyRef
-			if ref != nil && ref.Name == publish.LinkerdConfigMap && ref.Key == publish.LinkerdKey {
+			if ref != nil && ref.Name == layout.LinkerdConfigMap && ref.Key == layout.LinkerdKey {
 				all = append(all, podwatch.Proxy{Started: startOf(p, c.Name)})
 			}
 		}
@@ -158,7 +159,7 @@ func (l *linkerdRoots) configMap() (roots []string, changed time.Time) {
 
 // LinkerdHolders returns Linkerd's ConfigMap and the live pods with proxies, including pods that have yet to start. It
 // returns an error if some may be missing.
-func (c *Cluster) LinkerdHolders() ([]publish.Holder, error) {
+func (c *Cluster) LinkerdHolders() ([]stages.Holder, error) {
 	w := c.pods
 	now := time.Now()
 	if w == nil || w.linkerd == nil {
@@ -171,8 +172,8 @@ func (c *Cluster) LinkerdHolders() ([]publish.Holder, error) {
 		return nil, err
 	}
 	roots, changed := w.linkerd.configMap()
-	all := []publish.Holder{
-		{Namespace: w.linkerd.namespace, Name: publish.LinkerdConfigMap, ConfigMap: true, Roots: roots},
+	all := []stages.Holder{
+		{Namespace: w.linkerd.namespace, Name: layout.LinkerdConfigMap, ConfigMap: true, Roots: roots},
 	}
 	w.mu.RLock()
 	defer w.mu.RUnlock()
@@ -181,7 +182,7 @@ func (c *Cluster) LinkerdHolders() ([]publish.Holder, error) {
 			continue
 		}
 		for _, x := range p.proxies() {
-			h := publish.Holder{Namespace: p.Namespace, Name: p.Name, Roots: x.Roots}
+			h := stages.Holder{Namespace: p.Namespace, Name: p.Name, Roots: x.Roots}
 			if x.Roots == nil {
 				if x.Started.IsZero() { // it reads the ConfigMap when it starts, which may be just now
 					x.Started = now

@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
@@ -87,7 +87,7 @@ func (c *ReplaceConfig) parse(p *staged.Replacement) (err error) {
 	if c.Reason != "" && !p.Reason.Urgent() {
 		return fmt.Errorf("reason: %.40q is unknown; use now or %s, or omit it", c.Reason, Compromised)
 	}
-	p.Deadline, err = process.Duration("deadline", c.Deadline)
+	p.Deadline, err = cfgsplit.Duration("deadline", c.Deadline)
 	if err != nil {
 		return err
 	}

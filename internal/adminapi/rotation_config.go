@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // RotationConfig tunes root and issuer rotation.
@@ -40,7 +40,7 @@ type RotationConfig struct {
 // AtLeast returns the config with Readers raised to at least readers. An invalid value is left for ParseRotation to
 // report.
 func (c RotationConfig) AtLeast(readers time.Duration) RotationConfig {
-	if have, err := process.Duration("", c.Readers); err == nil && have < readers {
+	if have, err := cfgsplit.Duration("", c.Readers); err == nil && have < readers {
 		c.Readers = readers.String()
 	}
 	return c
@@ -58,15 +58,15 @@ const maxReaders = 7 * 24 * time.Hour
 // ParseRotation validates the group `rotation`. leaf and root are the longest workload lifetime and the root's
 // lifetime.
 func ParseRotation(c RotationConfig, leaf, root time.Duration) (t RotationTimes, err error) {
-	t.RootMaxAge, err = process.Duration("rotation.rootMaxAge", c.RootMaxAge)
+	t.RootMaxAge, err = cfgsplit.Duration("rotation.rootMaxAge", c.RootMaxAge)
 	if err != nil {
 		return t, err
 	}
-	t.Readers, err = process.Duration("rotation.readers", c.Readers)
+	t.Readers, err = cfgsplit.Duration("rotation.readers", c.Readers)
 	if err != nil {
 		return t, err
 	}
-	t.UndoFor, err = process.Duration("rotation.undoFor", cmp.Or(c.UndoFor, defaultUndo))
+	t.UndoFor, err = cfgsplit.Duration("rotation.undoFor", cmp.Or(c.UndoFor, defaultUndo))
 	if err != nil {
 		return t, err
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/advice/stolen"
-	"github.com/chancery-project/chancery/trust/federation"
 )
 
 // reconnectTime lets agents, which wait up to 30 s between attempts, reconnect and get a new root.
@@ -64,7 +63,7 @@ func (c CA) Deadline() time.Duration {
 	refresh := c.PeerRefresh
 	hasPeers := func(x document.DownstreamServer) bool { return x.Inventory.Endpoint && x.Forgotten.IsZero() }
 	if slices.ContainsFunc(c.State.Downstream, hasPeers) {
-		refresh = max(refresh, federation.DefaultEvery) // a cluster does not report its refresh hint
+		refresh = max(refresh, document.DefaultRefreshHint) // a cluster does not report its refresh hint
 	}
 	return reconnectTime + refresh
 }

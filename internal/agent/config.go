@@ -11,7 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
@@ -178,7 +178,7 @@ type Settings struct {
 
 // Load reads a config file.
 func Load(file string) (*Settings, error) {
-	data, err := process.ReadConfig(file)
+	data, err := cfgsplit.ReadConfig(file)
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +187,7 @@ func Load(file string) (*Settings, error) {
 
 func parseConfig(data []byte, file string) (*Settings, error) {
 	s := &Settings{file: file}
-	if err := process.DecodeConfig(data, &s.Config); err != nil {
+	if err := cfgsplit.DecodeConfig(data, &s.Config); err != nil {
 		return nil, s.configError(err)
 	}
 	return s.complete()
@@ -198,18 +198,18 @@ func (s *Settings) complete() (*Settings, error) {
 	if err := s.checkMachine(); err != nil {
 		return nil, s.configError(err)
 	}
-	process.SetDefault(&s.Socket, DefaultSocket)
-	process.SetDefault(&s.Metrics, "127.0.0.1:9444")
+	cfgsplit.SetDefault(&s.Socket, DefaultSocket)
+	cfgsplit.SetDefault(&s.Metrics, "127.0.0.1:9444")
 	paths := []*string{&s.ServerRoots, &s.TokenFile, &s.Socket, &s.Consumers, &s.Bundle, &s.AddrFile, &s.LabelsFile}
 	paths = append(paths, s.setStateDefaults()...)
 	if s.Broker != nil {
-		process.SetDefault(&s.Broker.Socket, defaultBrokerSocket)
+		cfgsplit.SetDefault(&s.Broker.Socket, defaultBrokerSocket)
 		paths = append(paths, &s.Broker.Socket)
 	}
 	for i := range s.Files {
 		paths = append(paths, &s.Files[i])
 	}
-	if err := process.Absolute(s.file, paths...); err != nil {
+	if err := cfgsplit.Absolute(s.file, paths...); err != nil {
 		return nil, err
 	}
 	checks := []func() error{
@@ -265,7 +265,7 @@ func (s *Settings) checkPresent() error {
 		}
 	}
 	cache := cmp.Or(s.Cache, &CacheConfig{})
-	if err := process.CheckDistinct([]process.File{
+	if err := cfgsplit.CheckDistinct([]cfgsplit.File{
 		{Field: "cache.file", Path: cache.File}, {Field: "cache.keyFile", Path: cache.KeyFile},
 		{Field: "socket", Path: s.Socket}, {Field: "consumers", Path: s.Consumers}, {Field: "bundle", Path: s.Bundle},
 		{Field: "bundle with " + suffixFederation, Path: s.Bundle + suffixFederation},
@@ -274,7 +274,7 @@ func (s *Settings) checkPresent() error {
 		{Field: "bundle with " + suffixPolicies, Path: s.Bundle + suffixPolicies},
 		{Field: "bundle with " + suffixUpdate, Path: s.Bundle + suffixUpdate},
 		{Field: "addrFile", Path: s.AddrFile}},
-		[]process.File{{Field: "serverRoots", Path: s.ServerRoots}, {Field: "tokenFile", Path: s.TokenFile},
+		[]cfgsplit.File{{Field: "serverRoots", Path: s.ServerRoots}, {Field: "tokenFile", Path: s.TokenFile},
 			{Field: "labelsFile", Path: s.LabelsFile}}); err != nil {
 		return err
 	}
@@ -286,22 +286,22 @@ func (s *Settings) checkPresent() error {
 
 func (s *Settings) parse() (err error) {
 	if s.Server != "" {
-		if err := process.CheckAddress("server", s.Server); err != nil {
+		if err := cfgsplit.CheckAddress("server", s.Server); err != nil {
 			return err
 		}
 	}
 	for i, addr := range s.Servers {
-		if err := process.CheckAddress(fmt.Sprintf("servers[%d]", i), addr); err != nil {
+		if err := cfgsplit.CheckAddress(fmt.Sprintf("servers[%d]", i), addr); err != nil {
 			return err
 		}
 		if slices.Contains(s.Servers[:i], addr) {
 			return fmt.Errorf("servers[%d]: %s occurs twice; list each server once", i, addr)
 		}
 	}
-	if err := process.CheckAddress("metrics", s.Metrics); err != nil {
+	if err := cfgsplit.CheckAddress("metrics", s.Metrics); err != nil {
 		return err
 	}
-	s.ttl, err = process.Duration("svidTTL", s.SVIDTTL)
+	s.ttl, err = cfgsplit.Duration("svidTTL", s.SVIDTTL)
 	return err
 }
 

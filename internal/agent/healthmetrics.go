@@ -3,6 +3,7 @@ package agent
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/internal/findings"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -33,7 +34,7 @@ func (c healthCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, k := range c.mode.managers() {
 		if id, _ := k.Current(); id != nil && !k.misannotated() {
 			name := id.ID.String()
-			ratio := process.RemainingRatio(id.Leaf())
+			ratio := findings.RemainingRatio(id.Leaf())
 			if other, ok := lowest[name]; !ok || ratio < other {
 				lowest[name] = ratio
 			}

@@ -7,14 +7,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/internal/findings"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/process"
 )
 
 // Expiries returns collectors for the remaining lifetime of the managers' SVIDs, roots and CRLs.
 func Expiries(managers func() []*IdentityManager) []prometheus.Collector {
-	crls := process.Expiries{
+	crls := findings.Expiries{
 		Name: "chancery_agent_crl_expiry_seconds",
 		Help: "Seconds until the next update of each served CRL, by the issuer's key (label certificate).",
 		Read: func() map[string]time.Time {
@@ -39,7 +39,7 @@ func Expiries(managers func() []*IdentityManager) []prometheus.Collector {
 }
 
 func svidExpiries(managers func() []*IdentityManager) prometheus.Collector {
-	return process.Expiries{
+	return findings.Expiries{
 		Name: "chancery_agent_svid_expiry_seconds",
 		Help: "Seconds until an SVID or root expires, by certificate (a SPIFFE ID, or root and its key identifier).",
 		Read: func() map[string]time.Time {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/agent/attest"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -42,7 +42,7 @@ type CacheConfig struct {
 func (s *Settings) setStateDefaults() (paths []*string) {
 	prefix := s.Socket
 	if s.Node != nil {
-		process.SetDefault(&s.Node.StateDir, "/var/lib/chancery-agent")
+		cfgsplit.SetDefault(&s.Node.StateDir, "/var/lib/chancery-agent")
 		prefix = filepath.Join(s.Node.StateDir, "agent")
 		paths = append(paths, &s.Node.StateDir)
 		s.Cache = cmp.Or(s.Cache, &CacheConfig{})
@@ -51,18 +51,18 @@ func (s *Settings) setStateDefaults() (paths []*string) {
 		}
 	}
 	if m := s.Machine; m != nil {
-		process.SetDefault(&m.StateDir, enroll.DefaultStateDir)
+		cfgsplit.SetDefault(&m.StateDir, enroll.DefaultStateDir)
 		prefix = filepath.Join(m.StateDir, "agent")
 		paths = append(paths, &m.StateDir)
 		s.Cache = cmp.Or(s.Cache, &CacheConfig{})
-		process.SetDefault(&s.Cache.File, prefix+".cache")
-		process.SetDefault(&s.Cache.KeyFile, filepath.Join(m.StateDir, "cache.key"))
+		cfgsplit.SetDefault(&s.Cache.File, prefix+".cache")
+		cfgsplit.SetDefault(&s.Cache.KeyFile, filepath.Join(m.StateDir, "cache.key"))
 	}
-	process.SetDefault(&s.Consumers, prefix+".consumers")
-	process.SetDefault(&s.Bundle, prefix+".bundle") // LoadEnrollment replaces it in machine mode
+	cfgsplit.SetDefault(&s.Consumers, prefix+".consumers")
+	cfgsplit.SetDefault(&s.Bundle, prefix+".bundle") // LoadEnrollment replaces it in machine mode
 	if s.Cache != nil {
-		process.SetDefault(&s.Cache.File, s.Bundle+".cache")
-		process.SetDefault(&s.Cache.KeyFile, "/run/chancery-agent/cache.key")
+		cfgsplit.SetDefault(&s.Cache.File, s.Bundle+".cache")
+		cfgsplit.SetDefault(&s.Cache.KeyFile, "/run/chancery-agent/cache.key")
 		paths = append(paths, &s.Cache.File, &s.Cache.KeyFile)
 	}
 	return paths

@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // Config is the group `linkerd`.
@@ -66,7 +66,7 @@ func Parse(c *Config, workload *ca.Profile, all []clusters.Config) (s Settings, 
 		}
 		return s, nil
 	}
-	if err := process.CheckAddress("linkerd.listen", c.Listen); err != nil {
+	if err := cfgsplit.CheckAddress("linkerd.listen", c.Listen); err != nil {
 		return s, err
 	}
 	s.Cluster, err = pickCluster(c.Cluster, all)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 func TestParse(t *testing.T) {
@@ -37,7 +37,7 @@ func TestParse(t *testing.T) {
 			Linkerd  *Config           `json:"linkerd"`
 		}
 		var s Settings
-		err := process.DecodeConfig([]byte(yaml), &file)
+		err := cfgsplit.DecodeConfig([]byte(yaml), &file)
 		if err == nil {
 			s, err = Parse(file.Linkerd, profile, file.Clusters)
 		}

@@ -8,8 +8,8 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/publish"
 )
 
 // Endpoint is the listener for Linkerd proxies. A nil Endpoint serves nothing.
@@ -35,7 +35,7 @@ func (s Settings) Open(service *csr.Service, own func() *trust.Identity) (*Endpo
 
 // WatchRoots makes the proxies' cluster track their roots, and returns the function that lists them. It returns nil if
 // no proxies are served or pods are not watched. Call it before the cluster runs.
-func (s Settings) WatchRoots(clusters map[string]csr.ClusterConfig) func() ([]publish.Holder, error) {
+func (s Settings) WatchRoots(clusters map[string]csr.ClusterConfig) func() ([]stages.Holder, error) {
 	c, ok := clusters[s.Cluster].Cluster.(*kubeauth.Cluster)
 	if !ok || !c.WatchLinkerd(s.Mesh.ControlNamespace) {
 		return nil

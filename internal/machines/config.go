@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/machines/enroll"
 	"github.com/chancery-project/chancery/internal/machines/enroll/proof"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // Config is the group `machines` of the server's config.
@@ -71,7 +71,7 @@ func (c *Config) Check() error {
 }
 
 func (c *Config) purgeAfter() (time.Duration, error) {
-	after, err := process.Duration("machines.purgeAfter", c.PurgeAfter)
+	after, err := cfgsplit.Duration("machines.purgeAfter", c.PurgeAfter)
 	if after > 0 && after < minPurgeAfter {
 		return 0, fmt.Errorf("machines.purgeAfter: %s is less than a minute; use a value like 30d", c.PurgeAfter)
 	}
@@ -102,7 +102,7 @@ func (c MethodConfig) parse(logger *slog.Logger) (m *method, err error) {
 	if err := checkName("group", c.Group); err != nil && c.Group != "" {
 		return nil, err
 	}
-	m.lifetime, err = process.Duration("lifetime", c.Lifetime)
+	m.lifetime, err = cfgsplit.Duration("lifetime", c.Lifetime)
 	if err != nil {
 		return nil, err
 	}

@@ -31,7 +31,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
 	"github.com/chancery-project/chancery/internal/machines/rows"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -250,7 +250,7 @@ func TestInvalidConfig(t *testing.T) {
 		"methods: [{name: a, " + x509 + "}]":                                "x509: roots",
 	} {
 		var c Config
-		err := process.DecodeConfig([]byte(text), &c)
+		err := cfgsplit.DecodeConfig([]byte(text), &c)
 		if err == nil {
 			err = c.Check()
 		}
@@ -274,7 +274,7 @@ func TestMaxAgeThatOutlastsMachines(t *testing.T) {
 		"methods: [{name: a, lifetime: 30m, tpm: {keysFile: k}}]":         false,
 	} {
 		var c Config
-		if err := process.DecodeConfig([]byte(text), &c); err != nil {
+		if err := cfgsplit.DecodeConfig([]byte(text), &c); err != nil {
 			t.Fatal(err)
 		}
 		if got := pkitest.Must(c.methods(nil))["a"].outlastsMachines(pkitest.Must(c.purgeAfter())); got != want {

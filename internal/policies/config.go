@@ -13,7 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -148,14 +148,14 @@ func (c *Config) Paths() (all []*string) {
 }
 
 // Read returns the input files, for the check that no path has two uses.
-func (c *Config) Read() (all []process.File) {
+func (c *Config) Read() (all []cfgsplit.File) {
 	if c == nil {
 		return nil
 	}
 	for i, path := range c.Files {
-		all = append(all, process.File{Field: fmt.Sprintf("policy.files[%d]", i), Path: path})
+		all = append(all, cfgsplit.File{Field: fmt.Sprintf("policy.files[%d]", i), Path: path})
 	}
-	return append(all, process.File{Field: "policy.meshConfig", Path: c.MeshConfig}, process.File{
+	return append(all, cfgsplit.File{Field: "policy.meshConfig", Path: c.MeshConfig}, cfgsplit.File{
 		Field: "policy.jwks.roots", Path: c.JWKS.Roots,
 	})
 }
@@ -214,7 +214,7 @@ func (p *Settings) checkSources() error {
 			return fmt.Errorf(".files[%d]: %s is listed twice", i, f)
 		}
 	}
-	process.SetDefault(&c.DefaultNamespace, "default")
+	cfgsplit.SetDefault(&c.DefaultNamespace, "default")
 	if !isNamespace(c.DefaultNamespace) {
 		return fmt.Errorf(".defaultNamespace: %.80q is not a valid namespace name", c.DefaultNamespace)
 	}
@@ -278,7 +278,7 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 		return out, errors.New("name: must be the name that policies use for the provider, at most 253 bytes")
 	}
 	var err error
-	out.Timeout, err = process.Duration("timeout", c.Timeout)
+	out.Timeout, err = cfgsplit.Duration("timeout", c.Timeout)
 	if err != nil {
 		return out, err
 	}
@@ -365,7 +365,7 @@ func (p *Settings) checkWebhook() error {
 	}
 	own := *c
 	p.webhook = &own
-	process.SetDefault(&own.Configuration, "chancery-policy")
+	cfgsplit.SetDefault(&own.Configuration, "chancery-policy")
 	switch {
 	case c.Listen == "":
 		return errors.New(".webhook.listen is missing; set an address such as 0.0.0.0:9444")
@@ -381,5 +381,5 @@ func (p *Settings) checkWebhook() error {
 	if p.webhookOf < 0 {
 		return fmt.Errorf(".webhook.cluster: %.80q is not in policy.clusters", c.Cluster)
 	}
-	return process.CheckAddress(".webhook.listen", c.Listen)
+	return cfgsplit.CheckAddress(".webhook.listen", c.Listen)
 }

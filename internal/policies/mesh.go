@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/policy"
 	istiomesh "github.com/chancery-project/chancery/policy/istio/mesh"
 	"github.com/chancery-project/chancery/trust"
@@ -47,12 +47,12 @@ func (d *Controller) openMesh() error {
 		if err := d.readMesh(file); err != nil && d.readMesh(d.goodMeshFile()) != nil {
 			return fmt.Errorf("policy.meshConfig: %w", err)
 		}
-		process.SetDefault(&d.mesh.root, d.mesh.file.RootNamespace)
+		cfgsplit.SetDefault(&d.mesh.root, d.mesh.file.RootNamespace)
 		d.meshFile = NewWatcher(FilesConfig{
 			Paths: []string{file}, Take: d.takeMesh, Gone: func(string) {}, Logger: d.env.Logger,
 		})
 	}
-	process.SetDefault(&d.mesh.root, defaultRoot)
+	cfgsplit.SetDefault(&d.mesh.root, defaultRoot)
 	return nil
 }
 
@@ -69,7 +69,7 @@ func (p *Settings) CheckMeshConfig(goodFile string) error {
 	trial := &Controller{settings: p, env: Env{Logger: slog.New(slog.DiscardHandler)}} // it keeps no copy
 	err := trial.readMesh(p.config.MeshConfig)
 	if trial.readMesh((&Controller{env: Env{GoodFile: goodFile}}).goodMeshFile()) == nil {
-		return process.Inconclusive(err)
+		return cfgsplit.Inconclusive(err)
 	}
 	return err
 }
@@ -129,7 +129,7 @@ func (d *Controller) meshNow() policy.Mesh {
 		maps.Copy(next.Providers, from)
 	}
 	next.Paths = cmp.Or(next.Paths, m.file.Paths, policy.PathBase)
-	process.SetDefault(&next.TLS.MinProtocolVersion, m.file.TLS.MinProtocolVersion)
+	cfgsplit.SetDefault(&next.TLS.MinProtocolVersion, m.file.TLS.MinProtocolVersion)
 	if len(next.TLS.CipherSuites) == 0 {
 		next.TLS.CipherSuites = m.file.TLS.CipherSuites
 	}

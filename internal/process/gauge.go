@@ -1,7 +1,6 @@
 package process
 
 import (
-	"crypto/x509"
 	"time"
 )
 
@@ -14,9 +13,4 @@ func Truth(b bool) float64 {
 		return 1
 	}
 	return 0
-}
-
-// RemainingRatio returns the share of a certificate's lifetime that is left. It is negative after expiry.
-func RemainingRatio(c *x509.Certificate) float64 {
-	return time.Until(c.NotAfter).Seconds() / max(c.NotAfter.Sub(c.NotBefore).Seconds(), 1)
 }

@@ -83,23 +83,3 @@ func (h HTTP) handler(addr net.Addr) http.Handler {
 	}
 	return mux
 }
-
-// Expiries collects the seconds until certificates expire, read at each scrape.
-type Expiries struct {
-	Name, Help string
-	Read       func() map[string]time.Time // expiry by certificate name
-}
-
-func (e Expiries) desc() *prometheus.Desc {
-	return prometheus.NewDesc(e.Name, e.Help, []string{"certificate"}, nil)
-}
-
-// Describe implements prometheus.Collector.
-func (e Expiries) Describe(ch chan<- *prometheus.Desc) { ch <- e.desc() }
-
-// Collect implements prometheus.Collector.
-func (e Expiries) Collect(ch chan<- prometheus.Metric) {
-	for name, end := range e.Read() {
-		ch <- prometheus.MustNewConstMetric(e.desc(), prometheus.GaugeValue, time.Until(end).Seconds(), name)
-	}
-}

@@ -6,9 +6,10 @@ import (
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
+
+// DevelRelease is the release that a build without a version reports.
+const DevelRelease = "devel"
 
 var version atomic.Pointer[string]
 
@@ -24,7 +25,7 @@ func Version() string {
 }
 
 // Release returns the version that servers and agents report. It is never empty, because a server refuses that.
-func Release() string { return cmp.Or(Version(), syncwire.DevelRelease) }
+func Release() string { return cmp.Or(Version(), DevelRelease) }
 
 func buildInfo() prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/chancery-project/chancery/csr/admission"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // AdmissionConfig limits load. Concurrency and queueing are always bounded; rates apply only where they are set.
@@ -35,7 +35,7 @@ type RateConfig struct {
 
 // ParseAdmission validates the group `admission`.
 func ParseAdmission(c AdmissionConfig) (admission.Config, error) {
-	wait, err := process.Duration("admission.maxWait", c.MaxWait)
+	wait, err := cfgsplit.Duration("admission.maxWait", c.MaxWait)
 	if err != nil {
 		return admission.Config{}, err
 	}

@@ -14,18 +14,18 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // Check says whether a server would start with data as its config file. It changes nothing, and tries no PIN.
-func Check(ctx context.Context, data []byte, file string) *process.Check {
-	c := new(process.Check)
+func Check(ctx context.Context, data []byte, file string) *cfgsplit.Check {
+	c := new(cfgsplit.Check)
 	if own := locate(data, file); own.State.Dir != "" {
 		c.FindHost(filepath.Join(own.State.Dir, "state.mark"), own.State.SQLite, own.AuditLog)
 	}
 	s, err := parseConfig(data, file, func(config *Config) { config.omitUnseen(c) })
 	if err != nil {
-		return &process.Check{Err: err}
+		return &cfgsplit.Check{Err: err}
 	}
 	c.Err = s.check(ctx, c, nil)
 	return c
@@ -33,7 +33,7 @@ func Check(ctx context.Context, data []byte, file string) *process.Check {
 
 // CheckText is Check for a config of another host. The CA's document may be nil.
 func CheckText(ctx context.Context, data []byte, name string, doc *document.Document) error {
-	c := new(process.Check)
+	c := new(cfgsplit.Check)
 	s, err := parseConfig(data, name, func(config *Config) { config.omitUnseen(c) })
 	if err != nil {
 		return err
@@ -45,9 +45,9 @@ func CheckText(ctx context.Context, data []byte, name string, doc *document.Docu
 }
 
 // omitUnseen removes what parseConfig would look up on this host in vain: its name, and the database's TLS files.
-func (c *Config) omitUnseen(check *process.Check) {
+func (c *Config) omitUnseen(check *cfgsplit.Check) {
 	if !check.OnHost {
-		process.SetDefault(&c.State.Replica, "server")
+		cfgsplit.SetDefault(&c.State.Replica, "server")
 	}
 	if c.State.Postgres == nil {
 		return
@@ -73,20 +73,20 @@ func (c *Config) omitUnseen(check *process.Check) {
 }
 
 // check follows Open and Listen. running is the server in this process that a restart would replace, or nil.
-func (s *Settings) check(ctx context.Context, c *process.Check, running *core) error {
+func (s *Settings) check(ctx context.Context, c *cfgsplit.Check, running *core) error {
 	s.clusters.Check(c, c.OnHost && s.hasServed(), running != nil)
 	_, _, err := s.linkerdPolicies()
 	c.Refuse(err)
 	blind := slices.ContainsFunc(s.Clusters, func(k clusters.Config) bool { return k.Kubeconfig == "" && !k.InCluster })
 	c.Refuse(s.dnsNames.CheckClusters(len(s.Clusters) > 0 && !blind))
 	s.checkAddresses(c, running)
-	c.Host("auditLog", func() error { return s.explainAuditLog(process.CanAppend(s.AuditLog)) })
+	c.Host("auditLog", func() error { return s.explainAuditLog(cfgsplit.CanAppend(s.AuditLog)) })
 	s.checkState(ctx, c, running)
 	c.Host("state.dir", func() error {
-		return cmp.Or(process.CanReplace(s.stateStore.Mark()), process.CanServeSocket(s.AdminSocket()))
+		return cmp.Or(cfgsplit.CanReplace(s.stateStore.Mark()), cfgsplit.CanServeSocket(s.AdminSocket()))
 	})
 	if s.AddrFile != "" {
-		c.Host("addrFile", func() error { return process.CanReplace(s.AddrFile) })
+		c.Host("addrFile", func() error { return cfgsplit.CanReplace(s.AddrFile) })
 	}
 	if s.Policy != nil && s.Policy.MeshConfig != "" {
 		c.Host("policy.meshConfig", func() error { return s.policies.CheckMeshConfig(s.PolicyObjects()) })
@@ -133,7 +133,7 @@ func (a address) overlaps(b address) bool {
 	return sameHost && a.port == b.port && a.port != "0"
 }
 
-func (s *Settings) checkAddresses(c *process.Check, running *core) {
+func (s *Settings) checkAddresses(c *cfgsplit.Check, running *core) {
 	var own []address
 	if running != nil {
 		own = append(running.settings.addresses(), running.current().addresses()...)
@@ -146,7 +146,7 @@ func (s *Settings) checkAddresses(c *process.Check, running *core) {
 		mayHavePort := func(b address) bool { return b.port == a.port || (b.port == "0" && b.key == a.key) }
 		mayBeOwn := running == nil || slices.ContainsFunc(own, mayHavePort)
 		if !slices.Contains(own, a) {
-			c.Host(a.key, func() error { return process.CanListen(net.JoinHostPort(a.host, a.port), mayBeOwn) })
+			c.Host(a.key, func() error { return cfgsplit.CanListen(net.JoinHostPort(a.host, a.port), mayBeOwn) })
 		}
 	}
 }

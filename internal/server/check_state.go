@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/lib/host"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/trust/sources"
 )
 
@@ -41,7 +41,7 @@ type stateCheck struct {
 	log     document.LogState
 }
 
-func (s *Settings) checkState(ctx context.Context, c *process.Check, running *core) {
+func (s *Settings) checkState(ctx context.Context, c *cfgsplit.Check, running *core) {
 	k := &stateCheck{Settings: s}
 	if running != nil && s.sameStore(running.settings) {
 		k.running = running
@@ -111,9 +111,9 @@ func (k *stateCheck) read(ctx context.Context) (err error) {
 	case otherHost: // unlike an outage, this does not pass
 		return err
 	case !k.stateStore.Shared():
-		return cmp.Or(process.CanAppend(k.State.SQLite), process.Inconclusive(err))
+		return cmp.Or(cfgsplit.CanAppend(k.State.SQLite), cfgsplit.Inconclusive(err))
 	}
-	return process.Inconclusive(err)
+	return cfgsplit.Inconclusive(err)
 }
 
 func (k *stateCheck) unseal() (err error) {
@@ -137,12 +137,12 @@ func (k *stateCheck) checkLog() error {
 		isNew := errors.Is(err, fs.ErrNotExist) && (own == nil || own.DeclaredDead != nil)
 		recovered := k.doc.Of(k.domain).Recovered
 		if isNew || (recovered != nil && slices.Contains(recovered.Logs, key)) { // the start creates a log
-			return process.CanMakeDir(k.IssuanceLog)
+			return cfgsplit.CanMakeDir(k.IssuanceLog)
 		}
 		if err == nil {
 			k.log, err = state(key)
 		}
-		if err := cmp.Or(err, process.CanMakeDir(k.IssuanceLog)); err != nil {
+		if err := cmp.Or(err, cfgsplit.CanMakeDir(k.IssuanceLog)); err != nil {
 			return err
 		}
 	}
@@ -161,7 +161,7 @@ func (k *stateCheck) checkReplica(ctx context.Context) error {
 	}
 	err := c.Check(k.doc, k.data)
 	if before := k.version; err != nil && (k.read(ctx) != nil || k.version != before) {
-		return process.Inconclusive(errors.New("the state has changed during the check"))
+		return cfgsplit.Inconclusive(errors.New("the state has changed during the check"))
 	}
 	return err
 }
@@ -172,7 +172,7 @@ func (k *stateCheck) checkKey(ctx context.Context, issuer *document.Authority) e
 	}
 	isService := func(c sources.KeysConfig) bool { return c.PKCS11 != "" || c.KMS != "" || c.Secrets != nil }
 	if isService(k.Keys) || isService(k.Previous.Keys) {
-		return process.Inconclusive(errors.New("the check does not open a key store, because a wrong PIN could lock it"))
+		return cfgsplit.Inconclusive(errors.New("the check does not open a key store, because a wrong PIN could lock it"))
 	}
 	stores := sources.OpenKeyStores(ctx, k.keys, k.previousKeys, k.sealer, slog.New(slog.DiscardHandler))
 	defer stores.Close()
@@ -190,15 +190,15 @@ func (k *stateCheck) checkKey(ctx context.Context, issuer *document.Authority) e
 	cert, _ := issuer.X509()
 	isValid := cert != nil && !time.Now().Before(cert.NotBefore) && !issuer.Ended(time.Now())
 	if !isValid || k.Issuer != nil { // the server then starts, and may get another issuer
-		return process.Inconclusive(err)
+		return cfgsplit.Inconclusive(err)
 	}
-	return cmp.Or(err, process.Inconclusive(stores.Err()))
+	return cmp.Or(err, cfgsplit.Inconclusive(stores.Err()))
 }
 
 func (k *stateCheck) checkPlugged(issuer *document.Authority) error {
 	p := k.plugged()
 	if p == nil {
-		return process.Inconclusive(fmt.Errorf("it is not set, so the server lacks the key of issuer %s", issuer.ID))
+		return cfgsplit.Inconclusive(fmt.Errorf("it is not set, so the server lacks the key of issuer %s", issuer.ID))
 	}
 	_, err := files.Read(p.Dir, p.Layout)
 	switch {
@@ -206,7 +206,7 @@ func (k *stateCheck) checkPlugged(issuer *document.Authority) error {
 	case err != nil:
 		return err
 	case !k.Issuer.mayHold(issuer):
-		return process.Inconclusive(fmt.Errorf("%s lacks the key of the active issuer, %s", p.Dir, issuer.ID))
+		return cfgsplit.Inconclusive(fmt.Errorf("%s lacks the key of the active issuer, %s", p.Dir, issuer.ID))
 	}
-	return process.Inconclusive(p.Check(k.doc.Present(k.domain), k.Profiles()))
+	return cfgsplit.Inconclusive(p.Check(k.doc.Present(k.domain), k.Profiles()))
 }

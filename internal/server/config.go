@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/machines"
 	"github.com/chancery-project/chancery/internal/mesh/control"
 	"github.com/chancery-project/chancery/internal/policies"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/state/logs"
 	"github.com/chancery-project/chancery/internal/state/stores"
 	serverfederation "github.com/chancery-project/chancery/internal/trust/federation"
@@ -175,8 +175,8 @@ type IssuerConfig struct {
 
 // setDefaults fills in what the file leaves out and makes paths absolute.
 func (c *Config) setDefaults(file string) error {
-	process.SetDefault(&c.Listen, "127.0.0.1:8443")
-	process.SetDefault(&c.Metrics, "127.0.0.1:9443")
+	cfgsplit.SetDefault(&c.Listen, "127.0.0.1:8443")
+	cfgsplit.SetDefault(&c.Metrics, "127.0.0.1:9443")
 	paths := append([]*string{&c.AddrFile, &c.AuditLog, &c.IssuanceLog}, c.State.Paths()...)
 	paths = append(paths, c.Keys.Paths()...)
 	for _, i := range []*IssuerConfig{c.Issuer, c.Previous.Issuer} {
@@ -197,7 +197,7 @@ func (c *Config) setDefaults(file string) error {
 	}
 	paths = append(append(paths, c.BundleEndpoint.Paths()...), c.Policy.Paths()...)
 	paths = append(append(paths, c.Mesh.Paths()...), c.Machines.Paths()...)
-	if err := process.Absolute(file, paths...); err != nil {
+	if err := cfgsplit.Absolute(file, paths...); err != nil {
 		return err
 	}
 	return c.State.SetDefaults(c.AuditLog)

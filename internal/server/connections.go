@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // ConnectionsConfig controls when client connections close.
@@ -33,11 +33,11 @@ type ConnectionTimes struct {
 
 // ParseConnections validates the group `connections`.
 func ParseConnections(c ConnectionsConfig) (t ConnectionTimes, err error) {
-	t.MaxAge, err = process.Duration("connections.maxAge", c.MaxAge)
+	t.MaxAge, err = cfgsplit.Duration("connections.maxAge", c.MaxAge)
 	if err != nil {
 		return t, err
 	}
-	t.DrainDelay, err = process.Duration("connections.drainDelay", c.DrainDelay)
+	t.DrainDelay, err = cfgsplit.Duration("connections.drainDelay", c.DrainDelay)
 	if err != nil {
 		return t, err
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/trust/sources"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -49,7 +49,7 @@ func parseDownstream(
 		if _, twice := grants[id]; twice {
 			return nil, fmt.Errorf("%s.identity: %s is listed twice", field, id)
 		}
-		d, err := process.Duration(field+".maxLifetime", c.MaxLifetime)
+		d, err := cfgsplit.Duration(field+".maxLifetime", c.MaxLifetime)
 		if err == nil {
 			err = sources.CheckLifetime(field+".maxLifetime", d)
 		}

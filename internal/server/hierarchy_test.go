@@ -56,7 +56,7 @@ func inDomain(domain string, sites ...*testCA) func() error {
 func checkNoOverrides(t *testing.T, sites ...*testCA) {
 	t.Helper()
 	for _, s := range sites {
-		if past := s.state().Past[0]; past.Outcome != stages.OutcomeDone || len(past.Overrides) > 0 {
+		if past := s.state().Past[0]; past.Outcome != document.OutcomeDone || len(past.Overrides) > 0 {
 			t.Errorf("the rotation of %s finished as %+v", s.Name, past)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // LifetimesConfig sets the lifetimes of CA certificates.
@@ -28,11 +28,11 @@ const minIssuerLifetime = 10 * time.Minute
 
 // ParseLifetimes validates the group `lifetimes`. leaf is the default lifetime of workload certificates.
 func ParseLifetimes(c LifetimesConfig, leaf time.Duration) (*Lifetimes, error) {
-	root, err := process.Duration("lifetimes.root", c.Root)
+	root, err := cfgsplit.Duration("lifetimes.root", c.Root)
 	if err != nil {
 		return nil, err
 	}
-	issuer, err := process.Duration("lifetimes.issuer", c.Issuer)
+	issuer, err := cfgsplit.Duration("lifetimes.issuer", c.Issuer)
 	if err != nil {
 		return nil, err
 	}

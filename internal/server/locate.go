@@ -6,7 +6,7 @@ import (
 	"regexp"
 
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // locate reads only the keys that place a server's own files, whatever is wrong with the others. A mistake in `state`
@@ -34,11 +34,11 @@ func decodeKey(data []byte, key string, into *Config) error {
 	if json.Unmarshal(document, &keys) != nil || keys[key] == nil {
 		return fmt.Errorf("%s is missing", key)
 	}
-	return process.DecodeConfig(fmt.Appendf(nil, `{%q: %s}`, key, keys[key]), into)
+	return cfgsplit.DecodeConfig(fmt.Appendf(nil, `{%q: %s}`, key, keys[key]), into)
 }
 
 // StateDirOf returns the state directory of a config that may be invalid, or "" if it does not say.
 func StateDirOf(file string) string {
-	data, _ := process.ReadConfig(file)
+	data, _ := cfgsplit.ReadConfig(file)
 	return locate(data, file).State.Dir
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/control"
 	"github.com/chancery-project/chancery/internal/policies"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/trust/naming"
 )
 
@@ -81,8 +81,8 @@ func (s *Settings) PolicyKeys() string { return s.stateStore.Beside("policy-keys
 func (s *Settings) globalExports() string { return s.stateStore.Beside("mesh-global.json") }
 
 // meshCaches lists the files that the mesh writes.
-func (s *Settings) meshCaches() []process.File {
-	return []process.File{
+func (s *Settings) meshCaches() []cfgsplit.File {
+	return []cfgsplit.File{
 		{Field: "the JWKS cache", Path: s.PolicyKeys()}, {Field: "the policy cache", Path: s.PolicyObjects()},
 		{Field: "the mesh cache", Path: s.meshObjects()}, {Field: "the cache of global Services", Path: s.globalExports()},
 		{Field: "the cache of Linkerd's settings", Path: policies.InstallationFile(s.PolicyObjects())},

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/findings"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -31,7 +32,7 @@ var (
 
 // registerMetrics adds the metrics that need the assembled server.
 func (s *Server) registerMetrics() {
-	s.registry.MustRegister(healthCollector{s}, s.downstream, process.Expiries{
+	s.registry.MustRegister(healthCollector{s}, s.downstream, findings.Expiries{
 		Name: "chancery_ca_certificate_expiry_seconds", Read: s.expiries,
 		Help: "Seconds until a certificate of the authority, or the server's own, expires.",
 	})
@@ -75,7 +76,7 @@ func (c healthCollector) Collect(ch chan<- prometheus.Metric) {
 func (c healthCollector) collectCertificates(send sendGauge) {
 	if own := c.own(); own != nil { // without an ID, which would start a series at each renewal
 		send(remainingDesc, time.Until(own.NotAfter()).Seconds(), checkup.KindServer, "")
-		send(ratioDesc, process.RemainingRatio(own.Leaf()), checkup.KindServer, "")
+		send(ratioDesc, findings.RemainingRatio(own.Leaf()), checkup.KindServer, "")
 	}
 	var chain, roots []*x509.Certificate
 	if i := c.authority.InUse(); i != nil {

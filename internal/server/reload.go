@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/action"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // reloadable lists the keys that a reload applies, and takeReloadable copies them. The gates of a rotation rely on
@@ -57,7 +57,7 @@ func (s *core) readConfigChange() (change configChange, err error) {
 	if s.settings.source == nil {
 		return change, errors.New("the config was not read from a regular file")
 	}
-	data, err := process.ReadConfig(s.settings.file)
+	data, err := cfgsplit.ReadConfig(s.settings.file)
 	unchanged := bytes.Equal(data, s.settings.source) && s.current() == s.settings
 	if err != nil || unchanged {
 		return change, err
@@ -76,7 +76,7 @@ func (s *core) readConfigChange() (change configChange, err error) {
 		return !isReloadable(key)
 	})
 	// The host matters only to keys that need a restart. Its faults must not keep an admin from being removed.
-	check := &process.Check{OnHost: len(change.restart) > 0}
+	check := &cfgsplit.Check{OnHost: len(change.restart) > 0}
 	err = change.file.check(context.Background(), check, s)
 	for _, skipped := range check.Skipped {
 		if slices.ContainsFunc(change.restart, func(key string) bool { return groupOf(key) == groupOf(skipped.Key) }) {

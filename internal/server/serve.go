@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/process/memlimit"
 )
 
@@ -19,7 +20,7 @@ const startTimeout = 30 * time.Second
 // Serve runs a server as the main job of this process, until ctx is canceled.
 func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
 	// Open and Listen do for real what the rest of the check predicts.
-	if err := settings.check(ctx, new(process.Check), nil); err != nil {
+	if err := settings.check(ctx, new(cfgsplit.Check), nil); err != nil {
 		return err
 	}
 	s, err := Open(ctx, settings, logger)

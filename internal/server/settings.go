@@ -26,7 +26,7 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/sys"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/state/stores"
 	serverfederation "github.com/chancery-project/chancery/internal/trust/federation"
 	"github.com/chancery-project/chancery/internal/trust/naming"
@@ -78,7 +78,7 @@ type Settings struct {
 // Load reads a config file. If this process is root, the state that it creates from then on belongs to the owner of the
 // state directory.
 func Load(file string) (*Settings, error) {
-	data, err := process.ReadConfig(file)
+	data, err := cfgsplit.ReadConfig(file)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func Load(file string) (*Settings, error) {
 // parseConfig parses data as the contents of file. It applies the edits before it validates anything.
 func parseConfig(data []byte, file string, edits ...func(*Config)) (*Settings, error) {
 	s := &Settings{file: file}
-	if err := process.DecodeConfig(data, &s.Config); err != nil {
+	if err := cfgsplit.DecodeConfig(data, &s.Config); err != nil {
 		return nil, s.configError(err)
 	}
 	for _, edit := range edits {
@@ -114,7 +114,7 @@ func parseConfig(data []byte, file string, edits ...func(*Config)) (*Settings, e
 			return nil, s.configError(err)
 		}
 	}
-	s.blanks = process.DescribeBlanks(data, &s.Config, laterDefaults)
+	s.blanks = cfgsplit.DescribeBlanks(data, &s.Config, laterDefaults)
 	return s, nil
 }
 
@@ -229,10 +229,10 @@ func (s *Settings) parse() (err error) {
 	if err := siblings.Check(s.Siblings); err != nil {
 		return err
 	}
-	if err := process.CheckAddress("listen", s.Listen); err != nil {
+	if err := cfgsplit.CheckAddress("listen", s.Listen); err != nil {
 		return err
 	}
-	return process.CheckAddress("metrics", s.Metrics)
+	return cfgsplit.CheckAddress("metrics", s.Metrics)
 }
 
 // parseClusters parses the clusters, and the settings that refer to them.
@@ -286,7 +286,7 @@ func (c *IssuerConfig) check() error {
 
 // checkFiles rejects a path that is used for two purposes.
 func (s *Settings) checkFiles() error {
-	written := []process.File{
+	written := []cfgsplit.File{
 		{Field: "state.sqlite", Path: s.State.SQLite}, {
 			Field: "state.sealingKey", Path: s.State.SealingKey,
 		}, {Field: "auditLog", Path: s.AuditLog},
@@ -295,34 +295,34 @@ func (s *Settings) checkFiles() error {
 		{Field: "keys.dir", Path: s.Keys.Dir}, {Field: "the record of server names", Path: s.serverNamesFile()},
 		{Field: "the roots file for agents", Path: s.RootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()},
 	}
-	written = append(append(written, s.meshCaches()...), process.File{Field: "the saved issuer key", Path: s.SavedKeys()})
+	written = append(append(written, s.meshCaches()...), cfgsplit.File{Field: "the saved issuer key", Path: s.SavedKeys()})
 	file, err := filepath.Abs(s.file)
 	if err != nil {
 		return err
 	}
-	return process.CheckDistinct(written, append(s.readFiles(), process.File{Field: "this config", Path: file}))
+	return cfgsplit.CheckDistinct(written, append(s.readFiles(), cfgsplit.File{Field: "this config", Path: file}))
 }
 
 // readFiles lists the files that the config names and the server only reads.
-func (s *Settings) readFiles() []process.File {
-	read := []process.File{{Field: "keys.passphraseFile", Path: s.Keys.PassphraseFile}}
+func (s *Settings) readFiles() []cfgsplit.File {
+	read := []cfgsplit.File{{Field: "keys.passphraseFile", Path: s.Keys.PassphraseFile}}
 	if i := s.Issuer; i != nil {
-		read = append(read, process.File{Field: "issuer.cacerts", Path: i.CACerts},
-			process.File{Field: "issuer.tls", Path: i.TLS})
+		read = append(read, cfgsplit.File{Field: "issuer.cacerts", Path: i.CACerts},
+			cfgsplit.File{Field: "issuer.tls", Path: i.TLS})
 	}
 	if p := s.State.Postgres; p != nil {
-		read = append(read, process.File{Field: "state.postgres.passwordFile", Path: p.PasswordFile})
+		read = append(read, cfgsplit.File{Field: "state.postgres.passwordFile", Path: p.PasswordFile})
 	}
 	if k := s.State.Kubernetes; k != nil {
-		read = append(read, process.File{Field: "state.kubernetes.kubeconfig", Path: k.Kubeconfig})
+		read = append(read, cfgsplit.File{Field: "state.kubernetes.kubeconfig", Path: k.Kubeconfig})
 	}
 	for i, c := range s.Clusters {
-		read = append(read, process.File{Field: fmt.Sprintf("clusters[%d].jwksFile", i), Path: c.JWKSFile},
-			process.File{Field: fmt.Sprintf("clusters[%d].kubeconfig", i), Path: c.Kubeconfig})
+		read = append(read, cfgsplit.File{Field: fmt.Sprintf("clusters[%d].jwksFile", i), Path: c.JWKSFile},
+			cfgsplit.File{Field: fmt.Sprintf("clusters[%d].kubeconfig", i), Path: c.Kubeconfig})
 	}
 	read = slices.Concat(read, s.federation.Files(), s.Policy.Read(), s.Mesh.Read())
 	for _, path := range slices.Concat(s.Parent.Paths(), s.Previous.Parent.Paths()) {
-		read = append(read, process.File{Field: "a file named in parent", Path: *path})
+		read = append(read, cfgsplit.File{Field: "a file named in parent", Path: *path})
 	}
 	return read
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/trust/sources"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -25,7 +25,7 @@ type Sources struct{ settings Settings }
 func ParseSources(data []byte) (*Sources, error) {
 	parsed := new(Sources)
 	s := &parsed.settings
-	err := process.DecodeConfig(data, &s.Config)
+	err := cfgsplit.DecodeConfig(data, &s.Config)
 	if err != nil {
 		return nil, err
 	}

@@ -184,11 +184,11 @@ func (p *sourcePair) finish() {
 	past := p.state().Past[0]
 	stays := p.to
 	leaves := p.from
-	outcome := stages.OutcomeDone
+	outcome := document.OutcomeDone
 	if p.reason == "rollback" {
 		stays = p.from
 		leaves = p.to
-		outcome = stages.OutcomeRolledBack
+		outcome = document.OutcomeRolledBack
 	}
 	if past.Outcome != outcome || (past.ToRoot == p.oldRoot) != (p.reason == "rollback") ||
 		(stays.Root != nil && past.ToRoot != pki.ID(stays.Root.Cert)) {

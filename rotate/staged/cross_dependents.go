@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/rotate/stages"
 )
 
 // This file names the consumers that may still have a root which has cross-signed a later one.
@@ -146,7 +145,7 @@ func (m *Manager) CrossProblems() (stale, ending, compromised string) {
 			c.Signer, m.dependents(doc, now))
 	}
 	last := slices.IndexFunc(s.Past, func(p document.PastRotation) bool {
-		return p.Kind == document.KindRoot && p.Outcome == stages.OutcomeDone
+		return p.Kind == document.KindRoot && p.Outcome == document.OutcomeDone
 	})
 	if use.Suspected() && last >= 0 && s.Past[last].Reason == document.ReasonCompromised {
 		compromised = m.trustsThief(doc, s.Past[last].FromRoot, now)

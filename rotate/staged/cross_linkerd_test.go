@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/publish"
 )
 
 // linkerdWorld has Linkerd's ConfigMap, which follows the bundle, and two pods. Of these, control reads the ConfigMap.
@@ -31,7 +31,7 @@ func newLinkerdWorld(w crossWorld) *linkerdWorld {
 	return l
 }
 
-func (l *linkerdWorld) holders() ([]publish.Holder, error) {
+func (l *linkerdWorld) holders() ([]stages.Holder, error) {
 	var roots []string
 	for _, a := range l.state().Authorities {
 		if a.Kind == document.KindRoot {
@@ -42,8 +42,8 @@ func (l *linkerdWorld) holders() ([]publish.Holder, error) {
 		l.published = roots
 		l.changed = time.Now()
 	}
-	return []publish.Holder{
-		{Namespace: "linkerd", Name: publish.LinkerdConfigMap, ConfigMap: true, Roots: roots},
+	return []stages.Holder{
+		{Namespace: "linkerd", Name: layout.LinkerdConfigMap, ConfigMap: true, Roots: roots},
 		{Namespace: "linkerd", Name: "control", Roots: roots, Started: l.control, Stale: l.control.Before(l.changed)},
 		{Namespace: "shop", Name: "web", Roots: l.web},
 		{Namespace: "other", Name: "mesh", Roots: []string{"foreign"}},
@@ -92,7 +92,7 @@ func TestACrossCertificateSparesLinkerdTheRestarts(t *testing.T) {
 			t.Error("after the resume, it foresees", later)
 		}
 		l.runUntil("b", "")
-		if p := l.state().Past[0]; p.Outcome != stages.OutcomeDone || len(p.Overrides) > 0 {
+		if p := l.state().Past[0]; p.Outcome != document.OutcomeDone || len(p.Overrides) > 0 {
 			t.Fatalf("%+v", p)
 		}
 		l.acknowledge(l.names()...)

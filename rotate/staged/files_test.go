@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
-	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -205,7 +204,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		}
 		p.advance("a", 4)
 		p.expect("the third step", "", p.new, 1)
-		if past := p.state().Past; len(past) != 1 || past[0].Outcome != stages.OutcomeDone || past[0].Reason != document.ReasonFiles {
+		if past := p.state().Past; len(past) != 1 || past[0].Outcome != document.OutcomeDone || past[0].Reason != document.ReasonFiles {
 			t.Errorf("%+v", past)
 		}
 

@@ -19,7 +19,6 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/publish"
 )
 
 // Config configures a Manager.
@@ -39,7 +38,7 @@ type Config struct {
 	// LoadingCRLs: see stages.Evidence. May be nil.
 	LoadingCRLs func() bool
 	// Holders: see stages.Evidence. May be nil.
-	Holders func() ([]publish.Holder, error)
+	Holders func() ([]stages.Holder, error)
 	// ReissueTime: see stages.Evidence. May be nil.
 	ReissueTime func() time.Duration
 	LeafTTL     time.Duration // maximum leaf lifetime

@@ -65,17 +65,17 @@ func TestMigration(t *testing.T) {
 		w.runUntil("a", "")
 		w.checkKeyStore()
 		s = w.state()
-		if s.Present(td) != newTD || fmt.Sprint(s.Former) != "[cluster.local]" || s.Past[0].Outcome != stages.OutcomeDone || len(s.Authorities) != 2 || b.m.Status().Domain != newTD {
+		if s.Present(td) != newTD || fmt.Sprint(s.Former) != "[cluster.local]" || s.Past[0].Outcome != document.OutcomeDone || len(s.Authorities) != 2 || b.m.Status().Domain != newTD {
 			t.Fatalf("%s, formerly %v: %+v", s.Present(td), s.Former, s.Past)
 		}
 
 		// Back, with a rollback on the way.
 		home := Asked{Kind: document.KindRoot, Reason: document.ReasonAsked, Migrate: &stages.Target{Domain: td, Share: stages.All}}
-		for _, outcome := range []string{stages.OutcomeRolledBack, stages.OutcomeDone} {
+		for _, outcome := range []string{document.OutcomeRolledBack, document.OutcomeDone} {
 			if err := a.m.Start(t.Context(), "uid 0", home); err != nil {
 				t.Fatal(err)
 			}
-			if outcome == stages.OutcomeRolledBack {
+			if outcome == document.OutcomeRolledBack {
 				w.runUntil("a", document.PhaseReissue)
 				if err := a.m.Change(t.Context(), "uid 0", Change{What: "rollback"}); err != nil {
 					t.Fatal(err)
@@ -85,7 +85,7 @@ func TestMigration(t *testing.T) {
 			if got := w.state().Past[0].Outcome; got != outcome {
 				t.Fatalf("it ended as %s, not %s", got, outcome)
 			}
-			if outcome == stages.OutcomeRolledBack && w.state().Present(td) != newTD {
+			if outcome == document.OutcomeRolledBack && w.state().Present(td) != newTD {
 				t.Errorf("after a rollback the CA is %s", w.state().Present(td))
 			}
 		}

@@ -70,7 +70,7 @@ func TestPartialRotationOutlastsItsIssuersAndRestarts(t *testing.T) {
 		}
 		w.runUntil("a", "")
 		w.expectRoots(next, next, next)
-		if w.state().Past[0].Outcome != stages.OutcomeDone {
+		if w.state().Past[0].Outcome != document.OutcomeDone {
 			t.Errorf("afterwards: %+v", w.state().Past)
 		}
 	})
@@ -92,7 +92,7 @@ func TestPartialRotationIsRolledBack(t *testing.T) {
 		}
 		w.runUntil("a", "")
 		w.checkKeyStore()
-		if s := w.state(); s.Get(document.KindRoot, next) != nil || s.Past[0].Outcome != stages.OutcomeRolledBack {
+		if s := w.state(); s.Get(document.KindRoot, next) != nil || s.Past[0].Outcome != document.OutcomeRolledBack {
 			t.Errorf("%+v", s.Past)
 		}
 	})

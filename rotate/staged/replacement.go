@@ -153,7 +153,7 @@ func (m *Manager) steerReplacement(ctx context.Context, p *Replacement) error {
 		return m.undo(ctx, document.ActorConfig, u.Rotation)
 	}
 	if last := lateRollback(state, ""); p.Rollback && last != nil && last.ID == p.id() {
-		if migrated := last.Migration != nil && !last.Back && last.Outcome == stages.OutcomeDone; migrated {
+		if migrated := last.Migration != nil && !last.Back && last.Outcome == document.OutcomeDone; migrated {
 			return m.migrateBack(ctx, document.ActorConfig, last)
 		}
 	}

@@ -27,10 +27,10 @@ func lateRollback(s *document.DomainState, id string) *document.PastRotation {
 		if r.Phase != document.PhaseRetire {
 			return nil
 		}
-		return &document.PastRotation{Rotation: *r, Outcome: stages.OutcomeDone}
+		return &document.PastRotation{Rotation: *r, Outcome: document.OutcomeDone}
 	}
 	for _, p := range s.Past {
-		routine := p.Kind == document.KindIssuer && p.Reason == document.ReasonPolicy && p.Outcome == stages.OutcomeDone
+		routine := p.Kind == document.KindIssuer && p.Reason == document.ReasonPolicy && p.Outcome == document.OutcomeDone
 		if p.ID == id || (id == "" && !routine) {
 			return &p
 		}
@@ -52,7 +52,7 @@ func (m *Manager) rollBackLate(ctx context.Context, actor string, s *document.Do
 		return refuse("the key that it replaced is tainted")
 	case p.Back || p.Reason == document.ReasonUndo || isReverse(s, p):
 		return refuse("it is itself a way back")
-	case p.Outcome != stages.OutcomeDone:
+	case p.Outcome != document.OutcomeDone:
 		return refuse("it was " + p.Outcome)
 	case p.Kind == document.KindIssuer:
 		return refuse("it has finished, and has changed only the issuer")

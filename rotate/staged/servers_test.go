@@ -17,7 +17,6 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
-	"github.com/chancery-project/chancery/rotate/stages"
 )
 
 // runningServer is a server whose rotation components run in the background. It has no consumers.
@@ -125,7 +124,7 @@ func TestServersRotateByThemselves(t *testing.T) {
 			}
 		}
 		synctest.Wait() // for the leader to finish the last step
-		if s := w.state(); len(s.Past) != 1 || s.Past[0].Outcome != stages.OutcomeDone || s.Get(document.KindIssuer, first) != nil || s.Generation != 3 {
+		if s := w.state(); len(s.Past) != 1 || s.Past[0].Outcome != document.OutcomeDone || s.Get(document.KindIssuer, first) != nil || s.Generation != 3 {
 			t.Errorf("%+v, generation %d", s.Past, s.Generation)
 		}
 		w.checkKeyStore()
@@ -179,7 +178,7 @@ func TestShortIssuerLifetimes(t *testing.T) {
 		issuers := 0
 		for _, p := range w.state().Past {
 			switch {
-			case p.Outcome != stages.OutcomeDone:
+			case p.Outcome != document.OutcomeDone:
 				t.Errorf("%+v", p)
 			case p.Kind == document.KindRoot:
 				roots++

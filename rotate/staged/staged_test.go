@@ -103,7 +103,7 @@ func TestRootRotation(t *testing.T) {
 		}
 		w.runUntil("a", "")
 		s = w.state()
-		if len(s.Past) != 1 || s.Past[0].Outcome != stages.OutcomeDone || len(s.Authorities) != 2 || must(a.k.Document().Active(td, document.KindRoot)).ID != r.ToRoot {
+		if len(s.Past) != 1 || s.Past[0].Outcome != document.OutcomeDone || len(s.Authorities) != 2 || must(a.k.Document().Active(td, document.KindRoot)).ID != r.ToRoot {
 			t.Fatalf("in the end: %+v; %d authorities", s.Past, len(s.Authorities))
 		}
 		w.checkKeyStore() // the old root's key is deleted
@@ -174,7 +174,7 @@ func TestLeaderCrashAtEachWrite(t *testing.T) {
 					w.start("a", w.store)
 					w.runUntil("b", "")
 					s := w.state()
-					if len(s.Past) != 1 || s.Past[0].ID != id || s.Past[0].Outcome != stages.OutcomeDone || len(s.Authorities) != 2 || s.Generation != 3 {
+					if len(s.Past) != 1 || s.Past[0].ID != id || s.Past[0].Outcome != document.OutcomeDone || len(s.Authorities) != 2 || s.Generation != 3 {
 						t.Errorf("it ended with %+v, generation %d, %d authorities", s.Past, s.Generation, len(s.Authorities))
 					}
 					for _, a := range s.Authorities {
@@ -254,7 +254,7 @@ func TestD6Compromise(t *testing.T) {
 				}
 				w.runUntil("a", "")
 				s := w.state()
-				if s.Get(document.KindRoot, r.FromRoot) != nil || s.Get(document.KindIssuer, r.FromIssuer) != nil || s.Past[0].Outcome != stages.OutcomeDone {
+				if s.Get(document.KindRoot, r.FromRoot) != nil || s.Get(document.KindIssuer, r.FromIssuer) != nil || s.Past[0].Outcome != document.OutcomeDone {
 					t.Errorf("in the end there are %d authorities, %+v", len(s.Authorities), s.Past)
 				}
 				w.checkKeyStore() // the tainted keys are gone, too
@@ -293,9 +293,9 @@ func TestRollbackInEachPhase(t *testing.T) {
 					w.all["b"].audited(t, `"actor":"uid 7"`, "rotate rollback: rotation "+r.ID)
 					w.runUntil("a", "")
 					s := w.state()
-					want := stages.OutcomeAborted
+					want := document.OutcomeAborted
 					if phase == document.PhaseActivate || phase == document.PhaseReissue {
-						want = stages.OutcomeRolledBack
+						want = document.OutcomeRolledBack
 					}
 					if s.Past[0].Outcome != want {
 						t.Errorf("outcome %q", s.Past[0].Outcome)

@@ -392,7 +392,7 @@ func (m *Manager) inCooldown(
 	doc *document.Document, kind document.AuthorityKind, now time.Time, cooldown time.Duration,
 ) bool {
 	for _, p := range doc.Of(m.config.Domain).Past {
-		wentBack := p.Outcome != stages.OutcomeDone || p.Reason == document.ReasonUndo
+		wentBack := p.Outcome != document.OutcomeDone || p.Reason == document.ReasonUndo
 		if p.Kind == kind && wentBack && now.Sub(p.Ended).Abs() < cooldown {
 			return true
 		}

@@ -99,10 +99,10 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 	next := d.Clone() // d stays unchanged after an error
 	if takesOver || yields {
 		dropSuccessor(next.Of(td))
-		next.Of(td).EndRotation(OutcomeAborted, now)
+		next.Of(td).EndRotation(document.OutcomeAborted, now)
 	}
 	if reverses {
-		next.Of(td).EndRotation(OutcomeDone, now)
+		next.Of(td).EndRotation(document.OutcomeDone, now)
 	}
 	if err := begin(next, td, q, now); err != nil {
 		return err
@@ -267,7 +267,7 @@ func Abort(d *document.Document, td trust.Domain, actor string, now time.Time) e
 		return nil
 	}
 	dropSuccessor(s)
-	s.EndRotation(OutcomeAborted, now)
+	s.EndRotation(document.OutcomeAborted, now)
 	return nil
 }
 

@@ -73,7 +73,7 @@ func TestDeadline(t *testing.T) {
 			named := slices.ContainsFunc(past.Overrides, func(o document.Override) bool {
 				return o.Actor == document.ActorDeadline && strings.Contains(o.Because, c.named)
 			})
-			if past.Outcome != OutcomeDone || named != (c.named != "") {
+			if past.Outcome != document.OutcomeDone || named != (c.named != "") {
 				t.Errorf("%s with overrides %+v", past.Outcome, past.Overrides)
 			}
 			for i, o := range past.Overrides { // only the first phase is long enough to rule that out

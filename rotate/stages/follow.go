@@ -276,7 +276,7 @@ func (f *follower) catchesUp(r *document.Rotation) bool {
 
 // abandon finishes a rotation that leads elsewhere. A root under which leaves were signed stays trusted.
 func (f *follower) abandon(r *document.Rotation) {
-	outcome := OutcomeAborted
+	outcome := document.OutcomeAborted
 	switch {
 	// Other clusters may have leaves under it. An untainted root comes back as a spare one, but this one could not.
 	case !r.HasSigned() && f.p.Root(r.ToRoot) != nil && f.taintedThere(r.ToRoot):
@@ -294,7 +294,7 @@ func (f *follower) abandon(r *document.Rotation) {
 		f.s.Retire(document.KindRoot, r.ToRoot, f.now)
 		f.s.Retire(document.KindIssuer, r.ToIssuer, f.now)
 	case r.Phase == document.PhaseRetire || r.Kind != document.KindRoot || r.ToRoot == f.p.Active:
-		outcome = OutcomeDone
+		outcome = document.OutcomeDone
 	}
 	if m := r.Migration; m != nil && r.HasSigned() && r.Phase != document.PhaseRetire {
 		root := f.activeRoot()

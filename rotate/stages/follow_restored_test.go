@@ -91,7 +91,7 @@ func TestARotationOutlivesTheIssuerThatItNames(t *testing.T) {
 		w.now = w.now.Add(time.Minute)
 		w.step(w.parent)
 	}
-	if past := w.parent.Of(w.td).Past; len(past) != 1 || past[0].ToIssuer != "gone" || past[0].Outcome != OutcomeDone {
+	if past := w.parent.Of(w.td).Past; len(past) != 1 || past[0].ToIssuer != "gone" || past[0].Outcome != document.OutcomeDone {
 		t.Errorf("the rotation is %+v, after %+v", w.parent.Rotating(w.td), past)
 	}
 }

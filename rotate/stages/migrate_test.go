@@ -55,7 +55,7 @@ func TestMigrationBackToAFormerDomain(t *testing.T) {
 		s = w.healthyMinute(s)
 	}
 	d := s.dom()
-	if s.phase() != OutcomeDone || d.Present(td) != newTD || len(d.Former) != 1 || d.Past[0].Migration.To != "new" {
+	if s.phase() != document.OutcomeDone || d.Present(td) != newTD || len(d.Former) != 1 || d.Past[0].Migration.To != "new" {
 		t.Fatalf("%s; %+v", s.phase(), d)
 	}
 	for _, a := range d.Authorities {

@@ -154,7 +154,7 @@ func externalMutants() []mutant {
 		}}, both},
 		{"external: abort leaves the root in the bundle", rules{abort: func(d *document.Document, now time.Time) error {
 			if s := domain(d); s.Successor() == nil {
-				s.EndRotation(OutcomeAborted, now)
+				s.EndRotation(document.OutcomeAborted, now)
 				return nil
 			}
 			return Abort(d, td, "admin", now)

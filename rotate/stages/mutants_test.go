@@ -93,7 +93,7 @@ func mutants() []mutant {
 	taint := world{start: []string{"root compromised"}, consumer: onlyC, commands: []string{"abort", "rollback"}, maxCommands: 1}
 	back := world{start: root(), consumer: onlyC, commands: []string{"rollback"}, maxCommands: 1}
 	agent := world{start: root(), consumer: onlyE}
-	quit := func(d *document.Document, now time.Time) { domain(d).EndRotation(OutcomeAborted, now) }
+	quit := func(d *document.Document, now time.Time) { domain(d).EndRotation(document.OutcomeAborted, now) }
 	return append([]mutant{
 		{"distribute does not wait for consumers", without(document.PhaseDistribute, GateConsumers), two},
 		{"distribute does not wait for replicas", without(document.PhaseDistribute, GateReplicas), reader},
@@ -282,7 +282,7 @@ func migrationMutants() []mutant {
 			s := domain(d)
 			if r := in(d, document.PhaseIssue); r != nil {
 				s.DropRoot(r.ToRoot)
-				s.EndRotation(OutcomeAborted, now)
+				s.EndRotation(document.OutcomeAborted, now)
 				return nil
 			}
 			return Abort(d, td, "admin", now)

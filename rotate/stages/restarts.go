@@ -3,11 +3,24 @@ package stages
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/trust/publish"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 )
+
+// Holder is a pod whose Linkerd proxy read its roots at start, or the ConfigMap that new pods get them from.
+type Holder struct {
+	Namespace, Name string
+	ConfigMap       bool
+	Roots           []string // key IDs in hex, as the authority document names roots
+	// Stale marks a proxy that reads the ConfigMap and started before its last change. Roots is then the current
+	// contents, and the proxy's own are unknown.
+	Stale bool
+	// Started is when a proxy that reads the ConfigMap did so.
+	Started time.Time
+}
 
 // restarts waits for Linkerd proxies, which read their roots only at start: until retire for those without the new
 // root, and then for those that still trust the old one. Holders that trust no root of this CA belong to another mesh.
@@ -49,7 +62,7 @@ func (v *view) restarts() Gate {
 }
 
 // rootsProblem describes why a holder's roots do not satisfy the phase, or returns "".
-func (v *view) rootsProblem(h publish.Holder, removed map[string]bool, crosses bool) string {
+func (v *view) rootsProblem(h Holder, removed map[string]bool, crosses bool) string {
 	earlier := func(id string) bool { return removed[id] && id != v.r.FromRoot }
 	mayHaveEarlier := h.Stale && h.Started.Before(v.s.RequiredSince(v.r.FromRoot))
 	switch crossed := crosses && !h.ConfigMap; {
@@ -61,7 +74,7 @@ func (v *view) rootsProblem(h publish.Holder, removed map[string]bool, crosses b
 	case v.r.Phase == document.PhaseRetire && slices.ContainsFunc(h.Roots, func(id string) bool { return removed[id] }):
 		return "still trusts the old root"
 	case h.Stale:
-		return "started before the last change of " + publish.LinkerdConfigMap
+		return "started before the last change of " + layout.LinkerdConfigMap
 	}
 	return ""
 }

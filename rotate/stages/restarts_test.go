@@ -6,15 +6,14 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/trust/publish"
 )
 
 func TestRestartsGate(t *testing.T) {
-	pod := func(roots ...string) publish.Holder { return publish.Holder{Namespace: "a", Name: "b", Roots: roots} }
+	pod := func(roots ...string) Holder { return Holder{Namespace: "a", Name: "b", Roots: roots} }
 	const distribute, reissue, retire = document.PhaseDistribute, document.PhaseReissue, document.PhaseRetire
 	for _, c := range []struct {
 		phase  document.Phase
-		holder publish.Holder
+		holder Holder
 		err    error
 		want   string // empty if the gate passes
 	}{
@@ -22,8 +21,8 @@ func TestRestartsGate(t *testing.T) {
 		{distribute, pod("old", "new"), nil, ""},
 		{distribute, pod("another mesh"), nil, ""},
 		{distribute, pod("old", "new"), errors.New("no watch"), "no watch"},
-		{distribute, publish.Holder{ConfigMap: true, Roots: []string{"old"}}, nil, "update it"},
-		{distribute, publish.Holder{Stale: true, Roots: []string{"old", "new"}}, nil, "started before"},
+		{distribute, Holder{ConfigMap: true, Roots: []string{"old"}}, nil, "update it"},
+		{distribute, Holder{Stale: true, Roots: []string{"old", "new"}}, nil, "started before"},
 		{reissue, pod("old"), nil, "lacks the new root"},
 		{retire, pod("old"), nil, "lacks the new root"},
 		{retire, pod("old", "new"), nil, "still trusts"},
@@ -39,7 +38,7 @@ func TestRestartsGate(t *testing.T) {
 			s.Authorities = append(s.Authorities, document.Authority{ID: "old"})
 		}
 		v := &view{r: r, s: s}
-		v.e.Holders = func() ([]publish.Holder, error) { return []publish.Holder{c.holder}, c.err }
+		v.e.Holders = func() ([]Holder, error) { return []Holder{c.holder}, c.err }
 		if g := v.restarts(); g.Passed != (c.want == "") || !strings.Contains(strings.Join(g.Waiting, "\n"), c.want) {
 			t.Errorf("%s, %+v: got %+v, want %q", c.phase, c.holder, g, c.want)
 		}

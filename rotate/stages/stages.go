@@ -9,7 +9,6 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/publish"
 )
 
 // Evidence is the input of the gates, apart from the document and the time.
@@ -28,7 +27,7 @@ type Evidence struct {
 	// Files holds the IDs of the roots in the plugged-in files, if the rotation follows those.
 	Files []string
 	// Holders returns the roots of Linkerd proxies, or an error if they are not known. Nil if no proxies are served.
-	Holders func() ([]publish.Holder, error)
+	Holders func() ([]Holder, error)
 	// Siblings returns the gate of that name, from the reports of the other CAs under the same roots, and whether it
 	// waits for one that answers and may finish within seconds. It may be nil.
 	Siblings func(*document.DomainState, time.Time) (_ Gate, responding bool)
@@ -315,17 +314,10 @@ func (v *view) beginPhase(r *document.Rotation, p document.Phase) {
 }
 
 func (v *view) finish(s *document.DomainState) Action {
-	outcome := OutcomeDone
+	outcome := document.OutcomeDone
 	if v.r.Back {
-		outcome = OutcomeRolledBack
+		outcome = document.OutcomeRolledBack
 	}
 	s.EndRotation(outcome, v.now)
 	return v.event("%s", outcome)
 }
-
-// Outcomes of rotations. See also document.OutcomePreempted.
-const (
-	OutcomeDone       = "done"
-	OutcomeAborted    = "aborted"
-	OutcomeRolledBack = "rolled back"
-)

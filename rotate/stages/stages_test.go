@@ -202,7 +202,7 @@ func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	step(document.PhaseRetire, "replicas consumers")
 	acknowledge()
 	step("none", "")
-	if s := domain(d); s.Get(document.KindRoot, "R1") != nil || s.Get(document.KindIssuer, "I1") != nil || len(s.Past) != 1 || s.Past[0].Outcome != OutcomeDone {
+	if s := domain(d); s.Get(document.KindRoot, "R1") != nil || s.Get(document.KindIssuer, "I1") != nil || len(s.Past) != 1 || s.Past[0].Outcome != document.OutcomeDone {
 		t.Errorf("%+v", s)
 	}
 }

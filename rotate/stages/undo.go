@@ -79,9 +79,9 @@ func Undo(d *document.Document, td trust.Domain, actor, id string, now time.Time
 	s := d.Of(td)
 	if r := s.Rotation; r != nil && !r.HasSigned() {
 		dropSuccessor(s)
-		s.EndRotation(OutcomeAborted, now)
+		s.EndRotation(document.OutcomeAborted, now)
 	}
-	s.EndRotation(OutcomeDone, now)
+	s.EndRotation(document.OutcomeDone, now)
 	return begin(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonUndo, Actor: actor, ID: id}, now)
 }
 

@@ -29,7 +29,7 @@ func TestCancelledMigrationKeepsItsTrustDomain(t *testing.T) {
 			advanceUntil(t, s.doc, "", addThird)
 			for range 2 * document.MaxPast { // its record outlasts the list of past rotations
 				s.dom().Rotation = new(document.Rotation)
-				s.dom().EndRotation(OutcomeDone, epoch)
+				s.dom().EndRotation(document.OutcomeDone, epoch)
 			}
 			if s.doc.Present(newTD) != td || !slices.Contains(s.doc.Names(td), newTD) {
 				t.Errorf("the CA has only %v", s.doc.Names(td))

@@ -36,7 +36,7 @@ import (
 	"github.com/chancery-project/chancery/internal/machines/regfile"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policies"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/state/exportfile"
 	"github.com/chancery-project/chancery/sds/consumers"
 	testprocess "github.com/chancery-project/chancery/test/process"
@@ -96,11 +96,11 @@ func watched(file string) error {
 }
 
 func config(file string) error {
-	data, err := process.ReadConfig(file)
+	data, err := cfgsplit.ReadConfig(file)
 	if err != nil {
 		return err
 	}
-	return process.DecodeConfig(data, new(struct{}))
+	return cfgsplit.DecodeConfig(data, new(struct{}))
 }
 
 func lastGood(file string) error {

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/random"
@@ -19,8 +20,6 @@ import (
 
 // Times between polls.
 const (
-	// DefaultEvery is for bundles without a refresh hint (SPIFFE Federation section 4.3).
-	DefaultEvery = 5 * time.Minute
 	// Shortest and Longest limit refresh hints, so that a peer can neither cause excessive polling nor stop it.
 	Shortest = time.Minute
 	Longest  = time.Hour
@@ -187,7 +186,7 @@ func (p *Poller) every(r *relation) time.Duration {
 	case !have:
 		hint = Shortest
 	case hint <= 0:
-		hint = DefaultEvery
+		hint = document.DefaultRefreshHint
 	}
 	hint = min(max(hint, Shortest), Longest)
 	return hint - random.N(hint/10)

@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // invitation is what a cluster needs to join, and the output of -o json.
@@ -142,7 +143,7 @@ func checkServer(address string) error {
 		return errors.New("--server is required: the address at which the cluster reaches this CA, such as " +
 			"ca.example.org:8443")
 	}
-	if err := process.CheckAddress("--server", address); err != nil {
+	if err := cfgsplit.CheckAddress("--server", address); err != nil {
 		return err
 	}
 	if host, port, _ := net.SplitHostPort(address); host == "" || port == "0" || net.ParseIP(host).IsUnspecified() {

@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/identity/svidfiles"
 	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // writeFlags are the flags that configure --write.
@@ -140,7 +140,7 @@ func (w *writeFlags) reloader(command []string, output io.Writer) (svidfiles.Rel
 	} else if err != nil {
 		return nil, fmt.Errorf("reload command: %w", err)
 	}
-	timeout, err := process.Duration("--reload-timeout", w.timeout)
+	timeout, err := cfgsplit.Duration("--reload-timeout", w.timeout)
 	if err == nil && timeout < time.Millisecond {
 		err = fmt.Errorf("invalid --reload-timeout %q: it must be positive", w.timeout)
 	}

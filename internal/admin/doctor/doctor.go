@@ -9,13 +9,13 @@ import (
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
 // Examine checks the server or agent that a config file describes.
 func Examine(ctx context.Context, file string, offline bool) (*status.Report, error) {
-	data, err := process.ReadConfig(file)
+	data, err := cfgsplit.ReadConfig(file)
 	if err != nil {
 		return nil, err
 	}
@@ -30,14 +30,14 @@ func Examine(ctx context.Context, file string, offline bool) (*status.Report, er
 	if err != nil {
 		return nil, err
 	}
-	if err := process.Absolute(".", &file); err != nil {
+	if err := cfgsplit.Absolute(".", &file); err != nil {
 		return nil, err
 	}
 	return withConfig(examineServer(ctx, s, file, offline), server.Check(ctx, data, file)), nil
 }
 
 // withConfig reports a config that cannot start, unless a finding with a more specific remedy may have the same cause.
-func withConfig(r *status.Report, check *process.Check) *status.Report {
+func withConfig(r *status.Report, check *cfgsplit.Check) *status.Report {
 	explained := slices.ContainsFunc(r.Findings, func(f checkup.Finding) bool {
 		isCause := f.Severity == checkup.Critical && f.ID != "server.down" && f.ID != "agent.down"
 		return isCause || f.ID == "config.invalid"

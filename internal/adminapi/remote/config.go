@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/api/roles"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -50,7 +50,7 @@ func Parse(c Config) (*Settings, error) {
 	}
 	switch {
 	case s.Listen != "":
-		return s, process.CheckAddress("adminListen", s.Listen)
+		return s, cfgsplit.CheckAddress("adminListen", s.Listen)
 	case len(s.roles) == 0 && !c.Others:
 		return s, nil
 	}

@@ -2,7 +2,6 @@ package scope
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/idpath"
+	"github.com/chancery-project/chancery/internal/machines/registrations"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
 
@@ -79,14 +79,11 @@ func (s *scope) checkEntry(name string, entry any) *access.Rejection {
 	return reject("only an admin may make this change")
 }
 
-// CheckRegistration rejects a registration outside the caller's scope, if it has one. The transaction would too, but
-// only after other checks, whose messages may describe what others have. One without a machine or group is an identity
-// to mint.
-func CheckRegistration(ctx context.Context, r *document.Registration) *access.Rejection {
-	s, scoped := rows.LimitOf(ctx).(*scope)
-	if !scoped {
-		return nil
-	}
+var _ registrations.Scope = (*scope)(nil)
+
+// CheckRegistration rejects a registration outside the scope. The transaction would too, but only after other checks,
+// whose messages may describe what others have. One without a machine or group is an identity to mint.
+func (s *scope) CheckRegistration(r *document.Registration) *access.Rejection {
 	if refused := s.checkEntry("", r); refused != nil {
 		return refused
 	}

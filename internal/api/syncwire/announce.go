@@ -3,9 +3,6 @@ package syncwire
 // Baseline is the first release that speaks this protocol. It is for messages, and is never compared.
 const Baseline = "0.8.0"
 
-// DevelRelease is the release that a build without a version reports.
-const DevelRelease = "devel"
-
 // The announcements that every agent sends, although no code here reads them. A server of release Baseline does: without
 // them, it shortens the agent's CRLs, closes its ports and holds rotations for it. SyncUpdate.journals is the like for
 // a server. A client also offers both pseudo-protocols of endorsement.Ask.

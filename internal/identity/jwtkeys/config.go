@@ -13,7 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // Config is the group `jwt` of the server's config.
@@ -108,13 +108,13 @@ func Parse(c *Config) (*Settings, error) {
 		return nil, fmt.Errorf("jwt.issuer: %w", err)
 	}
 	if s.listen != "" {
-		err = process.CheckAddress("jwt.discovery.listen", s.listen)
+		err = cfgsplit.CheckAddress("jwt.discovery.listen", s.listen)
 	}
 	return s, err
 }
 
 func seconds(field, value string, least, most time.Duration) (time.Duration, error) {
-	d, err := process.Duration(field, value)
+	d, err := cfgsplit.Duration(field, value)
 	valid := least <= d && d <= most && d%time.Second == 0
 	if err == nil && !valid {
 		err = fmt.Errorf("%s: %s must be between %s and %s, in whole seconds",

@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/text/pattern"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // Config selects which Kubernetes certificate requests are signed.
@@ -119,7 +119,7 @@ func (p *Plan) parsePods(c PodsConfig, profile *ca.Profile) (err error) {
 		return err
 	}
 	p.pods = c.SignerName
-	p.life, err = process.Duration(field+".lifetime", c.Lifetime)
+	p.life, err = cfgsplit.Duration(field+".lifetime", c.Lifetime)
 	if err != nil {
 		return err
 	}

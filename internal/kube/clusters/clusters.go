@@ -16,7 +16,7 @@ import (
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	api "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // StartupWait is how long a starting server waits for a cluster before it serves the others without it.
@@ -69,7 +69,7 @@ func (cs *Clusters) Open(
 func (cs *Clusters) SurviveFiles() { cs.survives = true }
 
 // Check predicts Open, without a request. survives stands for SurviveFiles, and inServer is set in a server's process.
-func (cs *Clusters) Check(check *process.Check, survives, inServer bool) {
+func (cs *Clusters) Check(check *cfgsplit.Check, survives, inServer bool) {
 	for i, c := range cs.configs {
 		key := fmt.Sprintf("clusters[%d]", i)
 		cfg := cs.authConfig(i, nil, nil)
@@ -88,7 +88,7 @@ func (cs *Clusters) Check(check *process.Check, survives, inServer bool) {
 			_, err := cs.open(i, nil, nil)
 			outsidePod := c.InCluster && os.Getenv("KUBERNETES_SERVICE_HOST") == ""
 			if (outsidePod && !inServer) || (!outsidePod && survives) {
-				return process.Inconclusive(err)
+				return cfgsplit.Inconclusive(err)
 			}
 			return err
 		})

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // Config is one cluster whose tokens are accepted.
@@ -120,11 +120,11 @@ func Parse(configs []Config) (*Clusters, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", field, err)
 		}
-		age, err := process.Duration(field+".maxRenewalAge", c.MaxRenewalAge)
+		age, err := cfgsplit.Duration(field+".maxRenewalAge", c.MaxRenewalAge)
 		if err != nil {
 			return nil, err
 		}
-		outage, err := process.Duration(field+".maxOutage", c.MaxOutage)
+		outage, err := cfgsplit.Duration(field+".maxOutage", c.MaxOutage)
 		if err != nil {
 			return nil, err
 		}

@@ -23,6 +23,12 @@ const (
 	RestoredFrom = "chancery.dev/restored-from"
 )
 
+// The ConfigMap, in Linkerd's control namespace, from which its injector and control plane take the roots.
+const (
+	LinkerdConfigMap = "linkerd-identity-trust-roots"
+	LinkerdKey       = "ca-bundle.crt"
+)
+
 // Trace is an object of the core API group that a CA leaves behind when its state is deleted.
 type Trace struct{ Resource, Namespace, Name string }
 

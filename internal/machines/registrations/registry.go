@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
-	"github.com/chancery-project/chancery/internal/adminapi/scope"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/notify"
@@ -34,8 +33,15 @@ type Config struct {
 	JWTTTL time.Duration              // the longest lifetime of JWT-SVIDs; 0 if they are not enabled
 	// Revoked reports whether an identity is revoked. It is optional.
 	Revoked func(id string) bool
-	// Scopes returns those of the config. It is optional.
-	Scopes func() *scope.Set
+	// TeamOf returns the scope that manages a registration's machine or group, and whether the registration is within
+	// that scope. It is optional.
+	TeamOf func(*document.Registration) (name string, within bool)
+}
+
+// Scope is the rows.Limit of a caller with scopes.
+type Scope interface {
+	// CheckRegistration rejects a registration outside the scope.
+	CheckRegistration(*document.Registration) *access.Rejection
 }
 
 // Registry implements csr.Registrations and the service chancery.v1.Registrations.

@@ -11,7 +11,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
-	"github.com/chancery-project/chancery/internal/adminapi/scope"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/lib/idpath"
 	"github.com/chancery-project/chancery/internal/lib/lists"
@@ -146,8 +145,10 @@ func (g *Registry) IsMachine(id trust.ID) bool {
 
 // checkNames checks a registration against the caller's scope, and then against the limits of all names.
 func (g *Registry) checkNames(ctx context.Context, r *document.Registration) *access.Rejection {
-	if refused := scope.CheckRegistration(ctx, r); refused != nil {
-		return refused
+	if limit := rows.LimitOf(ctx); limit != nil {
+		if refused := limit.(Scope).CheckRegistration(r); refused != nil {
+			return refused
+		}
 	}
 	if len(r.DNSNames) == 0 && r.CommonName == "" {
 		return nil

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/global"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // Config is the group `mesh`.
@@ -73,9 +73,9 @@ func (c *Config) Paths() (all []*string) {
 }
 
 // Read returns the input files, for the check that no path has two uses.
-func (c *Config) Read() (all []process.File) {
+func (c *Config) Read() (all []cfgsplit.File) {
 	for i, path := range c.Paths() {
-		all = append(all, process.File{Field: fmt.Sprintf("mesh.files[%d]", i), Path: *path})
+		all = append(all, cfgsplit.File{Field: fmt.Sprintf("mesh.files[%d]", i), Path: *path})
 	}
 	return all
 }

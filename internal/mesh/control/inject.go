@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/kube/webhook"
 	"github.com/chancery-project/chancery/internal/mesh/inject"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // InjectionConfig configures the webhook that adds proxies to pods.
@@ -62,7 +62,7 @@ func parseInjection(c *InjectionConfig, known *clusters.Clusters) (*injection, e
 	if err != nil {
 		return nil, fmt.Errorf("mesh.injection.pod.%w", err)
 	}
-	return in, process.CheckAddress("mesh.injection.listen", c.Listen)
+	return in, cfgsplit.CheckAddress("mesh.injection.listen", c.Listen)
 }
 
 // Injection returns the injection webhook, or nil if it is not configured.

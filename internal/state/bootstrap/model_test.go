@@ -165,7 +165,7 @@ func (m *model) rotate(d *document.Document, s *document.DomainState) string {
 			m.state.facts = with(m.state.facts, "removed "+id)
 		}
 	}
-	s.EndRotation(stages.OutcomeDone, now)
+	s.EndRotation(document.OutcomeDone, now)
 	return "finish the rotation"
 }
 
@@ -173,7 +173,7 @@ func (m *model) rotate(d *document.Document, s *document.DomainState) string {
 func (m *model) renew(_ *document.Document, s *document.DomainState) string {
 	for i := 0; i < document.MaxPast && s.Rotation == nil; i++ {
 		s.Rotation = &document.Rotation{Kind: document.KindIssuer, Reason: document.ReasonPolicy}
-		s.EndRotation(stages.OutcomeDone, time.Now())
+		s.EndRotation(document.OutcomeDone, time.Now())
 	}
 	return "renew issuers"
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // Config configures the retention of the audit log and the issuance log.
@@ -54,7 +54,7 @@ func parse(field, text string) (time.Duration, error) {
 	if text == "forever" {
 		return 0, nil
 	}
-	d, err := process.Duration(field, text)
+	d, err := cfgsplit.Duration(field, text)
 	if err == nil && d < time.Second {
 		err = fmt.Errorf("%s: %s is too short; give a duration such as 168h, or forever", field, text)
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -185,7 +184,7 @@ func cancelled(s *document.DomainState, id string) bool {
 		return r.Back
 	}
 	return slices.ContainsFunc(s.Past, func(p document.PastRotation) bool {
-		return p.ID == id && (p.Outcome == stages.OutcomeAborted || p.Outcome == stages.OutcomeRolledBack)
+		return p.ID == id && (p.Outcome == document.OutcomeAborted || p.Outcome == document.OutcomeRolledBack)
 	})
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/ca/store/postgres"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // Config selects the store of the authority document. PostgreSQL and Kubernetes stores are shared by several replicas.
@@ -55,24 +55,24 @@ func (c *Config) Paths() []*string {
 func (c *Config) SetDefaults(auditLog string) error {
 	switch {
 	case c.SQLite != "" && !c.shared():
-		process.SetDefault(&c.SealingKey, filepath.Join(filepath.Dir(c.SQLite), "state.key"))
-		process.SetDefault(&c.Dir, filepath.Dir(c.SQLite))
+		cfgsplit.SetDefault(&c.SealingKey, filepath.Join(filepath.Dir(c.SQLite), "state.key"))
+		cfgsplit.SetDefault(&c.Dir, filepath.Dir(c.SQLite))
 	case auditLog != "":
-		process.SetDefault(&c.Dir, filepath.Dir(auditLog))
+		cfgsplit.SetDefault(&c.Dir, filepath.Dir(auditLog))
 	}
 	if c.Postgres != nil {
-		process.SetDefault(&c.Postgres.Schema, "chancery")
+		cfgsplit.SetDefault(&c.Postgres.Schema, "chancery")
 	}
 	if c.Kubernetes != nil {
-		process.SetDefault(&c.Kubernetes.Name, kubestore.DefaultName)
+		cfgsplit.SetDefault(&c.Kubernetes.Name, kubestore.DefaultName)
 	}
 	switch host, err := os.Hostname(); {
 	case !c.shared():
-		process.SetDefault(&c.Replica, "server") // the only replica, and container host names change
+		cfgsplit.SetDefault(&c.Replica, "server") // the only replica, and container host names change
 	case c.Replica == "" && err != nil:
 		return fmt.Errorf("state.replica: cannot use the host name as the default (%w); set a name", err)
 	default:
-		process.SetDefault(&c.Replica, strings.ToLower(host))
+		cfgsplit.SetDefault(&c.Replica, strings.ToLower(host))
 	}
 	return nil
 }

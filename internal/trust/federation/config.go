@@ -5,10 +5,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/federation"
 )
@@ -61,7 +62,7 @@ func (c *EndpointConfig) Paths() []*string {
 
 // Bounds of refreshHint.
 const (
-	defaultHint  = federation.DefaultEvery
+	defaultHint  = document.DefaultRefreshHint
 	shortestHint = time.Minute
 	longestHint  = 24 * time.Hour
 	// periods is how many refresh hints a new root is published for before it signs.
@@ -165,7 +166,7 @@ func (p *Settings) parseEndpoint() (err error) {
 	if c.Listen == "" {
 		return fmt.Errorf("bundleEndpoint.listen is missing; set an address such as 0.0.0.0:8444")
 	}
-	if err := process.CheckAddress("bundleEndpoint.listen", c.Listen); err != nil {
+	if err := cfgsplit.CheckAddress("bundleEndpoint.listen", c.Listen); err != nil {
 		return err
 	}
 	files := c.Certificate != "" || c.Key != ""
@@ -183,7 +184,7 @@ func (p *Settings) parseEndpoint() (err error) {
 		return fmt.Errorf("bundleEndpoint: with %s the server presents its own SVID; remove certificate and key",
 			federation.SPIFFE)
 	}
-	p.hint, err = process.Duration("bundleEndpoint.refreshHint", c.RefreshHint)
+	p.hint, err = cfgsplit.Duration("bundleEndpoint.refreshHint", c.RefreshHint)
 	if err != nil {
 		return err
 	}
@@ -207,7 +208,7 @@ func (c *EndpointConfig) RefreshInterval() time.Duration {
 	if c == nil {
 		return 0
 	}
-	hint, _ := process.Duration("", c.RefreshHint)
+	hint, _ := cfgsplit.Duration("", c.RefreshHint)
 	return cmp.Or(hint, defaultHint)
 }
 
@@ -220,14 +221,14 @@ func (p *Settings) Readers() time.Duration {
 }
 
 // Files returns the input files, for the check that no path has two uses.
-func (p *Settings) Files() (all []process.File) {
+func (p *Settings) Files() (all []cfgsplit.File) {
 	for i, r := range p.relations {
-		all = append(all, process.File{Field: fmt.Sprintf("federation[%d].roots", i), Path: r.roots},
-			process.File{Field: fmt.Sprintf("federation[%d].bootstrap", i), Path: r.bootstrap})
+		all = append(all, cfgsplit.File{Field: fmt.Sprintf("federation[%d].roots", i), Path: r.roots},
+			cfgsplit.File{Field: fmt.Sprintf("federation[%d].bootstrap", i), Path: r.bootstrap})
 	}
 	if e := p.endpoint; e != nil {
-		all = append(all, process.File{Field: "bundleEndpoint.certificate", Path: e.Certificate},
-			process.File{Field: "bundleEndpoint.key", Path: e.Key})
+		all = append(all, cfgsplit.File{Field: "bundleEndpoint.certificate", Path: e.Certificate},
+			cfgsplit.File{Field: "bundleEndpoint.key", Path: e.Key})
 	}
 	return all
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/kube/clusters"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -88,8 +88,8 @@ func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Settings, err
 		return nil, errors.New("naming: clusters and rules are both empty; set one, or remove naming")
 	}
 	p := &Settings{root: c.RootNamespace, clusterDomain: c.ClusterDomain}
-	process.SetDefault(&p.root, "istio-system")
-	process.SetDefault(&p.clusterDomain, "cluster.local")
+	cfgsplit.SetDefault(&p.root, "istio-system")
+	cfgsplit.SetDefault(&p.clusterDomain, "cluster.local")
 	if err := naming.CheckName(p.root + "/x"); err != nil {
 		return nil, fmt.Errorf("naming.rootNamespace: %.80q is not a valid namespace name", p.root)
 	}

@@ -12,10 +12,10 @@ import (
 
 	"github.com/chancery-project/chancery/internal/identity/signing"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/publish"
 )
 
 // Config selects where the roots are published in Kubernetes.
@@ -158,7 +158,7 @@ func within(field, s string, def, least, most time.Duration) (time.Duration, err
 	if s == "" {
 		return def, nil
 	}
-	d, err := process.Duration(field, s)
+	d, err := cfgsplit.Duration(field, s)
 	if err == nil && (d < least || d > most) {
 		err = fmt.Errorf("%s: %s must be between %s and %s",
 			field, human.FlagValue(d), human.FlagValue(least), human.FlagValue(most))
@@ -171,7 +171,7 @@ func (p *Plan) parseMaps(c *MapsConfig) (err error) {
 		return nil
 	}
 	own := *c
-	process.SetDefault(&own.Name, "chancery-roots")
+	cfgsplit.SetDefault(&own.Name, "chancery-roots")
 	p.maps = &own
 	p.selector, err = labels.Parse(c.NamespaceSelector)
 	if err != nil {
@@ -179,7 +179,7 @@ func (p *Plan) parseMaps(c *MapsConfig) (err error) {
 			"istio-injection=enabled: %w", c.NamespaceSelector, err)
 	}
 	if len(validation.IsDNS1123Subdomain(own.Name)) > 0 ||
-		slices.Contains([]string{IstioName, "istio-ca-crl", publish.LinkerdConfigMap}, own.Name) {
+		slices.Contains([]string{IstioName, "istio-ca-crl", layout.LinkerdConfigMap}, own.Name) {
 		return fmt.Errorf(
 			"publishing.configMaps.name: %.80q must be a valid name for Chancery's own ConfigMap, such as "+
 				"chancery-roots; istio: true publishes %s", own.Name, IstioName)

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // IstioConfig makes the server replace istiod's CA.
@@ -39,8 +39,8 @@ func parseIstio(c IstioConfig) (*IstioConfig, error) {
 	if c.SidecarCRLs && c.NoSidecarCRLs {
 		return nil, errors.New("publishing.istio: sidecarCRLs and noSidecarCRLs are both set; remove one")
 	}
-	process.SetDefault(&c.Namespace, istioSystem)
-	process.SetDefault(&c.ZtunnelNamespace, c.Namespace)
+	cfgsplit.SetDefault(&c.Namespace, istioSystem)
+	cfgsplit.SetDefault(&c.ZtunnelNamespace, c.Namespace)
 	for field, ns := range map[string]string{"namespace": c.Namespace, "ztunnelNamespace": c.ZtunnelNamespace} {
 		if len(validation.IsDNS1123Label(ns)) > 0 {
 			return nil, fmt.Errorf("publishing.istio.%s: %.80q is not a valid namespace name", field, ns)

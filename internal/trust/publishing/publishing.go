@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/health"
 	reach "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
+	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
@@ -68,8 +69,8 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	c.ConfigMaps = map[string][]kubepublish.Key{}
 	roots := func(c publish.Contents) string { return c.Roots }
 	if p.linkerd {
-		c.ConfigMaps[publish.LinkerdConfigMap] = []kubepublish.Key{{Name: publish.LinkerdKey, Of: roots}}
-		c.Only = map[string]string{publish.LinkerdConfigMap: e.LinkerdNamespace}
+		c.ConfigMaps[layout.LinkerdConfigMap] = []kubepublish.Key{{Name: layout.LinkerdKey, Of: roots}}
+		c.Only = map[string]string{layout.LinkerdConfigMap: e.LinkerdNamespace}
 	}
 	if p.maps != nil {
 		c.ConfigMaps[p.maps.Name] = []kubepublish.Key{{Name: "roots.pem", Of: roots},
@@ -125,7 +126,7 @@ func (p *Plan) open(e Env, c kubepublish.Config, cluster clusters.Config) (_ *ku
 // openOther derives a further cluster's publisher from the config of the first.
 func (p *Plan) openOther(e Env, c kubepublish.Config, cluster clusters.Config) (*kubepublish.Publisher, error) {
 	c.ConfigMaps = maps.Clone(c.ConfigMaps)
-	delete(c.ConfigMaps, publish.LinkerdConfigMap)
+	delete(c.ConfigMaps, layout.LinkerdConfigMap)
 	c.Signer = ""
 	c.Only = nil
 	c.Istio = nil

@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/lib/host"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -96,8 +96,8 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 		cfg := kubeparent.Config{API: api, Namespace: c.CertManager.Namespace, Issuer: c.CertManager.Issuer,
 			Kind:  c.CertManager.Kind,
 			Group: c.CertManager.Group, TTL: p.lifetime}
-		process.SetDefault(&cfg.Kind, "Issuer")
-		process.SetDefault(&cfg.Group, "cert-manager.io")
+		cfgsplit.SetDefault(&cfg.Kind, "Issuer")
+		cfgsplit.SetDefault(&cfg.Group, "cert-manager.io")
 		return kubeparent.New(cfg)
 	}
 	return p.webFor(e.Domain)

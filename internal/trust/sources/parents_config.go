@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/fleet"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -271,7 +271,7 @@ func (p *ParentSettings) parseLifetime() error {
 		}
 		return nil
 	}
-	d, err := process.Duration("parent.lifetime", p.config.Lifetime)
+	d, err := cfgsplit.Duration("parent.lifetime", p.config.Lifetime)
 	if err != nil {
 		return err
 	}
@@ -296,7 +296,7 @@ func (p *ParentSettings) parseKind() error {
 			return errors.New(": set exactly one of cacerts and tls, to match the directory's layout")
 		}
 	case "chancery":
-		if err := process.CheckAddress("server", c.Chancery.Server); err != nil {
+		if err := cfgsplit.CheckAddress("server", c.Chancery.Server); err != nil {
 			return fmt.Errorf(".%w", err)
 		}
 		if err := p.parsePins(c.Chancery); err != nil {

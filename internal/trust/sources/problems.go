@@ -18,7 +18,6 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/rotate/staged"
-	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -192,7 +191,7 @@ func (c *Checker) isTainted(chain []*x509.Certificate) bool {
 // leftRoot reports whether a chain names a root that a rotation has removed.
 func (c *Checker) leftRoot(chain []*x509.Certificate) bool {
 	return slices.ContainsFunc(c.Authority.Document().Of(c.Domain).Past, func(p document.PastRotation) bool {
-		return p.FromRoot == document.RootOf(chain) && p.Outcome != stages.OutcomeAborted
+		return p.FromRoot == document.RootOf(chain) && p.Outcome != document.OutcomeAborted
 	})
 }
 

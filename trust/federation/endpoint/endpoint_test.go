@@ -1,4 +1,4 @@
-package endpoint
+package endpoint_test
 
 import (
 	"context"
@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/federation"
+	"github.com/chancery-project/chancery/trust/federation/endpoint"
 )
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
@@ -82,7 +83,7 @@ func TestAnswers(t *testing.T) {
 	migrationBundles := must(trust.NewBundle(domain("old.example"), 1, []*x509.Certificate{old.cert}))
 	gone := must(trust.NewBundle(domain("gone.example"), 1, nil))
 	s := &shown{must(must(trust.NewBundle(domain("new.example"), 42, []*x509.Certificate{present.cert})).WithMigrationBundles(migrationBundles, gone))}
-	h := New(Config{Bundle: s.bundle, RefreshHint: 90 * time.Second, Logger: quiet})
+	h := endpoint.New(endpoint.Config{Bundle: s.bundle, RefreshHint: 90 * time.Second, Logger: quiet})
 	ask := func(method, path string, header ...string) *http.Response {
 		r := httptest.NewRequest(method, path, nil)
 		for i := 0; i < len(header); i += 2 {
@@ -166,7 +167,7 @@ func serve(t *testing.T, cert tls.Certificate, h http.Handler) string {
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
-	go func() { done <- Serve(ctx, l, &tls.Config{Certificates: []tls.Certificate{cert}}, h, quiet) }()
+	go func() { done <- endpoint.Serve(ctx, l, &tls.Config{Certificates: []tls.Certificate{cert}}, h, quiet) }()
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {
@@ -184,7 +185,7 @@ func TestWithClients(t *testing.T) {
 	td := domain("b.example")
 	const id = "spiffe://b.example/chancery/server"
 	s := &shown{must(trust.NewBundle(td, 7, []*x509.Certificate{root.cert}))}
-	ours := New(Config{Bundle: s.bundle, RefreshHint: 5 * time.Minute, Logger: quiet})
+	ours := endpoint.New(endpoint.Config{Bundle: s.bundle, RefreshHint: 5 * time.Minute, Logger: quiet})
 	pool := x509.NewCertPool()
 	pool.AddCert(webCA.cert)
 
@@ -243,7 +244,7 @@ func TestWithClients(t *testing.T) {
 func TestBounds(t *testing.T) {
 	root := newCA("root")
 	s := &shown{must(trust.NewBundle(domain("b.example"), 7, []*x509.Certificate{root.cert}))}
-	address := serve(t, root.leaf(""), New(Config{Bundle: s.bundle, RefreshHint: time.Minute, Logger: quiet}))
+	address := serve(t, root.leaf(""), endpoint.New(endpoint.Config{Bundle: s.bundle, RefreshHint: time.Minute, Logger: quiet}))
 	pool := x509.NewCertPool()
 	pool.AddCert(root.cert)
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}}
@@ -289,7 +290,7 @@ func TestBounds(t *testing.T) {
 func FuzzRequest(f *testing.F) {
 	root := newCA("root")
 	b := must(trust.NewBundle(domain("b.example"), 7, []*x509.Certificate{root.cert}))
-	h := New(Config{Bundle: func() (*trust.Bundle, error) { return b, nil }, RefreshHint: time.Minute, Logger: quiet})
+	h := endpoint.New(endpoint.Config{Bundle: func() (*trust.Bundle, error) { return b, nil }, RefreshHint: time.Minute, Logger: quiet})
 	f.Add("GET", "/", "")
 	f.Add("HEAD", "/b.example", `W/"a", "b"`)
 	f.Add("POST", "/%2e%2e/", "*")

@@ -1,4 +1,4 @@
-package process
+package cfgsplit
 
 import (
 	"encoding/json/v2"

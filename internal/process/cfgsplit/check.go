@@ -1,4 +1,4 @@
-package process
+package cfgsplit
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/host"
 	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // Check collects what is known about whether a config starts. Its zero value looks at nothing but the config's text.
@@ -42,7 +43,7 @@ func (c *Check) FindHost(files ...string) {
 		if id, ok := sys.IDOf(info); ok && int(id.UID) != os.Geteuid() {
 			c.OtherUser = true
 			c.Skip("file permissions", fmt.Errorf("the service runs as %s; run the check as that user",
-				strings.TrimPrefix(UserName(id.UID), "unix:")))
+				strings.TrimPrefix(process.UserName(id.UID), "unix:")))
 		}
 		return
 	}

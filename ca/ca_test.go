@@ -146,7 +146,7 @@ func TestEveryKeyTypeVerifiesAndPassesZlint(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, c := range []*x509.Certificate{made.Root, made.Issuer} {
-				if err := zlint.Certificate(c.Raw); err != nil {
+				if err := zlint.ZlintCertificate(c.Raw); err != nil {
 					t.Errorf("%s: %v", c.Subject, err)
 				}
 			}
@@ -161,7 +161,7 @@ func TestEveryKeyTypeVerifiesAndPassesZlint(t *testing.T) {
 				if err != nil || got != want {
 					t.Errorf("%s: verified as %q, error %v", kt, got, err)
 				}
-				if err := zlint.Certificate(cert.Raw); err != nil {
+				if err := zlint.ZlintCertificate(cert.Raw); err != nil {
 					t.Errorf("%s: %v", kt, err)
 				}
 			}

@@ -112,9 +112,9 @@ func (d *Draft) Zlint() error {
 		return err
 	}
 	if d.crl != nil {
-		return zlint.CRL(der)
+		return zlint.ZlintCRL(der)
 	}
-	return zlint.Certificate(der)
+	return zlint.ZlintCertificate(der)
 }
 
 // Issuer returns an issuer for a drafted CA certificate and its key, so that the certificates under it can be drafted

@@ -35,7 +35,7 @@ func TestAWhollyMLDSAChainPassesLintsAndHandshakes(t *testing.T) {
 		}
 		leaf, err := issue(t, i, p, r)
 		if err == nil {
-			err = errors.Join(zlint.Certificate(leaf.Raw), i.SelfCheck(p, ServerProfile()))
+			err = errors.Join(zlint.ZlintCertificate(leaf.Raw), i.SelfCheck(p, ServerProfile()))
 		}
 		if err != nil {
 			t.Fatal(err)

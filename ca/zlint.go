@@ -121,7 +121,7 @@ func (i *Issuer) selfCheck(p *Profile, kt KeyType) error {
 	if _, err := x509.ParseCertificate(der); err != nil { // as Go peers do
 		return err
 	}
-	return zlint.Certificate(der)
+	return zlint.ZlintCertificate(der)
 }
 
 // Sampler lints one in Every issued certificates with zlint and verifies its signature, in the background.
@@ -158,7 +158,7 @@ func (s *Sampler) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case c := <-s.queue:
-			if err := errors.Join(zlint.Certificate(c.DER), c.check()); err != nil {
+			if err := errors.Join(zlint.ZlintCertificate(c.DER), c.check()); err != nil {
 				s.Logger.Error("issued certificate failed a check", "serial", c.Serial, "reason", err.Error())
 				if s.Found != nil {
 					s.Found()

@@ -39,7 +39,7 @@ var errNoBundleKey = errors.New("unsealing /var/lib/chancery/secret.db")
 func (s *signing) of(w *world) *answers.Bundles {
 	s.signer.Store(bundleSigner(1))
 	own := w.issuer.Load().Bundle()
-	return answers.NewBundles(answers.Config{
+	return answers.NewBundles(answers.BundlesConfig{
 		Bundle: func() (*trust.Bundle, error) {
 			if b := s.bundle.Load(); b != nil {
 				return b, nil
@@ -138,7 +138,7 @@ func TestBoundOfOpenMethods(t *testing.T) {
 	w := newWorld(t, s.in, func(w *world, c *csr.Config) {
 		own := w.issuer.Load().Bundle()
 		signer := s.signer.Load()
-		c.Bundles = answers.NewBundles(answers.Config{Signer: func() (*trust.BundleSigner, error) { return signer, nil }, Bundle: func() (*trust.Bundle, error) {
+		c.Bundles = answers.NewBundles(answers.BundlesConfig{Signer: func() (*trust.BundleSigner, error) { return signer, nil }, Bundle: func() (*trust.Bundle, error) {
 			begun <- struct{}{}
 			<-held
 			return own, nil

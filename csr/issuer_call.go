@@ -16,8 +16,8 @@ import (
 // IssuerCache caches the state that all calls with one pair of issuers share. The zero value is ready to use.
 type IssuerCache struct {
 	last          atomic.Pointer[IssuerCall]
-	first, second answers.Cache
-	held, trial   answers.Cache
+	first, second answers.ChainCache
+	held, trial   answers.ChainCache
 }
 
 // IssuerCall selects the issuer for a call. During a migration there are two, one for each trust domain, and a call

@@ -44,11 +44,11 @@ func (n nodeCluster) PodRegistration(_ csr.Caller, uid, path string) (namespace,
 	return x.namespace, x.account, csr.Terms{}, nil
 }
 
-func (n nodeCluster) PodChoices(_ context.Context, _, _, _ string, hash []byte) (choice.Annotations, error) {
+func (n nodeCluster) PodChoices(_ context.Context, _, _, _ string, hash []byte) (choice.PodAnnotations, error) {
 	if string(hash) == string(csr.PodHash(n.name, "uid-db")) {
-		return choice.Annotations{}, &csr.Denial{Code: codes.Unavailable, Reason: csr.ReasonPodUnknown}
+		return choice.PodAnnotations{}, &csr.Denial{Code: codes.Unavailable, Reason: csr.ReasonPodUnknown}
 	}
-	return choice.Annotations{}, nil
+	return choice.PodAnnotations{}, nil
 }
 
 func TestANodeAgentGetsOnlyTheIdentitiesOfItsNodesPods(t *testing.T) {

@@ -115,8 +115,8 @@ func withKey(t testing.TB, der []byte, pub crypto.PublicKey) []byte {
 	return changeCSR(t, der, func(parts []asn1.RawValue) { parts[2] = asn1.RawValue{FullBytes: spki} })
 }
 
-// names makes a subject alternative name extension of raw general names.
-func names(t testing.TB, in ...asn1.RawValue) []pkix.Extension {
+// sanExtension makes a subject alternative name extension of raw general names.
+func sanExtension(t testing.TB, in ...asn1.RawValue) []pkix.Extension {
 	t.Helper()
 	der, err := asn1.Marshal(in)
 	if err != nil {
@@ -155,7 +155,7 @@ func csrCases(t testing.TB) []csrCase {
 	req := func(r x509.CertificateRequest) []byte { return makeCSR(t, "p256", r) }
 	subject := func(n pkix.Name) []byte { return req(x509.CertificateRequest{Subject: n}) }
 	sans := func(in ...asn1.RawValue) []byte {
-		return req(x509.CertificateRequest{ExtraExtensions: names(t, in...)})
+		return req(x509.CertificateRequest{ExtraExtensions: sanExtension(t, in...)})
 	}
 	other, err := asn1.Marshal([]any{asn1.ObjectIdentifier{1, 3, 6, 1, 4, 1, 311, 20, 2, 3}})
 	if err != nil {
@@ -163,7 +163,7 @@ func csrCases(t testing.TB) []csrCase {
 	}
 	badSignature := bytes.Clone(plain)
 	badSignature[len(badSignature)-1] ^= 1
-	twice := names(t, name(6, webURI))
+	twice := sanExtension(t, name(6, webURI))
 	const bad, denied = codes.InvalidArgument, codes.PermissionDenied
 	return []csrCase{
 		{"empty", nil, bad, ReasonCSR, "0 bytes"},
@@ -221,7 +221,7 @@ func csrCases(t testing.TB) []csrCase {
 		{"D17 registeredID, which crypto/x509 skips", sans(name(8, "\x2a\x03")),
 			denied, ReasonCSRNames, "a registered ID"},
 		{"D17 no names in the extension", sans(), codes.OK, "", ""},
-		{"two name extensions", req(x509.CertificateRequest{ExtraExtensions: append(twice, names(t, name(2, "example.com"))...)}), bad, ReasonCSR, "duplicate"},
+		{"two name extensions", req(x509.CertificateRequest{ExtraExtensions: append(twice, sanExtension(t, name(2, "example.com"))...)}), bad, ReasonCSR, "duplicate"},
 		{"names that are no list", req(x509.CertificateRequest{
 			ExtraExtensions: []pkix.Extension{{Id: twice[0].Id, Value: []byte{5, 0}}},
 		}), denied, ReasonCSRNames, "cannot parse"},

@@ -84,13 +84,13 @@ type Service struct {
 	sampler   *ca.Sampler
 	logger    *slog.Logger
 	metrics   *Metrics
-	denials   refusals.Rate // limits audit records of denials of authenticated callers
-	anonymous refusals.Rate // limits those of unauthenticated callers
-	unlogged  refusals.Counts
+	denials   refusals.RefusalRate // limits audit records of denials of authenticated callers
+	anonymous refusals.RefusalRate // limits those of unauthenticated callers
+	unlogged  refusals.RefusalCounts
 	// Machines that are not enrolled keep asking. They have a slower rate and summary, and so hide no other caller.
-	unenrolled       refusals.Rate
-	unenrolledCounts refusals.Counts
-	faults           refusals.Rate // limits those of server errors
+	unenrolled       refusals.RefusalRate
+	unenrolledCounts refusals.RefusalCounts
+	faults           refusals.RefusalRate // limits those of server errors
 	chains           IssuerCache
 	bundles          *answers.Bundles
 	tainted          func(*x509.Certificate) bool
@@ -147,9 +147,9 @@ func NewService(c Config) (*Service, error) {
 		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters,
 		admission: admission.New(c.Admission),
 		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
-		denials: refusals.NewRate(time.Second, 1000), faults: refusals.NewRate(time.Second, 1000),
-		anonymous:  refusals.NewRate(time.Minute, 100),
-		unenrolled: refusals.NewRate(12*time.Minute, 100), unenrolledCounts: refusals.Counts{Hourly: true},
+		denials: refusals.NewRefusalRate(time.Second, 1000), faults: refusals.NewRefusalRate(time.Second, 1000),
+		anonymous:  refusals.NewRefusalRate(time.Minute, 100),
+		unenrolled: refusals.NewRefusalRate(12*time.Minute, 100), unenrolledCounts: refusals.RefusalCounts{Hourly: true},
 	}
 	s.registrations = c.Registrations
 	if c.Profile != nil {

@@ -274,11 +274,11 @@ func (t *texts) file(k key, rule int32) {
 	case Suffix:
 		m = &t.suffix
 	}
-	*m = lazymap.With(*m, k.text, appendOnce((*m)[k.text], rule))
+	*m = lazymap.Put(*m, k.text, appendOnce((*m)[k.text], rule))
 }
 
 func (n *networks) file(k key, rule int32) {
-	n.by = lazymap.With(n.by, k.net, appendOnce(n.by[k.net], rule))
+	n.by = lazymap.Put(n.by, k.net, appendOnce(n.by[k.net], rule))
 }
 
 // appendOnce appends a rule to a sorted list, unless it is the last one already.

@@ -46,7 +46,7 @@ func (s *Server) leave(sub *subscription) {
 // addStream and removeStream maintain the index of SDS streams by process. mu is held.
 func (s *Server) addStream(sub *subscription) {
 	p := consumers.ProcessOf(sub.peer)
-	s.processes[p] = lazymap.With(s.processes[p], sub, struct{}{})
+	s.processes[p] = lazymap.Put(s.processes[p], sub, struct{}{})
 }
 
 func (s *Server) removeStream(sub *subscription) {

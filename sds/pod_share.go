@@ -29,7 +29,7 @@ func shareOf(p socket.Peer, name string) podShare {
 	if _, isService := IsService(name); isService && p.PodUID != "" {
 		return podShare{p.PodUID, maxPodServices}
 	}
-	if _, isFile := FileRef(name); isFile && p.PodUID != "" {
+	if _, isFile := ParseFileRef(name); isFile && p.PodUID != "" {
 		return podShare{p.PodUID, maxPodFiles}
 	}
 	return podShare{}

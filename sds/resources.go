@@ -98,7 +98,7 @@ func known(version string, build func() (*tlsv3.Secret, error)) Answer {
 }
 
 // Answer looks up a resource name. File contents come from f.
-func (v *View) Answer(f *files.Watcher, name string) Answer {
+func (v *View) Answer(f *files.FileWatcher, name string) Answer {
 	switch k := KindOf(name); k {
 	case KindDefault, KindIdentity:
 		preferred := v
@@ -320,8 +320,8 @@ func spiffeAnswer(bundles []*trust.Bundle, peers []string) Answer {
 }
 
 // fileAnswer returns the content of the files that a name refers to.
-func fileAnswer(f *files.Watcher, name string) Answer {
-	ref, ok := FileRef(name)
+func fileAnswer(f *files.FileWatcher, name string) Answer {
+	ref, ok := ParseFileRef(name)
 	if !ok {
 		return Answer{}
 	}
@@ -337,14 +337,14 @@ func fileAnswer(f *files.Watcher, name string) Answer {
 	})
 }
 
-// FileRef parses a name of the form file-cert:CERT~KEY or file-root:CA.
-func FileRef(name string) (ref files.Ref, ok bool) {
+// ParseFileRef parses a name of the form file-cert:CERT~KEY or file-root:CA.
+func ParseFileRef(name string) (ref files.FileRef, ok bool) {
 	if ca, is := strings.CutPrefix(name, PrefixFileRoot); is {
-		return files.Ref{Certificates: ca}, true
+		return files.FileRef{Certificates: ca}, true
 	}
 	pair, is := strings.CutPrefix(name, PrefixFileCert)
 	cert, key, both := strings.Cut(pair, "~")
-	return files.Ref{Certificates: cert, Key: key}, is && both && key != ""
+	return files.FileRef{Certificates: cert, Key: key}, is && both && key != ""
 }
 
 // NobodyVersion is the version of NobodyAnswer.

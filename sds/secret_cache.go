@@ -48,7 +48,7 @@ func (c *SecretCache) Get(name, version string, build func() (*tlsv3.Secret, err
 		return nil, err
 	}
 	r := &Secret{Name: name, Version: version, Packed: packed}
-	c.made = lazymap.With(c.made, key, weak.Make(r))
+	c.made = lazymap.Put(c.made, key, weak.Make(r))
 	runtime.AddCleanup(r, c.forget, key)
 	return r, nil
 }

@@ -73,7 +73,7 @@ type Service interface{ Register(grpc.ServiceRegistrar) }
 // Server serves views on a socket. Its methods are safe for concurrent use.
 type Server struct {
 	cfg     Config
-	files   *files.Watcher
+	files   *files.FileWatcher
 	watches Subscriptions
 	shares  podShares
 	cache   SecretCache
@@ -100,7 +100,7 @@ func NewServer(cfg Config) (*Server, error) {
 	if cfg.Metrics == nil {
 		cfg.Metrics = NewMetrics(nil)
 	}
-	f, err := files.New(files.Config{Dirs: cfg.Files, Logger: cfg.Logger})
+	f, err := files.NewFileWatcher(files.FileWatcherConfig{Dirs: cfg.Files, Logger: cfg.Logger})
 	if err != nil {
 		return nil, err
 	}

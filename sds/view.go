@@ -62,7 +62,7 @@ type Pod struct {
 
 // Allows reports whether a resource name refers to no file outside the pod's directories. A nil Pod allows all names.
 func (p *Pod) Allows(name string) bool {
-	ref, isFile := FileRef(name)
+	ref, isFile := ParseFileRef(name)
 	if p == nil || !isFile {
 		return true
 	}

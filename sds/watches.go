@@ -18,7 +18,7 @@ type Services interface {
 
 // Subscriptions watches the files and services that subscribed names refer to.
 type Subscriptions struct {
-	Files    *files.Watcher
+	Files    *files.FileWatcher
 	Services Services // may be nil
 	Logger   *slog.Logger
 }
@@ -27,7 +27,7 @@ type Subscriptions struct {
 func (h *Subscriptions) Hold(name string) bool {
 	var err error
 	what := "cannot watch the files of a requested resource"
-	if ref, ok := FileRef(name); ok {
+	if ref, ok := ParseFileRef(name); ok {
 		err = h.Files.Hold(ref)
 	} else if service, ok := IsService(name); ok && h.Services != nil {
 		what = "cannot subscribe to the service's identities; the resource stays pending"
@@ -43,7 +43,7 @@ func (h *Subscriptions) Hold(name string) bool {
 
 // Drop undoes a successful Hold.
 func (h *Subscriptions) Drop(name string) {
-	if ref, ok := FileRef(name); ok {
+	if ref, ok := ParseFileRef(name); ok {
 		h.Files.Drop(ref)
 	} else if service, ok := IsService(name); ok {
 		h.Services.Drop(service)

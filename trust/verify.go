@@ -15,7 +15,7 @@ import (
 // validation: exactly one URI SAN that is a SPIFFE ID with a path (sections 2, 5.2), not a CA (4.1, 5.2), and neither
 // keyCertSign nor cRLSign in its key usage (4.3, 5.2). Usages that are there must allow TLS.
 func LeafID(leaf *x509.Certificate) (ID, error) {
-	uri, err := san.URI(leaf)
+	uri, err := san.URISAN(leaf)
 	if err != nil {
 		return ID{}, err
 	}

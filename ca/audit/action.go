@@ -10,7 +10,7 @@ import (
 // change gets a second record when that request ends.
 func (l *Log) Announce(ctx context.Context, r Record) error {
 	r.Event = Admin
-	request := action.Of(ctx)
+	request := action.RequestOf(ctx)
 	if request == nil {
 		return l.Append(r)
 	}
@@ -20,7 +20,7 @@ func (l *Log) Announce(ctx context.Context, r Record) error {
 	r.Change = d.Change
 	r.Outcome = d.Outcome
 	err := l.Append(r)
-	if err == nil && r.Outcome == action.Pending {
+	if err == nil && r.Outcome == action.OutcomePending {
 		request.Announced(func(outcome, detail string) {
 			r.Outcome = outcome
 			r.Detail = detail

@@ -164,7 +164,7 @@ func TestCloseTellsWhatWasNotWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := seeded.Rand(t); r.IntN(2) == 0 { // the record may be queued for a batch, being written, or already failed
-		time.Sleep(seeded.Duration(r, 8*time.Millisecond))
+		time.Sleep(seeded.RandDuration(r, 8*time.Millisecond))
 	}
 	if err := l.Close(); !errors.Is(err, unix.ENOSPC) {
 		t.Errorf("got %v", err)

@@ -104,7 +104,7 @@ func eachAdmin(path string, each func(line []byte)) error {
 		return err
 	}
 	defer f.Close()
-	return auditline.Each(f, func(line []byte, _ int64) error {
+	return auditline.EachLine(f, func(line []byte, _ int64) error {
 		if bytes.Contains(line, adminMark) {
 			each(line)
 		}

@@ -30,7 +30,7 @@ func TestEveryFieldIsBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	line, _ := os.ReadFile(path)
-	if err := json.Unmarshal(line, &got); err != nil || len(line) > auditline.Max {
+	if err := json.Unmarshal(line, &got); err != nil || len(line) > auditline.MaxLine {
 		t.Errorf("the line has %d bytes: %v", len(line), err)
 	}
 	if !strings.HasSuffix(got.Detail, "<... (100000 bytes)") || r.Audiences[0] != long {

@@ -220,8 +220,8 @@ func TestIssuerThatFailsItsCheckIsNotStored(t *testing.T) {
 	}
 }
 
-// plugged writes a plugged-in issuer in Istio's layout and returns its parts.
-func plugged(t *testing.T, dir string, made *ca.Created, roots ...*x509.Certificate) {
+// writePlugged writes a plugged-in issuer in Istio's layout and returns its parts.
+func writePlugged(t *testing.T, dir string, made *ca.Created, roots ...*x509.Certificate) {
 	t.Helper()
 	key, err := trust.EncodeKey(made.IssuerKey)
 	if err != nil {
@@ -251,7 +251,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 	dir := t.TempDir()
 	c.Plugged = &Plugged{Dir: dir, Layout: files.CACerts}
 	made := newCA(t, c)
-	plugged(t, dir, made, made.Root)
+	writePlugged(t, dir, made, made.Root)
 	doc, err := Init(t.Context(), c, "test")
 	if err != nil {
 		t.Fatal(err)
@@ -281,7 +281,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plugged(t, dir, &second, made.Root)
+	writePlugged(t, dir, &second, made.Root)
 	set, err := files.Read(dir, files.CACerts)
 	if err != nil {
 		t.Fatal(err)
@@ -301,7 +301,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 	stranger := newCA(t, c)
 	read := func(roots ...*x509.Certificate) *files.Set {
 		t.Helper()
-		plugged(t, dir, &second, roots...)
+		writePlugged(t, dir, &second, roots...)
 		set, err := files.Read(dir, files.CACerts)
 		if err != nil {
 			t.Fatal(err)
@@ -309,10 +309,10 @@ func TestD7PluggedInIssuer(t *testing.T) {
 		return set
 	}
 	for name, write := range map[string]func(){
-		"another CA":             func() { plugged(t, dir, stranger, stranger.Root) },
-		"root and key at once":   func() { plugged(t, dir, stranger, made.Root, stranger.Root) },
-		"two roots added":        func() { plugged(t, dir, &second, made.Root, stranger.Root, newCA(t, c).Root) },
-		"the own root among new": func() { plugged(t, dir, stranger, stranger.Root, made.Root) },
+		"another CA":             func() { writePlugged(t, dir, stranger, stranger.Root) },
+		"root and key at once":   func() { writePlugged(t, dir, stranger, made.Root, stranger.Root) },
+		"two roots added":        func() { writePlugged(t, dir, &second, made.Root, stranger.Root, newCA(t, c).Root) },
+		"the own root among new": func() { writePlugged(t, dir, stranger, stranger.Root, made.Root) },
 	} {
 		write()
 		set, err := files.Read(dir, files.CACerts)
@@ -348,7 +348,7 @@ func TestRootThatIssuesItself(t *testing.T) {
 	c.Plugged = &Plugged{Dir: dir, Layout: files.CACerts}
 	made := newCA(t, c)
 	self := &ca.Created{Root: made.Root, Issuer: made.Root, RootKey: made.RootKey, IssuerKey: made.RootKey}
-	plugged(t, dir, self, made.Root)
+	writePlugged(t, dir, self, made.Root)
 	if err := os.WriteFile(filepath.Join(dir, "cert-chain.pem"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -376,7 +376,7 @@ func TestRootThatEndedBesideTheOneInUse(t *testing.T) {
 	template.NotAfter = time.Now().Add(-time.Minute)
 	template.AuthorityKeyId = nil
 	ended := pkitest.Sign(&template, &template, other.RootKey.Public(), other.RootKey)
-	plugged(t, dir, made, made.Root, ended)
+	writePlugged(t, dir, made, made.Root, ended)
 	fresh := setup(t, t.TempDir())
 	fresh.Plugged = c.Plugged
 	adopted, err := Init(t.Context(), fresh, "test")

@@ -26,7 +26,7 @@ func TestD6EveryInitMakesABundleKey(t *testing.T) {
 		"plugged": func(t *testing.T, c *Config) {
 			dir := t.TempDir()
 			made := newCA(t, *c)
-			plugged(t, dir, made, made.Root)
+			writePlugged(t, dir, made, made.Root)
 			c.Plugged = &Plugged{Dir: dir, Layout: files.CACerts}
 		},
 	} {

@@ -54,7 +54,7 @@ func TestPluggedInIssuerWaitsForTheClock(t *testing.T) {
 	withClock(t, func(t *testing.T, c Config, wall *clocktest.Clock) {
 		c.Plugged = &Plugged{Dir: t.TempDir(), Layout: files.CACerts}
 		made := newCA(t, c)
-		plugged(t, c.Plugged.Dir, made, made.Root)
+		writePlugged(t, c.Plugged.Dir, made, made.Root)
 		pkitest.Must(Init(t.Context(), c, "test"))
 		running := open(t, c)
 		wall.Set(-time.Hour)

@@ -72,7 +72,7 @@ func TestPluggedInGoesOverToAParent(t *testing.T) {
 	dir := t.TempDir()
 	c.Plugged = &Plugged{Dir: dir, Layout: files.CACerts}
 	made := newCA(t, c)
-	plugged(t, dir, made, made.Root)
+	writePlugged(t, dir, made, made.Root)
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}

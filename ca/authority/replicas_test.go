@@ -535,7 +535,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 		}
 		own.Replica = name
 		own.Plugged = &Plugged{Dir: t.TempDir(), Layout: files.CACerts}
-		plugged(t, own.Plugged.Dir, made, made.Root)
+		writePlugged(t, own.Plugged.Dir, made, made.Root)
 		if i == 0 {
 			if _, err := Init(t.Context(), own, "test"); err != nil {
 				t.Fatal(err)
@@ -561,7 +561,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	change := func(k *Manager, made *ca.Created) {
 		t.Helper()
 		p := k.config.Plugged
-		plugged(t, p.Dir, made, made.Root)
+		writePlugged(t, p.Dir, made, made.Root)
 		set, err := files.Read(p.Dir, p.Layout)
 		if err != nil {
 			t.Fatal(err)
@@ -609,7 +609,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	expect("when both hold it", second, false)
 
 	// A replica that starts with the old files is not ready, and does not reactivate the old issuer.
-	plugged(t, cs[1].Plugged.Dir, made, made.Root)
+	writePlugged(t, cs[1].Plugged.Dir, made, made.Root)
 	old := open(t, cs[1])
 	if _, err := old.Issuer(); err == nil || !strings.Contains(err.Error(), "names issuer "+second) || !strings.Contains(err.Error(), "they contain issuer "+first) {
 		t.Errorf("with the former files: %v", err)
@@ -623,7 +623,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	if old.Document().Version != version {
 		t.Error("former files brought the former issuer back")
 	}
-	plugged(t, cs[1].Plugged.Dir, &next, made.Root)
+	writePlugged(t, cs[1].Plugged.Dir, &next, made.Root)
 	set, err := files.Read(cs[1].Plugged.Dir, files.CACerts)
 	if err != nil {
 		t.Fatal(err)

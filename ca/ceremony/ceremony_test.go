@@ -73,7 +73,7 @@ steps:
 - {name: old-root, kind: root, key: {generate: p256}, notAfter: 2010-01-01T00:00:00Z}
 `
 
-func config(t testing.TB, text string) Config {
+func parsed(t testing.TB, text string) Config {
 	t.Helper()
 	var c Config
 	if err := yaml.UnmarshalStrict([]byte(text), &c); err != nil {
@@ -86,7 +86,7 @@ func config(t testing.TB, text string) Config {
 func hold(t testing.TB, dir, text string, sign bool) (string, error) {
 	t.Helper()
 	o := Options{Dir: dir, Digest: "(digest)", Actor: "unix:tester"}
-	c := config(t, text)
+	c := parsed(t, text)
 	if sign {
 		log, err := audit.Open(filepath.Join(dir, c.AuditLog))
 		if err != nil {
@@ -310,7 +310,7 @@ auditLog: /dev/full
 output: made
 steps: [{name: root, kind: root, key: {generate: p256}, notAfter: NOTAFTER}]
 `)
-	c := config(t, text)
+	c := parsed(t, text)
 	log, err := audit.Open("/dev/full") // each write fails: no space left on device
 	if err != nil {
 		t.Skipf("needs /dev/full: %v", err)
@@ -341,7 +341,7 @@ func TestFailureLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	p, err := NewPlan(config(t, soon(crashing)), Options{Dir: dir, Log: log, Actor: "unix:tester"})
+	p, err := NewPlan(parsed(t, soon(crashing)), Options{Dir: dir, Log: log, Actor: "unix:tester"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -383,7 +383,7 @@ func TestNothingIsOverwritten(t *testing.T) {
 	}
 	defer log.Close()
 	plan := func() *Plan {
-		p, err := NewPlan(config(t, soon(crashing)), Options{Dir: dir, Log: log})
+		p, err := NewPlan(parsed(t, soon(crashing)), Options{Dir: dir, Log: log})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -458,7 +458,7 @@ func TestCrashLeavesAllOrNothing(t *testing.T) {
 				t.Fatalf("%v after %q", err, seen)
 			}
 		}
-		<-time.After(seeded.Duration(r, 25*time.Millisecond)) // picks the moment of the crash; not a synchronization
+		<-time.After(seeded.RandDuration(r, 25*time.Millisecond)) // picks the moment of the crash; not a synchronization
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // it was killed, or had already exited
 		entries, err := os.ReadDir(filepath.Join(dir, "made"))
@@ -481,7 +481,7 @@ func TestCrashLeavesAllOrNothing(t *testing.T) {
 }
 
 func TestBoundsOfACeremony(t *testing.T) {
-	c := config(t, soon(crashing))
+	c := parsed(t, soon(crashing))
 	for len(c.Steps) < maxSteps {
 		s := c.Steps[2]
 		s.Name = fmt.Sprintf("crl-%d", len(c.Steps))

@@ -96,7 +96,7 @@ func TestCeremonyFaultsAtEachStep(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer log.Close()
-		p, err := NewPlan(config(t, text), Options{Dir: dir, Actor: "unix:tester", Log: log})
+		p, err := NewPlan(parsed(t, text), Options{Dir: dir, Actor: "unix:tester", Log: log})
 		if err != nil {
 			t.Fatal(err)
 		}

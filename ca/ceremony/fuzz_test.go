@@ -23,7 +23,7 @@ func FuzzCeremony(f *testing.F) {
 	f.Add("trustDomain: a.b\nauditLog: l\noutput: o\nsteps: [{name: c, kind: crl, by: r, number: 1, nextUpdate: 2030-01-01T00:00:00Z, revoked: [{serial: ff, time: 2000-01-01T00:00:00Z}]}]")
 	f.Fuzz(func(t *testing.T, text string) {
 		var c Config
-		if cfgsplit.DecodeConfig([]byte(text), &c) != nil {
+		if cfgsplit.Decode([]byte(text), &c) != nil {
 			return
 		}
 		if _, _, err := parse(&c); err != nil {

@@ -32,8 +32,8 @@ func (c Capacity) String() string {
 }
 
 // JudgeCapacity returns a finding for each limit that is nearly used up.
-func JudgeCapacity(limits []Capacity) (all []Finding) {
-	for _, c := range limits {
+func JudgeCapacity(usage []Capacity) (all []Finding) {
+	for _, c := range usage {
 		u := capacity.Usage{Used: c.Used, Limit: c.Limit}
 		if !u.Near() {
 			continue

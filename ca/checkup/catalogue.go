@@ -54,7 +54,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The key is compromised. Forged certificates are accepted until its root is removed from every " +
 			"bundle. Its certificates renew only by token.",
 		"A running server's `chancery status` prints the next command, which cannot be undone. If no rotation is in " +
-			"progress, that is " + stolen.Either + "."},
+			"progress, that is " + stolen.StolenRootOrIssuer + "."},
 	{"recovery.unfinished", criticals,
 		"The recovery has replaced the server's other keys, but workloads accept whatever the thief signs " +
 			"until the root is replaced too.",

@@ -100,7 +100,7 @@ func (d *Document) keepRefusals(replaced *Document) (kept []string) {
 		if alreadyKnown || enrolledSince {
 			continue
 		}
-		d.Evictions = lazymap.With(d.Evictions, name, clone(e))
+		d.Evictions = lazymap.Put(d.Evictions, name, clone(e))
 		delete(d.Machines, name)
 		kept = append(kept, "the eviction of machine "+name)
 	}

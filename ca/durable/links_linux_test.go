@@ -11,7 +11,7 @@ import (
 )
 
 func TestRootFollowsNoLinkOfAnotherUser(t *testing.T) {
-	needs.Root(t)
+	needs.NeedRoot(t)
 	t.Chdir(t.TempDir())
 	if err := errors.Join(
 		os.Mkdir("private", 0o700), os.WriteFile("private/file", []byte("secret"), 0o600), os.Mkdir("home", 0o755),

@@ -179,6 +179,6 @@ func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
 	if err != nil {
 		return written, expiry, fmt.Errorf("pruning stopped at %s: %w", l.disk.path(BundlePath(n, TileWidth)), err)
 	}
-	l.known = lazymap.With(l.known, n, bundleAges{written, expiry})
+	l.known = lazymap.Put(l.known, n, bundleAges{written, expiry})
 	return written, expiry, nil
 }

@@ -21,7 +21,7 @@ func TestSecretThatKubernetesMounts(t *testing.T) {
 		fmt.Printf("read %q, %v\n", secret, err)
 		return
 	}
-	needs.Root(t)
+	needs.NeedRoot(t)
 	const user, podGroup, otherGroup = 65532, 2000, 2001
 	dir, err := os.MkdirTemp("", "mounted-")
 	if err != nil {

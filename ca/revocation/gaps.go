@@ -19,7 +19,7 @@ const maxGapLines = 10
 
 // replaceRoot is the remedy for certificates that are on no CRL.
 var replaceRoot = "To invalidate them sooner, replace the root, which cannot be undone; if the server has its key, " +
-	"run `" + stolen.Within(stolen.Root, 10*time.Minute) + "`"
+	"run `" + stolen.WithDeadline(stolen.StolenRoot, 10*time.Minute) + "`"
 
 // gaps counts the revoked certificates that are on no CRL for lack of room.
 type gaps map[holder]gap

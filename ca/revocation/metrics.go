@@ -15,7 +15,7 @@ func (m *Manager) register(r prometheus.Registerer) {
 			func() float64 { return read(m.State()) }))
 	}
 	declare := func(name string, read func(*State) (used, limit int)) {
-		capacity.Declare(r, name, func() (int64, int64) {
+		capacity.DeclareCapacity(r, name, func() (int64, int64) {
 			used, limit := read(m.State())
 			return int64(used), int64(limit)
 		})

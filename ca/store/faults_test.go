@@ -75,7 +75,7 @@ func TestKillWhileReplacing(t *testing.T) {
 			}
 			if !begun && (kill%2 == 0 || told > last) { // every second child writes, even on a slow machine
 				begun = true
-				time.AfterFunc(seeded.Duration(r, 20*time.Millisecond), func() { _ = cmd.Process.Kill() })
+				time.AfterFunc(seeded.RandDuration(r, 20*time.Millisecond), func() { _ = cmd.Process.Kill() })
 			}
 		}
 		_ = cmd.Wait() // it was killed

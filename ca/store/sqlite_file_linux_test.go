@@ -10,7 +10,7 @@ import (
 )
 
 func TestRootOpensNoDatabaseThroughAnotherUsersLink(t *testing.T) {
-	needs.Root(t)
+	needs.NeedRoot(t)
 	const user = 54321
 	for _, name := range []string{"state.db", "state.db.lock", "state.db-wal", "state.db-shm", "state.db-journal"} {
 		t.Run(name, func(t *testing.T) {

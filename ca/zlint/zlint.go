@@ -27,8 +27,8 @@ var rfcLints = sync.OnceValues(func() (lint.Registry, error) {
 	})
 })
 
-// Certificate returns an error that names each RFC lint that a certificate in DER fails or is warned of.
-func Certificate(der []byte) (err error) {
+// ZlintCertificate returns an error that names each RFC lint that a certificate in DER fails or is warned of.
+func ZlintCertificate(der []byte) (err error) {
 	// The parser computes MD5 and SHA-1 fingerprints, which protect nothing, but would panic under fips140=only.
 	fips140.WithoutEnforcement(func() { err = lintCertificate(der) })
 	return err
@@ -43,11 +43,11 @@ func lintCertificate(der []byte) error {
 	if err != nil {
 		return fmt.Errorf("parsing certificate for zlint: %w", err)
 	}
-	return findings(zlint.LintCertificateEx(cert, registry))
+	return zlintFindings(zlint.LintCertificateEx(cert, registry))
 }
 
-// CRL does the same for a CRL.
-func CRL(der []byte) error {
+// ZlintCRL does the same for a CRL.
+func ZlintCRL(der []byte) error {
 	registry, err := rfcLints()
 	if err != nil {
 		return fmt.Errorf("selecting RFC lints: %w", err)
@@ -56,10 +56,10 @@ func CRL(der []byte) error {
 	if err != nil {
 		return fmt.Errorf("parsing CRL for zlint: %w", err)
 	}
-	return findings(zlint.LintRevocationListEx(crl, registry))
+	return zlintFindings(zlint.LintRevocationListEx(crl, registry))
 }
 
-func findings(set *zlint.ResultSet) error {
+func zlintFindings(set *zlint.ResultSet) error {
 	var failed []string
 	for name, r := range set.Results {
 		if r.Status > lint.Pass {

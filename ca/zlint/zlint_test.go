@@ -40,21 +40,21 @@ func TestFindingsAreNamed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := Certificate(certificate(t, key, func(*x509.Certificate) {})); err != nil {
+	if err := ZlintCertificate(certificate(t, key, func(*x509.Certificate) {})); err != nil {
 		t.Error(err)
 	}
-	err = Certificate(certificate(t, key, func(c *x509.Certificate) { c.URIs = []*url.URL{{Path: "a"}} }))
+	err = ZlintCertificate(certificate(t, key, func(c *x509.Certificate) { c.URIs = []*url.URL{{Path: "a"}} }))
 	if err == nil || !strings.Contains(err.Error(), "e_ext_san_uri_relative (error)") {
 		t.Errorf("a URI without a scheme: %v", err)
 	}
 	// The one lint that is left out: a trust domain need not be a full domain name.
-	if err := Certificate(certificate(t, key, func(c *x509.Certificate) { c.URIs = []*url.URL{{Scheme: "spiffe", Host: "a"}} })); err != nil {
+	if err := ZlintCertificate(certificate(t, key, func(c *x509.Certificate) { c.URIs = []*url.URL{{Scheme: "spiffe", Host: "a"}} })); err != nil {
 		t.Errorf("a trust domain of one label: %v", err)
 	}
-	if err := Certificate([]byte("x")); err == nil || !strings.Contains(err.Error(), "parsing certificate") {
+	if err := ZlintCertificate([]byte("x")); err == nil || !strings.Contains(err.Error(), "parsing certificate") {
 		t.Errorf("no certificate: %v", err)
 	}
-	if err := CRL([]byte("x")); err == nil || !strings.Contains(err.Error(), "parsing CRL") {
+	if err := ZlintCRL([]byte("x")); err == nil || !strings.Contains(err.Error(), "parsing CRL") {
 		t.Errorf("no CRL: %v", err)
 	}
 }
@@ -67,14 +67,14 @@ func TestMLDSAKeysAreUnknownToZlint(t *testing.T) {
 		t.Fatal(err)
 	}
 	good := certificate(t, key, func(*x509.Certificate) {})
-	if err := Certificate(good); err != nil {
+	if err := ZlintCertificate(good); err != nil {
 		t.Error(err)
 	}
 	parsed, err := zx509.ParseCertificate(good)
 	if err != nil || parsed.PublicKeyAlgorithm != zx509.UnknownPublicKeyAlgorithm {
 		t.Errorf("zlint reads the key as %v, %v", parsed.PublicKeyAlgorithm, err)
 	}
-	err = Certificate(certificate(t, key, func(c *x509.Certificate) { c.URIs = []*url.URL{{Path: "a"}} }))
+	err = ZlintCertificate(certificate(t, key, func(c *x509.Certificate) { c.URIs = []*url.URL{{Path: "a"}} }))
 	if err == nil || !strings.Contains(err.Error(), "e_ext_san_uri_relative") {
 		t.Errorf("a URI without a scheme: %v", err)
 	}

@@ -74,7 +74,7 @@ func TestEditedTrustDomainChangesNothingAndCanBeUndone(t *testing.T) {
 }
 
 func TestCommandsOfRootKeepTheOwnerOfTheState(t *testing.T) {
-	needs.Root(t)
+	needs.NeedRoot(t)
 	t.Parallel()
 	const user = 54321
 	s := newSite(t, "{sqlite: lib/state.db, sealingKey: secret/state.key}")

@@ -42,7 +42,7 @@ func configCheckCommand() *cobra.Command {
 			case len(args) > 0:
 				file = args[0]
 			}
-			data, err := cfgsplit.ReadConfig(file)
+			data, err := cfgsplit.Read(file)
 			if err != nil {
 				return err
 			}

@@ -57,19 +57,19 @@ func yamlWith(path, value string) string {
 
 func TestEmptyConfigGroupIsEnabledOrRefused(t *testing.T) {
 	refused := 0
-	for _, config := range configTypes {
+	for _, configType := range configTypes {
 		decode := func(text string) (any, error) {
-			into := reflect.New(config).Interface()
-			return into, cfgsplit.DecodeConfig([]byte(text), into)
+			into := reflect.New(configType).Interface()
+			return into, cfgsplit.Decode([]byte(text), into)
 		}
-		walkConfig(config, "", func(path string, typ reflect.Type) {
+		walkConfig(configType, "", func(path string, typ reflect.Type) {
 			if typ.Kind() == reflect.Pointer {
 				typ = typ.Elem()
 			}
 			group := typ.Kind() == reflect.Struct // a map without a value is an empty map
 			for _, null := range []string{"null", "~"} {
 				if _, err := decode(yamlWith(path, null)); err != nil {
-					t.Errorf("%s: %s: %s: %v", config, path, null, err)
+					t.Errorf("%s: %s: %s: %v", configType, path, null, err)
 				}
 			}
 			for _, blank := range []string{"", "# key: value"} {
@@ -78,9 +78,9 @@ func TestEmptyConfigGroupIsEnabledOrRefused(t *testing.T) {
 				case err != nil && group && strings.Contains(err.Error(), strings.ReplaceAll(path, "[]", "[0]")+" has no value"):
 					refused++
 				case err != nil:
-					t.Errorf("%s: %s: %v", config, path, err)
+					t.Errorf("%s: %s: %v", configType, path, err)
 				case group && !reflect.DeepEqual(got, enabled):
-					t.Errorf("%s: %s without a value is neither refused nor the same as {}", config, path)
+					t.Errorf("%s: %s without a value is neither refused nor the same as {}", configType, path)
 				}
 			}
 		})
@@ -100,7 +100,7 @@ func TestEmptyConfigGroupInOtherNotations(t *testing.T) {
 		"admission:\nadmins:\nlisten:\n":                      "",
 		"# nothing\n":                                         "",
 	} {
-		err := cfgsplit.DecodeConfig([]byte(text), new(server.Config))
+		err := cfgsplit.Decode([]byte(text), new(server.Config))
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
 		}

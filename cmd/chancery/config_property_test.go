@@ -167,8 +167,8 @@ func usesDefault(key string, value any) bool {
 	return (value == nil || isGroup) && slices.Contains(strings.Fields(keys), key)
 }
 
-func changeEachKey(t *testing.T, config string, isAgent bool) {
-	if config == diskServer && !process.Full() {
+func changeEachKey(t *testing.T, original string, isAgent bool) {
+	if original == diskServer && !process.Full() {
 		t.Skip("needs CHANCERY_FULL=1")
 	}
 	mock := httptest.NewServer(http.NotFoundHandler())
@@ -176,7 +176,7 @@ func changeEachKey(t *testing.T, config string, isAgent bool) {
 	address := mock.Listener.Addr().String()
 	s := newSite(t, "")
 	file := s.path("trial.yaml")
-	base := strings.ReplaceAll(config, "MOCK", address)
+	base := strings.ReplaceAll(original, "MOCK", address)
 	s.write("trial.yaml", base)
 	s.write("garbage", "{[")
 	s.write("labels", `app="web"`)
@@ -198,7 +198,7 @@ func changeEachKey(t *testing.T, config string, isAgent bool) {
 	} else {
 		s.sh("mkdir empty; chancery authority init -c trial.yaml")
 	}
-	if config == machineAgent {
+	if original == machineAgent {
 		running := s.serve()
 		s.sh(`chancery join --state-dir machine "$(chancery join-token create --name db -c server.yaml)"`)
 		running.stop()
@@ -210,14 +210,14 @@ func changeEachKey(t *testing.T, config string, isAgent bool) {
 	saved := t.TempDir()
 	s.sh("cp -a --sparse=always . " + saved)
 	usual, _ := check([]byte(base))
-	if usual.Err != nil || !usual.OnHost || (len(usual.Skipped) > 0 && config != clusterServer) {
+	if usual.Err != nil || !usual.OnHost || (len(usual.Skipped) > 0 && original != clusterServer) {
 		t.Fatalf("the check of the unchanged config: %+v", usual)
 	}
 
-	random := rand.New(rand.NewPCG(1, uint64(len(config))))
+	random := rand.New(rand.NewPCG(1, uint64(len(original))))
 	outcomes := map[string]int{}
 	walkConfig(typ, "", func(key string, typ reflect.Type) {
-		if config == diskServer && !diskKeys.MatchString(key) {
+		if original == diskServer && !diskKeys.MatchString(key) {
 			return
 		}
 		for _, value := range trialValues(typ, address) {

@@ -133,7 +133,7 @@ func TestConfigCheckRefusesADatabaseWithAnotherName(t *testing.T) {
 }
 
 func TestConfigCheckByAnotherUser(t *testing.T) {
-	needs.Root(t)
+	needs.NeedRoot(t)
 	t.Parallel()
 	s := initialized(t, "")
 	s.sh(`cp "$(command -v chancery)" .; chown -R 54321 .; chown 0 secret/state.key; chmod a+rx . server.yaml chancery`)

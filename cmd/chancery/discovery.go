@@ -92,7 +92,7 @@ func needsServer(cmd *cobra.Command, args []string) bool {
 // passAdminOptions puts the flags of tls:// addresses in the command's context.
 func passAdminOptions(cmd *cobra.Command) {
 	if ctx := cmd.Context(); ctx != nil {
-		cmd.SetContext(adminclient.WithOptions(ctx, admin.Options(cmd)))
+		cmd.SetContext(adminclient.WithOptions(ctx, admin.ClientOptions(cmd)))
 	}
 }
 
@@ -235,7 +235,7 @@ func agentIsSetUp(config string) bool {
 }
 
 func isAgentConfig(file string) bool {
-	data, _ := cfgsplit.ReadConfig(file)
+	data, _ := cfgsplit.Read(file)
 	return doctor.IsAgentConfig(data)
 }
 

@@ -149,7 +149,7 @@ func TestUnknownFieldsAreNamed(t *testing.T) {
 		{new(agent.Config), "naming: [{%: 1}]", "naming[0].%"},
 	} {
 		const name = "colour"
-		err := cfgsplit.DecodeConfig([]byte(strings.ReplaceAll(c.yaml, "%", name)), c.into)
+		err := cfgsplit.Decode([]byte(strings.ReplaceAll(c.yaml, "%", name)), c.into)
 		if want := `"` + strings.ReplaceAll(c.path, "%", name) + `"`; err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", c.yaml, err, want)
 		}

@@ -95,9 +95,9 @@ func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Re
 	switch {
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		message = "interrupted"
-	case errors.Is(err, cfgsplit.ErrNoConfig) && os.Getenv(cli.AdminEnv) != "" && hostOnlyError(executed) != nil:
+	case errors.Is(err, cfgsplit.ErrMissing) && os.Getenv(cli.AdminEnv) != "" && hostOnlyError(executed) != nil:
 		message = fmt.Sprintf("%s is set, but %v", cli.AdminEnv, hostOnlyError(executed))
-	case errors.Is(err, cfgsplit.ErrNoConfig) && usesServer(executed):
+	case errors.Is(err, cfgsplit.ErrMissing) && usesServer(executed):
 		message += ", or set " + cli.ConfigEnv
 	case isSocketDenied(err) && executed.Flags().Lookup("admin") != nil:
 		message += "; run this command as root or as the server's user"

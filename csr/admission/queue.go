@@ -208,7 +208,7 @@ func (l *level[T]) serve(e *entry[T]) {
 		l.round = e.round
 		clear(l.served)
 	}
-	l.served = lazymap.With(l.served, e.key, struct{}{})
+	l.served = lazymap.Put(l.served, e.key, struct{}{})
 	e.round = l.round + 1
 }
 

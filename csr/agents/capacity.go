@@ -58,7 +58,7 @@ func (h *Hub) NearLimits() (all []*chanceryv1.Capacity) {
 
 func (h *Hub) declareLimits(r prometheus.Registerer) {
 	declare := func(name string, limit int, used func() int) {
-		capacity.Declare(r, name, func() (int64, int64) {
+		capacity.DeclareCapacity(r, name, func() (int64, int64) {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			return int64(used()), int64(limit)
@@ -66,7 +66,7 @@ func (h *Hub) declareLimits(r prometheus.Registerer) {
 	}
 	declare("agents", maxAgents, func() int { return len(h.streams) })
 	declare("reported_svids", maxReported, func() int { return h.kept })
-	capacity.Declare(r, "naming_subscriptions", func() (used, limit int64) {
+	capacity.DeclareCapacity(r, "naming_subscriptions", func() (used, limit int64) {
 		h.naming.mu.Lock()
 		defer h.naming.mu.Unlock()
 		return int64(h.naming.subscriptions.Used), maxSubscriptions

@@ -193,7 +193,7 @@ func New(c Config) *Hub {
 	}
 	if c.Mesh != nil {
 		h.mesh = meshType{all: c.Mesh, tableOf: c.MeshIn, server: meshsync.Server{Done: h.ending}}
-		capacity.Declare(c.Metrics, "mesh_topics", h.mesh.server.Usage)
+		capacity.DeclareCapacity(c.Metrics, "mesh_topics", h.mesh.server.Usage)
 	}
 	if c.Metrics != nil {
 		h.register(c.Metrics)

@@ -100,7 +100,7 @@ func (s *jwtStream) subscribe(m *chanceryv1.SyncRequest) {
 	if s.closed {
 		return
 	}
-	t.streams = lazymap.With(t.streams, s, struct{}{})
+	t.streams = lazymap.Put(t.streams, s, struct{}{})
 	s.have = m.GetJwtVersion()
 	if s.have >= t.current.Since {
 		s.awaited = time.Time{}

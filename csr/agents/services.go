@@ -194,7 +194,7 @@ func (s *serviceSubscriber) subscribe(m *chanceryv1.SyncRequest) {
 
 // markPending queues a resource for the next update. The caller holds the registry's lock.
 func (s *serviceSubscriber) markPending(x *service) {
-	s.pending = lazymap.With(s.pending, x, struct{}{})
+	s.pending = lazymap.Put(s.pending, x, struct{}{})
 }
 
 // release returns the subscriber's quota and unsubscribes it from the services that are not in keep. The caller holds

@@ -79,7 +79,7 @@ func (u *unsupportedAgents) add(key agentKey, name string, now time.Time) (isNew
 		}
 		isNew = true
 	}
-	u.named = lazymap.With(u.named, key, refusedAgent{name, now})
+	u.named = lazymap.Put(u.named, key, refusedAgent{name, now})
 	return isNew
 }
 

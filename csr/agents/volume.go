@@ -32,7 +32,7 @@ func (v volume) add(id string, notAfter time.Time) {
 		return
 	}
 	for other := range counts {
-		lazymap.Add(counts, other, -1)
+		lazymap.AddCount(counts, other, -1)
 	}
 }
 

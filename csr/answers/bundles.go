@@ -14,22 +14,22 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Roots returns the wire form of a bundle and its migration bundles.
-func Roots(b *trust.Bundle) *chanceryv1.Bundle {
-	m := &chanceryv1.Bundle{TrustDomain: b.Domain().String(), Generation: b.Generation(), Roots: raw(b)}
+// EncodeRoots returns the wire form of a bundle and its migration bundles.
+func EncodeRoots(b *trust.Bundle) *chanceryv1.Bundle {
+	m := &chanceryv1.Bundle{TrustDomain: b.Domain().String(), Generation: b.Generation(), Roots: rawCertificates(b)}
 	m.FollowedRoots = lists.Map(b.Followed(), func(root *x509.Certificate) []byte { return root.Raw })
 	for _, k := range b.MigrationBundles() {
-		m.Kin = append(m.Kin, &chanceryv1.DomainRoots{TrustDomain: k.Domain().String(), Roots: raw(k)})
+		m.Kin = append(m.Kin, &chanceryv1.DomainRoots{TrustDomain: k.Domain().String(), Roots: rawCertificates(k)})
 	}
 	return m
 }
 
-func raw(b *trust.Bundle) [][]byte {
+func rawCertificates(b *trust.Bundle) [][]byte {
 	return lists.Map(b.Roots(), func(x *x509.Certificate) []byte { return x.Raw })
 }
 
-// Config supplies the bundle and its signer. Both functions are called on each use.
-type Config struct {
+// BundlesConfig supplies the bundle and its signer. Both functions are called on each use.
+type BundlesConfig struct {
 	// Bundle returns the roots of this moment.
 	Bundle func() (*trust.Bundle, error)
 	// Signer returns the bundle signer, or why there is none. It returns the same pointer as long as the key is the
@@ -41,31 +41,31 @@ type Config struct {
 
 // Bundles signs bundles with the bundle key. Its methods are safe for concurrent use. A nil *Bundles signs nothing.
 type Bundles struct {
-	config Config
-	last   atomic.Pointer[signed]
+	config BundlesConfig
+	last   atomic.Pointer[signedBundle]
 }
 
-// signed is the bundle that was signed last.
-type signed struct {
+// signedBundle is the bundle that was signed last.
+type signedBundle struct {
 	bundle  *trust.Bundle
 	by      *trust.BundleSigner
 	message *chanceryv1.SignedBundle
 }
 
 // covers reports whether the message has a bundle's generation and roots.
-func (s *signed) covers(b *trust.Bundle) bool {
+func (s *signedBundle) covers(b *trust.Bundle) bool {
 	return s.bundle == b || (s.bundle.Generation() == b.Generation() && s.bundle.SameRoots(b))
 }
 
 // NewBundles returns bundles that have not been signed yet.
-func NewBundles(c Config) *Bundles { return &Bundles{config: c} }
+func NewBundles(c BundlesConfig) *Bundles { return &Bundles{config: c} }
 
-var errNone = errors.New("this server does not sign bundles")
+var errNoBundleKey = errors.New("this server does not sign bundles")
 
 // Signed returns a signed bundle, or why it cannot. Agents that have pinned the key accept no unsigned one.
 func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 	if s == nil {
-		return nil, errNone
+		return nil, errNoBundleKey
 	}
 	by, err := s.config.Signer()
 	if err != nil {
@@ -78,7 +78,7 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 	if was := s.last.Load(); was != nil && was.by == by && bytes.Equal(was.message.GetKeyHistory(), history) && was.covers(b) {
 		return was.message, nil
 	}
-	roots := Roots(b)
+	roots := EncodeRoots(b)
 	roots.ServersEndorsed = true // clients then require servers that the bundle key endorses
 	encoded, err := proto.Marshal(roots)
 	if err != nil {
@@ -93,14 +93,14 @@ func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
 		return nil, err
 	}
 	m := &chanceryv1.SignedBundle{Bundle: x.Bundle, Signature: x.Signature, Key: x.Key, KeyHistory: history}
-	s.last.Store(&signed{b, by, m})
+	s.last.Store(&signedBundle{b, by, m})
 	return m, nil
 }
 
 // Newest returns the bundle of this moment with its signature.
 func (s *Bundles) Newest() (*chanceryv1.SignedBundle, error) {
 	if s == nil {
-		return nil, errNone
+		return nil, errNoBundleKey
 	}
 	b, err := s.config.Bundle()
 	if err != nil {

@@ -48,7 +48,7 @@ func TestD6BundlesAreSignedOnce(t *testing.T) {
 	by := signer(1)
 	failing := errors.New("no key")
 	var why error
-	s := NewBundles(Config{Bundle: func() (*trust.Bundle, error) { return one, why }, Signer: func() (*trust.BundleSigner, error) { return by, why }})
+	s := NewBundles(BundlesConfig{Bundle: func() (*trust.Bundle, error) { return one, why }, Signer: func() (*trust.BundleSigner, error) { return by, why }})
 	check := func(name string, b *trust.Bundle) *chanceryv1.SignedBundle {
 		t.Helper()
 		m, err := s.Signed(b)
@@ -59,7 +59,7 @@ func TestD6BundlesAreSignedOnce(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		said := new(chanceryv1.Bundle)
-		want := Roots(b)
+		want := EncodeRoots(b)
 		want.ServersEndorsed = true
 		if err := proto.Unmarshal(m.GetBundle(), said); err != nil || !proto.Equal(said, want) {
 			t.Errorf("%s: it says %v, %v", name, said, err)
@@ -109,7 +109,7 @@ func TestD6BundlesAreSignedOnce(t *testing.T) {
 func BenchmarkSigned(b *testing.B) {
 	one := must(trust.NewBundle(td, 1, []*x509.Certificate{root(1), root(2)}))
 	by := signer(1)
-	s := NewBundles(Config{Signer: func() (*trust.BundleSigner, error) { return by, nil }})
+	s := NewBundles(BundlesConfig{Signer: func() (*trust.BundleSigner, error) { return by, nil }})
 	for b.Loop() {
 		if _, err := s.Signed(one); err != nil {
 			b.Fatal(err)

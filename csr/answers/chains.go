@@ -24,15 +24,15 @@ type Chains struct {
 	bundle *chanceryv1.Bundle
 }
 
-// Cache holds the chains of the issuer of the moment. Its zero value is empty.
-type Cache struct{ p atomic.Pointer[Chains] }
+// ChainCache holds the chains of the issuer of the moment. Its zero value is empty.
+type ChainCache struct{ p atomic.Pointer[Chains] }
 
 // Of returns the chains of an issuer; l counts the calls that go by it.
-func (c *Cache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
+func (c *ChainCache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 	if r := c.p.Load(); r != nil && r.issuer == i {
 		return r
 	}
-	r := &Chains{issuer: i, ski: i.SKI(), calls: l.Calls(i.SKI(), i.Bundle().Generation()), bundle: Roots(i.Bundle())}
+	r := &Chains{issuer: i, ski: i.SKI(), calls: l.Calls(i.SKI(), i.Bundle().Generation()), bundle: EncodeRoots(i.Bundle())}
 	r.der = lists.Map(i.Chain(), func(x *x509.Certificate) []byte { return x.Raw })
 	chain, roots := i.ChainAndRoots()
 	r.pem = lists.Map(chain, func(x *x509.Certificate) string { return string(trust.EncodeCertificates(x)) })

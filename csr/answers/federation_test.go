@@ -24,7 +24,7 @@ func TestD6FederationIsSignedOnce(t *testing.T) {
 	}
 	two := must(trust.NewBundle(domain("two.test"), 7, nil))
 	by := signer(1)
-	var f Federation
+	var f FederatedBundles
 	signed := func(own string, version uint64, by *trust.BundleSigner, all ...*trust.Bundle) (*chanceryv1.SignedFederation, string) {
 		t.Helper()
 		m, err := f.Signed(domain(own), version, all, by)
@@ -93,7 +93,7 @@ func TestRootsWithKin(t *testing.T) {
 	b := must(must(trust.NewBundle(td, 4, []*x509.Certificate{root(1)})).WithMigrationBundles(
 		must(trust.NewBundle(must(trust.ParseDomain("z.test")), 1, []*x509.Certificate{root(2), root(3)})),
 		must(trust.NewBundle(must(trust.ParseDomain("a.test")), 1, nil))))
-	m := Roots(b)
+	m := EncodeRoots(b)
 	if m.GetTrustDomain() != td.String() || m.GetGeneration() != 4 || len(m.GetRoots()) != 1 || len(m.GetKin()) != 2 ||
 		m.GetKin()[0].GetTrustDomain() != "a.test" || len(m.GetKin()[0].GetRoots()) != 0 || m.GetKin()[1].GetTrustDomain() != "z.test" || len(m.GetKin()[1].GetRoots()) != 2 {
 		t.Errorf("what is sent is %v", m)

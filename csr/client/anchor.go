@@ -405,7 +405,7 @@ func (a *Anchor) saveBundle() error {
 	if err != nil {
 		return err
 	}
-	return disk.Do(a.config.File, func() error { return durable.Replace(a.config.File, append(data, '\n'), 0o600) })
+	return disk.Bounded(a.config.File, func() error { return durable.Replace(a.config.File, append(data, '\n'), 0o600) })
 }
 
 // pinRemedy says what to do if a server has another key. Removing the file would also let a thief in.

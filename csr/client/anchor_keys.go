@@ -64,7 +64,7 @@ func (a *Anchor) loadKeys() error {
 func (a *Anchor) saveKeys() error {
 	pin := trust.KeyFingerprint(a.key)
 	if a.keys.Pin == pin && !a.keys.Learned() && len(a.keys.History) == 0 {
-		return disk.Do(a.keysPath(), func() error {
+		return disk.Bounded(a.keysPath(), func() error {
 			return sys.IgnoreMissing(durable.RemoveFile(a.keysPath()))
 		})
 	}
@@ -72,7 +72,7 @@ func (a *Anchor) saveKeys() error {
 	if err != nil {
 		return err
 	}
-	return disk.Do(a.keysPath(), func() error { return durable.Replace(a.keysPath(), append(data, '\n'), 0o600) })
+	return disk.Bounded(a.keysPath(), func() error { return durable.Replace(a.keysPath(), append(data, '\n'), 0o600) })
 }
 
 // setKeys changes the accepted keys. If the earlier ones are overruled, it ends all calls. The caller holds mu.

@@ -92,7 +92,7 @@ func (c *Client) IssuePod(ctx context.Context, r PodRequest) ([]*x509.Certificat
 func (c *Client) issueBatched(
 	ctx context.Context, req *chanceryv1.CertificateRequest, replaces time.Time,
 ) ([]*x509.Certificate, *trust.Bundle, error) {
-	req.ReplacesUntil = prototime.New(replaces)
+	req.ReplacesUntil = prototime.Timestamp(replaces)
 	item := &queued{ctx: ctx, req: req, done: make(chan struct{})}
 	q := &c.batches
 	q.mu.Lock()

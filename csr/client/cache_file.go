@@ -49,7 +49,7 @@ func (f *CacheFile) write(encode func() ([]byte, error), orRemove bool) bool {
 		return true
 	}
 	data, invalid := encode()
-	err := disk.Do(f.Path, func() error {
+	err := disk.Bounded(f.Path, func() error {
 		err := invalid
 		if err == nil {
 			err = durable.Replace(f.Path, append(data, '\n'), 0o600)

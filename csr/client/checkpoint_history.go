@@ -56,7 +56,7 @@ func (c *Client) seeCheckpoints(texts []string, known logs) {
 		if last != nil && next.Size < last.Size { // arrived out of order
 			continue
 		}
-		c.checkpoints = lazymap.With(c.checkpoints, next.Origin, next)
+		c.checkpoints = lazymap.Put(c.checkpoints, next.Origin, next)
 	}
 }
 

@@ -65,7 +65,7 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 }
 
 func (c *Client) open(a Address, config *tls.Config) (*grpc.ClientConn, error) {
-	dial := outbound.New().To(a.Name)
+	dial := outbound.NewDialer().To(a.Name)
 	conn, err := grpc.NewClient("passthrough:///"+a.Addr, grpc.WithAuthority(a.Name),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, connectTime) // an address may drop all packets

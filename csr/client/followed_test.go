@@ -18,7 +18,7 @@ func TestFollowedRootsVerifyWorkloadsButNoServer(t *testing.T) {
 	spire := pkitest.New(t, "spire", nil)
 	own := pkitest.Must(trust.NewBundle(domain, 1, []*x509.Certificate{ours.Cert}))
 	sent := pkitest.Must(own.WithFollowed([]*x509.Certificate{spire.Cert, ours.Cert}))
-	b := pkitest.Must(ParseBundle(domain, answers.Roots(sent)))
+	b := pkitest.Must(ParseBundle(domain, answers.EncodeRoots(sent)))
 	if !b.SameRoots(sent) || b.SameRoots(own) || len(b.Followed()) != 1 {
 		t.Fatalf("%d roots are followed", len(b.Followed()))
 	}

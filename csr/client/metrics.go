@@ -73,7 +73,7 @@ const maxNearLimits = 20
 // nearLimits returns the limits that the agent is near. Usage is rounded down to a twentieth of the limit, so that a
 // fluctuating value does not cause a stream of reports.
 func (m *Metrics) nearLimits() (all []*chanceryv1.Capacity) {
-	for _, u := range capacity.Read(m.registry) {
+	for _, u := range capacity.ReadCapacity(m.registry) {
 		if u.Near() && len(all) < maxNearLimits {
 			used := (u.Used*20/u.Limit*u.Limit + 19) / 20
 			all = append(all, &chanceryv1.Capacity{Name: u.Name, Used: used, Limit: u.Limit})

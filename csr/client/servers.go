@@ -41,7 +41,7 @@ func (a Address) String() string {
 }
 
 // ViaProxy reports whether the environment configures a proxy for a server. The proxy then resolves the name.
-func ViaProxy(name string) bool { return outbound.Proxy(name) != nil }
+func ViaProxy(name string) bool { return outbound.ProxyFor(name) != nil }
 
 // Servers resolves and orders the servers for each call. It never excludes a server permanently.
 type Servers struct {

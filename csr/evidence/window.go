@@ -93,5 +93,5 @@ func (l *Ledger) sampleOf(listed []board.Behind, sample []board.Laggard, a *targ
 
 // DeclareLimits exports the usage of the ledger's limit.
 func (l *Ledger) DeclareLimits(r prometheus.Registerer) {
-	capacity.Declare(r, "consumers", func() (used, limit int64) { return l.count.Load(), l.limit.Load() })
+	capacity.DeclareCapacity(r, "consumers", func() (used, limit int64) { return l.count.Load(), l.limit.Load() })
 }

@@ -50,7 +50,7 @@ func (r *keyring) run(ctx context.Context) {
 		wait := r.poll
 		err := r.reload(ctx, r.last.Load())
 		if r.current() != nil { // without any keys, readiness reports the error
-			tasks.Report(ctx, "cannot reload the token keys of "+r.issuer, err)
+			tasks.ReportTask(ctx, "cannot reload the token keys of "+r.issuer, err)
 		}
 		if err != nil {
 			wait = min(wait, minReload)

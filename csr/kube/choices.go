@@ -12,7 +12,7 @@ import (
 // first SVID would otherwise keep the wrong key until its renewal. name and node may be empty.
 func (c *Cluster) PodChoices(
 	ctx context.Context, namespace, name, node string, hash []byte,
-) (none choice.Annotations, _ error) {
+) (none choice.PodAnnotations, _ error) {
 	if c.pods == nil || len(hash) != len(podHash{}) {
 		return none, nil
 	}

@@ -40,7 +40,7 @@ func (d discovery) fetch(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("discoveryCAFile %s: %w", d.caFile, err)
 	}
-	transport := outbound.New().Transport(&tls.Config{RootCAs: roots})
+	transport := outbound.NewDialer().Transport(&tls.Config{RootCAs: roots})
 	transport.DisableKeepAlives = true
 	client := &http.Client{
 		Timeout:   discoveryTimeout,

@@ -2,7 +2,7 @@
 // tokens with that cluster's keys only, and watches its pods, so that a typical request needs no API call.
 //
 //	client, err := kube.NewClient("kubeconfig.yaml")
-//	cluster, err := kube.New(kube.Config{
+//	cluster, err := kube.NewWriter(kube.ControllerConfig{
 //		Name:      "Kubernetes",
 //		Issuer:    "https://kubernetes.default.svc",
 //		Audiences: []string{"istio-ca"},

@@ -66,7 +66,7 @@ type podWatch struct {
 	nodeWatch  *kube.Watch
 
 	mu     sync.RWMutex // guards the rest
-	byHash *keyed.Set[podHash, pod]
+	byHash *keyed.Keyed[podHash, pod]
 	byNode map[string]*nodeIndex // without pods that have no node yet
 	gone   map[podHash]struct{}  // pods that were seen and are no more; UIDs do not come back
 	ring   []podHash             // the same in order of their end, as a ring
@@ -79,7 +79,7 @@ type podWatch struct {
 func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
 	w := &podWatch{
 		cluster: cluster, logger: log, maxOutage: DefaultMaxOutage, byNode: map[string]*nodeIndex{},
-		byHash: keyed.New(func(p *pod) podHash { return p.Hash }), gone: map[podHash]struct{}{},
+		byHash: keyed.NewKeyed(func(p *pod) podHash { return p.Hash }), gone: map[podHash]struct{}{},
 		nodes: map[string]bool{}, awaited: map[string]bool{},
 	}
 	w.shared = podwatch.New(podwatch.Config{

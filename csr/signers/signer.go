@@ -29,8 +29,8 @@ const (
 	refreshMargin  = 10 * time.Minute // minimum distance from NotBefore and NotAfter
 )
 
-// Config configures a Signer.
-type Config struct {
+// SignerConfig configures a Signer.
+type SignerConfig struct {
 	Domain trust.Domain
 	// IssuerFor returns the issuer for an identity, and the identity in that issuer's trust domain. An error means not
 	// ready.
@@ -60,14 +60,16 @@ type Config struct {
 
 // Signer signs Kubernetes certificate requests. Its methods are safe for concurrent use.
 type Signer struct {
-	config   Config
-	chains   answers.Cache
-	denials  refusals.Rate
-	unlogged refusals.Counts
+	config   SignerConfig
+	chains   answers.ChainCache
+	denials  refusals.RefusalRate
+	unlogged refusals.RefusalCounts
 }
 
-// New returns a signer.
-func New(c Config) *Signer { return &Signer{config: c, denials: refusals.NewRate(time.Second, 1000)} }
+// NewSigner returns a signer.
+func NewSigner(c SignerConfig) *Signer {
+	return &Signer{config: c, denials: refusals.NewRefusalRate(time.Second, 1000)}
+}
 
 // API labels the certificates that this package issues, as distinct from those of the APIs in csr.
 const API = "kubernetes"

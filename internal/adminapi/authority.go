@@ -116,6 +116,6 @@ func DescribeDocument(a *document.Authority) (*chanceryv1.Authority, error) {
 	out := &chanceryv1.Authority{
 		Id: a.ID, Kind: string(a.Kind), State: string(a.State), Generation: a.Generation, Certificate: cert.Raw,
 	}
-	out.Tainted = prototime.Optional(a.Tainted)
+	out.Tainted = prototime.OptionalTimestamp(a.Tainted)
 	return out, nil
 }

@@ -196,7 +196,7 @@ func ListReplicas(
 func addStatus(r *chanceryv1.Replica, n *board.Note) {
 	r.Acknowledged = n.Acknowledged
 	r.Format = uint32(n.Format)
-	r.Seen = prototime.New(n.Seen)
+	r.Seen = prototime.Timestamp(n.Seen)
 	if n.Checkpoint == "" || r.LogKey == "" {
 		return
 	}

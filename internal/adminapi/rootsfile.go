@@ -50,7 +50,7 @@ func (r RootsFile) Run(ctx context.Context) error {
 				}
 			}
 		}
-		tasks.Report(ctx, "cannot update the roots file for agents", err)
+		tasks.ReportTask(ctx, "cannot update the roots file for agents", err)
 		if err != nil && !logged {
 			r.Logger.Warn("cannot update the roots file for agents", "file", r.Path, "reason", err.Error())
 		}

@@ -170,8 +170,8 @@ func describe(r *document.Rotation) *chanceryv1.Rotation {
 	out.Partial = r.Partial != nil
 	out.Share = uint32(max(0, portion.Share))
 	out.Namespaces = portion.Namespaces
-	out.Deadline = prototime.New(r.Deadline)
-	out.Paused = prototime.Optional(r.Paused)
+	out.Deadline = prototime.Timestamp(r.Deadline)
+	out.Paused = prototime.OptionalTimestamp(r.Paused)
 	for _, o := range r.Overrides {
 		out.Overrides = append(out.Overrides, &chanceryv1.RotationOverride{
 			Gate: o.Gate, Phase: string(o.Phase), Because: o.Because, Actor: o.Actor, Time: timestamppb.New(o.Time),

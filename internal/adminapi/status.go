@@ -162,7 +162,7 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 	for _, l := range inv.Document.Logs {
 		d.Logs = append(d.Logs, &chanceryv1.GetStatusResponse_Log{Id: l.ID, Key: l.Key})
 	}
-	d.Requested = prototime.Optional(inv.Document.Requested)
+	d.Requested = prototime.OptionalTimestamp(inv.Document.Requested)
 	if c.BundleKey != nil {
 		key, err := c.BundleKey()
 		d.BundleKey = key
@@ -178,7 +178,7 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 		one := &chanceryv1.GetStatusResponse_Certificate{
 			Kind: x.Kind, State: x.State, InUse: x.InUse, Certificate: x.DER,
 		}
-		one.Tainted = prototime.Optional(x.Tainted)
+		one.Tainted = prototime.OptionalTimestamp(x.Tainted)
 		resp.Certificates = append(resp.Certificates, one)
 	}
 	if plugged && inv.Stores[c.Authority.KeyName()] == checkup.StoreElsewhere {

@@ -117,7 +117,7 @@ func (c CA) ReplaceStolen() Remedy {
 	if c.State.Parent != nil {
 		return r.after(forgetFirst(name)) // the parent's status then advises a deadline
 	}
-	r.Command = stolen.Within(r.Command, c.Deadline())
+	r.Command = stolen.WithDeadline(r.Command, c.Deadline())
 	if c.Deadline() > reconnectTime {
 		r.Caution += " The deadline gives federated peers time to fetch the new root."
 	}
@@ -127,7 +127,7 @@ func (c CA) ReplaceStolen() Remedy {
 // leaveRoot returns the start of a compromise rotation, without a deadline.
 func (c CA) leaveRoot() Remedy {
 	flag, choice := c.newRoot()
-	r := Remedy{stolen.Root + flag, c.State.Parent != nil, sentences(choice, permanent)}
+	r := Remedy{stolen.StolenRoot + flag, c.State.Parent != nil, sentences(choice, permanent)}
 	root := c.activeRoot()
 	if rootIsSafe := c.externalRoot() && (root == nil || root.Tainted == nil); rootIsSafe {
 		r.Command = "chancery rotate start --issuer --reason compromised" + flag

@@ -116,7 +116,7 @@ func TestProblemsLeadARecoveryToItsEnd(t *testing.T) {
 		{Cluster: "east", Contact: theft.Add(-time.Minute)}, {Cluster: "west", Contact: now}, {Cluster: "new"},
 	}
 	s.Rotation = &document.Rotation{ID: "thiefs", Reason: document.ReasonCompromised, Started: theft, Paused: &theft}
-	expect("recovery.unfinished", false, "step 2 of 3", "the new pin "+s.BundleKey.Pin(), "Run `"+stolen.Root+" --deadline 2m`.")
+	expect("recovery.unfinished", false, "step 2 of 3", "the new pin "+s.BundleKey.Pin(), "Run `"+stolen.StolenRoot+" --deadline 2m`.")
 	expect("recovery.absent-clusters", false, "1 of 3 clusters", ": east ")
 
 	s.Rotation = &document.Rotation{ID: "own", Reason: document.ReasonCompromised, Started: now}

@@ -35,7 +35,7 @@ func (s *Settings) addADS(
 	for _, service := range c.Also {
 		beside = append(beside, service)
 	}
-	capacity.Declare(reg, "agent_mesh_topics", table.topics.usage)
+	capacity.DeclareCapacity(reg, "agent_mesh_topics", table.topics.usage)
 	cluster := s.Cluster
 	if s.Machine != nil {
 		cluster = cmp.Or(s.Machine.MeshCluster, cluster)

@@ -58,7 +58,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		}
 	}
 	registry := process.NewRegistry()
-	memlimit.Declare(registry)
+	memlimit.DeclareMemory(registry)
 	defer s.ownFiles().Close() // also after a failed start
 
 	metrics, l, err := s.listen() // the socket's lock also protects the files opened below
@@ -107,7 +107,7 @@ func (s *Settings) listen() (metrics net.Listener, workloads *keptSocket, err er
 	lock := s.Socket + ".lock"
 	if s.Node != nil {
 		lock = filepath.Join(s.Node.StateDir, "socket.lock")
-		err := disk.Do(s.policyDir(), func() error { return sys.MkdirAll(s.policyDir(), 0o700) })
+		err := disk.Bounded(s.policyDir(), func() error { return sys.MkdirAll(s.policyDir(), 0o700) })
 		if err != nil && !disk.Faulty(err) {
 			return metrics, nil, s.configError(fmt.Errorf("node.stateDir: %w", err))
 		}
@@ -124,7 +124,7 @@ func (s *Settings) listen() (metrics net.Listener, workloads *keptSocket, err er
 	}
 	addresses := fmt.Sprintf("metrics=%s\n", metrics.Addr())
 	if s.AddrFile != "" {
-		err = disk.Do(s.AddrFile, func() error { return process.WriteAddrFile(s.AddrFile, addresses) })
+		err = disk.Bounded(s.AddrFile, func() error { return process.WriteAddrFile(s.AddrFile, addresses) })
 	}
 	if disk.Faulty(err) {
 		err = nil

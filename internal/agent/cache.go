@@ -111,9 +111,9 @@ func cacheSealer(c *CacheConfig) (*keys.Sealer, error) {
 	if !damaged && !errors.Is(err, fs.ErrNotExist) {
 		return sealer, err
 	}
-	disk.Remove(c.File) // unreadable without its key, which is normal after a reboot
+	disk.RemoveBounded(c.File) // unreadable without its key, which is normal after a reboot
 	key := keys.NewSealingKey()
-	err = disk.Do(c.KeyFile, func() error {
+	err = disk.Bounded(c.KeyFile, func() error {
 		if info, err := os.Stat(c.KeyFile); err == nil && info.Size() > 0 {
 			_, err = keys.LoadSealer(c.KeyFile)
 			return err
@@ -211,7 +211,7 @@ func (c *svidCache) setUpdate(u *chanceryv1.SyncUpdate) {
 	c.mu.Lock()
 	sameFull := bytes.Equal(c.fullSum, sum)
 	if sum == nil {
-		disk.Remove(c.full.Path)
+		disk.RemoveBounded(c.full.Path)
 	} else if !sameFull { // if this fails, the sum invalidates the cache
 		c.full.Write(func() ([]byte, error) { return proto.Marshal(&chanceryv1.SyncUpdate{FullCrls: u.GetFullCrls()}) })
 	}

@@ -14,12 +14,12 @@ const maxNodePods = 1000
 
 // declareLimits declares the limits of every agent. Servers are told of those that it is near.
 func declareLimits(reg prometheus.Registerer, table *consumers.Table, named *client.NamingTable, server *sds.Server) {
-	capacity.Declare(reg, "agent_consumers", table.Usage)
-	capacity.Declare(reg, "agent_services", named.Usage)
-	capacity.Declare(reg, "agent_watched_files", server.FileUsage)
+	capacity.DeclareCapacity(reg, "agent_consumers", table.Usage)
+	capacity.DeclareCapacity(reg, "agent_services", named.Usage)
+	capacity.DeclareCapacity(reg, "agent_watched_files", server.FileUsage)
 }
 
 func (n *node) declareLimits(reg prometheus.Registerer) {
-	capacity.Declare(reg, "agent_pods", func() (used, limit int64) { return int64(len(n.members())), maxNodePods })
-	capacity.Declare(reg, "agent_policy_bytes", n.policies.budget.usage)
+	capacity.DeclareCapacity(reg, "agent_pods", func() (used, limit int64) { return int64(len(n.members())), maxNodePods })
+	capacity.DeclareCapacity(reg, "agent_policy_bytes", n.policies.budget.usage)
 }

@@ -178,7 +178,7 @@ type Settings struct {
 
 // Load reads a config file.
 func Load(file string) (*Settings, error) {
-	data, err := cfgsplit.ReadConfig(file)
+	data, err := cfgsplit.Read(file)
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +187,7 @@ func Load(file string) (*Settings, error) {
 
 func parseConfig(data []byte, file string) (*Settings, error) {
 	s := &Settings{file: file}
-	if err := cfgsplit.DecodeConfig(data, &s.Config); err != nil {
+	if err := cfgsplit.Decode(data, &s.Config); err != nil {
 		return nil, s.configError(err)
 	}
 	return s.complete()

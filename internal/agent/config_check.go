@@ -17,7 +17,7 @@ import (
 // is for another host.
 func Check(data []byte, file string, textOnly bool) *cfgsplit.Check {
 	s := &Settings{file: file}
-	if err := cfgsplit.DecodeConfig(data, &s.Config); err != nil {
+	if err := cfgsplit.Decode(data, &s.Config); err != nil {
 		return &cfgsplit.Check{Err: s.configError(err)}
 	}
 	c := new(cfgsplit.Check)

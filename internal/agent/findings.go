@@ -40,7 +40,7 @@ func (s *Settings) exportFindings(
 		return func(context.Context) error { return nil }
 	}
 	gauge := findings.NewGauge(func(ctx context.Context) ([]checkup.Finding, error) {
-		h := Health{NotReady: ready(), Connected: a.clientMetrics.Connected(), Limits: capacity.Read(reg)}
+		h := Health{NotReady: ready(), Connected: a.clientMetrics.Connected(), Limits: capacity.ReadCapacity(reg)}
 		h.Failures = a.programs.counts()
 		for _, k := range a.mode.managers() {
 			if k.misannotated() {

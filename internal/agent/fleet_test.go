@@ -380,7 +380,7 @@ func TestD19AFleetComesBack(t *testing.T) {
 	var wg sync.WaitGroup
 	r := seeded.Rand(t)
 	for _, m := range all {
-		wait := seeded.Duration(r, spread)
+		wait := seeded.RandDuration(r, spread)
 		wg.Go(func() {
 			time.Sleep(wait)
 			if err := f.run(ctx, m, &count); err != nil {

@@ -25,5 +25,5 @@ func (s *Settings) boundGarbage(ctx context.Context) {
 	default:
 		debug.SetGCPercent(gcPercent)
 	}
-	go memlimit.Keep(ctx, nil)
+	go memlimit.KeepMemoryLimit(ctx, nil)
 }

@@ -223,7 +223,7 @@ func (m *machine) evict(why string, version uint64) {
 		return
 	}
 	m.policies.listed()
-	disk.Remove(m.cache.file.Path) // in case the agent could not load it, and so would not replace it
+	disk.RemoveBounded(m.cache.file.Path) // in case the agent could not load it, and so would not replace it
 	m.cache.save()
 	m.config.Logger.Error("withdrew all identities", "reason", err.Error())
 }

@@ -93,7 +93,7 @@ func (s *Settings) parseNode() (err error) {
 	if r := s.Node.CgroupRoot; r != "" && (r[0] != '/' || len(r) > 4096 || !utf8.ValidString(r)) {
 		return fmt.Errorf("node.cgroupRoot: %.80q is not an absolute cgroup path", r)
 	}
-	s.podUID = attest.New(s.Node.CgroupRoot).PodUID
+	s.podUID = attest.NewAttestor(s.Node.CgroupRoot).PodUID
 	shared := filepath.Dir(s.Socket)
 	private := []string{s.Node.StateDir, s.Consumers, s.Bundle, s.Cache.File, s.Cache.KeyFile, s.TokenFile}
 	if s.Node.CaptureInstaller != "" {

@@ -114,7 +114,7 @@ func (p *nodePolicies) podsListed() {
 	files, _ := os.ReadDir(dir) // a failure is retried with the next list
 	for _, f := range files {
 		if current[f.Name()] == nil && !strings.Contains(f.Name(), ".") { // files being written have a dot
-			disk.Remove(filepath.Join(dir, f.Name()))
+			disk.RemoveBounded(filepath.Join(dir, f.Name()))
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 // releaseTerminated stops counting the consumers of pods that the server no longer lists and that have no process left.
 // A force-deleted pod counts for as long as it runs.
 func (n *node) releaseTerminated(ctx context.Context) {
-	attestor := attest.New(n.settings.Node.CgroupRoot)
+	attestor := attest.NewAttestor(n.settings.Node.CgroupRoot)
 	warn := rate.Sometimes{Interval: time.Hour}
 	for range clock.Ticks(ctx, 2*time.Second) {
 		uids := n.config.Table.DisconnectedPods()

@@ -30,7 +30,7 @@ const (
 	maxAge = 5 * time.Minute
 )
 
-var desc = prometheus.NewDesc("chancery_findings",
+var findingsDesc = prometheus.NewDesc("chancery_findings",
 	"Findings of this server or agent, by their code in docs/reference/findings.md. Only `unchecked` is present "+
 		"while it is 0; it also counts a check that fails or hangs.", []string{"code", "severity"}, nil)
 
@@ -41,12 +41,12 @@ type series struct {
 
 var unchecked = series{"unchecked", checkup.Warning}
 
-// Check returns the current findings. It is never called concurrently.
-type Check func(context.Context) ([]checkup.Finding, error)
+// FindingsFunc returns the current findings. It is never called concurrently.
+type FindingsFunc func(context.Context) ([]checkup.Finding, error)
 
 // Gauge is the collector of chancery_findings. It needs Run.
 type Gauge struct {
-	check  Check
+	check  FindingsFunc
 	logger *slog.Logger
 	wake   chan struct{}
 	done   notify.Signal // a check has ended
@@ -59,7 +59,7 @@ type Gauge struct {
 }
 
 // NewGauge returns a gauge that has checked nothing yet.
-func NewGauge(check Check, logger *slog.Logger) *Gauge {
+func NewGauge(check FindingsFunc, logger *slog.Logger) *Gauge {
 	return &Gauge{check: check, logger: logger, wake: make(chan struct{}, 1), counts: map[series]int{}}
 }
 
@@ -117,7 +117,7 @@ func (g *Gauge) checkSafely(ctx context.Context) (_ []checkup.Finding, err error
 }
 
 // Describe implements prometheus.Collector.
-func (g *Gauge) Describe(ch chan<- *prometheus.Desc) { ch <- desc }
+func (g *Gauge) Describe(ch chan<- *prometheus.Desc) { ch <- findingsDesc }
 
 // Collect implements prometheus.Collector.
 func (g *Gauge) Collect(ch chan<- prometheus.Metric) {
@@ -129,7 +129,7 @@ func (g *Gauge) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	for s, n := range g.current() {
-		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(n), s.code, string(s.severity))
+		ch <- prometheus.MustNewConstMetric(findingsDesc, prometheus.GaugeValue, float64(n), s.code, string(s.severity))
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 )
 
 // start runs a gauge, and returns a function that scrapes it and compares the series.
-func start(t *testing.T, check Check) (expect func(want string)) {
+func start(t *testing.T, check FindingsFunc) (expect func(want string)) {
 	g := NewGauge(check, slog.New(slog.DiscardHandler))
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(g)

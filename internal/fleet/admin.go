@@ -38,7 +38,7 @@ func (s *Service) List() []*downstreamv1.DownstreamCluster {
 			i = len(all)
 			all = append(all, &downstreamv1.DownstreamCluster{Name: b.To, Identity: b.To})
 		}
-		all[i].CountsUntil = prototime.New(clock.Later(b.Until, all[i].GetCountsUntil().AsTime()))
+		all[i].CountsUntil = prototime.Timestamp(clock.Later(b.Until, all[i].GetCountsUntil().AsTime()))
 	}
 	slices.SortFunc(all, func(a, b *downstreamv1.DownstreamCluster) int {
 		return strings.Compare(a.GetName(), b.GetName())
@@ -61,8 +61,8 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 	last, connected := s.contact(x)
 	lag := lagOf(state, x, time.Now())
 	out := &downstreamv1.DownstreamCluster{
-		Name: state.DownstreamName(x), Follows: true, Connected: connected, LastContact: prototime.New(last),
-		CountsUntil: prototime.New(x.Until), Forgotten: prototime.New(x.Forgotten), RefusedCrl: x.Refused,
+		Name: state.DownstreamName(x), Follows: true, Connected: connected, LastContact: prototime.Timestamp(last),
+		CountsUntil: prototime.Timestamp(x.Until), Forgotten: prototime.Timestamp(x.Forgotten), RefusedCrl: x.Refused,
 		Current: x.Report != nil && x.Applied() >= state.Revision() && !hasOtherRoots(state, x.Report),
 		Lag:     lag.Problem, LagCritical: lag.Critical, Unjoined: x.Join != nil && !x.Join.Joined(),
 		SharesJwtKeys: state.SharesJWTKeys(x), IssuerLifetime: issuerLifetime(x),
@@ -79,7 +79,7 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 	}
 	out.Version = r.Version
 	out.TrustDomain = r.Domain
-	out.IssuerExpiry = prototime.New(r.IssuerExpiry)
+	out.IssuerExpiry = prototime.Timestamp(r.IssuerExpiry)
 	out.Roots = r.Roots
 	out.SigningRoot = r.Signing
 	out.AllFindings = uint32(r.AllFindings)

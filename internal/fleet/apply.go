@@ -99,7 +99,7 @@ func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Tim
 		if err := f.config.Log.Append(record); err != nil {
 			return nil, err
 		}
-		w.audited = lazymap.With(w.audited, event, true)
+		w.audited = lazymap.Put(w.audited, event, true)
 	}
 	err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		switch events, changed, failure = f.follow(next, w, st, now); {

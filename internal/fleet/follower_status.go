@@ -83,6 +83,6 @@ func (f *Follower) connection() *downstreamv1.ParentConnection {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out.Connected = f.lost == nil && !f.contact.IsZero()
-	out.LastContact = prototime.New(f.contact)
+	out.LastContact = prototime.Timestamp(f.contact)
 	return out
 }

@@ -94,7 +94,7 @@ func (s *Service) Add(
 		return nil, err
 	}
 	resp.JoinToken = token
-	resp.Expires = prototime.New(join.Expires)
+	resp.Expires = prototime.Timestamp(join.Expires)
 	resp.IssuerLifetime = durationpb.New(join.MaxLifetime)
 	resp.RefusesReplaced = true
 	return resp, nil

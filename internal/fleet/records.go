@@ -48,7 +48,7 @@ func (s *Service) Run(ctx context.Context) error {
 		}
 		s.gather(ctx)
 		err := s.store(ctx)
-		tasks.Report(ctx, "cannot store the reports of downstream servers", err)
+		tasks.ReportTask(ctx, "cannot store the reports of downstream servers", err)
 		if err != nil && !failing && ctx.Err() == nil {
 			s.env.Logger.Error("cannot store the reports of downstream servers; retrying", "reason", err.Error())
 		}

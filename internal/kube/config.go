@@ -36,7 +36,7 @@ func Config(path string) (*rest.Config, error) {
 	cfg.UserAgent = "chancery"
 	cfg.ContentType = "application/vnd.kubernetes.protobuf"
 	cfg.AcceptContentTypes = "application/vnd.kubernetes.protobuf,application/json"
-	cfg.Dial = host.Dialer(&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second})
+	cfg.Dial = host.DirectDialer(&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 30 * time.Second})
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return clockReader{depthLimiter{next}} })
 	return cfg, nil
 }

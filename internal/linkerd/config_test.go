@@ -37,7 +37,7 @@ func TestParse(t *testing.T) {
 			Linkerd  *Config           `json:"linkerd"`
 		}
 		var s Settings
-		err := cfgsplit.DecodeConfig([]byte(yaml), &file)
+		err := cfgsplit.Decode([]byte(yaml), &file)
 		if err == nil {
 			s, err = Parse(file.Linkerd, profile, file.Clusters)
 		}

@@ -31,7 +31,7 @@ func (r *Registry) describe(name string, m *document.Machine) *machinesv1.Enroll
 	return &machinesv1.EnrolledMachine{
 		Name: name, Uid: m.UID, SpiffeId: id.String(), Group: m.Group, Selectors: m.Selectors, Method: m.Method,
 		Subject: m.Subject, Enrolled: timestamppb.New(m.Enrolled), LastSeen: timestamppb.New(r.lastSeen(name, m)),
-		Expires: prototime.New(m.Expires),
+		Expires: prototime.Timestamp(m.Expires),
 	}
 }
 

@@ -176,7 +176,7 @@ func (r *Registry) newToken(
 		groupErr = checkName("group", t.Group)
 	}
 	domains := r.document().Names(r.env.Replica.Domain())
-	spiffeID, pathErr := machineid.Parse(cmp.Or(q.GetId(), defaultPath(t.Name)), domains, r.env.Profile)
+	spiffeID, pathErr := machineid.ParseID(cmp.Or(q.GetId(), defaultPath(t.Name)), domains, r.env.Profile)
 	t.Path = spiffeID.Path()
 	return id, t, content,
 		cmp.Or(checkName("name", t.Name), groupErr, pathErr, selectorErr, enroll.CheckServers(content.Servers))

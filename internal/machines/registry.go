@@ -139,7 +139,7 @@ func (r *Registry) bundleKey() ([]byte, error) {
 func (r *Registry) Run(ctx context.Context) error {
 	failing := map[string]string{}
 	failed := func(what string, err error) bool {
-		tasks.Report(ctx, what, err)
+		tasks.ReportTask(ctx, what, err)
 		if err == nil {
 			delete(failing, what)
 		} else if ctx.Err() == nil && failing[what] != err.Error() {

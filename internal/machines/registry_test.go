@@ -250,7 +250,7 @@ func TestInvalidConfig(t *testing.T) {
 		"methods: [{name: a, " + x509 + "}]":                                "x509: roots",
 	} {
 		var c Config
-		err := cfgsplit.DecodeConfig([]byte(text), &c)
+		err := cfgsplit.Decode([]byte(text), &c)
 		if err == nil {
 			err = c.Check()
 		}
@@ -274,7 +274,7 @@ func TestMaxAgeThatOutlastsMachines(t *testing.T) {
 		"methods: [{name: a, lifetime: 30m, tpm: {keysFile: k}}]":         false,
 	} {
 		var c Config
-		if err := cfgsplit.DecodeConfig([]byte(text), &c); err != nil {
+		if err := cfgsplit.Decode([]byte(text), &c); err != nil {
 			t.Fatal(err)
 		}
 		if got := pkitest.Must(c.methods(nil))["a"].outlastsMachines(pkitest.Must(c.purgeAfter())); got != want {

@@ -148,7 +148,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		return nil, err
 	}
 	d.register()
-	capacity.Declare(env.Metrics, "policy_namespace_set_bytes", d.views.HeldUsage)
+	capacity.DeclareCapacity(env.Metrics, "policy_namespace_set_bytes", d.views.HeldUsage)
 	return d, nil
 }
 

@@ -69,9 +69,9 @@ func (in *Intake) limit(root string, logger *slog.Logger) {
 // declareLimits exports the usage of the fullest namespace. Call it after limit.
 func (in *Intake) declareLimits(reg prometheus.Registerer) {
 	fullest := in.quotas.wanted.Fullest
-	capacity.Declare(reg, "policy_namespace_objects",
+	capacity.DeclareCapacity(reg, "policy_namespace_objects",
 		func() (used, limit int64) { return int64(fullest().Count), maxNamespaceObjects })
-	capacity.Declare(reg, "policy_namespace_bytes",
+	capacity.DeclareCapacity(reg, "policy_namespace_bytes",
 		func() (used, limit int64) { return int64(fullest().Bytes), maxNamespaceBytes })
 }
 
@@ -111,7 +111,7 @@ func (q *quotas) admit(source string, k *tracked) bool {
 			"reason", whyOverQuota)
 	}
 	kind := ref.GroupKind()
-	r.costs[kind] = lazymap.With(r.costs[kind], maphash.String(q.seed, ref.Name), k.cost)
+	r.costs[kind] = lazymap.Put(r.costs[kind], maphash.String(q.seed, ref.Name), k.cost)
 	if len(r.named) < maxNamedRefusals {
 		r.named[ref] = true
 	}

@@ -35,7 +35,7 @@ func (b *Readings) Follow(cluster string, failing func() []string) {
 	if len(b.names) == agents.MaxReadings/agents.PolicyKinds {
 		return // further clusters' policies apply, but agents do not compare their versions
 	}
-	b.failing = lazymap.With(b.failing, cluster, failing)
+	b.failing = lazymap.Put(b.failing, cluster, failing)
 	b.names = append(b.names, cluster)
 }
 
@@ -64,7 +64,7 @@ func (b *Readings) note(cluster, kind, version string, all bool) {
 	case b.of == nil:
 		b.of = map[string]map[string]uint64{}
 	}
-	b.of[cluster] = lazymap.With(b.of[cluster], kind, n)
+	b.of[cluster] = lazymap.Put(b.of[cluster], kind, n)
 }
 
 // At calls look while changes are blocked, and returns the sorted versions at that point. The result is read-only.

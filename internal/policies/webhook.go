@@ -91,10 +91,10 @@ func (d *Controller) openRedirect(cfg *rest.Config, client *http.Client) error {
 	}
 	const manifest = "deploy/kubernetes/linkerd-redirect"
 	bundle, err := webhook.NewBundle(cfg, client, webhook.Configuration{
-		Kind: "MutatingWebhookConfiguration", Name: redirect.Configuration, Manifest: manifest, RBAC: manifest,
+		Kind: "MutatingWebhookConfiguration", Name: redirect.RedirectConfiguration, Manifest: manifest, RBAC: manifest,
 	})
 	d.hook.Others = map[string]*webhook.Server{d.hookCluster().name: {
-		Env: d.hook.Env, Name: "linkerd", Path: redirect.Path, Handler: redirect.Handler(d.env.Linkerd.ProxyEnv),
+		Env: d.hook.Env, Name: "linkerd", Path: redirect.RedirectPath, Handler: redirect.Redirector(d.env.Linkerd.ProxyEnv),
 		Bundle: bundle,
 	}}
 	return err

@@ -87,9 +87,9 @@ func (s *Server) newReport() *adminapi.Reporter {
 	return adminapi.NewReporter(r)
 }
 
-// watchTasks returns the check of what the components so far pass to tasks.Report.
+// watchTasks returns the check of what the components so far pass to tasks.ReportTask.
 func (s *core) watchTasks() health.Check {
-	all := new(tasks.Set)
+	all := new(tasks.Tasks)
 	for i, c := range s.components {
 		s.components[i] = componentFunc(func(ctx context.Context) error { return c.Run(all.In(ctx)) })
 	}

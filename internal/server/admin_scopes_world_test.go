@@ -195,14 +195,14 @@ func (w *teamWorld) populate() {
 // entries returns every entry by its kind and name.
 func (w *teamWorld) entries() map[[2]string]any {
 	all := map[[2]string]any{}
-	collect(all, "machine", rows.Machines.Find(w.rows))
-	collect(all, "token", rows.JoinTokens.Find(w.rows))
-	collect(all, "eviction", rows.Evictions.Find(w.rows))
-	collect(all, "registration", rows.Registrations.Find(w.rows))
+	addEntries(all, "machine", rows.Machines.Find(w.rows))
+	addEntries(all, "token", rows.JoinTokens.Find(w.rows))
+	addEntries(all, "eviction", rows.Evictions.Find(w.rows))
+	addEntries(all, "registration", rows.Registrations.Find(w.rows))
 	return all
 }
 
-func collect[T any](all map[[2]string]any, kind string, entries []rows.Entry[T]) {
+func addEntries[T any](all map[[2]string]any, kind string, entries []rows.Entry[T]) {
 	for _, e := range entries {
 		all[[2]string{kind, e.Name}] = e.Value
 	}

@@ -31,7 +31,7 @@ func (s *Settings) backupRecord() string { return s.stateStore.Beside("last-back
 
 // RecordBackup notes that an export was taken from this server. If that fails, `doctor` keeps asking for a backup.
 func (s *Settings) RecordBackup(export []byte) {
-	if doc, err := exportfile.Unverified(export); err == nil {
+	if doc, err := exportfile.UnverifiedDocument(export); err == nil {
 		key := doc.Of(s.domain).History().Last().Recovery
 		_ = process.ReplaceFile(s.backupRecord(), []byte(trust.KeyFingerprint(key)), 0o600)
 	}

@@ -11,7 +11,7 @@ import (
 // declareLimits declares the limits of the authority document. Other components declare their own.
 func (s *Server) declareLimits() {
 	declare := func(name string, limit int64, used func(*document.Document) int) {
-		capacity.Declare(s.registry, name, func() (int64, int64) { return int64(used(s.authority.Document())), limit })
+		capacity.DeclareCapacity(s.registry, name, func() (int64, int64) { return int64(used(s.authority.Document())), limit })
 	}
 	declare("replicas", store.MaxNotes, func(d *document.Document) int { return len(d.Live()) })
 	declare("replicas", document.MaxReplicas, func(d *document.Document) int { return len(d.Logs) })
@@ -28,7 +28,7 @@ func (s *Server) declareLimits() {
 func (s *Server) reportResources(r *chanceryv1.GetStatusResponse) {
 	r.Release = process.Release()
 	s.logs.Report(r)
-	for _, u := range capacity.Read(s.registry) {
+	for _, u := range capacity.ReadCapacity(s.registry) {
 		r.Capacity = append(r.Capacity, &chanceryv1.Capacity{Name: u.Name, Used: u.Used, Limit: u.Limit})
 	}
 	r.AgentCapacity = s.distributor.Agents().NearLimits()

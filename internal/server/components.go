@@ -153,7 +153,7 @@ func (s *core) openSampler() *ca.Sampler {
 // openSigner returns nil unless the server signs Kubernetes requests.
 func (s *core) openSigner(
 	d *distribution.Distributor, sampler *ca.Sampler, byName map[string]csr.ClusterConfig,
-) (*signing.Signer, error) {
+) (*signing.Service, error) {
 	c := s.settings
 	signer, err := c.signing.Open(signing.Env{
 		Domain: c.domain, Authority: s.authority, Profile: c.profile, Clusters: byName, Log: s.log,

@@ -50,7 +50,7 @@ type core struct {
 	authority   *authority.Manager
 	board       *board.Board // replica status records
 	rows        *rows.Table  // machines, join tokens and registrations
-	formats     *formats.Controller
+	formats     *formats.FormatController
 	parent      *sources.Renewer // nil without one
 	parentErr   error            // why the parent's client could not be created at the start
 	certificate *servercert.Manager
@@ -80,7 +80,7 @@ func (s *core) open(ctx context.Context) error {
 		s.registry.MustRegister(IssuanceLogEntries(s.issuance))
 		s.add(s.issuance)
 	}
-	s.formats = &formats.Controller{Replica: s.authority.Hold, Logger: s.logger, Configured: s.settings.State.Format}
+	s.formats = &formats.FormatController{Replica: s.authority.Hold, Logger: s.logger, Configured: s.settings.State.Format}
 	s.add(s.formats)
 	s.notes = access.NewNotes(s.log)
 	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})

@@ -86,7 +86,7 @@ func TestEveryFormOfCrossSigning(t *testing.T) {
 					old := pkitest.New(t, "old", nil)
 					next := pkitest.New(t, "new", nil)
 					first, one, two, last := form(t, old, next)
-					m := startFrom(w, plugged(w, old, first...))
+					m := startFrom(w, pluggedFiles(w, old, first...))
 					defer m.Always(m.podsWork)()
 					m.holdPhases()
 					if way == "at once" {
@@ -166,7 +166,7 @@ func startRecertified(w *world.World, expiry time.Duration) (m *testCA, old, nex
 	old = pkitest.New(t, "old", nil)
 	next = pkitest.New(t, "new", nil)
 	issuer := pkitest.New(t, "issuer", old, func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(expiry) })
-	return startFrom(w, plugged(w, old, issuer)), old, next, crossSign(t, issuer, next)
+	return startFrom(w, pluggedFiles(w, old, issuer)), old, next, crossSign(t, issuer, next)
 }
 
 // No consumer can show which of a key's certificates it has, so the old root stays until its leaves have expired. The
@@ -259,7 +259,7 @@ func TestNoCrossCertificateOfATaintedRootIsServed(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		old := pkitest.New(t, "old", nil)
 		next := pkitest.New(t, "new", nil)
-		m := startFrom(w, plugged(w, old, pkitest.New(t, "issuer", old)))
+		m := startFrom(w, pluggedFiles(w, old, pkitest.New(t, "issuer", old)))
 		m.Check(m.compromise(staged.NewRoot{Certificate: next.Cert}))
 		chain := testChain{pkitest.New(t, "next issuer", next), crossSign(t, next, old)}
 		m.plug(chain, next)
@@ -278,7 +278,7 @@ func TestACrossCertificateComesAndExpires(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		root := pkitest.New(t, "root", nil)
 		issuer := pkitest.New(t, "issuer", root)
-		m := startFrom(w, plugged(w, root, issuer))
+		m := startFrom(w, pluggedFiles(w, root, issuer))
 		defer m.Always(m.podsWork)()
 		cross := pkitest.New(t, "", pkitest.New(t, "other", nil), pkitest.Renews(root), func(s *pkitest.Spec) {
 			s.NotBefore = time.Now()

@@ -34,11 +34,11 @@ func decodeKey(data []byte, key string, into *Config) error {
 	if json.Unmarshal(document, &keys) != nil || keys[key] == nil {
 		return fmt.Errorf("%s is missing", key)
 	}
-	return cfgsplit.DecodeConfig(fmt.Appendf(nil, `{%q: %s}`, key, keys[key]), into)
+	return cfgsplit.Decode(fmt.Appendf(nil, `{%q: %s}`, key, keys[key]), into)
 }
 
 // StateDirOf returns the state directory of a config that may be invalid, or "" if it does not say.
 func StateDirOf(file string) string {
-	data, _ := cfgsplit.ReadConfig(file)
+	data, _ := cfgsplit.Read(file)
 	return locate(data, file).State.Dir
 }

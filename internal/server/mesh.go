@@ -92,7 +92,7 @@ func (s *core) connectAgents(src feeds, hub *agents.Hub) {
 		src.mesh.NamingChanged(services...)
 	})
 	hub.SetMachineEntries(src.mesh.MachineEntries())
-	capacity.Declare(s.registry, "policy_subscription_bytes", hub.PolicyUsage)
+	capacity.DeclareCapacity(s.registry, "policy_subscription_bytes", hub.PolicyUsage)
 	src.policies.ReportedBy(hub.Policies, hub.PolicyProblems)
 }
 

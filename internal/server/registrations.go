@@ -16,6 +16,6 @@ func (s *core) openRegistrations(names registrations.Names, d *distribution.Dist
 		Names:  names, Issuer: s.authority.Issuer, JWTTTL: s.settings.jwt.TokenTTL(),
 		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
 	})
-	capacity.Declare(s.registry, "registrations_per_target", r.Usage)
+	capacity.DeclareCapacity(s.registry, "registrations_per_target", r.Usage)
 	return r
 }

@@ -57,7 +57,7 @@ func (s *core) readConfigChange() (change configChange, err error) {
 	if s.settings.source == nil {
 		return change, errors.New("the config was not read from a regular file")
 	}
-	data, err := cfgsplit.ReadConfig(s.settings.file)
+	data, err := cfgsplit.Read(s.settings.file)
 	unchanged := bytes.Equal(data, s.settings.source) && s.current() == s.settings
 	if err != nil || unchanged {
 		return change, err
@@ -148,7 +148,7 @@ func (s *Server) Reload() error {
 	_, err := s.reloadAs(actor)
 	if err != nil { // the record omits err, which may quote a secret in the wrong place
 		_ = s.log.Note(audit.Record{ // the log reports its own errors
-			Event: audit.Admin, Actor: actor, Action: "ReloadConfig", Outcome: action.Failed,
+			Event: audit.Admin, Actor: actor, Action: "ReloadConfig", Outcome: action.OutcomeFailed,
 			Detail: "error: the config was refused",
 		})
 	}

@@ -14,8 +14,8 @@ func (s *core) openRows(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	capacity.Declare(s.registry, "machine_and_registration_bytes", s.rows.Usage)
-	capacity.Declare(s.registry, "registration_backlog_bytes", s.rows.Backlog)
-	capacity.Declare(s.registry, "document_bytes", s.authority.Size)
+	capacity.DeclareCapacity(s.registry, "machine_and_registration_bytes", s.rows.Usage)
+	capacity.DeclareCapacity(s.registry, "registration_backlog_bytes", s.rows.Backlog)
+	capacity.DeclareCapacity(s.registry, "document_bytes", s.authority.Size)
 	return nil
 }

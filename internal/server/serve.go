@@ -32,7 +32,7 @@ func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
 		return err
 	}
 	tuneRuntime()
-	memlimit.Declare(s.registry)
+	memlimit.DeclareMemory(s.registry)
 	go memlimit.BoundGarbage(ctx)
 	defer process.SayStopping(ctx, logger)()
 	go process.NotifyWhenReady(ctx, func() error {

@@ -56,7 +56,7 @@ type Server struct {
 	clusters      []*clusters.Cluster
 	distributor   *distribution.Distributor
 	publisher     *publishing.Publisher // publishes roots to Kubernetes; may be nil
-	signer        *signing.Signer       // signs Kubernetes requests; may be nil
+	signer        *signing.Service      // signs Kubernetes requests; may be nil
 	rotation      *staged.Manager
 	rotations     *adminapi.Rotations
 	replicas      *adminapi.Replicas
@@ -314,7 +314,7 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 		return nil, nil, s.settings.configError(err)
 	}
 	if s.settings.stateStore.Shared() {
-		s.board.SetAddresses(relay.Addresses(s.listener.Addr().(*net.TCPAddr)))
+		s.board.SetAddresses(relay.RelayAddresses(s.listener.Addr().(*net.TCPAddr)))
 		s.board.SetConfig(s.settings.sharedDigests())
 	}
 	s.metrics, err = process.Listen("metrics", s.settings.Metrics)

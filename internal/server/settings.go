@@ -68,8 +68,8 @@ type Settings struct {
 	stateStore     *stores.Settings // where the state is stored
 	federation     *serverfederation.Settings
 	jwt            *jwtkeys.Settings // nil if not configured
-	signing        *signing.Plan
-	publishing     *publishing.Plan
+	signing        *signing.Settings
+	publishing     *publishing.Settings
 	doctor         Doctor // nil unless SetDoctor was called
 	remote         *remote.Settings
 	scopes         *scope.Set
@@ -78,7 +78,7 @@ type Settings struct {
 // Load reads a config file. If this process is root, the state that it creates from then on belongs to the owner of the
 // state directory.
 func Load(file string) (*Settings, error) {
-	data, err := cfgsplit.ReadConfig(file)
+	data, err := cfgsplit.Read(file)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func Load(file string) (*Settings, error) {
 // parseConfig parses data as the contents of file. It applies the edits before it validates anything.
 func parseConfig(data []byte, file string, edits ...func(*Config)) (*Settings, error) {
 	s := &Settings{file: file}
-	if err := cfgsplit.DecodeConfig(data, &s.Config); err != nil {
+	if err := cfgsplit.Decode(data, &s.Config); err != nil {
 		return nil, s.configError(err)
 	}
 	for _, edit := range edits {

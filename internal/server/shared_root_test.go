@@ -237,7 +237,7 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 	}
 	pinned := s.agent(false)
 	must(pinned.Anchor.Take(nil, current))
-	join := func(o enroll.Options, server string) error {
+	tryJoin := func(o enroll.Options, server string) error {
 		o.StateDir = t.TempDir()
 		o.Servers = []string{server}
 		_, err := enroll.Join(t.Context(), o)
@@ -258,11 +258,11 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 				"an agent with a pinned key": s.issue(pinned, o.addr),
 				"a downstream server":        parentErr,
 				"an admin":                   adminErr,
-				"join with a token":          join(enroll.Options{Token: token}, o.addr),
-				"join with roots": join(enroll.Options{
+				"join with a token":          tryJoin(enroll.Options{Token: token}, o.addr),
+				"join with roots": tryJoin(enroll.Options{
 					Method: "ci", OIDCToken: oidc, ServerRoots: s.settings.RootsFile(),
 				}, o.addr),
-				"join with a pin": join(enroll.Options{
+				"join with a pin": tryJoin(enroll.Options{
 					Method: "ci", OIDCToken: oidc, CAPin: s.distributor.ServerPin(),
 				}, same.addr),
 			} {
@@ -283,7 +283,7 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 	conn := must(adminclient.Dial(admin, s.address()))
 	defer conn.Close()
 	s.wantCaller(conn, alice+" admin")
-	if err := join(enroll.Options{Token: token}, s.listener.Addr().String()); err != nil {
+	if err := tryJoin(enroll.Options{Token: token}, s.listener.Addr().String()); err != nil {
 		t.Error(err)
 	}
 }

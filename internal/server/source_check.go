@@ -25,7 +25,7 @@ type Sources struct{ settings Settings }
 func ParseSources(data []byte) (*Sources, error) {
 	parsed := new(Sources)
 	s := &parsed.settings
-	err := cfgsplit.DecodeConfig(data, &s.Config)
+	err := cfgsplit.Decode(data, &s.Config)
 	if err != nil {
 		return nil, err
 	}

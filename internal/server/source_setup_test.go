@@ -32,8 +32,8 @@ func newSource(w *world.World, kind, name string) *world.Source {
 	return w.NewSource(kind, name)
 }
 
-// plugged returns the files of a chain to a root.
-func plugged(w *world.World, root *pkitest.CA, chain ...*pkitest.CA) *world.Source {
+// pluggedFiles returns the files of a chain to a root.
+func pluggedFiles(w *world.World, root *pkitest.CA, chain ...*pkitest.CA) *world.Source {
 	s := w.NewSource("files", chain[0].Cert.Subject.CommonName)
 	s.Root = root
 	s.Signer = chain[0]
@@ -43,7 +43,7 @@ func plugged(w *world.World, root *pkitest.CA, chain ...*pkitest.CA) *world.Sour
 
 // issuerUnder returns the files of a new issuer.
 func issuerUnder(w *world.World, root *pkitest.CA, name string, options ...func(*pkitest.Spec)) *world.Source {
-	return plugged(w, root, pkitest.New(w.T, name, root, options...))
+	return pluggedFiles(w, root, pkitest.New(w.T, name, root, options...))
 }
 
 // newSourceCA returns a CA without a state, whose SVIDs last sourceTTL.

@@ -76,7 +76,7 @@ func (w *world) waypointListeners(t *testing.T, c policytest.Case) []*listenerv3
 		protocol = envoy.ProtocolHTTP
 	}
 	compiled := pkitest.Must(envoy.Compile(pkitest.Must(policy.NewEffective(c.Set)), envoy.Options{BehindZtunnel: true}))
-	header, identify := waypoint.Filters()
+	header, identify := waypoint.WaypointFilters()
 	all := w.listeners(t, c, protocol)
 	for _, l := range all {
 		filters := l.FilterChains[0].Filters

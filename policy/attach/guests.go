@@ -14,7 +14,7 @@ func (a *Attacher) guests(w *policy.Workload) (all map[string][]policy.TargetRef
 	}
 	for _, s := range w.Gateway.Services {
 		if s.Namespace != "" && s.Namespace != w.Namespace && s.Namespace != a.mesh.RootNamespace {
-			all = lazymap.With(all, s.Namespace, append(all[s.Namespace], s))
+			all = lazymap.Put(all, s.Namespace, append(all[s.Namespace], s))
 		}
 	}
 	return all

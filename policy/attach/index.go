@@ -149,7 +149,7 @@ func filed(o *policy.Object, root string) indexKey {
 }
 
 func (s shelf) add(e *entry, at indexKey) {
-	s[at] = lazymap.With(s[at], e, true)
+	s[at] = lazymap.Put(s[at], e, true)
 }
 
 func (s shelf) remove(e *entry, at indexKey) {

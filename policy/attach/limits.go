@@ -213,8 +213,8 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 		n.whole = nil
 		n.peers = nil
 		if l.closed[own] == nil {
-			l.starved[own] = lazymap.With(l.starved[own], n, true)
-			l.over[own] = lazymap.With(l.over[own], n, denial.Broken)
+			l.starved[own] = lazymap.Put(l.starved[own], n, true)
+			l.over[own] = lazymap.Put(l.over[own], n, denial.Broken)
 		}
 		return whole.Denying(denial)
 	}
@@ -223,7 +223,7 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 	if weight > policy.MaxSetBytes {
 		why := fmt.Sprintf("the workload's policies take more than %d MiB, as sent or as compiled; select it with fewer "+
 			"or smaller ones", policy.MaxSetBytes>>20)
-		l.over[own] = lazymap.With(l.over[own], n, why)
+		l.over[own] = lazymap.Put(l.over[own], n, why)
 		return whole.Denying(policy.OverLimit(own, why))
 	}
 	denials := map[string]*policy.Authorization{}
@@ -232,7 +232,7 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 			denials[namespace] = l.closed[namespace]
 		} else if ofGuests[namespace] > share {
 			why := fmt.Sprintf("the namespace's policies take more than its share of this waypoint, %d KiB", share>>10)
-			l.over[namespace] = lazymap.With(l.over[namespace], n, why)
+			l.over[namespace] = lazymap.Put(l.over[namespace], n, why)
 			denials[namespace] = policy.OverLimit(namespace, why)
 		}
 	}

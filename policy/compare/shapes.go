@@ -202,7 +202,7 @@ func (h *shape) add(w *way) {
 		h.anyPort = append(h.anyPort, w.peers...)
 	}
 	for _, port := range w.ports {
-		h.byPort = lazymap.With(h.byPort, port, append(h.byPort[port], w.peers...))
+		h.byPort = lazymap.Put(h.byPort, port, append(h.byPort[port], w.peers...))
 	}
 }
 

@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// Dir returns a directory of the inputs. Without them the test is skipped, because they are not part of the repository.
+// ConformanceDir returns a directory of the inputs. Without them the test is skipped, because they are not part of the repository.
 // It fails if CONFORMANCE_DIR is set and lacks them.
-func Dir(t testing.TB, folder string) string {
+func ConformanceDir(t testing.TB, folder string) string {
 	t.Helper()
 	dir := os.Getenv("CONFORMANCE_DIR")
 	if dir == "" {

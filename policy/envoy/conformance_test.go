@@ -141,7 +141,7 @@ func TestConformanceTCP(t *testing.T) {
 // conform compares the compiled filters structurally with Istio's expected output, after asUpstream has undone the
 // intentional differences.
 func conform(t *testing.T, folder string, filters func(*envoy.Config) []proto.Message, empty func() proto.Message) {
-	dir := conformance.Dir(t, folder)
+	dir := conformance.ConformanceDir(t, folder)
 	passed := 0
 	cases := 0
 	byInput := expected(t, dir)

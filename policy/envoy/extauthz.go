@@ -193,7 +193,7 @@ func grpc(name string, p policy.Provider, agent AgentProvider) *corev3.GrpcServi
 		g.InitialMetadata = append(g.InitialMetadata, &corev3.HeaderValue{Key: key, Value: value})
 	}
 	if agent.BehindZtunnel {
-		tell(waypoint.PeerKey, "%FILTER_STATE("+waypoint.PeerKey+":PLAIN)%")
+		tell(waypoint.WaypointPeerKey, "%FILTER_STATE("+waypoint.WaypointPeerKey+":PLAIN)%")
 	}
 	if p.Type != "agent" {
 		s.Authority = host(p)

@@ -141,7 +141,7 @@ func httpFilters(e *policy.Effective, c *Config, o ListenerOptions) ([]*listener
 		SetCurrentClientCertDetails: &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{Uri: true},
 	}
 	w := &e.Set().Workload
-	hcm.Adapt(m, gateway.Of(w.Labels, w.IsIngress()))
+	hcm.AdaptToGateway(m, gateway.Of(w.Labels, w.IsIngress()))
 	PathNormalization(e.Set().Paths(), m)
 	f, err := filter{kind: "http_connection_manager", message: m}.network()
 	return []*listenerv3.Filter{f}, err

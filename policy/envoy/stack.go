@@ -93,7 +93,7 @@ func (s *stack) behindZtunnel() {
 	}
 	for _, policies := range all {
 		for _, p := range policies {
-			waypoint.Adapt(p.Principals...)
+			waypoint.AdaptToWaypoint(p.Principals...)
 		}
 	}
 }

@@ -329,7 +329,7 @@ func anyIssuer(set *policy.Set, def string) string {
 }
 
 func (p *Probe) header(name, v string) {
-	p.Headers = lazymap.With(p.Headers, name, []string{v})
+	p.Headers = lazymap.Put(p.Headers, name, []string{v})
 }
 
 func (p *Probe) claim(path []string, v any) {
@@ -353,7 +353,7 @@ func (p *Probe) metadata(key []string, v string) {
 	if len(key) < 2 {
 		return
 	}
-	p.Metadata = lazymap.With(p.Metadata, key[0], lazymap.With(p.Metadata[key[0]], key[1], v))
+	p.Metadata = lazymap.Put(p.Metadata, key[0], lazymap.Put(p.Metadata[key[0]], key[1], v))
 }
 
 // Text returns a text that fits a value.

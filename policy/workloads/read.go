@@ -97,19 +97,19 @@ func (o *object) workload() (*Workload, error) {
 	var pod policy.Pod
 	for _, key := range podAnnotations {
 		if value, ok := o.Metadata.Annotations[key]; ok {
-			pod.Annotations = lazymap.With(pod.Annotations, key, value)
+			pod.Annotations = lazymap.Put(pod.Annotations, key, value)
 		}
 	}
 	for i, p := range o.Ports {
 		w.Ports = append(w.Ports, p.Port)
 		if p.Name != "" {
-			pod.PortNames = lazymap.With(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.Number))
+			pod.PortNames = lazymap.Put(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.Number))
 		}
 		for _, path := range p.Probes {
 			if !strings.HasPrefix(path, "/") || strings.Contains(path, "?") {
 				return nil, fmt.Errorf("ports[%d].probes has %q; it should be a path such as /ready", i, path)
 			}
-			pod.Probes = lazymap.With(pod.Probes, p.Number, lists.Distinct(append(pod.Probes[p.Number], path)))
+			pod.Probes = lazymap.Put(pod.Probes, p.Number, lists.Distinct(append(pod.Probes[p.Number], path)))
 		}
 	}
 	if !reflect.ValueOf(pod).IsZero() {

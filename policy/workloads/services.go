@@ -64,11 +64,11 @@ func (s *Services) Add(d yamldoc.Document, namespace string) (known bool, err er
 	if err != nil || s.seen[key] {
 		return true, err
 	}
-	s.seen = lazymap.With(s.seen, key, true)
+	s.seen = lazymap.Put(s.seen, key, true)
 	if d.Kind == "Namespace" {
-		s.namespaces = lazymap.With(s.namespaces, m.Name, m.Labels)
+		s.namespaces = lazymap.Put(s.namespaces, m.Name, m.Labels)
 	} else {
-		s.services = lazymap.With(s.services, m.Namespace, append(s.services[m.Namespace], o))
+		s.services = lazymap.Put(s.services, m.Namespace, append(s.services[m.Namespace], o))
 	}
 	return true, nil
 }

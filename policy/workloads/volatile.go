@@ -122,7 +122,7 @@ func Distinguish(all []*Workload, keys []string) []*Workload {
 				if !slices.Contains(keys, key) {
 					continue
 				}
-				one.Labels = lazymap.With(one.Labels, key, value)
+				one.Labels = lazymap.Put(one.Labels, key, value)
 				if p.name != "" && identifiesPod(key) {
 					one.Name = p.name
 					one.owner = w.Name

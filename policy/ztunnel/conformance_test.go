@@ -80,7 +80,7 @@ var deviations = map[string]string{
 }
 
 func TestConformanceAmbient(t *testing.T) {
-	dir := conformance.Dir(t, "istio-ambient")
+	dir := conformance.ConformanceDir(t, "istio-ambient")
 	inputs, err := filepath.Glob(filepath.Join(dir, "*-in.yaml"))
 	if err != nil || len(inputs) == 0 {
 		t.Fatalf("no inputs in %s: %v", dir, err)

@@ -42,7 +42,7 @@ func (m *Manager) Remaining(s *Status) wait.Prospect {
 	return m.prospect(doc, s.Phases[at:], m.laterWaits(doc, requestOf(s.Rotation), time.Now()))
 }
 
-func (m *Manager) prospect(doc *document.Document, phases []PlannedPhase, all foreseen) wait.Prospect {
+func (m *Manager) prospect(doc *document.Document, planned []PlannedPhase, all foreseen) wait.Prospect {
 	p := wait.Prospect{Step: singleStep}
 	if len(doc.Live()) > 1 {
 		p.Step = sharedStep
@@ -50,7 +50,7 @@ func (m *Manager) prospect(doc *document.Document, phases []PlannedPhase, all fo
 	if m.config.ReissueTime != nil {
 		p.ReissueTime = m.config.ReissueTime()
 	}
-	p.Phases = lists.Map(phases, func(x PlannedPhase) string { return string(x.Phase) })
+	p.Phases = lists.Map(planned, func(x PlannedPhase) string { return string(x.Phase) })
 	for _, w := range all {
 		if slices.Index(p.Phases, w.Phase) > 0 {
 			w.Expected = w.Until

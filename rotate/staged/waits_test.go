@@ -29,12 +29,12 @@ func TestEstimatesCoverFixedWaits(t *testing.T) {
 		"a lagging consumer": {gate: stages.Gate{Name: stages.GateConsumers, Until: later}, want: time.Hour},
 		"a passed gate":      {gate: stages.Gate{Name: stages.GateWait, Until: later, Passed: true}, want: time.Hour},
 	} {
-		phases := []PlannedPhase{
+		planned := []PlannedPhase{
 			{Phase: document.PhaseDistribute, Most: time.Hour}, {Phase: document.PhaseReissue, Most: time.Hour},
 		}
-		extendPhase(phases, document.PhaseDistribute, since, fixedWait([]stages.Gate{c.gate}, c.lost))
-		if phases[0].Most != c.want || phases[1].Most != time.Hour {
-			t.Errorf("%s: %+v", name, phases)
+		extendPhase(planned, document.PhaseDistribute, since, fixedWait([]stages.Gate{c.gate}, c.lost))
+		if planned[0].Most != c.want || planned[1].Most != time.Hour {
+			t.Errorf("%s: %+v", name, planned)
 		}
 	}
 }

@@ -82,7 +82,7 @@ func Retire(d *document.Document, td trust.Domain, actor, because string, now ti
 		return fmt.Errorf("the reason has %d bytes; it must have 1 to %d", len(because), maxBecause)
 	case r.Reason != document.ReasonCompromised:
 		return fmt.Errorf("%s is not for a compromised key; if one is stolen, first run %s",
-			describe(r), stolen.Either)
+			describe(r), stolen.StolenRootOrIssuer)
 	case r.Phase == document.PhaseRetire:
 		return fmt.Errorf("root %s is already removed", r.FromRoot)
 	}

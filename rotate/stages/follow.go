@@ -248,7 +248,7 @@ func (f *follower) steer() error {
 	cert, _ := certificateOf(want)
 	if err := f.s.CheckUntainted(cert); err != nil {
 		return fmt.Errorf("the parent's root %s is tainted here, so the parent must replace it, even during a "+
-			"rotation: run `%s` there: %w", want.ID, stolen.Issuer, err)
+			"rotation: run `%s` there: %w", want.ID, stolen.StolenIssuer, err)
 	}
 	switch {
 	case r == nil || (r.Kind != document.KindRoot && f.activeRoot().ID == want.ID):

@@ -154,7 +154,7 @@ func (t *Table) write() {
 		t.dirty = false
 		t.mu.Unlock()
 		if err == nil {
-			err = disk.Do(t.file, func() error { return durable.Replace(t.file, data, 0o600) })
+			err = disk.Bounded(t.file, func() error { return durable.Replace(t.file, data, 0o600) })
 		}
 		if err == nil {
 			t.saveWriters(writers)

@@ -190,7 +190,7 @@ func (t *Table) saveWriters(data []byte) {
 	if bytes.Equal(data, t.savedWriters) {
 		return
 	}
-	err := disk.Do(t.writersFile(), func() error {
+	err := disk.Bounded(t.writersFile(), func() error {
 		if data != nil {
 			return durable.Replace(t.writersFile(), data, 0o600)
 		}

@@ -95,12 +95,12 @@ func (q *asked) read(ctx context.Context) error {
 			return fmt.Errorf("metadata %s: %w", MetadataService, err)
 		}
 	}
-	peer, err := metadataOf(ctx, waypoint.PeerKey)
+	peer, err := metadataOf(ctx, waypoint.WaypointPeerKey)
 	if err == nil && peer != "" {
 		q.Peer.ID, err = trust.ParseID(peer)
 	}
 	if err != nil {
-		return fmt.Errorf("metadata %s: %w", waypoint.PeerKey, err)
+		return fmt.Errorf("metadata %s: %w", waypoint.WaypointPeerKey, err)
 	}
 	port, err := metadataOf(ctx, MetadataPort)
 	if err != nil {
@@ -147,7 +147,7 @@ func peerOf(a *authv3.AttributeContext) (policy.Peer, error) {
 	}
 	p.Source = source.Addr()
 	for filter, fields := range a.GetMetadataContext().GetFilterMetadata() {
-		p.Metadata = lazymap.With(p.Metadata, filter, map[string]string{})
+		p.Metadata = lazymap.Put(p.Metadata, filter, map[string]string{})
 		for key, v := range fields.GetFields() {
 			text, ok := v.GetKind().(*structpb.Value_StringValue)
 			if !ok {

@@ -28,46 +28,46 @@ import (
 )
 
 const (
-	pollInterval = 5 * time.Second
-	maxRefs      = 1000 // watched at once
+	filePollInterval = 5 * time.Second
+	maxFileRefs      = 1000 // watched at once
 )
 
-// Config configures a Watcher.
-type Config struct {
-	Dirs   []string // the only directories that are read; if empty, every Ref is refused
+// FileWatcherConfig configures a FileWatcher.
+type FileWatcherConfig struct {
+	Dirs   []string // the only directories that are read; if empty, every FileRef is refused
 	Logger *slog.Logger
 }
 
-// Ref names a set of files by absolute paths: certificates, and the private key of the first of them. Without a key
+// FileRef names a set of files by absolute paths: certificates, and the private key of the first of them. Without a key
 // the certificates are roots.
-type Ref struct{ Certificates, Key string }
+type FileRef struct{ Certificates, Key string }
 
-// Content is what a Ref's files hold, in PEM, re-encoded. It is immutable.
-type Content struct {
+// FileContent is what a FileRef's files hold, in PEM, re-encoded. It is immutable.
+type FileContent struct {
 	Certificates []byte
 	Key          []byte // PKCS#8; nil for roots
 }
 
-// Watcher watches the files of the refs that are held. Its methods are safe for concurrent use.
-type Watcher struct {
+// FileWatcher watches the files of the refs that are held. Its methods are safe for concurrent use.
+type FileWatcher struct {
 	dirs []string // absolute
 	log  *slog.Logger
 
 	mu      sync.Mutex // guards what follows; not held while reading files
-	watched map[Ref]*watch
+	watched map[FileRef]*fileWatch
 	changed notify.Guarded // notified when the content of any ref changes
 }
 
-type watch struct {
+type fileWatch struct {
 	holders int
-	good    *Content
+	good    *FileContent
 	sum     [sha256.Size]byte // of good
 	failure string            // last error, so that it is logged once
 }
 
-// New returns a watcher that reads nothing until a ref is held. The directories need not exist yet.
-func New(cfg Config) (*Watcher, error) {
-	w := &Watcher{log: cfg.Logger, watched: make(map[Ref]*watch)}
+// NewFileWatcher returns a watcher that reads nothing until a ref is held. The directories need not exist yet.
+func NewFileWatcher(cfg FileWatcherConfig) (*FileWatcher, error) {
+	w := &FileWatcher{log: cfg.Logger, watched: make(map[FileRef]*fileWatch)}
 	for _, d := range cfg.Dirs {
 		if d == "" {
 			return nil, errors.New("files: empty directory name; expected a path such as /etc/certs")
@@ -82,8 +82,8 @@ func New(cfg Config) (*Watcher, error) {
 }
 
 // Run rereads the held files every 5s until ctx is canceled.
-func (w *Watcher) Run(ctx context.Context) {
-	for range clock.Ticks(ctx, pollInterval) {
+func (w *FileWatcher) Run(ctx context.Context) {
+	for range clock.Ticks(ctx, filePollInterval) {
 		w.mu.Lock()
 		refs := slices.Collect(maps.Keys(w.watched))
 		w.mu.Unlock()
@@ -98,7 +98,7 @@ func (w *Watcher) Run(ctx context.Context) {
 }
 
 // announce signals a change.
-func (w *Watcher) announce() {
+func (w *FileWatcher) announce() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.changed.Notify()
@@ -106,7 +106,7 @@ func (w *Watcher) announce() {
 
 // Hold reads a ref and watches it until Drop has been called as often as Hold. Files that are not there yet are
 // waited for. A ref outside the allowed directories is refused.
-func (w *Watcher) Hold(r Ref) error {
+func (w *FileWatcher) Hold(r FileRef) error {
 	for _, p := range r.paths() {
 		if _, _, err := w.allow(p); err != nil {
 			return err
@@ -117,11 +117,11 @@ func (w *Watcher) Hold(r Ref) error {
 	switch {
 	case held != nil:
 		held.holders++
-	case len(w.watched) >= maxRefs:
+	case len(w.watched) >= maxFileRefs:
 		w.mu.Unlock()
-		return fmt.Errorf("limit of %d watched file sets reached", maxRefs)
+		return fmt.Errorf("limit of %d watched file sets reached", maxFileRefs)
 	default:
-		w.watched[r] = &watch{holders: 1}
+		w.watched[r] = &fileWatch{holders: 1}
 	}
 	w.mu.Unlock()
 	if held == nil && w.load(r) {
@@ -131,7 +131,7 @@ func (w *Watcher) Hold(r Ref) error {
 }
 
 // Drop undoes one successful Hold.
-func (w *Watcher) Drop(r Ref) {
+func (w *FileWatcher) Drop(r FileRef) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if held := w.watched[r]; held != nil {
@@ -143,7 +143,7 @@ func (w *Watcher) Drop(r Ref) {
 }
 
 // Content returns the last good content of a held ref; nil if there was none yet.
-func (w *Watcher) Content(r Ref) *Content {
+func (w *FileWatcher) Content(r FileRef) *FileContent {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if held := w.watched[r]; held != nil {
@@ -153,7 +153,7 @@ func (w *Watcher) Content(r Ref) *Content {
 }
 
 // Changes returns a channel that is closed when the content of any ref changes next.
-func (w *Watcher) Changes() <-chan struct{} {
+func (w *FileWatcher) Changes() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.changed.Next()
@@ -161,7 +161,7 @@ func (w *Watcher) Changes() <-chan struct{} {
 
 // load reads a ref's files and stores their content, unless it is invalid or the ref is no longer held. It reports
 // whether the content changed.
-func (w *Watcher) load(r Ref) (changed bool) {
+func (w *FileWatcher) load(r FileRef) (changed bool) {
 	c, err := w.read(r)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -187,7 +187,7 @@ func (w *Watcher) load(r Ref) (changed bool) {
 	return true
 }
 
-func (r Ref) paths() []string {
+func (r FileRef) paths() []string {
 	if r.Key == "" {
 		return []string{r.Certificates}
 	}
@@ -195,7 +195,7 @@ func (r Ref) paths() []string {
 }
 
 // allow splits a path into the directory that allows it and the rest.
-func (w *Watcher) allow(path string) (dir, rest string, err error) {
+func (w *FileWatcher) allow(path string) (dir, rest string, err error) {
 	if !filepath.IsAbs(path) {
 		return "", "", fmt.Errorf("path %q is not absolute", path)
 	}
@@ -208,7 +208,7 @@ func (w *Watcher) allow(path string) (dir, rest string, err error) {
 }
 
 // read returns the current content, validated. Matching the key to the chain also catches a half-replaced pair.
-func (w *Watcher) read(r Ref) (*Content, error) {
+func (w *FileWatcher) read(r FileRef) (*FileContent, error) {
 	data, err := w.readFile(r.Certificates)
 	if err != nil {
 		return nil, err
@@ -217,7 +217,7 @@ func (w *Watcher) read(r Ref) (*Content, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", r.Certificates, err)
 	}
-	c := &Content{Certificates: trust.EncodeCertificates(certs...)}
+	c := &FileContent{Certificates: trust.EncodeCertificates(certs...)}
 	if r.Key == "" {
 		return c, nil
 	}
@@ -237,7 +237,7 @@ func (w *Watcher) read(r Ref) (*Content, error) {
 
 // readFile reads one file. os.Root keeps every step, symlinks included, under the allowed directory; it is opened
 // anew each time because a mount may have replaced the directory.
-func (w *Watcher) readFile(path string) ([]byte, error) {
+func (w *FileWatcher) readFile(path string) ([]byte, error) {
 	dir, rest, err := w.allow(path)
 	if err != nil {
 		return nil, err
@@ -268,8 +268,8 @@ func (w *Watcher) readFile(path string) ([]byte, error) {
 }
 
 // Usage returns the number of watched file sets, and their limit.
-func (w *Watcher) Usage() (used, limit int64) {
+func (w *FileWatcher) Usage() (used, limit int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return int64(len(w.watched)), maxRefs
+	return int64(len(w.watched)), maxFileRefs
 }

@@ -67,9 +67,9 @@ func write(t *testing.T, path string, data []byte) {
 func TestWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		ref := Ref{filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")}
+		ref := FileRef{filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")}
 		log := new(safeBuffer)
-		w, err := New(Config{Dirs: []string{dir}, Logger: slog.New(slog.NewTextHandler(log, nil))})
+		w, err := NewFileWatcher(FileWatcherConfig{Dirs: []string{dir}, Logger: slog.New(slog.NewTextHandler(log, nil))})
 		must(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -101,7 +101,7 @@ func TestWatch(t *testing.T) {
 			changed := w.Changes()
 			write(t, ref.Certificates, s.cert)
 			write(t, ref.Key, s.key)
-			time.Sleep(pollInterval)
+			time.Sleep(filePollInterval)
 			synctest.Wait()
 			if got := w.Content(ref); got == nil || !bytes.Equal(got.Key, s.want) {
 				t.Errorf("%s: another key is served", s.what)
@@ -119,7 +119,7 @@ func TestWatch(t *testing.T) {
 		}
 		before := strings.Count(log.String(), "serving the last valid content")
 		must(t, os.Remove(ref.Key))
-		time.Sleep(3 * pollInterval)
+		time.Sleep(3 * filePollInterval)
 		synctest.Wait()
 		if n := strings.Count(log.String(), "serving the last valid content") - before; n != 1 {
 			t.Errorf("trouble that stays the same was logged %d times; want once", n)
@@ -148,7 +148,7 @@ func TestOutsideIsRefused(t *testing.T) {
 	must(t, os.Symlink(filepath.Join(outside, "ca.pem"), filepath.Join(dir, "out.pem")))
 	must(t, os.Symlink("ca.pem", filepath.Join(dir, "in.pem")))
 	must(t, syscall.Mkfifo(filepath.Join(dir, "pipe"), 0o600))
-	w, err := New(Config{Dirs: []string{dir}, Logger: slog.New(slog.DiscardHandler)})
+	w, err := NewFileWatcher(FileWatcherConfig{Dirs: []string{dir}, Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
 	for path, served := range map[string]bool{
 		dir + "/ca.pem":                true,
@@ -164,37 +164,37 @@ func TestOutsideIsRefused(t *testing.T) {
 		"":                             false,
 		dir + "/" + "absent/later.pem": false,
 	} {
-		ref := Ref{Certificates: path}
+		ref := FileRef{Certificates: path}
 		err := w.Hold(ref)
 		if got := w.Content(ref) != nil; got != served {
 			t.Errorf("%s: served %v, want %v (%v)", path, got, served, err)
 		}
 	}
-	if err := w.Hold(Ref{dir + "/ca.pem", outside + "/key.pem"}); err == nil {
+	if err := w.Hold(FileRef{dir + "/ca.pem", outside + "/key.pem"}); err == nil {
 		t.Error("a key outside was accepted")
 	}
-	none, err := New(Config{Logger: slog.New(slog.DiscardHandler)})
+	none, err := NewFileWatcher(FileWatcherConfig{Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
-	if err := none.Hold(Ref{Certificates: dir + "/ca.pem"}); err == nil {
+	if err := none.Hold(FileRef{Certificates: dir + "/ca.pem"}); err == nil {
 		t.Error("a file was accepted where no directory is allowed")
 	}
-	if _, err := New(Config{Dirs: []string{""}}); err == nil {
+	if _, err := NewFileWatcher(FileWatcherConfig{Dirs: []string{""}}); err == nil {
 		t.Error("an empty directory name was accepted")
 	}
 }
 
 func TestBoundOfWatchedFiles(t *testing.T) {
 	dir := t.TempDir()
-	w, err := New(Config{Dirs: []string{dir}, Logger: slog.New(slog.DiscardHandler)})
+	w, err := NewFileWatcher(FileWatcherConfig{Dirs: []string{dir}, Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
-	ref := func(i int) Ref { return Ref{Certificates: filepath.Join(dir, strconv.Itoa(i))} }
-	for i := range maxRefs {
+	ref := func(i int) FileRef { return FileRef{Certificates: filepath.Join(dir, strconv.Itoa(i))} }
+	for i := range maxFileRefs {
 		must(t, w.Hold(ref(i)))
 	}
 	must(t, w.Hold(ref(0))) // one that is held already
-	if err := w.Hold(ref(maxRefs)); err == nil || !strings.Contains(err.Error(), "limit of 1000 watched file sets") {
+	if err := w.Hold(ref(maxFileRefs)); err == nil || !strings.Contains(err.Error(), "limit of 1000 watched file sets") {
 		t.Errorf("one more: %v", err)
 	}
 	w.Drop(ref(1))
-	must(t, w.Hold(ref(maxRefs)))
+	must(t, w.Hold(ref(maxFileRefs)))
 }

@@ -82,7 +82,7 @@ func (p *policies) chain(in scope) (map[string]*resource, error) {
 		if all, err = p.compile(in); err != nil {
 			return nil, err
 		}
-		p.scopes = lazymap.With(p.scopes, in, all)
+		p.scopes = lazymap.Put(p.scopes, in, all)
 		delete(p.kept, in)
 		for _, r := range all {
 			p.size += len(r.Packed.GetValue())

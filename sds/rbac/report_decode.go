@@ -188,9 +188,9 @@ func (e *report) readState(r *wireReader, entry field) {
 	switch key {
 	case closer.HandleKey:
 		e.hasHandle = copy(e.handle[:], value) == len(e.handle) && len(value) == len(e.handle)
-	case waypoint.PeerKey:
+	case waypoint.WaypointPeerKey:
 		e.caller.ID, _ = trust.ParseID(value)
-	case waypoint.SourceKey:
+	case waypoint.WaypointSourceKey:
 		e.caller.Source, _ = netip.ParseAddr(value)
 	}
 }

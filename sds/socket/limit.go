@@ -49,5 +49,5 @@ func (l *Limit) leave(uid uint32) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lazymap.Add(l.conns, uid, -1)
+	lazymap.AddCount(l.conns, uid, -1)
 }

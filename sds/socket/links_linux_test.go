@@ -12,7 +12,7 @@ import (
 )
 
 func TestRootListensInAnotherUsersDirectory(t *testing.T) {
-	needs.Root(t)
+	needs.NeedRoot(t)
 	t.Chdir(t.TempDir())
 	if err := errors.Join(os.Mkdir("private", 0o700), os.Mkdir("home", 0o755), os.Chown("home", 1, 1),
 		os.Symlink("../private", "home/link"), os.Lchown("home/link", 1, 1)); err != nil {

@@ -59,7 +59,7 @@ func (p *Pods) enter(c *peerConn) error {
 	if len(p.conns[uid]) >= maxPerPod {
 		return fmt.Errorf("pod %s already has %d connections", uid, maxPerPod)
 	}
-	p.conns = lazymap.With(p.conns, uid, append(p.conns[uid], c))
+	p.conns = lazymap.Put(p.conns, uid, append(p.conns[uid], c))
 	return nil
 }
 

@@ -41,7 +41,7 @@ func addImages(t *testing.T, images string) {
 	for _, name := range []string{"node", "kubernetes", "etcd", "envoy"} {
 		process.Tool(t, name)
 	}
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	runImageScript(t, "test/cluster/testdata/images.sh", images)
 }
 

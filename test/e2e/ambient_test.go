@@ -233,7 +233,7 @@ func needZtunnel(t *testing.T) {
 	if os.Getenv("ZTUNNEL_BIN") == "" {
 		t.Skip("needs the path of a ztunnel binary in ZTUNNEL_BIN")
 	}
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 }
 
 // startZtunnel runs a ztunnel for the pods of a node, in whose network namespace the server is localhost:8443.

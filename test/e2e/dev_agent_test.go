@@ -67,7 +67,7 @@ func TestDevConfiguresAProxy(t *testing.T) {
 func TestDevGivesEachUserAnIdentity(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
-	needs.Root(t)
+	needs.NeedRoot(t)
 	dir := publicDir(t)
 	binary, _ := installBinary(t, dir, "chancery", "")
 	metrics := regexp.MustCompile(`http://\S+/metrics`).FindString(startDev(t, dir).Log())

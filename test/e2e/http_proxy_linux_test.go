@@ -19,7 +19,7 @@ import (
 // that loopback, with a password, is its only way to the others.
 func TestOnlyWayOutIsAProxy(t *testing.T) {
 	t.Parallel()
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	root := authority(t, "e2e root", p256(t), nil)
 	bao := startOpenBao(t, authority(t, "e2e openbao", p256(t), root), root)
 	center := newProxiedHost(t)

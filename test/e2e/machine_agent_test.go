@@ -183,7 +183,7 @@ func startMachineServer(t *testing.T, cfg serverYAML) *Server {
 
 func TestMachineAgentAttestsUsersAndBinaries(t *testing.T) {
 	t.Parallel()
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	a := joinMachineAgent(t, startMachineServer(t, serverYAML{}), "vm1")
 	web, _ := installBinary(t, a.dir, "web", "")
 	db, dbHash := installBinary(t, a.dir, "db", "another build")

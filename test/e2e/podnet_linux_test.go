@@ -47,7 +47,7 @@ type netPod struct {
 
 // newPodNetwork returns the namespace that connects pods. It has no proxy.
 func newPodNetwork(t *testing.T) *netHost {
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	needs.Program(t, "ip")
 	n := &netHost{newNetns(t), t}
 	n.configure("link add br0 type bridge", "addr add "+podGateway+"/24 dev br0", "link set br0 up")

@@ -21,7 +21,7 @@ func TestProgramsDoNotBlockTheirProbes(t *testing.T) {
 		t.Skip("runs only with CHANCERY_FULL=1")
 	}
 	t.Parallel()
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	needs.Program(t, "ip")
 	const ip, inside, limit = "192.0.2.7", "CHANCERY_TEST_OWN_ADDRESS", 3
 	tool := Tool(t, "mariadb")

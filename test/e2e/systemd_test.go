@@ -16,7 +16,7 @@ import (
 // that the agent's unit leaves it. It installs and starts no unit.
 func TestSystemdUnits(t *testing.T) {
 	t.Parallel()
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	needs.Program(t, "systemd-analyze")
 	root := publicDir(t)
 	listen := process.FreeAddr(t)

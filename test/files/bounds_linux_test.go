@@ -95,12 +95,12 @@ func watched(file string) error {
 	return nil
 }
 
-func config(file string) error {
-	data, err := cfgsplit.ReadConfig(file)
+func readConfig(file string) error {
+	data, err := cfgsplit.Read(file)
 	if err != nil {
 		return err
 	}
-	return cfgsplit.DecodeConfig(data, new(struct{}))
+	return cfgsplit.Decode(data, new(struct{}))
 }
 
 func lastGood(file string) error {
@@ -126,7 +126,7 @@ var readers = []reader{
 	{"kustomization", "kustomization.yaml", command("check"), repeated("resources: [", "a,", mib, "a]"), tooDense},
 	{"mesh config", "", command("check", ".", "--mesh-config"), repeated("x: [", "1,", 15*mib, "1]"), tooDense},
 	{"Linkerd config", "", command("check", ".", "--linkerd-config"), repeated("x: [", "1,", 15*mib, "1]"), tooDense},
-	{"config", "", config, repeated("x: [", "{a},", mib-16, "1]"), tooDense},
+	{"config", "", readConfig, repeated("x: [", "{a},", mib-16, "1]"), tooDense},
 	{"kubeconfig", "", func(file string) error {
 		_, _, err := kube.Client(file)
 		return err
@@ -225,14 +225,14 @@ func TestCompressedExportIsBounded(t *testing.T) {
 	member, err := exportfile.Compress(make([]byte, mib))
 	must(t, err)
 	refused(t, func() error {
-		_, _, err := exportfile.Open(bytes.Repeat(member, 1000), nil)
+		_, _, err := exportfile.OpenExport(bytes.Repeat(member, 1000), nil)
 		return err
 	}, "larger than", 128*mib)
 }
 
 // A shell's process substitution is a pipe, and must keep working.
 func TestInheritedPipeIsRead(t *testing.T) {
-	for _, read := range []func(string) error{config, command("check", "--allow-empty")} {
+	for _, read := range []func(string) error{readConfig, command("check", "--allow-empty")} {
 		r, w, err := os.Pipe()
 		must(t, err)
 		defer r.Close()
@@ -249,7 +249,7 @@ var worst = []struct {
 	limit int  // peak resident memory without mapped files, in MiB
 	full  bool // only in a full run
 }{
-	{"config", config, repeated("x: [", "{a},", 2*yamldoc.MaxConfigEntries-16, "a]"), 64, false},
+	{"config", readConfig, repeated("x: [", "{a},", 2*yamldoc.MaxConfigEntries-16, "a]"), 64, false},
 	{"object", watched, repeated("kind: A\nx: [&a a, *a,", "{a},", 2*yamldoc.MaxObjectEntries-32, "a]"), 208, false},
 	{"nested mappings", watched, repeated("kind: A\nx:\n", "- a:\n   b:\n", 3*yamldoc.MaxObjectEntries, ""), 208, true},
 	{"file", watched, func() string {

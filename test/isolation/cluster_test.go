@@ -67,7 +67,7 @@ func kindOf(o object) kind {
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-func parse(text string) (all []object) {
+func objectsOf(text string) (all []object) {
 	for document := range strings.SplitSeq(text, "\n---\n") {
 		var o object
 		if err := yaml.Unmarshal([]byte(document), &o); err != nil {
@@ -78,7 +78,7 @@ func parse(text string) (all []object) {
 	return all
 }
 
-func load(name string) []object { return parse(string(must(os.ReadFile("testdata/" + name)))) }
+func load(name string) []object { return objectsOf(string(must(os.ReadFile("testdata/" + name)))) }
 
 func text(o object, path ...string) string {
 	s, _, _ := unstructured.NestedString(o, path...)
@@ -100,7 +100,7 @@ func startCluster(t *testing.T) *cluster {
 		if k.kind == "Gateway" { // its controller copies the addresses that a tenant asks for into the status
 			subresources = "{}"
 		}
-		c.check(c.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", parse(fmt.Sprintf(`
+		c.check(c.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", objectsOf(fmt.Sprintf(`
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: %s.%s, annotations: {api-approved.kubernetes.io: unapproved}}

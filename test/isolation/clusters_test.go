@@ -88,7 +88,7 @@ func TestInvariant13ClustersDoNotAffectEachOther(t *testing.T) {
 	admin.templates = append(admin.templates, load("clusterwide.yaml")...)
 	for round := range 8 {
 		admin.scatter()
-		other.apply(parse(fmt.Sprintf(heartbeat, 1000+round)))
+		other.apply(objectsOf(fmt.Sprintf(heartbeat, 1000+round)))
 		process.Eventually(t, patience, "the server has read the other cluster", func() error {
 			return witness.has(fmt.Sprintf("service-%d.heartbeat", 1000+round))
 		})
@@ -128,7 +128,7 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 	}
 	finds()
 	// This pod has no ALLOW policy of its own, so it inherits one. That must not reach the pod ledger.
-	w.apply(parse(`{apiVersion: v1, kind: Pod, metadata: {name: open, namespace: bank, annotations: {test/ip: 10.1.0.9}},
+	w.apply(objectsOf(`{apiVersion: v1, kind: Pod, metadata: {name: open, namespace: bank, annotations: {test/ip: 10.1.0.9}},
  spec: {serviceAccountName: open, nodeName: node, containers: [{name: app, image: app}]}}`))
 	w.ztunnel.mu.Lock()
 	delete(w.ztunnel.baseline, "Address east//Pod/bank/waypoint") // it has none either
@@ -146,7 +146,7 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 		o.baseline = nil
 		o.mu.Unlock()
 	}
-	other.apply(parse(`{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy,
+	other.apply(objectsOf(`{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy,
  metadata: {name: ledger-deny, namespace: bank}, spec: {action: DENY, rules: [{from: [{source: {namespaces: [intruder]}}]}]}}`))
 	inherited := func() error { return errors.Join(w.filters.has("intruder"), w.ztunnel.has("intruder")) }
 	process.Eventually(t, patience, "east inherits the denial", inherited)

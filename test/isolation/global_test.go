@@ -79,19 +79,19 @@ func TestInvariant13ARemoteClusterAddsOnlyEndpoints(t *testing.T) {
 		w.settle(words[0])
 		other.check(shared.fault())
 	}
-	w.apply(parse(`{apiVersion: v1, kind: Service, metadata: {name: shared, namespace: heartbeat,
+	w.apply(objectsOf(`{apiVersion: v1, kind: Service, metadata: {name: shared, namespace: heartbeat,
  labels: {istio.io/global: "true"}}, spec: {clusterIP: 10.0.0.20, ports: [{name: http, port: 80}]}}`))
 
 	// The Service ledger is local in east, and east has no Service absent.
-	other.apply(parse(fmt.Sprintf(globalService, "bank", "ledger", "10.0.0.31", "10.2.0.7", "10.1.0.3")))
-	other.apply(parse(fmt.Sprintf(globalService, "bank", "absent", "10.0.0.32", "10.2.0.7", "10.1.0.3")))
-	other.apply(parse(fmt.Sprintf(globalService, "heartbeat", "shared", "10.0.0.33", "10.2.0.1", "10.1.0.2")))
+	other.apply(objectsOf(fmt.Sprintf(globalService, "bank", "ledger", "10.0.0.31", "10.2.0.7", "10.1.0.3")))
+	other.apply(objectsOf(fmt.Sprintf(globalService, "bank", "absent", "10.0.0.32", "10.2.0.7", "10.1.0.3")))
+	other.apply(objectsOf(fmt.Sprintf(globalService, "heartbeat", "shared", "10.0.0.33", "10.2.0.1", "10.1.0.2")))
 	expect("10.2.0.1", "spiffe://cluster.local/ns/heartbeat/sa/remote")
-	other.apply(parse(fmt.Sprintf(globalService, "heartbeat", "shared", "10.0.0.34", "10.2.0.2", "192.0.2.77")))
+	other.apply(objectsOf(fmt.Sprintf(globalService, "heartbeat", "shared", "10.0.0.34", "10.2.0.2", "192.0.2.77")))
 	expect("10.2.0.2")
 
 	// A local endpoint that is no pod brings no identity, so secure naming offers those of all clusters.
-	w.apply(parse(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: shared-host,
+	w.apply(objectsOf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: shared-host,
  namespace: heartbeat, labels: {kubernetes.io/service-name: shared, security.istio.io/tlsMode: istio}},
  ports: [{name: http, port: 8080}], endpoints: [{addresses: [10.9.0.1]}]}`))
 	expect("10.9.0.1")

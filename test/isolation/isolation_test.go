@@ -91,7 +91,7 @@ func (w *watchers) victims() []*observer {
 func (w *watchers) settle(after string) {
 	w.t.Helper()
 	w.round++
-	w.apply(parse(fmt.Sprintf(heartbeat, w.round)))
+	w.apply(objectsOf(fmt.Sprintf(heartbeat, w.round)))
 	word := func(format string) string { return fmt.Sprintf(format, w.round) }
 	err := process.Poll(patience, func() (bool, error) {
 		for _, o := range append(w.victims(), w.neighbor) {

@@ -81,7 +81,7 @@ func (m *mesh) startEnvoy() {
 		args = append(args, "--outbound", listener)
 	}
 	m.run(m.bin, append(args, "--out", m.path("envoy.json"))...)
-	bootstrap := parse(string(must(os.ReadFile(m.path("envoy.json")))))[0]
+	bootstrap := objectsOf(string(must(os.ReadFile(m.path("envoy.json")))))[0]
 	bootstrap["admin"] = object{"address": object{"pipe": object{"path": m.path("envoy.sock")}}}
 	process.Start(m.t, process.Config{Name: "envoy", Path: "unshare", Args: []string{
 		"--map-root-user", "--net", "sh", "-c", `ip link set lo up && exec "$@"`, "sh", process.Tool(m.t, "envoy"),

@@ -62,9 +62,9 @@ func TestListingAPodOfAnotherNamespaceDoesNotAffectIt(t *testing.T) {
 		"selector":      {"selector: {app: ledger}", "10.1.0.2", ref},
 	}
 	for name, x := range refused {
-		c.apply(parse(fmt.Sprintf(listing, name, x[0], x[1], x[2])))
+		c.apply(objectsOf(fmt.Sprintf(listing, name, x[0], x[1], x[2])))
 	}
-	c.apply(parse(fmt.Sprintf(listing, "ledger", "", "10.1.0.2", ref)))
+	c.apply(objectsOf(fmt.Sprintf(listing, "ledger", "", "10.1.0.2", ref)))
 	show := func(service string) string {
 		cmd := exec.Command(w.bin, "naming", "show", service, "-o", "json", "-c", w.path("server.yaml"))
 		out, _ := cmd.CombinedOutput()

@@ -53,8 +53,8 @@ func (w *world) withOtherKeys(t *testing.T) *apiserver.Server {
 	return &apiserver.Server{URL: front.URL, CAFile: ca}
 }
 
-// server runs with a release's config and permissions.
-type server struct {
+// chartServer runs with a release's config and permissions.
+type chartServer struct {
 	*world
 	dir, listen string
 }
@@ -76,11 +76,11 @@ func (c config) write(t *testing.T, path string) string {
 }
 
 // startServer replaces only what a local process cannot have: the pod's addresses, files and credentials.
-func (w *world) startServer(t *testing.T, api *apiserver.Server, c config) *server {
+func (w *world) startServer(t *testing.T, api *apiserver.Server, c config) *chartServer {
 	dir, err := os.MkdirTemp("", "platform") // short enough for sockets
 	check(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	s := &server{world: w, dir: dir, listen: process.FreeAddr(t)}
+	s := &chartServer{world: w, dir: dir, listen: process.FreeAddr(t)}
 	token, err := w.RequestToken(t.Context(), "chancery", "chancery", authenticationv1.TokenRequestSpec{})
 	check(t, err)
 	check(t, api.WriteKubeconfig(filepath.Join(dir, "kubeconfig"), &clientcmdapi.AuthInfo{Token: token}))
@@ -101,7 +101,7 @@ func (w *world) startServer(t *testing.T, api *apiserver.Server, c config) *serv
 }
 
 // awaitRoots waits until a ConfigMap has this server's roots, and returns their file.
-func (s *server) awaitRoots(t *testing.T, namespace, name, key string) string {
+func (s *chartServer) awaitRoots(t *testing.T, namespace, name, key string) string {
 	t.Helper()
 	path := filepath.Join(s.dir, "roots.pem")
 	roots, err := os.ReadFile(path)
@@ -117,7 +117,7 @@ func (s *server) awaitRoots(t *testing.T, namespace, name, key string) string {
 }
 
 // startSidecar starts the agent of the example for a new pod.
-func (s *server) startSidecar(t *testing.T, name string) *process.Process {
+func (s *chartServer) startSidecar(t *testing.T, name string) *process.Process {
 	pod, err := s.CreatePod(t.Context(), apiserver.NewPod(name, "default", "node"))
 	check(t, err)
 	token, err := s.PodToken(t.Context(), pod)
@@ -134,7 +134,7 @@ func (s *server) startSidecar(t *testing.T, name string) *process.Process {
 	return process.StartChancery(t, s.binary, "agent", c.write(t, filepath.Join(dir, "agent.yaml")))
 }
 
-func (s *server) awaitSVID(t *testing.T, agent *process.Process) {
+func (s *chartServer) awaitSVID(t *testing.T, agent *process.Process) {
 	t.Helper()
 	agent.WaitFor(t, timeout, "serves an SVID", func() error {
 		socket := filepath.Join(s.dir, "agent/agent.sock")

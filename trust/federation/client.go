@@ -21,8 +21,8 @@ import (
 
 // Bounds of a fetch.
 const (
-	// Timeout is how long a fetch may take, redirects and body included.
-	Timeout = 10 * time.Second
+	// FetchTimeout is how long a fetch may take, redirects and body included.
+	FetchTimeout = 10 * time.Second
 	// MaxBody is how large a bundle may be, as it comes.
 	MaxBody = 1 << 20
 
@@ -33,7 +33,7 @@ const (
 // ClientConfig configures a Client.
 type ClientConfig struct {
 	Relationship Relationship
-	// Roots returns the roots that verify a Web endpoint. A nil function or result means the system roots. It is called
+	// Roots returns the roots that verify a ProfileWeb endpoint. A nil function or result means the system roots. It is called
 	// for each fetch.
 	Roots func() (*x509.CertPool, error)
 	// Bundle returns the bundle that verifies a SPIFFE endpoint of a trust domain, or nil. For a self-serving endpoint,
@@ -61,7 +61,7 @@ func NewClient(c ClientConfig) (*Client, error) {
 	if err := c.Relationship.Check(); err != nil {
 		return nil, err
 	}
-	return &Client{config: c, dial: outbound.New().Direct}, nil
+	return &Client{config: c, dial: outbound.NewDialer().Direct}, nil
 }
 
 // Relationship returns what the client fetches.
@@ -70,11 +70,11 @@ func (c *Client) Relationship() Relationship { return c.config.Relationship }
 // Fetch returns the endpoint's current bundle. It sends a conditional request, and returns the cached bundle if that is
 // unchanged.
 func (c *Client) Fetch(ctx context.Context) (*spiffebundle.Bundle, error) {
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	ctx, cancel := context.WithTimeout(ctx, FetchTimeout)
 	defer cancel()
 	b, err := c.fetch(ctx)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		err = fmt.Errorf("timed out after %s: %w", Timeout, err)
+		err = fmt.Errorf("timed out after %s: %w", FetchTimeout, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("bundle endpoint of %s: %w", c.config.Relationship.Domain, err)
@@ -194,7 +194,7 @@ func (c *Client) client(config *tls.Config) *http.Client {
 // tls verifies the endpoint and every redirect target by the same profile and, for SPIFFE, the same ID.
 func (c *Client) tls() (*tls.Config, error) {
 	r := c.config.Relationship
-	if r.Profile == Web {
+	if r.Profile == ProfileWeb {
 		config := &tls.Config{MinVersion: tls.VersionTLS12}
 		if c.config.Roots == nil {
 			return config, nil

@@ -22,22 +22,22 @@ func TestRelationshipIsWhole(t *testing.T) {
 		r    Relationship
 		want string
 	}{
-		{Relationship{foreignDomain, "https://b.example:8443/bundle?x=y", Web, trust.ID{}}, ""},
-		{Relationship{foreignDomain, "https://[::1]/", SPIFFE, id}, ""},
-		{Relationship{trust.Domain{}, "https://b.example", Web, trust.ID{}}, "trustDomain is missing"},
-		{Relationship{foreignDomain, "", Web, trust.ID{}}, "url: missing"},
-		{Relationship{foreignDomain, "http://b.example", Web, trust.ID{}}, "url: \"http://b.example\" must start with https://"},
-		{Relationship{foreignDomain, "b.example", Web, trust.ID{}}, "url: \"b.example\" must start with https://"},
-		{Relationship{foreignDomain, "https://eve:secret@b.example", Web, trust.ID{}}, "url: an endpoint URL must not contain user information"},
-		{Relationship{foreignDomain, "https:///bundle", Web, trust.ID{}}, "url: \"https:///bundle\" has no host"},
-		{Relationship{foreignDomain, "https://:443/", Web, trust.ID{}}, "has no host"},
-		{Relationship{foreignDomain, "https://b.example/#a", Web, trust.ID{}}, "has a fragment"},
-		{Relationship{foreignDomain, "https://b.example/" + strings.Repeat("a", maxURL), Web, trust.ID{}}, "(limit 2048)"},
-		{Relationship{foreignDomain, "https://b.example/%zz", Web, trust.ID{}}, "is invalid; expected a URL"},
+		{Relationship{foreignDomain, "https://b.example:8443/bundle?x=y", ProfileWeb, trust.ID{}}, ""},
+		{Relationship{foreignDomain, "https://[::1]/", ProfileSPIFFE, id}, ""},
+		{Relationship{trust.Domain{}, "https://b.example", ProfileWeb, trust.ID{}}, "trustDomain is missing"},
+		{Relationship{foreignDomain, "", ProfileWeb, trust.ID{}}, "url: missing"},
+		{Relationship{foreignDomain, "http://b.example", ProfileWeb, trust.ID{}}, "url: \"http://b.example\" must start with https://"},
+		{Relationship{foreignDomain, "b.example", ProfileWeb, trust.ID{}}, "url: \"b.example\" must start with https://"},
+		{Relationship{foreignDomain, "https://eve:secret@b.example", ProfileWeb, trust.ID{}}, "url: an endpoint URL must not contain user information"},
+		{Relationship{foreignDomain, "https:///bundle", ProfileWeb, trust.ID{}}, "url: \"https:///bundle\" has no host"},
+		{Relationship{foreignDomain, "https://:443/", ProfileWeb, trust.ID{}}, "has no host"},
+		{Relationship{foreignDomain, "https://b.example/#a", ProfileWeb, trust.ID{}}, "has a fragment"},
+		{Relationship{foreignDomain, "https://b.example/" + strings.Repeat("a", maxURL), ProfileWeb, trust.ID{}}, "(limit 2048)"},
+		{Relationship{foreignDomain, "https://b.example/%zz", ProfileWeb, trust.ID{}}, "is invalid; expected a URL"},
 		{Relationship{foreignDomain, "https://b.example", "", trust.ID{}}, "profile is missing"},
 		{Relationship{foreignDomain, "https://b.example", "https", trust.ID{}}, "profile: unknown profile \"https\""},
-		{Relationship{foreignDomain, "https://b.example", SPIFFE, trust.ID{}}, "endpointID is missing"},
-		{Relationship{foreignDomain, "https://b.example", Web, id}, "endpointID: with https_web"},
+		{Relationship{foreignDomain, "https://b.example", ProfileSPIFFE, trust.ID{}}, "endpointID is missing"},
+		{Relationship{foreignDomain, "https://b.example", ProfileWeb, id}, "endpointID: with https_web"},
 	} {
 		_, err := NewClient(ClientConfig{Relationship: c.r})
 		if (err == nil) != (c.want == "") || (err != nil && (!strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "secret"))) {
@@ -282,7 +282,7 @@ func TestSlow(t *testing.T) {
 			c.dial = n.dial
 			begun := time.Now()
 			_, err := c.Fetch(t.Context())
-			if took := time.Since(begun); err == nil || !strings.Contains(err.Error(), "timed out after 10s") || took != Timeout {
+			if took := time.Since(begun); err == nil || !strings.Contains(err.Error(), "timed out after 10s") || took != FetchTimeout {
 				t.Errorf("%s: after %s: %v", name, took, err)
 			}
 		})

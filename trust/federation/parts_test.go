@@ -26,23 +26,23 @@ import (
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-// ca is a root that signs in-process.
-type ca struct {
+// testCA is a root that signs in-process.
+type testCA struct {
 	cert *x509.Certificate
 	key  crypto.Signer
 }
 
-func newCA(name string) ca {
+func newCA(name string) testCA {
 	key := pkitest.NewKey()
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(60 * 24 * time.Hour), IsCA: true,
 		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
-	return ca{pkitest.Sign(template, template, key.Public(), key), key}
+	return testCA{pkitest.Sign(template, template, key.Public(), key), key}
 }
 
 // leaf signs a certificate for a name, an IP address or a SPIFFE ID.
-func (c ca) leaf(names ...string) tls.Certificate {
+func (c testCA) leaf(names ...string) tls.Certificate {
 	key := pkitest.NewKey()
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(2), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(30 * 24 * time.Hour), KeyUsage: x509.KeyUsageDigitalSignature,
@@ -61,7 +61,7 @@ func (c ca) leaf(names ...string) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-func (c ca) pool() (*x509.CertPool, error) {
+func (c testCA) pool() (*x509.CertPool, error) {
 	p := x509.NewCertPool()
 	p.AddCert(c.cert)
 	return p, nil
@@ -95,7 +95,7 @@ func write(data []byte) http.HandlerFunc {
 
 func web(t testing.TB, address string, roots func() (*x509.CertPool, error)) *Client {
 	t.Helper()
-	c, err := NewClient(ClientConfig{Relationship: Relationship{Domain: foreignDomain, URL: address, Profile: Web}, Roots: roots})
+	c, err := NewClient(ClientConfig{Relationship: Relationship{Domain: foreignDomain, URL: address, Profile: ProfileWeb}, Roots: roots})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,29 +104,29 @@ func web(t testing.TB, address string, roots func() (*x509.CertPool, error)) *Cl
 
 func svid(t testing.TB, address, id string, bundleOf func(trust.Domain) (*trust.Bundle, error)) *Client {
 	t.Helper()
-	c, err := NewClient(ClientConfig{Relationship: Relationship{Domain: foreignDomain, URL: address, Profile: SPIFFE, EndpointID: must(trust.ParseID(id))}, Bundle: bundleOf})
+	c, err := NewClient(ClientConfig{Relationship: Relationship{Domain: foreignDomain, URL: address, Profile: ProfileSPIFFE, EndpointID: must(trust.ParseID(id))}, Bundle: bundleOf})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return c
 }
 
-// network is an HTTPS server on pipes, for synctest: what waits in the kernel is not idle.
-type network struct {
+// pipeServer is an HTTPS server on pipes, for synctest: what waits in the kernel is not idle.
+type pipeServer struct {
 	server *http.Server
 	conns  chan net.Conn
 	done   chan struct{}
 	once   sync.Once
 }
 
-func newNetwork(cert tls.Certificate, h http.HandlerFunc) *network {
-	n := &network{conns: make(chan net.Conn), done: make(chan struct{})}
+func newNetwork(cert tls.Certificate, h http.HandlerFunc) *pipeServer {
+	n := &pipeServer{conns: make(chan net.Conn), done: make(chan struct{})}
 	n.server = &http.Server{Handler: h, TLSConfig: &tls.Config{Certificates: []tls.Certificate{cert}}, ErrorLog: log.New(io.Discard, "", 0)}
 	go n.server.ServeTLS(n, "", "")
 	return n
 }
 
-func (n *network) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+func (n *pipeServer) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	client, server := net.Pipe()
 	select {
 	case n.conns <- server:
@@ -138,9 +138,9 @@ func (n *network) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	}
 }
 
-func (n *network) close() { n.server.Close() }
+func (n *pipeServer) close() { n.server.Close() }
 
-func (n *network) Accept() (net.Conn, error) {
+func (n *pipeServer) Accept() (net.Conn, error) {
 	select {
 	case c := <-n.conns:
 		return c, nil
@@ -149,6 +149,6 @@ func (n *network) Accept() (net.Conn, error) {
 	}
 }
 
-func (n *network) Close() error { n.once.Do(func() { close(n.done) }); return nil }
+func (n *pipeServer) Close() error { n.once.Do(func() { close(n.done) }); return nil }
 
-func (n *network) Addr() net.Addr { return &net.UnixAddr{Name: "pipe", Net: "unix"} }
+func (n *pipeServer) Addr() net.Addr { return &net.UnixAddr{Name: "pipe", Net: "unix"} }

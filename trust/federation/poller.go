@@ -20,9 +20,9 @@ import (
 
 // Times between polls.
 const (
-	// Shortest and Longest limit refresh hints, so that a peer can neither cause excessive polling nor stop it.
-	Shortest = time.Minute
-	Longest  = time.Hour
+	// MinRefreshHint and MaxRefreshHint limit refresh hints, so that a peer can neither cause excessive polling nor stop it.
+	MinRefreshHint = time.Minute
+	MaxRefreshHint = time.Hour
 
 	// An unknown authority triggers an early fetch, at least this long after the previous one. The interval doubles
 	// while nothing changes, so that forged certificates cannot cause constant fetching.
@@ -53,7 +53,7 @@ var ErrElsewhere = errors.New("another replica is polling")
 // Poller fetches bundles when they are due. A failing relationship does not affect the others.
 type Poller struct {
 	config  PollerConfig
-	order   []*relation
+	order   []*polledRelationship
 	wake    chan struct{} // has room for one
 	running chan struct{} // has room for as many as fetch at a time
 
@@ -61,7 +61,7 @@ type Poller struct {
 	polled bool       // Polls said so when Run looked last
 }
 
-type relation struct {
+type polledRelationship struct {
 	client *Client
 	lock   chan struct{} // has room for the one that fetches
 
@@ -86,7 +86,7 @@ type Status struct {
 func NewPoller(c PollerConfig) *Poller {
 	p := &Poller{config: c, wake: make(chan struct{}, 1), running: make(chan struct{}, atATime)}
 	for _, one := range c.Clients {
-		p.order = append(p.order, &relation{
+		p.order = append(p.order, &polledRelationship{
 			client: one, lock: make(chan struct{}, 1), status: Status{Relationship: one.Relationship()},
 		})
 	}
@@ -118,7 +118,7 @@ func (p *Poller) Run(ctx context.Context) error {
 func (p *Poller) start(ctx context.Context, all *sync.WaitGroup) time.Duration {
 	polls := p.config.Polls()
 	now := time.Now()
-	wait := Longest
+	wait := MaxRefreshHint
 	if !polls {
 		wait = watchLease
 	}
@@ -171,7 +171,7 @@ func take(c chan struct{}) bool {
 func (p *Poller) signal() { take(p.wake) }
 
 // first returns the delay before the first poll: none if there is no bundle yet.
-func (p *Poller) first(r *relation) time.Duration {
+func (p *Poller) first(r *polledRelationship) time.Duration {
 	if _, have := p.config.Hint(r.client.Relationship().Domain); !have {
 		return 0
 	}
@@ -180,20 +180,20 @@ func (p *Poller) first(r *relation) time.Duration {
 
 // every returns the delay until the next fetch: at most the hint, with jitter. A failed fetch does not change it
 // (section 4.3). Without any bundle, the shortest interval applies.
-func (p *Poller) every(r *relation) time.Duration {
+func (p *Poller) every(r *polledRelationship) time.Duration {
 	hint, have := p.config.Hint(r.client.Relationship().Domain)
 	switch {
 	case !have:
-		hint = Shortest
+		hint = MinRefreshHint
 	case hint <= 0:
 		hint = document.DefaultRefreshHint
 	}
-	hint = min(max(hint, Shortest), Longest)
+	hint = min(max(hint, MinRefreshHint), MaxRefreshHint)
 	return hint - random.N(hint/10)
 }
 
 // poll fetches once. Caller holds the relation's lock.
-func (p *Poller) poll(ctx context.Context, r *relation, polls, asked bool) error {
+func (p *Poller) poll(ctx context.Context, r *polledRelationship, polls, asked bool) error {
 	begun := time.Now()
 	b, err := r.client.Fetch(ctx)
 	changed := false
@@ -278,7 +278,7 @@ func (p *Poller) Refresh(ctx context.Context, td trust.Domain) error {
 	return errors.Join(errs...)
 }
 
-func (p *Poller) refresh(ctx context.Context, r *relation) error {
+func (p *Poller) refresh(ctx context.Context, r *polledRelationship) error {
 	select {
 	case r.lock <- struct{}{}:
 	case <-ctx.Done():
@@ -292,8 +292,8 @@ func (p *Poller) refresh(ctx context.Context, r *relation) error {
 	return p.poll(ctx, r, false, false)
 }
 
-func (p *Poller) of(td trust.Domain) *relation {
-	return lists.Find(p.order, func(r *relation) bool { return r.client.Relationship().Domain == td })
+func (p *Poller) of(td trust.Domain) *polledRelationship {
+	return lists.Find(p.order, func(r *polledRelationship) bool { return r.client.Relationship().Domain == td })
 }
 
 // Status returns the state of each relationship, in the order of the clients.

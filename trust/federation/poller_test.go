@@ -17,8 +17,8 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// world is a poller and one bundle endpoint per trust domain, on a fake clock.
-type world struct {
+// pollerWorld is a poller and one bundle endpoint per trust domain, on a fake clock.
+type pollerWorld struct {
 	t       *testing.T
 	poller  *Poller
 	domains []trust.Domain
@@ -32,9 +32,9 @@ type world struct {
 	take   func(trust.Domain, bool) error // if set, can make storing a bundle fail
 }
 
-// newWorld creates an endpoint for each trust domain, and a poller that is not running yet.
-func newWorld(t *testing.T, names ...string) *world {
-	w := &world{t: t, begun: time.Now(), polls: true, stored: map[trust.Domain]*spiffebundle.Bundle{}, asked: map[trust.Domain][]time.Duration{}, answer: map[trust.Domain]http.HandlerFunc{}}
+// newPollerWorld creates an endpoint for each trust domain, and a poller that is not running yet.
+func newPollerWorld(t *testing.T, names ...string) *pollerWorld {
+	w := &pollerWorld{t: t, begun: time.Now(), polls: true, stored: map[trust.Domain]*spiffebundle.Bundle{}, asked: map[trust.Domain][]time.Duration{}, answer: map[trust.Domain]http.HandlerFunc{}}
 	var clients []*Client
 	for _, name := range names {
 		td := must(trust.ParseDomain(name))
@@ -48,7 +48,7 @@ func newWorld(t *testing.T, names ...string) *world {
 			h(rw, r)
 		})
 		t.Cleanup(n.close)
-		c := must(NewClient(ClientConfig{Relationship: Relationship{Domain: td, URL: "https://" + name + "/", Profile: Web}, Roots: root.pool}))
+		c := must(NewClient(ClientConfig{Relationship: Relationship{Domain: td, URL: "https://" + name + "/", Profile: ProfileWeb}, Roots: root.pool}))
 		c.dial = n.dial
 		clients = append(clients, c)
 		w.serve(td, 1, 2*time.Minute)
@@ -81,19 +81,19 @@ func newWorld(t *testing.T, names ...string) *world {
 }
 
 // serve makes an endpoint serve a bundle with the given sequence number and refresh hint.
-func (w *world) serve(td trust.Domain, n uint64, hint time.Duration) {
+func (w *pollerWorld) serve(td trust.Domain, n uint64, hint time.Duration) {
 	b := &spiffebundle.Bundle{Domain: td, Sequence: n, HasSequence: true, RefreshHint: hint}
 	w.set(td, write(must(b.Marshal())))
 }
 
-func (w *world) set(td trust.Domain, h http.HandlerFunc) {
+func (w *pollerWorld) set(td trust.Domain, h http.HandlerFunc) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.answer[td] = h
 }
 
 // run runs the poller until script returns.
-func (w *world) run(script func()) {
+func (w *pollerWorld) run(script func()) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error)
 	go func() { done <- w.poller.Run(ctx) }()
@@ -105,14 +105,14 @@ func (w *world) run(script func()) {
 }
 
 // times returns the times of an endpoint's requests.
-func (w *world) times(td trust.Domain) []time.Duration {
+func (w *pollerWorld) times(td trust.Domain) []time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return append([]time.Duration{}, w.asked[td]...)
 }
 
 // sequence returns the sequence number of the stored bundle, or 0 if there is none.
-func (w *world) sequence(td trust.Domain) uint64 {
+func (w *pollerWorld) sequence(td trust.Domain) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if b := w.stored[td]; b != nil {
@@ -121,14 +121,14 @@ func (w *world) sequence(td trust.Domain) uint64 {
 	return 0
 }
 
-func (w *world) count() int {
+func (w *pollerWorld) count() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.stored)
 }
 
 // between checks that the intervals between an endpoint's requests, starting at index from, are between least and most.
-func (w *world) between(td trust.Domain, from int, least, most time.Duration) {
+func (w *pollerWorld) between(td trust.Domain, from int, least, most time.Duration) {
 	w.t.Helper()
 	at := w.times(td)
 	if len(at) < from+3 {
@@ -143,7 +143,7 @@ func (w *world) between(td trust.Domain, from int, least, most time.Duration) {
 	}
 }
 
-func (w *world) status(td trust.Domain) Status {
+func (w *pollerWorld) status(td trust.Domain) Status {
 	for _, s := range w.poller.Status() {
 		if s.Relationship.Domain == td {
 			return s
@@ -164,7 +164,7 @@ func TestPollsAtTheRefreshHint(t *testing.T) {
 		{365 * 24 * time.Hour, 54 * time.Minute, time.Hour},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, "b.example")
+			w := newPollerWorld(t, "b.example")
 			td := w.domains[0]
 			w.serve(td, 1, c.hint)
 			w.run(func() { time.Sleep(10 * c.most) })
@@ -188,7 +188,7 @@ func TestPollsAtTheRefreshHint(t *testing.T) {
 // last bundle is kept, and its status reports the failures.
 func TestFailureOfOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "b.example", "c.example", "d.example")
+		w := newPollerWorld(t, "b.example", "c.example", "d.example")
 		b := w.domains[0]
 		c := w.domains[1]
 		d := w.domains[2]
@@ -217,7 +217,7 @@ func TestFailureOfOne(t *testing.T) {
 			}
 		})
 		w.between(b, 0, 108*time.Second, 2*time.Minute)
-		w.between(c, 0, 108*time.Second, 2*time.Minute+Timeout)
+		w.between(c, 0, 108*time.Second, 2*time.Minute+FetchTimeout)
 		if w.sequence(c) != 1 || w.sequence(b) != 9 || w.sequence(d) < 20 {
 			t.Errorf("stored %d, %d, %d", w.sequence(b), w.sequence(c), w.sequence(d))
 		}
@@ -228,7 +228,7 @@ func TestFailureOfOne(t *testing.T) {
 // interval.
 func TestNothingYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "b.example")
+		w := newPollerWorld(t, "b.example")
 		w.set(w.domains[0], http.NotFound)
 		w.run(func() { time.Sleep(10 * time.Minute) })
 		w.between(w.domains[0], 0, 54*time.Second, time.Minute)
@@ -238,7 +238,7 @@ func TestNothingYet(t *testing.T) {
 // TestBundleThatIsNotTaken checks that a failure to store a bundle is reported and retried.
 func TestBundleThatIsNotTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "b.example")
+		w := newPollerWorld(t, "b.example")
 		w.take = func(trust.Domain, bool) error { return errors.New("the disk is full") }
 		w.run(func() { time.Sleep(10 * time.Minute) })
 		if s := w.status(w.domains[0]); s.Error != "the disk is full" || !s.LastSuccess.IsZero() || s.Failures < 5 {
@@ -251,7 +251,7 @@ func TestBundleThatIsNotTaken(t *testing.T) {
 // from the store neither counts as a failure nor speeds up polling.
 func TestOnlyWhoDrivesPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "b.example")
+		w := newPollerWorld(t, "b.example")
 		td := w.domains[0]
 		set := func(polls bool) { w.mu.Lock(); w.polls = polls; w.mu.Unlock() }
 		set(false)
@@ -290,11 +290,11 @@ func TestOnlyWhoDrivesPolls(t *testing.T) {
 	})
 }
 
-// TestUnknownAuthority checks that a peer certificate from an unknown authority triggers an early fetch on any replica,
+// TestPollerFetchesForAnUnknownAuthority checks that a peer certificate from an unknown authority triggers an early fetch on any replica,
 // at most once a minute, with backoff while the bundle is unchanged.
-func TestUnknownAuthority(t *testing.T) {
+func TestPollerFetchesForAnUnknownAuthority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "b.example")
+		w := newPollerWorld(t, "b.example")
 		td := w.domains[0]
 		w.polls = false
 		w.run(func() {
@@ -352,7 +352,7 @@ func TestRefresh(t *testing.T) {
 		for i := range 20 {
 			names = append(names, fmt.Sprintf("d%d.example", i))
 		}
-		w := newWorld(t, names...)
+		w := newPollerWorld(t, names...)
 		w.polls = false
 		w.take = func(_ trust.Domain, polled bool) error {
 			if polled {
@@ -389,7 +389,7 @@ func TestManyAtATime(t *testing.T) {
 		for i := range MaxRelationships {
 			names = append(names, fmt.Sprintf("d%d.example", i))
 		}
-		w := newWorld(t, names...)
+		w := newPollerWorld(t, names...)
 		for _, td := range w.domains[:50] {
 			w.set(td, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 		}

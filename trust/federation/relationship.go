@@ -18,10 +18,10 @@ type Profile string
 
 // Profiles. A client has both (section 5).
 const (
-	// Web is by a certificate for the host name of the URL.
-	Web Profile = "https_web"
-	// SPIFFE is by an X509-SVID for a SPIFFE ID that was configured.
-	SPIFFE Profile = "https_spiffe"
+	// ProfileWeb is by a certificate for the host name of the URL.
+	ProfileWeb Profile = "https_web"
+	// ProfileSPIFFE is by an X509-SVID for a SPIFFE ID that was configured.
+	ProfileSPIFFE Profile = "https_spiffe"
 )
 
 // MaxRelationships bounds those of one server.
@@ -51,22 +51,22 @@ func (r *Relationship) Check() error {
 	case r.Profile == "":
 		return fmt.Errorf(
 			"profile is missing; use %s if the endpoint has a certificate for its host name, or %s if it has an "+
-				"SVID", Web, SPIFFE)
-	case r.Profile != Web && r.Profile != SPIFFE:
-		return fmt.Errorf("profile: unknown profile %.40q; use %s or %s", r.Profile, Web, SPIFFE)
-	case r.Profile == SPIFFE && r.EndpointID.IsZero():
+				"SVID", ProfileWeb, ProfileSPIFFE)
+	case r.Profile != ProfileWeb && r.Profile != ProfileSPIFFE:
+		return fmt.Errorf("profile: unknown profile %.40q; use %s or %s", r.Profile, ProfileWeb, ProfileSPIFFE)
+	case r.Profile == ProfileSPIFFE && r.EndpointID.IsZero():
 		return fmt.Errorf("endpointID is missing; with %s, set it to the SPIFFE ID that the endpoint must present",
-			SPIFFE)
-	case r.Profile == Web && !r.EndpointID.IsZero():
+			ProfileSPIFFE)
+	case r.Profile == ProfileWeb && !r.EndpointID.IsZero():
 		return fmt.Errorf("endpointID: with %s the endpoint is verified by its host name; remove endpointID, or use %s",
-			Web, SPIFFE)
+			ProfileWeb, ProfileSPIFFE)
 	}
 	return nil
 }
 
 // SelfServing reports whether the endpoint proves itself by an SVID of the very domain whose bundle it serves (section 5.2.2).
 func (r *Relationship) SelfServing() bool {
-	return r.Profile == SPIFFE && r.EndpointID.Domain() == r.Domain
+	return r.Profile == ProfileSPIFFE && r.EndpointID.Domain() == r.Domain
 }
 
 // parseURL reads the URL of an endpoint (section 5.1): https, a host, no user information.

@@ -57,9 +57,9 @@ type pod struct {
 }
 
 // podSet holds pods by their name.
-type podSet = keyed.Set[string, pod]
+type podSet = keyed.Keyed[string, pod]
 
-func newPodSet() *podSet { return keyed.New(func(p *pod) string { return p.name }) }
+func newPodSet() *podSet { return keyed.NewKeyed(func(p *pod) string { return p.name }) }
 
 // use is an EndpointSlice's reference to a pod.
 type use struct {
@@ -238,14 +238,14 @@ func (sp *space) setWorkload(o *Workload) {
 		if p == nil { // no valid version was ever seen, so it contributes no identity
 			p = sp.setPod(sp.workloads, &Pod{Name: o.Name}, "")
 		}
-		sp.problems = lazymap.With(sp.problems, o.Name, o.Problem)
+		sp.problems = lazymap.Put(sp.problems, o.Name, o.Problem)
 		p.epoch = sp.cluster.epoch
 		return
 	}
 	p := sp.setPod(sp.workloads, &Pod{Name: o.Name, Labels: o.Labels}, o.Account)
 	delete(sp.problems, o.Name)
 	if o.Account != "" && p.class.id.IsZero() {
-		sp.problems = lazymap.With(sp.problems, o.Name, "serviceAccount must be a valid service account name")
+		sp.problems = lazymap.Put(sp.problems, o.Name, "serviceAccount must be a valid service account name")
 	}
 }
 

@@ -51,7 +51,7 @@ func (s *source) admit(links int) bool {
 	if !sp.starved[s] {
 		s.problems = append(s.problems, overLimit)
 	}
-	sp.starved = lazymap.With(sp.starved, s, true)
+	sp.starved = lazymap.Put(sp.starved, s, true)
 	return false
 }
 

@@ -24,8 +24,8 @@ type Contents struct {
 	Pin        string // the CA pin; empty while servers need no endorsement
 }
 
-// Of returns what is published of a bundle. Hint is how often readers should look again.
-func Of(b *trust.Bundle, hint time.Duration) (Contents, error) {
+// ContentsOf returns what is published of a bundle. Hint is how often readers should look again.
+func ContentsOf(b *trust.Bundle, hint time.Duration) (Contents, error) {
 	all := b.All()
 	if len(all) == 0 {
 		return Contents{}, fmt.Errorf("the bundle of %s has no roots; keeping the published roots", b.Domain())
@@ -57,22 +57,22 @@ func BundleName(signer, version string) string {
 	return strings.ReplaceAll(signer, "/", ":") + ":" + version
 }
 
-// Object is a ClusterTrustBundle as it is found.
-type Object struct {
+// TrustBundleState is a ClusterTrustBundle as it is found.
+type TrustBundleState struct {
 	Roots string    // empty: there is none
 	Since time.Time // of the canary; zero if that is not known
 }
 
-// Step is what is to be written now.
-type Step struct {
+// TrustBundleStep is what is to be written now.
+type TrustBundleStep struct {
 	Canary, Live bool
 	Since        time.Time // for the canary
 	Due          time.Time // when the live one is, if that is later
 }
 
-// Next returns the writes that are due. The canary is updated immediately, and the live bundle once the canary has had
+// NextStep returns the writes that are due. The canary is updated immediately, and the live bundle once the canary has had
 // the roots for the lead time. A missing live bundle has no readers to protect and is written immediately.
-func Next(live, canary Object, want string, lead time.Duration, now time.Time) (s Step) {
+func NextStep(live, canary TrustBundleState, want string, lead time.Duration, now time.Time) (s TrustBundleStep) {
 	since := canary.Since
 	if canary.Roots != want || since.IsZero() || since.After(now.Add(time.Minute)) {
 		s.Canary = true

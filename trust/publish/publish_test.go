@@ -10,19 +10,19 @@ import (
 func TestCanaryBeforeLive(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	const lead = 10 * time.Minute
-	live := Object{}
-	canary := Object{}
-	take := func(s Step, want string) {
+	live := TrustBundleState{}
+	canary := TrustBundleState{}
+	take := func(s TrustBundleStep, want string) {
 		if s.Canary {
-			canary = Object{want, s.Since}
+			canary = TrustBundleState{want, s.Since}
 		}
 		if s.Live {
-			live = Object{Roots: want}
+			live = TrustBundleState{Roots: want}
 		}
 	}
 	step := func(want string, wantCanary, wantLive bool) {
 		t.Helper()
-		s := Next(live, canary, want, lead, now)
+		s := NextStep(live, canary, want, lead, now)
 		if s.Canary != wantCanary || s.Live != wantLive {
 			t.Errorf("canary %t, live %t; want %t, %t (%+v)", s.Canary, s.Live, wantCanary, wantLive, s)
 		}
@@ -52,7 +52,7 @@ func TestCanaryBeforeLive(t *testing.T) {
 	step("12", false, true)
 	canary.Since = now.Add(time.Hour) // nonsense
 	step("12", true, false)
-	live = Object{}
+	live = TrustBundleState{}
 	step("12", false, true) // deleted: put back at once
 }
 

@@ -13,9 +13,9 @@ import (
 
 var oidSAN = asn1.ObjectIdentifier{2, 5, 29, 17}
 
-// URI returns a certificate's only URI SAN, byte for byte. crypto/x509 parses URIs with net/url, which drops the
+// URISAN returns a certificate's only URI SAN, byte for byte. crypto/x509 parses URIs with net/url, which drops the
 // scheme's case and an empty fragment, so two different certificates would have the same identity.
-func URI(cert *x509.Certificate) (string, error) {
+func URISAN(cert *x509.Certificate) (string, error) {
 	var uris []string
 	for _, e := range cert.Extensions {
 		if !e.Id.Equal(oidSAN) { // there is one at most, or it would not have parsed

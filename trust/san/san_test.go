@@ -24,12 +24,12 @@ func TestURI(t *testing.T) {
 		"something behind": {sequence(uri("a:b")) + "x", "", "malformed subject alternative names"},
 		"a name cut off":   {sequence("\x86\x05ab"), "", "malformed subject alternative names"},
 	} {
-		got, err := URI(with([]byte(tc.value)))
+		got, err := URISAN(with([]byte(tc.value)))
 		if got != tc.want || (err == nil) != (tc.err == "") || (err != nil && !strings.Contains(err.Error(), tc.err)) {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
 	}
-	if _, err := URI(new(x509.Certificate)); err == nil {
+	if _, err := URISAN(new(x509.Certificate)); err == nil {
 		t.Error("a certificate without names has a URI")
 	}
 }
@@ -38,7 +38,7 @@ func FuzzURI(f *testing.F) {
 	f.Add([]byte("\x30\x05\x86\x03a:b"))
 	f.Add([]byte("\x30\x0a\x86\x03a:b\x86\x03a:c"))
 	f.Fuzz(func(t *testing.T, value []byte) {
-		uri, err := URI(with(value))
+		uri, err := URISAN(with(value))
 		if err == nil && !strings.Contains(string(value), uri) {
 			t.Errorf("%q is not in %q", uri, value)
 		}

@@ -81,7 +81,7 @@ func (awsService) throttled(err error) bool {
 	return sdkGaveUp || (refused && refusal.ErrorCode() == "ThrottlingException")
 }
 
-var awsRef = pattern.New(`^awskms:key-id=([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)
+var awsRef = pattern.NewPattern(`^awskms:key-id=([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)
 
 func awsKeyID(ref string) (string, error) {
 	m := awsRef.FindStringSubmatch(ref)

@@ -76,7 +76,7 @@ func (s azureService) create(_ context.Context, kt ca.KeyType) (string, error) {
 }
 
 // azureRef is what go.step.sm/crypto calls a key.
-var azureRef = pattern.New(`^azurekms:name=(chancery-[0-9a-f]{32});vault=([A-Za-z0-9-]{3,24})\?version=[0-9a-f]{32}$`)
+var azureRef = pattern.NewPattern(`^azurekms:name=(chancery-[0-9a-f]{32});vault=([A-Za-z0-9-]{3,24})\?version=[0-9a-f]{32}$`)
 
 func (s azureService) keyName(ref string) (string, error) {
 	m := azureRef.FindStringSubmatch(ref)

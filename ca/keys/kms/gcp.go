@@ -78,7 +78,7 @@ func (s gcpService) create(ctx context.Context, kt ca.KeyType) (string, error) {
 	}
 }
 
-var gcpRef = pattern.New(`^/cryptoKeys/[a-zA-Z0-9_-]{1,63}/cryptoKeyVersions/[0-9]{1,9}$`)
+var gcpRef = pattern.NewPattern(`^/cryptoKeys/[a-zA-Z0-9_-]{1,63}/cryptoKeyVersions/[0-9]{1,9}$`)
 
 func (s gcpService) version(ref string) (string, error) {
 	name, _ := strings.CutPrefix(ref, "gcpkms:")

@@ -201,7 +201,7 @@ func (e *Endpoint) client() (*http.Client, error) {
 	if own != nil {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil }
 	}
-	t := outbound.Dialer{Direct: host.Dialer(&net.Dialer{Timeout: dialTimeout})}.Transport(config)
+	t := outbound.Dialer{Direct: host.DirectDialer(&net.Dialer{Timeout: dialTimeout})}.Transport(config)
 	t.DisableKeepAlives = true
 	t.MaxResponseHeaderBytes = 64 << 10
 	t.TLSHandshakeTimeout = dialTimeout

@@ -129,7 +129,7 @@ func NewWorld(t testing.TB) *World {
 }
 
 // NewWorldWith is NewWorld with keys in a store.
-func NewWorldWith(t testing.TB, store keys.Store) *World {
+func NewWorldWith(t testing.TB, keyStore keys.Store) *World {
 	t.Helper()
 	td, err := trust.ParseDomain("cluster.local")
 	if err != nil {
@@ -160,7 +160,7 @@ func NewWorldWith(t testing.TB, store keys.Store) *World {
 	}
 	w.config = authority.Config{
 		Domain: td, Store: st, Sealer: sealer, Log: w.Log, Logger: slog.New(slog.NewTextHandler(w.Logged, nil)),
-		Profiles: []*ca.Profile{w.profile, ca.ServerProfile()}, Roots: []*x509.Certificate{w.Root.Cert}, Parented: true, Keys: store,
+		Profiles: []*ca.Profile{w.profile, ca.ServerProfile()}, Roots: []*x509.Certificate{w.Root.Cert}, Parented: true, Keys: keyStore,
 	}
 	if _, err := authority.Init(t.Context(), w.config, "test"); err != nil {
 		t.Fatal(err)

@@ -49,8 +49,8 @@ func (f *Flags) AddSocket(cmd *cobra.Command) {
 	cmd.Flags().String(serverIDFlag, "", "for tls://, the server's SPIFFE ID, if it is in another trust domain")
 }
 
-// Options returns the options for tls:// addresses that a command's flags set. Warnings go to its standard error.
-func Options(cmd *cobra.Command) adminclient.Options {
+// ClientOptions returns the options for tls:// addresses that a command's flags set. Warnings go to its standard error.
+func ClientOptions(cmd *cobra.Command) adminclient.Options {
 	credentials, _ := cmd.Flags().GetString(credentialsFlag)
 	serverID, _ := cmd.Flags().GetString(serverIDFlag)
 	var once sync.Once // commands that watch connect many times

@@ -46,12 +46,12 @@ func Command() *cobra.Command {
 }
 
 func run(ctx context.Context, file, format string, sign bool, out, stderr io.Writer) (err error) {
-	data, err := cfgsplit.ReadConfig(file)
+	data, err := cfgsplit.Read(file)
 	if err != nil {
 		return err
 	}
 	var c ceremony.Config
-	if err := cfgsplit.DecodeConfig(data, &c); err != nil {
+	if err := cfgsplit.Decode(data, &c); err != nil {
 		return fmt.Errorf("ceremony %s: %w", file, err)
 	}
 	dir, err := filepath.Abs(filepath.Dir(file))

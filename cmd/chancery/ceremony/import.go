@@ -24,7 +24,7 @@ func ImportCommand() *cobra.Command {
 			"If a setting\n" +
 			"has no equivalent in Chancery, the command names it, gives the reason and prints no profiles.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			data, err := cfgsplit.ReadConfig(args[0])
+			data, err := cfgsplit.Read(args[0])
 			if err != nil {
 				return err
 			}

@@ -125,7 +125,7 @@ func replaceRoot(cmd *cobra.Command, parent *admin.Flags, q *chanceryv1.StartRot
 		chanceryv1.AdminClient.StartRotation, q)
 	if err != nil {
 		return fmt.Errorf("downstream add: the values are valid, and copies of the cluster are shut out, but its issuer "+
-			"works until you run %s: %w", stolen.Either, err)
+			"works until you run %s: %w", stolen.StolenRootOrIssuer, err)
 	}
 	fmt.Fprintln(cmd.ErrOrStderr(), "A rotation of the root has started, and waits until the cluster has the new values. "+
 		"The stolen issuer works until it is done.\n`chancery status` shows the next step. If the thief has the "+

@@ -32,8 +32,8 @@ func parseURL(t *testing.T, s string) *url.URL {
 	return u
 }
 
-// text returns what the command prints for PEM.
-func text(t *testing.T, data []byte) string {
+// printed returns what the command prints for PEM.
+func printed(t *testing.T, data []byte) string {
 	t.Helper()
 	blocks, err := decode(data)
 	if err != nil {
@@ -67,7 +67,7 @@ func TestInspectCertificate(t *testing.T) {
 		URIs: []*url.URL{spiffe}, KeyUsage: x509.KeyUsageDigitalSignature, BasicConstraintsValid: true,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
-	got := text(t, certificate(t, &good))
+	got := printed(t, certificate(t, &good))
 	for _, want := range []string{"SPIFFE ID    spiffe://cluster.local/ns/foo/sa/web", "serial       0abc", "key          p256", "usages       digitalSignature, serverAuth, clientAuth"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in:\n%s", want, got)
@@ -98,7 +98,7 @@ func TestInspectCertificate(t *testing.T) {
 		"CA": {&x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign, Subject: pkix.Name{CommonName: "root"}},
 			"usages       keyCertSign, cRLSign\n  CA           yes"},
 	} {
-		if got := text(t, certificate(t, c.template)); !strings.Contains(got, c.want) {
+		if got := printed(t, certificate(t, c.template)); !strings.Contains(got, c.want) {
 			t.Errorf("%s: no %q in:\n%s", name, c.want, got)
 		}
 	}
@@ -106,8 +106,8 @@ func TestInspectCertificate(t *testing.T) {
 
 // Names in a certificate are untrusted, and must not control the terminal.
 func TestInspectDoesNotSteerTerminals(t *testing.T) {
-	got := text(t, certificate(t, &x509.Certificate{Subject: pkix.Name{CommonName: "a\x1b[2Jb"}}))
-	got += text(t, pem.EncodeToMemory(&pem.Block{Type: "A\x1b[2J", Bytes: []byte("x")}))
+	got := printed(t, certificate(t, &x509.Certificate{Subject: pkix.Name{CommonName: "a\x1b[2Jb"}}))
+	got += printed(t, pem.EncodeToMemory(&pem.Block{Type: "A\x1b[2J", Bytes: []byte("x")}))
 	if strings.Contains(got, "\x1b") {
 		t.Errorf("escape sequences pass:\n%q", got)
 	}
@@ -123,7 +123,7 @@ func TestInspectRequest(t *testing.T) {
 	encode := func(der []byte) []byte {
 		return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
 	}
-	got := text(t, encode(der))
+	got := printed(t, encode(der))
 	for _, want := range []string{"request\n", "spiffe://cluster.local/ns/foo/sa/web", "names        web, 10.0.0.1", "key          p256"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in:\n%s", want, got)
@@ -133,10 +133,10 @@ func TestInspectRequest(t *testing.T) {
 		t.Errorf("a good request has findings:\n%s", got)
 	}
 	der[len(der)-1] ^= 1
-	if got := text(t, encode(der)); !strings.Contains(got, "the signature does not verify") {
+	if got := printed(t, encode(der)); !strings.Contains(got, "the signature does not verify") {
 		t.Errorf("a bad signature is not found:\n%s", got)
 	}
-	if got := text(t, encode(der[:20])); !strings.Contains(got, "cannot be parsed") {
+	if got := printed(t, encode(der[:20])); !strings.Contains(got, "cannot be parsed") {
 		t.Errorf("half a request:\n%s", got)
 	}
 }
@@ -171,7 +171,7 @@ func TestInspectCRL(t *testing.T) {
 		{"ended", encode(ended), []string{"finding      expired"}},
 		{"garbage", pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: []byte("x")}), []string{"CRL\n", "finding      cannot be parsed"}},
 	} {
-		got := text(t, c.pem)
+		got := printed(t, c.pem)
 		for _, want := range c.want {
 			if !strings.Contains(got, want) {
 				t.Errorf("%s: no %q in:\n%s", c.name, want, got)
@@ -199,7 +199,7 @@ func TestInspectNeverPrintsKeys(t *testing.T) {
 	for typ, der := range map[string][]byte{
 		"RSA PRIVATE KEY": x509.MarshalPKCS1PrivateKey(small), "EC PRIVATE KEY": ec, "PRIVATE KEY": pkcs8, "ENCRYPTED PRIVATE KEY": []byte("x"),
 	} {
-		if got := text(t, pem.EncodeToMemory(&pem.Block{Type: typ, Bytes: der})); got != "private key (not shown)\n" {
+		if got := printed(t, pem.EncodeToMemory(&pem.Block{Type: typ, Bytes: der})); got != "private key (not shown)\n" {
 			t.Errorf("%s prints as %q", typ, got)
 		}
 	}

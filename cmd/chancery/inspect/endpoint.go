@@ -36,7 +36,7 @@ func endpointOf(arg string) string {
 func fetchChain(ctx context.Context, address string) (chain []byte, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	raw, err := outbound.New().Dial(ctx, "tcp", address)
+	raw, err := outbound.NewDialer().Dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}

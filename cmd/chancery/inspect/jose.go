@@ -23,7 +23,7 @@ var algorithms = []jose.SignatureAlgorithm{
 }
 
 // tokenPrefix matches what precedes a token that was copied from JSON, a script or a request.
-var tokenPrefix = pattern.New(`(?i)^["']?(authorization:\s*)?["']?(bearer\s+)?`)
+var tokenPrefix = pattern.NewPattern(`(?i)^["']?(authorization:\s*)?["']?(bearer\s+)?`)
 
 // decodeJOSE describes a JWT-SVID, a SPIFFE bundle or a bundle map. For any other text, it returns the error other.
 func decodeJOSE(text string, other error) ([]block, error) {

@@ -104,7 +104,7 @@ const lag = 2 * time.Second
 // audit looks up the certificates that agents serve. Missing ones may be new, so they are looked up again after lag.
 func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedResponse, format string,
 	out io.Writer) error {
-	certs := collect(served)
+	certs := mergeReports(served)
 	var missing []error
 	for try := range 2 {
 		readers, absent, err := s.open(ctx)
@@ -164,8 +164,8 @@ func (c *inUse) fault() string {
 	return c.Problem
 }
 
-// collect merges the reports of all agents.
-func collect(served *chanceryv1.ListServedResponse) []*inUse {
+// mergeReports merges the reports of all agents.
+func mergeReports(served *chanceryv1.ListServedResponse) []*inUse {
 	var all []*inUse
 	known := map[string]*inUse{}
 	for _, a := range served.GetAgents() {

@@ -179,7 +179,7 @@ func (e *event) line() string {
 		r.Time.UTC().Format(time.RFC3339), e.Replica, fmt.Sprintf("%-7s", r.Event),
 		cmp.Or(r.Actor, by.User, pod, by.SPIFFEID, by.Remote, "-"), r.Serial, r.SPIFFEID, r.Reason, r.Detail,
 	}
-	if slices.Contains([]string{action.Succeeded, action.Failed, action.Unknown}, r.Outcome) {
+	if slices.Contains([]string{action.OutcomeSucceeded, action.OutcomeFailed, action.OutcomeUnknown}, r.Outcome) {
 		words = append(words, "["+strings.Join(strings.Fields(r.Action+" "+r.Target), " ")+": "+r.Outcome+"]")
 	}
 	return process.Printable(strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), "  "))

@@ -232,7 +232,7 @@ func (s *sources) search(ctx context.Context, q verify.Query, each func(reader, 
 	if q.Serial != "" {
 		req.Serials = []string{q.Serial}
 	}
-	req.Since = prototime.New(q.Since)
+	req.Since = prototime.Timestamp(q.Since)
 	for _, r := range readers {
 		if err := r.search(ctx, req, func(f verify.Found) error { return each(r, f) }); err != nil {
 			missing = append(missing, err)

@@ -103,7 +103,7 @@ func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error 
 func (e *eviction) revoke(ctx context.Context, address string, of *machinesv1.EvictMachineResponse) {
 	resp, delivery, err := revoking.Revoke(ctx, address, &chanceryv1.RevokeRequest{
 		Predicate: &chanceryv1.Predicate{Node: of.GetNode(), IssuedBefore: of.GetTime()},
-		Reason:    "privilegeWithdrawn", Wait: durationpb.New(revoking.DefaultWait),
+		Reason:    "privilegeWithdrawn", Wait: durationpb.New(revoking.DefaultRevokeWait),
 	})
 	if err != nil {
 		e.Incomplete = append(e.Incomplete, fmt.Sprintf("`chancery revoke --node %s` failed: %v", of.GetNode(), err))

@@ -129,7 +129,7 @@ func shape(s *chanceryv1.NamedService, why bool) serviceJSON {
 func show(out io.Writer, format string, why bool, resp *chanceryv1.ShowNamingResponse, now time.Time) error {
 	s := shape(resp.GetServices()[0], why)
 	s.Trouble = resp.GetTrouble()
-	if err := cli.Print(out, format, s, func(out io.Writer) { text(out, &s, now) }); err != nil {
+	if err := cli.Print(out, format, s, func(out io.Writer) { printService(out, &s, now) }); err != nil {
 		return err
 	}
 	if !s.Known {
@@ -138,7 +138,7 @@ func show(out io.Writer, format string, why bool, resp *chanceryv1.ShowNamingRes
 	return nil
 }
 
-func text(out io.Writer, s *serviceJSON, now time.Time) {
+func printService(out io.Writer, s *serviceJSON, now time.Time) {
 	line := func(format string, args ...any) { fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...))) }
 	if s.Known && len(s.Identities) == 0 {
 		line("no identity may serve %s", s.Service)

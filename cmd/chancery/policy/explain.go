@@ -114,7 +114,7 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 		w.Notes = append(w.Notes, "Linkerd's own default policy and networks were not read; ask the server instead, "+
 			"or give them in --linkerd-config")
 	}
-	x := explain.Explain(explain.Question{To: q.to, Workload: one, Policies: e, Query: query,
+	x := explain.Decision(explain.Question{To: q.to, Workload: one, Policies: e, Query: query,
 		Token: q.jwt != "" || len(q.claims) > 0, Parser: w.Parser(), Notes: w.Notes})
 	return cli.Print(cmd.OutOrStdout(), q.format, x, func(out io.Writer) { printExplanation(out, x) })
 }

@@ -110,7 +110,7 @@ func (w *World) read(file manifests.File, kinds Kinds) {
 	if w.seen[key] { // named twice, or inside a directory that is also named: read it once
 		return
 	}
-	w.seen = lazymap.With(w.seen, key, true)
+	w.seen = lazymap.Put(w.seen, key, true)
 	docs, err := yamldoc.Read(file.Data)
 	if e, ok := errors.AsType[*yamldoc.Error](err); ok {
 		w.Wrong = append(w.Wrong, Wrong{fmt.Sprintf("%s:%d", file.Name, e.Line), e.Err.Error()})
@@ -216,7 +216,7 @@ func (w *World) policy(o policy.Object) {
 		o.Peer = nil
 		o.Request = nil
 	} else {
-		w.first = lazymap.With(w.first, o.Ref, o.Source)
+		w.first = lazymap.Put(w.first, o.Ref, o.Source)
 	}
 	w.Objects = append(w.Objects, o)
 }

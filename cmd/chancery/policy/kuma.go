@@ -85,7 +85,7 @@ func (w *World) kumaDocument(d yamldoc.Document, source string) bool {
 	o := registry.Decode(cluster, kind, d.JSON, cmp.Or(w.DefaultNamespace, "default"))
 	o.Source = source
 	if key := kumaRef(o).String(); k.first[key] == "" {
-		k.first = lazymap.With(k.first, key, source)
+		k.first = lazymap.Put(k.first, key, source)
 	} else if source != sourceCluster {
 		o.Errors = append(o.Errors, model.Problem{Field: "name",
 			Message: "duplicate, first defined at " + k.first[key]})

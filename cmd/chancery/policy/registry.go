@@ -67,7 +67,7 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	o.Source = source
 	switch key := (registry.Key{Kind: kind, Name: o.Name}); {
 	case r.first[key] == "":
-		r.first = lazymap.With(r.first, key, source)
+		r.first = lazymap.Put(r.first, key, source)
 	case source == sourceCluster: // a file overrides it
 		return false
 	default:

@@ -227,7 +227,7 @@ func (f *SourceFlags) settings(
 
 // cluster adds the policies, pods and Services of a cluster.
 func (w *World) cluster(ctx context.Context, kubeconfig string) error {
-	c, err := kubesource.List(ctx, kubeconfig)
+	c, err := kubesource.ListCluster(ctx, kubeconfig)
 	if err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func (b *bootstrapFlags) writeCertificateSources(stderr io.Writer) (paths []stri
 		return nil, errors.New("it needs --out, because Envoy reads further files beside the bootstrap")
 	}
 	for i, dir := range b.certificates {
-		path, err := filepath.Abs(https.SourceOf(b.out, i))
+		path, err := filepath.Abs(https.CertificateSourceOf(b.out, i))
 		if err == nil {
 			err = writeCertificateSource(path, dir, stderr)
 		}
@@ -58,7 +58,7 @@ func writeCertificateSource(path, dir string, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	pair, err := https.Load(dir)
+	pair, err := https.LoadCertificate(dir)
 	if err != nil {
 		return err
 	}
@@ -88,9 +88,9 @@ func (k *keepers) addFlags(f *pflag.FlagSet, defaultSocket string) {
 }
 
 func (k *keepers) run(ctx context.Context, mode fs.FileMode, logger *slog.Logger) {
-	keeper := https.Watcher{Dirs: k.dirs, Mode: mode, Report: k.report, Logger: logger}
+	keeper := https.CertificateWatcher{Dirs: k.dirs, Mode: mode, Report: k.report, Logger: logger}
 	for i := range k.dirs {
-		keeper.Sources = append(keeper.Sources, https.SourceOf(k.bootstrap, i))
+		keeper.Sources = append(keeper.Sources, https.CertificateSourceOf(k.bootstrap, i))
 	}
 	if len(k.dirs) > 0 {
 		keeper.Run(ctx)
@@ -119,7 +119,7 @@ func certificatesCommand(defaultSocket string) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if _, err := os.Stat(https.SourceOf(k.bootstrap, len(k.dirs)-1)); err != nil {
+			if _, err := os.Stat(https.CertificateSourceOf(k.bootstrap, len(k.dirs)-1)); err != nil {
 				return errors.New("proxy certificates: give the --bootstrap that `proxy bootstrap` wrote, and each of " +
 					"its --https-cert-dir")
 			}

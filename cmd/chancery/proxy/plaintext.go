@@ -38,7 +38,7 @@ func findPlaintext(cmd *cobra.Command, files []string, format string) error {
 	if len(files) == 0 {
 		files = []string{"-"}
 	}
-	var logs plaintext.Scanner
+	var logs plaintext.PlaintextScanner
 	for _, name := range files {
 		entries, err := readLog(&logs, name, cmd.InOrStdin())
 		if err != nil {
@@ -63,7 +63,7 @@ func findPlaintext(cmd *cobra.Command, files []string, format string) error {
 	return err
 }
 
-func readLog(logs *plaintext.Scanner, name string, in io.Reader) (int, error) {
+func readLog(logs *plaintext.PlaintextScanner, name string, in io.Reader) (int, error) {
 	if name == "-" {
 		name = "standard input"
 	} else {
@@ -81,7 +81,7 @@ func readLog(logs *plaintext.Scanner, name string, in io.Reader) (int, error) {
 	return entries, nil
 }
 
-func printReport(out io.Writer, r *plaintext.Report) error {
+func printReport(out io.Writer, r *plaintext.PlaintextReport) error {
 	if len(r.Senders) == 0 {
 		_, err := fmt.Fprintf(out, "No plaintext in %s of %s.\n", human.Count(r.MTLS, "entry"),
 			text.Shorten(strings.Join(r.Workloads, ", "), 1000))

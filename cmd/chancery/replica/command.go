@@ -86,7 +86,7 @@ const quietFor = 90 * time.Second
 func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasResponse, err error) {
 	err = s.EitherWay(ctx, func() error {
 		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
-			read := audit.Record{Actor: actor(), Action: "ListReplicas", Outcome: action.Read, Detail: "replica list"}
+			read := audit.Record{Actor: actor(), Action: "ListReplicas", Outcome: action.OutcomeRead, Detail: "replica list"}
 			if err := log.Announce(ctx, read); err != nil {
 				return err
 			}

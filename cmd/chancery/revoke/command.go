@@ -81,7 +81,7 @@ func Command() *cobra.Command {
 			"for a machine, @machines/NAME")
 	cmd.Flags().StringVar(&ask.reason, "reason", "", strings.Join(distribution.Reasons(), ", ")+
 		" (default: unspecified)")
-	cli.AddDuration(cmd, &ask.wait, "wait", revoking.DefaultWait,
+	cli.AddDuration(cmd, &ask.wait, "wait", revoking.DefaultRevokeWait,
 		"how long to wait for replicas and agents, at most 30s")
 	cmd.AddCommand(listCommand())
 	return cmd
@@ -96,7 +96,7 @@ func send(
 		return nil, revoking.Delivery{}, err
 	}
 	if req.GetDryRun() {
-		return revoking.Plan(ctx, address, req)
+		return revoking.PlanRevocation(ctx, address, req)
 	}
 	resp, delivery, err := revoking.Revoke(ctx, address, req)
 	if err == nil { // each replica knows only its own clients
@@ -104,7 +104,7 @@ func send(
 	}
 	if err == nil && req.GetPredicate().GetNode() != "" { // and its own nodes
 		dry := &chanceryv1.RevokeRequest{Predicate: req.GetPredicate(), DryRun: true}
-		plan, _, _ := revoking.Plan(ctx, address, dry) // delivery names the replicas that do not answer
+		plan, _, _ := revoking.PlanRevocation(ctx, address, dry) // delivery names the replicas that do not answer
 		if node := plan.GetServerNode(); node != "" && resp.GetServerNode() == "" {
 			resp.Warnings = append(resp.Warnings, distribution.ServerNodeWarning(node))
 		}
@@ -173,7 +173,7 @@ func listCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("revoke list: %w", err)
 			}
-			resp, delivery, err := revoking.List(cmd.Context(), address)
+			resp, delivery, err := revoking.ListRevocations(cmd.Context(), address)
 			if err != nil {
 				return fmt.Errorf("revoke list: %w", err)
 			}
@@ -200,7 +200,7 @@ func RestoreCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
-			_, err = cli.Call(cmd.Context(), o.Server.Path, revoking.Timeout, chanceryv1.NewAdminClient,
+			_, err = cli.Call(cmd.Context(), o.Server.Path, revoking.RevokeTimeout, chanceryv1.NewAdminClient,
 				chanceryv1.AdminClient.Restore, &chanceryv1.RestoreRequest{SpiffeId: id})
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)

@@ -66,7 +66,7 @@ func exposure(s *statusJSON) (l lines) {
 	switch {
 	case x.ToRoot != "" && x.ToIssuer == "":
 		l.add("No deadline skips the wait for an issuer under the new root. If that takes too long, run")
-		l.add("`%s`.", stolen.Within(stolen.Issuer, 2*time.Minute))
+		l.add("`%s`.", stolen.WithDeadline(stolen.StolenIssuer, 2*time.Minute))
 	case x.Deadline == nil:
 		l.add("To shorten that, `chancery rotate deadline 1m` proceeds without lagging consumers after a minute;")
 		l.add("`chancery rotate retire --dry-run` shows who breaks if the root is removed now.")

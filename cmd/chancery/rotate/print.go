@@ -223,8 +223,8 @@ func kindOf(x *rotationJSON) string {
 	return "rotation"
 }
 
-// phases returns the phases of a rotation, in order.
-func phases(x *rotationJSON) []string {
+// phaseNames returns the phases of a rotation, in order.
+func phaseNames(x *rotationJSON) []string {
 	return adminstatus.Phases(x.Kind, x.ToDomain != "" || x.Share != nil)
 }
 
@@ -280,7 +280,7 @@ func (y layout) table(s *statusJSON) (l lines) {
 		l.add("new %s: %s%s", target, migrated(x), when)
 	}
 	state := "done"
-	for _, p := range phases(x) {
+	for _, p := range phaseNames(x) {
 		if p != x.Phase {
 			if x.Back && (p == "prepare" || p == "distribute" || p == phaseIssue) {
 				continue // a rollback does not repeat these phases

@@ -81,7 +81,7 @@ func exportCommand() *cobra.Command {
 func take(ctx context.Context, s *server.Settings, actor string) (out []byte, err error) {
 	err = s.EitherWay(ctx, func() error {
 		return s.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
-			read := audit.Record{Actor: actor, Action: "ExportState", Outcome: action.Read, Detail: "state export"}
+			read := audit.Record{Actor: actor, Action: "ExportState", Outcome: action.OutcomeRead, Detail: "state export"}
 			if err := log.Announce(ctx, read); err != nil {
 				return err
 			}

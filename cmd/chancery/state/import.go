@@ -221,7 +221,7 @@ func (r *restoring) read(ctx context.Context, path string) (err error) {
 	if path == "-" {
 		path = "on standard input"
 	}
-	r.export, r.from, err = exportfile.Open(data, r.sealer)
+	r.export, r.from, err = exportfile.OpenExport(data, r.sealer)
 	if err != nil {
 		return fmt.Errorf("export %s: %w", path, err)
 	}

@@ -43,5 +43,5 @@ func readStream(ctx context.Context, in io.Reader) ([]byte, error) {
 			return nil, errors.New("standard input is a terminal; pipe the export into the command, or name its file")
 		}
 	}
-	return cli.Interruptible(ctx, func() ([]byte, error) { return exportfile.Read(in) })
+	return cli.Interruptible(ctx, func() ([]byte, error) { return exportfile.ReadExport(in) })
 }

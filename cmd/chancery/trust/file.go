@@ -26,7 +26,7 @@ func readBundle(cmd *cobra.Command, name, domain, file string) (*spiffebundle.Bu
 	if err != nil {
 		return nil, fmt.Errorf("trust %s: %w", name, err)
 	}
-	b, err := bundlefile.Parse(td, data)
+	b, err := bundlefile.ParseBundle(td, data)
 	if err != nil {
 		return nil, fmt.Errorf("trust %s: %s: %w", name, file, err)
 	}

@@ -102,8 +102,8 @@ func rootsOf(certs []*x509.Certificate) []rootJSON {
 	return all
 }
 
-// text makes untrusted text safe to print on one line.
-func text(s string) string { return process.Printable(checkup.OneLine(s)) }
+// oneLine makes untrusted text safe to print on one line.
+func oneLine(s string) string { return process.Printable(checkup.OneLine(s)) }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
@@ -154,9 +154,9 @@ func (x *domainJSON) next(now time.Time) string {
 func (x *domainJSON) failure() string {
 	switch r := x.Relationship; {
 	case x.Trouble != "":
-		return text(x.Trouble)
+		return oneLine(x.Trouble)
 	case r != nil && r.Error != "":
-		return text(r.Error)
+		return oneLine(r.Error)
 	case x.Since == nil:
 		return "there is no bundle yet"
 	case len(x.Roots) == 0 && len(x.JWTKeys) > 0:
@@ -170,7 +170,9 @@ func (x *domainJSON) failure() string {
 // lines are lines of text for people.
 type lines struct{ strings.Builder }
 
-func (l *lines) add(format string, args ...any) { fmt.Fprintln(l, text(fmt.Sprintf(format, args...))) }
+func (l *lines) add(format string, args ...any) {
+	fmt.Fprintln(l, oneLine(fmt.Sprintf(format, args...)))
+}
 
 func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now time.Time) error {
 	x := domainOf(d)

@@ -12,29 +12,29 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
-// share is the inverse of the share of records that one source can use.
-const share = 5
+// refusalShare is the inverse of the share of records that one source can use.
+const refusalShare = 5
 
-// Rate limits records in total and for each source, so that no source can hide the others.
-type Rate struct {
+// RefusalRate limits records in total and for each source, so that no source can hide the others.
+type RefusalRate struct {
 	all  *rate.Limiter
 	each *limits.Rate[string]
 }
 
-// NewRate allows a burst of records, and then one per interval.
-func NewRate(interval time.Duration, burst int) Rate {
-	return Rate{rate.NewLimiter(rate.Every(interval), burst), limits.NewRate[string](share*interval, burst/share)}
+// NewRefusalRate allows a burst of records, and then one per interval.
+func NewRefusalRate(interval time.Duration, burst int) RefusalRate {
+	return RefusalRate{rate.NewLimiter(rate.Every(interval), burst), limits.NewRate[string](refusalShare*interval, burst/refusalShare)}
 }
 
 // Allow reports whether a refusal gets a record of its own.
-func (r Rate) Allow(source string) bool {
+func (r RefusalRate) Allow(source string) bool {
 	_, ok := r.each.Allow(source)
 	return ok && r.all.Allow()
 }
 
-// Counts summarizes the refusals that get no record of their own, in one record per reason and minute. The zero value
+// RefusalCounts summarizes the refusals that get no record of their own, in one record per reason and minute. The zero value
 // is ready.
-type Counts struct {
+type RefusalCounts struct {
 	Hourly bool // one record per reason and hour instead
 
 	mu       sync.Mutex
@@ -42,7 +42,7 @@ type Counts struct {
 }
 
 // Add counts a refusal. The summary names where the first one of its period came from.
-func (c *Counts) Add(log *audit.Log, reason, from string) {
+func (c *RefusalCounts) Add(log *audit.Log, reason, from string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.byReason == nil {

@@ -43,7 +43,7 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%s %v", tc.resource, tc.keep), func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, func(w *world, c *Config, _ *signers.Config) {
+			w := newWorld(t, func(w *world, c *ControllerConfig, _ *signers.SignerConfig) {
 				role := w.role()
 				var rules []rbacv1.PolicyRule
 				for _, r := range role.Rules {
@@ -96,7 +96,7 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 func TestOnlyTheLeaderSigns(t *testing.T) {
 	t.Parallel()
 	var polls atomic.Int64
-	w := newWorld(t, func(w *world, c *Config, _ *signers.Config) {
+	w := newWorld(t, func(w *world, c *ControllerConfig, _ *signers.SignerConfig) {
 		c.Drives = func() bool { polls.Add(1); return w.leader.Load() }
 	})
 	w.resign()
@@ -125,7 +125,7 @@ func TestOnlyTheLeaderSigns(t *testing.T) {
 // If a leader stops between signing and writing the status, the next one signs exactly once more.
 func TestSignedAndNotWritten(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(w *world, c *Config, _ *signers.Config) {
+	w := newWorld(t, func(w *world, c *ControllerConfig, _ *signers.SignerConfig) {
 		role := w.role()
 		role.Rules = slices.DeleteFunc(role.Rules, func(r rbacv1.PolicyRule) bool { return r.Resources[0] == "podcertificaterequests/status" })
 		role.Name = "crash-" + w.namespace
@@ -185,7 +185,7 @@ func TestD3PodCertificatesCountUntilTheyExpire(t *testing.T) {
 	wg.Go(func() { _ = b.Run(ctx) })
 	wg.Go(func() { _ = l.Run(ctx) })
 	t.Cleanup(func() { cancel(); wg.Wait(); st.Close() })
-	w := newWorld(t, func(_ *world, _ *Config, c *signers.Config) { c.Ledger = l })
+	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *signers.SignerConfig) { c.Ledger = l })
 	p := w.pod("web-1")
 	hour := int32(3600)
 	ends := map[int64]bool{}

@@ -34,8 +34,8 @@ import (
 // callTimeout bounds each status update.
 const callTimeout = 10 * time.Second
 
-// Config configures a Controller.
-type Config struct {
+// ControllerConfig configures a Controller.
+type ControllerConfig struct {
 	// Kubeconfig is the path of a kubeconfig. If it is empty, the pod's service account is used.
 	Kubeconfig string
 	// PodSigner and NamedSigner are the signer names for PodCertificateRequests and CertificateSigningRequests. An
@@ -49,15 +49,15 @@ type Config struct {
 
 // Controller signs the certificate requests of one cluster.
 type Controller struct {
-	config  Config
+	config  ControllerConfig
 	client  rest.Interface
 	http    *http.Client
 	queues  []*signerQueue
 	metrics *metrics
 }
 
-// New returns a controller. It does not contact the API server.
-func New(c Config, signer *signers.Signer) (*Controller, error) {
+// NewController returns a controller. It does not contact the API server.
+func NewController(c ControllerConfig, signer *signers.Signer) (*Controller, error) {
 	cfg, transport, err := kube.Client(c.Kubeconfig)
 	if err != nil {
 		return nil, err

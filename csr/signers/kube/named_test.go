@@ -128,7 +128,7 @@ func istioRequest(key crypto.Signer, id string) []byte {
 // config allows it. Other requesters and other names are refused.
 func TestD17NamedBySigningRequest(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(_ *world, _ *Config, c *signers.Config) { c.Root = true })
+	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *signers.SignerConfig) { c.Root = true })
 	istio := w.asIstiod(istiod)
 	id := "spiffe://cluster.local/ns/" + w.namespace + "/sa/web"
 	chain, err := istio.sign(istioRequest(newKey(), id), 2*time.Hour, istioUsages...)
@@ -184,7 +184,7 @@ func TestD17NamedBySigningRequest(t *testing.T) {
 // During a migration, a name in a domain that is not being issued is refused, with the name to request instead.
 func TestD17NamesAreNeverSubstituted(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, func(w *world, _ *Config, c *signers.Config) {
+	w := newWorld(t, func(w *world, _ *ControllerConfig, c *signers.SignerConfig) {
 		c.IssuerOf = func(id trust.ID) (*ca.Issuer, error) {
 			return nil, fmt.Errorf("%w: ask for spiffe://new.example%s", ca.ErrName, id.Path())
 		}

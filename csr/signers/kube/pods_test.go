@@ -120,7 +120,7 @@ func TestTransientErrorsLeaveRequestsPending(t *testing.T) {
 func TestRevokedIdentityWaits(t *testing.T) {
 	t.Parallel()
 	var set atomic.Pointer[revocation.Set]
-	w := newWorld(t, func(_ *world, _ *Config, c *signers.Config) { c.Revocations = set.Load })
+	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *signers.SignerConfig) { c.Revocations = set.Load })
 	p := w.pod("web-1")
 	set.Store(revocation.NewSet([]string{"spiffe://cluster.local/ns/" + w.namespace + "/sa/web"}, nil, true))
 	asked := w.request(p, stub(newKey()))
@@ -140,8 +140,8 @@ func TestRevokedIdentityWaits(t *testing.T) {
 // A deleted pod gets no certificate, even if its request still exists.
 func TestPodThatIsGone(t *testing.T) {
 	t.Parallel()
-	var config *signers.Config
-	w := newWorld(t, func(_ *world, _ *Config, c *signers.Config) { config = c })
+	var config *signers.SignerConfig
+	w := newWorld(t, func(_ *world, _ *ControllerConfig, c *signers.SignerConfig) { config = c })
 	p := w.pod("web-1")
 	w.resign()
 	asked := w.request(p, stub(newKey()))

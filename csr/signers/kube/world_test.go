@@ -138,7 +138,7 @@ func account(t testing.TB, s *apiserver.Server, namespace string, roles ...*rbac
 	return file
 }
 
-type option func(*world, *Config, *signers.Config)
+type option func(*world, *ControllerConfig, *signers.SignerConfig)
 
 // newWorld starts a controller.
 func newWorld(t testing.TB, options ...option) *world {
@@ -160,8 +160,8 @@ func newWorld(t testing.TB, options ...option) *world {
 	cluster := must(kubeauth.New(kubeauth.Config{
 		Name: "Kubernetes", Issuer: s.Issuer, Audiences: []string{"istio-ca"}, Client: must(kubeauth.NewClient(w.kubeconfig)), Logger: logger, Metrics: prometheus.NewRegistry(),
 	}))
-	c := Config{Kubeconfig: w.kubeconfig, PodSigner: w.podSigner, NamedSigner: w.namedSigner, Drives: w.leader.Load, Logger: logger, Metrics: prometheus.NewRegistry()}
-	sc := signers.Config{
+	c := ControllerConfig{Kubeconfig: w.kubeconfig, PodSigner: w.podSigner, NamedSigner: w.namedSigner, Drives: w.leader.Load, Logger: logger, Metrics: prometheus.NewRegistry()}
+	sc := signers.SignerConfig{
 		Domain: td, Profile: w.profile, Cluster: "Kubernetes", Alive: cluster.Alive, PodLife: 24 * time.Hour, Log: w.log, Sampler: &ca.Sampler{}, Ledger: w.ledger, Logger: logger,
 		IssuerFor: func(id trust.ID) (*ca.Issuer, trust.ID, error) {
 			if i := w.issuer.Load(); i != nil {
@@ -180,7 +180,7 @@ func newWorld(t testing.TB, options ...option) *world {
 	for _, f := range options {
 		f(w, &c, &sc)
 	}
-	w.controller = must(New(c, signers.New(sc)))
+	w.controller = must(NewController(c, signers.NewSigner(sc)))
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { _ = cluster.Run(ctx) })

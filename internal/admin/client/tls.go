@@ -156,7 +156,7 @@ func connect(ctx context.Context, server string, o Options, c *credential, from 
 	own := (&trust.Identity{Chain: c.chain, Key: c.key}).TLSCertificate()
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	tcp, err := outbound.New().Dial(ctx, "tcp", server)
+	tcp, err := outbound.NewDialer().Dial(ctx, "tcp", server)
 	if err != nil {
 		return nil, cannotConnect(server, err)
 	}

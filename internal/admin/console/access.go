@@ -90,7 +90,7 @@ func (m *mesh) targetOf(w *workloads.Workload, set *policy.Set) target {
 }
 
 // IsOpen reports whether no policy restricts who may call the workload.
-func (t target) IsOpen() bool { return coverage.Authorization(t.Set) == coverage.None }
+func (t target) IsOpen() bool { return coverage.AuthorizationCoverage(t.Set) == coverage.CoversNone }
 
 func labelsOf(w *workloads.Workload) []string {
 	return lists.Map(slices.Sorted(maps.Keys(w.Labels)), func(key string) string { return key + "=" + w.Labels[key] })

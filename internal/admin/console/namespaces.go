@@ -14,11 +14,11 @@ import (
 // tally counts workloads by the extent of a protection.
 type tally struct{ All, Part, None int }
 
-func (t *tally) add(extent coverage.Extent) {
+func (t *tally) add(extent coverage.Coverage) {
 	switch extent {
-	case coverage.All:
+	case coverage.CoversAll:
 		t.All++
-	case coverage.Part:
+	case coverage.CoversPart:
 		t.Part++
 	default:
 		t.None++
@@ -86,8 +86,8 @@ func (m *mesh) coverage() (all paging.Protections, unenforced map[uint64]bool) {
 	for _, e := range m.exports {
 		for _, g := range e.Summary.Coverage {
 			p := paging.Protection{
-				Namespace: g.Namespace, MutualTLS: coverage.Extent(g.MutualTls),
-				Authorization: coverage.Extent(g.Authorization),
+				Namespace: g.Namespace, MutualTLS: coverage.Coverage(g.MutualTls),
+				Authorization: coverage.Coverage(g.Authorization),
 			}
 			for _, workload := range g.Workloads {
 				all.Add(workload, p)

@@ -184,7 +184,7 @@ func appendAt[T any](m map[*replica][]T, r *replica, values ...T) map[*replica][
 	if len(values) == 0 {
 		return m
 	}
-	return lazymap.With(m, r, append(m[r], values...))
+	return lazymap.Put(m, r, append(m[r], values...))
 }
 
 // judge applies the checks of `chancery status` to the node's agents alone, and leaves out the common results.

@@ -65,7 +65,7 @@ func loadWorkload(ctx context.Context, f *fleet, query url.Values) (any, error) 
 		return v, nil
 	}
 	if v.Form.From != "" {
-		v.Explanation = explain.Explain(explain.Question{To: w.String() + ":" + v.Form.Port, Workload: w, Policies: e,
+		v.Explanation = explain.Decision(explain.Question{To: w.String() + ":" + v.Form.Port, Workload: w, Policies: e,
 			Query: q, Token: v.Form.Claims != "", Parser: m.parser})
 	} else {
 		v.Notes = witness.Unsaid(set, &q)

@@ -15,7 +15,7 @@ import (
 )
 
 func TestInsideAgent(t *testing.T) {
-	p := newServerDir(t, config)
+	p := newServerDir(t, serverConfig)
 	p.write("agent.yaml", `{server: "127.0.0.1:1", serverRoots: roots.pem, tokenFile: token, socket: socket/agent.sock,
   identity: spiffe://cluster.local/ns/foo/sa/web}`, 0o600)
 	p.write("token", tokenWith(`{"sub":"system:serviceaccount:foo:web","exp":99999999999}`), 0o600)

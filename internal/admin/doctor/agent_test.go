@@ -84,7 +84,7 @@ func TestSVID(t *testing.T) {
 
 // TestAgentWithoutAnything checks that each missing prerequisite of an agent is reported.
 func TestAgentWithoutAnything(t *testing.T) {
-	p := newServerDir(t, config) // for real roots
+	p := newServerDir(t, serverConfig) // for real roots
 	p.write("agent.yaml", `
 server: 127.0.0.1:1
 serverRoots: state/roots.pem
@@ -140,7 +140,7 @@ files: [nowhere]
 // TestIsAgentConfig checks that an agent's config is recognized by its fields.
 func TestIsAgentConfig(t *testing.T) {
 	for text, want := range map[string]bool{
-		config: false, "tokenFile: a": true, "server: a\nserverRoots: b\n": true, "identity: x": true, "": false, "a: [": false, "- a": false,
+		serverConfig: false, "tokenFile: a": true, "server: a\nserverRoots: b\n": true, "identity: x": true, "": false, "a: [": false, "- a": false,
 	} {
 		if got := IsAgentConfig([]byte(text)); got != want {
 			t.Errorf("%q is taken for an agent's: %v", text, got)

@@ -17,7 +17,7 @@ import (
 
 func TestAgentLimitsAndFailuresAreReadFromItsMetrics(t *testing.T) {
 	reg := prometheus.NewRegistry()
-	capacity.Declare(reg, "memory_bytes", func() (used, limit int64) { return 200 << 20, 256 << 20 })
+	capacity.DeclareCapacity(reg, "memory_bytes", func() (used, limit int64) { return 200 << 20, 256 << 20 })
 	failing := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "chancery_agent_delivery_failing"}, []string{"kind"})
 	failing.WithLabelValues("disk").Set(1)
 	failing.WithLabelValues("unserved").Set(2)

@@ -15,7 +15,7 @@ import (
 
 // Examine checks the server or agent that a config file describes.
 func Examine(ctx context.Context, file string, offline bool) (*status.Report, error) {
-	data, err := cfgsplit.ReadConfig(file)
+	data, err := cfgsplit.Read(file)
 	if err != nil {
 		return nil, err
 	}

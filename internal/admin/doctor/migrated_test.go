@@ -26,7 +26,7 @@ import (
 // After a migration, an agent whose config names the old trust domain verifies its server by its cached bundle. Without
 // that bundle, only the roots file applies.
 func TestAgentOfAFormerDomain(t *testing.T) {
-	p := newServerDir(t, config) // for roots of cluster.local
+	p := newServerDir(t, serverConfig) // for roots of cluster.local
 	// The server below has no endorsement.
 	p.must(os.Remove(p.path("state/roots.pem.pin")))
 	uri := func(s string) []*url.URL {

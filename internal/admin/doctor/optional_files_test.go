@@ -12,7 +12,7 @@ func TestOptionalFilesOfAStoppedServer(t *testing.T) {
 		"policy.jwks.roots": "policy: {files: [passwords], jwks: {roots: extra.pem}}\n",
 		"method m":          "machines: {methods: [{name: m, x509: {roots: extra.pem, claims: {subject.o: a}}}]}\n",
 	} {
-		p := newServerDir(t, config+more)
+		p := newServerDir(t, serverConfig+more)
 		expect := func(step string, want ...string) {
 			t.Helper()
 			r, got := p.examine(true, time.Now())

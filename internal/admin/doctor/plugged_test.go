@@ -51,13 +51,13 @@ func pluggedFiles(t *testing.T) string {
 }
 
 func TestFilesConstrainedToTheDomainAfterAMigration(t *testing.T) {
-	p := newServerDir(t, config)
+	p := newServerDir(t, serverConfig)
 	root := pkitest.New(t, "root", nil)
 	issuer := pkitest.New(t, "issuer", root, func(s *pkitest.Spec) { s.PermittedURIDomains = []string{"mesh.example"} })
 	for name, text := range pkitest.CACerts([]*pkitest.CA{issuer}, root) {
 		p.write("testca/"+name, text, 0o600)
 	}
-	p.write("server.yaml", config+"issuer: {cacerts: testca}\n", 0o600)
+	p.write("server.yaml", serverConfig+"issuer: {cacerts: testca}\n", 0o600)
 	settings := pkitest.Must(server.Load(p.path("server.yaml")))
 	td := settings.Domain()
 	doc := document.New()
@@ -72,8 +72,8 @@ func TestFilesConstrainedToTheDomainAfterAMigration(t *testing.T) {
 }
 
 func TestIssuerOfAnotherDomain(t *testing.T) {
-	p := newServerDir(t, config)
-	p.write("server.yaml", config+"issuers: [{identity: 'spiffe://other/ns/a/sa/b', maxLifetime: 1h}]\n", 0o600)
+	p := newServerDir(t, serverConfig)
+	p.write("server.yaml", serverConfig+"issuers: [{identity: 'spiffe://other/ns/a/sa/b', maxLifetime: 1h}]\n", 0o600)
 	if _, got := p.examine(true, time.Now()); !slices.Contains(got, "critical config.wrong-domain") {
 		t.Errorf("found %v", got)
 	}

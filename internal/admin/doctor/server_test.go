@@ -27,7 +27,7 @@ import (
 
 const jwks = `{"keys": [{"kty": "EC", "crv": "P-256", "use": "sig", "kid": "a", "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU", "y": "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}]}`
 
-const config = `
+const serverConfig = `
 trustDomain: cluster.local
 listen: 127.0.0.1:0
 metrics: 127.0.0.1:0
@@ -174,7 +174,7 @@ func TestServerThatIsDown(t *testing.T) {
 			want: []string{"critical file.exposed"}},
 		{name: "no roots.pem", change: func(p serverDir) { p.must(os.Remove(p.path("state/roots.pem"))) }, want: []string{"warning roots-file.missing"}},
 		{name: "another roots.pem", change: func(p serverDir) {
-			other := newServerDir(p.T, config)
+			other := newServerDir(p.T, serverConfig)
 			data, err := os.ReadFile(other.path("state/roots.pem"))
 			p.must(err)
 			p.write("state/roots.pem", string(data), 0o644)
@@ -217,7 +217,7 @@ func TestServerThatIsDown(t *testing.T) {
 			if testing.Short() && c.more != "" && c.name != "another passphrase" {
 				t.Skip("each passphrase costs a second or two under the race detector")
 			}
-			p := newServerDir(t, config+c.more)
+			p := newServerDir(t, serverConfig+c.more)
 			if c.change != nil {
 				c.change(p)
 			}
@@ -258,13 +258,13 @@ func TestD9SealingKeyBesideTheState(t *testing.T) {
 			p.must(os.Symlink("state", p.path("secrets")))
 		},
 	} {
-		p := newServerDir(t, config)
+		p := newServerDir(t, serverConfig)
 		change(p)
 		if _, got := p.examine(true, time.Now()); !slices.Equal(got, []string{"warning sealing-key.beside-state"}) {
 			t.Errorf("%s: found %v", name, got)
 		}
 	}
-	p := newServerDir(t, config)
+	p := newServerDir(t, serverConfig)
 	p.must(os.Rename(p.path("secrets"), p.path("state-secrets"))) // its name has the state directory's as a prefix
 	p.change("secrets/state.key", "state-secrets/state.key")
 	if _, got := p.examine(true, time.Now()); len(got) != 0 {
@@ -274,7 +274,7 @@ func TestD9SealingKeyBesideTheState(t *testing.T) {
 
 // While the server is down, doctor tries no PIN, and reports the keys as unchecked.
 func TestTokenIsNotOpened(t *testing.T) {
-	p := newServerDir(t, config)
+	p := newServerDir(t, serverConfig)
 	s, err := server.Load(p.path("server.yaml"))
 	p.must(err)
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
@@ -298,7 +298,7 @@ func TestTokenIsNotOpened(t *testing.T) {
 	st.Close()
 	p.write("pin", "4711", 0o644)
 	p.write("library.so", "", 0o777)
-	p.write("server.yaml", config+"keys: {pkcs11: \"pkcs11:module-path="+p.path("library.so")+";token=a?pin-source="+p.path("pin")+"\"}\n", 0o600)
+	p.write("server.yaml", serverConfig+"keys: {pkcs11: \"pkcs11:module-path="+p.path("library.so")+";token=a?pin-source="+p.path("pin")+"\"}\n", 0o600)
 	r, got := p.examine(true, time.Now())
 	if !slices.Equal(got, []string{"critical file.exposed", "warning unchecked", "warning unchecked", "warning file.writable"}) {
 		t.Errorf("found %v", got)
@@ -312,7 +312,7 @@ func TestTokenIsNotOpened(t *testing.T) {
 
 // TestTrustOfAServerThatIsDown covers tainted authorities and the bundle key.
 func TestTrustOfAServerThatIsDown(t *testing.T) {
-	p := newServerDir(t, config)
+	p := newServerDir(t, serverConfig)
 	s, err := server.Load(p.path("server.yaml"))
 	p.must(err)
 	change := func(f func(state *document.DomainState)) {
@@ -356,7 +356,7 @@ func TestPluggedInIssuer(t *testing.T) {
 			p.must(os.Mkdir(p.path(dir), 0o700))
 		}
 		p.write("jwks.json", jwks, 0o644)
-		p.write("server.yaml", config+"issuer: {cacerts: testca}\n", 0o600)
+		p.write("server.yaml", serverConfig+"issuer: {cacerts: testca}\n", 0o600)
 		p.must(os.Rename(pluggedFiles(t), p.path("testca")))
 		p.init("server.yaml")
 		change(p)
@@ -387,9 +387,9 @@ func TestPluggedInIssuer(t *testing.T) {
 
 // Doctor reports a file that root owns beside another user's state, as left by a command that ran as root.
 func TestFilesOwnedByRoot(t *testing.T) {
-	needs.Root(t)
+	needs.NeedRoot(t)
 	const otherUser = 54321
-	p := newServerDir(t, config)
+	p := newServerDir(t, serverConfig)
 	for _, name := range []string{"state", "state/state.db", "state/state.db.lock", "state/state.mark", "secrets", "secrets/state.key", "logs/issued", "logs/issued/log.key"} {
 		p.must(os.Chown(p.path(name), otherUser, otherUser))
 	}
@@ -417,7 +417,7 @@ func TestFilesOwnedByRoot(t *testing.T) {
 
 // Doctor changes neither the names, the modes nor the modification times of a server's files.
 func TestDoctorChangesNothing(t *testing.T) {
-	p := newServerDir(t, config+"keys: {dir: keys, passphraseFile: passwords/passphrase}\n")
+	p := newServerDir(t, serverConfig+"keys: {dir: keys, passphraseFile: passwords/passphrase}\n")
 	before := snapshot(t, p.dir)
 	p.examine(false, time.Now())
 	if after := snapshot(t, p.dir); !slices.Equal(before, after) {
@@ -443,7 +443,7 @@ func snapshot(t *testing.T, dir string) (all []string) {
 
 // A stopped server is critical without --offline.
 func TestStoppedServerIsCritical(t *testing.T) {
-	p := newServerDir(t, config)
+	p := newServerDir(t, serverConfig)
 	r, got := p.examine(false, time.Now())
 	if !slices.Equal(got, []string{"critical server.down"}) || r.CA == nil || r.CA.Running || len(r.CA.Certs) != 2 || len(r.CA.Keys) != 2 {
 		t.Errorf("found %v, %+v", got, r.CA)
@@ -470,7 +470,7 @@ func TestStoppedServerIsCritical(t *testing.T) {
 
 // A canceled run reports the checks that it skipped.
 func TestCanceledChecksAreReported(t *testing.T) {
-	p := newServerDir(t, config)
+	p := newServerDir(t, serverConfig)
 	s, err := server.Load(p.path("server.yaml"))
 	p.must(err)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -520,7 +520,7 @@ func TestD9MarkOfTheState(t *testing.T) {
 			p.must(replica.WriteMark(s.Place().Mark(), s.Domain(), sealer, replica.Mark{Version: 1 << 32, Hash: "00"}))
 		}, []string{"critical state.rolled-back"}},
 	} {
-		p := newServerDir(t, config)
+		p := newServerDir(t, serverConfig)
 		s, err := server.Load(p.path("server.yaml"))
 		p.must(err)
 		c.damage(p, s)
@@ -532,7 +532,7 @@ func TestD9MarkOfTheState(t *testing.T) {
 
 // An unreachable shared store is reported as such, not as a refused state.
 func TestUnreachableStore(t *testing.T) {
-	p := newServerDir(t, config)
+	p := newServerDir(t, serverConfig)
 	p.change("sqlite: state/state.db", `postgres: {url: "postgres://nobody@127.0.0.1:1/none"}, replica: ca-1`)
 	r, got := p.examine(true, time.Now())
 	if !slices.Contains(got, "critical state.unreachable") || slices.Contains(got, "critical state.refused") {
@@ -547,7 +547,7 @@ func TestUnreachableStore(t *testing.T) {
 
 // A config that names a former trust domain works, and is a warning.
 func TestConfigWithAFormerTrustDomain(t *testing.T) {
-	p := newServerDir(t, config)
+	p := newServerDir(t, serverConfig)
 	s, err := server.Load(p.path("server.yaml"))
 	p.must(err)
 	st, err := s.OpenState(t.Context())

@@ -48,7 +48,7 @@ func openCluster(ctx context.Context, a Address) (*cluster, error) {
 	}
 	c := &cluster{config: config, client: client}
 	var role metav1.PartialObjectMetadata
-	err = c.get(ctx, &role, "/apis/rbac.authorization.k8s.io/v1/clusterroles", kubesession.ViewerRole)
+	err = c.get(ctx, &role, "/apis/rbac.authorization.k8s.io/v1/clusterroles", kubesession.ViewerClusterRole)
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) {
 		return nil, c.explain("finding Chancery", err)
 	}
@@ -82,7 +82,7 @@ func (c *cluster) explain(doing string, err error) error {
 	switch {
 	case apierrors.IsForbidden(err):
 		return fmt.Errorf("%s: %w; a ClusterRoleBinding to %s or %s grants this", doing, err,
-			kubesession.ViewerRole, kubesession.AdminRole)
+			kubesession.ViewerClusterRole, kubesession.AdminClusterRole)
 	case apierrors.IsUnauthorized(err):
 		return fmt.Errorf("%s: the API server %s rejected the kubeconfig's credentials; log in again", doing,
 			c.config.Host)

@@ -24,8 +24,8 @@ const podTimeout = 8 * time.Second
 
 func init() { adminclient.Register(strings.TrimSuffix(Scheme, "://"), resolve) }
 
-// client holds what the connections to one address share.
-type client struct {
+// sharedClient holds what the connections to one address share.
+type sharedClient struct {
 	address Address
 	cluster *cluster
 	session *session
@@ -34,15 +34,15 @@ type client struct {
 // clients holds a *client for each Address, because commands that watch dial again for each poll.
 var clients sync.Map
 
-func open(ctx context.Context, address string) (*client, error) {
+func open(ctx context.Context, address string) (*sharedClient, error) {
 	a, err := Parse(address)
 	if err != nil {
 		return nil, err
 	}
 	if c, ok := clients.Load(a); ok {
-		return c.(*client), nil
+		return c.(*sharedClient), nil
 	}
-	c := &client{address: a}
+	c := &sharedClient{address: a}
 	c.cluster, err = openCluster(ctx, a)
 	if err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func open(ctx context.Context, address string) (*client, error) {
 		return nil, err
 	}
 	first, _ := clients.LoadOrStore(a, c)
-	return first.(*client), nil
+	return first.(*sharedClient), nil
 }
 
 // resolve returns the pods that an address reaches, the ready ones first.
@@ -84,7 +84,7 @@ func resolve(ctx context.Context, address string) ([]adminclient.Target, error) 
 }
 
 // dial connects at once, so that a failure leads to the next pod, and gives that connection to gRPC as its first.
-func (c *client) dial(ctx context.Context, p pod, roots []*x509.Certificate) (*adminclient.Conn, error) {
+func (c *sharedClient) dial(ctx context.Context, p pod, roots []*x509.Certificate) (*adminclient.Conn, error) {
 	raw, err := c.handshake(ctx, p, roots)
 	if err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (c *client) dial(ctx context.Context, p pod, roots []*x509.Certificate) (*a
 }
 
 // reconnect rereads the pod and the roots, which a restart or a rotation may have changed.
-func (c *client) reconnect(ctx context.Context, name string) (net.Conn, error) {
+func (c *sharedClient) reconnect(ctx context.Context, name string) (net.Conn, error) {
 	roots, err := c.cluster.roots(ctx)
 	if err != nil {
 		return nil, err
@@ -123,7 +123,7 @@ func (c *client) reconnect(ctx context.Context, name string) (net.Conn, error) {
 	return c.handshake(ctx, c.cluster.pod(ctx, name), roots)
 }
 
-func (c *client) handshake(ctx context.Context, p pod, roots []*x509.Certificate) (net.Conn, error) {
+func (c *sharedClient) handshake(ctx context.Context, p pod, roots []*x509.Certificate) (net.Conn, error) {
 	if p.err != nil {
 		return nil, p.err
 	}

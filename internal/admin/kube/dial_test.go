@@ -352,7 +352,7 @@ func (f *fixture) request(name, signer string, c *tls.Certificate) string {
 
 func testRefusals(t *testing.T, f *fixture) {
 	own := issue(nil, pkix.Name{CommonName: "own"}, "")
-	good := f.request(sessionName(1), kubesession.SignerName, own)
+	good := f.request(sessionName(1), kubesession.SessionSigner, own)
 	for _, c := range []struct {
 		name  string
 		cert  *tls.Certificate
@@ -365,7 +365,7 @@ func testRefusals(t *testing.T, f *fixture) {
 		{good, nil, 0, "admin_wrong_key"},
 		{good, own, kubesession.SessionLifetime, "admin_expired"},
 		{f.request(sessionName(2), "example.org/other", own), own, 0, "admin_wrong_signer"},
-		{f.request("other", kubesession.SignerName, own), own, 0, "admin_unknown_session"},
+		{f.request("other", kubesession.SessionSigner, own), own, 0, "admin_unknown_session"},
 		{sessionName(3), own, 0, "admin_unknown_session"},
 	} {
 		f.ahead.Store(int64(c.ahead))
@@ -382,7 +382,7 @@ func testLimitAndOutage(t *testing.T, f *fixture) {
 	own := issue(nil, pkix.Name{CommonName: "own"}, "")
 	now := time.Now()
 	f.auth.Now = func() time.Time { return now }
-	good := f.request(sessionName(4), kubesession.SignerName, own)
+	good := f.request(sessionName(4), kubesession.SessionSigner, own)
 	want := func(name, want string) {
 		t.Helper()
 		if got := f.authenticate(name, own); got != want {

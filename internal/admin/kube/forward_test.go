@@ -44,7 +44,7 @@ func TestForwardErrors(t *testing.T) {
 				"clusters": [{"name": "c", "cluster": {"server": %q}}]}`, server.URL), 0o600))
 			cluster := must(openCluster(t.Context(), Address{Kubeconfig: kubeconfig}))
 
-			_, err := (&client{cluster: cluster}).handshake(t.Context(), pod{name: "chancery-0", port: 1}, nil)
+			_, err := (&sharedClient{cluster: cluster}).handshake(t.Context(), pod{name: "chancery-0", port: 1}, nil)
 			if !strings.Contains(fmt.Sprint(err), c.want) || errors.Is(err, adminclient.ErrUnreachable) != c.unreachable {
 				t.Errorf("got %v; want %q, and unreachable to be %t", err, c.want, c.unreachable)
 			}

@@ -55,7 +55,7 @@ func openSession(ctx context.Context, c *cluster) (_ *session, err error) {
 	}
 	// Only the key counts; the server reads nothing else from this certificate.
 	template := &x509.Certificate{
-		Subject:   pkix.Name{CommonName: kubesession.SignerName},
+		Subject:   pkix.Name{CommonName: kubesession.SessionSigner},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
@@ -77,13 +77,13 @@ func (s *session) current(ctx context.Context, refused string) (string, error) {
 		return s.name, nil
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader,
-		&x509.CertificateRequest{Subject: pkix.Name{CommonName: kubesession.SignerName}}, s.key)
+		&x509.CertificateRequest{Subject: pkix.Name{CommonName: kubesession.SessionSigner}}, s.key)
 	if err != nil {
 		return "", err
 	}
 	request := certificatesv1.CertificateSigningRequest{Spec: certificatesv1.CertificateSigningRequestSpec{
 		Request:    pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}),
-		SignerName: kubesession.SignerName, Usages: []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature},
+		SignerName: kubesession.SessionSigner, Usages: []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature},
 	}}
 	var random [16]byte
 	rand.Read(random[:])
@@ -126,14 +126,14 @@ func withRemedy(method string, err error) error {
 		return err
 	}
 	verb := kubesession.VerbAdmin
-	role := kubesession.AdminRole
+	role := kubesession.AdminClusterRole
 	if need == roles.Viewer {
 		verb = kubesession.VerbView
-		role = kubesession.ViewerRole
+		role = kubesession.ViewerClusterRole
 	}
 	return status.Errorf(codes.PermissionDenied,
 		"%s; the verb %s on %s.%s is needed, which a ClusterRoleBinding to the ClusterRole %s grants",
-		status.Convert(err).Message(), verb, kubesession.Resource, kubesession.Group, role)
+		status.Convert(err).Message(), verb, kubesession.RBACResource, kubesession.RBACGroup, role)
 }
 
 // stream names the session in a streaming call. That cannot be repeated, so a refusal only discards the session.

@@ -15,7 +15,7 @@ import (
 // Protection is how far the policies of a workload's pods protect it.
 type Protection struct {
 	Namespace                string
-	MutualTLS, Authorization coverage.Extent
+	MutualTLS, Authorization coverage.Coverage
 }
 
 // Protections has workloads by the fingerprint of their key.
@@ -62,10 +62,10 @@ func CoverWorkloads(
 			continue
 		}
 		last[workload] = evaluated{p.Cluster, p.Pod}
-		c := Protection{p.Namespace, coverage.None, coverage.None}
+		c := Protection{p.Namespace, coverage.CoversNone, coverage.CoversNone}
 		if set := setOf(p); set != nil { // nil while its cluster's policies are not synced, which the export reports
-			c.MutualTLS = coverage.MutualTLS(set)
-			c.Authorization = coverage.Authorization(set)
+			c.MutualTLS = coverage.MutualTLSCoverage(set)
+			c.Authorization = coverage.AuthorizationCoverage(set)
 		}
 		all.Add(workload, c)
 	}

@@ -19,8 +19,8 @@ const (
 	notSearched = ": a dry run searches only the log"
 )
 
-// Plan returns what a revocation would affect. Each replica searches its own log.
-func Plan(
+// PlanRevocation returns what a revocation would affect. Each replica searches its own log.
+func PlanRevocation(
 	ctx context.Context, address string, q *chanceryv1.RevokeRequest,
 ) (*chanceryv1.RevokeResponse, Delivery, error) {
 	all, err := adminclient.DialReplicas(ctx, address)
@@ -28,7 +28,7 @@ func Plan(
 		return nil, Delivery{}, err
 	}
 	defer all.Close()
-	plans, silent, err := adminclient.Ask(ctx, all, Timeout,
+	plans, silent, err := adminclient.Ask(ctx, all, RevokeTimeout,
 		func(ctx context.Context, r *adminclient.Replica) (*chanceryv1.RevokeResponse, error) {
 			if adminclient.IsRemote(address) || r.Conn.Relayed { // a viewer may call this one
 				return operatorv1.NewOperatorClient(r.Conn).PlanRevocation(ctx, q)
@@ -39,9 +39,9 @@ func Plan(
 		return nil, Delivery{}, err
 	}
 	sum := &chanceryv1.RevokeResponse{Downstream: plans[0].Value.GetDownstream()}
-	var answers []answer
+	var answers []revocationAnswer
 	for _, p := range plans {
-		answers = append(answers, answer{Replica: p.Replica, Value: p.Value})
+		answers = append(answers, revocationAnswer{Replica: p.Replica, Value: p.Value})
 		sum.ServerNode = cmp.Or(sum.ServerNode, p.Value.GetServerNode())
 		sum.Count += p.Value.GetCount()
 		sum.Certificates = append(sum.Certificates, p.Value.GetCertificates()...)
@@ -51,7 +51,7 @@ func Plan(
 	sum.Certificates = sum.Certificates[:min(len(sum.Certificates), maxListed)]
 	foundSerial := q.GetPredicate().GetSerial() != "" && sum.Count > 0
 	sum.MissingLogs = slices.DeleteFunc(sum.MissingLogs, func(line string) bool {
-		searched := slices.ContainsFunc(answers, func(a answer) bool {
+		searched := slices.ContainsFunc(answers, func(a revocationAnswer) bool {
 			return strings.HasPrefix(line, "log "+a.GetLogKey()+" ")
 		})
 		return strings.Contains(line, notSearched) && (searched || foundSerial)

@@ -24,10 +24,10 @@ import (
 )
 
 const (
-	// Timeout bounds a call to a server, which may have to read a whole log and then wait for agents.
-	Timeout = 2 * time.Minute
-	// DefaultWait is how long a server waits for other replicas and for agents.
-	DefaultWait = 5 * time.Second
+	// RevokeTimeout bounds a call to a server, which may have to read a whole log and then wait for agents.
+	RevokeTimeout = 2 * time.Minute
+	// DefaultRevokeWait is how long a server waits for other replicas and for agents.
+	DefaultRevokeWait = 5 * time.Second
 	// listTimeout bounds a call that only waits.
 	listTimeout = 75 * time.Second
 )
@@ -47,8 +47,8 @@ type Delivery struct {
 	Scoped       bool     `json:"scoped,omitempty"`      // the counts of agents are withheld, and 0
 }
 
-// report is what the responses of Revoke and ListRevocations have in common.
-type report interface {
+// revocationReport is what the responses of Revoke and ListRevocations have in common.
+type revocationReport interface {
 	GetAgents() uint32
 	GetAcknowledged() uint32
 	GetNotEnforcing() []string
@@ -58,10 +58,10 @@ type report interface {
 	GetPublished() *chanceryv1.PublishedCRLs
 }
 
-type answer = adminclient.Answer[report]
+type revocationAnswer = adminclient.Answer[revocationReport]
 
 // DeliveryOf returns what a single server reports.
-func DeliveryOf(r report) Delivery {
+func DeliveryOf(r revocationReport) Delivery {
 	return Delivery{
 		Agents: r.GetAgents(), Acknowledged: r.GetAcknowledged(), Unconfirmed: r.GetUnconfirmed(),
 		NotEnforcing: append([]string{}, r.GetNotEnforcing()...), Delayed: r.GetDelayed(),
@@ -98,7 +98,7 @@ func Revoke(
 		refused = status.Code(err) == codes.PermissionDenied
 		return resp, true, err
 	}
-	resp, d, err := follow(ctx, address, q.GetWait(), call)
+	resp, d, err := awaitDelivery(ctx, address, q.GetWait(), call)
 	if !refused || q.GetPredicate().GetSerial() == "" {
 		return resp, d, err
 	}
@@ -109,16 +109,16 @@ func Revoke(
 	defer all.Close()
 	for _, r := range all.Reached[1:] {
 		if refused && r.GetScoped() && !r.Conn.Relayed {
-			resp, d, err = followAt(ctx, r.Conn, address, q.GetWait(), call)
+			resp, d, err = awaitDeliveryAt(ctx, r.Conn, address, q.GetWait(), call)
 		}
 	}
 	return resp, d, err
 }
 
-// List returns the revocations.
-func List(ctx context.Context, address string) (*chanceryv1.ListRevocationsResponse, Delivery, error) {
-	wait := durationpb.New(DefaultWait)
-	return follow(ctx, address, wait, func(ctx context.Context, c chanceryv1.AdminClient) (
+// ListRevocations returns the revocations.
+func ListRevocations(ctx context.Context, address string) (*chanceryv1.ListRevocationsResponse, Delivery, error) {
+	wait := durationpb.New(DefaultRevokeWait)
+	return awaitDelivery(ctx, address, wait, func(ctx context.Context, c chanceryv1.AdminClient) (
 		*chanceryv1.ListRevocationsResponse, bool, error,
 	) {
 		resp, err := c.ListRevocations(ctx, &chanceryv1.ListRevocationsRequest{Wait: wait})
@@ -126,27 +126,27 @@ func List(ctx context.Context, address string) (*chanceryv1.ListRevocationsRespo
 	})
 }
 
-// follow calls one replica, and then asks the others for its CRLs. call also reports whether anything is revoked.
-func follow[R report](
+// awaitDelivery calls one replica, and then asks the others for its CRLs. call also reports whether anything is revoked.
+func awaitDelivery[R revocationReport](
 	ctx context.Context, address string, wait *durationpb.Duration,
 	call func(context.Context, chanceryv1.AdminClient) (R, bool, error),
 ) (resp R, d Delivery, _ error) {
-	limited, cancel := context.WithTimeout(ctx, Timeout)
+	limited, cancel := context.WithTimeout(ctx, RevokeTimeout)
 	defer cancel()
 	conn, err := adminclient.Dial(limited, address)
 	if err != nil {
 		return resp, d, err
 	}
 	defer conn.Close()
-	return followAt(ctx, conn, address, wait, call)
+	return awaitDeliveryAt(ctx, conn, address, wait, call)
 }
 
-// followAt is follow with a connection to one replica of the address.
-func followAt[R report](
+// awaitDeliveryAt is follow with a connection to one replica of the address.
+func awaitDeliveryAt[R revocationReport](
 	ctx context.Context, conn *adminclient.Conn, address string, wait *durationpb.Duration,
 	call func(context.Context, chanceryv1.AdminClient) (R, bool, error),
 ) (resp R, d Delivery, _ error) {
-	limited, cancel := context.WithTimeout(ctx, Timeout)
+	limited, cancel := context.WithTimeout(ctx, RevokeTimeout)
 	defer cancel()
 	first, err := adminclient.Identify(limited, conn)
 	if err != nil {
@@ -159,7 +159,7 @@ func followAt[R report](
 	d = DeliveryOf(resp)
 	d.Scoped = first.GetScoped()
 	if hasPeers(first) {
-		err = d.askPeers(ctx, address, answer{Replica: first, Value: resp}, wait)
+		err = d.askPeers(ctx, address, revocationAnswer{Replica: first, Value: resp}, wait)
 	} else if lag := lagging(resp); lag != "" {
 		d.Undelivered = []string{lag}
 	}
@@ -181,7 +181,7 @@ func hasPeers(r *adminclient.Replica) bool {
 }
 
 // lagging describes the agents of a replica that lack its CRLs, or returns "".
-func lagging(r report) string {
+func lagging(r revocationReport) string {
 	if r.GetAcknowledged() >= r.GetAgents() {
 		return ""
 	}
@@ -190,13 +190,13 @@ func lagging(r report) string {
 }
 
 // askPeers adds the agents of the other replicas.
-func (d *Delivery) askPeers(ctx context.Context, address string, first answer, wait *durationpb.Duration) error {
+func (d *Delivery) askPeers(ctx context.Context, address string, first revocationAnswer, wait *durationpb.Duration) error {
 	all := adminclient.DialPeers(ctx, address, first.Replica)
 	defer all.Close()
 	want := first.Value.GetPublished()
 	q := &chanceryv1.ListRevocationsRequest{Wait: wait, CrlNumber: want.GetNumber()}
 	answers, silent, err := adminclient.Ask(ctx, all, listTimeout,
-		func(ctx context.Context, r *adminclient.Replica) (report, error) {
+		func(ctx context.Context, r *adminclient.Replica) (revocationReport, error) {
 			if r.GetReplica() == first.GetReplica() {
 				return first.Value, nil
 			}
@@ -220,7 +220,7 @@ func (d *Delivery) askPeers(ctx context.Context, address string, first answer, w
 }
 
 // compare records what a replica's CRLs lack of those that the first one has published.
-func (d *Delivery) compare(a answer, want *chanceryv1.PublishedCRLs) {
+func (d *Delivery) compare(a revocationAnswer, want *chanceryv1.PublishedCRLs) {
 	name := a.GetReplica()
 	has := a.Value.GetPublished()
 	if has.GetNumber() < want.GetNumber() {
@@ -239,7 +239,7 @@ func (d *Delivery) compare(a answer, want *chanceryv1.PublishedCRLs) {
 }
 
 // count replaces one replica's agents with those of all.
-func (d *Delivery) count(answers []answer) {
+func (d *Delivery) count(answers []revocationAnswer) {
 	d.Agents = 0
 	d.Acknowledged = 0
 	for _, a := range answers {
@@ -248,7 +248,7 @@ func (d *Delivery) count(answers []answer) {
 		d.Replicas = append(d.Replicas, a.GetReplica())
 	}
 	slices.Sort(d.Replicas)
-	d.NotEnforcing = append([]string{}, adminclient.Lines(answers, report.GetNotEnforcing)...)
+	d.NotEnforcing = append([]string{}, adminclient.Lines(answers, revocationReport.GetNotEnforcing)...)
 }
 
 func agentsOf(replicas []string) []string {

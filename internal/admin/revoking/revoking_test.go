@@ -95,8 +95,8 @@ func TestRevocationIsCompleteOnlyAtTheAgentsOfEveryReplica(t *testing.T) {
 		"not named":      {func(_, c *replica) { c.hidden = true }, 4, 4, "", "the agents of replica c, which the server could not ask"},
 	} {
 		address := serve(t, x.change)
-		_, revoked, err := Revoke(t.Context(), address, &chanceryv1.RevokeRequest{Wait: durationpb.New(DefaultWait)})
-		_, listed, listErr := List(t.Context(), address)
+		_, revoked, err := Revoke(t.Context(), address, &chanceryv1.RevokeRequest{Wait: durationpb.New(DefaultRevokeWait)})
+		_, listed, listErr := ListRevocations(t.Context(), address)
 		if err = errors.Join(err, listErr); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
@@ -115,7 +115,7 @@ func TestRevocationIsCompleteOnlyAtTheAgentsOfEveryReplica(t *testing.T) {
 func TestAPlanNamesANodeOnWhichAnyReplicaHasRun(t *testing.T) {
 	for _, node := range []string{"", "n3"} {
 		address := serve(t, func(_, c *replica) { c.serverNode = node })
-		plan, _, err := Plan(t.Context(), address, &chanceryv1.RevokeRequest{DryRun: true})
+		plan, _, err := PlanRevocation(t.Context(), address, &chanceryv1.RevokeRequest{DryRun: true})
 		if err != nil || plan.GetServerNode() != node {
 			t.Errorf("got %v and %v, want the node %q", plan, err, node)
 		}

@@ -20,9 +20,9 @@ import (
 
 // Perform runs a change that is no RPC. The records that do announces describe it, and another gives its outcome.
 func Perform(ctx context.Context, name, target, change string, do func(context.Context) error) error {
-	d := action.Description{Action: name, Target: target, Change: change, Outcome: action.Pending}
-	request := &action.Request{Describe: func() action.Description { return d }}
-	err := do(action.With(ctx, request))
+	d := action.Description{Action: name, Target: target, Change: change, Outcome: action.OutcomePending}
+	request := &action.AdminRequest{Describe: func() action.Description { return d }}
+	err := do(action.WithRequest(ctx, request))
 	conclude(request, err)
 	return err
 }
@@ -33,26 +33,26 @@ type requestKey struct{}
 // perform is Perform for an RPC, whose request is in message once the handler has read it. A change that is refused
 // before its intent gets one record. That omits the request, which may be a secret in the wrong place.
 func (g *Guard) perform(ctx context.Context, method string, message *any, do func(context.Context) error) error {
-	request := &action.Request{Describe: func() action.Description { return describe(method, *message) }}
-	err := do(action.With(ctx, request))
-	if announced := conclude(request, err); !announced && err != nil && request.Describe().Outcome == action.Pending {
+	request := &action.AdminRequest{Describe: func() action.Description { return describe(method, *message) }}
+	err := do(action.WithRequest(ctx, request))
+	if announced := conclude(request, err); !announced && err != nil && request.Describe().Outcome == action.OutcomePending {
 		caller, _ := CallerOf(ctx)
 		_ = g.log.Note(audit.Record{ // the log reports its own errors
-			Event: audit.Admin, Actor: caller.Name, Action: path.Base(method), Outcome: action.Failed,
+			Event: audit.Admin, Actor: caller.Name, Action: path.Base(method), Outcome: action.OutcomeFailed,
 			Detail: "error: " + status.Code(err).String(),
 		})
 	}
 	return err
 }
 
-func conclude(request *action.Request, err error) (announced bool) {
+func conclude(request *action.AdminRequest, err error) (announced bool) {
 	switch s := status.Convert(err); s.Code() {
 	case codes.OK:
-		return request.Conclude(action.Succeeded, "")
+		return request.Conclude(action.OutcomeSucceeded, "")
 	case codes.Unknown, codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Internal:
-		return request.Conclude(action.Unknown, "error: "+s.Message())
+		return request.Conclude(action.OutcomeUnknown, "error: "+s.Message())
 	default:
-		return request.Conclude(action.Failed, "error: "+s.Message())
+		return request.Conclude(action.OutcomeFailed, "error: "+s.Message())
 	}
 }
 
@@ -60,15 +60,15 @@ func conclude(request *action.Request, err error) (announced bool) {
 var targetFields = []string{"name", "spiffe_id", "id", "identity", "serial", "node", "trust_domain", "to_domain"}
 
 // userInfo matches the part of a URL that may be a password.
-var userInfo = pattern.New(`://[^/"]*@`)
+var userInfo = pattern.NewPattern(`://[^/"]*@`)
 
 // describe returns the audit fields of an RPC. Its change is the request as JSON, without files such as CSRs.
 func describe(method string, request any) action.Description {
-	r := action.Description{Action: path.Base(method), Outcome: action.Read}
+	r := action.Description{Action: path.Base(method), Outcome: action.OutcomeRead}
 	if need, _ := roles.RoleFor(method); need < roles.Admin {
 		return r
 	}
-	r.Outcome = action.Pending
+	r.Outcome = action.OutcomePending
 	m, ok := request.(proto.Message)
 	if !ok {
 		return r
@@ -86,7 +86,7 @@ func describe(method string, request any) action.Description {
 		r.Change = userInfo().ReplaceAllString(string(data), "://xxxxx@")
 	}
 	if fields["dry_run"] == true {
-		r.Outcome = action.DryRun
+		r.Outcome = action.OutcomeDryRun
 	}
 	if predicate, ok := fields["predicate"].(map[string]any); ok {
 		fields = predicate

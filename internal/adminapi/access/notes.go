@@ -30,7 +30,7 @@ func NewNotes(log *audit.Log) *Notes { return &Notes{log: log, noted: map[[2]str
 func (n *Notes) Note(actor, what string) {
 	if n.due(actor, what) {
 		_ = n.log.Note(audit.Record{
-			Event: audit.Admin, Actor: actor, Outcome: action.Read, Detail: what + " (noted once an hour)",
+			Event: audit.Admin, Actor: actor, Outcome: action.OutcomeRead, Detail: what + " (noted once an hour)",
 		})
 	}
 }

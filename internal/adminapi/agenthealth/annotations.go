@@ -15,7 +15,7 @@ import (
 type choosingCluster interface {
 	Cluster
 	Ready() error
-	PodChoices(ctx context.Context, namespace, name, node string, hash []byte) (choice.Annotations, error)
+	PodChoices(ctx context.Context, namespace, name, node string, hash []byte) (choice.PodAnnotations, error)
 }
 
 // withoutMisannotated records the suspects that are refused because of their own annotation, and returns the others.
@@ -55,7 +55,7 @@ func (s *Service) annotationError(ctx context.Context, at agents.Origin, podHash
 }
 
 // checkChoices returns why a server refuses a pod with these annotations.
-func checkChoices(chosen choice.Annotations, checkKeyType func(ca.KeyType) error) error {
+func checkChoices(chosen choice.PodAnnotations, checkKeyType func(ca.KeyType) error) error {
 	keyType, _, err := chosen.Parse()
 	if err != nil || keyType == "" {
 		return err

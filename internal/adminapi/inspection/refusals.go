@@ -71,7 +71,7 @@ func (r *recentRefusals) add(key refusalKey, detail, remote string, limit int) {
 		if len(r.rows) >= limit {
 			oldest := r.order.Remove(r.order.Back()).(*refusal)
 			delete(r.rows, oldest.refusalKey)
-			lazymap.Add(r.bySource, oldest.source, -1)
+			lazymap.AddCount(r.bySource, oldest.source, -1)
 		}
 		e = r.order.PushFront(&refusal{refusalKey: key, first: now})
 		r.rows[key] = e

@@ -30,7 +30,7 @@ const (
 )
 
 var (
-	validPodName = pattern.New(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
+	validPodName = pattern.NewPattern(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
 )
 
 // subject is the pod or machine of a request. Apart from cluster, any field may be unknown.

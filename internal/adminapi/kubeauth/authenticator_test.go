@@ -50,7 +50,7 @@ func (c *cluster) grant(group, verb string) {
 	meta := metav1.ObjectMeta{Name: group}
 	rbac := c.api.Client.RbacV1()
 	c.must(rbac.ClusterRoles().Create(c.Context(), &rbacv1.ClusterRole{ObjectMeta: meta, Rules: []rbacv1.PolicyRule{
-		{APIGroups: []string{kubesession.Group}, Resources: []string{kubesession.Resource}, Verbs: []string{verb}},
+		{APIGroups: []string{kubesession.RBACGroup}, Resources: []string{kubesession.RBACResource}, Verbs: []string{verb}},
 		{APIGroups: []string{certificatesv1.GroupName}, Resources: []string{"*"}, Verbs: []string{"create"}},
 	}}, metav1.CreateOptions{}))
 	c.must(rbac.ClusterRoleBindings().Create(c.Context(), &rbacv1.ClusterRoleBinding{
@@ -124,11 +124,11 @@ func TestAuthenticator(t *testing.T) {
 	c.grant("admins", kubesession.VerbAdmin)
 	c.grant("viewers", kubesession.VerbView)
 	c.grant("readers", "get")
-	alice := c.session("alice", "admins", kubesession.SignerName)
-	victor := c.session("victor", "viewers", kubesession.SignerName)
-	reader := c.session("rita", "readers", kubesession.SignerName)
+	alice := c.session("alice", "admins", kubesession.SessionSigner)
+	victor := c.session("victor", "viewers", kubesession.SessionSigner)
+	reader := c.session("rita", "readers", kubesession.SessionSigner)
 	other := c.session("alice", "admins", "example.com/other")
-	leaving := c.session("alice", "admins", kubesession.SignerName)
+	leaving := c.session("alice", "admins", kubesession.SessionSigner)
 	start := time.Now()
 
 	t.Log("the user is the session's creator, and the caller must have its key")

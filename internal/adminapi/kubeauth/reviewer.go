@@ -59,7 +59,7 @@ func (r *reviewer) session(ctx context.Context, name string, key crypto.PublicKe
 		return nil, refuse("admin_unknown_session", "does not exist in the server's cluster")
 	case err != nil:
 		return nil, unavailable(err)
-	case s.Spec.SignerName != kubesession.SignerName:
+	case s.Spec.SignerName != kubesession.SessionSigner:
 		return nil, refuse("admin_wrong_signer", "is a request to another signer")
 	case !trust.SameKey(key, requestKey(s.Spec.Request)):
 		return nil, refuse("admin_wrong_key", "is for another key")
@@ -86,7 +86,7 @@ func (r *reviewer) allowed(ctx context.Context, user certificatesv1.CertificateS
 	review := &authorizationv1.SubjectAccessReview{Spec: authorizationv1.SubjectAccessReviewSpec{
 		User: user.Username, UID: user.UID, Groups: user.Groups, Extra: map[string]authorizationv1.ExtraValue{},
 		ResourceAttributes: &authorizationv1.ResourceAttributes{
-			Group: kubesession.Group, Resource: kubesession.Resource, Verb: verb,
+			Group: kubesession.RBACGroup, Resource: kubesession.RBACResource, Verb: verb,
 		},
 	}}
 	for key, values := range user.Extra {

@@ -59,7 +59,7 @@ func firstTime(path string) (first time.Time) {
 	}
 	if f, err := infile.OpenGuarded(path); err == nil {
 		defer f.Close()
-		_ = auditline.Each(f, read)
+		_ = auditline.EachLine(f, read)
 	} else {
 		_ = compressedLines(path+".zst", read)
 	}

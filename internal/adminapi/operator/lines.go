@@ -28,14 +28,14 @@ func linesBackward(path string, each func(line []byte, size int64) (bool, error)
 	var dropped int64 // bytes of that line which followed data
 	deliver := func(line []byte) (bool, error) {
 		size := int64(len(line)) + dropped
-		if dropped = 0; size > auditline.Max {
-			line = auditline.Abridge(line, size)
+		if dropped = 0; size > auditline.MaxLine {
+			line = auditline.AbridgeLine(line, size)
 		}
 		return each(line, size)
 	}
 	for offset := info.Size(); offset > 0; {
-		if extra := len(data) - auditline.Max; extra > 0 {
-			data = data[:auditline.Max]
+		if extra := len(data) - auditline.MaxLine; extra > 0 {
+			data = data[:auditline.MaxLine]
 			dropped += int64(extra)
 		}
 		n := min(offset, blockSize)
@@ -67,7 +67,7 @@ func compressedLines(path string, each func(line []byte, size int64) error) erro
 		return err
 	}
 	defer decoder.Close()
-	if err := auditline.Each(decoder, each); err != nil {
+	if err := auditline.EachLine(decoder, each); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	return nil

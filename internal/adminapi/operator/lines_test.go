@@ -19,10 +19,10 @@ func TestLongLinesDoNotBlindReaders(t *testing.T) {
 	const head = `{"time":"2026-01-01T00:00:0%dZ","event":"admin","actor":"victor","detail":"`
 	var text strings.Builder
 	var want []string
-	for i, size := range []int{6 << 20, 100, auditline.Max, auditline.Max + 1, 2 * (auditline.Max + 1), 100, 1 << 20} {
+	for i, size := range []int{6 << 20, 100, auditline.MaxLine, auditline.MaxLine + 1, 2 * (auditline.MaxLine + 1), 100, 1 << 20} {
 		start := fmt.Sprintf(head, i)
 		detail := strings.Repeat("x", size-len(start)-2)
-		if text.WriteString(start + detail + "\"}\n"); size > auditline.Max {
+		if text.WriteString(start + detail + "\"}\n"); size > auditline.MaxLine {
 			detail = fmt.Sprintf("a record of %d bytes is too long to show", size)
 		}
 		want = append(want, detail)

@@ -58,5 +58,5 @@ func (s *slots) add(caller access.Caller, n int) {
 		s.byViewer = map[string]int{}
 	}
 	s.viewers += n
-	lazymap.Add(s.byViewer, caller.Name, n)
+	lazymap.AddCount(s.byViewer, caller.Name, n)
 }

@@ -57,7 +57,7 @@ type Relay struct {
 	Fleet       fleetv1.FleetServer // answers the other replicas' SurveyWorkloads
 }
 
-func header(ctx context.Context, name string) string {
+func relayHeader(ctx context.Context, name string) string {
 	return strings.Join(metadata.ValueFromIncomingContext(ctx, name), ",")
 }
 
@@ -81,7 +81,7 @@ func (r *Relay) verify(other endorsement.Peer) error {
 // Call passes the call of an admitted caller to another replica.
 func (r *Relay) Call(request *operatorv1.Relayed, out grpc.ServerStreamingServer[operatorv1.Relayed]) error {
 	ctx := out.Context()
-	replica := header(ctx, roles.RelayReplica)
+	replica := relayHeader(ctx, roles.RelayReplica)
 	own := r.Own()
 	conn, err := r.dial(replica, own)
 	if err != nil {
@@ -89,7 +89,7 @@ func (r *Relay) Call(request *operatorv1.Relayed, out grpc.ServerStreamingServer
 	}
 	defer conn.Close()
 	caller, _ := access.CallerOf(ctx)
-	ctx = r.outgoing(ctx, own, replica, header(ctx, roles.RelayMethod), caller)
+	ctx = r.outgoing(ctx, own, replica, relayHeader(ctx, roles.RelayMethod), caller)
 	in, err := operatorv1.NewRelayClient(conn).Call(ctx, request)
 	for err == nil {
 		var response *operatorv1.Relayed
@@ -163,7 +163,7 @@ func (r *Relay) dial(replica string, own *trust.Identity) (*adminclient.Conn, er
 
 // explainingDialer returns a dialer whose errors include the earlier ones, because gRPC reports only the last.
 func explainingDialer() func(context.Context, string) (net.Conn, error) {
-	dial := host.Dialer(new(net.Dialer))
+	dial := host.DirectDialer(new(net.Dialer))
 	var mu sync.Mutex
 	var failures []string
 	return func(ctx context.Context, address string) (net.Conn, error) {
@@ -188,30 +188,30 @@ func (r *Relay) Desc(handlers *access.Relayed) *grpc.ServiceDesc {
 		}
 		var caller access.Caller
 		if err == nil {
-			err = json.Unmarshal([]byte(header(ctx, callerHeader)), &caller)
+			err = json.Unmarshal([]byte(relayHeader(ctx, callerHeader)), &caller)
 		}
 		switch own := r.Board.Replica(); {
 		case err != nil:
 			return status.Errorf(codes.PermissionDenied, "only a replica of this CA may relay calls: %v", err)
-		case header(ctx, roles.RelayReplica) != own:
+		case relayHeader(ctx, roles.RelayReplica) != own:
 			return status.Errorf(codes.FailedPrecondition, "replica %s answers at its address", own)
-		case header(ctx, roles.RelayMethod) == ownSurvey:
+		case relayHeader(ctx, roles.RelayMethod) == ownSurvey:
 			survey, err := r.Fleet.SurveyWorkloads(ctx, nil)
 			if err != nil {
 				return err
 			}
 			return stream.SendMsg(survey)
 		}
-		return handlers.Serve(caller, header(ctx, roles.RelayMethod), stream)
+		return handlers.Serve(caller, relayHeader(ctx, roles.RelayMethod), stream)
 	}
 	desc := operatorv1.Relay_ServiceDesc
 	desc.Streams = []grpc.StreamDesc{{StreamName: "Call", ServerStreams: true, Handler: serve}}
 	return &desc
 }
 
-// Addresses returns where other hosts may reach a listener. If it listens on all addresses, those are the host's, and
+// RelayAddresses returns where other hosts may reach a listener. If it listens on all addresses, those are the host's, and
 // then its name.
-func Addresses(listener *net.TCPAddr) (all []string) {
+func RelayAddresses(listener *net.TCPAddr) (all []string) {
 	if !listener.IP.IsUnspecified() {
 		return []string{listener.String()}
 	}

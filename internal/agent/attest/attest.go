@@ -29,25 +29,25 @@ type Attestor struct{ pattern *regexp.Regexp }
 
 // The parts of a pod's cgroup path.
 const (
-	podUID   = `([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12})`
-	qos      = `(?:burstable|besteffort)`
-	slice    = `/(?:[a-z0-9_]+-)*kubepods`
-	top      = `(?:/kubepods|` + slice + `\.slice)`
-	class    = `(?:/` + qos + `|` + slice + `-` + qos + `\.slice)?`
-	podSlice = slice + `(?:-` + qos + `)?-pod` + podUID + `\.slice`
-	pod      = `(?:/pod` + podUID + `|` + podSlice + `)/`
+	cgroupPodUID   = `([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12})`
+	cgroupQoS      = `(?:burstable|besteffort)`
+	cgroupSlice    = `/(?:[a-z0-9_]+-)*kubepods`
+	cgroupTop      = `(?:/kubepods|` + cgroupSlice + `\.slice)`
+	cgroupClass    = `(?:/` + cgroupQoS + `|` + cgroupSlice + `-` + cgroupQoS + `\.slice)?`
+	cgroupPodSlice = cgroupSlice + `(?:-` + cgroupQoS + `)?-pod` + cgroupPodUID + `\.slice`
+	cgroupPodPart  = `(?:/pod` + cgroupPodUID + `|` + cgroupPodSlice + `)/`
 	// An agent in its own cgroup namespace sees paths relative to its container.
-	up = `(?:/\.\.)+`
+	cgroupUp = `(?:/\.\.)+`
 	// containerd with the cgroupfs driver under a kubelet with the systemd driver.
-	mixed = `(?:/system\.slice/(?:containerd|k3s|k3s-agent|rke2-agent|rke2-server)\.service|` + up + `)?` + podSlice + `:`
+	cgroupMixed = `(?:/system\.slice/(?:containerd|k3s|k3s-agent|rke2-agent|rke2-server)\.service|` + cgroupUp + `)?` + cgroupPodSlice + `:`
 )
 
-// New returns an attestor for a kubelet with this cgroupRoot. If it is empty, the attestor knows the usual roots and
+// NewAttestor returns an attestor for a kubelet with this cgroupRoot. If it is empty, the attestor knows the usual roots and
 // the one above this process's own pod, which differs per node where nodes are containers.
 //
 // A path is matched from its start, through directories that only root can create. A pod or a user with a delegated
 // cgroup can name subdirectories freely, so a pod UID found further down proves nothing.
-func New(cgroupRoot string) *Attestor {
+func NewAttestor(cgroupRoot string) *Attestor {
 	own, _ := os.ReadFile("/proc/self/cgroup") // without it, the usual roots remain
 	return newAttestor(cgroupRoot, string(own))
 }
@@ -58,12 +58,12 @@ func newAttestor(cgroupRoot, ownCgroups string) *Attestor {
 		// Own roots come first: on a node that is itself a pod, the usual ones would match that outer pod.
 		root = `(?:` + strings.Join(append(rootPatterns(ownCgroups), `/kubelet`, `/kubelet\.slice`, ``), `|`) + `)`
 	}
-	return &Attestor{regexp.MustCompile(`^(?:(?:(?:` + up + `)?` + root + top + `|` + up + `)` + class + pod + `|` + mixed + `)`)}
+	return &Attestor{regexp.MustCompile(`^(?:(?:(?:` + cgroupUp + `)?` + root + cgroupTop + `|` + cgroupUp + `)` + cgroupClass + cgroupPodPart + `|` + cgroupMixed + `)`)}
 }
 
 // rootPatterns returns what precedes the innermost pod in each line of /proc/PID/cgroup, quoted.
 func rootPatterns(cgroups string) (roots []string) {
-	line := regexp.MustCompile(`(?m)^[^:\n]*:[^:\n]*:(/.*)` + top + class + pod)
+	line := regexp.MustCompile(`(?m)^[^:\n]*:[^:\n]*:(/.*)` + cgroupTop + cgroupClass + cgroupPodPart)
 	for _, match := range line.FindAllStringSubmatch(cgroups, -1) {
 		if root := regexp.QuoteMeta(strings.ToValidUTF8(match[1], "?")); !slices.Contains(roots, root) {
 			roots = append(roots, root)

@@ -81,7 +81,7 @@ func TestUnverifiableProcesses(t *testing.T) {
 		ReasonNotVisible: {},
 		ReasonExited:     {PID: int32(os.Getpid()), Start: 1}, // an earlier process with this PID
 	} {
-		_, err := New("").PodUID(peer)
+		_, err := NewAttestor("").PodUID(peer)
 		if r, ok := errors.AsType[*sds.Refused](err); !ok || r.Reason != want {
 			t.Errorf("got %v, want %s", err, want)
 		}
@@ -116,7 +116,7 @@ func TestAProcessOutsideTheKubeletsCgroupsHasNoPod(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	attestor := &Attestor{regexp.MustCompile(`^/no-such-root/` + podUID)} // the test itself may run in a pod
+	attestor := &Attestor{regexp.MustCompile(`^/no-such-root/` + cgroupPodUID)} // the test itself may run in a pod
 	_, err = attestor.PodUID(self.(socket.Info).Peer)
 	if r, ok := errors.AsType[*sds.Refused](err); !ok || r.Reason != ReasonNotInPod {
 		t.Errorf("got %v", err)

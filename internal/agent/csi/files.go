@@ -39,7 +39,7 @@ const (
 )
 
 // targetPath matches the kubelet's path for a volume, below its directory. It captures the pod's UID.
-var targetPath = pattern.New(`^/pods/([^/]+)/volumes/kubernetes\.io~csi/[^/]+/mount$`)
+var targetPath = pattern.NewPattern(`^/pods/([^/]+)/volumes/kubernetes\.io~csi/[^/]+/mount$`)
 
 // Content is what a volume's attributes choose.
 type Content struct {

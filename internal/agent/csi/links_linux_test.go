@@ -12,7 +12,7 @@ import (
 )
 
 func TestTargetBehindAnotherUsersLinkIsRefused(t *testing.T) {
-	needs.Root(t)
+	needs.NeedRoot(t)
 	d := &driver{Config: Config{KubeletDir: t.TempDir(), SocketDir: t.TempDir()}}
 	t.Chdir(d.KubeletDir)
 	if err := errors.Join(os.MkdirAll("private/mount", 0o700), os.MkdirAll("pods/a", 0o700), os.Chmod("pods/a", 0o777),

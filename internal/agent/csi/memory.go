@@ -38,8 +38,8 @@ type CRLs struct {
 // NewMemory follows the control group's limit, or else the chart's default. It also keeps Go's soft limit at the part
 // that the files leave, until ctx is canceled.
 func NewMemory(ctx context.Context) *Memory {
-	m := newMemory(func() int64 { return cmp.Or(memlimit.Cgroup(), volumes.DefaultMemory) })
-	go memlimit.Keep(ctx, func() int64 { return max(volumes.Heap(int(m.volumes.Load())), memlimit.InUse()/4*5) })
+	m := newMemory(func() int64 { return cmp.Or(memlimit.MemoryLimit(), volumes.DefaultMemory) })
+	go memlimit.KeepMemoryLimit(ctx, func() int64 { return max(volumes.Heap(int(m.volumes.Load())), memlimit.MemoryInUse()/4*5) })
 	return m
 }
 

@@ -12,8 +12,8 @@ package kubesession
 import "time"
 
 const (
-	// SignerName marks a CertificateSigningRequest as a session.
-	SignerName = "chancery.dev/admin-session"
+	// SessionSigner marks a CertificateSigningRequest as a session.
+	SessionSigner = "chancery.dev/admin-session"
 	// SessionPrefix starts the name of a session; 32 random hex digits follow. A controller that files requests for
 	// other people's keys does not choose such names, so it cannot be made to lend its identity.
 	SessionPrefix = "chancery-admin-"
@@ -26,15 +26,15 @@ const (
 // The permissions that RBAC decides. They are cluster-scoped, so that no RoleBinding grants them, and have verbs of
 // their own, so that a role that may read everything does not either.
 const (
-	Group      = "admin.chancery.dev"
-	Resource   = "servers"
-	VerbView   = "view"
-	VerbAdmin  = "administer"
-	VerbManage = "manage" // the scopes that list the user in the server's config
+	RBACGroup    = "admin.chancery.dev"
+	RBACResource = "servers"
+	VerbView     = "view"
+	VerbAdmin    = "administer"
+	VerbManage   = "manage" // the scopes that list the user in the server's config
 )
 
 // The ClusterRoles of the chart.
 const (
-	ViewerRole = "chancery-viewer"
-	AdminRole  = "chancery-admin"
+	ViewerClusterRole = "chancery-viewer"
+	AdminClusterRole  = "chancery-admin"
 )

@@ -24,9 +24,9 @@ func Cause(err error) string {
 }
 
 // Plain wraps err in an error whose text is its Cause.
-func Plain(err error) error { return plain{err} }
+func Plain(err error) error { return plainError{err} }
 
-type plain struct{ err error }
+type plainError struct{ err error }
 
-func (p plain) Error() string { return Cause(p.err) }
-func (p plain) Unwrap() error { return p.err }
+func (p plainError) Error() string { return Cause(p.err) }
+func (p plainError) Unwrap() error { return p.err }

@@ -82,7 +82,7 @@ func (x *Exchange) follow(ctx context.Context, s *global.Source) {
 
 // anyReplica returns a random address of a server's name, so that one faulty replica does not get every attempt.
 func anyReplica(ctx context.Context, server string) (string, error) {
-	if outbound.Proxy(server) != nil { // the proxy resolves the name
+	if outbound.ProxyFor(server) != nil { // the proxy resolves the name
 		return server, nil
 	}
 	name, port, _ := net.SplitHostPort(server) // the config is valid
@@ -101,7 +101,7 @@ func (x *Exchange) dial(ctx context.Context, s *global.Source, own *trust.Identi
 	}
 	verify := func(other endorsement.Peer) error { return x.verifyServer(other, s.Name) }
 	return grpc.NewClient("passthrough:///"+address, servercert.Credentials(own, verify),
-		grpc.WithContextDialer(outbound.New().To(s.Server)), grpc.WithAuthority(s.Server))
+		grpc.WithContextDialer(outbound.NewDialer().To(s.Server)), grpc.WithAuthority(s.Server))
 }
 
 func (x *Exchange) verifyServer(other endorsement.Peer, cluster string) error {

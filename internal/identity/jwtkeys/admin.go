@@ -165,7 +165,7 @@ func (c *Controller) list() *jwtv1.JWTKeyList {
 		if k.State == document.JWTActive && c.settings != nil {
 			k.Until = k.Since.Add(c.settings.keyLifetime)
 		}
-		info.Until = prototime.New(k.Until)
+		info.Until = prototime.Timestamp(k.Until)
 		if len(info.WaitingFor) > 0 && time.Since(k.Since) >= stalledAfter {
 			list.Stalled = cmp.Or(list.Stalled, fmt.Sprintf("%s key %s waits for replica %s",
 				k.State, k.ID, strings.Join(info.WaitingFor, ", ")))

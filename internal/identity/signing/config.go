@@ -52,8 +52,8 @@ type RequesterConfig struct {
 	IDs []string `json:"ids"`
 }
 
-// Plan is a validated Config. It is nil if nothing is signed.
-type Plan struct {
+// Settings is a validated Config. It is nil if nothing is signed.
+type Settings struct {
 	cluster    clusters.Config
 	pods       string // signer name; empty for none
 	life       time.Duration
@@ -67,7 +67,7 @@ const maxBackdate = 3 * time.Minute
 
 const leastLife = time.Hour
 
-var signerForm = pattern.New(`^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/[a-zA-Z0-9]([-a-zA-Z0-9._:]{0,200}[a-zA-Z0-9])?$`)
+var signerForm = pattern.NewPattern(`^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/[a-zA-Z0-9]([-a-zA-Z0-9._:]{0,200}[a-zA-Z0-9])?$`)
 
 // CheckSigner checks a signer name.
 func CheckSigner(field, name string) error {
@@ -82,14 +82,14 @@ func CheckSigner(field, name string) error {
 }
 
 // Parse checks a config; nil gives nil.
-func Parse(c *Config, profile *ca.Profile, all *clusters.Clusters) (*Plan, error) {
+func Parse(c *Config, profile *ca.Profile, all *clusters.Clusters) (*Settings, error) {
 	if c == nil {
 		return nil, nil
 	}
 	if c.PodCertificates == nil && c.CSRSigner == nil {
 		return nil, fmt.Errorf("signing: neither podCertificates nor csrSigner is set; set one, or remove signing")
 	}
-	p := &Plan{}
+	p := &Settings{}
 	var err error
 	p.cluster, err = all.WithServer("signing.cluster", c.Cluster)
 	if err != nil {
@@ -113,7 +113,7 @@ func Parse(c *Config, profile *ca.Profile, all *clusters.Clusters) (*Plan, error
 	return p, nil
 }
 
-func (p *Plan) parsePods(c PodsConfig, profile *ca.Profile) (err error) {
+func (p *Settings) parsePods(c PodsConfig, profile *ca.Profile) (err error) {
 	const field = "signing.podCertificates"
 	if err := CheckSigner(field+".signerName", c.SignerName); err != nil {
 		return err
@@ -139,7 +139,7 @@ func (p *Plan) parsePods(c PodsConfig, profile *ca.Profile) (err error) {
 	return nil
 }
 
-func (p *Plan) parseNamed(c NamedConfig) error {
+func (p *Settings) parseNamed(c NamedConfig) error {
 	const field = "signing.csrSigner"
 	if err := CheckSigner(field+".signerName", c.SignerName); err != nil {
 		return err

@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Env holds the parts of a server that a Signer needs.
+// Env holds the parts of a server that a Service needs.
 type Env struct {
 	Domain      trust.Domain
 	Authority   *authority.Manager
@@ -34,31 +34,31 @@ type Env struct {
 	Logger      *slog.Logger
 	Metrics     prometheus.Registerer
 
-	DerivesNames func() bool // see signers.Config
+	DerivesNames func() bool // see signers.SignerConfig
 }
 
-// Signer signs Kubernetes certificate requests. A nil Signer does nothing.
-type Signer struct{ controller *kubesigners.Controller }
+// Service signs Kubernetes certificate requests. A nil Service does nothing.
+type Service struct{ controller *kubesigners.Controller }
 
-// Open creates the signer without contacting the API server. A nil Plan returns nil.
-func (p *Plan) Open(e Env) (*Signer, error) {
+// Open creates the signer without contacting the API server. A nil Settings returns nil.
+func (p *Settings) Open(e Env) (*Service, error) {
 	if p == nil {
 		return nil, nil
 	}
-	signer := signers.New(signers.Config{
+	signer := signers.NewSigner(signers.SignerConfig{
 		Domain: e.Domain, IssuerFor: e.Authority.IssuerFor, IssuerOf: e.issuerOf, Profile: e.Profile,
 		Cluster: p.cluster.Name, Alive: e.Clusters[p.cluster.Name].Cluster.Alive, PodLife: p.life,
 		Requesters: p.requesters, Root: p.root, Log: e.Log, Sampler: e.Sampler, Ledger: e.Agents.Ledger(),
 		Issued: e.Agents.Issued, Revocations: e.Revocations, Logger: e.Logger, DerivesNames: e.DerivesNames,
 	})
-	c, err := kubesigners.New(kubesigners.Config{
+	c, err := kubesigners.NewController(kubesigners.ControllerConfig{
 		Kubeconfig: p.cluster.Kubeconfig, PodSigner: p.pods, NamedSigner: p.named, Drives: e.Authority.IsLeader,
 		Logger: e.Logger, Metrics: e.Metrics,
 	}, signer)
 	if err != nil {
 		return nil, fmt.Errorf("signing: %w", err)
 	}
-	return &Signer{c}, nil
+	return &Service{c}, nil
 }
 
 // issuerOf returns the issuer for an identity, which is issued exactly as requested or not at all.
@@ -74,7 +74,7 @@ func (e Env) issuerOf(id trust.ID) (*ca.Issuer, error) {
 }
 
 // Run signs until ctx is canceled.
-func (s *Signer) Run(ctx context.Context) error {
+func (s *Service) Run(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
@@ -82,7 +82,7 @@ func (s *Signer) Run(ctx context.Context) error {
 }
 
 // Problems is the health check of signing. s may be nil.
-func (s *Signer) Problems() []*health.Result {
+func (s *Service) Problems() []*health.Result {
 	if s == nil {
 		return nil
 	}

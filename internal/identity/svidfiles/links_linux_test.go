@@ -16,7 +16,7 @@ import (
 
 // TestOwnerOfTheDirectoryCannotRedirectRoot replaces the sets, or the directory itself, before each step of a write.
 func TestOwnerOfTheDirectoryCannotRedirectRoot(t *testing.T) {
-	needs.Root(t)
+	needs.NeedRoot(t)
 	linkTo := func(target, name string) error { return errors.Join(os.Symlink(target, name), os.Lchown(name, 1, 1)) }
 	for name, c := range map[string]struct {
 		pattern, secret string
@@ -74,7 +74,7 @@ func TestRenamedDirectoryIsNotOpenedUp(t *testing.T) {
 }
 
 func TestPIDFileIsNotAnotherUsersLink(t *testing.T) {
-	needs.Root(t)
+	needs.NeedRoot(t)
 	t.Chdir(t.TempDir())
 	must(t, errors.Join(os.WriteFile("roots.pid", []byte("12345\n"), 0o644), os.Mkdir("run", 0o755),
 		os.Chown("run", 1, 1), os.Symlink("../roots.pid", "run/web.pid"), os.Lchown("run/web.pid", 1, 1)))

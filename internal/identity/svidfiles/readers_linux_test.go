@@ -132,7 +132,7 @@ func TestFollowReportsEachChangeOfAReader(t *testing.T) {
 
 // withoutAccessTimes returns a directory that is mounted with noatime.
 func withoutAccessTimes(t *testing.T) string {
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	dir := t.TempDir()
 	must(t, unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOATIME, ""))
 	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })

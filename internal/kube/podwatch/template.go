@@ -45,7 +45,7 @@ type Template struct {
 	// Needs.Labels, and cut short if they are too long to be valid.
 	Probe, KeysInMemory string
 	// Choices are the annotations about the pod's SVIDs.
-	Choices choice.Annotations
+	Choices choice.PodAnnotations
 
 	// These are set with Needs.Mesh. Annotations are those of MeshEntries, and nil if MetadataSize exceeds MaxMetadata.
 	Annotations          map[string]string
@@ -75,7 +75,7 @@ func MeshEntries(all map[string]string) map[string]string { return entriesOf(all
 func entriesOf(all map[string]string, domains ...string) (kept map[string]string) {
 	for key, value := range all {
 		if slices.ContainsFunc(domains, func(d string) bool { return strings.Contains(key, d) }) {
-			kept = lazymap.With(kept, key, value)
+			kept = lazymap.Put(kept, key, value)
 		}
 	}
 	return kept
@@ -93,7 +93,7 @@ func Owner(kind, name string, labels map[string]string) (_, _ string) {
 type templates struct{ sharedValues[Template] }
 
 func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
-	t := Template{Namespace: o.Namespace, Account: o.Spec.ServiceAccountName, Choices: choice.Of(o.Annotations)}
+	t := Template{Namespace: o.Namespace, Account: o.Spec.ServiceAccountName, Choices: choice.AnnotationsOf(o.Annotations)}
 	t.Injected = enforcement.OfPod(o.Labels, nil) == enforcement.Injected
 	t.Sidecar = enforcement.HasIstioSidecar(o.Labels, o.Annotations)
 	t.Ambient = enforcement.OfPod(nil, o.Annotations) == enforcement.Ztunnel
@@ -106,8 +106,8 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 		}
 	}
 	if needs.Labels {
-		t.Probe = strings.Clone(text.Clip(o.Annotations[choice.Probe], maxProbe))
-		t.KeysInMemory = strings.Clone(text.Clip(o.Annotations[choice.KeysInMemory], maxProbe))
+		t.Probe = strings.Clone(text.Clip(o.Annotations[choice.ProbeAnnotation], maxProbe))
+		t.KeysInMemory = strings.Clone(text.Clip(o.Annotations[choice.KeysInMemoryAnnotation], maxProbe))
 	}
 	if needs.Mesh {
 		t.Annotations = MeshEntries(o.Annotations)

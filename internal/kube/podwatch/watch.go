@@ -49,10 +49,10 @@ type Needs struct {
 }
 
 // Names holds the pods of a namespace by their name.
-type Names = keyed.Set[string, Pod]
+type Names = keyed.Keyed[string, Pod]
 
 // NewNames returns an empty Names.
-func NewNames() *Names { return keyed.New(func(p *Pod) string { return p.Name }) }
+func NewNames() *Names { return keyed.NewKeyed(func(p *Pod) string { return p.Name }) }
 
 // Watch holds the live pods of one cluster. It is safe for concurrent use.
 type Watch struct {

@@ -114,7 +114,7 @@ func checkAttributes(attributes map[string]string, add func(format string, args 
 	}
 }
 
-var postgresImage = pattern.New(`(^|/)(postgres|postgresql|postgis|pgvector|timescaledb(-ha)?)([:@][^/]*)?$`)
+var postgresImage = pattern.NewPattern(`(^|/)(postgres|postgresql|postgis|pgvector|timescaledb(-ha)?)([:@][^/]*)?$`)
 
 // refusesOpenKey reports whether a container gives the key in dir to PostgreSQL's server or to its client library.
 func refusesOpenKey(c *corev1.Container, dir string) bool {

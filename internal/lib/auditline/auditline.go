@@ -12,15 +12,15 @@ import (
 	"time"
 )
 
-// Max is the length of the longest line that is read whole. The writer's lines are shorter.
-const Max = 320 << 10
+// MaxLine is the length of the longest line that is read whole. The writer's lines are shorter.
+const MaxLine = 320 << 10
 
 // maxActor bounds the actor of an abridged record.
 const maxActor = 2048
 
-// Abridge returns the record that stands for a line of the given size, with the time, event and actor that its head
+// AbridgeLine returns the record that stands for a line of the given size, with the time, event and actor that its head
 // has. The result is empty if the line is not a record.
-func Abridge(head []byte, size int64) []byte {
+func AbridgeLine(head []byte, size int64) []byte {
 	var r struct {
 		Time   time.Time `json:"time"`
 		Event  string    `json:"event"`
@@ -28,7 +28,7 @@ func Abridge(head []byte, size int64) []byte {
 		Detail string    `json:"detail"`
 	}
 	read := func(key string, to any) {
-		if _, rest, ok := bytes.Cut(head[:min(len(head), Max)], []byte(`"`+key+`":`)); ok {
+		if _, rest, ok := bytes.Cut(head[:min(len(head), MaxLine)], []byte(`"`+key+`":`)); ok {
 			_ = json.NewDecoder(bytes.NewReader(rest[:min(len(rest), maxActor)])).Decode(to) // stays zero if invalid
 		}
 	}
@@ -43,9 +43,9 @@ func Abridge(head []byte, size int64) []byte {
 	return line
 }
 
-// Each calls each for the lines of r, in order, with their original sizes. A line is valid only during the call.
-func Each(r io.Reader, each func(line []byte, size int64) error) error {
-	in := bufio.NewReaderSize(r, Max+1)
+// EachLine calls each for the lines of r, in order, with their original sizes. A line is valid only during the call.
+func EachLine(r io.Reader, each func(line []byte, size int64) error) error {
+	in := bufio.NewReaderSize(r, MaxLine+1)
 	for {
 		line, err := in.ReadSlice('\n')
 		var head []byte
@@ -60,7 +60,7 @@ func Each(r io.Reader, each func(line []byte, size int64) error) error {
 		}
 		line = bytes.TrimSuffix(line, []byte("\n"))
 		if size += int64(len(line)); head != nil {
-			line = Abridge(head, size)
+			line = AbridgeLine(head, size)
 		}
 		if err == nil || size > 0 {
 			if err := each(line, size); err != nil {

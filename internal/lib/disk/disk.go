@@ -18,14 +18,14 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
-// timeout is how long a caller waits for the disk.
-const timeout = 5 * time.Second
+// hangTimeout is how long a caller waits for the disk.
+const hangTimeout = 5 * time.Second
 
 // ErrHangs means that a change is still pending. Its caller need not repeat it.
 var ErrHangs = errors.New("the disk does not respond")
 
-// file has a change that is running or has failed.
-type file struct {
+// pendingFile has a change that is running or has failed.
+type pendingFile struct {
 	change  func() error  // the latest
 	changes int           // counts them
 	done    chan struct{} // closed when the latest has returned; nil if none is running
@@ -33,25 +33,25 @@ type file struct {
 }
 
 var (
-	mu    sync.Mutex // guards files and their fields
-	files = map[string]*file{}
+	pendingMu    sync.Mutex // guards files and their fields
+	pendingFiles = map[string]*pendingFile{}
 )
 
-// Do runs a change of a file after the running one, and in place of any that has yet to start. If the disk hangs, it
+// Bounded runs a change of a file after the running one, and in place of any that has yet to start. If the disk hangs, it
 // returns an error and the change happens later; callers for that directory then do not wait at all.
-func Do(path string, change func() error) error {
-	mu.Lock()
-	defer mu.Unlock()
-	f := files[path]
+func Bounded(path string, change func() error) error {
+	pendingMu.Lock()
+	defer pendingMu.Unlock()
+	f := pendingFiles[path]
 	if f == nil {
-		f = new(file)
-		files[path] = f
+		f = new(pendingFile)
+		pendingFiles[path] = f
 	}
 	f.change = change
 	f.changes++
 	done := f.start(path)
-	wait := timeout
-	for other, o := range files {
+	wait := hangTimeout
+	for other, o := range pendingFiles {
 		if errors.Is(o.err, ErrHangs) && filepath.Dir(other) == filepath.Dir(path) {
 			wait = 0
 		}
@@ -65,8 +65,8 @@ func Do(path string, change func() error) error {
 
 // await releases mu until done is closed or the limit has passed.
 func await(done <-chan struct{}, limit time.Duration) {
-	mu.Unlock()
-	defer mu.Lock()
+	pendingMu.Unlock()
+	defer pendingMu.Lock()
 	select {
 	case <-done:
 	case <-time.After(limit):
@@ -74,7 +74,7 @@ func await(done <-chan struct{}, limit time.Duration) {
 }
 
 // start has the latest change run. mu is held.
-func (f *file) start(path string) chan struct{} {
+func (f *pendingFile) start(path string) chan struct{} {
 	if f.done == nil {
 		f.done = make(chan struct{})
 		go f.run(path)
@@ -82,27 +82,27 @@ func (f *file) start(path string) chan struct{} {
 	return f.done
 }
 
-func (f *file) run(path string) {
-	mu.Lock()
-	defer mu.Unlock()
+func (f *pendingFile) run(path string) {
+	pendingMu.Lock()
+	defer pendingMu.Unlock()
 	for ran := 0; ran != f.changes; {
 		ran = f.changes
 		change := f.change
-		mu.Unlock()
+		pendingMu.Unlock()
 		err := change()
-		mu.Lock()
+		pendingMu.Lock()
 		f.err = err
 	}
 	close(f.done)
 	f.done = nil
 	if f.err == nil {
-		delete(files, path)
+		delete(pendingFiles, path)
 	}
 }
 
-// Remove is Do for the removal of a file, which need not exist.
-func Remove(path string) error {
-	return Do(path, func() error {
+// RemoveBounded is Bounded for the removal of a file, which need not exist.
+func RemoveBounded(path string) error {
+	return Bounded(path, func() error {
 		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) { // a read-only disk would not say so
 			return nil
 		}
@@ -119,7 +119,7 @@ func Faulty(err error) bool {
 // Lock creates a lock file and locks it; see sys.TryLock. On a faulty disk it locks the existing file, or returns nil
 // if there is none.
 func Lock(path string, flag int) (*os.File, error) {
-	err := Do(path, func() error {
+	err := Bounded(path, func() error {
 		f, err := sys.OpenFile(path, os.O_RDWR|os.O_CREATE|flag, 0o600)
 		if err != nil {
 			return err
@@ -160,10 +160,10 @@ func (p Prefixes) has(path string) bool {
 
 // Retry starts the failed changes again, and returns the last error of the first such file.
 func (p Prefixes) Retry() (first error) {
-	mu.Lock()
-	defer mu.Unlock()
-	for _, path := range slices.Backward(slices.Sorted(maps.Keys(files))) {
-		if f := files[path]; f.err != nil && p.has(path) {
+	pendingMu.Lock()
+	defer pendingMu.Unlock()
+	for _, path := range slices.Backward(slices.Sorted(maps.Keys(pendingFiles))) {
+		if f := pendingFiles[path]; f.err != nil && p.has(path) {
 			first = f.err
 			f.start(path)
 		}
@@ -174,13 +174,13 @@ func (p Prefixes) Retry() (first error) {
 // Close leaves the files to their next owner. It waits for the running changes unless they hang, and drops the failed
 // ones.
 func (p Prefixes) Close() {
-	mu.Lock()
-	defer mu.Unlock()
-	end := time.Now().Add(timeout)
-	for path, f := range maps.Clone(files) {
+	pendingMu.Lock()
+	defer pendingMu.Unlock()
+	end := time.Now().Add(hangTimeout)
+	for path, f := range maps.Clone(pendingFiles) {
 		if p.has(path) && f.done != nil && !errors.Is(f.err, ErrHangs) {
 			await(f.done, time.Until(end))
 		}
 	}
-	maps.DeleteFunc(files, func(path string, f *file) bool { return f.done == nil && p.has(path) })
+	maps.DeleteFunc(pendingFiles, func(path string, f *pendingFile) bool { return f.done == nil && p.has(path) })
 }

@@ -24,7 +24,7 @@ func TestAHangingDiskCostsOneWaitAndGetsTheLastChange(t *testing.T) {
 		defer durable.Inject(dir, func(_ durable.Step, do func(int) error) error { <-thawed; return do(-1) })()
 		start := time.Now()
 		for _, text := range []string{"a1", "b1", "a2", "a3"} {
-			if err := replace(dir+"/"+text[:1], []byte(text)); !Faulty(err) || time.Since(start) != timeout {
+			if err := replace(dir+"/"+text[:1], []byte(text)); !Faulty(err) || time.Since(start) != hangTimeout {
 				t.Errorf("%s after %s: %v", text, time.Since(start), err)
 			}
 		}
@@ -62,7 +62,7 @@ func TestCloseWaitsForARetryAndEndsTheRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		files := Prefixes{t.TempDir()}
 		tries := 0
-		Do(files[0]+"/a", func() error {
+		Bounded(files[0]+"/a", func() error {
 			time.Sleep(time.Second)
 			tries++
 			return syscall.ENOSPC
@@ -76,5 +76,5 @@ func TestCloseWaitsForARetryAndEndsTheRetries(t *testing.T) {
 }
 
 func replace(path string, data []byte) error {
-	return Do(path, func() error { return durable.Replace(path, data, 0o600) })
+	return Bounded(path, func() error { return durable.Replace(path, data, 0o600) })
 }

@@ -8,8 +8,8 @@ import (
 	"net"
 )
 
-// Simulated is the simulated host of a program.
-type Simulated interface {
+// SimulatedHost is the simulated host of a program.
+type SimulatedHost interface {
 	Dial(ctx context.Context, network, address string) (net.Conn, error)
 	Listen(network, address string) (net.Listener, error)
 	Resolver() *net.Resolver
@@ -17,19 +17,19 @@ type Simulated interface {
 	StandIn(name string) any
 }
 
-var current = func() Simulated { return nil }
+var current = func() SimulatedHost { return nil }
 
 // Simulate sets the function that returns the calling goroutine's host, or nil for the real one. Only
 // internal/simulation/world calls it, during initialization.
-func Simulate(of func() Simulated) { current = of }
+func Simulate(of func() SimulatedHost) { current = of }
 
 // Dial is like net.Dialer.DialContext.
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	return Dialer(new(net.Dialer))(ctx, network, address)
+	return DirectDialer(new(net.Dialer))(ctx, network, address)
 }
 
-// Dialer returns d.DialContext, or the dialer of the caller's simulated host. Any goroutine may call the result.
-func Dialer(d *net.Dialer) func(ctx context.Context, network, address string) (net.Conn, error) {
+// DirectDialer returns d.DialContext, or the dialer of the caller's simulated host. Any goroutine may call the result.
+func DirectDialer(d *net.Dialer) func(ctx context.Context, network, address string) (net.Conn, error) {
 	if h := current(); h != nil {
 		return h.Dial
 	}

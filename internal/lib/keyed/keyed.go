@@ -8,22 +8,22 @@ import (
 	"math/bits"
 )
 
-// Set is a hash table with linear probing. Like a map, it is not safe for concurrent use, and nil reads as empty. The
-// key of a record must not change while it is in a Set.
-type Set[K comparable, T any] struct {
+// Keyed is a hash table with linear probing. Like a map, it is not safe for concurrent use, and nil reads as empty. The
+// key of a record must not change while it is in a Keyed.
+type Keyed[K comparable, T any] struct {
 	key   func(*T) K
 	seed  maphash.Seed
 	slots []*T // at most three quarters are in use
 	n     int
 }
 
-// New returns an empty Set.
-func New[K comparable, T any](key func(*T) K) *Set[K, T] {
-	return &Set[K, T]{key: key, seed: maphash.MakeSeed()}
+// NewKeyed returns an empty Keyed.
+func NewKeyed[K comparable, T any](key func(*T) K) *Keyed[K, T] {
+	return &Keyed[K, T]{key: key, seed: maphash.MakeSeed()}
 }
 
 // Len returns the number of records.
-func (s *Set[K, T]) Len() int {
+func (s *Keyed[K, T]) Len() int {
 	if s == nil {
 		return 0
 	}
@@ -31,7 +31,7 @@ func (s *Set[K, T]) Len() int {
 }
 
 // Get returns the record of a key, or nil.
-func (s *Set[K, T]) Get(key K) *T {
+func (s *Keyed[K, T]) Get(key K) *T {
 	if s.Len() == 0 {
 		return nil
 	}
@@ -39,7 +39,7 @@ func (s *Set[K, T]) Get(key K) *T {
 }
 
 // Put adds a record, and returns the one that it replaces, or nil.
-func (s *Set[K, T]) Put(record *T) (old *T) {
+func (s *Keyed[K, T]) Put(record *T) (old *T) {
 	if 4*(s.n+1) > 3*len(s.slots) {
 		s.grow()
 	}
@@ -53,7 +53,7 @@ func (s *Set[K, T]) Put(record *T) (old *T) {
 }
 
 // Delete removes the record of a key, if there is one.
-func (s *Set[K, T]) Delete(key K) {
+func (s *Keyed[K, T]) Delete(key K) {
 	if s.Len() == 0 {
 		return
 	}
@@ -72,8 +72,8 @@ func (s *Set[K, T]) Delete(key K) {
 	s.n--
 }
 
-// All iterates over the records, in no order. Unlike a map, the Set must not change meanwhile.
-func (s *Set[K, T]) All() iter.Seq[*T] {
+// All iterates over the records, in no order. Unlike a map, the Keyed must not change meanwhile.
+func (s *Keyed[K, T]) All() iter.Seq[*T] {
 	return func(yield func(*T) bool) {
 		if s == nil {
 			return
@@ -87,7 +87,7 @@ func (s *Set[K, T]) All() iter.Seq[*T] {
 }
 
 // find returns the slot of a key, or the empty one where it belongs.
-func (s *Set[K, T]) find(key K) int {
+func (s *Keyed[K, T]) find(key K) int {
 	i := s.home(key)
 	for s.slots[i] != nil && s.key(s.slots[i]) != key {
 		i = s.next(i)
@@ -96,21 +96,21 @@ func (s *Set[K, T]) find(key K) int {
 }
 
 // home returns the slot where the search for a key starts.
-func (s *Set[K, T]) home(key K) int {
+func (s *Keyed[K, T]) home(key K) int {
 	i, _ := bits.Mul64(maphash.Comparable(s.seed, key), uint64(len(s.slots)))
 	return int(i)
 }
 
-func (s *Set[K, T]) next(i int) int {
+func (s *Keyed[K, T]) next(i int) int {
 	if i+1 == len(s.slots) {
 		return 0
 	}
 	return i + 1
 }
 
-func (s *Set[K, T]) distance(from, to int) int { return (to - from + len(s.slots)) % len(s.slots) }
+func (s *Keyed[K, T]) distance(from, to int) int { return (to - from + len(s.slots)) % len(s.slots) }
 
-func (s *Set[K, T]) grow() {
+func (s *Keyed[K, T]) grow() {
 	old := s.slots
 	s.slots = make([]*T, max(8, len(old)+len(old)/2))
 	for _, record := range old {

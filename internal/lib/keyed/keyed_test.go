@@ -10,7 +10,7 @@ import (
 func TestSetAgreesWithAMap(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for keys := 1; keys < 100; keys++ { // small tables often wrap around
-		set := New(func(record *int) int { return *record })
+		set := NewKeyed(func(record *int) int { return *record })
 		want := map[int]*int{}
 		for range 500 {
 			if key := random.IntN(keys); random.IntN(3) == 0 {
@@ -39,7 +39,7 @@ func TestSetAgreesWithAMap(t *testing.T) {
 }
 
 func TestNilSetIsEmpty(t *testing.T) {
-	var set *Set[int, int]
+	var set *Keyed[int, int]
 	if set.Delete(1); set.Get(1) != nil || set.Len() != 0 || slices.Collect(set.All()) != nil {
 		t.Error("a nil Set has records")
 	}

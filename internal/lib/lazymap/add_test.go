@@ -4,10 +4,10 @@ import "testing"
 
 func TestAddDeletesAZeroCount(t *testing.T) {
 	counts := map[string]int{}
-	if sum := Add(counts, "a", 2); sum != 2 || counts["a"] != 2 {
+	if sum := AddCount(counts, "a", 2); sum != 2 || counts["a"] != 2 {
 		t.Errorf("got %d and %v; want 2", sum, counts)
 	}
-	if sum := Add(counts, "a", -2); sum != 0 || len(counts) != 0 {
+	if sum := AddCount(counts, "a", -2); sum != 0 || len(counts) != 0 {
 		t.Errorf("got %d and %v; want no entry", sum, counts)
 	}
 }

@@ -1,8 +1,8 @@
 // Package lazymap changes maps that are nil or absent until they have an entry.
 package lazymap
 
-// With sets a key of a map that may be nil. As with append, the caller must store the result.
-func With[M ~map[K]V, K comparable, V any](m M, key K, value V) M {
+// Put sets a key of a map that may be nil. As with append, the caller must store the result.
+func Put[M ~map[K]V, K comparable, V any](m M, key K, value V) M {
 	if m == nil {
 		m = M{}
 	}
@@ -18,8 +18,8 @@ func DeleteFrom[G, K comparable, V any](all map[G]map[K]V, group G, key K) {
 	}
 }
 
-// Add adds n to a count, deletes the key if the sum is zero, and returns the sum. The map must not be nil.
-func Add[K comparable, N ~int | ~int64](counts map[K]N, key K, n N) N {
+// AddCount adds n to a count, deletes the key if the sum is zero, and returns the sum. The map must not be nil.
+func AddCount[K comparable, N ~int | ~int64](counts map[K]N, key K, n N) N {
 	sum := counts[key] + n
 	counts[key] = sum
 	if sum == 0 {

@@ -14,8 +14,8 @@ func TestAGroupExistsOnlyWhileItHasEntries(t *testing.T) {
 			t.Errorf("got %v; want %v", all, want)
 		}
 	}
-	all["a"] = With(all["a"], 1, true)
-	all["a"] = With(all["a"], 2, false)
+	all["a"] = Put(all["a"], 1, true)
+	all["a"] = Put(all["a"], 2, false)
 	expect(groups{"a": {1: true, 2: false}})
 	DeleteFrom(all, "a", 1)
 	DeleteFrom(all, "b", 2)

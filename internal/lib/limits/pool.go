@@ -70,7 +70,7 @@ func (p *pool) remove(l *lease) {
 	}
 	delete(p.leases, l)
 	p.used -= l.n
-	lazymap.Add(p.byCaller, l.caller, -l.n)
+	lazymap.AddCount(p.byCaller, l.caller, -l.n)
 }
 
 // release may be called repeatedly, and on nil.

@@ -192,7 +192,7 @@ func (s *Server) count(c *call, n int) error {
 			c.method.Calls)
 	}
 	for _, key := range []callKey{all, same} {
-		lazymap.Add(s.calls, key, n)
+		lazymap.AddCount(s.calls, key, n)
 	}
 	return nil
 }

@@ -18,10 +18,10 @@ const (
 // Missing ends a test that lacks a tool or a feature of the kernel.
 func Missing(t testing.TB, format string, args ...any) {
 	t.Helper()
-	end(t, RequireTools, format, args...)
+	skipOrFail(t, RequireTools, format, args...)
 }
 
-func end(t testing.TB, requiredBy, format string, args ...any) {
+func skipOrFail(t testing.TB, requiredBy, format string, args ...any) {
 	t.Helper()
 	if os.Getenv(requiredBy) == "true" {
 		t.Fatalf(format, args...)

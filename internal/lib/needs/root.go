@@ -30,19 +30,19 @@ func IsRoot() bool { return have(overUsers) == nil }
 // IsPrivileged reports whether it can also set up namespaces, and inspect every process.
 func IsPrivileged() bool { return have(overMachine) == nil }
 
-// Root ends a test unless IsRoot.
-func Root(t testing.TB) {
+// NeedRoot ends a test unless IsRoot.
+func NeedRoot(t testing.TB) {
 	t.Helper()
 	if err := have(overUsers); err != nil {
-		end(t, RequireRoot, "acts as other users: %v", err)
+		skipOrFail(t, RequireRoot, "acts as other users: %v", err)
 	}
 }
 
-// Privileged ends a test unless IsPrivileged.
-func Privileged(t testing.TB) {
+// NeedPrivileges ends a test unless IsPrivileged.
+func NeedPrivileges(t testing.TB) {
 	t.Helper()
 	if err := have(overMachine); err != nil {
-		end(t, RequireRoot, "sets up namespaces or inspects other users' processes: %v", err)
+		skipOrFail(t, RequireRoot, "sets up namespaces or inspects other users' processes: %v", err)
 	}
 }
 

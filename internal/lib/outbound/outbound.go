@@ -25,8 +25,8 @@ import (
 // DialFunc has the signature of net.Dialer.DialContext.
 type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// Proxy returns the proxy for an address of the form host:port, or nil if it is dialed directly.
-func Proxy(address string) *url.URL {
+// ProxyFor returns the proxy for an address of the form host:port, or nil if it is dialed directly.
+func ProxyFor(address string) *url.URL {
 	if host.IsSimulated() {
 		return nil
 	}
@@ -64,8 +64,8 @@ type Dialer struct {
 	Check func(address string) error
 }
 
-// New returns a Dialer that any goroutine may use.
-func New() Dialer { return Dialer{Direct: host.Dialer(new(net.Dialer))} }
+// NewDialer returns a Dialer that any goroutine may use.
+func NewDialer() Dialer { return Dialer{Direct: host.DirectDialer(new(net.Dialer))} }
 
 // Dial is like net.Dialer.DialContext, for TCP.
 func (d Dialer) Dial(ctx context.Context, _, address string) (net.Conn, error) {
@@ -75,7 +75,7 @@ func (d Dialer) Dial(ctx context.Context, _, address string) (net.Conn, error) {
 // To returns the argument of grpc.WithContextDialer for a server. NO_PROXY is matched against the server's name, even
 // if the result is called with one of its IP addresses.
 func (d Dialer) To(server string) func(ctx context.Context, address string) (net.Conn, error) {
-	proxy := Proxy(server)
+	proxy := ProxyFor(server)
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		if proxy == nil {
 			return d.Direct(ctx, "tcp", address)

@@ -108,7 +108,7 @@ func TestSOCKS(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "socks5://"+l.Addr().String())
 	t.Setenv("NO_PROXY", "")
 	t.Setenv("no_proxy", "")
-	conn, err := New().Dial(t.Context(), "tcp", "ca.example:443")
+	conn, err := NewDialer().Dial(t.Context(), "tcp", "ca.example:443")
 	if err != nil {
 		t.Fatal(err)
 	}

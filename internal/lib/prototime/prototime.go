@@ -7,16 +7,16 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// New is like timestamppb.New, but returns nil for the zero time.
-func New(t time.Time) *timestamppb.Timestamp {
+// Timestamp is like timestamppb.New, but returns nil for the zero time.
+func Timestamp(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
 	}
 	return timestamppb.New(t)
 }
 
-// Optional is like timestamppb.New, but returns nil for nil.
-func Optional(t *time.Time) *timestamppb.Timestamp {
+// OptionalTimestamp is like timestamppb.New, but returns nil for nil.
+func OptionalTimestamp(t *time.Time) *timestamppb.Timestamp {
 	if t == nil {
 		return nil
 	}

@@ -208,7 +208,7 @@ func (l *Log) Failures(keep func(workload string) bool) (all []Failure) {
 	return all
 }
 
-var alertName = pattern.New(`[A-Z0-9]+_ALERT_([A-Z_]+)`)
+var alertName = pattern.NewPattern(`[A-Z0-9]+_ALERT_([A-Z_]+)`)
 
 // describe says who rejects whom. An alert comes from the peer, and a failed verification is the proxy's own.
 func (p *peer) describe(key peerKey) (who, does string) {

@@ -22,5 +22,5 @@ func (q *Keyed) Available(key string) int { return min(q.Limit-q.Used, q.KeyLimi
 // Add charges n to a key. A negative n releases it.
 func (q *Keyed) Add(key string, n int) {
 	q.Used += n
-	lazymap.Add(q.ByKey, key, n)
+	lazymap.AddCount(q.ByKey, key, n)
 }

@@ -17,23 +17,23 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
-// Variable is the environment variable with the seed.
-const Variable = "CHANCERY_SEED"
+// SeedVariable is the environment variable with the seed.
+const SeedVariable = "CHANCERY_SEED"
 
 // Seed returns the seed, and logs it if the test fails.
 func Seed(t testing.TB) uint64 {
 	t.Helper()
-	text := cmp.Or(os.Getenv(Variable), "1")
+	text := cmp.Or(os.Getenv(SeedVariable), "1")
 	if text == "new" {
 		text = strconv.FormatUint(random.Uint64(), 10)
 	}
 	seed, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		t.Fatalf("%s=%s: want a number or new", Variable, text)
+		t.Fatalf("%s=%s: want a number or new", SeedVariable, text)
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("%s=%d repeats this test's inputs", Variable, seed)
+			t.Logf("%s=%d repeats this test's inputs", SeedVariable, seed)
 		}
 	})
 	return seed
@@ -47,7 +47,7 @@ func Rand(t testing.TB) *rand.Rand {
 	return rand.New(rand.NewPCG(Seed(t), name.Sum64()))
 }
 
-// Duration returns a duration in [0, limit).
-func Duration(r *rand.Rand, limit time.Duration) time.Duration {
+// RandDuration returns a duration in [0, limit).
+func RandDuration(r *rand.Rand, limit time.Duration) time.Duration {
 	return time.Duration(r.Int64N(int64(limit)))
 }

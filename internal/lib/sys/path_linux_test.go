@@ -23,7 +23,7 @@ func must(t *testing.T, errs ...error) {
 
 // site enters a directory with private/file, which is root's, and home, which is another user's.
 func site(t *testing.T) {
-	needs.Root(t)
+	needs.NeedRoot(t)
 	t.Chdir(t.TempDir())
 	must(t, os.Mkdir("private", 0o700), os.WriteFile("private/file", []byte("secret"), 0o600),
 		os.Mkdir("home", 0o755), os.Chown("home", otherUser, otherUser))

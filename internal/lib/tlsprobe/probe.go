@@ -132,7 +132,7 @@ func (p *prober) try(ctx context.Context, protocols []string) Result {
 	if p.OnHost && p.Protocol == MySQL {
 		dialer.LocalAddr = &net.TCPAddr{IP: p.loopback()}
 	}
-	raw, err := host.Dialer(&dialer)(ctx, "tcp", p.Address.String())
+	raw, err := host.DirectDialer(&dialer)(ctx, "tcp", p.Address.String())
 	if err != nil {
 		return Result{Err: err}
 	}

@@ -20,17 +20,17 @@ import (
 )
 
 const (
-	// Path is the URL path that the API server calls.
-	Path = "/linkerd"
-	// Configuration names the MutatingWebhookConfiguration. An API server calls them in the order of their names, and
+	// RedirectPath is the URL path that the API server calls.
+	RedirectPath = "/linkerd"
+	// RedirectConfiguration names the MutatingWebhookConfiguration. An API server calls them in the order of their names, and
 	// this one has to follow linkerd-proxy-injector-webhook-config.
-	Configuration = "linkerd-via-chancery"
+	RedirectConfiguration = "linkerd-via-chancery"
 	// replacedLabel marks the Deployment linkerd-identity as one that stays stopped.
 	replacedLabel = "chancery.dev/replaced"
 )
 
-// Handler holds the variables that each proxy gets.
-type Handler map[string]string
+// Redirector holds the variables that each proxy gets.
+type Redirector map[string]string
 
 // object has the fields of a Pod and of a Deployment that the webhook reads.
 type object struct {
@@ -55,7 +55,7 @@ type variable struct {
 }
 
 // ServeHTTP answers an AdmissionReview.
-func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (h Redirector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var review admissionv1.AdmissionReview
 	var o object
 	err := json.NewDecoder(r.Body).Decode(&review) // the webhook's server bounds the body
@@ -82,7 +82,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // patch sets the variables in the proxy among some containers. It replaces the last value of each, which counts.
-func (h Handler) patch(field string, all []container) (steps []webhook.Step) {
+func (h Redirector) patch(field string, all []container) (steps []webhook.Step) {
 	i := slices.IndexFunc(all, func(c container) bool { return c.Name == "linkerd-proxy" && len(c.Env) > 0 })
 	if i < 0 {
 		return nil

@@ -48,6 +48,6 @@ func TestPatches(t *testing.T) {
 
 func post(body string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
-	Handler{"A": "ours"}.ServeHTTP(w, httptest.NewRequest("POST", Path, strings.NewReader(body)))
+	Redirector{"A": "ours"}.ServeHTTP(w, httptest.NewRequest("POST", RedirectPath, strings.NewReader(body)))
 	return w
 }

@@ -148,7 +148,7 @@ func dial(server string, config *tls.Config) (*grpc.ClientConn, error) {
 	config.InsecureSkipVerify = true
 	config.NextProtos = endorsement.Ask("h2", chanceryv1.ALPNFollowsBundle)
 	return grpc.NewClient("passthrough:///"+server, grpc.WithTransportCredentials(credentials.NewTLS(config)),
-		grpc.WithContextDialer(outbound.New().To(server)))
+		grpc.WithContextDialer(outbound.NewDialer().To(server)))
 }
 
 // remedies explain refusals of a credential, for which the server may give only the reason.

@@ -4,7 +4,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text/pattern"
 )
 
-var validName = pattern.New(`^[A-Za-z0-9][\w.-]{0,127}$`)
+var validName = pattern.NewPattern(`^[A-Za-z0-9][\w.-]{0,127}$`)
 
 // ValidName reports whether a machine, a group or a method may have the name.
 func ValidName(name string) bool { return validName.MatchString(name) }

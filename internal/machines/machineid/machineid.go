@@ -10,8 +10,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Parse reads a SPIFFE ID in one of a CA's trust domains, or a path in the first of them, which is the current one.
-func Parse(text string, domains []trust.Domain, profile *ca.Profile) (trust.ID, error) {
+// ParseID reads a SPIFFE ID in one of a CA's trust domains, or a path in the first of them, which is the current one.
+func ParseID(text string, domains []trust.Domain, profile *ca.Profile) (trust.ID, error) {
 	if strings.HasPrefix(text, "/") {
 		text = domains[0].URI() + text
 	} else if !strings.HasPrefix(text, "spiffe:") && !strings.Contains(text, "://") {

@@ -75,29 +75,29 @@ func (c change) String() string {
 
 // summary describes a registration for the audit log.
 func summary(r *document.Registration) string {
-	text := fmt.Sprintf("%s on %s, selectors %q, hint %q", r.Path, targetOf(r), r.Selectors, r.Hint)
+	description := fmt.Sprintf("%s on %s, selectors %q, hint %q", r.Path, targetOf(r), r.Selectors, r.Hint)
 	if len(r.DNSNames) > 0 {
-		text += fmt.Sprintf(", DNS names %q", r.DNSNames)
+		description += fmt.Sprintf(", DNS names %q", r.DNSNames)
 	}
 	if r.CommonName != "" {
-		text += fmt.Sprintf(", common name %q", r.CommonName)
+		description += fmt.Sprintf(", common name %q", r.CommonName)
 	}
 	if r.TTL != 0 {
-		text += ", TTL " + human.FlagValue(time.Duration(r.TTL)*time.Second)
+		description += ", TTL " + human.FlagValue(time.Duration(r.TTL)*time.Second)
 	}
 	if r.JWTTTL != 0 {
-		text += ", JWT TTL " + human.FlagValue(time.Duration(r.JWTTTL)*time.Second)
+		description += ", JWT TTL " + human.FlagValue(time.Duration(r.JWTTTL)*time.Second)
 	}
 	if r.KeyType != "" {
-		text += ", key type " + r.KeyType
+		description += ", key type " + r.KeyType
 	}
 	if len(r.Probes) > 0 {
-		text += fmt.Sprintf(", probes %q", r.Probes)
+		description += fmt.Sprintf(", probes %q", r.Probes)
 	}
 	if r.KeysInMemory {
-		text += ", keys in memory"
+		description += ", keys in memory"
 	}
-	return text
+	return description
 }
 
 // transact plans changes and, unless dryRun is set, audits and stores them. It plans twice, because the audit log

@@ -135,7 +135,7 @@ func (g *Registry) waiterFor(machine string, m *document.Machine) *waiter {
 	w := &waiter{machine, targetsOf(machine, m), make(chan struct{})}
 	g.waiting[machine] = w
 	for _, tag := range w.tags {
-		g.byTag[tag] = lazymap.With(g.byTag[tag], w, true)
+		g.byTag[tag] = lazymap.Put(g.byTag[tag], w, true)
 	}
 	return w
 }

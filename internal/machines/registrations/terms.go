@@ -124,7 +124,7 @@ func (g *Registry) CheckIdentity(
 	ctx context.Context, identity string, dns []string, commonName string,
 ) (ca.Request, *access.Rejection) {
 	domains := g.config.Rows.Document().Names(g.config.Domain)
-	id, err := machineid.Parse(identity, domains, g.config.Profile)
+	id, err := machineid.ParseID(identity, domains, g.config.Profile)
 	r := &document.Registration{Path: id.Path()}
 	if err == nil {
 		err = parseTerms(&registrationsv1.CreateRegistrationRequest{DnsNames: dns, CommonName: commonName}, r)

@@ -25,7 +25,7 @@ const (
 // parse validates a request, except for its names and lifetimes.
 func (g *Registry) parse(q *registrationsv1.CreateRegistrationRequest) (*document.Registration, error) {
 	domains := g.config.Rows.Document().Names(g.config.Domain)
-	id, err := machineid.Parse(q.GetSpiffeId(), domains, g.config.Profile)
+	id, err := machineid.ParseID(q.GetSpiffeId(), domains, g.config.Profile)
 	if err != nil {
 		return nil, err
 	}

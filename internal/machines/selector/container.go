@@ -19,10 +19,10 @@ const engineTimeout = 5 * time.Second
 
 var (
 	// containerCgroup matches the cgroup of a container under Docker and Podman, with either cgroup driver.
-	containerCgroup = pattern.New(`^(?:docker-|libpod-|libpod-payload-)?([0-9a-f]{64})(?:\.scope)?$`)
-	userManager     = pattern.New(`^user@([0-9]+)\.service$`)
-	imageReference  = pattern.New(`^[A-Za-z0-9][\w.:/-]*(@sha256:[0-9a-f]{64})?$`)
-	containerName   = pattern.New(`^[A-Za-z0-9][\w.-]*$`)
+	containerCgroup = pattern.NewPattern(`^(?:docker-|libpod-|libpod-payload-)?([0-9a-f]{64})(?:\.scope)?$`)
+	userManager     = pattern.NewPattern(`^user@([0-9]+)\.service$`)
+	imageReference  = pattern.NewPattern(`^[A-Za-z0-9][\w.:/-]*(@sha256:[0-9a-f]{64})?$`)
+	containerName   = pattern.NewPattern(`^[A-Za-z0-9][\w.-]*$`)
 )
 
 // placement is the container that a process's cgroup names. Users can name their own cgroups, so it proves nothing

@@ -39,7 +39,7 @@ func runsWeb(w http.ResponseWriter, r *http.Request) {
 }
 
 func socketDir(t *testing.T) string {
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	dir, err := os.MkdirTemp("", "engine") // short enough for a socket
 	must(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })

@@ -10,7 +10,7 @@ import (
 )
 
 func TestMismatchesShowBothSides(t *testing.T) {
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	path, hash := install(t, "")
 	cmd := exec.Command(path)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Gid: 0, Groups: []uint32{0, 61066}}}

@@ -99,7 +99,7 @@ func expect(t *testing.T, p *Process, want string, sets ...string) {
 var otherHash = "sha256:" + strings.Repeat("0", 64)
 
 func TestUsersAndGroups(t *testing.T) {
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	path, _ := install(t, "")
 	cmd := exec.Command(path)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 1234, Gid: 55, Groups: []uint32{0, 66}}}
@@ -140,7 +140,7 @@ func TestBinaries(t *testing.T) {
 }
 
 func TestMountNamespaces(t *testing.T) {
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	path, hash := install(t, "")
 	other, _ := install(t, "other")
 	run := func(source string) *Process {
@@ -154,7 +154,7 @@ func TestMountNamespaces(t *testing.T) {
 }
 
 func TestUnitOfARealCgroup(t *testing.T) {
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	var slice string
 	for _, root := range []string{"/sys/fs/cgroup/unified", "/sys/fs/cgroup"} {
 		if _, err := os.Stat(root + "/cgroup.controllers"); err == nil {

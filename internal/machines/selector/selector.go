@@ -46,10 +46,10 @@ var types = []string{
 }
 
 var (
-	accountName = pattern.New(`^[\pL\pN_.][\pL\pN_.@\\$ -]*$`)
-	number      = pattern.New(`^[0-9]+$`)
-	serviceName = pattern.New(`^[A-Za-z0-9:_.\\-]+(@[A-Za-z0-9:_.\\@-]+)?\.service$`)
-	digest      = pattern.New(`^[0-9a-f]{64}$`)
+	accountName = pattern.NewPattern(`^[\pL\pN_.][\pL\pN_.@\\$ -]*$`)
+	number      = pattern.NewPattern(`^[0-9]+$`)
+	serviceName = pattern.NewPattern(`^[A-Za-z0-9:_.\\-]+(@[A-Za-z0-9:_.\\@-]+)?\.service$`)
+	digest      = pattern.NewPattern(`^[0-9a-f]{64}$`)
 )
 
 // Selector is one condition on a process.

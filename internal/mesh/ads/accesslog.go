@@ -113,8 +113,8 @@ func newLog(name string, filter *logFilter, config proto.Message) *accesslogv3.A
 func (o *own) logFields(chain string) map[string]string {
 	fields := map[string]string{"direction": "inbound", "namespace": o.client.Namespace, "workload": o.name, "chain": chain}
 	if o.proxy.Waypoint {
-		fields["downstream_peer_uri_san"] = stateText(waypoint.PeerKey)
-		fields["downstream_direct_remote_address"] = stateText(waypoint.SourceKey)
+		fields["downstream_peer_uri_san"] = stateText(waypoint.WaypointPeerKey)
+		fields["downstream_direct_remote_address"] = stateText(waypoint.WaypointSourceKey)
 	}
 	return fields
 }
@@ -151,8 +151,8 @@ func (o *own) refusalLogs() []*accesslogv3.AccessLog {
 		})
 	}
 	return []*accesslogv3.AccessLog{
-		log(plaintext.Refused, "the port is STRICT, and the client did not use mesh mTLS", refusedPlaintext()),
-		log(plaintext.HandshakeFailed, "one side rejected the other's certificate", refusedCertificate()),
+		log(plaintext.EventRefused, "the port is STRICT, and the client did not use mesh mTLS", refusedPlaintext()),
+		log(plaintext.EventHandshakeFailed, "one side rejected the other's certificate", refusedCertificate()),
 	}
 }
 

@@ -279,7 +279,7 @@ func TestOpenPlaintextStreamsAreLogged(t *testing.T) {
 				w.startCaptured(tool)
 				e := w.openHTTP(nil, "/?token=secret", upgrade)
 				w.web.expect("the plaintext clients", fmt.Sprint(clientIP, " ", streamPort), func() string {
-					var logs plaintext.Scanner
+					var logs plaintext.PlaintextScanner
 					logs.Read(strings.NewReader(w.web.envoy.Log()))
 					r, err := logs.Report()
 					if err != nil || len(r.Senders) != 1 {
@@ -371,7 +371,7 @@ func TestDecisionsAreLogged(t *testing.T) {
 				silent.Read(make([]byte, 1))
 				silent.Close()
 			}
-			var logs plaintext.Scanner
+			var logs plaintext.PlaintextScanner
 			logs.Read(strings.NewReader(w.web.envoy.Log()))
 			r, err := logs.Report()
 			if err != nil {

@@ -330,7 +330,7 @@ func TestPoliciesAndAccessLogs(t *testing.T) {
 		open := pkitest.Must(c.dial(uncaptured, webIP+":3306"))
 		defer open.Close()
 		w.web.expect("the plaintext clients", "192.0.2.1 3306, 192.0.2.1 8080, ", func() (found string) {
-			var logs plaintext.Scanner
+			var logs plaintext.PlaintextScanner
 			logs.Read(strings.NewReader(w.web.envoy.Log()))
 			r, err := logs.Report()
 			if err != nil {

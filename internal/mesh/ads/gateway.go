@@ -123,7 +123,7 @@ func (o *own) terminatingChain(cluster, scope string) *listenerv3.FilterChain {
 
 // atEdge adapts an inbound connection manager to a gateway.
 func (o *own) atEdge(m *hcmv3.HttpConnectionManager, chain, cluster string) {
-	hcm.Adapt(m, o.edge())
+	hcm.AdaptToGateway(m, o.edge())
 	if chain != httpsChain {
 		return
 	}

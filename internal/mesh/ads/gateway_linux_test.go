@@ -214,7 +214,7 @@ func (e *edge) checkKeepers() {
 	})
 	a := e.web.dir + "/a"
 	b := e.web.dir + "/b"
-	k := https.Watcher{
+	k := https.CertificateWatcher{
 		Dirs: []string{a, b}, Sources: []string{a + ".json", b + ".json"}, Mode: 0o644,
 		Report: func(ctx context.Context, problem string) error { return ads.Complain(ctx, agent, problem) },
 		Logger: slog.New(slog.DiscardHandler),

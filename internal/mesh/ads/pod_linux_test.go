@@ -59,7 +59,7 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	process.SkipShort(t)
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	needs.Program(t, "ip")
 	w := &world{table: new(mesh.Table), ca: pkitest.New(t, "root", nil)}
 	w.client, w.web = w.newPod(t, "client"), w.newPod(t, "web")

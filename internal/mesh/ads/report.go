@@ -43,7 +43,7 @@ func reportLog(config proto.Message) *accesslogv3.AccessLog {
 func reportConfig(scope string) *grpclogv3.CommonGrpcAccessLogConfig {
 	state := []string{closer.HandleKey}
 	if strings.HasPrefix(scope, waypointScope) {
-		state = append(state, waypoint.PeerKey, waypoint.SourceKey)
+		state = append(state, waypoint.WaypointPeerKey, waypoint.WaypointSourceKey)
 	}
 	return &grpclogv3.CommonGrpcAccessLogConfig{
 		LogName: closer.Filter + scope, TransportApiVersion: corev3.ApiVersion_V3,

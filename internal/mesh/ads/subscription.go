@@ -187,7 +187,7 @@ func (s *subscription) reject(sent []*resource, later []*response, message, nack
 		sent = named
 	}
 	for _, r := range sent {
-		s.rejected = lazymap.With(s.rejected, r.Name, nack)
+		s.rejected = lazymap.Put(s.rejected, r.Name, nack)
 	}
 	for _, l := range later {
 		for _, r := range l.Resources {

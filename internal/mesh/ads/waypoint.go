@@ -83,7 +83,7 @@ func (o *own) serves(d *mesh.Destination) bool {
 }
 
 func (o *own) waypointListener() *listenerv3.Listener {
-	header, identify := waypoint.Filters()
+	header, identify := waypoint.WaypointFilters()
 	l := &listenerv3.Listener{
 		Name: "inbound|waypoint", Address: addressOf(netip.AddrPortFrom(loopback, mesh.WaypointPort)),
 		TrafficDirection: corev3.TrafficDirection_INBOUND, ListenerFilters: []*listenerv3.ListenerFilter{header},
@@ -139,7 +139,7 @@ func (o *own) addWaypointChains(
 	l *listenerv3.Listener, identify []*listenerv3.Filter, service, cluster string, protocol mesh.Protocol, idle bool,
 ) *onMatch {
 	scope := waypointScope + service
-	peer := stateText(waypoint.PeerKey)
+	peer := stateText(waypoint.WaypointPeerKey)
 	add := func(name string, filters []*listenerv3.Filter) *onMatch {
 		chain := &listenerv3.FilterChain{Name: name, Filters: slices.Concat(identify, filters)}
 		l.FilterChains = append(l.FilterChains, chain)
@@ -155,7 +155,7 @@ func (o *own) addWaypointChains(
 	}
 	// RBAC waits for the client's first bytes. Without a cluster, a caller without an identity gets no greeting either.
 	tcp := slices.Insert(o.inboundTCP("mtls-waypoint-tcp", cluster, scope), 0, selectCluster(
-		`%CEL(filter_state["`+waypoint.PeerKey+`"] > b"spiffe://" ? "" : "none")%`+cluster))
+		`%CEL(filter_state["`+waypoint.WaypointPeerKey+`"] > b"spiffe://" ? "" : "none")%`+cluster))
 	if protocol == mesh.TCP {
 		return add("tcp|"+cluster, tcp)
 	}

@@ -29,7 +29,7 @@ type namespace struct {
 }
 
 func newNamespace(t *testing.T) *namespace {
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	needs.Program(t, "ip")
 	n := &namespace{t: t, work: make(chan func())}
 	created := make(chan error)

@@ -16,7 +16,7 @@ import (
 )
 
 func TestRetransmissionsAreLimitedUnlessThePodChose(t *testing.T) {
-	needs.Privileged(t)
+	needs.NeedPrivileges(t)
 	runtime.LockOSThread() // never unlocked, so the thread and its namespace end with the test
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatal(err)

@@ -79,7 +79,7 @@ func compareOwners(x, y *registry.Object) int {
 // Service's namespace has such a pod at the address.
 func (b *addressOwners) lookUp(service *registry.Object, a netip.Addr) (owner *registry.Object, onHostNetwork bool) {
 	if !b.lookedUp[service.Name][a] {
-		b.lookedUp[service.Name] = lazymap.With(b.lookedUp[service.Name], a, true)
+		b.lookedUp[service.Name] = lazymap.Put(b.lookedUp[service.Name], a, true)
 		b.dependents[a] = append(b.dependents[a], service.Name)
 	}
 	for _, o := range b.registry.Holders(a) {

@@ -30,8 +30,8 @@ func (u *budgetUsage) measure(all map[string]*budget, changed map[string][]regis
 }
 
 func (u *budgetUsage) declare(reg prometheus.Registerer) {
-	capacity.Declare(reg, "mesh_namespace_bytes",
+	capacity.DeclareCapacity(reg, "mesh_namespace_bytes",
 		func() (int64, int64) { return int64(u.namespace.Fullest().Bytes), maxNamespaceBytes })
-	capacity.Declare(reg, "mesh_service_bytes",
+	capacity.DeclareCapacity(reg, "mesh_service_bytes",
 		func() (int64, int64) { return int64(u.largestService.Fullest().Bytes), maxServiceBytes })
 }

@@ -21,7 +21,7 @@ func TestUsageIsThatOfTheFullestNamespace(t *testing.T) {
 	set := func(namespace, name string, a *account) (used []int64) {
 		all[namespace].set(name, a)
 		u.measure(all, map[string][]registry.Name{namespace: {{Namespace: namespace, Name: name}}})
-		for _, x := range capacity.Read(reg) { // namespace bytes, Service bytes
+		for _, x := range capacity.ReadCapacity(reg) { // namespace bytes, Service bytes
 			used = append(used, x.Used)
 		}
 		return used

@@ -115,7 +115,7 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 			return nil, fmt.Errorf("mesh.clusters[%d]: %w", i, err)
 		}
 		c.clusters = append(c.clusters, cluster)
-		capacity.Declare(env.Metrics, "registry_namespace_percent", cluster.QuotaUsage)
+		capacity.DeclareCapacity(env.Metrics, "registry_namespace_percent", cluster.QuotaUsage)
 	}
 	if len(s.config.Files) > 0 {
 		c.files = policies.NewWatcher(policies.FilesConfig{

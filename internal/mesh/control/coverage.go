@@ -28,7 +28,7 @@ func (z *ztunnels) connect(cluster, node string) (done func()) {
 		z.mu.Lock()
 		defer z.mu.Unlock()
 		key := [2]string{cluster, node}
-		z.streams = lazymap.With(z.streams, key, z.streams[key]+n)
+		z.streams = lazymap.Put(z.streams, key, z.streams[key]+n)
 		if z.streams[key] == 0 {
 			delete(z.streams, key)
 		}
@@ -200,7 +200,7 @@ func plaintextPairs(clients []client) (all []string) {
 	groups := map[string]map[enforcement.Enforcer]enforcement.Group{}
 	for _, w := range clients {
 		if of := groups[w.Cluster]; w.enforcer != enforcement.None {
-			groups[w.Cluster] = lazymap.With(of, w.enforcer, of[w.enforcer].Plus(w.replicas.Group()))
+			groups[w.Cluster] = lazymap.Put(of, w.enforcer, of[w.enforcer].Plus(w.replicas.Group()))
 		}
 	}
 	for _, of := range groups {

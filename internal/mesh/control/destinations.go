@@ -186,7 +186,7 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 func (c *Controller) deriveNamespace(namespace string, dirty []registry.Name, next map[string]*mesh.Resource) {
 	d := &c.derived
 	if d.budgets[namespace] == nil {
-		d.budgets = lazymap.With(d.budgets, namespace, &budget{services: map[string]*account{}})
+		d.budgets = lazymap.Put(d.budgets, namespace, &budget{services: map[string]*account{}})
 	}
 	b := d.budgets[namespace]
 	inputs := map[registry.Name]*input{}

@@ -57,7 +57,7 @@ func (x *entryIndex) update(r *registry.Registry, changes registry.Changes) {
 			continue
 		}
 		if o := r.Get(key); o != nil && (key.Kind == registry.WorkloadEntries || o.Selector() != "") {
-			x.objects[key.Namespace] = lazymap.With(x.objects[key.Namespace], key, o)
+			x.objects[key.Namespace] = lazymap.Put(x.objects[key.Namespace], key, o)
 		} else {
 			lazymap.DeleteFrom(x.objects, key.Namespace, key)
 		}
@@ -239,7 +239,7 @@ func (c *Controller) addEntryAddresses(d *mesh.Destination, in *input, i registr
 	case c.writtenByAdmins(i) && !private:
 		d.Addresses[cluster] = append(d.Addresses[cluster], free...)
 	default:
-		d.LocalAddresses = lazymap.With(d.LocalAddresses, cluster, append(d.LocalAddresses[cluster], free...))
+		d.LocalAddresses = lazymap.Put(d.LocalAddresses, cluster, append(d.LocalAddresses[cluster], free...))
 		if !private {
 			in.found = append(in.found, warningOf(i.Object, "it is not in the root namespace",
 				"proxies of other namespaces treat its addresses as unknown"))

@@ -158,7 +158,7 @@ func (c *Controller) maintainGlobal(ctx context.Context) error {
 			continue
 		}
 		err := c.global.group.Save(c.env.GlobalFile)
-		tasks.Report(ctx, "cannot save the endpoints of global Services", err)
+		tasks.ReportTask(ctx, "cannot save the endpoints of global Services", err)
 		if err != nil && !failing {
 			c.env.Logger.Warn("cannot save the endpoints of global Services; retrying", "reason", err.Error())
 		}

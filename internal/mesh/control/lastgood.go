@@ -50,7 +50,7 @@ func (c *Controller) save(ctx context.Context, w *registry.Watch) error {
 		if err == nil {
 			err = process.ReplaceFile(c.env.GoodFile, data, 0o600)
 		}
-		tasks.Report(ctx, "cannot save the mesh's last valid objects", err)
+		tasks.ReportTask(ctx, "cannot save the mesh's last valid objects", err)
 		if err != nil && !failing {
 			c.env.Logger.Warn("cannot save the mesh's last valid objects; retrying", "reason", err.Error())
 		}

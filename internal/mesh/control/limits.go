@@ -204,7 +204,7 @@ func (c *Controller) buildClosed(d *mesh.Destination, in *input, a allowance) {
 		kept = append(kept, i)
 		if len(i.Ports) < len(whole.Ports) || (in.headless && len(i.Endpoints) < len(whole.Endpoints)) {
 			cluster := c.scopeOf(i.Cluster)
-			d.Blocked = lazymap.With(d.Blocked, cluster, append(d.Blocked[cluster], c.ownedAddresses(in, whole)...))
+			d.Blocked = lazymap.Put(d.Blocked, cluster, append(d.Blocked[cluster], c.ownedAddresses(in, whole)...))
 		}
 	}
 	c.addInstances(d, in, kept)

@@ -93,7 +93,7 @@ func NewIndex(objects []*registry.Object, config Config) *Index {
 		}
 		x.wildcards = x.wildcards || strings.HasPrefix(host, "*")
 		g := cmp.Or(x.groups[host][o.Namespace], new(group))
-		x.groups[host] = lazymap.With(x.groups[host], o.Namespace, g)
+		x.groups[host] = lazymap.Put(x.groups[host], o.Namespace, g)
 		g.rules = append(g.rules, r)
 	}
 	for _, byNamespace := range x.groups {

@@ -40,7 +40,7 @@ func (p *parser) trafficPolicy(field string, in *networking.TrafficPolicy) (r me
 			if port.GetTls() == nil && restricts(r.TLS) {
 				p.warn(at, "has no tls and inherits none, so port %d uses automatic mTLS", number)
 			}
-			r.Ports = lazymap.With(r.Ports, uint16(number), tls)
+			r.Ports = lazymap.Put(r.Ports, uint16(number), tls)
 		}
 		p.tuning(at, port)
 	}

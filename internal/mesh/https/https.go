@@ -28,26 +28,28 @@ import (
 )
 
 const (
-	maxFile = 1 << 20
-	// interval is the time between two checks.
-	interval = 2 * time.Second
-	// retryPause is the time between two attempts to report a problem.
-	retryPause = 10 * time.Second
+	maxCertificateFile = 1 << 20
+	// certificateInterval is the time between two checks.
+	certificateInterval = 2 * time.Second
+	// certificateRetryPause is the time between two attempts to report a problem.
+	certificateRetryPause = 10 * time.Second
 )
 
-// SourceOf returns the file that leads the Envoy of a bootstrap to one of its certificates.
-func SourceOf(bootstrap string, i int) string { return fmt.Sprintf("%s.https/%d.json", bootstrap, i) }
+// CertificateSourceOf returns the file that leads the Envoy of a bootstrap to one of its certificates.
+func CertificateSourceOf(bootstrap string, i int) string {
+	return fmt.Sprintf("%s.https/%d.json", bootstrap, i)
+}
 
-// Pair is a certificate that Envoy can load.
-type Pair struct {
+// GatewayCertificate is a certificate that Envoy can load.
+type GatewayCertificate struct {
 	chain, key []byte
 	leaf       *x509.Certificate
 }
 
-// Load reads the certificate in a directory. It does not check its validity period.
-func Load(dir string) (*Pair, error) {
-	chain, chainErr := infile.Read(filepath.Join(dir, ads.CertificateFile), maxFile)
-	key, keyErr := infile.Read(filepath.Join(dir, ads.KeyFile), maxFile)
+// LoadCertificate reads the certificate in a directory. It does not check its validity period.
+func LoadCertificate(dir string) (*GatewayCertificate, error) {
+	chain, chainErr := infile.Read(filepath.Join(dir, ads.CertificateFile), maxCertificateFile)
+	key, keyErr := infile.Read(filepath.Join(dir, ads.KeyFile), maxCertificateFile)
 	if err := cmp.Or(chainErr, keyErr); err != nil {
 		return nil, err
 	}
@@ -64,7 +66,7 @@ func Load(dir string) (*Pair, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", dir, err)
 	}
-	return &Pair{chain, key, pair.Leaf}, nil
+	return &GatewayCertificate{chain, key, pair.Leaf}, nil
 }
 
 func checkServable(key crypto.PublicKey) error {
@@ -82,19 +84,19 @@ func checkServable(key crypto.PublicKey) error {
 }
 
 // forbidsSigning reports whether Envoy rejects the certificate for its key usage. It loads an RSA certificate with any.
-func (p *Pair) forbidsSigning() bool {
+func (p *GatewayCertificate) forbidsSigning() bool {
 	restricted := p.leaf.PublicKeyAlgorithm == x509.ECDSA && p.leaf.KeyUsage != 0
 	return restricted && p.leaf.KeyUsage&x509.KeyUsageDigitalSignature == 0
 }
 
 // CheckPeriod returns an error, which starts with the given name, unless the certificate is valid now.
-func (p *Pair) CheckPeriod(name string) error {
+func (p *GatewayCertificate) CheckPeriod(name string) error {
 	return pki.CheckPeriod(name, p.leaf.NotBefore, p.leaf.NotAfter, time.Now())
 }
 
-// Watcher passes the valid certificates that appear in some directories on to Envoy. From a directory's first on, Envoy
+// CertificateWatcher passes the valid certificates that appear in some directories on to Envoy. From a directory's first on, Envoy
 // no longer watches it.
-type Watcher struct {
+type CertificateWatcher struct {
 	// Sources has the file for each of Dirs. It gets Mode, and contains the key.
 	Dirs, Sources []string
 	Mode          fs.FileMode
@@ -104,33 +106,33 @@ type Watcher struct {
 }
 
 // Run checks the directories until ctx is canceled.
-func (k Watcher) Run(ctx context.Context) {
+func (k CertificateWatcher) Run(ctx context.Context) {
 	for problem := k.check(); ctx.Err() == nil; {
 		lasting, end := context.WithCancel(ctx)
 		if problem != "" {
 			k.Logger.Warn("an HTTPS certificate needs to be replaced", "reason", problem)
 		}
 		go k.report(lasting, problem)
-		for was := problem; problem == was && pause(ctx, interval); {
+		for was := problem; problem == was && sleep(ctx, certificateInterval); {
 			problem = k.check()
 		}
 		end()
 	}
 }
 
-func (k Watcher) report(ctx context.Context, problem string) {
-	for first := true; first || pause(ctx, retryPause); first = false {
+func (k CertificateWatcher) report(ctx context.Context, problem string) {
+	for first := true; first || sleep(ctx, certificateRetryPause); first = false {
 		if err := k.Report(ctx, problem); first && ctx.Err() == nil {
 			k.Logger.Warn("cannot report the state of the HTTPS certificates to the agent; retrying", "error", err)
 		}
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) bool {
+func sleep(ctx context.Context, d time.Duration) bool {
 	return clock.Sleep(ctx, d) && ctx.Err() == nil
 }
 
-func (k Watcher) check() string {
+func (k CertificateWatcher) check() string {
 	var problems []string
 	for i, dir := range k.Dirs {
 		if problem := k.pass(dir, k.Sources[i]); problem != "" {
@@ -141,8 +143,8 @@ func (k Watcher) check() string {
 }
 
 // pass passes a certificate on if it is valid now, and describes any problem.
-func (k Watcher) pass(dir, file string) (problem string) {
-	p, err := Load(dir)
+func (k CertificateWatcher) pass(dir, file string) (problem string) {
+	p, err := LoadCertificate(dir)
 	if err != nil {
 		return err.Error()
 	}
@@ -153,7 +155,7 @@ func (k Watcher) pass(dir, file string) (problem string) {
 		return dir + ": the proxy cannot serve an ECDSA certificate without the key usage digitalSignature; reissue it"
 	}
 	source, err := ads.CheckedSource(p.chain, p.key)
-	if current, _ := infile.Read(file, 4*maxFile); err == nil && !bytes.Equal(current, source) {
+	if current, _ := infile.Read(file, 4*maxCertificateFile); err == nil && !bytes.Equal(current, source) {
 		err = durable.Replace(file, source, k.Mode)
 	}
 	switch {

@@ -34,7 +34,7 @@ func TestOnlyAValidCertificateIsPassedOn(t *testing.T) {
 			s.NotAfter = time.Now().Add(c.until)
 		})
 		block := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Cert.Raw}))
-		k := Watcher{Dirs: []string{t.TempDir()}, Sources: []string{t.TempDir() + "/0.json"}, Mode: 0o600}
+		k := CertificateWatcher{Dirs: []string{t.TempDir()}, Sources: []string{t.TempDir() + "/0.json"}, Mode: 0o600}
 		for name, text := range map[string]string{
 			"tls.crt": block + strings.TrimSpace(block) + c.between + block, "tls.key": pkitest.KeyPEM(ca.Key),
 		} {

@@ -93,7 +93,7 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 
 // directProbes returns the value of capture.DirectLabel.
 func directProbes(annotations map[string]string) string {
-	targets, _ := tlsprobe.ParseAll(annotations[choice.Probe]) // the agent reports an invalid one
+	targets, _ := tlsprobe.ParseAll(annotations[choice.ProbeAnnotation]) // the agent reports an invalid one
 	excluded, _ := capture.ParsePorts(annotations[excludeInboundPorts])
 	var ports []string
 	for _, t := range targets {

@@ -19,7 +19,7 @@ const maxWarnings = 5
 var knownAnnotations = slices.AppendSeq([]string{
 	excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks, metricsAnnotation, accessLogAnnotation,
 	cpuRequest, cpuLimit, memoryRequest, memoryLimit, gateway.SecretsAnnotation, egressSecrets,
-}, maps.Keys(choice.Checks))
+}, maps.Keys(choice.AnnotationChecks))
 
 // istioExclusions maps the annotations by which Istio limits capture to those that do so here. They are not honored,
 // because an annotation that was copied along would silently exempt traffic from its policies.
@@ -60,8 +60,8 @@ func warnings(pod *corev1.Pod) (all []string) {
 		switch {
 		case ours != "" && !excludesNothing && pod.Annotations[ours] == "":
 			all = append(all, fmt.Sprintf("annotation %s has no effect; exclude traffic with %s", key, ours))
-		case choice.Checks[key] != nil && value != "":
-			if err := choice.Checks[key](value); err != nil {
+		case choice.AnnotationChecks[key] != nil && value != "":
+			if err := choice.AnnotationChecks[key](value); err != nil {
 				all = append(all, fmt.Sprintf("annotation %s is %.40q: %.150v", key, value, err))
 			}
 		case slices.Contains(knownLabels, key):

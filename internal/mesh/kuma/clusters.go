@@ -226,7 +226,7 @@ func commonClients(xs, ys []mesh.Selector) (out []mesh.Selector) {
 					if was, set := s.Labels[key]; set {
 						value = narrow(was, value, "*")
 					}
-					s.Labels = lazymap.With(s.Labels, key, value)
+					s.Labels = lazymap.Put(s.Labels, key, value)
 				}
 			}
 			if agree && !slices.ContainsFunc(out, func(o mesh.Selector) bool { return reflect.DeepEqual(o, s) }) {

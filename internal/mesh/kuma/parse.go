@@ -134,8 +134,8 @@ func (p *parser) result(value any) (any, []policy.Problem) {
 
 var (
 	// validName is also valid in a host name, with room for a suffix.
-	validName       = pattern.New(`^[a-z0-9]([a-z0-9_.-]{0,228}[a-z0-9])?$`)
-	validObjectName = pattern.New(`^[a-z0-9_.-]{1,253}$`)
+	validName       = pattern.NewPattern(`^[a-z0-9]([a-z0-9_.-]{0,228}[a-z0-9])?$`)
+	validObjectName = pattern.NewPattern(`^[a-z0-9_.-]{1,253}$`)
 )
 
 // isUniversal reports whether a document has the universal format. That format has no namespace to limit its author,

@@ -73,9 +73,9 @@ func (t *Tags) UnmarshalJSON(data []byte) error {
 }
 
 var (
-	validKey      = pattern.New(`^[a-zA-Z0-9_.:/-]{1,317}$`)
-	validValue    = pattern.New(`^[a-zA-Z0-9_.:-]{1,253}$`)
-	validSelector = pattern.New(`^([a-zA-Z0-9_.:/-]{1,253}|\*)$`)
+	validKey      = pattern.NewPattern(`^[a-zA-Z0-9_.:/-]{1,317}$`)
+	validValue    = pattern.NewPattern(`^[a-zA-Z0-9_.:-]{1,253}$`)
+	validSelector = pattern.NewPattern(`^([a-zA-Z0-9_.:/-]{1,253}|\*)$`)
 )
 
 // tags checks the tags of a service or a Dataplane.
@@ -87,7 +87,7 @@ func (p *parser) tags(field string, t Tags) {
 }
 
 // values checks the syntax of tags, or of a selector.
-func (p *parser) values(field string, t Tags, valid pattern.Lazy) {
+func (p *parser) values(field string, t Tags, valid pattern.Pattern) {
 	for _, key := range slices.Sorted(maps.Keys(t)) {
 		if !validKey.MatchString(key) {
 			p.fail(field, "invalid tag name %.80q", key)

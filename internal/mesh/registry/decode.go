@@ -61,7 +61,7 @@ func Decode(cluster string, kind *Kind, data []byte, namespace string) *Object {
 		o.data = data
 	}
 	if as, ok := namingKinds[kind]; ok && len(o.Errors) == 0 {
-		panicked := kube.Survive(func() { o.named, err = kubenaming.Decode(as, data, o.Namespace) })
+		panicked := kube.Survive(func() { o.named, err = kubenaming.DecodeNaming(as, data, o.Namespace) })
 		if err = cmp.Or(panicked, err); err != nil {
 			o.Errors = Problems(err)
 		}

@@ -247,7 +247,7 @@ func (s *podSet) change(name Name, p *podwatch.Pod) {
 	}
 	for _, one := range affected {
 		if now := s.get(Name{one.Namespace, one.Name}); now != nil {
-			to.Put(kubenaming.PodsOf(now)[0])
+			to.Put(kubenaming.NamingPods(now)[0])
 		} else {
 			to.Drop(naming.Key{Kind: naming.KindPod, Namespace: one.Namespace, Name: one.Name})
 		}
@@ -262,7 +262,7 @@ func (s *podSet) replace(all []*podwatch.Pod) {
 	defer r.mu.Unlock()
 	if r.pods[s.cluster] != nil {
 		for _, p := range all {
-			listed[p.Namespace] = lazymap.With(listed[p.Namespace], p.Name, true)
+			listed[p.Namespace] = lazymap.Put(listed[p.Namespace], p.Name, true)
 		}
 		for namespace, space := range s.spaces {
 			for _, p := range slices.Backward(slices.Clone(space.All())) {
@@ -279,7 +279,7 @@ func (s *podSet) replace(all []*podwatch.Pod) {
 		s.set(Name{p.Namespace, p.Name}, p)
 	}
 	if to := r.namingOf(s.cluster, Pods); to != nil {
-		to.Replace(naming.KindPod, kubenaming.PodsOf(s.all()...))
+		to.Replace(naming.KindPod, kubenaming.NamingPods(s.all()...))
 	}
 }
 

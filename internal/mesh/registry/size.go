@@ -95,7 +95,7 @@ func firstEntries(all map[string]string) (kept map[string]string) {
 	size := 0
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		if n := entryOverhead + len(key) + len(all[key]); size+n <= maxClosedMetadata {
-			kept = lazymap.With(kept, key, all[key])
+			kept = lazymap.Put(kept, key, all[key])
 			size += n
 		}
 	}

@@ -35,10 +35,10 @@ func decodeTyped(cluster string, kind *Kind, in metav1.Object) *Object {
 	switch in := in.(type) {
 	case *discoveryv1.EndpointSlice:
 		o.Value, o.Errors = sliceOf(o, in)
-		o.named = kubenaming.SliceOf(in)
+		o.named = kubenaming.NamingSlice(in)
 	case *corev1.Service:
 		o.Value, o.Errors = serviceOf(&in.Spec)
-		o.named = kubenaming.ServiceOf(in)
+		o.named = kubenaming.NamingService(in)
 	}
 	return o.finish(nil)
 }

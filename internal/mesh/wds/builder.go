@@ -277,7 +277,7 @@ func (b *builder) setService(
 	}
 	for pod, m := range now.members {
 		if old, was := before.members[pod]; !was || !old.equal(m) {
-			b.memberships[pod] = lazymap.With(b.memberships[pod], name, m)
+			b.memberships[pod] = lazymap.Put(b.memberships[pod], name, m)
 			dirty[pod] = true
 		}
 	}

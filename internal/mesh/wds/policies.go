@@ -133,7 +133,7 @@ func (p *policies) closeIfEmpty(g *group) {
 
 func (p *policies) release(keys []string) {
 	for _, key := range keys {
-		if lazymap.Add(p.users, key, -1) == 0 {
+		if lazymap.AddCount(p.users, key, -1) == 0 {
 			p.batch.remove(key)
 		}
 	}

@@ -108,9 +108,9 @@ func (s *Server) declareLimits() {
 		}
 		return most
 	}
-	capacity.Declare(s.config.Metrics, "ztunnel_namespace_bytes",
+	capacity.DeclareCapacity(s.config.Metrics, "ztunnel_namespace_bytes",
 		func() (used, limit int64) { return int64(fullest().Count), maxListed })
-	capacity.Declare(s.config.Metrics, "ztunnel_namespace_bytes",
+	capacity.DeclareCapacity(s.config.Metrics, "ztunnel_namespace_bytes",
 		func() (used, limit int64) { return int64(fullest().Bytes), maxEncoded })
 }
 

@@ -43,7 +43,7 @@ func (b *builder) join(w *pb.Workload, name registry.Name, m membership) {
 	for _, p := range m.ports {
 		list.Ports = append(list.Ports, &pb.Port{ServicePort: uint32(p[0]), TargetPort: uint32(p[1])})
 	}
-	w.Services = lazymap.With(w.Services, name.Namespace+"/"+b.twinHost(name, anywhere), list)
+	w.Services = lazymap.Put(w.Services, name.Namespace+"/"+b.twinHost(name, anywhere), list)
 	if m.waypoint {
 		if w.Network == b.network(b.cluster) {
 			w.Services[name.Namespace+"/"+b.twinHost(name, sameNetwork)] = list

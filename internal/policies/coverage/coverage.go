@@ -9,26 +9,26 @@ import (
 	"github.com/chancery-project/chancery/policy/witness"
 )
 
-// Extent says how much of a workload a kind of protection covers. The values are part of the admin API.
-type Extent string
+// Coverage says how much of a workload a kind of protection covers. The values are part of the admin API.
+type Coverage string
 
 // The extents.
 const (
-	None Extent = "none"
-	Part Extent = "part"
-	All  Extent = "all"
+	CoversNone Coverage = "none"
+	CoversPart Coverage = "part"
+	CoversAll  Coverage = "all"
 )
 
 // With returns the extent of two parts of a workload together, such as pods with different policies.
-func (e Extent) With(other Extent) Extent {
+func (e Coverage) With(other Coverage) Coverage {
 	if e != other {
-		return Part
+		return CoversPart
 	}
 	return e
 }
 
-// MutualTLS returns on how many ports the workload requires a client certificate, by its mode or by Linkerd's grants.
-func MutualTLS(set *policy.Set) Extent {
+// MutualTLSCoverage returns on how many ports the workload requires a client certificate, by its mode or by Linkerd's grants.
+func MutualTLSCoverage(set *policy.Set) Coverage {
 	return onPorts(set, func(port uint16) bool {
 		mode, _ := set.Peer.At(port)
 		return mode == policy.Strict || !hasGrant(set.Port(port), func(g *policy.Grant) bool {
@@ -37,14 +37,14 @@ func MutualTLS(set *policy.Set) Extent {
 	})
 }
 
-// Authorization returns All if the workload denies what no policy allows, and Part if its policies only deny
+// AuthorizationCoverage returns CoversAll if the workload denies what no policy allows, and CoversPart if its policies only deny
 // some requests or restrict some ports.
-func Authorization(set *policy.Set) Extent {
+func AuthorizationCoverage(set *policy.Set) Coverage {
 	var allows, allowsAll, denies bool
 	for _, a := range set.Authorizations {
 		switch {
 		case a.Broken != "": // denies everything
-			return All
+			return CoversAll
 		case a.DryRun || a.Action == policy.Audit:
 		case strings.HasPrefix(a.Ref.Name, "chancery:"): // the server's own denial of revoked identities
 		case a.Action == policy.Allow:
@@ -57,7 +57,7 @@ func Authorization(set *policy.Set) Extent {
 		}
 	}
 	if allows && !allowsAll {
-		return All
+		return CoversAll
 	}
 	ports := onPorts(set, func(port uint16) bool {
 		// Linkerd's default policies admit the whole cluster or mesh, although no policy names it.
@@ -65,8 +65,8 @@ func Authorization(set *policy.Set) Extent {
 			return g.Open() || g.Ref.Kind == policy.KindDefault
 		})
 	})
-	if denies && ports == None {
-		return Part
+	if denies && ports == CoversNone {
+		return CoversPart
 	}
 	return ports
 }
@@ -79,16 +79,16 @@ func hasGrant(p *policy.PortPolicy, test func(*policy.Grant) bool) bool {
 }
 
 // onPorts tests each port that has a mode or a policy of its own, and one that stands for the others.
-func onPorts(set *policy.Set, test func(port uint16) bool) Extent {
+func onPorts(set *policy.Set, test func(port uint16) bool) Coverage {
 	ports := []uint16{0}
 	if len(set.Peer.Ports)+len(set.Ports) > 0 {
 		ports = witness.Ports(nil, set)
 	}
 	switch all := len(ports); len(slices.DeleteFunc(ports, test)) {
 	case 0:
-		return All
+		return CoversAll
 	case all:
-		return None
+		return CoversNone
 	}
-	return Part
+	return CoversPart
 }

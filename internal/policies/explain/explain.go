@@ -48,8 +48,8 @@ type Request struct {
 	BadToken string         `json:"badToken,omitempty"`
 }
 
-// Explain decides a question as the workload's proxy would.
-func Explain(q Question) *Explanation {
+// Decision decides a question as the workload's proxy would.
+func Decision(q Question) *Explanation {
 	e := q.Policies
 	query := q.Query
 	one := q.Workload

@@ -44,7 +44,7 @@ func startEnvoys(t *testing.T) (all []*proxy) {
 	var paths []string
 	t.Run("tools", func(t *testing.T) {
 		process.SkipShort(t)
-		needs.Privileged(t)
+		needs.NeedPrivileges(t)
 		for _, name := range []string{"envoy", "envoy-oldest"} {
 			paths = append(paths, process.Tool(t, name))
 		}

@@ -88,7 +88,7 @@ func joinNetworks(all []netip.Prefix) string {
 func NoteInjected(pod *policy.Pod, defaultPolicy, clusterNetworks string) {
 	for key, value := range (Installed{keyPolicy: defaultPolicy, keyClusterNetworks: clusterNetworks}) {
 		if value != "" {
-			pod.Annotations = lazymap.With(pod.Annotations, injected+key, value)
+			pod.Annotations = lazymap.Put(pod.Annotations, injected+key, value)
 		}
 	}
 }

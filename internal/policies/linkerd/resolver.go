@@ -110,7 +110,7 @@ func (r *Resolver) count(spec any, n int) {
 	}
 	for _, ref := range a.Required {
 		if users := r.users[ref][a.Ref.Namespace] + n; users != 0 {
-			r.users[ref] = lazymap.With(r.users[ref], a.Ref.Namespace, users)
+			r.users[ref] = lazymap.Put(r.users[ref], a.Ref.Namespace, users)
 		} else {
 			lazymap.DeleteFrom(r.users, ref, a.Ref.Namespace)
 		}

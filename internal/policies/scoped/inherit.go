@@ -156,7 +156,7 @@ func (o *Outcome) peer(own, all policy.PeerModes) policy.PeerModes {
 			out.PortsFrom = otherFrom
 		}
 		if _, declared := own.Ports[port]; declared || mode != out.Mode {
-			out.Ports = lazymap.With(out.Ports, port, mode)
+			out.Ports = lazymap.Put(out.Ports, port, mode)
 			out.PortsFrom = cmp.Or(out.PortsFrom, all.PortsFrom)
 		}
 	}

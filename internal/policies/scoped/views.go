@@ -240,7 +240,7 @@ func (v *Views) Limit() {
 // must not overlap.
 func (v *Views) CloseNamespace(source, namespace, why string) {
 	v.mu.Lock()
-	v.closed[namespace] = lazymap.With(v.closed[namespace], source, why)
+	v.closed[namespace] = lazymap.Put(v.closed[namespace], source, why)
 	if why == "" {
 		delete(v.closed[namespace], source)
 	}

@@ -34,7 +34,7 @@ func open(isolated bool) *Views {
 	})
 }
 
-func parse(source, text string) policy.Object {
+func object(source, text string) policy.Object {
 	return parser().ParseJSON(pkitest.Must(yaml.YAMLToJSON([]byte(text))), source)
 }
 
@@ -138,7 +138,7 @@ func TestInvariant13NoClusterWeakensAnother(t *testing.T) {
 				choices := strings.Split(s[1:len(s)-1], "|")
 				return choices[r.IntN(len(choices))]
 			})
-			o := parse(cluster, text)
+			o := object(cluster, text)
 			if story += "\n" + cluster + ": " + text; len(o.Errors) > 0 {
 				t.Fatal(text, o.Errors)
 			}
@@ -186,8 +186,8 @@ func TestOwnObjectWinsOverItsNamesake(t *testing.T) {
 	for _, modes := range [][2]policy.Mode{{policy.Permissive, policy.Strict}, {policy.Strict, policy.Disable}} {
 		v := open(false)
 		for i, cluster := range []string{"east", "west"} {
-			v.Put(cluster, parse(cluster, istio("PeerAuthentication", "shop", "default", "mtls: {mode: "+string(modes[i])+"}")))
-			v.Put(cluster, parse(cluster, istio("AuthorizationPolicy", "shop", "d",
+			v.Put(cluster, object(cluster, istio("PeerAuthentication", "shop", "default", "mtls: {mode: "+string(modes[i])+"}")))
+			v.Put(cluster, object(cluster, istio("AuthorizationPolicy", "shop", "d",
 				"action: DENY, rules: [{to: [{operation: {paths: [/"+cluster+"]}}]}]")))
 			v.Ready(cluster)
 		}
@@ -209,7 +209,7 @@ func TestOwnObjectWinsOverItsNamesake(t *testing.T) {
 }
 
 func TestLostClusterDelaysOnlyItsOwnSets(t *testing.T) {
-	denial := parse("west", istio("AuthorizationPolicy", "shop", "stored", "action: DENY, rules: [{}]"))
+	denial := object("west", istio("AuthorizationPolicy", "shop", "stored", "action: DENY, rules: [{}]"))
 	for _, isolated := range []bool{false, true} {
 		v := open(isolated)
 		east := v.Share(web("east"))

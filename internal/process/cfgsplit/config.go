@@ -17,13 +17,13 @@ import (
 // maxConfig bounds a config file, in bytes.
 const maxConfig = 1 << 20
 
-// ErrNoConfig is returned by ReadConfig for an empty path.
-var ErrNoConfig = errors.New("no config file given; use -c FILE")
+// ErrMissing is returned by Read for an empty path.
+var ErrMissing = errors.New("no config file given; use -c FILE")
 
-// ReadConfig returns the bytes of a config file.
-func ReadConfig(path string) ([]byte, error) {
+// Read returns the bytes of a config file.
+func Read(path string) ([]byte, error) {
 	if path == "" {
-		return nil, ErrNoConfig
+		return nil, ErrMissing
 	}
 	data, err := infile.Read(path, maxConfig)
 	if err != nil {
@@ -32,10 +32,10 @@ func ReadConfig(path string) ([]byte, error) {
 	return data, nil
 }
 
-// DecodeConfig strictly decodes YAML into a struct with json tags. Field names are case-sensitive, and unknown or
+// Decode strictly decodes YAML into a struct with json tags. Field names are case-sensitive, and unknown or
 // duplicate fields are errors, as are optional groups without a value. Errors give the field's path, such as
 // clusters[0].issuer, and the expected value.
-func DecodeConfig(data []byte, into any) error {
+func Decode(data []byte, into any) error {
 	doc, err := yamldoc.One(data)
 	if err != nil {
 		return err

@@ -44,20 +44,20 @@ func TestDecodeConfigErrorsNameTheField(t *testing.T) {
 		{"title: x\n---\nbogus: 1", "line 3: unexpected second YAML document"},
 		{"---\ntitle: x\n...\n# and\n--- {bogus: 1}", "line 5: unexpected second YAML document"},
 	} {
-		err := DecodeConfig([]byte(c.yaml), new(outer))
+		err := Decode([]byte(c.yaml), new(outer))
 		if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%q: got %v, want %q in one line", c.yaml, err, c.want)
 		}
 	}
 	var o outer
-	if err := DecodeConfig([]byte("title: x\nlist: [{name: a, rate: 2, count: 3, enabled: true}]\nuids: [0, 7]\n"), &o); err != nil {
+	if err := Decode([]byte("title: x\nlist: [{name: a, rate: 2, count: 3, enabled: true}]\nuids: [0, 7]\n"), &o); err != nil {
 		t.Fatal(err)
 	}
 	if o.Title != "x" || o.List[0] != (inner{"a", 2, 3, true}) || len(o.UIDs) != 2 {
 		t.Errorf("got %+v", o)
 	}
 	for _, one := range []string{"---\ntitle: x\n---\n", "%YAML 1.1\n# c\n--- # d\ntitle: x\n...\n\n", "title: |\n  ---\n  x\n"} {
-		if err := DecodeConfig([]byte(one), new(outer)); err != nil {
+		if err := Decode([]byte(one), new(outer)); err != nil {
 			t.Errorf("%q: %v", one, err)
 		}
 	}
@@ -69,7 +69,7 @@ func TestReadConfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{"": "use -c FILE", big: "larger than", "/nonexistent": "no such file", t.TempDir(): "is a directory"} {
-		if _, err := ReadConfig(path); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Read(path); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", path, err, want)
 		}
 	}

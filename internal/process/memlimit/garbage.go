@@ -27,13 +27,13 @@ const (
 // only follows that of the control group. It keeps a GOMEMLIMIT.
 func BoundGarbage(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
-		Keep(ctx, nil)
+		KeepMemoryLimit(ctx, nil)
 		return
 	}
 	set := percent(0)
 	debug.SetGCPercent(set)
 	var normal normalSize
-	Keep(ctx, func() int64 {
+	KeepMemoryLimit(ctx, func() int64 {
 		used := scanned()
 		if p := percent(used); p < set*9/10 || p > set*11/10 { // setting it stops the world
 			set = p

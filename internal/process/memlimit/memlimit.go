@@ -24,19 +24,19 @@ var cached struct {
 	read  time.Time
 }
 
-// Cgroup returns the lowest memory limit of this process's control group and its visible ancestors, in bytes, or 0 if
+// MemoryLimit returns the lowest memory limit of this process's control group and its visible ancestors, in bytes, or 0 if
 // there is none.
-func Cgroup() int64 {
+func MemoryLimit() int64 {
 	cached.Lock()
 	defer cached.Unlock()
 	if time.Since(cached.read) >= cacheFor {
-		cached.limit = read(os.DirFS("/"))
+		cached.limit = readCgroupLimit(os.DirFS("/"))
 		cached.read = time.Now()
 	}
 	return cached.limit
 }
 
-func read(root fs.FS) (lowest int64) {
+func readCgroupLimit(root fs.FS) (lowest int64) {
 	groups, _ := fs.ReadFile(root, "proc/self/cgroup") // absent on other systems
 	mounts, _ := fs.ReadFile(root, "proc/self/mountinfo")
 	group, v1 := groupOf(string(groups))

@@ -46,7 +46,7 @@ func TestLimitOfTheControlGroup(t *testing.T) {
 		for file, text := range c.files {
 			root["sys/fs/cgroup/"+file] = &fstest.MapFile{Data: []byte(text)}
 		}
-		if got := read(root); got != c.want {
+		if got := readCgroupLimit(root); got != c.want {
 			t.Errorf("%s: the limit is %d, want %d", name, got, c.want)
 		}
 	}
@@ -56,7 +56,7 @@ func TestSoftLimit(t *testing.T) {
 	for _, c := range []struct{ limit, inUse, want int64 }{
 		{0, 100, math.MaxInt64}, {1000, 100, 750}, {1000, 600, 750}, {1000, 680, 850}, {1000, 2000, 900},
 	} {
-		if got := soft(c.limit, c.inUse); got != c.want {
+		if got := softLimit(c.limit, c.inUse); got != c.want {
 			t.Errorf("%+v: got %d", c, got)
 		}
 	}
@@ -76,7 +76,7 @@ func TestKeep(t *testing.T) {
 		debug.SetMemoryLimit(before)
 		ctx, cancel := context.WithCancel(t.Context())
 		var seen []int64
-		Keep(ctx, func() int64 { // its second call follows the first adjustment and a collection
+		KeepMemoryLimit(ctx, func() int64 { // its second call follows the first adjustment and a collection
 			if seen = append(seen, debug.SetMemoryLimit(-1)); len(seen) > 1 {
 				cancel()
 			} else {

@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 )
 
-// InUse returns the memory that no collection can free: the live heap, the stacks and the runtime's own structures.
-func InUse() (bytes int64) {
+// MemoryInUse returns the memory that no collection can free: the live heap, the stacks and the runtime's own structures.
+func MemoryInUse() (bytes int64) {
 	samples := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"},
 		{Name: "/memory/classes/metadata/mspan/inuse:bytes"}, {Name: "/memory/classes/metadata/other:bytes"},
@@ -30,32 +30,32 @@ func InUse() (bytes int64) {
 	return bytes
 }
 
-// Declare reports InUse against the control group's limit. Resident memory would not do: it includes garbage, which the
+// DeclareMemory reports MemoryInUse against the control group's limit. Resident memory would not do: it includes garbage, which the
 // collector leaves while there is room.
-func Declare(reg prometheus.Registerer) {
-	capacity.Declare(reg, "memory_bytes", func() (used, limit int64) { return InUse(), Cgroup() })
+func DeclareMemory(reg prometheus.Registerer) {
+	capacity.DeclareCapacity(reg, "memory_bytes", func() (used, limit int64) { return MemoryInUse(), MemoryLimit() })
 }
 
-// soft returns Go's limit within that of the control group. It leaves a quarter for what Go does not count, such as
+// softLimit returns Go's limit within that of the control group. It leaves a quarter for what Go does not count, such as
 // socket buffers and files that are being written. A process that needs more gets most of that quarter too, because the
 // collector would otherwise run without pause.
-func soft(limit, inUse int64) int64 {
+func softLimit(limit, inUse int64) int64 {
 	if limit == 0 {
 		return math.MaxInt64
 	}
 	return min(max(limit/4*3, inUse/4*5), limit/10*9)
 }
 
-// Keep adjusts Go's soft memory limit to the control group's after each collection, until ctx is canceled. It keeps a
+// KeepMemoryLimit adjusts Go's soft memory limit to the control group's after each collection, until ctx is canceled. It keeps a
 // GOMEMLIMIT. own, which may be nil, is called each time in any case, and may ask for a lower limit.
-func Keep(ctx context.Context, own func() int64) {
+func KeepMemoryLimit(ctx context.Context, own func() int64) {
 	adjust := os.Getenv("GOMEMLIMIT") == ""
 	if adjust {
 		defer debug.SetMemoryLimit(math.MaxInt64)
 	}
 	collected := make(chan struct{}, 1)
 	for {
-		limit := soft(Cgroup(), InUse())
+		limit := softLimit(MemoryLimit(), MemoryInUse())
 		if own != nil {
 			limit = min(limit, own())
 		}

@@ -21,7 +21,7 @@ import (
 var hosts sync.Map
 
 func init() {
-	host.Simulate(func() host.Simulated {
+	host.Simulate(func() host.SimulatedHost {
 		if h, ok := hosts.Load(clocktest.Current()); ok {
 			return h.(*Host)
 		}
@@ -29,11 +29,11 @@ func init() {
 	})
 	// The real resolver shares each lookup between its callers, which ends the process only if two worlds happen to ask
 	// at once. This makes the mistake fail every time.
-	net.DefaultResolver.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+	net.DefaultResolver.Dial = func(ctx context.Context, protocol, address string) (net.Conn, error) {
 		if host.IsSimulated() {
 			panic("a simulated program has used the real resolver; dial with package host")
 		}
-		return new(net.Dialer).DialContext(ctx, network, address)
+		return new(net.Dialer).DialContext(ctx, protocol, address)
 	}
 }
 
@@ -206,10 +206,10 @@ func copyDir(from, to string) error {
 	})
 }
 
-// Resolver implements host.Simulated.
+// Resolver implements host.SimulatedHost.
 func (h *Host) Resolver() *net.Resolver { return h.world.resolver() }
 
-// StandIn implements host.Simulated.
+// StandIn implements host.SimulatedHost.
 func (h *Host) StandIn(name string) any {
 	if open, ok := h.world.standIns.Load(name); ok {
 		return open.(func(*Host) any)(h)

@@ -27,8 +27,8 @@ const (
 	backlog    = 1024
 )
 
-// network has the sockets of a world.
-type network struct {
+// sockets has the sockets of a world.
+type sockets struct {
 	mu        sync.Mutex
 	listeners map[string]*listener // by HOST:PORT or path
 	conns     map[*link]struct{}
@@ -38,7 +38,7 @@ type network struct {
 }
 
 // route points a DNS name, or the address of a load balancer, at hosts.
-func (n *network) route(name string, to []*Host) {
+func (n *sockets) route(name string, to []*Host) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.names == nil {
@@ -47,7 +47,7 @@ func (n *network) route(name string, to []*Host) {
 	n.names[strings.TrimSuffix(name, ".")] = to
 }
 
-func (n *network) addressesOf(name string) (all []netip.Addr) {
+func (n *sockets) addressesOf(name string) (all []netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, h := range n.names[strings.TrimSuffix(name, ".")] {
@@ -57,7 +57,7 @@ func (n *network) addressesOf(name string) (all []netip.Addr) {
 }
 
 // find returns the listener at an address, or nil. Under a name, the hosts that listen take turns.
-func (n *network) find(address string) *listener {
+func (n *sockets) find(address string) *listener {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	name, port, _ := net.SplitHostPort(address)
@@ -72,7 +72,7 @@ func (n *network) find(address string) *listener {
 }
 
 // reset closes the connections of a host, or all of them for nil.
-func (n *network) reset(h *Host) {
+func (n *sockets) reset(h *Host) {
 	n.mu.Lock()
 	var all []*link
 	for c := range n.conns {
@@ -91,7 +91,7 @@ func (n *network) reset(h *Host) {
 
 func (h *Host) alive() bool { return h.killed.Get() == Working }
 
-// Listen implements host.Simulated. The host part of a TCP address is ignored, because each host has one address.
+// Listen implements host.SimulatedHost. The host part of a TCP address is ignored, because each host has one address.
 func (h *Host) Listen(network, address string) (net.Listener, error) {
 	n := &h.world.network
 	n.mu.Lock()
@@ -131,7 +131,7 @@ func makeSocketFile(path string) error {
 }
 
 // tcpAddr returns an address of a host, with a new port for 0. n.mu is held.
-func (n *network) tcpAddr(h *Host, port uint16) net.Addr {
+func (n *sockets) tcpAddr(h *Host, port uint16) net.Addr {
 	if port == 0 {
 		n.port++
 		port = 1<<15 | n.port
@@ -139,7 +139,7 @@ func (n *network) tcpAddr(h *Host, port uint16) net.Addr {
 	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(h.Addr, port))
 }
 
-// Dial implements host.Simulated.
+// Dial implements host.SimulatedHost.
 func (h *Host) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return h.dial(ctx, network, strings.TrimPrefix(strings.TrimPrefix(address, "unix:"), "//"), uint32(os.Getuid()))
 }

@@ -32,7 +32,7 @@ type World struct {
 	APIClock *clocktest.Clock // dates the pods' tokens
 
 	log      tail
-	network  network
+	network  sockets
 	standIns sync.Map // of func(*Host) any, by the name that a config gives
 	tokens   tokens
 	hosts    []*Host

@@ -42,7 +42,7 @@ const (
 
 // parse reads a SPIFFE bundle in JSON, or roots in PEM.
 func parse(td trust.Domain, data []byte) (*spiffebundle.Bundle, error) {
-	b, err := bundlefile.Parse(td, data)
+	b, err := bundlefile.ParseBundle(td, data)
 	if err != nil {
 		return nil, access.Reject(ReasonInvalid,
 			"%v; expected the output of `spire-server bundle show -format spiffe`", err)

@@ -113,16 +113,16 @@ func (c *Controller) endpointFrom(m *spirev1.FollowedEndpoint) (e document.Follo
 		return e, nil
 	}
 	e = document.FollowedEndpoint{
-		URL: m.GetUrl(), Profile: cmp.Or(m.GetProfile(), string(federation.SPIFFE)), ID: m.GetSpiffeId(),
+		URL: m.GetUrl(), Profile: cmp.Or(m.GetProfile(), string(federation.ProfileSPIFFE)), ID: m.GetSpiffeId(),
 		Roots: m.GetRoots(),
 	}
 	switch {
 	case len(e.Roots) > maxBytes:
 		return e, access.Reject(ReasonEndpoint,
 			"the endpoint's roots have %d bytes; the limit is %d", len(e.Roots), maxBytes)
-	case e.Profile != string(federation.SPIFFE):
+	case e.Profile != string(federation.ProfileSPIFFE):
 	case e.Roots != "":
-		return e, access.Reject(ReasonEndpoint, "roots apply only to the profile %s", federation.Web)
+		return e, access.Reject(ReasonEndpoint, "roots apply only to the profile %s", federation.ProfileWeb)
 	default:
 		e.ID = cmp.Or(e.ID, c.domain().URI()+serverPath)
 	}

@@ -115,7 +115,7 @@ func (c *Controller) poll(ctx context.Context, e document.FollowedEndpoint) (sto
 	p := federation.NewPoller(federation.PollerConfig{
 		Clients: []*federation.Client{client}, Polls: c.env.Authority.IsLeader, Logger: c.env.Logger,
 		// Always the shortest interval: a new root of SPIRE's is needed by all workloads, not only by partners.
-		Hint: func(trust.Domain) (time.Duration, bool) { return federation.Shortest, true },
+		Hint: func(trust.Domain) (time.Duration, bool) { return federation.MinRefreshHint, true },
 		Take: func(ctx context.Context, _ federation.Relationship, b *spiffebundle.Bundle, _ bool) (bool, error) {
 			return c.take(ctx, e, b)
 		},

@@ -58,7 +58,7 @@ func (c *Controller) Status(now time.Time) (*spirev1.FollowedStatus, error) {
 		st.Endpoint = &spirev1.FollowedEndpoint{Url: e.URL, Profile: e.Profile, SpiffeId: e.ID}
 	}
 	for _, fetch := range c.Fetches() {
-		st.LastSuccess = prototime.New(fetch.LastSuccess)
+		st.LastSuccess = prototime.Timestamp(fetch.LastSuccess)
 		if fetch.Error != "" && fetch.LastTry.After(f.Since) && c.env.Authority.IsLeader() { // else it is outdated
 			st.Problems = append(st.Problems, "the last fetch failed: "+fetch.Error)
 		}

@@ -46,7 +46,7 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 	if err != nil {
 		return err
 	}
-	_, doc, err := exportfile.Open(packed, sealer)
+	_, doc, err := exportfile.OpenExport(packed, sealer)
 	if err != nil {
 		return fmt.Errorf("the backup would not be restorable: %w", err)
 	}
@@ -75,7 +75,7 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 	if packed, err = k.readBackup(ctx, c.BackupNamespace, stored); err != nil {
 		return err
 	}
-	export, written, err := exportfile.Open(packed, sealer)
+	export, written, err := exportfile.OpenExport(packed, sealer)
 	if err != nil {
 		return fmt.Errorf("verifying Secret %s/%s: %w", c.BackupNamespace, name, err)
 	}
@@ -111,9 +111,9 @@ func Backup(ctx context.Context, c Config, sealer *keys.Sealer, keep int, now ti
 // checkLatest returns an error unless an export of the state may replace the latest backup, which may be empty or
 // damaged.
 func checkLatest(c Config, state *document.Document, latest []byte, sealer *keys.Sealer, now time.Time) error {
-	_, last, err := exportfile.Open(latest, sealer)
+	_, last, err := exportfile.OpenExport(latest, sealer)
 	if err != nil { // a new CA has a new sealing key too, so the comparison must work without the old one
-		last, err = exportfile.Unverified(latest)
+		last, err = exportfile.UnverifiedDocument(latest)
 	}
 	if err != nil {
 		return nil

@@ -263,18 +263,18 @@ func (m *model) restoreOne() error {
 		m.step("lose the state; the latest backup survives: %t", m.latest != nil)
 	}
 	n := len(m.backups) - 1 - m.IntN(min(len(m.backups), 4))
-	backup := m.backups[n]
+	stored := m.backups[n]
 	before := m.state
 	version := m.store.version
 	r := restoration{config: m.config, sealer: m.sealer, choice: []string{"", "", replaceState, keepState}[m.IntN(4)]}
 	var err error
-	r.export, r.backup, err = exportfile.Open(backup.export, m.sealer)
+	r.export, r.backup, err = exportfile.OpenExport(stored.export, m.sealer)
 	if err != nil {
 		return err
 	}
-	facts := with(backup.facts, before.facts...)
+	facts := with(stored.facts, before.facts...)
 	if m.latest != nil {
-		_, r.latest, r.latestErr = exportfile.Open(m.latest.export, m.sealer)
+		_, r.latest, r.latestErr = exportfile.OpenExport(m.latest.export, m.sealer)
 		facts = with(facts, m.latest.facts...)
 	}
 	report, err := m.restore(r, m.ctx, m.store)
@@ -282,20 +282,20 @@ func (m *model) restoreOne() error {
 	if err != nil {
 		return m.checkRefusal(r, version, err)
 	}
-	base := backup
-	asked := backup
+	base := stored
+	asked := stored
 	if strings.HasPrefix(report, "Keeping") {
 		m.seen["kept"]++
 		if base = before; r.choice == keepState {
 			asked = before
-		} else if !subset(backup.history, before.history) {
+		} else if !subset(stored.history, before.history) {
 			return errors.New("the restore succeeded and did nothing")
 		}
 	}
 	m.state = truth{history: with(base.history, m.name("restore")), facts: facts}
 	m.state.entries = slices.DeleteFunc(slices.Clone(asked.entries),
 		func(name string) bool { return slices.Contains(facts, "evicted "+name) })
-	return errors.Join(m.checkState(), m.checkReport(r, before, backup, report))
+	return errors.Join(m.checkState(), m.checkReport(r, before, stored, report))
 }
 
 func (m *model) checkRefusal(r restoration, version uint64, err error) error {
@@ -431,7 +431,7 @@ func TestModelCatchesTheComparisonOfVersions(t *testing.T) {
 		return r.write(ctx, st)
 	}
 	checkByVersion := func(_ Config, state *document.Document, latest []byte, _ *keys.Sealer, _ time.Time) error {
-		if state.Version < must(exportfile.Unverified(latest)).Version {
+		if state.Version < must(exportfile.UnverifiedDocument(latest)).Version {
 			return errors.New("rolled back")
 		}
 		return nil

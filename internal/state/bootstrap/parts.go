@@ -71,7 +71,7 @@ func (k *cluster) readBackup(ctx context.Context, namespace string, first *corev
 func (k *cluster) openRestore(
 	ctx context.Context, c Config, data []byte, sealer *keys.Sealer,
 ) (*document.Export, *document.Document, error) {
-	export, doc, truncated := exportfile.Open(data, sealer)
+	export, doc, truncated := exportfile.OpenExport(data, sealer)
 	if !errors.Is(truncated, io.ErrUnexpectedEOF) {
 		return export, doc, truncated
 	}
@@ -88,5 +88,5 @@ func (k *cluster) openRestore(
 			data = append(data, more...)
 		}
 	}
-	return exportfile.Open(data, sealer)
+	return exportfile.OpenExport(data, sealer)
 }

@@ -144,7 +144,7 @@ func (k *cluster) checkRestored(ctx context.Context, c Config, source *corev1.Se
 	if source.Annotations[usedData] != "" {
 		return nil
 	}
-	_, backup, err := k.openRestore(ctx, c, dataOf(source), sealer)
+	_, exported, err := k.openRestore(ctx, c, dataOf(source), sealer)
 	if err != nil {
 		return nil // the sealing key may have been rotated since
 	}
@@ -152,7 +152,7 @@ func (k *cluster) checkRestored(ctx context.Context, c Config, source *corev1.Se
 	if err != nil {
 		return err
 	}
-	if r := recovery.Compare(backup, state); r.Precedes() || (r == recovery.Unknown && backup.Version < state.Version) {
+	if r := recovery.Compare(exported, state); r.Precedes() || (r == recovery.Unknown && exported.Version < state.Version) {
 		return nil
 	}
 	return fmt.Errorf("the state does not descend from the backup in Secret %s/%s, although that is marked as "+
@@ -170,7 +170,7 @@ func (k *cluster) openLatest(ctx context.Context, c Config, sealer *keys.Sealer)
 	if err != nil {
 		return nil, err
 	}
-	_, doc, err := exportfile.Open(packed, sealer)
+	_, doc, err := exportfile.OpenExport(packed, sealer)
 	return doc, err
 }
 

@@ -239,12 +239,12 @@ func TestBackupAndRestore(t *testing.T) {
 	r.revoke("aa")
 	must(r.backUp())
 	second := must(r.backUp())
-	var names []string
+	var stored []string
 	for _, s := range must(api.Client.CoreV1().Secrets("old-backups").List(t.Context(), metav1.ListOptions{})).Items {
-		names = append(names, strings.TrimPrefix(s.Name, layout.BackupPrefix))
+		stored = append(stored, strings.TrimPrefix(s.Name, layout.BackupPrefix))
 	}
-	if want := []string{"20300102-000000", "20300103-000000", "latest"}; !slices.Equal(names, want) {
-		t.Errorf("the backups are %q, want %q", names, want)
+	if want := []string{"20300102-000000", "20300103-000000", "latest"}; !slices.Equal(stored, want) {
+		t.Errorf("the backups are %q, want %q", stored, want)
 	}
 
 	t.Log("a backup shows that there was a CA, and no other CA replaces it")
@@ -260,7 +260,7 @@ func TestBackupAndRestore(t *testing.T) {
 	r.fails(r.restore(second), "is not the one in the backup")
 
 	t.Log("that also holds without the latest backup's sealing key")
-	_, former, err := exportfile.Open(second, r.sealer)
+	_, former, err := exportfile.OpenExport(second, r.sealer)
 	r.check(err)
 	newer := r.document()
 	former.Version = newer.Version

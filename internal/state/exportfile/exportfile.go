@@ -18,8 +18,8 @@ import (
 // maxSize is that of the largest export. It leaves room for UTF-16 up to half of that.
 const maxSize = document.MaxRowsExportSize
 
-// Read reads at most the size of the largest export.
-func Read(r io.Reader) ([]byte, error) {
+// ReadExport reads at most the size of the largest export.
+func ReadExport(r io.Reader) ([]byte, error) {
 	data, err := infile.ReadAll("the export", r, maxSize)
 	if _, ok := errors.AsType[*infile.TooLargeError](err); ok {
 		return nil, errTooLarge
@@ -68,8 +68,8 @@ func decode(data []byte) ([]byte, error) {
 	return data, nil
 }
 
-// Open decodes and authenticates an export.
-func Open(data []byte, s *keys.Sealer) (*document.Export, *document.Document, error) {
+// OpenExport decodes and authenticates an export.
+func OpenExport(data []byte, s *keys.Sealer) (*document.Export, *document.Document, error) {
 	data, err := decode(data)
 	if err != nil {
 		return nil, nil, err
@@ -77,9 +77,9 @@ func Open(data []byte, s *keys.Sealer) (*document.Export, *document.Document, er
 	return document.OpenExport(data, s)
 }
 
-// Unverified returns the document of an export without authenticating it, so it needs no sealing key. Anyone may
+// UnverifiedDocument returns the document of an export without authenticating it, so it needs no sealing key. Anyone may
 // have written the result: it can be a reason to refuse, but must never be trusted.
-func Unverified(data []byte) (*document.Document, error) {
+func UnverifiedDocument(data []byte) (*document.Document, error) {
 	data, err := decode(data)
 	if err != nil {
 		return nil, err

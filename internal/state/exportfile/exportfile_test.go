@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The backup job overwrites a backup that Unverified rejects, so it must read every form that can be restored.
+// The backup job overwrites a backup that UnverifiedDocument rejects, so it must read every form that can be restored.
 func TestUnverifiedReadsEverySavedForm(t *testing.T) {
 	export := `{"export":{"document":"` + base64.StdEncoding.EncodeToString([]byte(`{"document":{"version":7}}`)) + `"}}`
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(export, ""), "\x00") + "\x00"
@@ -16,7 +16,7 @@ func TestUnverifiedReadsEverySavedForm(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, data := range [][]byte{[]byte(plain), compressed} {
-			if doc, err := Unverified(data); err != nil || doc.Version != 7 {
+			if doc, err := UnverifiedDocument(data); err != nil || doc.Version != 7 {
 				t.Errorf("Unverified(%q) = %v, %v; want version 7", data, doc, err)
 			}
 		}

@@ -21,18 +21,18 @@ func FuzzOpen(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		_, _, want := Open(data, sealer)
+		_, _, want := OpenExport(data, sealer)
 		if want == nil {
 			t.Fatal("accepted a forged export")
 		}
-		if doc, err := Unverified(data); (doc == nil) == (err == nil) {
+		if doc, err := UnverifiedDocument(data); (doc == nil) == (err == nil) {
 			t.Errorf("Unverified returned %v and %v", doc, err)
 		}
 		compressed, err := Compress(data)
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _, got := Open(compressed, sealer)
+		_, _, got := OpenExport(compressed, sealer)
 		if got == nil || (got.Error() != want.Error() && !bytes.HasPrefix(data, compressed[:2])) {
 			t.Errorf("compressed: got %v, want %v", got, want)
 		}

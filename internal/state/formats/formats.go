@@ -18,11 +18,11 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
-// checkEvery is how often the leader compares the stored format with the configured one.
-const checkEvery = 2 * time.Second
+// formatCheckInterval is how often the leader compares the stored format with the configured one.
+const formatCheckInterval = 2 * time.Second
 
-// Controller raises the stored format.
-type Controller struct {
+// FormatController raises the stored format.
+type FormatController struct {
 	Replica *replica.Hold
 	Logger  *slog.Logger
 	// Configured is state.format, or 0.
@@ -30,13 +30,13 @@ type Controller struct {
 }
 
 // Run raises the stored format to the configured one once this replica is the leader, and returns when ctx is canceled.
-func (c *Controller) Run(ctx context.Context) error {
+func (c *FormatController) Run(ctx context.Context) error {
 	logged := ""
-	for tick := time.Tick(checkEvery); c.Replica.Document().Format < c.Configured && clock.Await(ctx, tick); {
+	for tick := time.Tick(formatCheckInterval); c.Replica.Document().Format < c.Configured && clock.Await(ctx, tick); {
 		if !c.Replica.IsLeader() {
 			continue
 		}
-		err := c.Replica.ChangeAsLeader(ctx, func(next *document.Document) error { return raise(next, c.Configured) })
+		err := c.Replica.ChangeAsLeader(ctx, func(next *document.Document) error { return raiseFormat(next, c.Configured) })
 		if err != nil && !errors.Is(err, replica.ErrNotLeader) && ctx.Err() == nil && err.Error() != logged {
 			logged = err.Error()
 			c.Logger.Warn("cannot raise the state's format to state.format yet", "reason", logged)
@@ -47,7 +47,7 @@ func (c *Controller) Run(ctx context.Context) error {
 }
 
 // Change raises the stored format at an admin's request.
-func (c *Controller) Change(ctx context.Context, q *operatorv1.ChangeFormatRequest) (*operatorv1.FormatChange, error) {
+func (c *FormatController) Change(ctx context.Context, q *operatorv1.ChangeFormatRequest) (*operatorv1.FormatChange, error) {
 	if q.GetDowngrade() { // a 0.8.0 command has `state downgrade`
 		return nil, errors.New("this server cannot lower the state's format; a rollback to the previous release " +
 			"needs no command (docs/reference/upgrades.md#roll-back)")
@@ -55,7 +55,7 @@ func (c *Controller) Change(ctx context.Context, q *operatorv1.ChangeFormatReque
 	result := &operatorv1.FormatChange{Newest: document.NewestFormat}
 	err := c.Replica.Change(ctx, func(next *document.Document) error {
 		result.From = uint32(next.Format)
-		err := raise(next, int(cmp.Or(q.GetFormat(), result.GetNewest())))
+		err := raiseFormat(next, int(cmp.Or(q.GetFormat(), result.GetNewest())))
 		result.To = uint32(next.Format)
 		if err == nil && q.GetDryRun() {
 			return cmp.Or(c.Replica.CheckReplicas(ctx, next.Format), replica.ErrUnchanged)
@@ -65,7 +65,7 @@ func (c *Controller) Change(ctx context.Context, q *operatorv1.ChangeFormatReque
 	return result, err
 }
 
-func raise(next *document.Document, to int) error {
+func raiseFormat(next *document.Document, to int) error {
 	switch {
 	case to > document.NewestFormat:
 		return fmt.Errorf("format %d is unknown; this binary supports up to %d", to, document.NewestFormat)

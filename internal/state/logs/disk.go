@@ -91,7 +91,7 @@ func (d *disk) observe(now time.Time, free uint64) *chanceryv1.GetStatusResponse
 	s := &chanceryv1.GetStatusResponse_Disk{Path: d.dir, Free: free, Full: d.full}
 	if v := d.survey.Load(); v != nil {
 		s.Exhausted = v.exhausted
-		s.Pruned = prototime.New(v.pruned)
+		s.Pruned = prototime.Timestamp(v.pruned)
 		// Logs that will be pruned in time do not fill the disk, so the trend is that of the other files.
 		if room := v.free + v.logs; !v.exhausted && room > v.size/100*2*ownShare {
 			free = uint64(room)

@@ -64,7 +64,7 @@ func New(e Env) *Manager {
 	}
 	m.disks = disksOf(e.StateDir, auditDir, issuanceDir)
 	for _, d := range m.disks {
-		capacity.Declare(e.Metrics, "log_bytes", func() (used, limit int64) { return m.usage(d) })
+		capacity.DeclareCapacity(e.Metrics, "log_bytes", func() (used, limit int64) { return m.usage(d) })
 	}
 	m.failure.Store(new(error))
 	m.checkDisks(time.Now())

@@ -93,7 +93,7 @@ func TestUnexpiredEntriesStayAndAreReportedEarly(t *testing.T) {
 	warned := 0
 	for n := 0; ; n++ {
 		disk, used := m.step(t, n, 30*day)
-		if capacity.Read(m.env.Metrics)[0].Near() {
+		if capacity.ReadCapacity(m.env.Metrics)[0].Near() {
 			warned++
 		}
 		if !disk.Exhausted {

@@ -86,7 +86,7 @@ func readLog(ctx context.Context, path string, each func(*audit.Record)) error {
 		defer z.Close()
 		in = z
 	}
-	err = auditline.Each(in, func(line []byte, _ int64) error {
+	err = auditline.EachLine(in, func(line []byte, _ int64) error {
 		_, event, _ := bytes.Cut(line, []byte(`"event":"`))
 		event, _, _ = bytes.Cut(event, []byte(`"`))
 		var r audit.Record

@@ -105,7 +105,7 @@ func keepEvictions(p *pair) {
 		if !removed && !evicted(d, m) {
 			continue
 		}
-		d.UsedTokens = lazymap.With(d.UsedTokens, rows.EvictedID(m.UID), rows.EvictedUntil(m, p.now))
+		d.UsedTokens = lazymap.Put(d.UsedTokens, rows.EvictedID(m.UID), rows.EvictedUntil(m, p.now))
 		delete(d.Machines, name)
 		p.keep("the eviction of machine %s", name)
 	}

@@ -19,8 +19,8 @@ import (
 	"github.com/chancery-project/chancery/internal/trust/sources"
 )
 
-// Env holds the parts of a server that Run needs.
-type Env struct {
+// ResealEnv holds the parts of a server that ResealState needs.
+type ResealEnv struct {
 	KeyFile   string       // the sealing key file
 	Sealer    *keys.Sealer // from that file, as it was at the server's start
 	Authority *authority.Manager
@@ -29,9 +29,9 @@ type Env struct {
 	Logger    *slog.Logger
 }
 
-// Run seals the state again with the first key of the sealing key file. It returns the references of the keys that
+// ResealState seals the state again with the first key of the sealing key file. It returns the references of the keys that
 // still need another line of that file: keys in Kubernetes Secrets are immutable, and only a rotation replaces them.
-func Run(ctx context.Context, e Env) (remaining []string, err error) {
+func ResealState(ctx context.Context, e ResealEnv) (remaining []string, err error) {
 	onDisk, err := keys.LoadSealer(e.KeyFile)
 	if err != nil {
 		return nil, err
@@ -58,7 +58,7 @@ func Run(ctx context.Context, e Env) (remaining []string, err error) {
 }
 
 // awaitReplicas waits until the named replicas have adopted the current document, which rewrites their state.mark.
-func (e Env) awaitReplicas(ctx context.Context, names []string) error {
+func (e ResealEnv) awaitReplicas(ctx context.Context, names []string) error {
 	version := e.Authority.Document().Version
 	for tick := time.Tick(100 * time.Millisecond); len(names) > 0; {
 		if !clock.Await(ctx, tick) {
@@ -75,7 +75,7 @@ func (e Env) awaitReplicas(ctx context.Context, names []string) error {
 }
 
 // staleKeys returns the keys in Kubernetes Secrets that do not open with the first sealing key alone.
-func (e Env) staleKeys(ctx context.Context) (refs []string, err error) {
+func (e ResealEnv) staleKeys(ctx context.Context) (refs []string, err error) {
 	var stores []sources.KeyStore
 	for _, settings := range e.KeyStores {
 		if !settings.InSecrets() {

@@ -19,7 +19,7 @@ func TestParseReadsEverySavedForm(t *testing.T) {
 			"BOM and CRLF": "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"),
 			"UTF-16":       "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00",
 		} {
-			if got, err := Parse(td, []byte(saved)); err != nil || !got.Same(want) {
+			if got, err := ParseBundle(td, []byte(saved)); err != nil || !got.Same(want) {
 				t.Errorf("%s in %s: got %v, %v; want %v", format, encoding, got, err, want)
 			}
 		}

@@ -97,7 +97,7 @@ func (c *Controller) step(ctx context.Context) bool {
 		return true
 	}
 	err := c.activate(ctx, next)
-	tasks.Report(ctx, "cannot activate the next bundle key", err)
+	tasks.ReportTask(ctx, "cannot activate the next bundle key", err)
 	if err != nil && !errors.Is(err, replica.ErrNotLeader) {
 		c.retry = now.Add(retryTime)
 		c.env.Logger.Error("cannot activate the next bundle key; retrying", "reason", err.Error())

@@ -288,11 +288,11 @@ func (d Distributor) ListRevocations(
 			Id: r.ID, Reason: reasonName(r.Reason), Time: timestamppb.New(r.Time), Actor: r.Actor, Count: s.Counts[i],
 			Predicate: &chanceryv1.Predicate{Serial: r.Serial, SpiffeId: r.SPIFFEID},
 		}
-		one.Predicate.IssuedBefore = prototime.Optional(r.IssuedBefore)
+		one.Predicate.IssuedBefore = prototime.OptionalTimestamp(r.IssuedBefore)
 		if r.Node != "" {
 			one.Predicate.Node = r.Cluster + "/" + r.Node
 		}
-		one.Restored = prototime.Optional(r.Restored)
+		one.Restored = prototime.OptionalTimestamp(r.Restored)
 		resp.Revocations = append(resp.Revocations, one)
 	}
 	return resp, nil

@@ -133,7 +133,7 @@ func Open(c Config) *Distributor {
 	})
 	d.service = new(siblings.Service)
 	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
-	d.bundles = answers.NewBundles(answers.Config{
+	d.bundles = answers.NewBundles(answers.BundlesConfig{
 		Bundle: d.source.Bundle, Signer: d.source.Signer,
 		KeyHistory: func() []byte { return d.source.of().history },
 	})
@@ -284,7 +284,7 @@ func (d Distributor) send(signed *chanceryv1.SignedBundle) {
 	crls := d.selection()
 	d.sent.bundle = signed
 	d.sent.federated = d.federation()
-	m := &chanceryv1.SyncUpdate{Bundle: answers.Roots(l.Bundle), SignedBundle: signed}
+	m := &chanceryv1.SyncUpdate{Bundle: answers.EncodeRoots(l.Bundle), SignedBundle: signed}
 	m.Crls = inOrder(crls.CRLs)
 	m.Issuers = inOrder(crls.Issuers)
 	m.FullCrls = d.fullCRLs()

@@ -14,7 +14,7 @@ import (
 
 // federation caches the federated bundles sent to agents. sent.mu guards it.
 type federation struct {
-	signed    answers.Federation
+	signed    answers.FederatedBundles
 	doc       *document.Document // last document read
 	from      map[string]*document.FederatedDomain
 	bundles   []*trust.Bundle // parsed from the field above

@@ -82,7 +82,7 @@ func massWarnings(entries uint64) []string {
 	return []string{fmt.Sprintf("CRLs of %d certificates cost each Envoy about %d MiB of memory, plus %d MiB for "+
 		"each TLS context, or five times that in Envoy 1.36, until the certificates expire. If Chancery has the root "+
 		"key, replacing the root with `%s` costs none",
-		entries, entries*bytesPerEntry>>20, entries*bytesPerContext>>20, stolen.Root)}
+		entries, entries*bytesPerEntry>>20, entries*bytesPerContext>>20, stolen.StolenRoot)}
 }
 
 // volumeWarnings says from how many volumes on a node they get shorter CRLs, if a node can have that many pods.

@@ -41,7 +41,7 @@ func (d Distributor) restarts(revoked func(evidence.Holding) bool) (lines []stri
 		} else if len(d.config.Clusters) > 1 {
 			name += " in cluster " + c.Cluster
 		}
-		pods[e] = lazymap.With(pods[e], name, true)
+		pods[e] = lazymap.Put(pods[e], name, true)
 	}
 	for _, e := range enforcement.Enforcers {
 		names := slices.Sorted(maps.Keys(pods[e]))

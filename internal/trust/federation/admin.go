@@ -254,8 +254,8 @@ func (d *Controller) relationship(s federation.Status) *chanceryv1.Relationship 
 	r := &chanceryv1.Relationship{
 		Url: s.Relationship.URL, Profile: string(s.Relationship.Profile),
 		EndpointSpiffeId: s.Relationship.EndpointID.String(),
-		LastSuccess:      prototime.New(s.LastSuccess), LastTry: prototime.New(s.LastTry),
-		NextTry: prototime.New(s.Next), Error: s.Error,
+		LastSuccess:      prototime.Timestamp(s.LastSuccess), LastTry: prototime.Timestamp(s.LastTry),
+		NextTry: prototime.Timestamp(s.Next), Error: s.Error,
 	}
 	if hint, ok := d.hint(s.Relationship.Domain); ok && hint > 0 {
 		r.RefreshHint = durationpb.New(hint)

@@ -95,7 +95,7 @@ func (d *Controller) bundles() ([]*spiffebundle.Bundle, error) {
 
 // verifier returns the local or federated bundle that verifies a relationship's endpoint, or the bootstrap bundle until
 // one is stored.
-func (d *Controller) verifier(r *relation, of trust.Domain) (*trust.Bundle, error) {
+func (d *Controller) verifier(r *configuredRelationship, of trust.Domain) (*trust.Bundle, error) {
 	k := d.known()
 	if b := k.own.Of(of); b != nil {
 		return b, nil
@@ -115,7 +115,7 @@ func (d *Controller) verifier(r *relation, of trust.Domain) (*trust.Bundle, erro
 	return b.Trust()
 }
 
-func (r *relation) readBootstrap() (*spiffebundle.Bundle, error) {
+func (r *configuredRelationship) readBootstrap() (*spiffebundle.Bundle, error) {
 	data, err := readFile(r.bootstrap)
 	if err != nil {
 		return nil, fmt.Errorf("bootstrap: %w; put the bundle of %s there, or run `chancery trust import %s FILE`",

@@ -71,12 +71,12 @@ const (
 
 // Settings holds the validated groups `federation` and `bundleEndpoint`.
 type Settings struct {
-	relations []relation
+	relations []configuredRelationship
 	endpoint  *EndpointConfig // nil: there is none
 	hint      time.Duration
 }
 
-type relation struct {
+type configuredRelationship struct {
 	federation.Relationship
 	roots, bootstrap string // files; empty for none
 	bundleKey        string
@@ -118,8 +118,8 @@ func Parse(all []RelationshipConfig, e *EndpointConfig, own trust.Domain, aliase
 	return p, p.parseEndpoint()
 }
 
-func parseRelation(c *RelationshipConfig) (r relation, err error) {
-	r = relation{Relationship: federation.Relationship{
+func parseRelation(c *RelationshipConfig) (r configuredRelationship, err error) {
+	r = configuredRelationship{Relationship: federation.Relationship{
 		URL: c.URL, Profile: federation.Profile(c.Profile),
 	}, roots: c.Roots, bootstrap: c.Bootstrap}
 	if c.TrustDomain != "" { // otherwise Check reports it as missing
@@ -138,17 +138,17 @@ func parseRelation(c *RelationshipConfig) (r relation, err error) {
 		return r, err
 	}
 	switch {
-	case c.Roots != "" && r.Profile != federation.Web:
+	case c.Roots != "" && r.Profile != federation.ProfileWeb:
 		return r, fmt.Errorf("roots: with %s the endpoint is verified against the bundle of %s; remove "+
 			"roots, or use %s",
-			r.Profile, r.EndpointID.Domain(), federation.Web)
+			r.Profile, r.EndpointID.Domain(), federation.ProfileWeb)
 	case c.Bootstrap != "" && !r.SelfServing():
 		return r, fmt.Errorf(
 			"bootstrap: applies only to an endpoint with %s and an endpointID in %s, which is verified against "+
-				"that trust domain's own bundle; remove bootstrap", federation.SPIFFE, r.Domain)
+				"that trust domain's own bundle; remove bootstrap", federation.ProfileSPIFFE, r.Domain)
 	case c.BundleKey != "" && !r.servedByChancery():
 		return r, fmt.Errorf("bundleKey: applies only to a Chancery's own endpoint, with %s and the endpointID %s",
-			federation.SPIFFE, trust.SystemID(r.Domain, "server"))
+			federation.ProfileSPIFFE, trust.SystemID(r.Domain, "server"))
 	case c.BundleKey != "":
 		r.bundleKey, err = endorsement.ParsePin(c.BundleKey)
 		if err != nil {
@@ -174,15 +174,15 @@ func (p *Settings) parseEndpoint() (err error) {
 	case profile == "":
 		return fmt.Errorf(
 			"bundleEndpoint.profile is missing; use %s with a certificate from a public CA, or %s with the "+
-				"server's own SVID", federation.Web, federation.SPIFFE)
-	case profile != federation.Web && profile != federation.SPIFFE:
+				"server's own SVID", federation.ProfileWeb, federation.ProfileSPIFFE)
+	case profile != federation.ProfileWeb && profile != federation.ProfileSPIFFE:
 		return fmt.Errorf("bundleEndpoint.profile: %.40q is unknown; use %s or %s",
-			c.Profile, federation.Web, federation.SPIFFE)
-	case profile == federation.Web && (c.Certificate == "" || c.Key == ""):
-		return fmt.Errorf("bundleEndpoint: %s requires both certificate and key", federation.Web)
-	case profile == federation.SPIFFE && files:
+			c.Profile, federation.ProfileWeb, federation.ProfileSPIFFE)
+	case profile == federation.ProfileWeb && (c.Certificate == "" || c.Key == ""):
+		return fmt.Errorf("bundleEndpoint: %s requires both certificate and key", federation.ProfileWeb)
+	case profile == federation.ProfileSPIFFE && files:
 		return fmt.Errorf("bundleEndpoint: with %s the server presents its own SVID; remove certificate and key",
-			federation.SPIFFE)
+			federation.ProfileSPIFFE)
 	}
 	p.hint, err = cfgsplit.Duration("bundleEndpoint.refreshHint", c.RefreshHint)
 	if err != nil {
@@ -200,7 +200,7 @@ func (p *Settings) parseEndpoint() (err error) {
 
 // Domains returns the federated trust domains.
 func (p *Settings) Domains() []trust.Domain {
-	return lists.Map(p.relations, func(r relation) trust.Domain { return r.Domain })
+	return lists.Map(p.relations, func(r configuredRelationship) trust.Domain { return r.Domain })
 }
 
 // RefreshInterval returns how often peers fetch from an endpoint, or 0 if c is nil. Parse reports an invalid value.

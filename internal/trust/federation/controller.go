@@ -99,7 +99,7 @@ func Open(c Config) (*Controller, error) {
 }
 
 // pool returns the configured roots, or nil for the system roots.
-func (r *relation) pool() (*x509.CertPool, error) {
+func (r *configuredRelationship) pool() (*x509.CertPool, error) {
 	if r.roots == "" {
 		return nil, nil
 	}

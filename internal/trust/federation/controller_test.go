@@ -581,7 +581,7 @@ func TestEndpointOfAServer(t *testing.T) {
 	pool := x509.NewCertPool()
 	pool.AddCert(webCA)
 	c := must(federation.NewClient(federation.ClientConfig{
-		Relationship: federation.Relationship{Domain: own, URL: "https://" + d.listener.Addr().String(), Profile: federation.Web}, Roots: func() (*x509.CertPool, error) { return pool, nil },
+		Relationship: federation.Relationship{Domain: own, URL: "https://" + d.listener.Addr().String(), Profile: federation.ProfileWeb}, Roots: func() (*x509.CertPool, error) { return pool, nil },
 	}))
 	b, err := c.Fetch(t.Context())
 	if err != nil || !must(b.Trust()).SameRoots(must(a.k.Document().Bundle(own))) || b.Sequence != 1 || b.RefreshHint != 5*time.Minute {

@@ -13,7 +13,7 @@ import (
 
 // Peers are the relationships of one version of the config.
 type Peers struct {
-	relation map[trust.Domain]*relation
+	relation map[trust.Domain]*configuredRelationship
 	poller   *federation.Poller
 	current  context.Context // canceled once others have replaced them
 	retire   func()
@@ -21,7 +21,7 @@ type Peers struct {
 
 // NewPeers checks the relationships of a config against the state. It changes nothing.
 func (d *Controller) NewPeers(s *Settings) (*Peers, error) {
-	p := &Peers{relation: map[trust.Domain]*relation{}}
+	p := &Peers{relation: map[trust.Domain]*configuredRelationship{}}
 	var clients []*federation.Client
 	for i := range s.relations {
 		r := &s.relations[i]

@@ -22,12 +22,12 @@ import (
 
 // servedByChancery reports whether the endpoint is a server of the trust domain's own CA. Any other endpoint may serve
 // a copy of a Chancery's bundle, but has no endorsement.
-func (r *relation) servedByChancery() bool {
-	return r.Profile == federation.SPIFFE && r.EndpointID == trust.SystemID(r.Domain, "server")
+func (r *configuredRelationship) servedByChancery() bool {
+	return r.Profile == federation.ProfileSPIFFE && r.EndpointID == trust.SystemID(r.Domain, "server")
 }
 
 // keys returns what verifies the endpoint. Its Pin is "" if nothing does. stored is the domain's bundle, or nil.
-func (r *relation) keys(stored *spiffebundle.Bundle) (t endorsement.Trust) {
+func (r *configuredRelationship) keys(stored *spiffebundle.Bundle) (t endorsement.Trust) {
 	if !r.servedByChancery() {
 		return t
 	}
@@ -53,14 +53,14 @@ func (k *known) bundleOf(td trust.Domain) *spiffebundle.Bundle {
 type fetchKeys struct{ before, after endorsement.Trust }
 
 // pinForFetch returns the pin for a fetch that begins, and records it.
-func (d *Controller) pinForFetch(r *relation) string {
+func (d *Controller) pinForFetch(r *configuredRelationship) string {
 	keys := r.keys(d.known().bundleOf(r.Domain))
 	d.verified.Store(r.Domain, fetchKeys{keys, keys})
 	return keys.Pin
 }
 
 // verifyEndpoint follows an endpoint's key history, and checks its endorsement.
-func (d *Controller) verifyEndpoint(r *relation, cs tls.ConnectionState) error {
+func (d *Controller) verifyEndpoint(r *configuredRelationship, cs tls.ConnectionState) error {
 	k := d.verifiedBy(r.Domain)
 	server := endorsement.ServerOf(cs)
 	k.after = k.after.Follow(endorsement.HistoryOf(server))
@@ -76,7 +76,7 @@ func (d *Controller) verifiedBy(td trust.Domain) fetchKeys {
 
 // underPin returns a fetched bundle as it is stored. Only a key history changes its keys. An endpoint can withdraw its
 // pin, unless the config has it or a recovery key is known.
-func (d *Controller) underPin(r *relation, b *spiffebundle.Bundle) (*spiffebundle.Bundle, error) {
+func (d *Controller) underPin(r *configuredRelationship, b *spiffebundle.Bundle) (*spiffebundle.Bundle, error) {
 	keys := d.verifiedBy(b.Domain).after
 	switch {
 	case keys.Pin == "":
@@ -97,7 +97,7 @@ func (d *Controller) underPin(r *relation, b *spiffebundle.Bundle) (*spiffebundl
 
 // checkPin fails if the pin has changed since a fetch began. It reports whether the stored bundle has another key than
 // the fetched one. Its sequence then does not count: it is another CA's, or a thief may have raised it.
-func (d *Controller) checkPin(doc *document.Document, r *relation, b *spiffebundle.Bundle) (repinned bool, _ error) {
+func (d *Controller) checkPin(doc *document.Document, r *configuredRelationship, b *spiffebundle.Bundle) (repinned bool, _ error) {
 	k := d.verifiedBy(b.Domain)
 	stored, err := document.ReadFederatedBundle(doc.Foreign, b.Domain)
 	if err != nil || stored == nil {
@@ -140,7 +140,7 @@ func (d *Controller) RotationNotes(urgent bool) []string {
 	case e == nil && len(k.byDomain)+len(d.peers.Load().relation) > 0:
 		return []string{fmt.Sprintf("this CA has no bundleEndpoint, so federated peers that trust it need an import: "+
 			"%s. In distribute and again in retire, "+remedy, strings.Join(d.unpinned(k), ", "))}
-	case e == nil || !urgent || federation.Profile(e.Profile) != federation.SPIFFE:
+	case e == nil || !urgent || federation.Profile(e.Profile) != federation.ProfileSPIFFE:
 		return nil
 	}
 	var pin string

@@ -63,7 +63,7 @@ func explain(w naming.Explanation) *chanceryv1.NamedService {
 	out := &chanceryv1.NamedService{Service: w.Service, Unknown: w.Standing != trust.NamingKnown, Problems: w.Problems}
 	for _, r := range w.Identities {
 		one := &chanceryv1.NamedIdentity{SpiffeId: r.ID.String(), Because: r.Because, More: uint64(r.More)}
-		one.Until = prototime.New(r.Until)
+		one.Until = prototime.Timestamp(r.Until)
 		out.Identities = append(out.Identities, one)
 	}
 	return out

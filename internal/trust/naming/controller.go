@@ -58,7 +58,7 @@ type Controller struct {
 type reader struct {
 	name    string
 	cluster *naming.Cluster
-	*kubenaming.Reader
+	*kubenaming.NamingReader
 }
 
 // Open creates a Controller. It contacts no API server before Run.
@@ -96,7 +96,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
 		}
-		r, err := kubenaming.New(kubenaming.Config{
+		r, err := kubenaming.NewNamingReader(kubenaming.NamingConfig{
 			Pods: pods, Cluster: d.engine.Cluster(one.name), Logger: env.Logger.With("cluster", one.name),
 		})
 		if err != nil {
@@ -370,7 +370,7 @@ func (d *Controller) register() {
 			ConstLabels: labels}, value))
 	}
 	d.env.Metrics.MustRegister(d.counted)
-	capacity.Declare(d.env.Metrics, "naming_namespace_pairs", d.engine.PairsUsage)
+	capacity.DeclareCapacity(d.env.Metrics, "naming_namespace_pairs", d.engine.PairsUsage)
 	gauge("chancery_naming_services", "Services with secure naming data.", nil, func() float64 {
 		n, _ := d.engine.Size()
 		return float64(n)

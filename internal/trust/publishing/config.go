@@ -68,8 +68,8 @@ const IstioName = "istio-ca-root-cert"
 
 const longest = 7 * 24 * time.Hour // of each time; a rotation waits for all of them
 
-// Plan is a validated Config. It is nil if nothing is published.
-type Plan struct {
+// Settings is a validated Config. It is nil if nothing is published.
+type Settings struct {
 	cluster  clusters.Config
 	others   []clusters.Config
 	signer   string // empty for none
@@ -89,7 +89,7 @@ type Plan struct {
 
 // Floor is how long readers take to get published roots: twice the kubelet's sync period plus their reload time, or 0
 // without publishing. It excludes the canary's lead, which is over by then.
-func (p *Plan) Floor() time.Duration {
+func (p *Settings) Floor() time.Duration {
 	if p == nil {
 		return 0
 	}
@@ -97,7 +97,7 @@ func (p *Plan) Floor() time.Duration {
 }
 
 // Parse checks a config; nil gives nil.
-func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
+func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Settings, error) {
 	if c == nil {
 		return nil, nil
 	}
@@ -105,7 +105,7 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 		return nil, fmt.Errorf("publishing: none of clusterTrustBundle, configMaps, istio and linkerd is set; " +
 			"set one, or remove publishing")
 	}
-	p := &Plan{force: c.Force, manager: c.FieldManager, linkerd: c.Linkerd, selector: labels.Nothing()}
+	p := &Settings{force: c.Force, manager: c.FieldManager, linkerd: c.Linkerd, selector: labels.Nothing()}
 	if p.manager == "" {
 		p.manager = defaultManager(td)
 		p.domain = td
@@ -166,7 +166,7 @@ func within(field, s string, def, least, most time.Duration) (time.Duration, err
 	return d, err
 }
 
-func (p *Plan) parseMaps(c *MapsConfig) (err error) {
+func (p *Settings) parseMaps(c *MapsConfig) (err error) {
 	if c == nil {
 		return nil
 	}

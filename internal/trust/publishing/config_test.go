@@ -64,8 +64,8 @@ func TestIstioNamesAndNamespaces(t *testing.T) {
 	if !slices.Equal(c.DNSNames, want) {
 		t.Errorf("istiod's names are %v, want %v", c.DNSNames, want)
 	}
-	full := &Plan{istio: c}
-	rootsOnly := &Plan{maps: &MapsConfig{Istio: true}}
+	full := &Settings{istio: c}
+	rootsOnly := &Settings{maps: &MapsConfig{Istio: true}}
 	for _, tc := range []struct {
 		name, key, value string
 		full, rootsOnly  bool

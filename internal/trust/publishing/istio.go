@@ -71,7 +71,7 @@ func parseIstio(c IstioConfig) (*IstioConfig, error) {
 }
 
 // neededByIstio reports whether a namespace gets the ConfigMaps even if namespaceSelector leaves it out.
-func (p *Plan) neededByIstio(name string, l labels.Set) bool {
+func (p *Settings) neededByIstio(name string, l labels.Set) bool {
 	ambient := l["istio.io/dataplane-mode"] == "ambient"
 	if p.istio == nil {
 		return p.maps != nil && p.maps.Istio && (ambient || name == istioSystem)

@@ -21,7 +21,7 @@ func defaultManager(td trust.Domain) string { return fmt.Sprintf("%.128s", manag
 
 // SetCA lets the publishers recognize the objects that the CA wrote under another trust domain, and the ConfigMap that
 // kubectl chancery reads in the cluster of kubernetesAdmins. Call it before Open. p and admins may be nil.
-func (p *Plan) SetCA(doc func() *document.Document, admins *clusters.Config) {
+func (p *Settings) SetCA(doc func() *document.Document, admins *clusters.Config) {
 	if p == nil {
 		return
 	}
@@ -62,7 +62,7 @@ func wrote(doc *document.Document, td trust.Domain, manager string, data map[str
 }
 
 // ownNamespaces returns the namespaces of a cluster in which node agents and kubectl chancery read the roots.
-func (p *Plan) ownNamespaces(cluster clusters.Config) (all []string) {
+func (p *Settings) ownNamespaces(cluster clusters.Config) (all []string) {
 	for _, agent := range cluster.NodeAgents {
 		if namespace, account, _ := strings.Cut(agent, "/"); account != "ztunnel" { // it reads Istio's ConfigMap
 			all = append(all, namespace)

@@ -65,7 +65,7 @@ func TestFieldManager(t *testing.T) {
 }
 
 func TestOwnNamespaces(t *testing.T) {
-	p := &Plan{admins: &clusters.Config{Name: "home"}}
+	p := &Settings{admins: &clusters.Config{Name: "home"}}
 	for name, want := range map[string][]string{"home": {"agents", "chancery"}, "remote": {"agents"}} {
 		cluster := clusters.Config{Name: name, NodeAgents: []string{"agents/chancery-agent", "istio-system/ztunnel"}}
 		if got := p.ownNamespaces(cluster); !slices.Equal(got, want) {

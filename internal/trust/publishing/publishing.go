@@ -44,7 +44,7 @@ type Env struct {
 
 // Publisher publishes roots. A nil Publisher does nothing.
 type Publisher struct {
-	publisher *kubepublish.Publisher
+	publisher *kubepublish.Writer
 	others    []other
 	crls      *CRLSource // nil without `istio`
 	cluster   string
@@ -53,15 +53,15 @@ type Publisher struct {
 // other publishes the ConfigMaps in a further cluster.
 type other struct {
 	name string
-	*kubepublish.Publisher
+	*kubepublish.Writer
 }
 
-// Open creates the publisher without contacting the API server. A nil Plan returns nil.
-func (p *Plan) Open(e Env) (*Publisher, error) {
+// Open creates the publisher without contacting the API server. A nil Settings returns nil.
+func (p *Settings) Open(e Env) (*Publisher, error) {
 	if p == nil {
 		return nil, nil
 	}
-	c := kubepublish.Config{
+	c := kubepublish.WriterConfig{
 		Bundle: e.Bundle, Drives: e.Drives, Manager: p.manager, Force: p.force,
 		Signer: p.signer, Lead: p.lead, Pin: e.Pin,
 		Namespaces: p.selector, Required: p.neededByIstio, Hint: p.hint, Logger: e.Logger, Metrics: e.Metrics,
@@ -102,7 +102,7 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 }
 
 // open connects a publisher to a cluster.
-func (p *Plan) open(e Env, c kubepublish.Config, cluster clusters.Config) (_ *kubepublish.Publisher, err error) {
+func (p *Settings) open(e Env, c kubepublish.WriterConfig, cluster clusters.Config) (_ *kubepublish.Writer, err error) {
 	c.REST, c.HTTP, err = reach.Client(cluster.Kubeconfig)
 	if err == nil {
 		c.View, err = e.PodWatch.View(cluster.Name, cluster.Kubeconfig)
@@ -110,7 +110,7 @@ func (p *Plan) open(e Env, c kubepublish.Config, cluster clusters.Config) (_ *ku
 	if err != nil {
 		return nil, err
 	}
-	k, err := kubepublish.New(c)
+	k, err := kubepublish.NewWriter(c)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +124,7 @@ func (p *Plan) open(e Env, c kubepublish.Config, cluster clusters.Config) (_ *ku
 }
 
 // openOther derives a further cluster's publisher from the config of the first.
-func (p *Plan) openOther(e Env, c kubepublish.Config, cluster clusters.Config) (*kubepublish.Publisher, error) {
+func (p *Settings) openOther(e Env, c kubepublish.WriterConfig, cluster clusters.Config) (*kubepublish.Writer, error) {
 	c.ConfigMaps = maps.Clone(c.ConfigMaps)
 	delete(c.ConfigMaps, layout.LinkerdConfigMap)
 	c.Signer = ""

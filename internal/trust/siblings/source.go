@@ -300,11 +300,11 @@ func (s *source) connect() (err error) {
 		config.NextProtos = []string{"h2", chanceryv1.ALPNFollowsBundle}
 	}
 	target := s.Server
-	if outbound.Proxy(s.Server) != nil { // the proxy resolves the name
+	if outbound.ProxyFor(s.Server) != nil { // the proxy resolves the name
 		target = "passthrough:///" + target
 	}
 	s.conn, err = grpc.NewClient(target, grpc.WithTransportCredentials(credentials.NewTLS(config)),
-		grpc.WithContextDialer(outbound.New().To(s.Server)))
+		grpc.WithContextDialer(outbound.NewDialer().To(s.Server)))
 	return err
 }
 

@@ -96,7 +96,7 @@ func begin(q policy.Query, o Options, http bool) (*traffic, error) {
 }
 
 func (t *traffic) set(filter, key string, v any) {
-	t.result.Metadata[filter] = lazymap.With(t.result.Metadata[filter], key, v)
+	t.result.Metadata[filter] = lazymap.Put(t.result.Metadata[filter], key, v)
 }
 
 func (t *traffic) denied() bool { return t.result.Outcome == policy.Denied }

@@ -27,7 +27,7 @@ func (b *budget) begin(f *feed) func(runtime.Object) runtime.Object {
 	root := cmp.Or(f.r.config.Options.RootNamespace, "istio-system")
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.lists = lazymap.With(b.lists, f, own)
+	b.lists = lazymap.Put(b.lists, f, own)
 	return func(x runtime.Object) runtime.Object {
 		o, ok := x.(*object)
 		if !ok || o.Namespace == root {

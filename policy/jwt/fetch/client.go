@@ -34,13 +34,13 @@ type client struct {
 func newClient(c Config) *client {
 	// The SSRF guard runs at dial time, on each resolved address, so DNS rebinding cannot bypass it.
 	check := func(address string) error { return checkAddress(address, c.AllowAddresses) }
-	direct := host.Dialer(&net.Dialer{Control: func(_, address string, _ syscall.RawConn) error { return check(address) }})
+	direct := host.DirectDialer(&net.Dialer{Control: func(_, address string, _ syscall.RawConn) error { return check(address) }})
 	t := &http.Transport{TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: c.Roots}}
-	t.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+	t.DialContext = func(ctx context.Context, protocol, address string) (net.Conn, error) {
 		d := outbound.Dialer{Direct: direct, ProxyRoots: c.Roots}
 		name, _, _ := net.SplitHostPort(address)
 		if slices.ContainsFunc(c.ProxyHosts, func(listed string) bool { return strings.EqualFold(listed, name) }) {
-			return d.Dial(ctx, network, address)
+			return d.Dial(ctx, protocol, address)
 		}
 		dial := direct
 		hint := "HTTPS_PROXY is used only with policy.jwks.useProxy, or for the hosts in policy.jwks.proxyHosts"
@@ -49,8 +49,8 @@ func newClient(c Config) *client {
 			dial = d.Dial
 			hint = "the proxy is asked for an IP address, unless policy.jwks.proxyHosts lists the host"
 		}
-		conn, err := dial(ctx, network, address)
-		if err != nil && outbound.Proxy(address) != nil {
+		conn, err := dial(ctx, protocol, address)
+		if err != nil && outbound.ProxyFor(address) != nil {
 			err = fmt.Errorf("%w; %s", err, hint)
 		}
 		return conn, err

@@ -350,7 +350,7 @@ func (f *Fetcher) start(now time.Time, begin func(s source, st *state, namespace
 func (f *Fetcher) finish(namespace string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	lazymap.Add(f.running, namespace, -1)
+	lazymap.AddCount(f.running, namespace, -1)
 	notify.Wake(f.wake)
 }
 

@@ -25,7 +25,7 @@ func newMetrics(reg prometheus.Registerer, f *Fetcher) *metrics {
 		}, func() float64 { return f.count(state) })
 	}
 	declare := func(name string, limit int64, used func() int) {
-		capacity.Declare(reg, name, func() (int64, int64) {
+		capacity.DeclareCapacity(reg, name, func() (int64, int64) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			return int64(used()), limit

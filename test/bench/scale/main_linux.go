@@ -27,7 +27,7 @@ var (
 	extra       = flag.Int("endpoints", 0, "endpoints without a pod for each Service, at most 99")
 	namespaces  = flag.Int("namespaces", 0, "namespaces (default: pods/75)")
 	policies    = flag.Int("policies", 0, "AuthorizationPolicies, at most one for each Service")
-	mesh        = flag.Bool("mesh", true, "enable the mesh")
+	withMesh    = flag.Bool("mesh", true, "enable the mesh")
 	agents      = flag.Int("agents", -1, "simulated node agents (default: a third of the nodes)")
 	byTopic     = flag.Bool("topics", true, "agents subscribe to what their pods call; if false, to nothing")
 	failover    = flag.Bool("failover", true, "connect half of all agents at the end")
@@ -127,7 +127,7 @@ func configure(kubeconfig string) (config string) {
 	write("state.key", "%s\n", base64.StdEncoding.EncodeToString(key))
 	check(os.Mkdir("server", 0o700))
 	more := ""
-	if *mesh {
+	if *withMesh {
 		more = "mesh: {clusters: [{name: Kubernetes}]}"
 	}
 	agents := "[" + namespaceOf(agentService) + "/" + appOf(agentService) + "]"
@@ -159,7 +159,7 @@ func run() {
 		*agents = (nodes + 2) / 3
 	}
 	fmt.Printf("cluster pods=%d (%d bytes of JSON, %d of protobuf) services=%d namespaces=%d nodes=%d mesh=%t\n",
-		*pods, len(podAt(0).encode(false)), len(podAt(0).encode(true)), *services, *namespaces, nodes, *mesh)
+		*pods, len(podAt(0).encode(false)), len(podAt(0).encode(true)), *services, *namespaces, nodes, *withMesh)
 	showLimit(*limit)
 	prepareStore()
 	config := configure(startAPI())
@@ -169,7 +169,7 @@ func run() {
 		highest = max(highest, peak["server"])
 		return cpu["server"]
 	}
-	figures := []string{fmt.Sprintf("pods=%d mesh=%t agents=%d", *pods, *mesh, *agents)}
+	figures := []string{fmt.Sprintf("pods=%d mesh=%t agents=%d", *pods, *withMesh, *agents)}
 	figure := func(format string, args ...any) { figures = append(figures, fmt.Sprintf(format, args...)) }
 
 	figure("start_cpu_s=%.1f", measure("start", *pods, func() {

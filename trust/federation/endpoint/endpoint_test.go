@@ -204,9 +204,9 @@ func TestWithClients(t *testing.T) {
 			}
 		}
 		for how, c := range map[string]federation.ClientConfig{
-			"our client, https_web": {Relationship: federation.Relationship{Domain: td, URL: web, Profile: federation.Web}, Roots: func() (*x509.CertPool, error) { return pool, nil }},
+			"our client, https_web": {Relationship: federation.Relationship{Domain: td, URL: web, Profile: federation.ProfileWeb}, Roots: func() (*x509.CertPool, error) { return pool, nil }},
 			"our client, https_spiffe": {
-				Relationship: federation.Relationship{Domain: td, URL: svid, Profile: federation.SPIFFE, EndpointID: must(trust.ParseID(id))},
+				Relationship: federation.Relationship{Domain: td, URL: svid, Profile: federation.ProfileSPIFFE, EndpointID: must(trust.ParseID(id))},
 				Bundle:       func(trust.Domain) (*trust.Bundle, error) { return s.b, nil },
 			},
 		} {

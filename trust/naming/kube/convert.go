@@ -17,15 +17,15 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// custom is an object of a CustomResourceDefinition. Its spec is read by itself, so that a bad one does not spoil the list.
-type custom struct {
+// customObject is an object of a CustomResourceDefinition. Its spec is read by itself, so that a bad one does not spoil the list.
+type customObject struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
 	Spec              stdjson.RawMessage `json:"spec"`
 }
 
 // DeepCopyObject implements runtime.Object.
-func (c *custom) DeepCopyObject() runtime.Object {
+func (c *customObject) DeepCopyObject() runtime.Object {
 	out := *c
 	out.ObjectMeta = *c.ObjectMeta.DeepCopy()
 	return &out
@@ -37,8 +37,8 @@ const (
 	canonicalAccounts  = "alpha.istio.io/canonical-serviceaccounts"
 )
 
-// convert extracts the fields that naming needs. The kind distinguishes Istio's objects.
-func convert(kind naming.Kind, o any) (naming.Object, error) {
+// convertForNaming extracts the fields that naming needs. The kind distinguishes Istio's objects.
+func convertForNaming(kind naming.Kind, o any) (naming.Object, error) {
 	switch o := o.(type) {
 	case *corev1.Pod:
 		return &naming.Pod{
@@ -47,10 +47,10 @@ func convert(kind naming.Kind, o any) (naming.Object, error) {
 			Ended: o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed, Labels: naming.LabelsOf(o.Labels),
 		}, nil
 	case *corev1.Service:
-		return ServiceOf(o), nil
+		return NamingService(o), nil
 	case *discoveryv1.EndpointSlice:
-		return SliceOf(o), nil
-	case *custom:
+		return NamingSlice(o), nil
+	case *customObject:
 		if kind == naming.KindEntry {
 			return entryOf(o), nil
 		}
@@ -65,8 +65,8 @@ func pairOf(all []netip.Addr) (pair [2]netip.Addr) {
 	return pair
 }
 
-// ServiceOf extracts the fields that naming needs from a Service.
-func ServiceOf(o *corev1.Service) *naming.Service {
+// NamingService extracts the fields that naming needs from a Service.
+func NamingService(o *corev1.Service) *naming.Service {
 	return &naming.Service{
 		Namespace: o.Namespace, Name: o.Name, External: o.Spec.Type == corev1.ServiceTypeExternalName,
 		Selector: naming.LabelsOf(o.Spec.Selector),
@@ -74,8 +74,8 @@ func ServiceOf(o *corev1.Service) *naming.Service {
 	}
 }
 
-// SliceOf extracts the fields that naming needs from an EndpointSlice.
-func SliceOf(o *discoveryv1.EndpointSlice) *naming.Slice {
+// NamingSlice extracts the fields that naming needs from an EndpointSlice.
+func NamingSlice(o *discoveryv1.EndpointSlice) *naming.Slice {
 	out := &naming.Slice{Namespace: o.Namespace, Name: o.Name, Service: o.Labels[discoveryv1.LabelServiceName]}
 	for i := range o.Endpoints {
 		target := o.Endpoints[i].TargetRef
@@ -121,10 +121,10 @@ type entrySpec struct {
 	} `json:"endpoints"`
 }
 
-func entryOf(o *custom) *naming.Entry {
+func entryOf(o *customObject) *naming.Entry {
 	out := &naming.Entry{Namespace: o.Namespace, Name: o.Name}
 	var spec entrySpec
-	if err := decode(o.Spec, &spec); err != nil {
+	if err := decodeSpec(o.Spec, &spec); err != nil {
 		out.Problem = err.Error()
 		return out
 	}
@@ -157,10 +157,10 @@ type workloadSpec struct {
 	Labels         map[string]string `json:"labels"`
 }
 
-func workloadOf(o *custom) *naming.Workload {
+func workloadOf(o *customObject) *naming.Workload {
 	out := &naming.Workload{Namespace: o.Namespace, Name: o.Name}
 	var spec workloadSpec
-	if err := decode(o.Spec, &spec); err != nil {
+	if err := decodeSpec(o.Spec, &spec); err != nil {
 		out.Problem = err.Error()
 		return out
 	}
@@ -176,8 +176,8 @@ func workloadOf(o *custom) *naming.Workload {
 	return out
 }
 
-// decode parses a spec. Known fields must have the right type; others are ignored.
-func decode(raw stdjson.RawMessage, into any) error {
+// decodeSpec parses a spec. Known fields must have the right type; others are ignored.
+func decodeSpec(raw stdjson.RawMessage, into any) error {
 	if len(raw) == 0 || string(raw) == "null" {
 		return errors.New("spec is missing")
 	}
@@ -187,9 +187,9 @@ func decode(raw stdjson.RawMessage, into any) error {
 	return nil
 }
 
-// Decode extracts the fields that naming needs from an object in JSON.
-func Decode(kind naming.Kind, data []byte, namespace string) (naming.Object, error) {
-	var o metav1.Object = &custom{}
+// DecodeNaming extracts the fields that naming needs from an object in JSON.
+func DecodeNaming(kind naming.Kind, data []byte, namespace string) (naming.Object, error) {
+	var o metav1.Object = &customObject{}
 	switch kind {
 	case naming.KindPod:
 		o = &corev1.Pod{}
@@ -202,5 +202,5 @@ func Decode(kind naming.Kind, data []byte, namespace string) (naming.Object, err
 		return nil, err
 	}
 	o.SetNamespace(namespace)
-	return convert(kind, o)
+	return convertForNaming(kind, o)
 }

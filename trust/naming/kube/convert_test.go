@@ -26,7 +26,7 @@ func TestEntries(t *testing.T) {
 		`{"hosts": ["a.example"], "workloadSelector": {"labels": {"a": "1,app=web"}}}`: {Problem: `spec.workloadSelector.labels: "a": "1,app=web" is not a valid label`},
 		`{"hosts": ["a.example"], "workloadSelector": {"labels": {"": "1"}}}`:          {Problem: "spec.workloadSelector.labels"},
 	} {
-		got := entryOf(&custom{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "e"}, Spec: []byte(spec)})
+		got := entryOf(&customObject{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "e"}, Spec: []byte(spec)})
 		if strings.Join(got.Hosts, " ") != strings.Join(want.Hosts, " ") || strings.Join(got.IDs, " ") != strings.Join(want.IDs, " ") || strings.Join(got.Accounts, " ") != strings.Join(want.Accounts, " ") ||
 			got.Selector != want.Selector || !strings.HasPrefix(got.Problem, want.Problem) || (got.Problem != "" && want.Problem == "") || !strings.Contains(got.Note, want.Note) || got.Namespace != "shop" || got.Name != "e" {
 			t.Errorf("%s: %+v", spec, got)
@@ -44,21 +44,21 @@ func TestWorkloads(t *testing.T) {
 		`{"labels": {"a=b": "c"}}`:                                     {Problem: "spec.labels: "},
 		``:                                                             {Problem: "spec is missing"},
 	} {
-		got := workloadOf(&custom{ObjectMeta: metav1.ObjectMeta{Name: "w", Labels: map[string]string{"app": "db"}}, Spec: []byte(spec)})
+		got := workloadOf(&customObject{ObjectMeta: metav1.ObjectMeta{Name: "w", Labels: map[string]string{"app": "db"}}, Spec: []byte(spec)})
 		if got.Account != want.Account || got.Labels != want.Labels || !strings.HasPrefix(got.Problem, want.Problem) || (got.Problem != "" && want.Problem == "") {
 			t.Errorf("%s: %+v", spec, got)
 		}
 	}
 }
 
-// TestSlices checks that SliceOf keeps only endpoints that refer to pods, even unready ones, and records a pod's
+// TestSlices checks that NamingSlice keeps only endpoints that refer to pods, even unready ones, and records a pod's
 // namespace if it differs from the slice's.
 func TestSlices(t *testing.T) {
 	no := false
 	endpoint := func(kind, ns, name string) discoveryv1.Endpoint {
 		return discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{Kind: kind, Namespace: ns, Name: name, UID: "u"}, Conditions: discoveryv1.EndpointConditions{Ready: &no}}
 	}
-	got := SliceOf(&discoveryv1.EndpointSlice{
+	got := NamingSlice(&discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "s", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}},
 		Endpoints:  []discoveryv1.Endpoint{endpoint("Pod", "shop", "a"), endpoint("Pod", "test", "b"), endpoint("Node", "", "n"), {}, endpoint("Pod", "shop", "")},
 	})
@@ -74,8 +74,8 @@ func FuzzSpecs(f *testing.F) {
 	f.Add([]byte(`{"hosts": ["a.example"], "subjectAltNames": ["spiffe://td/x"], "workloadSelector": {"labels": {"a": "1"}}}`), []byte(`{"serviceAccount": "vm", "labels": {"a": "1"}}`))
 	f.Add([]byte(`{"hosts": 1}`), []byte(`[]`))
 	f.Fuzz(func(t *testing.T, entry, workload []byte) {
-		e := entryOf(&custom{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "e"}, Spec: entry})
-		w := workloadOf(&custom{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "w"}, Spec: workload})
+		e := entryOf(&customObject{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "e"}, Spec: entry})
+		w := workloadOf(&customObject{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "w"}, Spec: workload})
 		if len(e.Hosts) > naming.MaxHosts+1 || len(e.IDs) > naming.MaxNamed+1 || len(e.Accounts) > naming.MaxNamed+1 {
 			t.Fatalf("%d hosts, %d IDs, %d accounts", len(e.Hosts), len(e.IDs), len(e.Accounts))
 		}

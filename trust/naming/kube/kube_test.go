@@ -37,13 +37,13 @@ func TestMain(m *testing.M) {
 	os.Exit(apiserver.Run(m))
 }
 
-// bench holds an API server, an engine, and a Reader that connects them.
+// bench holds an API server, an engine, and a NamingReader that connects them.
 type bench struct {
 	t       *testing.T
 	server  *apiserver.Server
 	dynamic *dynamic.DynamicClient
 	engine  *naming.Engine
-	reader  *Reader
+	reader  *NamingReader
 	log     *lockedBuffer
 }
 
@@ -94,7 +94,7 @@ func start(t *testing.T, s *apiserver.Server, kubeconfig string) *bench {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.reader, err = New(Config{REST: cfg, HTTP: client, Cluster: b.engine.Cluster("east"), Logger: slog.New(slog.NewTextHandler(b.log, nil))})
+	b.reader, err = NewNamingReader(NamingConfig{REST: cfg, HTTP: client, Cluster: b.engine.Cluster("east"), Logger: slog.New(slog.NewTextHandler(b.log, nil))})
 	if err != nil {
 		t.Fatal(err)
 	}

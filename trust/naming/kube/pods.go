@@ -5,18 +5,18 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-func followPods(c Config) *podwatch.Follower {
+func followPods(c NamingConfig) *podwatch.Follower {
 	return c.Pods.Follow("secure naming", podwatch.Needs{Labels: true}, podwatch.Handler{
-		Put: func(p *podwatch.Pod) { c.Cluster.Put(PodsOf(p)[0]) },
+		Put: func(p *podwatch.Pod) { c.Cluster.Put(NamingPods(p)[0]) },
 		Drop: func(p *podwatch.Pod) {
 			c.Cluster.Drop(naming.Key{Kind: naming.KindPod, Namespace: p.Namespace, Name: p.Name})
 		},
-		Replace: func(all []*podwatch.Pod) { c.Cluster.Replace(naming.KindPod, PodsOf(all...)) },
+		Replace: func(all []*podwatch.Pod) { c.Cluster.Replace(naming.KindPod, NamingPods(all...)) },
 	})
 }
 
-// PodsOf extracts the fields that naming needs from the records of pods.
-func PodsOf(pods ...*podwatch.Pod) []naming.Object {
+// NamingPods extracts the fields that naming needs from the records of pods.
+func NamingPods(pods ...*podwatch.Pod) []naming.Object {
 	all := make([]naming.Object, len(pods))
 	labels := map[*podwatch.Template]naming.Labels{}
 	for i, p := range pods {

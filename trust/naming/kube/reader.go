@@ -19,38 +19,38 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// Config configures a Reader.
-type Config struct {
+// NamingConfig configures a NamingReader.
+type NamingConfig struct {
 	REST    *rest.Config
 	HTTP    *http.Client
 	Cluster *naming.Cluster
 	Logger  *slog.Logger
-	// Pods is the server's watch of the cluster's pods, whose view has the other kinds. If it is nil, the Reader has its
+	// Pods is the server's watch of the cluster's pods, whose view has the other kinds. If it is nil, the NamingReader has its
 	// own, from REST and HTTP.
 	Pods *podwatch.Watch
 }
 
-// kinds are those besides pods.
-var kinds = map[naming.Kind]*kube.Kind{
+// watchedForNaming are those besides pods.
+var watchedForNaming = map[naming.Kind]*kube.Kind{
 	naming.KindService:  kube.Services,
 	naming.KindSlice:    kube.Slices,
-	naming.KindEntry:    kube.JSONKind[custom]("networking.istio.io", "ServiceEntry", "serviceentries", "v1", "v1beta1"),
-	naming.KindWorkload: kube.JSONKind[custom]("networking.istio.io", "WorkloadEntry", "workloadentries", "v1", "v1beta1"),
+	naming.KindEntry:    kube.JSONKind[customObject]("networking.istio.io", "ServiceEntry", "serviceentries", "v1", "v1beta1"),
+	naming.KindWorkload: kube.JSONKind[customObject]("networking.istio.io", "WorkloadEntry", "workloadentries", "v1", "v1beta1"),
 }
 
-// Reader reads one cluster.
-type Reader struct {
-	feeds map[string]feed // by resource
+// NamingReader reads one cluster.
+type NamingReader struct {
+	feeds map[string]namingFeed // by resource
 }
 
-// feed passes the objects of one kind to the naming engine.
-type feed interface {
+// namingFeed passes the objects of one kind to the naming engine.
+type namingFeed interface {
 	Run(context.Context)
 	Failing() (since time.Time, err error)
 }
 
-// New returns a reader. It does not contact the API server before Run.
-func New(c Config) (*Reader, error) {
+// NewNamingReader returns a reader. It does not contact the API server before Run.
+func NewNamingReader(c NamingConfig) (*NamingReader, error) {
 	log := c.Logger.With("for", "secure naming")
 	if c.Pods == nil {
 		client, err := podwatch.NewClient(c.REST, c.HTTP)
@@ -59,10 +59,10 @@ func New(c Config) (*Reader, error) {
 		}
 		c.Pods = podwatch.NewPrivate(client, log)
 	}
-	r := &Reader{map[string]feed{"pods": followPods(c)}}
-	for kind, watched := range kinds {
+	r := &NamingReader{map[string]namingFeed{"pods": followPods(c)}}
+	for kind, watched := range watchedForNaming {
 		reader := kube.Reader[naming.Object]{
-			Parse:   func(o runtime.Object) naming.Object { return parse(kind, o) },
+			Parse:   func(o runtime.Object) naming.Object { return parseForNaming(kind, o) },
 			Put:     c.Cluster.Put,
 			Drop:    func(o naming.Object) { c.Cluster.Drop(o.Key()) },
 			Replace: func(all []naming.Object) { c.Cluster.Replace(kind, all) },
@@ -75,7 +75,7 @@ func New(c Config) (*Reader, error) {
 }
 
 // Run watches until ctx is canceled.
-func (r *Reader) Run(ctx context.Context) error {
+func (r *NamingReader) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for _, f := range r.feeds {
 		wg.Go(func() { f.Run(ctx) })
@@ -85,7 +85,7 @@ func (r *Reader) Run(ctx context.Context) error {
 }
 
 // Failures returns the resources that have been unreadable for at least the given time, in order.
-func (r *Reader) Failures(long time.Duration) (all []string) {
+func (r *NamingReader) Failures(long time.Duration) (all []string) {
 	for resource, f := range r.feeds {
 		if since, err := f.Failing(); err != nil && time.Since(since) >= long {
 			all = append(all, fmt.Sprintf("%s unreadable since %s: %.300s",
@@ -96,16 +96,16 @@ func (r *Reader) Failures(long time.Duration) (all []string) {
 	return all
 }
 
-// parse is convert for an object of a watch.
-func parse(kind naming.Kind, o runtime.Object) naming.Object {
+// parseForNaming is convert for an object of a watch.
+func parseForNaming(kind naming.Kind, o runtime.Object) naming.Object {
 	var kept naming.Object
 	var err error
-	if panicked := kube.Survive(func() { kept, err = convert(kind, o) }); panicked != nil {
-		c, isCustom := o.(*custom) // the other kinds are only copied
+	if panicked := kube.Survive(func() { kept, err = convertForNaming(kind, o) }); panicked != nil {
+		c, isCustom := o.(*customObject) // the other kinds are only copied
 		if !isCustom {
 			panic(panicked)
 		}
-		kept, err = convert(kind, &custom{ObjectMeta: c.ObjectMeta, Spec: []byte(`""`)}) // invalid, so it names no identity
+		kept, err = convertForNaming(kind, &customObject{ObjectMeta: c.ObjectMeta, Spec: []byte(`""`)}) // invalid, so it names no identity
 	}
 	if err != nil {
 		panic(err) // the watch delivers only the types of kinds

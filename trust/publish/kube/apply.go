@@ -45,7 +45,7 @@ type bundleSpec struct {
 }
 
 // apply writes the managed fields of an object, creating it if necessary.
-func (p *Publisher) apply(
+func (p *Writer) apply(
 	ctx context.Context, client rest.Interface, resource, manager string, o applied, force bool,
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, callTime)

@@ -27,7 +27,7 @@ const trustBundles = "clustertrustbundles"
 
 // bundles publishes the two ClusterTrustBundles.
 type bundles struct {
-	p      *Publisher
+	p      *Writer
 	client rest.Interface
 	served schema.GroupVersion
 
@@ -42,13 +42,13 @@ type bundles struct {
 
 // found is a ClusterTrustBundle that is there.
 type found struct {
-	publish.Object
+	publish.TrustBundleState
 	label, signer string
 	ownership
 	edited bool // another writer has changed the published roots
 }
 
-func newBundles(p *Publisher) *bundles {
+func newBundles(p *Writer) *bundles {
 	return &bundles{
 		p: p, found: map[string]*found{}, told: map[string]int{}, contests: map[string]*contest{publish.Live: {}, publish.Canary: {}}, wake: make(chan struct{}, 1),
 		err: fmt.Errorf("%s: %w", trustBundles, kube.ErrNotListed),
@@ -205,7 +205,7 @@ func (b *bundles) step(ctx context.Context) error {
 	canary := b.get(publish.Canary)
 	b.mu.Unlock()
 	now := time.Now()
-	next := publish.Next(live.Object, canary.Object, want.Roots, b.p.config.Lead, now)
+	next := publish.NextStep(live.TrustBundleState, canary.TrustBundleState, want.Roots, b.p.config.Lead, now)
 	var errs []error
 	if next.Canary || canary.label != publish.Canary || canary.unclaimed() {
 		if !next.Canary {
@@ -260,7 +260,7 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 	if b.told[version] != told { // perhaps of a change after ours, which it will not tell again
 		return nil
 	}
-	f := &found{Object: publish.Object{Roots: roots}, label: version}
+	f := &found{TrustBundleState: publish.TrustBundleState{Roots: roots}, label: version}
 	f.ownership = ownership{ours: true, former: is.former}
 	f.Since, _ = time.Parse(time.RFC3339, annotations[publish.SinceAnnotation])
 	b.found[version] = f

@@ -10,7 +10,7 @@ import (
 
 // SetEssential names a ConfigMap by which Chancery's own agents or commands verify the servers. A rotation waits while
 // it lacks a root, whoever manages it. Call it before Run.
-func (p *Publisher) SetEssential(namespace, name string) {
+func (p *Writer) SetEssential(namespace, name string) {
 	p.essential[objectKey{namespace, name}] = true
 }
 

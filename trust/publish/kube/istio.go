@@ -79,7 +79,7 @@ type meshState struct {
 
 // mesh is the part of a leader's work that is specific to Istio.
 type mesh struct {
-	p       *Publisher
+	p       *Writer
 	config  *Istio
 	watches []*kube.Watch
 	secret  *secret
@@ -99,7 +99,7 @@ type mesh struct {
 // version identifies the contents of Istio's ConfigMaps.
 type version struct{ generation, epoch uint64 }
 
-func newMesh(p *Publisher) *mesh {
+func newMesh(p *Writer) *mesh {
 	x := &mesh{p: p, config: p.config.Istio, cas: map[objectKey]bool{}, sidecars: map[objectKey]bool{}, began: time.Now()}
 	for _, ns := range slices.Compact([]string{x.config.Namespace, x.config.ZtunnelNamespace}) {
 		x.watches = append(x.watches, &kube.Watch{

@@ -64,7 +64,7 @@ type istioWorld struct {
 func newIstioWorld(t *testing.T, root *signingRoot, before func(*istioWorld)) *istioWorld {
 	x := new(istioWorld)
 	x.issuer.Store(root)
-	newWorld(t, server(t), []*x509.Certificate{root.Certificate}, func(w *world, c *Config) {
+	newWorld(t, server(t), []*x509.Certificate{root.Certificate}, func(w *world, c *WriterConfig) {
 		x.world = w
 		x.system = w.namespace(false)
 		x.apps = w.namespace(true)

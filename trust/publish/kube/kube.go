@@ -33,8 +33,8 @@ const troubling = time.Minute
 // callTime bounds each call to the API server.
 const callTime = 10 * time.Second
 
-// Config says what is published, and where.
-type Config struct {
+// WriterConfig says what is published, and where.
+type WriterConfig struct {
 	REST *rest.Config // see internal/kube.Client
 	HTTP *http.Client
 	// Bundle returns the current roots. It is called every second.
@@ -63,7 +63,7 @@ type Config struct {
 	Hint    time.Duration
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
-	// View is the server's view of the cluster. If it is nil, the Publisher has its own.
+	// View is the server's view of the cluster. If it is nil, the Writer has its own.
 	View *kube.View
 }
 
@@ -73,9 +73,9 @@ type Key struct {
 	Of   func(publish.Contents) string
 }
 
-// Publisher publishes.
-type Publisher struct {
-	config  Config
+// Writer publishes.
+type Writer struct {
+	config  WriterConfig
 	core    rest.Interface
 	scheme  *runtime.Scheme
 	want    atomic.Pointer[publish.Contents]
@@ -91,8 +91,8 @@ type Publisher struct {
 	began time.Time // when this replica became the leader
 }
 
-// New returns a publisher without contacting the API server.
-func New(c Config) (*Publisher, error) {
+// NewWriter returns a publisher without contacting the API server.
+func NewWriter(c WriterConfig) (*Writer, error) {
 	s := runtime.NewScheme()
 	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.ConfigMap{}, &corev1.ConfigMapList{},
 		&corev1.Pod{}, &corev1.PodList{}, &corev1.Secret{}, &corev1.SecretList{})
@@ -115,13 +115,13 @@ func New(c Config) (*Publisher, error) {
 		all[istioCRLs] = []Key{{Name: istioCRLsKey}} // depends on the namespace; see configMaps.wanted
 		c.ConfigMaps = all
 	}
-	p := &Publisher{config: c, core: core, scheme: s, essential: map[objectKey]bool{}}
+	p := &Writer{config: c, core: core, scheme: s, essential: map[objectKey]bool{}}
 	p.metrics = newMetrics(c.Metrics, p)
 	return p, nil
 }
 
 // Run publishes while this replica is the leader, until ctx is canceled.
-func (p *Publisher) Run(ctx context.Context) error {
+func (p *Writer) Run(ctx context.Context) error {
 	defer p.config.HTTP.CloseIdleConnections()
 	for ctx.Err() == nil {
 		if !p.config.Drives() {
@@ -136,7 +136,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 }
 
 // lead publishes until this replica stops being the leader.
-func (p *Publisher) lead(ctx context.Context) {
+func (p *Writer) lead(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	p.look()
@@ -177,7 +177,7 @@ func (p *Publisher) lead(ctx context.Context) {
 	p.set(nil, nil)
 }
 
-func (p *Publisher) set(b *bundles, m *configMaps) {
+func (p *Writer) set(b *bundles, m *configMaps) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.trust = b
@@ -185,18 +185,18 @@ func (p *Publisher) set(b *bundles, m *configMaps) {
 	p.began = time.Now()
 }
 
-func (p *Publisher) parts() (*bundles, *configMaps) {
+func (p *Writer) parts() (*bundles, *configMaps) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.trust, p.maps
 }
 
 // look loads the current roots and reports whether they changed.
-func (p *Publisher) look() bool {
+func (p *Writer) look() bool {
 	b, err := p.config.Bundle()
 	var c publish.Contents
 	if err == nil {
-		c, err = publish.Of(b, p.config.Hint)
+		c, err = publish.ContentsOf(b, p.config.Hint)
 	}
 	if err != nil {
 		if p.failing.Swap(&err) == nil {
@@ -215,7 +215,7 @@ func (p *Publisher) look() bool {
 // Unpublished lists the objects that do not have the current roots yet; a rotation waits for them. ConfigMaps left to
 // another manager are excluded, but not essential ones, nor the live ClusterTrustBundle, which pods select by this CA's
 // signer name. It is empty unless this replica is the leader.
-func (p *Publisher) Unpublished() []string {
+func (p *Writer) Unpublished() []string {
 	if !p.config.Drives() {
 		return nil
 	}
@@ -238,7 +238,7 @@ func (p *Publisher) Unpublished() []string {
 }
 
 // Err returns why roots cannot be published. It is nil if they can, or if this replica is not the leader.
-func (p *Publisher) Err() error {
+func (p *Writer) Err() error {
 	if !p.config.Drives() {
 		return nil
 	}

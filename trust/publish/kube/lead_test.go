@@ -22,7 +22,7 @@ import (
 // server outage. A missing live bundle would be recreated with the new roots before the canary period is over.
 func TestListedAnew(t *testing.T) {
 	t.Parallel()
-	b := newBundles(&Publisher{config: Config{Signer: "chancery.dev/workload", Manager: "chancery-cluster.local"}})
+	b := newBundles(&Writer{config: WriterConfig{Signer: "chancery.dev/workload", Manager: "chancery-cluster.local"}})
 	one := &certificatesv1.ClusterTrustBundle{Spec: certificatesv1.ClusterTrustBundleSpec{TrustBundle: "one"}}
 	w := b.watch(publish.Live)
 	w.Put(one)
@@ -57,7 +57,7 @@ func TestEditsDuringTheLead(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
 	two := newRoot("two")
-	w := newWorld(t, server(t), []*x509.Certificate{one}, func(_ *world, c *Config) {
+	w := newWorld(t, server(t), []*x509.Certificate{one}, func(_ *world, c *WriterConfig) {
 		c.Lead = time.Hour
 		c.ConfigMaps = nil
 	})

@@ -55,7 +55,7 @@ type object struct {
 
 // configMaps publishes in each namespace that is selected.
 type configMaps struct {
-	p       *Publisher
+	p       *Writer
 	mesh    *mesh // nil unless istiod's CA is replaced
 	watches []*kube.Watch
 	news    chan struct{}
@@ -70,7 +70,7 @@ type configMaps struct {
 	closed     bool
 }
 
-func newMaps(p *Publisher) *configMaps {
+func newMaps(p *Writer) *configMaps {
 	m := &configMaps{
 		p: p, news: make(chan struct{}, workers), namespaces: map[string]bool{}, objects: map[objectKey]*object{},
 	}

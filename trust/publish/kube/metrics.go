@@ -11,14 +11,14 @@ type metrics struct {
 	writes *prometheus.CounterVec
 }
 
-func newMetrics(reg prometheus.Registerer, p *Publisher) *metrics {
+func newMetrics(reg prometheus.Registerer, p *Writer) *metrics {
 	m := &metrics{writes: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "chancery_publish_writes_total",
 		Help: "Writes of published roots, by resource and outcome: ok, conflict with another manager, or failed. " +
 			"Failed writes are retried.",
 	}, []string{"resource", "outcome"})}
 	reg.MustRegister(m.writes, progress{p})
-	capacity.Declare(reg, "published_configmaps", func() (used, limit int64) {
+	capacity.DeclareCapacity(reg, "published_configmaps", func() (used, limit int64) {
 		_, maps := p.parts()
 		if maps == nil {
 			return 0, 0
@@ -39,7 +39,7 @@ var (
 )
 
 // progress counts objects when it is asked.
-type progress struct{ p *Publisher }
+type progress struct{ p *Writer }
 
 // Describe implements prometheus.Collector.
 func (progress) Describe(out chan<- *prometheus.Desc) { out <- objectsDesc; out <- generation }

@@ -42,7 +42,7 @@ func TestDeletedBeforeTheWriteIsAnswered(t *testing.T) {
 			t.Parallel()
 			root := newRoot("one")
 			late := lateAnswers{release: make(chan struct{})}
-			w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *Config) {
+			w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *WriterConfig) {
 				late.name = w.names[0]
 				if resource == trustBundles {
 					late.name = publish.BundleName(w.signer, publish.Live)

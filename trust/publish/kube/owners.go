@@ -10,7 +10,7 @@ import (
 
 // SetFormer sets the function that reports whether another field manager is a former name of this publisher, given the
 // contents of the object. Such objects are taken over. Call it before Run.
-func (p *Publisher) SetFormer(is func(manager string, data map[string]string) bool) { p.isFormer = is }
+func (p *Writer) SetFormer(is func(manager string, data map[string]string) bool) { p.isFormer = is }
 
 // ownership says who manages the published fields of an object.
 type ownership struct {
@@ -23,7 +23,7 @@ type ownership struct {
 func (o ownership) unclaimed() bool { return slices.Contains(o.former, o.other) }
 
 // owners returns the ownership of the fields at paths, whose parts are separated by NUL.
-func (p *Publisher) owners(all []metav1.ManagedFieldsEntry, data map[string]string, paths ...string) (o ownership) {
+func (p *Writer) owners(all []metav1.ManagedFieldsEntry, data map[string]string, paths ...string) (o ownership) {
 	for _, e := range all {
 		applied := e.Operation == metav1.ManagedFieldsOperationApply
 		if applied && e.Manager == p.config.Manager {

@@ -20,7 +20,7 @@ import (
 // renamed stops w, and publishes the same objects under another manager.
 func (w *world) renamed(manager string, lead time.Duration, roots ...*x509.Certificate) *world {
 	w.stop()
-	return newWorld(w.t, w.Server, roots, func(next *world, c *Config) {
+	return newWorld(w.t, w.Server, roots, func(next *world, c *WriterConfig) {
 		bundle := c.Bundle
 		*c = w.publisher.config
 		c.Bundle = bundle
@@ -30,7 +30,7 @@ func (w *world) renamed(manager string, lead time.Duration, roots ...*x509.Certi
 		c.Lead = lead
 		next.signer = w.signer
 		next.names = w.names
-		next.prepare = func(p *Publisher) {
+		next.prepare = func(p *Writer) {
 			p.SetFormer(func(name string, _ map[string]string) bool { return strings.HasPrefix(name, "chancery-") })
 		}
 	})
@@ -43,7 +43,7 @@ func TestFormerManagers(t *testing.T) {
 	var pin atomic.Value
 	pin.Store("0123")
 	root := newRoot("one")
-	w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *Config) {
+	w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *WriterConfig) {
 		c.Pin = func() string { return pin.Load().(string) }
 		c.ConfigMaps[w.names[1]] = append(c.ConfigMaps[w.names[1]],
 			Key{key, func(c publish.Contents) string { return c.Pin }})
@@ -99,7 +99,7 @@ func TestOnlyEssentialCopiesOfOthersHoldARotation(t *testing.T) {
 	root := newRoot("one")
 	stale := pemOf(newRoot("stale"))
 	var agents, excluded, tenant, immutable string
-	w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *Config) {
+	w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *WriterConfig) {
 		create := func(selected bool, key string) string {
 			ns := w.namespace(selected)
 			must(w.Client.CoreV1().ConfigMaps(ns).Create(t.Context(), &corev1.ConfigMap{
@@ -114,7 +114,7 @@ func TestOnlyEssentialCopiesOfOthersHoldARotation(t *testing.T) {
 		immutable = create(true, "other")
 		withoutCopy := w.namespace(false)
 		w.namespace(true)
-		w.prepare = func(p *Publisher) {
+		w.prepare = func(p *Writer) {
 			for _, ns := range []string{agents, excluded, withoutCopy} {
 				p.SetEssential(ns, w.names[1])
 			}

@@ -17,7 +17,7 @@ func TestPinIsPublishedOnlyWhileThereIsOne(t *testing.T) {
 	var pin atomic.Value
 	pin.Store("")
 	root := newRoot("one")
-	w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *Config) {
+	w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *WriterConfig) {
 		c.Pin = func() string { return pin.Load().(string) }
 		c.ConfigMaps[w.names[1]] = append(c.ConfigMaps[w.names[1]],
 			Key{key, func(c publish.Contents) string { return c.Pin }})

@@ -101,7 +101,7 @@ func TestCanaryThenLive(t *testing.T) {
 	two := newRoot("two")
 	const lead = 8 * time.Second
 	s := server(t)
-	w := newWorld(t, s, []*x509.Certificate{one}, func(_ *world, c *Config) {
+	w := newWorld(t, s, []*x509.Certificate{one}, func(_ *world, c *WriterConfig) {
 		c.Lead = lead
 		c.ConfigMaps = nil
 	})
@@ -192,12 +192,12 @@ func TestNobodyFights(t *testing.T) {
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one))
 }
 
-// TestForce checks that with Config.Force, the publisher takes over another manager's ConfigMap and preserves its other
+// TestForce checks that with WriterConfig.Force, the publisher takes over another manager's ConfigMap and preserves its other
 // keys.
 func TestForce(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")
-	w := newWorld(t, server(t), []*x509.Certificate{one}, func(_ *world, c *Config) { c.Force = true })
+	w := newWorld(t, server(t), []*x509.Certificate{one}, func(_ *world, c *WriterConfig) { c.Force = true })
 	ns := w.namespace(false)
 	theirs := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: w.names[0]}, Data: map[string]string{"root-cert.pem": "istiod's", "more": "theirs"}}
 	must(w.Client.CoreV1().ConfigMaps(ns).Create(t.Context(), theirs, metav1.CreateOptions{FieldManager: "pilot-discovery"}))

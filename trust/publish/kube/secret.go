@@ -32,7 +32,7 @@ const secretRootsKey = "ca.crt"
 
 // secret keeps istiod's serving certificate current. The private key is stored only in the Secret.
 type secret struct {
-	p     *Publisher
+	p     *Writer
 	at    objectKey
 	maps  *configMaps
 	watch *kube.Watch
@@ -49,7 +49,7 @@ type secret struct {
 	err    error
 }
 
-func newSecret(p *Publisher, m *configMaps) *secret {
+func newSecret(p *Writer, m *configMaps) *secret {
 	s := &secret{p: p, at: objectKey{p.config.Istio.Namespace, istiodSecret}, maps: m, held: map[string]time.Time{}}
 	s.watch = &kube.Watch{
 		Client: p.core, Scheme: p.scheme, Resource: "secrets", Namespace: s.at.namespace,

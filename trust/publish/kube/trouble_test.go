@@ -31,7 +31,7 @@ func TestRightsThatLack(t *testing.T) {
 	} {
 		t.Run(without, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, server(t), []*x509.Certificate{newRoot("one")}, func(w *world, c *Config) { c.REST, c.HTTP = account(t, w.Server, w.role(without)) })
+			w := newWorld(t, server(t), []*x509.Certificate{newRoot("one")}, func(w *world, c *WriterConfig) { c.REST, c.HTTP = account(t, w.Server, w.role(without)) })
 			ns := w.namespace(true)
 			w.troubled(want)
 			if len(w.publisher.Unpublished()) == 0 {
@@ -52,7 +52,7 @@ func TestBeta(t *testing.T) {
 	s := server(t, "--runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=true,certificates.k8s.io/v1/clustertrustbundles=false")
 	one := newRoot("one")
 	two := newRoot("two")
-	w := newWorld(t, s, []*x509.Certificate{one}, func(_ *world, c *Config) { c.ConfigMaps = nil })
+	w := newWorld(t, s, []*x509.Certificate{one}, func(_ *world, c *WriterConfig) { c.ConfigMaps = nil })
 	has := func(roots string) {
 		t.Helper()
 		process.Eventually(t, process.Patience, "it is published", func() error {

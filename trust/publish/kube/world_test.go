@@ -80,10 +80,10 @@ type world struct {
 	names     []string // of its ConfigMaps: istio's and our own
 	bundle    atomic.Pointer[trust.Bundle]
 	isLeader  atomic.Bool
-	publisher *Publisher
+	publisher *Writer
 	registry  *prometheus.Registry
 	stop      func()
-	prepare   func(*Publisher) // optional; called before it runs
+	prepare   func(*Writer) // optional; called before it runs
 }
 
 // role is the shipped one for this test's names, without some verbs.
@@ -143,7 +143,7 @@ func account(t testing.TB, s *apiserver.Server, rules []rbacv1.PolicyRule) (*res
 
 var counter atomic.Int64
 
-type option func(*world, *Config)
+type option func(*world, *WriterConfig)
 
 // newWorld makes a publisher and runs it.
 func newWorld(t testing.TB, s *apiserver.Server, roots []*x509.Certificate, options ...option) *world {
@@ -155,7 +155,7 @@ func newWorld(t testing.TB, s *apiserver.Server, roots []*x509.Certificate, opti
 	}
 	w.set(1, roots...)
 	w.isLeader.Store(true)
-	c := Config{
+	c := WriterConfig{
 		Bundle: func() (*trust.Bundle, error) { return w.bundle.Load(), nil }, Drives: w.isLeader.Load, Manager: "chancery-cluster.local", Signer: w.signer, Lead: 0,
 		ConfigMaps: map[string][]Key{
 			w.names[0]: {{"root-cert.pem", func(c publish.Contents) string { return c.Roots }}},
@@ -169,7 +169,7 @@ func newWorld(t testing.TB, s *apiserver.Server, roots []*x509.Certificate, opti
 	if c.REST == nil {
 		c.REST, c.HTTP = account(t, s, w.role())
 	}
-	w.publisher = must(New(c))
+	w.publisher = must(NewWriter(c))
 	if w.prepare != nil {
 		w.prepare(w.publisher)
 	}

@@ -107,7 +107,7 @@ func find(t testing.TB) func(string) []string {
 		needs.Missing(t, "%v", err)
 	}
 	if os.Geteuid() == 0 {
-		needs.Root(t) // PostgreSQL refuses to run as root
+		needs.NeedRoot(t) // PostgreSQL refuses to run as root
 	}
 	return program
 }

@@ -15,19 +15,19 @@ import (
 
 // The annotations.
 const (
-	Probe             = "chancery.dev/probe"
-	KeysInMemory      = "chancery.dev/keys-in-memory"
-	keyTypeAnnotation = "chancery.dev/key-type"
-	ttlAnnotation     = "chancery.dev/svid-ttl"
+	ProbeAnnotation        = "chancery.dev/probe"
+	KeysInMemoryAnnotation = "chancery.dev/keys-in-memory"
+	keyTypeAnnotation      = "chancery.dev/key-type"
+	ttlAnnotation          = "chancery.dev/svid-ttl"
 )
 
 // maxValue is longer than any valid key type or lifetime.
 const maxValue = 40
 
-// Checks has the check of each annotation's value.
-var Checks = map[string]func(value string) error{
-	Probe: func(v string) error { _, err := tlsprobe.ParseAll(v); return err },
-	KeysInMemory: func(v string) error {
+// AnnotationChecks has the check of each annotation's value.
+var AnnotationChecks = map[string]func(value string) error{
+	ProbeAnnotation: func(v string) error { _, err := tlsprobe.ParseAll(v); return err },
+	KeysInMemoryAnnotation: func(v string) error {
 		if _, err := strconv.ParseBool(v); err != nil {
 			return errors.New("use true or false")
 		}
@@ -40,24 +40,24 @@ var Checks = map[string]func(value string) error{
 		return nil
 	},
 	ttlAnnotation: func(v string) error {
-		if _, _, err := (Annotations{TTL: v}).Parse(); err != nil {
+		if _, _, err := (PodAnnotations{TTL: v}).Parse(); err != nil {
 			return errors.New("the pod gets no SVID; write a lifetime such as 30m or 12h")
 		}
 		return nil
 	},
 }
 
-// Annotations holds the values as the pod has them. The zero value chooses nothing.
-type Annotations struct{ KeyType, TTL string }
+// PodAnnotations holds the values as the pod has them. The zero value chooses nothing.
+type PodAnnotations struct{ KeyType, TTL string }
 
-// Of copies the values from a pod's annotations. It cuts them short if they are too long to be valid.
-func Of(all map[string]string) Annotations {
+// AnnotationsOf copies the values from a pod's annotations. It cuts them short if they are too long to be valid.
+func AnnotationsOf(all map[string]string) PodAnnotations {
 	value := func(key string) string { return strings.Clone(text.Clip(all[key], maxValue)) }
-	return Annotations{value(keyTypeAnnotation), value(ttlAnnotation)}
+	return PodAnnotations{value(keyTypeAnnotation), value(ttlAnnotation)}
 }
 
 // Parse returns the choices, or zero values for those that the pod has not made. The caller checks the key type.
-func (a Annotations) Parse() (keyType string, ttl time.Duration, err error) {
+func (a PodAnnotations) Parse() (keyType string, ttl time.Duration, err error) {
 	if a.TTL == "" {
 		return a.KeyType, 0, nil
 	}

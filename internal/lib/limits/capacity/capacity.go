@@ -27,27 +27,27 @@ type Usage struct {
 // Near reports whether at least WarnAt of the limit is used.
 func (u Usage) Near() bool { return u.Limit > 0 && float64(u.Used)/float64(u.Limit) >= WarnAt }
 
-// Declare adds a limit to a process's registry, which must not be a wrapped one. A nil registry is ignored.
+// DeclareCapacity adds a limit to a process's registry, which must not be a wrapped one. A nil registry is ignored.
 //
 // The name is in snake case, and ends in "_bytes" if it counts bytes. read is called for each scrape and status request,
 // so it must not block. It returns a limit of 0 while none applies. For a limit per namespace or caller, it returns the
 // fullest one. If a name is declared several times, the fullest counts too.
-func Declare(reg prometheus.Registerer, name string, read func() (used, limit int64)) {
+func DeclareCapacity(reg prometheus.Registerer, name string, read func() (used, limit int64)) {
 	if reg == nil {
 		return
 	}
-	s := setOf(reg)
+	s := capacitySetOf(reg)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.limits = append(s.limits, declared{name, read})
 }
 
-// Read returns the limits of a registry that apply now, sorted by name.
-func Read(reg prometheus.Registerer) []Usage {
+// ReadCapacity returns the limits of a registry that apply now, sorted by name.
+func ReadCapacity(reg prometheus.Registerer) []Usage {
 	if reg == nil {
 		return nil
 	}
-	return setOf(reg).read()
+	return capacitySetOf(reg).read()
 }
 
 var (
@@ -62,24 +62,24 @@ type declared struct {
 	read func() (used, limit int64)
 }
 
-// set is the one collector of a registry's limits.
-type set struct {
+// capacitySet is the one collector of a registry's limits.
+type capacitySet struct {
 	mu     sync.Mutex
 	limits []declared
 }
 
-func setOf(reg prometheus.Registerer) *set {
-	s := new(set)
+func capacitySetOf(reg prometheus.Registerer) *capacitySet {
+	s := new(capacitySet)
 	err := reg.Register(s)
 	if exists := (prometheus.AlreadyRegisteredError{}); errors.As(err, &exists) {
-		return exists.ExistingCollector.(*set)
+		return exists.ExistingCollector.(*capacitySet)
 	} else if err != nil {
 		panic(err) // as MustRegister does
 	}
 	return s
 }
 
-func (s *set) read() (all []Usage) {
+func (s *capacitySet) read() (all []Usage) {
 	s.mu.Lock()
 	limits := s.limits
 	s.mu.Unlock()
@@ -96,13 +96,13 @@ func (s *set) read() (all []Usage) {
 }
 
 // Describe implements prometheus.Collector.
-func (s *set) Describe(ch chan<- *prometheus.Desc) {
+func (s *capacitySet) Describe(ch chan<- *prometheus.Desc) {
 	ch <- usedDesc
 	ch <- limitDesc
 }
 
 // Collect implements prometheus.Collector.
-func (s *set) Collect(ch chan<- prometheus.Metric) {
+func (s *capacitySet) Collect(ch chan<- prometheus.Metric) {
 	for _, u := range s.read() {
 		ch <- prometheus.MustNewConstMetric(usedDesc, prometheus.GaugeValue, float64(u.Used), u.Name)
 		ch <- prometheus.MustNewConstMetric(limitDesc, prometheus.GaugeValue, float64(u.Limit), u.Name)

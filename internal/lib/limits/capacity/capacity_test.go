@@ -10,9 +10,9 @@ import (
 func TestDeclaredLimits(t *testing.T) {
 	reg := prometheus.NewPedanticRegistry()
 	for _, u := range []Usage{{"b", 50, 100}, {"b", 7, 10}, {"a", 699, 1000}, {"unlimited", 5, 0}} {
-		Declare(reg, u.Name, func() (int64, int64) { return u.Used, u.Limit })
+		DeclareCapacity(reg, u.Name, func() (int64, int64) { return u.Used, u.Limit })
 	}
-	got := Read(reg)
+	got := ReadCapacity(reg)
 	if want := []Usage{{"a", 699, 1000}, {"b", 7, 10}}; !slices.Equal(got, want) || got[0].Near() || !got[1].Near() {
 		t.Fatalf("got %v, want %v", got, want)
 	}

@@ -9,16 +9,16 @@ import (
 	"sync"
 )
 
-// Lazy is a regular expression that is compiled on first use.
-type Lazy func() *regexp.Regexp
+// Pattern is a regular expression that is compiled on first use.
+type Pattern func() *regexp.Regexp
 
-// New returns a Lazy for a constant expression. If the expression is invalid, each use panics.
-func New(expr string) Lazy {
+// NewPattern returns a Pattern for a constant expression. If the expression is invalid, each use panics.
+func NewPattern(expr string) Pattern {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expr) })
 }
 
 // MatchString is like [regexp.Regexp.MatchString].
-func (l Lazy) MatchString(s string) bool { return l().MatchString(s) }
+func (l Pattern) MatchString(s string) bool { return l().MatchString(s) }
 
 // FindStringSubmatch is like [regexp.Regexp.FindStringSubmatch].
-func (l Lazy) FindStringSubmatch(s string) []string { return l().FindStringSubmatch(s) }
+func (l Pattern) FindStringSubmatch(s string) []string { return l().FindStringSubmatch(s) }

@@ -69,7 +69,7 @@ func (c OIDCConfig) discoverKeys(ctx context.Context) (io.ReadCloser, error) {
 func httpClient(roots *x509.CertPool) *http.Client {
 	return &http.Client{
 		Timeout:   httpTimeout,
-		Transport: outbound.New().Transport(&tls.Config{RootCAs: roots}),
+		Transport: outbound.NewDialer().Transport(&tls.Config{RootCAs: roots}),
 		CheckRedirect: func(next *http.Request, via []*http.Request) error {
 			if len(via) > 5 || next.URL.Scheme != via[0].URL.Scheme {
 				return errors.New("too many redirects, or one to another scheme")

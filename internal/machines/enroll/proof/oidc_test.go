@@ -38,7 +38,7 @@ func gceConfig(t *testing.T, edit func(map[string]string)) OIDCConfig {
 	})
 	mux.HandleFunc("/keys", func(w http.ResponseWriter, _ *http.Request) { w.Write(keys) })
 	var c OIDCConfig
-	if err := cfgsplit.DecodeConfig([]byte(`
+	if err := cfgsplit.Decode([]byte(`
 audiences: [chancery]
 claims:
   google.compute_engine.project_number: 739419398126
@@ -178,7 +178,7 @@ func TestInvalidOIDCConfig(t *testing.T) {
 		rest + "claims: {sub: 107517467455664443765}": "in quotes",
 	} {
 		var c OIDCConfig
-		err := cfgsplit.DecodeConfig([]byte(yaml), &c)
+		err := cfgsplit.Decode([]byte(yaml), &c)
 		if err == nil {
 			_, err = NewOIDC(c, nil)
 		}

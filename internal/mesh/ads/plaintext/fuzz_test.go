@@ -15,7 +15,7 @@ func FuzzRead(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, log string) {
-		var s Scanner
+		var s PlaintextScanner
 		entries, err := s.Read(strings.NewReader(sender + log))
 		if err != nil {
 			return

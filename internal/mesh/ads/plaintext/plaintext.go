@@ -31,12 +31,12 @@ const (
 
 // Values of the field "event" in the lines for connections that a proxy did not accept.
 const (
-	Refused         = "refused" // by STRICT
-	HandshakeFailed = "handshake_failed"
+	EventRefused         = "refused" // by STRICT
+	EventHandshakeFailed = "handshake_failed"
 )
 
-// Sender is a client that reached a port of a workload without mesh mTLS, or tried to.
-type Sender struct {
+// PlaintextSender is a client that reached a port of a workload without mesh mTLS, or tried to.
+type PlaintextSender struct {
 	Workload string     `json:"workload"`
 	Port     uint16     `json:"port"`
 	Client   netip.Addr `json:"client"`
@@ -47,9 +47,9 @@ type Sender struct {
 	Last time.Time `json:"last,omitzero"`
 }
 
-// Report is the result of reading logs.
-type Report struct {
-	Senders []Sender `json:"senders"`
+// PlaintextReport is the result of reading logs.
+type PlaintextReport struct {
+	Senders []PlaintextSender `json:"senders"`
 	// Workloads are those with inbound traffic in the logs. The report says nothing about others.
 	Workloads []string `json:"workloads"`
 	// MTLS counts the entries of clients with an identity.
@@ -58,14 +58,14 @@ type Report struct {
 	Damaged int `json:"damagedLines"`
 }
 
-// Scanner collects entries. The zero value is ready.
-type Scanner struct {
-	senders       map[Sender]*Sender // by workload, port and client
+// PlaintextScanner collects entries. The zero value is ready.
+type PlaintextScanner struct {
+	senders       map[PlaintextSender]*PlaintextSender // by workload, port and client
 	workloads     map[string]bool
 	mtls, damaged int
 }
 
-type entry struct {
+type accessLogEntry struct {
 	Direction string    `json:"direction"`
 	Namespace string    `json:"namespace"`
 	Workload  string    `json:"workload"`
@@ -86,9 +86,9 @@ var strictRule = regexp.MustCompile(`-peerauthentication\[[^]]*]-strict`)
 
 // Read adds a log, and returns the number of its inbound entries. It skips other lines, such as Envoy's own log, and
 // prefixes such as those of `kubectl logs --prefix --timestamps`.
-func (s *Scanner) Read(r io.Reader) (entries int, err error) {
+func (s *PlaintextScanner) Read(r io.Reader) (entries int, err error) {
 	if s.senders == nil {
-		s.senders = map[Sender]*Sender{}
+		s.senders = map[PlaintextSender]*PlaintextSender{}
 		s.workloads = map[string]bool{}
 	}
 	lines := bufio.NewScanner(transform.NewReader(r, unicode.BOMOverride(transform.Nop)))
@@ -107,21 +107,21 @@ func (s *Scanner) Read(r io.Reader) (entries int, err error) {
 	return entries, lines.Err()
 }
 
-func (s *Scanner) add(line []byte) bool {
+func (s *PlaintextScanner) add(line []byte) bool {
 	start := bytes.IndexByte(line, '{')
 	if start < 0 || !bytes.Contains(line, []byte(`"chain"`)) {
 		return false
 	}
-	var e entry
+	var e accessLogEntry
 	if json.Unmarshal(line[start:], &e) != nil {
 		s.damaged++
 		return false
 	}
-	if e.Direction != "inbound" || e.Event == HandshakeFailed {
+	if e.Direction != "inbound" || e.Event == EventHandshakeFailed {
 		return false
 	}
 	workload := e.Namespace + "/" + e.Workload
-	if strings.HasPrefix(e.Chain, "mtls-") && e.Event != Refused {
+	if strings.HasPrefix(e.Chain, "mtls-") && e.Event != EventRefused {
 		if !strings.HasPrefix(e.Peer, "spiffe://") {
 			return false // a failed handshake, which has a line of its own
 		}
@@ -135,13 +135,13 @@ func (s *Scanner) add(line []byte) bool {
 		s.damaged++
 		return false
 	}
-	key := Sender{Workload: workload, Port: server.Port(), Client: client.Addr().Unmap()}
+	key := PlaintextSender{Workload: workload, Port: server.Port(), Client: client.Addr().Unmap()}
 	sender := s.senders[key]
 	if sender == nil {
 		sender = new(key)
 		s.senders[key] = sender
 	}
-	if e.Event == Refused || strictRule.MatchString(e.Details) {
+	if e.Event == EventRefused || strictRule.MatchString(e.Details) {
 		sender.Refused++
 	}
 	sender.Entries++
@@ -151,14 +151,14 @@ func (s *Scanner) add(line []byte) bool {
 }
 
 // Report returns what was read. It is an error if no sender was found and the logs do not show that there is none.
-func (s *Scanner) Report() (*Report, error) {
-	r := &Report{
-		Senders: []Sender{}, Workloads: slices.Sorted(maps.Keys(s.workloads)), MTLS: s.mtls, Damaged: s.damaged,
+func (s *PlaintextScanner) Report() (*PlaintextReport, error) {
+	r := &PlaintextReport{
+		Senders: []PlaintextSender{}, Workloads: slices.Sorted(maps.Keys(s.workloads)), MTLS: s.mtls, Damaged: s.damaged,
 	}
 	for _, sender := range s.senders {
 		r.Senders = append(r.Senders, *sender)
 	}
-	slices.SortFunc(r.Senders, func(a, b Sender) int {
+	slices.SortFunc(r.Senders, func(a, b PlaintextSender) int {
 		return cmp.Or(cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.Port, b.Port), a.Client.Compare(b.Client))
 	})
 	switch {

@@ -29,16 +29,16 @@ func TestReport(t *testing.T) {
 		"failed handshake": {line("mtls-tcp", "null", "10.0.0.1:1"), "no inbound requests"},
 		"only mTLS":        {"noise\n" + mtls + mtls, "mtls 2:"},
 		"grouped":          {plain + mtls + line("plain-tcp", "null", "10.0.0.9:2"), "mtls 1: shop/web 80 10.0.0.9 2"},
-		"refused":          {plain + denied + event(Refused), "mtls 0: shop/web 80 10.0.0.9 3 (2 refused)"},
-		"bad certificate":  {mtls + event(HandshakeFailed), "mtls 1:"},
+		"refused":          {plain + denied + event(EventRefused), "mtls 0: shop/web 80 10.0.0.9 3 (2 refused)"},
+		"bad certificate":  {mtls + event(EventHandshakeFailed), "mtls 1:"},
 		"prefixed":         {"[pod/web/proxy] 2026-11-30T08:00:01Z " + plain, "mtls 0: shop/web 80 10.0.0.9 1"},
 		"UTF-16":           {utf16, "mtls 1: shop/web 80 10.0.0.9 1"},
 		"truncated":        {mtls + plain[:40], "1 access log line is damaged"},
 		"no address":       {mtls + line("plain-tcp", "null", ""), "1 access log line is damaged"},
 		"long line":        {mtls + strings.Repeat("x", maxLine+1), "a line is longer"},
 	} {
-		var s Scanner
-		var r *Report
+		var s PlaintextScanner
+		var r *PlaintextReport
 		_, err := s.Read(strings.NewReader(c.log))
 		if err == nil {
 			r, err = s.Report()

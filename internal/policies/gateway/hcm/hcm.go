@@ -30,26 +30,26 @@ var (
 )
 
 const (
-	types = "type.googleapis.com/envoy.extensions."
+	edgeTypes = "type.googleapis.com/envoy.extensions."
 
-	template = `{
+	edgeTemplate = `{
   "useRemoteAddress": true, "xffNumTrustedHops": %d, "stripTrailingHostDot": true,
   "routeConfig": {"requestHeadersToAdd": [{"appendAction": "OVERWRITE_IF_EXISTS_OR_ADD",
     "header": {"key": "x-real-ip", "value": "%%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%%"}}]},
   "earlyHeaderMutationExtensions": [{"name": "gateway", "typedConfig": {
-    "@type": "` + types + `http.early_header_mutation.header_mutation.v3.HeaderMutation", "mutations": [%s]}}],
+    "@type": "` + edgeTypes + `http.early_header_mutation.header_mutation.v3.HeaderMutation", "mutations": [%s]}}],
   "httpFilters": [{"name": "chancery.gateway", "typedConfig": {
-    "@type": "` + types + `filters.http.rbac.v3.RBAC", "rulesStatPrefix": "gateway_",
+    "@type": "` + edgeTypes + `filters.http.rbac.v3.RBAC", "rulesStatPrefix": "gateway_",
     "rules": {"action": "DENY", "policies": {%s}}}}]}`
 
-	remove = `{"removeOnMatch": {"keyMatcher": {"safeRegex": {"regex": %q}}}}`
-	// trim cuts X-Forwarded-For down to its trusted entries, and takes the port off the first. It leaves a header that is
+	edgeRemove = `{"removeOnMatch": {"keyMatcher": {"safeRegex": {"regex": %q}}}}`
+	// edgeTrim cuts X-Forwarded-For down to its trusted entries, and takes the port off the first. It leaves a header that is
 	// too short as it is.
-	trim = `{"append": {"appendAction": "OVERWRITE_IF_EXISTS", "header": {"key": "x-forwarded-for", "value": %q}}}`
-	// entry is printable ASCII without a comma. [^,] would exceed Envoy's limit on the size of an expression.
-	entry   = `[ -+\--~]*`
-	trusted = `%%CEL(re.extract(request.headers['x-forwarded-for'], ` +
-		`r'(?:^|,) *(?:` + gateway.AddressWithPort + `|(` + entry + `?)) *((?:,` + entry + `){%d})$', r'\1\2\3\4'))%%`
+	edgeTrim = `{"append": {"appendAction": "OVERWRITE_IF_EXISTS", "header": {"key": "x-forwarded-for", "value": %q}}}`
+	// forwardedEntry is printable ASCII without a comma. [^,] would exceed Envoy's limit on the size of an expression.
+	forwardedEntry = `[ -+\--~]*`
+	trustedEntries = `%%CEL(re.extract(request.headers['x-forwarded-for'], ` +
+		`r'(?:^|,) *(?:` + gateway.AddressWithPort + `|(` + forwardedEntry + `?)) *((?:,` + forwardedEntry + `){%d})$', r'\1\2\3\4'))%%`
 
 	refuseHost = `"invalid-host": {"principals": [{"any": true}], "permissions": [
   {"header": {"name": ":authority", "invertMatch": true, "stringMatch": {"safeRegex": {"regex": %q}}}}]}`
@@ -63,8 +63,8 @@ const (
     {"selectExpr": {"operand": {"identExpr": {"name": "source"}}, "field": "port"}}, {"constExpr": {"int64Value": 0}}]}}}`
 )
 
-// Adapt changes a complete connection manager, if the workload is a gateway. The caller sets the path normalization.
-func Adapt(m *hcmv3.HttpConnectionManager, e gateway.Edge) {
+// AdaptToGateway changes a complete connection manager, if the workload is a gateway. The caller sets the path normalization.
+func AdaptToGateway(m *hcmv3.HttpConnectionManager, e gateway.Edge) {
 	if !e.Gateway {
 		return
 	}
@@ -74,18 +74,18 @@ func Adapt(m *hcmv3.HttpConnectionManager, e gateway.Edge) {
 	if e.Proxies == 0 {
 		removed = slices.Concat(removed, proxyHeaders)
 	} else {
-		mutations = append(mutations, fmt.Sprintf(trim, fmt.Sprintf(trusted, e.Proxies-1)))
+		mutations = append(mutations, fmt.Sprintf(edgeTrim, fmt.Sprintf(trustedEntries, e.Proxies-1)))
 		refusals = append(refusals, refuseAddress)
 	}
 	for _, names := range removed {
-		mutations = append(mutations, fmt.Sprintf(remove, names))
+		mutations = append(mutations, fmt.Sprintf(edgeRemove, names))
 	}
 	if e.StrictPaths {
 		refusals = append(refusals, fmt.Sprintf(refusePath, "ambiguous-path", gateway.AmbiguousPath))
 		refusals = append(refusals, fmt.Sprintf(refusePath, "hidden-dot-segment", gateway.HiddenDotSegment))
 	}
 	added := new(hcmv3.HttpConnectionManager)
-	text := fmt.Appendf(nil, template, e.Proxies, strings.Join(mutations, ","), strings.Join(refusals, ","))
+	text := fmt.Appendf(nil, edgeTemplate, e.Proxies, strings.Join(mutations, ","), strings.Join(refusals, ","))
 	if err := protojson.Unmarshal(text, added); err != nil {
 		panic(err) // the text consists of constants and a number
 	}

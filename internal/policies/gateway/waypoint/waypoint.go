@@ -16,13 +16,13 @@ import (
 // Keys of the filter state with the caller's SPIFFE ID and IP address. They are also those of the gRPC metadata for
 // CUSTOM providers.
 const (
-	PeerKey, SourceKey = "chancery-peer", "chancery-source"
+	WaypointPeerKey, WaypointSourceKey = "chancery-peer", "chancery-source"
 	// addressKey has the address in the form that RBAC can match.
 	addressKey = "chancery-address"
 )
 
 // In listener, 208 is the type of the field in which ztunnel sends the identity.
-const listener = `{
+const waypointListener = `{
   "listenerFilters": [{"name": "ztunnel", "typedConfig": {"@type": "%[1]s.listener.proxy_protocol.v3.ProxyProtocol",
     "rules": [{"tlvType": 208, "onTlvPresent": {"metadataNamespace": "ztunnel", "key": "peer"}}]}}],
   "defaultFilterChain": {"filters": [
@@ -31,38 +31,38 @@ const listener = `{
       "rules": {"policies": {"identified": {"permissions": [{"any": true}],
         "principals": [{"filterState": {"key": %[5]q, "stringMatch": {"prefix": "spiffe://"}}}]}}}}}]}}`
 
-// Filters returns the listener filter that reads the header, and the network filters that must start each chain. They
+// WaypointFilters returns the listener filter that reads the header, and the network filters that must start each chain. They
 // close a connection without an identity.
-func Filters() (*listenerv3.ListenerFilter, []*listenerv3.Filter) {
+func WaypointFilters() (*listenerv3.ListenerFilter, []*listenerv3.Filter) {
 	state := func(key, factory, format string) string {
 		return fmt.Sprintf(`{"objectKey": %q, "factoryKey": %q, "formatString": {"textFormatSource": {"inlineString": %q}}}`,
 			key, factory, format)
 	}
 	const source = "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
 	l := new(listenerv3.Listener)
-	if err := protojson.Unmarshal(fmt.Appendf(nil, listener, "type.googleapis.com/envoy.extensions.filters",
-		state(PeerKey, "envoy.string", "%DYNAMIC_METADATA(ztunnel:peer)%"), state(SourceKey, "envoy.string", source),
-		state(addressKey, "envoy.network.ip", source), PeerKey), l); err != nil {
+	if err := protojson.Unmarshal(fmt.Appendf(nil, waypointListener, "type.googleapis.com/envoy.extensions.filters",
+		state(WaypointPeerKey, "envoy.string", "%DYNAMIC_METADATA(ztunnel:peer)%"), state(WaypointSourceKey, "envoy.string", source),
+		state(addressKey, "envoy.network.ip", source), WaypointPeerKey), l); err != nil {
 		panic("waypoint: " + err.Error()) // the text is constant
 	}
 	return l.ListenerFilters[0], l.DefaultFilterChain.Filters
 }
 
-// Adapt makes principals test the caller in the header, where they test a certificate or the connection's source.
-func Adapt(all ...*rbacv3.Principal) {
+// AdaptToWaypoint makes principals test the caller in the header, where they test a certificate or the connection's source.
+func AdaptToWaypoint(all ...*rbacv3.Principal) {
 	for _, p := range all {
 		switch id := p.GetIdentifier().(type) {
 		case *rbacv3.Principal_AndIds:
-			Adapt(id.AndIds.GetIds()...)
+			AdaptToWaypoint(id.AndIds.GetIds()...)
 		case *rbacv3.Principal_OrIds:
-			Adapt(id.OrIds.GetIds()...)
+			AdaptToWaypoint(id.OrIds.GetIds()...)
 		case *rbacv3.Principal_NotId:
-			Adapt(id.NotId)
+			AdaptToWaypoint(id.NotId)
 		case *rbacv3.Principal_Authenticated_:
 			p.Identifier = &rbacv3.Principal_Any{Any: true} // every caller has used TLS
 			if name := id.Authenticated.GetPrincipalName(); name != nil {
 				p.Identifier = &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
-					Key: PeerKey, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: name},
+					Key: WaypointPeerKey, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: name},
 				}}
 			}
 		case *rbacv3.Principal_DirectRemoteIp:

@@ -25,13 +25,13 @@ import (
 
 // Bounds on what is read.
 const (
-	timeout    = 60 * time.Second
-	maxAnswer  = 64 << 20
-	maxObjects = 200_000
+	listTimeout = 60 * time.Second
+	maxAnswer   = 64 << 20
+	maxObjects  = 200_000
 )
 
-// Cluster is what was read, each object as JSON.
-type Cluster struct {
+// ClusterObjects is what was read, each object as JSON.
+type ClusterObjects struct {
 	Policies, Pods [][]byte
 	// Services are the Services, ServiceEntries and Namespaces.
 	Services [][]byte
@@ -55,9 +55,9 @@ var serviceKinds = []linkerd.Kind{
 
 var errForbidden = errors.New("the kubeconfig's user needs permission to list pods and policies")
 
-// List reads a cluster with a kubeconfig.
-func List(ctx context.Context, kubeconfig string) (*Cluster, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// ListCluster reads a cluster with a kubeconfig.
+func ListCluster(ctx context.Context, kubeconfig string) (*ClusterObjects, error) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	cfg, client, err := kube.Client(kubeconfig)
 	if err != nil {
@@ -67,19 +67,19 @@ func List(ctx context.Context, kubeconfig string) (*Cluster, error) {
 	if !strings.Contains(host, "://") {
 		host = "https://" + host
 	}
-	r := reader{client, host, 500}
+	r := clusterReader{client, host, 500}
 	return r.cluster(ctx)
 }
 
-// reader lists objects from one API server, a page at a time.
-type reader struct {
+// clusterReader lists objects from one API server, a page at a time.
+type clusterReader struct {
 	client *http.Client
 	host   string
 	page   int
 }
 
-func (r *reader) cluster(ctx context.Context) (out *Cluster, err error) {
-	out = &Cluster{}
+func (r *clusterReader) cluster(ctx context.Context) (out *ClusterObjects, err error) {
+	out = &ClusterObjects{}
 	out.Pods, err = r.list(ctx, "/api/v1/pods", "Pod", "v1")
 	if err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func (r *reader) cluster(ctx context.Context) (out *Cluster, err error) {
 
 // kind lists a kind in the first version that is served, if any. It asks discovery, which every user may read, because
 // a list is forbidden without permission even if the kind does not exist.
-func (r *reader) kind(ctx context.Context, k linkerd.Kind) ([][]byte, error) {
+func (r *clusterReader) kind(ctx context.Context, k linkerd.Kind) ([][]byte, error) {
 	for _, version := range k.Versions {
 		prefix := "/api/"
 		if k.Group != "" {
@@ -157,7 +157,7 @@ func (r *reader) kind(ctx context.Context, k linkerd.Kind) ([][]byte, error) {
 }
 
 // list reads all pages of one kind. List items may omit their kind and version, so it fills them in.
-func (r *reader) list(ctx context.Context, path, kind, version string) ([][]byte, error) {
+func (r *clusterReader) list(ctx context.Context, path, kind, version string) ([][]byte, error) {
 	var all [][]byte
 	for next := ""; ; {
 		var answer struct {
@@ -191,7 +191,7 @@ func (r *reader) list(ctx context.Context, path, kind, version string) ([][]byte
 	}
 }
 
-func (r *reader) get(ctx context.Context, address string, into any) (found bool, err error) {
+func (r *clusterReader) get(ctx context.Context, address string, into any) (found bool, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.host+address, nil)
 	if err != nil {
 		return false, err

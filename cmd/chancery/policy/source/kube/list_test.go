@@ -21,7 +21,7 @@ import (
 )
 
 // post makes an object from YAML.
-func post(t *testing.T, r *reader, path, yaml string) {
+func post(t *testing.T, r *clusterReader, path, yaml string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, r.host+path, bytes.NewReader([]byte(yaml)))
 	if err != nil {
@@ -39,7 +39,7 @@ func post(t *testing.T, r *reader, path, yaml string) {
 }
 
 // define installs Istio's CRDs from the Go module in which Istio publishes them.
-func define(t *testing.T, r *reader) {
+func define(t *testing.T, r *clusterReader) {
 	t.Helper()
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "istio.io/api").Output()
 	if err != nil {
@@ -73,7 +73,7 @@ func define(t *testing.T, r *reader) {
 // TestList reads a real API server: without Istio's definitions, and then with policies and pods, page by page.
 func TestList(t *testing.T) {
 	s := apiserver.Start(t, "")
-	empty, err := List(t.Context(), s.AdminKubeconfig)
+	empty, err := ListCluster(t.Context(), s.AdminKubeconfig)
 	if err != nil || len(empty.Policies)+len(empty.Pods) != 0 {
 		t.Fatalf("without definitions: %+v, %v", empty, err)
 	}
@@ -85,7 +85,7 @@ func TestList(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &reader{client, cfg.Host, 2}
+	r := &clusterReader{client, cfg.Host, 2}
 	define(t, r)
 	post(t, r, "/api/v1/namespaces", "{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
 	post(t, r, "/api/v1/namespaces/shop/serviceaccounts", "{apiVersion: v1, kind: ServiceAccount, metadata: {name: cart}}")
@@ -109,13 +109,13 @@ func TestList(t *testing.T) {
 			t.Errorf("a pod: %s", p)
 		}
 	}
-	if whole, err := List(t.Context(), s.AdminKubeconfig); err != nil || len(whole.Pods) != 5 || len(whole.Policies) != 6 {
+	if whole, err := ListCluster(t.Context(), s.AdminKubeconfig); err != nil || len(whole.Pods) != 5 || len(whole.Policies) != 6 {
 		t.Errorf("in one page: %v", err)
 	}
 	refused(t, s)
 }
 
-// refused checks that wrong credentials cause an error naming the required permission, and that List honors
+// refused checks that wrong credentials cause an error naming the required permission, and that ListCluster honors
 // cancellation.
 func refused(t *testing.T, s *apiserver.Server) {
 	t.Helper()
@@ -127,12 +127,12 @@ func refused(t *testing.T, s *apiserver.Server) {
 	if err := os.WriteFile(wrong, bytes.ReplaceAll(data, []byte("test-admin"), []byte("somebody-else")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := List(t.Context(), wrong); err == nil || !strings.Contains(err.Error(), "for /api/v1/pods; the kubeconfig's user needs permission to list pods") {
+	if _, err := ListCluster(t.Context(), wrong); err == nil || !strings.Contains(err.Error(), "for /api/v1/pods; the kubeconfig's user needs permission to list pods") {
 		t.Errorf("a wrong token: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := List(ctx, s.AdminKubeconfig); err == nil {
+	if _, err := ListCluster(ctx, s.AdminKubeconfig); err == nil {
 		t.Error("it does not end")
 	}
 }

@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/zlint"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/ca/lint"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // newIssuer makes a real root, issuer and audit log for a test.
@@ -146,7 +146,7 @@ func TestEveryKeyTypeVerifiesAndPassesZlint(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, c := range []*x509.Certificate{made.Root, made.Issuer} {
-				if err := zlint.ZlintCertificate(c.Raw); err != nil {
+				if err := lint.ZlintCertificate(c.Raw); err != nil {
 					t.Errorf("%s: %v", c.Subject, err)
 				}
 			}
@@ -161,7 +161,7 @@ func TestEveryKeyTypeVerifiesAndPassesZlint(t *testing.T) {
 				if err != nil || got != want {
 					t.Errorf("%s: verified as %q, error %v", kt, got, err)
 				}
-				if err := zlint.ZlintCertificate(cert.Raw); err != nil {
+				if err := lint.ZlintCertificate(cert.Raw); err != nil {
 					t.Errorf("%s: %v", kt, err)
 				}
 			}

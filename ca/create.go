@@ -12,11 +12,10 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/tbs"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Default lifetimes of roots and issuers.
@@ -54,7 +53,7 @@ func Create(ctx context.Context, c CreateConfig) (*Created, error) {
 	c.IssuerTTL = cmp.Or(c.IssuerTTL, DefaultIssuerTTL)
 	if c.IssuerTTL > c.RootTTL {
 		return nil, fmt.Errorf("issuer lifetime %s exceeds the root lifetime %s",
-			human.FlagValue(c.IssuerTTL), human.FlagValue(c.RootTTL))
+			text.FlagValue(c.IssuerTTL), text.FlagValue(c.RootTTL))
 	}
 	rootKey, err := keyOr(c.RootKey, c.KeyType)
 	if err != nil {

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/lint"
 	"github.com/chancery-project/chancery/ca/tbs"
-	"github.com/chancery-project/chancery/ca/zlint"
-	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -112,9 +112,9 @@ func (d *Draft) Zlint() error {
 		return err
 	}
 	if d.crl != nil {
-		return zlint.ZlintCRL(der)
+		return lint.ZlintCRL(der)
 	}
-	return zlint.ZlintCertificate(der)
+	return lint.ZlintCertificate(der)
 }
 
 // Issuer returns an issuer for a drafted CA certificate and its key, so that the certificates under it can be drafted

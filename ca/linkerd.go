@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // ForLinkerd returns a copy of p for Linkerd proxies. Its certificates have Request.DNSIdentity as their first SAN, and

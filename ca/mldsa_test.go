@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/zlint"
+	"github.com/chancery-project/chancery/ca/lint"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -35,7 +35,7 @@ func TestAWhollyMLDSAChainPassesLintsAndHandshakes(t *testing.T) {
 		}
 		leaf, err := issue(t, i, p, r)
 		if err == nil {
-			err = errors.Join(zlint.ZlintCertificate(leaf.Raw), i.SelfCheck(p, ServerProfile()))
+			err = errors.Join(lint.ZlintCertificate(leaf.Raw), i.SelfCheck(p, ServerProfile()))
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
+	"github.com/chancery-project/chancery/trust/hostname"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // WithNames returns a copy of p that also issues Request.DNSNames and Request.CommonName. The caller decides who may

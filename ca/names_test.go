@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/ca/lint"
 	"github.com/chancery-project/chancery/ca/tbs"
-	"github.com/chancery-project/chancery/ca/zlint"
 )
 
 func TestWorkloadNames(t *testing.T) {
@@ -62,7 +62,7 @@ func TestWorkloadNames(t *testing.T) {
 		if leaf.Subject.String() != c.want || !slices.Equal(leaf.DNSNames, r.DNSNames) {
 			t.Errorf("%q, %q: got %q, %q; want %q", c.dns, c.name, leaf.DNSNames, leaf.Subject, c.want)
 		}
-		if err := zlint.ZlintCertificate(leaf.Raw); err != nil {
+		if err := lint.ZlintCertificate(leaf.Raw); err != nil {
 			t.Errorf("%q, %q: %v", c.dns, c.name, err)
 		}
 	}
@@ -82,7 +82,7 @@ func TestWorkloadNames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := zlint.ZlintCertificate(leaf.Raw); err != nil || leaf.Subject.String() != c.want {
+		if err := lint.ZlintCertificate(leaf.Raw); err != nil || leaf.Subject.String() != c.want {
 			t.Errorf("derived, with %q and %q: got %q, %v; want %q", c.dns, c.name, leaf.Subject, err, c.want)
 		}
 	}

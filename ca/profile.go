@@ -11,11 +11,10 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // The bounds within which profiles may set lifetimes.
@@ -91,18 +90,18 @@ func NewProfile(name string, c ProfileConfig) (*Profile, error) {
 	}
 	switch {
 	case p.maxTTL < MinTTL:
-		return nil, fmt.Errorf("profile %s: maxTTL %s is below %s", name, human.FlagValue(p.maxTTL), MinTTL)
+		return nil, fmt.Errorf("profile %s: maxTTL %s is below %s", name, text.FlagValue(p.maxTTL), MinTTL)
 	case p.defaultTTL < MinTTL:
-		return nil, fmt.Errorf("profile %s: defaultTTL %s is below %s", name, human.FlagValue(p.defaultTTL), MinTTL)
+		return nil, fmt.Errorf("profile %s: defaultTTL %s is below %s", name, text.FlagValue(p.defaultTTL), MinTTL)
 	case p.maxTTL > LeafTTLLimit:
 		return nil, fmt.Errorf("profile %s: maxTTL %s is above %s",
-			name, human.FlagValue(p.maxTTL), human.FlagValue(LeafTTLLimit))
+			name, text.FlagValue(p.maxTTL), text.FlagValue(LeafTTLLimit))
 	case p.defaultTTL > p.maxTTL:
 		return nil, fmt.Errorf("profile %s: defaultTTL %s is above maxTTL %s",
-			name, human.FlagValue(p.defaultTTL), human.FlagValue(p.maxTTL))
+			name, text.FlagValue(p.defaultTTL), text.FlagValue(p.maxTTL))
 	case p.backdate < 0 || p.backdate > backdateLimit:
 		return nil, fmt.Errorf("profile %s: backdate %s is not between 0s and %s",
-			name, human.FlagValue(p.backdate), human.FlagValue(backdateLimit))
+			name, text.FlagValue(p.backdate), text.FlagValue(backdateLimit))
 	}
 	p.keyTypes, err = parseKeyTypes(c.KeyTypes)
 	if err != nil {
@@ -271,7 +270,7 @@ func (p *Profile) ForMachines() *Profile {
 }
 
 func (p *Profile) pathList() string {
-	out := lists.Map(p.paths, func(pat []string) string { return "/" + strings.Join(pat, "/") })
+	out := collect.Map(p.paths, func(pat []string) string { return "/" + strings.Join(pat, "/") })
 	return strings.Join(out, ", ")
 }
 

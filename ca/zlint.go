@@ -15,11 +15,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/lint"
 	"github.com/chancery-project/chancery/ca/tbs"
-	"github.com/chancery-project/chancery/ca/zlint"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
+	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
 // SelfCheck builds, with throw-away keys and without signing, the certificate that each profile would give for each of
@@ -121,7 +121,7 @@ func (i *Issuer) selfCheck(p *Profile, kt KeyType) error {
 	if _, err := x509.ParseCertificate(der); err != nil { // as Go peers do
 		return err
 	}
-	return zlint.ZlintCertificate(der)
+	return lint.ZlintCertificate(der)
 }
 
 // Sampler lints one in Every issued certificates with zlint and verifies its signature, in the background.
@@ -158,7 +158,7 @@ func (s *Sampler) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case c := <-s.queue:
-			if err := errors.Join(zlint.ZlintCertificate(c.DER), c.check()); err != nil {
+			if err := errors.Join(lint.ZlintCertificate(c.DER), c.check()); err != nil {
 				s.Logger.Error("issued certificate failed a check", "serial", c.Serial, "reason", err.Error())
 				if s.Found != nil {
 					s.Found()

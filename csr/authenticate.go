@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -274,7 +274,7 @@ func (s *Service) byCertificate(ctx context.Context, cred callCredentials) (call
 	if age := time.Since(att.Time); age > limit {
 		return caller{}, unauthenticated(ReasonAttestationAge,
 			"%s last presented a token %s ago; a token is required after %s",
-			id, human.Duration(age), human.Duration(limit))
+			id, text.Duration(age), text.Duration(limit))
 	}
 	if err := checkAlive(ctx, cluster.Cluster, namespace, account, att); err != nil {
 		return caller{}, asDenial(err)

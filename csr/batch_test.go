@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
-	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // externalKey is an issuer's key outside the process, which calls before for each signature.
@@ -136,7 +136,7 @@ func TestD19ANewPodOvertakesABatchThatHoldsTheOnlySlot(t *testing.T) {
 // With a retry hint, an agent pauses for a fiftieth of its SVID's remaining lifetime. Without one, it pauses
 // for half a second.
 func TestABusyAnswerToAReissueHasNoHintAndSparesNewPods(t *testing.T) {
-	hub := agents.New(agents.Config{})
+	hub := hub.New(hub.Config{})
 	w := newWorld(t, func(_ *world, c *csr.Config) {
 		c.Agents = hub
 		c.Admission.Global = admission.Rate{PerSecond: 1e-3, Burst: 4}

@@ -20,7 +20,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -36,10 +35,10 @@ func bundleSigner(n byte) *trust.BundleSigner {
 
 var errNoBundleKey = errors.New("unsealing /var/lib/chancery/secret.db")
 
-func (s *signing) of(w *world) *answers.Bundles {
+func (s *signing) of(w *world) *csr.Bundles {
 	s.signer.Store(bundleSigner(1))
 	own := w.issuer.Load().Bundle()
-	return answers.NewBundles(answers.BundlesConfig{
+	return csr.NewBundles(csr.BundlesConfig{
 		Bundle: func() (*trust.Bundle, error) {
 			if b := s.bundle.Load(); b != nil {
 				return b, nil
@@ -138,7 +137,7 @@ func TestBoundOfOpenMethods(t *testing.T) {
 	w := newWorld(t, s.in, func(w *world, c *csr.Config) {
 		own := w.issuer.Load().Bundle()
 		signer := s.signer.Load()
-		c.Bundles = answers.NewBundles(answers.BundlesConfig{Signer: func() (*trust.BundleSigner, error) { return signer, nil }, Bundle: func() (*trust.Bundle, error) {
+		c.Bundles = csr.NewBundles(csr.BundlesConfig{Signer: func() (*trust.BundleSigner, error) { return signer, nil }, Bundle: func() (*trust.Bundle, error) {
 			begun <- struct{}{}
 			<-held
 			return own, nil

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/delivered"
-	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/health/delivered"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestAClusterWithItsOwnCAGetsNoSVIDs(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/internal/kube/podwatch/choice"
+	"github.com/chancery-project/chancery/kube/names"
 )
 
 // reasonChoice means that the key type or the lifetime that a pod or a registration has chosen cannot be issued.
@@ -21,7 +21,7 @@ const minPodTTL = time.Minute
 // choosingCluster is a Cluster that knows the annotations of its pods.
 type choosingCluster interface {
 	// PodChoices returns what a live pod has chosen. name and node may be empty.
-	PodChoices(ctx context.Context, namespace, name, node string, hash []byte) (choice.PodAnnotations, error)
+	PodChoices(ctx context.Context, namespace, name, node string, hash []byte) (names.PodAnnotations, error)
 }
 
 // addChoices applies a pod's annotations to its grant, and checks the chosen key type. It returns the lifetime to
@@ -46,11 +46,11 @@ func (s *Service) addChoices(ctx context.Context, c caller, a certRequest, g *gr
 }
 
 // podChoices returns the annotations of the pod that a grant is bound to, if any.
-func (s *Service) podChoices(ctx context.Context, c caller, a certRequest, g *grant) (choice.PodAnnotations, *Denial) {
+func (s *Service) podChoices(ctx context.Context, c caller, a certRequest, g *grant) (names.PodAnnotations, *Denial) {
 	ofPod := c.Machine == "" && g.att != nil && len(g.att.PodHash) > 0
 	cluster, knows := s.clusters[c.Cluster].Cluster.(choosingCluster)
 	if !ofPod || !knows || a.linkerd != nil {
-		return choice.PodAnnotations{}, nil
+		return names.PodAnnotations{}, nil
 	}
 	namespace := c.Namespace
 	name := c.PodName

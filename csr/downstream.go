@@ -15,9 +15,9 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // maxIssuerCSR limits a CSR in DER. One with an ML-DSA-87 key is under 8 kB.
@@ -137,7 +137,7 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 		return nil, denied(codes.Internal, ReasonInternal, "%v", err)
 	}
 	resp := new(chanceryv1.SignIssuerResponse)
-	resp.Chain = lists.Map(chain, func(x *x509.Certificate) []byte { return x.Raw })
+	resp.Chain = collect.Map(chain, func(x *x509.Certificate) []byte { return x.Raw })
 	return resp, nil
 }
 

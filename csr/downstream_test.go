@@ -36,7 +36,7 @@ import (
 	"github.com/chancery-project/chancery/ca/parent"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
-	kubeauth "github.com/chancery-project/chancery/csr/kube"
+	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -80,7 +80,7 @@ func issuersNewWorld(t *testing.T) *issuersWorld {
 	if err := os.WriteFile(jwks, data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cluster := must(kubeauth.New(kubeauth.Config{Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks}))
+	cluster := must(podauth.New(podauth.Config{Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks}))
 	service := must(csr.NewService(csr.Config{
 		Revocations: w.revoked.Load,
 		Domain:      issuersTd, Issuer: func() (*ca.Issuer, error) { return w.issuer, nil }, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),

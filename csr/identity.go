@@ -6,15 +6,14 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/csr/answers"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // grant is the result of authorizing a request.
 type grant struct {
-	by      *answers.Chains // of the issuer that signs it
+	by      *Chains // of the issuer that signs it
 	id      trust.ID
 	att     *ca.Attestation
 	exact   bool     // requested by name, so a migration must not change its trust domain

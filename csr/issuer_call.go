@@ -8,24 +8,23 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/csr/answers"
-	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // IssuerCache caches the state that all calls with one pair of issuers share. The zero value is ready to use.
 type IssuerCache struct {
 	last          atomic.Pointer[IssuerCall]
-	first, second answers.ChainCache
-	held, trial   answers.ChainCache
+	first, second ChainCache
+	held, trial   ChainCache
 }
 
 // IssuerCall selects the issuer for a call. During a migration there are two, one for each trust domain, and a call
 // sees both from the same document version. It is shared and immutable.
 type IssuerCall struct {
 	pair          *authority.Pair
-	first, second *answers.Chains
-	held          *answers.Chains // see authority.Pair.Held; may be nil
+	first, second *Chains
+	held          *Chains // see authority.Pair.Held; may be nil
 }
 
 // Of returns the IssuerCall for a pair. The ledger counts calls in progress, so each needs a matching Leave.
@@ -41,7 +40,7 @@ func (c *IssuerCache) Of(p *authority.Pair, l *evidence.Ledger) (*IssuerCall, *e
 		}
 		c.last.Store(r)
 	}
-	for _, other := range [...]*answers.Chains{r.second, r.held} {
+	for _, other := range [...]*Chains{r.second, r.held} {
 		if other != nil {
 			other.Calls().Enter()
 		}
@@ -60,10 +59,10 @@ func (c *IssuerCall) Leave() {
 }
 
 // Chains returns the parts of a response that do not depend on the certificate.
-func (c *IssuerCall) Chains() *answers.Chains { return c.first }
+func (c *IssuerCall) Chains() *Chains { return c.first }
 
 // For returns the issuer and the identity in the trust domain that the migration plan assigns.
-func (c *IssuerCall) For(id trust.ID) (*answers.Chains, trust.ID, error) {
+func (c *IssuerCall) For(id trust.ID) (*Chains, trust.ID, error) {
 	i, as, err := c.pair.For(id)
 	if err != nil {
 		return nil, as, err
@@ -73,7 +72,7 @@ func (c *IssuerCall) For(id trust.ID) (*answers.Chains, trust.ID, error) {
 
 // As returns the issuer for exactly this identity, never a substitute. If the identity may not be issued, denied says
 // why and which one to request.
-func (c *IssuerCall) As(id trust.ID) (_ *answers.Chains, denied, err error) {
+func (c *IssuerCall) As(id trust.ID) (_ *Chains, denied, err error) {
 	if denied := c.pair.Allows(id); denied != nil {
 		return nil, denied, nil
 	}
@@ -84,7 +83,7 @@ func (c *IssuerCall) As(id trust.ID) (_ *answers.Chains, denied, err error) {
 	return c.of(i), nil, nil
 }
 
-func (c *IssuerCall) of(i *ca.Issuer) *answers.Chains {
+func (c *IssuerCall) of(i *ca.Issuer) *Chains {
 	if i == c.pair.Second.Issuer {
 		return c.second
 	}

@@ -11,10 +11,10 @@ import (
 	istio "istio.io/api/security/v1alpha1"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
-const apiIstio = agents.Istio
+const apiIstio = hub.Istio
 
 // istioService describes istio.v1.auth.IstioCertificateService, which Istio's agents and ztunnel call.
 func (s *Service) istioService() *grpc.ServiceDesc {

@@ -16,9 +16,9 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
-	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // useMLDSA makes the world sign with an ML-DSA issuer of ML-DSA SVIDs, whose chain has n certificates.

@@ -16,32 +16,32 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/test/patience"
 )
 
 // knows returns a ledger, the replica status store that it writes to (backed by SQLite), and an option that makes a
 // world use the ledger.
-func knows(t *testing.T) (*evidence.Ledger, *board.Board, func(*world, *csr.Config)) {
+func knows(t *testing.T) (*evidence.Ledger, *statusrecord.Board, func(*world, *csr.Config)) {
 	t.Helper()
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	b := board.Open(board.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
-	b.Own(func(n *board.Note) { n.LogID = ca.MinLogID + 1 })
+	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
+	b.Own(func(n *statusrecord.Note) { n.LogID = ca.MinLogID + 1 })
 	l := evidence.New(evidence.Config{Board: b, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = b.Run(ctx) })
 	wg.Go(func() { _ = l.Run(ctx) })
 	t.Cleanup(func() { cancel(); wg.Wait(); st.Close() })
-	return l, b, func(_ *world, c *csr.Config) { c.Agents = agents.New(agents.Config{Ledger: l}) }
+	return l, b, func(_ *world, c *csr.Config) { c.Agents = hub.New(hub.Config{Ledger: l}) }
 }
 
 // TestD3EveryAnswerCounts checks that the ledger records each successful issuance on either API with its generation and
@@ -146,11 +146,11 @@ func TestD2NothingIsSignedAfterTheLastNote(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	defer st.Close()
-	b := board.Open(board.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
+	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
 	l := evidence.New(evidence.Config{Board: b, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL})
-	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = agents.New(agents.Config{Ledger: l}) })
+	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub.New(hub.Config{Ledger: l}) })
 	ctx, cancel := context.WithCancel(t.Context())
-	b.Own(func(n *board.Note) { n.LogID = ca.MinLogID + 1 })
+	b.Own(func(n *statusrecord.Note) { n.LogID = ca.MinLogID + 1 })
 	done := make(chan error)
 	go func() { done <- b.Run(ctx) }()
 	must(w.istio(bearer(token(claims{})), ask("")))
@@ -172,10 +172,10 @@ func TestD2NothingIsSignedAfterTheLastNote(t *testing.T) {
 func TestD2NobodyToldNoLongLife(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
-	b := board.Open(board.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
+	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
 	l := evidence.New(evidence.Config{Board: b, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL})
-	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = agents.New(agents.Config{Ledger: l}) })
-	b.Own(func(n *board.Note) { n.LogID = ca.MinLogID + 1 })
+	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub.New(hub.Config{Ledger: l}) })
+	b.Own(func(n *statusrecord.Note) { n.LogID = ca.MinLogID + 1 })
 	if err := b.Write(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -15,16 +15,16 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/pkcs10"
 	"github.com/chancery-project/chancery/ca/tbs"
-	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/csr/pkcs10"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // LinkerdAudience is the audience of the tokens that Linkerd proxies send. Certify accepts no other.
 const LinkerdAudience = "identity.l5d.io"
 
 const (
-	apiLinkerd = agents.Linkerd
+	apiLinkerd = hub.Linkerd
 	maxDNSName = 253
 	maxLabel   = 63
 )

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/api/syncwire"
 )
 
 // A replica that has lost its store learns only from agents that it has missed changes, such as revocations. So it

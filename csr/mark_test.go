@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // cutOffCluster has lost its API server.
@@ -26,7 +26,7 @@ func TestMarksReachACutOffReplica(t *testing.T) {
 			config.Cluster = cutOffCluster{config.Cluster}
 			c.Clusters[name] = config
 		}
-		c.Agents = agents.New(agents.Config{
+		c.Agents = hub.New(hub.Config{
 			Mark: func() *chanceryv1.DocumentMark { return &chanceryv1.DocumentMark{Version: 5} },
 			Seen: func(_ context.Context, m *chanceryv1.DocumentMark) { seen.Store(m.GetVersion()) },
 		})

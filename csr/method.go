@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
 // method describes a unary call whose handler decides when to read the request. gRPC reads the request before it calls

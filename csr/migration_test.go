@@ -20,8 +20,8 @@ import (
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -56,7 +56,7 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 		c.Issuers = m.keeper.Issuers
 		c.Present = m.keeper.Present
 		c.Aliases = []trust.Domain{must(trust.ParseDomain("legacy.example"))}
-		c.Agents = agents.New(agents.Config{Ledger: m.ledger})
+		c.Agents = hub.New(hub.Config{Ledger: m.ledger})
 		c.Revocations = func() *revocation.Set { return m.revoked }
 		for _, change := range changes {
 			change(w, c)

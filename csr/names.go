@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
+	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/trust/hostname"
 )
 
 // Reasons for refusing a DNS name or a common name.
@@ -106,7 +106,7 @@ func (s *Service) nameOmitted(c caller, o *order, d *Denial) {
 }
 
 // podNamesOf returns the source of a Sync stream's pod names, or nil if it has none.
-func (s *Service) podNamesOf(c caller) agents.PodNames {
+func (s *Service) podNamesOf(c caller) hub.PodNames {
 	if s.names == nil || c.Machine != "" || len(c.attestation.PodHash) == 0 || s.names.PodsChanged() == nil {
 		return nil
 	}

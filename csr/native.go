@@ -14,12 +14,12 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 const (
-	apiNative = agents.Native
+	apiNative = hub.Native
 	maxBatch  = 100
 )
 
@@ -50,7 +50,7 @@ func (s *Service) sync(g grpc.ServerStream) error {
 		return err
 	}
 	defer call.release()
-	if err = s.agents.ServeCaller(&call.agent, call.stream); errors.Is(err, agents.ErrBusy) {
+	if err = s.agents.ServeCaller(&call.agent, call.stream); errors.Is(err, hub.ErrBusy) {
 		return call.refuseBusy(err)
 	}
 	return err
@@ -58,7 +58,7 @@ func (s *Service) sync(g grpc.ServerStream) error {
 
 // syncCall is an authenticated call of Sync.
 type syncCall struct {
-	agent      agents.Caller
+	agent      hub.Caller
 	stream     grpc.ServerStream
 	release    func()
 	refuseBusy func(error) error
@@ -76,10 +76,10 @@ func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 	}
 	access := &syncAccess{s, c}
 	call := &syncCall{
-		agent: agents.Caller{
+		agent: hub.Caller{
 			ID: c.ID.String(), Remote: c.remote, Place: c.location(), Pod: string(c.attestation.PodHash), Ends: c.Ends,
 			MaxAge: s.streamAge(c), Machine: s.machineOf(c), Access: access, PodNames: s.podNamesOf(c),
-			Origin: agents.Origin(c.origin(s.isNodeAgent(c))),
+			Origin: hub.Origin(c.origin(s.isNodeAgent(c))),
 			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		},
 		refuseBusy: func(err error) error { return s.refuse(access.caller, busy(retrySync, err.Error()), start) },

@@ -7,10 +7,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
-	"github.com/chancery-project/chancery/internal/kube/podwatch/choice"
+	"github.com/chancery-project/chancery/kube/names"
 )
 
 const ztunnelURI = "spiffe://cluster.local/ns/istio-system/sa/ztunnel"
@@ -44,11 +44,11 @@ func (n nodeCluster) PodRegistration(_ csr.Caller, uid, path string) (namespace,
 	return x.namespace, x.account, csr.Terms{}, nil
 }
 
-func (n nodeCluster) PodChoices(_ context.Context, _, _, _ string, hash []byte) (choice.PodAnnotations, error) {
+func (n nodeCluster) PodChoices(_ context.Context, _, _, _ string, hash []byte) (names.PodAnnotations, error) {
 	if string(hash) == string(csr.PodHash(n.name, "uid-db")) {
-		return choice.PodAnnotations{}, &csr.Denial{Code: codes.Unavailable, Reason: csr.ReasonPodUnknown}
+		return names.PodAnnotations{}, &csr.Denial{Code: codes.Unavailable, Reason: csr.ReasonPodUnknown}
 	}
-	return choice.PodAnnotations{}, nil
+	return names.PodAnnotations{}, nil
 }
 
 func TestANodeAgentGetsOnlyTheIdentitiesOfItsNodesPods(t *testing.T) {

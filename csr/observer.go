@@ -1,7 +1,7 @@
 package csr
 
 import (
-	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 // ReasonCutOff tells a client that prefers a synced replica to try another. It may then come back without the
@@ -61,7 +61,7 @@ func (s *Service) onCutOff(c caller, f func(error)) (stop func() bool) {
 		return func() bool { return false }
 	}
 	return context.AfterFunc(cluster.UntilCutOff(), func() {
-		f(agents.Move("this replica is cut off from the API server; reconnect"))
+		f(hub.Move("this replica is cut off from the API server; reconnect"))
 	})
 }
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
 // issued records a certificate before it is delivered.

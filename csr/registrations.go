@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -70,14 +70,14 @@ func registeredAs(call *IssuerCall, c caller, a certRequest, id trust.ID) (grant
 	case asked.Path() != id.Path():
 		return grant{}, notAllowed("registration %s grants %s, not %s", cmp.Or(a.registration, MachineRegistration),
 			id, asked)
-	case a.api == agents.Istio:
+	case a.api == hub.Istio:
 		return exactly(call, asked, &c.attestation)
 	}
 	return planned(call, id, &c.attestation)
 }
 
 // machineOf returns the machine of a Sync stream, or nil if the caller is not one.
-func (s *Service) machineOf(c caller) agents.Machine {
+func (s *Service) machineOf(c caller) hub.Machine {
 	if c.Machine == "" || s.registrations == nil {
 		return nil
 	}
@@ -95,7 +95,7 @@ func (m callerMachine) Registrations() (*chanceryv1.MachineRegistrations, <-chan
 
 // Advanced implements agents.Advancing.
 func (m callerMachine) Advanced() <-chan struct{} {
-	if source, ok := m.source.(agents.Advancing); ok {
+	if source, ok := m.source.(hub.Advancing); ok {
 		return source.Advanced()
 	}
 	return nil

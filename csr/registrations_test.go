@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -122,7 +122,7 @@ func TestRegistrationsFollowAMigration(t *testing.T) {
 }
 
 func TestSyncSendsAMachineItsRegistrations(t *testing.T) {
-	hub := agents.New(agents.Config{})
+	hub := hub.New(hub.Config{})
 	if err := hub.Publish(new(chanceryv1.SyncUpdate)); err != nil {
 		t.Fatal(err)
 	}

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/csr/pkcs10"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/ca/pkcs10"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // maxCSR bounds a CSR in DER: an ML-DSA-87 request with a 2,048-byte ID has under 10 kB.

@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -140,7 +140,7 @@ func TestD21NativeAnswersCarryCheckpoints(t *testing.T) {
 // CRLs with its token.
 func TestSyncIsForKnownCallers(t *testing.T) {
 	var r revoking
-	hub := agents.New(agents.Config{})
+	hub := hub.New(hub.Config{})
 	w := newWorld(t, withPods, r.in, func(_ *world, c *csr.Config) { c.Agents = hub })
 	if err := hub.Publish(&chanceryv1.SyncUpdate{Crls: [][]byte{[]byte("crl")}}); err != nil {
 		t.Fatal(err)
@@ -188,7 +188,7 @@ func TestSyncIsForKnownCallers(t *testing.T) {
 // TestD23WhoGetsNoCRLIsNamed checks that identities are reported as not enforcing CRLs, until their certificates
 // expire, if they were issued on Istio's API or no agent reports serving them.
 func TestD23WhoGetsNoCRLIsNamed(t *testing.T) {
-	hub := agents.New(agents.Config{})
+	hub := hub.New(hub.Config{})
 	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub })
 	if got := hub.NotEnforcing(time.Now()); len(got) != 0 {
 		t.Errorf("at the start: %q", got)
@@ -211,7 +211,7 @@ func TestD23WhoGetsNoCRLIsNamed(t *testing.T) {
 // TestSyncEndsWithTheServer checks that stopping the server closes Sync streams with a "stopping" error, rather than
 // cutting them off at the end of the grace period.
 func TestSyncEndsWithTheServer(t *testing.T) {
-	hub := agents.New(agents.Config{})
+	hub := hub.New(hub.Config{})
 	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub })
 	if err := hub.Publish(&chanceryv1.SyncUpdate{}); err != nil {
 		t.Fatal(err)

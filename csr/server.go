@@ -22,8 +22,8 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/admission"
-	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -54,7 +54,7 @@ const (
 type Server struct {
 	grpc   *grpc.Server
 	health *health.Server
-	agents *agents.Hub
+	agents *hub.Hub
 	nodes  chan struct{} // closed to end the node agents' other streams; may be nil
 	delay  time.Duration // of the drain
 
@@ -64,7 +64,7 @@ type Server struct {
 // NewServer returns a server that presents the certificate from own and also serves the additional APIs (see
 // Service.Method). Health is NOT_SERVING until SetReady.
 func NewServer(s *Service, own func() *trust.Identity, more ...*grpc.ServiceDesc) *Server {
-	g := s.newGRPC(s.credentials(own), s.methodLimits(), grpc.ForceServerCodecV2(agents.NewCodec()),
+	g := s.newGRPC(s.credentials(own), s.methodLimits(), grpc.ForceServerCodecV2(hub.NewCodec()),
 		grpc.MaxConcurrentStreams(maxStreams))
 	h := health.NewServer()
 	h.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)

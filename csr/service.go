@@ -12,10 +12,8 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr/admission"
-	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/csr/answers"
-	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/csr/internal/refusals"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -38,10 +36,10 @@ type Config struct {
 	Metrics   *Metrics
 	// Revocations returns the current revocations. Optional.
 	Revocations func() *revocation.Set
-	Agents      *agents.Hub     // serves Sync; nil means a hub that sends nothing
+	Agents      *hub.Hub        // serves Sync; nil means a hub that sends nothing
 	Checkpoints func() []string // of the issuance logs, for native responses; optional
 	// Bundles supplies the signed bundles for GetBundle and native responses. Optional.
-	Bundles *answers.Bundles
+	Bundles *Bundles
 	// Tainted reports whether the key of a root or an issuer is tainted. Optional.
 	Tainted func(*x509.Certificate) bool
 	// OwnIssuer reports whether a certificate has the key of one of this CA's issuers, which alone issue SVIDs that
@@ -84,20 +82,20 @@ type Service struct {
 	sampler   *ca.Sampler
 	logger    *slog.Logger
 	metrics   *Metrics
-	denials   refusals.RefusalRate // limits audit records of denials of authenticated callers
-	anonymous refusals.RefusalRate // limits those of unauthenticated callers
-	unlogged  refusals.RefusalCounts
+	denials   RefusalRate // limits audit records of denials of authenticated callers
+	anonymous RefusalRate // limits those of unauthenticated callers
+	unlogged  RefusalCounts
 	// Machines that are not enrolled keep asking. They have a slower rate and summary, and so hide no other caller.
-	unenrolled       refusals.RefusalRate
-	unenrolledCounts refusals.RefusalCounts
-	faults           refusals.RefusalRate // limits those of server errors
+	unenrolled       RefusalRate
+	unenrolledCounts RefusalCounts
+	faults           RefusalRate // limits those of server errors
 	chains           IssuerCache
-	bundles          *answers.Bundles
+	bundles          *Bundles
 	tainted          func(*x509.Certificate) bool
 	ownIssuer        func(*x509.Certificate) bool   // may be nil
 	endorse          func(*x509.Certificate) []byte // may be nil
 	revocations      func() *revocation.Set
-	agents           *agents.Hub
+	agents           *hub.Hub
 	ledger           *evidence.Ledger
 	checkpoints      func() []string
 	maxAge           time.Duration // of connections
@@ -134,10 +132,10 @@ func NewService(c Config) (*Service, error) {
 		c.Tainted = func(*x509.Certificate) bool { return false }
 	}
 	if c.Agents == nil {
-		c.Agents = agents.New(agents.Config{})
+		c.Agents = hub.New(hub.Config{})
 	}
 	if c.MaxConnectionAge <= 0 {
-		c.MaxConnectionAge = agents.DefaultMaxAge
+		c.MaxConnectionAge = hub.DefaultMaxAge
 	}
 	s := &Service{
 		maxAge: c.MaxConnectionAge, drainDelay: c.DrainDelay, outgoing: c.Outgoing, minTLS: c.MinTLSVersion,
@@ -147,9 +145,9 @@ func NewService(c Config) (*Service, error) {
 		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters,
 		admission: admission.New(c.Admission),
 		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
-		denials: refusals.NewRefusalRate(time.Second, 1000), faults: refusals.NewRefusalRate(time.Second, 1000),
-		anonymous:  refusals.NewRefusalRate(time.Minute, 100),
-		unenrolled: refusals.NewRefusalRate(12*time.Minute, 100), unenrolledCounts: refusals.RefusalCounts{Hourly: true},
+		denials: NewRefusalRate(time.Second, 1000), faults: NewRefusalRate(time.Second, 1000),
+		anonymous:  NewRefusalRate(time.Minute, 100),
+		unenrolled: NewRefusalRate(12*time.Minute, 100), unenrolledCounts: RefusalCounts{Hourly: true},
 	}
 	s.registrations = c.Registrations
 	if c.Profile != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/sync/hub"
 )
 
 func (p *podCluster) PodGone(hash []byte) bool {
@@ -21,7 +21,7 @@ func TestSyncEndsWithItsCredential(t *testing.T) {
 	t.Parallel()
 	var r revoking
 	var tainted atomic.Bool
-	hub := agents.New(agents.Config{})
+	hub := hub.New(hub.Config{})
 	publish := func(crl string) {
 		must(0, hub.Publish(&chanceryv1.SyncUpdate{Crls: [][]byte{[]byte(crl)}}))
 	}
@@ -64,7 +64,7 @@ func TestSyncEndsWithItsCredential(t *testing.T) {
 }
 
 func TestOnePlaceCannotOpenAllSyncStreams(t *testing.T) {
-	hub := agents.New(agents.Config{})
+	hub := hub.New(hub.Config{})
 	must(0, hub.Publish(new(chanceryv1.SyncUpdate)))
 	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub })
 	ctx := w.context(bearer(token(claims{uid: "uid-web"})))

@@ -16,9 +16,9 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/endorsement"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // closeDelay lets the answers on a connection arrive before it is closed.

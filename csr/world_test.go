@@ -38,9 +38,9 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
-	kubeauth "github.com/chancery-project/chancery/csr/kube"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/csr/podauth"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const (
@@ -203,14 +203,14 @@ func fresh(cluster string) *ca.Attestation {
 	return &ca.Attestation{Cluster: cluster, Node: "node-1", Time: time.Now()}
 }
 
-func newKubeCluster(t testing.TB, name string) *kubeauth.Cluster {
+func newKubeCluster(t testing.TB, name string) *podauth.Cluster {
 	t.Helper()
 	set := jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{KeyID: name, Key: tokenKeys["good"].Public(), Use: "sig"}}}
 	file := filepath.Join(t.TempDir(), "jwks.json")
 	if err := os.WriteFile(file, must(json.Marshal(set)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return must(kubeauth.New(kubeauth.Config{Name: name, Issuer: tokenIssuer, Audiences: []string{"istio-ca"}, JWKSFile: file}))
+	return must(podauth.New(podauth.Config{Name: name, Issuer: tokenIssuer, Audiences: []string{"istio-ca"}, JWKSFile: file}))
 }
 
 // pod is a pod that runs.
@@ -219,7 +219,7 @@ type pod struct{ uid, namespace, account, node string }
 // podCluster is a cluster with an in-memory pod list. Tokens are verified as usual, and are valid only while their pod
 // exists.
 type podCluster struct {
-	*kubeauth.Cluster
+	*podauth.Cluster
 	name   string
 	agents []string // "namespace/account"
 

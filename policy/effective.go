@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/policy/gateway"
 	"github.com/chancery-project/chancery/trust"
 )
 

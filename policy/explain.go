@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Trace is a decision and the steps that led to it.
@@ -156,7 +156,7 @@ func (t *Trace) reason(e *Effective, q *Query, v *ready) string {
 	case d.Why == whyToken:
 		return fmt.Sprintf("denied: %s rejects the request's token: %s", policy, q.Request.BadToken)
 	case d.Why == whyNoneMatches:
-		return fmt.Sprintf("denied: %s and none matches", human.Phrase(v.allows, "ALLOW policy applies",
+		return fmt.Sprintf("denied: %s and none matches", text.Phrase(v.allows, "ALLOW policy applies",
 			"ALLOW policies apply")+
 			" to this workload,")
 	case d.Why == whyCustom:

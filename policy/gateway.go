@@ -3,7 +3,7 @@ package policy
 import (
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // Labels on the pods of Gateway API proxies.

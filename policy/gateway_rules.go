@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // This file widens the rules that restrict a gateway, because its clients choose freely how to spell a request.

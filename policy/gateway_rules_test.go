@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // gatewayWith returns a workload with labels and one policy. Its rule has a path, a notPath after "!", or a host. The

@@ -6,9 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // RuleLayer holds all rules of one action, in policy order. When there are many, each rule is indexed by the values
@@ -105,7 +104,7 @@ func (x *index) seal() {
 	}
 	for _, n := range []*networks{&x.sources, &x.remotes, &x.destinations} {
 		for p := range n.by {
-			n.bits = lists.AppendNew(n.bits, p.Bits())
+			n.bits = collect.AppendNew(n.bits, p.Bits())
 		}
 	}
 }
@@ -274,11 +273,11 @@ func (t *texts) file(k key, rule int32) {
 	case Suffix:
 		m = &t.suffix
 	}
-	*m = lazymap.Put(*m, k.text, appendOnce((*m)[k.text], rule))
+	*m = collect.Put(*m, k.text, appendOnce((*m)[k.text], rule))
 }
 
 func (n *networks) file(k key, rule int32) {
-	n.by = lazymap.Put(n.by, k.net, appendOnce(n.by[k.net], rule))
+	n.by = collect.Put(n.by, k.net, appendOnce(n.by[k.net], rule))
 }
 
 // appendOnce appends a rule to a sorted list, unless it is the last one already.
@@ -292,7 +291,7 @@ func appendOnce(rules []int32, rule int32) []int32 {
 func lengths(m map[string][]int32) []int {
 	var out []int
 	for s := range m {
-		out = lists.AppendNew(out, len(s))
+		out = collect.AppendNew(out, len(s))
 	}
 	slices.Sort(out)
 	return out
@@ -312,7 +311,7 @@ func (l *RuleLayer) First(f *Facts) *CompiledRules {
 func (l *RuleLayer) All(f *Facts) []int {
 	s := search{rules: l.rules, best: len(l.rules), all: true}
 	s.run(l.by, f)
-	return lists.Distinct(s.found)
+	return collect.Distinct(s.found)
 }
 
 // search finds the first rule that matches a query, or all of them.

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/idpath"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/policy/gateway"
+	"github.com/chancery-project/chancery/trust/idpath"
 )
 
 // Facts are a query's attributes, prepared for matching. They live on the stack of a decision.
@@ -138,7 +138,7 @@ func compileValues(f Field, values []Value) valueSet {
 	if f == FieldServiceAccount || f == FieldRequestPrincipal {
 		return s
 	}
-	n := lists.Count(values, func(v Value) bool { return v.Type == Exact })
+	n := collect.Count(values, func(v Value) bool { return v.Type == Exact })
 	if n < manyValues {
 		return s
 	}
@@ -168,7 +168,7 @@ type CompiledRules struct {
 func CompileRules(policy, index int, r Rule) CompiledRules {
 	return CompiledRules{
 		Policy: policy, Index: index,
-		from: lists.Map(r.From, compileClause), to: lists.Map(r.To, compileClause), when: compileClause(r.When),
+		from: collect.Map(r.From, compileClause), to: collect.Map(r.To, compileClause), when: compileClause(r.When),
 	}
 }
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Fails returns the rule's fields that do not match, and a description that is empty if all match.
@@ -16,8 +16,8 @@ func (r *CompiledRules) Fails(f *Facts) ([]string, string) {
 	var fields, reasons []string
 	add := func(c *condition) {
 		at := cmp.Or(c.match.At, string(c.match.Field))
-		fields = lists.AppendNew(fields, at) // a gateway's twins of a clause repeat its fields
-		reasons = lists.AppendNew(reasons, c.mismatch(f))
+		fields = collect.AppendNew(fields, at) // a gateway's twins of a clause repeat its fields
+		reasons = collect.AppendNew(reasons, c.mismatch(f))
 	}
 	for _, clauses := range [][][]condition{r.from, r.to} {
 		if some(clauses, f) {
@@ -33,7 +33,7 @@ func (r *CompiledRules) Fails(f *Facts) ([]string, string) {
 		add(&r.when[i])
 	}
 	const most = 5
-	return fields, strings.Join(human.First(reasons, most), "; ")
+	return fields, strings.Join(text.First(reasons, most), "; ")
 }
 
 // mismatch describes why a condition does not match.
@@ -53,7 +53,7 @@ func (c *condition) mismatch(f *Facts) string {
 // formatValues formats at most five values for a message.
 func formatValues(values []Value) string {
 	const most = 5
-	out := lists.Map(values[:min(len(values), most)], Value.Pattern)
+	out := collect.Map(values[:min(len(values), most)], Value.Pattern)
 	if n := len(values); n > most {
 		return fmt.Sprintf("%s or %d more", strings.Join(out, ", "), n-most)
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Reasons that port policies give.
@@ -55,7 +55,7 @@ func (s Scope) Labels() []Label {
 
 // String returns the labels as NAME=VALUE, separated by commas.
 func (s Scope) String() string {
-	pairs := lists.Map(s.Labels(), func(l Label) string { return l.Name + "=" + l.Value })
+	pairs := collect.Map(s.Labels(), func(l Label) string { return l.Name + "=" + l.Value })
 	return strings.Join(pairs, ",")
 }
 
@@ -168,7 +168,7 @@ func (e *Effective) portProblems() (out []Problem) {
 				Field:   p.Routes[s.Route].Ref.String() + ": spec.rules",
 				Message: s.Unsupported + ": requests that meet the match's other conditions are denied there",
 			}
-			out = lists.AppendNew(out, x)
+			out = collect.AppendNew(out, x)
 		}
 	}
 	return out
@@ -319,6 +319,6 @@ func (g *Grant) requirement() string {
 	case ClientsAuthenticated:
 		return "an mTLS identity"
 	}
-	values := lists.Map(slices.Concat(g.Names, g.IDs), func(s string) Value { return Value{Type: Exact, Text: s} })
+	values := collect.Map(slices.Concat(g.Names, g.IDs), func(s string) Value { return Value{Type: Exact, Text: s} })
 	return "the identity " + formatValues(values)
 }

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/re2"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/policy/re2"
 )
 
 // Regex is the type of a Value that is a regular expression over the whole text. Only routes have it.
@@ -102,7 +102,7 @@ const wholePath = math.MaxInt
 func selectors(routes []*Route) []Selector {
 	var all []Selector
 	for i, r := range routes {
-		hosts := lists.OrZero(r.Hosts)
+		hosts := collect.OrZero(r.Hosts)
 		for _, rule := range r.Rules {
 			for _, s := range rule.selectors() {
 				for _, host := range hosts {
@@ -122,7 +122,7 @@ func selectors(routes []*Route) []Selector {
 }
 
 func (r RouteRule) selectors() (all []Selector) {
-	for _, m := range lists.OrZero(r.Matches) {
+	for _, m := range collect.OrZero(r.Matches) {
 		add := func(path, rpcMethod int, method string, paths ...Value) {
 			all = append(all, Selector{
 				Paths: paths, Method: method, Headers: m.Headers, Query: m.Query, linkerdOnly: r.LinkerdOnly,

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // A waypoint's set has the policies of all its Services, and each request is decided by those of its own. A Service is
@@ -111,7 +111,7 @@ func (s *Set) Services() []string {
 	for _, r := range s.Requests {
 		all = append(all, s.limitedTo(r.Ref, &r.Target)...)
 	}
-	return lists.Distinct(all)
+	return collect.Distinct(all)
 }
 
 // ForService returns the policies for requests to a Service, none of which is limited to Services any more. If the
@@ -229,6 +229,6 @@ func (s *Set) unknownService() string {
 	if len(services) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the Service is not known, so the policies of %s can only deny", human.Phrase(len(services),
+	return fmt.Sprintf("the Service is not known, so the policies of %s can only deny", text.Phrase(len(services),
 		"Service", "Services"))
 }

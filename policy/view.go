@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Enforced is a policy as one kind of enforcer sees it: with trust domain aliases expanded, and without what the
@@ -123,7 +123,7 @@ func (d *dropper) rule(r Rule, index int) (Rule, bool) {
 
 // blind returns the rule's matches that the enforcer cannot see.
 func (d *dropper) blind(r Rule) []Match {
-	return lists.Filter(r.AllMatches(), func(m Match) bool { return !d.capability.Sees(m.Field) })
+	return collect.Filter(r.AllMatches(), func(m Match) bool { return !d.capability.Sees(m.Field) })
 }
 
 func (d *dropper) clauses(cs []Clause) ([]Clause, bool) {
@@ -139,7 +139,7 @@ func (d *dropper) clauses(cs []Clause) ([]Clause, bool) {
 }
 
 func (d *dropper) clause(c Clause) Clause {
-	return lists.Filter(c, func(m Match) bool { return d.capability.Sees(m.Field) })
+	return collect.Filter(c, func(m Match) bool { return d.capability.Sees(m.Field) })
 }
 
 // enforcerName names an enforcer in messages.

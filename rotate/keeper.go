@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/random"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/random"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Timing of renewals and retries.

@@ -21,9 +21,9 @@ import (
 	"crypto/rand"
 	"crypto/x509/pkix"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/lib/random"
+	"github.com/chancery-project/chancery/internal/random"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // authority is an in-memory CA whose responses a test can alter.

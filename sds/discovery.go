@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/internal/lib/limits"
-	"github.com/chancery-project/chancery/internal/lib/xds"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/sds/xds"
 )
 
 // secretService is Envoy's secret discovery service.

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/sds/consumers"
 )
 
@@ -46,12 +46,12 @@ func (s *Server) leave(sub *subscription) {
 // addStream and removeStream maintain the index of SDS streams by process. mu is held.
 func (s *Server) addStream(sub *subscription) {
 	p := consumers.ProcessOf(sub.peer)
-	s.processes[p] = lazymap.Put(s.processes[p], sub, struct{}{})
+	s.processes[p] = collect.Put(s.processes[p], sub, struct{}{})
 }
 
 func (s *Server) removeStream(sub *subscription) {
 	p := consumers.ProcessOf(sub.peer)
-	lazymap.DeleteFrom(s.processes, p, sub)
+	collect.DeleteFrom(s.processes, p, sub)
 }
 
 // siblings returns the SDS streams of a stream's process, itself included.

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 

@@ -3,7 +3,7 @@ package sds
 import (
 	"sync"
 
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 

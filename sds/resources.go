@@ -8,9 +8,8 @@ import (
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/xds"
-	"github.com/chancery-project/chancery/sds/files"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/sds/xds"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -98,7 +97,7 @@ func known(version string, build func() (*tlsv3.Secret, error)) Answer {
 }
 
 // Answer looks up a resource name. File contents come from f.
-func (v *View) Answer(f *files.FileWatcher, name string) Answer {
+func (v *View) Answer(f *FileWatcher, name string) Answer {
 	switch k := KindOf(name); k {
 	case KindDefault, KindIdentity:
 		preferred := v
@@ -140,7 +139,7 @@ func (v *View) identity(name string) *trust.Identity {
 	if err != nil || v.Own().Of(asked.Domain()) == nil {
 		return nil
 	}
-	return lists.Find(v.Identities, func(id *trust.Identity) bool {
+	return collect.Find(v.Identities, func(id *trust.Identity) bool {
 		return v.Own().Of(id.ID.Domain()) != nil && id.ID.WithDomain(asked.Domain()) == asked
 	})
 }
@@ -320,7 +319,7 @@ func spiffeAnswer(bundles []*trust.Bundle, peers []string) Answer {
 }
 
 // fileAnswer returns the content of the files that a name refers to.
-func fileAnswer(f *files.FileWatcher, name string) Answer {
+func fileAnswer(f *FileWatcher, name string) Answer {
 	ref, ok := ParseFileRef(name)
 	if !ok {
 		return Answer{}
@@ -338,13 +337,13 @@ func fileAnswer(f *files.FileWatcher, name string) Answer {
 }
 
 // ParseFileRef parses a name of the form file-cert:CERT~KEY or file-root:CA.
-func ParseFileRef(name string) (ref files.FileRef, ok bool) {
+func ParseFileRef(name string) (ref FileRef, ok bool) {
 	if ca, is := strings.CutPrefix(name, PrefixFileRoot); is {
-		return files.FileRef{Certificates: ca}, true
+		return FileRef{Certificates: ca}, true
 	}
 	pair, is := strings.CutPrefix(name, PrefixFileCert)
 	cert, key, both := strings.Cut(pair, "~")
-	return files.FileRef{Certificates: cert, Key: key}, is && both && key != ""
+	return FileRef{Certificates: cert, Key: key}, is && both && key != ""
 }
 
 // NobodyVersion is the version of NobodyAnswer.

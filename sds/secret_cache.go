@@ -13,8 +13,8 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/xds"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/sds/xds"
 )
 
 // Secret is one version of a secret: its Name, its Version, and Packed, the marshaled resource. It is immutable.
@@ -48,7 +48,7 @@ func (c *SecretCache) Get(name, version string, build func() (*tlsv3.Secret, err
 		return nil, err
 	}
 	r := &Secret{Name: name, Version: version, Packed: packed}
-	c.made = lazymap.Put(c.made, key, weak.Make(r))
+	c.made = collect.Put(c.made, key, weak.Make(r))
 	runtime.AddCleanup(r, c.forget, key)
 	return r, nil
 }

@@ -21,12 +21,11 @@ import (
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/lib/limits"
-	"github.com/chancery-project/chancery/internal/lib/xds"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/sds/consumers"
-	"github.com/chancery-project/chancery/sds/files"
 	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/sds/xds"
 )
 
 // drainTimeout limits how long clients that do not read can delay the return of Run.
@@ -73,7 +72,7 @@ type Service interface{ Register(grpc.ServiceRegistrar) }
 // Server serves views on a socket. Its methods are safe for concurrent use.
 type Server struct {
 	cfg     Config
-	files   *files.FileWatcher
+	files   *FileWatcher
 	watches Subscriptions
 	shares  podShares
 	cache   SecretCache
@@ -100,7 +99,7 @@ func NewServer(cfg Config) (*Server, error) {
 	if cfg.Metrics == nil {
 		cfg.Metrics = NewMetrics(nil)
 	}
-	f, err := files.NewFileWatcher(files.FileWatcherConfig{Dirs: cfg.Files, Logger: cfg.Logger})
+	f, err := NewFileWatcher(FileWatcherConfig{Dirs: cfg.Files, Logger: cfg.Logger})
 	if err != nil {
 		return nil, err
 	}

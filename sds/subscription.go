@@ -10,11 +10,11 @@ import (
 
 	rpcstatus "google.golang.org/genproto/googleapis/rpc/status"
 
-	"github.com/chancery-project/chancery/internal/lib/limits"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/xds"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/sds/xds"
 	"github.com/chancery-project/chancery/trust"
 )
 

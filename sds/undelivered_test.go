@@ -9,8 +9,8 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -7,8 +7,8 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
-	"github.com/chancery-project/chancery/internal/lib/xds"
+	"github.com/chancery-project/chancery/sds/xds"
+	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
 // HeaderVerifier is a gRPC header with which a Workload API client names the program that verifies peers with its

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
+	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -4,10 +4,9 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/limits"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/sds/files"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Services is notified of the services that clients subscribe to.
@@ -18,7 +17,7 @@ type Services interface {
 
 // Subscriptions watches the files and services that subscribed names refer to.
 type Subscriptions struct {
-	Files    *files.FileWatcher
+	Files    *FileWatcher
 	Services Services // may be nil
 	Logger   *slog.Logger
 }

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/xds"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/xds"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -33,7 +33,7 @@ func (s *Server) recordSVIDs(sub *subscription, v *View) bool {
 }
 
 func workloadSVIDs(v *View) []consumers.SVID {
-	return lists.Map(v.Identities, func(id *trust.Identity) consumers.SVID {
+	return collect.Map(v.Identities, func(id *trust.Identity) consumers.SVID {
 		return svidOf(WorkloadName(id), WorkloadVersion(id), id)
 	})
 }

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -113,7 +113,7 @@ func uniqueAudiences(requested []string) (unique []string, _ error) {
 			return nil, status.Errorf(codes.InvalidArgument,
 				"an audience has %d bytes; it must have 1 to %d", len(a), maxAudienceBytes)
 		}
-		unique = lists.AppendNew(unique, a)
+		unique = collect.AppendNew(unique, a)
 	}
 	return unique, nil
 }

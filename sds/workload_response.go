@@ -7,8 +7,8 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // expiryDivisor makes an SVID count as unusable in the last tenth of its lifetime, if a replacement is waiting.

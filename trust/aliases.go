@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // MaxAliases limits the number of equivalent trust domains.
@@ -110,7 +110,7 @@ func (a Aliases) Principals(pattern string) []string {
 		if hasWildSuffix(d.name, domain) {
 			p = pattern // stays, as it matches that domain by itself
 		}
-		out = lists.AppendNew(out, p)
+		out = collect.AppendNew(out, p)
 	}
 	return out
 }
@@ -142,7 +142,7 @@ func hasWildSuffix(s, pattern string) bool {
 func (a Aliases) Domains(values ...string) []string {
 	out := make([]string, 0, len(values))
 	add := func(s string) {
-		out = lists.AppendNew(out, s)
+		out = collect.AppendNew(out, s)
 	}
 	for _, v := range values {
 		if !slices.ContainsFunc(a.domains, func(d Domain) bool { return d.name == v }) {

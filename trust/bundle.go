@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Bundle is the set of root certificates of one trust domain, with its issuers' CRLs if known, and the bundles of the
@@ -105,7 +105,7 @@ func (b *Bundle) CRLs() *CRLs { return b.crls }
 func (b *Bundle) WithCRLs(c *CRLs) *Bundle {
 	next := *b
 	next.crls = c
-	next.migrationBundles = lists.Map(b.migrationBundles, func(k *Bundle) *Bundle { return k.WithCRLs(c) })
+	next.migrationBundles = collect.Map(b.migrationBundles, func(k *Bundle) *Bundle { return k.WithCRLs(c) })
 	return &next
 }
 
@@ -150,7 +150,7 @@ func (b *Bundle) Of(d Domain) *Bundle {
 	if b.domain == d {
 		return b
 	}
-	return lists.Find(b.migrationBundles, func(k *Bundle) bool { return k.domain == d })
+	return collect.Find(b.migrationBundles, func(k *Bundle) bool { return k.domain == d })
 }
 
 // All returns the domain's roots followed by those of its migration bundles, for verifiers with a single pool, such as
@@ -172,7 +172,7 @@ func (b *Bundle) HasRoot(c *x509.Certificate) bool {
 func (b *Bundle) WithGeneration(n uint64) *Bundle {
 	next := *b
 	next.generation = n
-	next.migrationBundles = lists.Map(b.migrationBundles, func(k *Bundle) *Bundle { return k.WithGeneration(n) })
+	next.migrationBundles = collect.Map(b.migrationBundles, func(k *Bundle) *Bundle { return k.WithGeneration(n) })
 	return &next
 }
 

@@ -14,7 +14,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Bounds of a set of CRLs.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // WithRootCRLs returns the set with the CRLs of the bundle's roots, which verifiers need if they check the whole chain.
@@ -75,7 +75,7 @@ const maxRootCRLBytes = 512 << 10
 // RootCRLs returns the CRLs of the roots in DER. Callers must not change them.
 func (c *CRLs) RootCRLs() (ders [][]byte) {
 	if c != nil {
-		ders = lists.Map(c.roots, func(l crl) []byte { return l.der })
+		ders = collect.Map(c.roots, func(l crl) []byte { return l.der })
 	}
 	return ders
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // shorterCRL is a version of a CRL that lists only some of its certificates. The zero value means that there is none.

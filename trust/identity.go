@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Identity is an immutable snapshot of an X509-SVID, its key and the bundle that it was verified against. Its fields
@@ -72,6 +72,6 @@ func (i *Identity) NotAfter() time.Time { return i.Leaf().NotAfter }
 // TLSCertificate returns the chain and key for crypto/tls.
 func (i *Identity) TLSCertificate() *tls.Certificate {
 	c := &tls.Certificate{PrivateKey: i.Key, Leaf: i.Leaf()}
-	c.Certificate = lists.Map(i.Chain, func(x *x509.Certificate) []byte { return x.Raw })
+	c.Certificate = collect.Map(i.Chain, func(x *x509.Certificate) []byte { return x.Raw })
 	return c
 }

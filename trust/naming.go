@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // NamingStanding is the state of a service in the index.
@@ -65,7 +65,7 @@ func (n *Naming) Permits(service string, id ID) error {
 	}
 	if _, found := slices.BinarySearchFunc(ids, id, CompareIDs); !found {
 		return fmt.Errorf("%s may not serve %s: it is not authorized (%s)", id, service,
-			human.Phrase(len(ids), "other identity is", "other identities are"))
+			text.Phrase(len(ids), "other identity is", "other identities are"))
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func errOf[T any](_ T, err error) error { return err }

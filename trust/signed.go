@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
+	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
 // MaxSignedBundle and MaxSignedFederation bound the bytes that are signed, and verified.

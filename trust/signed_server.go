@@ -3,7 +3,7 @@ package trust
 import (
 	"crypto/x509"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
+	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
 // EndorseServer signs the certificate of one of the CA's servers, so that clients can tell it from a certificate that

@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestParseID(t *testing.T) {

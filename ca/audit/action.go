@@ -2,15 +2,13 @@ package audit
 
 import (
 	"context"
-
-	"github.com/chancery-project/chancery/internal/lib/action"
 )
 
 // Announce is Append for an admin record. It adds the description of the request that ctx belongs to, if any. A pending
 // change gets a second record when that request ends.
 func (l *Log) Announce(ctx context.Context, r Record) error {
 	r.Event = Admin
-	request := action.RequestOf(ctx)
+	request := RequestOf(ctx)
 	if request == nil {
 		return l.Append(r)
 	}
@@ -20,7 +18,7 @@ func (l *Log) Announce(ctx context.Context, r Record) error {
 	r.Change = d.Change
 	r.Outcome = d.Outcome
 	err := l.Append(r)
-	if err == nil && r.Outcome == action.OutcomePending {
+	if err == nil && r.Outcome == OutcomePending {
 		request.Announced(func(outcome, detail string) {
 			r.Outcome = outcome
 			r.Detail = detail

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/lib/pki/serials"
+	"github.com/chancery-project/chancery/ca/serials"
+	"github.com/chancery-project/chancery/internal/durable"
 )
 
 // Log is an open audit log. All methods are safe for concurrent use.

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/durable/durabletest"
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/durable/durabletest"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 // work appends five records, with a Note and a Reopen in between. It calls told for each successful Append.
@@ -163,8 +163,8 @@ func TestCloseTellsWhatWasNotWritten(t *testing.T) {
 	if err := l.Note(audit.Record{Event: audit.Issued}); err != nil {
 		t.Fatal(err)
 	}
-	if r := seeded.Rand(t); r.IntN(2) == 0 { // the record may be queued for a batch, being written, or already failed
-		time.Sleep(seeded.RandDuration(r, 8*time.Millisecond))
+	if r := testenv.Rand(t); r.IntN(2) == 0 { // the record may be queued for a batch, being written, or already failed
+		time.Sleep(testenv.RandDuration(r, 8*time.Millisecond))
 	}
 	if err := l.Close(); !errors.Is(err, unix.ENOSPC) {
 		t.Errorf("got %v", err)

@@ -8,10 +8,9 @@ import (
 	"os"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/lib/auditline"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // Two files outlast the log's rotation, whether the server or another tool does it. Neither is ever pruned.
@@ -104,7 +103,7 @@ func eachAdmin(path string, each func(line []byte)) error {
 		return err
 	}
 	defer f.Close()
-	return auditline.EachLine(f, func(line []byte, _ int64) error {
+	return EachLine(f, func(line []byte, _ int64) error {
 		if bytes.Contains(line, adminMark) {
 			each(line)
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Limits of a record's fields, in bytes. Each is above any valid value. Even if every byte needs a JSON escape, a line

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/chancery-project/chancery/internal/lib/auditline"
 )
 
 // TestEveryFieldIsBounded sets the fields by reflection, so that it fails for a new one without a limit.
@@ -30,7 +28,7 @@ func TestEveryFieldIsBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	line, _ := os.ReadFile(path)
-	if err := json.Unmarshal(line, &got); err != nil || len(line) > auditline.MaxLine {
+	if err := json.Unmarshal(line, &got); err != nil || len(line) > MaxLine {
 		t.Errorf("the line has %d bytes: %v", len(line), err)
 	}
 	if !strings.HasSuffix(got.Detail, "<... (100000 bytes)") || r.Audiences[0] != long {

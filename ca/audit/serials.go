@@ -3,7 +3,7 @@ package audit
 import (
 	"crypto/rand"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/serials"
+	"github.com/chancery-project/chancery/ca/serials"
 )
 
 // UseSerialKey makes NextSerial follow the sequence of an issuance log. Call it before the first record.

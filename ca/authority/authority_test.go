@@ -16,11 +16,11 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // setup makes a real store, sealing key and audit log in a directory.
@@ -249,7 +249,7 @@ func newCA(t *testing.T, c Config) *ca.Created {
 func TestD7PluggedInIssuer(t *testing.T) {
 	c := setup(t, t.TempDir())
 	dir := t.TempDir()
-	c.Plugged = &Plugged{Dir: dir, Layout: files.CACerts}
+	c.Plugged = &Plugged{Dir: dir, Layout: plugged.CACerts}
 	made := newCA(t, c)
 	writePlugged(t, dir, made, made.Root)
 	doc, err := Init(t.Context(), c, "test")
@@ -282,7 +282,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 		t.Fatal(err)
 	}
 	writePlugged(t, dir, &second, made.Root)
-	set, err := files.Read(dir, files.CACerts)
+	set, err := plugged.Read(dir, plugged.CACerts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -299,10 +299,10 @@ func TestD7PluggedInIssuer(t *testing.T) {
 
 	// An issuer under another root signs only after a rotation. Two new roots at once are refused, with the steps.
 	stranger := newCA(t, c)
-	read := func(roots ...*x509.Certificate) *files.Set {
+	read := func(roots ...*x509.Certificate) *plugged.Set {
 		t.Helper()
 		writePlugged(t, dir, &second, roots...)
-		set, err := files.Read(dir, files.CACerts)
+		set, err := plugged.Read(dir, plugged.CACerts)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -315,7 +315,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 		"the own root among new": func() { writePlugged(t, dir, stranger, stranger.Root, made.Root) },
 	} {
 		write()
-		set, err := files.Read(dir, files.CACerts)
+		set, err := plugged.Read(dir, plugged.CACerts)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -345,7 +345,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 func TestRootThatIssuesItself(t *testing.T) {
 	c := setup(t, t.TempDir())
 	dir := t.TempDir()
-	c.Plugged = &Plugged{Dir: dir, Layout: files.CACerts}
+	c.Plugged = &Plugged{Dir: dir, Layout: plugged.CACerts}
 	made := newCA(t, c)
 	self := &ca.Created{Root: made.Root, Issuer: made.Root, RootKey: made.RootKey, IssuerKey: made.RootKey}
 	writePlugged(t, dir, self, made.Root)
@@ -368,7 +368,7 @@ func TestRootThatIssuesItself(t *testing.T) {
 func TestRootThatEndedBesideTheOneInUse(t *testing.T) {
 	c := setup(t, t.TempDir())
 	dir := t.TempDir()
-	c.Plugged = &Plugged{Dir: dir, Layout: files.CACerts}
+	c.Plugged = &Plugged{Dir: dir, Layout: plugged.CACerts}
 	made := newCA(t, c)
 	other := newCA(t, c)
 	template := *other.Root

@@ -10,11 +10,11 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // InitConfig configures the first root and issuer of an authority document. See Config for the fields.
@@ -54,8 +54,8 @@ func (c InitConfig) Create(ctx context.Context, doc *document.Document, actor st
 }
 
 // Adopt writes a plugged-in issuer and its unexpired roots into the document, without keys.
-func (c InitConfig) Adopt(doc *document.Document, dir string, layout files.Layout) error {
-	set, err := files.Read(dir, layout)
+func (c InitConfig) Adopt(doc *document.Document, dir string, layout plugged.Layout) error {
+	set, err := plugged.Read(dir, layout)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (c InitConfig) AdoptRoots(doc *document.Document, roots []*x509.Certificate
 }
 
 // IssuerOf validates a set of plugged-in files and returns its issuer.
-func (c InitConfig) IssuerOf(set *files.Set, generation uint64, logID uint32) (*ca.Issuer, error) {
+func (c InitConfig) IssuerOf(set *plugged.Set, generation uint64, logID uint32) (*ca.Issuer, error) {
 	bundle, err := trust.NewBundle(c.Domain, generation, set.Roots)
 	if err != nil {
 		return nil, err

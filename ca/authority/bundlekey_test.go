@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -27,7 +27,7 @@ func TestD6EveryInitMakesABundleKey(t *testing.T) {
 			dir := t.TempDir()
 			made := newCA(t, *c)
 			writePlugged(t, dir, made, made.Root)
-			c.Plugged = &Plugged{Dir: dir, Layout: files.CACerts}
+			c.Plugged = &Plugged{Dir: dir, Layout: plugged.CACerts}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

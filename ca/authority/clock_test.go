@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/clock/clocktest"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/ca/plugged"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/clock/clocktest"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // withClock runs f in simulated time, with a wall clock that it can set.
@@ -52,7 +52,7 @@ func TestPreparedIssuerFromTheFutureIsDropped(t *testing.T) {
 
 func TestPluggedInIssuerWaitsForTheClock(t *testing.T) {
 	withClock(t, func(t *testing.T, c Config, wall *clocktest.Clock) {
-		c.Plugged = &Plugged{Dir: t.TempDir(), Layout: files.CACerts}
+		c.Plugged = &Plugged{Dir: t.TempDir(), Layout: plugged.CACerts}
 		made := newCA(t, c)
 		writePlugged(t, c.Plugged.Dir, made, made.Root)
 		pkitest.Must(Init(t.Context(), c, "test"))

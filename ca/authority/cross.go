@@ -4,15 +4,15 @@ import (
 	"crypto/x509"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // withPathInUse selects the path of plugged-in files whose issuer leads to several roots. That is the path to the
 // active root, until a rotation leads to another. A path through the key of a rotation's old root does not leave that
 // root, so it counts only once the files no longer list it.
-func withPathInUse(set *files.Set, doc *document.Document, td trust.Domain) *files.Set {
+func withPathInUse(set *plugged.Set, doc *document.Document, td trust.Domain) *plugged.Set {
 	if set == nil {
 		return nil
 	}
@@ -57,6 +57,6 @@ func rootWithID(roots []*x509.Certificate, id string) []*x509.Certificate {
 }
 
 // pluggedFiles returns the last accepted files with the path that applies now, or nil.
-func (a *Manager) pluggedFiles() *files.Set {
+func (a *Manager) pluggedFiles() *plugged.Set {
 	return withPathInUse(a.newest.Load(), a.Document(), a.config.Domain)
 }

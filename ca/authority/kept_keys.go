@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -61,7 +61,7 @@ func (a *Manager) SealSigningKeys(next *document.Document) error {
 
 // unsealedKey returns an issuer whose key this process can seal into the document and should, or nil.
 func (a *Manager) unsealedKey(doc *document.Document) *document.Authority {
-	return lists.Find(a.keysToKeep(doc), func(x *document.Authority) bool { return a.heldKey(x) != nil })
+	return collect.Find(a.keysToKeep(doc), func(x *document.Authority) bool { return a.heldKey(x) != nil })
 }
 
 // heldKey returns an issuer's key if this process has it, and otherwise nil.

@@ -22,13 +22,13 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Config configures a Manager.
@@ -70,7 +70,7 @@ type Config struct {
 // Plugged names the directory of a plugged-in issuer.
 type Plugged struct {
 	Dir    string
-	Layout files.Layout
+	Layout plugged.Layout
 	// Previous, if set, names the files that these replace. They only supply their issuer's key after a restart.
 	Previous *Plugged
 	// ForgetKey keeps the key out of Config.SavedKeys.
@@ -94,7 +94,7 @@ type Manager struct {
 	pair          atomic.Pointer[Pair]        // the same issuer, with a migration's second issuer
 	noIssuer      atomic.Pointer[error]       // why there is no issuer
 	failed        atomic.Pointer[error]       // error of the last reconcile, if any
-	newest        atomic.Pointer[files.Set]   // plugged-in files that passed all checks
+	newest        atomic.Pointer[plugged.Set] // plugged-in files that passed all checks
 	filesErr      atomic.Pointer[error]       // why the plugged-in files were last rejected
 	changedTTLs   atomic.Pointer[lifetimes]   // see SetLifetimes
 
@@ -374,9 +374,9 @@ func (a *Manager) Run(ctx context.Context) error {
 	defer wg.Wait()
 	wg.Go(func() { a.reconcileLoop(ctx) })
 	if p := a.config.Plugged; p != nil {
-		w := files.Watcher{
-			Dir: p.Dir, Layout: p.Layout, Last: cmp.Or(a.newest.Load(), new(files.Set)), Logger: a.config.Logger,
-			Apply:  func(s *files.Set) error { return a.TakeFiles(ctx, s) },
+		w := plugged.Watcher{
+			Dir: p.Dir, Layout: p.Layout, Last: cmp.Or(a.newest.Load(), new(plugged.Set)), Logger: a.config.Logger,
+			Apply:  func(s *plugged.Set) error { return a.TakeFiles(ctx, s) },
 			Report: func(err error) { a.filesErr.Store(&err) },
 		}
 		wg.Go(func() { w.Run(ctx) })

@@ -10,9 +10,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -108,7 +108,7 @@ func checkMigration(d *document.Document, td, to trust.Domain, now time.Time) er
 
 // preparePluggedSecond makes a new issuer in the files the successor of the second issuer.
 func (a *Manager) preparePluggedSecond(ctx context.Context) error {
-	isNew := func(doc *document.Document) *files.Set {
+	isNew := func(doc *document.Document) *plugged.Set {
 		state := a.stateOf(doc)
 		if state.Second() == nil {
 			return nil

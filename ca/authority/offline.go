@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Init or a rotation fixes an external root, and its issuers arrive through Request and Import. Parent CAs and

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -70,7 +70,7 @@ func TestParentBesideOwnRoot(t *testing.T) {
 func TestPluggedInGoesOverToAParent(t *testing.T) {
 	c := setup(t, t.TempDir())
 	dir := t.TempDir()
-	c.Plugged = &Plugged{Dir: dir, Layout: files.CACerts}
+	c.Plugged = &Plugged{Dir: dir, Layout: plugged.CACerts}
 	made := newCA(t, c)
 	writePlugged(t, dir, made, made.Root)
 	if _, err := Init(t.Context(), c, "test"); err != nil {

@@ -11,11 +11,11 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // With a plugged-in issuer, each replica has its own files, which may change at different times. Every replica caches
@@ -39,7 +39,7 @@ func (a *Manager) openPlugged() error {
 	if err := a.openPrevious(); err != nil {
 		a.config.Logger.Warn("cannot use the previous issuer files", "reason", err.Error())
 	}
-	set, err := files.Read(c.Dir, c.Layout)
+	set, err := plugged.Read(c.Dir, c.Layout)
 	if err == nil {
 		err = a.acceptFiles(set)
 	}
@@ -59,7 +59,7 @@ func (a *Manager) openPrevious() error {
 	if c.Plugged.Previous == nil {
 		return nil
 	}
-	set, err := files.Read(c.Plugged.Previous.Dir, c.Plugged.Previous.Layout)
+	set, err := plugged.Read(c.Plugged.Previous.Dir, c.Plugged.Previous.Layout)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (a *Manager) openPrevious() error {
 
 // TakeFiles accepts changed plugged-in files, or returns why they are rejected. Run calls it when the directory
 // changes.
-func (a *Manager) TakeFiles(ctx context.Context, set *files.Set) error {
+func (a *Manager) TakeFiles(ctx context.Context, set *plugged.Set) error {
 	if err := a.acceptFiles(set); err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (a *Manager) TakeFiles(ctx context.Context, set *files.Set) error {
 
 // acceptFiles validates a set of files and caches its issuer. The rotation controller handles a change of
 // the roots; see Swap.
-func (a *Manager) acceptFiles(set *files.Set) error {
+func (a *Manager) acceptFiles(set *plugged.Set) error {
 	c := a.config
 	have, err := a.Document().Bundle(c.Domain)
 	if err != nil {
@@ -130,7 +130,7 @@ func (a *Manager) acceptFiles(set *files.Set) error {
 
 // signsWith reports whether a set has the active issuer. If so, a root that was added or removed too early must not
 // fail a start, because there is no earlier set to fall back on.
-func (a *Manager) signsWith(set *files.Set) bool {
+func (a *Manager) signsWith(set *plugged.Set) bool {
 	x, err := a.Document().Active(a.config.Domain, document.KindIssuer)
 	if err != nil {
 		return false
@@ -141,7 +141,7 @@ func (a *Manager) signsWith(set *files.Set) bool {
 
 // Swap returns the last accepted plugged-in files and the root change that they request. The set is nil if there are
 // none.
-func (a *Manager) Swap(now time.Time) (*files.Set, SwapStep, error) {
+func (a *Manager) Swap(now time.Time) (*plugged.Set, SwapStep, error) {
 	set := a.pluggedFiles()
 	seen := a.seen.Load()
 	if set == nil || seen == nil {
@@ -246,7 +246,7 @@ func (a *Manager) reconcilePlugged(ctx context.Context, doc *document.Document, 
 }
 
 // preparePlugged adds the files' issuer to the document as prepared, unless it already is.
-func (a *Manager) preparePlugged(ctx context.Context, set *files.Set) error {
+func (a *Manager) preparePlugged(ctx context.Context, set *plugged.Set) error {
 	c := a.config
 	cert := set.Chain[0]
 	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
@@ -261,7 +261,7 @@ func (a *Manager) preparePlugged(ctx context.Context, set *files.Set) error {
 
 // syncFiles applies the changes in plugged-in files that need no rotation: renewed roots and middle CAs, and removed
 // roots under which no certificate can be valid. It returns replica.ErrUnchanged if there are none.
-func (a *Manager) syncFiles(doc *document.Document, set *files.Set, now time.Time) error {
+func (a *Manager) syncFiles(doc *document.Document, set *plugged.Set, now time.Time) error {
 	state := doc.State(a.config.Domain)
 	changed := state.RenewRoots(set.Roots, now)
 	changed = state.UpdateChains(set.Served(), now) || changed
@@ -286,7 +286,7 @@ func (a *Manager) syncFiles(doc *document.Document, set *files.Set, now time.Tim
 	return nil
 }
 
-func (a *Manager) storeFiles(ctx context.Context, set *files.Set, now time.Time) error {
+func (a *Manager) storeFiles(ctx context.Context, set *plugged.Set, now time.Time) error {
 	detail := "updating roots and chains from the issuer files, which have"
 	for _, r := range set.Roots {
 		detail += fmt.Sprintf(" root %s until %s", pki.ID(r), text.Time(r.NotAfter))
@@ -314,7 +314,7 @@ func (a *Manager) FilesError() error {
 
 // Check reads the files and checks that their issuer can sign working certificates for each profile.
 func (p Plugged) Check(td trust.Domain, profiles []*ca.Profile) error {
-	set, err := files.Read(p.Dir, p.Layout)
+	set, err := plugged.Read(p.Dir, p.Layout)
 	if err != nil {
 		return err
 	}

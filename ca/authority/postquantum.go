@@ -6,7 +6,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // The key type of SVIDs belongs to a root, and is fixed when that root is added. A change of the config therefore takes

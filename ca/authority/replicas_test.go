@@ -23,11 +23,11 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -534,7 +534,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 			own = beside(t, c, name)
 		}
 		own.Replica = name
-		own.Plugged = &Plugged{Dir: t.TempDir(), Layout: files.CACerts}
+		own.Plugged = &Plugged{Dir: t.TempDir(), Layout: plugged.CACerts}
 		writePlugged(t, own.Plugged.Dir, made, made.Root)
 		if i == 0 {
 			if _, err := Init(t.Context(), own, "test"); err != nil {
@@ -562,7 +562,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 		t.Helper()
 		p := k.config.Plugged
 		writePlugged(t, p.Dir, made, made.Root)
-		set, err := files.Read(p.Dir, p.Layout)
+		set, err := plugged.Read(p.Dir, p.Layout)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -624,7 +624,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 		t.Error("former files brought the former issuer back")
 	}
 	writePlugged(t, cs[1].Plugged.Dir, &next, made.Root)
-	set, err := files.Read(cs[1].Plugged.Dir, files.CACerts)
+	set, err := plugged.Read(cs[1].Plugged.Dir, plugged.CACerts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -802,7 +802,7 @@ func TestAnyInterleaving(t *testing.T) {
 		rounds = 4
 	}
 	for round := range rounds {
-		t.Run(fmt.Sprint(round), func(t *testing.T) { interleave(t, seeded.Rand(t)) })
+		t.Run(fmt.Sprint(round), func(t *testing.T) { interleave(t, testenv.Rand(t)) })
 	}
 }
 

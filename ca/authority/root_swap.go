@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/parent"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/ca/plugged"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // This file classifies what plugged-in files ask for when their roots differ from the bundle. It changes nothing: a
@@ -54,7 +54,7 @@ type SwapHistory struct {
 }
 
 // After returns the history after a change of files. before is nil for the first set.
-func (h SwapHistory) After(before, after *files.Set, now time.Time) SwapHistory {
+func (h SwapHistory) After(before, after *plugged.Set, now time.Time) SwapHistory {
 	next := SwapHistory{map[string]time.Time{}, map[string]time.Time{}, map[string]bool{}}
 	maps.Copy(next.issuers, h.issuers)
 	next.issuers[CertificateID(after.Chain[0])] = true
@@ -82,7 +82,7 @@ func (h SwapHistory) After(before, after *files.Set, now time.Time) SwapHistory 
 func CertificateID(c *x509.Certificate) string { return pki.ID(c) }
 
 // FilesRootID returns the ID of the root that a set's issuer is under.
-func FilesRootID(set *files.Set) string {
+func FilesRootID(set *plugged.Set) string {
 	if slices.ContainsFunc(set.Roots, set.Chain[0].Equal) {
 		return CertificateID(set.Chain[0]) // a root that issues leaves directly
 	}
@@ -94,7 +94,7 @@ type swapCheck struct {
 	state  *document.DomainState
 	root   *document.Authority // the active one
 	issuer *document.Authority // the active one; nil if there is none
-	set    *files.Set
+	set    *plugged.Set
 	under  string // the ID of the root above the files' issuer
 	seen   SwapHistory
 	dir    string
@@ -105,7 +105,7 @@ type swapCheck struct {
 // CheckSwap returns the root change that a set of files requests; seen is the history up to that set. An error explains
 // why the set must not be used, and what to do.
 func CheckSwap(
-	doc *document.Document, td trust.Domain, set *files.Set, seen SwapHistory, dir string, now time.Time,
+	doc *document.Document, td trust.Domain, set *plugged.Set, seen SwapHistory, dir string, now time.Time,
 ) (SwapStep, error) {
 	have, err := doc.Bundle(td)
 	if err != nil {
@@ -209,7 +209,7 @@ func (j *swapCheck) checkNewCertificates(now time.Time) error {
 
 // addedAbove returns the added root that the files' issuer is under, or nil.
 func (j *swapCheck) addedAbove() *x509.Certificate {
-	return lists.Find(j.added, func(r *x509.Certificate) bool { return CertificateID(r) == j.under })
+	return collect.Find(j.added, func(r *x509.Certificate) bool { return CertificateID(r) == j.under })
 }
 
 // lists reports whether the root file has a root.

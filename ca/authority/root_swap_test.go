@@ -10,10 +10,10 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
@@ -54,15 +54,15 @@ func TestD7Judge(t *testing.T) {
 		}
 		return d
 	}
-	set := func(issuer *ca.Created, roots ...*ca.Created) *files.Set {
-		s := &files.Set{Key: issuer.IssuerKey, Chain: []*x509.Certificate{issuer.Issuer}}
+	set := func(issuer *ca.Created, roots ...*ca.Created) *plugged.Set {
+		s := &plugged.Set{Key: issuer.IssuerKey, Chain: []*x509.Certificate{issuer.Issuer}}
 		for _, r := range roots {
 			s.Roots = append(s.Roots, r.Root)
 		}
 		return s
 	}
 	list := func(all ...*ca.Created) []*ca.Created { return all }
-	saw := func(before, after *files.Set, at time.Time) SwapHistory {
+	saw := func(before, after *plugged.Set, at time.Time) SwapHistory {
 		return SwapHistory{}.After(before, after, at)
 	}
 	ended := func(outcome string, from, to *ca.Created) document.PastRotation {
@@ -80,7 +80,7 @@ func TestD7Judge(t *testing.T) {
 	asked.State(td).Rotation.Reason = document.ReasonAsked
 	for name, c := range map[string]struct {
 		doc  *document.Document
-		set  *files.Set
+		set  *plugged.Set
 		seen SwapHistory
 		want SwapKind
 		hint string // in the hint
@@ -109,7 +109,7 @@ func TestD7Judge(t *testing.T) {
 		"the old root left, too early":   {doc: doc(list(one, two), document.PhaseDistribute), set: set(two, two), want: SwapNext},
 		"and right after it signs":       {doc: doc(list(one, two), document.PhaseActivate), set: set(two, two)},
 		"behind with the key":            {doc: doc(list(one, two), document.PhaseReissue), set: set(one, one, two)},
-		"another issuer of the old root": {doc: doc(list(one, two), document.PhaseReissue), set: &files.Set{Chain: []*x509.Certificate{under(t, one, log)}, Roots: set(one, one, two).Roots}},
+		"another issuer of the old root": {doc: doc(list(one, two), document.PhaseReissue), set: &plugged.Set{Chain: []*x509.Certificate{under(t, one, log)}, Roots: set(one, one, two).Roots}},
 		"waiting for the third step":     {doc: doc(list(one, two), document.PhaseReissue), set: set(two, one, two)},
 		"the third step":                 {doc: doc(list(one, two), document.PhaseReissue), set: set(two, two), want: SwapRemove},
 		"retiring, still in the file":    {doc: doc(list(two), document.PhaseRetire), set: set(two, one, two), hint: "was removed from the bundle"},
@@ -165,7 +165,7 @@ func TestD7RootWithTheSameKey(t *testing.T) {
 	if err := d.Add(td, document.KindRoot, document.Key{}, nil, one.Root); err != nil {
 		t.Fatal(err)
 	}
-	_, err := CheckSwap(d, td, &files.Set{Chain: []*x509.Certificate{one.Issuer}, Roots: []*x509.Certificate{one.Root, again.Cert}}, SwapHistory{}, "/files", time.Now())
+	_, err := CheckSwap(d, td, &plugged.Set{Chain: []*x509.Certificate{one.Issuer}, Roots: []*x509.Certificate{one.Root, again.Cert}}, SwapHistory{}, "/files", time.Now())
 	if err == nil || !strings.Contains(err.Error(), "needs its own key") {
 		t.Errorf("got %v", err)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/durable/durabletest"
+	"github.com/chancery-project/chancery/internal/durable/durabletest"
 )
 
 // rotating starts a rotation in the document, as package rotate/stages does.

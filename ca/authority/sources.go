@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // The source of issuers belongs to a root, not to the server. The config only lists the sources that are available. The
@@ -79,7 +79,7 @@ func pendingRoot(state *document.DomainState) *document.Authority {
 }
 
 // filesUnder returns the plugged-in files if their issuer is under a root, and otherwise nil.
-func (a *Manager) filesUnder(root string) *files.Set {
+func (a *Manager) filesUnder(root string) *plugged.Set {
 	if set := a.pluggedFiles(); set != nil && FilesRootID(set) == root {
 		return set
 	}
@@ -99,7 +99,7 @@ func (a *Manager) UsesFiles() bool {
 // FilesRoots returns the roots that are in the plugged-in files now, even if the files were rejected.
 func (a *Manager) FilesRoots() []*x509.Certificate {
 	if p := a.config.Plugged; p != nil {
-		if set, err := files.Read(p.Dir, p.Layout); err == nil {
+		if set, err := plugged.Read(p.Dir, p.Layout); err == nil {
 			return set.Roots
 		}
 	}

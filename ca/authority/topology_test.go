@@ -12,11 +12,11 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 type cas = []*pkitest.CA
@@ -30,7 +30,7 @@ type existing struct {
 
 func newExisting(t *testing.T, chain cas, roots ...*pkitest.CA) *existing {
 	e := &existing{t: t, c: setup(t, t.TempDir())}
-	e.c.Plugged = &Plugged{Dir: t.TempDir(), Layout: files.CACerts}
+	e.c.Plugged = &Plugged{Dir: t.TempDir(), Layout: plugged.CACerts}
 	e.c.Profiles = []*ca.Profile{ca.ServerProfile()}
 	e.write(chain, roots...)
 	return e
@@ -55,7 +55,7 @@ func (e *existing) write(chain cas, roots ...*pkitest.CA) {
 
 func (e *existing) change(chain cas, roots ...*pkitest.CA) error {
 	e.write(chain, roots...)
-	err := e.TakeFiles(e.t.Context(), pkitest.Must(files.Read(e.c.Plugged.Dir, files.CACerts)))
+	err := e.TakeFiles(e.t.Context(), pkitest.Must(plugged.Read(e.c.Plugged.Dir, plugged.CACerts)))
 	e.Mind(e.t.Context())
 	return err
 }

@@ -6,7 +6,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // maxStale is how long a document may go unconfirmed by the store before Bounded caps certificate lifetimes.

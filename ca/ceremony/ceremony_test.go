@@ -22,7 +22,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -439,7 +439,7 @@ func TestCrashLeavesAllOrNothing(t *testing.T) {
 		t.Skip("starts processes: not under -short")
 	}
 	complete := 0
-	r := seeded.Rand(t)
+	r := testenv.Rand(t)
 	for range 20 {
 		dir := t.TempDir()
 		cmd := exec.Command(os.Args[0], "-test.run=^TestCrashLeavesAllOrNothing$", "-test.v")
@@ -458,7 +458,7 @@ func TestCrashLeavesAllOrNothing(t *testing.T) {
 				t.Fatalf("%v after %q", err, seen)
 			}
 		}
-		<-time.After(seeded.RandDuration(r, 25*time.Millisecond)) // picks the moment of the crash; not a synchronization
+		<-time.After(testenv.RandDuration(r, 25*time.Millisecond)) // picks the moment of the crash; not a synchronization
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // it was killed, or had already exited
 		entries, err := os.ReadDir(filepath.Join(dir, "made"))

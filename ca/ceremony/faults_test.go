@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/durable/durabletest"
+	"github.com/chancery-project/chancery/internal/durable/durabletest"
 	"github.com/chancery-project/chancery/trust"
 )
 

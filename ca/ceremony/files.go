@@ -7,8 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
+	"github.com/chancery-project/chancery/internal/config"
 )
 
 // FuzzCeremony checks that no input makes decoding or validation panic, and that accepted configs have unique step
@@ -23,7 +23,7 @@ func FuzzCeremony(f *testing.F) {
 	f.Add("trustDomain: a.b\nauditLog: l\noutput: o\nsteps: [{name: c, kind: crl, by: r, number: 1, nextUpdate: 2030-01-01T00:00:00Z, revoked: [{serial: ff, time: 2000-01-01T00:00:00Z}]}]")
 	f.Fuzz(func(t *testing.T, text string) {
 		var c Config
-		if cfgsplit.Decode([]byte(text), &c) != nil {
+		if config.Decode([]byte(text), &c) != nil {
 			return
 		}
 		if _, _, err := parse(&c); err != nil {

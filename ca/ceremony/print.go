@@ -12,9 +12,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/tbs"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Print describes every certificate and CRL exactly as Sign will sign it.
@@ -24,7 +23,7 @@ import (
 func (p *Plan) Print(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Ceremony for trust domain %s: %s, output to the new directory %s\n",
-		p.domain, human.Count(len(p.steps), "step"), p.config.Output)
+		p.domain, text.Count(len(p.steps), "step"), p.config.Output)
 	fmt.Fprintf(&b, "SHA-256 of the file: %s\n", p.options.Digest)
 	for _, e := range p.config.Existing {
 		cert := p.known[e.Name].cert
@@ -87,7 +86,7 @@ func (p *Plan) printCertificate(b *strings.Builder, s *step) {
 	}
 	if p.options.Log == nil && s.NotBefore == "" {
 		line(b, "valid", fmt.Sprintf("from the time of signing minus %s to %s",
-			human.Duration(ca.DefaultBackdate), text.Time(c.NotAfter)))
+			text.Duration(ca.DefaultBackdate), text.Time(c.NotAfter)))
 	} else {
 		line(b, "valid", span(c.NotBefore, c.NotAfter))
 	}

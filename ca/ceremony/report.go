@@ -5,9 +5,9 @@ import (
 	"encoding/hex"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/pki"
+	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
 // Report is the machine-readable form of a plan. In a dry run, serial numbers and times that depend on the moment of

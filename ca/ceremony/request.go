@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // readRequest returns the key of a certificate signing request. The step decides everything else in the certificate.

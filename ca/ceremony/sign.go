@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -37,7 +37,7 @@ func (p *Plan) Sign(ctx context.Context) error {
 
 // record says in the audit log that the ceremony begins, or that it ended without a result.
 func (p *Plan) record(reason string) error {
-	names := lists.Map(p.steps, func(s *step) string { return s.Kind + " " + s.Name })
+	names := collect.Map(p.steps, func(s *step) string { return s.Kind + " " + s.Name })
 	return p.options.Log.Append(audit.Record{
 		Event: audit.Admin, Actor: p.options.Actor, SPIFFEID: p.domain.URI(), Reason: reason,
 		Detail: fmt.Sprintf("ceremony of file %s: %s", p.options.Digest, strings.Join(names, ", ")),

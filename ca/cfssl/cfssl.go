@@ -16,7 +16,7 @@ import (
 	"github.com/cloudflare/cfssl/config"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // MaxBytes bounds a config file.
@@ -238,9 +238,9 @@ func readExpiry(i *importer, field string, value jsontext.Value) {
 	}
 	switch {
 	case d > ca.LeafTTLLimit:
-		i.refuse(field, "%s is above the limit of %s", human.FlagValue(d), human.FlagValue(ca.LeafTTLLimit))
+		i.refuse(field, "%s is above the limit of %s", text.FlagValue(d), text.FlagValue(ca.LeafTTLLimit))
 	case d < ca.MinTTL:
-		i.refuse(field, "%s is below the minimum of %s", human.FlagValue(d), ca.MinTTL)
+		i.refuse(field, "%s is below the minimum of %s", text.FlagValue(d), ca.MinTTL)
 	}
 	i.Config.DefaultTTL = d.String()
 	i.Config.MaxTTL = d.String()

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
 // The first bundle key is sealed in the document. A rotation creates its successor like any other key, so in the key

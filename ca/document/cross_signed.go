@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // In a planned rotation, the old root certifies the new one. That certificate is public and cannot be taken back, so

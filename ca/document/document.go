@@ -13,9 +13,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/strictjson"
+	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Document is the authority document: the state that all replicas must agree on. It is kept in a compare-and-swap

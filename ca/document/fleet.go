@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Sharing is a choice whether something holds in the whole fleet. It is empty if nobody has made one.
@@ -37,7 +37,7 @@ func (f *Fleet) Retire(j *DownstreamJoin) {
 	}
 	all := strings.Fields(f.Retired)
 	for pin := range strings.FieldsSeq(j.Replaced + " " + j.Pin) {
-		all = lists.AppendNew(all, pin)
+		all = collect.AppendNew(all, pin)
 	}
 	f.Retired = strings.Join(all[max(len(all)-maxRetired, 0):], " ")
 }

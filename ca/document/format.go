@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/chancery-project/chancery/ca/document/migrate"
-	"github.com/chancery-project/chancery/internal/lib/strictjson"
+	"github.com/chancery-project/chancery/internal/strictjson"
 )
 
 // A document's Format limits everything that the servers store, and a binary refuses a document whose Format it does

@@ -13,8 +13,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // eachField calls visit for each stored field below v, while only that field and the path to it are set.

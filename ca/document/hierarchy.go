@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
+	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
 // This file has what a parent CA stores about the downstream servers that follow it, and what they store about it.

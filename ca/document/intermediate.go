@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // A parent signs its clusters' issuers with the root's key. Under an external root it signs them with its own issuer,

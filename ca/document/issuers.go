@@ -8,7 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -102,7 +102,7 @@ func (s *DomainState) isSuccessor(a *Authority) bool {
 func (d *Document) DropPrepared(td trust.Domain) {
 	state := d.State(td)
 	// The result is a new list, because isSuccessor reads the old one.
-	state.Authorities = lists.Filter(state.Authorities, func(a Authority) bool {
+	state.Authorities = collect.Filter(state.Authorities, func(a Authority) bool {
 		return a.Kind != KindIssuer || a.State != StatePrepared || state.isSuccessor(&a)
 	})
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -69,7 +69,7 @@ func (s *DomainState) names(key string) []string {
 	}
 	slices.Sort(all[1:])
 	all = append(all[:1], slices.DeleteFunc(slices.Compact(all[1:]), func(n string) bool { return n == all[0] })...)
-	all = lists.AppendNew(all, key) // the key stays reserved
+	all = collect.AppendNew(all, key) // the key stays reserved
 	return all
 }
 

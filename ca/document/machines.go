@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Machine is a host outside Kubernetes that has enrolled. It authenticates with its key until it is evicted.
@@ -100,7 +100,7 @@ func (d *Document) keepRefusals(replaced *Document) (kept []string) {
 		if alreadyKnown || enrolledSince {
 			continue
 		}
-		d.Evictions = lazymap.Put(d.Evictions, name, clone(e))
+		d.Evictions = collect.Put(d.Evictions, name, clone(e))
 		delete(d.Machines, name)
 		kept = append(kept, "the eviction of machine "+name)
 	}

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestAnotherVersionParsesNoCertificate(t *testing.T) {

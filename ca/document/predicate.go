@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -84,7 +84,7 @@ func (p *Predicate) Names(id trust.ID) bool {
 }
 
 func domains(line []trust.Domain) string {
-	names := lists.Map(line, trust.Domain.String)
+	names := collect.Map(line, trust.Domain.String)
 	return strings.Join(names, " or ")
 }
 

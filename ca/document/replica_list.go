@@ -10,7 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // LogState is a replica's entry in the document. Each live replica has a unique name and log ID.
@@ -58,7 +58,7 @@ func OwnReplica(logs []LogState, name, key string) *LogState {
 
 // LiveReplicas returns the replicas that are not declared dead.
 func LiveReplicas(logs []LogState) []LogState {
-	return lists.Filter(logs, func(l LogState) bool { return l.DeclaredDead == nil })
+	return collect.Filter(logs, func(l LogState) bool { return l.DeclaredDead == nil })
 }
 
 // RegisterReplica adds a replica, or revives and renames its entry. have is its issuance log. Without a log only
@@ -153,7 +153,7 @@ func ForgetReplica(logs []LogState, name string, now time.Time) (bool, error) {
 }
 
 func replicaNames(logs []LogState) []string {
-	return lists.Map(logs, func(l LogState) string { return l.Replica })
+	return collect.Map(logs, func(l LogState) string { return l.Replica })
 }
 
 // DropDeadReplicas removes replicas that were declared dead so long ago that their certificates have expired. It also

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Report is what a CA tells the other CAs under its roots about itself. It names roots by ID, because each CA has its
@@ -99,7 +99,7 @@ func (r Report) Bounded() Report {
 }
 
 func firstLines(all []string, lines, length int) []string {
-	return lists.Map(all[:min(len(all), lines)], func(line string) string { return printable(line, length) })
+	return collect.Map(all[:min(len(all), lines)], func(line string) string { return printable(line, length) })
 }
 
 // printable returns one line of at most length bytes.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -68,7 +68,7 @@ func (s *DomainState) dropExpired(now time.Time) {
 }
 
 func (s *DomainState) revokedIdentities() int {
-	return lists.Count(s.Revocations, func(r Revocation) bool { return r.SPIFFEID != "" && r.Restored == nil })
+	return collect.Count(s.Revocations, func(r Revocation) bool { return r.SPIFFEID != "" && r.Restored == nil })
 }
 
 // Revoke adds a revocation and gives it an ID. If an equal one is in effect, it returns that. The clock may be ahead,

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/wait"
+	"github.com/chancery-project/chancery/ca/document/wait"
 )
 
 // Phase is a stage of a rotation. It is complete once its gates have passed.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/strictjson"
+	"github.com/chancery-project/chancery/internal/strictjson"
 )
 
 // Machines, join tokens, used tokens, evictions and registrations are entries. They are either inline, in the maps of

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Made is a new authority to add to the document: its certificate, intermediates and key.

@@ -12,9 +12,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // CheckUntainted returns an error if a certificate has the key of an authority that is or was tainted. It compares

@@ -8,8 +8,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/infile"
 )
 
 const compressedSuffix = ".zst"

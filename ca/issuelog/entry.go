@@ -8,7 +8,7 @@ import (
 	"fmt"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Entry is one leaf of the tree: a record of the audit log, and the certificate where it reports one.

@@ -14,10 +14,10 @@ import (
 
 	"golang.org/x/mod/sumdb/note"
 
-	"github.com/chancery-project/chancery/ca/durable/durabletest"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/issuelogtest"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
+	"github.com/chancery-project/chancery/internal/durable/durabletest"
 )
 
 // testKey returns a log's key pair that is the same in each run.

@@ -20,10 +20,10 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // sequenceEvery is the time from one checkpoint to the next while entries come in.

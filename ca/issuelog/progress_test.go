@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/internal/durable"
 )
 
 func TestProgress(t *testing.T) {

@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // ArchiveDir holds one checkpoint per day. Every checkpoint in it stays verifiable, whoever put it there.
@@ -179,6 +179,6 @@ func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
 	if err != nil {
 		return written, expiry, fmt.Errorf("pruning stopped at %s: %w", l.disk.path(BundlePath(n, TileWidth)), err)
 	}
-	l.known = lazymap.Put(l.known, n, bundleAges{written, expiry})
+	l.known = collect.Put(l.known, n, bundleAges{written, expiry})
 	return written, expiry, nil
 }

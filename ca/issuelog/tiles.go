@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // TileWidth is the number of hashes in a full tile, and of entries in a full bundle (C2SP tlog-tiles).
@@ -95,7 +95,7 @@ func (t *TileTree) Root() tlog.Hash {
 
 // Clone returns a deep copy.
 func (t *TileTree) Clone() *TileTree {
-	return &TileTree{Size: t.Size, Bundle: slices.Clone(t.Bundle), Levels: lists.Map(t.Levels, slices.Clone)}
+	return &TileTree{Size: t.Size, Bundle: slices.Clone(t.Bundle), Levels: collect.Map(t.Levels, slices.Clone)}
 }
 
 // numberPath formats a tile number as a path: 1234067 is x001/x234/067.

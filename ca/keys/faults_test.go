@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/durable/durabletest"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/durable/durabletest"
 	"github.com/chancery-project/chancery/test/process"
 )
 

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/text/transform"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/trust"
 )
 

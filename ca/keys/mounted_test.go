@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 // TestSecretThatKubernetesMounts checks that a non-root server accepts a secret file owned by root and readable by the
@@ -21,7 +21,7 @@ func TestSecretThatKubernetesMounts(t *testing.T) {
 		fmt.Printf("read %q, %v\n", secret, err)
 		return
 	}
-	needs.NeedRoot(t)
+	testenv.NeedRoot(t)
 	const user, podGroup, otherGroup = 65532, 2000, 2001
 	dir, err := os.MkdirTemp("", "mounted-")
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/durable"
 )
 
 const keyBytes = 32

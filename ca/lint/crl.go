@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/tbs"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // CRL is a CRL with the values to check it against.

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/tbs"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Lint is one rule.
@@ -209,7 +209,7 @@ var Lints = []Lint{
 			return fmt.Errorf("expires at %s, after its chain expires at %s", s.NotAfter, s.IssuerNotAfter)
 		case s.NotAfter.After(s.Now.Add(s.MaxTTL)):
 			return fmt.Errorf("expires at %s, later than the profile's maximum of %s from now",
-				s.NotAfter, human.FlagValue(s.MaxTTL))
+				s.NotAfter, text.FlagValue(s.MaxTTL))
 		}
 		return nil
 	}},

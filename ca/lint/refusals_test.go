@@ -12,7 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/lint"
 	"github.com/chancery-project/chancery/ca/tbs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestReadNamesTheMalformedPart(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // A process that was suspended may have missed changes: it may have been declared dead, and its root removed from every

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/notice"
+	"github.com/chancery-project/chancery/internal/notice"
 )
 
 // Forget writes the actor to the audit log and declares another replica dead, so that no one waits for it. Its

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/migrate"
-	"github.com/chancery-project/chancery/internal/lib/notice"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -113,11 +113,11 @@ func (c Config) checkReplicas(ctx context.Context, d *document.Document, format 
 
 // statusOfOthers reads the status record of each other live replica from the store. That of a replica without one has
 // only its name.
-func (c Config) statusOfOthers(ctx context.Context, d *document.Document) (others []board.Note, err error) {
+func (c Config) statusOfOthers(ctx context.Context, d *document.Document) (others []statusrecord.Note, err error) {
 	own := d.Own(c.Name, c.Issuance.Key) // a host that was renamed has an entry with another name
 	for _, l := range d.Live() {
 		if l.Replica != c.Name && (own == nil || l.ID != own.ID) {
-			others = append(others, board.Note{Replica: l.Replica})
+			others = append(others, statusrecord.Note{Replica: l.Replica})
 		}
 	}
 	if len(others) == 0 {
@@ -125,14 +125,14 @@ func (c Config) statusOfOthers(ctx context.Context, d *document.Document) (other
 	}
 	for line := range d.Domains { // an offline command names none, and a record opens only under its own
 		td, _ := trust.ParseDomain(line)
-		records := board.Open(board.Config{
+		records := statusrecord.Open(statusrecord.Config{
 			Store: c.Store, Sealer: c.Sealer, Domain: td, Replica: c.Name, Logger: slog.New(slog.DiscardHandler),
 		})
 		if err := records.Read(ctx); err != nil {
 			return nil, fmt.Errorf("checking which formats the replicas read: %w", err)
 		}
 		for _, n := range records.Others() {
-			if i := slices.IndexFunc(others, func(o board.Note) bool { return o.Replica == n.Replica }); i >= 0 {
+			if i := slices.IndexFunc(others, func(o statusrecord.Note) bool { return o.Replica == n.Replica }); i >= 0 {
 				others[i] = n
 			}
 		}

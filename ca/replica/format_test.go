@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/notice"
+	"github.com/chancery-project/chancery/internal/notice"
 )
 
 // lower stores the document in an earlier format.
@@ -39,11 +39,11 @@ func (w *world) audited(name string) (Config, func() string) {
 }
 
 // report writes the status record of a replica that reads formats up to the given one.
-func (w *world) report(name string, format int) *board.Board {
-	b := board.Open(board.Config{
+func (w *world) report(name string, format int) *statusrecord.Board {
+	b := statusrecord.Open(statusrecord.Config{
 		Store: w.store, Sealer: w.sealer, Domain: td, Replica: name, Logger: slog.New(slog.DiscardHandler),
 	})
-	b.Own(func(n *board.Note) { n.Format = format })
+	b.Own(func(n *statusrecord.Note) { n.Format = format })
 	must(0, b.Write(w.t.Context()))
 	return b
 }
@@ -153,13 +153,13 @@ func TestOnlyARunningOldReplicaPreventsTheStart(t *testing.T) {
 		"running": {func(w *world, _ *Config) { w.report("b", 13) }, true},
 		"between heartbeats": {func(w *world, _ *Config) {
 			w.report("b", 4)
-			time.Sleep(board.Beat)
+			time.Sleep(statusrecord.Beat)
 		}, true},
 		"the previous release": {func(w *world, _ *Config) { w.report("b", 14) }, false},
 		"no record":            {func(*world, *Config) {}, false},
 		"crashed": {func(w *world, _ *Config) {
 			w.report("b", 13)
-			time.Sleep(2 * board.Beat)
+			time.Sleep(2 * statusrecord.Beat)
 		}, false},
 		"stopped": {func(w *world, _ *Config) {
 			ctx, cancel := context.WithCancel(w.t.Context())

@@ -20,11 +20,10 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/action"
-	"github.com/chancery-project/chancery/internal/lib/backoff"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/lib/random"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/random"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -341,7 +340,7 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 				h.wrote(context.WithoutCancel(ctx), before, next)
 			}
 		} else if !errors.Is(err, store.ErrConflict) {
-			action.MarkUnconfirmed(ctx)
+			audit.MarkUnconfirmed(ctx)
 		}
 		if !errors.Is(err, store.ErrConflict) || n == maxTries {
 			return err

@@ -15,11 +15,10 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 const (
@@ -139,7 +138,7 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 		case found && lacks > 0 && !s.Retry:
 			r.stale = append(r.stale, fmt.Sprintf(
 				"issuer %s: %v. Its last CRL stays in effect and lacks %s, whose revocation only prevents renewal",
-				s.ID, s.Why, human.Count(lacks, "revoked certificate")))
+				s.ID, s.Why, text.Count(lacks, "revoked certificate")))
 			fallthrough
 		case found && lacks == 0:
 			use(have)
@@ -194,8 +193,8 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 		return signed{}, 0, false
 	}
 	serialOf := func(e x509.RevocationListEntry) string { return hex.EncodeToString(e.SerialNumber.Bytes()) }
-	has := lists.Set(crl.RevokedCertificateEntries, serialOf)
-	lacks = lists.Count(entries, func(e entry) bool { return !has[e.serial] })
+	has := collect.Set(crl.RevokedCertificateEntries, serialOf)
+	lacks = collect.Count(entries, func(e entry) bool { return !has[e.serial] })
 	final := slices.ContainsFunc(s.Chain, func(c *x509.Certificate) bool { return !crl.NextUpdate.Before(c.NotAfter) })
 	return signed{der: s.CRL, number: crl.Number.Uint64(), ends: crl.NextUpdate, final: final}, lacks, true
 }

@@ -7,11 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/advice/stolen"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // maxGapLines limits the revocations that are described one by one.
@@ -19,7 +18,7 @@ const maxGapLines = 10
 
 // replaceRoot is the remedy for certificates that are on no CRL.
 var replaceRoot = "To invalidate them sooner, replace the root, which cannot be undone; if the server has its key, " +
-	"run `" + stolen.WithDeadline(stolen.StolenRoot, 10*time.Minute) + "`"
+	"run `" + advice.WithDeadline(advice.StolenRoot, 10*time.Minute) + "`"
 
 // gaps counts the revoked certificates that are on no CRL for lack of room.
 type gaps map[holder]gap
@@ -100,11 +99,11 @@ func (m *Manager) unlisted(doc *document.Document) (out []string) {
 		}
 		out = append(out, fmt.Sprintf(
 			"the CRLs have no room for %s of revocation %s (%s).%s Peers that check only CRLs accept them until "+
-				"they expire, by %s. %s", human.Count(g.count, "certificate"), r.ID, r.Predicate.String(),
+				"they expire, by %s. %s", text.Count(g.count, "certificate"), r.ID, r.Predicate.String(),
 			mostly, text.Time(g.until), replaceRoot))
 	}
 	if more := len(order) - maxGapLines; more > 0 {
-		out = append(out, "the CRLs also lack certificates of "+human.Count(more, "more revocation"))
+		out = append(out, "the CRLs also lack certificates of "+text.Count(more, "more revocation"))
 	}
 	for _, l := range m.others(doc) {
 		if d, ok := m.demands(doc)[l.ID]; ok && m.peers.statusOf(l).Omitted > 0 {
@@ -112,7 +111,7 @@ func (m *Manager) unlisted(doc *document.Document) (out []string) {
 			out = append(out, fmt.Sprintf(
 				"the CRLs have no room for %s that replica %s issued, whose largest revocation is %s (%s). Peers "+
 					"that check only CRLs accept them until they expire. %s",
-				human.Count(m.peers.statusOf(l).Omitted, "revoked certificate"), nameOf(l), r.ID, r.Predicate.String(),
+				text.Count(m.peers.statusOf(l).Omitted, "revoked certificate"), nameOf(l), r.ID, r.Predicate.String(),
 				replaceRoot))
 		}
 	}

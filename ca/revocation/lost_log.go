@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // mayBeValid reports whether a replica's log may hold a valid certificate. For a replica that was declared dead, until

@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -171,7 +171,7 @@ func testD13PluggedInIssuerThatOneReplicaLacks(t *testing.T) {
 	copied("root-cert.pem", "ca-cert.pem", "cert-chain.pem", "ca-key.pem")
 	f := newFleet(t)
 	f.config = func(name string, c *authority.Config) {
-		c.Plugged = &authority.Plugged{Dir: dirs[name], Layout: files.CACerts}
+		c.Plugged = &authority.Plugged{Dir: dirs[name], Layout: plugged.CACerts}
 	}
 	a := f.open("a")
 	a.run()

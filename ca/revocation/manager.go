@@ -15,11 +15,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/internal/lib/backoff"
-	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -27,8 +27,8 @@ import (
 type Config struct {
 	Domain    trust.Domain
 	Authority *authority.Manager
-	Issuance  *issuelog.Log // nil without one
-	Board     *board.Board  // replica status store; nil for a single server
+	Issuance  *issuelog.Log       // nil without one
+	Board     *statusrecord.Board // replica status store; nil for a single server
 	Logger    *slog.Logger
 	Metrics   prometheus.Registerer
 	Publish   func(*Lists) // called serially with each new state; should not block

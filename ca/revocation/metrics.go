@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
+	"github.com/chancery-project/chancery/internal/limits"
 )
 
 func (m *Manager) register(r prometheus.Registerer) {
@@ -15,7 +15,7 @@ func (m *Manager) register(r prometheus.Registerer) {
 			func() float64 { return read(m.State()) }))
 	}
 	declare := func(name string, read func(*State) (used, limit int)) {
-		capacity.DeclareCapacity(r, name, func() (int64, int64) {
+		limits.DeclareCapacity(r, name, func() (int64, int64) {
 			used, limit := read(m.State())
 			return int64(used), int64(limit)
 		})

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/clock/clocktest"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/clock/clocktest"
 )
 
 func TestFutureDatedCertificatesAreRevokedOrReported(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/clock/clocktest"
+	"github.com/chancery-project/chancery/internal/clock/clocktest"
 	"github.com/chancery-project/chancery/trust"
 )
 

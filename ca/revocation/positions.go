@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // A cutoff is a time, and a clock can be wrong. The order of a log cannot. So each replica notes where a revocation

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/backup"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/state/recovery"
 )
 
 // recoverOn recovers from a theft, and starts only one replica again, as a server does.
@@ -22,11 +22,11 @@ func (f *fleet) recoverOn(name string, logID uint32) *replica {
 	}
 	data, version, err := f.shop.Load(ctx)
 	stolen := must(document.Decode(must(data, err), version, f.sealer))
-	theft := recovery.Theft{
+	theft := backup.Theft{
 		Domain: td, By: document.Import{Time: time.Now(), Actor: "test"},
 		StolenKeys: string(must(os.ReadFile(keyFile))), SealingKey: keys.NewSealingKey(),
 	}
-	next, _, err := recovery.Recover(stolen, version, theft)
+	next, _, err := backup.Recover(stolen, version, theft)
 	must(0, err)
 	must(0, os.WriteFile(keyFile, []byte(theft.SealingKey), 0o600))
 	former := f.sealer

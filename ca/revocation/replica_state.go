@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 )
 
 // replicaState is what a Manager needs to sign the same CRLs as the other replicas. replicas.go describes the protocol.
@@ -23,14 +23,14 @@ type replicaState struct {
 
 // peerRecords is this replica's copy of the other replicas' status records.
 type peerRecords struct {
-	notes   []board.Note
+	notes   []statusrecord.Note
 	changed <-chan struct{}   // the board's channel when notes was last loaded
 	demands map[uint32]demand // the cached result of Manager.demands; nil to rebuild
 	listed  uint64            // version of the document whose replicas the board knows
 }
 
 // load copies the records if the board has changed. It reports whether they differ in anything that affects the CRLs.
-func (p *peerRecords) load(b *board.Board) (differ bool) {
+func (p *peerRecords) load(b *statusrecord.Board) (differ bool) {
 	changed := b.Changed()
 	if changed == p.changed {
 		return false
@@ -38,15 +38,15 @@ func (p *peerRecords) load(b *board.Board) (differ bool) {
 	before := p.notes
 	p.changed = changed
 	p.notes = b.Others()
-	return !slices.EqualFunc(before, p.notes, func(a, b board.Note) bool {
+	return !slices.EqualFunc(before, p.notes, func(a, b statusrecord.Note) bool {
 		return a.LogID == b.LogID && a.Resolved == b.Resolved && a.Omitted == b.Omitted &&
 			slices.Equal(a.Revoked, b.Revoked)
 	})
 }
 
 // statusOf returns a replica's latest status record, or nil. It matches by log ID, because names change.
-func (p *peerRecords) statusOf(l *document.LogState) *board.Note {
-	var best *board.Note
+func (p *peerRecords) statusOf(l *document.LogState) *statusrecord.Note {
+	var best *statusrecord.Note
 	for i := range p.notes {
 		switch n := &p.notes[i]; {
 		case n.LogID != l.ID:
@@ -61,10 +61,10 @@ func (p *peerRecords) statusOf(l *document.LogState) *board.Note {
 
 // ownRecord describes the revoked certificates in this replica's status record.
 type ownRecord struct {
-	shared   *board.Shared // the record's entries; nil to rebuild from Manager.found
-	unshared gaps          // the certificates in Manager.found that are not in shared
-	full     bool          // the size of the status record limits shared
-	refilled time.Time     // see refill
+	shared   *statusrecord.Shared // the record's entries; nil to rebuild from Manager.found
+	unshared gaps                 // the certificates in Manager.found that are not in shared
+	full     bool                 // the size of the status record limits shared
+	refilled time.Time            // see refill
 }
 
 // numbering decides when this replica may allocate the next CRL number.

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Each replica searches its own log for revoked certificates, shares them in its status record, and signs identical
@@ -32,7 +32,7 @@ const (
 	// number.
 	gather = 2 * time.Second
 	// liveWindow is how recently a replica must have been seen to be waited for.
-	liveWindow = 5 * board.Beat / 2
+	liveWindow = 5 * statusrecord.Beat / 2
 	// maxAttempts limits the attempts to allocate a number while other replicas change the document.
 	maxAttempts = 10
 	// maxSkew is the tolerated clock skew between replicas. Within it, the times of CRL numbers never decrease.
@@ -70,7 +70,7 @@ func (m *Manager) publishStatus(doc *document.Document) {
 		return
 	}
 	told := m.sharedRevoked(doc)
-	b.Own(func(n *board.Note) {
+	b.Own(func(n *statusrecord.Note) {
 		n.LogID = m.config.Authority.LogID()
 		n.Share(*told)
 		if m.covered.current {
@@ -85,7 +85,7 @@ func (m *Manager) publishStatus(doc *document.Document) {
 		names := map[string]bool{}
 		for _, l := range doc.Logs {
 			names[l.Replica] = true
-			names[board.HeirName(l.Replica, l.ID)] = true
+			names[statusrecord.HeirName(l.Replica, l.ID)] = true
 		}
 		b.Keep(func(note string) bool { return names[note] })
 	}
@@ -103,7 +103,7 @@ func (m *Manager) union(doc *document.Document) map[string]Certificate {
 			all[c.Serial] = c
 		}
 	}
-	told := func(revoked []board.Revoked) {
+	told := func(revoked []statusrecord.Revoked) {
 		for _, r := range revoked {
 			if i, ok := m.predicates.ByID[r.Revocation]; ok { // otherwise it is from another document version
 				add(Certificate{Serial: r.Serial, Issuer: r.Issuer, NotAfter: r.NotAfter, Revocation: i})
@@ -287,7 +287,7 @@ func recordWait(doc *document.Document, l *document.LogState) time.Duration {
 	case l.DeclaredDead == nil:
 		return missingCRLTimeout
 	case len(doc.Live()) > 1:
-		return board.Beat / 2
+		return statusrecord.Beat / 2
 	}
 	return 0
 }
@@ -412,7 +412,7 @@ func (m *Manager) acknowledge(ctx context.Context, doc *document.Document) {
 	}
 	m.ack.version = doc.Version
 	if m.config.Acknowledge == nil {
-		b.Own(func(n *board.Note) { n.Acknowledged = doc.Version })
+		b.Own(func(n *statusrecord.Note) { n.Acknowledged = doc.Version })
 	}
 }
 

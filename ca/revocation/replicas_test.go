@@ -22,12 +22,12 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -104,7 +104,7 @@ type replica struct {
 	log      *audit.Log
 	issuance *issuelog.Log
 	keeper   *authority.Manager
-	board    *board.Board
+	board    *statusrecord.Board
 	manager  *Manager
 	last     atomic.Pointer[Lists]
 	running  bool
@@ -163,7 +163,7 @@ func (f *fleet) open(name string) *replica {
 		must(authority.Init(f.t.Context(), c, "test"))
 	}
 	r.keeper = must(authority.Open(f.t.Context(), c))
-	r.board = board.Open(board.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: name, Logger: logger})
+	r.board = statusrecord.Open(statusrecord.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: name, Logger: logger})
 	r.manager = New(Config{Domain: td, Authority: r.keeper, Issuance: r.issuance, Board: r.board, Logger: logger, Publish: r.publish})
 	r.manager.numbers.gather = f.gather
 	r.keeper.Announce(func(ctx context.Context) error { // as a server does
@@ -542,7 +542,7 @@ func TestD13AnyOrderEndsAlike(t *testing.T) {
 		rounds = 1
 	}
 	for round := range rounds {
-		t.Run(fmt.Sprint(round), func(t *testing.T) { anyOrder(t, seeded.Rand(t)) })
+		t.Run(fmt.Sprint(round), func(t *testing.T) { anyOrder(t, testenv.Rand(t)) })
 	}
 }
 

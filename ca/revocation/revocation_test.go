@@ -19,13 +19,13 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const (
@@ -610,7 +610,7 @@ func plug(t *testing.T, dir string, usage x509.KeyUsage) func(*authority.Config)
 	writePEM(t, filepath.Join(dir, "root-key.pem"), must(trust.EncodeKey(key)))
 	replug(t, dir, usage)
 	return func(c *authority.Config) {
-		c.Plugged = &authority.Plugged{Dir: filepath.Join(dir, "cacerts"), Layout: files.CACerts}
+		c.Plugged = &authority.Plugged{Dir: filepath.Join(dir, "cacerts"), Layout: plugged.CACerts}
 	}
 }
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 )
 
 // A revocation is stored however many certificates it matches, so the room for them has to be shared. Replicas divide
@@ -112,7 +112,7 @@ func (m *Manager) quota(doc *document.Document) int {
 
 // sharedRevoked returns as much of found as fits into the quota and the status record. It requires a board. Caller
 // holds mu.
-func (m *Manager) sharedRevoked(doc *document.Document) *board.Shared {
+func (m *Manager) sharedRevoked(doc *document.Document) *statusrecord.Shared {
 	quota := m.quota(doc)
 	if m.own.shared != nil && len(m.own.shared.Revoked) <= quota {
 		return m.own.shared
@@ -121,10 +121,10 @@ func (m *Manager) sharedRevoked(doc *document.Document) *board.Shared {
 	if m.config.Issuance != nil {
 		key = new(m.config.Issuance.SerialKey())
 	}
-	pack := func(list []Certificate) board.Shared {
-		all := make([]board.Revoked, len(list))
+	pack := func(list []Certificate) statusrecord.Shared {
+		all := make([]statusrecord.Revoked, len(list))
 		for i, c := range list {
-			all[i] = board.Revoked{
+			all[i] = statusrecord.Revoked{
 				Serial: c.Serial, NotAfter: c.NotAfter, Revocation: m.predicates.All[c.Revocation].ID, Issuer: c.Issuer,
 			}
 		}
@@ -132,7 +132,7 @@ func (m *Manager) sharedRevoked(doc *document.Document) *board.Shared {
 	}
 	now := time.Now()
 	list := slices.Collect(maps.Values(m.found))
-	var shared board.Shared
+	var shared statusrecord.Shared
 	if len(list) <= quota { // expired certificates leave the CRLs with the next number
 		shared = pack(list)
 	}

@@ -15,8 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -224,7 +224,7 @@ func (narrowShop) NoteRoom() int { return 16 << 10 }
 func TestStatusRecordIsSharedInTurns(t *testing.T) {
 	f := smallFleet(t, MaxEntries, MaxFullEntries, "a")
 	a := f.replicas["a"]
-	a.board = board.Open(board.Config{Store: narrowShop{f.shop}, Sealer: f.sealer, Domain: td, Replica: "a", Logger: a.manager.config.Logger})
+	a.board = statusrecord.Open(statusrecord.Config{Store: narrowShop{f.shop}, Sealer: f.sealer, Domain: td, Replica: "a", Logger: a.manager.config.Logger})
 	a.manager.config.Board = a.board
 	a.log.UseSerialKey([32]byte{1}) // these serials cannot be packed
 	a.seedFor(flooder, 1500, day)

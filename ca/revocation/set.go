@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // Set is a snapshot of what is revoked, for the request path. It is immutable. A nil Set is empty.

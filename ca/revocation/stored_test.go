@@ -11,7 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/files"
+	"github.com/chancery-project/chancery/ca/plugged"
 )
 
 // tightShop has little room for the document, as a Kubernetes Secret has.
@@ -40,7 +40,7 @@ func TestAFloodDoesNotFillTheDocument(t *testing.T) {
 	f.gather = 0
 	f.config = func(_ string, c *authority.Config) {
 		c.Store = &tightShop{shop: f.shop}
-		c.Plugged = &authority.Plugged{Dir: filepath.Join(dir, "cacerts"), Layout: files.CACerts}
+		c.Plugged = &authority.Plugged{Dir: filepath.Join(dir, "cacerts"), Layout: plugged.CACerts}
 	}
 	a := f.open("a")
 	a.manager.maxSmall = 20

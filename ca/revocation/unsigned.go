@@ -7,8 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // This file finds the certificates for whose issuer nobody can sign a CRL.
@@ -32,7 +31,7 @@ func withoutSigner(all []Certificate, signers []authority.CRLSigner, issuers iss
 	for _, id := range slices.Sorted(maps.Keys(byIssuer)) {
 		g := byIssuer[id]
 		out = append(out, fmt.Sprintf("issuer %s is no longer one of this CA's, so no CRL can list %s of it, valid "+
-			"until %s at the latest. %s", id, human.Count(g.count, "certificate"), text.Time(g.until), replaceRoot))
+			"until %s at the latest. %s", id, text.Count(g.count, "certificate"), text.Time(g.until), replaceRoot))
 	}
 	return out
 }

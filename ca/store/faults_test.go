@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/durable/durabletest"
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/durable/durabletest"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 // documentOf returns a document that repeats its version number over many database pages, so that a mix of two versions
@@ -55,7 +55,7 @@ func TestKillWhileReplacing(t *testing.T) {
 	}
 	path := filepath.Join(t.TempDir(), "state.db")
 	var last uint64
-	r := seeded.Rand(t)
+	r := testenv.Rand(t)
 	for kill := range kills {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestKillWhileReplacing$")
 		cmd.Env = append(os.Environ(), "STORE_TEST_PATH="+path)
@@ -75,7 +75,7 @@ func TestKillWhileReplacing(t *testing.T) {
 			}
 			if !begun && (kill%2 == 0 || told > last) { // every second child writes, even on a slow machine
 				begun = true
-				time.AfterFunc(seeded.RandDuration(r, 20*time.Millisecond), func() { _ = cmd.Process.Kill() })
+				time.AfterFunc(testenv.RandDuration(r, 20*time.Millisecond), func() { _ = cmd.Process.Kill() })
 			}
 		}
 		_ = cmd.Wait() // it was killed

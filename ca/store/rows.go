@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Limits of rows. They are the same in all stores, so that a state can move between them.
@@ -52,7 +52,7 @@ func (w ShardWrite) Check() error {
 	if w.Shard < 0 || w.Shard >= MaxShards {
 		return fmt.Errorf("shard %d is out of range (0 to %d)", w.Shard, MaxShards-1)
 	}
-	size := lists.Sum(w.Rows, Row.Size)
+	size := collect.Sum(w.Rows, Row.Size)
 	if size > MaxShard {
 		return ErrShardTooLarge
 	}

@@ -14,9 +14,9 @@ import (
 
 	_ "modernc.org/sqlite" // the driver "sqlite"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // SQLite is the embedded store: a database file, held by one process.

@@ -8,7 +8,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // SQLite opens its files by name and follows any symlink, so root could be led to write another database; see

@@ -5,12 +5,12 @@ import (
 	"os"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 func TestRootOpensNoDatabaseThroughAnotherUsersLink(t *testing.T) {
-	needs.NeedRoot(t)
+	testenv.NeedRoot(t)
 	const user = 54321
 	for _, name := range []string{"state.db", "state.db.lock", "state.db-wal", "state.db-shm", "state.db-journal"} {
 		t.Run(name, func(t *testing.T) {

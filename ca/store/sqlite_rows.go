@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/durable"
 )
 
 const rowSchema = `;

@@ -9,8 +9,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -74,7 +74,7 @@ func TestEditedTrustDomainChangesNothingAndCanBeUndone(t *testing.T) {
 }
 
 func TestCommandsOfRootKeepTheOwnerOfTheState(t *testing.T) {
-	needs.NeedRoot(t)
+	testenv.NeedRoot(t)
 	t.Parallel()
 	const user = 54321
 	s := newSite(t, "{sqlite: lib/state.db, sealingKey: secret/state.key}")

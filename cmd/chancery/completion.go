@@ -12,13 +12,12 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/internal/adminapi"
-	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/api/registrationsv1"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/trust/distribution"
-	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/server/adminapi"
 )
 
 // completionTimeout bounds how long a shell waits for the names that a server has.
@@ -69,12 +68,12 @@ func addCompletions(cmd *cobra.Command) {
 		"reason":     {adminapi.Compromised},
 	}
 	if commandName(cmd) == "revoke" {
-		values["reason"] = distribution.Reasons()
+		values["reason"] = distribute.Reasons()
 	}
 	for _, name := range []string{"output", "format"} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.DefValue != "" { // the -o of `state export` is a file
 			words := strings.FieldsFunc(f.Usage, func(r rune) bool { return strings.ContainsRune(" ,;:()", r) })
-			values[name] = lists.Filter(formatNames, func(format string) bool { return slices.Contains(words, format) })
+			values[name] = collect.Filter(formatNames, func(format string) bool { return slices.Contains(words, format) })
 		}
 	}
 	// The calls below fail only if the command lacks the flag or has its own completion for it.
@@ -106,9 +105,9 @@ func addCompletions(cmd *cobra.Command) {
 		cmd.ValidArgsFunction = anyFile
 	case cmd.Name() == "override":
 		cmd.ValidArgs = []string{
-			stages.GateReplicas, stages.GateConsumers, stages.GateReaders, stages.GateStragglers, stages.GateIssuers,
-			stages.GateRestarts, stages.GateSPIRE, stages.GateSiblings, stages.GateVerifiers, stages.GateParent,
-			stages.GateChain, stages.GateTokens,
+			phases.GateReplicas, phases.GateConsumers, phases.GateReaders, phases.GateStragglers, phases.GateIssuers,
+			phases.GateRestarts, phases.GateSPIRE, phases.GateSiblings, phases.GateVerifiers, phases.GateParent,
+			phases.GateChain, phases.GateTokens,
 		}
 	}
 }
@@ -122,7 +121,7 @@ type lister func(context.Context, *grpc.ClientConn) ([]cobra.Completion, error)
 func (list lister) complete(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 	cmd.SetErr(io.Discard)
 	if cmd.Root().PersistentPreRunE(cmd, args) == nil {
-		var server admin.Flags
+		var server adminflags.Flags
 		server.Config, _ = cmd.Flags().GetString("config")
 		server.Socket, _ = cmd.Flags().GetString("admin")
 		_ = server.CallConn(cmd.Context(), completionTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
@@ -134,19 +133,19 @@ func (list lister) complete(cmd *cobra.Command, args []string, _ string) (names 
 }
 
 func enrolledMachines(ctx context.Context, conn *grpc.ClientConn) ([]cobra.Completion, error) {
-	all, err := machinesv1.NewMachinesClient(conn).ListMachines(ctx, new(machinesv1.ListMachinesRequest))
-	return lists.Map(all.GetMachines(), (*machinesv1.EnrolledMachine).GetName), err
+	all, err := adminv1.NewMachinesClient(conn).ListMachines(ctx, new(adminv1.ListMachinesRequest))
+	return collect.Map(all.GetMachines(), (*adminv1.EnrolledMachine).GetName), err
 }
 
 func evictedMachines(ctx context.Context, conn *grpc.ClientConn) ([]cobra.Completion, error) {
-	all, err := machinesv1.NewMachinesClient(conn).ListMachines(ctx, new(machinesv1.ListMachinesRequest))
-	return lists.Map(all.GetEvicted(), (*machinesv1.EvictedMachine).GetName), err
+	all, err := adminv1.NewMachinesClient(conn).ListMachines(ctx, new(adminv1.ListMachinesRequest))
+	return collect.Map(all.GetEvicted(), (*adminv1.EvictedMachine).GetName), err
 }
 
 func registrations(ctx context.Context, conn *grpc.ClientConn) ([]cobra.Completion, error) {
-	client := registrationsv1.NewRegistrationsClient(conn)
-	all, err := client.ListRegistrations(ctx, new(registrationsv1.ListRegistrationsRequest))
-	return lists.Map(all.GetRegistrations(), func(r *registrationsv1.RegistrationInfo) cobra.Completion {
+	client := adminv1.NewRegistrationsClient(conn)
+	all, err := client.ListRegistrations(ctx, new(adminv1.ListRegistrationsRequest))
+	return collect.Map(all.GetRegistrations(), func(r *adminv1.RegistrationInfo) cobra.Completion {
 		return cobra.CompletionWithDesc(r.GetId(), r.GetSpiffeId())
 	}), err
 }

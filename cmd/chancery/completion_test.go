@@ -11,9 +11,8 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestCompletionOffersTheServersNames(t *testing.T) {
@@ -49,29 +48,29 @@ func TestCompletionOffersTheServersNames(t *testing.T) {
 
 // blockedMachines is a server with an evicted machine that is blocked, which takes an enrollment method.
 type blockedMachines struct {
-	machinesv1.UnimplementedMachinesServer
-	operatorv1.UnimplementedOperatorServer
+	adminv1.UnimplementedMachinesServer
+	adminv1.UnimplementedOperatorServer
 }
 
-func (blockedMachines) DescribeServer(context.Context, *operatorv1.DescribeServerRequest) (
-	*operatorv1.ServerDescription, error,
+func (blockedMachines) DescribeServer(context.Context, *adminv1.DescribeServerRequest) (
+	*adminv1.ServerDescription, error,
 ) {
-	return &operatorv1.ServerDescription{Release: "devel"}, nil
+	return &adminv1.ServerDescription{Release: "devel"}, nil
 }
 
-func (blockedMachines) ListMachines(context.Context, *machinesv1.ListMachinesRequest) (
-	*machinesv1.ListMachinesResponse, error,
+func (blockedMachines) ListMachines(context.Context, *adminv1.ListMachinesRequest) (
+	*adminv1.ListMachinesResponse, error,
 ) {
-	return &machinesv1.ListMachinesResponse{
-		Machines: []*machinesv1.EnrolledMachine{{Name: "vm1"}}, Evicted: []*machinesv1.EvictedMachine{{Name: "vm2"}},
+	return &adminv1.ListMachinesResponse{
+		Machines: []*adminv1.EnrolledMachine{{Name: "vm1"}}, Evicted: []*adminv1.EvictedMachine{{Name: "vm2"}},
 	}, nil
 }
 
 func TestCompletionOffersBlockedMachinesToAllow(t *testing.T) {
 	t.Chdir(t.TempDir())
 	server := grpc.NewServer()
-	machinesv1.RegisterMachinesServer(server, blockedMachines{})
-	operatorv1.RegisterOperatorServer(server, blockedMachines{})
+	adminv1.RegisterMachinesServer(server, blockedMachines{})
+	adminv1.RegisterOperatorServer(server, blockedMachines{})
 	go server.Serve(pkitest.Must(net.Listen("unix", "admin.sock")))
 	defer server.Stop()
 	if got := completionsOf(t, "machine allow --admin admin.sock"); !slices.Equal(got, []string{"vm2", ":4"}) {

@@ -11,14 +11,14 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/admin/doctor"
-	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/diagnose/doctor"
+	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/server"
 )
 
 func configCommand() *cobra.Command {
@@ -42,7 +42,7 @@ func configCheckCommand() *cobra.Command {
 			case len(args) > 0:
 				file = args[0]
 			}
-			data, err := cfgsplit.Read(file)
+			data, err := config.Read(file)
 			if err != nil {
 				return err
 			}
@@ -58,9 +58,9 @@ func configCheckCommand() *cobra.Command {
 	return cmd
 }
 
-func printCheck(out io.Writer, format, file, kind string, c *cfgsplit.Check) error {
+func printCheck(out io.Writer, format, file, kind string, c *config.Check) error {
 	if format == "json" {
-		result := map[string]any{"file": file, "kind": kind, "skipped": append([]cfgsplit.Skipped{}, c.Skipped...)}
+		result := map[string]any{"file": file, "kind": kind, "skipped": append([]config.Skipped{}, c.Skipped...)}
 		if len(c.Warnings) > 0 {
 			result["warnings"] = c.Warnings
 		}
@@ -82,15 +82,15 @@ func printCheck(out io.Writer, format, file, kind string, c *cfgsplit.Check) err
 }
 
 func configReloadCommand() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use: "reload", Short: "Make a server apply its config file and reopen its audit log", Args: cli.NoArgs,
 		Long: "Makes one server read the file that it was started with, and names the keys that still need a restart.\n" +
 			"It fails if the server refuses the file, and no setting changes then. It needs the admin role.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var r *operatorv1.ConfigReload
+			var r *adminv1.ConfigReload
 			reload := func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				r, err = operatorv1.NewOperatorClient(conn).ReloadConfig(ctx, new(operatorv1.ReloadConfigRequest))
+				r, err = adminv1.NewOperatorClient(conn).ReloadConfig(ctx, new(adminv1.ReloadConfigRequest))
 				return err
 			}
 			if err := o.Server.CallConn(cmd.Context(), time.Minute, reload); err != nil {
@@ -101,7 +101,7 @@ func configReloadCommand() *cobra.Command {
 	})
 }
 
-func printReload(out io.Writer, format string, r *operatorv1.ConfigReload) error {
+func printReload(out io.Writer, format string, r *adminv1.ConfigReload) error {
 	if format == "json" {
 		return process.WriteJSON(out, map[string]any{
 			"reloaded": true, "replica": r.GetReplica(), "file": r.GetConfigFile(),

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/ca/ceremony"
-	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/server"
 )
 
 // configTypes are the types of all config files.
@@ -60,7 +60,7 @@ func TestEmptyConfigGroupIsEnabledOrRefused(t *testing.T) {
 	for _, configType := range configTypes {
 		decode := func(text string) (any, error) {
 			into := reflect.New(configType).Interface()
-			return into, cfgsplit.Decode([]byte(text), into)
+			return into, config.Decode([]byte(text), into)
 		}
 		walkConfig(configType, "", func(path string, typ reflect.Type) {
 			if typ.Kind() == reflect.Pointer {
@@ -100,7 +100,7 @@ func TestEmptyConfigGroupInOtherNotations(t *testing.T) {
 		"admission:\nadmins:\nlisten:\n":                      "",
 		"# nothing\n":                                         "",
 	} {
-		err := cfgsplit.Decode([]byte(text), new(server.Config))
+		err := config.Decode([]byte(text), new(server.Config))
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
 		}

@@ -19,11 +19,11 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // Configs in which MOCK is a server of the test that knows no path. Between them they have most groups.
@@ -185,13 +185,13 @@ func changeEachKey(t *testing.T, original string, isAgent bool) {
   clusters: [{name: a, cluster: {server: "`+mock.URL+`"}}]}`)
 	oneIn := 60
 	typ := reflect.TypeFor[server.Config]()
-	check := func(data []byte) (*cfgsplit.Check, error) {
+	check := func(data []byte) (*config.Check, error) {
 		return server.Check(t.Context(), data, file), server.CheckText(t.Context(), data, "/none/trial.yaml", nil)
 	}
 	if isAgent {
 		oneIn = 10
 		typ = reflect.TypeFor[agent.Config]()
-		check = func(data []byte) (*cfgsplit.Check, error) {
+		check = func(data []byte) (*config.Check, error) {
 			return agent.Check(data, file, false), agent.Check(data, "/none/trial.yaml", true).Err
 		}
 		s.sh("mkdir empty; chancery authority init -c server.yaml; cp roots.pem trusted.pem")
@@ -243,7 +243,7 @@ func changeEachKey(t *testing.T, original string, isAgent bool) {
 				outcomes["refused"]++
 			case err == nil:
 				outcomes["started"]++
-			case slices.ContainsFunc(c.Skipped, func(x cfgsplit.Skipped) bool { return !slices.Contains(usual.Skipped, x) }):
+			case slices.ContainsFunc(c.Skipped, func(x config.Skipped) bool { return !slices.Contains(usual.Skipped, x) }):
 				outcomes["skipped, and failed"]++
 				t.Logf("%s=%.30v is skipped, and fails: %v", key, value, err)
 			default:

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // says runs a command line in this process, with the site's server.yaml.
@@ -133,7 +133,7 @@ func TestConfigCheckRefusesADatabaseWithAnotherName(t *testing.T) {
 }
 
 func TestConfigCheckByAnotherUser(t *testing.T) {
-	needs.NeedRoot(t)
+	testenv.NeedRoot(t)
 	t.Parallel()
 	s := initialized(t, "")
 	s.sh(`cp "$(command -v chancery)" .; chown -R 54321 .; chown 0 secret/state.key; chmod a+rx . server.yaml chancery`)

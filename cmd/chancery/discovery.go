@@ -11,22 +11,22 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/admin/doctor"
-	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/diagnose/doctor"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/server"
 )
 
 // packageDir holds the configs of the deb and the rpm. Tests change it.
 var packageDir = "/etc/chancery"
 
 // enrollmentDir is where `chancery join` enrolls by default. Tests change it.
-var enrollmentDir = enroll.DefaultStateDir
+var enrollmentDir = join.DefaultStateDir
 
 // discoveryHelp describes findServer, in `chancery help servers` and in docs/reference/cli.md.
 const discoveryHelp = "Commands find the server by -c FILE or --admin ADDRESS, then by the address in $" +
@@ -92,7 +92,7 @@ func needsServer(cmd *cobra.Command, args []string) bool {
 // passAdminOptions puts the flags of tls:// addresses in the command's context.
 func passAdminOptions(cmd *cobra.Command) {
 	if ctx := cmd.Context(); ctx != nil {
-		cmd.SetContext(adminclient.WithOptions(ctx, admin.ClientOptions(cmd)))
+		cmd.SetContext(client.WithOptions(ctx, adminflags.ClientOptions(cmd)))
 	}
 }
 
@@ -101,7 +101,7 @@ func passAdminOptions(cmd *cobra.Command) {
 func findServer(cmd *cobra.Command, args []string) error {
 	passAdminOptions(cmd)
 	bareAgent := commandName(cmd) == "agent" && !cmd.Flags().Changed("config") && !cmd.Flags().Changed("state-dir")
-	if bareAgent && cli.IsRegular(enroll.File(enrollmentDir)) {
+	if bareAgent && cli.IsRegular(join.File(enrollmentDir)) {
 		return cmd.Flags().Set("state-dir", enrollmentDir)
 	}
 	if needsServer(cmd, args) {
@@ -135,7 +135,7 @@ func socketDespiteMistake(cmd *cobra.Command, config string) string {
 	}
 	dir := server.StateDirOf(config)
 	socket := filepath.Join(dir, "admin.sock")
-	if dir == "" || adminclient.Probe(cmd.Context(), socket) != nil {
+	if dir == "" || client.Probe(cmd.Context(), socket) != nil {
 		return ""
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %v\nUsing the running server at %s.\n", mistake, socket)
@@ -153,7 +153,7 @@ func selectDefault(cmd *cobra.Command) error {
 	address := strings.TrimSpace(os.Getenv(cli.AdminEnv))
 	if address != "" && flags.Lookup("admin") != nil {
 		if announce {
-			fmt.Fprintf(cmd.ErrOrStderr(), "Using the server %s (from %s).\n", adminclient.Describe(address), cli.AdminEnv)
+			fmt.Fprintf(cmd.ErrOrStderr(), "Using the server %s (from %s).\n", client.Describe(address), cli.AdminEnv)
 		}
 		return flags.Lookup("admin").Value.Set(address)
 	}
@@ -169,7 +169,7 @@ func selectDefault(cmd *cobra.Command) error {
 		return nil
 	case slices.Contains(neverDev, name) && name != "state import":
 		return nil
-	case slices.Contains(neverDev, name) || adminclient.Probe(cmd.Context(), dev.DefaultAdmin()) != nil:
+	case slices.Contains(neverDev, name) || client.Probe(cmd.Context(), dev.DefaultAdmin()) != nil:
 		if config = packageConfig(name); config == "" {
 			return nil
 		}
@@ -230,12 +230,12 @@ func agentIsSetUp(config string) bool {
 	if err != nil || s.Machine == nil {
 		return err == nil
 	}
-	_, err = enroll.Load(s.Machine.StateDir)
-	return !errors.Is(err, enroll.ErrNotEnrolled)
+	_, err = join.Load(s.Machine.StateDir)
+	return !errors.Is(err, join.ErrNotEnrolled)
 }
 
 func isAgentConfig(file string) bool {
-	data, _ := cfgsplit.Read(file)
+	data, _ := config.Read(file)
 	return doctor.IsAgentConfig(data)
 }
 

@@ -6,13 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/health"
 )
 
 // findingsReference renders the catalogue of findings as a table, sorted by ID.
 func findingsReference() string {
-	entries := slices.Clone(checkup.Catalogue)
-	slices.SortFunc(entries, func(a, b checkup.Entry) int { return strings.Compare(a.ID, b.ID) })
+	entries := slices.Clone(health.Catalogue)
+	slices.SortFunc(entries, func(a, b health.Entry) int { return strings.Compare(a.ID, b.ID) })
 	var b strings.Builder
 	b.WriteString("\n| Finding | Severity | Meaning | Remedy |\n| --- | --- | --- | --- |\n")
 	for _, e := range entries {

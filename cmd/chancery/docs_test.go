@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/server"
 )
 
 // yamlField is one field of a config struct.
@@ -149,7 +149,7 @@ func TestUnknownFieldsAreNamed(t *testing.T) {
 		{new(agent.Config), "naming: [{%: 1}]", "naming[0].%"},
 	} {
 		const name = "colour"
-		err := cfgsplit.Decode([]byte(strings.ReplaceAll(c.yaml, "%", name)), c.into)
+		err := config.Decode([]byte(strings.ReplaceAll(c.yaml, "%", name)), c.into)
 		if want := `"` + strings.ReplaceAll(c.path, "%", name) + `"`; err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", c.yaml, err, want)
 		}

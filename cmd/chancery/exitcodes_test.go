@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/health"
 )
 
 // exitCodes maps a command or a package to its exit codes other than 0 and 1, in order.
@@ -90,7 +90,7 @@ func exitCodesInSource(t *testing.T) exitCodes {
 			if value, ok := constants[dir+"."+e]; ok {
 				codes.add(dir, value)
 			} else if strings.HasSuffix(e, "Severity.ExitCode()") {
-				codes.add(dir, strconv.Itoa(checkup.Warning.ExitCode()), strconv.Itoa(checkup.Critical.ExitCode()))
+				codes.add(dir, strconv.Itoa(health.Warning.ExitCode()), strconv.Itoa(health.Critical.ExitCode()))
 			} else {
 				codes.add(dir, e)
 			}

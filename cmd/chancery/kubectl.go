@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
+	"github.com/chancery-project/chancery/admin/portforward"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 const (
@@ -71,19 +71,19 @@ func findCluster(cmd *cobra.Command, args []string) error {
 		return nil
 	case !needsServer(cmd, args):
 		address = admin.Value.String()
-	case strings.HasPrefix(env, kubeadmin.Scheme):
+	case strings.HasPrefix(env, portforward.Scheme):
 		address = env
 	default:
-		address = kubeadmin.Scheme
+		address = portforward.Scheme
 	}
-	if !strings.HasPrefix(address, kubeadmin.Scheme) {
+	if !strings.HasPrefix(address, portforward.Scheme) {
 		if (address != "" || flags.Changed("config")) &&
 			(flags.Changed("context") || (flags.Changed("kubeconfig") && !ownKubeconfig)) {
 			return errors.New("--context and --kubeconfig select a cluster, but -c or --admin selects another server")
 		}
 		return nil
 	}
-	a, err := kubeadmin.Parse(address)
+	a, err := portforward.Parse(address)
 	if err != nil {
 		return err
 	}

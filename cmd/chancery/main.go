@@ -20,15 +20,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	agentconfig "github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/cmd/chancery/agent"
 	"github.com/chancery-project/chancery/cmd/chancery/bundlekey"
 	"github.com/chancery-project/chancery/cmd/chancery/ceremony"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/cmd/chancery/doctor"
 	"github.com/chancery-project/chancery/cmd/chancery/downstream"
 	"github.com/chancery-project/chancery/cmd/chancery/inspect"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/access"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/join"
 	"github.com/chancery-project/chancery/cmd/chancery/jwt"
 	"github.com/chancery-project/chancery/cmd/chancery/log"
@@ -49,11 +49,11 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/svid"
 	"github.com/chancery-project/chancery/cmd/chancery/trust"
 	"github.com/chancery-project/chancery/cmd/chancery/ui"
+	"github.com/chancery-project/chancery/cmd/chancery/whoami"
 	"github.com/chancery-project/chancery/cmd/chancery/why"
-	agentconfig "github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/lib/notice"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 func main() {
@@ -95,9 +95,9 @@ func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Re
 	switch {
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		message = "interrupted"
-	case errors.Is(err, cfgsplit.ErrMissing) && os.Getenv(cli.AdminEnv) != "" && hostOnlyError(executed) != nil:
+	case errors.Is(err, config.ErrMissing) && os.Getenv(cli.AdminEnv) != "" && hostOnlyError(executed) != nil:
 		message = fmt.Sprintf("%s is set, but %v", cli.AdminEnv, hostOnlyError(executed))
-	case errors.Is(err, cfgsplit.ErrMissing) && usesServer(executed):
+	case errors.Is(err, config.ErrMissing) && usesServer(executed):
 		message += ", or set " + cli.ConfigEnv
 	case isSocketDenied(err) && executed.Flags().Lookup("admin") != nil:
 		message += "; run this command as root or as the server's user"
@@ -170,6 +170,6 @@ func newCommands() *cobra.Command {
 	root.AddCommand(jwt.Command(dev.DefaultAdmin()))
 	root.AddCommand(spire.Command(dev.DefaultAdmin()))
 	root.AddCommand(bundlekey.Command(dev.DefaultAdmin()), bundlekey.RecoveryCommand(dev.DefaultAdmin()))
-	root.AddCommand(access.WhoAmICommand(), access.CertCommand())
+	root.AddCommand(whoami.WhoAmICommand(), whoami.CertCommand())
 	return root
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/cobra/doc"
 	"github.com/spf13/pflag"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/testenv"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // The man pages are generated here, like docs/reference/cli.md, so that the binary does not contain the generator.
@@ -110,7 +110,7 @@ func TestManPages(t *testing.T) {
 }
 
 func TestManPagesKeepEveryWordOfTheHelp(t *testing.T) {
-	needs.Program(t, "groff")
+	testenv.Program(t, "groff")
 	dir := t.TempDir()
 	writeManPages(t, dir)
 	groff := exec.Command("groff", "-man", "-t", "-Tascii", "-P-cbou", "-rLL=2000n", "-rHY=0")

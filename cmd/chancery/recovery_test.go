@@ -24,8 +24,8 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -118,14 +118,14 @@ func newSite(t *testing.T, state string) *site {
 		t.Fatal(err)
 	}
 	config := between(t, string(data), "trustDomain: ", "```")
-	config = strings.NewReplacer("discovery: true", "jwksFile: jwks.json", "https://k8s.example", jwttest.Issuer, "[chancery]", "["+jwttest.Audience+"]").Replace(config)
+	config = strings.NewReplacer("discovery: true", "jwksFile: jwks.json", "https://k8s.example", tokentest.Issuer, "[chancery]", "["+tokentest.Audience+"]").Replace(config)
 	if state != "" {
 		config = regexp.MustCompile(`(?m)^state: .*$`).ReplaceAllString(config, "state: "+state)
 	}
 	s.write("server.yaml", config+"listen: "+s.listen+"\nmetrics: "+s.metrics+"\nprofile: {defaultTTL: 1m}\n")
 	s.write("agent.yaml", "server: "+s.listen+"\nserverRoots: trusted.pem\ntokenFile: token\nidentity: spiffe://cluster.local/ns/foo/sa/web\nmetrics: 127.0.0.1:0\nsocket: agent.sock\n")
-	s.write("jwks.json", string(jwttest.KeySet(t, "p256")))
-	s.write("token", jwttest.Sign(t, "p256", "p256", jose.ES256, jwttest.Claims()))
+	s.write("jwks.json", string(tokentest.KeySet(t, "p256")))
+	s.write("token", tokentest.Sign(t, "p256", "p256", jose.ES256, tokentest.Claims()))
 	s.sh("mkdir -p store secret")
 	return s
 }
@@ -578,7 +578,7 @@ func logLostTest(t *testing.T, blocks []string) {
 
 // keyLostTest uses an offline root.
 func keyLostTest(t *testing.T, blocks []string) {
-	needs.Program(t, "openssl")
+	testenv.Program(t, "openssl")
 	s := newSite(t, "")
 	s.write("root.cnf", "[req]\ndistinguished_name = dn\n[dn]\n[v3_root]\nbasicConstraints = critical, CA:TRUE\nkeyUsage = critical, keyCertSign, cRLSign\nsubjectKeyIdentifier = hash\n")
 	s.sh("openssl ecparam -name prime256v1 -genkey -noout -out root.key && openssl req -x509 -new -key root.key -subj '/O=Example/CN=Example root' -days 3650 -out root.pem -config root.cnf -extensions v3_root")
@@ -674,7 +674,7 @@ func lookTest(t *testing.T, blocks []string) {
 // shortRoot returns a short-lived root and a function that signs CSRs under it.
 func shortRoot(t *testing.T, life time.Duration) (root string, sign func(csr string) string, end time.Time) {
 	t.Helper()
-	key := jwttest.Keys()["p384"]
+	key := tokentest.Keys()["p384"]
 	now := time.Now()
 	end = now.Add(life).Truncate(time.Second)
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Minute), NotAfter: end, IsCA: true, BasicConstraintsValid: true,

@@ -17,9 +17,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/health"
 )
 
 // suggestion is a command line in a message, without the program's name.
@@ -333,7 +333,7 @@ func TestEveryConfigKeyThatAMessageNamesExists(t *testing.T) {
 			}
 		})
 	}
-	for _, e := range checkup.Catalogue {
+	for _, e := range health.Catalogue {
 		known[e.ID] = true
 	}
 	dotted := regexp.MustCompile("(?:^|[ `(])([a-z]\\w*)((?:(?:\\[§?\\])?\\.[a-z][\\w-]*)+)")

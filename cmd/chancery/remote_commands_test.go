@@ -15,9 +15,9 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/trust/pki"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestEveryServerCommandTakesAnAddress(t *testing.T) {

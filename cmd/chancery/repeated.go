@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // targetFlags lists the flags that name what a command acts on, although each takes one value. If one is repeated, the
@@ -35,7 +35,7 @@ func handleRepeatedFlags(root *cobra.Command, args []string) {
 	flags.AddFlagSet(cmd.InheritedFlags())
 	given := map[*pflag.Flag][]string{}
 	_ = flags.ParseAll(rest, func(f *pflag.Flag, value string) error {
-		given[f] = lists.AppendNew(given[f], value)
+		given[f] = collect.AppendNew(given[f], value)
 		return nil
 	})
 	flags.VisitAll(func(f *pflag.Flag) {

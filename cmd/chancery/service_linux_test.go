@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/klog/v2"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // brokenLog returns a pipe that is full, or has no reader.

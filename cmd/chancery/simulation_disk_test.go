@@ -4,8 +4,8 @@ import (
 	"io/fs"
 	"syscall"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/simulation"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/test/simulation"
 )
 
 func init() {

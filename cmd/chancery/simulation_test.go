@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/internal/simulation"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/test/simulation"
 )
 
 // These tests are here because the simulation runs this package's commands. internal/simulation/README.md describes them.

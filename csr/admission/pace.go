@@ -4,8 +4,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/random"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/random"
 )
 
 // maxLookahead limits retry hints, in units of MaxWait, so that a brief stall or callers that never return do not delay

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/random"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/random"
 )
 
 // maxServed limits the keys recorded as served in a round. Beyond it the round ends early: with so many keys, serving
@@ -208,7 +208,7 @@ func (l *level[T]) serve(e *entry[T]) {
 		l.round = e.round
 		clear(l.served)
 	}
-	l.served = lazymap.Put(l.served, e.key, struct{}{})
+	l.served = collect.Put(l.served, e.key, struct{}{})
 	e.round = l.round + 1
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/internal/limits"
 )
 
 const (

@@ -15,13 +15,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
 func runWith(t *testing.T, manifests string) (output string, err error) {
 	t.Parallel()
-	o := options{envoy: process.Tool(t, "envoy"), chancery: needs.Binary(t), manifests: manifests}
+	o := options{envoy: process.Tool(t, "envoy"), chancery: testenv.Binary(t), manifests: manifests}
 	var out strings.Builder
 	err = run(t.Context(), o, &out)
 	t.Log(out.String())
@@ -82,7 +82,7 @@ func TestAKeptDemoHasAConsoleAndCanRotate(t *testing.T) {
 		t.Skip("runs the whole demo once more; set CHANCERY_FULL=1")
 	}
 	t.Parallel()
-	o := options{envoy: process.Tool(t, "envoy"), chancery: needs.Binary(t), manifests: shopManifests, keep: true}
+	o := options{envoy: process.Tool(t, "envoy"), chancery: testenv.Binary(t), manifests: shopManifests, keep: true}
 	out := must(os.Create(filepath.Join(t.TempDir(), "output")))
 	output := func() string { return string(must(os.ReadFile(out.Name()))) }
 	var running sync.WaitGroup

@@ -6,12 +6,12 @@ import (
 	"net"
 	"syscall"
 
-	"github.com/chancery-project/chancery/internal/lib/host"
+	"github.com/chancery-project/chancery/internal/network"
 )
 
 // Listen listens on the TCP address from a config field.
 func Listen(field, address string) (net.Listener, error) {
-	l, err := host.Listen("tcp", address)
+	l, err := network.Listen("tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("%s: %s is in use; stop the process that listens there, or choose another address",
 			field, address)

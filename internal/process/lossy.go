@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (

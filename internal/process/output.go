@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // CheckFormat checks the value of --output.

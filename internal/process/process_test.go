@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/durable"
 )
 
 func TestProfilesOnLoopbackOnly(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // notifySocketEnv is set by systemd for a unit with Type=notify.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
 // APIVersion and Kind of a document with assertions.

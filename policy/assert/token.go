@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/oidc"
+	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
 	"github.com/chancery-project/chancery/policy/witness"

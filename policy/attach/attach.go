@@ -12,7 +12,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
 )
 

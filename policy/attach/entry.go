@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -77,7 +77,7 @@ func (p part) same(q part) bool {
 // broken returns the denial that replaces an invalid object with no earlier valid version.
 func broken(o *policy.Object) *policy.Authorization {
 	const most = 3
-	why := lists.Map(o.Errors[:min(len(o.Errors), most)], policy.Problem.String)
+	why := collect.Map(o.Errors[:min(len(o.Errors), most)], policy.Problem.String)
 	return &policy.Authorization{Ref: o.Ref, Target: o.Target, Action: policy.Deny, Broken: strings.Join(why, "; ")}
 }
 

@@ -3,7 +3,7 @@ package attach
 import (
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -14,7 +14,7 @@ func (a *Attacher) guests(w *policy.Workload) (all map[string][]policy.TargetRef
 	}
 	for _, s := range w.Gateway.Services {
 		if s.Namespace != "" && s.Namespace != w.Namespace && s.Namespace != a.mesh.RootNamespace {
-			all = lazymap.Put(all, s.Namespace, append(all[s.Namespace], s))
+			all = collect.Put(all, s.Namespace, append(all[s.Namespace], s))
 		}
 	}
 	return all

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -149,11 +149,11 @@ func filed(o *policy.Object, root string) indexKey {
 }
 
 func (s shelf) add(e *entry, at indexKey) {
-	s[at] = lazymap.Put(s[at], e, true)
+	s[at] = collect.Put(s[at], e, true)
 }
 
 func (s shelf) remove(e *entry, at indexKey) {
-	lazymap.DeleteFrom(s, at, e)
+	collect.DeleteFrom(s, at, e)
 }
 
 // candidates returns the objects that may select a workload, sorted by name.

@@ -5,10 +5,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/quota"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -84,7 +83,7 @@ func (a *Attacher) Closed() (all []string) {
 		return nil
 	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(a.limits.closed)), maps.Keys(a.limits.over))
-	for _, namespace := range lists.Distinct(names) {
+	for _, namespace := range collect.Distinct(names) {
 		all = append(all, fmt.Sprintf("namespace %s: %s", namespace, a.limits.warning(namespace)))
 	}
 	return all
@@ -107,7 +106,7 @@ func (l *limits) warning(namespace string) string {
 		}
 	}
 	return fmt.Sprintf("traffic is denied on %s, such as %s: %s",
-		human.Count(count, "workload"), first.named(first.names()[0]), l.over[namespace][first])
+		text.Count(count, "workload"), first.named(first.names()[0]), l.over[namespace][first])
 }
 
 func (l *limits) closure(namespace string) *policy.Authorization {
@@ -139,11 +138,11 @@ func (l *limits) forget(n *node) {
 	own := n.workload.Namespace
 	l.held.Release(own, quota.Cost{Bytes: n.held})
 	n.held = 0
-	lazymap.DeleteFrom(l.starved, own, n)
-	lazymap.DeleteFrom(l.over, own, n)
+	collect.DeleteFrom(l.starved, own, n)
+	collect.DeleteFrom(l.over, own, n)
 	if g := n.workload.Gateway; g != nil {
 		for _, s := range g.Services {
-			lazymap.DeleteFrom(l.over, s.Namespace, n)
+			collect.DeleteFrom(l.over, s.Namespace, n)
 		}
 	}
 }
@@ -213,8 +212,8 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 		n.whole = nil
 		n.peers = nil
 		if l.closed[own] == nil {
-			l.starved[own] = lazymap.Put(l.starved[own], n, true)
-			l.over[own] = lazymap.Put(l.over[own], n, denial.Broken)
+			l.starved[own] = collect.Put(l.starved[own], n, true)
+			l.over[own] = collect.Put(l.over[own], n, denial.Broken)
 		}
 		return whole.Denying(denial)
 	}
@@ -223,7 +222,7 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 	if weight > policy.MaxSetBytes {
 		why := fmt.Sprintf("the workload's policies take more than %d MiB, as sent or as compiled; select it with fewer "+
 			"or smaller ones", policy.MaxSetBytes>>20)
-		l.over[own] = lazymap.Put(l.over[own], n, why)
+		l.over[own] = collect.Put(l.over[own], n, why)
 		return whole.Denying(policy.OverLimit(own, why))
 	}
 	denials := map[string]*policy.Authorization{}
@@ -232,7 +231,7 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 			denials[namespace] = l.closed[namespace]
 		} else if ofGuests[namespace] > share {
 			why := fmt.Sprintf("the namespace's policies take more than its share of this waypoint, %d KiB", share>>10)
-			l.over[namespace] = lazymap.Put(l.over[namespace], n, why)
+			l.over[namespace] = collect.Put(l.over[namespace], n, why)
 			denials[namespace] = policy.OverLimit(namespace, why)
 		}
 	}

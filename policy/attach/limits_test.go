@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/policies/frontend"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/envoy"
+	"github.com/chancery-project/chancery/policy/parse"
 )
 
 type limited struct {
@@ -19,14 +19,14 @@ type limited struct {
 }
 
 func newLimited(t *testing.T) limited {
-	a := attach.NewWith(frontend.Parser{}.Resolver(), policy.Mesh{TrustDomains: []string{"td"}})
+	a := attach.NewWith(parse.Parser{}.Resolver(), policy.Mesh{TrustDomains: []string{"td"}})
 	a.Limit()
 	return limited{a, t}
 }
 
 func (l limited) put(group, kind, namespace, name, spec string) policy.Object {
 	l.t.Helper()
-	o := frontend.Parser{}.ParseJSON(fmt.Appendf(nil,
+	o := parse.Parser{}.ParseJSON(fmt.Appendf(nil,
 		`{"apiVersion":%q,"kind":%q,"metadata":{"namespace":%q,"name":%q},"spec":{%s}}`,
 		group, kind, namespace, name, spec), "")
 	l.Put("", o)

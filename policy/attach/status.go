@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -184,7 +184,7 @@ func (a *Attacher) shadowed(
 	}
 	if n > 0 {
 		warn("spec.selector", "ignored for %d of %s, which an older %s selects, such as %s",
-			n, human.Count(attached, "workload"), peerKind, by)
+			n, text.Count(attached, "workload"), peerKind, by)
 	}
 }
 

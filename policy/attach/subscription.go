@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -108,7 +108,7 @@ func (n *node) names() []string {
 	if len(n.users) == 0 {
 		return []string{n.workload.Name}
 	}
-	return lists.Distinct(lists.Map(n.users, func(s *Subscription) string { return s.name }))
+	return collect.Distinct(collect.Map(n.users, func(s *Subscription) string { return s.name }))
 }
 
 // named returns the node's workload under one of its names.

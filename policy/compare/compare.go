@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -156,7 +156,7 @@ func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int
 		result: Result{Changed: map[policy.Outcome]Count{}}, listed: map[portPeer]int{},
 		changed: map[portOutcome][]span{}}
 	b := &budget{ctx: ctx, left: o.MaxSteps}
-	known := lists.Map(c.Workload.Ports, func(port workloads.Port) uint16 { return port.Number })
+	known := collect.Map(c.Workload.Ports, func(port workloads.Port) uint16 { return port.Number })
 	ports := witness.Ports(known, c.Old.Set(), c.New.Set())
 	slices.Sort(ports)
 	t.result.Pairs = len(ports) * len(peers.list)
@@ -170,7 +170,7 @@ func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int
 		s := &search{tally: t, capability: capability(ports[0]), linkerd: o.Capability == policy.Linkerd,
 			seen: map[string]bool{}}
 		alike := func(port uint16) bool { return capability(port) == s.capability }
-		s.ports = lists.Filter(ports, alike)
+		s.ports = collect.Filter(ports, alike)
 		ports = slices.DeleteFunc(ports, alike)
 		s.shapes = newShapes(s, peers, b)
 		s.wide = c.settings || s.allows[0] != s.allows[1] || slices.ContainsFunc(s.ports, func(port uint16) bool {

@@ -6,7 +6,7 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -103,7 +103,7 @@ func stemsOf(clause policy.Clause) map[axis][]stem {
 			axes = append(axes, axis{field: m.Field, segment: i})
 		}
 		for _, a := range axes {
-			stems := lists.Map(m.Values, func(v policy.Value) stem { return stemOf(a, v) })
+			stems := collect.Map(m.Values, func(v policy.Value) stem { return stemOf(a, v) })
 			if len(stems) > 0 && !slices.Contains(stems, stem{}) {
 				out[a] = stems
 			}
@@ -172,7 +172,7 @@ func (o *overlaps) with(axes map[axis][]stem) []*shape {
 	least := len(o.list)
 	for a, stems := range axes {
 		found := o.compatible(a, stems)
-		n := len(o.list) - o.constrained[a] + lists.Sum(found, func(some []stem) int { return len(some) })
+		n := len(o.list) - o.constrained[a] + collect.Sum(found, func(some []stem) int { return len(some) })
 		if n < least {
 			best = found
 			on = a
@@ -188,7 +188,7 @@ func (o *overlaps) with(axes map[axis][]stem) []*shape {
 			positions = append(positions, s.shape)
 		}
 	}
-	return lists.Map(lists.Distinct(positions), func(i int) *shape { return o.list[i] })
+	return collect.Map(collect.Distinct(positions), func(i int) *shape { return o.list[i] })
 }
 
 // compatible returns the runs of an axis whose stems can start the same text as one of the given stems.

@@ -7,7 +7,7 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/trust"
@@ -64,7 +64,7 @@ func (a spans) after(position int) int {
 }
 
 func (a spans) size() int {
-	return lists.Sum(a, func(s span) int { return s.to - s.from })
+	return collect.Sum(a, func(s span) int { return s.to - s.from })
 }
 
 // Fields of identity that only grants test.

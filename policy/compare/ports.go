@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
 )
@@ -82,7 +82,7 @@ func grantClauses(g *policy.Grant, mesh *policy.Mesh) (out []policy.Clause) {
 	case policy.ClientsAll:
 		identities = []policy.Clause{nil}
 	case policy.ClientsListed:
-		names := lists.Map(g.Names, policy.StringValue)
+		names := collect.Map(g.Names, policy.StringValue)
 		for _, m := range []policy.Match{
 			{Field: policy.FieldPrincipal, Values: g.Principals(mesh)}, {Field: fieldDNS, Values: names},
 		} {
@@ -110,7 +110,7 @@ func grantClauses(g *policy.Grant, mesh *policy.Mesh) (out []policy.Clause) {
 		networks = append(networks, policy.Clause{whole})
 	}
 	for _, identity := range identities {
-		for _, network := range lists.OrZero(networks) {
+		for _, network := range collect.OrZero(networks) {
 			out = append(out, slices.Concat(identity, network))
 		}
 	}
@@ -126,8 +126,8 @@ func requestsOf(route *policy.Route) (out []request) {
 	// Envoy drops the conditions that it cannot evaluate, and denies what the rest match.
 	pathBinds := len(route.EnvoyProblems()) == 0
 	for _, rule := range route.Rules {
-		for _, m := range lists.OrZero(rule.Matches) {
-			for _, host := range lists.OrZero(route.Hosts) {
+		for _, m := range collect.OrZero(rule.Matches) {
+			for _, host := range collect.OrZero(route.Hosts) {
 				out = append(out, requestOf(m, host, pathBinds))
 			}
 		}
@@ -218,7 +218,7 @@ func examples(v policy.Value) []policy.Value {
 	if v.Type != policy.Regex {
 		return []policy.Value{v}
 	}
-	return lists.Map(witness.Examples(v.Text), exact)
+	return collect.Map(witness.Examples(v.Text), exact)
 }
 
 // queriesOf returns query strings that have all the parameters: one with the first example of each, and one for each

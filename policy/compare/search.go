@@ -4,7 +4,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/trust"
@@ -66,7 +66,7 @@ func (s *search) run() {
 // combine tries the changed rules together with the rules that overlap them.
 func (s *search) combine(allowing []*shape) {
 	var index overlapIndex
-	granting := lists.Filter(allowing, func(h *shape) bool { return h.grants && h.clause != nil })
+	granting := collect.Filter(allowing, func(h *shape) bool { return h.grants && h.clause != nil })
 	for _, h := range s.list {
 		if len(h.changed) == 0 || s.budget.out() {
 			continue
@@ -102,7 +102,7 @@ func (s *search) combine(allowing []*shape) {
 
 func (s *search) variants(h *shape) iter.Seq[witness.Probe] {
 	return func(yield func(witness.Probe) bool) {
-		queries := lists.OrZero(h.queries)
+		queries := collect.OrZero(h.queries)
 		for p := range witness.Variants(h.clause, h.set) {
 			for _, p.Parameters = range queries {
 				if !s.budget.spend(1) || !yield(p) {
@@ -248,10 +248,10 @@ func (s *search) matching(p *witness.Probe) []*shape {
 	found := s.layer.All(s.facts(p, s.sides[1].Set()))
 	if s.wide { // the sets may read paths and tokens differently
 		found = append(found, s.layer.All(s.facts(p, s.sides[0].Set()))...)
-		found = lists.Distinct(found)
+		found = collect.Distinct(found)
 	}
 	s.budget.spend(len(found))
-	return lists.Map(found, func(n int) *shape { return s.list[n] })
+	return collect.Map(found, func(n int) *shape { return s.list[n] })
 }
 
 // try compares a probe on every port and from every peer for which a changed rule matches it. It reports whether the
@@ -312,7 +312,7 @@ func (s *search) classes(some span, matching []*shape) []int {
 		cuts = append(cuts, h.cuts[from:to]...)
 	}
 	s.budget.spend((len(matching) + len(cuts)) / 8)
-	return lists.Distinct(cuts)
+	return collect.Distinct(cuts)
 }
 
 // decide compares the first peer of each class, on behalf of the whole class.

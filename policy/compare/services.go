@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -33,5 +33,5 @@ func (p *Pair) services() []string {
 			all = append(all, other)
 		}
 	}
-	return lists.Distinct(all)
+	return collect.Distinct(all)
 }

@@ -4,8 +4,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -91,8 +90,8 @@ func (s *shapes) addPolicy(side int, set *policy.Set, p *policy.Enforced) {
 	s.allows[side] = s.allows[side] || allows
 	owner := p.Ref.String() + " " + string(p.Action) + " " + string(p.Authorization.Action) + " " + p.Provider
 	for _, r := range p.Rules {
-		for _, from := range lists.OrZero(r.From) {
-			for _, to := range lists.OrZero(r.To) {
+		for _, from := range collect.OrZero(r.From) {
+			for _, to := range collect.OrZero(r.To) {
 				w := s.add(side, set, owner, slices.Concat(from, to, r.When), request{})
 				if w == nil {
 					return
@@ -202,7 +201,7 @@ func (h *shape) add(w *way) {
 		h.anyPort = append(h.anyPort, w.peers...)
 	}
 	for _, port := range w.ports {
-		h.byPort = lazymap.Put(h.byPort, port, append(h.byPort[port], w.peers...))
+		h.byPort = collect.Put(h.byPort, port, append(h.byPort[port], w.peers...))
 	}
 }
 
@@ -213,5 +212,5 @@ func (h *shape) seal() {
 	for port, s := range h.byPort {
 		h.byPort[port] = union(s)
 	}
-	h.cuts = lists.Distinct(h.cuts)
+	h.cuts = collect.Distinct(h.cuts)
 }

@@ -22,9 +22,9 @@ import (
 
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
-	"github.com/chancery-project/chancery/policy/conformance"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/istio"
+	"github.com/chancery-project/chancery/policy/policytest"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -179,7 +179,7 @@ func (w *world) validate(t *testing.T, tool string, listeners []*listenerv3.List
 // TestConformanceIsAccepted checks that Envoy accepts the config compiled from Istio's conformance inputs, cycling
 // through the mTLS and path normalization modes.
 func TestConformanceIsAccepted(t *testing.T) {
-	files, err := filepath.Glob(filepath.Join(conformance.ConformanceDir(t, ""), "istio-authz-*", "*-in.yaml"))
+	files, err := filepath.Glob(filepath.Join(policytest.ConformanceDir(t, ""), "istio-authz-*", "*-in.yaml"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no inputs: %v", err)
 	}

@@ -22,9 +22,9 @@ import (
 
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
-	"github.com/chancery-project/chancery/policy/conformance"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/istio"
+	"github.com/chancery-project/chancery/policy/policytest"
 )
 
 // simpleCustom is the input of those cases that have none of their own.
@@ -141,7 +141,7 @@ func TestConformanceTCP(t *testing.T) {
 // conform compares the compiled filters structurally with Istio's expected output, after asUpstream has undone the
 // intentional differences.
 func conform(t *testing.T, folder string, filters func(*envoy.Config) []proto.Message, empty func() proto.Message) {
-	dir := conformance.ConformanceDir(t, folder)
+	dir := policytest.ConformanceDir(t, folder)
 	passed := 0
 	cases := 0
 	byInput := expected(t, dir)

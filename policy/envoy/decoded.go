@@ -9,8 +9,8 @@ import (
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
-	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // decoder returns the filter that computes a path's decoded forms. It has no script unless a rule matches on them.

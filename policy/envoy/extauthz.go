@@ -20,7 +20,6 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -193,7 +192,7 @@ func grpc(name string, p policy.Provider, agent AgentProvider) *corev3.GrpcServi
 		g.InitialMetadata = append(g.InitialMetadata, &corev3.HeaderValue{Key: key, Value: value})
 	}
 	if agent.BehindZtunnel {
-		tell(waypoint.WaypointPeerKey, "%FILTER_STATE("+waypoint.WaypointPeerKey+":PLAIN)%")
+		tell(WaypointPeerKey, "%FILTER_STATE("+WaypointPeerKey+":PLAIN)%")
 	}
 	if p.Type != "agent" {
 		s.Authority = host(p)

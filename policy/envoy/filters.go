@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -148,9 +148,9 @@ func (f filter) listener() (*listenerv3.ListenerFilter, error) {
 
 // encode sets HTTP and TCP from the stacks.
 func (c *Config) encode() (err error) {
-	c.HTTP, err = lists.TryMap(c.http.filters(true), filter.http)
+	c.HTTP, err = collect.TryMap(c.http.filters(true), filter.http)
 	if err == nil {
-		c.TCP, err = lists.TryMap(c.tcp.filters(false), filter.network)
+		c.TCP, err = collect.TryMap(c.tcp.filters(false), filter.network)
 	}
 	return err
 }

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
+	"github.com/chancery-project/chancery/policy/gateway"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // The filters alone must hold, because the owner of an Envoy writes its listener.

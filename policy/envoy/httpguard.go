@@ -6,7 +6,7 @@ import (
 	filterv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/wasm/v3"
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 
-	"github.com/chancery-project/chancery/internal/lib/wasm/httpguard"
+	"github.com/chancery-project/chancery/policy/wasm/httpguard"
 )
 
 // HTTPGuard returns a network filter that closes a connection whose first line is an HTTP request. A port whose

@@ -14,7 +14,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
 )
@@ -104,7 +104,7 @@ func provider(r policy.JWTRule) *jwtv3.JwtProvider {
 // SpaceDelimited returns the sorted names of claims that hold space-separated lists: the standard ones and the rule's
 // own.
 func SpaceDelimited(r policy.JWTRule) []string {
-	return lists.Distinct(append([]string{"permission", "scope"}, r.SpaceDelimitedClaims...))
+	return collect.Distinct(append([]string{"permission", "scope"}, r.SpaceDelimitedClaims...))
 }
 
 // nobody is the key of jwt.NoKeys. Envoy rejects a filter whose key set has no usable key, and the whole update with

@@ -18,10 +18,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
-	"github.com/chancery-project/chancery/internal/policies/gateway/hcm"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // ListenerOptions configures Listener.
@@ -113,7 +112,7 @@ func Inspectors(m policy.Mode, p Protocol) ([]*listenerv3.ListenerFilter, error)
 	if p == ProtocolAuto {
 		inspectors = append(inspectors, filter{kind: "http_inspector", message: &inspecthttpv3.HttpInspector{}})
 	}
-	return lists.TryMap(inspectors, filter.listener)
+	return collect.TryMap(inspectors, filter.listener)
 }
 
 // httpFilters returns the port's connection manager. It sets X-Forwarded-Client-Cert to the verified caller and
@@ -141,7 +140,7 @@ func httpFilters(e *policy.Effective, c *Config, o ListenerOptions) ([]*listener
 		SetCurrentClientCertDetails: &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{Uri: true},
 	}
 	w := &e.Set().Workload
-	hcm.AdaptToGateway(m, gateway.Of(w.Labels, w.IsIngress()))
+	AdaptToGateway(m, gateway.Of(w.Labels, w.IsIngress()))
 	PathNormalization(e.Set().Paths(), m)
 	f, err := filter{kind: "http_connection_manager", message: m}.network()
 	return []*listenerv3.Filter{f}, err

@@ -8,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
-	meshconfig "github.com/chancery-project/chancery/policy/istio/mesh"
+	"github.com/chancery-project/chancery/policy/istio/meshconfig"
 )
 
 // TestOddObjectsAreAccepted checks that Envoy accepts every unusual object that the parser accepts. Otherwise one such

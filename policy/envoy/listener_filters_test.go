@@ -19,9 +19,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // authorizer is an ext_authz provider that allows requests with the header x-ok, and records each call.

@@ -8,9 +8,9 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/re2"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/re2"
 )
 
 // rbacIdentity returns the matcher for a peer identity field: Istio's regular expression, or an equivalent without one
@@ -33,7 +33,7 @@ func authenticated(s *matcherv3.StringMatcher) *rbacv3.Principal {
 
 // all matches if every matcher does.
 func all(of ...*matcherv3.StringMatcher) *rbacv3.Principal {
-	return andIDs(lists.Map(of, authenticated))
+	return andIDs(collect.Map(of, authenticated))
 }
 
 func wholeID(v policy.Value) (*rbacv3.Principal, error) {

@@ -10,8 +10,8 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
-	"github.com/chancery-project/chancery/internal/lib/re2"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/re2"
 )
 
 // fitsID reports whether principal p matches a peer's ID, following Envoy's documented semantics.

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // TokenMetadata is the metadata namespace of claims. jwt_authn uses it whatever the filter is named.
@@ -50,7 +50,7 @@ func (w writer) permission(m policy.Match, values []policy.Value) (*rbacv3.Permi
 		//lint:ignore SA1019 as in claimOf
 		return &rbacv3.Permission{Rule: &rbacv3.Permission_Metadata{Metadata: rbacMetadata(m.Key[0], v, m.Key[1])}}, nil
 	}
-	or, err := lists.TryMap(values, func(v policy.Value) (*rbacv3.Permission, error) { return w.permissionValue(m, v) })
+	or, err := collect.TryMap(values, func(v policy.Value) (*rbacv3.Permission, error) { return w.permissionValue(m, v) })
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (w writer) principal(m policy.Match, values []policy.Value) (*rbacv3.Princi
 	case policy.FieldClaim:
 		return claim(values, m.Key...)
 	}
-	or, err := lists.TryMap(values, func(v policy.Value) (*rbacv3.Principal, error) { return w.principalValue(m, v) })
+	or, err := collect.TryMap(values, func(v policy.Value) (*rbacv3.Principal, error) { return w.principalValue(m, v) })
 	if err != nil {
 		return nil, err
 	}

@@ -10,10 +10,9 @@ import (
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
-	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // badCustom is the name suffix of rules that deny because their provider is unusable.
@@ -93,7 +92,7 @@ func (s *stack) behindZtunnel() {
 	}
 	for _, policies := range all {
 		for _, p := range policies {
-			waypoint.AdaptToWaypoint(p.Principals...)
+			AdaptToWaypoint(p.Principals...)
 		}
 	}
 }
@@ -164,7 +163,7 @@ func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as polic
 
 func (c *Config) problem(p *policy.Enforced, field, message string) {
 	x := policy.Problem{Field: p.Ref.String() + ": " + field, Message: message}
-	c.Problems = lists.AppendNew(c.Problems, x)
+	c.Problems = collect.AppendNew(c.Problems, x)
 }
 
 // strict denies peers without an identity on the ports that are STRICT.

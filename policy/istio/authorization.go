@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -74,7 +74,7 @@ func rule(n node, a *policy.Authorization, h head) policy.Rule {
 		}
 		out.From = append(out.From, c)
 	}
-	out.To = lists.Map(entries(n, "to", "operation", maxList), operation)
+	out.To = collect.Map(entries(n, "to", "operation", maxList), operation)
 	for _, e := range n.objects("when", maxList) {
 		if m, ok := condition(e, h); ok {
 			out.When = append(out.When, m)

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/conformance"
+	"github.com/chancery-project/chancery/policy/policytest"
 )
 
 // rejectedFields has the field that each of Istio's errors is about, unless the error starts with that field's name.
@@ -38,7 +38,7 @@ func isAbout(want string, p policy.Problem) bool {
 
 // Each document with "_err" is rejected for the field that this error is about. The others are accepted.
 func TestConformanceValidation(t *testing.T) {
-	dir := conformance.ConformanceDir(t, "istio-validation")
+	dir := policytest.ConformanceDir(t, "istio-validation")
 	files, err := filepath.Glob(filepath.Join(dir, "*.yaml"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no files in %s: %v", dir, err)
@@ -104,7 +104,7 @@ func TestConformanceInputs(t *testing.T) {
 	type input struct{ source, spec string }
 	byModel := map[string]input{}
 	for _, folder := range []string{"istio-authz-http", "istio-authz-tcp", "istio-ambient"} {
-		files, _ := filepath.Glob(filepath.Join(conformance.ConformanceDir(t, folder), "*-in.yaml"))
+		files, _ := filepath.Glob(filepath.Join(policytest.ConformanceDir(t, folder), "*-in.yaml"))
 		if len(files) == 0 {
 			t.Fatalf("no inputs in %s", folder)
 		}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -22,7 +22,7 @@ func request(spec node, h head) *policy.RequestAuthentication {
 	spec.known("selector", "targetRef", "targetRefs", "jwtRules")
 	h.noDryRun(spec.r, "a "+KindRequest)
 	q := &policy.RequestAuthentication{Ref: h.ref, Created: h.created, Target: target(spec, h, true)}
-	q.Rules = lists.Map(spec.objects("jwtRules", maxList), jwtRule)
+	q.Rules = collect.Map(spec.objects("jwtRules", maxList), jwtRule)
 	return q
 }
 
@@ -109,7 +109,7 @@ func (n node) required(field string) string {
 
 // keys reads where a rule's keys are. The CustomResourceDefinition has jwks_uri as well.
 func keys(n node, out *policy.JWTRule) {
-	given := lists.Count([]string{"jwksUri", "jwks_uri", "jwks"}, n.has)
+	given := collect.Count([]string{"jwksUri", "jwks_uri", "jwks"}, n.has)
 	if given > 1 {
 		n.r.fail(n.at, "only one of jwks and jwksUri can be set")
 	}

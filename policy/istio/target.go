@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -31,7 +31,7 @@ func target(spec node, h head, refs bool) policy.Target {
 	if !refs {
 		return t
 	}
-	given := lists.Count([]string{"selector", "targetRef", "targetRefs"}, func(f string) bool { return !spec.empty(f) })
+	given := collect.Count([]string{"selector", "targetRef", "targetRefs"}, func(f string) bool { return !spec.empty(f) })
 	if given > 1 {
 		spec.r.fail(spec.at, "only one of selector, targetRef and targetRefs can be set")
 	}

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -180,7 +180,7 @@ func (p *pass) take(r *rule, f found) *bad {
 	case f.header != "":
 		p.remove(f.header)
 	case f.param != "":
-		p.outcome.RemoveParams = lists.AppendNew(p.outcome.RemoveParams, f.param)
+		p.outcome.RemoveParams = collect.AppendNew(p.outcome.RemoveParams, f.param)
 	}
 	p.claims = r.normalised(t.claims)
 	return nil
@@ -209,7 +209,7 @@ func (p *pass) remove(name string) {
 	}
 	p.own()
 	delete(p.request.Headers, name)
-	p.outcome.RemoveHeaders = lists.AppendNew(p.outcome.RemoveHeaders, name)
+	p.outcome.RemoveHeaders = collect.AppendNew(p.outcome.RemoveHeaders, name)
 }
 
 func (p *pass) add(name, value string) {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -75,7 +75,7 @@ func (x *coverIndex) file(t term, rule int) {
 	case kindExcludes:
 		x.file(term{t.field, t.key, kindExcluder, ""}, rule)
 	case policy.Prefix, policy.Suffix, policy.Network:
-		x.lengths[group] = lists.AppendNew(x.lengths[group], len(t.text))
+		x.lengths[group] = collect.AppendNew(x.lengths[group], len(t.text))
 	}
 }
 
@@ -94,7 +94,7 @@ func conditionsOf(target policy.Target, way policy.Clause) [][]term {
 	for i := range way {
 		m := &way[i]
 		for part := range parts(m.Field) {
-			terms := lists.Map(m.Values, func(v policy.Value) term { return termOf(m, v, part) })
+			terms := collect.Map(m.Values, func(v policy.Value) term { return termOf(m, v, part) })
 			if terms != nil {
 				out = append(out, terms)
 			}

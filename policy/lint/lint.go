@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -170,8 +170,8 @@ func eachMatch(a *policy.Authorization, f func(*policy.Match)) {
 
 // combos returns each way in which a rule can match: one clause of from, one of to, and when.
 func combos(r policy.Rule) (out []policy.Clause) {
-	for _, from := range lists.OrZero(r.From) {
-		for _, to := range lists.OrZero(r.To) {
+	for _, from := range collect.OrZero(r.From) {
+		for _, to := range collect.OrZero(r.To) {
 			out = append(out, slices.Concat(from, to, r.When))
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -50,7 +50,7 @@ var (
 )
 
 func addrs(texts ...string) []netip.Addr {
-	return lists.Map(texts, netip.MustParseAddr)
+	return collect.Map(texts, netip.MustParseAddr)
 }
 
 func mustIDs(texts ...string) (all []trust.ID) {
@@ -68,13 +68,13 @@ func mustIDs(texts ...string) (all []trust.ID) {
 func IDs() []trust.ID { return append([]trust.ID(nil), ids...) }
 
 func prefixes(texts ...string) []netip.Prefix {
-	return lists.Map(texts, netip.MustParsePrefix)
+	return collect.Map(texts, netip.MustParsePrefix)
 }
 
 // fields are all of the model's.
 var fields = []field{
 	{field: policy.FieldPrincipal, types: text, places: "from", when: true, notCustom: true, texts: func() []string {
-		return lists.Map(ids, func(id trust.ID) string { return strings.TrimPrefix(id.String(), "spiffe://") })
+		return collect.Map(ids, func(id trust.ID) string { return strings.TrimPrefix(id.String(), "spiffe://") })
 	}()},
 	{field: policy.FieldNamespace, types: text, places: "from", when: true, notCustom: true, texts: []string{"foo", "bar", "foo-x", "x-foo"}},
 	{field: policy.FieldServiceAccount, types: []string{policy.Exact}, places: "from", when: true, notCustom: true,

@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -271,7 +271,7 @@ func parseText(line string) (*Record, error) {
 	if !ok {
 		return nil, fmt.Errorf(
 			"it has %s; Envoy's default format has 13 and Istio's has 22; use JSON for any other format",
-			human.Count(len(fields), "field"))
+			text.Count(len(fields), "field"))
 	}
 	get := map[string]string{}
 	for i, name := range names {

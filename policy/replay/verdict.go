@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/trust"
@@ -61,14 +61,14 @@ func (j *Judge) see(p *witness.Probe) {
 			j.claims = append(j.claims, p.Claims)
 		}
 	}
-	j.source = lists.AppendNew(j.source, p.Source)
+	j.source = collect.AppendNew(j.source, p.Source)
 	if p.Remote.IsValid() && !slices.Contains(j.remote, p.Remote) {
 		j.remote = append(j.remote, p.Remote)
 	}
 	if p.Destination.IsValid() && !slices.Contains(j.destination, p.Destination) {
 		j.destination = append(j.destination, p.Destination)
 	}
-	j.names = lists.AppendNew(j.names, p.ServerName)
+	j.names = collect.AppendNew(j.names, p.ServerName)
 	same := func(m map[string]map[string]string) bool { return reflect.DeepEqual(m, p.Metadata) }
 	if p.Metadata != nil && !slices.ContainsFunc(j.metadata, same) {
 		j.metadata = append(j.metadata, p.Metadata)

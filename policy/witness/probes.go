@@ -9,10 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -160,8 +159,8 @@ func withToken(rule policy.JWTRule) Probe {
 // probesOf makes the probes of one rule, up to just over maxProbes.
 func probesOf(rule policy.Rule, set *policy.Set) []Probe {
 	var out []Probe
-	for _, from := range lists.OrZero(rule.From) {
-		for _, to := range lists.OrZero(rule.To) {
+	for _, from := range collect.OrZero(rule.From) {
+		for _, to := range collect.OrZero(rule.To) {
 			for p := range Variants(slices.Concat(from, to, rule.When), set) {
 				if out = append(out, p); len(out) > maxProbes {
 					return out
@@ -329,7 +328,7 @@ func anyIssuer(set *policy.Set, def string) string {
 }
 
 func (p *Probe) header(name, v string) {
-	p.Headers = lazymap.Put(p.Headers, name, []string{v})
+	p.Headers = collect.Put(p.Headers, name, []string{v})
 }
 
 func (p *Probe) claim(path []string, v any) {
@@ -353,7 +352,7 @@ func (p *Probe) metadata(key []string, v string) {
 	if len(key) < 2 {
 		return
 	}
-	p.Metadata = lazymap.Put(p.Metadata, key[0], lazymap.Put(p.Metadata[key[0]], key[1], v))
+	p.Metadata = collect.Put(p.Metadata, key[0], collect.Put(p.Metadata[key[0]], key[1], v))
 }
 
 // Text returns a text that fits a value.
@@ -395,7 +394,7 @@ func Ports(known []uint16, sets ...*policy.Set) []uint16 {
 			}
 		}
 	}
-	out = lists.Distinct(out)
+	out = collect.Distinct(out)
 	if len(known) == 0 {
 		other := uint16(8080)
 		for _, port := range out {

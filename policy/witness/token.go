@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -47,7 +47,7 @@ func listed(claims map[string]any, more []string) map[string]any {
 	out := maps.Clone(claims)
 	for _, name := range append([]string{"scope", "permission"}, more...) {
 		if s, ok := out[name].(string); ok {
-			out[name] = lists.Map(strings.Fields(s), func(word string) any { return word })
+			out[name] = collect.Map(strings.Fields(s), func(word string) any { return word })
 		}
 	}
 	return out

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // Unsaid lists, once each, the attributes that a set's policies check and a real request has, but the query omits, such

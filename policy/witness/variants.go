@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -126,7 +126,7 @@ func Outside(n netip.Prefix) []netip.Addr {
 		b[i/8] |= 0x80 >> (i % 8)
 	}
 	last, _ := netip.AddrFromSlice(b)
-	return lists.Filter([]netip.Addr{last.Next(), n.Masked().Addr().Prev()}, netip.Addr.IsValid)
+	return collect.Filter([]netip.Addr{last.Next(), n.Masked().Addr().Prev()}, netip.Addr.IsValid)
 }
 
 func (p *Probe) address(f policy.Field) netip.Addr {

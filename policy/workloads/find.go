@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -45,7 +45,7 @@ func Find(all []*Workload, name string) (*Workload, error) {
 		func(w *Workload) bool { return w.ServiceAccount == short },
 		func(w *Workload) bool { return w.Labels["app"] == short },
 	} {
-		found := lists.Filter(all, func(w *Workload) bool { return w.Namespace == namespace && by(w) })
+		found := collect.Filter(all, func(w *Workload) bool { return w.Namespace == namespace && by(w) })
 		switch {
 		case len(found) > 0 && !slices.ContainsFunc(found, func(w *Workload) bool { return !w.same(found[0]) }):
 			return found[0], nil // policies cannot distinguish it from the others
@@ -58,7 +58,7 @@ func Find(all []*Workload, name string) (*Workload, error) {
 		return nil, fmt.Errorf("unknown workload %s: no workloads were loaded; give files with Pods, Deployments or "+
 			"Workloads", name)
 	}
-	near := lists.Filter(all, func(w *Workload) bool { return w.Namespace == namespace })
+	near := collect.Filter(all, func(w *Workload) bool { return w.Namespace == namespace })
 	if near == nil {
 		near = all
 	}
@@ -74,7 +74,7 @@ func describe(all []*Workload) string {
 		}
 		names = append(names, s)
 	}
-	return strings.Join(human.First(names, maxNamed), ", ")
+	return strings.Join(text.First(names, maxNamed), ", ")
 }
 
 // MayMatch reports whether Find would consider a pod's workload for a name, so that other pods need not be loaded.

@@ -8,8 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -65,7 +64,7 @@ func DescribePod(data []byte) (*policy.Pod, error) {
 	}
 	for _, key := range podAnnotations {
 		if value, ok := o.Metadata.Annotations[key]; ok {
-			pod.Annotations = lazymap.Put(pod.Annotations, key, value)
+			pod.Annotations = collect.Put(pod.Annotations, key, value)
 		}
 	}
 	for _, c := range slices.Concat(o.Spec.Containers, o.Spec.InitContainers) {
@@ -79,7 +78,7 @@ func (c *probedContainer) describe(pod *policy.Pod) {
 	for _, p := range c.Ports {
 		if p.Name != "" && p.ContainerPort != 0 && cmp.Or(p.Protocol, "TCP") == "TCP" {
 			named[p.Name] = p.ContainerPort
-			pod.PortNames = lazymap.Put(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.ContainerPort))
+			pod.PortNames = collect.Put(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.ContainerPort))
 		}
 	}
 	for _, probe := range []httpProbe{c.LivenessProbe, c.ReadinessProbe, c.StartupProbe} {
@@ -90,7 +89,7 @@ func (c *probedContainer) describe(pod *policy.Pod) {
 		port := cmp.Or(named[get.Port.StrVal], uint16(get.Port.IntVal))
 		path, _, _ := strings.Cut(get.Path, "?")
 		if path = "/" + strings.TrimPrefix(path, "/"); port != 0 {
-			pod.Probes = lazymap.Put(pod.Probes, port, lists.Distinct(append(pod.Probes[port], path)))
+			pod.Probes = collect.Put(pod.Probes, port, collect.Distinct(append(pod.Probes[port], path)))
 		}
 	}
 }

@@ -10,11 +10,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // APIVersion and Kind of a Workload document.
@@ -66,7 +65,7 @@ func (w *Workload) Listens(port uint16) bool {
 
 // Known describes the declared ports.
 func (w *Workload) Known() string {
-	all := lists.Map(w.Ports, func(p Port) string { return strconv.Itoa(int(p.Number)) })
+	all := collect.Map(w.Ports, func(p Port) string { return strconv.Itoa(int(p.Number)) })
 	return strings.Join(all, ", ")
 }
 
@@ -97,19 +96,19 @@ func (o *object) workload() (*Workload, error) {
 	var pod policy.Pod
 	for _, key := range podAnnotations {
 		if value, ok := o.Metadata.Annotations[key]; ok {
-			pod.Annotations = lazymap.Put(pod.Annotations, key, value)
+			pod.Annotations = collect.Put(pod.Annotations, key, value)
 		}
 	}
 	for i, p := range o.Ports {
 		w.Ports = append(w.Ports, p.Port)
 		if p.Name != "" {
-			pod.PortNames = lazymap.Put(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.Number))
+			pod.PortNames = collect.Put(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.Number))
 		}
 		for _, path := range p.Probes {
 			if !strings.HasPrefix(path, "/") || strings.Contains(path, "?") {
 				return nil, fmt.Errorf("ports[%d].probes has %q; it should be a path such as /ready", i, path)
 			}
-			pod.Probes = lazymap.Put(pod.Probes, p.Number, lists.Distinct(append(pod.Probes[p.Number], path)))
+			pod.Probes = collect.Put(pod.Probes, p.Number, collect.Distinct(append(pod.Probes[p.Number], path)))
 		}
 	}
 	if !reflect.ValueOf(pod).IsZero() {
@@ -352,7 +351,7 @@ next:
 		key := w.String()
 		for _, o := range seen[key] {
 			if o.same(w) {
-				o.Ports = lists.AppendNew(o.Ports, w.Ports...)
+				o.Ports = collect.AppendNew(o.Ports, w.Ports...)
 				o.pods = append(o.pods, w.pods...)
 				o.Pod = cmp.Or(o.Pod, w.Pod)
 				if o.Gateway != nil && len(o.Gateway.Services) == 0 {

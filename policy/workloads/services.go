@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -64,11 +64,11 @@ func (s *Services) Add(d yamldoc.Document, namespace string) (known bool, err er
 	if err != nil || s.seen[key] {
 		return true, err
 	}
-	s.seen = lazymap.Put(s.seen, key, true)
+	s.seen = collect.Put(s.seen, key, true)
 	if d.Kind == "Namespace" {
-		s.namespaces = lazymap.Put(s.namespaces, m.Name, m.Labels)
+		s.namespaces = collect.Put(s.namespaces, m.Name, m.Labels)
 	} else {
-		s.services = lazymap.Put(s.services, m.Namespace, append(s.services[m.Namespace], o))
+		s.services = collect.Put(s.services, m.Namespace, append(s.services[m.Namespace], o))
 	}
 	return true, nil
 }

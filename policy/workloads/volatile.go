@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -122,7 +122,7 @@ func Distinguish(all []*Workload, keys []string) []*Workload {
 				if !slices.Contains(keys, key) {
 					continue
 				}
-				one.Labels = lazymap.Put(one.Labels, key, value)
+				one.Labels = collect.Put(one.Labels, key, value)
 				if p.name != "" && identifiesPod(key) {
 					one.Name = p.name
 					one.owner = w.Name

@@ -16,9 +16,9 @@ import (
 	"github.com/chancery-project/chancery/api/istiosecurity"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
-	"github.com/chancery-project/chancery/policy/conformance"
 	"github.com/chancery-project/chancery/policy/istio"
-	"github.com/chancery-project/chancery/policy/ztunnel/evaluate"
+	"github.com/chancery-project/chancery/policy/policytest"
+	"github.com/chancery-project/chancery/policy/ztunnel/ztunneltest"
 )
 
 // goldenSet returns the effective policies of the workload that an input file targets.
@@ -80,7 +80,7 @@ var deviations = map[string]string{
 }
 
 func TestConformanceAmbient(t *testing.T) {
-	dir := conformance.ConformanceDir(t, "istio-ambient")
+	dir := policytest.ConformanceDir(t, "istio-ambient")
 	inputs, err := filepath.Glob(filepath.Join(dir, "*-in.yaml"))
 	if err != nil || len(inputs) == 0 {
 		t.Fatalf("no inputs in %s: %v", dir, err)
@@ -137,7 +137,7 @@ func differences(a, b []*istiosecurity.Authorization) int {
 			continue
 		}
 		for _, c := range connections() {
-			if evaluate.Matches(a[i], c) != evaluate.Matches(b[i], c) {
+			if ztunneltest.Matches(a[i], c) != ztunneltest.Matches(b[i], c) {
 				n++
 			}
 		}
@@ -146,8 +146,8 @@ func differences(a, b []*istiosecurity.Authorization) int {
 }
 
 // connections returns all combinations of the identities, addresses and ports in the inputs.
-func connections() []evaluate.Connection {
-	var out []evaluate.Connection
+func connections() []ztunneltest.Connection {
+	var out []ztunneltest.Connection
 	ids := []string{"", "spiffe://principal/ns/ns/sa/sa", "spiffe://cluster.local/ns/ns/sa/sa", "spiffe://cluster.local/ns/cfg/sa/sa-only", "spiffe://cluster.local/ns/default/sa/sa-not-only",
 		"spiffe://principal-prefix-x/ns/ns-prefix-a/sa/x-suffix-principal", "spiffe://from-mix-principal", "spiffe://cluster.local/ns/from-mix-ns/sa/x", "spiffe://cluster.local/ns/to-mix-ns/sa/x",
 		"spiffe://cluster.local/ns/only-l4-ns/sa/x", "spiffe://cluster.local/ns/when-l4-l7-ns/sa/x", "spiffe://cluster.local/ns/when-l4-ns/sa/x", "spiffe://cluster.local/ns/other/sa/other"}
@@ -155,7 +155,7 @@ func connections() []evaluate.Connection {
 		for _, source := range []string{"1.2.3.4", "5.6.7.8", "10.10.10.10", "20.20.20.20", "2.2.3.4", "90.168.10.1", "192.168.10.7"} {
 			for _, port := range []uint16{80, 91, 800, 8080, 9001, 9090, 9999} {
 				for _, to := range []string{"10.10.10.10", "90.10.10.10"} {
-					out = append(out, evaluate.Connection{Identity: id, Source: netip.MustParseAddr(source), Destination: netip.AddrPortFrom(netip.MustParseAddr(to), port)})
+					out = append(out, ztunneltest.Connection{Identity: id, Source: netip.MustParseAddr(source), Destination: netip.AddrPortFrom(netip.MustParseAddr(to), port)})
 				}
 			}
 		}

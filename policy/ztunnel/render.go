@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -186,11 +186,11 @@ func accounts(values []policy.Value) []*istiosecurity.ServiceAccountMatch {
 }
 
 func addresses(values []policy.Value) []*istiosecurity.Address {
-	return lists.Map(values, func(v policy.Value) *istiosecurity.Address {
+	return collect.Map(values, func(v policy.Value) *istiosecurity.Address {
 		return &istiosecurity.Address{Address: v.Net.Addr().AsSlice(), Length: uint32(v.Net.Bits())}
 	})
 }
 
 func ports(values []policy.Value) []uint32 {
-	return lists.Map(values, func(v policy.Value) uint32 { return uint32(v.Number) })
+	return collect.Map(values, func(v policy.Value) uint32 { return uint32(v.Number) })
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
-	"github.com/chancery-project/chancery/policy/ztunnel/evaluate"
+	"github.com/chancery-project/chancery/policy/ztunnel/ztunneltest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -124,7 +124,7 @@ spec: {selector: {matchLabels: {app: web}}, mtls: {mode: DISABLE}, portLevelMtls
 			c := Compile(e)
 			check := func(s string, want bool) {
 				q := query(t, s)
-				if got, by := evaluate.Decide(c.Authorizations, evaluate.Of(q)); got != want {
+				if got, by := ztunneltest.Decide(c.Authorizations, ztunneltest.Of(q)); got != want {
 					t.Errorf("ztunnel allows %s: %v (by %q), want %v; it has %v", s, got, by, want, c.Authorizations)
 				}
 				if d := e.Decide(q); (d.Outcome == policy.Allowed) != want {

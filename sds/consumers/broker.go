@@ -3,7 +3,7 @@ package consumers
 import (
 	"hash/fnv"
 
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // A broker has a row for each workload that it represents, because it keeps separate SVIDs and roots for each.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/lib/wait"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/ca/document/wait"
 )
 
 // noProcess is above the kernel's highest process ID.

@@ -12,10 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/lib/disk"
-	"github.com/chancery-project/chancery/internal/lib/strictjson"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/strictjson"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // format is the version of the file format.
@@ -73,7 +72,7 @@ func Open(c Config) (*Table, error) {
 	b := t.join()
 	t.mu.Unlock()
 	<-b.done
-	if b.err != nil && !disk.Faulty(b.err) {
+	if b.err != nil && !durable.Faulty(b.err) {
 		return nil, errors.Join(b.err, t.Close())
 	}
 	return t, nil
@@ -81,7 +80,7 @@ func Open(c Config) (*Table, error) {
 
 // hold locks the file against other processes. The kernel releases the lock when the process exits.
 func hold(path string) (*os.File, error) {
-	f, err := disk.Lock(path, 0)
+	f, err := durable.Lock(path, 0)
 	if errors.Is(err, sys.ErrLocked) {
 		return nil, fmt.Errorf("consumer table: %s is locked by another agent (%w); give each agent its own file",
 			path, sys.ErrLocked)
@@ -154,7 +153,7 @@ func (t *Table) write() {
 		t.dirty = false
 		t.mu.Unlock()
 		if err == nil {
-			err = disk.Bounded(t.file, func() error { return durable.Replace(t.file, data, 0o600) })
+			err = durable.Bounded(t.file, func() error { return durable.Replace(t.file, data, 0o600) })
 		}
 		if err == nil {
 			t.saveWriters(writers)

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/notify"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // Consumer is a snapshot of one row of the table.
@@ -56,7 +56,7 @@ func (t *Table) Consumers(podUID string) (all []Consumer) {
 				one.Generation = x.Generation
 			}
 		}
-		one.Rejections = lists.Map(c.Rejected, func(r rejection) Rejection { return Rejection{r.Name, r.Words} })
+		one.Rejections = collect.Map(c.Rejected, func(r rejection) Rejection { return Rejection{r.Name, r.Words} })
 		if one.Connected || len(one.SVIDs) > 0 {
 			all = append(all, one)
 		}

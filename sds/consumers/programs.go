@@ -5,10 +5,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/tlsprobe"
 )
 
 // This file has what the table knows about the programs behind its consumers, for the agent's probes and health.

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
-	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
 func TestNoProbeHidesAStaleReader(t *testing.T) {

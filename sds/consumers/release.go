@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // A consumer is released before its SVIDs expire only on positive evidence that it is gone. A closed stream or a

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Limits of a State.
@@ -112,7 +112,7 @@ func (t *Table) State(newest uint64) State {
 	})
 	s.Omitted = max(0, len(s.Details)-maxDetails)
 	s.Details = s.Details[:len(s.Details)-s.Omitted]
-	s.Held = lists.Map(slices.Sorted(maps.Keys(held)), func(key string) Held { return *held[key] })
+	s.Held = collect.Map(slices.Sorted(maps.Keys(held)), func(key string) Held { return *held[key] })
 	if len(s.Held) > maxHeld { // not expected in practice; keep those that expire last
 		slices.SortStableFunc(s.Held, func(a, b Held) int { return b.Until.Compare(a.Until) })
 		s.Held = s.Held[:maxHeld]

@@ -20,10 +20,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/disk"
-	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -159,8 +159,8 @@ func (t *Table) Close() error {
 	if last != nil {
 		<-last.done
 	}
-	disk.Prefixes{t.file}.Close()
-	return disk.Unlock(t.lock)
+	durable.Prefixes{t.file}.Close()
+	return durable.Unlock(t.lock)
 }
 
 // joinRow registers a stream of the consumer that r identifies.
@@ -466,7 +466,7 @@ func (t *Table) Run(ctx context.Context) error {
 	}
 	if b := t.look(t.now(), 0); b != nil {
 		<-b.done
-		if !disk.Faulty(b.err) {
+		if !durable.Faulty(b.err) {
 			return b.err
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/api/syncwire"
 )
 
 // A stream may lack an SVID for a quarter of that SVID's lifetime, within these bounds.

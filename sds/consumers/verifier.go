@@ -1,6 +1,6 @@
 package consumers
 
-import "github.com/chancery-project/chancery/internal/lib/pki/verifiers"
+import "github.com/chancery-project/chancery/trust/verifiers"
 
 // SetVerifier records which program the stream's process says it is. An unknown or guessed program does not replace a
 // known one, because a process may name itself on only one of its streams.

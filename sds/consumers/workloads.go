@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/delivered"
+	"github.com/chancery-project/chancery/health/delivered"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
+	"github.com/chancery-project/chancery/api/delivery"
 )
 
 // running is a process that never exits, because its start is not known.

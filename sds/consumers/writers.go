@@ -15,11 +15,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/lib/disk"
-	"github.com/chancery-project/chancery/internal/lib/sys"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // A process that writes its SVID to a directory stands for the program that reads the files, so it counts after it has
@@ -190,7 +189,7 @@ func (t *Table) saveWriters(data []byte) {
 	if bytes.Equal(data, t.savedWriters) {
 		return
 	}
-	err := disk.Bounded(t.writersFile(), func() error {
+	err := durable.Bounded(t.writersFile(), func() error {
 		if data != nil {
 			return durable.Replace(t.writersFile(), data, 0o600)
 		}

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
+	"github.com/chancery-project/chancery/api/delivery"
 )
 
 // writer describes a process that writes files. PID 0 has no cgroup, and this process's PID has one.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // executableOf identifies the file that a peer executes now. It is zero if that is unknown.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // Limit caps the connections of each Unix user except root. Any local user can connect to the socket, and each
@@ -49,5 +49,5 @@ func (l *Limit) leave(uid uint32) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lazymap.AddCount(l.conns, uid, -1)
+	collect.AddCount(l.conns, uid, -1)
 }

@@ -6,13 +6,13 @@ import (
 	"os"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
 func TestRootListensInAnotherUsersDirectory(t *testing.T) {
-	needs.NeedRoot(t)
+	testenv.NeedRoot(t)
 	t.Chdir(t.TempDir())
 	if err := errors.Join(os.Mkdir("private", 0o700), os.Mkdir("home", 0o755), os.Chown("home", 1, 1),
 		os.Symlink("../private", "home/link"), os.Lchown("home/link", 1, 1)); err != nil {

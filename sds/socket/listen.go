@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/disk"
-	"github.com/chancery-project/chancery/internal/lib/host"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/network"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // maxPath is the size of sun_path without the terminating NUL.
@@ -53,7 +53,7 @@ func ListenWithLock(path, lockFile string) (net.Listener, error) {
 	}
 	ln, err := bind(path)
 	if err != nil {
-		disk.Unlock(lock)
+		durable.Unlock(lock)
 		return nil, err
 	}
 	return &listener{Listener: ln, path: path, lock: lock}, nil
@@ -90,7 +90,7 @@ func (l *listener) Addr() net.Addr { return &net.UnixAddr{Name: l.path, Net: "un
 // each.
 func (l *listener) Close() error {
 	l.remove.Do(func() { sys.Remove(l.path) })
-	return errors.Join(l.Listener.Close(), ignoreClosed(disk.Unlock(l.lock)))
+	return errors.Join(l.Listener.Close(), ignoreClosed(durable.Unlock(l.lock)))
 }
 
 // ignoreClosed makes a second Close of the lock no error, besides the listener's own.
@@ -102,7 +102,7 @@ func ignoreClosed(err error) error {
 }
 
 func hold(path string) (*os.File, error) {
-	f, err := disk.Lock(path, sys.OpenNoFollow)
+	f, err := durable.Lock(path, sys.OpenNoFollow)
 	if errors.Is(err, sys.ErrLocked) {
 		return nil, errServed
 	}
@@ -113,8 +113,8 @@ func bind(path string) (net.Listener, error) {
 	if err := removeStale(path); err != nil {
 		return nil, fmt.Errorf("listening on socket %s: %w", path, err)
 	}
-	if host.IsSimulated() {
-		return host.Listen("unix", path)
+	if network.IsSimulated() {
+		return network.Listen("unix", path)
 	}
 	var ln *net.UnixListener
 	err := sys.At(path, func(name string) (err error) {

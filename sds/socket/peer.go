@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
-	"github.com/chancery-project/chancery/internal/lib/random"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/random"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // Peer is the process at the other end of a connection, as the kernel recorded it at connection time.

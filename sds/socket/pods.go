@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // maxPerPod limits the connections of one pod, so that it cannot exhaust the agent's file descriptors.
@@ -59,7 +59,7 @@ func (p *Pods) enter(c *peerConn) error {
 	if len(p.conns[uid]) >= maxPerPod {
 		return fmt.Errorf("pod %s already has %d connections", uid, maxPerPod)
 	}
-	p.conns = lazymap.Put(p.conns, uid, append(p.conns[uid], c))
+	p.conns = collect.Put(p.conns, uid, append(p.conns[uid], c))
 	return nil
 }
 

@@ -10,7 +10,7 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -21,7 +21,7 @@ func TestMistakesWithAVolumeAreNamed(t *testing.T) {
 	dir, err := os.MkdirTemp("", "adm")
 	check(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	w := &world{Server: apiserver.Start(t, ""), dir: dir, bin: needs.Binary(t)}
+	w := &world{Server: apiserver.Start(t, ""), dir: dir, bin: testenv.Binary(t)}
 	hook := process.FreeAddr(t)
 	if config := render(t, "", "server"); !strings.Contains(config, "chancery-policy.default.svc") ||
 		!strings.Contains(config, "name: webhook") {

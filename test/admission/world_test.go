@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -64,7 +64,7 @@ func newWorld(t *testing.T) *world {
 	dir, err := os.MkdirTemp("", "adm") // short enough for the admin socket
 	check(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	w := &world{Server: apiserver.Start(t, ""), dir: dir, bin: needs.Binary(t), metrics: process.FreeAddr(t)}
+	w := &world{Server: apiserver.Start(t, ""), dir: dir, bin: testenv.Binary(t), metrics: process.FreeAddr(t)}
 	hook := process.FreeAddr(t)
 	injection := process.FreeAddr(t)
 	manifests := render(t, "mesh.enabled=true,mesh.installCRDs=true,kuma.installCRDs=true,mesh.config.kuma.mode=report",

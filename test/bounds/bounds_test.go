@@ -23,11 +23,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	istio "istio.io/api/security/v1alpha1"
 
-	_ "github.com/chancery-project/chancery/internal/agent" // for the descriptors of every service that it can serve
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	_ "github.com/chancery-project/chancery/internal/server" // likewise
+	_ "github.com/chancery-project/chancery/agent" // for the descriptors of every service that it can serve
+	"github.com/chancery-project/chancery/internal/testenv"
+	_ "github.com/chancery-project/chancery/server" // likewise
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const (
@@ -277,7 +277,7 @@ func (w *world) stallCalls(ctx context.Context, rpcs []rpc) {
 	}
 	subscribe := framed(must(proto.Marshal(&discoveryv3.DeltaDiscoveryRequest{ResourceNamesSubscribe: names})))
 	flood(w.workload(), deltaSecrets, 200, subscribe, true)
-	if needs.IsRoot() {
+	if testenv.IsRoot() {
 		flood(caller{address: w.path("agent.sock"), uid: strangerUID}, "/grpc.health.v1.Health/Watch", 3000, framed(nil)[:1], true)
 	}
 	refusals.Wait()

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/agent/csi"
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/agent/csi"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/internal/memory"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const (
@@ -41,7 +41,7 @@ func newWorld(t *testing.T) *world {
 	api := apiserver.Start(t, "")
 	dir := must(os.MkdirTemp("", "bounds")) // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	w := &world{t: t, dir: dir, bin: needs.Binary(t), addresses: map[string]string{}, peaks: memory.Peaks{}}
+	w := &world{t: t, dir: dir, bin: testenv.Binary(t), addresses: map[string]string{}, peaks: memory.Peaks{}}
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +148,7 @@ func (w *world) callers() []caller {
 			stranger: true},
 		w.workload(),
 	}
-	if needs.IsRoot() {
+	if testenv.IsRoot() {
 		all = append(all, caller{name: "agent, stranger", address: w.path("agent.sock"), uid: strangerUID, stranger: true})
 	}
 	return all
@@ -157,7 +157,7 @@ func (w *world) callers() []caller {
 // workload is a caller that the agent attests.
 func (w *world) workload() caller {
 	c := caller{name: "agent, workload", address: w.path("agent.sock")}
-	if needs.IsRoot() {
+	if testenv.IsRoot() {
 		c.uid = allowedUID
 	}
 	return c

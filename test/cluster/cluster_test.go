@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -41,7 +41,7 @@ func addImages(t *testing.T, images string) {
 	for _, name := range []string{"node", "kubernetes", "etcd", "envoy"} {
 		process.Tool(t, name)
 	}
-	needs.NeedPrivileges(t)
+	testenv.NeedPrivileges(t)
 	runImageScript(t, "test/cluster/testdata/images.sh", images)
 }
 

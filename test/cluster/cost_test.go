@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 // TestCost is a benchmark. On one node, it compares this release with the last: the API requests of an idle
@@ -67,7 +67,7 @@ func measureStarts(n *node) {
 		{"files", "a pod with SVID files"}, {"hook", "two containers and a hook"},
 		{"probe", "two containers and a probe"},
 	}
-	random := seeded.Rand(n)
+	random := testenv.Rand(n)
 	times := make([][]int, len(layouts))
 	for range 15 {
 		for i, layout := range layouts {

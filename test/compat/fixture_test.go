@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/mod/semver"
 
-	"github.com/chancery-project/chancery/internal/lib/clock/clocktest"
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/clock/clocktest"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -58,7 +58,7 @@ func openFixture(t *testing.T, file, release string, use func(fixture)) {
 	process.SkipShort(t)
 	m, sites := extract(t, file)
 	if m.UID != os.Getuid() {
-		needs.Missing(t, "the fixture's registrations and sockets are those of the user %d", m.UID)
+		testenv.Missing(t, "the fixture's registrations and sockets are those of the user %d", m.UID)
 	}
 	_, err := buildWithClock()
 	check(t, err)

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/server"
 )
 
 // load returns the document in a site's store. The server may be running.

@@ -8,7 +8,7 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/apiserver"
 )
 
@@ -24,7 +24,7 @@ func (s site) withMounts(script string) site {
 	probe := exec.CommandContext(s.Context(), s.wrapper[0], append(s.wrapper[1:], "true")...)
 	probe.Dir = s.dir
 	if out, err := probe.CombinedOutput(); err != nil {
-		needs.Missing(s, "cannot mount in a private namespace: %v: %s", err, out)
+		testenv.Missing(s, "cannot mount in a private namespace: %v: %s", err, out)
 	}
 	return s
 }

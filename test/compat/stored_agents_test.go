@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -68,7 +68,7 @@ func (f fixture) contacts() {
 // sidecarCRLs covers the CRLs of an agent without a cache, which list this many certificates.
 func (r recorder) sidecarCRLs(revoked int) {
 	files := []string{"agent.sock.bundle.update"}
-	if revoked > board.MaxRevoked {
+	if revoked > statusrecord.MaxRevoked {
 		files = append(files, "agent.sock.bundle.update.crls", "log/tile/*/???*", "log/expiries")
 	}
 	r.configureServer("server", sqlite, "")
@@ -81,7 +81,7 @@ func (r recorder) sidecarCRLs(revoked int) {
 	r.awaitFiles(files...)
 	r.stop(agent, server)
 	r.handOver(files...)
-	if revoked > board.MaxRevoked {
+	if revoked > statusrecord.MaxRevoked {
 		r.omit("log")
 	}
 }

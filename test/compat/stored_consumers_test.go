@@ -14,7 +14,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 	"github.com/google/uuid"
 
-	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -84,7 +84,7 @@ func (r recorder) displaceAdminRecord() {
 }
 
 // Each is the least that needs the form for large numbers.
-const fleetPods, fleetCertificates = 20_001, board.MaxRevoked + 1
+const fleetPods, fleetCertificates = 20_001, statusrecord.MaxRevoked + 1
 
 // fleet covers the forms that only large numbers bring about: consumers.sealed in parts, a status record with a packed
 // list of revoked certificates, and the full CRLs beside an agent's cache.

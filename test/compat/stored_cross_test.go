@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -142,7 +142,7 @@ func (r recorder) staleReader() {
 	r.rotateRoot(c, nil)
 	r.eventually("the status record names the program", func() (string, error) {
 		n, err := east.record()
-		use := board.RootUseOf([]document.LogState{{Replica: n.Replica}}, []board.Note{n}, time.Now())
+		use := statusrecord.RootUseOf([]document.LogState{{Replica: n.Replica}}, []statusrecord.Note{n}, time.Now())
 		return use.Unread().String(), err
 	}, "/sa/web")
 	west := r.another("west")

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // readmittedRoot covers the record of a stolen issuer, its readmitted root, and the pending request for a new root.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // fillRows adds registrations /PREFIX/N with selectors of about 500 bytes each, and waits until all entries are in

@@ -11,12 +11,12 @@ import (
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/mesh/ads"
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // pins covers the pin files beside a server's and an admin's roots.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
@@ -91,19 +91,19 @@ func (f fixture) replicas() {
 	f.stop(a, b)
 }
 
-func (s site) evidence() (board.Evidence, error) {
+func (s site) evidence() (statusrecord.Evidence, error) {
 	n, err := s.record()
 	return n.Evidence, err
 }
 
 // record decodes the status record of a SQLite server with this tree's code, as another replica would.
-func (s site) record() (n board.Note, err error) {
+func (s site) record() (n statusrecord.Note, err error) {
 	sealer, err := keys.LoadSealer(s.path("state.key"))
 	check(s.T, err)
 	domain, err := trust.ParseDomain(parts.TrustDomain)
 	check(s.T, err)
 	err = store.ReadCopy(s.Context(), s.path("state.db"), func(st *store.SQLite) error {
-		b := board.Open(board.Config{
+		b := statusrecord.Open(statusrecord.Config{
 			Store: st, Sealer: sealer, Domain: domain, Replica: "reader", Logger: slog.New(slog.DiscardHandler),
 		})
 		if err := b.Read(s.Context()); err != nil {

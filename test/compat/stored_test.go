@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -91,7 +91,7 @@ var storedCases = []storedCase{
 	{"audit history", "0.7.0", recorder.auditHistory, fixture.auditHistory},
 	{"contacts", "0.7.0", recorder.contacts, fixture.contacts},
 	{"sidecar CRLs", "0.7.0", func(r recorder) { r.sidecarCRLs(1) }, fixture.sidecarCRLs},
-	{"sidecar full CRLs", "0.7.0", func(r recorder) { r.sidecarCRLs(board.MaxRevoked + 1) }, fixture.sidecarCRLs},
+	{"sidecar full CRLs", "0.7.0", func(r recorder) { r.sidecarCRLs(statusrecord.MaxRevoked + 1) }, fixture.sidecarCRLs},
 	{"java writer", "0.7.0", recorder.javaWriter, fixture.javaWriter},
 	{"saved stand-in", "0.7.0", func(r recorder) { r.standIn(false) }, fixture.standIn},
 	{"journaled stand-in", "0.7.0", func(r recorder) { r.standIn(true) }, fixture.standIn},

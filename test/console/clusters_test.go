@@ -15,9 +15,9 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/grpc"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
@@ -84,7 +84,7 @@ func (m *mesh) standIn(ctx context.Context, name string, change func(*document.R
 		Roots: client.RootsFile(filepath.Join(m.dir, "roots.pem")),
 	})
 	return parent.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) (bool, error) {
-		stream, err := downstreamv1.NewParentClient(conn).Follow(ctx)
+		stream, err := adminv1.NewParentClient(conn).Follow(ctx)
 		var state []byte
 		for answered := false; err == nil; answered = true {
 			var p document.Parent
@@ -95,14 +95,14 @@ func (m *mesh) standIn(ctx context.Context, name string, change func(*document.R
 				IssuerExpiry: time.Now().Add(5 * 24 * time.Hour), Applied: p.Revision}
 			change(&r)
 			data, _ := json.Marshal(r)
-			err = stream.Send(&downstreamv1.FollowRequest{Report: data})
+			err = stream.Send(&adminv1.FollowRequest{Report: data})
 		}
 		return false, err
 	})
 }
 
 // nextState receives the parent's state. Each but the first is compressed with the previous one as its dictionary.
-func nextState(stream downstreamv1.Parent_FollowClient, previous []byte) ([]byte, error) {
+func nextState(stream adminv1.Parent_FollowClient, previous []byte) ([]byte, error) {
 	resp, err := stream.Recv()
 	if err != nil || previous == nil {
 		return resp.GetState(), err

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -15,7 +15,7 @@ import (
 func binary(t *testing.T) string {
 	t.Helper()
 	process.SkipShort(t)
-	return needs.Binary(t)
+	return testenv.Binary(t)
 }
 
 // commandTree checks command lines against the binary's help, without running them.

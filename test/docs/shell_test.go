@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -96,7 +96,7 @@ func runSession(t *testing.T, bin string, blocks []block) {
 		setup, commands := m.becomeHost()
 		script = "set -e\n" + setup + commands.Replace(script)
 	} else if blocks[0].newDir {
-		m.write("jwks.json", string(jwttest.KeySet(t, "p256")))
+		m.write("jwks.json", string(tokentest.KeySet(t, "p256")))
 		m.write("server.yaml", "trustDomain: cluster.local\nstate: {sqlite: state.db}\nauditLog: audit.jsonl\n"+
 			"clusters: [{name: k8s, issuer: 'https://k8s.example', audiences: [chancery], jwksFile: jwks.json}]\n"+
 			blocks[0].config+"\n")
@@ -110,7 +110,7 @@ func runSession(t *testing.T, bin string, blocks []block) {
 	}
 	for _, program := range []string{"openssl", "jq", "curl", "python3"} {
 		if strings.Contains(script, program+" ") {
-			needs.Program(t, program)
+			testenv.Program(t, program)
 		}
 	}
 	shell := m.start("shell", "/bin/bash", "-c", script)

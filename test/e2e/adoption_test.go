@@ -18,10 +18,10 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // crlPEM returns a CRL that expires after some time.
@@ -77,8 +77,8 @@ func newAdoptedCA(t *testing.T, files map[string]string) (_ *siblingCA, initOutp
 
 func staticClusters(t *testing.T) []clusterYAML {
 	return []clusterYAML{{
-		Name: "test", Issuer: jwttest.Issuer, Audiences: []string{jwttest.Audience},
-		JWKSFile: jwttest.File(t, jwttest.KeySet(t, "p256")),
+		Name: "test", Issuer: tokentest.Issuer, Audiences: []string{tokentest.Audience},
+		JWKSFile: tokentest.File(t, tokentest.KeySet(t, "p256")),
 	}}
 }
 
@@ -86,7 +86,7 @@ func staticClusters(t *testing.T) []clusterYAML {
 func TestAdoptedCRLs(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
-	openssl := needs.Program(t, "openssl")
+	openssl := testenv.Program(t, "openssl")
 	root := authority(t, "root", p256(t), nil)
 	cas := map[string]*testCA{}
 	w := &crlWorld{clients: map[string]certFiles{}}
@@ -256,8 +256,8 @@ func TestFederationThroughROOTCA(t *testing.T) {
 		agent    *Agent
 		inbound  *Envoy
 	}
-	token := jwttest.Sign(t, "p256", "p256", jose.ES256,
-		jwttest.Claims(jwttest.Set("sub", "system:serviceaccount:foo:web"), jwttest.Unset("kubernetes.io")))
+	token := tokentest.Sign(t, "p256", "p256", jose.ES256,
+		tokentest.Claims(tokentest.Set("sub", "system:serviceaccount:foo:web"), tokentest.Unset("kubernetes.io")))
 	startAgent := func(d *domain, federate bool) *Agent {
 		a := StartAgent(t, d.Server, AgentConfig{
 			Pod: Pod{Namespace: "foo", ServiceAccount: "web"}, TTL: time.Hour, Token: token, Domain: d.name,

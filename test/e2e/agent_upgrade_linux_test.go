@@ -25,9 +25,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/policy/gateway"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // listeningSockets returns the inodes of the sockets that listen in the pod.

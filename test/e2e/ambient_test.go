@@ -24,7 +24,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 // This file gives a real ztunnel what it needs besides a CA: network namespaces, a CNI node agent, and workloads.
@@ -233,7 +233,7 @@ func needZtunnel(t *testing.T) {
 	if os.Getenv("ZTUNNEL_BIN") == "" {
 		t.Skip("needs the path of a ztunnel binary in ZTUNNEL_BIN")
 	}
-	needs.NeedPrivileges(t)
+	testenv.NeedPrivileges(t)
 }
 
 // startZtunnel runs a ztunnel for the pods of a node, in whose network namespace the server is localhost:8443.

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // TestIstioAgentsThroughACrossSignedRotation has one sidecar call another. Istio's agent takes the last element of a
@@ -22,7 +22,7 @@ import (
 func TestIstioAgentsThroughACrossSignedRotation(t *testing.T) {
 	t.Parallel()
 	Tool(t, "pilot-agent")
-	needs.Program(t, "openssl")
+	testenv.Program(t, "openssl")
 	jwks := filepath.Join(t.TempDir(), "jwks.json")
 	tokens := pkitest.Must(parts.NewTokens(jwks))
 	server := StartServer(t, clusterYAML{

@@ -18,10 +18,10 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // crossWorld is a server with plugged-in files, an agent, and verifiers that each trust one root.
@@ -36,7 +36,7 @@ type crossWorld struct {
 
 func newCrossWorld(t *testing.T) *crossWorld {
 	Tool(t, "envoy")
-	needs.Program(t, "openssl")
+	testenv.Program(t, "openssl")
 	return &crossWorld{
 		t: t, dir: t.TempDir(), old: pkitest.New(t, "old", nil), next: pkitest.New(t, "new", nil),
 		pod:    Pod{Namespace: "foo", Name: "web", UID: "u", ServiceAccount: "web", ServiceAccountUID: "u", Node: "n"},

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -67,7 +67,7 @@ func TestDevConfiguresAProxy(t *testing.T) {
 func TestDevGivesEachUserAnIdentity(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
-	needs.NeedRoot(t)
+	testenv.NeedRoot(t)
 	dir := publicDir(t)
 	binary, _ := installBinary(t, dir, "chancery", "")
 	metrics := regexp.MustCompile(`http://\S+/metrics`).FindString(startDev(t, dir).Log())

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -325,7 +325,7 @@ func TestDoctorOfAnAgent(t *testing.T) {
 // TestDoctorOfAStranger checks that doctor, run by an unprivileged user, reports the checks it had to skip and does not
 // treat them as failures.
 func TestDoctorOfAStranger(t *testing.T) {
-	needs.NeedRoot(t)
+	testenv.NeedRoot(t)
 	t.Parallel()
 	k := SharedKube(t)
 	server := NewServer(t, serverYAML{Clusters: []clusterYAML{{Name: "Kubernetes", Issuer: k.Issuer, Audiences: []string{audience}, JWKSFile: "jwks.json"}}, IssuanceLog: "log"})

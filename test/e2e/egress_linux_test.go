@@ -19,9 +19,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/internal/manual"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // Addresses of the test's own network. Proxies treat the range of paymentsIP as public.

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/net/proxy"
 	"golang.org/x/sys/unix"
 
-	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/test/process"
 )
 

@@ -12,14 +12,14 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 // TestOnlyWayOutIsAProxy puts each program into a network namespace with nothing but loopback, and no DNS. A proxy on
 // that loopback, with a password, is its only way to the others.
 func TestOnlyWayOutIsAProxy(t *testing.T) {
 	t.Parallel()
-	needs.NeedPrivileges(t)
+	testenv.NeedPrivileges(t)
 	root := authority(t, "e2e root", p256(t), nil)
 	bao := startOpenBao(t, authority(t, "e2e openbao", p256(t), root), root)
 	center := newProxiedHost(t)

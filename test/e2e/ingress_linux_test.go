@@ -22,9 +22,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/mesh/capture"
+	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/test/internal/manual"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // guideBlocks returns the code blocks of a language in the section "Ingress" of docs/guides/gateways.md.

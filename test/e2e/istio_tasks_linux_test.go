@@ -19,9 +19,9 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/policy/gateway"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // istioTask has the steps of a task in Istio's documentation, in manifests of our own.

@@ -24,7 +24,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -43,8 +43,8 @@ func startJWTServer(t *testing.T, config map[string]any) *jwtServer {
 // withStaticCluster makes a server accept the tokens of package jwttest.
 func withStaticCluster(t *testing.T, config serverYAML) serverYAML {
 	config.Clusters = []clusterYAML{{
-		Name: "static", Issuer: jwttest.Issuer, Audiences: []string{jwttest.Audience},
-		JWKSFile: jwttest.File(t, jwttest.KeySet(t, "p256")),
+		Name: "static", Issuer: tokentest.Issuer, Audiences: []string{tokentest.Audience},
+		JWKSFile: tokentest.File(t, tokentest.KeySet(t, "p256")),
 	}}
 	return config
 }
@@ -53,7 +53,7 @@ func runJWTServer(t *testing.T, s *Server) *jwtServer {
 	s.Start(t)
 	s.WaitReady(t)
 	return &jwtServer{
-		s, t, chanceryv1.NewJWTIssuanceClient(s.Dial(t)), jwttest.Sign(t, "p256", "p256", jose.ES256, jwttest.Claims()),
+		s, t, chanceryv1.NewJWTIssuanceClient(s.Dial(t)), tokentest.Sign(t, "p256", "p256", jose.ES256, tokentest.Claims()),
 	}
 }
 

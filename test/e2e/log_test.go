@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -61,7 +61,7 @@ func TestKillServerFiftyTimes(t *testing.T) {
 		kills = 5
 	}
 	earlier := filepath.Join(t.TempDir(), "earlier")
-	r := seeded.Rand(t)
+	r := testenv.Rand(t)
 	for kill := 1; kill <= kills; kill++ {
 		before, _ := got.soFar()
 		want := 20 + r.IntN(400) // some kills come in the first second, some during a checkpoint

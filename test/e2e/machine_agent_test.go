@@ -26,7 +26,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -183,7 +183,7 @@ func startMachineServer(t *testing.T, cfg serverYAML) *Server {
 
 func TestMachineAgentAttestsUsersAndBinaries(t *testing.T) {
 	t.Parallel()
-	needs.NeedPrivileges(t)
+	testenv.NeedPrivileges(t)
 	a := joinMachineAgent(t, startMachineServer(t, serverYAML{}), "vm1")
 	web, _ := installBinary(t, a.dir, "web", "")
 	db, dbHash := installBinary(t, a.dir, "db", "another build")

@@ -14,7 +14,7 @@ import (
 
 	http2 "golang.org/x/net/http2"
 
-	"github.com/chancery-project/chancery/ca/durable/durabletest"
+	"github.com/chancery-project/chancery/internal/durable/durabletest"
 	"github.com/chancery-project/chancery/test/process"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 // PilotAgentConfig is what an injected sidecar's environment tells the Istio agent.
@@ -113,7 +113,7 @@ func needMountNamespace(t testing.TB) {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "unshare", privateRun("true")...).CombinedOutput()
 	if err != nil {
-		needs.Missing(t, "cannot create a mount namespace: %v: %s", err, out)
+		testenv.Missing(t, "cannot create a mount namespace: %v: %s", err, out)
 	}
 }
 

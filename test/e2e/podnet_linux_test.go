@@ -21,11 +21,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/mesh/capture"
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/testenv"
+	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const podGateway = "10.231.0.1"
@@ -47,8 +47,8 @@ type netPod struct {
 
 // newPodNetwork returns the namespace that connects pods. It has no proxy.
 func newPodNetwork(t *testing.T) *netHost {
-	needs.NeedPrivileges(t)
-	needs.Program(t, "ip")
+	testenv.NeedPrivileges(t)
+	testenv.Program(t, "ip")
 	n := &netHost{newNetns(t), t}
 	n.configure("link add br0 type bridge", "addr add "+podGateway+"/24 dev br0", "link set br0 up")
 	return n

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // example is a program of examples/ that reads files.

@@ -19,9 +19,9 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // TestProgramsOfJobsAndPeople runs the config and the commands of the manual's page.
@@ -33,7 +33,7 @@ func TestProgramsOfJobsAndPeople(t *testing.T) {
 		_, code, _ := strings.Cut(strings.Split(section, "```")[1], "\n")
 		return code
 	}
-	keys := jwttest.File(t, jwttest.KeySet(t, "p256"))
+	keys := tokentest.File(t, tokentest.KeySet(t, "p256"))
 	config := strings.NewReplacer(
 		"oidc:\n", "oidc:\n      keysFile: "+keys+"\n",
 		"jwt: {}", "jwt: {audiences: [{name: deploy, ttl: 1h}]}",
@@ -49,7 +49,7 @@ func TestProgramsOfJobsAndPeople(t *testing.T) {
 		claims["sub"] = rand.Text()
 		claims["iat"] = now.Unix()
 		claims["exp"] = now.Add(time.Hour).Unix()
-		return jwttest.Sign(t, "p256", "p256", jose.ES256, claims)
+		return tokentest.Sign(t, "p256", "p256", jose.ES256, claims)
 	}
 	github := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		json.NewEncoder(w).Encode(map[string]string{"value": sign(map[string]any{

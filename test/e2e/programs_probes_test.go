@@ -9,10 +9,10 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/tlsprobe"
 )
 
 // MariaDB counts errors only for an address with a name, so the test runs again in namespaces that have one.
@@ -21,8 +21,8 @@ func TestProgramsDoNotBlockTheirProbes(t *testing.T) {
 		t.Skip("runs only with CHANCERY_FULL=1")
 	}
 	t.Parallel()
-	needs.NeedPrivileges(t)
-	needs.Program(t, "ip")
+	testenv.NeedPrivileges(t)
+	testenv.Program(t, "ip")
 	const ip, inside, limit = "192.0.2.7", "CHANCERY_TEST_OWN_ADDRESS", 3
 	tool := Tool(t, "mariadb")
 	p := &program{t: t, id: "mariadb", dir: t.TempDir()}

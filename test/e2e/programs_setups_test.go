@@ -19,7 +19,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // setup says how to run a program that knows nothing of SPIFFE, correctly or with a usual mistake.

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // TestProgramsWithProbes runs each program twice through one root rotation: correctly, and with a usual mistake.

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/hostname"
 )
 
 // The errors that Istio clients get when authentication or impersonation fails.

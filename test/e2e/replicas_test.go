@@ -24,7 +24,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -506,7 +506,7 @@ func startFleetLoad(t *testing.T, conns []*grpc.ClientConn, ask Ask) *fleetLoad 
 	l := &fleetLoad{t: t, ask: ask}
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	seed := seeded.Seed(t)
+	seed := testenv.Seed(t)
 	for caller := range uint64(6) {
 		r := rand.New(rand.NewPCG(seed, caller))
 		wg.Go(func() {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/internal/lib/pki/serials"
+	"github.com/chancery-project/chancery/ca/serials"
 	"github.com/chancery-project/chancery/test/process"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -18,7 +18,7 @@ import (
 // saved state or an updated roots file. An agent with neither logs the remedy, and recovers once it is applied.
 func TestAgentOffDuringRotation(t *testing.T) {
 	t.Parallel()
-	r := startRing(t, ringConfig{Seed: seeded.Seed(t), Nodes: 2})
+	r := startRing(t, ringConfig{Seed: testenv.Seed(t), Nodes: 2})
 	ns := r.nodes[0].pod.Namespace
 	type away struct {
 		*Agent

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -19,7 +19,7 @@ import (
 // kills.
 func TestRing(t *testing.T) {
 	t.Parallel()
-	seed := seeded.Seed(t)
+	seed := testenv.Seed(t)
 	for name, h := range map[string]struct {
 		pilot bool
 		steps []func(*ring)
@@ -60,7 +60,7 @@ func TestRingSoak(t *testing.T) {
 		rollsBackIn(document.PhaseActivate), rollsBackIn(document.PhaseReissue),
 	}
 	for began := time.Now(); time.Since(began) < limit; {
-		seed := seeded.Seed(t)
+		seed := testenv.Seed(t)
 		if !t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			r := startRing(t, ringConfig{Seed: seed, Pilot: true, Kill: ringKill(t, 5*time.Second)})
 			for range 3 {
@@ -208,7 +208,7 @@ func (r *ring) tells(id, outcome string) {
 
 // TestRingLeaves checks that no request is lost while leaves are renewed and servers, agents and the store are killed.
 func TestRingLeaves(t *testing.T) {
-	r := startRing(t, ringConfig{Seed: seeded.Seed(t), Pilot: true, Kill: ringKill(t, 4*time.Second)})
+	r := startRing(t, ringConfig{Seed: testenv.Seed(t), Pilot: true, Kill: ringKill(t, 4*time.Second)})
 	r.presents(r.steal(), true, "without a rotation")
 	r.killer.start(r.cfg.Kill)
 	r.renewed(3)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -28,7 +28,7 @@ const migrationTTL = 12 * time.Second
 // Counts on both sides show that no request is lost, and certificates of the retired issuer are rejected.
 func TestD17Migration(t *testing.T) {
 	t.Parallel()
-	seed := seeded.Seed(t)
+	seed := testenv.Seed(t)
 	for name, history := range map[string]func(*ring){"there and back": movesThereAndBack, "taken back": movesAndIsTakenBack} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

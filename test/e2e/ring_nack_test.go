@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -18,7 +18,7 @@ import (
 func TestNACKBlocksRotation(t *testing.T) {
 	t.Parallel()
 	// Use a one-minute TTL: on a busy machine a shorter SVID could expire, which would unblock the rotation.
-	r := startRing(t, ringConfig{Seed: seeded.Seed(t), Nodes: 2, TTL: time.Minute})
+	r := startRing(t, ringConfig{Seed: testenv.Seed(t), Nodes: 2, TTL: time.Minute})
 	pod, agent := r.member(r.nodes[0].pod.Namespace, "broken")
 	const words = "Invalid hex-encoded SHA-256"
 	// This Envoy acknowledges its SVID, but rejects the roots because its outbound cluster has an invalid config.

@@ -24,7 +24,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -32,7 +32,7 @@ import (
 // root is retired. Agents and Envoy reject anything that it issues before it notices.
 func TestD4PausedReplica(t *testing.T) {
 	t.Parallel()
-	r := startRing(t, ringConfig{Seed: seeded.Seed(t), Nodes: 2})
+	r := startRing(t, ringConfig{Seed: testenv.Seed(t), Nodes: 2})
 	p := slices.IndexFunc(r.servers, func(s *Server) bool { return s.yaml.State["replica"] != r.store.holder() })
 	paused := r.servers[p]
 	name := r.servers[p].yaml.State["replica"].(string)

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/mesh/capture"
+	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // serveCapture runs the node's side of capture, and returns the directory of its socket. It authorizes every pod.

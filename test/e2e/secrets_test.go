@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/keys/keystest"
-	kubekeys "github.com/chancery-project/chancery/ca/keys/kube"
+	"github.com/chancery-project/chancery/ca/keys/secrets"
 )
 
 // documented decodes the object of the given kind from docs/integrations/keys.md, so that tests run with the documented
@@ -106,9 +106,9 @@ func newSealer(t *testing.T) *keys.Sealer {
 	return s
 }
 
-func openSecrets(t *testing.T, c kubekeys.Config) *kubekeys.Store {
+func openSecrets(t *testing.T, c secrets.Config) *secrets.Store {
 	t.Helper()
-	s, err := kubekeys.Open(c)
+	s, err := secrets.Open(c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +146,7 @@ func TestSecretKeysContract(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
 	ns := k.Namespace(t, "keys")
-	c := kubekeys.Config{Namespace: ns, Kubeconfig: k.keysKubeconfig(t, ns), Sealer: newSealer(t)}
+	c := secrets.Config{Namespace: ns, Kubeconfig: k.keysKubeconfig(t, ns), Sealer: newSealer(t)}
 	keystest.Run(t, keystest.Config{
 		Open: func(t *testing.T) keystest.Store { return openSecrets(t, c) }, Types: []ca.KeyType{ca.P256, ca.P384, ca.Ed25519, ca.RSA, ca.MLDSA65},
 	})
@@ -157,7 +157,7 @@ func TestSecretKeysAtRest(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
 	ns := k.Namespace(t, "keys")
-	c := kubekeys.Config{Namespace: ns, Kubeconfig: k.keysKubeconfig(t, ns), Sealer: newSealer(t)}
+	c := secrets.Config{Namespace: ns, Kubeconfig: k.keysKubeconfig(t, ns), Sealer: newSealer(t)}
 	ref, _ := keystest.New(t, openSecrets(t, c), ca.P256)
 	s := k.secretOf(t, ns, ref)
 	if s.Immutable == nil || !*s.Immutable || s.Labels["app.kubernetes.io/managed-by"] != "chancery" {
@@ -185,7 +185,7 @@ func TestSecretKeysPutThereByOthers(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
 	ns := k.Namespace(t, "keys")
-	c := kubekeys.Config{Namespace: ns, Kubeconfig: k.keysKubeconfig(t, ns), Sealer: newSealer(t)}
+	c := secrets.Config{Namespace: ns, Kubeconfig: k.keysKubeconfig(t, ns), Sealer: newSealer(t)}
 	first := openSecrets(t, c)
 	ref, key := keystest.New(t, first, ca.P256)
 	otherRef, _ := keystest.New(t, first, ca.P256)
@@ -217,10 +217,10 @@ func TestSecretKeysRights(t *testing.T) {
 	ns := k.Namespace(t, "keys")
 	sealer := newSealer(t)
 	full := k.keysKubeconfig(t, ns)
-	store := openSecrets(t, kubekeys.Config{Namespace: ns, Kubeconfig: full, Sealer: sealer})
+	store := openSecrets(t, secrets.Config{Namespace: ns, Kubeconfig: full, Sealer: sealer})
 	ref, _ := keystest.New(t, store, ca.P256)
 	other, _ := keystest.New(t, store, ca.P256)
-	reader := openSecrets(t, kubekeys.Config{Namespace: ns, Sealer: sealer, Kubeconfig: k.NamespaceKubeconfig(t, ns, "reader", rbacv1.PolicyRule{
+	reader := openSecrets(t, secrets.Config{Namespace: ns, Sealer: sealer, Kubeconfig: k.NamespaceKubeconfig(t, ns, "reader", rbacv1.PolicyRule{
 		APIGroups: []string{""}, Resources: []string{"secrets"}, Verbs: []string{"get"}, ResourceNames: []string{k.secretOf(t, ns, ref).Name},
 	})})
 	if key, err := reader.Open(t.Context(), ref); err != nil || keys.Check(key) != nil {
@@ -228,7 +228,7 @@ func TestSecretKeysRights(t *testing.T) {
 	}
 	_, opened := reader.Open(t.Context(), other)
 	_, generated := reader.Generate(t.Context(), ca.P256)
-	elsewhere := openSecrets(t, kubekeys.Config{Namespace: "default", Kubeconfig: full, Sealer: sealer})
+	elsewhere := openSecrets(t, secrets.Config{Namespace: "default", Kubeconfig: full, Sealer: sealer})
 	_, outside := elsewhere.Generate(t.Context(), ca.P256)
 	for what, err := range map[string]error{"opening": opened, "creating": generated, "deleting": reader.Delete(t.Context(), ref), "in another namespace, creating": outside} {
 		if err == nil || errors.Is(err, keys.ErrNotFound) || !strings.Contains(err.Error(), "create, get and delete secrets in namespace") ||
@@ -236,7 +236,7 @@ func TestSecretKeysRights(t *testing.T) {
 			t.Errorf("%s without the right: %v", what, err)
 		}
 	}
-	gone := openSecrets(t, kubekeys.Config{Namespace: ns + "-gone", Kubeconfig: k.KubeconfigFor(t, ns, "everywhere", rbacv1.PolicyRule{
+	gone := openSecrets(t, secrets.Config{Namespace: ns + "-gone", Kubeconfig: k.KubeconfigFor(t, ns, "everywhere", rbacv1.PolicyRule{
 		APIGroups: []string{""}, Resources: []string{"secrets"}, Verbs: []string{"create"},
 	}), Sealer: sealer})
 	if _, err := gone.Generate(t.Context(), ca.P256); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("namespaces %q not found", ns+"-gone")) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
 )
 
 // siblingCA is a server with its own plugged-in intermediate under a shared root.
@@ -27,8 +27,8 @@ func startSiblingCA(t *testing.T, root *testCA, name string) *siblingCA {
 	c.Server = NewServer(t, serverYAML{
 		Issuer: map[string]string{"cacerts": c.cacerts}, IssuanceLog: "log",
 		Clusters: []clusterYAML{{
-			Name: name, Issuer: jwttest.Issuer, Audiences: []string{jwttest.Audience},
-			JWKSFile: jwttest.File(t, jwttest.KeySet(t, "p256")),
+			Name: name, Issuer: tokentest.Issuer, Audiences: []string{tokentest.Audience},
+			JWKSFile: tokentest.File(t, tokentest.KeySet(t, "p256")),
 		}},
 	})
 	c.Start(t)
@@ -62,10 +62,10 @@ func (c *siblingCA) declare(t *testing.T, siblings string) {
 
 func (c *siblingCA) agent(t *testing.T, account string) *Agent {
 	t.Helper()
-	claims := jwttest.Claims(jwttest.Set("sub", "system:serviceaccount:foo:"+account), jwttest.Unset("kubernetes.io"))
+	claims := tokentest.Claims(tokentest.Set("sub", "system:serviceaccount:foo:"+account), tokentest.Unset("kubernetes.io"))
 	a := StartAgent(t, c.Server, AgentConfig{
 		Pod: Pod{Namespace: "foo", ServiceAccount: account}, TTL: time.Hour,
-		Token: jwttest.Sign(t, "p256", "p256", jose.ES256, claims),
+		Token: tokentest.Sign(t, "p256", "p256", jose.ES256, claims),
 	})
 	a.WaitSVID(t)
 	return a
@@ -135,7 +135,7 @@ func TestSiblingCAs(t *testing.T) {
 
 	next := east.plug(t, "east 2")
 	Eventually(t, patience, "east signs with its new issuer", func() error {
-		token := jwttest.Sign(t, "p256", "p256", jose.ES256, jwttest.Claims())
+		token := tokentest.Sign(t, "p256", "p256", jose.ES256, tokentest.Claims())
 		leaf, err := Ask{Token: token}.Certificate(t.Context(), east.Dial(t))
 		if err != nil {
 			return err

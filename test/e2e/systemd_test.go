@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -16,8 +16,8 @@ import (
 // that the agent's unit leaves it. It installs and starts no unit.
 func TestSystemdUnits(t *testing.T) {
 	t.Parallel()
-	needs.NeedPrivileges(t)
-	needs.Program(t, "systemd-analyze")
+	testenv.NeedPrivileges(t)
+	testenv.Program(t, "systemd-analyze")
 	root := publicDir(t)
 	listen := process.FreeAddr(t)
 	binary, hash := installBinary(t, root, "chancery", "")

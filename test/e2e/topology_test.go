@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/trust/pki"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // TestTopologies takes each shape of an existing CA through adoption, a change of its files, revocation and a root

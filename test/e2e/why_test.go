@@ -15,9 +15,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	adminwhy "github.com/chancery-project/chancery/internal/admin/why"
-	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/diagnose/why"
 )
 
 // whySite is a server that watches a real API server, with the service account "agent" in nodeAgents.
@@ -25,7 +25,7 @@ type whySite struct {
 	*Server
 	kube       *Kube
 	ns         string
-	inspection inspectionv1.InspectionClient
+	inspection adminv1.InspectionClient
 }
 
 func startWhySite(t *testing.T) *whySite {
@@ -38,12 +38,12 @@ func startWhySite(t *testing.T) *whySite {
 	})
 	s.Start(t)
 	s.WaitReady(t)
-	conn, err := adminclient.Dial(t.Context(), filepath.Join(s.Dir, "admin.sock"))
+	conn, err := client.Dial(t.Context(), filepath.Join(s.Dir, "admin.sock"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	s.inspection = inspectionv1.NewInspectionClient(conn)
+	s.inspection = adminv1.NewInspectionClient(conn)
 	return s
 }
 
@@ -91,11 +91,11 @@ func (s *whySite) nodeAgent(t *testing.T, account, node string) *Process {
 }
 
 // lists checks that ListIdentities has a pod's certificate.
-func (s *whySite) lists(t *testing.T, p Pod, via string) *inspectionv1.IdentityInUse {
+func (s *whySite) lists(t *testing.T, p Pod, via string) *adminv1.IdentityInUse {
 	t.Helper()
-	var found *inspectionv1.IdentityInUse
+	var found *adminv1.IdentityInUse
 	Eventually(t, patience, "ListIdentities has "+p.Name, func() error {
-		resp, err := s.inspection.ListIdentities(t.Context(), &inspectionv1.ListIdentitiesRequest{})
+		resp, err := s.inspection.ListIdentities(t.Context(), &adminv1.ListIdentitiesRequest{})
 		for _, x := range resp.GetIdentities() {
 			if x.Pod == s.ns+"/"+p.Name && x.SpiffeId == p.SPIFFEID(trustDomain) && x.Node == p.Node && x.Via == via &&
 				len(x.Issuer) > 0 {
@@ -146,8 +146,8 @@ func (s *whySite) testNodeAgent(t *testing.T) {
 	MustRun(t, "revoke", id, "-c", s.Config)
 	s.why(t, name, 1, "has no usable identity: "+id+" is revoked", "chancery restore "+id, "last renewal failed",
 		"the server refused spiffe://"+trustDomain+"/ns/"+s.ns+"/sa/agent")
-	refusals, err := s.inspection.ListRefusals(t.Context(), &inspectionv1.ListRefusalsRequest{})
-	if !slices.ContainsFunc(refusals.GetRefusals(), func(r *inspectionv1.RecentRefusal) bool {
+	refusals, err := s.inspection.ListRefusals(t.Context(), &adminv1.ListRefusalsRequest{})
+	if !slices.ContainsFunc(refusals.GetRefusals(), func(r *adminv1.RecentRefusal) bool {
 		return r.Pod == name && r.Requested == id && r.Reason == "IDENTITY_REVOKED"
 	}) {
 		t.Errorf("ListRefusals: %v, %v", refusals, err)
@@ -193,9 +193,9 @@ func (s *whySite) testSidecar(t *testing.T) {
 	})
 	first := fmt.Sprintf("%x", s.lists(t, pod, "agent").Serial)
 	s.why(t, name, 0, "Server, agent and proxy agree", "has acknowledged SVID "+first, "server, agent and proxy have")
-	var report adminwhy.Report
+	var report why.Report
 	out := MustRun(t, "why", name, "-c", s.Config, "--cluster", "Kubernetes", "-o", "json")
-	if err := json.Unmarshal([]byte(out), &report); err != nil || report.Verdict != adminwhy.Healthy ||
+	if err := json.Unmarshal([]byte(out), &report); err != nil || report.Verdict != why.Healthy ||
 		report.SPIFFEID != pod.SPIFFEID(trustDomain) {
 		t.Errorf("%v\n%s", err, out)
 	}
@@ -206,8 +206,8 @@ func (s *whySite) testSidecar(t *testing.T) {
 	s.why(t, name, 1, "the proxy (", ") has not acknowledged ")
 	MustRun(t, "rotate", "start", "--root", "-c", s.Config)
 	Eventually(t, patience, "ListLagging names the pod", func() error {
-		resp, err := s.inspection.ListLagging(t.Context(), &inspectionv1.ListLaggingRequest{})
-		if !slices.ContainsFunc(resp.GetLaggards(), func(l *inspectionv1.Laggard) bool {
+		resp, err := s.inspection.ListLagging(t.Context(), &adminv1.ListLaggingRequest{})
+		if !slices.ContainsFunc(resp.GetLaggards(), func(l *adminv1.Laggard) bool {
 			return l.Pod == name && l.Connected
 		}) {
 			return fmt.Errorf("%v, %w", resp, err)

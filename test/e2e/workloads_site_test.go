@@ -18,12 +18,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	adminwhy "github.com/chancery-project/chancery/internal/admin/why"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/diagnose/why"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/testenv"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // workloadSite is an installation for testing the workloads status check. Its pods are in the namespace default.
@@ -87,7 +87,7 @@ func (w *workloadSite) token(p Pod) string { return w.kube.BoundToken(w, p, time
 func (w *workloadSite) sidecarAgent(name string, servers ...string) (Pod, *Agent) {
 	p := w.pod(name, "n2", "")
 	if servers == nil {
-		servers = lists.Map(w.servers, func(s *Server) string { return s.Listen })
+		servers = collect.Map(w.servers, func(s *Server) string { return s.Listen })
 	}
 	a := StartAgent(w, w.servers[0], AgentConfig{Pod: p, Token: w.token(p), TTL: shortTTL, Servers: servers})
 	a.WaitSVID(w)
@@ -137,14 +137,14 @@ type csiNode struct {
 
 func (w *workloadSite) startNode(name string) *csiNode {
 	if out, err := exec.CommandContext(w.Context(), "unshare", "--mount", "true").CombinedOutput(); err != nil {
-		needs.Missing(w, "cannot create a mount namespace: %v: %s", err, out)
+		testenv.Missing(w, "cannot create a mount namespace: %v: %s", err, out)
 	}
 	n := &csiNode{site: w, dir: SocketDir(w)}
 	own := w.pod("agent", name, "")
 	WriteToken(w, filepath.Join(n.dir, "token"), w.token(own))
 	writeFile(w, filepath.Join(n.dir, "cgroup"), "0::/kubepods/pod"+own.UID+"/csi\n", 0o600)
 	writeFile(w, filepath.Join(n.dir, "mountinfo"), "1 1 0:1 / "+n.dir+" rw - cgroup2 cgroup2 rw\n", 0o600)
-	servers := lists.Map(w.servers[:min(2, len(w.servers))], func(s *Server) string { return s.Listen })
+	servers := collect.Map(w.servers[:min(2, len(w.servers))], func(s *Server) string { return s.Listen })
 	writeFile(w, filepath.Join(n.dir, "agent.yaml"), fmt.Sprintf(`{servers: %s, serverRoots: %q, trustDomain: %s,
   tokenFile: token, socket: run/agent.sock, metrics: "127.0.0.1:0", node: {stateDir: state},
   cache: {keyFile: cache.key}}`,
@@ -204,11 +204,11 @@ func (n *csiNode) publishWith(p Pod, attributes map[string]string) {
 }
 
 // check returns the result of the check of workloads alone: its counts, and its findings in one text.
-func (w *workloadSite) check() (adminstatus.Workloads, string) {
+func (w *workloadSite) check() (status.Workloads, string) {
 	out, _, _ := Run(w, "", "status", "-o", "json", "-c", w.servers[0].Config) // other findings may fail it
-	var r adminstatus.Report
+	var r status.Report
 	if json.Unmarshal([]byte(out), &r) != nil || r.Installation == nil {
-		return adminstatus.Workloads{}, out
+		return status.Workloads{}, out
 	}
 	var findings strings.Builder
 	for _, f := range r.Findings {
@@ -221,7 +221,7 @@ func (w *workloadSite) check() (adminstatus.Workloads, string) {
 
 // await waits for counts, and for findings with some texts. Without texts, there must be none. A negative count of
 // unobserved workloads matches any.
-func (w *workloadSite) await(when string, want adminstatus.Workloads, texts ...string) {
+func (w *workloadSite) await(when string, want status.Workloads, texts ...string) {
 	w.Helper()
 	Eventually(w, patience+3*shortTTL, when, func() error {
 		got, findings := w.check()
@@ -240,12 +240,12 @@ func (w *workloadSite) await(when string, want adminstatus.Workloads, texts ...s
 // delivery returns the problems that `chancery why` reports from the workloads check.
 func (w *workloadSite) delivery(subject string) (problems string) {
 	out, _, _ := Run(w, "", "why", subject, "-o", "json", "-c", w.servers[0].Config)
-	var r adminwhy.Report
+	var r why.Report
 	if err := json.Unmarshal([]byte(out), &r); err != nil {
 		w.Fatalf("why %s: %v: %s", subject, err, out)
 	}
 	for _, c := range r.Checks {
-		if c.Name == "delivery" && c.Status == adminwhy.Problem {
+		if c.Name == "delivery" && c.Status == why.Problem {
 			problems += c.Text + "\n"
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // fault breaks the delivery to one workload. says is part of what `why` then reports for its subject.
@@ -30,7 +30,7 @@ func TestWorkloadsAreJudgedWhateverTheCause(t *testing.T) {
 	faults, restartAgents := w.startVictims(node)
 	const healthy = 2 // the bystanders that go on renewing
 	stopBystanders := w.startBystanders(node)
-	w.await("every workload is current", adminstatus.Workloads{
+	w.await("every workload is current", status.Workloads{
 		Current: len(faults) + healthy + bystanders, Unobserved: -1, Complete: true,
 	})
 
@@ -38,7 +38,7 @@ func TestWorkloadsAreJudgedWhateverTheCause(t *testing.T) {
 	for _, f := range faults {
 		f.begin()
 	}
-	broken := adminstatus.Workloads{Current: healthy, Invalid: len(faults), Complete: true}
+	broken := status.Workloads{Current: healthy, Invalid: len(faults), Complete: true}
 	texts := []string{"critical workload.stale 5 workloads", "critical agent.undelivered 4 workloads", "restart"}
 	w.await("only the victims are reported", broken, texts...)
 	for _, f := range faults {
@@ -76,7 +76,7 @@ func TestWorkloadsAreJudgedWhateverTheCause(t *testing.T) {
 		f.repair()
 	}
 	// The volume of the pod that is still starting is renewed again too.
-	w.await("the repairs end them", adminstatus.Workloads{Current: len(faults) + healthy + 1, Complete: true})
+	w.await("the repairs end them", status.Workloads{Current: len(faults) + healthy + 1, Complete: true})
 }
 
 // startVictims starts a workload for each fault. The function restarts some of their agents.
@@ -214,11 +214,11 @@ func TestAProxyUnderAStolenRootIsCriticalUntilItRenews(t *testing.T) {
 	ambient := w.pod("ambient", "n1", ambientMark)
 	ask := Ask{Token: w.token(w.pod("ztunnel", "n1", "")), Identity: ambient.SPIFFEID(trustDomain), Seconds: 3600}
 	pkitest.Must(ask.Create(t.Context(), s.Dial(t)))
-	current := adminstatus.Workloads{Current: 1, Complete: true}
+	current := status.Workloads{Current: 1, Complete: true}
 	w.await("the pod is current", current)
 
 	MustRun(t, "rotate", "start", "--root", "--reason", "compromised", "--deadline", "5s", "-c", s.Config)
-	invalid := adminstatus.Workloads{Invalid: 1, Complete: true}
+	invalid := status.Workloads{Invalid: 1, Complete: true}
 	w.await("its key is tainted", invalid, "critical workload.stale 1 workload")
 	s.awaitPhase(t, "done")
 	s.Kill()

@@ -20,27 +20,27 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/ca/backup"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
-	policycmd "github.com/chancery-project/chancery/cmd/chancery/policy"
-	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/admin/preflight"
-	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/identity/svidfiles"
-	"github.com/chancery-project/chancery/internal/kube"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
-	"github.com/chancery-project/chancery/internal/machines/regfile"
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/policies"
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
-	"github.com/chancery-project/chancery/internal/state/exportfile"
+	"github.com/chancery-project/chancery/cmd/chancery/policy"
+	"github.com/chancery-project/chancery/deploy/preflight"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/machine/regfile"
+	"github.com/chancery-project/chancery/mesh/policyserver"
+	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/sds/consumers"
-	testprocess "github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/sds/svidfiles"
+	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // A reader reads one kind of file, and returns the error that its user gets or the log shows.
@@ -66,7 +66,7 @@ func logged(open func(*slog.Logger)) error {
 func command(args ...string) func(string) error {
 	return func(file string) error {
 		var out bytes.Buffer
-		cmd := policycmd.Command()
+		cmd := policy.Command()
 		cmd.SetArgs(append(slices.Clone(args), file))
 		cmd.SetOut(&out)
 		cmd.SetErr(io.Discard)
@@ -79,7 +79,7 @@ func command(args ...string) func(string) error {
 }
 
 func watched(file string) error {
-	w := policies.NewWatcher(policies.FilesConfig{
+	w := policyserver.NewWatcher(policyserver.FilesConfig{
 		Paths: []string{file}, Logger: slog.New(slog.DiscardHandler),
 		Take: func(file string, data []byte) error {
 			docs, err := yamldoc.Read(data)
@@ -96,15 +96,15 @@ func watched(file string) error {
 }
 
 func readConfig(file string) error {
-	data, err := cfgsplit.Read(file)
+	data, err := config.Read(file)
 	if err != nil {
 		return err
 	}
-	return cfgsplit.Decode(data, new(struct{}))
+	return config.Decode(data, new(struct{}))
 }
 
 func lastGood(file string) error {
-	return logged(func(l *slog.Logger) { (&policies.LastGood{File: file, Logger: l}).Restore(nil, nil, nil) })
+	return logged(func(l *slog.Logger) { (&policyserver.LastGood{File: file, Logger: l}).Restore(nil, nil, nil) })
 }
 
 // repeated returns a file that repeats an item to fill about size bytes.
@@ -158,7 +158,7 @@ var readers = []reader{
 		}), err)
 	}, repeated(`{"rows":[`, `{"svids":[`+strings.Repeat("{},", 1000)+"{}]},", 31*mib, "{}]}"), "in total"},
 	{name: "machine", file: "machine.json", read: func(file string) error {
-		return second(enroll.Load(filepath.Dir(file)))
+		return second(join.Load(filepath.Dir(file)))
 	}},
 	{name: "high-water mark", read: func(file string) error {
 		return second(replica.ReadMark(file, trust.Domain{}, nil))
@@ -222,10 +222,10 @@ func TestBadFilesAreRefused(t *testing.T) {
 }
 
 func TestCompressedExportIsBounded(t *testing.T) {
-	member, err := exportfile.Compress(make([]byte, mib))
+	member, err := backup.Compress(make([]byte, mib))
 	must(t, err)
 	refused(t, func() error {
-		_, _, err := exportfile.OpenExport(bytes.Repeat(member, 1000), nil)
+		_, _, err := backup.OpenExport(bytes.Repeat(member, 1000), nil)
 		return err
 	}, "larger than", 128*mib)
 }
@@ -286,7 +286,7 @@ func TestPeakMemory(t *testing.T) {
 				fmt.Printf("%s", status)
 				return
 			}
-			if raceDetector() || (c.full && !testprocess.Full()) {
+			if raceDetector() || (c.full && !process.Full()) {
 				t.Skip("needs CHANCERY_FULL=1, without the race detector")
 			}
 			file := filepath.Join(t.TempDir(), "input")

@@ -30,9 +30,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
 	"github.com/chancery-project/chancery/api/istioworkload"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/mesh/ads"
-	"github.com/chancery-project/chancery/internal/mesh/wds"
+	"github.com/chancery-project/chancery/mesh/ads"
+	"github.com/chancery-project/chancery/mesh/wds"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 type request = discoveryv3.DeltaDiscoveryRequest

@@ -14,14 +14,14 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
-	"github.com/chancery-project/chancery/internal/mesh/kuma"
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/mesh/wds"
-	"github.com/chancery-project/chancery/internal/policies/frontend"
+	"github.com/chancery-project/chancery/mesh/destinationrule"
+	"github.com/chancery-project/chancery/mesh/kuma"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/mesh/wds"
+	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 type object = map[string]any
@@ -37,7 +37,7 @@ func kinds() (all []kind) {
 	for _, k := range registry.New(nil, append(slices.Clone(kuma.Kinds), wds.Gateways, destinationrule.Kind, registry.Sidecars)...).Kinds() {
 		all = append(all, kind{k.Group, k.Versions[0], k.Kind, k.Resource, k.ClusterScoped})
 	}
-	for _, k := range frontend.Kinds() {
+	for _, k := range parse.Kinds() {
 		all = append(all, kind{k.Group, k.Versions[0], k.Kind, k.Resource, false})
 	}
 	return all

@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -124,7 +124,7 @@ func (w *watchers) settle(after string) {
 func begin(t *testing.T) uint64 {
 	process.SkipShort(t)
 	if out, err := exec.Command("unshare", "--map-root-user", "--net", "ip", "link").CombinedOutput(); err != nil {
-		needs.Missing(t, "cannot create a network namespace: %v: %s", err, out)
+		testenv.Missing(t, "cannot create a network namespace: %v: %s", err, out)
 	}
 	return must(strconv.ParseUint(cmp.Or(os.Getenv("ISOLATION_SEED"), "1"), 10, 64))
 }

@@ -17,7 +17,7 @@ import (
 	authn "k8s.io/api/authentication/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/internal/memory"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -50,7 +50,7 @@ func startMesh(c, other *cluster, isolated bool) *mesh {
 		names = "{name: " + otherCluster + "}, " + names
 	}
 	m := &mesh{
-		cluster: c, bin: needs.Binary(t), dir: must(os.MkdirTemp("", "isolation")), // short enough for sockets
+		cluster: c, bin: testenv.Binary(t), dir: must(os.MkdirTemp("", "isolation")), // short enough for sockets
 		listen: process.FreeAddr(t), linkerd: process.FreeAddr(t), metrics: process.FreeAddr(t),
 		roots: x509.NewCertPool(),
 	}

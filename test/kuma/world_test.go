@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const ioTimeout = 30 * time.Second
@@ -37,7 +37,7 @@ func newWorld(t *testing.T) *world {
 	dir := must(os.MkdirTemp("", "kuma")) // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	w := &world{
-		t: t, dir: dir, api: apiserver.Start(t, ""), bin: needs.Binary(t),
+		t: t, dir: dir, api: apiserver.Start(t, ""), bin: testenv.Binary(t),
 		listen: process.FreeAddr(t), metrics: process.FreeAddr(t),
 	}
 	w.apply(w.run(process.Tool(t, "kubernetes/bin/helm"), "template",

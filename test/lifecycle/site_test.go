@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/internal/alarms"
 	"github.com/chancery-project/chancery/test/internal/hosts"
 	"github.com/chancery-project/chancery/test/internal/manual"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const (
@@ -51,7 +51,7 @@ func newSite(t *testing.T) *site {
 	released := process.Tool(t, "released-"+releaseCommit+"/chancery")
 	tools := filepath.Dir(process.Tool(t, "java-spiffe"))
 	process.Tool(t, "envoy")
-	needs.Program(t, "dpkg-deb")
+	testenv.Program(t, "dpkg-deb")
 	dist := t.TempDir()
 	root := process.Root(t)
 	s := &site{T: t, deb: releasedPackage, domain: "example.org", accepted: []string{"example.org"}}
@@ -67,7 +67,7 @@ func newSite(t *testing.T) *site {
 	build := exec.Command("bash", "-euo", "pipefail", "-c", script)
 	build.Dir = dist
 	build.Env = append(build.Environ(),
-		"ROOT="+root, "RELEASED="+released, "CURRENT="+needs.Binary(t), "SELF="+pkitest.Must(os.Executable()))
+		"ROOT="+root, "RELEASED="+released, "CURRENT="+testenv.Binary(t), "SELF="+pkitest.Must(os.Executable()))
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("building the packages: %v\n%s", err, out)
 	}

@@ -17,12 +17,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/chancery-project/chancery/internal/kube/layout"
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/testenv"
+	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // timeout bounds each wait. It is generous, for busy machines.
@@ -52,7 +52,7 @@ func run(t *testing.T, program string, args ...string) []byte {
 // chancery returns $CHANCERY_BIN, or builds the program.
 func chancery(t *testing.T) string {
 	process.SkipShort(t)
-	return needs.Binary(t)
+	return testenv.Binary(t)
 }
 
 // mesh is one Linkerd installation with its CA. Several can share an API server.
@@ -129,11 +129,11 @@ func (m *mesh) publishedRoots(n int) (roots string) {
 	m.Helper()
 	process.Eventually(m, timeout, "the roots are published", func() error {
 		c, err := m.api.Client.CoreV1().ConfigMaps(m.control).Get(m.Context(),
-			layout.LinkerdConfigMap, metav1.GetOptions{})
+			names.LinkerdConfigMap, metav1.GetOptions{})
 		if err != nil {
 			return err
 		}
-		if roots = c.Data[layout.LinkerdKey]; strings.Count(roots, "BEGIN CERTIFICATE") != n {
+		if roots = c.Data[names.LinkerdKey]; strings.Count(roots, "BEGIN CERTIFICATE") != n {
 			return fmt.Errorf("want %d in %s", n, roots)
 		}
 		return nil

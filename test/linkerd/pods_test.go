@@ -21,7 +21,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/chancery-project/chancery/internal/kube/layout"
+	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/test/apiserver"
 )
 
@@ -66,7 +66,7 @@ func (m *mesh) inject(name, account, roots string) *workload {
 func (m *mesh) controlPod(name string) *corev1.Pod {
 	return m.createPod(m.control, name, name, corev1.EnvVar{ValueFrom: &corev1.EnvVarSource{
 		ConfigMapKeyRef: &corev1.ConfigMapKeySelector{
-			LocalObjectReference: corev1.LocalObjectReference{Name: layout.LinkerdConfigMap}, Key: layout.LinkerdKey,
+			LocalObjectReference: corev1.LocalObjectReference{Name: names.LinkerdConfigMap}, Key: names.LinkerdKey,
 		},
 	}})
 }

@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/chancery-project/chancery/internal/kube/layout"
+	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -105,7 +105,7 @@ func TestInvariant4RotationsWaitForRestarts(t *testing.T) {
 			m.start(leader)
 		})
 		maps := must(api.Client.CoreV1().ConfigMaps(m.app).List(t.Context(),
-			metav1.ListOptions{FieldSelector: "metadata.name=" + layout.LinkerdConfigMap}))
+			metav1.ListOptions{FieldSelector: "metadata.name=" + names.LinkerdConfigMap}))
 		if len(maps.Items) > 0 {
 			t.Error("the ConfigMap is also published outside the control namespace")
 		}

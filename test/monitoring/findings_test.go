@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/health"
 )
 
 func ruleNamed(rules []rule, name string) rule {
@@ -28,7 +28,7 @@ func TestAFindingIsLeftOnlyToAnAlertThatIsAsSevere(t *testing.T) {
 	oneIsUnready := []string{"ChanceryServerNotReady", "ChanceryAgentDown"}
 	for _, c := range clauses {
 		for code := range strings.SplitSeq(c[1], "|") {
-			if !slices.ContainsFunc(checkup.Catalogue, func(e checkup.Entry) bool { return e.ID == code }) {
+			if !slices.ContainsFunc(health.Catalogue, func(e health.Entry) bool { return e.ID == code }) {
 				t.Errorf("there is no finding %s", code)
 			}
 		}

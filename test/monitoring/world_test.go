@@ -15,7 +15,7 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -38,7 +38,7 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	prometheus := process.Tool(t, "prometheus/usr/bin/prometheus")
-	w := &world{T: t, bin: needs.Binary(t), targets: map[string][]tree{}, prometheus: process.FreeAddr(t)}
+	w := &world{T: t, bin: testenv.Binary(t), targets: map[string][]tree{}, prometheus: process.FreeAddr(t)}
 	w.dir = must(os.MkdirTemp("", "monitoring")) // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(w.dir) })
 	w.objects = render(t, withOperator, "--set", "mesh.enabled=true,mesh.injection.enabled=false",

@@ -20,8 +20,8 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/internal/kube/dependents"
-	"github.com/chancery-project/chancery/internal/state/bootstrap"
+	"github.com/chancery-project/chancery/deploy/bootstrap"
+	"github.com/chancery-project/chancery/kube/dependents"
 	"github.com/chancery-project/chancery/test/process"
 )
 

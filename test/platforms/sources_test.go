@@ -14,8 +14,8 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"sigs.k8s.io/yaml"
 
-	chanceryserver "github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/trust/sources"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/server/sources"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -118,12 +118,12 @@ func TestValuesForEveryPairOfSources(t *testing.T) {
 	}
 }
 
-func loadServerConfig(t *testing.T, all objects) *chanceryserver.Settings {
+func loadServerConfig(t *testing.T, all objects) *server.Settings {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "server.yaml")
 	text := get[corev1.ConfigMap](t, all, "ConfigMap/chancery").Data["server.yaml"]
 	check(t, os.WriteFile(path, []byte(text), 0o600))
-	s, err := chanceryserver.Load(path)
+	s, err := server.Load(path)
 	check(t, err)
 	return s
 }
@@ -152,14 +152,14 @@ func checkPairConfig(t *testing.T, all objects, from, to rootSource) {
 		}
 	}
 	groups := hook.Spec.Containers[0].Env[0].Value
-	_, err := chanceryserver.ParseSources([]byte(groups))
+	_, err := server.ParseSources([]byte(groups))
 	check(t, err)
 	if file := get[corev1.ConfigMap](t, all, "ConfigMap/chancery").Data["root.pem"]; file != "a\nb\n" ||
 		!strings.HasSuffix(s.Rotation.Replace.With, to.with) || !strings.Contains(groups, to.with) {
 		t.Errorf("root.pem is %q, the replacement %+v, and the hook gets %s", file, s.Rotation.Replace, groups)
 	}
 	var secrets, want []string
-	for _, issuer := range []*chanceryserver.IssuerConfig{s.Issuer, s.Previous.Issuer} {
+	for _, issuer := range []*server.IssuerConfig{s.Issuer, s.Previous.Issuer} {
 		for _, pod := range []*corev1.Pod{pods[servers], hook} {
 			if issuer != nil {
 				secrets = append(secrets, mountedAt(t, pod, issuer.CACerts).Secret.SecretName)

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/mesh/kuma"
+	"github.com/chancery-project/chancery/mesh/kuma"
 )
 
 // The values that the guides for Kuma, Istio and SPIRE give reach the configs.

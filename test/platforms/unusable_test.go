@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/ca/document"
-	kubestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/ca/store/kubestore"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 // OldestEnvoy is the tool name of the oldest supported Envoy. The newest is "envoy".
@@ -62,7 +62,7 @@ func Tool(t testing.TB, name string) string {
 	}
 	path := filepath.Join(toolsDir(t), name)
 	if _, err := os.Stat(path); err != nil {
-		needs.Missing(t, "tool %s is not in %s; install it with test/tools/install.sh %s",
+		testenv.Missing(t, "tool %s is not in %s; install it with test/tools/install.sh %s",
 			name, toolsDir(t), strings.Split(name, "/")[0])
 	}
 	if args := versionArgs[strings.TrimSuffix(name, "-newest")]; args != nil {

@@ -11,7 +11,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -59,7 +59,7 @@ func version(t *testing.T) string {
 }
 
 func TestEveryBuildHasTheChartsVersion(t *testing.T) {
-	needs.Program(t, "make")
+	testenv.Program(t, "make")
 	process.SkipShort(t)
 	want := version(t)
 	for _, target := range []string{"build", "image", "release"} {
@@ -74,7 +74,7 @@ func TestEveryBuildHasTheChartsVersion(t *testing.T) {
 
 // A binary that links the package plugin is a quarter larger, because the linker must keep every exported method.
 func TestNoBuildLinksGoPlugins(t *testing.T) {
-	needs.Program(t, "make")
+	testenv.Program(t, "make")
 	process.SkipShort(t)
 	deps := run(t, "go", "list", "-deps", "-tags", noPlugins, "./cmd/chancery")
 	if slices.Contains(strings.Fields(deps), "plugin") {

@@ -16,10 +16,10 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const (
@@ -190,7 +190,7 @@ func TestChartInstallsAgentsAloneAgainstRemoteServers(t *testing.T) {
 	}
 	w := &world{T: t, dir: pkitest.Must(os.MkdirTemp("", "remote"))} // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(w.dir) })
-	w.bin = needs.Binary(t)
+	w.bin = testenv.Binary(t)
 	w.east = apiserver.Start(t, "")
 	w.west = pkitest.Must(apiserver.Launch(apiserver.Config{
 		Dir: t.TempDir(), APIServer: process.Tool(t, "kube-apiserver"), Etcd: process.Tool(t, "etcd"),

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 // runner runs stages and reports their results.
@@ -95,7 +95,7 @@ func (r *runner) setUp(ctx context.Context, j *job, output io.Writer) error {
 			}
 		}
 	}
-	if j.Root && !needs.IsPrivileged() {
+	if j.Root && !testenv.IsPrivileged() {
 		j.Note = "the tests that need root were skipped"
 		if inCI() {
 			return errors.New("the stage needs root with all capabilities")
@@ -152,7 +152,7 @@ func (s stage) environment(of step) []string {
 		"CHANCERY_STAGE_TOOLS=" + strings.Join(s.Tools, " "), "CHANCERY_FULL=", "FLEET_AGENTS=", "RING_SOAK=",
 		"LIFECYCLE_UPGRADE=", "CHANCERY_SEED=",
 		"CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false -gcflags=all=-dwarf=false -tags=" + noPluginsTag,
-		fmt.Sprintf("%s=%t", needs.RequireTools, inCI()), fmt.Sprintf("%s=%t", needs.RequireRoot, inCI() && s.Root),
+		fmt.Sprintf("%s=%t", testenv.RequireTools, inCI()), fmt.Sprintf("%s=%t", testenv.RequireRoot, inCI() && s.Root),
 	}
 	if of.Long {
 		env = append(env, "CHANCERY_FULL=1")

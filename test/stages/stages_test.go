@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -357,7 +357,7 @@ func TestABuildWithProgressKeepsItsErrors(t *testing.T) {
 }
 
 func TestOnlyCIRequiresTools(t *testing.T) {
-	w := newCheckout(t, shell("a", "ci", fmt.Sprintf("echo tools=$%s root=$%s", needs.RequireTools, needs.RequireRoot)))
+	w := newCheckout(t, shell("a", "ci", fmt.Sprintf("echo tools=$%s root=$%s", testenv.RequireTools, testenv.RequireRoot)))
 	for ci, want := range map[string]string{"": "tools=false root=false", "true": "tools=true root=false"} {
 		t.Setenv("CI", ci)
 		if out := w.expect("run a", true, "a"); !strings.Contains(out, want) {

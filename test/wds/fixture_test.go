@@ -18,10 +18,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
-	pb "github.com/chancery-project/chancery/api/istioworkload"
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/mesh/wds"
-	"github.com/chancery-project/chancery/internal/mesh/wds/route"
+	"github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/mesh/wds"
+	"github.com/chancery-project/chancery/mesh/wds/route"
 )
 
 type (
@@ -187,7 +187,9 @@ func (w *world) state() *route.State {
 	return w.client.state()
 }
 
-func (w *world) svc(s *route.State) *pb.Service { return s.Services["ns/svc.ns.svc.cluster.local"] }
+func (w *world) svc(s *route.State) *istioworkload.Service {
+	return s.Services["ns/svc.ns.svc.cluster.local"]
+}
 
 func (w *world) route(s *route.State, from, to string) route.Result {
 	return s.Route(s.Workloads["c1//Pod/ns/"+from], netip.MustParseAddrPort(w.ip(to)+":80"))
@@ -308,7 +310,7 @@ func (c *client) news() string {
 func (c *client) state() *route.State {
 	s := route.NewState()
 	for _, r := range c.has[wds.AddressType] {
-		a := new(pb.Address)
+		a := new(istioworkload.Address)
 		c.check(r.Resource.UnmarshalTo(a))
 		s.Put(a)
 	}
@@ -316,7 +318,7 @@ func (c *client) state() *route.State {
 }
 
 // policiesOf returns the policies that ztunnel applies to a workload. All that it refers to must have been received.
-func (c *client) policiesOf(w *pb.Workload) (all []*istiosecurity.Authorization) {
+func (c *client) policiesOf(w *istioworkload.Workload) (all []*istiosecurity.Authorization) {
 	for _, name := range w.GetAuthorizationPolicies() {
 		if c.has[wds.AuthorizationType][name] == nil {
 			c.Errorf("%s refers to %s, which the client lacks", w.Uid, name)

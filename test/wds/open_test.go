@@ -9,15 +9,15 @@ import (
 	"testing/synctest"
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
-	pb "github.com/chancery-project/chancery/api/istioworkload"
-	"github.com/chancery-project/chancery/internal/mesh/wds"
+	"github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/ztunnel/evaluate"
+	"github.com/chancery-project/chancery/policy/ztunnel/ztunneltest"
 )
 
 // connection is a plaintext connection to port 80. As in ztunnel, it keeps the workload as it was when it began.
 func (c *client) connection(pod string) (stillAllowed func() bool) {
-	a := new(pb.Address)
+	a := new(istioworkload.Address)
 	c.check(c.has[wds.AddressType]["c1//Pod/ns/"+pod].Resource.UnmarshalTo(a))
 	names := a.GetWorkload().GetAuthorizationPolicies()
 	return func() bool {
@@ -29,8 +29,8 @@ func (c *client) connection(pod string) (stillAllowed func() bool) {
 				all = append(all, p)
 			}
 		}
-		allowed, _ := evaluate.Decide(all,
-			evaluate.Connection{Destination: netip.AddrPortFrom(netip.IPv4Unspecified(), 80)})
+		allowed, _ := ztunneltest.Decide(all,
+			ztunneltest.Connection{Destination: netip.AddrPortFrom(netip.IPv4Unspecified(), 80)})
 		return allowed
 	}
 }

@@ -6,9 +6,9 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/mesh/wds"
-	"github.com/chancery-project/chancery/internal/mesh/wds/route"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/mesh/wds"
+	"github.com/chancery-project/chancery/mesh/wds/route"
 )
 
 func (w *world) scopes(text string) (warnings []error, err error) {

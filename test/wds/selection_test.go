@@ -9,10 +9,10 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	pb "github.com/chancery-project/chancery/api/istioworkload"
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/mesh/wds"
-	"github.com/chancery-project/chancery/internal/mesh/wds/route"
+	"github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/mesh/wds"
+	"github.com/chancery-project/chancery/mesh/wds/route"
 )
 
 // Rows that need resources which Chancery never publishes edit the received state.
@@ -81,7 +81,7 @@ func TestServiceWaypoints(t *testing.T) {
 }
 
 func TestScopeEncoding(t *testing.T) {
-	row := func(name string, config *pb.ServiceScope, want pb.ServiceScope_Scope) {
+	row := func(name string, config *istioworkload.ServiceScope, want istioworkload.ServiceScope_Scope) {
 		run(t, name, func(w *world) {
 			w.standard(global, "a", "b")
 			s := w.state()
@@ -96,9 +96,9 @@ func TestScopeEncoding(t *testing.T) {
 			w.expectIn(s, "client", svc, "a 50%, b 50%") // a stock ztunnel does not read it
 		})
 	}
-	row("S8", nil, pb.ServiceScope_GLOBAL)
-	row("S9", &pb.ServiceScope{}, pb.ServiceScope_GLOBAL)
-	row("S10", &pb.ServiceScope{Scope: pb.ServiceScope_Scope(7).Enum()}, pb.ServiceScope_LOCAL)
+	row("S8", nil, istioworkload.ServiceScope_GLOBAL)
+	row("S9", &istioworkload.ServiceScope{}, istioworkload.ServiceScope_GLOBAL)
+	row("S10", &istioworkload.ServiceScope{Scope: istioworkload.ServiceScope_Scope(7).Enum()}, istioworkload.ServiceScope_LOCAL)
 }
 
 func TestLoadBalancing(t *testing.T) {
@@ -157,7 +157,7 @@ func TestLoadBalancing(t *testing.T) {
 		w.standard(nil, "a", "b")
 		for _, want := range []string{"a 100%", "error 100%"} {
 			s := w.state()
-			w.svc(s).LoadBalancing = &pb.LoadBalancing{Mode: pb.LoadBalancing_PASSTHROUGH}
+			w.svc(s).LoadBalancing = &istioworkload.LoadBalancing{Mode: istioworkload.LoadBalancing_PASSTHROUGH}
 			w.expectIn(s, "client", svc, want)
 			w.pod("c1", "a", pod{down: true})
 		}

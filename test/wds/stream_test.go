@@ -15,12 +15,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/genproto/googleapis/rpc/status"
 
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/mesh/wds"
-	"github.com/chancery-project/chancery/internal/policies/frontend"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
-	"github.com/chancery-project/chancery/policy/ztunnel/evaluate"
+	"github.com/chancery-project/chancery/policy/parse"
+	"github.com/chancery-project/chancery/policy/ztunnel/ztunneltest"
 )
 
 func (w *world) withPolicies() *attach.Attacher {
@@ -32,7 +32,7 @@ func (w *world) withPolicies() *attach.Attacher {
 func (w *world) policy(kind, name, spec string) policy.Object {
 	text := fmt.Sprintf(`{"apiVersion": "security.istio.io/v1", "kind": %q, "metadata": {"name": %q}, "spec": %s}`,
 		kind, name, spec)
-	o := frontend.Parser{DefaultNamespace: "ns", RootNamespace: "istio-system"}.ParseJSON([]byte(text), "test")
+	o := parse.Parser{DefaultNamespace: "ns", RootNamespace: "istio-system"}.ParseJSON([]byte(text), "test")
 	if len(o.Errors) > 0 {
 		w.Fatal(o.Errors)
 	}
@@ -42,8 +42,8 @@ func (w *world) policy(kind, name, spec string) policy.Object {
 // admits reports whether a pod accepts plaintext on a port.
 func (c *client) admits(pod string, port uint16) bool {
 	w := c.state().Workloads["c1//Pod/ns/"+pod]
-	allowed, _ := evaluate.Decide(c.policiesOf(w),
-		evaluate.Connection{Destination: netip.AddrPortFrom(netip.IPv4Unspecified(), port)})
+	allowed, _ := ztunneltest.Decide(c.policiesOf(w),
+		ztunneltest.Connection{Destination: netip.AddrPortFrom(netip.IPv4Unspecified(), port)})
 	return allowed && w != nil
 }
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -65,6 +65,6 @@ func Lookup(own func() *trust.Bundle, federated func() []*trust.Bundle) func(tru
 		if b := own().Of(d); b != nil {
 			return b
 		}
-		return lists.Find(federated(), func(b *trust.Bundle) bool { return b.Domain() == d })
+		return collect.Find(federated(), func(b *trust.Bundle) bool { return b.Domain() == d })
 	}
 }

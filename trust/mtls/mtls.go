@@ -18,7 +18,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -22,8 +22,8 @@ import (
 
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // authority signs what the tests need, for one trust domain.

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -5,10 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/keyed"
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/quota"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -57,9 +55,9 @@ type pod struct {
 }
 
 // podSet holds pods by their name.
-type podSet = keyed.Keyed[string, pod]
+type podSet = collect.Keyed[string, pod]
 
-func newPodSet() *podSet { return keyed.NewKeyed(func(p *pod) string { return p.name }) }
+func newPodSet() *podSet { return collect.NewKeyed(func(p *pod) string { return p.name }) }
 
 // use is an EndpointSlice's reference to a pod.
 type use struct {
@@ -112,7 +110,7 @@ func (c *Cluster) Replace(kind Kind, all []Object) {
 func (c *Cluster) Unread() (kinds []Kind) {
 	c.engine.mu.Lock()
 	defer c.engine.mu.Unlock()
-	return lists.Filter(Kinds, func(k Kind) bool { return !c.read[k] })
+	return collect.Filter(Kinds, func(k Kind) bool { return !c.read[k] })
 }
 
 // older returns the objects of a kind that the last Replace did not list.
@@ -238,14 +236,14 @@ func (sp *space) setWorkload(o *Workload) {
 		if p == nil { // no valid version was ever seen, so it contributes no identity
 			p = sp.setPod(sp.workloads, &Pod{Name: o.Name}, "")
 		}
-		sp.problems = lazymap.Put(sp.problems, o.Name, o.Problem)
+		sp.problems = collect.Put(sp.problems, o.Name, o.Problem)
 		p.epoch = sp.cluster.epoch
 		return
 	}
 	p := sp.setPod(sp.workloads, &Pod{Name: o.Name, Labels: o.Labels}, o.Account)
 	delete(sp.problems, o.Name)
 	if o.Account != "" && p.class.id.IsZero() {
-		sp.problems = lazymap.Put(sp.problems, o.Name, "serviceAccount must be a valid service account name")
+		sp.problems = collect.Put(sp.problems, o.Name, "serviceAccount must be a valid service account name")
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -129,7 +129,7 @@ func (s *source) countIn(t *serviceState, id trust.ID, by int32) {
 
 // part returns a cluster's part of a service, or nil.
 func (s *serviceState) part(c *Cluster) *serviceState {
-	return lists.Find(s.parts, func(p *serviceState) bool { return p.cluster == c })
+	return collect.Find(s.parts, func(p *serviceState) bool { return p.cluster == c })
 }
 
 // countedIn returns the number of identities that count towards a cluster's limit for the service.

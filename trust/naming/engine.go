@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/lib/quota"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/quota"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/quota"
 )
 
 // Limits on what the objects of one namespace make the engine hold. Hosts, identities and selected pods multiply, so
@@ -51,7 +51,7 @@ func (s *source) admit(links int) bool {
 	if !sp.starved[s] {
 		s.problems = append(s.problems, overLimit)
 	}
-	sp.starved = lazymap.Put(sp.starved, s, true)
+	sp.starved = collect.Put(sp.starved, s, true)
 	return false
 }
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"unsafe"
 
-	"github.com/chancery-project/chancery/internal/lib/seeded"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -76,7 +76,7 @@ func TestEndpointsOfAServiceWithoutASelector(t *testing.T) {
 
 // After any changes, the engine lists what the rules say about the current objects, and in the end it holds nothing.
 func TestEndpointsFollowChanges(t *testing.T) {
-	r := seeded.Rand(t)
+	r := testenv.Rand(t)
 	e, east := open(t, func(c *Config) { c.Revoked = func(trust.ID) bool { return true } }) // no grace periods
 	pods := map[Key]*Pod{}
 	service := &Service{Namespace: "a", Name: "s"}

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // setService adds or updates a Service.
@@ -62,7 +62,7 @@ func (sp *space) setSlice(o *Slice) {
 	}
 	own := o.Pods
 	stranger := func(p PodRef) bool { return p.Namespace != "" && p.Namespace != sp.name }
-	strangers := lists.Count(o.Pods, stranger)
+	strangers := collect.Count(o.Pods, stranger)
 	if strangers > 0 {
 		own = slices.DeleteFunc(slices.Clone(o.Pods), stranger)
 	}
@@ -71,7 +71,7 @@ func (sp *space) setSlice(o *Slice) {
 	if strangers > 0 {
 		s.problems = []string{fmt.Sprintf(
 			"ignoring %s of pods in other namespaces; they may serve only a Service without a selector",
-			human.Count(strangers, "endpoint"))}
+			text.Count(strangers, "endpoint"))}
 	}
 	s.targets = []*serviceState{sp.cluster.engine.service(service)}
 	sp.slices[o.Name] = s

@@ -15,7 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
 // Found is an entry with its place in the log.

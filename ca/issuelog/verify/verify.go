@@ -16,8 +16,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Config configures Log.
@@ -348,7 +348,7 @@ func (v *verifier) checkEarlier(name string) {
 	case e.Size > v.r.Checkpoint.Size:
 		v.find(Finding{File: issuelog.CheckpointFile, Index: -1, Problem: fmt.Sprintf(
 			"FORK: %s is signed by the same key for %s; the log has %d: entries were removed, or an old "+
-				"copy was restored", name, human.Count(e.Size, "entry"), v.r.Checkpoint.Size)})
+				"copy was restored", name, text.Count(e.Size, "entry"), v.r.Checkpoint.Size)})
 	case e.Root != v.earlierRoot:
 		v.find(Finding{File: issuelog.CheckpointFile, Index: -1, Problem: fmt.Sprintf(
 			"FORK: %s is signed by the same key for the first %d entries with root %v; those of the log give %v: "+

@@ -6,7 +6,7 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 // tool returns the path of a pinned tool in .tools (or in $CHANCERY_TOOLS). Where it is missing, the test ends.
@@ -18,7 +18,7 @@ func tool(t testing.TB, name string) string {
 	}
 	path := filepath.Join(tools, name)
 	if _, err := os.Stat(path); err != nil {
-		needs.Missing(t, "tool %s is not in %s; install it with test/tools/install.sh %[1]s", name, tools)
+		testenv.Missing(t, "tool %s is not in %s; install it with test/tools/install.sh %[1]s", name, tools)
 	}
 	return path
 }

@@ -19,7 +19,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/text/pattern"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // awsPendingDays is the shortest wait before AWS deletes a key.
@@ -81,7 +81,7 @@ func (awsService) throttled(err error) bool {
 	return sdkGaveUp || (refused && refusal.ErrorCode() == "ThrottlingException")
 }
 
-var awsRef = pattern.NewPattern(`^awskms:key-id=([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)
+var awsRef = text.NewPattern(`^awskms:key-id=([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)
 
 func awsKeyID(ref string) (string, error) {
 	m := awsRef.FindStringSubmatch(ref)

@@ -25,7 +25,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/text/pattern"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // azureService makes and finds keys by go.step.sm/crypto. It signs and deletes by a client of its own.
@@ -76,7 +76,7 @@ func (s azureService) create(_ context.Context, kt ca.KeyType) (string, error) {
 }
 
 // azureRef is what go.step.sm/crypto calls a key.
-var azureRef = pattern.NewPattern(`^azurekms:name=(chancery-[0-9a-f]{32});vault=([A-Za-z0-9-]{3,24})\?version=[0-9a-f]{32}$`)
+var azureRef = text.NewPattern(`^azurekms:name=(chancery-[0-9a-f]{32});vault=([A-Za-z0-9-]{3,24})\?version=[0-9a-f]{32}$`)
 
 func (s azureService) keyName(ref string) (string, error) {
 	m := azureRef.FindStringSubmatch(ref)

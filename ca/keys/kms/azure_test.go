@@ -22,7 +22,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/keys/keystest"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // TestAzureContractForReal makes keys in an Azure Key Vault; they are deleted by it or its administrator.

@@ -18,8 +18,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/text/pattern"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // gcpPoll is the polling interval while a key is being generated.
@@ -78,7 +78,7 @@ func (s gcpService) create(ctx context.Context, kt ca.KeyType) (string, error) {
 	}
 }
 
-var gcpRef = pattern.NewPattern(`^/cryptoKeys/[a-zA-Z0-9_-]{1,63}/cryptoKeyVersions/[0-9]{1,9}$`)
+var gcpRef = text.NewPattern(`^/cryptoKeys/[a-zA-Z0-9_-]{1,63}/cryptoKeyVersions/[0-9]{1,9}$`)
 
 func (s gcpService) version(ref string) (string, error) {
 	name, _ := strings.CutPrefix(ref, "gcpkms:")

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/text/pattern"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // URI says which service holds the keys, and where in it.
@@ -19,7 +19,7 @@ type URI struct {
 
 // attribute describes the valid values of an attribute of a URI.
 type attribute struct {
-	form     pattern.Pattern
+	form     text.Pattern
 	required bool
 	like     string
 }
@@ -34,14 +34,14 @@ func (a attribute) accepts(value string) bool {
 
 var (
 	file  = attribute{like: "an absolute path"}
-	quota = attribute{pattern.NewPattern(`^[1-9][0-9]{0,5}$`), false, "a number of signatures per second"}
+	quota = attribute{text.NewPattern(`^[1-9][0-9]{0,5}$`), false, "a number of signatures per second"}
 )
 
 // schemes are the services, and what their URIs may say.
 var schemes = map[string]map[string]attribute{
 	"awskms": {
-		"region": {pattern.NewPattern(`^[a-z]{2}[a-z0-9-]{2,28}[0-9]$`), true, "a region, such as eu-central-1"},
-		"profile": {pattern.NewPattern(`^[A-Za-z0-9_.-]{1,64}$`), false,
+		"region": {text.NewPattern(`^[a-z]{2}[a-z0-9-]{2,28}[0-9]$`), true, "a region, such as eu-central-1"},
+		"profile": {text.NewPattern(`^[A-Za-z0-9_.-]{1,64}$`), false,
 			"a profile in the AWS shared config files"},
 		"role":             {roleForm, false, "the ARN of an IAM role, such as arn:aws:iam::111122223333:role/chancery"},
 		"quota":            quota,
@@ -49,20 +49,20 @@ var schemes = map[string]map[string]attribute{
 	},
 	"gcpkms": {
 		"ring":             {ringForm, true, "projects/PROJECT/locations/LOCATION/keyRings/RING"},
-		"protection-level": {pattern.NewPattern(`^(software|hsm)$`), false, "software or hsm"},
+		"protection-level": {text.NewPattern(`^(software|hsm)$`), false, "software or hsm"},
 		"quota":            quota,
 		"credentials-file": file,
 	},
 	"azurekms": {
-		"vault": {pattern.NewPattern(`^[A-Za-z][A-Za-z0-9-]{1,22}[A-Za-z0-9]$`), true, "the name of a Key Vault"},
-		"hsm":   {pattern.NewPattern(`^(true|false)$`), false, "true or false"},
+		"vault": {text.NewPattern(`^[A-Za-z][A-Za-z0-9-]{1,22}[A-Za-z0-9]$`), true, "the name of a Key Vault"},
+		"hsm":   {text.NewPattern(`^(true|false)$`), false, "true or false"},
 		"quota": quota,
 	},
 }
 
-var roleForm = pattern.NewPattern(`^(arn:aws[a-z-]{0,20}:iam::[0-9]{12}:)role/[A-Za-z0-9+=,.@_/-]{1,576}$`)
+var roleForm = text.NewPattern(`^(arn:aws[a-z-]{0,20}:iam::[0-9]{12}:)role/[A-Za-z0-9+=,.@_/-]{1,576}$`)
 
-var ringForm = pattern.NewPattern(`^projects/[a-z0-9:.-]{4,63}/locations/[a-zA-Z0-9_-]{1,63}/keyRings/[a-zA-Z0-9_-]{1,63}$`)
+var ringForm = text.NewPattern(`^projects/[a-z0-9:.-]{4,63}/locations/[a-zA-Z0-9_-]{1,63}/keyRings/[a-zA-Z0-9_-]{1,63}$`)
 
 const examples = "awskms:region=eu-central-1, gcpkms:ring=projects/P/locations/L/keyRings/R or azurekms:vault=NAME"
 

@@ -21,7 +21,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/backoff"
 )
 
 const (

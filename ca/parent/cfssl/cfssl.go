@@ -21,7 +21,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/https"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -108,7 +108,7 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 
 // reason joins the error messages of a response, with the auth key redacted.
 func reason(r api.Response, secret string) string {
-	all := lists.Map(r.Errors, func(e api.ResponseMessage) string { return e.Message })
+	all := collect.Map(r.Errors, func(e api.ResponseMessage) string { return e.Message })
 	if len(all) == 0 {
 		return "no reason given"
 	}

@@ -14,16 +14,16 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/parent"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Config says where the parent's files are.
 type Config struct {
 	Dir    string
-	Layout files.Layout
+	Layout plugged.Layout
 	Domain trust.Domain
 	TTL    time.Duration
 	Log    *audit.Log
@@ -44,7 +44,7 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 		return nil, fmt.Errorf("parsing the issuer CSR: %w", err)
 	}
 	c := p.config
-	set, err := files.Read(c.Dir, c.Layout)
+	set, err := plugged.Read(c.Dir, c.Layout)
 	if err != nil {
 		return nil, err
 	}

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/parent/parenttest"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -35,14 +35,14 @@ func lay(t *testing.T, dir string, ca *parenttest.CA, root *x509.Certificate) {
 	}
 }
 
-func parentIn(w *parenttest.World, dir string, l files.Layout, ttl time.Duration) *Parent {
+func parentIn(w *parenttest.World, dir string, l plugged.Layout, ttl time.Duration) *Parent {
 	return New(Config{Dir: dir, Layout: l, Domain: w.Domain, TTL: ttl, Log: w.Log, LogID: func() uint32 { return w.Keeper.LogID() }})
 }
 
 // The parent contract, as it applies to files: a root or an intermediate signs and can be replaced by another under the
 // same root. Any other change of the directory leaves the current issuer in use.
 func TestContract(t *testing.T) {
-	for name, l := range map[string]files.Layout{"cacerts": files.CACerts, "tls": files.TLS} {
+	for name, l := range map[string]plugged.Layout{"cacerts": plugged.CACerts, "tls": plugged.TLS} {
 		t.Run(name, func(t *testing.T) {
 			w := parenttest.NewWorld(t)
 			dir := filepath.Join(t.TempDir(), "parent")
@@ -145,7 +145,7 @@ func TestInvariant10ParentInFilesSignsNothingWithoutALog(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.Log.Close()
-	if _, err := parentIn(w, dir, files.CACerts, time.Hour).Sign(t.Context(), der); err == nil {
+	if _, err := parentIn(w, dir, plugged.CACerts, time.Hour).Sign(t.Context(), der); err == nil {
 		t.Error("signed without an audit log")
 	}
 }

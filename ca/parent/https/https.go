@@ -22,14 +22,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/host"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/outbound"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/network"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/hostname"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 const (
@@ -201,7 +200,7 @@ func (e *Endpoint) client() (*http.Client, error) {
 	if own != nil {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil }
 	}
-	t := outbound.Dialer{Direct: host.DirectDialer(&net.Dialer{Timeout: dialTimeout})}.Transport(config)
+	t := network.Dialer{Direct: network.DirectDialer(&net.Dialer{Timeout: dialTimeout})}.Transport(config)
 	t.DisableKeepAlives = true
 	t.MaxResponseHeaderBytes = 64 << 10
 	t.TLSHandshakeTimeout = dialTimeout
@@ -246,7 +245,7 @@ func (e *Endpoint) ClientCertificate() (*tls.Certificate, error) {
 		return nil, fmt.Errorf("clientKey: %s is not the key of the first certificate in %s", e.more.Key, e.more.Certificate)
 	}
 	own := &tls.Certificate{PrivateKey: key, Leaf: chain[0]}
-	own.Certificate = lists.Map(chain, func(c *x509.Certificate) []byte { return c.Raw })
+	own.Certificate = collect.Map(chain, func(c *x509.Certificate) []byte { return c.Raw })
 	return own, nil
 }
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // newRoot moves the parent to another root. That adds no root, and only a rotation to it takes the parent's issuer.

@@ -29,8 +29,8 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
-	castore "github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -93,7 +93,7 @@ type World struct {
 	Above    *CA // signs issuers
 	Log      *audit.Log
 	Keeper   *authority.Manager
-	Store    *castore.SQLite
+	Store    *store.SQLite
 	Registry *prometheus.Registry
 	Logged   *Text // what the server logs
 
@@ -139,7 +139,7 @@ func NewWorldWith(t testing.TB, keyStore keys.Store) *World {
 	w.Root = NewCA(t, "root", nil, nil)
 	w.Above = NewCA(t, "above", w.Root, nil)
 	dir := t.TempDir()
-	st, err := castore.CreateSQLite(t.Context(), filepath.Join(dir, "state.db"))
+	st, err := store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,11 +12,11 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // A rotation from a root that issues directly to a parent asks that parent while the active issuer has no chain.
@@ -37,7 +37,7 @@ func TestFailureWhileARootIssuesDirectly(t *testing.T) {
 		Domain: pkitest.Must(trust.ParseDomain("cluster.local")), Store: state, Log: log,
 		Sealer:   pkitest.Must(keys.CreateSealer(filepath.Join(dir, "state.key"))),
 		Logger:   slog.New(slog.NewTextHandler(&logged, nil)),
-		Profiles: []*ca.Profile{ca.ServerProfile()}, Plugged: &authority.Plugged{Dir: dir, Layout: files.CACerts},
+		Profiles: []*ca.Profile{ca.ServerProfile()}, Plugged: &authority.Plugged{Dir: dir, Layout: plugged.CACerts},
 	}
 	pkitest.Must(authority.Init(t.Context(), c, "test"))
 

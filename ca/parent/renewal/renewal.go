@@ -17,13 +17,12 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/internal/lib/backoff"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/random"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/random"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // How renewals are spaced.
@@ -490,7 +489,7 @@ func (r *Renewer) worthTaking(root authority.ExternalRoot, chain []*x509.Certifi
 	case err != nil && left < r.config.MinLife:
 		return fmt.Errorf(
 			"chain expires in %s (%q); it must be valid for at least %s, the lifetime of the certificates it will "+
-				"sign", human.FlagValue(left), first.Subject, human.FlagValue(r.config.MinLife))
+				"sign", text.FlagValue(left), first.Subject, text.FlagValue(r.config.MinLife))
 	case left < max(r.config.MinLife, r.config.Asked/2):
 		r.config.Logger.Warn("parent CA granted a shorter lifetime than requested",
 			"parent", r.config.Name, "not_after", end,

@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/parenttest"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // caller is a fake parent CA that signs locally or fails on demand, and records the time of each call.

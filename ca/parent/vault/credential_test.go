@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/parent/https"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const day = 24 * time.Hour

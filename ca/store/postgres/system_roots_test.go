@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // Anybody can get a certificate under the system's roots, so with only those roots verify-ca checks the host name too.

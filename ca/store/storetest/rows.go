@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // rowsOf parses KEY=VALUE, and KEY for a deletion.
@@ -40,7 +40,7 @@ func shards(t *testing.T, c Config) {
 	expect := func(shard int, stamp, want string) {
 		t.Helper()
 		rows, err := b.LoadShard(ctx, shard)
-		got := lists.Map(rows, func(r store.Row) string { return fmt.Sprintf("%s=%s", r.Key, r.Value) })
+		got := collect.Map(rows, func(r store.Row) string { return fmt.Sprintf("%s=%s", r.Key, r.Value) })
 		slices.Sort(got)
 		has, stampErr := b.ShardStamp(ctx, shard)
 		if err = errors.Join(err, stampErr); err != nil || has != stamp || strings.Join(got, " ") != want {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/notify"
 )
 
 // watcher is a running Watch. It loads after each call, as its users do.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // documentOf returns a document that says which version it is, in each part, so that a mix shows.

@@ -7,12 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/join"
-	"github.com/chancery-project/chancery/internal/admin/doctor"
-	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
+	"github.com/chancery-project/chancery/diagnose/doctor"
 	"github.com/chancery-project/chancery/internal/process"
+	enroll "github.com/chancery-project/chancery/machine/join"
 )
 
 // options are the command's flags.

@@ -8,12 +8,12 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/agent/csi"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/svid"
-	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/agent/csi"
-	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/mesh/capture"
 )
 
 // CSICommand returns `chancery csi`.

@@ -4,12 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/machine/join"
 )
 
 func TestTokenGivenAsItsFileIsNotEchoed(t *testing.T) {
-	token, err := enroll.EncodeJoinToken(&machinesv1.JoinTokenContent{
+	token, err := join.EncodeJoinToken(&adminv1.JoinTokenContent{
 		Secret: make([]byte, 32), Pin: make([]byte, 16), TrustDomain: "example.org", Servers: []string{"127.0.0.1:1"},
 	})
 	if err != nil {

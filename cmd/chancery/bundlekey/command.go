@@ -12,26 +12,25 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/api/bundlekeysv1"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
 const callTimeout = time.Minute
 
 type (
-	keysClient = bundlekeysv1.BundleKeysClient
-	status     = bundlekeysv1.BundleKeysStatus
+	keysClient = adminv1.BundleKeysClient
+	status     = adminv1.BundleKeysStatus
 )
 
 // subcommand completes a command that calls a server, and prints the status that run returns.
-func subcommand(dev string, cmd *cobra.Command, run func(*online.Options, []string) (*status, error)) *cobra.Command {
-	o := &online.Options{Server: admin.Flags{Dev: dev}}
+func subcommand(dev string, cmd *cobra.Command, run func(*adminflags.Options, []string) (*status, error)) *cobra.Command {
+	o := &adminflags.Options{Server: adminflags.Flags{Dev: dev}}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		st, err := run(o, args)
 		if err != nil {
@@ -43,14 +42,14 @@ func subcommand(dev string, cmd *cobra.Command, run func(*online.Options, []stri
 }
 
 func call[Q any](
-	ctx context.Context, o *online.Options,
+	ctx context.Context, o *adminflags.Options,
 	method func(keysClient, context.Context, Q, ...grpc.CallOption) (*status, error), q Q,
 ) (*status, error) {
-	return cli.Call(ctx, o.Server.Path, callTimeout, bundlekeysv1.NewBundleKeysClient, method, q)
+	return cli.Call(ctx, o.Server.Path, callTimeout, adminv1.NewBundleKeysClient, method, q)
 }
 
-func get(ctx context.Context, o *online.Options) (*status, error) {
-	return call(ctx, o, keysClient.GetBundleKeys, new(bundlekeysv1.GetBundleKeysRequest))
+func get(ctx context.Context, o *adminflags.Options) (*status, error) {
+	return call(ctx, o, keysClient.GetBundleKeys, new(adminv1.GetBundleKeysRequest))
 }
 
 // Command returns `chancery bundle-key`. dev is the admin socket of `chancery dev`.
@@ -59,10 +58,10 @@ func Command(dev string) *cobra.Command {
 	show := &cobra.Command{Use: "show", Short: "Show the bundle key, the recovery key and a rotation", Args: cli.NoArgs}
 	abort := &cobra.Command{Use: "abort", Short: "End a rotation of the bundle key that is waiting", Args: cli.NoArgs}
 	cmd.AddCommand(
-		subcommand(dev, show, func(o *online.Options, _ []string) (*status, error) { return get(show.Context(), o) }),
+		subcommand(dev, show, func(o *adminflags.Options, _ []string) (*status, error) { return get(show.Context(), o) }),
 		rotateCommand(dev),
-		subcommand(dev, abort, func(o *online.Options, _ []string) (*status, error) {
-			st, err := call(abort.Context(), o, keysClient.AbortBundleKeyRotation, new(bundlekeysv1.AbortBundleKeyRotationRequest))
+		subcommand(dev, abort, func(o *adminflags.Options, _ []string) (*status, error) {
+			st, err := call(abort.Context(), o, keysClient.AbortBundleKeyRotation, new(adminv1.AbortBundleKeyRotationRequest))
 			if err == nil {
 				fmt.Fprintln(abort.ErrOrStderr(), "The rotation is aborted.")
 			}
@@ -80,8 +79,8 @@ func rotateCommand(dev string) *cobra.Command {
 	}
 	force := cmd.Flags().Bool("force", false, "has no effect: a rotation waits only for the replicas")
 	wait := cmd.Flags().Bool("wait", false, "return only when the new key is in use")
-	return subcommand(dev, cmd, func(o *online.Options, _ []string) (*status, error) {
-		st, err := call(cmd.Context(), o, keysClient.RotateBundleKey, &bundlekeysv1.RotateBundleKeyRequest{Force: *force})
+	return subcommand(dev, cmd, func(o *adminflags.Options, _ []string) (*status, error) {
+		st, err := call(cmd.Context(), o, keysClient.RotateBundleKey, &adminv1.RotateBundleKeyRequest{Force: *force})
 		if err != nil {
 			return nil, err
 		}
@@ -94,7 +93,7 @@ func rotateCommand(dev string) *cobra.Command {
 }
 
 // await returns once the next key of st is active. It prints what the rotation waits for, whenever that changes.
-func await(ctx context.Context, o *online.Options, st *status, progress io.Writer) (_ *status, err error) {
+func await(ctx context.Context, o *adminflags.Options, st *status, progress io.Writer) (_ *status, err error) {
 	var shown []string
 	pin := st.GetNextPin()
 	for pin != "" && st.GetNextPin() == pin {

@@ -11,13 +11,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/api/bundlekeysv1"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
 // RecoveryCommand returns `chancery recovery-key`.
@@ -36,7 +36,7 @@ func createCommand(dev string) *cobra.Command {
 	}
 	replace := cmd.Flags().String("replace", "", "file of the present recovery key, which approves the new one")
 	force := cmd.Flags().Bool("force", false, "name a first key although agents follow another and will ignore it")
-	return subcommand(dev, cmd, func(o *online.Options, args []string) (*status, error) {
+	return subcommand(dev, cmd, func(o *adminflags.Options, args []string) (*status, error) {
 		st, err := get(cmd.Context(), o)
 		if err != nil {
 			return nil, err
@@ -45,7 +45,7 @@ func createCommand(dev string) *cobra.Command {
 		if err != nil {
 			return nil, err
 		}
-		q := &bundlekeysv1.SetRecoveryKeyRequest{Statement: endorsement.History{s}.Marshal()}
+		q := &adminv1.SetRecoveryKeyRequest{Statement: endorsement.History{s}.Marshal()}
 		if st, err = call(cmd.Context(), o, keysClient.SetRecoveryKey, q); err != nil {
 			return nil, fmt.Errorf("%w; keep %s, and run the same command again", err, args[0])
 		}

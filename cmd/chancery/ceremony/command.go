@@ -16,9 +16,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/ceremony"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // Command returns `chancery authority ceremony`.
@@ -46,12 +46,12 @@ func Command() *cobra.Command {
 }
 
 func run(ctx context.Context, file, format string, sign bool, out, stderr io.Writer) (err error) {
-	data, err := cfgsplit.Read(file)
+	data, err := config.Read(file)
 	if err != nil {
 		return err
 	}
 	var c ceremony.Config
-	if err := cfgsplit.Decode(data, &c); err != nil {
+	if err := config.Decode(data, &c); err != nil {
 		return fmt.Errorf("ceremony %s: %w", file, err)
 	}
 	dir, err := filepath.Abs(filepath.Dir(file))
@@ -71,7 +71,7 @@ func run(ctx context.Context, file, format string, sign bool, out, stderr io.Wri
 		}
 		return plan.Print(out)
 	}
-	if err := cfgsplit.Absolute(file, &c.AuditLog); err != nil {
+	if err := config.Absolute(file, &c.AuditLog); err != nil {
 		return err
 	}
 	o.Log, err = audit.Open(c.AuditLog)

@@ -10,9 +10,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/cfssl"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
 )
 
 // ImportCommand returns `chancery authority import-profile`.
@@ -24,7 +24,7 @@ func ImportCommand() *cobra.Command {
 			"If a setting\n" +
 			"has no equivalent in Chancery, the command names it, gives the reason and prints no profiles.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			data, err := cfgsplit.Read(args[0])
+			data, err := config.Read(args[0])
 			if err != nil {
 				return err
 			}

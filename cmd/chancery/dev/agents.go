@@ -10,11 +10,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/server"
 )
 
 // agents runs an agent in sidecar mode for each Unix user that connects.

@@ -17,19 +17,19 @@ import (
 	"golang.org/x/sync/errgroup"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/bundle/jwtkeys"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/ca/store/backends"
 	"github.com/chancery-project/chancery/cmd/chancery/doctor"
-	"github.com/chancery-project/chancery/internal/identity/jwtkeys"
-	"github.com/chancery-project/chancery/internal/kube/clusters"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/sys"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/mesh/control"
-	"github.com/chancery-project/chancery/internal/policies"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/state/stores"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh/control"
+	"github.com/chancery-project/chancery/mesh/policyserver"
+	"github.com/chancery-project/chancery/server"
 )
 
 const (
@@ -57,8 +57,8 @@ func (d *dev) path(name string) string { return filepath.Join(d.flags.dir, name)
 func (d *dev) run(ctx context.Context) error {
 	d.begun = time.Now()
 	if d.flags.ttl < ca.MinTTL || d.flags.ttl > ca.DefaultMaxTTL {
-		return fmt.Errorf("--svid-ttl %s is out of range (%s to %s)", human.FlagValue(d.flags.ttl),
-			human.FlagValue(ca.MinTTL), human.FlagValue(ca.DefaultMaxTTL))
+		return fmt.Errorf("--svid-ttl %s is out of range (%s to %s)", text.FlagValue(d.flags.ttl),
+			text.FlagValue(ca.MinTTL), text.FlagValue(ca.DefaultMaxTTL))
 	}
 	if d.flags.dir == "" { // probably an unset variable; it would mean the current directory
 		return errors.New("--dir must not be empty")
@@ -142,11 +142,11 @@ func (d *dev) open(ctx context.Context) (*server.Server, error) {
 func (d *dev) settings() (*server.Settings, error) {
 	manifests := []string{d.flags.policies}
 	data, err := yaml.Marshal(&server.Config{
-		Policy: &policies.Config{Files: manifests, DefaultNamespace: namespace},
+		Policy: &policyserver.Config{Files: manifests, DefaultNamespace: namespace},
 		Mesh:   &control.Config{Files: manifests, EnforceRegistryOnly: true}, JWT: new(jwtkeys.Config),
 		TrustDomain: domainName, Listen: d.pick(d.flags.listen, d.pickListen),
 		Metrics: d.pick(d.flags.metrics, d.pickMetrics),
-		State:   stores.Config{SQLite: "state.db"}, AuditLog: "audit.jsonl", IssuanceLog: "log",
+		State:   backends.Config{SQLite: "state.db"}, AuditLog: "audit.jsonl", IssuanceLog: "log",
 		// A rotation waits for up to the maximum TTL, so keep that short too.
 		Profile: ca.ProfileConfig{DefaultTTL: d.flags.ttl.String(), MaxTTL: d.flags.ttl.String()},
 		Clusters: []clusters.Config{{

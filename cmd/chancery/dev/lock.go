@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // lockDir locks the directory against other dev processes. The kernel releases the lock when the process exits.

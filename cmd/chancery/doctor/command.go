@@ -11,18 +11,18 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	adminstatus "github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
-	checks "github.com/chancery-project/chancery/internal/admin/doctor"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/diagnose/doctor"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/server"
 )
 
 // Command returns `chancery doctor`.
 func Command() *cobra.Command {
-	var selected admin.Flags
+	var selected adminflags.Flags
 	var format string
 	var offline, verbose bool
 	cmd := &cobra.Command{
@@ -41,13 +41,13 @@ func Command() *cobra.Command {
 			var err error
 			switch {
 			case selected.Socket == "":
-				r, err = checks.Examine(cmd.Context(), selected.Config, offline)
+				r, err = doctor.Examine(cmd.Context(), selected.Config, offline)
 			case selected.Config != "":
 				err = errors.New("doctor: -c and --admin are mutually exclusive: a server checks only its own config")
 			case offline:
 				err = errors.New("doctor: --offline reads the files of a stopped server; use -c FILE on its host")
 			default:
-				r, err = checks.ExamineRemote(cmd.Context(), selected.Socket, cmd.ErrOrStderr())
+				r, err = doctor.ExamineRemote(cmd.Context(), selected.Socket, cmd.ErrOrStderr())
 			}
 			if err != nil {
 				return err
@@ -65,7 +65,7 @@ func Command() *cobra.Command {
 
 // Inside is the server.Doctor: it runs the checks inside a running server.
 func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
-	return checks.Inside(ctx, in)
+	return doctor.Inside(ctx, in)
 }
 
 func show(out io.Writer, format string, verbose bool, r *status.Report) error {

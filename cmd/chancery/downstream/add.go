@@ -13,17 +13,15 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/advice/stolen"
-	"github.com/chancery-project/chancery/internal/api/downstreamv1"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/ca/advice"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // invitation is what a cluster needs to join, and the output of -o json.
@@ -43,7 +41,7 @@ func addCommand() *cobra.Command {
 	var server string
 	var ttl, lifetime time.Duration
 	var replace, stolen bool
-	var o online.Options
+	var o adminflags.Options
 	var newRoot string
 	cmd := &cobra.Command{
 		Use:   "add -c FILE|--admin ADDRESS NAME --server HOST:PORT",
@@ -66,8 +64,8 @@ func addCommand() *cobra.Command {
 		"the cluster's keys were stolen: --replace, and start a rotation of the root for a compromised key")
 	flags.StringVar(&newRoot, "new-root", "", "with --stolen, the next root: generate, a certificate file or sha256:HEX")
 	flags.Bool(shareFlag, false, shareUsage)
-	add := func(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error {
-		resp, err := c.AddDownstream(ctx, &downstreamv1.AddDownstreamRequest{
+	add := func(ctx context.Context, c adminv1.DownstreamClient, args []string, out io.Writer, format string) error {
+		resp, err := c.AddDownstream(ctx, &adminv1.AddDownstreamRequest{
 			Name: args[0], TokenLifetime: durationpb.New(ttl), IssuerLifetime: durationpb.New(lifetime),
 			Replace: replace || stolen, ShareJwtKeys: choice(cmd, shareFlag),
 			KeepIssuerLifetime: !cmd.Flags().Changed("issuer-lifetime"),
@@ -86,7 +84,7 @@ func addCommand() *cobra.Command {
 		i := invitation{
 			Name: args[0], Server: server, TrustDomain: resp.GetTrustDomain(), BundleKey: resp.GetPin(),
 			Root:           string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: resp.GetRoot()})),
-			IssuerLifetime: human.FlagValue(lifetime), JoinToken: resp.GetJoinToken(), Expires: resp.GetExpires().AsTime(),
+			IssuerLifetime: text.FlagValue(lifetime), JoinToken: resp.GetJoinToken(), Expires: resp.GetExpires().AsTime(),
 			SharesJWTKeys: resp.GetSharesJwtKeys(),
 		}
 		if i.SharesJWTKeys || cmd.Flags().Changed(shareFlag) {
@@ -120,12 +118,12 @@ func addCommand() *cobra.Command {
 
 // replaceRoot starts the rotation that ends the stolen issuer. It has no deadline, because the cluster cannot follow it
 // before it has the new values.
-func replaceRoot(cmd *cobra.Command, parent *admin.Flags, q *chanceryv1.StartRotationRequest) error {
+func replaceRoot(cmd *cobra.Command, parent *adminflags.Flags, q *chanceryv1.StartRotationRequest) error {
 	started, err := cli.Call(cmd.Context(), parent.Path, callTimeout, chanceryv1.NewAdminClient,
 		chanceryv1.AdminClient.StartRotation, q)
 	if err != nil {
 		return fmt.Errorf("downstream add: the values are valid, and copies of the cluster are shut out, but its issuer "+
-			"works until you run %s: %w", stolen.StolenRootOrIssuer, err)
+			"works until you run %s: %w", advice.StolenRootOrIssuer, err)
 	}
 	fmt.Fprintln(cmd.ErrOrStderr(), "A rotation of the root has started, and waits until the cluster has the new values. "+
 		"The stolen issuer works until it is done.\n`chancery status` shows the next step. If the thief has the "+
@@ -143,7 +141,7 @@ func checkServer(address string) error {
 		return errors.New("--server is required: the address at which the cluster reaches this CA, such as " +
 			"ca.example.org:8443")
 	}
-	if err := cfgsplit.CheckAddress("--server", address); err != nil {
+	if err := config.CheckAddress("--server", address); err != nil {
 		return err
 	}
 	if host, port, _ := net.SplitHostPort(address); host == "" || port == "0" || net.ParseIP(host).IsUnspecified() {

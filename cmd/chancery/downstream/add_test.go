@@ -11,10 +11,10 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/trust/sources"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/server/sources"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestAddRefusesAnAddressThatNoClusterCanUse(t *testing.T) {

@@ -12,17 +12,17 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
 const callTimeout = time.Minute
 
 // action is the work of a subcommand.
-type action func(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error
+type action func(ctx context.Context, c adminv1.DownstreamClient, args []string, out io.Writer, format string) error
 
 // Command returns `chancery downstream`.
 func Command() *cobra.Command {
@@ -45,20 +45,20 @@ func Command() *cobra.Command {
 
 // subcommand completes a command whose work needs a connection to the server.
 func subcommand(do action, cmd *cobra.Command) *cobra.Command {
-	o := new(online.Options)
+	o := new(adminflags.Options)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return do.run(cmd, o, args) }
 	return o.AddTo(cmd)
 }
 
-func (do action) run(cmd *cobra.Command, o *online.Options, args []string) error {
+func (do action) run(cmd *cobra.Command, o *adminflags.Options, args []string) error {
 	err := o.Server.CallConn(cmd.Context(), callTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-		return do(ctx, downstreamv1.NewDownstreamClient(conn), args, cmd.OutOrStdout(), o.Format)
+		return do(ctx, adminv1.NewDownstreamClient(conn), args, cmd.OutOrStdout(), o.Format)
 	})
 	return cli.Prefix("downstream "+cmd.Name(), err)
 }
 
 func listCommand() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the downstream servers", Args: cli.NoArgs,
 		Long: "Prints what each downstream server last reported: its version, issuer, roots, rotation and findings.",
@@ -68,7 +68,7 @@ func listCommand() *cobra.Command {
 				return err
 			}
 			now := time.Now()
-			all, err := adminstatus.SurveyClusters(cmd.Context(), address, now)
+			all, err := status.SurveyClusters(cmd.Context(), address, now)
 			if err != nil {
 				return fmt.Errorf("downstream list: %w", err)
 			}
@@ -77,8 +77,8 @@ func listCommand() *cobra.Command {
 	})
 }
 
-func forget(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error {
-	was, err := c.ForgetDownstream(ctx, &downstreamv1.ChangeDownstreamRequest{Name: args[0]})
+func forget(ctx context.Context, c adminv1.DownstreamClient, args []string, out io.Writer, format string) error {
+	was, err := c.ForgetDownstream(ctx, &adminv1.ChangeDownstreamRequest{Name: args[0]})
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func forget(ctx context.Context, c downstreamv1.DownstreamClient, args []string,
 }
 
 // printForgotten says what forgetting means for a server in the state that it had.
-func printForgotten(out io.Writer, was *downstreamv1.DownstreamCluster) {
+func printForgotten(out io.Writer, was *adminv1.DownstreamCluster) {
 	then := "If it is still listed in `issuers`, it counts again once it renews its issuer."
 	if was.GetUnjoined() {
 		then = "Its join token no longer works."
@@ -112,8 +112,8 @@ func printForgotten(out io.Writer, was *downstreamv1.DownstreamCluster) {
 	}
 }
 
-func allow(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error {
-	was, err := c.AllowDownstream(ctx, &downstreamv1.ChangeDownstreamRequest{Name: args[0]})
+func allow(ctx context.Context, c adminv1.DownstreamClient, args []string, out io.Writer, format string) error {
+	was, err := c.AllowDownstream(ctx, &adminv1.ChangeDownstreamRequest{Name: args[0]})
 	if err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func allow(ctx context.Context, c downstreamv1.DownstreamClient, args []string, 
 	return cli.Print(out, format, result, func(out io.Writer) { printAllowed(out, was) })
 }
 
-func printAllowed(out io.Writer, was *downstreamv1.DownstreamCluster) {
+func printAllowed(out io.Writer, was *adminv1.DownstreamCluster) {
 	name := process.Printable(was.GetName())
 	if was.GetUnjoined() {
 		fmt.Fprintf(out, "The record of cluster %s is deleted, because it had not joined. To let it join, run\n"+

@@ -6,14 +6,14 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/api/adminv1"
 )
 
 func TestForgetAndAllowSayOnlyWhatHoldsForTheCluster(t *testing.T) {
 	for name, c := range map[string]struct{ unjoined, issuer bool }{
 		"joined": {false, true}, "an unused token": {true, false}, "an unused token after --replace": {true, true},
 	} {
-		was := &downstreamv1.DownstreamCluster{Name: "east", Follows: true, Unjoined: c.unjoined}
+		was := &adminv1.DownstreamCluster{Name: "east", Follows: true, Unjoined: c.unjoined}
 		if c.issuer {
 			was.CountsUntil = timestamppb.Now()
 		}

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -16,9 +16,9 @@ const confirmTime, confirmStep = 10 * time.Second, 500 * time.Millisecond
 
 // awaitExclusion returns an error with exit code 2 unless every cluster that may have workloads confirms the parent's
 // state. excluded, which may be empty, needs no confirmation, because it keeps accepting its own keys.
-func awaitExclusion(ctx context.Context, c downstreamv1.DownstreamClient, excluded string) error {
+func awaitExclusion(ctx context.Context, c adminv1.DownstreamClient, excluded string) error {
 	for end := time.Now().Add(confirmTime); ; time.Sleep(confirmStep) {
-		list, err := c.ListDownstream(ctx, new(downstreamv1.ListDownstreamRequest))
+		list, err := c.ListDownstream(ctx, new(adminv1.ListDownstreamRequest))
 		var behind []string
 		for _, x := range list.GetClusters() {
 			counts := x.GetFollows() && x.GetForgotten() == nil && x.GetCountsUntil().AsTime().After(time.Now())

@@ -11,30 +11,30 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 // slowFleet is a parent whose cluster west confirms at a given time.
 type slowFleet struct {
-	downstreamv1.DownstreamClient
+	adminv1.DownstreamClient
 	confirms time.Time
 	shares   bool // east shares its JWT keys
 }
 
 func (f slowFleet) ForgetDownstream(
-	_ context.Context, q *downstreamv1.ChangeDownstreamRequest, _ ...grpc.CallOption,
-) (*downstreamv1.DownstreamCluster, error) {
-	return &downstreamv1.DownstreamCluster{
+	_ context.Context, q *adminv1.ChangeDownstreamRequest, _ ...grpc.CallOption,
+) (*adminv1.DownstreamCluster, error) {
+	return &adminv1.DownstreamCluster{
 		Name: q.GetName(), Follows: true, CountsUntil: timestamppb.Now(), SharesJwtKeys: f.shares,
 	}, nil
 }
 
 func (f slowFleet) ListDownstream(
-	context.Context, *downstreamv1.ListDownstreamRequest, ...grpc.CallOption,
-) (*downstreamv1.ListDownstreamResponse, error) {
+	context.Context, *adminv1.ListDownstreamRequest, ...grpc.CallOption,
+) (*adminv1.ListDownstreamResponse, error) {
 	later := timestamppb.New(time.Now().Add(time.Hour))
-	return &downstreamv1.ListDownstreamResponse{Clusters: []*downstreamv1.DownstreamCluster{
+	return &adminv1.ListDownstreamResponse{Clusters: []*adminv1.DownstreamCluster{
 		{Name: "east", Follows: true, CountsUntil: later},
 		{Name: "west", Follows: true, CountsUntil: later, Current: time.Now().After(f.confirms)},
 		{Name: "forgotten", Follows: true, CountsUntil: later, Forgotten: timestamppb.Now()},

@@ -14,10 +14,10 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/api/downstreamv1"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (
@@ -66,8 +66,8 @@ func setCommand() *cobra.Command {
 	}
 	cli.AddDuration(cmd, &lifetime, "issuer-lifetime", 0, "lifetime of the cluster's issuers, from the next one on")
 	cmd.Flags().Bool(shareFlag, false, shareUsage)
-	set := func(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error {
-		q := &downstreamv1.SetDownstreamRequest{Name: args[0], ShareJwtKeys: choice(cmd, shareFlag)}
+	set := func(ctx context.Context, c adminv1.DownstreamClient, args []string, out io.Writer, format string) error {
+		q := &adminv1.SetDownstreamRequest{Name: args[0], ShareJwtKeys: choice(cmd, shareFlag)}
 		if cmd.Flags().Changed("issuer-lifetime") {
 			q.IssuerLifetime = durationpb.New(lifetime)
 		}
@@ -79,14 +79,14 @@ func setCommand() *cobra.Command {
 		if q.ShareJwtKeys != nil && !*q.ShareJwtKeys {
 			incomplete = awaitExclusion(ctx, c, now.GetName())
 		}
-		var fleet *downstreamv1.FleetDefaults
+		var fleet *adminv1.FleetDefaults
 		if q.GetShareJwtKeys() {
-			if fleet, err = fleetDefaults(ctx, c, new(downstreamv1.SetFleetDefaultsRequest)); err != nil {
+			if fleet, err = fleetDefaults(ctx, c, new(adminv1.SetFleetDefaultsRequest)); err != nil {
 				return fmt.Errorf("the change is stored, but its effect is unknown: %w", err)
 			}
 		}
 		name := process.Printable(now.GetName())
-		granted := human.FlagValue(now.GetIssuerLifetime().AsDuration())
+		granted := text.FlagValue(now.GetIssuerLifetime().AsDuration())
 		if format == "json" {
 			terms := map[string]any{"name": now.GetName(), "sharesJWTKeys": now.GetSharesJwtKeys()}
 			if now.GetIssuerLifetime() != nil {
@@ -122,8 +122,8 @@ func defaultsCommand() *cobra.Command {
 	}
 	cmd.Flags().Bool(shareFlag, false, "share the JWT keys of each cluster that has no choice of its own; =false stops")
 	cmd.Flags().Bool(inheritFlag, false, "give this CA's federated bundles to every cluster; =false removes them")
-	defaults := func(ctx context.Context, c downstreamv1.DownstreamClient, _ []string, out io.Writer, format string) error {
-		d, err := fleetDefaults(ctx, c, &downstreamv1.SetFleetDefaultsRequest{
+	defaults := func(ctx context.Context, c adminv1.DownstreamClient, _ []string, out io.Writer, format string) error {
+		d, err := fleetDefaults(ctx, c, &adminv1.SetFleetDefaultsRequest{
 			ShareJwtKeys: choice(cmd, shareFlag), InheritFederation: choice(cmd, inheritFlag),
 		})
 		if err != nil {
@@ -158,12 +158,12 @@ func defaultsCommand() *cobra.Command {
 
 // fleetDefaults applies a request. An empty one only reads, which a viewer may do too.
 func fleetDefaults(
-	ctx context.Context, c downstreamv1.DownstreamClient, q *downstreamv1.SetFleetDefaultsRequest,
-) (*downstreamv1.FleetDefaults, error) {
+	ctx context.Context, c adminv1.DownstreamClient, q *adminv1.SetFleetDefaultsRequest,
+) (*adminv1.FleetDefaults, error) {
 	if q.ShareJwtKeys != nil || q.InheritFederation != nil {
 		return c.SetFleetDefaults(ctx, q)
 	}
-	list, err := c.ListDownstream(ctx, &downstreamv1.ListDownstreamRequest{})
+	list, err := c.ListDownstream(ctx, &adminv1.ListDownstreamRequest{})
 	if err == nil && list.GetParent() != nil {
 		err = errors.New("this CA follows a parent; run the command there")
 	}

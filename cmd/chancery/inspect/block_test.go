@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func newKey(t *testing.T) *ecdsa.PrivateKey {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/cloudflare/cfssl/certinfo"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // writeCertinfo writes one JSON object for each certificate and CSR in data, as `cfssl certinfo` does for a single one.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/outbound"
+	"github.com/chancery-project/chancery/internal/network"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -36,7 +36,7 @@ func endpointOf(arg string) string {
 func fetchChain(ctx context.Context, address string) (chain []byte, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	raw, err := outbound.NewDialer().Dial(ctx, "tcp", address)
+	raw, err := network.NewDialer().Dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}

@@ -10,9 +10,8 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/lib/text/pattern"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -23,7 +22,7 @@ var algorithms = []jose.SignatureAlgorithm{
 }
 
 // tokenPrefix matches what precedes a token that was copied from JSON, a script or a request.
-var tokenPrefix = pattern.NewPattern(`(?i)^["']?(authorization:\s*)?["']?(bearer\s+)?`)
+var tokenPrefix = text.NewPattern(`(?i)^["']?(authorization:\s*)?["']?(bearer\s+)?`)
 
 // decodeJOSE describes a JWT-SVID, a SPIFFE bundle or a bundle map. For any other text, it returns the error other.
 func decodeJOSE(text string, other error) ([]block, error) {
@@ -90,9 +89,9 @@ func inspectBundle(b *spiffebundle.Bundle, id string) []block {
 		head.Number = fmt.Sprint(b.Sequence)
 	}
 	if b.RefreshHint > 0 {
-		head.RefreshHint = human.FlagValue(b.RefreshHint)
+		head.RefreshHint = text.FlagValue(b.RefreshHint)
 	}
-	head.Keys = lists.Map(b.Keys, func(k spiffebundle.Key) string { return k.Use + ":" + k.ID })
+	head.Keys = collect.Map(b.Keys, func(k spiffebundle.Key) string { return k.Use + ":" + k.ID })
 	all := []block{head}
 	for _, root := range b.Roots {
 		all = append(all, inspectCertificate(root, time.Now()))

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/machine/join"
 )
 
 // Command returns `chancery join`.
@@ -46,7 +46,7 @@ func Command() *cobra.Command {
 			o.Force = force
 			o.Timeout = timeout
 			o.Warn = func(err error) { fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %v.\n", err) }
-			m, err := enroll.Join(cmd.Context(), o)
+			m, err := join.Join(cmd.Context(), o)
 			if err != nil {
 				return fmt.Errorf("join: %w", err)
 			}
@@ -63,9 +63,9 @@ func Command() *cobra.Command {
 		},
 	}
 	flags.Add(cmd)
-	cmd.Flags().StringVar(&dir, "state-dir", enroll.DefaultStateDir, "directory for the machine's key and roots")
+	cmd.Flags().StringVar(&dir, "state-dir", join.DefaultStateDir, "directory for the machine's key and roots")
 	cmd.Flags().BoolVar(&force, "force", false, "replace the enrollment in the state directory")
-	cli.AddDuration(cmd, &timeout, "timeout", enroll.DefaultTimeout,
+	cli.AddDuration(cmd, &timeout, "timeout", join.DefaultTimeout,
 		"how long to retry unreachable or busy servers and metadata services")
 	cli.AddFormat(cmd, &format)
 	return cmd

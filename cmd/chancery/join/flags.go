@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // TokenEnv names the environment variable that holds a join token. It is used if no flag gives a credential.
@@ -42,7 +42,7 @@ func (f *Flags) Given() bool {
 }
 
 // Options reads the join token, if there is one, and returns the options for enroll.Join. The caller sets StateDir.
-func (f *Flags) Options(stdin io.Reader) (o enroll.Options, err error) {
+func (f *Flags) Options(stdin io.Reader) (o join.Options, err error) {
 	o.Servers = f.Servers
 	switch {
 	case !f.Given():
@@ -66,7 +66,7 @@ func (f *Flags) Options(stdin io.Reader) (o enroll.Options, err error) {
 
 // ReadTokenFile reads a join token from the file that a flag names. Its errors never quote a token.
 func ReadTokenFile(flag, path string) (string, error) {
-	if _, err := enroll.ParseJoinToken(path); err == nil {
+	if _, err := join.ParseJoinToken(path); err == nil {
 		return "", fmt.Errorf("%s takes the path of a file, not the token itself", flag)
 	}
 	file, err := infile.Open(path)
@@ -78,7 +78,7 @@ func ReadTokenFile(flag, path string) (string, error) {
 }
 
 func readToken(r io.Reader, name string) (string, error) {
-	data, err := io.ReadAll(io.LimitReader(r, 2*enroll.MaxJoinToken+4)) // enough for UTF-16
+	data, err := io.ReadAll(io.LimitReader(r, 2*join.MaxJoinToken+4)) // enough for UTF-16
 	if err != nil {
 		return "", fmt.Errorf("reading the join token from %s: %w", name, err)
 	}

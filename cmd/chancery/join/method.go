@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
-	"github.com/chancery-project/chancery/internal/machines/enroll/proof"
-	"github.com/chancery-project/chancery/internal/machines/enroll/tpm"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/machine/proof"
+	"github.com/chancery-project/chancery/machine/tpm"
 )
 
 const defaultAudience = "chancery"
@@ -50,7 +50,7 @@ func (m *methodFlags) add(cmd *cobra.Command) {
 func (m *methodFlags) given() bool { return *m != methodFlags{} }
 
 // apply sets the options. enroll.Join checks how they combine.
-func (m *methodFlags) apply(o *enroll.Options) error {
+func (m *methodFlags) apply(o *join.Options) error {
 	o.Method = m.name
 	o.CAPin = m.pin
 	o.ServerRoots = m.roots
@@ -78,7 +78,7 @@ func (m *methodFlags) apply(o *enroll.Options) error {
 	}
 	if m.tpm {
 		sources++
-		o.TPM = func() (enroll.TPM, error) { return openTPM(cmp.Or(m.device, tpm.DefaultDevice), m.endorsement) }
+		o.TPM = func() (join.TPM, error) { return openTPM(cmp.Or(m.device, tpm.DefaultDevice), m.endorsement) }
 	}
 	switch {
 	case !m.given():
@@ -101,11 +101,11 @@ func (m *methodFlags) apply(o *enroll.Options) error {
 	return nil
 }
 
-func (m *methodFlags) prove(bundleKey, machineKey []byte) (*machinesv1.CertificateProof, error) {
+func (m *methodFlags) prove(bundleKey, machineKey []byte) (*adminv1.CertificateProof, error) {
 	p, err := proof.Prove(m.certificate, cmp.Or(m.key, m.certificate),
 		proof.Binding{BundleKey: bundleKey, MachineKey: machineKey}, time.Now())
 	if err != nil {
 		return nil, err
 	}
-	return &machinesv1.CertificateProof{Chain: p.Chain, Time: timestamppb.New(p.Time), Signature: p.Signature}, nil
+	return &adminv1.CertificateProof{Chain: p.Chain, Time: timestamppb.New(p.Time), Signature: p.Signature}, nil
 }

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
-	"github.com/chancery-project/chancery/internal/machines/enroll/proof"
-	"github.com/chancery-project/chancery/internal/machines/enroll/tpm"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/machine/proof"
+	"github.com/chancery-project/chancery/machine/tpm"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // endorsedTPM implements enroll.TPM.
@@ -19,7 +19,7 @@ type endorsedTPM struct {
 }
 
 // openTPM opens a TPM. Its certificate comes from the file if one is named, and otherwise from the TPM.
-func openTPM(device, certificateFile string) (enroll.TPM, error) {
+func openTPM(device, certificateFile string) (join.TPM, error) {
 	given, err := readCertificates(certificateFile)
 	if err != nil {
 		return nil, fmt.Errorf("--tpm-certificate: %w", err)
@@ -80,11 +80,11 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 	return nil, fmt.Errorf("%s: %w; a TPM without a usable certificate can enroll by a method with keysFile", path, err)
 }
 
-func (t endorsedTPM) Endorsement() *machinesv1.TPMProof {
-	return &machinesv1.TPMProof{EndorsementKey: t.Key.DER, Chain: t.chain}
+func (t endorsedTPM) Endorsement() *adminv1.TPMProof {
+	return &adminv1.TPMProof{EndorsementKey: t.Key.DER, Chain: t.chain}
 }
 
-func (t endorsedTPM) Activate(c *machinesv1.TPMChallenge, bundleKey, machineKey []byte) ([]byte, error) {
+func (t endorsedTPM) Activate(c *adminv1.TPMChallenge, bundleKey, machineKey []byte) ([]byte, error) {
 	return proof.Activate(t.Device,
 		tpm.Challenge{CredentialBlob: c.GetCredentialBlob(), EncryptedSeed: c.GetEncryptedSeed()},
 		proof.Binding{BundleKey: bundleKey, MachineKey: machineKey}, c.GetTime().AsTime())

@@ -10,9 +10,9 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
 	"github.com/chancery-project/chancery/test/attest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestTheChainThatATPMSends(t *testing.T) {
@@ -25,7 +25,7 @@ func TestTheChainThatATPMSends(t *testing.T) {
 		t.Helper()
 		path := ""
 		if file != nil {
-			path = jwttest.File(t, file)
+			path = tokentest.File(t, file)
 		}
 		opened, err := openTPM(socket, path)
 		if err != nil {
@@ -76,7 +76,7 @@ func TestTheChainThatATPMSends(t *testing.T) {
 func TestAnUnusableEndorsementCertificateNamesKeysFile(t *testing.T) {
 	der := bytes.Replace(pkitest.New(t, "a", nil).Cert.Raw, []byte("\xa0\x03\x02\x01\x02"),
 		[]byte("\xa0\x03\x02\x01\x09"), 1)
-	_, err := readCertificates(jwttest.File(t, der))
+	_, err := readCertificates(tokentest.File(t, der))
 	if got := fmt.Sprint(err); !strings.Contains(got, "invalid version") || !strings.Contains(got, "keysFile") {
 		t.Errorf("got %v", err)
 	}

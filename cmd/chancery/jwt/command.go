@@ -11,14 +11,13 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/api/jwtv1"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 const (
@@ -28,7 +27,7 @@ const (
 
 // options are the flags of one subcommand.
 type options struct {
-	online.Options
+	adminflags.Options
 	wait bool
 }
 
@@ -36,7 +35,7 @@ type options struct {
 func Command(dev string) *cobra.Command {
 	cmd := cli.NewGroup(&cobra.Command{Use: "jwt", Short: "Manage the keys that sign JWT-SVIDs"})
 	add := func(sub *cobra.Command, run func(*options, *cobra.Command, []string) error) *options {
-		o := &options{Options: online.Options{Server: admin.Flags{Dev: dev}}}
+		o := &options{Options: adminflags.Options{Server: adminflags.Flags{Dev: dev}}}
 		sub.RunE = func(sub *cobra.Command, args []string) error {
 			return cli.Prefix("jwt "+sub.Name(), run(o, sub, args))
 		}
@@ -66,13 +65,13 @@ func Command(dev string) *cobra.Command {
 // call makes one call of the admin service.
 func call[Q any](
 	ctx context.Context, o *options,
-	method func(jwtv1.JWTKeysClient, context.Context, Q, ...grpc.CallOption) (*jwtv1.JWTKeyList, error), q Q,
-) (*jwtv1.JWTKeyList, error) {
-	return cli.Call(ctx, o.Server.Path, callTimeout, jwtv1.NewJWTKeysClient, method, q)
+	method func(adminv1.JWTKeysClient, context.Context, Q, ...grpc.CallOption) (*adminv1.JWTKeyList, error), q Q,
+) (*adminv1.JWTKeyList, error) {
+	return cli.Call(ctx, o.Server.Path, callTimeout, adminv1.NewJWTKeysClient, method, q)
 }
 
-func (o *options) list(ctx context.Context) (*jwtv1.JWTKeyList, error) {
-	return call(ctx, o, jwtv1.JWTKeysClient.ListJWTKeys, new(jwtv1.ListJWTKeysRequest))
+func (o *options) list(ctx context.Context) (*adminv1.JWTKeyList, error) {
+	return call(ctx, o, adminv1.JWTKeysClient.ListJWTKeys, new(adminv1.ListJWTKeysRequest))
 }
 
 func (o *options) keys(cmd *cobra.Command, _ []string) error {
@@ -84,7 +83,7 @@ func (o *options) keys(cmd *cobra.Command, _ []string) error {
 }
 
 func (o *options) rotate(cmd *cobra.Command, _ []string) error {
-	list, err := call(cmd.Context(), o, jwtv1.JWTKeysClient.RotateJWTKey, new(jwtv1.RotateJWTKeyRequest))
+	list, err := call(cmd.Context(), o, adminv1.JWTKeysClient.RotateJWTKey, new(adminv1.RotateJWTKeyRequest))
 	if err == nil && o.wait {
 		next := list.GetNext()
 		if list, err = o.awaitActive(cmd.Context(), list, cmd.ErrOrStderr()); err != nil {
@@ -99,12 +98,12 @@ func (o *options) rotate(cmd *cobra.Command, _ []string) error {
 
 // awaitActive waits until the key that list names as the next one has been activated.
 func (o *options) awaitActive(
-	ctx context.Context, list *jwtv1.JWTKeyList, progress io.Writer,
-) (*jwtv1.JWTKeyList, error) {
+	ctx context.Context, list *adminv1.JWTKeyList, progress io.Writer,
+) (*adminv1.JWTKeyList, error) {
 	id := list.GetNext()
 	said := ""
 	for {
-		i := slices.IndexFunc(list.GetKeys(), func(k *jwtv1.JWTKeyInfo) bool { return k.GetId() == id })
+		i := slices.IndexFunc(list.GetKeys(), func(k *adminv1.JWTKeyInfo) bool { return k.GetId() == id })
 		if i < 0 || list.Keys[i].GetState() == "tainted" {
 			return nil, fmt.Errorf("key %s was withdrawn; see `chancery jwt keys%s`", id, o.Server.Again())
 		}
@@ -127,7 +126,7 @@ func (o *options) awaitActive(
 }
 
 func (o *options) taint(cmd *cobra.Command, args []string) error {
-	list, err := call(cmd.Context(), o, jwtv1.JWTKeysClient.TaintJWTKey, &jwtv1.TaintJWTKeyRequest{Id: args[0]})
+	list, err := call(cmd.Context(), o, adminv1.JWTKeysClient.TaintJWTKey, &adminv1.TaintJWTKeyRequest{Id: args[0]})
 	if err != nil {
 		return err
 	}
@@ -143,21 +142,21 @@ func (o *options) taint(cmd *cobra.Command, args []string) error {
 
 // confirmTaint makes list count the agents of every replica. A repeated taint changes nothing, and waits for the agents
 // of the replica that gets it.
-func (o *options) confirmTaint(ctx context.Context, key string, list *jwtv1.JWTKeyList) adminclient.Silence {
-	replicas, err := adminclient.FindReplicas(ctx, o.Server.Path)
+func (o *options) confirmTaint(ctx context.Context, key string, list *adminv1.JWTKeyList) client.Silence {
+	replicas, err := client.FindReplicas(ctx, o.Server.Path)
 	if err != nil {
-		return adminclient.Silence{Failed: []string{"other replicas: " + err.Error()}}
+		return client.Silence{Failed: []string{"other replicas: " + err.Error()}}
 	}
 	defer replicas.Close()
-	answers, silent, err := adminclient.Ask(ctx, replicas, callTimeout,
-		func(ctx context.Context, r *adminclient.Replica) (*jwtv1.JWTKeyList, error) {
+	answers, silent, err := client.Ask(ctx, replicas, callTimeout,
+		func(ctx context.Context, r *client.Replica) (*adminv1.JWTKeyList, error) {
 			if len(replicas.Reached) == 1 {
 				return list, nil
 			}
 			if r.Conn.Relayed {
-				return jwtv1.NewJWTKeysClient(r.Conn).ListJWTKeys(ctx, &jwtv1.ListJWTKeysRequest{AwaitTaint: key})
+				return adminv1.NewJWTKeysClient(r.Conn).ListJWTKeys(ctx, &adminv1.ListJWTKeysRequest{AwaitTaint: key})
 			}
-			return jwtv1.NewJWTKeysClient(r.Conn).TaintJWTKey(ctx, &jwtv1.TaintJWTKeyRequest{Id: key})
+			return adminv1.NewJWTKeysClient(r.Conn).TaintJWTKey(ctx, &adminv1.TaintJWTKeyRequest{Id: key})
 		})
 	if err == nil { // otherwise silent names them all
 		behind := uint32(0)
@@ -170,7 +169,7 @@ func (o *options) confirmTaint(ctx context.Context, key string, list *jwtv1.JWTK
 }
 
 // incompleteTaint returns an error with exit code 2 if a stored taint is not in effect everywhere.
-func incompleteTaint(key string, list *jwtv1.JWTKeyList, unanswered ...string) error {
+func incompleteTaint(key string, list *adminv1.JWTKeyList, unanswered ...string) error {
 	var missing []string
 	for _, replica := range unanswered {
 		missing = append(missing, "nothing is known of the agents of "+replica)
@@ -182,7 +181,7 @@ func incompleteTaint(key string, list *jwtv1.JWTKeyList, unanswered ...string) e
 		missing = append(missing, process.Printable(strings.Join(names, ", "))+" may still accept the key")
 	}
 	if n := list.GetAgentsBehind(); n > 0 {
-		missing = append(missing, human.Phrase(n, "agent has", "agents have")+" not acknowledged it")
+		missing = append(missing, text.Phrase(n, "agent has", "agents have")+" not acknowledged it")
 	}
 	if list.GetError() != "" {
 		missing = append(missing, "no key signs yet")

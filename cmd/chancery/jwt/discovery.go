@@ -6,11 +6,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/api/jwtv1"
-	"github.com/chancery-project/chancery/internal/lib/sys"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 func discoveryCommand() *cobra.Command {
@@ -27,7 +27,7 @@ func (o *options) discovery(cmd *cobra.Command, args []string) error {
 	if args[0] == "" {
 		return errors.New("the name of the directory is empty")
 	}
-	list, err := call(cmd.Context(), o, jwtv1.JWTKeysClient.ListJWTKeys, &jwtv1.ListJWTKeysRequest{Discovery: true})
+	list, err := call(cmd.Context(), o, adminv1.JWTKeysClient.ListJWTKeys, &adminv1.ListJWTKeysRequest{Discovery: true})
 	if err != nil {
 		return err
 	}
@@ -47,6 +47,6 @@ func (o *options) discovery(cmd *cobra.Command, args []string) error {
 	}
 	return cli.Printf(cmd.OutOrStdout(), o.Format, result,
 		"Wrote %s to %s.\nServe %s at %s, as application/json, and repeat this every %s.\n",
-		human.Count(d.GetKeys(), "key"), dir, args[0], process.Printable(d.GetIssuer()),
-		human.FlagValue(d.GetMaxAge().AsDuration()))
+		text.Count(d.GetKeys(), "key"), dir, args[0], process.Printable(d.GetIssuer()),
+		text.FlagValue(d.GetMaxAge().AsDuration()))
 }

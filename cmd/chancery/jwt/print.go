@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/api/jwtv1"
-	"github.com/chancery-project/chancery/internal/lib/prototime"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // listJSON is the output with -o json.
@@ -46,7 +46,7 @@ type keyJSON struct {
 	WaitingForFleet []string `json:"waitingForFleet,omitempty"`
 }
 
-func toJSON(list *jwtv1.JWTKeyList) listJSON {
+func toJSON(list *adminv1.JWTKeyList) listJSON {
 	out := listJSON{
 		Enabled: list.GetEnabled(), Keys: []keyJSON{}, Next: list.GetNext(), AgentsBehind: list.GetAgentsBehind(),
 		ReplicasBehind: list.GetReplicasBehind(), Error: list.GetError(), Stalled: list.GetStalled(),
@@ -59,13 +59,13 @@ func toJSON(list *jwtv1.JWTKeyList) listJSON {
 		out.Keys = append(out.Keys, keyJSON{
 			ID: k.GetId(), State: k.GetState(), Algorithm: k.GetAlgorithm(), Created: k.GetCreated().AsTime(),
 			Since: k.GetSince().AsTime(), WaitingFor: k.GetWaitingFor(), WaitingForFleet: k.GetWaitingForFleet(),
-			Until: prototime.Time(k.GetUntil()),
+			Until: rpc.Time(k.GetUntil()),
 		})
 	}
 	return out
 }
 
-func printList(out io.Writer, format string, list *jwtv1.JWTKeyList) (err error) {
+func printList(out io.Writer, format string, list *adminv1.JWTKeyList) (err error) {
 	if format == "json" {
 		return process.WriteJSON(out, toJSON(list))
 	}
@@ -97,7 +97,7 @@ func printList(out io.Writer, format string, list *jwtv1.JWTKeyList) (err error)
 }
 
 // outlook says what happens to a key next.
-func outlook(k *jwtv1.JWTKeyInfo) string {
+func outlook(k *adminv1.JWTKeyInfo) string {
 	if names := k.GetWaitingFor(); len(names) > 0 {
 		return "waits for replica " + process.Printable(strings.Join(names, ", "))
 	}

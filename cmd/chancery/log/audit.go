@@ -14,15 +14,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 func auditCommand() *cobra.Command {
@@ -60,7 +60,7 @@ func (s *sources) served(ctx context.Context) (all *chanceryv1.ListServedRespons
 	if len(s.dirs) == 0 {
 		preferServer(ctx, &s.server)
 	}
-	if !s.remote() && !adminclient.IsRemote(s.server.Socket) {
+	if !s.remote() && !client.IsRemote(s.server.Socket) {
 		return cli.Call(ctx, s.server.Path, time.Minute, chanceryv1.NewAdminClient, chanceryv1.AdminClient.ListServed,
 			new(chanceryv1.ListServedRequest))
 	}
@@ -142,10 +142,10 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 	if v.Omitted > 0 {
 		missing = append(missing, fmt.Errorf(
 			"%s reported by agents exceeded the server's limit and could not be checked",
-			human.Count(v.Omitted, "SVID")))
+			text.Count(v.Omitted, "SVID")))
 	}
 	found := fmt.Errorf("log audit: %s %s",
-		human.Phrase(len(v.NotLogged), "certificate in use is", "certificates in use are"), absent)
+		text.Phrase(len(v.NotLogged), "certificate in use is", "certificates in use are"), absent)
 	switch err := incomplete(missing); {
 	case err != nil && len(v.NotLogged) > 0:
 		return &cli.ExitError{Code: 2, Err: errors.Join(found, err)}
@@ -212,7 +212,7 @@ func lookUp(ctx context.Context, r reader, certs []*inUse) error {
 		return nil
 	}
 	for serials := range slices.Chunk(slices.Sorted(maps.Keys(wanted)), maxSerials) {
-		if err := r.search(ctx, &operatorv1.SearchLogRequest{Serials: serials}, mark); err != nil {
+		if err := r.search(ctx, &adminv1.SearchLogRequest{Serials: serials}, mark); err != nil {
 			return err
 		}
 	}
@@ -223,8 +223,8 @@ func (v *audited) print(out io.Writer, format, absent string) error {
 	if format == "json" {
 		return process.WriteJSON(out, v)
 	}
-	fmt.Fprintf(out, "%s %s; %s %s\n", human.Phrase(v.Agents, "agent serves", "agents serve"),
-		human.Count(v.Certificates, "certificate"), human.Phrase(len(v.NotLogged), "of them is", "of them are"), absent)
+	fmt.Fprintf(out, "%s %s; %s %s\n", text.Phrase(v.Agents, "agent serves", "agents serve"),
+		text.Count(v.Certificates, "certificate"), text.Phrase(len(v.NotLogged), "of them is", "of them are"), absent)
 	for _, c := range v.NotLogged {
 		fmt.Fprintln(out, process.Printable(fmt.Sprintf("%s  serial %s  until %s  served by %s: %s",
 			c.SPIFFEID, c.Serial, c.NotAfter.Format(time.RFC3339), c.Agents[0], c.Problem)))

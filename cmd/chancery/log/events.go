@@ -14,31 +14,28 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/adminapi/operator"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	"github.com/chancery-project/chancery/internal/lib/action"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/machines"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/machine"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/server/adminapi/operator"
 )
 
 // eventNames are the values of --event.
 var eventNames = []string{
 	string(audit.Admin), string(audit.Denied), string(audit.Failed), string(audit.Intent), string(audit.Issued),
-	string(audit.JWT), string(audit.Started), string(machines.EventEnrolling), string(machines.EventEnrolled),
-	string(machines.EventPurging), string(machines.EventPurged),
+	string(audit.JWT), string(audit.Started), string(machine.EventEnrolling), string(machine.EventEnrolled),
+	string(machine.EventPurging), string(machine.EventPurged),
 }
 
 func eventsCommand() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	var since string
-	q := new(operatorv1.ListAuditRecordsRequest)
+	q := new(adminv1.ListAuditRecordsRequest)
 	cmd := o.AddTo(&cobra.Command{
 		Use: "events -c FILE|--admin ADDRESS", Short: "Show recent records of the audit log", Args: cli.NoArgs,
 		Long: "Prints the newest matching audit records, oldest first. `--event admin` shows who did what. It merges\n" +
@@ -67,7 +64,7 @@ func eventsCommand() *cobra.Command {
 	return cmd
 }
 
-func checkEventQuery(q *operatorv1.ListAuditRecordsRequest) error {
+func checkEventQuery(q *adminv1.ListAuditRecordsRequest) error {
 	for _, name := range q.GetEvents() {
 		if !slices.Contains(eventNames, name) {
 			return fmt.Errorf("unknown --event %.60q; use %s", name, strings.Join(eventNames, ", "))
@@ -94,7 +91,7 @@ type events struct {
 	missing []error
 }
 
-func readEvents(ctx context.Context, selected *admin.Flags, q *operatorv1.ListAuditRecordsRequest) (*events, error) {
+func readEvents(ctx context.Context, selected *adminflags.Flags, q *adminv1.ListAuditRecordsRequest) (*events, error) {
 	found := new(events)
 	preferServer(ctx, selected)
 	if selected.Socket != "" {
@@ -127,7 +124,7 @@ func readEvents(ctx context.Context, selected *admin.Flags, q *operatorv1.ListAu
 	return found, found.add(settings.Place().Replica(), resp)
 }
 
-func (e *events) add(replica string, resp *operatorv1.AuditRecords) error {
+func (e *events) add(replica string, resp *adminv1.AuditRecords) error {
 	for _, line := range resp.GetRecords() {
 		one := event{Replica: replica, Raw: line}
 		if err := json.Unmarshal(line, &one.record); err != nil {
@@ -160,7 +157,7 @@ func (e *events) print(out, notes io.Writer, format string, limit int) error {
 	}
 	if e.more || len(newest) < len(e.all) {
 		fmt.Fprintf(notes, "chancery: log events: only the newest %s shown; raise --limit or filter them\n",
-			human.Phrase(len(newest), "record is", "records are"))
+			text.Phrase(len(newest), "record is", "records are"))
 	} else if len(newest) == 0 && len(e.missing) == 0 {
 		fmt.Fprintln(notes, "chancery: log events: nothing found")
 	}
@@ -179,7 +176,7 @@ func (e *event) line() string {
 		r.Time.UTC().Format(time.RFC3339), e.Replica, fmt.Sprintf("%-7s", r.Event),
 		cmp.Or(r.Actor, by.User, pod, by.SPIFFEID, by.Remote, "-"), r.Serial, r.SPIFFEID, r.Reason, r.Detail,
 	}
-	if slices.Contains([]string{action.OutcomeSucceeded, action.OutcomeFailed, action.OutcomeUnknown}, r.Outcome) {
+	if slices.Contains([]string{audit.OutcomeSucceeded, audit.OutcomeFailed, audit.OutcomeUnknown}, r.Outcome) {
 		words = append(words, "["+strings.Join(strings.Fields(r.Action+" "+r.Target), " ")+": "+r.Outcome+"]")
 	}
 	return process.Printable(strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), "  "))

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 func TestSerialsAsToolsPrintThem(t *testing.T) {

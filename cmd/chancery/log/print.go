@@ -10,10 +10,9 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -94,7 +93,7 @@ func printProof(out io.Writer, format string, p *verify.Proof, publicKey string,
 	}
 	fmt.Fprintf(out, "%s signed a tree of size %d, root %v, that contains:\n", c.Origin, c.Size, c.Root)
 	for i, f := range found {
-		fmt.Fprintf(out, "entry %d (%s to the root): %s\n", f.Index, human.Count(len(p.Entries[i].Proof), "hash"),
+		fmt.Fprintf(out, "entry %d (%s to the root): %s\n", f.Index, text.Count(len(p.Entries[i].Proof), "hash"),
 			describe(f))
 	}
 	if certificate != nil {

@@ -7,10 +7,10 @@ import (
 	"io"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
 )
 
 const (
@@ -22,28 +22,28 @@ const (
 
 // replica is a running server.
 type replica struct {
-	*operatorv1.ServerDescription
-	conn    *adminclient.Conn
-	client  operatorv1.OperatorClient
+	*adminv1.ServerDescription
+	conn    *client.Conn
+	client  adminv1.OperatorClient
 	address string
 }
 
 // replicas are the servers that an address reaches.
 type replicas struct {
-	*adminclient.Replicas
+	*client.Replicas
 	reached []*replica
 }
 
 // dialReplicas connects to every server of an address. It fails only if none answers.
 func dialReplicas(ctx context.Context, address string) (*replicas, error) {
-	dialed, err := adminclient.DialReplicas(ctx, address)
+	dialed, err := client.DialReplicas(ctx, address)
 	if err != nil {
 		return nil, err
 	}
 	all := &replicas{Replicas: dialed}
 	for _, r := range dialed.Reached {
 		all.reached = append(all.reached,
-			&replica{r.ServerDescription, r.Conn, operatorv1.NewOperatorClient(r.Conn), address})
+			&replica{r.ServerDescription, r.Conn, adminv1.NewOperatorClient(r.Conn), address})
 	}
 	return all, nil
 }
@@ -106,12 +106,12 @@ func (r *replica) explain(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("replica %s: %w", r.GetReplica(), adminclient.Explain(r.address, err))
+	return fmt.Errorf("replica %s: %w", r.GetReplica(), client.Explain(r.address, err))
 }
 
 func (r *replica) publicKey() string { return r.GetLogKey() }
 
-func (r *replica) search(ctx context.Context, q *operatorv1.SearchLogRequest, each func(verify.Found) error) error {
+func (r *replica) search(ctx context.Context, q *adminv1.SearchLogRequest, each func(verify.Found) error) error {
 	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
 	stream, err := r.client.SearchLog(ctx, q)
@@ -145,7 +145,7 @@ func (notLogged) Unwrap() error { return verify.ErrNotLogged }
 func (r *replica) prove(ctx context.Context, serial string) (*verify.Proof, error) {
 	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
-	resp, err := r.client.ProveSerial(ctx, &operatorv1.ProveSerialRequest{Serial: serial})
+	resp, err := r.client.ProveSerial(ctx, &adminv1.ProveSerialRequest{Serial: serial})
 	if err != nil {
 		return nil, r.explain(err)
 	} else if resp.GetAbsent() != "" {

@@ -8,22 +8,22 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/adminapi/operator"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/prototime"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/server/adminapi/operator"
 )
 
 // sources are the logs that a command reads: directories, else the log in a config, else those of running servers.
 type sources struct {
 	dirs   []string
-	server admin.Flags
+	server adminflags.Flags
 
 	replicas *replicas // once connected
 	unasked  []error   // the replicas whose agents `log audit` could not list
@@ -42,12 +42,12 @@ func (s *sources) remote() bool {
 }
 
 // preferServer replaces a config with the socket of its running server, if other replicas may have logs too.
-func preferServer(ctx context.Context, f *admin.Flags) {
+func preferServer(ctx context.Context, f *adminflags.Flags) {
 	settings, err := server.Load(f.Config)
 	if err != nil || f.Socket != "" || !settings.Place().Shared() {
 		return
 	}
-	if socket := settings.AdminSocket(); adminclient.Probe(ctx, socket) == nil {
+	if socket := settings.AdminSocket(); client.Probe(ctx, socket) == nil {
 		f.Socket = socket
 		f.Config = ""
 	}
@@ -74,7 +74,7 @@ func (s *sources) close() { s.replicas.close() }
 type reader interface {
 	// publicKey returns the key that verifies the log's checkpoints.
 	publicKey() string
-	search(ctx context.Context, q *operatorv1.SearchLogRequest, each func(verify.Found) error) error
+	search(ctx context.Context, q *adminv1.SearchLogRequest, each func(verify.Found) error) error
 	// prove returns a verified proof, or verify.ErrNotLogged.
 	prove(ctx context.Context, serial string) (*verify.Proof, error)
 }
@@ -90,7 +90,7 @@ type directory struct{ *verify.Reader }
 
 func (d directory) publicKey() string { return d.PublicKey }
 
-func (d directory) search(ctx context.Context, q *operatorv1.SearchLogRequest, each func(verify.Found) error) error {
+func (d directory) search(ctx context.Context, q *adminv1.SearchLogRequest, each func(verify.Found) error) error {
 	return operator.Search(ctx, d.Reader, q, each)
 }
 
@@ -103,7 +103,7 @@ func incomplete(missing []error) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	words := lists.Map(missing, error.Error)
+	words := collect.Map(missing, error.Error)
 	return &cli.ExitError{Code: 2, Err: fmt.Errorf("INCOMPLETE: not all logs could be read: %s",
 		strings.Join(words, "; "))}
 }
@@ -228,11 +228,11 @@ func (s *sources) search(ctx context.Context, q verify.Query, each func(reader, 
 	if err != nil {
 		return fmt.Errorf("log search: %w", err)
 	}
-	req := &operatorv1.SearchLogRequest{SpiffeId: id}
+	req := &adminv1.SearchLogRequest{SpiffeId: id}
 	if q.Serial != "" {
 		req.Serials = []string{q.Serial}
 	}
-	req.Since = prototime.Timestamp(q.Since)
+	req.Since = rpc.Timestamp(q.Since)
 	for _, r := range readers {
 		if err := r.search(ctx, req, func(f verify.Found) error { return each(r, f) }); err != nil {
 			missing = append(missing, err)

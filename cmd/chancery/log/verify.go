@@ -14,15 +14,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/adminapi/operator"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	"github.com/chancery-project/chancery/internal/lib/sys"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/server/adminapi/operator"
 )
 
 // verification is one run of `log verify`.
@@ -144,7 +144,7 @@ func (v *verification) replicas(ctx context.Context) error {
 func (r *replica) copyLog(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
-	stream, err := r.client.CopyLog(ctx, new(operatorv1.CopyLogRequest))
+	stream, err := r.client.CopyLog(ctx, new(adminv1.CopyLogRequest))
 	if err != nil {
 		return "", r.explain(err)
 	}
@@ -217,16 +217,16 @@ func printReport(out io.Writer, format, dir string, r *verify.Report) error {
 		fmt.Fprintf(out, "%s: clean\n", r.Origin)
 		fmt.Fprintf(out, "tree size %d, root %v\n", r.Size, r.Root)
 		fmt.Fprintf(out, "%s, %s, %d failed, %s without a result (count them as issued)\n",
-			human.Count(r.Intents, "intent"), human.Count(r.Certificates, "certificate"), r.Failed,
-			human.Count(r.Open, "intent"))
+			text.Count(r.Intents, "intent"), text.Count(r.Certificates, "certificate"), r.Failed,
+			text.Count(r.Open, "intent"))
 		if r.Pruned > 0 {
 			fmt.Fprintf(out, "%s pruned; only their hashes were checked\n",
-				human.Phrase(r.Pruned, "expired entry was", "expired entries were"))
+				text.Phrase(r.Pruned, "expired entry was", "expired entries were"))
 		}
 		if r.Pending > 0 {
 			fmt.Fprintf(out,
 				"%s pending in the journal, to be added to the tree within a second, or when the "+
-					"server starts\n", human.Phrase(r.Pending, "entry is", "entries are"))
+					"server starts\n", text.Phrase(r.Pending, "entry is", "entries are"))
 		}
 	} else {
 		for _, f := range r.Findings {
@@ -234,7 +234,7 @@ func printReport(out io.Writer, format, dir string, r *verify.Report) error {
 		}
 	}
 	if n := len(r.Findings) + r.More; n > 0 {
-		return fmt.Errorf("%s: %s found (tree size %d)", dir, human.Count(n, "problem"), r.Size)
+		return fmt.Errorf("%s: %s found (tree size %d)", dir, text.Count(n, "problem"), r.Size)
 	}
 	return nil
 }

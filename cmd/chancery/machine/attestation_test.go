@@ -14,24 +14,24 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
-	"github.com/chancery-project/chancery/internal/machines/enroll/proof"
-	"github.com/chancery-project/chancery/internal/machines/enroll/tpm"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
+	"github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/machine/proof"
+	"github.com/chancery-project/chancery/machine/tpm"
+	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/test/attest"
 	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestFirstEnrollmentOfAnInstanceWins(t *testing.T) {
 	region := attest.Region(t)
 	attest.Metadata(t, attest.Instance(region, nil))
-	aws := fmt.Sprintf("certificates: %q, accounts: [%q]", jwttest.File(t, []byte(pkitest.PEM(region))), attest.Account)
+	aws := fmt.Sprintf("certificates: %q, accounts: [%q]", tokentest.File(t, []byte(pkitest.PEM(region))), attest.Account)
 	s := start(t, "machines: {methods: [{name: ec2, aws: {"+aws+"}}, {name: other, aws: {"+aws+
 		", name: 'x-{instanceId}'}}]}\n")
 	ec2 := s.method("ec2") + "--aws"
@@ -81,7 +81,7 @@ func TestTPMEnrollment(t *testing.T) {
   methods:
   - {name: listed, tpm: {keysFile: %q, name: "{label}"}}
   - {name: vendor, tpm: {roots: %q, claims: {serial: 2a}}}
-`, jwttest.File(t, []byte(hash+" db-1\n")), jwttest.File(t, []byte(pkitest.PEM(manufacturer)))))
+`, tokentest.File(t, []byte(hash+" db-1\n")), tokentest.File(t, []byte(pkitest.PEM(manufacturer)))))
 	listed := s.method("listed") + "--tpm --tpm-device "
 	vendor := s.method("vendor") + "--tpm --tpm-device "
 
@@ -90,9 +90,9 @@ func TestTPMEnrollment(t *testing.T) {
 	}
 	s.refusesJoin(proof.ReasonEndorsement, listed+certified)
 	s.refusesJoin(proof.ReasonEndorsement, vendor+bare)
-	s.refusesJoin(csr.ReasonEnrollMethod, s.method("listed")+"--oidc-token-file "+jwttest.File(t, []byte("a.b.c")))
+	s.refusesJoin(csr.ReasonEnrollMethod, s.method("listed")+"--oidc-token-file "+tokentest.File(t, []byte("a.b.c")))
 	s.refusesJoin(proof.ReasonCertificate,
-		vendor+certified+" --tpm-certificate "+jwttest.File(t, []byte(pkitest.PEM(manufacturer))))
+		vendor+certified+" --tpm-certificate "+tokentest.File(t, []byte(pkitest.PEM(manufacturer))))
 
 	first := mustJoin(t, vendor+certified)
 	reinstalled := mustJoin(t, vendor+certified)
@@ -111,7 +111,7 @@ func TestAnotherReplicaAcceptsTheAnswerOfATPM(t *testing.T) {
 	pg := pgtest.New(t)
 	defer device.Close()
 	state := fmt.Sprintf("machines: {methods: [{name: metal, tpm: {keysFile: %q}}]}\n"+
-		"state: {postgres: {url: %q}, sealingKey: %s, replica: ", jwttest.File(t, []byte(device.Key.Hash())),
+		"state: {postgres: {url: %q}, sealingKey: %s, replica: ", tokentest.File(t, []byte(device.Key.Hash())),
 		pg.URL(pg.Database(t), pgtest.Admin), filepath.Join(t.TempDir(), "state.key"))
 	a := configure(t, state+"a}\n")
 	b := configure(t, state+"b}\n")
@@ -123,16 +123,16 @@ func TestAnotherReplicaAcceptsTheAnswerOfATPM(t *testing.T) {
 		return conn
 	}
 	first := connect(a)
-	second := machinesv1.NewEnrollmentClient(connect(b))
+	second := adminv1.NewEnrollmentClient(connect(b))
 	patience.Until(t, "b knows the format of a", func() bool { _, err := b.try("join-token create"); return err == nil })
-	request := func(p *machinesv1.TPMProof) *machinesv1.EnrollRequest {
+	request := func(p *adminv1.TPMProof) *adminv1.EnrollRequest {
 		public, key, _ := ed25519.GenerateKey(nil)
-		return &machinesv1.EnrollRequest{
-			Method: "metal", Tpm: p, Key: public, Signature: ed25519.Sign(key, enroll.RequestText("metal", nil)),
+		return &adminv1.EnrollRequest{
+			Method: "metal", Tpm: p, Key: public, Signature: ed25519.Sign(key, join.RequestText("metal", nil)),
 		}
 	}
-	q := request(&machinesv1.TPMProof{EndorsementKey: device.Key.DER})
-	c := pkitest.Must(machinesv1.NewEnrollmentClient(first).Enroll(t.Context(), q)).GetChallenge()
+	q := request(&adminv1.TPMProof{EndorsementKey: device.Key.DER})
+	c := pkitest.Must(adminv1.NewEnrollmentClient(first).Enroll(t.Context(), q)).GetChallenge()
 	bundle := pkitest.Must(chanceryv1.NewIssuanceClient(first).GetBundle(t.Context(), new(chanceryv1.GetBundleRequest)))
 	q.Tpm.Time = c.GetTime()
 	q.Tpm.Secret = pkitest.Must(proof.Activate(device,

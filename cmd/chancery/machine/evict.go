@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/admin/revoking"
-	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -67,7 +67,7 @@ func (e *eviction) blocks() (lines []string) {
 
 func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error {
 	e := eviction{Name: in.args[0]}
-	resp, err := in.EvictMachine(ctx, &machinesv1.EvictMachineRequest{Name: e.Name, BlockSubject: &blockSubject})
+	resp, err := in.EvictMachine(ctx, &adminv1.EvictMachineRequest{Name: e.Name, BlockSubject: &blockSubject})
 	if err != nil {
 		return err
 	}
@@ -100,10 +100,10 @@ func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error 
 }
 
 // revoke revokes what was issued to an evicted machine.
-func (e *eviction) revoke(ctx context.Context, address string, of *machinesv1.EvictMachineResponse) {
-	resp, delivery, err := revoking.Revoke(ctx, address, &chanceryv1.RevokeRequest{
+func (e *eviction) revoke(ctx context.Context, address string, of *adminv1.EvictMachineResponse) {
+	resp, delivery, err := client.Revoke(ctx, address, &chanceryv1.RevokeRequest{
 		Predicate: &chanceryv1.Predicate{Node: of.GetNode(), IssuedBefore: of.GetTime()},
-		Reason:    "privilegeWithdrawn", Wait: durationpb.New(revoking.DefaultRevokeWait),
+		Reason:    "privilegeWithdrawn", Wait: durationpb.New(client.DefaultRevokeWait),
 	})
 	if err != nil {
 		e.Incomplete = append(e.Incomplete, fmt.Sprintf("`chancery revoke --node %s` failed: %v", of.GetNode(), err))

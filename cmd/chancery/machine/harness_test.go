@@ -18,17 +18,17 @@ import (
 
 	"github.com/spf13/cobra"
 
+	adminclient "github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/cmd/chancery/join"
-	"github.com/chancery-project/chancery/csr/client"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
-	"github.com/chancery-project/chancery/internal/server"
+	enroll "github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // testServer is a real server without a Kubernetes cluster, in this process.

@@ -10,11 +10,11 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/prototime"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rpc"
 )
 
 // TokenCommand returns `chancery join-token`.
@@ -42,15 +42,15 @@ type joinToken struct {
 	Token   string   `json:"token,omitempty"`
 }
 
-func tokenOf(t *machinesv1.JoinTokenInfo) joinToken {
+func tokenOf(t *adminv1.JoinTokenInfo) joinToken {
 	return joinToken{
 		ID: t.GetId(), Name: t.GetName(), SPIFFEID: t.GetSpiffeId(), Group: t.GetGroup(), Selectors: t.GetSelectors(),
-		Expires: prototime.Time(t.GetExpires()), Used: t.GetUsed(),
+		Expires: rpc.Time(t.GetExpires()), Used: t.GetUsed(),
 	}
 }
 
 func createCommand() *cobra.Command {
-	q := new(machinesv1.CreateJoinTokenRequest)
+	q := new(adminv1.CreateJoinTokenRequest)
 	var ttl time.Duration
 	cmd := withServer(&cobra.Command{
 		Use: "create [--name NAME]", Short: "Create a token that enrolls one machine", Args: cli.NoArgs,
@@ -90,8 +90,8 @@ func createCommand() *cobra.Command {
 func listTokens(ctx context.Context, in invocation) error {
 	tokens := []joinToken{}
 	err := cli.EachPage(func(size uint32, token string) (string, error) {
-		page, err := in.ListJoinTokens(ctx, &machinesv1.ListJoinTokensRequest{PageSize: size, PageToken: token})
-		tokens = append(tokens, lists.Map(page.GetTokens(), tokenOf)...)
+		page, err := in.ListJoinTokens(ctx, &adminv1.ListJoinTokensRequest{PageSize: size, PageToken: token})
+		tokens = append(tokens, collect.Map(page.GetTokens(), tokenOf)...)
 		return page.GetNextPageToken(), err
 	})
 	if err != nil {
@@ -113,7 +113,7 @@ func listTokens(ctx context.Context, in invocation) error {
 
 func deleteToken(ctx context.Context, in invocation) error {
 	id := in.args[0]
-	if _, err := in.DeleteJoinToken(ctx, &machinesv1.DeleteJoinTokenRequest{Id: id}); err != nil {
+	if _, err := in.DeleteJoinToken(ctx, &adminv1.DeleteJoinTokenRequest{Id: id}); err != nil {
 		return err
 	}
 	return in.print(map[string]any{"id": id, "deleted": true}, "Join token %s is deleted.", id)

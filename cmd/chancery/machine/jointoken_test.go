@@ -19,14 +19,14 @@ import (
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/cmd/chancery/join"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/machines"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
+	"github.com/chancery-project/chancery/machine"
+	enroll "github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func (s *testServer) token(flags string) (t joinToken) {
@@ -62,7 +62,7 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 	for round := range rounds {
 		credential := replicas[round/2%2].token("").Token
 		if round%2 == 1 {
-			credential = "--method ci --ca-pin " + pin + " " + issuer.file(jwttest.Set("jti", fmt.Sprint(round)))
+			credential = "--method ci --ca-pin " + pin + " " + issuer.file(tokentest.Set("jti", fmt.Sprint(round)))
 		}
 		won := make([]*enroll.Machine, racers)
 		errs := make([]error, racers)
@@ -92,7 +92,7 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 	patience.Until(t, "each replay is audited", func() bool {
 		return count(audit.Denied, csr.ReasonTokenReplayed) == rounds*(racers-1)
 	})
-	if n := count(machines.EventEnrolled, ""); n != rounds || len(b.machines()) != rounds {
+	if n := count(machine.EventEnrolled, ""); n != rounds || len(b.machines()) != rounds {
 		t.Errorf("%d audit records and %d machines; want %d", n, len(b.machines()), rounds)
 	}
 	a.run("machine evict " + winner.Name)
@@ -142,7 +142,7 @@ func TestNoCredentialIsSentToAnotherCA(t *testing.T) {
 	token := ours.token("").Token
 	for _, args := range []string{
 		token,
-		"--method ci --oidc-token-file " + jwttest.File(t, []byte("a.b.c")) + " --server-roots " +
+		"--method ci --oidc-token-file " + tokentest.File(t, []byte("a.b.c")) + " --server-roots " +
 			ours.settings.RootsFile(),
 	} {
 		_, err := joinIn(t, t.TempDir(), args+" --server "+other.addr)
@@ -152,7 +152,7 @@ func TestNoCredentialIsSentToAnotherCA(t *testing.T) {
 	}
 	// The log is in order, so any earlier refusal would be in it after this one.
 	other.refusesJoin(csr.ReasonEnrollMethod,
-		other.method("none")+"--oidc-token-file "+jwttest.File(t, []byte("a.b.c")))
+		other.method("none")+"--oidc-token-file "+tokentest.File(t, []byte("a.b.c")))
 	if got := other.records(audit.Denied, ""); len(got) != 1 {
 		t.Errorf("the other CA was called: %+v", got)
 	}
@@ -177,7 +177,7 @@ func TestRetryAfterALostResponse(t *testing.T) {
 	m, err := joinIn(t, dir, token.Token)
 	check(t, err)
 	s.mustSVID(m)
-	if n := len(s.records(machines.EventEnrolled, "")); n != 1 {
+	if n := len(s.records(machine.EventEnrolled, "")); n != 1 {
 		t.Errorf("enrolled %d times", n)
 	}
 	if info := pkitest.Must(os.Stat(filepath.Join(dir, "machine.json"))); info.Mode().Perm() != 0o600 {
@@ -193,7 +193,7 @@ func TestTokenSourcesAndServerAddresses(t *testing.T) {
 	// The server's certificate has neither this name nor this address.
 	_, port, _ := net.SplitHostPort(s.addr)
 	token := s.token("--server localhost:" + port).Token
-	m := mustJoin(t, "--token-file "+jwttest.File(t, []byte("\ufeff"+token[:40]+"\r\n"+token[40:]+" \r\n")))
+	m := mustJoin(t, "--token-file "+tokentest.File(t, []byte("\ufeff"+token[:40]+"\r\n"+token[40:]+" \r\n")))
 	_, err := s.svid(m, func(c *client.Config) { c.Servers = m.Servers })
 	check(t, err)
 	t.Setenv(join.TokenEnv, s.token("--server "+s.addr).Token)
@@ -223,7 +223,7 @@ func TestRefusalsDoNotFloodTheLogOrTheStore(t *testing.T) {
 	if n := len(s.records(audit.Denied, "")); n < 20 || n >= workers*calls {
 		t.Errorf("%d refusals have a record; want the first 20 of one host", n)
 	}
-	if n := len(s.records(machines.EventEnrolling, "")); n != 1 {
+	if n := len(s.records(machine.EventEnrolling, "")); n != 1 {
 		t.Errorf("%d writes were attempted", n)
 	}
 }

@@ -12,15 +12,15 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/prototime"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // timeout bounds a call to the server.
@@ -28,7 +28,7 @@ const timeout = 2 * time.Minute
 
 // invocation is a running command with its connection to the server.
 type invocation struct {
-	machinesv1.MachinesClient
+	adminv1.MachinesClient
 	address     string
 	args        []string
 	out, errOut io.Writer
@@ -37,7 +37,7 @@ type invocation struct {
 
 // withServer completes a command that calls the server.
 func withServer(cmd *cobra.Command, run func(context.Context, invocation) error) *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var exit error
 		err := o.Server.CallConn(cmd.Context(), timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
@@ -45,7 +45,7 @@ func withServer(cmd *cobra.Command, run func(context.Context, invocation) error)
 			if err != nil {
 				return err
 			}
-			err = run(ctx, invocation{machinesv1.NewMachinesClient(conn), address, args, cmd.OutOrStdout(),
+			err = run(ctx, invocation{adminv1.NewMachinesClient(conn), address, args, cmd.OutOrStdout(),
 				cmd.ErrOrStderr(), o.Format})
 			if _, ok := err.(*cli.ExitError); ok { // not an error of the call
 				exit = err
@@ -80,14 +80,14 @@ func Command() *cobra.Command {
 
 func allow(ctx context.Context, in invocation) error {
 	name := in.args[0]
-	if _, err := in.AllowMachine(ctx, &machinesv1.AllowMachineRequest{Name: name}); err != nil {
+	if _, err := in.AllowMachine(ctx, &adminv1.AllowMachineRequest{Name: name}); err != nil {
 		return err
 	}
 	return in.print(map[string]any{"name": name, "allowed": true}, "Machine %s may enroll again.", name)
 }
 
 func caPin(ctx context.Context, in invocation) error {
-	resp, err := in.GetCAPin(ctx, new(machinesv1.GetCAPinRequest))
+	resp, err := in.GetCAPin(ctx, new(adminv1.GetCAPinRequest))
 	if err != nil {
 		return err
 	}
@@ -118,9 +118,9 @@ type (
 )
 
 func list(ctx context.Context, in invocation) error {
-	resp := new(machinesv1.ListMachinesResponse)
+	resp := new(adminv1.ListMachinesResponse)
 	err := cli.EachPage(func(size uint32, token string) (string, error) {
-		page, err := in.ListMachines(ctx, &machinesv1.ListMachinesRequest{PageSize: size, PageToken: token})
+		page, err := in.ListMachines(ctx, &adminv1.ListMachinesRequest{PageSize: size, PageToken: token})
 		resp.Machines = append(resp.Machines, page.GetMachines()...)
 		resp.Evicted = append(resp.Evicted, page.GetEvicted()...)
 		return page.GetNextPageToken(), err
@@ -130,15 +130,15 @@ func list(ctx context.Context, in invocation) error {
 	}
 	var releases map[string]string
 	if len(resp.GetMachines()) > 0 {
-		releases = adminstatus.MachineReleases(ctx, in.address)
+		releases = status.MachineReleases(ctx, in.address)
 	}
 	machines := []enrolled{}
 	evicted := []blocked{}
 	var rows, evictedRows [][]string
 	for _, m := range resp.GetMachines() {
 		e := enrolled{m.GetName(), m.GetUid(), m.GetSpiffeId(), m.GetGroup(), m.GetSelectors(), m.GetMethod(),
-			m.GetSubject(), prototime.Time(m.GetEnrolled()), prototime.Time(m.GetExpires()),
-			prototime.Time(m.GetLastSeen()),
+			m.GetSubject(), rpc.Time(m.GetEnrolled()), rpc.Time(m.GetExpires()),
+			rpc.Time(m.GetLastSeen()),
 			cmp.Or(releases[m.GetName()], syncwire.UnknownRelease)}
 		machines = append(machines, e)
 		rows = append(rows, []string{
@@ -146,7 +146,7 @@ func list(ctx context.Context, in invocation) error {
 		})
 	}
 	for _, m := range resp.GetEvicted() {
-		e := blocked{m.GetName(), m.GetMethod(), m.GetSubject(), prototime.Time(m.GetEvicted())}
+		e := blocked{m.GetName(), m.GetMethod(), m.GetSubject(), rpc.Time(m.GetEvicted())}
 		evicted = append(evicted, e)
 		evictedRows = append(evictedRows, []string{e.Name, e.Method, e.Subject, when(e.Evicted)})
 	}
@@ -176,7 +176,7 @@ func table(out io.Writer, header string, rows [][]string, empty string) error {
 	}
 	t := cli.Table{strings.Split(header, "\t")}
 	for _, row := range rows {
-		t.Add(lists.Map(row, func(cell string) any { return cmp.Or(cell, "-") })...)
+		t.Add(collect.Map(row, func(cell string) any { return cmp.Or(cell, "-") })...)
 	}
 	return t.Print(out)
 }

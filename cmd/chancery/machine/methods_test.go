@@ -17,12 +17,12 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
-	"github.com/chancery-project/chancery/internal/machines/enroll/proof"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
+	"github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/machine/proof"
 	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // issuer is a local OIDC issuer. It also plays GCE's metadata server and the token service of GitHub Actions.
@@ -36,17 +36,17 @@ func newIssuer(t *testing.T) *issuer {
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 	i := &issuer{t, server.URL}
-	keys := jwttest.KeySet(t, "p256")
+	keys := tokentest.KeySet(t, "p256")
 	mux.HandleFunc("/.well-known/openid-configuration", func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintf(w, `{"issuer": %q, "jwks_uri": %q}`, i.url, i.url+"/keys")
 	})
 	mux.HandleFunc("/keys", func(w http.ResponseWriter, _ *http.Request) { w.Write(keys) })
 	mux.HandleFunc("/computeMetadata/v1/instance/service-accounts/default/identity",
 		func(w http.ResponseWriter, r *http.Request) {
-			fmt.Fprint(w, i.sign(jwttest.Set("aud", r.FormValue("audience"))))
+			fmt.Fprint(w, i.sign(tokentest.Set("aud", r.FormValue("audience"))))
 		})
 	mux.HandleFunc("/actions", func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprintf(w, `{"value": %q}`, i.sign(jwttest.Set("aud", r.FormValue("audience"))))
+		fmt.Fprintf(w, `{"value": %q}`, i.sign(tokentest.Set("aud", r.FormValue("audience"))))
 	})
 	return i
 }
@@ -65,20 +65,20 @@ func (i *issuer) config() string {
 `, "URL", fmt.Sprintf("%q", i.url))
 }
 
-func (i *issuer) sign(changes ...func(jwttest.Object)) string {
-	claims := jwttest.Object{
+func (i *issuer) sign(changes ...func(tokentest.Object)) string {
+	claims := tokentest.Object{
 		"iss": i.url, "aud": "chancery", "sub": "account-1", "exp": time.Now().Add(time.Hour).Unix(),
 		"jti": rand.Text(), "project": "shop", "instance": "web-1",
 	}
 	for _, change := range changes {
 		change(claims)
 	}
-	return jwttest.Sign(i.t, "p256", "p256", jose.ES256, claims)
+	return tokentest.Sign(i.t, "p256", "p256", jose.ES256, claims)
 }
 
 // file returns the flag for a new token.
-func (i *issuer) file(changes ...func(jwttest.Object)) string {
-	return "--oidc-token-file " + jwttest.File(i.t, []byte(i.sign(changes...)+"\n"))
+func (i *issuer) file(changes ...func(tokentest.Object)) string {
+	return "--oidc-token-file " + tokentest.File(i.t, []byte(i.sign(changes...)+"\n"))
 }
 
 func TestOIDCEnrollment(t *testing.T) {
@@ -95,16 +95,16 @@ func TestOIDCEnrollment(t *testing.T) {
 	}
 	s.refusesJoin(csr.ReasonTokenReplayed, gce+token)
 	s.refusesJoin(csr.ReasonTokenReplayed, ci+token)
-	s.refusesJoin(csr.ReasonTokenExpired, gce+i.file(jwttest.Set("exp", time.Now().Unix()-1)))
-	s.refusesJoin(csr.ReasonTokenAudience, gce+i.file(jwttest.Set("aud", "vault")))
-	s.refusesJoin(csr.ReasonTokenIssuer, gce+i.file(jwttest.Set("iss", "https://other.example")))
-	s.refusesJoin(proof.ReasonClaim, gce+i.file(jwttest.Set("project", "other")))
+	s.refusesJoin(csr.ReasonTokenExpired, gce+i.file(tokentest.Set("exp", time.Now().Unix()-1)))
+	s.refusesJoin(csr.ReasonTokenAudience, gce+i.file(tokentest.Set("aud", "vault")))
+	s.refusesJoin(csr.ReasonTokenIssuer, gce+i.file(tokentest.Set("iss", "https://other.example")))
+	s.refusesJoin(proof.ReasonClaim, gce+i.file(tokentest.Set("project", "other")))
 	s.refusesJoin(csr.ReasonEnrollMethod, s.method("aws")+i.file())
 
 	// Only the same subject takes a name over, and only from the same method.
-	s.refusesJoin(csr.ReasonMachineName, gce+i.file(jwttest.Set("sub", "account-2")))
+	s.refusesJoin(csr.ReasonMachineName, gce+i.file(tokentest.Set("sub", "account-2")))
 	mustJoin(t, s.token("--name db").Token)
-	s.refusesJoin(csr.ReasonMachineName, gce+i.file(jwttest.Set("instance", "db")))
+	s.refusesJoin(csr.ReasonMachineName, gce+i.file(tokentest.Set("instance", "db")))
 	reinstalled := mustJoin(t, gce+i.file())
 	s.mustSVID(reinstalled)
 	s.refusesSVID(csr.ReasonMachineUnknown, first)
@@ -115,7 +115,7 @@ func TestOIDCEnrollment(t *testing.T) {
 	}
 	s.refusesJoin(csr.ReasonMachineEvicted, gce+i.file())
 	s.refusesJoin(csr.ReasonMachineEvicted, ci+i.file())
-	mustJoin(t, gce+i.file(jwttest.Set("instance", "web-2")))
+	mustJoin(t, gce+i.file(tokentest.Set("instance", "web-2")))
 	if out := s.run("machine list"); !strings.Contains(out, "web-1  gce     account-1") {
 		t.Errorf("the eviction is not listed:\n%s", out)
 	}
@@ -148,14 +148,14 @@ func TestEvictingAJobSparesItsRepository(t *testing.T) {
 	mustJoin(t, ci+i.file())
 
 	// On request the block covers every method, even the job's own.
-	named := mustJoin(t, runs+i.file(jwttest.Set("instance", "run-2")))
+	named := mustJoin(t, runs+i.file(tokentest.Set("instance", "run-2")))
 	if out := s.run("machine evict --block-subject " + named.Name); !strings.Contains(out, "its subject account-1.") {
 		t.Errorf("evict said: %s", out)
 	}
 	s.mustSVID(parallelJob)
 	s.refusesJoin(csr.ReasonMachineEvicted, ci+i.file())
-	s.refusesJoin(csr.ReasonMachineEvicted, runs+i.file(jwttest.Set("instance", "run-3")))
-	mustJoin(t, ci+i.file(jwttest.Set("sub", "account-2")))
+	s.refusesJoin(csr.ReasonMachineEvicted, runs+i.file(tokentest.Set("instance", "run-3")))
+	mustJoin(t, ci+i.file(tokentest.Set("sub", "account-2")))
 	s.run("machine allow " + named.Name)
 	mustJoin(t, ci+i.file())
 }
@@ -189,7 +189,7 @@ func TestEnrollmentWithALifetimeExpires(t *testing.T) {
 	patience.Until(t, "the enrollment expires", func() bool { return time.Now().After(m.Expires) })
 	s.refusesSVID(csr.ReasonMachineUnknown, m)
 	dir := filepath.Dir(m.RootsFile())
-	if _, err := enroll.Load(dir); !errors.Is(err, enroll.ErrNotEnrolled) || len(s.machines()) != 0 {
+	if _, err := join.Load(dir); !errors.Is(err, join.ErrNotEnrolled) || len(s.machines()) != 0 {
 		t.Errorf("got %v and %+v", err, s.machines())
 	}
 	_, err := joinIn(t, dir, s.method("ci")+i.file())
@@ -198,21 +198,21 @@ func TestEnrollmentWithALifetimeExpires(t *testing.T) {
 
 // hostCertificate returns the flags for a new certificate and its key.
 func hostCertificate(t *testing.T, by *pkitest.CA, name, unit string, notAfter time.Duration) string {
-	key := jwttest.Keys()["p256"]
+	key := tokentest.Keys()["p256"]
 	der := pkitest.Must(x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), KeyUsage: x509.KeyUsageDigitalSignature,
 		Subject:   pkix.Name{CommonName: name, OrganizationalUnit: []string{unit}},
 		NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: time.Now().Add(notAfter),
 	}, by.Cert, key.Public(), by.Key))
-	return "--certificate " + jwttest.File(t, trust.EncodeCertificates(pkitest.Must(x509.ParseCertificate(der)))) +
-		" --key " + jwttest.File(t, []byte(pkitest.KeyPEM(key)))
+	return "--certificate " + tokentest.File(t, trust.EncodeCertificates(pkitest.Must(x509.ParseCertificate(der)))) +
+		" --key " + tokentest.File(t, []byte(pkitest.KeyPEM(key)))
 }
 
 func TestX509Enrollment(t *testing.T) {
 	t.Parallel()
 	root := pkitest.New(t, "corp", nil)
 	s := start(t, fmt.Sprintf("machines: {methods: [{name: corp, x509: {roots: %q, claims: {subject.ou: db}}}]}\n",
-		jwttest.File(t, []byte(pkitest.PEM(root)))))
+		tokentest.File(t, []byte(pkitest.PEM(root)))))
 	corp := s.method("corp")
 	certificate := hostCertificate(t, root, "db-1", "db", time.Hour)
 	first := mustJoin(t, corp+certificate)
@@ -221,7 +221,7 @@ func TestX509Enrollment(t *testing.T) {
 	s.refusesJoin(proof.ReasonClaim, corp+hostCertificate(t, root, "db-2", "web", time.Hour))
 	s.refusesJoin(proof.ReasonCertificate,
 		corp+hostCertificate(t, pkitest.New(t, "corp", nil), "db-2", "db", time.Hour))
-	s.refusesJoin(csr.ReasonEnrollMethod, corp+"--oidc-token-file "+jwttest.File(t, []byte("a.b.c")))
+	s.refusesJoin(csr.ReasonEnrollMethod, corp+"--oidc-token-file "+tokentest.File(t, []byte("a.b.c")))
 
 	reinstalled := mustJoin(t, corp+certificate)
 	s.mustSVID(reinstalled)

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )

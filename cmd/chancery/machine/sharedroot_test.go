@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/cmd/chancery/join"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestJoinWarnsWithoutAPinUnderASharedRoot(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 // timeout bounds a call to the server.
@@ -25,7 +25,7 @@ func Command() *cobra.Command {
 
 // call calls a method of the server's Mesh service.
 func call[Q, R any](
-	ctx context.Context, server *admin.Flags,
+	ctx context.Context, server *adminflags.Flags,
 	method func(chanceryv1.MeshClient, context.Context, Q, ...grpc.CallOption) (R, error), q Q,
 ) (R, error) {
 	return cli.Call(ctx, server.Path, timeout, chanceryv1.NewMeshClient, method, q)

@@ -10,16 +10,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/enforcement"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/mesh/kuma"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh/kuma"
+	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 func externalCommand() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use: "external", Short: "Show which workloads are denied access to each of Kuma's external services",
 		Long: "Evaluates the permissions for the pods that have a proxy, and for Dataplanes " +
@@ -47,10 +47,10 @@ func printExternal(out io.Writer, s *kuma.Status) {
 		denied = "would lose access"
 	}
 	for _, one := range s.Services {
-		line("%s (%s at %s): %s allowed; %s", one.Name, one.Host, one.VirtualIP, human.Count(one.Allowed, "workload"),
+		line("%s (%s at %s): %s allowed; %s", one.Name, one.Host, one.VirtualIP, text.Count(one.Allowed, "workload"),
 			cmp.Or(one.By, "no permission matches"))
 		if one.Denied > 0 {
-			line("  %s: %s", denied, human.Sample(one.DeniedWorkloads, one.Denied))
+			line("  %s: %s", denied, text.Sample(one.DeniedWorkloads, one.Denied))
 		}
 		if len(one.ShadowDenied) > 0 {
 			line("  allowed with shadow deny: %s", strings.Join(one.ShadowDenied, ", "))
@@ -64,7 +64,7 @@ func printExternal(out io.Writer, s *kuma.Status) {
 	}
 	except := ""
 	if gaps := s.Exceptions.Where(enforcement.Verdict.Gap); len(gaps) > 0 {
-		except = ", except for " + human.Count(gaps.Total().Workloads, "pod")
+		except = ", except for " + text.Count(gaps.Total().Workloads, "pod")
 	}
-	line("%s; the mode is %s%s", human.Count(len(s.Services), "external service"), s.Mode, except)
+	line("%s; the mode is %s%s", text.Count(len(s.Services), "external service"), s.Mode, except)
 }

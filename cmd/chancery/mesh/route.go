@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -34,7 +34,7 @@ type hopJSON struct {
 }
 
 func routeCommand() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	q := new(chanceryv1.ExplainRouteRequest)
 	cmd := o.AddTo(&cobra.Command{
 		Use: "route --from POD --to DESTINATION", Short: "Explain where ztunnel sends a pod's connections",

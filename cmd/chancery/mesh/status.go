@@ -10,11 +10,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/enforcement"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // statusJSON is -o json. Fields may be added but never changed.
@@ -44,7 +44,7 @@ type invalidJSON struct {
 }
 
 func statusCommand() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use: "status", Short: "Show the size of the service registry, its failing sources and its invalid objects",
 		Long: "Exits with 1 if the registry has not synced, a source fails, or an object is invalid, over a limit " +
@@ -112,7 +112,7 @@ func (s *statusJSON) print(out io.Writer) {
 			strings.Join(o.Errors, "; "), effect)
 	}
 	if s.Omitted > 0 {
-		line("and %s", human.Count(s.Omitted, "more invalid object"))
+		line("and %s", text.Count(s.Omitted, "more invalid object"))
 	}
 	for _, why := range s.Warnings {
 		line("warning: %s", why)
@@ -128,6 +128,6 @@ func (s *statusJSON) print(out io.Writer) {
 		passthrough += ", except as warned above"
 	}
 	line("%d services with %s, %d of them with mTLS; passthrough is %s", s.Services,
-		human.Count(s.Endpoints, "endpoint"), s.MTLSEndpoints, passthrough)
+		text.Count(s.Endpoints, "endpoint"), s.MTLSEndpoints, passthrough)
 	s.printGlobal(out)
 }

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // maxPrintedServices limits the table of global Services.
@@ -84,6 +84,6 @@ func (g *globalJSON) printGlobal(out io.Writer) {
 		_ = services.Print(out)
 	}
 	if more := len(g.GlobalServices) - len(shown) + int(g.ServicesOmitted); more > 0 {
-		fmt.Fprintf(out, "and %s; -o json lists up to 1,000\n", human.Count(more, "more global Service"))
+		fmt.Fprintf(out, "and %s; -o json lists up to 1,000\n", text.Count(more, "more global Service"))
 	}
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
@@ -32,14 +32,14 @@ func Command() *cobra.Command {
 }
 
 // ask queries the server, and prefixes errors with the subcommand.
-func ask(ctx context.Context, o *online.Options, name, service string) (*chanceryv1.ShowNamingResponse, error) {
+func ask(ctx context.Context, o *adminflags.Options, name, service string) (*chanceryv1.ShowNamingResponse, error) {
 	resp, err := cli.Call(ctx, o.Server.Path, timeout, chanceryv1.NewAdminClient, chanceryv1.AdminClient.ShowNaming,
 		&chanceryv1.ShowNamingRequest{Service: service})
 	return resp, cli.Prefix("naming "+name, err)
 }
 
 func showCommand() *cobra.Command {
-	o := new(online.Options)
+	o := new(adminflags.Options)
 	why := false
 	cmd := o.AddTo(&cobra.Command{
 		Use:   "show NAMESPACE/NAME [--why] -c FILE|--admin ADDRESS",
@@ -69,7 +69,7 @@ func showCommand() *cobra.Command {
 }
 
 func listCommand() *cobra.Command {
-	o := new(online.Options)
+	o := new(adminflags.Options)
 	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List services and the identities that may serve them",
 		Args: cli.NoArgs,
@@ -147,7 +147,7 @@ func printService(out io.Writer, s *serviceJSON, now time.Time) {
 		left := ""
 		if id.Until != nil {
 			left = fmt.Sprintf("  (removed in %s: no object grants it any more)",
-				human.Duration(max(0, id.Until.Sub(now)).Round(time.Second)))
+				text.Duration(max(0, id.Until.Sub(now)).Round(time.Second)))
 		}
 		line("%s%s", id.ID, left)
 		for _, b := range id.Because {
@@ -185,7 +185,7 @@ func list(out io.Writer, format string, resp *chanceryv1.ShowNamingResponse) err
 		}
 	}
 	if all.Omitted > 0 {
-		line("and %s", human.Count(all.Omitted, "more service"))
+		line("and %s", text.Count(all.Omitted, "more service"))
 	}
 	for _, t := range all.Trouble {
 		line("error: %s", t)

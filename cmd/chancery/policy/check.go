@@ -7,11 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
 	"github.com/chancery-project/chancery/policy/lint"
 )
 
@@ -104,11 +104,11 @@ func (r *report) warn(p problemJSON) {
 
 type problemJSON struct {
 	// Lint is the ID; empty for an error.
-	Lint    string     `json:"lint,omitempty"`
-	Source  string     `json:"source,omitempty"` // file:line
-	Object  *model.Ref `json:"object,omitempty"`
-	Field   string     `json:"field,omitempty"`
-	Message string     `json:"message"`
+	Lint    string      `json:"lint,omitempty"`
+	Source  string      `json:"source,omitempty"` // file:line
+	Object  *policy.Ref `json:"object,omitempty"`
+	Field   string      `json:"field,omitempty"`
+	Message string      `json:"message"`
 }
 
 func check(w *World, ztunnel bool, ignore []string) (*report, error) {
@@ -155,10 +155,10 @@ func (r *report) finish(out io.Writer, format string, strict bool) error {
 	}
 	switch {
 	case r.ErrorCount > 0:
-		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy check: %s", human.Count(r.ErrorCount, "error"))}
+		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy check: %s", text.Count(r.ErrorCount, "error"))}
 	case strict && r.WarningCount > 0:
 		return &cli.ExitError{Code: failed,
-			Err: fmt.Errorf("policy check: %s with --strict", human.Count(r.WarningCount, "warning"))}
+			Err: fmt.Errorf("policy check: %s with --strict", text.Count(r.WarningCount, "warning"))}
 	}
 	return nil
 }
@@ -183,8 +183,8 @@ func (r *report) print(p Printer) {
 	p.Notes(r.Notes)
 	over := ""
 	if n := r.PassedOverCount; n > 0 {
-		over = fmt.Sprintf("; %s skipped", human.Count(n, "other object"))
+		over = fmt.Sprintf("; %s skipped", text.Count(n, "other object"))
 	}
-	p.Line("%s, %s: %s, %s%s", human.Count(r.Objects, "policy"), human.Count(r.Workloads, "workload"),
-		human.Count(r.ErrorCount, "error"), human.Count(r.WarningCount, "warning"), over)
+	p.Line("%s, %s: %s, %s%s", text.Count(r.Objects, "policy"), text.Count(r.Workloads, "workload"),
+		text.Count(r.ErrorCount, "error"), text.Count(r.WarningCount, "warning"), over)
 }

@@ -8,11 +8,11 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/policies/frontend"
-	"github.com/chancery-project/chancery/internal/policies/linkerd"
-	"github.com/chancery-project/chancery/internal/policies/scoped"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
+	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/policy/parse"
+	"github.com/chancery-project/chancery/policy/percluster"
 )
 
 // This file evaluates the policies of one of a server's clusters as the server does.
@@ -25,9 +25,9 @@ func (w *World) askExport(
 		return c.ExportPolicies(ctx, &chanceryv1.ExportPoliciesRequest{})
 	}
 	var header metadata.MD
-	own, err := c.ExportPolicies(metadata.AppendToOutgoingContext(ctx, frontend.ClusterHeader, cluster),
+	own, err := c.ExportPolicies(metadata.AppendToOutgoingContext(ctx, parse.ClusterHeader, cluster),
 		&chanceryv1.ExportPoliciesRequest{}, grpc.Header(&header))
-	if err != nil || len(header.Get(frontend.InheritsHeader)) == 0 {
+	if err != nil || len(header.Get(parse.InheritsHeader)) == 0 {
 		return own, err
 	}
 	all, err := c.ExportPolicies(ctx, &chanceryv1.ExportPoliciesRequest{})
@@ -36,7 +36,7 @@ func (w *World) askExport(
 }
 
 // inheritFrom parses the objects of all clusters. Those that the world has so far override them.
-func (w *World) inheritFrom(p frontend.Parser) {
+func (w *World) inheritFrom(p parse.Parser) {
 	if len(w.allExported) == 0 {
 		return
 	}
@@ -57,6 +57,6 @@ func (w *World) inherit(sets []*policy.Set, of []policy.Workload) {
 		annotated := slices.ContainsFunc(w.Objects, func(o policy.Object) bool {
 			return o.Ref.Kind == linkerd.KindNamespace && o.Ref.Name == of[i].Namespace && o.Source == sourceServer
 		})
-		sets[i], _ = scoped.Inherit(sets[i], all[i], annotated)
+		sets[i], _ = percluster.Inherit(sets[i], all[i], annotated)
 	}
 }

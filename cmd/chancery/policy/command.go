@@ -3,7 +3,7 @@ package policy
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 // Command returns `chancery policy`.

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -104,7 +104,7 @@ func (c *compileFlags) run(cmd *cobra.Command) error {
 	}
 	e = e.ForService(c.service)
 	var text []byte
-	var problems []model.Problem
+	var problems []policy.Problem
 	if c.kind == "ztunnel" {
 		text, problems, err = c.ztunnel(e)
 	} else {
@@ -131,14 +131,14 @@ func (c *compileFlags) run(cmd *cobra.Command) error {
 }
 
 // keyless reports the issuers whose keys are missing from the output. A server fetches them, but this command does not.
-func keyless(set *model.Set, kind string) (all []model.Problem) {
+func keyless(set *policy.Set, kind string) (all []policy.Problem) {
 	if kind != "envoy" {
 		return nil
 	}
 	for i := range set.Requests {
 		for _, r := range set.Requests[i].Rules {
 			if r.JWKS == "" {
-				all = append(all, model.Problem{Field: set.Requests[i].Ref.String() + ": " + r.At, Message: fmt.Sprintf(
+				all = append(all, policy.Problem{Field: set.Requests[i].Ref.String() + ": " + r.At, Message: fmt.Sprintf(
 					"this command does not fetch the keys of %q, so the printed configuration rejects its tokens; agents "+
 						"do receive them. Supply them with --jwks", r.Issuer)})
 			}
@@ -165,10 +165,10 @@ func (c *compileFlags) check() error {
 	return nil
 }
 
-func (c *compileFlags) ztunnel(e *model.Effective) ([]byte, []model.Problem, error) {
+func (c *compileFlags) ztunnel(e *policy.Effective) ([]byte, []policy.Problem, error) {
 	config := ztunnel.Compile(e)
 	if len(config.Authorizations) == 0 {
-		config.Problems = append(config.Problems, model.Problem{Message: "no policy applies to this workload: ztunnel allows all connections"})
+		config.Problems = append(config.Problems, policy.Problem{Message: "no policy applies to this workload: ztunnel allows all connections"})
 	}
 	if c.out == "json" {
 		text, err := config.JSON()
@@ -180,8 +180,8 @@ func (c *compileFlags) ztunnel(e *model.Effective) ([]byte, []model.Problem, err
 
 // envoy returns Envoy's configuration as JSON.
 func (c *compileFlags) envoy(
-	e *model.Effective, one *workloads.Workload, port uint16,
-) ([]byte, []model.Problem, error) {
+	e *policy.Effective, one *workloads.Workload, port uint16,
+) ([]byte, []policy.Problem, error) {
 	_, problems := e.For(one.Capability(port))
 	out := map[string]any{}
 	switch {
@@ -204,7 +204,7 @@ func (c *compileFlags) envoy(
 		problems = append(problems[:len(problems):len(problems)], config.Problems...)
 	case port != 0:
 		protocol := envoy.ProtocolHTTP
-		if one.Capability(port) == model.TCP {
+		if one.Capability(port) == policy.TCP {
 			protocol = envoy.ProtocolTCP
 		}
 		l, config, err := envoy.Listener(e, envoy.ListenerOptions{

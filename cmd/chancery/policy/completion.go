@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy/lint"
 )
 
@@ -19,7 +19,7 @@ func completeFlag(cmd *cobra.Command, flag string, values ...cobra.Completion) {
 
 // lintCompletions returns the lint IDs with their descriptions.
 func lintCompletions() []cobra.Completion {
-	return lists.Map(lint.Catalogue, func(l lint.Lint) cobra.Completion {
+	return collect.Map(lint.Catalogue, func(l lint.Lint) cobra.Completion {
 		return cobra.CompletionWithDesc(l.ID, l.What)
 	})
 }

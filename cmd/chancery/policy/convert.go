@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/policies/linkerd"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy/linkerd"
 )
 
 func convertCommand() *cobra.Command {
@@ -78,7 +78,7 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 		return err
 	}
 	err = fmt.Errorf("%d of %s not converted", left,
-		human.Phrase(len(all), "ServerAuthorization was", "ServerAuthorizations were"))
+		text.Phrase(len(all), "ServerAuthorization was", "ServerAuthorizations were"))
 	return &cli.ExitError{Code: failed, Err: err}
 }
 

@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/policies/explain"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/compare"
+	"github.com/chancery-project/chancery/policy/explain"
 	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -79,12 +79,12 @@ func (d *diffFlags) verdict(r *diffJSON) error {
 	switch n := r.changed(); {
 	case len(r.Incomplete) > 0:
 		err = fmt.Errorf("policy diff: the comparison is incomplete for %s; raise --max-steps, or compare fewer "+
-			"changes at once", human.Count(len(r.Incomplete), "workload"))
+			"changes at once", text.Count(len(r.Incomplete), "workload"))
 	case d.exitCode && n > 0:
-		err = fmt.Errorf("policy diff: the decision differs for %s", human.Count(n, "request"))
+		err = fmt.Errorf("policy diff: the decision differs for %s", text.Count(n, "request"))
 	case d.exitCode && r.External.changed() > 0:
 		err = fmt.Errorf("policy diff: %s of access to external services",
-			human.Count(r.External.changed(), "change"))
+			text.Count(r.External.changed(), "change"))
 	default:
 		return nil
 	}
@@ -120,21 +120,21 @@ type countJSON struct {
 }
 
 type changeJSON struct {
-	Result   string         `json:"result"`            // newly denied, newly allowed, now asked
-	To       string         `json:"to"`                // NAMESPACE/NAME:PORT
-	Service  string         `json:"service,omitempty"` // of a waypoint
-	From     string         `json:"from"`
-	Protocol string         `json:"protocol"`
-	Request  string         `json:"request"`
-	Old      model.Decision `json:"old"`
-	New      model.Decision `json:"new"`
+	Result   string          `json:"result"`            // newly denied, newly allowed, now asked
+	To       string          `json:"to"`                // NAMESPACE/NAME:PORT
+	Service  string          `json:"service,omitempty"` // of a waypoint
+	From     string          `json:"from"`
+	Protocol string          `json:"protocol"`
+	Request  string          `json:"request"`
+	Old      policy.Decision `json:"old"`
+	New      policy.Decision `json:"new"`
 	// OldLabels and NewLabels are Linkerd's metric labels, where a port policy took part in the decision.
 	OldLabels map[string]string `json:"oldLabels,omitempty"`
 	NewLabels map[string]string `json:"newLabels,omitempty"`
 }
 
 // results names a change by its new outcome.
-var results = map[model.Outcome]string{model.Denied: "newly denied", model.Allowed: "newly allowed", model.NeedsExternal: "now asked"}
+var results = map[policy.Outcome]string{policy.Denied: "newly denied", policy.Allowed: "newly allowed", policy.NeedsExternal: "now asked"}
 
 var order = map[string]int{"newly denied": 0, "newly allowed": 1, "now asked": 2}
 
@@ -165,9 +165,9 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	}
 	o := compare.Options{Own: own, MaxSteps: d.maxSteps}
 	if d.ztunnel {
-		o.Capability = model.Ztunnel
+		o.Capability = policy.Ztunnel
 	} else if d.linkerd {
-		o.Capability = model.Linkerd
+		o.Capability = policy.Linkerd
 	}
 	for _, w := range []*World{was, is} {
 		o.Peers = append(o.Peers, w.Peers(own)...)
@@ -183,7 +183,7 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	}
 	out := &diffJSON{Workloads: len(pairs), Unchanged: r.Same, Pairs: r.Pairs, Tried: r.Tried, Changes: []changeJSON{},
 		Omitted: r.Omitted, Incomplete: r.Incomplete, Unattached: unattached, External: external,
-		NewlyDenied: countJSON(r.Changed[model.Denied]), NewlyAllowed: countJSON(r.Changed[model.Allowed]), NowAsked: countJSON(r.Changed[model.NeedsExternal])}
+		NewlyDenied: countJSON(r.Changed[policy.Denied]), NewlyAllowed: countJSON(r.Changed[policy.Allowed]), NowAsked: countJSON(r.Changed[policy.NeedsExternal])}
 	noted := map[string]bool{}
 	for _, n := range slices.Concat(was.Notes, is.Notes) {
 		if !noted[n] {
@@ -202,7 +202,7 @@ func changeOf(c *compare.Change) changeJSON {
 		Service: c.Service, From: assert.Plaintext, Protocol: string(c.Capability),
 		Request: strings.TrimSpace(c.Probe.Connection()),
 		Old:     c.Old, New: c.New, OldLabels: explain.Labels(c.Old.Scope), NewLabels: explain.Labels(c.New.Scope)}
-	if c.Capability == model.HTTP {
+	if c.Capability == policy.HTTP {
 		out.Request = c.Probe.String()
 	}
 	switch {
@@ -314,7 +314,7 @@ func pairsOf(was, is *World, all []*workloads.Workload, edits bool) ([]compare.P
 		pairs[i] = compare.Pair{Workload: w, Old: before[i], New: after[i]}
 	}
 	var unattached []string
-	for side, statuses := range map[string][]model.Status{"OLD": old, "NEW": now} {
+	for side, statuses := range map[string][]policy.Status{"OLD": old, "NEW": now} {
 		for _, s := range statuses {
 			if lint.SelectsNothing(s) {
 				unattached = append(unattached, fmt.Sprintf("%s in %s (%s)", s.Ref, side, s.Source))

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 )
 
@@ -49,7 +49,7 @@ func (r *diffJSON) groups() []*group {
 }
 
 // because names the policy and rule that decided, or gives the reason if none did.
-func because(d model.Decision) string {
+func because(d policy.Decision) string {
 	by := By(d)
 	switch {
 	case by == "":
@@ -76,7 +76,7 @@ func (r *diffJSON) print(out io.Writer) {
 				p.Line("  labels %s: %s", when, g.labels[side])
 			}
 		}
-		for _, request := range human.First(g.requests, shownRequests) {
+		for _, request := range text.First(g.requests, shownRequests) {
 			p.Line("  %s", request)
 		}
 	})
@@ -92,25 +92,25 @@ func (r *diffJSON) print(out io.Writer) {
 		return
 	}
 	if r.Unchanged == r.Workloads {
-		p.Line("no changes: the same policies apply to %s", human.Count(r.Workloads, "workload"))
+		p.Line("no changes: the same policies apply to %s", text.Count(r.Workloads, "workload"))
 		return
 	}
 	n := r.changed()
 	p.Line("%d of %s decision, over %s; %d of %s unchanged",
-		n, human.Phrase(r.Tried, "request changes", "requests change"), human.Count(r.Pairs, "port and peer pair"),
-		r.Unchanged, human.Phrase(r.Workloads, "workload is", "workloads are"))
+		n, text.Phrase(r.Tried, "request changes", "requests change"), text.Count(r.Pairs, "port and peer pair"),
+		r.Unchanged, text.Phrase(r.Workloads, "workload is", "workloads are"))
 	if n > 0 {
 		var counts []string
 		for _, c := range []struct {
 			countJSON
 			what string
 		}{{r.NewlyDenied, "newly denied"}, {r.NewlyAllowed, "newly allowed"}, {r.NowAsked, "now decided by a provider"}} {
-			counts = append(counts, fmt.Sprintf("%d %s (over %s)", c.Requests, c.what, human.Count(c.Pairs, "pair")))
+			counts = append(counts, fmt.Sprintf("%d %s (over %s)", c.Requests, c.what, text.Count(c.Pairs, "pair")))
 		}
 		p.Line("%s", strings.Join(counts, ", "))
 	}
 	if r.Omitted > 0 {
-		p.Line("%s counted but not listed", human.Phrase(r.Omitted, "of them is", "of them are"))
+		p.Line("%s counted but not listed", text.Phrase(r.Omitted, "of them is", "of them are"))
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/replay"
 	"github.com/chancery-project/chancery/policy/workloads"

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
@@ -27,7 +27,7 @@ func (w *World) addEntry(d yamldoc.Document, source, namespace string) bool {
 	o := registry.DecodeDocument(registry.Files, registry.WorkloadEntries, d, namespace)
 	e, ok := o.Value.(*registry.Entry)
 	if !ok || e.Unreadable || len(o.Errors) > 0 {
-		problems := lists.Map(slices.Concat(o.Errors, o.Warnings), model.Problem.String)
+		problems := collect.Map(slices.Concat(o.Errors, o.Warnings), policy.Problem.String)
 		why := w.skipEntry(o, source, "is invalid: "+strings.Join(problems, "; "))
 		if !w.registry.wanted { // check reports each problem itself
 			w.Notes = append(w.Notes, why)
@@ -38,7 +38,7 @@ func (w *World) addEntry(d yamldoc.Document, source, namespace string) bool {
 		w.skipEntry(o, source, "has no spec.serviceAccount")
 		return false
 	}
-	w.Workloads = append(w.Workloads, workloads.OfPod(model.Workload{
+	w.Workloads = append(w.Workloads, workloads.OfPod(policy.Workload{
 		Namespace: o.Namespace, Name: o.Name.Name, ServiceAccount: e.Workload.Account, Labels: e.Labels,
 	}, source))
 	return true

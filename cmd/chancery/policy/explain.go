@@ -10,13 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/policies/explain"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
+	"github.com/chancery-project/chancery/policy/explain"
 	"github.com/chancery-project/chancery/policy/workloads"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // explainFlags holds the flags of explain.
@@ -149,9 +149,9 @@ func (q *explainFlags) check(given func(string) bool) error {
 	}
 	switch {
 	case q.tcp:
-		q.call.Protocol = string(model.TCP)
+		q.call.Protocol = string(policy.TCP)
 	case q.ztunnel:
-		q.call.Protocol = string(model.Ztunnel)
+		q.call.Protocol = string(policy.Ztunnel)
 	}
 	if !strings.HasPrefix(q.call.Path, "/") && q.call.Path != "*" {
 		return fmt.Errorf("--path %q should start with /", q.call.Path)
@@ -181,7 +181,7 @@ func (q *explainFlags) check(given func(string) bool) error {
 // query makes the query, with its token verified.
 func (q *explainFlags) query(
 	w *World, stdin io.Reader,
-) (e *model.Effective, query model.Query, one *workloads.Workload, err error) {
+) (e *policy.Effective, query policy.Query, one *workloads.Workload, err error) {
 	own, err := w.Own()
 	if err != nil {
 		return

@@ -5,8 +5,8 @@ import (
 	"io"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/policies/explain"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/explain"
 )
 
 // printExplanation prints the decision, then how it was reached.
@@ -33,7 +33,7 @@ func printExplanation(out io.Writer, x *explain.Explanation) {
 	if x.ModeFrom != nil {
 		from = "by " + x.ModeFrom.String()
 	}
-	if x.Protocol != string(model.Linkerd) {
+	if x.Protocol != string(policy.Linkerd) {
 		p.Line("  mTLS %s, %s", x.Mode, from)
 	}
 	if len(x.Labels) > 0 {
@@ -68,7 +68,7 @@ func printExplanation(out io.Writer, x *explain.Explanation) {
 	p.Notes(x.Notes)
 }
 
-func tried(p Printer, t *model.Tried) {
+func tried(p Printer, t *policy.Tried) {
 	mark := " "
 	switch {
 	case t.Decided:
@@ -85,7 +85,7 @@ func tried(p Printer, t *model.Tried) {
 		dry = " (dry run)"
 	}
 	name := t.Policy.Namespace + "/" + t.Policy.Name
-	if t.Policy.Group != "" || t.Policy.Kind == model.KindDefault {
+	if t.Policy.Group != "" || t.Policy.Kind == policy.KindDefault {
 		name = t.Policy.String()
 	}
 	p.Line("%s %s %s%s%s: %s", mark, t.Action, name, rule, dry, t.Why)

@@ -9,15 +9,14 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/policies/frontend"
-	"github.com/chancery-project/chancery/internal/policies/manifests"
-	"github.com/chancery-project/chancery/internal/policies/unenforced"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/mesh/unenforced"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
+	"github.com/chancery-project/chancery/policy/manifests"
+	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
 
@@ -110,7 +109,7 @@ func (w *World) read(file manifests.File, kinds Kinds) {
 	if w.seen[key] { // named twice, or inside a directory that is also named: read it once
 		return
 	}
-	w.seen = lazymap.Put(w.seen, key, true)
+	w.seen = collect.Put(w.seen, key, true)
 	docs, err := yamldoc.Read(file.Data)
 	if e, ok := errors.AsType[*yamldoc.Error](err); ok {
 		w.Wrong = append(w.Wrong, Wrong{fmt.Sprintf("%s:%d", file.Name, e.Line), e.Err.Error()})
@@ -136,7 +135,7 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 			w.Tests = append(w.Tests, t)
 		}
 		return err
-	case !workloads.Known(d) && !frontend.Known(d) && manifests.MeantAsOwn(d):
+	case !workloads.Known(d) && !parse.Known(d) && manifests.MeantAsOwn(d):
 		if d.APIVersion != assert.APIVersion {
 			return fmt.Errorf("apiVersion is %q; a %s or %s has %s",
 				d.APIVersion, assert.Kind, workloads.Kind, assert.APIVersion)
@@ -147,7 +146,7 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 		return nil
 	case w.kumaDocument(d, d.At(file)):
 		return nil
-	case frontend.Known(d):
+	case parse.Known(d):
 		w.mentions(d.JSON)
 		w.policy(w.Parser().ParseJSON(d.JSON, d.At(file)))
 		_, err := w.services.Add(d, namespace) // a Namespace can be a policy and name a waypoint
@@ -192,7 +191,7 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 
 // mentions records the volatile labels that a policy may select on.
 func (w *World) mentions(object []byte) {
-	w.volatile = lists.AppendNew(w.volatile, workloads.VolatileIn(object)...)
+	w.volatile = collect.AppendNew(w.volatile, workloads.VolatileIn(object)...)
 }
 
 func about(d yamldoc.Document) string {
@@ -216,7 +215,7 @@ func (w *World) policy(o policy.Object) {
 		o.Peer = nil
 		o.Request = nil
 	} else {
-		w.first = lazymap.Put(w.first, o.Ref, o.Source)
+		w.first = collect.Put(w.first, o.Ref, o.Source)
 	}
 	w.Objects = append(w.Objects, o)
 }
@@ -266,7 +265,7 @@ func FilesOf(t *assert.Test) []string {
 	if len(t.Files) == 0 {
 		return []string{t.File}
 	}
-	return lists.Map(t.Files, func(f string) string { return beside(t.File, f) })
+	return collect.Map(t.Files, func(f string) string { return beside(t.File, f) })
 }
 
 // beside resolves a path that is written in a file.

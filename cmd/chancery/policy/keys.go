@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
@@ -123,7 +123,7 @@ func (w *World) give(issuer, keys string) error {
 	slices.Sort(known)
 	return fmt.Errorf(
 		"%q: no RequestAuthentication accepts tokens from that issuer; the issuers with fetched keys are %s",
-		issuer, human.List(known, maxNamed))
+		issuer, text.List(known, maxNamed))
 }
 
 // Keyless adds how to supply the keys to a missing-keys error from assert.Present. Other errors are returned unchanged.

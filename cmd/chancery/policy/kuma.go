@@ -10,13 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/mesh/kuma"
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/mesh/kuma"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -85,9 +85,9 @@ func (w *World) kumaDocument(d yamldoc.Document, source string) bool {
 	o := registry.Decode(cluster, kind, d.JSON, cmp.Or(w.DefaultNamespace, "default"))
 	o.Source = source
 	if key := kumaRef(o).String(); k.first[key] == "" {
-		k.first = lazymap.Put(k.first, key, source)
+		k.first = collect.Put(k.first, key, source)
 	} else if source != sourceCluster {
-		o.Errors = append(o.Errors, model.Problem{Field: "name",
+		o.Errors = append(o.Errors, policy.Problem{Field: "name",
 			Message: "duplicate, first defined at " + k.first[key]})
 	}
 	w.mentions(d.JSON)
@@ -105,8 +105,8 @@ func (w *World) kumaOfCluster(objects [][]byte) {
 	}
 }
 
-func kumaRef(o *registry.Object) *model.Ref {
-	return &model.Ref{Group: kuma.Group, Kind: o.Kind.Kind, Namespace: cmp.Or(o.Namespace, kuma.MeshOf(o)),
+func kumaRef(o *registry.Object) *policy.Ref {
+	return &policy.Ref{Group: kuma.Group, Kind: o.Kind.Kind, Namespace: cmp.Or(o.Namespace, kuma.MeshOf(o)),
 		Name: o.Name.Name}
 }
 
@@ -236,5 +236,5 @@ func (d *externalDiff) print(p Printer) {
 		p.Line("%s %s access to ExternalService %s: %s (before: %s)", c.Workload, c.Result, c.Service, c.New, c.Old)
 	})
 	p.Line("external services: %s of access among %s",
-		human.Count(d.changed(), "change"), human.Count(d.Workloads, "workload"))
+		text.Count(d.changed(), "change"), text.Count(d.Workloads, "workload"))
 }

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/policy/istio/mesh"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/policy/istio/meshconfig"
 )
 
 // meshConfig reads Istio's mesh config. It keeps the trust domain information that only the server has.
@@ -21,7 +21,7 @@ func (w *World) meshConfig(file string) error {
 			"mesh config %s: found an object of kind %s; expected the mesh config itself, with fields such as "+
 				"extensionProviders, or the ConfigMap that holds it", file, docs[0].Kind)
 	}
-	c, err := mesh.Read(data)
+	c, err := meshconfig.Read(data)
 	if err != nil {
 		return fmt.Errorf("mesh config %s: %w", file, err)
 	}

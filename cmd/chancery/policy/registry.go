@@ -7,16 +7,16 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/kube/volumes"
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/mesh/control"
-	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
-	"github.com/chancery-project/chancery/internal/mesh/inject"
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/mesh/wds"
-	"github.com/chancery-project/chancery/internal/policies/unenforced"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/kube/volumes"
+	"github.com/chancery-project/chancery/mesh/control"
+	"github.com/chancery-project/chancery/mesh/destinationrule"
+	"github.com/chancery-project/chancery/mesh/inject"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/mesh/unenforced"
+	"github.com/chancery-project/chancery/mesh/wds"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -67,11 +67,11 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	o.Source = source
 	switch key := (registry.Key{Kind: kind, Name: o.Name}); {
 	case r.first[key] == "":
-		r.first = lazymap.Put(r.first, key, source)
+		r.first = collect.Put(r.first, key, source)
 	case source == sourceCluster: // a file overrides it
 		return false
 	default:
-		o.Errors = append(o.Errors, model.Problem{Field: "metadata.name",
+		o.Errors = append(o.Errors, policy.Problem{Field: "metadata.name",
 			Message: "duplicate, first defined at " + r.first[key]})
 	}
 	r.objects = append(r.objects, o)
@@ -147,7 +147,7 @@ func (r *report) checkRegistry(w *World) {
 	}
 	r.Objects += w.registry.rules
 	for _, o := range w.registry.objects {
-		ref := &model.Ref{Group: o.Kind.Group, Kind: o.Kind.Kind, Namespace: o.Namespace, Name: o.Name.Name}
+		ref := &policy.Ref{Group: o.Kind.Group, Kind: o.Kind.Kind, Namespace: o.Namespace, Name: o.Name.Name}
 		r.object(o, ref)
 	}
 	r.checkEgress(w)
@@ -177,7 +177,7 @@ func (r *report) checkEgress(w *World) {
 		if x.Note {
 			note(x, "")
 		} else {
-			ref := &model.Ref{Group: x.Kind.Group, Kind: x.Kind.Kind, Namespace: x.Namespace, Name: x.Name.Name}
+			ref := &policy.Ref{Group: x.Kind.Group, Kind: x.Kind.Kind, Namespace: x.Namespace, Name: x.Name.Name}
 			r.warn(problemJSON{Lint: lint.Ignored, Source: x.Source, Object: ref, Message: x.Message})
 		}
 	}
@@ -193,7 +193,7 @@ func (r *report) checkEgress(w *World) {
 }
 
 // object reports the errors of a registry object, and the fields that are not enforced.
-func (r *report) object(o *registry.Object, ref *model.Ref) {
+func (r *report) object(o *registry.Object, ref *policy.Ref) {
 	for _, p := range o.Errors {
 		r.fault(problemJSON{Source: o.Source, Object: ref, Field: p.Field, Message: p.Message})
 	}

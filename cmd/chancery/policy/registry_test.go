@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/mesh/destinationrule"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
 )
 
 func TestCheckNamesWhatIsNotEnforced(t *testing.T) {
@@ -87,7 +87,7 @@ func TestCheckValidatesRegistryObjects(t *testing.T) {
 
 func TestCheckNamesFieldsThatAreNotEnforced(t *testing.T) {
 	o := &registry.Object{
-		Key: registry.Key{Kind: destinationrule.Kind}, Warnings: []model.Problem{{Field: "spec.a", Message: "no effect"}},
+		Key: registry.Key{Kind: destinationrule.Kind}, Warnings: []policy.Problem{{Field: "spec.a", Message: "no effect"}},
 		Value: new(destinationrule.Spec),
 	}
 	var r report

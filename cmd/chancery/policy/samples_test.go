@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/ztunnel"
-	"github.com/chancery-project/chancery/policy/ztunnel/evaluate"
+	"github.com/chancery-project/chancery/policy/ztunnel/ztunneltest"
 )
 
 const samples = "../../../deploy/samples"
@@ -104,13 +104,13 @@ func TestSamplesOnZtunnel(t *testing.T) {
 	n := map[bool]int{}
 	decisions(t, func(one *assert.Test, d Decision) {
 		q := d.Case.Query
-		want := d.Trace.Decision.Outcome == model.Allowed
-		if q.Capability != model.Ztunnel {
-			q.Capability = model.Ztunnel
+		want := d.Trace.Decision.Outcome == policy.Allowed
+		if q.Capability != policy.Ztunnel {
+			q.Capability = policy.Ztunnel
 			q.Request = nil
-			want = d.Effective.Decide(q).Outcome == model.Allowed
+			want = d.Effective.Decide(q).Outcome == policy.Allowed
 		}
-		got, by := evaluate.Decide(ztunnel.Compile(d.Effective).Authorizations, evaluate.Of(q))
+		got, by := ztunneltest.Decide(ztunnel.Compile(d.Effective).Authorizations, ztunneltest.Of(q))
 		if n[got]++; got != want {
 			t.Errorf("%s: assertions[%d]: %s: Decide says %t, ztunnel %t (%s)", one.Source, d.Case.Index, describe(d.Case), want, got, by)
 		}

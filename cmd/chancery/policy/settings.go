@@ -7,12 +7,12 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/mesh/control"
-	"github.com/chancery-project/chancery/internal/policies/linkerd"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/mesh/control"
+	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/server"
 )
 
 // setNamespace sets the default namespace, unless name is empty.
@@ -75,8 +75,8 @@ func (s *shared) serverConfig(ctx context.Context) (*serverConfig, error) {
 		s.config = &serverConfig{file, text}
 	case address != "":
 		err := server.Target{Address: address}.Operator(ctx,
-			func(ctx context.Context, c operatorv1.OperatorClient) error {
-				d, err := c.DescribeServer(ctx, new(operatorv1.DescribeServerRequest))
+			func(ctx context.Context, c adminv1.OperatorClient) error {
+				d, err := c.DescribeServer(ctx, new(adminv1.DescribeServerRequest))
 				if err == nil {
 					s.config = &serverConfig{"of " + address, d.GetPolicySettings()}
 				}

@@ -15,10 +15,10 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/replay"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -84,15 +84,15 @@ func (s *simulateFlags) verdict(r *simulation) error {
 	case r.Lines > 0 && r.Unread == r.Lines:
 		why = "--access-log: no line could be parsed"
 	case s.exit && changed > 0:
-		why = "the decision differs for " + human.Count(changed, "request")
+		why = "the decision differs for " + text.Count(changed, "request")
 	case s.source.AllowIncomplete:
 		return nil
 	case r.Unread > 0:
 		why = fmt.Sprintf("%d of %s could not be parsed; --allow-incomplete accepts that",
-			r.Unread, human.Count(r.Lines, "line"))
+			r.Unread, text.Count(r.Lines, "line"))
 	case s.exit && open > 0:
 		why = fmt.Sprintf("the decision may differ for %s; --allow-incomplete accepts that",
-			human.Count(open, "request"))
+			text.Count(open, "request"))
 	default:
 		return nil
 	}
@@ -120,15 +120,15 @@ type simulation struct {
 
 // replayGroup is a group of equivalent lines.
 type replayGroup struct {
-	Result   string         `json:"result"` // newly denied, newly allowed, untold, unclear, same
-	To       string         `json:"to"`
-	From     string         `json:"from"`
-	Request  string         `json:"request"`
-	Then     replay.Then    `json:"then"`
-	Decision model.Decision `json:"decision"`
-	Lacks    []string       `json:"lacks,omitempty"`
-	Count    int            `json:"count"`
-	Line     int            `json:"line"` // the first
+	Result   string          `json:"result"` // newly denied, newly allowed, untold, unclear, same
+	To       string          `json:"to"`
+	From     string          `json:"from"`
+	Request  string          `json:"request"`
+	Then     replay.Then     `json:"then"`
+	Decision policy.Decision `json:"decision"`
+	Lacks    []string        `json:"lacks,omitempty"`
+	Count    int             `json:"count"`
+	Line     int             `json:"line"` // the first
 }
 
 // Limits on what is kept from a log.
@@ -235,7 +235,7 @@ func (r *replayer) judge(name string) *judged {
 		return j
 	}
 	j := &judged{}
-	var e *model.Effective
+	var e *policy.Effective
 	j.workload, j.err = r.chosen.Find(r.world, name)
 	if j.err == nil {
 		e, j.err = r.world.Effective(j.workload)
@@ -289,9 +289,9 @@ func (r *replayer) line(text []byte) {
 
 // result classifies and counts a line.
 func (r *replayer) result(then replay.Then, v replay.Verdict) string {
-	allowed := v.Decision.Outcome == model.Allowed
+	allowed := v.Decision.Outcome == policy.Allowed
 	switch {
-	case len(v.Lacks) > 0 || v.Decision.Outcome == model.NeedsExternal:
+	case len(v.Lacks) > 0 || v.Decision.Outcome == policy.NeedsExternal:
 		r.out.Untold++
 		return "untold"
 	case then == replay.Unclear:
@@ -353,7 +353,7 @@ func (r *replayer) finish() *simulation {
 	if r.others > 0 {
 		r.out.Notes = append(r.out.Notes, fmt.Sprintf(
 			"%s evaluated for %s; omit --for to use the workload that a line names",
-			human.Phrase(r.others, "line names another workload, but was", "lines name another workload, but were"),
+			text.Phrase(r.others, "line names another workload, but was", "lines name another workload, but were"),
 			r.to))
 	}
 	unlisted := r.out.Unread
@@ -361,13 +361,13 @@ func (r *replayer) finish() *simulation {
 	for _, why := range slices.SortedFunc(maps.Keys(r.problems), func(a, b string) int { return cmp.Compare(r.problems[a].line, r.problems[b].line) }) {
 		said := fmt.Sprintf("line %d: %s", r.problems[why].line, why)
 		if n := r.problems[why].more; n > 0 {
-			said += fmt.Sprintf(" (and %s)", human.Count(n, "more line"))
+			said += fmt.Sprintf(" (and %s)", text.Count(n, "more line"))
 		}
 		r.out.Problems = append(r.out.Problems, said)
 		unlisted -= 1 + r.problems[why].more
 	}
 	if unlisted > 0 {
-		r.out.Problems = append(r.out.Problems, human.Count(unlisted, "more line")+" with other errors")
+		r.out.Problems = append(r.out.Problems, text.Count(unlisted, "more line")+" with other errors")
 	}
 	slices.SortFunc(r.out.Groups, func(a, b *replayGroup) int {
 		return cmp.Or(cmp.Compare(ranks[a.Result], ranks[b.Result]), cmp.Compare(b.Count, a.Count), cmp.Compare(a.Line, b.Line))
@@ -401,10 +401,10 @@ func (s *simulation) print(out io.Writer) {
 	}
 	p.Notes(s.Notes)
 	p.Line("%s: %d newly denied, %d newly allowed, %d unchanged, %d undetermined, %d with no logged "+
-		"outcome, %d not parsed", human.Count(s.Lines, "line"), s.NewlyDenied, s.NewlyAllowed,
+		"outcome, %d not parsed", text.Count(s.Lines, "line"), s.NewlyDenied, s.NewlyAllowed,
 		s.Same, s.Untold, s.Unclear, s.Unread)
 	if s.Omitted > 0 {
-		p.Line("%s counted but not shown", human.Phrase(s.Omitted, "line is", "lines are"))
+		p.Line("%s counted but not shown", text.Phrase(s.Omitted, "line is", "lines are"))
 	}
 }
 

@@ -14,13 +14,12 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	kubesource "github.com/chancery-project/chancery/cmd/chancery/policy/source/kube"
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-	"github.com/chancery-project/chancery/internal/policies/frontend"
-	"github.com/chancery-project/chancery/internal/policies/linkerd"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
+	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -41,7 +40,7 @@ const (
 type SourceFlags struct {
 	Files      []string
 	Kubeconfig string
-	Server     admin.Flags
+	Server     adminflags.Flags
 
 	MeshConfig, TrustDomain, RootNamespace, Compat string
 	Aliases                                        []string
@@ -67,7 +66,7 @@ type SourceFlags struct {
 // shared is common to all worlds that one command loads, even from copies of its flags.
 type shared struct {
 	stdin     *input
-	server    *admin.Flags      // as given
+	server    *adminflags.Flags // as given
 	namespace string            // the running server's default
 	linkerd   *linkerd.Settings // the running server's
 	config    *serverConfig     // once it was read
@@ -145,9 +144,9 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 		if err := w.export(exported); err != nil {
 			return nil, err
 		}
-		if len(exported.GetWorkloads()) >= frontend.MaxExportedPods && f.Kubeconfig == "" {
+		if len(exported.GetWorkloads()) >= parse.MaxExportedPods && f.Kubeconfig == "" {
 			w.gaps = append(w.gaps, fmt.Sprintf("the server lists at most %d pods besides those of its agents, so "+
-				"workloads may be missing; add --kubeconfig", frontend.MaxExportedPods))
+				"workloads may be missing; add --kubeconfig", parse.MaxExportedPods))
 		}
 	}
 	if len(w.gaps) > 0 && !f.AllowIncomplete {
@@ -227,7 +226,7 @@ func (f *SourceFlags) settings(
 
 // cluster adds the policies, pods and Services of a cluster.
 func (w *World) cluster(ctx context.Context, kubeconfig string) error {
-	c, err := kubesource.ListCluster(ctx, kubeconfig)
+	c, err := ListCluster(ctx, kubeconfig)
 	if err != nil {
 		return err
 	}
@@ -238,7 +237,7 @@ func (w *World) cluster(ctx context.Context, kubeconfig string) error {
 		w.pod(o)
 	}
 	for _, o := range c.Services {
-		if frontend.KnownJSON(o) { // a Namespace with a default policy
+		if parse.KnownJSON(o) { // a Namespace with a default policy
 			w.object(o, sourceCluster)
 		}
 		var head struct{ APIVersion, Kind string }
@@ -307,7 +306,7 @@ func (w *World) completeMesh(domain string, aliases []string, root, compat strin
 // object adds an object from a cluster or server, unless a file overrides it.
 func (w *World) object(data []byte, source string) { w.objectOf(w.Parser(), data, source) }
 
-func (w *World) objectOf(p frontend.Parser, data []byte, source string) {
+func (w *World) objectOf(p parse.Parser, data []byte, source string) {
 	o := p.ParseJSON(data, source)
 	switch first, has := w.first[o.Ref]; {
 	case has && first == source:
@@ -356,7 +355,7 @@ func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
 		w.Notes = append(w.Notes, "a server exports only policies; `chancery status` reports on its other mesh objects")
 	}
 	for _, message := range e.GetSourceErrors() {
-		if names, is := strings.CutPrefix(message, frontend.ClustersDiffer); is {
+		if names, is := strings.CutPrefix(message, parse.ClustersDiffer); is {
 			w.gaps = append(w.gaps, "the server's clusters have different policies; give --cluster with one of "+names)
 			continue
 		}

@@ -4,19 +4,19 @@ import (
 	"context"
 	"encoding/json"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 )
 
 // askReplicas returns one replica's policies with the workloads of all, because a workload that is no watched pod is
 // known only to the replica of its agent.
 func (w *World) askReplicas(
-	ctx context.Context, server *admin.Flags, cluster string,
+	ctx context.Context, server *adminflags.Flags, cluster string,
 ) (*chanceryv1.ExportPoliciesResponse, error) {
-	replicas, err := adminclient.FindReplicas(ctx, server.Path)
+	replicas, err := client.FindReplicas(ctx, server.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -25,8 +25,8 @@ func (w *World) askReplicas(
 		*chanceryv1.ExportPoliciesResponse
 		inherited [][]byte
 	}
-	answers, silent, err := adminclient.Ask(ctx, replicas, serverTimeout,
-		func(ctx context.Context, r *adminclient.Replica) (export, error) {
+	answers, silent, err := client.Ask(ctx, replicas, serverTimeout,
+		func(ctx context.Context, r *client.Replica) (export, error) {
 			var own World
 			resp, err := own.askExport(ctx, chanceryv1.NewAdminClient(r.Conn), cluster)
 			return export{resp, own.allExported}, err
@@ -52,7 +52,7 @@ func withNewWorkloads(all, more [][]byte) [][]byte {
 		_ = json.Unmarshal(data, &w) // whoever reads the export reports an invalid one
 		return [2]string{w.Cluster, w.String()}
 	}
-	known := lists.Set(all, nameOf)
+	known := collect.Set(all, nameOf)
 	for _, data := range more {
 		if !known[nameOf(data)] {
 			all = append(all, data)

@@ -11,19 +11,19 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/enforcement"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/policies/linkerd"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/policy/linkerd"
 )
 
 // StatusCommand returns `chancery policy status`.
 func StatusCommand() *cobra.Command {
-	var server admin.Flags
+	var server adminflags.Flags
 	var format string
 	cmd := &cobra.Command{
 		Use:   "status [NAMESPACE[/NAME]] [-c FILE|--admin ADDRESS]",
@@ -51,7 +51,7 @@ func StatusCommand() *cobra.Command {
 }
 
 func runStatus(
-	ctx context.Context, server *admin.Flags, q *chanceryv1.ListPoliciesRequest, format string, out io.Writer,
+	ctx context.Context, server *adminflags.Flags, q *chanceryv1.ListPoliciesRequest, format string, out io.Writer,
 ) error {
 	all, err := askStatus(ctx, server, q)
 	if err != nil {
@@ -99,24 +99,24 @@ type rejectionJSON struct {
 }
 
 func showStatus(out io.Writer, format string, all *listJSON) error {
-	invalid := lists.Count(all.Policies, func(p policyJSON) bool { return !p.Accepted })
-	rejected := lists.Count(all.Policies, func(p policyJSON) bool { return len(p.Rejections) > 0 })
-	unresolved := lists.Count(all.Policies, func(p policyJSON) bool { return len(p.Unresolved) > 0 })
+	invalid := collect.Count(all.Policies, func(p policyJSON) bool { return !p.Accepted })
+	rejected := collect.Count(all.Policies, func(p policyJSON) bool { return len(p.Rejections) > 0 })
+	unresolved := collect.Count(all.Policies, func(p policyJSON) bool { return len(p.Unresolved) > 0 })
 	if err := cli.Print(out, format, all, func(out io.Writer) { printStatus(out, all) }); err != nil {
 		return err
 	}
 	switch {
 	case invalid > 0 && rejected > 0:
-		return fmt.Errorf("%s invalid, and proxies reject %d", human.Phrase(invalid, "object is", "objects are"),
+		return fmt.Errorf("%s invalid, and proxies reject %d", text.Phrase(invalid, "object is", "objects are"),
 			rejected)
 	case invalid > 0:
-		return fmt.Errorf("%s invalid", human.Phrase(invalid, "object is", "objects are"))
+		return fmt.Errorf("%s invalid", text.Phrase(invalid, "object is", "objects are"))
 	case rejected > 0:
-		return fmt.Errorf("proxies reject %s", human.Count(rejected, "object"))
+		return fmt.Errorf("proxies reject %s", text.Count(rejected, "object"))
 	case len(all.Trouble) > 0:
 		return errors.New("some policy sources cannot be read; their last known policies remain in effect")
 	case unresolved > 0:
-		return fmt.Errorf("%s unresolved references", human.Phrase(unresolved, "object has", "objects have"))
+		return fmt.Errorf("%s unresolved references", text.Phrase(unresolved, "object has", "objects have"))
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func printStatus(out io.Writer, all *listJSON) {
 		p := &all.Policies[i]
 		line("%s: %s (%s)", p.Ref, state(p), p.Source)
 		if len(p.Examples) > 0 {
-			line("  selects %s", human.Sample(p.Examples, p.Attached))
+			line("  selects %s", text.Sample(p.Examples, p.Attached))
 		}
 		for _, share := range p.Enforcement {
 			line("  %s", share)
@@ -189,10 +189,10 @@ func state(p *policyJSON) string {
 	if len(p.Unresolved) > 0 {
 		s += ", UNRESOLVED"
 	}
-	s += ", " + human.Count(p.Attached, "workload")
+	s += ", " + text.Count(p.Attached, "workload")
 	if p.Agents > 0 {
 		// A node agent counts once for each of its workloads.
-		s += fmt.Sprintf(", applied by %d of %s", p.Acknowledged, human.Count(p.Agents, "connected workload"))
+		s += fmt.Sprintf(", applied by %d of %s", p.Acknowledged, text.Count(p.Agents, "connected workload"))
 	}
 	if n := p.Enforcement.Where(enforcement.Verdict.Open).Total().Workloads; n > 0 {
 		s += fmt.Sprintf(", NOT ENFORCED for %d", n)

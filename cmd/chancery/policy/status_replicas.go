@@ -7,29 +7,29 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // This file joins the policy statuses of all replicas. Each knows every watched pod, but only its own agents.
 
 type (
 	statusResponse = chanceryv1.ListPoliciesResponse
-	statusAnswer   = adminclient.Answer[*statusResponse]
+	statusAnswer   = client.Answer[*statusResponse]
 )
 
-func askStatus(ctx context.Context, server *admin.Flags, q *chanceryv1.ListPoliciesRequest) (*listJSON, error) {
-	replicas, err := adminclient.FindReplicas(ctx, server.Path)
+func askStatus(ctx context.Context, server *adminflags.Flags, q *chanceryv1.ListPoliciesRequest) (*listJSON, error) {
+	replicas, err := client.FindReplicas(ctx, server.Path)
 	if err != nil {
 		return nil, err
 	}
 	defer replicas.Close()
 	q.WantCohorts = len(replicas.Reached) > 1
-	answers, silent, err := adminclient.Ask(ctx, replicas, serverTimeout,
-		func(ctx context.Context, r *adminclient.Replica) (*statusResponse, error) {
+	answers, silent, err := client.Ask(ctx, replicas, serverTimeout,
+		func(ctx context.Context, r *client.Replica) (*statusResponse, error) {
 			return chanceryv1.NewAdminClient(r.Conn).ListPolicies(ctx, q)
 		})
 	if err != nil {
@@ -55,8 +55,8 @@ type opinion struct {
 func joinStatuses(answers []statusAnswer) (*listJSON, error) {
 	all := &listJSON{
 		Policies: []policyJSON{}, Generation: answers[0].Value.GetGeneration(),
-		Trouble:  adminclient.Lines(answers, (*statusResponse).GetTrouble),
-		Warnings: adminclient.Lines(answers, (*statusResponse).GetWarnings),
+		Trouble:  client.Lines(answers, (*statusResponse).GetTrouble),
+		Warnings: client.Lines(answers, (*statusResponse).GetWarnings),
 	}
 	var order []statusKey
 	opinions := map[statusKey][]*opinion{}

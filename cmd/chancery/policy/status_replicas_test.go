@@ -5,17 +5,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // answersOf returns the answers of replicas named a, b and so on.
 func answersOf(all ...*statusResponse) (answers []statusAnswer) {
 	for i, resp := range all {
-		r := &adminclient.Replica{ServerDescription: &operatorv1.ServerDescription{Replica: string(rune('a' + i))}}
+		r := &client.Replica{ServerDescription: &adminv1.ServerDescription{Replica: string(rune('a' + i))}}
 		answers = append(answers, statusAnswer{Replica: r, Value: resp})
 	}
 	return answers

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/internal/policies/manifests"
+	"github.com/chancery-project/chancery/policy/manifests"
 )
 
 // Standard input, as an argument and in messages.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	model "github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 )
 
@@ -66,13 +66,13 @@ type testJSON struct {
 }
 
 type resultJSON struct {
-	Assertion int            `json:"assertion"`
-	Name      string         `json:"name,omitempty"`
-	Request   string         `json:"request"`
-	Passed    bool           `json:"passed"`
-	Problem   string         `json:"problem,omitempty"`
-	Decision  model.Decision `json:"decision"`
-	Why       string         `json:"why"`
+	Assertion int             `json:"assertion"`
+	Name      string          `json:"name,omitempty"`
+	Request   string          `json:"request"`
+	Passed    bool            `json:"passed"`
+	Problem   string          `json:"problem,omitempty"`
+	Decision  policy.Decision `json:"decision"`
+	Why       string          `json:"why"`
 }
 
 func runTests(args []string, stdin *input, empty bool, now time.Time) (*testsJSON, error) {
@@ -138,8 +138,8 @@ func (r *testsJSON) run(j *testJSON, t *assert.Test, stdin *input, empty bool, n
 // Decision is one request of an assertion, with its decision.
 type Decision struct {
 	Case      assert.Case // its Query includes the result of token verification
-	Effective *model.Effective
-	Trace     model.Trace
+	Effective *policy.Effective
+	Trace     policy.Trace
 }
 
 // Decided evaluates each request of a test.
@@ -230,7 +230,7 @@ func (r *testsJSON) print(p Printer, verbose bool) {
 		}
 	}
 	if r.Omitted > 0 && (verbose || r.Failed > maxListed) {
-		p.Line("%s counted but not listed", human.Phrase(r.Omitted, "result is", "results are"))
+		p.Line("%s counted but not listed", text.Phrase(r.Omitted, "result is", "results are"))
 	}
 	p.Line("%d passed, %d failed", r.Passed, r.Failed)
 }

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/policies/frontend"
-	"github.com/chancery-project/chancery/internal/policies/linkerd"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/attach"
+	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -62,8 +62,8 @@ type Wrong struct {
 }
 
 // Parser returns the parser for the world's settings.
-func (w *World) Parser() frontend.Parser {
-	return frontend.Parser{DefaultNamespace: w.DefaultNamespace, RootNamespace: w.Mesh.RootNamespace,
+func (w *World) Parser() parse.Parser {
+	return parse.Parser{DefaultNamespace: w.DefaultNamespace, RootNamespace: w.Mesh.RootNamespace,
 		Linkerd: w.Linkerd}
 }
 
@@ -80,7 +80,7 @@ func (w *World) resolve(volatile []string) {
 				"loaded workload has it; use --kubeconfig or --labels", key))
 		}
 	}
-	w.Notes = lists.AppendNew(w.Notes, notes...)
+	w.Notes = collect.AppendNew(w.Notes, notes...)
 }
 
 // Own returns the local trust domain.
@@ -102,7 +102,7 @@ func (w *World) Effective(one *workloads.Workload) (*policy.Effective, error) {
 
 // Effectives returns the policies that apply to each workload, and the status of each object.
 func (w *World) Effectives(of []*workloads.Workload) ([]*policy.Effective, []policy.Status, error) {
-	plain := lists.Map(of, func(one *workloads.Workload) policy.Workload { return one.Workload })
+	plain := collect.Map(of, func(one *workloads.Workload) policy.Workload { return one.Workload })
 	sets, statuses := attach.Sets(w.Parser().Resolver(), w.Mesh, w.Objects, plain)
 	w.inherit(sets, plain)
 	out := make([]*policy.Effective, len(of))
@@ -143,8 +143,8 @@ func (w *World) Empty(names []string) error {
 		other = fmt.Sprintf(", the first being %s", w.Passed[0])
 	}
 	var kinds []string
-	for _, k := range frontend.Kinds() {
-		kinds = lists.AppendNew(kinds, k.Group)
+	for _, k := range parse.Kinds() {
+		kinds = collect.AppendNew(kinds, k.Group)
 	}
 	if len(w.unenforced) > 0 {
 		other += " (" + w.unenforced[0].At + ": " + w.unenforced[0].Message + ")"
@@ -152,9 +152,9 @@ func (w *World) Empty(names []string) error {
 		other += " (" + w.Notes[0] + ")"
 	}
 	return fmt.Errorf("no policy found in %s: read %s with %s, %s and %s%s. Policies are in the API groups %s; use "+
-		"--allow-empty to accept files without one", human.List(names, maxNamed), human.Count(len(w.seen), "file"),
-		human.Count(len(w.Workloads), "workload"), human.Count(len(w.Tests), "test"),
-		human.Count(len(w.Passed), "other object"), other,
+		"--allow-empty to accept files without one", text.List(names, maxNamed), text.Count(len(w.seen), "file"),
+		text.Count(len(w.Workloads), "workload"), text.Count(len(w.Tests), "test"),
+		text.Count(len(w.Passed), "other object"), other,
 		strings.Join(kinds, ", "))
 }
 

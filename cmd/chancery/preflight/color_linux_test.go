@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/chancery-project/chancery/internal/admin/preflight"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/deploy/preflight"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestOnlyTheStatusOfACheckHasColor(t *testing.T) {

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/admin/preflight"
-	"github.com/chancery-project/chancery/internal/kube/dependents"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/deploy/bootstrap"
+	"github.com/chancery-project/chancery/deploy/preflight"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/state/bootstrap"
+	"github.com/chancery-project/chancery/kube/dependents"
 )
 
 // Command returns `chancery preflight`.

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/mesh/ads"
-	"github.com/chancery-project/chancery/internal/mesh/capture"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/mesh/ads"
+	"github.com/chancery-project/chancery/mesh/capture"
 )
 
 func captureCommand(defaultSocket string) *cobra.Command {

@@ -16,11 +16,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/mesh/ads"
-	"github.com/chancery-project/chancery/internal/mesh/https"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/mesh/ads"
+	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 func addCertificateFlag(f *pflag.FlagSet, dirs *[]string) {
@@ -37,7 +36,7 @@ func (b *bootstrapFlags) writeCertificateSources(stderr io.Writer) (paths []stri
 		return nil, errors.New("it needs --out, because Envoy reads further files beside the bootstrap")
 	}
 	for i, dir := range b.certificates {
-		path, err := filepath.Abs(https.CertificateSourceOf(b.out, i))
+		path, err := filepath.Abs(ads.CertificateSourceOf(b.out, i))
 		if err == nil {
 			err = writeCertificateSource(path, dir, stderr)
 		}
@@ -58,7 +57,7 @@ func writeCertificateSource(path, dir string, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	pair, err := https.LoadCertificate(dir)
+	pair, err := ads.LoadCertificate(dir)
 	if err != nil {
 		return err
 	}
@@ -88,9 +87,9 @@ func (k *keepers) addFlags(f *pflag.FlagSet, defaultSocket string) {
 }
 
 func (k *keepers) run(ctx context.Context, mode fs.FileMode, logger *slog.Logger) {
-	keeper := https.CertificateWatcher{Dirs: k.dirs, Mode: mode, Report: k.report, Logger: logger}
+	keeper := ads.CertificateWatcher{Dirs: k.dirs, Mode: mode, Report: k.report, Logger: logger}
 	for i := range k.dirs {
-		keeper.Sources = append(keeper.Sources, https.CertificateSourceOf(k.bootstrap, i))
+		keeper.Sources = append(keeper.Sources, ads.CertificateSourceOf(k.bootstrap, i))
 	}
 	if len(k.dirs) > 0 {
 		keeper.Run(ctx)
@@ -119,7 +118,7 @@ func certificatesCommand(defaultSocket string) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if _, err := os.Stat(https.CertificateSourceOf(k.bootstrap, len(k.dirs)-1)); err != nil {
+			if _, err := os.Stat(ads.CertificateSourceOf(k.bootstrap, len(k.dirs)-1)); err != nil {
 				return errors.New("proxy certificates: give the --bootstrap that `proxy bootstrap` wrote, and each of " +
 					"its --https-cert-dir")
 			}

@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/mesh/capture"
-	"github.com/chancery-project/chancery/internal/mesh/inject/drain"
-	"github.com/chancery-project/chancery/internal/mesh/inject/probe"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/mesh/capture"
+	"github.com/chancery-project/chancery/mesh/inject/drain"
+	"github.com/chancery-project/chancery/mesh/inject/probe"
 )
 
 func drainCommand(defaultSocket string) *cobra.Command {

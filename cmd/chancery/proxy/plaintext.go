@@ -7,12 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/mesh/ads/plaintext"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh/ads"
 )
 
 // exitPlaintext is the exit code if a client sends plaintext.
@@ -38,7 +37,7 @@ func findPlaintext(cmd *cobra.Command, files []string, format string) error {
 	if len(files) == 0 {
 		files = []string{"-"}
 	}
-	var logs plaintext.PlaintextScanner
+	var logs ads.PlaintextScanner
 	for _, name := range files {
 		entries, err := readLog(&logs, name, cmd.InOrStdin())
 		if err != nil {
@@ -63,7 +62,7 @@ func findPlaintext(cmd *cobra.Command, files []string, format string) error {
 	return err
 }
 
-func readLog(logs *plaintext.PlaintextScanner, name string, in io.Reader) (int, error) {
+func readLog(logs *ads.PlaintextScanner, name string, in io.Reader) (int, error) {
 	if name == "-" {
 		name = "standard input"
 	} else {
@@ -81,9 +80,9 @@ func readLog(logs *plaintext.PlaintextScanner, name string, in io.Reader) (int, 
 	return entries, nil
 }
 
-func printReport(out io.Writer, r *plaintext.PlaintextReport) error {
+func printReport(out io.Writer, r *ads.PlaintextReport) error {
 	if len(r.Senders) == 0 {
-		_, err := fmt.Fprintf(out, "No plaintext in %s of %s.\n", human.Count(r.MTLS, "entry"),
+		_, err := fmt.Fprintf(out, "No plaintext in %s of %s.\n", text.Count(r.MTLS, "entry"),
 			text.Shorten(strings.Join(r.Workloads, ", "), 1000))
 		return err
 	}
@@ -93,7 +92,7 @@ func printReport(out io.Writer, r *plaintext.PlaintextReport) error {
 	}
 	err := table.Print(out)
 	if r.Damaged > 0 {
-		fmt.Fprintf(out, "Skipped %s.\n", human.Count(r.Damaged, "damaged line"))
+		fmt.Fprintf(out, "Skipped %s.\n", text.Count(r.Damaged, "damaged line"))
 	}
 	return err
 }

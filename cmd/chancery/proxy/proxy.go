@@ -4,7 +4,7 @@ package proxy
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 // Command returns `chancery proxy`.

@@ -14,9 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/mesh/inject"
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/mesh/inject"
 )
 
 //go:embed waypoint.yaml.tmpl

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/internal/mesh/inject"
+	"github.com/chancery-project/chancery/mesh/inject"
 )
 
 func TestWaypointRefusesBadInput(t *testing.T) {

@@ -9,17 +9,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/machines/regfile"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/machine/regfile"
 )
 
 // applyFlags holds the flags of `registration apply`.
 type applyFlags struct {
-	online.Options
+	adminflags.Options
 	files, parents, prefixes []string
 	dryRun, prune, skip      bool
 }
@@ -55,7 +55,7 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return fmt.Errorf("registration apply: --parent: %w", err)
 	}
-	q := &pb.ApplyRegistrationsRequest{Prune: a.prune && len(a.prefixes) == 0, DryRun: a.dryRun}
+	q := &adminv1.ApplyRegistrationsRequest{Prune: a.prune && len(a.prefixes) == 0, DryRun: a.dryRun}
 	for _, prefix := range a.prefixes {
 		path := strings.TrimSuffix(prefix, "/")
 		if !a.prune {
@@ -78,7 +78,7 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 		for _, why := range f.Unsupported {
 			warn(cmd, "cannot carry over "+why)
 		}
-		q.Entries, err = pb.PackEntries(f.Entries)
+		q.Entries, err = adminv1.PackEntries(f.Entries)
 	}
 	if err == nil && len(f.Unsupported) > 0 && !a.skip {
 		q.Unsupported = true
@@ -88,7 +88,7 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return a.refuse(cmd, q.Unsupported, err)
 	}
-	resp, err := call(cmd, &a.Options, q, pb.RegistrationsClient.ApplyRegistrations)
+	resp, err := call(cmd, &a.Options, q, adminv1.RegistrationsClient.ApplyRegistrations)
 	if err != nil {
 		return err
 	}
@@ -98,8 +98,8 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 // refuse has the server audit the refusal of a file. The error names the cause even if no server answers.
 func (a *applyFlags) refuse(cmd *cobra.Command, unsupported bool, cause error) error {
 	problem := process.Printable(text.Shorten(cause.Error(), 2000))
-	_, err := call(cmd, &a.Options, &pb.ApplyRegistrationsRequest{FileError: problem, Unsupported: unsupported},
-		pb.RegistrationsClient.ApplyRegistrations)
+	_, err := call(cmd, &a.Options, &adminv1.ApplyRegistrationsRequest{FileError: problem, Unsupported: unsupported},
+		adminv1.RegistrationsClient.ApplyRegistrations)
 	if err != nil && strings.Contains(err.Error(), problem) {
 		return err
 	}
@@ -123,7 +123,7 @@ type updated struct {
 	After  view `json:"after"`
 }
 
-func (a *applyFlags) print(cmd *cobra.Command, resp *pb.ApplyRegistrationsResponse, f *regfile.File) error {
+func (a *applyFlags) print(cmd *cobra.Command, resp *adminv1.ApplyRegistrationsResponse, f *regfile.File) error {
 	result := applied{
 		a.dryRun, []view{}, []updated{}, []view{}, resp.GetUnchanged(), resp.GetUnlisted(), f.Notes, f.Unsupported,
 	}

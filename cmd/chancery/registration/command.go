@@ -8,10 +8,10 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 const timeout = time.Minute
@@ -25,11 +25,11 @@ func Command() *cobra.Command {
 
 // call makes one call to the server, and prefixes its error with the subcommand.
 func call[Request, Response any](
-	cmd *cobra.Command, o *online.Options, request Request,
-	method func(pb.RegistrationsClient, context.Context, Request, ...grpc.CallOption) (Response, error),
+	cmd *cobra.Command, o *adminflags.Options, request Request,
+	method func(adminv1.RegistrationsClient, context.Context, Request, ...grpc.CallOption) (Response, error),
 ) (resp Response, err error) {
 	send := func(ctx context.Context) (err error) {
-		resp, err = cli.Call(ctx, o.Server.Path, timeout, pb.NewRegistrationsClient, method, request)
+		resp, err = cli.Call(ctx, o.Server.Path, timeout, adminv1.NewRegistrationsClient, method, request)
 		return err
 	}
 	if dryRun, _ := cmd.Flags().GetBool("dry-run"); !dryRun && isTerminal(cmd.InOrStdin()) && isTerminal(cmd.ErrOrStderr()) {
@@ -41,7 +41,7 @@ func call[Request, Response any](
 }
 
 func createCommand() *cobra.Command {
-	o := new(online.Options)
+	o := new(adminflags.Options)
 	f := new(fields)
 	cmd := o.AddTo(&cobra.Command{
 		Use:   "create --id ID --machine NAME|--group GROUP --selector TYPE:VALUE... -c FILE|--admin ADDRESS",
@@ -56,7 +56,7 @@ func createCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			resp, err := call(cmd, o, q, pb.RegistrationsClient.CreateRegistration)
+			resp, err := call(cmd, o, q, adminv1.RegistrationsClient.CreateRegistration)
 			if err != nil {
 				return err
 			}
@@ -70,8 +70,8 @@ func createCommand() *cobra.Command {
 }
 
 func listCommand() *cobra.Command {
-	o := new(online.Options)
-	q := new(pb.ListRegistrationsRequest)
+	o := new(adminflags.Options)
+	q := new(adminv1.ListRegistrationsRequest)
 	cmd := o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List registrations", Args: cli.NoArgs,
 		Long: "Prints the registrations, oldest first, with the number of enrolled machines that each applies to.",
@@ -80,8 +80,8 @@ func listCommand() *cobra.Command {
 			err := cli.EachPage(func(size uint32, token string) (string, error) {
 				q.PageSize = size
 				q.PageToken = token
-				page, err := call(cmd, o, q, pb.RegistrationsClient.ListRegistrations)
-				all = append(all, lists.Map(page.GetRegistrations(), viewOf)...)
+				page, err := call(cmd, o, q, adminv1.RegistrationsClient.ListRegistrations)
+				all = append(all, collect.Map(page.GetRegistrations(), viewOf)...)
 				return page.GetNextPageToken(), err
 			})
 			if err != nil {
@@ -96,14 +96,14 @@ func listCommand() *cobra.Command {
 }
 
 func deleteCommand() *cobra.Command {
-	o := new(online.Options)
+	o := new(adminflags.Options)
 	return o.AddTo(&cobra.Command{
 		Use: "delete REGISTRATION -c FILE|--admin ADDRESS", Short: "Delete a registration", Args: cli.OneArg,
 		Long: "Deletes a registration, named as in the first column of `chancery registration list`. Agents " +
 			"withdraw its\nSVIDs. Copies that a workload has kept stay valid until they expire or are revoked.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			resp, err := call(cmd, o, &pb.DeleteRegistrationRequest{Id: args[0]},
-				pb.RegistrationsClient.DeleteRegistration)
+			resp, err := call(cmd, o, &adminv1.DeleteRegistrationRequest{Id: args[0]},
+				adminv1.RegistrationsClient.DeleteRegistration)
 			if err != nil {
 				return err
 			}

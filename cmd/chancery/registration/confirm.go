@@ -13,8 +13,8 @@ import (
 	"golang.org/x/term"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -26,8 +26,8 @@ func isTerminal(stream any) bool {
 // sendConfirmed sends a request, but asks the user first if the server says that it harms a team.
 func sendConfirmed(cmd *cobra.Command, send func(context.Context) error) error {
 	ctx := cmd.Context()
-	err := send(metadata.AppendToOutgoingContext(ctx, pb.AskFirst, "true"))
-	warning, harms := strings.CutPrefix(fmt.Sprint(err), pb.ReasonAffectsTeam+": ")
+	err := send(metadata.AppendToOutgoingContext(ctx, adminv1.AskFirst, "true"))
+	warning, harms := strings.CutPrefix(fmt.Sprint(err), adminv1.ReasonAffectsTeam+": ")
 	if !harms {
 		return err
 	}

@@ -7,13 +7,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 // fields holds the flags that describe a registration.
 type fields struct {
-	values      pb.CreateRegistrationRequest
+	values      adminv1.CreateRegistrationRequest
 	ttl, jwtTTL time.Duration
 }
 
@@ -47,7 +47,7 @@ func (f *fields) add(cmd *cobra.Command) {
 }
 
 // request returns the values of the flags.
-func (f *fields) request(cmd *cobra.Command) (*pb.CreateRegistrationRequest, error) {
+func (f *fields) request(cmd *cobra.Command) (*adminv1.CreateRegistrationRequest, error) {
 	if f.ttl%time.Second != 0 || f.jwtTTL%time.Second != 0 {
 		return nil, fmt.Errorf("registration %s: --ttl and --jwt-ttl must be whole seconds", cmd.Name())
 	}

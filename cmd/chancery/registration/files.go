@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/machines/regfile"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/machine/regfile"
 )
 
 // expand replaces each directory with the files below it. One without any is an error, because of --prune.

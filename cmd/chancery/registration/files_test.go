@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/machines/regfile"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/machine/regfile"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func directoryOf(t *testing.T, files ...string) string {
@@ -45,7 +45,7 @@ func TestADirectoryIsOneInput(t *testing.T) {
 	}
 
 	pkitest.Must(0, os.Symlink("gone", filepath.Join(dir, "team")))
-	many := "[" + strings.Repeat(`{"id": "/a"},`, pb.MaxEntries/2) + `{"id": "/a"}]`
+	many := "[" + strings.Repeat(`{"id": "/a"},`, adminv1.MaxEntries/2) + `{"id": "/a"}]`
 	large := "[]" + strings.Repeat(" ", regfile.MaxSize/2)
 	for want, dir := range map[string]string{
 		"team: no such file": dir, "the limit is": directoryOf(t, many, many), "larger than": directoryOf(t, large, large),

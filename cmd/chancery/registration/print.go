@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/machines/regfile"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/machine/regfile"
 )
 
 // view is a registration in JSON output.
@@ -37,7 +37,7 @@ type view struct {
 	KeyType      string   `json:"keyType,omitempty"`
 }
 
-func viewOf(r *pb.RegistrationInfo) view {
+func viewOf(r *adminv1.RegistrationInfo) view {
 	return view{
 		r.GetId(), r.GetSpiffeId(), r.GetMachine(), r.GetGroup(), r.GetSelectors(), r.GetHint(),
 		r.GetCreated().AsTime().Truncate(time.Second), r.GetMachines(),
@@ -56,7 +56,7 @@ func lifetime(seconds int64) string {
 // shortLifetime rewrites a result of lifetime for people, such as "1h" for "1h0m0s".
 func shortLifetime(s string) string {
 	if d, err := time.ParseDuration(s); err == nil {
-		return human.FlagValue(d)
+		return text.FlagValue(d)
 	}
 	return s
 }

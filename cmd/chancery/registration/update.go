@@ -5,13 +5,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 func updateCommand() *cobra.Command {
-	o := new(online.Options)
+	o := new(adminflags.Options)
 	f := new(fields)
 	cmd := o.AddTo(&cobra.Command{
 		Use:   "update REGISTRATION -c FILE|--admin ADDRESS",
@@ -24,11 +24,11 @@ func updateCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			q := &pb.UpdateRegistrationRequest{Id: args[0], Values: values, Fields: changedFields(cmd)}
+			q := &adminv1.UpdateRegistrationRequest{Id: args[0], Values: values, Fields: changedFields(cmd)}
 			if len(q.Fields) == 0 {
 				return errors.New("registration update: nothing to change; give a flag such as --selector")
 			}
-			change, err := call(cmd, o, q, pb.RegistrationsClient.UpdateRegistration)
+			change, err := call(cmd, o, q, adminv1.RegistrationsClient.UpdateRegistration)
 			if err != nil {
 				return err
 			}

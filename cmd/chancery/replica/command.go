@@ -13,27 +13,26 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/access"
+	adminstatus "github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/board"
-	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/replica"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/adminapi"
-	"github.com/chancery-project/chancery/internal/adminapi/access"
-	"github.com/chancery-project/chancery/internal/api/syncwire"
-	"github.com/chancery-project/chancery/internal/lib/action"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/server/adminapi"
 )
 
 // Command returns `chancery replica`.
 func Command() *cobra.Command {
 	cmd := cli.NewGroup(&cobra.Command{Use: "replica", Short: "List the servers that share a store, or remove one"})
-	var listed, forgetting online.Options
+	var listed, forgetting adminflags.Options
 	lists := listed.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the servers that share the store", Args: cli.NoArgs,
 		Long: "Prints each replica in the authority document: its log, when it was last seen, the document version " +
@@ -86,11 +85,11 @@ const quietFor = 90 * time.Second
 func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasResponse, err error) {
 	err = s.EitherWay(ctx, func() error {
 		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
-			read := audit.Record{Actor: actor(), Action: "ListReplicas", Outcome: action.OutcomeRead, Detail: "replica list"}
+			read := audit.Record{Actor: actor(), Action: "ListReplicas", Outcome: audit.OutcomeRead, Detail: "replica list"}
 			if err := log.Announce(ctx, read); err != nil {
 				return err
 			}
-			b := board.Open(board.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Settings.Domain(),
+			b := statusrecord.Open(statusrecord.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Settings.Domain(),
 				Replica: "nobody", Logger: slog.New(slog.DiscardHandler)})
 			if err := b.Read(ctx); err != nil {
 				return err
@@ -134,7 +133,7 @@ func forget(ctx context.Context, s server.Target, name, format string, out io.Wr
 		"have expired.\n", process.Printable(name))
 	if seen := result.RecentlySeen; seen != nil {
 		fmt.Fprintf(out, "It was last seen %s ago. If it is still running, stop it: it keeps serving, and rejoins "+
-			"when it restarts.\n", checkup.Span(max(0, time.Since(*seen))))
+			"when it restarts.\n", health.Span(max(0, time.Since(*seen))))
 	}
 	return nil
 }
@@ -150,7 +149,7 @@ func actor() string { return process.UserName(uint32(os.Getuid())) }
 
 // listedReplica is an entry of `replica list -o json`.
 type listedReplica struct {
-	checkup.Replica
+	health.Replica
 	Release string `json:"release,omitempty"` // empty if it was declared dead
 }
 

@@ -11,15 +11,14 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/admin/revoking"
-	"github.com/chancery-project/chancery/internal/adminapi"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/trust/distribution"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/server/adminapi"
 )
 
 const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but a replica or a connected agent has " +
@@ -29,7 +28,7 @@ const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but 
 
 // Command returns `chancery revoke`.
 func Command() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	var ask options
 	cmd := o.AddTo(&cobra.Command{
 		Use:   "revoke SERIAL|SPIFFE-ID|--issued-before T|--node N [--dry-run] -c FILE|--admin ADDRESS",
@@ -61,9 +60,9 @@ func Command() *cobra.Command {
 					return fmt.Errorf("revoke: %w", err)
 				}
 			}
-			if ask.wait > distribution.MaxWait && !ask.dryRun {
+			if ask.wait > distribute.MaxWait && !ask.dryRun {
 				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --wait is limited to %s; `chancery revoke list` shows later "+
-					"acknowledgments\n", distribution.MaxWait)
+					"acknowledgments\n", distribute.MaxWait)
 			}
 			resp, delivery, err := send(cmd.Context(), &o.Server, req)
 			if err != nil {
@@ -79,9 +78,9 @@ func Command() *cobra.Command {
 	cmd.Flags().StringVar(&ask.node, "node", "",
 		"revoke certificates issued to the pods of a node: CLUSTER/NODE, or NODE if there is one cluster; "+
 			"for a machine, @machines/NAME")
-	cmd.Flags().StringVar(&ask.reason, "reason", "", strings.Join(distribution.Reasons(), ", ")+
+	cmd.Flags().StringVar(&ask.reason, "reason", "", strings.Join(distribute.Reasons(), ", ")+
 		" (default: unspecified)")
-	cli.AddDuration(cmd, &ask.wait, "wait", revoking.DefaultRevokeWait,
+	cli.AddDuration(cmd, &ask.wait, "wait", client.DefaultRevokeWait,
 		"how long to wait for replicas and agents, at most 30s")
 	cmd.AddCommand(listCommand())
 	return cmd
@@ -89,24 +88,24 @@ func Command() *cobra.Command {
 
 // send sends a request, and asks every replica for what only it knows.
 func send(
-	ctx context.Context, server *admin.Flags, req *chanceryv1.RevokeRequest,
-) (*chanceryv1.RevokeResponse, revoking.Delivery, error) {
+	ctx context.Context, server *adminflags.Flags, req *chanceryv1.RevokeRequest,
+) (*chanceryv1.RevokeResponse, client.Delivery, error) {
 	address, err := server.Path(ctx)
 	if err != nil {
-		return nil, revoking.Delivery{}, err
+		return nil, client.Delivery{}, err
 	}
 	if req.GetDryRun() {
-		return revoking.PlanRevocation(ctx, address, req)
+		return client.PlanRevocation(ctx, address, req)
 	}
-	resp, delivery, err := revoking.Revoke(ctx, address, req)
+	resp, delivery, err := client.Revoke(ctx, address, req)
 	if err == nil { // each replica knows only its own clients
 		resp.Warnings = append(resp.Warnings, restarts(ctx, server, resp.Warnings)...)
 	}
 	if err == nil && req.GetPredicate().GetNode() != "" { // and its own nodes
 		dry := &chanceryv1.RevokeRequest{Predicate: req.GetPredicate(), DryRun: true}
-		plan, _, _ := revoking.PlanRevocation(ctx, address, dry) // delivery names the replicas that do not answer
+		plan, _, _ := client.PlanRevocation(ctx, address, dry) // delivery names the replicas that do not answer
 		if node := plan.GetServerNode(); node != "" && resp.GetServerNode() == "" {
-			resp.Warnings = append(resp.Warnings, distribution.ServerNodeWarning(node))
+			resp.Warnings = append(resp.Warnings, distribute.ServerNodeWarning(node))
 		}
 	}
 	return resp, delivery, err
@@ -161,7 +160,7 @@ func (a *options) request(args []string, now time.Time) (*chanceryv1.RevokeReque
 }
 
 func listCommand() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List revocations and their delivery to agents", Args: cli.NoArgs,
 		Long: "Prints the current revocations, how many agents have the latest CRLs, and which consumers do not " +
@@ -173,7 +172,7 @@ func listCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("revoke list: %w", err)
 			}
-			resp, delivery, err := revoking.ListRevocations(cmd.Context(), address)
+			resp, delivery, err := client.ListRevocations(cmd.Context(), address)
 			if err != nil {
 				return fmt.Errorf("revoke list: %w", err)
 			}
@@ -184,7 +183,7 @@ func listCommand() *cobra.Command {
 
 // RestoreCommand returns `chancery restore`.
 func RestoreCommand() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use: "restore SPIFFE-ID -c FILE|--admin ADDRESS", Short: "Allow a revoked identity to get certificates again",
 		Args: cli.OneArg,
@@ -200,7 +199,7 @@ func RestoreCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
-			_, err = cli.Call(cmd.Context(), o.Server.Path, revoking.RevokeTimeout, chanceryv1.NewAdminClient,
+			_, err = cli.Call(cmd.Context(), o.Server.Path, client.RevokeTimeout, chanceryv1.NewAdminClient,
 				chanceryv1.AdminClient.Restore, &chanceryv1.RestoreRequest{SpiffeId: id})
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)

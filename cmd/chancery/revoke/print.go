@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/admin/revoking"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // predicateJSON is a predicate in -o json.
@@ -25,7 +25,7 @@ type predicateJSON struct {
 }
 
 func predicateOf(p *chanceryv1.Predicate) predicateJSON {
-	return predicateJSON{p.GetSerial(), p.GetSpiffeId(), adminstatus.TimeOf(p.GetIssuedBefore()), p.GetNode()}
+	return predicateJSON{p.GetSerial(), p.GetSpiffeId(), status.TimeOf(p.GetIssuedBefore()), p.GetNode()}
 }
 
 func (p predicateJSON) String() string {
@@ -60,14 +60,14 @@ type revokedJSON struct {
 	Predicate    predicateJSON     `json:"predicate"`
 	Count        uint64            `json:"count"`
 	Certificates []certificateJSON `json:"certificates"` // at most 1,000
-	revoking.Delivery
+	client.Delivery
 	Warnings []string `json:"warnings,omitempty"`
 	// Downstream counts the downstream servers that also apply it.
 	Downstream uint32 `json:"downstream,omitempty"`
 }
 
 func printRevoked(
-	out io.Writer, format string, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse, d revoking.Delivery,
+	out io.Writer, format string, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse, d client.Delivery,
 ) error {
 	v := revokedJSON{
 		Revocation: r.GetRevocation(), DryRun: q.GetDryRun(), Predicate: predicateOf(q.GetPredicate()),
@@ -106,7 +106,7 @@ func printRevoked(
 	}
 	if v.Downstream > 0 {
 		fmt.Fprintf(out, "It also applies to %s, whose certificates are not counted here.\n",
-			human.Count(int(v.Downstream), "downstream cluster"))
+			text.Count(int(v.Downstream), "downstream cluster"))
 	}
 	switch {
 	case v.Count == 0 && v.Predicate.Serial != "":
@@ -180,19 +180,19 @@ func certificates(n uint64) string {
 	if n == 0 {
 		return "no unexpired certificates"
 	}
-	return human.Count(n, "certificate")
+	return text.Count(n, "certificate")
 }
 
 // printDelivery prints how many agents have the CRLs, and which consumers ignore them.
-func printDelivery(out io.Writer, d revoking.Delivery) {
+func printDelivery(out io.Writer, d client.Delivery) {
 	servers := "this server"
 	if len(d.Replicas) > 0 {
 		names := process.Printable(strings.Join(d.Replicas, ", "))
-		servers = human.Count(len(d.Replicas), "replica") + " (" + names + ")"
+		servers = text.Count(len(d.Replicas), "replica") + " (" + names + ")"
 	}
 	if !d.Scoped {
 		fmt.Fprintf(out, "Agents: %d connected to %s, %s the latest CRLs.\n",
-			d.Agents, servers, human.Phrase(d.Acknowledged, "of them has", "of them have"))
+			d.Agents, servers, text.Phrase(d.Acknowledged, "of them has", "of them have"))
 	}
 	for _, what := range d.Unknown {
 		fmt.Fprintf(out, "Unknown: %s.\n", process.Printable(what))
@@ -206,7 +206,7 @@ func printDelivery(out io.Writer, d revoking.Delivery) {
 }
 
 // incomplete returns an error with exit code 2 unless the revocations are in effect.
-func incomplete(d revoking.Delivery) error {
+func incomplete(d client.Delivery) error {
 	why := d.Incomplete()
 	if len(why) == 0 {
 		return nil
@@ -225,14 +225,14 @@ type revocationJSON struct {
 	Count     uint64        `json:"count"`
 }
 
-func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsResponse, d revoking.Delivery) error {
+func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsResponse, d client.Delivery) error {
 	v := struct {
 		Revocations []revocationJSON `json:"revocations"`
-		revoking.Delivery
+		client.Delivery
 	}{[]revocationJSON{}, d}
 	for _, x := range r.GetRevocations() {
 		v.Revocations = append(v.Revocations, revocationJSON{x.GetId(), predicateOf(x.GetPredicate()), x.GetReason(),
-			x.GetTime().AsTime(), x.GetActor(), adminstatus.TimeOf(x.GetRestored()), x.GetCount()})
+			x.GetTime().AsTime(), x.GetActor(), status.TimeOf(x.GetRestored()), x.GetCount()})
 	}
 	if format == "json" {
 		return cmp.Or(process.WriteJSON(out, v), incomplete(d))

@@ -11,20 +11,20 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/admin/revoking"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 const web = "spiffe://cluster.local/ns/foo/sa/web"
 
 // showRevoked prints the answer of a single server.
 func showRevoked(out io.Writer, format string, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse) error {
-	return printRevoked(out, format, q, r, revoking.DeliveryOf(r))
+	return printRevoked(out, format, q, r, client.DeliveryOf(r))
 }
 
 func showList(out io.Writer, format string, r *chanceryv1.ListRevocationsResponse) error {
-	return printList(out, format, r, revoking.DeliveryOf(r))
+	return printList(out, format, r, client.DeliveryOf(r))
 }
 
 // TestD13IncompleteAnswersSaySo checks that revoking and listing exit with code 2 and give the cause if a log is

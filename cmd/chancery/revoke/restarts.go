@@ -6,18 +6,18 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 )
 
 const restartsTimeout = 10 * time.Second
 
 // restarts asks every replica at the address which pods must restart because they hold a revoked certificate. It omits
 // what known already says.
-func restarts(ctx context.Context, server *admin.Flags, known []string) (all []string) {
+func restarts(ctx context.Context, server *adminflags.Flags, known []string) (all []string) {
 	const more = "more pods may need a restart: "
-	replicas, err := adminclient.FindReplicas(ctx, server.Path)
+	replicas, err := client.FindReplicas(ctx, server.Path)
 	if err != nil {
 		return []string{more + "no replica answered: " + strings.ReplaceAll(err.Error(), "\n", "; ")}
 	}
@@ -25,8 +25,8 @@ func restarts(ctx context.Context, server *admin.Flags, known []string) (all []s
 	if replicas.Reached[0].GetScoped() { // it may not read the status
 		return nil
 	}
-	answers, silent, _ := adminclient.Ask(ctx, replicas, restartsTimeout, // silent names all that failed
-		func(ctx context.Context, r *adminclient.Replica) (*chanceryv1.GetStatusResponse, error) {
+	answers, silent, _ := client.Ask(ctx, replicas, restartsTimeout, // silent names all that failed
+		func(ctx context.Context, r *client.Replica) (*chanceryv1.GetStatusResponse, error) {
 			return chanceryv1.NewAdminClient(r.Conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 		})
 	for _, a := range answers {

@@ -10,21 +10,21 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
 )
 
 // replica is a server with one client that holds a revoked certificate.
 type replica struct {
 	chanceryv1.UnimplementedAdminServer
-	operatorv1.UnimplementedOperatorServer
+	adminv1.UnimplementedOperatorServer
 	name, restart string
 }
 
-func (r replica) DescribeServer(context.Context, *operatorv1.DescribeServerRequest) (*operatorv1.ServerDescription, error) {
-	return &operatorv1.ServerDescription{
-		Replica: r.name, Release: "devel", Replicas: []*operatorv1.ListedReplica{{Name: "a"}, {Name: "b"}, {Name: "c"}},
+func (r replica) DescribeServer(context.Context, *adminv1.DescribeServerRequest) (*adminv1.ServerDescription, error) {
+	return &adminv1.ServerDescription{
+		Replica: r.name, Release: "devel", Replicas: []*adminv1.ListedReplica{{Name: "a"}, {Name: "b"}, {Name: "c"}},
 	}, nil
 }
 
@@ -47,7 +47,7 @@ func (r replica) GetStatus(context.Context, *chanceryv1.GetStatusRequest) (*chan
 }
 
 func TestEveryReplicaIsAskedWhatToRestart(t *testing.T) {
-	var targets []adminclient.Target
+	var targets []client.Target
 	for _, name := range []string{"a", "b"} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -55,17 +55,17 @@ func TestEveryReplicaIsAskedWhatToRestart(t *testing.T) {
 		}
 		g := grpc.NewServer()
 		chanceryv1.RegisterAdminServer(g, replica{restart: "restart ztunnel-" + name})
-		operatorv1.RegisterOperatorServer(g, replica{name: name})
+		adminv1.RegisterOperatorServer(g, replica{name: name})
 		go g.Serve(l)
 		t.Cleanup(g.Stop)
-		targets = append(targets, adminclient.Target{Name: name, Dial: func(context.Context) (*adminclient.Conn, error) {
-			return adminclient.NewConn(name, l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		targets = append(targets, client.Target{Name: name, Dial: func(context.Context) (*client.Conn, error) {
+			return client.NewConn(name, l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 		}})
 	}
-	targets = append(targets, adminclient.Target{Name: "c", Dial: func(context.Context) (*adminclient.Conn, error) {
+	targets = append(targets, client.Target{Name: "c", Dial: func(context.Context) (*client.Conn, error) {
 		return nil, errors.New("c is down")
 	}})
-	adminclient.Register("replicas", func(context.Context, string) ([]adminclient.Target, error) { return targets, nil })
+	client.Register("replicas", func(context.Context, string) ([]client.Target, error) { return targets, nil })
 	for _, arg := range []string{"--node=n1", "spiffe://example.org/web"} {
 		cmd := RestoreCommand()
 		out := new(strings.Builder)

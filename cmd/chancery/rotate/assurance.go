@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/api/adminv1"
 )
 
 // maxDelivered is how many unconfirmed consumers the text names.
@@ -33,7 +33,7 @@ type rootUseJSON struct {
 
 // askAssurance asks each replica that the address reaches.
 func (c *Asker) askAssurance(ctx context.Context) *assuranceJSON {
-	all := c.list(ctx, &inspectionv1.ListLaggingRequest{Assurance: true})
+	all := c.list(ctx, &adminv1.ListLaggingRequest{Assurance: true})
 	listed := all.json(0)
 	a := &assuranceJSON{Delivered: uint64(len(listed.Consumers)) + listed.Unlisted, DeliveredTo: listed.Consumers}
 	for _, x := range all.answers {

@@ -5,19 +5,19 @@ import (
 
 	"google.golang.org/grpc"
 
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // addClusters adds the downstream clusters of a parent CA. The rotation is worth showing even if that fails.
 func (c *Asker) addClusters(ctx context.Context, s *statusJSON) {
 	err := c.server.CallConn(ctx, laggingTimeout, func(call context.Context, conn *grpc.ClientConn) error {
-		if some, err := adminstatus.AskClusters(call, conn); err != nil || len(some) == 0 {
+		if some, err := status.AskClusters(call, conn); err != nil || len(some) == 0 {
 			return err // only a parent is worth a connection to each replica
 		}
 		address, err := c.server.Path(ctx)
 		if err == nil {
-			s.Clusters, err = adminstatus.SurveyClusters(ctx, address, s.Time)
+			s.Clusters, err = status.SurveyClusters(ctx, address, s.Time)
 		}
 		return err
 	})
@@ -35,6 +35,6 @@ func clusterLines(s *statusJSON) (l lines) {
 		return l
 	}
 	l.add("")
-	l.add("%s: %s", human.Count(len(s.Clusters), "downstream cluster"), adminstatus.CountClusters(s.Clusters))
-	return append(l, adminstatus.ClusterTable(s.Clusters, adminstatus.BriefClusters, s.Time)...)
+	l.add("%s: %s", text.Count(len(s.Clusters), "downstream cluster"), status.CountClusters(s.Clusters))
+	return append(l, status.ClusterTable(s.Clusters, status.BriefClusters, s.Time)...)
 }

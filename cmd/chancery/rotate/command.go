@@ -11,10 +11,10 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/server/adminapi"
 )
 
 // callTimeout bounds an admin call. A change writes to the store, and is retried after a conflict.
@@ -23,13 +23,13 @@ const callTimeout = 30 * time.Second
 // Asker holds the flags of one subcommand, calls the server and prints its response.
 type Asker struct {
 	name   string // the parent command, such as "rotate"
-	server admin.Flags
+	server adminflags.Flags
 	format string
 	phases bool // a plan shows them in full
 }
 
 // NewAsker returns an Asker for a subcommand of `chancery NAME`. dev is the admin socket of `chancery dev`.
-func NewAsker(name, dev string) *Asker { return &Asker{name: name, server: admin.Flags{Dev: dev}} }
+func NewAsker(name, dev string) *Asker { return &Asker{name: name, server: adminflags.Flags{Dev: dev}} }
 
 // Add adds the flags.
 func (c *Asker) Add(cmd *cobra.Command, formats string) {

@@ -9,12 +9,12 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/advice/stolen"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/phases"
 )
 
 func deadlineCommand(c *Asker) *cobra.Command {
@@ -43,13 +43,13 @@ func parseDeadline(reason document.Reason, value string) (*durationpb.Duration, 
 	if err != nil {
 		return nil, fmt.Errorf("invalid deadline: %w", err)
 	}
-	return durationpb.New(d), stages.CheckDeadline(reason, d)
+	return durationpb.New(d), phases.CheckDeadline(reason, d)
 }
 
 // exposure says how long a stolen root stays trusted, and how to shorten that.
 func exposure(s *statusJSON) (l lines) {
 	x := s.Rotation
-	in := func(t *time.Time) string { return checkup.Span(max(0, t.Sub(s.Time))) }
+	in := func(t *time.Time) string { return health.Span(max(0, t.Sub(s.Time))) }
 	switch {
 	case x.Reason != string(document.ReasonCompromised):
 		return nil
@@ -66,7 +66,7 @@ func exposure(s *statusJSON) (l lines) {
 	switch {
 	case x.ToRoot != "" && x.ToIssuer == "":
 		l.add("No deadline skips the wait for an issuer under the new root. If that takes too long, run")
-		l.add("`%s`.", stolen.WithDeadline(stolen.StolenIssuer, 2*time.Minute))
+		l.add("`%s`.", advice.WithDeadline(advice.StolenIssuer, 2*time.Minute))
 	case x.Deadline == nil:
 		l.add("To shorten that, `chancery rotate deadline 1m` proceeds without lagging consumers after a minute;")
 		l.add("`chancery rotate retire --dry-run` shows who breaks if the root is removed now.")
@@ -87,10 +87,10 @@ func waitWithoutDeadline(s *statusJSON) (l lines) {
 	}
 	if t := x.TrustedUntil; t != nil {
 		l.add("It has no deadline, so THE STOLEN ROOT MAY STAY TRUSTED for up to %s, until %s.",
-			checkup.Span(max(0, t.Sub(s.Time))), stamp(*t))
+			health.Span(max(0, t.Sub(s.Time))), stamp(*t))
 	} else if estimate := x.PhaseEstimate; estimate != nil && *estimate >= 1 {
 		l.add("It has no deadline, so THE STOLEN ROOT MAY STAY TRUSTED for as long as a consumer lags. Phase %s alone "+
-			"may take up to %s.", x.Phase, checkup.Span(time.Duration(*estimate*float64(time.Second))))
+			"may take up to %s.", x.Phase, health.Span(time.Duration(*estimate*float64(time.Second))))
 	} else {
 		l.add("It has no deadline, so the stolen root stays trusted for as long as a consumer lags.")
 	}
@@ -100,7 +100,7 @@ func waitWithoutDeadline(s *statusJSON) (l lines) {
 
 // readersWarning warns against a short deadline while the rotation waits for readers.
 func readersWarning(x *rotationJSON) (l lines) {
-	if slices.ContainsFunc(x.Gates, func(g gateJSON) bool { return g.Name == stages.GateReaders && !g.Passed }) {
+	if slices.ContainsFunc(x.Gates, func(g gateJSON) bool { return g.Name == phases.GateReaders && !g.Passed }) {
 		l.add("So short a deadline cuts off federated peers. `chancery status` prints one that suits this CA.")
 	}
 	return l

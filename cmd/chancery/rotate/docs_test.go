@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/wait"
-	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/rotate/phases"
 )
 
 // page returns the manual's pages on rotation as one text.
@@ -47,9 +47,9 @@ func packageComment(t *testing.T) string {
 func TestD3GatesAreDocumented(t *testing.T) {
 	text, comment := page(t), packageComment(t)
 	gates := []string{
-		stages.GateSuccessor, stages.GateReplicas, stages.GateConsumers, stages.GateReaders, stages.GateStragglers,
-		stages.GateWait, stages.GateFiles, stages.GateIssuers, stages.GateRestarts, stages.GateSPIRE,
-		stages.GateVerifiers, stages.GateSiblings,
+		phases.GateSuccessor, phases.GateReplicas, phases.GateConsumers, phases.GateReaders, phases.GateStragglers,
+		phases.GateWait, phases.GateFiles, phases.GateIssuers, phases.GateRestarts, phases.GateSPIRE,
+		phases.GateVerifiers, phases.GateSiblings,
 	}
 	overridable := 0
 	for _, g := range gates {
@@ -60,7 +60,7 @@ func TestD3GatesAreDocumented(t *testing.T) {
 			if !strings.Contains(text, "\n| "+string(p)+" | ") {
 				t.Errorf("there is no row for phase %s", p)
 			}
-			risk := stages.Risk(p, g)
+			risk := phases.Risk(p, g)
 			if risk == "" {
 				continue
 			}

@@ -7,14 +7,14 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/api/inspectionv1"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/forecast"
+	"github.com/chancery-project/chancery/rotate/phases"
 )
 
 // The output of -o json, which the package comment documents. Fields are added, never changed.
@@ -34,8 +34,8 @@ type statusJSON struct {
 	Undo        *undoJSON      `json:"undo,omitempty"`
 	Cross       *crossJSON     `json:"crossCertificate,omitempty"`
 
-	Clusters      []adminstatus.Cluster `json:"clusters,omitempty"`
-	ClustersError string                `json:"clustersError,omitempty"`
+	Clusters      []status.Cluster `json:"clusters,omitempty"`
+	ClustersError string           `json:"clustersError,omitempty"`
 
 	listed    listing
 	inCluster bool // set only if no rotation is in progress, or in a watch
@@ -58,36 +58,36 @@ type useJSON struct {
 
 // rotationJSON is a rotation.
 type rotationJSON struct {
-	ID            string         `json:"id"`
-	Kind          string         `json:"kind"`
-	Reason        string         `json:"reason"`
-	Actor         string         `json:"actor"`
-	FromRoot      string         `json:"fromRoot,omitempty"`
-	FromIssuer    string         `json:"fromIssuer,omitempty"`
-	ToRoot        string         `json:"toRoot,omitempty"`
-	ToIssuer      string         `json:"toIssuer,omitempty"`
-	FromDomain    string         `json:"fromDomain,omitempty"`
-	ToDomain      string         `json:"toDomain,omitempty"`
-	Share         *uint32        `json:"share,omitempty"`
-	Namespaces    []string       `json:"namespaces,omitempty"`
-	Started       time.Time      `json:"started"`
-	Phase         string         `json:"phase"`
-	Since         time.Time      `json:"phaseSince"`
-	PhaseEstimate *float64       `json:"phaseEstimateSeconds,omitempty"`
-	Expected      time.Time      `json:"expectedEnd,omitzero"`
-	Waits         []outlook.Wait `json:"waits,omitzero"`
-	Latest        *time.Time     `json:"latestEnd,omitempty"`
-	Deadline      *time.Time     `json:"deadline,omitempty"`
-	TrustedUntil  *time.Time     `json:"trustedUntil,omitempty"`
-	Paused        *time.Time     `json:"paused,omitempty"`
-	PausedBy      string         `json:"pausedBy,omitempty"`
-	PausedBecause string         `json:"pausedBecause,omitempty"`
-	Back          bool           `json:"rolledBack"`
-	Gates         []gateJSON     `json:"gates"`
-	Overrides     []overrideJSON `json:"overrides"`
-	Trouble       string         `json:"trouble,omitempty"`
-	Ended         *time.Time     `json:"ended,omitempty"`
-	Outcome       string         `json:"outcome,omitempty"`
+	ID            string          `json:"id"`
+	Kind          string          `json:"kind"`
+	Reason        string          `json:"reason"`
+	Actor         string          `json:"actor"`
+	FromRoot      string          `json:"fromRoot,omitempty"`
+	FromIssuer    string          `json:"fromIssuer,omitempty"`
+	ToRoot        string          `json:"toRoot,omitempty"`
+	ToIssuer      string          `json:"toIssuer,omitempty"`
+	FromDomain    string          `json:"fromDomain,omitempty"`
+	ToDomain      string          `json:"toDomain,omitempty"`
+	Share         *uint32         `json:"share,omitempty"`
+	Namespaces    []string        `json:"namespaces,omitempty"`
+	Started       time.Time       `json:"started"`
+	Phase         string          `json:"phase"`
+	Since         time.Time       `json:"phaseSince"`
+	PhaseEstimate *float64        `json:"phaseEstimateSeconds,omitempty"`
+	Expected      time.Time       `json:"expectedEnd,omitzero"`
+	Waits         []forecast.Wait `json:"waits,omitzero"`
+	Latest        *time.Time      `json:"latestEnd,omitempty"`
+	Deadline      *time.Time      `json:"deadline,omitempty"`
+	TrustedUntil  *time.Time      `json:"trustedUntil,omitempty"`
+	Paused        *time.Time      `json:"paused,omitempty"`
+	PausedBy      string          `json:"pausedBy,omitempty"`
+	PausedBecause string          `json:"pausedBecause,omitempty"`
+	Back          bool            `json:"rolledBack"`
+	Gates         []gateJSON      `json:"gates"`
+	Overrides     []overrideJSON  `json:"overrides"`
+	Trouble       string          `json:"trouble,omitempty"`
+	Ended         *time.Time      `json:"ended,omitempty"`
+	Outcome       string          `json:"outcome,omitempty"`
 }
 
 // gateJSON is a gate of the phase.
@@ -125,11 +125,11 @@ type planJSON struct {
 	Breaks     []string       `json:"breaks,omitempty"`
 	Consumers  *assuranceJSON `json:"consumers,omitempty"`
 
-	Expected    float64        `json:"expectedSeconds"`
-	WithNow     float64        `json:"expectedSecondsWithNow"`
-	WithoutNow  float64        `json:"expectedSecondsWithoutNow"`
-	Predictable bool           `json:"predictable"`
-	Waits       []outlook.Wait `json:"waits"`
+	Expected    float64         `json:"expectedSeconds"`
+	WithNow     float64         `json:"expectedSecondsWithNow"`
+	WithoutNow  float64         `json:"expectedSecondsWithoutNow"`
+	Predictable bool            `json:"predictable"`
+	Waits       []forecast.Wait `json:"waits"`
 
 	now      time.Time // the server's
 	busy     bool      // another rotation has to finish first
@@ -154,7 +154,7 @@ func statusWith(r *chanceryv1.RotationStatus, listed listing) statusJSON {
 		Past: []rotationJSON{}, Notes: r.GetNotes(), listed: listed}
 	if x := r.GetRotation(); x != nil {
 		s.Rotation = new(rotationOf(x))
-		o := outlook.OfRotation(x, listed.Consumers, s.Time)
+		o := forecast.OfRotation(x, listed.Consumers, s.Time)
 		s.Rotation.Waits = o.Waits
 		if o.Predictable {
 			s.Rotation.Expected = o.End.Round(time.Second)
@@ -203,7 +203,7 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 	return r
 }
 
-func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationResponse, c outlook.Consumers) planJSON {
+func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationResponse, c forecast.Consumers) planJSON {
 	p := planJSON{Kind: q.GetKind(), Reason: q.GetReason(), ToDomain: q.GetToDomain(), FromRoot: r.GetFromRoot(),
 		FromIssuer: r.GetFromIssuer(), NewRoot: r.GetNewRoot(), Phases: []phaseJSON{}, Notes: orEmpty(r.GetNotes())}
 	p.Reason = cmp.Or(p.Reason, "asked")
@@ -222,24 +222,24 @@ func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationRespon
 	p.needsForce = len(p.Breaks) > 0
 	p.foresee(r.GetProspect(), c)
 	if p.ToDomain != "" && len(c.OneDomain) > 0 {
-		describe := func(l *inspectionv1.Laggard) string { return outlook.Who(l) + ": " + l.Why + "; " + l.Remedy }
-		p.Breaks = slices.Concat(p.Breaks, human.First(lists.Map(c.OneDomain, describe), maxDelivered))
+		describe := func(l *adminv1.Laggard) string { return forecast.Who(l) + ": " + l.Why + "; " + l.Remedy }
+		p.Breaks = slices.Concat(p.Breaks, text.First(collect.Map(c.OneDomain, describe), maxDelivered))
 		p.Predictable = false
 	}
 	if d := q.GetDeadline(); d != nil {
 		p.Least = min(p.Least, secondsOf(d))
-		p.Expected = min(p.Expected, secondsOf(d)+stages.DeadlineGrace.Seconds())
+		p.Expected = min(p.Expected, secondsOf(d)+phases.DeadlineGrace.Seconds())
 	}
 	return p
 }
 
 // foresee adds the waits and the expected times, and makes the bounds agree with them.
-func (p *planJSON) foresee(prospect *chanceryv1.RotationProspect, c outlook.Consumers) {
+func (p *planJSON) foresee(prospect *chanceryv1.RotationProspect, c forecast.Consumers) {
 	p.now = prospect.GetTime().AsTime()
 	p.foreseen = c.Foreseen
 	left := func(t time.Time) float64 { return t.Sub(p.now).Round(time.Second).Seconds() }
-	o := outlook.OfPlan(prospect, c, false)
-	hurried := outlook.OfPlan(prospect, c, true)
+	o := forecast.OfPlan(prospect, c, false)
+	hurried := forecast.OfPlan(prospect, c, true)
 	p.WithoutNow = left(o.End)
 	p.WithNow = left(hurried.End)
 	if document.Reason(p.Reason).Urgent() {
@@ -259,6 +259,6 @@ func (p *planJSON) foresee(prospect *chanceryv1.RotationProspect, c outlook.Cons
 
 func secondsOf(d *durationpb.Duration) float64 { return d.AsDuration().Seconds() }
 
-var timeOf = adminstatus.TimeOf
+var timeOf = status.TimeOf
 
 func orEmpty(s []string) []string { return append([]string{}, s...) }

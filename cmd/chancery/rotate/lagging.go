@@ -8,13 +8,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/portforward"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
-	"github.com/chancery-project/chancery/internal/api/inspectionv1"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/rotate/forecast"
+	"github.com/chancery-project/chancery/rotate/phases"
 )
 
 // laggingTimeout keeps an unreachable replica from delaying the answer of the others for long.
@@ -55,10 +55,10 @@ func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 	for _, g := range resp.GetRotation().GetGates() {
 		switch {
 		case g.GetPassed():
-		case g.GetName() == stages.GateConsumers:
+		case g.GetName() == phases.GateConsumers:
 			s.Lagging = s.listed.json(g.GetWant() - min(g.GetHave(), g.GetWant()))
-		case g.GetName() == stages.GateVerifiers: // this gate counts processes, not agents
-			s.Unverified = c.list(ctx, &inspectionv1.ListLaggingRequest{Limit: outlook.MaxListed, Verifiers: true}).json(0)
+		case g.GetName() == phases.GateVerifiers: // this gate counts processes, not agents
+			s.Unverified = c.list(ctx, &adminv1.ListLaggingRequest{Limit: forecast.MaxListed, Verifiers: true}).json(0)
 		}
 	}
 	return s, nil
@@ -77,22 +77,22 @@ func (c *Asker) withConsumers(ctx context.Context, resp *chanceryv1.RotationStat
 // inCluster reports whether the command reaches the servers through Kubernetes.
 func (c *Asker) inCluster(ctx context.Context) bool {
 	address, _ := c.server.Path(ctx)
-	return strings.HasPrefix(address, kubeadmin.Scheme)
+	return strings.HasPrefix(address, portforward.Scheme)
 }
 
 // listing is what the replicas that the address reaches say of their consumers.
 type listing struct {
-	outlook.Consumers
-	answers []*inspectionv1.ListLaggingResponse
+	forecast.Consumers
+	answers []*adminv1.ListLaggingResponse
 	errors  []string // of the replicas that did not answer
 }
 
 // listAll lists the consumers for a rotation that replaces a root, or only the issuer if that is empty.
 func (c *Asker) listAll(ctx context.Context, root string) listing {
-	return c.list(ctx, &inspectionv1.ListLaggingRequest{Limit: outlook.MaxListed, Foresee: true, NewRoot: root != ""})
+	return c.list(ctx, &adminv1.ListLaggingRequest{Limit: forecast.MaxListed, Foresee: true, NewRoot: root != ""})
 }
 
-func (c *Asker) list(ctx context.Context, q *inspectionv1.ListLaggingRequest) (l listing) {
+func (c *Asker) list(ctx context.Context, q *adminv1.ListLaggingRequest) (l listing) {
 	address, err := c.server.Path(ctx)
 	if err == nil {
 		l.answers, err = askLagging(ctx, address, q)
@@ -100,26 +100,26 @@ func (c *Asker) list(ctx context.Context, q *inspectionv1.ListLaggingRequest) (l
 	if err != nil {
 		l.errors = strings.Split(err.Error(), "\n")
 	}
-	l.Consumers = outlook.Join(l.answers)
+	l.Consumers = forecast.Join(l.answers)
 	return l
 }
 
 // askLagging returns the answers of the replicas that gave one, and an error for the others.
 func askLagging(
-	ctx context.Context, address string, q *inspectionv1.ListLaggingRequest,
-) ([]*inspectionv1.ListLaggingResponse, error) {
+	ctx context.Context, address string, q *adminv1.ListLaggingRequest,
+) ([]*adminv1.ListLaggingResponse, error) {
 	dialing, cancel := context.WithTimeout(ctx, laggingTimeout)
 	defer cancel()
-	conns, dialErr := adminclient.DialAll(dialing, address)
-	ask := func(ctx context.Context, conn *adminclient.Conn) (*inspectionv1.ListLaggingResponse, error) {
+	conns, dialErr := client.DialAll(dialing, address)
+	ask := func(ctx context.Context, conn *client.Conn) (*adminv1.ListLaggingResponse, error) {
 		defer conn.Close()
-		answer, err := inspectionv1.NewInspectionClient(conn).ListLagging(ctx, q)
+		answer, err := adminv1.NewInspectionClient(conn).ListLagging(ctx, q)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", conn.Name, adminclient.Explain(address, err))
+			return nil, fmt.Errorf("%s: %w", conn.Name, client.Explain(address, err))
 		}
 		return answer, nil
 	}
-	answers, errs := adminclient.Parallel(ctx, conns, laggingTimeout, ask)
+	answers, errs := client.Parallel(ctx, conns, laggingTimeout, ask)
 	return answers, errors.Join(append(errs, dialErr)...)
 }
 
@@ -129,33 +129,33 @@ func (l listing) json(behind uint64) *laggingJSON {
 	for _, x := range l.Now {
 		out.Consumers = append(out.Consumers, laggardJSON{
 			Name: x.GetName(), Node: x.GetNode(), Machine: x.GetMachine(), Pod: x.GetPod(), Process: x.GetProcess(),
-			Why: x.GetWhy(), Connected: x.GetConnected(), Until: x.GetUntil().AsTime(), who: outlook.Who(x),
+			Why: x.GetWhy(), Connected: x.GetConnected(), Until: x.GetUntil().AsTime(), who: forecast.Who(x),
 		})
 	}
 	return out
 }
 
 // waitsIn returns the waits of a phase; if gate is not empty, only those of that gate.
-func (x *rotationJSON) waitsIn(phase, gate string) []outlook.Wait {
-	return slices.DeleteFunc(slices.Clone(x.Waits), func(w outlook.Wait) bool {
+func (x *rotationJSON) waitsIn(phase, gate string) []forecast.Wait {
+	return slices.DeleteFunc(slices.Clone(x.Waits), func(w forecast.Wait) bool {
 		return w.Phase != phase || (gate != "" && w.Gate != gate)
 	})
 }
 
 // waitsFor returns one line for each thing that a gate waits for.
 func waitsFor(s *statusJSON, g *gateJSON) []string {
-	all := lists.Map(s.Rotation.waitsIn(s.Rotation.Phase, g.Name), outlook.Wait.String)
+	all := collect.Map(s.Rotation.waitsIn(s.Rotation.Phase, g.Name), forecast.Wait.String)
 	return append(all, moreAbout(s, g)...)
 }
 
 // moreAbout returns the lines that follow a gate's waits.
 func moreAbout(s *statusJSON, g *gateJSON) (all []string) {
 	// That gate's waits name a few consumers of each program, and count the others.
-	if u := s.Unverified; g.Name == stages.GateVerifiers && u != nil && len(u.Consumers) > len(g.Waiting) {
-		all = lists.Map(u.Consumers, laggardJSON.String)
+	if u := s.Unverified; g.Name == phases.GateVerifiers && u != nil && len(u.Consumers) > len(g.Waiting) {
+		all = collect.Map(u.Consumers, laggardJSON.String)
 	}
 	lagging := s.Lagging
-	if lagging == nil || g.Name != stages.GateConsumers || lagging.Unlisted == 0 || s.listed.Foreseen {
+	if lagging == nil || g.Name != phases.GateConsumers || lagging.Unlisted == 0 || s.listed.Foreseen {
 		return all
 	}
 	cause := ", which can be some seconds old. If the CA has further replicas, give --admin the address of each"

@@ -6,20 +6,20 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
-	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/rotate/forecast"
 )
 
 // listed returns a status whose "consumers" gate waits for sample, combined with the replicas' lists of lagging
 // consumers.
-func listed(sample []*chanceryv1.RotationWait, answers []*inspectionv1.ListLaggingResponse, behind uint64) statusJSON {
+func listed(sample []*chanceryv1.RotationWait, answers []*adminv1.ListLaggingResponse, behind uint64) statusJSON {
 	r := full()
 	for _, w := range sample {
 		w.Gate = "consumers"
 	}
 	r.Rotation.Gates[1].Waits = sample
-	s := statusWith(r, listing{Consumers: outlook.Join(answers)})
+	s := statusWith(r, listing{Consumers: forecast.Join(answers)})
 	s.Lagging = s.listed.json(behind)
 	return s
 }
@@ -27,8 +27,8 @@ func listed(sample []*chanceryv1.RotationWait, answers []*inspectionv1.ListLaggi
 // lagging is a status whose gate counts three agents. Two replicas list two of them.
 func lagging() *statusJSON {
 	const node, machine = "agent of node east/n2 at 192.0.2.2:1", "machine vm1 (spiffe://a/web) at 192.0.2.3:1"
-	pod := func(name, why string) *inspectionv1.Laggard {
-		return &inspectionv1.Laggard{
+	pod := func(name, why string) *adminv1.Laggard {
+		return &adminv1.Laggard{
 			Consumer: 1, Name: node, Node: "east/n2", Pod: name, Process: "pod " + name + ", pid 7", Why: why,
 			Connected: true,
 		}
@@ -36,13 +36,13 @@ func lagging() *statusJSON {
 	s := listed([]*chanceryv1.RotationWait{
 		{Why: "replica c has not reported its consumers yet"}, {Consumer: 1, Who: node, Why: "summary"},
 		{Consumer: 3, Who: "client 3", Why: "silent"},
-	}, []*inspectionv1.ListLaggingResponse{
-		{Laggards: []*inspectionv1.Laggard{
+	}, []*adminv1.ListLaggingResponse{
+		{Laggards: []*adminv1.Laggard{
 			{Consumer: 1, Name: node, Why: "moved to another replica", Until: at(time.Hour)},
 			{Consumer: 2, Name: machine, Machine: "vm1", Why: "disconnected"},
 		}},
 		nil, // did not answer
-		{Laggards: []*inspectionv1.Laggard{pod("demo/web", "rejected \x1b[2J"), pod("demo/dead", "not connected")}},
+		{Laggards: []*adminv1.Laggard{pod("demo/web", "rejected \x1b[2J"), pod("demo/dead", "not connected")}},
 	}, 3)
 	s.Lagging.Errors = []string{"c: timeout"}
 	return &s
@@ -75,9 +75,9 @@ Nothing has been changed.`
 // that answered has no report from the agent.
 func TestStaleReplicaDoesNotHideTheReason(t *testing.T) {
 	sample := []*chanceryv1.RotationWait{{Consumer: 1, Who: "agent a at 192.0.2.1:1", Why: "rejected ROOTCA"}}
-	s := listed(sample, []*inspectionv1.ListLaggingResponse{{
+	s := listed(sample, []*adminv1.ListLaggingResponse{{
 		Replica: "a", LiveReplicas: []string{"a", "b"},
-		Laggards: []*inspectionv1.Laggard{{Consumer: 1, Name: "agent a", Why: "has not reported to this server"}},
+		Laggards: []*adminv1.Laggard{{Consumer: 1, Name: "agent a", Why: "has not reported to this server"}},
 	}}, 1)
 	got := strings.Join(waitsFor(&s, &s.Rotation.Gates[1]), "\n")
 	if !strings.Contains(got, "rejected ROOTCA") || !strings.Contains(got, "INCOMPLETE") {

@@ -11,10 +11,10 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/server/adminapi"
 )
 
 // OverrideCommand returns the subcommand that passes a gate without its evidence.
@@ -82,7 +82,7 @@ func overrideImpact(s *statusJSON, rotation, gate string) (l lines, _ error) {
 	for i := range x.Gates {
 		g := &x.Gates[i]
 		names = append(names, g.Name)
-		switch risk := stages.Risk(document.Phase(x.Phase), g.Name); {
+		switch risk := phases.Risk(document.Phase(x.Phase), g.Name); {
 		case gate != g.Name && (gate != "" || g.Passed):
 		case risk == "" && gate != "":
 			return nil, fmt.Errorf("gate %q of phase %s cannot be overridden", gate, process.Printable(x.Phase))

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/forecast"
 )
 
 // Without --phases, a plan names maxBrief waits, and as many consumers if it then still fits briefLines.
@@ -24,7 +24,7 @@ func planLines(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON
 		what = "migration to " + p.ToDomain
 	}
 	l.add("A %s would replace%s. Nothing has been changed.", what, authorities(p.FromRoot, p.FromIssuer))
-	waits := outlook.Longest(p.Waits, p.now)
+	waits := forecast.Longest(p.Waits, p.now)
 	shown := min(len(waits), maxBrief)
 	named := maxBrief
 	more := " For each phase, add --phases to the plan."
@@ -43,7 +43,7 @@ func planLines(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON
 		l.add("Note: the probes work; they try the new chain in phase distribute")
 	}
 	for _, n := range p.Notes {
-		if !slices.ContainsFunc(waits[:shown], func(w outlook.Wait) bool { return w.Why == n }) {
+		if !slices.ContainsFunc(waits[:shown], func(w forecast.Wait) bool { return w.Why == n }) {
 			l.add("Note: %s", n)
 		}
 	}
@@ -80,7 +80,7 @@ func phaseLines(p *planJSON) (l lines) {
 }
 
 // longestLines describes the first waits, and counts the others.
-func longestLines(all []outlook.Wait, most int, now time.Time) (l lines) {
+func longestLines(all []forecast.Wait, most int, now time.Time) (l lines) {
 	for _, w := range all[:min(len(all), most)] {
 		l.add("Wait in %s: %s", w.Phase, w)
 		for _, line := range w.Advice(now) {
@@ -88,7 +88,7 @@ func longestLines(all []outlook.Wait, most int, now time.Time) (l lines) {
 		}
 	}
 	if len(all) > most {
-		l.add("... and %s; `-o json` lists all", human.Count(len(all)-most, "more wait"))
+		l.add("... and %s; `-o json` lists all", text.Count(len(all)-most, "more wait"))
 	}
 	return l
 }
@@ -105,7 +105,7 @@ func startLine(q *chanceryv1.StartRotationRequest) string {
 		line += " --reason " + q.GetReason()
 	}
 	if q.GetDeadline() != nil {
-		line += " --deadline " + human.FlagValue(q.GetDeadline().AsDuration())
+		line += " --deadline " + text.FlagValue(q.GetDeadline().AsDuration())
 	}
 	if q.Share != nil {
 		line += fmt.Sprintf(" --share %d", q.GetShare())

@@ -8,21 +8,21 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/lib/wait"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/forecast"
+	"github.com/chancery-project/chancery/rotate/phases"
 )
 
 // lines is text output. add escapes control characters, because servers and agents supply some of the text.
 type lines []string
 
 func (l *lines) add(format string, args ...any) {
-	*l = append(*l, process.Printable(checkup.OneLine(fmt.Sprintf(format, args...))))
+	*l = append(*l, process.Printable(health.OneLine(fmt.Sprintf(format, args...))))
 }
 
 // print writes the lines. On a terminal, it wraps them.
@@ -39,7 +39,7 @@ func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // durationRange formats a range of durations, which are given in seconds.
 func durationRange(least, most float64) string {
-	span := func(s float64) string { return human.Duration(time.Duration(s * float64(time.Second))) }
+	span := func(s float64) string { return text.Duration(time.Duration(s * float64(time.Second))) }
 	switch {
 	case most < 1:
 		return "a moment"
@@ -113,9 +113,9 @@ const forward = "forward"
 // expectation says when a rotation should finish, and what it waits for longest.
 func expectation(s *statusJSON) (l lines) {
 	if end := s.Rotation.Expected; !end.IsZero() {
-		l.add("It should finish in %s.", outlook.About(end.Sub(s.Time)))
+		l.add("It should finish in %s.", forecast.About(end.Sub(s.Time)))
 	}
-	return append(l, longestLines(outlook.Longest(s.Rotation.Waits, s.Time), maxBrief, s.Time)...)
+	return append(l, longestLines(forecast.Longest(s.Rotation.Waits, s.Time), maxBrief, s.Time)...)
 }
 
 func printStatus(out io.Writer, format string, s statusJSON) error {
@@ -156,7 +156,7 @@ func pastLine(x *rotationJSON) string {
 	took := ""
 	at := ""
 	if x.Ended != nil {
-		took = ", after " + checkup.Span(x.Ended.Sub(x.Started))
+		took = ", after " + health.Span(x.Ended.Sub(x.Started))
 		at = " at " + stamp(*x.Ended)
 	}
 	text := fmt.Sprintf("%s, %s: %s%s%s.", title(x), startedBy(x), x.Outcome, at, took)
@@ -225,7 +225,7 @@ func kindOf(x *rotationJSON) string {
 
 // phaseNames returns the phases of a rotation, in order.
 func phaseNames(x *rotationJSON) []string {
-	return adminstatus.Phases(x.Kind, x.ToDomain != "" || x.Share != nil)
+	return status.Phases(x.Kind, x.ToDomain != "" || x.Share != nil)
 }
 
 // phaseLabel returns a phase's label. In a migration, it says which trust domains the phase is about.
@@ -252,7 +252,7 @@ func (y layout) table(s *statusJSON) (l lines) {
 		l.add("No rotation is in progress.")
 		return l
 	}
-	l.add("%s, %s, %s ago", title(x), startedBy(x), checkup.Span(max(0, s.Time.Sub(x.Started))))
+	l.add("%s, %s, %s ago", title(x), startedBy(x), health.Span(max(0, s.Time.Sub(x.Started))))
 	if x.Back {
 		l.add("ROLLED BACK: the new %s is being removed", x.Kind)
 	}
@@ -261,12 +261,12 @@ func (y layout) table(s *statusJSON) (l lines) {
 		l.add("to  %s", to)
 	}
 	if x.Paused != nil && x.PausedBecause != "" {
-		l.add("PAUSED %s ago, because %s", checkup.Span(max(0, s.Time.Sub(*x.Paused))), x.PausedBecause)
+		l.add("PAUSED %s ago, because %s", health.Span(max(0, s.Time.Sub(*x.Paused))), x.PausedBecause)
 		l.add("Correct that and run `%s resume`, or go back with `%[1]s rollback`. "+
 			"`chancery status` lists all failures.", command(x))
 	} else if x.Paused != nil {
 		l.add("PAUSED by %s, %s ago: no gate passes until `%s resume`", x.PausedBy,
-			checkup.Span(max(0, s.Time.Sub(*x.Paused))), command(x))
+			health.Span(max(0, s.Time.Sub(*x.Paused))), command(x))
 	}
 	if x.Share != nil && !x.Back {
 		target := "root"
@@ -286,11 +286,11 @@ func (y layout) table(s *statusJSON) (l lines) {
 				continue // a rollback does not repeat these phases
 			}
 			l.add("  %-5s %s", state, phaseLabel(x, p))
-			l = append(l, y.waitLines(s, outlook.Longest(x.waitsIn(p, ""), s.Time))...)
+			l = append(l, y.waitLines(s, forecast.Longest(x.waitsIn(p, ""), s.Time))...)
 			continue
 		}
 		state = "later"
-		l.add("  now   %s, for %s", phaseLabel(x, p), checkup.Span(max(0, s.Time.Sub(x.Since))))
+		l.add("  now   %s, for %s", phaseLabel(x, p), health.Span(max(0, s.Time.Sub(x.Since))))
 		for i := range x.Gates {
 			l = append(l, y.gateLines(s, &x.Gates[i])...)
 		}
@@ -364,10 +364,10 @@ func nextSteps(s *statusJSON, x *rotationJSON) (l lines) {
 // that precedes the expected finish.
 func timing(s *statusJSON) string {
 	x := s.Rotation
-	elapsed := "elapsed " + checkup.Span(max(0, s.Time.Sub(x.Started)))
+	elapsed := "elapsed " + health.Span(max(0, s.Time.Sub(x.Started)))
 	var left time.Duration
 	if !x.Expected.IsZero() {
-		left = outlook.Rounded(x.Expected.Sub(s.Time))
+		left = forecast.Rounded(x.Expected.Sub(s.Time))
 	}
 	bounded := x.Latest != nil && x.Latest.Sub(s.Time) >= max(left, time.Second)
 	switch {
@@ -381,10 +381,12 @@ func timing(s *statusJSON) string {
 		return elapsed + "; the finish time is unknown"
 	}
 	return fmt.Sprintf("%s; it finishes in %s at the latest, at %s, unless it is paused",
-		elapsed, checkup.Span(max(0, x.Latest.Sub(s.Time))), stamp(*x.Latest))
+		elapsed, health.Span(max(0, x.Latest.Sub(s.Time))), stamp(*x.Latest))
 }
 
-func countdown(s *statusJSON) string { return outlook.About(s.Rotation.Expected.Sub(s.Time)) + " left" }
+func countdown(s *statusJSON) string {
+	return forecast.About(s.Rotation.Expected.Sub(s.Time)) + " left"
+}
 
 // barWidth is the width of a progress bar, in columns.
 const barWidth = 20
@@ -413,14 +415,14 @@ func (y layout) gateLines(s *statusJSON, g *gateJSON) (l lines) {
 	state := "waiting"
 	if g.Overridden {
 		state = "OVERRIDDEN"
-	} else if g.Name == stages.GateConsumers && g.Have < g.Want { // the rows below are programs
+	} else if g.Name == phases.GateConsumers && g.Have < g.Want { // the rows below are programs
 		state += " (counting agents and direct clients)"
 	}
 	l.add("          %-10s  %s  %s", g.Name, count, state)
 	if g.Passed {
 		return l
 	}
-	l = append(l, y.waitLines(s, outlook.Merge(s.Rotation.waitsIn(s.Rotation.Phase, g.Name)))...)
+	l = append(l, y.waitLines(s, forecast.Merge(s.Rotation.waitsIn(s.Rotation.Phase, g.Name)))...)
 	for _, w := range moreAbout(s, g) {
 		l.add("%s%s", waitingPrefix, w)
 	}
@@ -428,7 +430,7 @@ func (y layout) gateLines(s *statusJSON, g *gateJSON) (l lines) {
 }
 
 // waitLines lists waits. Those that end in the same way share the lines that say how.
-func (y layout) waitLines(s *statusJSON, all []outlook.Wait) (l lines) {
+func (y layout) waitLines(s *statusJSON, all []forecast.Wait) (l lines) {
 	shown := all[:min(len(all), y.waits)]
 	for i, w := range shown {
 		l.add("%s", truncate(waitingPrefix+w.String(), y.width))

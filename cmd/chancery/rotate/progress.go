@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/forecast"
 )
 
 // maxShortError bounds an error in the line that progressLine returns.
@@ -48,7 +48,7 @@ func progressLine(s *statusJSON) string {
 		case g.Want > 0:
 			waiting = append(waiting, fmt.Sprintf("%s (%d of %d)", g.Name, g.Have, g.Want))
 		default:
-			waiting = append(waiting, checkup.Gate{Name: g.Name}.Awaited())
+			waiting = append(waiting, health.Gate{Name: g.Name}.Awaited())
 		}
 	}
 	if len(waiting) > 0 {
@@ -57,7 +57,7 @@ func progressLine(s *statusJSON) string {
 	if !x.Expected.IsZero() {
 		words = append(words, countdown(s))
 	}
-	if all := outlook.Longest(x.waitsIn(x.Phase, ""), s.Time); len(all) > 0 {
+	if all := forecast.Longest(x.waitsIn(x.Phase, ""), s.Time); len(all) > 0 {
 		words = append(words, fmt.Sprintf("longest wait: %s (%s)", all[0], all[0].Ending(s.Time)))
 	}
 	if x.Trouble != "" {
@@ -68,5 +68,5 @@ func progressLine(s *statusJSON) string {
 	if len(words) > 0 {
 		line += ": " + strings.Join(words, "; ")
 	}
-	return process.Printable(checkup.OneLine(line))
+	return process.Printable(health.OneLine(line))
 }

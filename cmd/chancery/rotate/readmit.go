@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/rotate/staged"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 func readmitCommand(c *Asker) *cobra.Command {
@@ -48,7 +48,7 @@ func readmitCommand(c *Asker) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&q.Because, "because", "", "the reason, for the audit log")
-	cmd.Flags().BoolVar(&q.Confirmed, "confirm", false, "confirm that "+staged.ReadmitTerms+", and can get none")
+	cmd.Flags().BoolVar(&q.Confirmed, "confirm", false, "confirm that "+controller.ReadmitTerms+", and can get none")
 	cmd.Flags().StringVar(&issuer, "issuer", "", "the stolen issuer's certificate, if the server asks for it")
 	c.Add(cmd, "text or json")
 	return cmd
@@ -58,7 +58,7 @@ func readmitCommand(c *Asker) *cobra.Command {
 func fillReadmit(q *chanceryv1.ChangeRotationRequest, root, issuer string) error {
 	if id, err := hex.DecodeString(strings.ReplaceAll(root, ":", "")); err == nil {
 		q.Root = hex.EncodeToString(id)
-	} else if named, err := staged.ParseNewRoot(root); err == nil && named.Certificate != nil {
+	} else if named, err := controller.ParseNewRoot(root); err == nil && named.Certificate != nil {
 		q.Root = pki.ID(named.Certificate)
 	} else {
 		return fmt.Errorf("%.120q is neither a root's ID nor a file with one root certificate", root)

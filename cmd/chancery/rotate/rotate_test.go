@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/rotate/forecast"
 )
 
 var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
@@ -258,7 +258,7 @@ func TestPlanOutput(t *testing.T) {
 		},
 	}
 	var out bytes.Buffer
-	plan := planOf(q, r, outlook.Consumers{})
+	plan := planOf(q, r, forecast.Consumers{})
 	if err := planLines(q, &plan, nil, " -c server.yaml", true).print(&out); err != nil {
 		t.Fatal(err)
 	}

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
-	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/rotate/forecast"
 )
 
 func TestTheBoundNeverPrecedesTheExpectedTime(t *testing.T) {
@@ -43,8 +43,8 @@ func TestOnlyOnKubernetesAMigrationEndsWithHelm(t *testing.T) {
 }
 
 func TestOnlyAMigrationBreaksAProxyWithOneDomainsRoots(t *testing.T) {
-	c := outlook.Consumers{Foreseen: true}
-	c.OneDomain = []*inspectionv1.Laggard{{Name: "web", Why: "asks", Remedy: "mend"}}
+	c := forecast.Consumers{Foreseen: true}
+	c.OneDomain = []*adminv1.Laggard{{Name: "web", Why: "asks", Remedy: "mend"}}
 	r := &chanceryv1.PlanRotationResponse{Prospect: &chanceryv1.RotationProspect{Time: at(0)}}
 	for to, breaks := range map[string]bool{"": false, "new.example": true} {
 		q := &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: to}

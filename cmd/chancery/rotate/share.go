@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/rotate/phases"
 )
 
 // ShareFlags select the identities that move to a new root or trust domain.
@@ -31,8 +31,8 @@ func (f *ShareFlags) Fields() (share *uint32, namespaces []string, err error) {
 	if f.cmd == nil || !f.cmd.Flags().Changed("share") {
 		return nil, f.namespaces, nil
 	}
-	if f.share < 0 || f.share > stages.All {
-		return nil, nil, fmt.Errorf("--share %d is not between 0 and %d", f.share, stages.All)
+	if f.share < 0 || f.share > phases.All {
+		return nil, nil, fmt.Errorf("--share %d is not between 0 and %d", f.share, phases.All)
 	}
 	return new(uint32(f.share)), f.namespaces, nil
 }

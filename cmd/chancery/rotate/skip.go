@@ -9,11 +9,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
-	"github.com/chancery-project/chancery/internal/adminapi"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/lib/wait"
+	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/forecast"
+	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -87,7 +87,7 @@ func (c *Asker) previewSkip(ctx context.Context, skip wait.Skip) (notes []string
 		ofIdentity := hasLeft && wait.IdentityOf(l.GetWorkload()) == skip
 		ofPlace := slices.Contains(wait.Covering(l.Consumer, l.Node, l.Machine), skip)
 		if ofIdentity || ofPlace || l.GetSkip() == string(skip) {
-			names = append(names, outlook.Who(l))
+			names = append(names, forecast.Who(l))
 		}
 	}
 	for _, w := range s.Rotation.Waits {
@@ -98,7 +98,7 @@ func (c *Asker) previewSkip(ctx context.Context, skip wait.Skip) (notes []string
 	if len(names) == 0 && s.listed.Foreseen {
 		notes = append(notes, "the skip matches no consumer yet. It is stored, and applies to those that match later")
 	}
-	for _, name := range human.First(slices.Compact(slices.Sorted(slices.Values(names))), maxDelivered) {
+	for _, name := range text.First(slices.Compact(slices.Sorted(slices.Values(names))), maxDelivered) {
 		notes = append(notes, "skipped: "+name)
 	}
 	if !s.listed.Foreseen {

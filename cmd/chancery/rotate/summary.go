@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
-	"github.com/chancery-project/chancery/internal/adminapi"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/forecast"
+	"github.com/chancery-project/chancery/server/adminapi"
 )
 
 // planSummary returns the lines that start a plan: its verdict, the expected time and who is at risk. a may be nil.
@@ -21,38 +21,38 @@ func planSummary(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJS
 	return l
 }
 
-func verdict(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) (checkup.Severity, string) {
+func verdict(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) (health.Severity, string) {
 	forced := q.GetForce() || p.Reason == adminapi.Compromised
 	switch {
 	case p.busy:
-		return checkup.Critical, "it cannot start until the current rotation has finished"
+		return health.Critical, "it cannot start until the current rotation has finished"
 	case len(p.Breaks) > 0 && forced:
-		return checkup.Critical, "it can start, but it will break something"
+		return health.Critical, "it can start, but it will break something"
 	case len(p.Breaks) > 0:
-		return checkup.Critical, "do not start it, because it will break something"
+		return health.Critical, "do not start it, because it will break something"
 	case !a.complete():
-		return checkup.Warning, "it can start, but not every replica has reported all of its consumers"
+		return health.Warning, "it can start, but not every replica has reported all of its consumers"
 	case !p.Predictable:
-		return checkup.Warning, "it can start, but it may not finish by itself; see the waits and notes"
+		return health.Warning, "it can start, but it may not finish by itself; see the waits and notes"
 	case p.Consumers.countUnverified() > 0:
-		return checkup.Warning, "it can start, but not every consumer is tested"
+		return health.Warning, "it can start, but not every consumer is tested"
 	}
-	return checkup.OK, "it can start, and no obstacle is known"
+	return health.OK, "it can start, and no obstacle is known"
 }
 
-func about(seconds float64) string { return outlook.About(time.Duration(seconds) * time.Second) }
+func about(seconds float64) string { return forecast.About(time.Duration(seconds) * time.Second) }
 
 func expectedTime(q *chanceryv1.StartRotationRequest, p *planJSON) string {
 	switch {
 	case !p.foreseen:
 		return "unknown, because not every replica has said what it would wait for"
 	case q.GetDeadline() != nil:
-		deadline := human.Duration(q.GetDeadline().AsDuration())
+		deadline := text.Duration(q.GetDeadline().AsDuration())
 		return about(p.Expected) + ", but it skips lagging consumers after " + deadline
 	case !p.Predictable:
 		return about(p.Expected) + ", plus the waits whose end cannot be predicted"
 	}
-	shown := outlook.Rounded(time.Duration(p.Expected) * time.Second)
+	shown := forecast.Rounded(time.Duration(p.Expected) * time.Second)
 	return about(p.Expected) + "; " + durationRange(0, max(p.Most, shown.Seconds()))
 }
 
@@ -75,9 +75,9 @@ func atRisk(p *planJSON, a *assuranceJSON) string {
 	case n > 0 && n > a.Delivered:
 		return fmt.Sprintf("at least %s, which may not load the new root: %d unconfirmed, and %d that only a reload "+
 			"has confirmed; add `--probe` to test a program",
-			human.Count(int(n), "consumer"), a.Delivered, n-a.Delivered)
+			text.Count(int(n), "consumer"), a.Delivered, n-a.Delivered)
 	case n > 0:
-		return fmt.Sprintf("at least %s, which may not load the new root", human.Count(int(n), "consumer"))
+		return fmt.Sprintf("at least %s, which may not load the new root", text.Count(int(n), "consumer"))
 	case !a.complete(), !p.Predictable:
 		return "unknown"
 	case p.Kind != "root":

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
+	"github.com/chancery-project/chancery/rotate/forecast"
 )
 
 func TestPlanSummaryClaimsOnlyWhatWasChecked(t *testing.T) {
@@ -48,7 +48,7 @@ func TestPlanSummaryClaimsOnlyWhatWasChecked(t *testing.T) {
 		r.Prospect = &chanceryv1.RotationProspect{Time: at(0), Phases: []string{"prepare", "retire"}}
 		c.change()
 		var out strings.Builder
-		p := planOf(q, r, outlook.Consumers{Foreseen: a.complete()})
+		p := planOf(q, r, forecast.Consumers{Foreseen: a.complete()})
 		if p.Kind == "root" {
 			p.Consumers = a
 		}

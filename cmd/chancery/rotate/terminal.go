@@ -4,7 +4,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 // screenOf returns a screen for out, or nil if out is not a terminal that can move its cursor.

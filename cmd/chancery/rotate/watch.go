@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -207,7 +207,7 @@ func (s *screen) draw(l lines) error {
 	if s.rows > 0 {
 		fmt.Fprintf(&b, "\x1b[%dA", s.rows)
 	}
-	visible := lines(lists.Map(l, func(line string) string { return cli.AsShown(s.out, line) })).wrap(width)
+	visible := lines(collect.Map(l, func(line string) string { return cli.AsShown(s.out, line) })).wrap(width)
 	if len(visible) >= height {
 		visible = l
 	}

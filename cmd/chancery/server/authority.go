@@ -9,21 +9,20 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // AuthorityCommand returns `chancery authority`.
 func AuthorityCommand() *cobra.Command {
 	cmd := cli.NewGroup(&cobra.Command{Use: "authority", Short: "Create and show the root and issuer certificates"})
 	var file, format, root string
-	var selected admin.Flags
+	var selected adminflags.Flags
 	init := &cobra.Command{
 		Use: "init -c FILE", Short: "Create a root and an issuer, or adopt plugged-in ones", Args: cli.NoArgs,
 		Long: "Creates the server's authority document with a new root and issuer, or with the plugged-in issuer in " +
@@ -68,7 +67,7 @@ func AuthorityCommand() *cobra.Command {
 
 // csrCommand returns `chancery authority csr`.
 func csrCommand() *cobra.Command {
-	var selected admin.Flags
+	var selected adminflags.Flags
 	var fresh bool
 	var root string
 	cmd := &cobra.Command{
@@ -98,7 +97,7 @@ func csrCommand() *cobra.Command {
 
 // importCommand returns `chancery authority import`.
 func importCommand() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use:   "import -c FILE|--admin ADDRESS CHAIN.pem",
 		Short: "Activate an issuer certificate signed by an external root",

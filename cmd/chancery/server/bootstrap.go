@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/kube/dependents"
-	"github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/state/bootstrap"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/deploy/bootstrap"
+	"github.com/chancery-project/chancery/kube/dependents"
+	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/trust"
 )
 

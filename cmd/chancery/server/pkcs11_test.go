@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/keys/keystest"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 func TestSoftHSMRejectedPINPreventsRestarts(t *testing.T) {

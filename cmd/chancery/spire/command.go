@@ -10,13 +10,12 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/api/spirev1"
-	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/spire/spireapi"
+	"github.com/chancery-project/chancery/spire/spireapi"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -29,7 +28,7 @@ var errNotFollowing = errors.New("SPIRE's bundle is not followed; start with `ch
 
 // options are the flags of one subcommand.
 type options struct {
-	online.Options
+	adminflags.Options
 	socket               string
 	watch, force, dryRun bool
 
@@ -47,7 +46,7 @@ func Command(dev string) *cobra.Command {
 	for _, build := range []func(*options) *cobra.Command{
 		followCommand, shareCommand, statusCommand, podsCommand, dropCommand,
 	} {
-		o := &options{Options: online.Options{Server: admin.Flags{Dev: dev}}}
+		o := &options{Options: adminflags.Options{Server: adminflags.Flags{Dev: dev}}}
 		sub := o.AddTo(build(o))
 		run := sub.RunE
 		sub.RunE = func(sub *cobra.Command, args []string) error {
@@ -83,18 +82,18 @@ func (o *options) addSocket(cmd *cobra.Command) {
 // call makes one call of the admin service.
 func call[Q any](
 	ctx context.Context, o *options,
-	method func(spirev1.SPIREClient, context.Context, Q, ...grpc.CallOption) (*spirev1.FollowedStatus, error), q Q,
-) (*spirev1.FollowedStatus, error) {
-	return cli.Call(ctx, o.Server.Path, callTimeout, spirev1.NewSPIREClient, method, q)
+	method func(adminv1.SPIREClient, context.Context, Q, ...grpc.CallOption) (*adminv1.FollowedStatus, error), q Q,
+) (*adminv1.FollowedStatus, error) {
+	return cli.Call(ctx, o.Server.Path, callTimeout, adminv1.NewSPIREClient, method, q)
 }
 
-func (o *options) status(ctx context.Context) (*spirev1.FollowedStatus, error) {
-	return call(ctx, o, spirev1.SPIREClient.GetFollowed, new(spirev1.GetFollowedRequest))
+func (o *options) status(ctx context.Context) (*adminv1.FollowedStatus, error) {
+	return call(ctx, o, adminv1.SPIREClient.GetFollowed, new(adminv1.GetFollowedRequest))
 }
 
 // withSPIRE calls the SPIRE server of a status's trust domain.
 func (o *options) withSPIRE(
-	ctx context.Context, st *spirev1.FollowedStatus, do func(context.Context, *spireapi.Client, trust.Domain) error,
+	ctx context.Context, st *adminv1.FollowedStatus, do func(context.Context, *spireapi.Client, trust.Domain) error,
 ) error {
 	td, err := trust.ParseDomain(st.GetTrustDomain())
 	if err != nil {
@@ -111,7 +110,7 @@ func (o *options) withSPIRE(
 }
 
 // step brings a status up to date, or returns nil if there is nothing to do.
-type step func(context.Context, *spirev1.FollowedStatus) (*spirev1.FollowedStatus, error)
+type step func(context.Context, *adminv1.FollowedStatus) (*adminv1.FollowedStatus, error)
 
 // keepUp repeats a step until the command is interrupted or SPIRE's bundle is dropped. It prints each change, and each
 // error once.

@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/api/spirev1"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/spire/spireapi"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/spire/spireapi"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -50,13 +50,13 @@ func (o *options) drop(cmd *cobra.Command, _ []string) error {
 			return err
 		}
 		found = fmt.Sprintf("SPIRE has %s with %s",
-			human.Count(len(r.Breaks.Agents), "live agent"), human.Count(len(r.Breaks.Identities), "identity"))
+			text.Count(len(r.Breaks.Agents), "live agent"), text.Count(len(r.Breaks.Identities), "identity"))
 	}
 	safe := r.Breaks != nil && len(r.Breaks.Agents) == 0
 	r.Dropped = !o.dryRun && (safe || o.force)
 	if r.Dropped {
-		q := &spirev1.DropFollowedRequest{Note: found}
-		if _, err := call(ctx, o, spirev1.SPIREClient.DropFollowed, q); err != nil {
+		q := &adminv1.DropFollowedRequest{Note: found}
+		if _, err := call(ctx, o, adminv1.SPIREClient.DropFollowed, q); err != nil {
 			return err
 		}
 		r.Following = false

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/api/spirev1"
-	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
@@ -36,7 +36,7 @@ func followCommand(o *options) *cobra.Command {
 }
 
 func (o *options) follow(cmd *cobra.Command, args []string) (err error) {
-	q := &spirev1.FollowBundleRequest{Force: o.force}
+	q := &adminv1.FollowBundleRequest{Force: o.force}
 	switch {
 	case o.url == "" && o.profile+o.endpointID+o.webRoots != "":
 		return errors.New("--profile, --endpoint-id and --web-roots need --url")
@@ -52,7 +52,7 @@ func (o *options) follow(cmd *cobra.Command, args []string) (err error) {
 		return fmt.Errorf("%s is empty", args[0])
 	}
 	if cmd.Flags().Changed("url") {
-		q.Endpoint = &spirev1.FollowedEndpoint{Url: o.url, Profile: o.profile, SpiffeId: o.endpointID}
+		q.Endpoint = &adminv1.FollowedEndpoint{Url: o.url, Profile: o.profile, SpiffeId: o.endpointID}
 	}
 	if o.webRoots != "" {
 		roots, err := infile.Read(o.webRoots, spiffebundle.MaxBytes)
@@ -61,7 +61,7 @@ func (o *options) follow(cmd *cobra.Command, args []string) (err error) {
 		}
 		q.Endpoint.Roots = string(bytes.ToValidUTF8(roots, nil))
 	}
-	st, err := call(cmd.Context(), o, spirev1.SPIREClient.FollowBundle, q)
+	st, err := call(cmd.Context(), o, adminv1.SPIREClient.FollowBundle, q)
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (o *options) follow(cmd *cobra.Command, args []string) (err error) {
 		return err
 	}
 	sent := q.Bundle
-	return o.keepUp(cmd, func(ctx context.Context, _ *spirev1.FollowedStatus) (*spirev1.FollowedStatus, error) {
+	return o.keepUp(cmd, func(ctx context.Context, _ *adminv1.FollowedStatus) (*adminv1.FollowedStatus, error) {
 		data, err := infile.Read(args[0], spiffebundle.MaxBytes)
 		if err != nil || len(data) == 0 || bytes.Equal(data, sent) { // it is empty while it is being rewritten
 			return nil, err
@@ -83,7 +83,7 @@ func (o *options) follow(cmd *cobra.Command, args []string) (err error) {
 }
 
 // update replaces the followed bundle, unless it was dropped.
-func (o *options) update(ctx context.Context, bundle []byte) (*spirev1.FollowedStatus, error) {
-	return call(ctx, o, spirev1.SPIREClient.FollowBundle,
-		&spirev1.FollowBundleRequest{Bundle: bundle, UpdateOnly: true})
+func (o *options) update(ctx context.Context, bundle []byte) (*adminv1.FollowedStatus, error) {
+	return call(ctx, o, adminv1.SPIREClient.FollowBundle,
+		&adminv1.FollowBundleRequest{Bundle: bundle, UpdateOnly: true})
 }

@@ -7,20 +7,20 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/api/spirev1"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 func podsCommand(o *options) *cobra.Command {
-	q := new(spirev1.ComparePodsRequest)
+	q := new(adminv1.ComparePodsRequest)
 	cmd := &cobra.Command{
 		Use: "pods", Short: "List the pods whose IDs, names, lifetimes or bundles would change", Args: cli.NoArgs,
 		Long: "Compares what each pod gets from this CA with what SPIRE derives from the same ClusterSPIFFEID " +
 			"objects.\nIt does not see entries from other sources.\n" +
 			"Exit code: 0 no pod changes, 2 some do, 1 an error.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := cli.Call(cmd.Context(), o.Server.Path, callTimeout, spirev1.NewSPIREClient,
-				spirev1.SPIREClient.ComparePods, q)
+			resp, err := cli.Call(cmd.Context(), o.Server.Path, callTimeout, adminv1.NewSPIREClient,
+				adminv1.SPIREClient.ComparePods, q)
 			if err != nil {
 				return err
 			}
@@ -58,7 +58,7 @@ type podJSON struct {
 	Changes   []string `json:"changes"`
 }
 
-func printPods(w io.Writer, format string, resp *spirev1.ComparePodsResponse) error {
+func printPods(w io.Writer, format string, resp *adminv1.ComparePodsResponse) error {
 	all := podsJSON{resp.GetCompared(), resp.GetChanged(), []podJSON{}, resp.GetSkippedClusters(), podNotes}
 	var l lines
 	for _, p := range resp.GetPods() {

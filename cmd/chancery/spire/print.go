@@ -7,14 +7,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/api/spirev1"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/prototime"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/spire/spireapi"
+	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/spire/spireapi"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // maxListed limits each list in text. JSON has all entries.
@@ -46,12 +46,12 @@ type dropJSON struct {
 	Dropped bool            `json:"dropped"`
 }
 
-func toJSON(st *spirev1.FollowedStatus) statusJSON {
+func toJSON(st *adminv1.FollowedStatus) statusJSON {
 	x := statusJSON{
 		TrustDomain: st.GetTrustDomain(), Following: st.GetFollowing(), Sequence: st.GetSequence(), From: st.GetActor(),
 		URL: st.GetEndpoint().GetUrl(), Roots: []rootJSON{}, JWTKeys: append([]string{}, st.GetJwtKeys()...),
 		Problems: append([]string{}, st.GetProblems()...), AgentsBehind: st.GetAgentsBehind(),
-		Since: prototime.Time(st.GetSince()), LastFetch: prototime.Time(st.GetLastSuccess()),
+		Since: rpc.Time(st.GetSince()), LastFetch: rpc.Time(st.GetLastSuccess()),
 	}
 	for _, der := range st.GetRoots() {
 		if root, err := x509.ParseCertificate(der); err == nil { // the server has parsed it
@@ -70,7 +70,7 @@ func (l *lines) add(format string, args ...any) {
 
 func (l *lines) list(label string, items []string) {
 	for _, item := range items[:min(len(items), maxListed)] {
-		l.add("  %-9s %s", label, checkup.OneLine(item))
+		l.add("  %-9s %s", label, health.OneLine(item))
 	}
 	if n := len(items) - maxListed; n > 0 {
 		l.add("  %-9s and %d more; -o json lists all", label, n)
@@ -92,7 +92,7 @@ func (l *lines) authorities(x statusJSON) {
 	}
 }
 
-func printStatus(out io.Writer, format string, st *spirev1.FollowedStatus) error {
+func printStatus(out io.Writer, format string, st *adminv1.FollowedStatus) error {
 	x := toJSON(st)
 	if !x.Following {
 		return cli.Printf(out, format, x, "SPIRE's bundle is not followed in %s.\n", process.Printable(x.TrustDomain))

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/api/spirev1"
-	"github.com/chancery-project/chancery/internal/spire/spireapi"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/spire/spireapi"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -51,7 +51,7 @@ func shareCommand(o *options) *cobra.Command {
 }
 
 // share is a step.
-func (o *options) share(ctx context.Context, st *spirev1.FollowedStatus) (*spirev1.FollowedStatus, error) {
+func (o *options) share(ctx context.Context, st *adminv1.FollowedStatus) (*adminv1.FollowedStatus, error) {
 	var theirs *spiffebundle.Bundle
 	err := o.withSPIRE(ctx, st, func(ctx context.Context, spire *spireapi.Client, td trust.Domain) error {
 		ours, err := spiffebundle.Parse(td, st.GetOwnBundle())

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/board"
-	"github.com/chancery-project/chancery/internal/lib/clock/clocktest"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/clock/clocktest"
 )
 
 func TestRecordFromTheFutureBlocksNoImport(t *testing.T) {
@@ -17,11 +17,11 @@ func TestRecordFromTheFutureBlocksNoImport(t *testing.T) {
 	for ahead, blocks := range map[time.Duration]bool{0: true, time.Minute: true, time.Hour: false} {
 		wall.Set(ahead)
 		wall.Do(func() {
-			b := board.Open(board.Config{
+			b := statusrecord.Open(statusrecord.Config{
 				Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1",
 				Logger: slog.New(slog.DiscardHandler),
 			})
-			b.Own(func(n *board.Note) { n.LogID = st.Document.Logs[0].ID })
+			b.Own(func(n *statusrecord.Note) { n.LogID = st.Document.Logs[0].ID })
 			if err := b.Write(t.Context()); err != nil {
 				t.Fatal(err)
 			}

@@ -19,19 +19,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/adminapi/operator"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	"github.com/chancery-project/chancery/internal/lib/action"
-	"github.com/chancery-project/chancery/internal/machines/rows"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/server/adminapi/operator"
 )
 
 // Command returns `chancery state`.
@@ -42,7 +41,7 @@ func Command() *cobra.Command {
 }
 
 func exportCommand() *cobra.Command {
-	var selected admin.Flags
+	var selected adminflags.Flags
 	var out string
 	cmd := &cobra.Command{
 		Use: "export -c FILE|--admin ADDRESS -o OUT", Short: "Export the sealed authority document to a file",
@@ -81,7 +80,7 @@ func exportCommand() *cobra.Command {
 func take(ctx context.Context, s *server.Settings, actor string) (out []byte, err error) {
 	err = s.EitherWay(ctx, func() error {
 		return s.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
-			read := audit.Record{Actor: actor, Action: "ExportState", Outcome: action.OutcomeRead, Detail: "state export"}
+			read := audit.Record{Actor: actor, Action: "ExportState", Outcome: audit.OutcomeRead, Detail: "state export"}
 			if err := log.Announce(ctx, read); err != nil {
 				return err
 			}
@@ -100,10 +99,10 @@ func take(ctx context.Context, s *server.Settings, actor string) (out []byte, er
 }
 
 // checkedExport returns an export that the server's sealing key file can restore.
-func checkedExport(ctx context.Context, t server.Target) (checked *operatorv1.CheckedExport, err error) {
+func checkedExport(ctx context.Context, t server.Target) (checked *adminv1.CheckedExport, err error) {
 	if t.Address != "" {
-		err = t.Operator(ctx, func(ctx context.Context, c operatorv1.OperatorClient) error {
-			checked, err = c.ExportCheckedState(ctx, new(operatorv1.ExportCheckedStateRequest))
+		err = t.Operator(ctx, func(ctx context.Context, c adminv1.OperatorClient) error {
+			checked, err = c.ExportCheckedState(ctx, new(adminv1.ExportCheckedStateRequest))
 			return err
 		})
 		return checked, err
@@ -158,7 +157,7 @@ func export(ctx context.Context, t server.Target, path string, stdout, stderr io
 		fmt.Fprintf(say, "  key %s\n", process.Printable(ref))
 	}
 	if dir, err := filepath.Abs(filepath.Dir(path)); path != "-" && err == nil &&
-		!adminclient.IsRemote(t.Address) && dir == filepath.Dir(checked.GetSealingKeyFile()) {
+		!client.IsRemote(t.Address) && dir == filepath.Dir(checked.GetSealingKeyFile()) {
 		fmt.Fprintf(stderr,
 			"Warning: the sealing key %s is in the same directory. Anyone with both files controls the CA.\n",
 			checked.GetSealingKeyFile())

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // planFiles returns the directories that the import creates, and an error if it could not write one of its files.

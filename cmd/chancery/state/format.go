@@ -7,15 +7,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
 func upgradeCommand() *cobra.Command {
-	var o online.Options
-	q := new(operatorv1.ChangeFormatRequest)
+	var o adminflags.Options
+	q := new(adminv1.ChangeFormatRequest)
 	cmd := &cobra.Command{
 		Use: "upgrade -c FILE|--admin ADDRESS", Short: "Finish an upgrade by raising the state's format",
 		Long: "Raises the state to a format that the previous release cannot read. Run it once every server is " +
@@ -24,8 +24,8 @@ func upgradeCommand() *cobra.Command {
 		Args: cli.NoArgs,
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		change, err := cli.Call(cmd.Context(), o.Server.Path, time.Minute, operatorv1.NewOperatorClient,
-			operatorv1.OperatorClient.ChangeFormat, q)
+		change, err := cli.Call(cmd.Context(), o.Server.Path, time.Minute, adminv1.NewOperatorClient,
+			adminv1.OperatorClient.ChangeFormat, q)
 		if err != nil {
 			return fmt.Errorf("state upgrade: %w", err)
 		}
@@ -41,7 +41,7 @@ func upgradeCommand() *cobra.Command {
 	return o.AddTo(cmd)
 }
 
-func printFormatChange(out io.Writer, c *operatorv1.FormatChange, dryRun bool) {
+func printFormatChange(out io.Writer, c *adminv1.FormatChange, dryRun bool) {
 	from := c.GetFrom()
 	to := c.GetTo()
 	switch {

@@ -18,19 +18,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/backup"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/adminapi/access"
-	"github.com/chancery-project/chancery/internal/machines/rows"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/state/exportfile"
-	"github.com/chancery-project/chancery/internal/state/recovery"
+	"github.com/chancery-project/chancery/server"
 )
 
 // options holds the flags of `state import`.
@@ -157,7 +156,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 		return err
 	}
 	actor := fmt.Sprintf("%s (%s)", cmp.Or(ask.as, "nobody"), process.UserName(uint32(os.Getuid())))
-	next, kept, err := recovery.Merge(r.from, seen,
+	next, kept, err := backup.Merge(r.from, seen,
 		document.Import{Time: time.Now().UTC().Truncate(time.Second), Actor: actor, Exported: r.export.Time},
 		r.replaced()...)
 	if err != nil {
@@ -198,14 +197,14 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 }
 
 // replaced returns the state of the store or of the running server, if there is one.
-func (r *restoring) replaced() []recovery.State {
+func (r *restoring) replaced() []backup.State {
 	if r.running != nil {
-		return []recovery.State{{Document: r.running, Name: "the running server"}}
+		return []backup.State{{Document: r.running, Name: "the running server"}}
 	}
 	if r.present == nil {
 		return nil
 	}
-	return []recovery.State{{Document: r.inline, Name: "the stored state", Partial: r.damaged != nil}}
+	return []backup.State{{Document: r.inline, Name: "the stored state", Partial: r.damaged != nil}}
 }
 
 // read reads the export.
@@ -221,7 +220,7 @@ func (r *restoring) read(ctx context.Context, path string) (err error) {
 	if path == "-" {
 		path = "on standard input"
 	}
-	r.export, r.from, err = exportfile.OpenExport(data, r.sealer)
+	r.export, r.from, err = backup.OpenExport(data, r.sealer)
 	if err != nil {
 		return fmt.Errorf("export %s: %w", path, err)
 	}
@@ -357,7 +356,7 @@ func (r *restoring) seen() (uint64, error) {
 		return 0, err
 	}
 	if r.version == 0 && marked == 0 { // a new machine
-		marked = recovery.VersionFor(r.export.Version, r.export.Time, time.Now())
+		marked = backup.VersionFor(r.export.Version, r.export.Time, time.Now())
 	}
 	return max(r.version, r.export.Version, marked, r.ask.above), nil
 }

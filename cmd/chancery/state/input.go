@@ -10,9 +10,9 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/sys"
-	"github.com/chancery-project/chancery/internal/state/exportfile"
+	"github.com/chancery-project/chancery/ca/backup"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // readInput reads an export from a file, from standard input, or from the pipe of a process substitution.
@@ -43,5 +43,5 @@ func readStream(ctx context.Context, in io.Reader) ([]byte, error) {
 			return nil, errors.New("standard input is a terminal; pipe the export into the command, or name its file")
 		}
 	}
-	return cli.Interruptible(ctx, func() ([]byte, error) { return exportfile.ReadExport(in) })
+	return cli.Interruptible(ctx, func() ([]byte, error) { return backup.ReadExport(in) })
 }

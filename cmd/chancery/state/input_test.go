@@ -17,8 +17,8 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
-	"github.com/chancery-project/chancery/internal/state/exportfile"
+	"github.com/chancery-project/chancery/ca/backup"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
@@ -26,7 +26,7 @@ func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 func TestImportReadsStandardInput(t *testing.T) {
 	s, exported := made(t)
 	plain := must(os.ReadFile(exported))
-	packed := must(exportfile.Compress(plain))
+	packed := must(backup.Compress(plain))
 	wide := must(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().Bytes(plain))
 	version := stateVersion(t, s.Place().Read)
 	for name, c := range map[string]struct {

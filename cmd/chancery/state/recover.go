@@ -14,18 +14,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/ca/backup"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
-	"github.com/chancery-project/chancery/internal/lib/sys"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/state/recovery"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/trust/endorsement"
 )
 
 // maxKeyFile limits a sealing key file.
@@ -34,7 +34,7 @@ const maxKeyFile = 64 << 10
 func recoverCommand() *cobra.Command {
 	var file, since, ticket string
 	var ask options
-	var theft recovery.Theft
+	var theft backup.Theft
 	cmd := &cobra.Command{
 		Use:   "recover -c FILE --since TIME [--ticket FILE] --as NAME --confirm TRUST-DOMAIN",
 		Short: "Replace the keys of a CA whose server was stolen", Args: cli.NoArgs,
@@ -73,7 +73,7 @@ func recoverCommand() *cobra.Command {
 	return cmd
 }
 
-func readTheft(t *recovery.Theft, since, ticket string) (err error) {
+func readTheft(t *backup.Theft, since, ticket string) (err error) {
 	if since == "" {
 		return errors.New("--since TIME is required: the earliest time at which the server may have been stolen. " +
 			"With all servers stopped, run `chancery state recover -c FILE --since TIME --ticket TICKET --as NAME " +
@@ -102,7 +102,7 @@ type recovering struct {
 
 // run replaces the state and the sealing key. The new key is on disk before the state needs it, and takes the
 // old one's place last, so a crash loses nothing.
-func (r recovering) run(ctx context.Context, t recovery.Theft, out io.Writer) error {
+func (r recovering) run(ctx context.Context, t backup.Theft, out io.Writer) error {
 	s := r.settings
 	if err := r.ask.check(s.TrustDomain); err != nil {
 		return err
@@ -128,7 +128,7 @@ func (r recovering) run(ctx context.Context, t recovery.Theft, out io.Writer) er
 		fmt.Fprintf(out, "%s\n%s\n", done, strings.Join(t.Resumed(r.inline), "\n"))
 		return s.WriteRoots(r.inline)
 	}
-	next, report, err := recovery.Recover(r.inline, r.version, t)
+	next, report, err := backup.Recover(r.inline, r.version, t)
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (r recovering) run(ctx context.Context, t recovery.Theft, out io.Writer) er
 }
 
 // openStolen reads the state, and completes t. It fails while servers use the store, except in a dry run.
-func (r recovering) openStolen(ctx context.Context, t *recovery.Theft) (err error) {
+func (r recovering) openStolen(ctx context.Context, t *backup.Theft) (err error) {
 	s := r.settings
 	r.sealer, err = keys.LoadSealer(s.State.SealingKey)
 	if err != nil {
@@ -184,7 +184,7 @@ func (r recovering) openStolen(ctx context.Context, t *recovery.Theft) (err erro
 
 func pendingKey(keyFile string) string { return keyFile + ".next" }
 
-func (r *restoring) writeRecovered(ctx context.Context, next *document.Document, t recovery.Theft, keyFile string) error {
+func (r *restoring) writeRecovered(ctx context.Context, next *document.Document, t backup.Theft, keyFile string) error {
 	sealer, err := keys.ParseSealer(t.SealingKey, "")
 	if err != nil {
 		return err

@@ -12,13 +12,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/ca/backup"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/state/recovery"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // importReport describes what an import does and what it loses. It is the output of `state import -o json`.
@@ -95,14 +95,14 @@ func (r *restoring) report(
 // server's audit log. It taints the authorities of next that the log shows to be compromised.
 func (r *restoring) listLosses(ctx context.Context, report *importReport, next *document.Document) {
 	for _, stored := range r.replaced() {
-		for _, loss := range recovery.Losses(stored, r.from, next, time.Now()) {
+		for _, loss := range backup.Losses(stored, r.from, next, time.Now()) {
 			report.Lost = append(report.Lost, loss.Text)
 		}
-		if !stored.Partial && recovery.Compare(stored.Document, r.from) == recovery.Later {
+		if !stored.Partial && backup.Compare(stored.Document, r.from) == backup.Later {
 			return
 		}
 	}
-	logged, err := recovery.Logged(ctx, r.settings.AuditLog, r.export.Time, next)
+	logged, err := backup.Logged(ctx, r.settings.AuditLog, r.export.Time, next)
 	listed := slices.Sorted(slices.Values(report.Lost))
 	for _, what := range logged {
 		if _, found := slices.BinarySearch(listed, what); !found {
@@ -127,16 +127,16 @@ func (r *restoring) lacksLog(own *document.LogState) bool {
 
 func (r *restoring) printReport(out io.Writer, report *importReport) {
 	say := func(format string, args ...any) {
-		fmt.Fprintln(out, process.Printable(checkup.OneLine(fmt.Sprintf(format, args...))))
+		fmt.Fprintln(out, process.Printable(health.OneLine(fmt.Sprintf(format, args...))))
 	}
 	e := r.export
 	say("Export of %s: version %d, created %s by replica %s (%s ago).",
 		strings.Join(e.TrustDomains, ", "), e.Version, e.Time.Format(time.RFC3339), e.Replica,
-		checkup.Span(max(0, time.Since(e.Time))))
+		health.Span(max(0, time.Since(e.Time))))
 	for _, name := range slices.Sorted(maps.Keys(r.from.Domains)) {
 		state := r.from.Domains[name]
-		say("  trust domain %s: %s, %s", name, human.Count(len(state.Authorities), "authority"),
-			human.Count(len(state.Revocations), "revocation"))
+		say("  trust domain %s: %s, %s", name, text.Count(len(state.Authorities), "authority"),
+			text.Count(len(state.Revocations), "revocation"))
 		for i := range state.Authorities {
 			a := &state.Authorities[i]
 			if cert, err := a.X509(); err == nil && a.State != document.StateRetiring {

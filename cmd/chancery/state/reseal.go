@@ -8,13 +8,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
 func resealCommand() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use: "reseal -c FILE|--admin ADDRESS", Short: "Re-encrypt the state with a new sealing key", Args: cli.NoArgs,
 		Long: "Makes the running server seal the state with the first key in the sealing key file. After it " +

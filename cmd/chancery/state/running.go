@@ -10,20 +10,20 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
 // askServer fails if a local server is running.
 func (r *restoring) askServer(ctx context.Context) error {
 	socket := r.settings.AdminSocket()
-	if err := adminclient.Probe(ctx, socket); err == nil {
+	if err := client.Probe(ctx, socket); err == nil {
 		return fmt.Errorf("a server is running on %s: stop it and all others that use this store", socket)
-	} else if !errors.Is(err, adminclient.ErrDown) {
+	} else if !errors.Is(err, client.ErrDown) {
 		return fmt.Errorf("cannot determine whether a local server is running: %w", err)
 	}
 	return nil
@@ -33,10 +33,10 @@ func (r *restoring) askServer(ctx context.Context) error {
 // only copy of the changes since the export.
 func (r *restoring) readServer(ctx context.Context) error {
 	socket := r.settings.AdminSocket()
-	if adminclient.Probe(ctx, socket) != nil {
+	if client.Probe(ctx, socket) != nil {
 		return nil
 	}
-	err := adminclient.With(ctx, socket, time.Minute, func(ctx context.Context, c chanceryv1.AdminClient) error {
+	err := client.With(ctx, socket, time.Minute, func(ctx context.Context, c chanceryv1.AdminClient) error {
 		resp, err := c.ExportState(ctx, new(chanceryv1.ExportStateRequest))
 		if err == nil {
 			_, r.running, err = document.OpenExport(resp.GetExport(), r.sealer)
@@ -53,7 +53,7 @@ func (r *restoring) readServer(ctx context.Context) error {
 // readBoard fails if a replica has recently written its status record, other than to say that it stops. If a wrong
 // clock hides that, the lease still shows whether a replica leads.
 func (r *restoring) readBoard(ctx context.Context) error {
-	b := board.Open(board.Config{
+	b := statusrecord.Open(statusrecord.Config{
 		Store: r.store, Sealer: r.sealer, Domain: r.settings.Domain(), Replica: "state-import",
 		Logger: slog.New(slog.DiscardHandler),
 	})
@@ -61,7 +61,7 @@ func (r *restoring) readBoard(ctx context.Context) error {
 		return err
 	}
 	for _, n := range b.Others() {
-		ofClosedLog := strings.HasSuffix(n.Replica, board.HeirName("", n.LogID)) // no process writes that record
+		ofClosedLog := strings.HasSuffix(n.Replica, statusrecord.HeirName("", n.LogID)) // no process writes that record
 		stopped := ofClosedLog || slices.Contains(r.ask.stopped, n.Replica)
 		if left := n.RunsFor(time.Now()); left > 0 && !stopped {
 			return fmt.Errorf(

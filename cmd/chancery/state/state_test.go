@@ -13,16 +13,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/ca/backup"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/durable/durabletest"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
-	"github.com/chancery-project/chancery/internal/adminapi/access"
-	"github.com/chancery-project/chancery/internal/server"
-	"github.com/chancery-project/chancery/internal/state/recovery"
+	"github.com/chancery-project/chancery/internal/durable/durabletest"
+	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -499,8 +499,8 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	b := board.Open(board.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1", Logger: slog.New(slog.DiscardHandler)})
-	b.Own(func(n *board.Note) { n.LogID = st.Document.Logs[0].ID })
+	b := statusrecord.Open(statusrecord.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1", Logger: slog.New(slog.DiscardHandler)})
+	b.Own(func(n *statusrecord.Note) { n.LogID = st.Document.Logs[0].ID })
 	if err := b.Write(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -573,8 +573,8 @@ func TestTwoImportsAtOnce(t *testing.T) {
 			st := stored(t, s)
 			var least, most uint64 // the epoch before the first import
 			if empty {
-				least = recovery.VersionAt(began) >> 32
-				most = recovery.VersionAt(time.Now()) >> 32
+				least = backup.VersionAt(began) >> 32
+				most = backup.VersionAt(time.Now()) >> 32
 			}
 			if before := st.Document.Version>>32 - uint64(won); before < least || before > most || st.Document.Imported == nil {
 				t.Errorf("after %d imports the store has version %d", won, st.Document.Version)

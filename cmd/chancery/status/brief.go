@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/checkup"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // shortID is how many characters of a key ID the brief summary shows, as the console does.
@@ -14,15 +14,15 @@ const shortID = 12
 
 // brief prints at most ten rows, whatever the size of the installation. It omits no problem, because every failure
 // in a state is also a finding or is listed as unknown.
-func (w summary) brief(s *checkup.State) {
+func (w summary) brief(s *health.State) {
 	if answers := w.answers(); answers != "" {
 		w.row("replicas", "%s", answers)
 	} else {
 		w.server(s)
 	}
 	w.row("trust domain", "%s", s.TrustDomain)
-	for _, kind := range []string{checkup.KindRoot, checkup.KindIssuer} {
-		inUse := func(c checkup.Certificate) bool { return c.Kind == kind && c.InUse }
+	for _, kind := range []string{health.KindRoot, health.KindIssuer} {
+		inUse := func(c health.Certificate) bool { return c.Kind == kind && c.InUse }
 		if i := slices.IndexFunc(s.Certs, inUse); i >= 0 {
 			c := &s.Certs[i]
 			w.row(kind, "%s, %s", text.Clip(c.ID, shortID), expiry(c))
@@ -40,16 +40,16 @@ func (w summary) brief(s *checkup.State) {
 }
 
 // period names the time that the hourly counts cover.
-func (w summary) period(s *checkup.State) string {
+func (w summary) period(s *health.State) string {
 	if w.all != nil && w.all.Period != "" {
 		return w.all.Period
 	}
-	return adminstatus.Period(s)
+	return status.Period(s)
 }
 
-func expiry(c *checkup.Certificate) string {
+func expiry(c *health.Certificate) string {
 	if c.SecondsLeft < 0 {
 		return "EXPIRED " + text.Time(c.NotAfter)
 	}
-	return "expires " + text.Time(c.NotAfter) + ", " + checkup.Span(time.Duration(c.SecondsLeft)*time.Second) + " left"
+	return "expires " + text.Time(c.NotAfter) + ", " + health.Span(time.Duration(c.SecondsLeft)*time.Second) + " left"
 }

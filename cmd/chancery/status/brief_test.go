@@ -5,41 +5,41 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/checkup"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/health"
 )
 
 // largeReport is a healthy installation with something for every row of the verbose summary.
 func largeReport() *Report {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
-	certificate := func(kind, id string, inUse bool, left time.Duration) checkup.Certificate {
-		return checkup.Certificate{
+	certificate := func(kind, id string, inUse bool, left time.Duration) health.Certificate {
+		return health.Certificate{
 			Kind: kind, ID: strings.Repeat(id, 40), InUse: inUse, NotAfter: now.Add(left), SecondsLeft: int64(left.Seconds()),
 		}
 	}
 	r := NewReport(nil)
-	r.CA = &checkup.State{
+	r.CA = &health.State{
 		Time: now, Running: true, Started: &now, TrustDomain: "cluster.local",
-		Certs: []checkup.Certificate{
+		Certs: []health.Certificate{
 			certificate("root", "0", false, time.Hour), certificate("root", "a", true, 365*24*time.Hour),
 			certificate("intermediate", "b", true, 90*24*time.Hour), certificate("issuer", "c", true, 36*time.Hour),
 		},
-		Requests: &checkup.Requests{Issued: checkup.Count{Hour: 900}, Refused: checkup.Count{Hour: 2}},
-		Store:    &checkup.Store{Replica: "ca-0", Replicas: []checkup.Replica{{Name: "ca-0"}, {Name: "ca-1"}}},
-		Clusters: []checkup.Cluster{{Name: "east"}, {Name: "west"}}, Policies: &checkup.Policies{Objects: 1},
-		Federation: []checkup.Federated{{TrustDomain: "b.example", Since: &now, Roots: 1}},
-		Storage:    &checkup.Storage{Retention: "168h0m0s", Disks: []checkup.Disk{{Path: "/d", FreeBytes: 73498 << 20}}},
+		Requests: &health.Requests{Issued: health.Count{Hour: 900}, Refused: health.Count{Hour: 2}},
+		Store:    &health.Store{Replica: "ca-0", Replicas: []health.Replica{{Name: "ca-0"}, {Name: "ca-1"}}},
+		Clusters: []health.Cluster{{Name: "east"}, {Name: "west"}}, Policies: &health.Policies{Objects: 1},
+		Federation: []health.Federated{{TrustDomain: "b.example", Since: &now, Roots: 1}},
+		Storage:    &health.Storage{Retention: "168h0m0s", Disks: []health.Disk{{Path: "/d", FreeBytes: 73498 << 20}}},
 	}
-	r.Installation = &adminstatus.Installation{
-		Replicas: []adminstatus.ReplicaSummary{{Name: "ca-0", Answered: true}, {Name: "ca-1", Answered: true}},
-		Agents:   adminstatus.AgentSummary{Connected: 3, UpToDate: 3, Complete: true, Nodes: 3, NodesConnected: 3},
-		Presence: map[string]adminstatus.Presence{
+	r.Installation = &status.Installation{
+		Replicas: []status.ReplicaSummary{{Name: "ca-0", Answered: true}, {Name: "ca-1", Answered: true}},
+		Agents:   status.AgentSummary{Connected: 3, UpToDate: 3, Complete: true, Nodes: 3, NodesConnected: 3},
+		Presence: map[string]status.Presence{
 			"nodes": {Answering: 3, Expected: 3}, "machines": {Answering: 1, Expected: 2}, "peers": {Answering: 1, Expected: 1},
 		},
-		Releases: adminstatus.Releases{
-			Servers: adminstatus.ReleaseCounts{"0.8.0": 2}, Agents: adminstatus.ReleaseCounts{"0.8.0": 2, "devel": 1},
+		Releases: status.Releases{
+			Servers: status.ReleaseCounts{"0.8.0": 2}, Agents: status.ReleaseCounts{"0.8.0": 2, "devel": 1},
 		},
-		AbsentMachines: []adminstatus.AbsentMachine{{Name: "ci-7", LastSeen: now, Transient: true}},
+		AbsentMachines: []status.AbsentMachine{{Name: "ci-7", LastSeen: now, Transient: true}},
 	}
 	return r
 }
@@ -68,7 +68,7 @@ requests         900 issued and 2 refused since the start 0 s ago
 func TestBriefStatusShowsEveryProblem(t *testing.T) {
 	r := largeReport()
 	r.CA.Certs[3].SecondsLeft = -1
-	r.Findings = []checkup.Finding{checkup.Found("key.failed", checkup.Critical, "key", "cannot sign")}
+	r.Findings = []health.Finding{health.Found("key.failed", health.Critical, "key", "cannot sign")}
 	r.Unknown = []string{"the nodes of cluster west"}
 	var out strings.Builder
 	r.printBrief(&out)

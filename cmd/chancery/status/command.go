@@ -14,10 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -30,7 +30,7 @@ var hostPort = regexp.MustCompile(`^[^/]*:\d+$`)
 
 // Command returns `chancery status`.
 func Command() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	var verbose bool
 	cmd := o.AddTo(&cobra.Command{
 		Use: "status -c FILE|--admin ADDRESS", Short: "Show the health of the servers and their agents",
@@ -60,13 +60,13 @@ func run(ctx context.Context, socket, again, format string, verbose bool, out io
 		return &cli.ExitError{Code: 3, Err: fmt.Errorf("status: --admin %s has no scheme; "+
 			"write --admin tls://%[1]s, with the port of adminListen, or the path of the admin socket", socket)}
 	}
-	survey, err := adminstatus.Survey(ctx, socket, nil)
-	if errors.Is(err, adminstatus.ErrScoped) {
+	survey, err := status.Survey(ctx, socket, nil)
+	if errors.Is(err, status.ErrScoped) {
 		return runScoped(ctx, socket, format, out)
 	}
 	r := (*Report)(survey)
-	if f, ok := adminstatus.FindingOf(err, socket); ok {
-		r = NewReport([]checkup.Finding{f})
+	if f, ok := status.FindingOf(err, socket); ok {
+		r = NewReport([]health.Finding{f})
 	} else if err != nil {
 		return fmt.Errorf("status: %w", err)
 	}

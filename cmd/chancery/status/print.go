@@ -9,24 +9,23 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // summary prints labeled rows with aligned values. Every row has its label, so that the output can be filtered.
 type summary struct {
 	out io.Writer
-	all *adminstatus.Installation // nil if only one server's state is known
+	all *status.Installation // nil if only one server's state is known
 }
 
 func (w summary) row(label, format string, args ...any) {
-	cli.Row(w.out, fmt.Sprintf("%-16s ", label), checkup.OneLine(fmt.Sprintf(format, args...)))
+	cli.Row(w.out, fmt.Sprintf("%-16s ", label), health.OneLine(fmt.Sprintf(format, args...)))
 }
 
-func (w summary) print(s *checkup.State) {
+func (w summary) print(s *health.State) {
 	w.server(s)
 	w.replicas(s)
 	w.row("trust domain", "%s", s.TrustDomain)
@@ -56,10 +55,10 @@ func (w summary) print(s *checkup.State) {
 		w.store(s.Time, s.Store)
 	}
 	if a := s.AuditLog; a != nil {
-		w.row("audit log", "%s, %s%s", a.Path, human.Bytes(a.Bytes), orError(a.Error))
+		w.row("audit log", "%s, %s%s", a.Path, text.Bytes(a.Bytes), orError(a.Error))
 	}
 	if l := s.IssuanceLog; l != nil {
-		w.row("issuance log", "%s, %s, checkpoint of %d signed %s%s%s", l.Dir, human.Count(l.Size, "entry"),
+		w.row("issuance log", "%s, %s, checkpoint of %d signed %s%s%s", l.Dir, text.Count(l.Size, "entry"),
 			l.Covered, ago(s.Time, l.Checkpoint), orError(l.Error), orError(l.CheckpointError))
 	}
 	if s.Storage != nil {
@@ -68,7 +67,7 @@ func (w summary) print(s *checkup.State) {
 	w.capacity(s.Capacity)
 }
 
-func (w summary) server(s *checkup.State) {
+func (w summary) server(s *health.State) {
 	switch {
 	case !s.Running:
 		w.row("server", "not queried; this is the stored state")
@@ -80,7 +79,7 @@ func (w summary) server(s *checkup.State) {
 }
 
 // rotation summarizes a rotation; `chancery rotate status` has the details.
-func (w summary) rotation(now time.Time, r *checkup.Rotation) {
+func (w summary) rotation(now time.Time, r *health.Rotation) {
 	line := fmt.Sprintf("%s, started %s, in phase %s since %s",
 		strings.TrimPrefix(r.Name(), "rotation "), ago(now, &r.Started), r.Phase, text.Time(r.Since))
 	if r.Back {
@@ -101,9 +100,9 @@ func (w summary) rotation(now time.Time, r *checkup.Rotation) {
 	w.row("rotation", "%s%s", line, orError(r.Trouble))
 }
 
-func (w summary) certificates(s *checkup.State) {
-	name := func(c checkup.Certificate) string {
-		if c.Kind == checkup.KindServer {
+func (w summary) certificates(s *health.State) {
+	name := func(c health.Certificate) string {
+		if c.Kind == health.KindServer {
 			return c.Subject
 		}
 		return c.ID
@@ -124,19 +123,19 @@ func (w summary) certificates(s *checkup.State) {
 		}
 		w.row("certificate", "%-*s  %-*s  %-*s  expires %s, %s left (%.0f %%)%s",
 			kindWidth, c.Kind, stateWidth, c.State, nameWidth, name(c), text.Time(c.NotAfter),
-			checkup.Span(time.Duration(c.SecondsLeft)*time.Second), 100*c.ShareLeft, notes)
+			health.Span(time.Duration(c.SecondsLeft)*time.Second), 100*c.ShareLeft, notes)
 	}
 	w.row("issuer", "renewed by: %s", s.RenewedBy)
 	if d := s.Document; d != nil && d.Requested != nil {
 		next := "waiting for `chancery authority import`"
-		if s.RenewedBy == checkup.RenewedByParent {
+		if s.RenewedBy == health.RenewedByParent {
 			next = "the parent has not signed it yet"
 		}
 		w.row("issuer", "requested %s; %s", ago(s.Time, d.Requested), next)
 	}
 }
 
-func (w summary) keys(s *checkup.State) {
+func (w summary) keys(s *health.State) {
 	for _, k := range s.Keys {
 		var health string
 		switch {
@@ -154,33 +153,33 @@ func (w summary) keys(s *checkup.State) {
 	}
 }
 
-func (w summary) crls(now time.Time, c *checkup.CRLs) {
+func (w summary) crls(now time.Time, c *health.CRLs) {
 	next := "none"
 	if c.Ends != nil && len(c.Off) == 0 {
-		next = fmt.Sprintf("next update %s (%s left)", text.Time(*c.Ends), checkup.Span(c.Ends.Sub(now)))
+		next = fmt.Sprintf("next update %s (%s left)", text.Time(*c.Ends), health.Span(c.Ends.Sub(now)))
 	}
-	w.row("revocations", "%d, covering %s", c.Revocations, human.Count(c.Certificates, "certificate"))
+	w.row("revocations", "%d, covering %s", c.Revocations, text.Count(c.Certificates, "certificate"))
 	w.row("CRLs", "%s%s", next, orError(c.Error))
 }
 
 // federation summarizes the federated trust domains; `chancery trust list` has the details.
-func (w summary) federation(s *checkup.State) {
+func (w summary) federation(s *health.State) {
 	for _, f := range s.Federation {
 		bundle := "no bundle yet"
 		if f.Since != nil {
-			bundle = fmt.Sprintf("%s, bundle accepted %s", human.Count(f.Roots, "root"), ago(s.Time, f.Since))
+			bundle = fmt.Sprintf("%s, bundle accepted %s", text.Count(f.Roots, "root"), ago(s.Time, f.Since))
 		}
 		w.row("federation", "%s, %s%s", f.TrustDomain, bundle, orError(f.Error))
 	}
 	if f := s.SPIRE; f != nil {
-		w.row("SPIRE", "followed, %s, %s", human.Count(f.Roots, "root"), human.Count(f.JWTKeys, "JWT key"))
+		w.row("SPIRE", "followed, %s, %s", text.Count(f.Roots, "root"), text.Count(f.JWTKeys, "JWT key"))
 	}
 	if e := s.BundleEndpoint; e != nil {
 		w.row("bundle endpoint", "%s%s", e.Listen, orError(e.Error))
 	}
 }
 
-func (w summary) clusters(s *checkup.State) {
+func (w summary) clusters(s *health.State) {
 	for _, c := range s.Clusters {
 		if c.NotReady == "" {
 			w.row("cluster", "%s ready", c.Name)
@@ -190,7 +189,7 @@ func (w summary) clusters(s *checkup.State) {
 	}
 	if p := s.Policies; p != nil {
 		w.row("policies", "%s, %d invalid, rejected by the proxies of %s%s",
-			human.Count(p.Objects, "object"), p.Invalid, human.Count(p.Rejected, "workload"), orError(p.Error))
+			text.Count(p.Objects, "object"), p.Invalid, text.Count(p.Rejected, "workload"), orError(p.Error))
 	}
 	k := s.Kubernetes
 	parts := [][2]string{{"signing", k.Signing}, {"publishing", k.Publishing}, {"secure naming", k.Naming}}
@@ -201,7 +200,7 @@ func (w summary) clusters(s *checkup.State) {
 	}
 }
 
-func (w summary) document(s *checkup.State) {
+func (w summary) document(s *health.State) {
 	d := s.Document
 	w.row("document", "version %d, bundle generation %d", d.Version, d.Generation)
 	if d.BundleKey != "" {
@@ -216,7 +215,7 @@ func (w summary) document(s *checkup.State) {
 }
 
 // store prints the store and the replicas that share it.
-func (w summary) store(now time.Time, st *checkup.Store) {
+func (w summary) store(now time.Time, st *health.Store) {
 	confirmed := "confirmed " + ago(now, st.Confirmed)
 	if st.Confirmed == nil {
 		confirmed = "not confirmed yet"
@@ -225,7 +224,7 @@ func (w summary) store(now time.Time, st *checkup.Store) {
 	if st.Imported != nil {
 		w.row("store", "restored from an export %s, by %s", ago(now, st.Imported), st.By)
 	}
-	if st.Kind == checkup.StoreSQLite && len(st.Replicas) < 2 {
+	if st.Kind == health.StoreSQLite && len(st.Replicas) < 2 {
 		return
 	}
 	for i := range st.Replicas {
@@ -234,14 +233,14 @@ func (w summary) store(now time.Time, st *checkup.Store) {
 }
 
 // ReplicaLine describes a replica in one line.
-func ReplicaLine(now time.Time, r *checkup.Replica) string {
+func ReplicaLine(now time.Time, r *health.Replica) string {
 	return "replica " + describeReplica(now, r)
 }
 
-func describeReplica(now time.Time, r *checkup.Replica) string {
+func describeReplica(now time.Time, r *health.Replica) string {
 	parts := []string{r.Name, fmt.Sprintf("log %d", r.LogID)}
 	if r.LogSize != nil {
-		parts[1] += " with " + human.Count(*r.LogSize, "entry")
+		parts[1] += " with " + text.Count(*r.LogSize, "entry")
 	}
 	switch {
 	case r.Own:
@@ -274,8 +273,8 @@ func releaseClause(releases string) string {
 	return "; release " + releases
 }
 
-func countOf(period string, c checkup.Count) string {
-	if !strings.HasPrefix(period, adminstatus.WholeHour) {
+func countOf(period string, c health.Count) string {
+	if !strings.HasPrefix(period, status.WholeHour) {
 		return fmt.Sprintf("%d in the last minute, %d %s", c.Minute, c.Total, period)
 	}
 	return fmt.Sprintf("%d in the last minute, %d %s, %d since startup", c.Minute, c.Hour, period, c.Total)
@@ -292,5 +291,5 @@ func ago(now time.Time, t *time.Time) string {
 	if t == nil {
 		return "at an unknown time"
 	}
-	return checkup.Span(max(0, now.Sub(*t))) + " ago" // a check can run just after now was recorded
+	return health.Span(max(0, now.Sub(*t))) + " ago" // a check can run just after now was recorded
 }

@@ -4,14 +4,14 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // replicas says how many replicas answered, and whose state the other rows show.
-func (w summary) replicas(s *checkup.State) {
+func (w summary) replicas(s *health.State) {
 	if answers := w.answers(); answers != "" && s.Store != nil {
 		w.row("replicas", "%s; keys, logs and disks below are those of %s", answers, s.Store.Replica)
 	}
@@ -37,7 +37,7 @@ func (w summary) answers() string {
 }
 
 // requests returns the requests of all replicas that answered, and a clause that names the others.
-func (w summary) requests(s *checkup.State) (_ *checkup.Requests, without string) {
+func (w summary) requests(s *health.State) (_ *health.Requests, without string) {
 	if w.all == nil || w.all.Requests == nil {
 		return s.Requests, ""
 	}
@@ -54,7 +54,7 @@ func (w summary) requests(s *checkup.State) (_ *checkup.Requests, without string
 }
 
 // answerOf returns what a replica's own answer adds to its status record.
-func (w summary) answerOf(r *checkup.Replica) (more string) {
+func (w summary) answerOf(r *health.Replica) (more string) {
 	if w.all == nil || r.DeclaredDead != nil {
 		return ""
 	}
@@ -66,32 +66,32 @@ func (w summary) answerOf(r *checkup.Replica) (more string) {
 		case x.NotReady != "":
 			return ", NOT READY" + releaseClause(x.Release)
 		case x.Agents != nil:
-			return ", ready, " + human.Count(*x.Agents, "agent") + releaseClause(x.Release)
+			return ", ready, " + text.Count(*x.Agents, "agent") + releaseClause(x.Release)
 		}
 	}
 	return ""
 }
 
 // hierarchy prints a cluster's parent, and a parent's clusters, at most limit of them.
-func (w summary) hierarchy(s *checkup.State, limit int) {
+func (w summary) hierarchy(s *health.State, limit int) {
 	if w.all != nil && w.all.Parent != nil {
 		w.row("parent", "%s", w.all.Parent.Summary(s.Time))
 	}
 	if w.all == nil || len(w.all.Clusters) == 0 {
 		return
 	}
-	counts := adminstatus.CountClusters(w.all.Clusters)
-	if p, ok := w.all.Presence[adminstatus.Clusters]; ok {
+	counts := status.CountClusters(w.all.Clusters)
+	if p, ok := w.all.Presence[status.Clusters]; ok {
 		counts += "; " + p.String() + " in contact"
 	}
-	w.row("downstream", "%s: %s", human.Count(len(w.all.Clusters), "cluster"), counts)
+	w.row("downstream", "%s: %s", text.Count(len(w.all.Clusters), "cluster"), counts)
 	fmt.Fprintln(w.out)
-	for _, line := range adminstatus.ClusterTable(w.all.Clusters, limit, s.Time) {
+	for _, line := range status.ClusterTable(w.all.Clusters, limit, s.Time) {
 		_ = cli.PrintWrapped(w.out, line, 4)
 	}
 }
 
-func (w summary) agents(s *checkup.State) {
+func (w summary) agents(s *health.State) {
 	if w.all == nil {
 		if c := s.CRLs; c != nil {
 			w.row("agents", "%d connected, %d with the latest roots and CRLs", c.Agents, c.Acknowledged)
@@ -109,12 +109,12 @@ func (w summary) agents(s *checkup.State) {
 	}
 	w.row("agents", "%d connected, %d with the latest roots and CRLs%s%s%s", a.Connected, a.UpToDate, note, partial,
 		releaseClause(w.all.Releases.Agents.String()))
-	for _, kind := range []string{adminstatus.Nodes, adminstatus.Machines} {
+	for _, kind := range []string{status.Nodes, status.Machines} {
 		if p, ok := w.all.Presence[kind]; ok {
 			w.row(kind, "%s connected%s", p, partial)
 		}
 	}
-	if p, ok := w.all.Presence[adminstatus.Peers]; ok {
+	if p, ok := w.all.Presence[status.Peers]; ok {
 		w.row("federated peers", "%s answered", p)
 	}
 }

@@ -11,29 +11,27 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/api/jwtv1"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	"github.com/chancery-project/chancery/internal/api/spirev1"
-	"github.com/chancery-project/chancery/internal/health"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/health"
 )
 
 // fakeReplica reports only the problems that it is given.
 type fakeReplica struct {
 	chanceryv1.UnimplementedAdminServer
-	operatorv1.UnimplementedOperatorServer
-	jwtv1.UnimplementedJWTKeysServer
-	spirev1.UnimplementedSPIREServer
+	adminv1.UnimplementedOperatorServer
+	adminv1.UnimplementedJWTKeysServer
+	adminv1.UnimplementedSPIREServer
 	name, release string
 	problems      []*health.Result
 }
 
 func (r *fakeReplica) DescribeServer(
-	context.Context, *operatorv1.DescribeServerRequest,
-) (*operatorv1.ServerDescription, error) {
-	return &operatorv1.ServerDescription{Replica: r.name, Release: r.release}, nil
+	context.Context, *adminv1.DescribeServerRequest,
+) (*adminv1.ServerDescription, error) {
+	return &adminv1.ServerDescription{Replica: r.name, Release: r.release}, nil
 }
 
 func (r *fakeReplica) GetStatus(context.Context, *chanceryv1.GetStatusRequest) (*chanceryv1.GetStatusResponse, error) {
@@ -44,17 +42,17 @@ func (r *fakeReplica) GetStatus(context.Context, *chanceryv1.GetStatusRequest) (
 	}, nil
 }
 
-func (*fakeReplica) ListJWTKeys(context.Context, *jwtv1.ListJWTKeysRequest) (*jwtv1.JWTKeyList, error) {
-	return new(jwtv1.JWTKeyList), nil
+func (*fakeReplica) ListJWTKeys(context.Context, *adminv1.ListJWTKeysRequest) (*adminv1.JWTKeyList, error) {
+	return new(adminv1.JWTKeyList), nil
 }
 
-func (*fakeReplica) GetFollowed(context.Context, *spirev1.GetFollowedRequest) (*spirev1.FollowedStatus, error) {
-	return new(spirev1.FollowedStatus), nil
+func (*fakeReplica) GetFollowed(context.Context, *adminv1.GetFollowedRequest) (*adminv1.FollowedStatus, error) {
+	return new(adminv1.FollowedStatus), nil
 }
 
 // statusOf runs the command against the replicas, and returns its exit code and all its output.
 func statusOf(t *testing.T, replicas ...*fakeReplica) (code int, output string) {
-	var targets []adminclient.Target
+	var targets []client.Target
 	for _, r := range replicas {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -62,16 +60,16 @@ func statusOf(t *testing.T, replicas ...*fakeReplica) (code int, output string) 
 		}
 		g := grpc.NewServer()
 		chanceryv1.RegisterAdminServer(g, r)
-		operatorv1.RegisterOperatorServer(g, r)
-		jwtv1.RegisterJWTKeysServer(g, r)
-		spirev1.RegisterSPIREServer(g, r)
+		adminv1.RegisterOperatorServer(g, r)
+		adminv1.RegisterJWTKeysServer(g, r)
+		adminv1.RegisterSPIREServer(g, r)
 		go g.Serve(l)
 		t.Cleanup(g.Stop)
-		targets = append(targets, adminclient.Target{Name: r.name, Dial: func(context.Context) (*adminclient.Conn, error) {
-			return adminclient.NewConn(r.name, l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		targets = append(targets, client.Target{Name: r.name, Dial: func(context.Context) (*client.Conn, error) {
+			return client.NewConn(r.name, l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 		}})
 	}
-	adminclient.Register("replicas", func(context.Context, string) ([]adminclient.Target, error) { return targets, nil })
+	client.Register("replicas", func(context.Context, string) ([]client.Target, error) { return targets, nil })
 	var out strings.Builder
 	err := run(t.Context(), "replicas://all", "", "json", false, &out)
 	if exit, ok := errors.AsType[*cli.ExitError](err); ok {

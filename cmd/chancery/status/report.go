@@ -5,26 +5,26 @@ import (
 	"io"
 	"math"
 
-	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Report is the result of status or doctor, with the methods that print it.
-type Report adminstatus.Report
+type Report status.Report
 
 // NewReport sorts the findings, the worst first.
-func NewReport(findings []checkup.Finding) *Report { return (*Report)(adminstatus.NewReport(findings)) }
+func NewReport(findings []health.Finding) *Report { return (*Report)(status.NewReport(findings)) }
 
 // Err returns an error with the exit code of the worst finding, or nil if the severity is OK.
 func (r *Report) Err(command string) error {
-	if r.Severity == checkup.OK {
+	if r.Severity == health.OK {
 		return nil
 	}
 	return &cli.ExitError{Code: r.Severity.ExitCode(), Err: fmt.Errorf("%s: %d critical, %s", command,
-		checkup.CountOf(r.Findings, checkup.Critical),
-		human.Count(checkup.CountOf(r.Findings, checkup.Warning), "warning"))}
+		health.CountOf(r.Findings, health.Critical),
+		text.Count(health.CountOf(r.Findings, health.Warning), "warning"))}
 }
 
 // PrintSummary prints the problems, and then the full state of the server if it is known.
@@ -43,7 +43,7 @@ func (r *Report) printBrief(out io.Writer) {
 	if r.CA != nil {
 		fmt.Fprintln(out)
 		summary{out, r.Installation}.brief(r.CA)
-		summary{out, r.Installation}.hierarchy(r.CA, adminstatus.BriefClusters)
+		summary{out, r.Installation}.hierarchy(r.CA, status.BriefClusters)
 	}
 }
 
@@ -55,7 +55,7 @@ func (r *Report) PrintProblems(out io.Writer) {
 	case len(r.Unknown) > 0:
 		fmt.Fprintln(out, cli.Paint(out, "unknown", "No findings so far, but not everything could be checked."))
 	default:
-		fmt.Fprintln(out, cli.Paint(out, checkup.OK, "No problems found."))
+		fmt.Fprintln(out, cli.Paint(out, health.OK, "No problems found."))
 	}
 	r.PrintFindings(out)
 	for _, what := range r.Unknown {

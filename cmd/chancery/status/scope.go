@@ -6,17 +6,17 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/admin/why"
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/diagnose/why"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
 // runScoped prints the status of the caller's scopes.
 func runScoped(ctx context.Context, address, format string, out io.Writer) error {
-	replicas, err := adminclient.DialReplicas(ctx, address)
+	replicas, err := client.DialReplicas(ctx, address)
 	if err != nil {
 		return fmt.Errorf("status: %w", err)
 	}
@@ -25,7 +25,7 @@ func runScoped(ctx context.Context, address, format string, out io.Writer) error
 	if err != nil {
 		return fmt.Errorf("status: %w", err)
 	}
-	var findings []checkup.Finding
+	var findings []health.Finding
 	var programs []string
 	for _, w := range workloads {
 		if w.Verdict == why.Incomplete {
@@ -33,7 +33,7 @@ func runScoped(ctx context.Context, address, format string, out io.Writer) error
 		}
 		for _, c := range w.Checks {
 			if c.Status == why.Problem {
-				f := checkup.Found("scope.unhealthy", checkup.Warning, w.Subject, "has a problem: %s", c.Text)
+				f := health.Found("scope.unhealthy", health.Warning, w.Subject, "has a problem: %s", c.Text)
 				f.Remedy = cmp.Or(c.Fix, f.Remedy)
 				findings = append(findings, f)
 			} else if c.Name == "program" || c.Name == "rotation" {
@@ -42,7 +42,7 @@ func runScoped(ctx context.Context, address, format string, out io.Writer) error
 		}
 	}
 	r := NewReport(findings)
-	(*adminstatus.Report)(r).AddUnknown(unknown...)
+	(*status.Report)(r).AddUnknown(unknown...)
 	if format == "json" {
 		err = process.WriteJSON(out, struct {
 			*Report

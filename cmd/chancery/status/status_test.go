@@ -19,12 +19,12 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // shortDir returns a temporary directory whose path is short enough for a Unix socket.
@@ -42,7 +42,7 @@ func shortDir(t *testing.T) string {
 // hangs, and one that has no admin service.
 func TestServersThatDoNotAnswer(t *testing.T) {
 	socket := filepath.Join(shortDir(t), "admin.sock")
-	if _, err := adminstatus.Survey(t.Context(), socket, nil); !errors.Is(err, adminstatus.ErrDown) {
+	if _, err := status.Survey(t.Context(), socket, nil); !errors.Is(err, status.ErrDown) {
 		t.Errorf("no socket: %v", err)
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket})
@@ -52,15 +52,15 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 	l.SetUnlinkOnClose(false)
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	_, err = adminstatus.Survey(ctx, socket, nil)
-	if !errors.Is(err, adminstatus.ErrSilent) {
+	_, err = status.Survey(ctx, socket, nil)
+	if !errors.Is(err, status.ErrSilent) {
 		t.Errorf("a server that hangs: %v", err)
 	}
-	if f, ok := adminstatus.FindingOf(err, socket); !ok || f.ID != "server.silent" || f.Severity != checkup.Critical {
+	if f, ok := status.FindingOf(err, socket); !ok || f.ID != "server.silent" || f.Severity != health.Critical {
 		t.Errorf("found as %+v", f)
 	}
 	l.Close()
-	if _, err := adminstatus.Survey(t.Context(), socket, nil); !errors.Is(err, adminstatus.ErrDown) {
+	if _, err := status.Survey(t.Context(), socket, nil); !errors.Is(err, status.ErrDown) {
 		t.Errorf("a socket that a crash left: %v", err)
 	}
 	var out bytes.Buffer
@@ -75,8 +75,8 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 	other := grpc.NewServer() // has no Admin service
 	defer other.Stop()
 	go other.Serve(l)
-	_, err = adminstatus.Survey(t.Context(), socket+".other", nil)
-	if _, ok := adminstatus.FindingOf(err, socket); err == nil || ok || !strings.Contains(err.Error(), "too old") {
+	_, err = status.Survey(t.Context(), socket+".other", nil)
+	if _, ok := status.FindingOf(err, socket); err == nil || ok || !strings.Contains(err.Error(), "too old") {
 		t.Errorf("another kind of server: %v", err)
 	}
 }
@@ -86,7 +86,7 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	at := func(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(-d)) }
-	s, err := adminstatus.StateOf(&chanceryv1.GetStatusResponse{
+	s, err := status.StateOf(&chanceryv1.GetStatusResponse{
 		Time: timestamppb.New(now), Started: at(3 * time.Hour), Release: "1.2.0", TrustDomain: "cluster.local", NotReady: "bad\x1b[2J", IssuerRenewedBy: "import", MaxTtl: durationpb.New(time.Hour),
 		Document:     &chanceryv1.GetStatusResponse_Document{Version: 7, Generation: 3, Requested: at(time.Hour), BundleKey: []byte("public"), BundleKeyError: "changed", Logs: []*chanceryv1.GetStatusResponse_Log{{Id: 16909060, Key: "k"}}},
 		Certificates: []*chanceryv1.GetStatusResponse_Certificate{{Kind: "root", State: "active", InUse: true, Certificate: anyRoot(t), Tainted: at(time.Hour)}},
@@ -122,7 +122,7 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r := s.Requests; r.Issued != (checkup.Count{Minute: 1, Hour: 2, Total: 3}) || r.Refused != (checkup.Count{Minute: 10, Hour: 25, Total: 36}) || len(r.Reasons) != 2 {
+	if r := s.Requests; r.Issued != (health.Count{Minute: 1, Hour: 2, Total: 3}) || r.Refused != (health.Count{Minute: 10, Hour: 25, Total: 36}) || len(r.Reasons) != 2 {
 		t.Errorf("requests: %+v", r)
 	}
 	var out bytes.Buffer
@@ -166,40 +166,40 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 		t.Errorf("store: %+v", st)
 	}
 	if r := s.Rotation; *r.PhaseEstimate != 60 || !r.Latest.Equal(now.Add(time.Hour)) || r.Reason != "asked" || r.PausedBy != "unix:eve" || !r.Gates[1].Overridden || r.Gates[1].Waiting[0] != "web" ||
-		r.Overrides[0] != (checkup.Override{Gate: "g", Phase: "p", Because: "b", Actor: "x", Time: now}) {
+		r.Overrides[0] != (health.Override{Gate: "g", Phase: "p", Because: "b", Actor: "x", Time: now}) {
 		t.Errorf("rotation: %+v", r)
 	}
 	if c := s.CRLs; c.Off[0] != "no key" || c.Stale[0] != "lacks 3" || !c.Failing.Equal(now.Add(-time.Hour)) || !c.Ends.Equal(now.Add(time.Hour)) || !c.Published.Equal(now.Add(-2*time.Hour)) {
 		t.Errorf("CRLs: %+v", c)
 	}
 	out.Reset()
-	s.RenewedBy = checkup.RenewedByParent
+	s.RenewedBy = health.RenewedByParent
 	summary{out: &out}.print(s)
 	if !strings.Contains(out.String(), "renewed by: parent") || !strings.Contains(out.String(), "the parent has not signed it yet") {
 		t.Errorf("with a parent:\n%s", out.String())
 	}
 	out.Reset()
-	NewReport(checkup.Judge(s)).PrintFindings(&out)
+	NewReport(health.Judge(s)).PrintFindings(&out)
 	if strings.Contains(out.String(), "\x1b") || !strings.Contains(out.String(), "server.not-ready") {
 		t.Errorf("%q", out.String())
 	}
-	if _, err := adminstatus.StateOf(&chanceryv1.GetStatusResponse{Certificates: []*chanceryv1.GetStatusResponse_Certificate{{Kind: "root", Certificate: []byte("x")}}}); err == nil {
+	if _, err := status.StateOf(&chanceryv1.GetStatusResponse{Certificates: []*chanceryv1.GetStatusResponse_Certificate{{Kind: "root", Certificate: []byte("x")}}}); err == nil {
 		t.Error("a certificate that does not parse is taken")
 	}
-	if s, err := adminstatus.StateOf(new(chanceryv1.GetStatusResponse)); err != nil {
+	if s, err := status.StateOf(new(chanceryv1.GetStatusResponse)); err != nil {
 		t.Errorf("an empty answer: %v", err)
 	} else {
 		summary{out: &out}.print(s) // must not panic
-		checkup.Judge(s)
+		health.Judge(s)
 	}
 }
 
 func TestSummaryStartsWithTheWorstProblem(t *testing.T) {
-	r := NewReport([]checkup.Finding{
-		checkup.Unchecked("the clock", errors.New("denied")),
-		checkup.Found("server.not-ready", checkup.Critical, "server", "is not ready"),
+	r := NewReport([]health.Finding{
+		health.Unchecked("the clock", errors.New("denied")),
+		health.Found("server.not-ready", health.Critical, "server", "is not ready"),
 	})
-	r.CA = &checkup.State{Running: true, TrustDomain: "cluster.local"}
+	r.CA = &health.State{Running: true, TrustDomain: "cluster.local"}
 	var out strings.Builder
 	r.PrintSummary(&out)
 	problems, summary, _ := strings.Cut(out.String(), "\n\n")

@@ -12,9 +12,9 @@ import (
 
 	"google.golang.org/grpc/credentials/tls/certprovider/pemfile"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestGRPCReadsTheBundleMap(t *testing.T) {

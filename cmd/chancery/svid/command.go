@@ -18,14 +18,14 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/agent/csi"
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/api/rpcerror"
-	"github.com/chancery-project/chancery/internal/identity/svidclient"
-	"github.com/chancery-project/chancery/internal/identity/svidfiles"
+	"github.com/chancery-project/chancery/agent/csi"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/svidclient"
+	"github.com/chancery-project/chancery/sds/svidfiles"
 )
 
 // fetchTimeout bounds `svid fetch`.
@@ -177,7 +177,7 @@ func (f *flags) address() (addr, from string, err error) {
 
 // explain adds a remedy to a Workload API error.
 func explain(addr string, err error) error {
-	message := rpcerror.Cause(err)
+	message := rpc.Cause(err)
 	switch {
 	case status.Code(err) == codes.PermissionDenied:
 		return fmt.Errorf("the agent on %s has no identity for this user (uid %d): %s", addr, os.Getuid(), message)

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/internal/sys"
 )
 
 // withDirectory names the directory of --write in a call, so that this process replaces its earlier writer, and is

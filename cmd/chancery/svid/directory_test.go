@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // All runs of the command are the same process. To tell them apart, the test moves each to an earlier boot.

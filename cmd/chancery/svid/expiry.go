@@ -7,9 +7,9 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
-	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 func expiredError(kind string, id fmt.Stringer, at time.Time) error {

@@ -24,9 +24,9 @@ import (
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func runSVID(ctx context.Context, out io.Writer, args ...string) error {
@@ -92,7 +92,7 @@ type freshTokens struct {
 func (s freshTokens) FetchJWTSVID(_ context.Context, q *workload.JWTSVIDRequest) (*workload.JWTSVIDResponse, error) {
 	const id = "spiffe://example.org/web"
 	ttl := pkitest.Must(time.ParseDuration(q.GetAudience()[0]))
-	token := jwttest.Sign(s.t, "p256", "own", jose.ES256,
+	token := tokentest.Sign(s.t, "p256", "own", jose.ES256,
 		map[string]any{"sub": id, "aud": q.GetAudience(), "exp": time.Now().Add(ttl).Unix(), "jti": rand.Text()})
 	return &workload.JWTSVIDResponse{Svids: []*workload.JWTSVID{{SpiffeId: id, Svid: token}}}, nil
 }

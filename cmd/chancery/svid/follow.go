@@ -15,11 +15,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/api/rpcerror"
-	"github.com/chancery-project/chancery/internal/identity/svidfiles"
-	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/sds/svidfiles"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // watcher adapts two functions to workloadapi.X509ContextWatcher.
@@ -119,7 +119,7 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 		},
 		fail: func(err error) {
 			if f.volume != nil { // the driver logs it
-				f.report(errors.New("asking the agent: " + rpcerror.Cause(err)))
+				f.report(errors.New("asking the agent: " + rpc.Cause(err)))
 				return
 			}
 			reason := explain(addr, err)

@@ -14,8 +14,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/csr/jwt/jwttest"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // staleTokens is a Workload API that returns one token, whatever its expiry.
@@ -31,7 +31,7 @@ func (s staleTokens) FetchJWTSVID(context.Context, *workload.JWTSVIDRequest) (*w
 // TestFetchNeverDeliversAnExpiredJWT uses a token that is still within go-spiffe's leeway.
 func TestFetchNeverDeliversAnExpiredJWT(t *testing.T) {
 	const id = "spiffe://example.org/web"
-	token := jwttest.Sign(t, "p256", "key", jose.ES256,
+	token := tokentest.Sign(t, "p256", "key", jose.ES256,
 		map[string]any{"sub": id, "aud": "shop", "exp": time.Now().Add(-time.Second).Unix()})
 	dir := pkitest.Must(os.MkdirTemp("", "svid")) // short enough for a socket
 	defer os.RemoveAll(dir)

@@ -10,15 +10,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/api/operatorv1"
-	"github.com/chancery-project/chancery/internal/lib/lists"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // listed is an entry of `svid list -o json`.
@@ -38,7 +37,7 @@ type listed struct {
 }
 
 func listCommand() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the valid X.509-SVIDs, the next to expire first",
 		Args: cli.NoArgs,
@@ -48,7 +47,7 @@ func listCommand() *cobra.Command {
 			"Exit code 2: the list is incomplete.",
 		Example: "  chancery svid list | head",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			replicas, err := adminclient.FindReplicas(cmd.Context(), o.Server.Path)
+			replicas, err := client.FindReplicas(cmd.Context(), o.Server.Path)
 			if err != nil {
 				return fmt.Errorf("svid list: %w", err)
 			}
@@ -65,7 +64,7 @@ func listCommand() *cobra.Command {
 	})
 }
 
-func printListed(out io.Writer, format string, svids []*operatorv1.ListedSVID, incomplete bool) error {
+func printListed(out io.Writer, format string, svids []*adminv1.ListedSVID, incomplete bool) error {
 	all := make([]listed, len(svids))
 	for i, x := range svids {
 		all[i] = listed{
@@ -78,7 +77,7 @@ func printListed(out io.Writer, format string, svids []*operatorv1.ListedSVID, i
 		return process.WriteJSON(out, all)
 	}
 	table := cli.Table{{"EXPIRES", "SPIFFE ID", "HOLDER", "VIA", "SUBJECT", "SERIAL"}}
-	shown := lists.Filter(all, func(x listed) bool { return !x.Finished })
+	shown := collect.Filter(all, func(x listed) bool { return !x.Finished })
 	for _, x := range shown {
 		if x.Revoked {
 			x.Via += ",revoked"
@@ -87,7 +86,7 @@ func printListed(out io.Writer, format string, svids []*operatorv1.ListedSVID, i
 	}
 	err := table.Print(out)
 	if hidden := len(all) - len(shown); hidden > 0 {
-		fmt.Fprintf(out, "Not shown: %s of finished pods. -o json lists them.\n", human.Count(hidden, "SVID"))
+		fmt.Fprintf(out, "Not shown: %s of finished pods. -o json lists them.\n", text.Count(hidden, "SVID"))
 	}
 	return err
 }

@@ -15,21 +15,21 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/api/accessv1"
-	"github.com/chancery-project/chancery/internal/lib/sys"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // mintFlags holds the flags of `svid mint`.
 type mintFlags struct {
-	server               admin.Flags
-	request              accessv1.MintSVIDRequest
+	server               adminflags.Flags
+	request              adminv1.MintSVIDRequest
 	dir, keyType, format string
 	ttl                  time.Duration
 	jwt                  bool
@@ -76,8 +76,8 @@ func mintCommand() *cobra.Command {
 	return cmd
 }
 
-func (f *mintFlags) call(ctx context.Context) (*accessv1.MintedSVID, error) {
-	return cli.Call(ctx, f.server.Path, time.Minute, accessv1.NewMintClient, accessv1.MintClient.MintSVID, &f.request)
+func (f *mintFlags) call(ctx context.Context) (*adminv1.MintedSVID, error) {
+	return cli.Call(ctx, f.server.Path, time.Minute, adminv1.NewMintClient, adminv1.MintClient.MintSVID, &f.request)
 }
 
 func (f *mintFlags) token(cmd *cobra.Command) error {
@@ -113,8 +113,8 @@ func (f *mintFlags) certificate(cmd *cobra.Command) error {
 	} else if err != nil {
 		return err
 	}
-	dir := adminclient.Directory(f.dir)
-	leaf, err := dir.Write(&accessv1.AdminCertificate{Chain: minted.GetChain(), Roots: minted.GetRoots()}, key.Public())
+	dir := client.Directory(f.dir)
+	leaf, err := dir.Write(&adminv1.AdminCertificate{Chain: minted.GetChain(), Roots: minted.GetRoots()}, key.Public())
 	if err == nil {
 		err = dir.WriteKey(key)
 	}
@@ -137,7 +137,7 @@ func (f *mintFlags) prepareDirectory() error {
 	if f.dir == "" {
 		return errors.New("specify --write DIR, or --jwt --audience NAME")
 	}
-	chain, _ := adminclient.ReadFile(filepath.Join(f.dir, "svid.pem"), trust.ParseCertificates)
+	chain, _ := client.ReadFile(filepath.Join(f.dir, "svid.pem"), trust.ParseCertificates)
 	minted := len(chain) > 0 && ca.IsMinted(chain[0])
 	for _, name := range []string{"svid.pem", "svid_key.pem", "bundle.pem"} {
 		if _, err := os.Lstat(filepath.Join(f.dir, name)); err == nil && !minted {

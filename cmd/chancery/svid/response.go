@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
+	"github.com/chancery-project/chancery/api/delivery"
 )
 
 // ackTimeout bounds an acknowledgment.

@@ -10,8 +10,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // migrating returns a response in a migration from "old" to "new", which both federate with "partner".

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
-	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -96,7 +96,7 @@ func showText(out io.Writer, c *workloadapi.X509Context, crls []*x509.Revocation
 		leaf := s.Certificates[0]
 		fmt.Fprintf(out, "%s\n  serial %x\n  valid  %s to %s (%s left)\n  issuer %s\n", s.ID, leaf.SerialNumber.Bytes(),
 			leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339),
-			human.Duration(max(0, time.Until(leaf.NotAfter).Round(time.Second))),
+			text.Duration(max(0, time.Until(leaf.NotAfter).Round(time.Second))),
 			process.Printable(leaf.Issuer.String()))
 	}
 	for _, b := range c.Bundles.Bundles() {

@@ -3,7 +3,7 @@ package svid
 import (
 	"errors"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
+	"github.com/chancery-project/chancery/trust/verifiers"
 )
 
 const verifierUsage = "the program that uses the key and roots, such as openssl/3.5; rotations to new " +

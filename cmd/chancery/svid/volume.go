@@ -10,9 +10,9 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/internal/agent/csi"
-	"github.com/chancery-project/chancery/internal/api/delivery"
-	"github.com/chancery-project/chancery/internal/identity/svidfiles"
+	"github.com/chancery-project/chancery/agent/csi"
+	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/sds/svidfiles"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/identity/svidfiles"
-	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
-	"github.com/chancery-project/chancery/internal/process/cfgsplit"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/sds/svidfiles"
+	"github.com/chancery-project/chancery/trust/tlsprobe"
 )
 
 // writeFlags are the flags that configure --write.
@@ -140,7 +140,7 @@ func (w *writeFlags) reloader(command []string, output io.Writer) (svidfiles.Rel
 	} else if err != nil {
 		return nil, fmt.Errorf("reload command: %w", err)
 	}
-	timeout, err := cfgsplit.Duration("--reload-timeout", w.timeout)
+	timeout, err := config.Duration("--reload-timeout", w.timeout)
 	if err == nil && timeout < time.Millisecond {
 		err = fmt.Errorf("invalid --reload-timeout %q: it must be positive", w.timeout)
 	}

@@ -10,12 +10,11 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
-	base "github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
@@ -26,7 +25,7 @@ const (
 )
 
 // ask makes one call to the server, and prefixes its error with the subcommand.
-func ask[Q, R any](cmd *cobra.Command, o *online.Options, limit time.Duration,
+func ask[Q, R any](cmd *cobra.Command, o *adminflags.Options, limit time.Duration,
 	method func(chanceryv1.AdminClient, context.Context, Q, ...grpc.CallOption) (R, error), q Q,
 ) (R, error) {
 	resp, err := cli.Call(cmd.Context(), o.Server.Path, limit, chanceryv1.NewAdminClient, method, q)
@@ -34,7 +33,7 @@ func ask[Q, R any](cmd *cobra.Command, o *online.Options, limit time.Duration,
 }
 
 // askDomains asks for one trust domain, or for all of them.
-func askDomains(cmd *cobra.Command, o *online.Options, domain string) (*chanceryv1.ListTrustResponse, error) {
+func askDomains(cmd *cobra.Command, o *adminflags.Options, domain string) (*chanceryv1.ListTrustResponse, error) {
 	return ask(cmd, o, timeout, chanceryv1.AdminClient.ListTrust, &chanceryv1.ListTrustRequest{TrustDomain: domain})
 }
 
@@ -46,16 +45,16 @@ func Command(dev string) *cobra.Command {
 			"domains.\n" +
 			"See docs/integrations/federation.md.",
 	})
-	for _, build := range []func(*online.Options) *cobra.Command{
+	for _, build := range []func(*adminflags.Options) *cobra.Command{
 		listCommand, showCommand, diffCommand, exportCommand, importCommand, refreshCommand, forgetCommand,
 	} {
-		cmd.AddCommand(build(&online.Options{Server: admin.Flags{Dev: dev}}))
+		cmd.AddCommand(build(&adminflags.Options{Server: adminflags.Flags{Dev: dev}}))
 	}
 	cmd.AddCommand(MigrateCommand(dev))
 	return cmd
 }
 
-func listCommand(o *online.Options) *cobra.Command {
+func listCommand(o *adminflags.Options) *cobra.Command {
 	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the trusted domains", Args: cli.NoArgs,
 		Long: "Prints each trust domain with its relation (own; kin, the other domain of a migration; former; " +
@@ -73,7 +72,7 @@ func listCommand(o *online.Options) *cobra.Command {
 	})
 }
 
-func showCommand(o *online.Options) *cobra.Command {
+func showCommand(o *adminflags.Options) *cobra.Command {
 	return o.AddTo(&cobra.Command{
 		Use: "show DOMAIN -c FILE|--admin ADDRESS", Short: "Show the roots of a trust domain and their source",
 		Args: cli.OneArg,
@@ -93,7 +92,7 @@ func showCommand(o *online.Options) *cobra.Command {
 	})
 }
 
-func diffCommand(o *online.Options) *cobra.Command {
+func diffCommand(o *adminflags.Options) *cobra.Command {
 	return o.AddTo(&cobra.Command{
 		Use:   "diff DOMAIN [FILE] -c FILE|--admin ADDRESS",
 		Short: "Compare a trust domain's roots with a file or the previous bundle",
@@ -106,7 +105,7 @@ func diffCommand(o *online.Options) *cobra.Command {
 	})
 }
 
-func exportCommand(o *online.Options) *cobra.Command {
+func exportCommand(o *adminflags.Options) *cobra.Command {
 	var form, output string
 	cmd := &cobra.Command{
 		Use:   "export [DOMAIN] [--format spiffe|pem] -c FILE|--admin ADDRESS",
@@ -140,7 +139,7 @@ func exportCommand(o *online.Options) *cobra.Command {
 	return cmd
 }
 
-func importCommand(o *online.Options) *cobra.Command {
+func importCommand(o *adminflags.Options) *cobra.Command {
 	var older bool
 	cmd := o.AddTo(&cobra.Command{
 		Use:   "import DOMAIN FILE [--older] -c FILE|--admin ADDRESS",
@@ -173,7 +172,7 @@ func importCommand(o *online.Options) *cobra.Command {
 	return cmd
 }
 
-func refreshCommand(o *online.Options) *cobra.Command {
+func refreshCommand(o *adminflags.Options) *cobra.Command {
 	return o.AddTo(&cobra.Command{
 		Use: "refresh [DOMAIN] -c FILE|--admin ADDRESS", Short: "Fetch the bundles of federated trust domains now",
 		Args: cli.MaybeOneArg,
@@ -202,14 +201,14 @@ func refreshCommand(o *online.Options) *cobra.Command {
 
 // failed returns an error if a domain could not be fetched.
 func failed(all []*chanceryv1.TrustedDomain) error {
-	n := lists.Count(all, func(d *chanceryv1.TrustedDomain) bool { return d.GetRelationship().GetError() != "" })
+	n := collect.Count(all, func(d *chanceryv1.TrustedDomain) bool { return d.GetRelationship().GetError() != "" })
 	if n == 0 {
 		return nil
 	}
 	return fmt.Errorf("trust refresh: %d of %d were not fetched; see `chancery trust show DOMAIN`", n, len(all))
 }
 
-func forgetCommand(o *online.Options) *cobra.Command {
+func forgetCommand(o *adminflags.Options) *cobra.Command {
 	return o.AddTo(&cobra.Command{
 		Use: "forget DOMAIN -c FILE|--admin ADDRESS", Short: "Remove the bundle of a federated trust domain",
 		Args: cli.OneArg,
@@ -233,7 +232,7 @@ func forgetCommand(o *online.Options) *cobra.Command {
 }
 
 func checkDomain(name, domain string) error {
-	_, err := base.ParseDomain(domain)
+	_, err := trust.ParseDomain(domain)
 	return cli.Prefix("trust "+name, err)
 }
 
@@ -246,7 +245,7 @@ func checkForm(form string) error {
 
 // parse decodes the server's bundle of a trust domain, which may be absent.
 func parse(domain string, data []byte) (*spiffebundle.Bundle, error) {
-	td, err := base.ParseDomain(domain)
+	td, err := trust.ParseDomain(domain)
 	if err != nil || len(data) == 0 {
 		return nil, err
 	}

@@ -8,17 +8,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/trust/bundlefile"
-	base "github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/bundle/federation"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
 // readBundle reads the bundle of a trust domain from a file, or from the standard input: in JSON, or in PEM.
 func readBundle(cmd *cobra.Command, name, domain, file string) (*spiffebundle.Bundle, error) {
-	td, err := base.ParseDomain(domain)
+	td, err := trust.ParseDomain(domain)
 	if err != nil {
 		return nil, fmt.Errorf("trust %s: %w", name, err)
 	}
@@ -26,7 +26,7 @@ func readBundle(cmd *cobra.Command, name, domain, file string) (*spiffebundle.Bu
 	if err != nil {
 		return nil, fmt.Errorf("trust %s: %w", name, err)
 	}
-	b, err := bundlefile.ParseBundle(td, data)
+	b, err := federation.ParseBundle(td, data)
 	if err != nil {
 		return nil, fmt.Errorf("trust %s: %s: %w", name, file, err)
 	}
@@ -34,7 +34,7 @@ func readBundle(cmd *cobra.Command, name, domain, file string) (*spiffebundle.Bu
 }
 
 // diff compares the server's bundle with a file, or with its previous bundle.
-func diff(cmd *cobra.Command, o *online.Options, args []string) error {
+func diff(cmd *cobra.Command, o *adminflags.Options, args []string) error {
 	domain := args[0]
 	if err := checkDomain("diff", domain); err != nil {
 		return err

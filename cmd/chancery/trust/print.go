@@ -11,15 +11,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/lib/pki"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
-	base "github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
@@ -57,7 +57,7 @@ type relationshipJSON struct {
 	Error          string     `json:"error,omitempty"`   // of the last try
 }
 
-var timeOf = adminstatus.TimeOf
+var timeOf = status.TimeOf
 
 func domainOf(d *chanceryv1.TrustedDomain) domainJSON {
 	x := domainJSON{TrustDomain: d.GetTrustDomain(), Standing: d.GetStanding(), Roots: []rootJSON{}, Since: timeOf(d.GetSince()), From: d.GetActor()}
@@ -103,7 +103,7 @@ func rootsOf(certs []*x509.Certificate) []rootJSON {
 }
 
 // oneLine makes untrusted text safe to print on one line.
-func oneLine(s string) string { return process.Printable(checkup.OneLine(s)) }
+func oneLine(s string) string { return process.Printable(health.OneLine(s)) }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
@@ -133,7 +133,7 @@ func (x *domainJSON) age(now time.Time) string {
 	if x.Since == nil {
 		return "-"
 	}
-	return checkup.Span(max(0, now.Sub(*x.Since)))
+	return health.Span(max(0, now.Sub(*x.Since)))
 }
 
 func (x *domainJSON) next(now time.Time) string {
@@ -147,7 +147,7 @@ func (x *domainJSON) next(now time.Time) string {
 	case r.NextTry == nil:
 		return "elsewhere" // only the leader fetches
 	default:
-		return "in " + checkup.Span(max(0, r.NextTry.Sub(now)))
+		return "in " + health.Span(max(0, r.NextTry.Sub(now)))
 	}
 }
 
@@ -230,7 +230,7 @@ func printBundle(out io.Writer, form string, d *chanceryv1.TrustedDomain) error 
 		return fmt.Errorf("trust export: the server has no bundle of %s yet", d.GetTrustDomain())
 	}
 	if form == "pem" {
-		_, err = out.Write(base.EncodeCertificates(b.Roots...))
+		_, err = out.Write(trust.EncodeCertificates(b.Roots...))
 	} else {
 		_, err = fmt.Fprintf(out, "%s\n", d.GetBundle())
 	}
@@ -250,7 +250,7 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 		l.add("+ %s", r.line())
 	}
 	if l.Len() == 0 {
-		l.add("The roots of %s are the same (%s).", from.Domain, human.Count(len(to.Roots), "root"))
+		l.add("The roots of %s are the same (%s).", from.Domain, text.Count(len(to.Roots), "root"))
 	}
 	for _, id := range jwtKeysOf(from, to) {
 		l.add("- JWT key %s", id)

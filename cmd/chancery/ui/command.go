@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/admin/console"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/diagnose/console"
 )
 
 // checkTimeout bounds the first call to the server.
@@ -26,14 +26,14 @@ const checkTimeout = 10 * time.Second
 const gcPercent = 800
 
 type flags struct {
-	server    admin.Flags
+	server    adminflags.Flags
 	port      uint16
 	noBrowser bool
 }
 
 // Command returns `chancery ui`. It uses the dev server's admin socket if no server is selected.
 func Command(devAdmin string) *cobra.Command {
-	f := &flags{server: admin.Flags{Dev: devAdmin}}
+	f := &flags{server: adminflags.Flags{Dev: devAdmin}}
 	cmd := &cobra.Command{
 		Use: "ui [-c FILE|--admin ADDRESS] [--no-browser]", Short: "Open a read-only web console for a running server",
 		Args: cli.NoArgs,
@@ -56,7 +56,7 @@ func (f *flags) run(ctx context.Context, stdout, stderr io.Writer) error {
 		return err
 	}
 	// A wrong address or missing credentials are better reported here than in a browser.
-	_, err = adminclient.Call(ctx, address, checkTimeout, chanceryv1.NewAdminClient, chanceryv1.AdminClient.GetStatus,
+	_, err = client.Call(ctx, address, checkTimeout, chanceryv1.NewAdminClient, chanceryv1.AdminClient.GetStatus,
 		new(chanceryv1.GetStatusRequest))
 	if err != nil {
 		return err

@@ -10,13 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/admin/why"
-	"github.com/chancery-project/chancery/internal/policies/explain"
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/diagnose/why"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/explain"
 )
 
 // requestFlags are the flags that describe an HTTP request.
@@ -76,7 +76,7 @@ func (f *callFlags) call(cmd *cobra.Command) (why.Call, error) {
 	return c, nil
 }
 
-func (f *callFlags) run(cmd *cobra.Command, server *admin.Flags, namespace, cluster, format string) error {
+func (f *callFlags) run(cmd *cobra.Command, server *adminflags.Flags, namespace, cluster, format string) error {
 	c, err := f.call(cmd)
 	if err != nil {
 		return fmt.Errorf("why: %w", err)
@@ -94,14 +94,14 @@ func (f *callFlags) run(cmd *cobra.Command, server *admin.Flags, namespace, clus
 	if err != nil {
 		return err
 	}
-	conns, dialErr := adminclient.DialAll(ctx, address)
+	conns, dialErr := client.DialAll(ctx, address)
 	for _, conn := range conns {
 		defer conn.Close()
 	}
 	if from.Deployment {
 		group, pods, err := from.Members(ctx, conns)
 		if len(pods) == 0 {
-			return fmt.Errorf("why: %w", cmp.Or(adminclient.Explain(address, err), dialErr, errors.New(group+" has no pods")))
+			return fmt.Errorf("why: %w", cmp.Or(client.Explain(address, err), dialErr, errors.New(group+" has no pods")))
 		}
 		c.Ends.Pod = path.Base(pods[0].GetPod())
 	}

@@ -9,18 +9,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/admin/why"
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/diagnose/why"
 )
 
 const exitIncomplete = 2
 
 // Command returns `chancery why`.
 func Command() *cobra.Command {
-	var o online.Options
+	var o adminflags.Options
 	var call callFlags
 	var cluster, namespace string
 	cmd := o.AddTo(&cobra.Command{
@@ -68,7 +67,7 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-func diagnoseWorkload(ctx context.Context, server *admin.Flags, name, namespace, cluster string) (why.Report, error) {
+func diagnoseWorkload(ctx context.Context, server *adminflags.Flags, name, namespace, cluster string) (why.Report, error) {
 	subject, err := why.SubjectOf(name, namespace, cluster)
 	if err == nil {
 		_, err = why.ParseSubject(subject.Name, cluster)
@@ -80,14 +79,14 @@ func diagnoseWorkload(ctx context.Context, server *admin.Flags, name, namespace,
 	if err != nil {
 		return why.Report{}, err
 	}
-	conns, dialErr := adminclient.DialAll(ctx, address)
+	conns, dialErr := client.DialAll(ctx, address)
 	for _, c := range conns {
 		defer c.Close()
 	}
 	return subject.Diagnose(ctx, address, conns, dialErr)
 }
 
-func diagnoseIdentity(ctx context.Context, server *admin.Flags, subject, cluster string) (why.Report, error) {
+func diagnoseIdentity(ctx context.Context, server *adminflags.Flags, subject, cluster string) (why.Report, error) {
 	if cluster != "" {
 		return why.Report{}, errors.New("--cluster applies to a pod; a SPIFFE ID is looked up in all clusters")
 	}

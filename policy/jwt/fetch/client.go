@@ -14,9 +14,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/host"
-	"github.com/chancery-project/chancery/internal/lib/oidc"
-	"github.com/chancery-project/chancery/internal/lib/outbound"
+	"github.com/chancery-project/chancery/internal/network"
+	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/policy/jwt"
 )
 
@@ -34,10 +33,10 @@ type client struct {
 func newClient(c Config) *client {
 	// The SSRF guard runs at dial time, on each resolved address, so DNS rebinding cannot bypass it.
 	check := func(address string) error { return checkAddress(address, c.AllowAddresses) }
-	direct := host.DirectDialer(&net.Dialer{Control: func(_, address string, _ syscall.RawConn) error { return check(address) }})
+	direct := network.DirectDialer(&net.Dialer{Control: func(_, address string, _ syscall.RawConn) error { return check(address) }})
 	t := &http.Transport{TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: c.Roots}}
 	t.DialContext = func(ctx context.Context, protocol, address string) (net.Conn, error) {
-		d := outbound.Dialer{Direct: direct, ProxyRoots: c.Roots}
+		d := network.Dialer{Direct: direct, ProxyRoots: c.Roots}
 		name, _, _ := net.SplitHostPort(address)
 		if slices.ContainsFunc(c.ProxyHosts, func(listed string) bool { return strings.EqualFold(listed, name) }) {
 			return d.Dial(ctx, protocol, address)
@@ -50,7 +49,7 @@ func newClient(c Config) *client {
 			hint = "the proxy is asked for an IP address, unless policy.jwks.proxyHosts lists the host"
 		}
 		conn, err := dial(ctx, protocol, address)
-		if err != nil && outbound.ProxyFor(address) != nil {
+		if err != nil && network.ProxyFor(address) != nil {
 			err = fmt.Errorf("%w; %s", err, hint)
 		}
 		return conn, err

@@ -19,11 +19,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/chancery-project/chancery/internal/lib/backoff"
-	"github.com/chancery-project/chancery/internal/lib/lazymap"
-	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/lib/oidc"
-	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/oidc"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
 )
@@ -350,7 +350,7 @@ func (f *Fetcher) start(now time.Time, begin func(s source, st *state, namespace
 func (f *Fetcher) finish(namespace string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	lazymap.AddCount(f.running, namespace, -1)
+	collect.AddCount(f.running, namespace, -1)
 	notify.Wake(f.wake)
 }
 

@@ -19,10 +19,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
 	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 // newKeys returns a JWKS with n keys, both as served and in the fetcher's normalized form.

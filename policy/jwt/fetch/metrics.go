@@ -4,7 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
+	"github.com/chancery-project/chancery/internal/limits"
 )
 
 type metrics struct {
@@ -25,7 +25,7 @@ func newMetrics(reg prometheus.Registerer, f *Fetcher) *metrics {
 		}, func() float64 { return f.count(state) })
 	}
 	declare := func(name string, limit int64, used func() int) {
-		capacity.DeclareCapacity(reg, name, func() (int64, int64) {
+		limits.DeclareCapacity(reg, name, func() (int64, int64) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			return int64(used()), limit

@@ -19,8 +19,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
-	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/mesh/ads"
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/chancery-project/chancery/internal/mesh/ads"
+	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 

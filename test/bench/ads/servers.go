@@ -20,8 +20,8 @@ import (
 	xds "github.com/envoyproxy/go-control-plane/pkg/server/v3"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/internal/mesh"
-	"github.com/chancery-project/chancery/internal/mesh/ads"
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )

@@ -16,9 +16,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/mesh/ads"
-	"github.com/chancery-project/chancery/internal/mesh/capture"
-	"github.com/chancery-project/chancery/internal/mesh/inject/drain"
+	"github.com/chancery-project/chancery/mesh/ads"
+	"github.com/chancery-project/chancery/mesh/capture"
+	"github.com/chancery-project/chancery/mesh/inject/drain"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 

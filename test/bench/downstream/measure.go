@@ -16,12 +16,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/api/downstreamv1"
-	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
@@ -223,7 +223,7 @@ func (f *fleet) checkClusters(ctx context.Context) error {
 func (f *fleet) leftClustersBehind(ctx context.Context) bool {
 	status, _ := f.admin.GetRotation(ctx, new(chanceryv1.GetRotationRequest))
 	return slices.ContainsFunc(status.GetRotation().GetOverrides(), func(o *chanceryv1.RotationOverride) bool {
-		return o.Actor == document.ActorDeadline && o.Gate == stages.GateIssuers
+		return o.Actor == document.ActorDeadline && o.Gate == phases.GateIssuers
 	})
 }
 
@@ -243,7 +243,7 @@ func (f *fleet) finished(ctx context.Context) error {
 	} else if r := status.GetRotation(); r != nil {
 		return fmt.Errorf("the parent is in phase %s", r.GetPhase())
 	}
-	list, err := f.downstream.ListDownstream(ctx, new(downstreamv1.ListDownstreamRequest))
+	list, err := f.downstream.ListDownstream(ctx, new(adminv1.ListDownstreamRequest))
 	if err != nil {
 		return err
 	} else if n := len(list.GetClusters()); n != f.servers {

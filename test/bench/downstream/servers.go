@@ -17,11 +17,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/agent"
-	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -37,7 +37,7 @@ type fleet struct {
 	parent     *server
 	conn       *grpc.ClientConn
 	admin      chanceryv1.AdminClient
-	downstream downstreamv1.DownstreamClient
+	downstream adminv1.DownstreamClient
 	clusters   []*cluster
 	rejected   map[string]bool // the clusters whose agents rejected a peer after this measurement's deadline
 }
@@ -81,7 +81,7 @@ func startParent(ctx context.Context, c config, dir string, out io.Writer) *flee
 	parts.Must(f.command(ctx, f.parent, "downstream", "defaults", "--share-jwt-keys"))
 	f.conn = f.parent.dialAdmin()
 	f.admin = chanceryv1.NewAdminClient(f.conn)
-	f.downstream = downstreamv1.NewDownstreamClient(f.conn)
+	f.downstream = adminv1.NewDownstreamClient(f.conn)
 	return f
 }
 

@@ -17,7 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
+	"github.com/chancery-project/chancery/machine/join"
 )
 
 // fleet is the Sync streams of machines, each on its own connection.
@@ -45,7 +45,7 @@ func connect(ctx context.Context, dir, address string, key ed25519.PrivateKey) (
 }
 
 func (f *fleet) open(ctx context.Context, conn *grpc.ClientConn, name string, key ed25519.PrivateKey) error {
-	token, err := enroll.SignToken(key, enroll.Claims{Name: name, UID: "connected"}, time.Now())
+	token, err := join.SignToken(key, join.Claims{Name: name, UID: "connected"}, time.Now())
 	if err != nil {
 		return err
 	}

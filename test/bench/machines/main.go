@@ -16,10 +16,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/api/machinesv1"
-	"github.com/chancery-project/chancery/internal/api/registrationsv1"
-	"github.com/chancery-project/chancery/internal/machines/enroll"
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
@@ -118,16 +117,16 @@ func measure(ctx context.Context, binary, dir, state string, n int) error {
 // measureCalls prints the cost of each kind of call to a server whose agents are connected.
 func measureCalls(ctx context.Context, binary, config string, server *parts.Process, fleet *fleet, meter *meter) error {
 	dir := filepath.Dir(config)
-	conn, err := adminclient.Dial(ctx, filepath.Join(dir, "admin.sock"))
+	conn, err := client.Dial(ctx, filepath.Join(dir, "admin.sock"))
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	machines := machinesv1.NewMachinesClient(conn)
-	registrations := registrationsv1.NewRegistrationsClient(conn)
+	machines := adminv1.NewMachinesClient(conn)
+	registrations := adminv1.NewRegistrationsClient(conn)
 	register := func(i int, machine, group string, lists int) error {
 		want := fleet.lists.Load() + int64(lists)
-		_, err := registrations.CreateRegistration(ctx, &registrationsv1.CreateRegistrationRequest{
+		_, err := registrations.CreateRegistration(ctx, &adminv1.CreateRegistrationRequest{
 			SpiffeId: fmt.Sprint("/new/", machine, group, i), Machine: machine, Group: group, Selectors: []string{"uid:1"},
 		})
 		if err != nil {
@@ -143,7 +142,7 @@ func measureCalls(ctx context.Context, binary, config string, server *parts.Proc
 	}
 	tokens := make([]string, *calls)
 	createToken := func(i int) error {
-		resp, err := machines.CreateJoinToken(ctx, &machinesv1.CreateJoinTokenRequest{
+		resp, err := machines.CreateJoinToken(ctx, &adminv1.CreateJoinTokenRequest{
 			Ttl: durationpb.New(time.Hour), Group: group,
 		})
 		tokens[i] = resp.GetToken()
@@ -165,7 +164,7 @@ func measureCalls(ctx context.Context, binary, config string, server *parts.Proc
 	}{
 		{"join-token", *calls, createToken},
 		{"enrollment", *calls, func(i int) error {
-			_, err := enroll.Join(ctx, enroll.Options{StateDir: filepath.Join(dir, fmt.Sprint("vm", i)), Token: tokens[i]})
+			_, err := join.Join(ctx, join.Options{StateDir: filepath.Join(dir, fmt.Sprint("vm", i)), Token: tokens[i]})
 			return err
 		}},
 		{"registration", *calls, func(i int) error { return register(i, machineName(i%*agents), "", 1) }},

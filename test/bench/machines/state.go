@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
-	"github.com/chancery-project/chancery/internal/machines/rows"
-	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )

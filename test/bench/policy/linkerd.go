@@ -15,14 +15,14 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/linkerd/inbound"
-	"github.com/chancery-project/chancery/internal/policies/frontend"
-	"github.com/chancery-project/chancery/internal/policies/linkerd"
-	"github.com/chancery-project/chancery/internal/policies/pods"
-	"github.com/chancery-project/chancery/internal/policies/scoped"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/mesh/linkerd/inbound"
+	"github.com/chancery-project/chancery/mesh/linkerd/pods"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
+	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/policy/parse"
+	"github.com/chancery-project/chancery/policy/percluster"
 	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
@@ -86,7 +86,7 @@ func liveHeap() int64 {
 }
 
 func linkerdParse(format string, args ...any) []policy.Object {
-	return parts.Must(frontend.Parser{}.ParseYAML(fmt.Appendf(nil, format, args...), "bench"))
+	return parts.Must(parse.Parser{}.ParseYAML(fmt.Appendf(nil, format, args...), "bench"))
 }
 
 type watched struct {
@@ -95,9 +95,9 @@ type watched struct {
 }
 
 func linkerdMesh(namespaces int) (*inbound.Service, []watched) {
-	attacher := attach.NewWith(frontend.Parser{}.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}})
+	attacher := attach.NewWith(parse.Parser{}.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}})
 	s := &inbound.Service{
-		Policies: scoped.Of(attacher),
+		Policies: percluster.Of(attacher),
 		Pods:     pods.NewIndex("c"), Cluster: "c", Settings: linkerd.Defaults(),
 		Caller: func(ctx context.Context) (string, string, error) {
 			return metadata.ValueFromIncomingContext(ctx, "ns")[0], "app", nil

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	harness "github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
 // layout is a way of spreading n policies over workloads.
@@ -92,7 +92,7 @@ func scale(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	binary, err := harness.Binary(ctx, dir)
+	binary, err := parts.Binary(ctx, dir)
 	if err != nil {
 		return err
 	}

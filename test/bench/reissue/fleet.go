@@ -13,9 +13,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/agent"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/trust"
 )

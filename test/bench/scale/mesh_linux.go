@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	meshapi "github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/api/mesh"
 )
 
 // calls returns one of the Services that a pod calls. They are spread evenly, so the pods of a node share few.
@@ -20,7 +20,7 @@ func clusterIP(service int) netip.Addr {
 // subscription is that of a simulated agent, all of whose pods have a proxy.
 type subscription struct {
 	node   int
-	topics map[meshapi.Topic]bool
+	topics map[mesh.Topic]bool
 	serial uint64
 	// waiting is set until the last interest is answered, and stale while the topics may be outdated.
 	waiting, stale bool
@@ -28,13 +28,13 @@ type subscription struct {
 
 // interest returns how the topics have changed. Like an agent's, those of deleted pods stay for longer than a run.
 func (s *subscription) interest() *chanceryv1.MeshInterest {
-	topics := map[meshapi.Topic]bool{meshapi.DialedByName: true}
+	topics := map[mesh.Topic]bool{mesh.DialedByName: true}
 	for slot := s.node; slot < apps; slot += nodes {
 		if p := podAt(slot); p.node() == s.node {
-			topics[meshapi.EndpointTopic(p.namespace(), netip.MustParseAddr(p.ip()))] = true
-			topics[meshapi.EgressTopic(p.namespace(), p.app())] = true
+			topics[mesh.EndpointTopic(p.namespace(), netip.MustParseAddr(p.ip()))] = true
+			topics[mesh.EgressTopic(p.namespace(), p.app())] = true
 			for i := range *dials {
-				topics[meshapi.AddressTopic(clusterIP(p.calls(i)))] = true
+				topics[mesh.AddressTopic(clusterIP(p.calls(i)))] = true
 			}
 		}
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/envoyproxy/go-control-plane/pkg/cache/v3"
 	xds "github.com/envoyproxy/go-control-plane/pkg/server/v3"
 
-	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/socket"

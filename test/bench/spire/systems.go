@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -83,16 +83,16 @@ func startChancery(ctx context.Context, s *system) {
 	s.agent = parts.Must(parts.Start(ctx, s.dir, binary, "agent", "--join-file", s.write("token", "%s", token),
 		"--state-dir", s.path("agent/state"), "--socket", s.socket(), "--metrics", "127.0.0.1:0"))
 
-	admin := registrationsv1.NewRegistrationsClient(parts.Must(grpc.NewClient("unix:"+s.path("server/admin.sock"),
+	admin := adminv1.NewRegistrationsClient(parts.Must(grpc.NewClient("unix:"+s.path("server/admin.sock"),
 		grpc.WithTransportCredentials(insecure.NewCredentials()))))
 	s.register = func(id string) (time.Time, func() error, error) {
 		start := time.Now()
-		resp, err := admin.CreateRegistration(ctx, &registrationsv1.CreateRegistrationRequest{
+		resp, err := admin.CreateRegistration(ctx, &adminv1.CreateRegistrationRequest{
 			SpiffeId: id, Machine: "host", Selectors: []string{fmt.Sprint("uid:", os.Getuid())},
 		})
 		return start, func() error {
 			_, err := admin.DeleteRegistration(ctx,
-				&registrationsv1.DeleteRegistrationRequest{Id: resp.GetRegistration().GetId()})
+				&adminv1.DeleteRegistrationRequest{Id: resp.GetRegistration().GetId()})
 			return err
 		}, err
 	}

@@ -29,8 +29,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog"
-	"github.com/chancery-project/chancery/internal/kube/volumes"
-	"github.com/chancery-project/chancery/internal/lib/pki/serials"
+	"github.com/chancery-project/chancery/ca/serials"
+	"github.com/chancery-project/chancery/kube/volumes"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"

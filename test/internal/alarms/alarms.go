@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // Arguments follow the name of the program in the shell command of a poll. The exit code says nothing more.

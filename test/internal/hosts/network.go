@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -31,7 +31,7 @@ type Network struct {
 func NewNetwork(t *testing.T, tool string, mounts ...string) *Network {
 	t.Helper()
 	n := &Network{t: t, image: process.Tool(t, tool), mounts: mounts, disks: t.TempDir()}
-	needs.NeedPrivileges(t)
+	testenv.NeedPrivileges(t)
 	const setUp = `mount -t tmpfs none "$0"
 		ip link add hosts up type bridge
 		ip link set hosts address 02:00:00:00:00:01 # or it would change as hosts come and go

@@ -21,7 +21,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
@@ -94,7 +94,7 @@ func newClusterWith(t *testing.T, values string) *cluster {
 	process.SkipShort(t)
 	c := &cluster{
 		Server: apiserver.Start(t, ""), chart: chart(t, "linkerd.enabled=true,linkerd.installCRDs=true,"+values),
-		bin: needs.Binary(t), hookAddr: process.FreeAddr(t),
+		bin: testenv.Binary(t), hookAddr: process.FreeAddr(t),
 	}
 	cfg, err := clientcmd.BuildConfigFromFlags("", c.AdminKubeconfig)
 	must(t, err)

@@ -24,7 +24,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/testenv"
 )
 
 // Admin is the superuser; it needs no password on the Unix socket.
@@ -104,10 +104,10 @@ func find(t testing.TB) func(string) []string {
 	}
 	program, err := locate()
 	if err != nil {
-		needs.Missing(t, "%v", err)
+		testenv.Missing(t, "%v", err)
 	}
 	if os.Geteuid() == 0 {
-		needs.NeedRoot(t) // PostgreSQL refuses to run as root
+		testenv.NeedRoot(t) // PostgreSQL refuses to run as root
 	}
 	return program
 }

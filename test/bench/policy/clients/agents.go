@@ -9,9 +9,9 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/chancery-project/chancery/mesh/ecds"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
-	"github.com/chancery-project/chancery/sds/rbac"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -19,7 +19,7 @@ import (
 type agents struct {
 	attacher  *attach.Attacher
 	follows   []*attach.Subscription
-	workloads []*rbac.Workload
+	workloads []*ecds.Workload
 	served    *grpc.Server
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup
@@ -46,14 +46,14 @@ func startAgents(path string, clients, policies int) (*agents, error) {
 	a.cancel = cancel
 	for i := range clients {
 		a.follows = append(a.follows, a.attacher.Follow(policy.Workload{Namespace: fmt.Sprintf("ns-%d", i%100), Name: fmt.Sprintf("pod-%d", i), ServiceAccount: "app"}))
-		a.workloads = append(a.workloads, rbac.NewWorkload(nil))
+		a.workloads = append(a.workloads, ecds.NewWorkload(nil))
 	}
 	for i := range clients {
 		a.wg.Go(func() { a.follow(ctx, i) })
 	}
 	var streams atomic.Int64
 	// The kernel says of all clients that they are this process; so they are told apart by the order of their streams, of which each has as many.
-	server, err := rbac.New(rbac.Config{Attest: func(context.Context, socket.Peer) (*rbac.Workload, error) {
+	server, err := ecds.New(ecds.Config{Attest: func(context.Context, socket.Peer) (*ecds.Workload, error) {
 		return a.workloads[int(streams.Add(1)-1)/len(filters)%clients], nil
 	}})
 	if err != nil {

@@ -1,0 +1,197 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path"
+	"runtime/debug"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/roles"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/notice"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/sds/socket"
+)
+
+// The reasons for which a Guard itself refuses a call. Authenticators add their own.
+const (
+	ReasonNoCredential = "admin_no_credential"
+	ReasonCredential   = "admin_bad_credential"
+	ReasonNoRole       = "admin_no_role"
+	ReasonViewer       = "admin_viewer"
+	ReasonScope        = "admin_scope"
+	ReasonUnknownRPC   = "admin_unknown_rpc"
+	ReasonUnixUser     = "admin_unix_user"
+)
+
+// GuardConfig configures a Guard.
+type GuardConfig struct {
+	Authenticators []Authenticator // for calls over TLS, tried in order
+	Scopes         Scopes          // may be nil; works only on a server from NewServer
+	Log            *audit.Log
+	Logger         *slog.Logger
+	Metrics        prometheus.Registerer
+	// Outdated returns a notice if this server's answers may come from an old state, or "". It may be nil.
+	Outdated func() string
+}
+
+// Guard is the interceptor of the admin API, on the socket and over TLS. It authenticates each call, checks the role
+// that the RPC needs, audits refusals, and puts the caller in the context. It ends a stream whose caller loses access.
+type Guard struct {
+	authenticators []Authenticator
+	scopes         Scopes
+	log            *audit.Log
+	logger         *slog.Logger
+	refusals       *refusalLog
+	reads          *limits.Rate[string] // of viewers
+	outdated       func() string
+}
+
+// NewGuard returns a guard.
+func NewGuard(c GuardConfig) *Guard {
+	return &Guard{
+		authenticators: c.Authenticators, log: c.Log, logger: c.Logger, refusals: newRefusalLog(c.Log, c.Metrics),
+		reads: newReadBudget(c.Log), scopes: c.Scopes, outdated: c.Outdated,
+	}
+}
+
+// Watcher is implemented by the local address of a connection that wants to know the outcome of its calls. gRPC passes
+// nothing else from a listener to an interceptor.
+type Watcher interface {
+	// Called reports whether the caller had a role.
+	Called(hasRole bool)
+}
+
+// Options returns the options that put a gRPC server behind the guard.
+func (g *Guard) Options() []grpc.ServerOption {
+	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(g.unary), grpc.ChainStreamInterceptor(g.stream)}
+}
+
+func (g *Guard) unary(
+	ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (response any, err error) {
+	defer g.recovered(info.FullMethod, &err)
+	if ctx, err = g.admit(ctx, info.FullMethod, g.scopes != nil && g.scopes.Covers(info.FullMethod)); err != nil {
+		return nil, err
+	}
+	caller, _ := CallerOf(ctx)
+	if need, _ := roles.RoleFor(info.FullMethod); caller.Role < need {
+		ctx = context.WithValue(ctx, confineKey{}, grpc.UnaryServerInterceptor(g.confine))
+	}
+	tell := func(text string) {
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(notice.Trailer, text)) // fails only if the call is over
+	}
+	ctx = context.WithValue(notice.With(ctx, caller.Name, tell), requestKey{}, &request)
+	err = g.perform(ctx, info.FullMethod, &request, func(ctx context.Context) (err error) {
+		response, err = handle(ctx, request)
+		return err
+	})
+	if g.outdated != nil && info.FullMethod != chanceryv1.Admin_GetStatus_FullMethodName { // which has a finding
+		if text := g.outdated(); text != "" {
+			tell(text)
+		}
+	}
+	return response, err
+}
+
+// recovered must be deferred directly. Without it, a bug in a handler would let a viewer stop the server.
+func (g *Guard) recovered(method string, err *error) {
+	if p := recover(); p != nil {
+		g.logger.Error("admin request handler panicked",
+			"method", method, "reason", fmt.Sprint(p), "stack", string(debug.Stack()))
+		*err = status.Error(codes.Internal, "internal error; see the server's log")
+	}
+}
+
+// admit checks a caller's role. If the RPC is confinable, having a scope is enough.
+func (g *Guard) admit(ctx context.Context, method string, confinable bool) (context.Context, error) {
+	from, ok := peer.FromContext(ctx)
+	if !ok {
+		from = new(peer.Peer)
+	}
+	need, listed := roles.RoleFor(method)
+	caller, refusal := g.identify(ctx, from)
+	if w, ok := from.LocalAddr.(Watcher); ok {
+		w.Called(refusal == nil && caller.Role >= roles.Scoped)
+	}
+	allowed := caller.Role >= need || (confinable && len(caller.Scopes) > 0)
+	code := codes.PermissionDenied
+	switch {
+	case refusal != nil && refusal.Temporary:
+		code = codes.Unavailable
+	case refusal != nil && refusal.Reason != ReasonUnixUser:
+		code = codes.Unauthenticated
+	case refusal != nil:
+	case caller.Role < roles.Scoped:
+		refusal = &Refusal{Reason: ReasonNoRole, Actor: caller.Name, Message: caller.Name +
+			" is neither an admin nor a viewer of this server; ask an admin for a role (docs/reference/admin.md)"}
+	case !listed:
+		refusal = &Refusal{Reason: ReasonUnknownRPC, Actor: caller.Name, Message: "no role may call " + method}
+	case !allowed && caller.Role == roles.Scoped:
+		refusal = &Refusal{Reason: ReasonScope, Actor: caller.Name, Message: fmt.Sprintf(
+			"%s manages only a scope, and %s needs the role %s", caller.Name, path.Base(method), need)}
+	case !allowed:
+		refusal = &Refusal{Reason: ReasonViewer, Actor: caller.Name, Message: fmt.Sprintf(
+			"%s is a %s, and %s needs the role %s", caller.Name, caller.Role, path.Base(method), need)}
+	case caller.Role < roles.Admin && need == roles.Viewer: // every change is recorded
+		return WithCaller(context.WithValue(ctx, budgetKey{}, g.reads), caller), nil
+	default:
+		return WithCaller(ctx, caller), nil
+	}
+	if !refusal.Temporary || !errors.Is(ctx.Err(), context.Canceled) { // otherwise the caller has only hung up
+		g.refusals.record(refusal, method, from.Addr)
+	}
+	return nil, status.Error(code, refusal.Message)
+}
+
+func (g *Guard) identify(ctx context.Context, from *peer.Peer) (Caller, *Refusal) {
+	if caller, ok := ctx.Value(relayedKey{}).(Caller); ok {
+		return caller, nil
+	}
+	info, overTLS := from.AuthInfo.(credentials.TLSInfo)
+	if !overTLS {
+		return SocketCaller(ctx)
+	}
+	md, _ := metadata.FromIncomingContext(ctx)
+	for _, a := range g.authenticators {
+		caller, err := a.Authenticate(ctx, Peer{Chain: info.State.PeerCertificates, Metadata: md})
+		if refusal, ok := errors.AsType[*Refusal](err); ok {
+			return Caller{}, refusal
+		}
+		switch {
+		case err == nil:
+			return caller, nil
+		case !errors.Is(err, ErrNoCredential):
+			return Caller{}, &Refusal{Reason: ReasonCredential, Message: status.Convert(err).Message(),
+				Temporary: status.Code(err) == codes.Unavailable}
+		}
+	}
+	return Caller{}, &Refusal{Reason: ReasonNoCredential,
+		Message: "the call has no credential that this server accepts; see docs/reference/admin.md for how to get one"}
+}
+
+// SocketCaller identifies a caller on the admin socket. Root and the server's own user are admins.
+func SocketCaller(ctx context.Context) (Caller, *Refusal) {
+	p, ok := socket.PeerOf(ctx)
+	if ok && (p.UID == 0 || int(p.UID) == os.Getuid()) {
+		return Caller{Name: process.UserName(p.UID), Role: roles.Admin}, nil
+	}
+	refusal := &Refusal{Reason: ReasonUnixUser, Message: "only root and the server's own user may use the admin socket"}
+	if ok {
+		refusal.Actor = process.UserName(p.UID)
+	}
+	return Caller{}, refusal
+}

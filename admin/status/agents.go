@@ -1,0 +1,263 @@
+package status
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+const (
+	// settleTime is how long an agent may take to start, to move to another replica, or to accept new roots.
+	settleTime = 30 * time.Second
+	// minRejections ignores an agent that rejects the server once and then fetches the new roots.
+	minRejections = 3
+	// recoveredAfter is how long a host with a connected agent must have stopped rejecting the server.
+	recoveredAfter = 10 * time.Second
+	// maxNamed limits the agents that one line names.
+	maxNamed = 5
+	// shortPodKey is the length of an absent pod's key.
+	shortPodKey = len("pod ") + 16
+)
+
+// AskAgents returns a server's survey of its agents.
+func AskAgents(
+	ctx context.Context, conn grpc.ClientConnInterface, q *adminv1.SurveyAgentsRequest, options ...grpc.CallOption,
+) (*adminv1.SurveyAgentsResponse, error) {
+	return adminv1.NewFleetClient(conn).SurveyAgents(ctx, q, options...)
+}
+
+// AgentSummary counts the agents of the replicas that answered, each agent once.
+type AgentSummary struct {
+	Connected int  `json:"connected"`
+	UpToDate  int  `json:"upToDate"` // have the latest roots and CRLs
+	Failing   int  `json:"failing"`  // cannot get an SVID, or reject the roots
+	Complete  bool `json:"complete"` // every replica reported its agents
+
+	Nodes          int `json:"nodes"` // that have pods, in clusters with node agents
+	NodesConnected int `json:"nodesConnected"`
+}
+
+// assessAgents counts and judges the agents.
+func (in *Installation) assessAgents(answers []*Answer) {
+	sum := &in.Agents
+	sum.Complete = len(answers) == len(in.Replicas)
+	// An agent that is moving can have a stream at two replicas, while those with one key at one replica are distinct.
+	connected := map[string][]*adminv1.SurveyedAgent{}
+	for _, a := range answers {
+		if a.Agents == nil {
+			sum.Complete = false
+			in.unknown("the health of the agents of replica %s: %v", a.Name(), a.AgentsErr)
+			if c := a.State.CRLs; c != nil {
+				sum.Connected += int(c.Agents)
+				sum.UpToDate += int(c.Acknowledged)
+			}
+		}
+		own := map[string][]*adminv1.SurveyedAgent{}
+		for _, x := range a.Agents.GetAgents() {
+			own[x.GetKey()] = append(own[x.GetKey()], x)
+		}
+		for key, list := range own {
+			if len(list) > len(connected[key]) {
+				connected[key] = list
+			}
+		}
+	}
+	agents := slices.Concat(slices.Collect(maps.Values(connected))...)
+	in.judgeConnected(agents)
+	in.judgeClaims(agents)
+	in.judgeAnnotations(agents)
+	in.countReleases(agents)
+	rejected := in.judgeHandshakes(answers, agents)
+	in.judgeExpected(answers, connected, rejected)
+	in.judgeAbsent(answers, connected)
+	unreached := func(a *Answer) bool { return a.Agents.GetUnreached() }
+	if sum.Complete && sum.Connected == 0 && slices.ContainsFunc(answers, unreached) {
+		in.unknown("whether agents can reach the servers: none has connected since the last start, although there " +
+			"may have been some before; run `chancery doctor` on an agent's host")
+	}
+}
+
+// judgeAbsent names the agents that may be missing a revocation, because no replica has their stream. They may just as
+// well be switched off, so that is not a finding.
+func (in *Installation) judgeAbsent(answers []*Answer, connected map[string][]*adminv1.SurveyedAgent) {
+	seen := map[string]bool{}
+	for key := range connected {
+		if strings.HasPrefix(key, "pod ") {
+			key = key[:min(len(key), shortPodKey)]
+		}
+		seen[key] = true
+	}
+	var absent []string
+	for _, a := range answers {
+		for _, x := range a.Agents.GetAbsent() {
+			if !seen[x.GetKey()] {
+				seen[x.GetKey()] = true
+				absent = append(absent, x.GetName())
+			}
+		}
+	}
+	if len(absent) > 0 && in.Agents.Complete {
+		in.unknown("whether the workloads of absent agents have the latest revocations and keys; they may hold valid "+
+			"SVIDs, but no replica is connected to: %s", some(absent))
+	}
+}
+
+func (in *Installation) judgeConnected(agents []*adminv1.SurveyedAgent) {
+	var without, overdue, rejecting, unsettled []string
+	for _, a := range agents {
+		in.Agents.Connected++
+		if !a.GetPending() && a.GetRejection() == "" {
+			in.Agents.UpToDate++
+		}
+		fails := a.GetFailure() != "" && !slices.Contains(a.GetMisannotated(), a.GetFailure())
+		rejects := a.GetRejection() != "" && (fails || a.GetRejectingFor().AsDuration() >= settleTime)
+		if rejects || fails {
+			in.Agents.Failing++
+		}
+		if rejects {
+			rejecting = append(rejecting, a.GetName()+": "+a.GetRejection())
+		} else if a.GetRejection() != "" {
+			unsettled = append(unsettled, a.GetName()+": it has not accepted the roots: "+a.GetRejection())
+		}
+		switch {
+		case a.GetWithoutSvid():
+			without = append(without, a.GetName()+": "+a.GetFailure())
+		case fails:
+			overdue = append(overdue, a.GetName()+": "+a.GetFailure())
+		case a.GetUnknown() != "":
+			unsettled = append(unsettled, a.GetName()+": "+a.GetUnknown())
+		}
+	}
+	if len(without) > 0 {
+		in.Findings = append(in.Findings, health.Found("agent.failing", health.Critical, count(without, "agent"),
+			"cannot give every workload a valid SVID: %s", some(without)))
+	}
+	if len(overdue) > 0 {
+		in.Findings = append(in.Findings, health.Found("agent.failing", health.Warning, count(overdue, "agent"),
+			"cannot renew: %s", some(overdue)))
+	}
+	if len(rejecting) > 0 {
+		in.Findings = append(in.Findings, health.Found("agent.rejects-ca", health.Warning, count(rejecting, "agent"),
+			"rejected the roots and CRLs: %s", some(rejecting)))
+	}
+	if len(unsettled) > 0 {
+		in.unknown("the health of %s: %s", count(unsettled, "agent"), some(unsettled))
+	}
+}
+
+// judgeHandshakes reports the hosts that keep rejecting the server's certificate, and whether there are any. It is only
+// a warning, because they are not authenticated.
+func (in *Installation) judgeHandshakes(answers []*Answer, agents []*adminv1.SurveyedAgent) bool {
+	hasAgent := collect.Set(agents, (*adminv1.SurveyedAgent).GetHost)
+	counts := map[string]uint64{}
+	for _, a := range answers {
+		for _, r := range a.Agents.GetRejecting() {
+			if !hasAgent[r.GetHost()] || r.GetSinceLast().AsDuration() < recoveredAfter {
+				counts[r.GetHost()] += r.GetCount()
+			}
+		}
+	}
+	var hosts []string
+	for host, n := range counts {
+		if n >= minRejections {
+			hosts = append(hosts, fmt.Sprintf("%s, %d times", host, n))
+		}
+	}
+	if len(hosts) > 0 {
+		in.Findings = append(in.Findings, health.Found("agent.rejects-ca", health.Warning, count(hosts, "host"),
+			"rejected the server's certificate: %s", some(hosts)))
+	}
+	return len(hosts) > 0
+}
+
+// judgeExpected reports the nodes and pods whose agent is connected to no replica. While some host rejects the server,
+// a missing node agent is not assumed to be starting.
+func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]*adminv1.SurveyedAgent, rejected bool) {
+	expected := map[string]*adminv1.ExpectedAgent{}
+	absence := map[string]time.Duration{}
+	informed := map[string]bool{}
+	unsynced := map[string]int{}
+	surveys := 0
+	for _, a := range answers {
+		if a.Agents != nil {
+			surveys++
+		}
+		for _, cluster := range a.Agents.GetUnsyncedClusters() {
+			unsynced[cluster]++
+		}
+		for _, e := range a.Agents.GetExpected() {
+			// The shortest absence counts. A replica that has just started has not seen any for long, so it counts
+			// only if no other knows the agent; otherwise a crash loop would hide every missing agent.
+			key := e.GetKey()
+			d := e.GetAbsentFor().AsDuration()
+			if expected[key] == nil || (!a.State.Starting() && (d < absence[key] || !informed[key])) {
+				expected[key] = e
+				absence[key] = d
+				informed[key] = !a.State.Starting()
+			}
+		}
+	}
+	for _, cluster := range slices.Sorted(maps.Keys(unsynced)) {
+		if unsynced[cluster] == surveys {
+			in.unknown("the nodes of cluster %s, whose pod watch is not synced", cluster)
+		}
+	}
+	var broken, bare, sidecars, unsettled []string
+	for key, e := range expected {
+		if e.GetNode() {
+			in.Agents.Nodes++
+		}
+		switch settled := absence[key] >= settleTime; {
+		case connected[key] != nil && e.GetNode():
+			in.Agents.NodesConnected++
+		case connected[key] != nil:
+		case !in.Agents.Complete:
+			unsettled = append(unsettled, e.GetName())
+		case e.GetAgentPod() != "" && (settled || rejected):
+			broken = append(broken, fmt.Sprintf("%s (agent pod %s)", e.GetName(), e.GetAgentPod()))
+		case !settled:
+			unsettled = append(unsettled, e.GetName())
+		case e.GetNode():
+			bare = append(bare, e.GetName())
+		default:
+			sidecars = append(sidecars, e.GetName())
+		}
+	}
+	if len(broken) > 0 {
+		in.Findings = append(in.Findings, health.Found("node.no-agent", health.Critical, count(broken, "node"),
+			"cannot give new pods an identity, or proxies new endpoints, because the agent is connected to no "+
+				"replica: %s", some(broken)))
+	}
+	if len(bare) > 0 {
+		in.Findings = append(in.Findings, health.Found("node.no-agent", health.Warning, count(bare, "node"),
+			"with pods but no agent pod: %s", some(bare)))
+	}
+	if len(sidecars) > 0 {
+		in.Findings = append(in.Findings, health.Found("agent.disconnected", health.Warning,
+			count(sidecars, "running pod"), "lost the connection to all replicas: %s", some(sidecars)))
+	}
+	if len(unsettled) > 0 && in.Agents.Complete {
+		in.unknown("%s not connected yet, and may be starting: %s", count(unsettled, "agent"), some(unsettled))
+	} else if len(unsettled) > 0 {
+		in.unknown("%s not seen at the replicas that reported theirs: %s", count(unsettled, "agent"), some(unsettled))
+	}
+}
+
+// count returns the length of a list with a noun, such as "2 nodes".
+func count(list []string, noun string) string { return text.Count(len(list), noun) }
+
+// some sorts a list and joins its first entries.
+func some(list []string) string {
+	slices.Sort(list)
+	return strings.Join(text.First(list, maxNamed), "; ")
+}

@@ -1,0 +1,107 @@
+package status
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// Lag is what a cluster has not followed, although it has had time to.
+type Lag struct {
+	Problem  string `json:"problem"` // continues a sentence about the cluster
+	Critical bool   `json:"critical"`
+}
+
+// Severity returns the severity of the finding downstream.lagging.
+func (l Lag) Severity() health.Severity {
+	if l.Critical {
+		return health.Critical
+	}
+	return health.Warning
+}
+
+// JudgeClusters returns a parent's findings about its downstream clusters. Clusters with the same kind of problem
+// share a finding, so that the number of findings does not grow with the fleet.
+func JudgeClusters(all []Cluster, now time.Time) (findings []health.Finding) {
+	// judge returns the problem of a cluster, or "", and whether it is critical.
+	add := func(found func(health.Severity, string, string) health.Finding, many string,
+		judge func(Cluster) (string, bool)) {
+		affected := map[bool][]Cluster{}
+		example := map[bool]string{}
+		for _, c := range all {
+			if problem, critical := judge(c); problem != "" && c.Reports() {
+				if affected[critical] = append(affected[critical], c); example[critical] == "" {
+					example[critical] = problem
+				}
+			}
+		}
+		for _, severity := range []health.Severity{health.Critical, health.Warning} {
+			some := affected[severity == health.Critical]
+			problem := example[severity == health.Critical]
+			if len(some) > 1 {
+				problem = fmt.Sprintf("%s; for example, %s %s", many, some[0].Name, problem)
+			}
+			if len(some) > 0 {
+				findings = append(findings, found(severity, clusterNames(some), problem))
+			}
+		}
+	}
+	add(func(s health.Severity, subject, problem string) health.Finding {
+		return health.Found("downstream.silent", s, subject, "%s", problem)
+	}, "are silent", func(c Cluster) (string, bool) { return c.silence(now) })
+	add(func(s health.Severity, subject, problem string) health.Finding {
+		return health.Found("downstream.lagging", s, subject, "%s", problem)
+	}, "lag behind", func(c Cluster) (string, bool) {
+		if c.Lag.Critical || c.State != ClusterSilent {
+			return c.Lag.Problem, c.Lag.Critical
+		}
+		return "", false
+	})
+	add(func(s health.Severity, subject, problem string) health.Finding {
+		return health.Found("downstream.unhealthy", s, subject, "%s", problem)
+	}, "report problems", func(c Cluster) (string, bool) { return c.ownProblem(now) })
+	add(func(s health.Severity, subject, problem string) health.Finding {
+		return health.Found("downstream.crl", s, subject, "%s", problem)
+	}, "have outdated CRLs", func(c Cluster) (string, bool) {
+		if c.RefusedCRL == "" {
+			return "", false
+		}
+		return "has an outdated CRL in the other clusters: " + c.RefusedCRL, false
+	})
+	return findings
+}
+
+func (c Cluster) silence(now time.Time) (problem string, critical bool) {
+	switch {
+	case c.State != ClusterSilent:
+		return "", false
+	case c.LastContact.IsZero() && c.CountsUntil.IsZero():
+		return "has not joined yet", false
+	case c.LastContact.IsZero():
+		return "has an issuer, but has not reported yet", false
+	case c.expired(now):
+		return fmt.Sprintf("has not reported since %s, and its issuer expired at %s", text.Time(c.LastContact),
+			text.Time(c.IssuerExpiry)), true
+	}
+	return "has not reported since " + text.Time(c.LastContact), false
+}
+
+// ownProblem quotes a cluster's worst finding, so that its text cannot pass for the parent's.
+func (c Cluster) ownProblem(now time.Time) (problem string, critical bool) {
+	switch {
+	case c.expired(now) && !c.isCritical() && c.State != ClusterSilent:
+		return "reports an issuer that expired at " + text.Time(c.IssuerExpiry), true
+	case len(c.Findings) > 0:
+		f := c.Findings[0]
+		problem = fmt.Sprintf("reports %q", text.Shorten(f.ID+": "+f.Subject+" "+f.Problem, 300))
+		if more := len(c.Findings) - 1 + c.MoreFindings(); more > 0 {
+			problem += fmt.Sprintf(", and %d more", more)
+		}
+		return problem, c.isCritical()
+	case c.AllFindings > 0:
+		return "reports findings without naming them", false
+	}
+	return "", false
+}

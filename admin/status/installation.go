@@ -1,0 +1,229 @@
+package status
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
+)
+
+// Answer is what one replica reported.
+type Answer struct {
+	State     *health.State
+	Agents    *adminv1.SurveyAgentsResponse // nil if AgentsErr is set
+	AgentsErr error
+
+	Clusters    []*adminv1.DownstreamCluster
+	Parent      *adminv1.ParentConnection // nil unless the CA follows one
+	ClustersErr error
+}
+
+// Name returns the replica's name.
+func (a *Answer) Name() string { return a.State.Store.Replica }
+
+// Installation summarizes all replicas and their agents. Its JSON is part of the output of `chancery status`.
+type Installation struct {
+	Replicas []ReplicaSummary `json:"replicas"`
+	Agents   AgentSummary     `json:"agents"`
+	Releases Releases         `json:"releases"`
+	Requests *health.Requests `json:"requests,omitempty"` // the sum of the replicas that answered
+	Clusters []Cluster        `json:"clusters,omitempty"` // downstream ones; see AssessClusters
+	Parent   *Parent          `json:"parent,omitempty"`   // nil unless the CA follows one
+
+	Workloads *Workloads `json:"workloads,omitempty"` // see AssessWorkloads
+
+	Presence       map[string]Presence `json:"presence,omitempty"`       // of each kind that exists
+	AbsentMachines []AbsentMachine     `json:"absentMachines,omitempty"` // by name
+
+	// Period is the time that the hourly counts of Requests cover.
+	Period string `json:"-"`
+	// Findings are those that no single replica's state shows.
+	Findings []health.Finding `json:"-"`
+	// Unknown describes what was not checked, or has not settled.
+	Unknown []string `json:"-"`
+}
+
+// The kinds of Installation.Presence.
+const (
+	Replicas = "replicas"
+	Nodes    = "nodes"
+	Machines = "machines"
+	Clusters = "clusters"
+	Peers    = "peers"
+)
+
+// Presence compares what answers with what should exist.
+type Presence struct {
+	Answering int `json:"answering"`
+	Expected  int `json:"expected"`
+}
+
+// String returns a phrase such as "1 of 3".
+func (p Presence) String() string { return fmt.Sprintf("%d of %d", p.Answering, p.Expected) }
+
+func (in *Installation) count(kind string, answering, expected int) {
+	if in.Presence == nil {
+		in.Presence = map[string]Presence{}
+	}
+	if expected > 0 {
+		in.Presence[kind] = Presence{answering, expected}
+	}
+}
+
+// ReplicaSummary is a replica that has not been declared dead.
+type ReplicaSummary struct {
+	Name     string `json:"name"`
+	Answered bool   `json:"answered"`
+	NotReady string `json:"notReady,omitempty"`
+	Agents   *int   `json:"agents,omitempty"` // nil if unknown
+	Release  string `json:"release"`          // "unknown" if it did not answer
+}
+
+// Assess joins the answers, of which there is at least one and at most one from each replica. failures are the errors
+// of the servers that were asked and did not answer.
+func Assess(answers []*Answer, failures []error) *Installation {
+	in := new(Installation)
+	for _, a := range answers {
+		r := ReplicaSummary{Name: a.Name(), Answered: true, NotReady: a.State.NotReady, Release: a.State.Release}
+		if a.Agents != nil {
+			r.Agents = new(len(a.Agents.GetAgents()))
+		} else if c := a.State.CRLs; c != nil {
+			r.Agents = new(int(c.Agents))
+		}
+		in.Replicas = append(in.Replicas, r)
+		in.addRequests(a.State.Requests)
+	}
+	in.Period = Period(collect.Map(answers, func(a *Answer) *health.State { return a.State })...)
+	in.addUnanswered(answers, failures)
+	for _, a := range answers {
+		prefix := ""
+		if len(in.Replicas) > 1 {
+			prefix = "replica " + a.Name() + ": "
+		}
+		for _, what := range health.Pending(a.State) {
+			in.Unknown = append(in.Unknown, prefix+what)
+		}
+		if s := a.State; s.Starting() && len(in.Replicas) > 1 { // a crash loop looks like this
+			in.unknown("replica %s started only %s ago", a.Name(), health.Span(s.Time.Sub(*s.Started)))
+		}
+	}
+	in.count(Replicas, len(answers), len(in.Replicas))
+	in.assessAgents(answers)
+	in.count(Nodes, in.Agents.NodesConnected, in.Agents.Nodes)
+	in.AssessMachines(answers)
+	in.assessPeers(answers)
+	slices.SortFunc(in.Replicas, func(a, b ReplicaSummary) int { return strings.Compare(a.Name, b.Name) })
+	return in
+}
+
+// assessPeers counts the federated trust domains with an endpoint, by the latest fetch of any replica.
+func (in *Installation) assessPeers(answers []*Answer) {
+	latest := map[string]health.Federated{}
+	for _, a := range answers {
+		for _, f := range a.State.Federation {
+			other := latest[f.TrustDomain].LastTry
+			if newer := other == nil || (f.LastTry != nil && f.LastTry.After(*other)); newer && f.URL != "" {
+				latest[f.TrustDomain] = f
+			}
+		}
+	}
+	answering := 0
+	for _, name := range slices.Sorted(maps.Keys(latest)) {
+		if f := latest[name]; f.LastTry != nil && f.Error == "" {
+			answering++
+		} else if f.LastTry == nil && f.Since != nil { // checkup.Pending has the other cases
+			in.unknown("whether the endpoint of %s answers: no replica that was asked has tried it yet", name)
+		}
+	}
+	in.count(Peers, answering, len(latest))
+}
+
+func (in *Installation) addRequests(r *health.Requests) {
+	if r == nil {
+		return
+	}
+	if in.Requests == nil {
+		in.Requests = &health.Requests{Reasons: map[string]health.Count{}}
+	}
+	plus := func(a, b health.Count) health.Count {
+		return health.Count{Minute: a.Minute + b.Minute, Hour: a.Hour + b.Hour, Total: a.Total + b.Total}
+	}
+	sum := in.Requests
+	sum.Issued = plus(sum.Issued, r.Issued)
+	sum.Refused = plus(sum.Refused, r.Refused)
+	for reason, n := range r.Reasons {
+		sum.Reasons[reason] = plus(sum.Reasons[reason], n)
+	}
+}
+
+func (in *Installation) unknown(format string, args ...any) {
+	in.Unknown = append(in.Unknown, health.OneLine(fmt.Sprintf(format, args...)))
+}
+
+// addUnanswered adds the replicas that are known only from their status records.
+func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
+	var names []string
+	for _, a := range answers {
+		for _, r := range a.State.Store.Replicas {
+			listed := slices.ContainsFunc(in.Replicas, func(x ReplicaSummary) bool { return x.Name == r.Name })
+			if listed || r.Own || r.DeclaredDead != nil {
+				continue
+			}
+			in.Replicas = append(in.Replicas, ReplicaSummary{Name: r.Name, Release: syncwire.UnknownRelease})
+			names = append(names, r.Name)
+			record := "has never reported"
+			if r.Seen != nil {
+				record = "last reported " + health.Span(max(0, a.State.Time.Sub(*r.Seen))) + " ago"
+			}
+			in.unknown("the health and the agents of replica %s, which %s", r.Name, record)
+		}
+	}
+	if len(failures) == 0 {
+		return
+	}
+	subject := "a server"
+	if len(names) > 0 {
+		subject = "replica " + strings.Join(names, ", ")
+	}
+	in.Findings = append(in.Findings,
+		health.Found("replica.unreachable", health.Warning, subject, "did not answer: %v", errors.Join(failures...)))
+}
+
+// MergeFindings lists each finding of the named replicas once. If there are several replicas, it says which of them
+// report it. Findings that differ only in their numbers, such as ages, count as one.
+func MergeFindings(replicas []string, findings [][]health.Finding) (all []health.Finding) {
+	type key struct {
+		finding health.Finding
+		repeat  int // tells such findings of one replica apart
+	}
+	index := map[key]int{}
+	var reporters [][]string
+	for i, list := range findings {
+		repeats := map[health.Finding]int{}
+		for _, f := range list {
+			alike := f
+			alike.Problem = strings.Join(strings.FieldsFunc(f.Problem, unicode.IsDigit), "")
+			k := key{alike, repeats[alike]}
+			repeats[alike]++
+			if _, ok := index[k]; !ok {
+				index[k] = len(all)
+				all = append(all, f)
+				reporters = append(reporters, nil)
+			}
+			reporters[index[k]] = append(reporters[index[k]], replicas[i])
+		}
+	}
+	if len(replicas) > 1 {
+		for i := range all {
+			all[i].Problem += " (reported by " + strings.Join(reporters[i], ", ") + ")"
+		}
+	}
+	return all
+}

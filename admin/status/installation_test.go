@@ -1,0 +1,148 @@
+package status
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/health"
+)
+
+// healthyPair returns the answers of two replicas. The agent of the only node is connected to the second.
+func healthyPair() []*Answer {
+	now := time.Now()
+	var all []*Answer
+	for _, name := range []string{"a", "b"} {
+		store := &health.Store{Replica: name, Confirmed: &now, Replicas: []health.Replica{
+			{Name: "a", Own: name == "a", Seen: &now}, {Name: "b", Own: name == "b", Seen: &now},
+			{Name: "dead", DeclaredDead: &now},
+		}}
+		all = append(all, &Answer{
+			State: &health.State{Time: now, Running: true, Started: new(now.Add(-time.Hour)), Store: store},
+			Agents: &adminv1.SurveyAgentsResponse{Expected: []*adminv1.ExpectedAgent{
+				{Key: "n", Name: "node n", Node: true, AgentPod: "x/agent", AbsentFor: durationpb.New(time.Hour)},
+			}},
+		})
+	}
+	all[1].Agents.Agents = []*adminv1.SurveyedAgent{{Key: "n", Name: "node n", Host: "10.0.0.1"}}
+	return all
+}
+
+func TestAssess(t *testing.T) {
+	type world struct {
+		a, b     *Answer
+		agent    *adminv1.SurveyedAgent
+		failures []error
+	}
+	leave := func(w *world) { w.b.Agents.Agents = nil }
+	justLeft := func(w *world) { leave(w); w.b.Agents.Expected[0].AbsentFor = durationpb.New(time.Second) }
+	reject := func(w *world, count uint64, ago time.Duration) {
+		w.a.Agents.Rejecting = []*adminv1.RejectingClient{
+			{Host: "10.0.0.1", Count: count, SinceLast: durationpb.New(ago)},
+		}
+	}
+	each := func(w *world, change func(*adminv1.ExpectedAgent)) {
+		change(w.a.Agents.Expected[0])
+		change(w.b.Agents.Expected[0])
+	}
+	for _, c := range []struct {
+		name              string
+		change            func(*world)
+		connected         int
+		findings, unknown string
+	}{
+		{"healthy", func(*world) {}, 1, "", ""},
+		{"agent at both replicas", func(w *world) { w.a.Agents.Agents = w.b.Agents.Agents }, 1, "", ""},
+		{"agent moving", justLeft, 0, "", "may be starting: node n"},
+		{"agent gone", leave, 0, "critical node.no-agent", ""},
+		{"agent gone while a replica restarts", func(w *world) { justLeft(w); w.b.State.Started = &w.b.State.Time },
+			0, "critical node.no-agent", "replica b started only 0 s ago"},
+		{"no agent pod", func(w *world) { leave(w); each(w, func(e *adminv1.ExpectedAgent) { e.AgentPod = "" }) },
+			0, "warning node.no-agent", ""},
+		{"sidecar gone", func(w *world) {
+			leave(w)
+			each(w, func(e *adminv1.ExpectedAgent) {
+				e.AgentPod = ""
+				e.Node = false
+			})
+		}, 0, "warning agent.disconnected", ""},
+		{"handshakes rejected", func(w *world) { justLeft(w); reject(w, 3, 0) },
+			0, "warning agent.rejects-ca, critical node.no-agent", ""},
+		{"one handshake rejected", func(w *world) { reject(w, 1, 0) }, 1, "", ""},
+		{"recovered from rejecting", func(w *world) { reject(w, 9, 20*time.Second) }, 1, "", ""},
+		{"update deferred", func(w *world) { w.agent.Rejection = "unfit" }, 1, "", "unfit"},
+		{"update rejected", func(w *world) {
+			w.agent.Rejection = "x"
+			w.agent.RejectingFor = durationpb.New(time.Minute)
+		}, 1, "warning agent.rejects-ca", ""},
+		{"renewal overdue", func(w *world) { w.agent.Failure = "x" }, 1, "warning agent.failing", ""},
+		{"SVID expired", func(w *world) {
+			w.agent.Failure = "x"
+			w.agent.WithoutSvid = true
+		},
+			1, "critical agent.failing", ""},
+		{"mistyped annotation", func(w *world) {
+			w.agent.Misannotated = []string{"pod x/y: why"}
+			w.agent.Failure = w.agent.Misannotated[0]
+		}, 1, "warning pod.annotation", ""},
+		{"mistyped annotation beside a failure", func(w *world) {
+			w.agent.Misannotated = []string{"pod x/y: why"}
+			w.agent.Failure = "x"
+			w.agent.WithoutSvid = true
+		}, 1, "critical agent.failing, warning pod.annotation", ""},
+		{"mixed releases", func(w *world) {
+			w.a.State.Release = "devel"
+			w.b.State.Release = "0.8.0"
+			w.agent.Release = "devel"
+		}, 1, "", ""},
+		{"replica not asked", func(w *world) { w.b = nil }, 0, "", "replica b, which last reported 0 s ago"},
+		{"replica cut off", func(w *world) {
+			w.b = nil
+			w.failures = []error{errors.New("timeout")}
+		},
+			0, "warning replica.unreachable", "not seen at the replicas that reported theirs: node n"},
+		{"the survey of agents fails", func(w *world) {
+			w.b.Agents = nil
+			w.b.AgentsErr = errors.New("overloaded")
+			w.b.State.CRLs = &health.CRLs{Agents: 1}
+		}, 1, "", "agents of replica b: overloaded"},
+		{"no pod watch", func(w *world) {
+			w.a.Agents.UnsyncedClusters = []string{"k"}
+			w.b.Agents.UnsyncedClusters = []string{"k"}
+		}, 1, "", "nodes of cluster k"},
+	} {
+		pair := healthyPair()
+		w := &world{a: pair[0], b: pair[1], agent: pair[1].Agents.Agents[0]}
+		if c.change(w); w.b == nil {
+			pair = pair[:1]
+		}
+		in := Assess(pair, w.failures)
+		var found []string
+		for _, f := range in.Findings {
+			found = append(found, string(f.Severity)+" "+f.ID)
+		}
+		unknown := strings.Join(in.Unknown, "\n")
+		if strings.Join(found, ", ") != c.findings || in.Agents.Connected != c.connected || len(in.Replicas) != 2 ||
+			!strings.Contains(unknown, c.unknown) || (unknown == "") != (c.unknown == "") {
+			t.Errorf("%s: %+v", c.name, in)
+		}
+	}
+}
+
+func TestMergeFindings(t *testing.T) {
+	late := func(problem string) health.Finding { return health.Finding{ID: "late", Problem: problem} }
+	var got []string
+	for _, f := range MergeFindings([]string{"a", "b"}, [][]health.Finding{
+		{late("by 9 s"), late("by 70 s")}, {late("by 10 s"), late("for another reason")},
+	}) {
+		got = append(got, f.Problem)
+	}
+	const want = "by 9 s (reported by a, b)|by 70 s (reported by a)|for another reason (reported by b)"
+	if strings.Join(got, "|") != want {
+		t.Errorf("got %q", got)
+	}
+}

@@ -1,0 +1,51 @@
+package status
+
+import (
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/health"
+)
+
+// Report is what status and doctor print as JSON. Its shape is stable: fields are added, never changed.
+type Report struct {
+	Severity health.Severity  `json:"severity"` // the worst of the findings
+	Findings []health.Finding `json:"findings"`
+	// Complete is true if everything was checked. Unknown lists what was not, or has not settled, and is no finding.
+	Complete bool          `json:"complete"`
+	Unknown  []string      `json:"unknown"`
+	Checked  []string      `json:"checked,omitempty"` // the checks that doctor ran
+	Advice   []string      `json:"advice,omitempty"`  // what doctor recommends, although nothing is wrong
+	CA       *health.State `json:"ca,omitempty"`      // absent if unknown
+	Agent    any           `json:"agent,omitempty"`   // set by doctor for an agent
+
+	Installation *Installation `json:"installation,omitempty"` // absent if no server answered
+	Production   *Production   `json:"production,omitempty"`   // set by a server's own checks
+}
+
+// Production is what one server knows of the list in docs/guides/production.md.
+type Production struct {
+	Kubernetes  bool      `json:"kubernetes,omitempty"` // its store; the cluster then knows of the backups
+	LastBackup  time.Time `json:"lastBackup,omitzero"`  // with the current recovery key
+	Scraped     bool      `json:"scraped"`              // its metrics were read recently
+	AuditStdout bool      `json:"auditStdout"`
+	Advice      []string  `json:"advice,omitempty"` // on choices that have a price
+}
+
+// NewReport sorts the findings, the worst first.
+func NewReport(findings []health.Finding) *Report {
+	if findings == nil {
+		findings = []health.Finding{}
+	}
+	health.Sort(findings)
+	unchecked := slices.ContainsFunc(findings, func(f health.Finding) bool {
+		return slices.Contains([]string{"unchecked", "server.down", "server.silent", "replica.unreachable"}, f.ID)
+	})
+	return &Report{Severity: health.Worst(findings), Findings: findings, Complete: !unchecked, Unknown: []string{}}
+}
+
+// AddUnknown records what was not checked. It does not change the severity.
+func (r *Report) AddUnknown(what ...string) {
+	r.Unknown = append(r.Unknown, what...)
+	r.Complete = r.Complete && len(what) == 0
+}

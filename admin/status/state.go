@@ -1,0 +1,220 @@
+// Package status converts the admin API's status responses for the commands and the console.
+package status
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// StateOf converts a status response.
+func StateOf(r *chanceryv1.GetStatusResponse) (*health.State, error) {
+	s := &health.State{
+		Running: true, Time: r.GetTime().AsTime(), Started: TimeOf(r.GetStarted()), TrustDomain: r.GetTrustDomain(),
+		NotReady: r.GetNotReady(), WasReady: r.GetWasReady(), Release: r.GetRelease(),
+		RenewedBy: r.GetIssuerRenewedBy(), MaxTTL: r.GetMaxTtl().AsDuration().Seconds(), Certs: []health.Certificate{},
+		Keys: []health.Key{}, Clusters: []health.Cluster{},
+		Requests: &health.Requests{Reasons: map[string]health.Count{}},
+	}
+	s.Document = documentOf(r)
+	s.Store = storeOf(r.GetStore())
+	for _, c := range r.GetCertificates() {
+		cert, err := x509.ParseCertificate(c.GetCertificate())
+		if err != nil {
+			return nil, fmt.Errorf("invalid %s certificate in the server's response: %w", c.GetKind(), err)
+		}
+		one := health.NewCertificate(c.GetKind(), c.GetState(), c.GetInUse(), cert, s.Time)
+		one.Tainted = TimeOf(c.GetTainted())
+		s.Certs = append(s.Certs, one)
+	}
+	for _, k := range r.GetKeys() {
+		s.Keys = append(s.Keys, health.Key{
+			Name: k.GetName(), Store: k.GetStore(), Checked: TimeOf(k.GetChecked()),
+			SignSeconds: k.GetTook().AsDuration().Seconds(),
+			Waiting:     TimeOf(k.GetWaiting()), Error: k.GetError(),
+		})
+	}
+	for _, o := range r.GetOutcomes() {
+		s.Requests.Add(o.GetOutcome(), health.Count{Minute: o.GetMinute(), Hour: o.GetHour(), Total: o.GetTotal()})
+	}
+	s.Storage = storageOf(r)
+	s.Capacity = capacityOf(r.GetCapacity())
+	s.AgentCapacity = capacityOf(r.GetAgentCapacity())
+	if a := r.GetAuditLog(); a != nil {
+		s.AuditLog = &health.AuditLog{Path: a.GetPath(), Bytes: a.GetSize(), Error: a.GetError(), Moved: a.GetMoved()}
+	}
+	if l := r.GetIssuanceLog(); l != nil {
+		s.IssuanceLog = &health.IssuanceLog{
+			Dir: l.GetDir(), Size: l.GetSize(), Covered: l.GetCheckpointSize(), Checkpoint: TimeOf(l.GetCheckpoint()),
+			Sequenced: TimeOf(l.GetSequenced()),
+			Error:     l.GetError(), CheckpointError: l.GetCheckpointError(),
+		}
+	}
+	if c := r.GetCrls(); c != nil {
+		s.CRLs = &health.CRLs{
+			Off: c.GetOff(), Stale: c.GetStale(), Error: c.GetError(), Failing: TimeOf(c.GetFailing()),
+			Ends: TimeOf(c.GetEnds()), Due: TimeOf(c.GetDue()), Revocations: c.GetRevocations(),
+			Certificates: c.GetCertificates(), Agents: c.GetAgents(), Acknowledged: c.GetAcknowledged(),
+			Published: TimeOf(c.GetPublished()),
+		}
+	}
+	s.Rotation = rotationOf(r.GetRotation())
+	s.Federation, s.BundleEndpoint = federationOf(r)
+	for _, c := range r.GetClusters() {
+		s.Clusters = append(s.Clusters, health.Cluster{Name: c.GetName(), NotReady: c.GetNotReady(),
+			WasReady: c.GetWasReady(), LacksSigningKey: c.GetLacksSigningKey()})
+	}
+	s.Policies = policiesOf(r)
+	s.IssuerFiles = r.GetIssuerFilesError()
+	s.Retrying = r.GetRetrying()
+	s.Kubernetes = health.Kubernetes{Signing: r.GetSigningError(), Publishing: r.GetPublishingError(),
+		Naming: r.GetNamingError(), Unread: r.GetNamingUnread(), Mesh: r.GetMeshError()}
+	for _, p := range r.GetProblems() {
+		f := health.Reported(p.GetId(), p.GetCritical(), p.GetSubject(), p.GetText())
+		f.Remedy = cmp.Or(p.GetRemedy(), f.Remedy)
+		s.Reported = append(s.Reported, f)
+	}
+	for _, p := range r.GetUnknown() {
+		s.Unknown = append(s.Unknown, strings.TrimSpace(p.GetSubject()+" "+p.GetText()))
+	}
+	return s, nil
+}
+
+func policiesOf(r *chanceryv1.GetStatusResponse) *health.Policies {
+	p := r.GetPolicies()
+	if p == nil {
+		return nil
+	}
+	return &health.Policies{
+		Error: p.GetError(), Unread: p.GetUnread(), WriteError: p.GetWriteError(), Objects: int(p.GetObjects()),
+		Invalid: int(p.GetInvalid()), InvalidNames: p.GetInvalidNames(),
+		Rejected: int(p.GetRejected()), Rejections: p.GetRejections(),
+		Older: int(p.GetOlder()), OlderNames: p.GetOlderNames(),
+		Unresolved: int(p.GetUnresolved()), UnresolvedNames: p.GetUnresolvedNames(),
+	}
+}
+
+func federationOf(r *chanceryv1.GetStatusResponse) (all []health.Federated, e *health.BundleEndpoint) {
+	for _, f := range r.GetFederation() {
+		x := f.GetRelationship()
+		all = append(all, health.Federated{
+			TrustDomain: f.GetTrustDomain(), Since: TimeOf(f.GetSince()), Roots: int(f.GetRoots()), URL: x.GetUrl(),
+			RefreshHint: x.GetRefreshHint().AsDuration().Seconds(),
+			LastSuccess: TimeOf(x.GetLastSuccess()), LastTry: TimeOf(x.GetLastTry()), NextTry: TimeOf(x.GetNextTry()),
+			Error: x.GetError(),
+		})
+	}
+	if b := r.GetBundleEndpoint(); b != nil {
+		e = &health.BundleEndpoint{Listen: b.GetListen(), Error: b.GetError(), NotAfter: TimeOf(b.GetNotAfter())}
+	}
+	return all, e
+}
+
+func rotationOf(r *chanceryv1.Rotation) *health.Rotation {
+	if r == nil {
+		return nil
+	}
+	out := &health.Rotation{
+		ID: r.GetId(), Kind: r.GetKind(), Reason: r.GetReason(), FromDomain: r.GetFromDomain(),
+		ToDomain: r.GetToDomain(), Started: r.GetStarted().AsTime(), Phase: r.GetPhase(), Since: r.GetSince().AsTime(),
+		Latest: TimeOf(r.GetLatest()), TrustedUntil: TimeOf(r.GetTrustedUntil()),
+		Paused: TimeOf(r.GetPaused()), PausedBy: r.GetPausedBy(), Back: r.GetBack(), Trouble: r.GetTrouble(),
+		PausedBecause: r.GetPausedBecause(),
+		Gates:         []health.Gate{}, Overrides: []health.Override{},
+	}
+	if d := r.GetPhaseEstimate(); d != nil {
+		out.PhaseEstimate = new(d.AsDuration().Seconds())
+	}
+	for _, g := range r.GetGates() {
+		out.Gates = append(out.Gates, health.Gate{Name: g.GetName(), Passed: g.GetPassed(),
+			Overridden: g.GetOverridden(), Have: g.GetHave(), Want: g.GetWant(), Waiting: append([]string{},
+				g.GetWaiting()...)})
+	}
+	for _, o := range r.GetOverrides() {
+		out.Overrides = append(out.Overrides,
+			health.Override{Gate: o.GetGate(), Phase: o.GetPhase(), Because: o.GetBecause(), Actor: o.GetActor(),
+				Time: o.GetTime().AsTime()})
+	}
+	return out
+}
+
+func documentOf(r *chanceryv1.GetStatusResponse) *health.Document {
+	d := r.GetDocument()
+	if d == nil {
+		return nil
+	}
+	out := &health.Document{
+		Version: d.GetVersion(), Generation: d.GetGeneration(), Requested: TimeOf(d.GetRequested()),
+		BundleKeyError: d.GetBundleKeyError(), RecoveryKey: d.GetRecoveryKey(), Logs: []health.Log{},
+	}
+	if key := d.GetBundleKey(); len(key) > 0 {
+		out.BundleKey = trust.KeyFingerprint(key)
+	}
+	for _, l := range d.GetLogs() {
+		out.Logs = append(out.Logs, health.Log{ID: l.GetId(), Key: l.GetKey()})
+	}
+	return out
+}
+
+func storeOf(r *chanceryv1.GetStatusResponse_Store) *health.Store {
+	s := &health.Store{
+		Kind: r.GetKind(), Place: r.GetPlace(), Replica: r.GetReplica(), Confirmed: TimeOf(r.GetConfirmed()),
+		Error: r.GetError(), Changed: TimeOf(r.GetChanged()),
+		Driver: r.GetDriver(), Imported: TimeOf(r.GetImported()), By: r.GetImportedBy(), Replicas: []health.Replica{},
+	}
+	for _, one := range r.GetReplicas() {
+		s.Replicas = append(s.Replicas, ReplicaOf(one))
+	}
+	return s
+}
+
+// ReplicaOf converts a replica in a server's response.
+func ReplicaOf(r *chanceryv1.Replica) health.Replica {
+	one := health.Replica{
+		Name: r.GetName(), LogID: r.GetLogId(), LogKey: r.GetLogKey(), Own: r.GetOwn(), Drives: r.GetDrives(),
+		Seen:         TimeOf(r.GetSeen()),
+		Acknowledged: r.GetAcknowledged(), DeclaredDead: TimeOf(r.GetDeclaredDead()), Format: r.GetFormat(),
+		Trouble: r.GetTrouble(),
+	}
+	if n := r.GetLogSize(); n >= 0 {
+		one.LogSize = &n
+	}
+	return one
+}
+
+// TimeOf returns nil for an absent timestamp.
+func TimeOf(t *timestamppb.Timestamp) *time.Time {
+	if t == nil {
+		return nil
+	}
+	return new(t.AsTime())
+}
+
+func capacityOf(limits []*chanceryv1.Capacity) (all []health.Capacity) {
+	for _, c := range limits {
+		all = append(all, health.Capacity{
+			Name: c.GetName(), Used: c.GetUsed(), Limit: c.GetLimit(), Agent: c.GetAgent(), Agents: c.GetAgents(),
+		})
+	}
+	return all
+}
+
+func storageOf(r *chanceryv1.GetStatusResponse) *health.Storage {
+	s := &health.Storage{Retention: r.GetLogRetention(), Error: r.GetLogMaintenanceError(), Disks: []health.Disk{}}
+	for _, d := range r.GetDisks() {
+		s.Disks = append(s.Disks, health.Disk{
+			Path: d.GetPath(), FreeBytes: d.GetFree(), Full: d.GetFull(),
+			DaysLeft: d.DaysLeft, ObservedSeconds: d.GetObserved().GetSeconds(),
+			Pruned: TimeOf(d.GetPruned()), Exhausted: d.GetExhausted(),
+		})
+	}
+	return s
+}

@@ -1,0 +1,132 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/sync/client"
+)
+
+// startTimeout is how long an agent lets systemd wait for its readiness. Without a server it still serves the SVIDs
+// that it has cached, so its unit must not fail.
+const startTimeout = 10 * time.Second
+
+// mode is the part of an agent that differs between the modes: a *sidecar, a *node or a *machine.
+type mode interface {
+	// attest identifies a caller of the socket, and returns the source of what it may see.
+	attest(context.Context, socket.Peer) (sds.Source, error)
+	// configure adds the policy services, and what the socket must learn about its callers.
+	configure(*sds.Config)
+	rulesOf(socket.Peer) (*Rules, error)
+	// revocationOf returns a function that reports whether a proxy's identity is revoked, until ctx is canceled.
+	revocationOf(context.Context, socket.Peer) func() bool
+	managers() []*IdentityManager
+	workloads() []workload
+	ready() error
+	// pages are plain-text pages of the metrics endpoint, by path.
+	pages() map[string]func() string
+	// describe adds a workload's identities and policies to a report. podUID is for node mode.
+	describe(podUID string, _ *adminv1.AgentReport)
+	run(context.Context) error
+}
+
+// Serve runs an agent as the main job of this process, until ctx is canceled.
+func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
+	s.boundGarbage(ctx)
+	return Run(ctx, s, logger)
+}
+
+// Run is like Serve, but leaves the settings of the process alone.
+func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
+	if s.Machine != nil {
+		if _, err := s.LoadEnrollment(); err != nil {
+			return err
+		}
+	}
+	registry := process.NewRegistry()
+	process.DeclareMemory(registry)
+	defer s.ownFiles().Close() // also after a failed start
+
+	metrics, l, err := s.listen() // the socket's lock also protects the files opened below
+	if err != nil {
+		return err
+	}
+	defer func() { metrics.Close(); l.Close() }()
+	files := Credentials{Roots: client.RootsFile(s.ServerRoots), Token: client.TokenFile(s.TokenFile)}
+	a, err := s.assemble(files, registry, logger)
+	if err != nil {
+		return err
+	}
+	defer a.table.Close()
+	defer s.ownFiles().Close() // while the table is locked
+	a.delivery.socket = l.ready
+	ready := func() error { return cmp.Or(l.ready(), a.mode.ready()) }
+	checkFindings := s.exportFindings(registry, a, ready, logger)
+	logger.Info("agent is serving",
+		"socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil,
+		"machine_mode", s.Machine != nil)
+	defer process.SayStopping(ctx, logger)()
+	g, ctx := errgroup.WithContext(ctx)
+	go s.reportFindings(ctx, a) // not waited for, because a disk may hang
+	g.Go(func() error { return a.serve(ctx, l) })
+	g.Go(func() error { return checkFindings(ctx) })
+	pages := s.withProxiesPage(a.mode.pages(), a.proxies)
+	g.Go(func() error { return process.HTTP{Metrics: registry, Ready: ready, Texts: pages}.Run(ctx, metrics) })
+	g.Go(func() error { return l.run(ctx, logger) })
+	g.Go(func() error { process.NotifyWhenReady(ctx, ready, startTimeout, logger); return nil })
+	return g.Wait()
+}
+
+// listen opens the metrics listener and the socket, and writes the address file.
+func (s *Settings) listen() (metrics net.Listener, workloads *keptSocket, err error) {
+	defer func() {
+		if err != nil && metrics != nil {
+			metrics.Close()
+		}
+		if err != nil && workloads != nil {
+			workloads.Close()
+		}
+	}()
+	if metrics, err = process.Listen("metrics", s.Metrics); err != nil {
+		return nil, nil, s.configError(err)
+	}
+	lock := s.Socket + ".lock"
+	if s.Node != nil {
+		lock = filepath.Join(s.Node.StateDir, "socket.lock")
+		err := durable.Bounded(s.policyDir(), func() error { return sys.MkdirAll(s.policyDir(), 0o700) })
+		if err != nil && !durable.Faulty(err) {
+			return metrics, nil, s.configError(fmt.Errorf("node.stateDir: %w", err))
+		}
+	}
+	if s.Machine != nil {
+		lock = filepath.Join(s.Machine.StateDir, "socket.lock")
+	}
+	if workloads, err = keepSocket(s.Socket, lock); err != nil {
+		return metrics, nil, s.configError(fmt.Errorf("socket: %w", err))
+	}
+	workloads.aliases = s.SocketAliases
+	if err := workloads.link(); err != nil {
+		return metrics, workloads, s.configError(fmt.Errorf("socketAliases: %w", err))
+	}
+	addresses := fmt.Sprintf("metrics=%s\n", metrics.Addr())
+	if s.AddrFile != "" {
+		err = durable.Bounded(s.AddrFile, func() error { return process.WriteAddrFile(s.AddrFile, addresses) })
+	}
+	if durable.Faulty(err) {
+		err = nil
+	}
+	return metrics, workloads, err
+}

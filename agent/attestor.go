@@ -1,0 +1,160 @@
+// Package attest finds the Kubernetes pod of the process at the other end of a Unix socket, from its cgroup.
+package agent
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
+)
+
+// Reasons for refusing a caller. They are sent to the caller and used as metric labels.
+const (
+	ReasonNotVisible = "process_not_visible"
+	ReasonExited     = "process_exited"
+	ReasonNotInPod   = "not_in_a_pod"
+)
+
+// Attestor maps processes to pods.
+type Attestor struct{ pattern *regexp.Regexp }
+
+// The parts of a pod's cgroup path.
+const (
+	cgroupPodUID   = `([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12})`
+	cgroupQoS      = `(?:burstable|besteffort)`
+	cgroupSlice    = `/(?:[a-z0-9_]+-)*kubepods`
+	cgroupTop      = `(?:/kubepods|` + cgroupSlice + `\.slice)`
+	cgroupClass    = `(?:/` + cgroupQoS + `|` + cgroupSlice + `-` + cgroupQoS + `\.slice)?`
+	cgroupPodSlice = cgroupSlice + `(?:-` + cgroupQoS + `)?-pod` + cgroupPodUID + `\.slice`
+	cgroupPodPart  = `(?:/pod` + cgroupPodUID + `|` + cgroupPodSlice + `)/`
+	// An agent in its own cgroup namespace sees paths relative to its container.
+	cgroupUp = `(?:/\.\.)+`
+	// containerd with the cgroupfs driver under a kubelet with the systemd driver.
+	cgroupMixed = `(?:/system\.slice/(?:containerd|k3s|k3s-agent|rke2-agent|rke2-server)\.service|` + cgroupUp + `)?` + cgroupPodSlice + `:`
+)
+
+// NewAttestor returns an attestor for a kubelet with this cgroupRoot. If it is empty, the attestor knows the usual roots and
+// the one above this process's own pod, which differs per node where nodes are containers.
+//
+// A path is matched from its start, through directories that only root can create. A pod or a user with a delegated
+// cgroup can name subdirectories freely, so a pod UID found further down proves nothing.
+func NewAttestor(cgroupRoot string) *Attestor {
+	own, _ := os.ReadFile("/proc/self/cgroup") // without it, the usual roots remain
+	return newAttestor(cgroupRoot, string(own))
+}
+
+func newAttestor(cgroupRoot, ownCgroups string) *Attestor {
+	root := regexp.QuoteMeta(strings.TrimSuffix(cgroupRoot, "/"))
+	if cgroupRoot == "" {
+		// Own roots come first: on a node that is itself a pod, the usual ones would match that outer pod.
+		root = `(?:` + strings.Join(append(rootPatterns(ownCgroups), `/kubelet`, `/kubelet\.slice`, ``), `|`) + `)`
+	}
+	return &Attestor{regexp.MustCompile(`^(?:(?:(?:` + cgroupUp + `)?` + root + cgroupTop + `|` + cgroupUp + `)` + cgroupClass + cgroupPodPart + `|` + cgroupMixed + `)`)}
+}
+
+// rootPatterns returns what precedes the innermost pod in each line of /proc/PID/cgroup, quoted.
+func rootPatterns(cgroups string) (roots []string) {
+	line := regexp.MustCompile(`(?m)^[^:\n]*:[^:\n]*:(/.*)` + cgroupTop + cgroupClass + cgroupPodPart)
+	for _, match := range line.FindAllStringSubmatch(cgroups, -1) {
+		if root := regexp.QuoteMeta(strings.ToValidUTF8(match[1], "?")); !slices.Contains(roots, root) {
+			roots = append(roots, root)
+		}
+	}
+	return roots
+}
+
+// PodUID returns the UID of a peer's pod. The error is an *sds.Refused.
+func (a *Attestor) PodUID(p socket.Peer) (string, error) {
+	cgroups, err := cgroupsOf(p)
+	if err != nil {
+		return "", err
+	}
+	uid, err := a.parse(cgroups)
+	if err != nil {
+		return "", &sds.Refused{Reason: ReasonNotInPod, Err: err}
+	}
+	return uid, nil
+}
+
+// sibling matches the cgroup of another container of this process's pod, as seen from a cgroup namespace. That path
+// does not name the pod. crun puts a container one level below its scope. A pod's own cgroup is never a scope, so
+// that form cannot lead into another pod. With mixed drivers, a name with colons is that of any pod's container.
+var sibling = regexp.MustCompile(
+	`(?m)^[^:\n]*:[^:\n]*:/\.\./(?:[^./:\n][^/:\n]*|\.\./[a-z][a-z0-9-]*-[0-9a-f]+\.scope/container)$`)
+
+// IsSibling reports whether a peer for which PodUID finds no pod is root in another container of the agent's pod.
+func IsSibling(p socket.Peer) bool {
+	cgroups, _ := cgroupsOf(p)
+	return p.UID == 0 && p.PodUID == "" && sibling.MatchString(cgroups)
+}
+
+func cgroupsOf(p socket.Peer) (string, error) {
+	if p.PID <= 0 {
+		return "", &sds.Refused{Reason: ReasonNotVisible,
+			Err: errors.New("the agent needs the host's PID namespace (hostPID)")}
+	}
+	cgroups, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", p.PID))
+	if err != nil {
+		return "", &sds.Refused{Reason: ReasonNotVisible, Err: err}
+	}
+	if !p.Alive() { // the PID may have been reused before the read
+		return "", &sds.Refused{Reason: ReasonExited}
+	}
+	return string(cgroups), nil
+}
+
+// parse reads /proc/PID/cgroup. With cgroup v1, all hierarchies that name a pod must agree.
+func (a *Attestor) parse(cgroups string) (string, error) {
+	found := ""
+	for line := range strings.Lines(cgroups) {
+		fields := strings.SplitN(line, ":", 3)
+		if len(fields) < 3 {
+			continue
+		}
+		match := a.pattern.FindStringSubmatch(fields[2])
+		if match == nil {
+			continue
+		}
+		uid := strings.ReplaceAll(cmp.Or(match[1:]...), "_", "-")
+		if found != "" && found != uid {
+			return "", fmt.Errorf("the process is in the cgroups of two pods, %s and %s", found, uid)
+		}
+		found = uid
+	}
+	if found == "" {
+		return "", fmt.Errorf("no pod in cgroups %.1000q; if the kubelet has a cgroupRoot, set node.cgroupRoot",
+			cgroups)
+	}
+	return found, nil
+}
+
+// RunningPods returns the UIDs of the pods that have a process. proc is the host's /proc.
+func (a *Attestor) RunningPods(proc fs.FS) (map[string]bool, error) {
+	entries, err := fs.ReadDir(proc, ".")
+	if err != nil {
+		return nil, err
+	}
+	running := map[string]bool{}
+	for _, e := range entries {
+		if _, err := strconv.Atoi(e.Name()); err != nil {
+			continue
+		}
+		cgroups, err := fs.ReadFile(proc, e.Name()+"/cgroup")
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH) {
+			return nil, err
+		}
+		if uid, err := a.parse(string(cgroups)); err == nil {
+			running[uid] = true
+		}
+	}
+	return running, nil
+}

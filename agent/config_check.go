@@ -1,0 +1,94 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/machine/join"
+)
+
+// Check says whether an agent would start with data as its config file. It changes nothing. With textOnly, the config
+// is for another host.
+func Check(data []byte, file string, textOnly bool) *config.Check {
+	s := &Settings{file: file}
+	if err := config.Decode(data, &s.Config); err != nil {
+		return &config.Check{Err: s.configError(err)}
+	}
+	c := new(config.Check)
+	_, err := s.complete()
+	own := []string{s.Consumers, s.Bundle}
+	if s.Machine != nil { // it has joined, but may never have started
+		own = append(own, join.File(s.Machine.StateDir))
+	}
+	if !textOnly {
+		c.FindHost(own...)
+	}
+	if _, unread := errors.AsType[*fs.PathError](err); unread && s.LabelsFile != "" { // the one file that complete reads
+		c.Host("labelsFile", func() error { _, err := ReadLabels(s.LabelsFile); return err })
+		s.LabelsFile = ""
+		s.Labels = map[string]string{}
+		_, err = s.complete()
+	}
+	if err != nil {
+		return &config.Check{Err: err}
+	}
+	s.checkListeners(c)
+	s.checkOwnFiles(c)
+	c.See(config.File{Field: "serverRoots", Path: s.ServerRoots}, config.File{Field: "tokenFile", Path: s.TokenFile})
+	if c.Err != nil {
+		c.Err = s.configError(c.Err)
+	}
+	return c
+}
+
+func (s *Settings) checkListeners(c *config.Check) {
+	c.Host("metrics", func() error { return config.CanListen(s.Metrics, true) })
+	c.Host("socket", func() error { return config.CanServeSocket(s.Socket) })
+	if s.Broker != nil {
+		c.Host("broker.socket", func() error { return config.CanServeSocket(s.Broker.Socket) })
+	}
+	dir, target := filepath.Split(s.Socket)
+	for _, name := range s.SocketAliases {
+		c.Host("socketAliases", func() error {
+			if have, err := os.Readlink(dir + name); have != target && (err == nil || errors.Is(err, syscall.EINVAL)) {
+				return fmt.Errorf("%s exists and is not a link to %s", dir+name, target)
+			}
+			return nil
+		})
+	}
+}
+
+// checkOwnFiles refuses only a damaged enrollment. An agent creates some directories, and survives some disk faults.
+func (s *Settings) checkOwnFiles(c *config.Check) {
+	c.Host("consumers", func() error { return config.Inconclusive(config.CanReplace(s.Consumers)) })
+	if s.AddrFile != "" {
+		c.Host("addrFile", func() error { return config.Inconclusive(config.CanReplace(s.AddrFile)) })
+	}
+	if s.Node != nil {
+		c.Host("node.stateDir", func() error { return config.Inconclusive(config.CanMakeDir(s.policyDir())) })
+	}
+	if s.Cache != nil {
+		c.Host("cache.keyFile", func() error {
+			_, err := keys.LoadSealer(s.Cache.KeyFile)
+			if errors.Is(err, fs.ErrNotExist) {
+				err = config.CanMakeDir(filepath.Dir(s.Cache.KeyFile))
+			}
+			return config.Inconclusive(err)
+		})
+	}
+	if s.Machine != nil {
+		c.Host("machine.stateDir", func() error {
+			_, err := join.Load(s.Machine.StateDir)
+			if errors.Is(err, join.ErrNotEnrolled) { // the agent may be started with a join token
+				return config.Inconclusive(err)
+			}
+			return err
+		})
+	}
+}

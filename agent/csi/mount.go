@@ -1,0 +1,101 @@
+package csi
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/kube/volumes"
+)
+
+// relabelSuffix, appended to SocketDir, names an optional writable mount of the same directory, through which the
+// driver sets SELinux labels. SocketDir stays read-only, because the mounts of pods inherit that.
+const relabelSuffix = "-relabel"
+
+func (d *driver) checkTarget(path string) error {
+	if pods := filepath.Join(d.KubeletDir, "pods"); !strings.HasPrefix(filepath.Clean(path), pods+"/") {
+		return status.Errorf(codes.InvalidArgument, "target path %q is not under %s; check --kubelet-dir", path, pods)
+	}
+	return nil
+}
+
+func (d *driver) NodePublishVolume(
+	ctx context.Context, r *spec.NodePublishVolumeRequest,
+) (*spec.NodePublishVolumeResponse, error) {
+	target := filepath.Clean(r.GetTargetPath())
+	if err := d.checkTarget(target); err != nil {
+		return nil, err
+	}
+	// The container runtime makes the mount read-only. A remount here would not propagate to the host.
+	if !r.GetReadonly() {
+		return nil, status.Error(codes.InvalidArgument, "the volume must set csi.readOnly: true")
+	}
+	if format, ok := r.GetVolumeContext()[volumes.Files]; ok {
+		c := Content{Format: format, NoCRLs: r.GetVolumeContext()[volumes.CRL] == volumes.NoCRL}
+		group := r.GetVolumeCapability().GetMount().GetVolumeMountGroup()
+		return &spec.NodePublishVolumeResponse{}, d.publishFiles(ctx, target, c, group)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := relabel(filepath.Clean(d.SocketDir) + relabelSuffix); err != nil {
+		d.Logger.Warn("cannot label the socket for SELinux; confined pods may be denied", "reason", err.Error())
+	}
+	if err := bind(d.SocketDir, target); err != nil {
+		return nil, status.Errorf(codes.Internal, "mounting %s: %v", target, err)
+	}
+	return &spec.NodePublishVolumeResponse{}, nil
+}
+
+// bind mounts source on target, unless it is mounted there already.
+func bind(source, target string) error {
+	want, err := os.Stat(source)
+	if err != nil {
+		return err
+	}
+	if have, err := os.Stat(target); err == nil && os.SameFile(want, have) {
+		return nil
+	}
+	if err := sys.MkdirAll(target, 0o755); err != nil {
+		return err
+	}
+	return sys.Between(source+"/.", target+"/.", sys.BindMount) // mount follows the last element
+}
+
+func (d *driver) NodeUnpublishVolume(
+	_ context.Context, r *spec.NodeUnpublishVolumeRequest,
+) (*spec.NodeUnpublishVolumeResponse, error) {
+	target := filepath.Clean(r.GetTargetPath())
+	if err := d.checkTarget(target); err != nil {
+		return nil, err
+	}
+	return &spec.NodeUnpublishVolumeResponse{}, d.unmount(target)
+}
+
+// unmount removes a volume of either kind.
+func (d *driver) unmount(target string) (err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if w := d.writers[target]; w != nil {
+		w.stop()
+		delete(d.writers, target)
+	}
+	for err == nil { // mounts can be stacked
+		err = sys.At(target, sys.Unmount)
+	}
+	if errors.Is(err, syscall.EINVAL) { // not a mount point
+		err = sys.Remove(target)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return status.Errorf(codes.Internal, "unmounting %s: %v", target, err)
+	}
+	return nil
+}

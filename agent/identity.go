@@ -1,0 +1,202 @@
+package agent
+
+import (
+	"context"
+	"crypto"
+	"crypto/x509"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/agent/jwtsvid"
+	"github.com/chancery-project/chancery/rotate"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// IdentityManager manages one identity. Its rotate.Keeper decides when to renew the SVID, and its requester asks a
+// server for the new one.
+type IdentityManager struct {
+	*rotate.Keeper
+	config    IdentityConfig
+	requester *requester
+	logger    *slog.Logger
+	anchor    trustAnchor     // nil if there is none
+	jwt       *jwtsvid.Source // nil: no JWT-SVIDs
+	programs  *programs       // nil if they are not watched
+
+	lastError      atomic.Value               // a string: why the last request for an SVID failed
+	labelsError    atomic.Value               // a string: why the workload's labels cannot be read
+	revocation     atomic.Pointer[revocation] // the last one; see revoked
+	refusedRenewal atomic.Pointer[refusal]    // see refusedForChain; nil if the last answer was an SVID
+
+	mu            sync.Mutex        // guards all below
+	renewing      *x509.Certificate // the last SVID for which an early renewal was scheduled
+	renewingChain []byte            // its chainID
+	repeats       int               // consecutive early renewals that did not change the issuer
+	unfit         uint64            // generation of the latest roots that the current SVID does not verify against
+	since         time.Time         // when those roots first arrived
+}
+
+// trustAnchor is a *client.Anchor.
+type trustAnchor interface{ Pinned() bool }
+
+// renewalObserver learns the result of each request for an SVID.
+type renewalObserver interface{ afterRenewal(error) }
+
+// IdentityConfig configures an IdentityManager.
+type IdentityConfig struct {
+	Client       client.Config // NewIdentityManager sets Current and Logger
+	Logger       *slog.Logger
+	Observe      func(error)               // receives the result of each renewal attempt; optional
+	NotEnforcing func() []string           // as in client.SyncConfig
+	Table        *consumers.Table          // records the identity's consumers; optional
+	Streams      func() []sds.StreamStatus // the open streams, to report the names in use; optional
+
+	// The rest is optional.
+	jwt      *jwtsvid.Config // see EnableJWT
+	agent    *assembly       // answers the server's queries
+	programs *programs       // the agent's; without it, a manager with a Table watches its own
+	cache    *svidCache      // Run saves the SVID there
+	observer renewalObserver
+	stopped  <-chan struct{} // closed when the agent stops
+}
+
+// newClient returns the client of an agent's managers.
+func (c IdentityConfig) newClient() *client.Client {
+	c.Client.Logger = c.Logger
+	c.Client.KeyTypes = rotate.KeyTypes()
+	if c.Table == nil {
+		return client.New(c.Client)
+	}
+	c.Client.Agent = c.Table.ID()
+	out := client.New(c.Client)
+	out.OnJournaled(c.Table.Journaled)
+	return out
+}
+
+// NewIdentityManager returns a manager with a client of its own, which authenticates with the managed SVID.
+func NewIdentityManager(c IdentityConfig) *IdentityManager {
+	k := new(IdentityManager)
+	c.Client.Current = k.identity
+	k.init(context.Background(), c, &requester{client: c.newClient(), subject: subject{id: c.Client.ID}})
+	return k
+}
+
+// init builds the manager in place, because a client may refer to it. It serves JWT-SVIDs until ctx is canceled.
+func (k *IdentityManager) init(ctx context.Context, c IdentityConfig, r *requester) {
+	*k = IdentityManager{
+		Keeper: rotate.NewKeeper(rotate.KeeperConfig{
+			ID: r.id, Logger: c.Logger, KeyType: r.firstKeyType(), Issue: k.issue, Observe: k.afterRenewal,
+		}),
+		config: c, requester: r, logger: c.Logger, programs: c.programs,
+	}
+	if c.Client.Anchor != nil {
+		k.anchor = c.Client.Anchor
+	}
+	if c.jwt != nil {
+		id := jwtsvid.Identity{ID: r.id, PodUID: r.podUID, Registration: r.registration}
+		k.jwt = c.jwt.NewSource(ctx, id, r.client, c.Logger)
+	}
+	if k.ownsPrograms() {
+		k.programs = newPrograms(c.Table, k)
+	}
+}
+
+func (k *IdentityManager) ownsPrograms() bool {
+	return k.config.Table != nil && k.config.programs == nil
+}
+
+// identity returns the current SVID, or nil before the first.
+func (k *IdentityManager) identity() *trust.Identity {
+	id, _ := k.Current()
+	return id
+}
+
+// issue requests the next SVID. The rotate.Keeper calls it when a renewal is due.
+func (k *IdentityManager) issue(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
+	return k.requester.issue(ctx, key, k.identity())
+}
+
+// afterRenewal passes on the result of a renewal.
+func (k *IdentityManager) afterRenewal(err error) {
+	k.observe(err)
+	if k.config.Observe != nil {
+		k.config.Observe(err)
+	}
+	if k.config.observer != nil {
+		k.config.observer.afterRenewal(err)
+	}
+}
+
+// reconnected cuts short the backoff of a failing renewal, because a server is reachable again.
+func (k *IdentityManager) reconnected() { k.Retry(2 * time.Second) }
+
+// Run keeps the SVID, roots and CRLs up to date until ctx is canceled. It is for a manager with its own client.
+// A pool's members share one Sync stream, and run only their rotate.Keeper.
+func (k *IdentityManager) Run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return k.Keeper.Run(ctx) })
+	g.Go(func() error { return k.requester.client.Sync(ctx, k.syncConfig()) })
+	if k.config.Table != nil {
+		g.Go(func() error { return k.config.Table.Run(ctx) })
+	}
+	if k.ownsPrograms() {
+		g.Go(func() error { return k.programs.run(ctx) })
+	}
+	if k.config.cache != nil {
+		g.Go(func() error { return k.config.cache.run(ctx) })
+	}
+	if k.config.Client.Naming != nil {
+		g.Go(func() error { return k.config.Client.Naming.Run(ctx) })
+	}
+	return g.Wait()
+}
+
+// syncConfig names the methods that the Sync stream calls.
+func (k *IdentityManager) syncConfig() client.SyncConfig {
+	s := client.SyncConfig{
+		Served: k.served, Apply: k.apply, NotEnforcing: k.notices, Names: k.names, Connected: k.reconnected,
+		Reissue: k.reissue, ReissueSome: k.reissueSome, Renew: k.rename,
+	}
+	if k.config.agent != nil {
+		s.Report = k.config.agent.report
+	}
+	if k.config.cache != nil {
+		s.Applied = k.config.cache.setUpdate
+	}
+	if k.config.Table != nil {
+		s.Consumers = k.evidence
+	}
+	return s
+}
+
+// checkpoints returns the latest checkpoint of each issuance log, concatenated.
+func (k *IdentityManager) checkpoints() string {
+	return strings.Join(k.requester.client.Checkpoints(), "\n")
+}
+
+func (k *IdentityManager) served() ([]*trust.Identity, <-chan struct{}) {
+	id, changed := k.Current()
+	if id == nil {
+		return nil, changed
+	}
+	return []*trust.Identity{id}, changed
+}
+
+// ready returns nil if the manager has an identity within its validity period.
+func ready(k *IdentityManager) error {
+	id, _ := k.Current()
+	if id == nil {
+		return errors.New("no identity yet")
+	}
+	return pki.CheckPeriod("the identity", id.Leaf().NotBefore, id.NotAfter(), time.Now())
+}

@@ -1,0 +1,273 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
+)
+
+// manyProxies is the number of remembered proxy processes from which those that have exited are dropped.
+const manyProxies = 256
+
+// machinePolicies carries the policies of a machine's workloads over its Sync stream, as a client.Policies. A workload
+// is an identity of the form /ns/NAMESPACE/sa/ACCOUNT, and subscribes when a proxy first requests its policies. The
+// server takes its labels from its WorkloadEntry, and the agent learns them from the policy set.
+type machinePolicies struct {
+	machine  *machine
+	services []sds.Service
+	changed  notify.Signal
+
+	mu        sync.Mutex                   // guards the rest; taken before the machine's
+	workloads map[string]*machineRules     // by path; never removed, because open streams refer to them
+	proxies   map[consumers.Process]string // the path of the workload whose policies each process got
+	lists     int                          // part of the keys, so that each list of registrations subscribes anew
+}
+
+type machineRules struct {
+	*Rules
+	path    string
+	waiting context.Context // canceled once policies are known, or after firstPoliciesWait
+}
+
+func newMachinePolicies(m *machine, c RulesConfig) (_ *machinePolicies, err error) {
+	p := &machinePolicies{machine: m, workloads: map[string]*machineRules{}, proxies: map[consumers.Process]string{}}
+	c.Metrics.MustRegister(RuleCollectors(func() []*Rules {
+		return collect.Map(p.all(), func(r *machineRules) *Rules { return r.Rules })
+	})...)
+	c.Of = p.of
+	p.services, err = RuleServices(c)
+	return p, err
+}
+
+func (p *machinePolicies) all() []*machineRules {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.SortedFunc(maps.Values(p.workloads), func(a, b *machineRules) int {
+		return strings.Compare(a.path, b.path)
+	})
+}
+
+// of returns the policies of a process's default identity, which is the one that a proxy presents.
+func (p *machinePolicies) of(peer socket.Peer) (*Rules, error) {
+	c, _, err := p.machine.callerOf(context.Background(), peer)
+	if err != nil {
+		return nil, err
+	}
+	r, err := p.subscribe(peer, c.matched[0])
+	if err != nil {
+		return nil, err
+	}
+	<-r.waiting.Done()
+	return r.Rules, nil
+}
+
+func (p *machinePolicies) subscribe(peer socket.Peer, of *registration) (*machineRules, error) {
+	w, err := WorkloadOf(of.id, p.machine.settings.enrolled.Name)
+	if err != nil {
+		return nil, fmt.Errorf("the process's default identity is not in the mesh: %w", err)
+	}
+	path := of.id.Path()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.remember(peer, path)
+	if r := p.workloads[path]; r != nil {
+		return r, nil
+	}
+	// A SPIFFE ID has no plus sign, and its segments are safe in a file name.
+	file := filepath.Join(p.machine.settings.Machine.StateDir, w.Namespace+"+"+w.ServiceAccount+suffixPolicies)
+	waiting, known := context.WithTimeout(of.running, firstPoliciesWait)
+	r := &machineRules{NewRules(file, cachedWorkload(file, w), p.machine.config.Logger.With("workload", path)), path,
+		waiting}
+	p.workloads[path] = r
+	p.denyIfRemoved(r)
+	p.machine.mu.Lock() // see machine.run
+	if of.running.Err() == nil {
+		p.machine.workers.Go(func() { r.Table.Run(of.running) })
+	}
+	p.machine.mu.Unlock()
+	go r.announce(of.running, known, &p.changed)
+	return r, nil
+}
+
+// cachedWorkload returns a workload with the labels that it has in its cache file, if that can be read.
+func cachedWorkload(file string, w policy.Workload) policy.Workload {
+	var cached struct{ Set json.RawMessage }
+	if data, err := infile.Read(file, 2*policy.MaxSetBytes); err == nil && json.Unmarshal(data, &cached) == nil {
+		return withLabelsOf(cached.Set, w)
+	}
+	return w
+}
+
+// withLabelsOf returns a workload with the labels of an encoded policy set. The table rejects a set that is invalid.
+func withLabelsOf(set []byte, w policy.Workload) policy.Workload {
+	var head struct{ Workload policy.Workload }
+	if json.Unmarshal(set, &head) == nil {
+		w.Labels = head.Workload.Labels
+		w.Gateway = head.Workload.Gateway
+	}
+	return w
+}
+
+// remember records whose policies a process enforces. The caller holds mu.
+func (p *machinePolicies) remember(peer socket.Peer, path string) {
+	process := consumers.ProcessOf(peer)
+	if process.PID == 0 || p.proxies[process] == path { // without a PID, processes cannot be told apart
+		return
+	}
+	if len(p.proxies) >= manyProxies {
+		maps.DeleteFunc(p.proxies, func(other consumers.Process, _ string) bool {
+			_, err := os.Stat(fmt.Sprint("/proc/", other.PID))
+			return errors.Is(err, os.ErrNotExist)
+		})
+	}
+	p.proxies[process] = path
+}
+
+// keepDefault orders the registrations of a process so that a proxy keeps the identity whose policies it enforces. If
+// it has lost that identity it gets none, because it would serve another one without that one's policies.
+func (p *machinePolicies) keepDefault(peer socket.Peer, matched []*registration) []*registration {
+	p.mu.Lock()
+	path, isProxy := p.proxies[consumers.ProcessOf(peer)]
+	p.mu.Unlock()
+	if !isProxy {
+		return matched
+	}
+	i := slices.IndexFunc(matched, func(r *registration) bool { return r.id.Path() == path })
+	if i < 0 {
+		return nil
+	}
+	return slices.Concat(matched[i:i+1], matched[:i], matched[i+1:])
+}
+
+// listed handles a list of registrations or an eviction. A server ignores the subscriptions of identities that it does
+// not know yet, so they are all made again.
+func (p *machinePolicies) listed() {
+	defer p.changed.Notify()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lists++
+	for _, r := range p.workloads {
+		p.denyIfRemoved(r)
+	}
+}
+
+func (p *machinePolicies) registered(r *machineRules) bool {
+	return slices.ContainsFunc(p.machine.current().all, func(x *registration) bool { return x.id.Path() == r.path })
+}
+
+// denyIfRemoved closes a workload that has lost its registration, since its proxies still hold the certificate.
+func (p *machinePolicies) denyIfRemoved(r *machineRules) {
+	if p.registered(r) {
+		return
+	}
+	w := r.Table.Status().Workload
+	denial := policy.NotInMesh(w.Namespace, w.ServiceAccount, "the machine has no registration for "+r.path)
+	data, _ := denial.Encode() // if that failed, the table would report the empty set
+	p.take(r, &chanceryv1.PolicySet{Generation: denial.Generation, Set: data})
+}
+
+func (p *machinePolicies) take(r *machineRules, set *chanceryv1.PolicySet) {
+	before := r.Table.Status()
+	r.Table.SetWorkload(withLabelsOf(set.GetSet(), before.Workload))
+	asked, _ := r.Table.Asked()
+	set.Key = asked[0].GetKey()
+	r.Table.Take([]*chanceryv1.PolicySet{set})
+	if why := policy.WhyNotInMesh(r.Table.Status().Set); why != "" && why != policy.WhyNotInMesh(before.Set) {
+		p.machine.config.Logger.Error("denying all traffic to a workload", "workload", r.path, "reason", why)
+	}
+}
+
+func (p *machinePolicies) Take(sets []*chanceryv1.PolicySet) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, set := range sets {
+		path, _, _ := strings.Cut(set.GetKey(), "+")
+		if r := p.workloads[path]; r != nil && p.registered(r) {
+			p.take(r, set)
+		}
+	}
+}
+
+func (p *machinePolicies) Asked() (all []*chanceryv1.PolicyWorkload, changed <-chan struct{}) {
+	changed = p.changed.Next()
+	p.mu.Lock()
+	lists := p.lists
+	p.mu.Unlock()
+	for _, r := range p.all() {
+		asked, _ := r.Table.Asked()
+		w := asked[0]
+		w.Key = fmt.Sprint(r.path, "+", lists)
+		w.PodUid = mesh.MachinePodUID
+		w.Labels = nil
+		w.Gateway = ""
+		if p.registered(r) && len(w.Key) <= maxKey && max(len(w.Namespace), len(w.ServiceAccount)) <= maxName {
+			all = append(all, w) // a server would close the stream for a longer one
+		}
+	}
+	return all, changed
+}
+
+func (p *machinePolicies) Leave() {
+	for _, r := range p.all() {
+		r.Table.Leave()
+	}
+}
+
+func (p *machinePolicies) ForgetRevisions() {
+	for _, r := range p.all() {
+		r.Table.ForgetRevisions()
+	}
+}
+
+func (p *machinePolicies) Older() bool {
+	return slices.ContainsFunc(p.all(), func(r *machineRules) bool { return r.Table.Older() })
+}
+
+// String returns the /policies page.
+func (p *machinePolicies) String() string {
+	var parts []string
+	for _, r := range p.all() {
+		parts = append(parts, strings.TrimSpace(r.String()+"\n"+policy.WhyNotInMesh(r.Table.Status().Set)))
+	}
+	return cmp.Or(strings.Join(parts, "\n\n"), "No process has requested policies.")
+}
+
+// describe returns the state of the first registered workload, with the rejections of all, or nil if there is none.
+func (p *machinePolicies) describe() (out *adminv1.AgentPolicies) {
+	var rejections []*adminv1.ProxyRejection
+	for _, r := range slices.DeleteFunc(p.all(), func(r *machineRules) bool { return !p.registered(r) }) {
+		one := r.describe()
+		out = cmp.Or(out, one)
+		rejections = append(rejections, one.Rejections...)
+		if why := policy.WhyNotInMesh(r.Table.Status().Set); why != "" {
+			rejections = append(rejections, &adminv1.ProxyRejection{
+				By: mesh.NotInMeshRejecter, Resource: "the proxy of " + text.Clip(r.path, maxReportedName),
+				Message: text.Clip(why, maxReportedText),
+			})
+		}
+	}
+	if out != nil {
+		out.Rejections = rejections[:min(len(rejections), maxReportedNames)]
+	}
+	return out
+}

@@ -1,0 +1,35 @@
+//go:build !noclientset
+
+package agent
+
+import (
+	"context"
+	"net"
+
+	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/chancery-project/chancery/api/delivery"
+)
+
+// checkVolumes connects as the CSI driver does, from the agent's pod and from another.
+func (s *nodeSite) checkVolumes(agent, web, db *corev1.Pod) {
+	fetch := func(caller, volume *corev1.Pod) (*x509svid.SVID, error) {
+		s.caller.Store(string(caller.UID))
+		dial := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			d := net.Dialer{LocalAddr: delivery.VolumeAddress(string(volume.UID))}
+			return d.DialContext(ctx, "unix", s.dir+"/s/a.sock")
+		})
+		return workloadapi.FetchX509SVID(s.Context(), workloadapi.WithAddr("unix:///unused"), workloadapi.WithDialOptions(dial))
+	}
+	if svid, err := fetch(agent, web); err != nil || svid.ID.String() != idOfPod(web).String() {
+		s.Errorf("the driver got %v, %v", svid, err)
+	}
+	if svid, err := fetch(db, web); status.Code(err) != codes.PermissionDenied {
+		s.Errorf("a pod that names another got %v, %v", svid, err)
+	}
+}

@@ -1,0 +1,200 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
+)
+
+// firstPoliciesWait is how long a pod's first callers wait for its policies.
+const firstPoliciesWait = 3 * time.Second
+
+// nodePolicies carries the policies of many pods over one Sync stream, as a client.Policies. A pod subscribes when its
+// proxy first requests them, so pods without a proxy cost neither the agent nor the server anything.
+type nodePolicies struct {
+	node     *node
+	services []sds.Service
+	changed  notify.Signal
+	budget   *policyBudget
+
+	mu         sync.Mutex           // guards the rest
+	pods       map[string]*podRules // by UID
+	subscribed uint64               // how many have subscribed so far
+	listed     bool                 // the current stream's server has listed the pods
+}
+
+type podRules struct {
+	*Rules
+	pod     *pod
+	order   uint64          // of its subscription
+	waiting context.Context // canceled once policies are known, or after firstPoliciesWait
+}
+
+// policyDir has one file per pod with its last accepted policies.
+func (s *Settings) policyDir() string { return filepath.Join(s.Node.StateDir, "policies") }
+
+func newNodePolicies(n *node, c RulesConfig) (_ *nodePolicies, err error) {
+	p := &nodePolicies{node: n, budget: newPolicyBudget(), pods: map[string]*podRules{}}
+	c.Metrics.MustRegister(RuleCollectors(func() []*Rules {
+		return collect.Map(p.all(), func(r *podRules) *Rules { return r.Rules })
+	})...)
+	c.Of = p.of
+	p.services, err = RuleServices(c)
+	return p, err
+}
+
+func (p *nodePolicies) all() []*podRules {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.SortedFunc(maps.Values(p.pods), func(a, b *podRules) int {
+		return strings.Compare(a.pod.uid, b.pod.uid)
+	})
+}
+
+// of returns the policies of a caller's pod.
+func (p *nodePolicies) of(peer socket.Peer) (*Rules, error) {
+	pod, err := p.node.podOf(context.Background(), peer)
+	if err != nil {
+		return nil, err
+	}
+	r := p.subscribe(pod)
+	<-r.waiting.Done()
+	return r.Rules, nil
+}
+
+func (p *nodePolicies) subscribe(pod *pod) *podRules {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r := p.pods[pod.uid]; r != nil && r.pod == pod {
+		return r
+	}
+	// The UID matched a cgroup path, so it is safe as a file name.
+	file := filepath.Join(p.node.settings.policyDir(), pod.uid)
+	waiting, known := context.WithTimeout(pod.ctx, firstPoliciesWait)
+	p.budget.add(pod.uid, pod.spec.Load().workload().Namespace)
+	p.subscribed++
+	r := &podRules{NewRules(file, pod.spec.Load().workload(), pod.logger), pod, p.subscribed, waiting}
+	r.enforced.LimitCompiled(func(size int) error { return p.budget.compiled(pod.uid, size) })
+	p.pods[pod.uid] = r
+	if pod.ctx.Err() == nil {
+		p.node.workers.Go(func() { r.Table.Run(pod.ctx) })
+	}
+	go r.announce(pod.ctx, known, &p.changed)
+	return r
+}
+
+// podsListed applies changed labels and deletes the policies of evicted pods.
+func (p *nodePolicies) podsListed() {
+	current := collect.Index(p.node.all(), func(pod *pod) string { return pod.uid })
+	defer p.changed.Notify()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.listed = true
+	maps.DeleteFunc(p.pods, func(uid string, r *podRules) bool { return current[uid] != r.pod })
+	p.budget.keep(func(uid string) bool { return p.pods[uid] != nil })
+	for _, r := range p.pods {
+		r.Table.SetWorkload(r.pod.spec.Load().workload())
+	}
+	dir := p.node.settings.policyDir()
+	files, _ := os.ReadDir(dir) // a failure is retried with the next list
+	for _, f := range files {
+		if current[f.Name()] == nil && !strings.Contains(f.Name(), ".") { // files being written have a dot
+			durable.RemoveBounded(filepath.Join(dir, f.Name()))
+		}
+	}
+}
+
+func (p *nodePolicies) Leave() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.listed = false
+	for _, r := range p.pods {
+		r.Table.Leave()
+	}
+}
+
+func (p *nodePolicies) ForgetRevisions() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, r := range p.pods {
+		r.Table.ForgetRevisions()
+	}
+}
+
+func (p *nodePolicies) Asked() (all []*chanceryv1.PolicyWorkload, changed <-chan struct{}) {
+	changed = p.changed.Next()
+	p.mu.Lock()
+	listed := p.listed
+	p.mu.Unlock()
+	if !listed { // the server ignores requests for pods that it has not listed
+		return nil, changed
+	}
+	// A server closes the stream of an agent that asks for more. Pods that came first keep their places.
+	pods := p.all()
+	if len(pods) > maxNodePods {
+		slices.SortFunc(pods, func(a, b *podRules) int { return cmp.Compare(a.order, b.order) })
+		pods = pods[:maxNodePods]
+	}
+	for _, r := range pods {
+		asked, _ := r.Table.Asked()
+		attempt, refused := p.budget.state(r.pod.uid)
+		for _, w := range asked {
+			w.Key = fmt.Sprintf("%s+%d/%s", r.pod.uid, attempt, w.GetKey())
+			w.PodUid = r.pod.uid
+			w.Labels = nil
+			w.Gateway = ""
+			if refused {
+				w.Acknowledged = 0
+				w.Rejections = []*chanceryv1.PolicyRejection{{Consumer: "the agent", Why: errPolicyBudget.Error()}}
+			}
+			all = append(all, w)
+		}
+	}
+	return all, changed
+}
+
+func (p *nodePolicies) Take(sets []*chanceryv1.PolicySet) {
+	for _, set := range sets {
+		var uid string
+		uid, set.Key, _ = strings.Cut(set.GetKey(), "/")
+		uid, _, _ = strings.Cut(uid, "+")
+		p.mu.Lock()
+		r := p.pods[uid]
+		p.mu.Unlock()
+		if r == nil {
+			continue
+		}
+		if !p.budget.admit(uid, len(set.GetSet())) {
+			closed := &policy.Set{Generation: set.GetGeneration(), Workload: r.Table.Status().Workload}
+			p.node.config.Logger.Error("denying all traffic to a pod",
+				"pod", closed.Workload.String(), "reason", errPolicyBudget.Error())
+			// If encoding failed, the table would report the empty set.
+			set.Set, _ = closed.Denying(policy.OverLimit(closed.Workload.Namespace, errPolicyBudget.Error())).Encode()
+		}
+		r.Table.Take([]*chanceryv1.PolicySet{set})
+	}
+}
+
+func (p *nodePolicies) Older() bool {
+	return slices.ContainsFunc(p.all(), func(r *podRules) bool { return r.Table.Older() })
+}
+
+func (p *nodePolicies) String() string {
+	pods := collect.Map(p.all(), (*podRules).String)
+	return cmp.Or(strings.Join(pods, "\n\n"), "No pod has requested policies.")
+}

@@ -1,0 +1,226 @@
+package agent
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// refusalNoRegistration is csr.ReasonRegistration.
+const refusalNoRegistration = "REGISTRATION_UNKNOWN"
+
+// podRegistrationSpec is a chanceryv1.PodRegistration.
+type podRegistrationSpec struct {
+	Path     string `json:"path,omitempty"`
+	Hint     string `json:"hint,omitempty"`
+	Revision uint32 `json:"revision,omitempty"`
+}
+
+func registrationsOf(m *chanceryv1.NodePod) []podRegistrationSpec {
+	return collect.Map(m.GetRegistrations(), func(r *chanceryv1.PodRegistration) podRegistrationSpec {
+		return podRegistrationSpec{r.GetPath(), r.GetHint(), r.GetRevision()}
+	})
+}
+
+// podRegistration is one of the identities that come first on a pod's Workload API.
+type podRegistration struct {
+	podRegistrationSpec
+	*registeredSVID // nil if the pod's own SVID serves
+}
+
+// registeredSVID outlives changes of its registration's hint and terms.
+type registeredSVID struct {
+	*poolMember
+	changed *notify.Signal // that of the pod's registrations
+	since   time.Time
+	denied  atomic.Bool // a server has refused it since its last SVID; the manager still retries
+}
+
+// podRegistrations holds the registrations of one pod.
+type podRegistrations struct {
+	changed notify.Signal // the pod's view may have changed
+
+	mu       sync.Mutex // guards the rest
+	all      []podRegistration
+	parts    []*sds.View // of all and, last, of the pod; nil if workload is out of date
+	workload *sds.View   // built from parts; nil until the Workload API had an SVID to serve
+	view     *sds.View   // the last of parts with workload
+}
+
+// setRegistrations follows the pod's spec. cached may be nil. n.mu is held.
+func (n *node) setRegistrations(p *pod, cached map[string]*cacheEntry) {
+	r := &p.registered
+	specs := p.spec.Load().Registrations
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if slices.EqualFunc(r.all, specs, func(a podRegistration, b podRegistrationSpec) bool {
+		return a.podRegistrationSpec == b
+	}) {
+		return
+	}
+	if r.workload != nil {
+		p.buildView() // it is served until the new SVIDs arrive, and may not have been requested for long
+	}
+	gone := collect.Index(r.all, func(old podRegistration) string { return old.Path })
+	r.all = nil
+	r.parts = nil
+	for _, spec := range specs {
+		old, known := gone[spec.Path]
+		delete(gone, spec.Path)
+		switch {
+		case spec.Path == "":
+		case !known || old.registeredSVID == nil:
+			old.registeredSVID = n.keepRegistered(p, spec.Path, cached[spec.Path])
+		case old.Revision != spec.Revision:
+			old.Renew(renameSpread)
+		}
+		r.all = append(r.all, podRegistration{spec, old.registeredSVID})
+	}
+	for path, old := range gone {
+		if old.registeredSVID != nil {
+			old.evict()
+			old.logger.Info("the pod's registration was removed; withdrew its identity", "path", path)
+		}
+	}
+	r.changed.Notify()
+}
+
+// keepRegistered starts keeping an SVID for as long as the pod's own. It returns nil for an invalid path. n.mu is held.
+func (n *node) keepRegistered(p *pod, path string, cached *cacheEntry) *registeredSVID {
+	id, err := trust.ParseID(n.settings.domain.URI() + path)
+	if err != nil {
+		p.logger.Error("ignoring an invalid registration", "reason", err.Error())
+		return nil
+	}
+	if cached == nil {
+		cached = new(cacheEntry)
+	}
+	s := &registeredSVID{since: time.Now(), changed: &p.registered.changed}
+	s.poolMember = n.start(p.ctx, memberConfig{
+		subject: subject{kind: kindPod, id: id, podUID: p.uid, registration: syncwire.PodRegistration},
+		name:    p.name, cached: *cached, observer: s,
+	})
+	n.workers.Go(func() {
+		for waited := time.After(firstAnswerWait); s.ctx.Err() == nil; {
+			_, next := s.views.current()
+			s.changed.Notify()
+			select {
+			case <-next:
+			case <-waited:
+			case <-s.ctx.Done():
+			}
+		}
+	})
+	return s
+}
+
+// afterRenewal implements renewalObserver.
+func (s *registeredSVID) afterRenewal(err error) {
+	// A replica that does not know the registration is behind the one that listed it.
+	r, refused := errors.AsType[*client.Refused](err)
+	if refused && r.Code == codes.PermissionDenied && r.Reason != refusalNoRegistration {
+		s.denied.Store(true)
+		s.changed.Notify()
+	} else if err == nil {
+		s.denied.Store(false)
+	}
+}
+
+// members returns those with an SVID of their own.
+func (r *podRegistrations) members() (all []*poolMember) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, x := range r.all {
+		if x.registeredSVID != nil {
+			all = append(all, x.poolMember)
+		}
+	}
+	return all
+}
+
+// cached returns the value of cacheEntry.Registered.
+func (r *podRegistrations) cached() map[string]*cacheEntry {
+	entries := map[string]*cacheEntry{}
+	for _, m := range r.members() {
+		if id := m.identity(); id != nil {
+			entries[id.ID.Path()] = &cacheEntry{id: id}
+		}
+	}
+	return entries
+}
+
+// current returns the pod's view. It has the service account's SVID, and its Workload has all of the pod's.
+//
+// A program takes the first SVID as its identity, so the Workload API serves nothing until the pod has its own SVID,
+// and each registration has one or was denied. A later registration delays updates by at most firstAnswerWait.
+func (p *pod) current() (*sds.View, <-chan struct{}) {
+	p.registered.mu.Lock()
+	defer p.registered.mu.Unlock()
+	return p.buildView()
+}
+
+// buildView is current with p.registered.mu held.
+func (p *pod) buildView() (*sds.View, <-chan struct{}) {
+	r := &p.registered
+	own, changed := p.views.current()
+	if len(r.all) == 0 || changed == nil { // the latter after an eviction
+		r.workload = nil
+		if len(own.Identities) > 0 {
+			r.workload = own
+		}
+		return own, changed
+	}
+	parts := make([]*sds.View, len(r.all), len(r.all)+1)
+	pending := r.workload == nil && len(own.Identities) == 0
+	for i, x := range r.all {
+		if parts[i] = own; x.registeredSVID == nil {
+			continue
+		}
+		if parts[i], _ = x.views.current(); len(parts[i].Identities) == 0 && !x.denied.Load() {
+			pending = pending || r.workload == nil || time.Since(x.since) < firstAnswerWait
+		}
+	}
+	if parts = append(parts, own); !pending && slices.Equal(parts, r.parts) {
+		return r.view, changed
+	}
+	view := new(*own)
+	if !pending {
+		r.merge(parts)
+		r.view = view
+	}
+	view.Workload = r.workload
+	if r.workload == nil {
+		view.Workload = new(*own)
+		view.Workload.Identities = nil
+		view.Workload.JWT = nil
+	}
+	return view, changed
+}
+
+// merge builds workload. r.mu is held.
+func (r *podRegistrations) merge(parts []*sds.View) {
+	next := mergeViews(parts, func(i int) string {
+		if i == len(r.all) {
+			return ""
+		}
+		return r.all[i].Hint
+	})
+	own := parts[len(parts)-1]
+	next.Pod = own.Pod
+	next.JWTKeys = own.JWTKeys
+	next.Generation = own.Generation
+	r.parts = parts
+	r.workload = next
+}

@@ -1,0 +1,231 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// pool keeps the SVIDs of many identities, with one Sync stream and one cache. Node mode and machine mode embed it.
+type pool struct {
+	settings *Settings
+	config   IdentityConfig
+	client   *client.Client
+	cache    *svidCache
+	owner    poolOwner
+
+	workers sync.WaitGroup // the goroutines of all members
+	changed notify.Signal  // a member or an SVID changed
+	keyType atomic.Value   // see requester.lastKeyType
+
+	mu       sync.Mutex    // guards the rest, and the embedding mode's members
+	bundle   *trust.Bundle // the latest from Sync or the cache
+	listErr  error         // why the members may be out of date
+	trustErr error         // why the agent rejects the CA
+	ignored  string        // describes a listed member that the agent cannot read
+}
+
+// poolOwner is the *node or *machine that embeds a pool.
+type poolOwner interface {
+	cacheSource
+	// members returns the pool's members in a stable order. It takes the pool's mu.
+	members() []*poolMember
+}
+
+// newPool returns an empty pool. Until a server lists the members, the agent is not ready, for the reason unlisted.
+func newPool(s *Settings, c IdentityConfig, owner poolOwner, unlisted error) (*pool, error) {
+	cache, err := openCache(s, owner, c.Logger)
+	if err != nil {
+		return nil, s.configError(err)
+	}
+	return &pool{settings: s, config: c, client: c.newClient(), cache: cache, owner: owner, listErr: unlisted}, nil
+}
+
+// restore loads the cache, and calls add for each entry with p.mu held.
+func (p *pool) restore(add func(cacheEntry)) {
+	bundle, entries := p.cache.load(p.client)
+	defer p.changed.Notify()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.bundle = bundle
+	for _, e := range entries {
+		add(e)
+	}
+}
+
+// follow runs the Sync stream and saves the agent's state until ctx is canceled. s has the mode's own callbacks.
+func (p *pool) follow(ctx context.Context, g *errgroup.Group, s client.SyncConfig) {
+	s.Apply = p.apply
+	s.Applied = p.cache.setUpdate
+	s.Reissue = p.reissue
+	s.Connected = p.reconnected
+	s.Served = p.served
+	s.Consumers = p.evidence
+	s.NotEnforcing = p.notices
+	s.Names = p.names
+	s.Report = p.config.agent.report
+	s.Trust = p.setTrust
+	s.ReissueSome = p.reissueSome
+	g.Go(func() error { return p.cache.run(ctx) })
+	g.Go(func() error { return p.config.Table.Run(ctx) })
+	g.Go(func() error { return p.config.Client.Naming.Run(ctx) })
+	g.Go(func() error { return p.client.Sync(ctx, s) })
+}
+
+// apply gives new roots and CRLs to every member. One that cannot take them yet does not hold up the others.
+func (p *pool) apply(b *trust.Bundle) (first error) {
+	p.mu.Lock()
+	p.bundle = b
+	p.mu.Unlock()
+	for _, m := range p.owner.members() {
+		if err := m.apply(b); err != nil && first == nil {
+			first = fmt.Errorf("%s: %w", m, err)
+		}
+	}
+	return first
+}
+
+func (p *pool) setTrust(err error) {
+	if err != nil {
+		err = fmt.Errorf("the agent rejects the CA: %w", err)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.trustErr = err
+}
+
+func (p *pool) latestBundle() *trust.Bundle {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.bundle
+}
+
+func (p *pool) reissue(issuers [][]byte, within time.Duration) {
+	due := collect.Filter(p.owner.members(), func(m *poolMember) bool { return m.toReissue(issuers) != nil })
+	if within == 0 {
+		p.client.ExpectRenewals(len(due))
+	}
+	for _, m := range due {
+		m.reissue(issuers, within)
+	}
+}
+
+func (p *pool) reissueSome(issuers [][]byte, within time.Duration, share int, namespaces []string) {
+	for _, m := range p.owner.members() {
+		m.reissueSome(issuers, within, share, namespaces)
+	}
+}
+
+func (p *pool) reconnected() {
+	for _, m := range p.owner.members() {
+		m.reconnected()
+	}
+}
+
+func (p *pool) served() (ids []*trust.Identity, changed <-chan struct{}) {
+	changed = p.changed.Next()
+	for _, m := range p.owner.members() {
+		if id := m.identity(); id != nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids, changed
+}
+
+// evidence covers every SVID that the agent holds or has handed out, including those of evicted members.
+func (p *pool) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
+	changed := p.config.Table.Changed()
+	var generation uint64
+	if b := p.latestBundle(); b != nil {
+		generation = b.Generation()
+	}
+	// SVIDs are read before the table: one that is handed out and replaced in between then appears in the table.
+	members := p.owner.members()
+	ids := make([]*trust.Identity, len(members))
+	for i, m := range members {
+		if ids[i] = m.identity(); ids[i] != nil {
+			generation = min(generation, ids[i].Bundle.Generation())
+		}
+	}
+	s := consumersState(p.config.Table, generation)
+	for i, m := range members {
+		pod := ""
+		if m.kind == kindPod {
+			pod = m.name
+		}
+		addHeld(s, ids[i], m.RenewsAt(), pod)
+	}
+	s.Programs = p.config.programs.report(generation)
+	s.Workloads, _ = p.config.agent.deliveries()
+	return s, changed
+}
+
+func (p *pool) notices() []string {
+	out := p.config.NotEnforcing()
+	p.mu.Lock()
+	if p.ignored != "" {
+		out = append(out, syncwire.NoticeFallback+p.ignored)
+	}
+	p.mu.Unlock()
+	for _, m := range p.owner.members() {
+		if why := m.withheld(); why != "" {
+			out = append(out, fmt.Sprintf("%s%s: %s", syncwire.NoticeNotServed, m, why))
+		}
+	}
+	return out
+}
+
+func (p *pool) names() (unknown, former []string) {
+	return namesOf(p.config.Streams(), p.latestBundle())
+}
+
+// managers returns those that have an SVID.
+func (p *pool) managers() (all []*IdentityManager) {
+	for _, m := range p.owner.members() {
+		if m.identity() != nil {
+			all = append(all, m.IdentityManager)
+		}
+	}
+	return all
+}
+
+// readyFor reports whether the agent can serve its workloads, including new ones. It requires a list of members from a
+// server, so that a rollout stops at an agent that serves only from its cache. A workload that the server denies, such
+// as a revoked one, does not make the agent unready, and neither does an outage while all SVIDs are valid.
+func (p *pool) readyFor(kind string) error {
+	p.mu.Lock()
+	err := cmp.Or(p.trustErr, p.listErr)
+	p.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	anyValid := false
+	for _, m := range p.owner.members() {
+		failure := m.failure.Load()
+		if ready(m.IdentityManager) == nil {
+			anyValid = true
+		} else if failure != nil {
+			return fmt.Errorf("%s has no valid SVID: %w", m, *failure)
+		}
+	}
+	if !anyValid {
+		return errors.New("no " + kind + " has a valid SVID")
+	}
+	return nil
+}
+
+func (p *pool) checkpoints() string { return strings.Join(p.client.Checkpoints(), "\n") }

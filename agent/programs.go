@@ -1,0 +1,430 @@
+package agent
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh/capture"
+	"github.com/chancery-project/chancery/mesh/handshakes"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/tlsprobe"
+)
+
+const (
+	// reloadGrace is how long a reload or an update may fail before that is reported. It is retried meanwhile.
+	reloadGrace = 5 * time.Second
+	// watchTime is how long a rotation waits for failed handshakes after an SVID has moved to another root, if the
+	// agent's proxies have traffic.
+	watchTime = 15 * time.Second
+)
+
+// workload is one identity of the agent, with what its pod or registration declares.
+type workload struct {
+	*IdentityManager
+	pod, podUID string // empty outside node mode
+	podIP       netip.Addr
+	probes      string // separated by commas
+
+	otherPaths string                 // of the pod's registered identities, separated by spaces
+	proxied    func(port uint16) bool // whether a sidecar terminates the mesh's TLS; nil outside node mode
+}
+
+// workloadLister is an *assembly, or an *IdentityManager that runs alone.
+type workloadLister interface{ workloads() []workload }
+
+// programs watches whether the programs behind an agent use their SVIDs and roots. Delivery shows only that they could.
+type programs struct {
+	table      *consumers.Table
+	owner      workloadLister
+	handshakes handshakes.Log
+	started    time.Time
+	probing    sync.WaitGroup
+
+	mu        sync.Mutex      // guards the rest
+	ctx       context.Context // of run; nil before it
+	listeners map[listenerKey]*listener
+	rejecting map[string]rejecting // by consumer
+	svids     map[*IdentityManager]*trust.Identity
+	moved     time.Time                     // when an SVID last moved to another root
+	movedFrom []byte                        // that SVID's earlier issuer
+	delivery  []*chanceryv1.ReportedProgram // see deliveryWatch
+	last      []*chanceryv1.ReportedProgram
+	probed    map[consumers.Listeners]string
+}
+
+type listenerKey struct {
+	manager  *IdentityManager
+	protocol string
+	address  netip.AddrPort
+
+	onHost, proxied bool
+	otherPaths      string // as in workload
+}
+
+type rejecting struct {
+	since  time.Time
+	worked bool
+}
+
+func newPrograms(table *consumers.Table, owner workloadLister) *programs {
+	return &programs{table: table, owner: owner, started: time.Now(), listeners: map[listenerKey]*listener{}}
+}
+
+func age(since time.Time) *durationpb.Duration {
+	return durationpb.New(max(0, time.Since(since)))
+}
+
+// run keeps the probes running, and has the agent report when their results change, until ctx is canceled.
+func (p *programs) run(ctx context.Context) error {
+	p.mu.Lock()
+	p.ctx = ctx
+	p.mu.Unlock()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for ctx.Err() == nil {
+		p.report(0)
+		clock.Await(ctx, tick.C)
+	}
+	p.mu.Lock()
+	p.ctx = nil
+	p.mu.Unlock()
+	p.probing.Wait()
+	return nil
+}
+
+// report returns the programs that fail or that a rotation must wait for. It first starts the probes that are new, so
+// that no report claims a generation for a listener that is not tested. p may be nil.
+func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
+	if p == nil {
+		return nil
+	}
+	workloads := p.owner.workloads()
+	declared, failing := p.table.Programs()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all, probed := p.ofListeners(workloads, declared, generation)
+	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofProxies(workloads))
+	for _, x := range p.delivery {
+		all = append(all, proto.CloneOf(x))
+	}
+	for _, x := range all {
+		x.Name = text.Clip(x.Name, maxReportedName)
+		x.Pod = text.Clip(x.Pod, maxReportedName)
+		x.Why = text.Clip(x.Why, maxWhy)
+	}
+	// If some do not fit, those that hold a gate must.
+	rank := func(x *chanceryv1.ReportedProgram) int {
+		return slices.Index([]bool{x.Untested, x.Stuck, x.FailingFor != nil, x.Name == syncwire.TheAgent, true}, true)
+	}
+	slices.SortFunc(all, func(a, b *chanceryv1.ReportedProgram) int {
+		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Why, b.Why))
+	})
+	same := slices.EqualFunc(all, p.last, func(a, b *chanceryv1.ReportedProgram) bool {
+		return a.Name == b.Name && a.Why == b.Why && a.Failure == b.Failure &&
+			a.Untested == b.Untested && a.Stuck == b.Stuck
+	})
+	if !same || !maps.Equal(probed, p.probed) {
+		p.table.SetProbed(probed)
+	}
+	p.last = all
+	p.probed = probed
+	return all[:min(len(all), syncwire.MaxPrograms)]
+}
+
+// maxWhy is the limit of ReportedProgram.why.
+const maxWhy = 300
+
+// ofListeners starts and stops the probes to match what is declared, and returns their results. mu is held.
+func (p *programs) ofListeners(
+	workloads []workload, declared []consumers.Listeners, generation uint64,
+) (all []*chanceryv1.ReportedProgram, probed map[consumers.Listeners]string) {
+	wanted := map[listenerKey]bool{}
+	probed = map[consumers.Listeners]string{}
+	follow := func(w workload, id *trust.Identity, probes string) (unproven string) {
+		targets, err := tlsprobe.ParseAll(probes)
+		for _, t := range targets {
+			address, invalid := w.addressOf(t)
+			if err = cmp.Or(err, invalid); invalid != nil {
+				continue
+			}
+			key := listenerKey{
+				manager: w.IdentityManager, protocol: t.Protocol, address: address, otherPaths: w.otherPaths,
+				onHost: w.podUID == "", proxied: w.proxied != nil && w.proxied(t.Port),
+			}
+			l := p.listenerFor(key)
+			if x := l.report(id, max(generation, id.Bundle.Generation())); x != nil && !wanted[key] {
+				x.Name = fmt.Sprintf("listener %s of %s", address, id.ID)
+				x.Pod = w.pod
+				all = append(all, x)
+			}
+			wanted[key] = true
+			if why := l.whyUnproven(id); why != "" && !strings.HasPrefix(unproven, syncwire.KeepsOldRoots) {
+				unproven = why
+			}
+		}
+		if err != nil && (w.podUID == "" || w.podIP.IsValid()) { // a new pod has no address yet
+			all = append(all, &chanceryv1.ReportedProgram{
+				Name: id.ID.String(), Pod: w.pod, Failure: syncwire.FailedProbe,
+				Why: "cannot be probed: " + err.Error(),
+			})
+		}
+		if err != nil && unproven == "" {
+			return "it cannot be probed: " + err.Error()
+		}
+		return unproven
+	}
+	for _, w := range workloads {
+		id, _ := w.Current()
+		if id == nil || (w.probes == "" && len(declared) == 0) {
+			continue
+		}
+		own := consumers.Listeners{PodUID: w.podUID, Path: strings.TrimPrefix(id.ID.Path(), "/")}
+		if w.probes != "" {
+			probed[own] = follow(w, id, w.probes)
+		}
+		for _, d := range declared {
+			if d.PodUID == own.PodUID && d.Path == own.Path {
+				probed[d] = follow(w, id, d.Probes)
+			}
+		}
+	}
+	for key, l := range p.listeners {
+		if !wanted[key] {
+			l.stop()
+			delete(p.listeners, key)
+		}
+	}
+	return all, probed
+}
+
+func (w workload) addressOf(t tlsprobe.Target) (netip.AddrPort, error) {
+	if w.podUID != "" {
+		return t.InPod(w.podIP)
+	}
+	return t.OnHost()
+}
+
+// listenerFor returns a running listener. Before run, and after it, the result is one that stays untested.
+func (p *programs) listenerFor(key listenerKey) *listener {
+	l := p.listeners[key]
+	if l != nil {
+		return l
+	}
+	l = &listener{listenerKey: key, trials: key.manager.requester}
+	if p.ctx != nil {
+		ctx, stop := context.WithCancel(p.ctx)
+		l.stop = stop
+		p.listeners[key] = l
+		p.probing.Go(func() { l.run(ctx) })
+	}
+	return l
+}
+
+// ofConsumers reports failed reloads and rejected updates. Such a consumer may keep a certificate beyond its expiry,
+// when the consumer table forgets it. mu is held.
+func (p *programs) ofConsumers(failing []consumers.Failing) (all []*chanceryv1.ReportedProgram) {
+	before := p.rejecting
+	p.rejecting = map[string]rejecting{}
+	for _, c := range failing {
+		r, known := before[c.Name]
+		if !known { // what a starting agent finds in its table may be old
+			r = rejecting{time.Now(), c.Worked && time.Since(p.started) > 2*reloadGrace}
+		}
+		p.rejecting[c.Name] = r
+		if time.Since(r.since) < reloadGrace {
+			continue
+		}
+		x := &chanceryv1.ReportedProgram{
+			Name: c.Name, Pod: c.Pod, Stuck: true, Failure: syncwire.FailedUpdate,
+			Why: "rejects its update: " + c.Message,
+		}
+		if c.Writer {
+			x.Failure = syncwire.FailedReload
+			x.Why = "cannot be put to use: " + c.Message
+		}
+		if c.Writer && r.worked {
+			x.FailingFor = age(r.since)
+		}
+		all = append(all, x)
+	}
+	return all
+}
+
+// ofRenewals reports the identities that cannot renew. One that is in use holds a root rotation beyond its expiry.
+func (p *programs) ofRenewals(workloads []workload) (all []*chanceryv1.ReportedProgram) {
+	for _, w := range workloads {
+		id, _ := w.Current()
+		if id == nil {
+			continue
+		}
+		refused := w.refusedRenewal.Load()
+		expired := time.Now().After(id.NotAfter())
+		if (refused == nil && !expired) || w.revoked() {
+			continue
+		}
+		x := &chanceryv1.ReportedProgram{Name: id.ID.String(), Pod: w.pod, Failure: syncwire.FailedRenewal}
+		x.Stuck = p.table.Serves(w.podUID, strings.TrimPrefix(id.ID.Path(), "/"))
+		x.Issuer = id.Leaf().AuthorityKeyId
+		x.Why = "cannot renew its SVID, which expired at " + text.Time(id.NotAfter())
+		if refused != nil {
+			x.Why = "is refused a new SVID: " + refused.how
+			x.FailingFor = age(refused.since)
+		}
+		all = append(all, x)
+	}
+	return all
+}
+
+// ofProxies reports failed handshakes. After an SVID has moved to another root, it holds the rotation for watchTime,
+// which could otherwise remove the old root before the first call fails. mu is held.
+func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedProgram) {
+	pods := map[string]workload{}
+	before := p.svids
+	p.svids = make(map[*IdentityManager]*trust.Identity, len(workloads))
+	for _, w := range workloads {
+		pods[w.podUID] = w
+		id, _ := w.Current()
+		if id == nil {
+			continue
+		}
+		p.svids[w.IdentityManager] = id
+		if old := before[w.IdentityManager]; old != nil && old != id && !bytes.Equal(rootsAbove(old), rootsAbove(id)) {
+			p.moved = time.Now()
+			p.movedFrom = old.Leaf().AuthorityKeyId
+			p.handshakes.Moved(w.podUID)
+		}
+	}
+	for _, f := range p.handshakes.Failures(func(podUID string) bool { return pods[podUID].IdentityManager != nil }) {
+		if w := pods[f.Workload]; !w.revoked() {
+			all = append(all, &chanceryv1.ReportedProgram{
+				Name: f.Who, Pod: w.pod, Why: f.Does, Failure: syncwire.FailedHandshake, FailingFor: age(f.Since),
+			})
+		}
+	}
+	if time.Since(p.moved) < watchTime && p.handshakes.Active() {
+		all = append(all, &chanceryv1.ReportedProgram{
+			Name: "the agent's proxies", Stuck: true, Issuer: p.movedFrom,
+			Why: "are watched for failed handshakes for " + text.Duration(watchTime),
+		})
+	}
+	return all
+}
+
+// recordHandshake implements rbac.Config.Handshake. p may be nil.
+func (p *programs) recordHandshake(peer socket.Peer, h handshakes.Handshake) {
+	if p != nil {
+		p.handshakes.Record(peer.PodUID, h)
+	}
+}
+
+var failingPrograms = prometheus.NewDesc("chancery_agent_programs_failing",
+	"Programs that fail to use their SVIDs or roots, by kind of failure.", []string{"kind"}, nil)
+
+var failingDelivery = prometheus.NewDesc("chancery_agent_delivery_failing",
+	"Failures of the agent, by kind: disk (it cannot write a file), undelivered (connected consumers without the "+
+		"current SVID) or unserved (those without a valid one).", []string{"kind"}, nil)
+
+// Describe implements prometheus.Collector.
+func (p *programs) Describe(ch chan<- *prometheus.Desc) {
+	ch <- failingPrograms
+	ch <- failingDelivery
+}
+
+// counts returns the number of failures of each kind.
+func (p *programs) counts() map[string]float64 {
+	counts := map[string]float64{}
+	p.mu.Lock()
+	for _, x := range p.last {
+		counts[x.Failure]++
+	}
+	p.mu.Unlock()
+	return counts
+}
+
+// Collect implements prometheus.Collector.
+func (p *programs) Collect(ch chan<- prometheus.Metric) {
+	counts := p.counts()
+	for _, kind := range []string{syncwire.FailedDisk, syncwire.Undelivered, syncwire.Unserved} {
+		ch <- prometheus.MustNewConstMetric(failingDelivery, prometheus.GaugeValue, counts[kind], kind)
+	}
+	for _, kind := range syncwire.Failures {
+		ch <- prometheus.MustNewConstMetric(failingPrograms, prometheus.GaugeValue, counts[kind], kind)
+	}
+}
+
+func (a *assembly) workloads() []workload { return a.mode.workloads() }
+
+func (k *IdentityManager) workloads() []workload { return []workload{{IdentityManager: k}} }
+
+func (s *sidecar) workloads() []workload { return s.manager.workloads() }
+
+func (n *node) workloads() (all []workload) {
+	for _, p := range n.all() {
+		spec := p.spec.Load()
+		ip, _ := netip.ParseAddr(spec.IP)
+		w := workload{pod: p.name, podUID: p.uid, podIP: ip}
+		w.proxied = func(port uint16) bool { return n.proxied(spec, port) }
+		var paths []string
+		for _, m := range p.registered.members() { // first, because the last of a pod stands for its proxy
+			w.IdentityManager = m.IdentityManager
+			all = append(all, w)
+			if id, _ := m.Current(); id != nil {
+				paths = append(paths, id.ID.Path())
+			}
+		}
+		slices.Sort(paths)
+		w.IdentityManager = p.IdentityManager
+		w.probes = spec.Probe
+		w.otherPaths = strings.Join(paths, " ")
+		all = append(all, w)
+	}
+	return all
+}
+
+// proxied reports whether a sidecar may answer a TLS handshake on a port of a pod.
+func (n *node) proxied(spec *podSpec, port uint16) bool {
+	hasProxy := spec.Labels[capture.Label] != "" || spec.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue
+	if !hasProxy || slices.Contains(strings.Split(spec.Labels[capture.DirectLabel], "."), strconv.Itoa(int(port))) {
+		return false
+	}
+	n.policies.mu.Lock()
+	r := n.policies.pods[spec.UID]
+	n.policies.mu.Unlock()
+	mode := policy.Strict
+	if r != nil {
+		if set := r.Table.Status().Set; set != nil {
+			mode, _ = set.Peer.At(port)
+		}
+	}
+	return mode != policy.Disable
+}
+
+func (m *machine) workloads() (all []workload) {
+	for _, r := range m.current().all {
+		if member := m.memberOf(r); member != nil {
+			all = append(all, workload{IdentityManager: member.IdentityManager, probes: strings.Join(r.spec.Probes, ",")})
+		}
+	}
+	return all
+}

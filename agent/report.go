@@ -1,0 +1,186 @@
+package agent
+
+import (
+	"cmp"
+	"encoding/hex"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/sync/client"
+)
+
+// Limits of a report, which keep it within those of an answer on Sync.
+const (
+	maxReportedIdentities = 100
+	maxReportedConsumers  = 16
+	maxReportedSVIDs      = 8
+	maxReportedNames      = 3 // of rejected resources, and of unknown ones
+	maxReportedName       = 200
+	maxReportedText       = 500
+)
+
+// report answers a server's query about a workload, for `chancery why`. It returns an encoded
+// inspectionv1.AgentReport, or nil. The report holds no key and no token.
+func (a *assembly) report(podUID string) []byte {
+	out := &adminv1.AgentReport{Time: timestamppb.Now()}
+	if _, isNode := a.mode.(*node); !isNode {
+		podUID = ""
+	}
+	a.mode.describe(podUID, out)
+	out.Refusals = a.refusals.list(podUID)
+	all := a.table.Consumers(podUID)
+	streams := a.streams()
+	slices.SortFunc(all, func(a, b consumers.Consumer) int {
+		return cmp.Or(urgency(b)-urgency(a), strings.Compare(a.Name, b.Name))
+	})
+	for _, c := range all[:min(len(all), maxReportedConsumers)] {
+		out.Consumers = append(out.Consumers, describeConsumer(c, streams))
+	}
+	out.Omitted += uint32(len(all) - len(out.Consumers))
+	data, err := proto.Marshal(out)
+	if err != nil {
+		return nil
+	}
+	return data
+}
+
+func urgency(c consumers.Consumer) int {
+	if !c.Connected {
+		return 0
+	}
+	return 1 + min(len(c.Rejections), 1)
+}
+
+func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *adminv1.AgentConsumer {
+	out := &adminv1.AgentConsumer{
+		Name: text.Clip(c.Name, maxReportedName), Connected: c.Connected, HasRoots: c.HasRoots,
+		BundleGeneration: c.Generation, WorkloadApi: c.API == sds.APIX509SVID || c.API == sds.APIX509Bundles,
+	}
+	for _, s := range c.SVIDs[max(0, len(c.SVIDs)-maxReportedSVIDs):] {
+		serial, _ := hex.DecodeString(s.Serial) // a damaged one matches no SVID
+		out.Svids = append(out.Svids, &adminv1.InspectedCertificate{
+			Serial: serial, Issuer: s.Issuer, NotAfter: timestamppb.New(s.NotAfter), Acknowledged: s.Acknowledged,
+		})
+	}
+	for _, x := range c.Rejections[:min(len(c.Rejections), maxReportedNames)] {
+		out.Rejections = append(out.Rejections, &adminv1.ProxyRejection{
+			Resource: text.Clip(x.Resource, maxReportedName), Message: text.Clip(x.Message, maxReportedText),
+		})
+	}
+	for _, st := range streams {
+		if consumers.ProcessOf(st.Peer) != c.Process {
+			continue
+		}
+		for _, r := range st.Resources {
+			if r.Unknown && len(out.UnknownNames) < maxReportedNames {
+				out.UnknownNames = append(out.UnknownNames, text.Clip(r.Name, maxReportedName))
+			}
+		}
+	}
+	return out
+}
+
+// observe records the result of a request for an SVID.
+func (k *IdentityManager) observe(err error) {
+	message := ""
+	if err != nil {
+		message = text.Shorten(err.Error(), maxReportedText)
+	}
+	k.lastError.Store(message)
+	k.observeRevocation(err)
+	if id, _ := k.Current(); err == nil {
+		k.refusedRenewal.Store(nil)
+	} else if r, _ := errors.AsType[*client.Refused](err); id != nil && refusedForChain(err) {
+		k.refusedRenewal.CompareAndSwap(nil, &refusal{r.Message, time.Now()})
+	}
+}
+
+func (k *IdentityManager) describe(name string) *adminv1.AgentIdentity {
+	out := &adminv1.AgentIdentity{Name: text.Clip(name, maxReportedName)}
+	out.Error, _ = k.lastError.Load().(string)
+	if id, _ := k.Current(); id != nil {
+		out.BundleGeneration = id.Bundle.Generation()
+		out.Svid = &adminv1.InspectedCertificate{
+			SpiffeId: id.ID.String(), Serial: id.Leaf().SerialNumber.Bytes(), Issuer: id.Leaf().AuthorityKeyId,
+			NotAfter: timestamppb.New(id.NotAfter()),
+		}
+	}
+	return out
+}
+
+func (r *Rules) describe() *adminv1.AgentPolicies {
+	asked, _ := r.Table.Asked()
+	s := r.Table.Status()
+	w := asked[0]
+	out := &adminv1.AgentPolicies{
+		Known: s.Set != nil, Confirmed: s.Said, Proxies: w.GetConsumers(), Acknowledged: w.GetAcknowledged(),
+	}
+	if s.Set != nil {
+		out.Generation = s.Set.Generation
+	}
+	for _, x := range w.GetRejections() {
+		out.Rejections = append(out.Rejections, &adminv1.ProxyRejection{
+			Resource: x.GetResource(), Message: x.GetWhy(), By: x.GetConsumer(),
+		})
+	}
+	return out
+}
+
+func (s *sidecar) describe(_ string, out *adminv1.AgentReport) {
+	out.Identities = append(out.Identities, s.manager.describe(""))
+	if r := s.policies.rules; r != nil {
+		out.Policies = r.describe()
+	}
+}
+
+func (n *node) describe(podUID string, out *adminv1.AgentReport) {
+	out.ListError = n.listError()
+	n.mu.Lock()
+	p := n.pods[podUID]
+	n.mu.Unlock()
+	if p == nil {
+		return
+	}
+	out.Identities = append(out.Identities, p.describe(""))
+	p.registered.mu.Lock()
+	for _, x := range p.registered.all {
+		if x.registeredSVID != nil {
+			out.Registered = append(out.Registered, x.describe(x.Path))
+		}
+	}
+	p.registered.mu.Unlock()
+	n.policies.mu.Lock()
+	r := n.policies.pods[podUID]
+	n.policies.mu.Unlock()
+	if r != nil {
+		out.Policies = r.describe()
+	}
+}
+
+func (m *machine) describe(_ string, out *adminv1.AgentReport) {
+	out.ListError = m.listError()
+	out.Policies = m.policies.describe()
+	all := m.members()
+	for _, r := range all[:min(len(all), maxReportedIdentities)] {
+		out.Identities = append(out.Identities, r.describe(r.name))
+	}
+	out.Omitted = uint32(len(all) - len(out.Identities))
+}
+
+func (p *pool) listError() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.listErr == nil {
+		return ""
+	}
+	return text.Shorten(p.listErr.Error(), maxReportedText)
+}

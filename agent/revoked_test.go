@@ -1,0 +1,72 @@
+package agent
+
+import (
+	"context"
+	"crypto"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/rotate"
+	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// A node agent keeps receiving the mesh and the services' identities for its other pods.
+func TestRevokedPodLearnsNothingNew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
+		defer log.Close()
+		domain := domainOf("td")
+		id := must(trust.ParseID("spiffe://td/ns/foo/sa/web"))
+		made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: domain, LogID: ca.MinLogID + 1, Log: log}))
+		issuer := must(ca.NewIssuer(ca.IssuerConfig{
+			Domain: domain, Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID + 1, Log: log,
+			Bundle: must(trust.NewBundle(domain, 1, []*x509.Certificate{made.Root})),
+		}))
+		var revoked atomic.Bool
+		k := &IdentityManager{logger: slog.New(slog.DiscardHandler)}
+		k.config.Client.Naming = client.OpenNaming(client.NamingConfig{})
+		k.Keeper = rotate.NewKeeper(rotate.KeeperConfig{ID: id, Logger: k.logger, Observe: k.observe,
+			Issue: func(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
+				if revoked.Load() {
+					return rotate.Issued{}, fmt.Errorf("server: %w", &client.Refused{Reason: csr.ReasonRevoked})
+				}
+				profile := must(ca.NewProfile("workload", ca.ProfileConfig{}))
+				cert := must(issuer.Issue(ctx, must(issuer.Prepare(profile, ca.Request{ID: id, PublicKey: key.Public()}))))
+				chain := []*x509.Certificate{must(x509.ParseCertificate(cert.DER)), made.Issuer}
+				return rotate.Issued{Chain: chain, Bundle: issuer.Bundle()}, nil
+			}})
+		ctx, cancel := context.WithCancel(t.Context())
+		go k.Keeper.Run(ctx)
+		source := newViews(k, viewsConfig{}).current
+		must(0, k.config.Client.Naming.Hold("bank/db"))
+		var ids []string
+		for _, step := range []struct {
+			revoked bool
+			names   int
+		}{{false, 1}, {true, 1}, {true, 1}, {false, 4}} {
+			revoked.Store(step.revoked)
+			time.Sleep(2 * time.Hour) // longer than an SVID's lifetime
+			ids = append(ids, fmt.Sprint("spiffe://td/db", len(ids)))
+			k.config.Client.Naming.Take([]*chanceryv1.ServiceIdentities{{Service: "bank/db", SpiffeIds: ids}})
+			view, _ := source()
+			forADS, _ := unlessRevoked(k.revoked, source)()
+			if len(view.Naming["bank/db"]) != step.names || len(view.Bundles) != 1 ||
+				(trustOf(forADS.Bundles) == nil) != step.revoked {
+				t.Errorf("%+v: SDS has %v and %d bundles, ADS %d", step, view.Naming, len(view.Bundles), len(forADS.Bundles))
+			}
+		}
+		k.config.Client.Naming.Take([]*chanceryv1.ServiceIdentities{{Service: "bank/db"}}) // ends the view's goroutine
+		cancel()
+	})
+}

@@ -1,0 +1,120 @@
+package agent
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/health/delivered"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// deliveries compares what the workloads were delivered with the agent's SVIDs. It also returns those that lack one as
+// programs, for the agent's metrics and the servers' findings. It returns nil if the agent has no socket.
+func (a *assembly) deliveries() (*chanceryv1.WorkloadsState, []*chanceryv1.ReportedProgram) {
+	if a == nil {
+		return nil, nil
+	}
+	lacking := a.server.Undelivered()
+	workloads, unobserved := a.table.Workloads()
+	managers := map[string][]*IdentityManager{}
+	for _, w := range a.workloads() {
+		managers[w.podUID] = append(managers[w.podUID], w.IdentityManager)
+	}
+	var all []*chanceryv1.ReportedWorkload
+	for _, w := range workloads {
+		k := managerFor(w, managers[w.PodUID])
+		if k == nil || k.revoked() || (w.Unseen && !k.isOfPod()) {
+			continue
+		}
+		r := k.judge(w)
+		all = append(all, r)
+		if w.Lost != "" && r.Undelivered {
+			p := &chanceryv1.ReportedProgram{
+				Name: w.Name, Pod: w.Pod, Failure: syncwire.Undelivered, Why: syncwire.LacksSVID + r.Why,
+			}
+			if r.Invalid {
+				p.Failure = syncwire.Unserved
+			}
+			lacking = append(lacking, p)
+		}
+	}
+	slices.SortFunc(all, worstFirst)
+	listed := all[:min(len(all), syncwire.MaxWorkloads)]
+	return &chanceryv1.WorkloadsState{
+		Listed: listed, Omitted: uint32(len(all) - len(listed)), Unobserved: uint32(unobserved),
+	}, lacking
+}
+
+// managerFor returns the manager of a workload's identity, or nil if that is gone. A workload that has never had an
+// SVID waits for a manager that has none.
+func managerFor(w delivered.Workload, managers []*IdentityManager) *IdentityManager {
+	for _, k := range managers {
+		id := k.identity()
+		if id == nil && (w.Path == "" || w.Path == k.requester.id.Path()) {
+			return k
+		}
+		if id != nil && id.ID.Path() == w.Path {
+			return k
+		}
+	}
+	return nil
+}
+
+// isOfPod reports whether the identity is a pod's, whose containers end together.
+func (k *IdentityManager) isOfPod() bool {
+	id := k.identity()
+	if id == nil {
+		return false
+	}
+	attestation, _ := ca.AttestationOf(id.Leaf())
+	return attestation != nil && len(attestation.PodHash) > 0
+}
+
+// judge describes a workload of the manager's identity.
+func (k *IdentityManager) judge(w delivered.Workload) *chanceryv1.ReportedWorkload {
+	now := time.Now()
+	hasOther := false
+	if id := k.identity(); id != nil {
+		w.Lifetime = cmp.Or(w.Lifetime, ca.LeafLifetime(id.Leaf().NotBefore, id.Leaf().NotAfter))
+		same := id.NotAfter().Equal(w.NotAfter) && bytes.Equal(id.Leaf().AuthorityKeyId, w.Issuer)
+		hasOther = !same && now.Before(id.NotAfter())
+	}
+	r := &chanceryv1.ReportedWorkload{PodUid: w.PodUID, Issuer: w.Issuer, Invalid: !now.Before(w.NotAfter)}
+	if w.PodUID == "" && !k.isOfPod() {
+		r.Path = text.Clip(w.Path, maxReportedName)
+	}
+	overdue := syncwire.Overdue(w.NotAfter, w.Lifetime)
+	if !w.NotAfter.IsZero() {
+		r.Overdue = overdue.Unix()
+		r.Expires = w.NotAfter.Unix()
+	}
+	lacks := w.Lacks != "" && (hasOther || w.Lost == "")
+	if now.Before(overdue) && !lacks {
+		return r
+	}
+	r.Name = text.Clip(w.Name, maxReportedName)
+	r.Volume = w.Volume
+	r.Undelivered = lacks || hasOther
+	r.Why = cmp.Or(w.Lacks, w.Lost, "it has not accepted what it was sent")
+	if !r.Undelivered {
+		failure, _ := k.lastError.Load().(string)
+		r.Why = "its agent cannot renew it: " + cmp.Or(failure, "no server has answered")
+	}
+	r.Why = text.Clip(r.Why, maxWhy)
+	return r
+}
+
+// worstFirst is a total order, so that a report changes only with its content.
+func worstFirst(a, b *chanceryv1.ReportedWorkload) int {
+	rank := func(w *chanceryv1.ReportedWorkload) int {
+		return slices.Index([]bool{w.Invalid, w.Why != "", true}, true)
+	}
+	return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Expires, b.Expires), cmp.Compare(a.PodUid, b.PodUid),
+		cmp.Compare(a.Name, b.Name), cmp.Compare(a.Path, b.Path), cmp.Compare(a.Overdue, b.Overdue),
+		bytes.Compare(a.Issuer, b.Issuer))
+}

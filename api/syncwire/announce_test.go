@@ -1,0 +1,27 @@
+package syncwire_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/trust/endorsement"
+)
+
+// The values are literal, because servers of 0.8.0 read them.
+func TestAnnouncementsNeverChange(t *testing.T) {
+	for _, c := range []struct{ got, want any }{
+		{syncwire.Reads, 1 + 2 + 4 + 8 + 16 + 512 + 1024},
+		{syncwire.ReadsPodNames, 256},
+		{syncwire.FullCRLsHeader, "chancery-full-crls"},
+		{syncwire.MarkHeader, "chancery-document-mark-bin"},
+		{syncwire.PreferSyncedHeader, "chancery-prefer-synced"},
+		{chanceryv1.ALPNFollowsBundle, "chancery-bundle"},
+		{strings.Join(endorsement.Ask("h2"), " "), "h2 chancery-endorsement chancery-key-history"},
+	} {
+		if c.got != c.want {
+			t.Errorf("got %v; want %v", c.got, c.want)
+		}
+	}
+}

@@ -1,0 +1,176 @@
+package distribute
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/bundle/siblings"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/rotate/evidence"
+)
+
+// While proxies have CRLs, the workloads of an absent agent reject the leaves of any issuer that is newer than their
+// CRLs. So each replica notes in its status record whether it has such an agent, and no issuer from outside is
+// activated meanwhile, here or in another cluster (invariant 4).
+
+const (
+	// absentMark is the word of board.Evidence.SiblingCRLs that says so.
+	absentMark = "absent"
+	// acknowledgeTime is how long a connected agent may take to acknowledge a new issuer's CRL, without delaying it.
+	acknowledgeTime = 2 * time.Second
+)
+
+var errAgentAbsent = errors.New("an agent that is absent or does not answer lacks its CRL")
+
+// delivery tracks whether every agent has the CRLs of all issuers.
+type delivery struct {
+	mu        sync.Mutex // guards all fields; taken after sent.mu
+	since     time.Time  // when an issuer's CRL first appeared; zero once every agent has it
+	withdrawn time.Time  // when proxies stopped getting CRLs; zero once every agent knows
+	absentAt  time.Time  // when the ledger last had an agent that lacks it
+	siblings  string     // the siblings' CRLs that agents have
+	recorded  string     // what the status record has
+}
+
+// noteIssuers starts to wait for the agents if a selection has a new issuer, and notes when it withdraws the CRLs.
+// before is nil at the start.
+func (v *delivery) noteIssuers(before, after *siblings.Selection, now time.Time) {
+	isNew := func(der []byte) bool {
+		return !slices.ContainsFunc(before.All.Issuers, func(have []byte) bool { return bytes.Equal(have, der) })
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if before == nil || slices.ContainsFunc(after.All.Issuers, isNew) {
+		v.since = now
+	}
+	if before != nil && len(before.CRLs) > 0 && len(after.CRLs) == 0 {
+		v.withdrawn = now
+	}
+}
+
+// hasAbsent searches the ledger, at most once a second while it finds an agent. The caller holds mu.
+func (v *delivery) hasAbsent(l *evidence.Ledger, since, now time.Time) bool {
+	if now.Sub(v.absentAt) < time.Second {
+		return true
+	}
+	if !l.HasAgentAbsentSince(since, now) {
+		return false
+	}
+	v.absentAt = now
+	return true
+}
+
+// enforcesSharedCRLs reports whether proxies have CRLs, and issuers may come from outside.
+func (d Distributor) enforcesSharedCRLs() bool {
+	return len(d.selection().CRLs) > 0 && d.state().MayShareRoot(time.Now())
+}
+
+// awaitDelivery gives the connected agents a moment to acknowledge a new issuer's CRL, and records the outcome.
+func (d Distributor) awaitDelivery(ctx context.Context) {
+	d.delivery.mu.Lock()
+	since := d.delivery.since
+	d.delivery.mu.Unlock()
+	if !since.IsZero() && d.enforcesSharedCRLs() {
+		ctx, cancel := context.WithDeadline(ctx, since.Add(acknowledgeTime))
+		defer cancel()
+		d.hub.Wait(ctx)
+	}
+	d.recordDelivery()
+}
+
+// recordDelivery updates the status record, and reports whether an agent of this replica lacks a CRL that it needs.
+func (d Distributor) recordDelivery() (lacking bool) {
+	d.sent.mu.Lock() // so the selection has been sent
+	defer d.sent.mu.Unlock()
+	v := d.delivery
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	now := time.Now()
+	switch {
+	case v.since.IsZero():
+	case d.enforcesSharedCRLs():
+		all, have := d.hub.Counts()
+		if lacking = have < all || v.hasAbsent(d.ledger, v.since, now); !lacking {
+			v.since = time.Time{}
+		}
+	case !v.withdrawn.IsZero() && d.state().MayShareRoot(now): // an agent that left earlier still has its CRLs
+		if lacking = v.hasAbsent(d.ledger, v.withdrawn, now); !lacking {
+			v.withdrawn = time.Time{}
+		}
+	}
+	words := strings.Fields(v.siblings)
+	if lacking {
+		words = slices.Insert(words, 0, absentMark)
+	}
+	for len(strings.Join(words, " ")) > statusrecord.MaxWhy {
+		words = words[:len(words)-1]
+	}
+	if next := strings.Join(words, " "); next != v.recorded {
+		d.ledger.SetSiblingCRLs(next)
+		v.recorded = next
+	}
+	return lacking
+}
+
+// agentLacksCRL reports whether an agent of any live replica lacks the CRL of an issuer, while its proxies have CRLs.
+func (d Distributor) agentLacksCRL() bool {
+	if !d.state().MayShareRoot(time.Now()) {
+		return false
+	}
+	live := d.config.Authority.Document().Live()
+	marked := func(n statusrecord.Note) bool {
+		return strings.HasPrefix(n.Evidence.SiblingCRLs, absentMark) &&
+			slices.ContainsFunc(live, func(l document.LogState) bool { return l.Replica == n.Replica })
+	}
+	return d.recordDelivery() || (d.config.Board != nil && slices.ContainsFunc(d.config.Board.Others(), marked))
+}
+
+// distributesRoot reports whether the gates of a root rotation wait for the agents. An admin can override those.
+func distributesRoot(s *document.DomainState) bool {
+	return s.Rotation != nil && s.Rotation.Kind == document.KindRoot && s.Rotation.Phase == document.PhaseDistribute
+}
+
+// mayLeaveAgentsBehind reports whether a new root is distributed with an override, or for a compromise. Any other
+// rotation also waits for an agent that has acknowledged the root, but left before the CRLs under it arrived.
+func mayLeaveAgentsBehind(s *document.DomainState) bool {
+	return distributesRoot(s) && (len(s.Rotation.Overrides) > 0 || !s.Goal().Planned)
+}
+
+// AbsentAgents returns the agents that are not connected here and may still serve SVIDs, but only while their workloads
+// could miss something: a revocation, or a change of keys within maxTTL. After that, their SVIDs have expired.
+func (d *Distributor) AbsentAgents(state *document.DomainState, maxTTL time.Duration) []evidence.AbsentAgent {
+	now := time.Now()
+	revoking := d.selection().Revoking
+	for _, n := range d.manager.State().Counts {
+		revoking = revoking || n > 0
+	}
+	newJWTKey := slices.ContainsFunc(state.JWTKeys, func(k document.JWTKey) bool {
+		replaced := k.State == document.JWTTainted || k.State == document.JWTRetiring
+		return replaced && now.Sub(k.Since) < maxTTL
+	})
+	lead := time.Duration(0) // another CA's key signs that much later
+	if state.Parent != nil {
+		lead = state.Parent.JWTLead
+	}
+	newJWTKey = newJWTKey || slices.ContainsFunc(state.FleetJWTKeys(), func(k document.SharedJWTKey) bool {
+		return now.Sub(k.Added) < maxTTL+lead
+	})
+	stolenRoot := slices.ContainsFunc(state.Past, func(r document.PastRotation) bool {
+		return r.Reason == document.ReasonCompromised && now.Sub(r.Ended) < maxTTL
+	})
+	if !revoking && !newJWTKey && !stolenRoot {
+		return nil
+	}
+	return d.ledger.AbsentAgents(now)
+}
+
+// RecordedAgents returns the agents that are not connected here and may still serve SVIDs.
+func (d *Distributor) RecordedAgents() []evidence.AbsentAgent {
+	return d.ledger.AbsentAgents(time.Now())
+}

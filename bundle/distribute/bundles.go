@@ -1,0 +1,166 @@
+package distribute
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// BundlesConfig configures a BundleSource.
+type BundlesConfig struct {
+	Domain    trust.Domain
+	Authority *authority.Manager
+	Sealer    *keys.Sealer
+	Keys      keys.Store // nil without one
+	Logger    *slog.Logger
+}
+
+// BundleSource provides the current document's bundle, its signer and the tainted authorities. Every request needs
+// them, so they are computed once per document. All methods but Mind are safe for concurrent use.
+type BundleSource struct {
+	config   BundlesConfig
+	snapshot atomic.Pointer[snapshot]
+	endorsed atomic.Pointer[endorsed]
+	logged   string // last logged reason for having no key; used by Mind
+}
+
+// snapshot holds what is derived from one document.
+type snapshot struct {
+	doc     *document.Document
+	bundle  *trust.Bundle
+	noRoots error // why there is no bundle
+	public  []byte
+	sealed  []byte
+	history []byte
+	signer  *trust.BundleSigner
+	noKey   error // why there is no signer
+	tainted map[string]bool
+	issuers map[string]bool // by public key, like tainted
+}
+
+// NewBundleSource returns a source.
+func NewBundleSource(c BundlesConfig) *BundleSource { return &BundleSource{config: c} }
+
+var errNoBundleKey = errors.New("the authority document has no bundle key; restore the state from a backup")
+
+// of returns the snapshot of the current document, computing it if needed.
+func (s *BundleSource) of() *snapshot {
+	doc := s.config.Authority.Document()
+	was := s.snapshot.Load()
+	if was != nil && was.doc == doc {
+		return was
+	}
+	td := s.config.Domain
+	k := &snapshot{doc: doc, noKey: errNoBundleKey, issuers: map[string]bool{}, tainted: map[string]bool{}}
+	k.bundle, k.noRoots = doc.Bundle(td)
+	if was != nil && k.bundle != nil && k.bundle.SameRoots(was.bundle) &&
+		k.bundle.Generation() == was.bundle.Generation() {
+		k.bundle = was.bundle // keeps caches keyed by this pointer valid
+	}
+	if state := doc.Domains[td.String()]; state != nil {
+		if b := state.BundleKey; b != nil {
+			k.public = b.Public
+			k.sealed = b.Key
+			k.history = state.KeyHistory
+			if was != nil && bytes.Equal(was.sealed, b.Key) && bytes.Equal(was.public, b.Public) {
+				k.signer = was.signer
+				k.noKey = was.noKey
+			} else {
+				k.signer, k.noKey = s.open(b)
+			}
+		}
+		for i := range state.Authorities {
+			a := &state.Authorities[i]
+			cert, err := a.X509()
+			if err != nil { // then there is no bundle, and nothing verifies
+				continue
+			}
+			key := string(cert.RawSubjectPublicKeyInfo)
+			if a.Tainted != nil {
+				k.tainted[key] = true
+			}
+			if a.Kind == document.KindIssuer {
+				k.issuers[key] = true
+			}
+		}
+	}
+	s.snapshot.CompareAndSwap(was, k)
+	return k
+}
+
+// openTimeout limits the call to a key store.
+const openTimeout = 10 * time.Second
+
+func (s *BundleSource) open(b *document.BundleKey) (*trust.BundleSigner, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), openTimeout)
+	defer cancel()
+	key, err := b.Open(ctx, s.config.Domain, s.config.Sealer, s.config.Keys)
+	if err != nil {
+		return nil, err
+	}
+	return trust.BundleSignerOf(key), nil
+}
+
+// reopen tries again to open a key whose store has failed.
+func (s *BundleSource) reopen() {
+	was := s.of()
+	if state := was.doc.Of(s.config.Domain); was.noKey != nil && was.public != nil && state.BundleKey.KeyRef != "" {
+		k := *was
+		k.signer, k.noKey = s.open(state.BundleKey)
+		s.snapshot.CompareAndSwap(was, &k)
+	}
+}
+
+// Bundle returns the current document's roots, even if nothing can be issued.
+func (s *BundleSource) Bundle() (*trust.Bundle, error) {
+	k := s.of()
+	return k.bundle, k.noRoots
+}
+
+// Signer returns the bundle signer, which stays the same while the key does. It fails while this server knows of a
+// taint that its document lacks.
+func (s *BundleSource) Signer() (*trust.BundleSigner, error) {
+	if err := s.config.Authority.MaySign(); err != nil {
+		return nil, err
+	}
+	k := s.of()
+	return k.signer, k.noKey
+}
+
+// Key returns the public key, and why it cannot sign.
+func (s *BundleSource) Key() (public []byte, err error) {
+	k := s.of()
+	return k.public, k.noKey
+}
+
+// Tainted reports whether a certificate's key is that of an authority that is tainted.
+func (s *BundleSource) Tainted(cert *x509.Certificate) bool {
+	return s.of().tainted[string(cert.RawSubjectPublicKeyInfo)]
+}
+
+// Mind opens the key again after its store has failed, and logs why bundles are unsigned. Call it periodically.
+func (s *BundleSource) Mind() {
+	s.reopen()
+	err := s.of().noKey
+	if err == nil {
+		s.logged = ""
+		return
+	}
+	if s.logged == err.Error() {
+		return
+	}
+	s.logged = err.Error()
+	s.config.Logger.Error(
+		"bundles are not signed: agents that pinned the bundle key reject roots and CRLs from this server and "+
+			"keep their current ones",
+		"reason", err.Error())
+}

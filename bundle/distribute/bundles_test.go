@@ -1,0 +1,216 @@
+package distribute
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"errors"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/trust"
+)
+
+var bundlesTd = must(trust.ParseDomain("cluster.local"))
+
+// world is an authority in a real store that several replicas share.
+type world struct {
+	t      *testing.T
+	sealer *keys.Sealer
+	store  *cut
+	logs   bytes.Buffer
+}
+
+// cut is a store whose Load fails while off is set.
+type cut struct {
+	store.Store
+	off atomic.Bool
+}
+
+var errCut = errors.New("the network is down")
+
+func (c *cut) Load(ctx context.Context) ([]byte, uint64, error) {
+	if c.off.Load() {
+		return nil, 0, errCut
+	}
+	return c.Store.Load(ctx)
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{t: t, sealer: must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))}
+	st := must(store.CreateSQLite(t.Context(), filepath.Join(t.TempDir(), "state.db")))
+	t.Cleanup(func() { st.Close() })
+	w.store = &cut{Store: st}
+	must(authority.Init(t.Context(), w.config("a", st), "test"))
+	return w
+}
+
+func (w *world) config(name string, st store.Store) authority.Config {
+	w.t.Helper()
+	log := must(audit.Open(filepath.Join(w.t.TempDir(), "audit.jsonl")))
+	w.t.Cleanup(func() { log.Close() })
+	return authority.Config{
+		Domain: bundlesTd, Store: st, Sealer: w.sealer, Log: log, Logger: slog.New(slog.DiscardHandler), Replica: name,
+		Profiles: []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{})), ca.ServerProfile()},
+	}
+}
+
+// bundlesServer is a replica with its bundle source.
+type bundlesServer struct {
+	*authority.Manager
+	source *BundleSource
+}
+
+func (w *world) server(name string, st store.Store) *bundlesServer {
+	w.t.Helper()
+	k := must(authority.Open(w.t.Context(), w.config(name, st)))
+	return &bundlesServer{k, NewBundleSource(BundlesConfig{
+		Domain: bundlesTd, Authority: k, Sealer: w.sealer, Logger: slog.New(slog.NewTextHandler(&w.logs, nil)),
+	})}
+}
+
+// taint taints the root.
+func taint(next *document.Document) error {
+	root, err := next.Active(bundlesTd, document.KindRoot)
+	if err == nil {
+		now := time.Now().UTC()
+		root.Tainted = &now
+	}
+	return err
+}
+
+// TestD6BundleKeyOfAnInit checks that Init creates the bundle key, and that the signer and the bundle are reused across
+// unrelated changes to the document.
+func TestD6BundleKeyOfAnInit(t *testing.T) {
+	w := newWorld(t)
+	s := w.server("a", w.store)
+	first := must(s.source.Signer())
+	b := must(s.source.Bundle())
+	if err := first.Sign(b.DER()).Verify(first.Public()); err != nil || len(b.Roots()) != 1 || b.Generation() != 1 {
+		t.Errorf("%v, %d roots", err, len(b.Roots()))
+	}
+	if err := s.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).CRLNumber++; return nil }); err != nil {
+		t.Fatal(err)
+	}
+	if must(s.source.Signer()) != first || must(s.source.Bundle()) != b {
+		t.Error("what did not change is another one after a change of the document")
+	}
+	if err := s.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).Generation++; return nil }); err != nil {
+		t.Fatal(err)
+	}
+	if must(s.source.Bundle()).Generation() != 2 {
+		t.Error("another generation is not seen")
+	}
+}
+
+// TestD6BundleKeyThatDoesNotOpen checks that a bundle key that cannot be unsealed is not replaced, since agents would
+// reject a new one. The consequence is logged once, and the issuer stays available.
+func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
+	w := newWorld(t)
+	a := w.server("a", w.store)
+	if err := a.Change(t.Context(), func(next *document.Document) error { next.State(bundlesTd).BundleKey.Key[20] ^= 1; return nil }); err != nil {
+		t.Fatal(err)
+	}
+	if !a.TakeLease(t.Context()) {
+		t.Fatal("nobody drives")
+	}
+	version := a.Document().Version
+	for range 3 {
+		a.source.Mind()
+	}
+	if _, err := a.source.Signer(); err == nil || !strings.Contains(err.Error(), "unsealing bundle key") {
+		t.Errorf("got %v", err)
+	}
+	if a.Document().Version != version {
+		t.Error("another one was made")
+	}
+	if n := strings.Count(w.logs.String(), "reject roots and CRLs from this server"); n != 1 {
+		t.Errorf("said %d times: %s", n, &w.logs)
+	}
+	if _, err := a.Issuer(); err != nil {
+		t.Errorf("nothing is issued: %v", err)
+	}
+}
+
+// TestD4TaintOfTwoKeepers checks that a replica that is cut off from the store stops signing certificates, CRLs,
+// bundles and downstream issuers once a high-water mark reveals a taint, until it has read the document. It still
+// serves its existing bundle.
+func TestD4TaintOfTwoKeepers(t *testing.T) {
+	w := newWorld(t)
+	a := w.server("a", w.store.Store)
+	b := w.server("b", w.store)
+	signs := func(s *bundlesServer) []error {
+		_, issuer := s.Issuer()
+		_, crls := s.CRLSigners(t.Context())
+		_, bundle := s.source.Signer()
+		_, below := s.SignIssuer(t.Context(), must(ca.GenerateKey(ca.P256)).Public(), ca.IssuerTerms{TTL: time.Hour}, audit.Requester{Method: "test"})
+		return []error{issuer, crls, bundle, below}
+	}
+	if err := errors.Join(signs(b)...); err != nil {
+		t.Fatal(err)
+	}
+	w.store.off.Store(true)
+	if err := a.Change(t.Context(), taint); err != nil {
+		t.Fatal(err)
+	}
+	if b.Follow(t.Context()); errors.Join(signs(b)...) != nil {
+		t.Error("it cannot know yet, and signs nothing")
+	}
+	if err := b.CheckMark(a.Mark()); err != nil {
+		t.Fatal(err)
+	}
+	for i, err := range signs(b) {
+		if !errors.Is(err, replica.ErrTainted) {
+			t.Errorf("%d: %v", i, err)
+		}
+	}
+	if err := errors.Join(signs(a)...); err != nil { // the replica that has the document keeps signing
+		t.Errorf("who has the document: %v", err)
+	}
+	if _, err := b.source.Bundle(); err != nil {
+		t.Errorf("the bundle, which was signed before: %v", err)
+	}
+	if b.Follow(t.Context()); !errors.Is(b.Err(), replica.ErrTainted) {
+		t.Errorf("not ready for another reason: %v", b.Err())
+	}
+	w.store.off.Store(false)
+	b.Follow(t.Context())
+	if err := errors.Join(signs(b)...); err != nil || b.Err() != nil {
+		t.Errorf("once it has the document: %v, %v", err, b.Err())
+	}
+}
+
+// TestD16Tainted checks that a taint takes effect with the document change, and matches certificates by public key.
+func TestD16Tainted(t *testing.T) {
+	w := newWorld(t)
+	a := w.server("a", w.store)
+	root := must(a.source.Bundle()).Roots()[0]
+	issuer := must(a.Issuer()).Certificate()
+	check := func(cert *x509.Certificate, want bool) {
+		t.Helper()
+		if got := a.source.Tainted(cert); got != want {
+			t.Errorf("%s: %v", cert.Subject, got)
+		}
+	}
+	check(root, false)
+	check(issuer, false)
+	if err := a.Change(t.Context(), taint); err != nil {
+		t.Fatal(err)
+	}
+	check(root, true)
+	check(issuer, false)
+	renamed := *issuer // another certificate with the root's key
+	renamed.RawSubjectPublicKeyInfo = root.RawSubjectPublicKeyInfo
+	check(&renamed, true)
+}

@@ -1,0 +1,332 @@
+// Package distribution sends signed roots, CRLs, federated bundles and checkpoints to agents, and handles the admin
+// RPCs about revocation and about what agents serve.
+//
+// A revocation is reported only once it is stored, and the response lists what it does not reach: other replicas' logs,
+// lagging agents, and consumers that ignore CRLs.
+//
+// CRLs that might not cover every issuer under the roots go only to files, because Envoy would reject the other
+// issuers' leaves.
+//
+// Istio's sidecars need a CRL of every CA in a chain, and get it minutes late, through a ConfigMap (istio.go). A root's
+// CRL reaches the other CAs in the parent's state or in a sibling's report. Each CA reports while its sidecars may lack
+// an issuer's CRL, and no new issuer signs meanwhile. A CA that cannot rule out an unknown issuer withdraws its
+// sidecars' CRLs.
+package distribute
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"errors"
+	"log/slog"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/bundle/siblings"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Config configures a Distributor.
+type Config struct {
+	Domain         trust.Domain
+	Authority      *authority.Manager
+	Sealer         *keys.Sealer        // opens the bundle key
+	Keys           keys.Store          // or holds it; nil without one
+	Issuance       *issuelog.Log       // nil without one
+	Board          *statusrecord.Board // replica status records
+	Log            *audit.Log
+	ReissueRate    int                      // most SVIDs per second; 0 for the default
+	Nodes          []string                 // the Kubernetes nodes on which this replica has run
+	SignRate       func() float64           // signatures per second that the key store allows; may be nil
+	AwaitDelivered bool                     // see evidence.Config
+	ConsumersFile  string                   // keeps the consumers across restarts, with a journal beside it; optional
+	Clusters       []string                 // configured cluster names
+	Own            func() string            // serial of the server's own certificate, hex; empty if it has none
+	Leaf           func() *x509.Certificate // the server's own certificate; nil if it has none. May be nil
+	Profile        *ca.Profile              // workload profile; nil for the default lifetimes
+	ActorOf        access.ActorFunc
+	// NamingIn returns the identities that may serve a service, for the agents of a cluster; nil disables it.
+	NamingIn func(cluster, service string) ([]string, trust.NamingStanding)
+	// Mesh holds the encoded destinations; nil disables them.
+	Mesh   *notify.Table[[]byte]
+	MeshIn func(cluster string, machine bool) *notify.Table[[]byte] // optional
+	// Policies subscribes agents to a workload's policies; the zero value disables it.
+	Policies hub.PolicySource
+	// Siblings are the other CAs under the same roots. Their last good CRLs are kept in SiblingsDir.
+	Siblings    []siblings.Config
+	SiblingsDir string
+	Logger      *slog.Logger
+	Metrics     prometheus.Registerer
+}
+
+// Distributor sends bundles and CRLs to agents and handles the revocation RPCs.
+type Distributor struct {
+	chanceryv1.UnimplementedAdminServer
+	config     Config
+	manager    *revocation.Manager
+	hub        *hub.Hub
+	ledger     *evidence.Ledger
+	badMarkLog *rate.Sometimes // limits warnings about invalid high-water marks
+	source     *BundleSource
+	bundles    *csr.Bundles
+	sent       *sent
+	delivery   *delivery
+	phase      *acknowledgedPhase
+	siblings   *siblings.Set
+	service    *siblings.Service
+}
+
+// sent is the last update sent to agents.
+type sent struct {
+	mu         notify.Mutex // guards all fields; held while signing and sending
+	lists      *revocation.Lists
+	bundle     *chanceryv1.SignedBundle // nil if it was sent without a signature
+	federation federation
+	federated  *chanceryv1.SignedFederation // that was sent; nil if none was
+	newIssuer  time.Time                    // when the CRL of an issuer first appeared, other than at the start
+	portion    *document.Portion            // that was told to move at once; nil if there is none
+	selected   selected
+	selection  atomic.Pointer[siblings.Selection] // read without mu
+
+	// Set once, and used without mu.
+	sidecars atomic.Pointer[Sidecars]
+	cutOff   atomic.Pointer[func() bool] // see Hierarchy.Follows
+}
+
+const (
+	// announceTime is how long an imported issuer waits for agents and other replicas to have its CRL.
+	announceTime = 10 * time.Second
+	// maxLogs is how many issuance logs agents track.
+	maxLogs = 100
+)
+
+// Open creates a Distributor. The document's revocations are enforced from this point.
+func Open(c Config) *Distributor {
+	d := &Distributor{config: c, badMarkLog: &rate.Sometimes{Interval: time.Minute}, sent: new(sent)}
+	d.phase = new(acknowledgedPhase)
+	d.delivery = new(delivery)
+	d.source = NewBundleSource(BundlesConfig{
+		Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Keys: c.Keys, Logger: c.Logger,
+	})
+	d.service = new(siblings.Service)
+	d.siblings = siblings.Open(c.Siblings, siblings.Env{Dir: c.SiblingsDir, Bundle: d.source.Bundle, Logger: c.Logger})
+	d.bundles = csr.NewBundles(csr.BundlesConfig{
+		Bundle: d.source.Bundle, Signer: d.source.Signer,
+		KeyHistory: func() []byte { return d.source.of().history },
+	})
+	d.ledger = evidence.New(d.consumers())
+	d.hub = hub.New(hub.Config{
+		Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, Policies: c.Policies,
+		NamingIn: c.NamingIn, Mesh: c.Mesh, MeshIn: c.MeshIn,
+		Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics,
+	})
+	d.manager = revocation.New(revocation.Config{
+		Domain: c.Domain, Authority: c.Authority, Issuance: c.Issuance, Board: c.Board, Logger: c.Logger,
+		Metrics: c.Metrics, Publish: d.publish,
+		Acknowledge: d.acknowledge,
+	})
+	c.Authority.Announce(d.announce)
+	return d
+}
+
+// Revoked returns what is revoked now.
+func (d Distributor) Revoked() *revocation.Set {
+	if len(d.config.Siblings) == 0 {
+		return d.manager.Set()
+	}
+	return d.manager.Set().Including(d.selection().Revoked)
+}
+
+// Ready returns an error until the first search for revoked certificates has ended. Agents get no update before that.
+func (d Distributor) Ready() error {
+	select {
+	case <-d.manager.Looked():
+		return nil
+	default:
+		return errors.New("the server is still preparing its CRLs, for which it searches its issuance log")
+	}
+}
+
+// Bundles returns the roots, signed by the bundle key.
+func (d Distributor) Bundles() *csr.Bundles { return d.bundles }
+
+// BundleKey returns the public key that agents pin, and why it cannot sign.
+func (d Distributor) BundleKey() ([]byte, error) { return d.source.Key() }
+
+// BundleSigner returns the signer of the bundle key, or why it cannot sign.
+func (d Distributor) BundleSigner() (*trust.BundleSigner, error) { return d.source.Signer() }
+
+// Tainted reports whether a certificate's key is that of an authority that is tainted.
+func (d Distributor) Tainted(cert *x509.Certificate) bool { return d.source.Tainted(cert) }
+
+// Agents returns the hub that serves Sync streams.
+func (d Distributor) Agents() *hub.Hub { return d.hub }
+
+// Checkpoints returns the latest checkpoint of each known issuance log, this server's first. It returns nil if this
+// server has no log.
+func (d Distributor) Checkpoints() []string {
+	if d.config.Issuance == nil {
+		return nil
+	}
+	all := []string{d.config.Issuance.Checkpoint()}
+	if d.config.Board != nil {
+		for _, n := range d.config.Board.Others() {
+			if n.Checkpoint != "" && len(all) < maxLogs {
+				all = append(all, n.Checkpoint)
+			}
+		}
+	}
+	return all
+}
+
+// mark returns the high-water mark, which agents present to any server so that it can detect a rollback.
+func (d *Distributor) mark() *chanceryv1.DocumentMark {
+	version, tainted, mac := d.config.Authority.Mark()
+	return &chanceryv1.DocumentMark{Version: version, Tainted: tainted, Mac: mac}
+}
+
+// seen checks a high-water mark from an agent.
+func (d *Distributor) seen(_ context.Context, m *chanceryv1.DocumentMark) {
+	if err := d.config.Authority.CheckMark(m.GetVersion(), m.GetTainted(), m.GetMac()); err != nil {
+		d.badMarkLog.Do(func() { // an agent can send any number of these
+			d.config.Logger.Warn("agent sent an invalid high-water mark", "reason", err.Error())
+		})
+	}
+}
+
+// Run keeps CRLs and agents up to date until ctx is canceled.
+func (d Distributor) Run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return d.siblings.Run(ctx) })
+	if len(d.config.Siblings) > 0 {
+		g.Go(func() error { return d.recordSiblingCRLs(ctx) })
+	}
+	g.Go(func() error {
+		d.siblings.AwaitFirst(ctx)
+		return d.manager.Run(ctx)
+	})
+	g.Go(func() error { return eachSecond(ctx, func() { d.hub.PushCheckpoints(time.Now()) }) })
+	g.Go(func() error { return d.ledger.Run(ctx) })
+	g.Go(func() error {
+		return eachSecond(ctx, func() {
+			d.source.Mind()
+			d.resend()
+			d.recordDelivery()
+		})
+	})
+	return g.Wait()
+}
+
+func eachSecond(ctx context.Context, do func()) error {
+	clock.Repeat(ctx, time.Second, do)
+	return nil
+}
+
+// publish sends a new state to the agents.
+func (d *Distributor) publish(l *revocation.Lists) {
+	d.sent.mu.Lock()
+	defer d.sent.mu.Unlock()
+	if last := d.sent.lists; last != nil && slices.ContainsFunc(l.Issuers, func(der []byte) bool {
+		return !slices.ContainsFunc(last.Issuers, func(have []byte) bool { return bytes.Equal(have, der) })
+	}) {
+		d.sent.newIssuer = time.Now()
+	}
+	d.sent.lists = l
+	d.sent.selected = selected{}
+	d.service.Publish(siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers})
+	d.reselect()
+	signed, _ := d.bundles.Signed(l.Bundle) // the source logs any error
+	d.send(signed)
+}
+
+// resend sends an update if the bundle's signature, the federated bundles or the siblings' CRLs have changed.
+func (d Distributor) resend() {
+	d.sent.mu.Lock()
+	defer d.sent.mu.Unlock()
+	if d.sent.lists == nil {
+		return
+	}
+	signed, err := d.bundles.Signed(d.sent.lists.Bundle)
+	bundlesChanged := func() bool {
+		return err == nil && (!proto.Equal(signed, d.sent.bundle) || d.federation() != d.sent.federated)
+	}
+	if d.reselect() || !reflect.DeepEqual(d.hurriedPortion(), d.sent.portion) || bundlesChanged() {
+		d.send(signed)
+	}
+}
+
+// send sends the lists to the agents. The caller holds sent.mu.
+func (d Distributor) send(signed *chanceryv1.SignedBundle) {
+	l := d.sent.lists
+	crls := d.selection()
+	d.sent.bundle = signed
+	d.sent.federated = d.federation()
+	m := &chanceryv1.SyncUpdate{Bundle: csr.EncodeRoots(l.Bundle), SignedBundle: signed}
+	m.Crls = inOrder(crls.CRLs)
+	m.Issuers = inOrder(crls.Issuers)
+	m.FullCrls = d.fullCRLs()
+	if len(m.Crls) == 0 {
+		files := crls.Files
+		if len(files.CRLs) == 0 {
+			files = siblings.Lists{CRLs: l.PartialCRLs, Issuers: l.Issuers}
+		}
+		m.FileCrls = inOrder(files.CRLs)
+		m.Issuers = inOrder(files.Issuers)
+	}
+	if len(m.Crls)+len(m.FileCrls) > 0 {
+		m.RootCrls = l.RootCRLs
+		m.ShorterCrls = shorterCRLs(l)
+	}
+	m.Federation = d.sent.federated
+	d.sent.portion = d.hurriedPortion()
+	m.Reissue = d.reissue(l.Leave)
+	if m.Reissue != nil {
+		d.hub.SetReissueRate(d.reissueLimit())
+	}
+	if err := d.hub.Publish(m); err != nil { // a bug
+		d.config.Logger.Error("cannot send roots and CRLs to agents", "reason", err.Error())
+	}
+}
+
+// inOrder sorts, so that a change of the active issuer alone does not cause a resend.
+func inOrder(all [][]byte) [][]byte { return slices.SortedFunc(slices.Values(all), bytes.Compare) }
+
+// announce waits until connected agents have the CRL of a prepared issuer, without which they would reject its leaves.
+// Every other live replica must also report that it has published the CRL and can sign with the key; the error names
+// any that has not.
+func (d *Distributor) announce(ctx context.Context) error {
+	if err := d.manager.Refresh(ctx); err != nil {
+		return err
+	}
+	d.awaitSiblingReports(ctx)
+	version := d.config.Authority.Document().Version
+	ctx, cancel := context.WithTimeout(ctx, announceTime)
+	defer cancel()
+	if all, have := d.hub.Wait(ctx); have < all {
+		d.config.Logger.Warn("some agents have not acknowledged the new issuer's CRL before its activation",
+			"agents", all, "acknowledged", have)
+	}
+	return d.manager.Acknowledged(ctx, version)
+}

@@ -1,0 +1,88 @@
+package distribute
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/spiffebundle"
+)
+
+// federation caches the federated bundles sent to agents. sent.mu guards it.
+type federation struct {
+	signed    csr.FederatedBundles
+	doc       *document.Document // last document read
+	from      map[string]*document.FederatedDomain
+	bundles   []*trust.Bundle // parsed from the field above
+	last      *chanceryv1.SignedFederation
+	lastError string // last logged
+}
+
+// federation returns the signed federated bundles, or nil until they can be signed. On failure it returns the previous
+// ones. The caller holds sent.mu.
+func (d Distributor) federation() *chanceryv1.SignedFederation {
+	f := &d.sent.federation
+	m, err := d.signFederation(f)
+	if err == nil {
+		f.last = m
+		f.lastError = ""
+		return m
+	}
+	if f.lastError != err.Error() {
+		f.lastError = err.Error()
+		d.config.Logger.Error("cannot send updated federated bundles to agents; they keep the previous ones",
+			"reason", f.lastError)
+	}
+	return f.last
+}
+
+func (d Distributor) signFederation(f *federation) (*chanceryv1.SignedFederation, error) {
+	by, err := d.source.Signer()
+	if err != nil {
+		return f.last, nil // the source logs the error
+	}
+	own, err := d.source.Bundle()
+	if err != nil {
+		return f.last, nil
+	}
+	doc := d.config.Authority.Document()
+	if f.doc != doc {
+		if f.doc == nil || !maps.EqualFunc(doc.Foreign, f.from,
+			func(a, b *document.FederatedDomain) bool { return bytes.Equal(a.Bundle, b.Bundle) }) {
+			f.bundles, err = federatedBundles(doc)
+			if err != nil {
+				return nil, err
+			}
+			f.from = doc.Foreign
+		}
+		f.doc = doc
+	}
+	// a local trust domain is never federated
+	sent := slices.DeleteFunc(slices.Clone(f.bundles), func(b *trust.Bundle) bool { return own.Of(b.Domain()) != nil })
+	return f.signed.Signed(own.Domain(), doc.Version, sent, by)
+}
+
+// federatedBundles parses the document's federated bundles.
+func federatedBundles(doc *document.Document) ([]*trust.Bundle, error) {
+	var out []*trust.Bundle
+	for _, name := range slices.Sorted(maps.Keys(doc.Foreign)) {
+		td, err := trust.ParseDomain(name)
+		if err != nil {
+			return nil, err
+		}
+		parsed, err := spiffebundle.Parse(td, doc.Foreign[name].Bundle)
+		if err != nil {
+			return nil, err
+		}
+		b, err := parsed.Trust()
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, b)
+	}
+	return out, nil
+}

@@ -1,0 +1,145 @@
+package distribute
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/bundle/siblings"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/clock"
+)
+
+// siblingGrace is how long a sibling may take to distribute a new issuer's CRL before that is a finding.
+const siblingGrace = time.Minute
+
+// Siblings connects a Distributor's siblings to the rotations. It implements authority.Siblings.
+type Siblings struct{ d *Distributor }
+
+// Siblings returns the siblings of a Distributor.
+func (d *Distributor) Siblings() Siblings { return Siblings{d} }
+
+// Set returns what is known about them.
+func (s Siblings) Set() *siblings.Set { return s.d.siblings }
+
+// Exchange starts the exchange of evidence. rotation returns this CA's. Call it before Run.
+func (s Siblings) Exchange(as siblings.Caller, rotation func() document.Report) {
+	d := s.d
+	as.Pin = d.ServerPin
+	d.siblings.CallAs(as)
+	d.config.Authority.WaitFor(s)
+	d.service.Bundle = d.source.Bundle
+	d.service.Report = func() siblings.Report {
+		doc := d.config.Authority.Document()
+		r := d.selection().Complete(rotation(), doc.Live(), d.config.Board.All())
+		r.Pin = d.ServerPin()
+		r.Idle = siblings.IdleRoots(doc.Of(d.config.Domain), d.config.Profile.MaxTTL(), time.Now())
+		return r
+	}
+}
+
+func (d Distributor) state() *document.DomainState {
+	return d.config.Authority.Document().Of(d.config.Domain)
+}
+
+// recordSiblingCRLs keeps in the status record which siblings' CRLs this replica's agents have. As for the CRL of an
+// own issuer, agents get announceTime to acknowledge them, and Istio's sidecars the time that kubelets need.
+func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
+	recorded := ""
+	return eachSecond(ctx, func() {
+		d.sent.mu.Lock() // so the selection has been sent
+		next := d.selection().Evidence()
+		d.sent.mu.Unlock()
+		if next == recorded || d.sidecarsLoading() {
+			return
+		}
+		wait, cancel := context.WithTimeout(ctx, announceTime)
+		defer cancel()
+		d.hub.Wait(wait)
+		if ctx.Err() != nil || (d.recordDelivery() && !distributesRoot(d.state())) {
+			return
+		}
+		d.delivery.mu.Lock()
+		d.delivery.siblings = next
+		recorded = next
+		d.delivery.mu.Unlock()
+		d.recordDelivery()
+	})
+}
+
+// CheckIssuer implements authority.Siblings. It also waits for this CA's own sidecars and absent agents.
+func (s Siblings) CheckIssuer(next *document.Authority) error {
+	if s.d.sidecarsLoading() {
+		return errSidecarsLoading
+	}
+	if s.d.agentLacksCRL() {
+		return errAgentAbsent
+	}
+	return s.Set().CheckIssuer(s.d.state(), next, time.Now())
+}
+
+// CheckRemoval implements authority.Siblings.
+func (s Siblings) CheckRemoval(root string) error {
+	return s.Set().CheckRemoval(s.d.state(), root, time.Now())
+}
+
+// RotationNotes says what a rotation of the root needs from them.
+func (s Siblings) RotationNotes() []string { return s.Set().RotationNotes(s.d.state(), time.Now()) }
+
+// awaitSiblingReports gives siblings a moment to report the CRL of a prepared issuer, so that it need not wait for the
+// authority's next attempt.
+func (d *Distributor) awaitSiblingReports(ctx context.Context) {
+	d.sent.mu.Lock()
+	deadline := d.sent.newIssuer.Add(announceTime)
+	d.sent.mu.Unlock()
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	next := d.config.Authority.Document().Prepared(d.config.Domain)
+	using := d.config.Authority.InUse()
+	if next == nil || using == nil || time.Until(using.NotAfter()) < 2*announceTime {
+		return
+	}
+	for ctx.Err() == nil && d.siblings.CheckIssuer(d.state(), next, time.Now()) != nil {
+		clock.Sleep(ctx, 100*time.Millisecond)
+	}
+}
+
+// siblingProblems returns the findings about siblings.
+func (d Distributor) siblingProblems() (out []*chanceryv1.GetStatusResponse_Problem) {
+	addProblem := func(id, subject, text string) {
+		out = append(out, &chanceryv1.GetStatusResponse_Problem{Id: id, Subject: subject, Text: text})
+	}
+	addProblems := func(id, prefix string, byName map[string]string) {
+		for _, name := range slices.Sorted(maps.Keys(byName)) {
+			addProblem(id, "sibling "+name, prefix+byName[name])
+		}
+	}
+	doc := d.config.Authority.Document()
+	now := time.Now()
+	s := d.selection()
+	for _, l := range s.Lost {
+		subject := "sibling " + l.Name
+		text := "has no usable CRLs: " + l.Why
+		if len(s.CRLs) > 0 && !l.Expired {
+			addProblem("sibling.rejected", subject, text)
+		} else {
+			addProblem("sibling.lost", subject, text)
+		}
+	}
+	out = append(out, health.Bad("crl.file", "ca-crl.pem", "is not fully in effect", s.FileProblems()...)...)
+	own := doc.Of(d.config.Domain)
+	addProblems("sibling.no-report", "is not waited for on evidence: ", d.siblings.Unreported(own, now))
+	if issuer, err := doc.Active(d.config.Domain, document.KindIssuer); err == nil {
+		addProblems("sibling.other-root", "", d.siblings.Mismatches(own, issuer.RootID(), now))
+	}
+	if next := doc.Prepared(d.config.Domain); next != nil && now.Sub(next.Created) >= siblingGrace {
+		if err := d.siblings.CheckIssuer(own, next, now); err != nil {
+			addProblem("sibling.awaited", "issuer "+next.ID, fmt.Sprintf("is prepared, and waits for %v", err))
+		}
+	}
+	return out
+}

@@ -1,0 +1,57 @@
+package distribute
+
+import (
+	"context"
+	"slices"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+)
+
+// lag is a replica and the first revocation that it has not confirmed.
+type lag struct {
+	replica string
+	since   *document.Revocation
+}
+
+// lagging returns the other live replicas whose status records do not show that they have applied every revocation.
+func (d Distributor) lagging() (out []lag) {
+	if d.config.Board == nil {
+		return nil
+	}
+	doc := d.config.Authority.Document()
+	notes := d.config.Board.Others()
+	all := doc.Revocations(d.config.Domain)
+	for _, l := range doc.Live() {
+		var applied uint64
+		for i := range notes {
+			if n := &notes[i]; n.LogID == l.ID {
+				applied = max(applied, n.Resolved, n.Acknowledged)
+			}
+		}
+		i := slices.IndexFunc(all, func(r document.Revocation) bool { return r.Version > applied })
+		if i >= 0 && l.ID != d.config.Authority.LogID() {
+			out = append(out, lag{l.Replica, &all[i]})
+		}
+	}
+	return out
+}
+
+// unconfirmed names the replicas that may still issue what is revoked.
+func (d Distributor) unconfirmed() []string {
+	return collect.Map(d.lagging(), func(l lag) string { return l.replica })
+}
+
+// awaitReplicas waits until every live replica has confirmed the revocations, or ctx is canceled.
+func (d Distributor) awaitReplicas(ctx context.Context) {
+	for d.config.Board != nil {
+		changed := d.config.Board.Changed()
+		if len(d.lagging()) == 0 {
+			return
+		}
+		if !clock.Await(ctx, changed) {
+			return
+		}
+	}
+}

@@ -1,0 +1,316 @@
+package federation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/random"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/spiffebundle"
+)
+
+// Times between polls.
+const (
+	// MinRefreshHint and MaxRefreshHint limit refresh hints, so that a peer can neither cause excessive polling nor stop it.
+	MinRefreshHint = time.Minute
+	MaxRefreshHint = time.Hour
+
+	// An unknown authority triggers an early fetch, at least this long after the previous one. The interval doubles
+	// while nothing changes, so that forged certificates cannot cause constant fetching.
+	unknownEvery = time.Minute
+	unknownMost  = 16 * time.Minute
+
+	watchLease = time.Second      // how often a follower checks whether it should poll
+	spread     = 10 * time.Second // window for the first polls, if a bundle already exists
+	atATime    = 8
+)
+
+// PollerConfig configures a Poller.
+type PollerConfig struct {
+	Clients []*Client // one for each trust domain
+	// Polls reports whether this process is the one that polls now.
+	Polls func() bool
+	// Hint returns the refresh hint of the bundle that was taken last, 0 for none, and whether there is one at all.
+	Hint func(trust.Domain) (hint time.Duration, have bool)
+	// Take stores a fetched bundle unless it is older than the current one, and reports whether anything changed.
+	// Polled is true for a scheduled poll and false for a fetch on request.
+	Take   func(ctx context.Context, r Relationship, b *spiffebundle.Bundle, polled bool) (changed bool, err error)
+	Logger *slog.Logger
+}
+
+// ErrElsewhere is returned by Take if another process has taken over polling. It is not a failure of the relationship.
+var ErrElsewhere = errors.New("another replica is polling")
+
+// Poller fetches bundles when they are due. A failing relationship does not affect the others.
+type Poller struct {
+	config  PollerConfig
+	order   []*polledRelationship
+	wake    chan struct{} // has room for one
+	running chan struct{} // has room for as many as fetch at a time
+
+	mu     sync.Mutex // guards all but client and lock of each relation, and polled
+	polled bool       // Polls said so when Run looked last
+}
+
+type polledRelationship struct {
+	client *Client
+	lock   chan struct{} // has room for the one that fetches
+
+	begun  time.Time // when the last fetch was, or the one under way
+	due    time.Time // when it is polled next, by who polls
+	soon   time.Time // when it is fetched because of an unknown authority; zero: no need
+	misses int       // such fetches that brought nothing new, since the last change
+	status Status
+}
+
+// Status is the state of a relationship.
+type Status struct {
+	Relationship Relationship
+	LastSuccess  time.Time // as far as this process knows, which is since its start; zero: none
+	LastTry      time.Time
+	Next         time.Time // zero: not by this process
+	Error        string    // of the last try; empty if it worked
+	Failures     uint64    // since the start
+}
+
+// NewPoller makes a poller that has fetched nothing.
+func NewPoller(c PollerConfig) *Poller {
+	p := &Poller{config: c, wake: make(chan struct{}, 1), running: make(chan struct{}, atATime)}
+	for _, one := range c.Clients {
+		p.order = append(p.order, &polledRelationship{
+			client: one, lock: make(chan struct{}, 1), status: Status{Relationship: one.Relationship()},
+		})
+	}
+	return p
+}
+
+// Run polls while Polls returns true, until ctx is canceled. It makes the fetches that Unknown requests regardless of
+// Polls.
+func (p *Poller) Run(ctx context.Context) error {
+	var all sync.WaitGroup
+	defer all.Wait()
+	if len(p.order) == 0 {
+		return nil
+	}
+	for {
+		timer := time.NewTimer(p.start(ctx, &all))
+		select {
+		case <-ctx.Done():
+			timer.Stop()
+			return nil
+		case <-p.wake:
+			timer.Stop()
+		case <-timer.C:
+		}
+	}
+}
+
+// start begins the fetches that are due and returns the time until the next one.
+func (p *Poller) start(ctx context.Context, all *sync.WaitGroup) time.Duration {
+	polls := p.config.Polls()
+	now := time.Now()
+	wait := MaxRefreshHint
+	if !polls {
+		wait = watchLease
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if polls && !p.polled {
+		for _, r := range p.order {
+			r.due = now.Add(p.first(r))
+		}
+	}
+	p.polled = polls
+	for _, r := range p.order {
+		asked := !r.soon.IsZero() && !now.Before(r.soon)
+		if !asked && (!polls || now.Before(r.due)) {
+			if polls {
+				wait = min(wait, r.due.Sub(now))
+			}
+			if !r.soon.IsZero() {
+				wait = min(wait, r.soon.Sub(now))
+			}
+			continue
+		}
+		if !take(p.running) { // the end of any fetch wakes us
+			break
+		}
+		if !take(r.lock) { // that of this one does
+			<-p.running
+			continue
+		}
+		r.begun = now
+		r.soon = time.Time{}
+		all.Go(func() {
+			defer p.signal()
+			defer func() { <-p.running; <-r.lock }()
+			p.poll(ctx, r, polls, asked) // what is wrong is in the status and the log
+		})
+	}
+	return wait
+}
+
+func take(c chan struct{}) bool {
+	select {
+	case c <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
+func (p *Poller) signal() { take(p.wake) }
+
+// first returns the delay before the first poll: none if there is no bundle yet.
+func (p *Poller) first(r *polledRelationship) time.Duration {
+	if _, have := p.config.Hint(r.client.Relationship().Domain); !have {
+		return 0
+	}
+	return random.N(spread)
+}
+
+// every returns the delay until the next fetch: at most the hint, with jitter. A failed fetch does not change it
+// (section 4.3). Without any bundle, the shortest interval applies.
+func (p *Poller) every(r *polledRelationship) time.Duration {
+	hint, have := p.config.Hint(r.client.Relationship().Domain)
+	switch {
+	case !have:
+		hint = MinRefreshHint
+	case hint <= 0:
+		hint = document.DefaultRefreshHint
+	}
+	hint = min(max(hint, MinRefreshHint), MaxRefreshHint)
+	return hint - random.N(hint/10)
+}
+
+// poll fetches once. Caller holds the relation's lock.
+func (p *Poller) poll(ctx context.Context, r *polledRelationship, polls, asked bool) error {
+	begun := time.Now()
+	b, err := r.client.Fetch(ctx)
+	changed := false
+	if err == nil {
+		changed, err = p.config.Take(ctx, r.client.Relationship(), b, polls && !asked)
+	}
+	if err != nil && ctx.Err() != nil {
+		return err // canceled, which says nothing about the endpoint
+	}
+	every := p.every(r)
+	td := r.client.Relationship().Domain.String()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := &r.status
+	s.LastTry = begun
+	r.due = time.Now().Add(every)
+	switch {
+	case errors.Is(err, ErrElsewhere):
+		return err
+	case changed:
+		r.misses = 0
+	case asked:
+		r.misses++
+	}
+	if err != nil {
+		s.Error = err.Error()
+		s.Failures++
+		p.config.Logger.Warn("federated bundle refresh failed; keeping the previous bundle",
+			"trust_domain", td, "reason", err.Error())
+		return err
+	}
+	if s.Error != "" {
+		p.config.Logger.Info("federated bundle refresh recovered", "trust_domain", td)
+	}
+	s.LastSuccess = time.Now()
+	s.Error = ""
+	return nil
+}
+
+// Unknown reports that a peer's certificate did not verify against the known roots of its trust domain, which may have
+// been replaced. It schedules a rate-limited fetch and returns immediately. Domains without a relationship are ignored.
+func (p *Poller) Unknown(td trust.Domain) {
+	r := p.of(td)
+	if r == nil {
+		return
+	}
+	now := time.Now()
+	p.mu.Lock()
+	at := now
+	spacing := backoff.Backoff{Initial: unknownEvery, Max: unknownMost}
+	if next := r.begun.Add(spacing.Delay(r.misses)); next.After(now) {
+		at = next
+	}
+	if r.soon.IsZero() || at.Before(r.soon) {
+		r.soon = at
+	}
+	p.mu.Unlock()
+	p.signal()
+}
+
+// Refresh fetches a trust domain's bundle now, on any replica. The zero Domain means all. The error names those that
+// failed.
+func (p *Poller) Refresh(ctx context.Context, td trust.Domain) error {
+	if !td.IsZero() {
+		r := p.of(td)
+		if r == nil {
+			return fmt.Errorf(
+				"cannot fetch the bundle of trust domain %s: it is not listed under `federation` in the config", td)
+		}
+		return p.refresh(ctx, r)
+	}
+	errs := make([]error, len(p.order))
+	var g errgroup.Group
+	g.SetLimit(atATime)
+	for i, r := range p.order {
+		g.Go(func() error {
+			errs[i] = p.refresh(ctx, r)
+			return nil
+		})
+	}
+	g.Wait()
+	return errors.Join(errs...)
+}
+
+func (p *Poller) refresh(ctx context.Context, r *polledRelationship) error {
+	select {
+	case r.lock <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer p.signal()
+	defer func() { <-r.lock }()
+	p.mu.Lock()
+	r.begun = time.Now()
+	p.mu.Unlock()
+	return p.poll(ctx, r, false, false)
+}
+
+func (p *Poller) of(td trust.Domain) *polledRelationship {
+	return collect.Find(p.order, func(r *polledRelationship) bool { return r.client.Relationship().Domain == td })
+}
+
+// Status returns the state of each relationship, in the order of the clients.
+func (p *Poller) Status() []Status {
+	polls := p.config.Polls()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var all []Status
+	for _, r := range p.order {
+		s := r.status
+		if polls && p.polled {
+			s.Next = r.due
+		}
+		if !r.soon.IsZero() && (s.Next.IsZero() || r.soon.Before(s.Next)) {
+			s.Next = r.soon
+		}
+		all = append(all, s)
+	}
+	return all
+}

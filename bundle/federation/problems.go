@@ -1,0 +1,37 @@
+package federation
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// Problems reports the endpoints that serve keys, none of which is usable. A bundle without any entry is not reported,
+// because that is how a peer withdraws a trust domain. It also reports roots that name another trust domain.
+func (d *Controller) Problems() (all []*chanceryv1.GetStatusResponse_Problem) {
+	for td, f := range d.known().byDomain {
+		if f.bundle != nil {
+			all = append(all, health.Bad("federation.other-domain", "trust domain "+td.String(),
+				"may have the bundle of another", pki.OfOtherDomains(td.String(), f.bundle.Roots)...)...)
+		}
+		value, _ := d.skipped.Load(td)
+		why, _ := value.([]string)
+		if len(why) == 0 || f.bundle == nil || len(f.bundle.Roots)+len(f.bundle.Keys) > 0 {
+			continue
+		}
+		all = append(all, &chanceryv1.GetStatusResponse_Problem{
+			Id: "federation.failing", Subject: "trust domain " + td.String(),
+			Text: fmt.Sprintf("has no usable key, so none of its workloads is accepted; its URL must serve a SPIFFE "+
+				"bundle, not a plain JWK Set: %.200s", why[0]),
+		})
+	}
+	all = append(all, d.inheritanceProblems()...)
+	slices.SortFunc(all, func(a, b *chanceryv1.GetStatusResponse_Problem) int {
+		return strings.Compare(a.GetSubject(), b.GetSubject())
+	})
+	return all
+}

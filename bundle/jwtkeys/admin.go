@@ -1,0 +1,208 @@
+package jwtkeys
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+const (
+	listCommand = "chancery jwt keys"
+	// stalledAfter is how long a key may wait for a replica before the status reports it.
+	stalledAfter = 2 * time.Minute
+	// taintWait is how long TaintJWTKey waits for the taint to take effect.
+	taintWait = 10 * time.Second
+)
+
+// service implements chancery.v1.JWTKeys.
+type service struct {
+	adminv1.UnimplementedJWTKeysServer
+	*Controller
+}
+
+// Admin returns the admin service.
+func (c *Controller) Admin() adminv1.JWTKeysServer { return service{Controller: c} }
+
+func (s service) ListJWTKeys(ctx context.Context, q *adminv1.ListJWTKeysRequest) (*adminv1.JWTKeyList, error) {
+	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "status"); err != nil {
+		return nil, err
+	}
+	if id := q.GetAwaitTaint(); id != "" {
+		return s.awaitTaint(ctx, id, s.env.Authority.Document().Version), nil
+	}
+	list := s.list()
+	if q.GetDiscovery() {
+		documents, err := s.documents()
+		if err != nil {
+			return nil, status.Error(codes.FailedPrecondition, err.Error())
+		}
+		list.Discovery = documents
+	}
+	return list, nil
+}
+
+func (s service) RotateJWTKey(ctx context.Context, _ *adminv1.RotateJWTKeyRequest) (*adminv1.JWTKeyList, error) {
+	actor, err := s.env.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if s.settings == nil {
+		return nil, status.Error(codes.FailedPrecondition, csr.ErrJWTDisabled.Error())
+	}
+	fresh, err := s.generate()
+	if err != nil {
+		return nil, status.Error(codes.Internal, err.Error())
+	}
+	detail := "jwt rotate: create key " + fresh.ID + " unless one is prepared"
+	if err := access.Record(ctx, s.env.Log, actor, detail); err != nil {
+		return nil, err
+	}
+	var id string
+	if err := s.env.Authority.Change(ctx, func(next *document.Document) error {
+		state := s.stateOf(next)
+		if k := state.JWTKeyIn(document.JWTPrepared); k != nil {
+			id = k.ID
+			return replica.ErrUnchanged
+		}
+		if n := len(state.PublishedJWTKeys()); n >= maxKeys {
+			return fmt.Errorf("%d JWT keys are published, which is the limit; wait until a retiring one is removed", n)
+		}
+		id = fresh.ID
+		state.AddJWTKey(fresh)
+		return nil
+	}); err != nil {
+		return nil, access.ChangeError(err, listCommand)
+	}
+	list := s.list()
+	list.Next = id
+	return list, nil
+}
+
+func (s service) TaintJWTKey(ctx context.Context, q *adminv1.TaintJWTKeyRequest) (*adminv1.JWTKeyList, error) {
+	if err := access.Audited(ctx, s.env.ActorOf, s.env.Log, fmt.Sprintf("jwt taint %.64q", q.GetId())); err != nil {
+		return nil, err
+	}
+	if err := s.env.Authority.Change(ctx, func(next *document.Document) error {
+		return taintKey(s.stateOf(next), q.GetId())
+	}); err != nil {
+		return nil, access.ChangeError(err, listCommand)
+	}
+	return s.awaitTaint(ctx, q.GetId(), s.env.Authority.Document().Version), nil
+}
+
+// taintKey taints a key of this CA, or of one of its clusters.
+func taintKey(s *document.DomainState, id string) error {
+	switch x := ownerOf(s, id); {
+	case s.TaintJWTKey(id, time.Now()):
+	case s.JWTKey(id) != nil, x != nil && x.JWT.Key(id).Tainted:
+		return replica.ErrUnchanged
+	case x != nil:
+		x.JWT.Key(id).Tainted = true
+	case fromParent(s, id) != nil:
+		return fmt.Errorf("JWT key %s belongs to another CA of the fleet; taint it there, or at the parent", id)
+	default:
+		return fmt.Errorf("there is no JWT key %.64q; `%s` lists them", id, listCommand)
+	}
+	return nil
+}
+
+// awaitTaint waits until a document version has reached the replicas and this server's agents, the fleet knows of the
+// taint, and a key signs again. After taintWait, it reports what is missing.
+func (c *Controller) awaitTaint(ctx context.Context, id string, version uint64) *adminv1.JWTKeyList {
+	ctx, cancel := context.WithTimeout(ctx, taintWait)
+	defer cancel()
+	for {
+		sent := c.published.Load().version >= version
+		list := c.list()
+		notes := c.env.Replicas.Others()
+		for _, l := range c.env.Authority.Document().Live() {
+			has := sent
+			if l.Replica != c.env.Authority.Replica() {
+				has = slices.ContainsFunc(notes, func(n statusrecord.Note) bool {
+					return n.Replica == l.Replica && n.Acknowledged >= version
+				})
+			}
+			if !has {
+				list.ReplicasBehind = append(list.ReplicasBehind, l.Replica)
+			}
+		}
+		list.FleetBehind = unawareOfTaint(c.state(), id, time.Now())
+		confirmed := list.AgentsBehind == 0 && len(list.ReplicasBehind) == 0 && len(list.FleetBehind) == 0
+		if ctx.Err() != nil || (list.Error == "" && confirmed) {
+			return list
+		}
+		clock.Sleep(ctx, pollUrgent)
+	}
+}
+
+// list describes the keys and their problems.
+func (c *Controller) list() *adminv1.JWTKeyList {
+	doc := c.env.Authority.Document()
+	failure := *c.failure.Load()
+	list := &adminv1.JWTKeyList{Enabled: c.settings != nil, AgentsBehind: uint32(c.agentsBehind()), Stalled: failure}
+	for _, k := range c.stateOf(doc).JWTKeys {
+		info := &adminv1.JWTKeyInfo{
+			Id: k.ID, State: string(k.State), Algorithm: string(algorithmOf(&k)), Created: timestamppb.New(k.Created),
+			Since: timestamppb.New(k.Since), WaitingFor: unconfirmed(doc, &k),
+		}
+		if k.State == document.JWTActive && c.settings != nil {
+			k.Until = k.Since.Add(c.settings.keyLifetime)
+		}
+		info.Until = rpc.Timestamp(k.Until)
+		if len(info.WaitingFor) > 0 && time.Since(k.Since) >= stalledAfter {
+			list.Stalled = cmp.Or(list.Stalled, fmt.Sprintf("%s key %s waits for replica %s",
+				k.State, k.ID, strings.Join(info.WaitingFor, ", ")))
+		}
+		if awaitsSPIRE(c.stateOf(doc), &k, time.Now()) {
+			info.Until = nil
+			if time.Since(k.Since) >= stalledAfter {
+				list.Stalled = cmp.Or(list.Stalled,
+					fmt.Sprintf("prepared key %s waits for SPIRE to have it; run `chancery spire share "+
+						"--spire-socket PATH`", k.ID))
+			}
+		}
+		s := c.stateOf(doc)
+		now := time.Now()
+		if c.awaitsFleet(s, &k, now) {
+			info.Until = nil
+			info.WaitingForFleet = lacking(s, &k, now)
+			if names := info.WaitingForFleet; len(names) > 0 && now.Sub(k.Since) >= arrivalTime {
+				list.Stalled = cmp.Or(list.Stalled, fmt.Sprintf("prepared key %s waits for %s, at most until %s",
+					k.ID, text.Shorten(strings.Join(names, ", "), 200), text.Time(c.expiry(s, &k))))
+			}
+		}
+		list.Keys = append(list.Keys, info)
+	}
+	for _, k := range c.stateOf(doc).FleetJWTKeys() {
+		list.FleetKeys = append(list.FleetKeys,
+			&adminv1.FleetJWTKey{Id: k.ID, Cluster: k.Cluster, Added: timestamppb.New(k.Added)})
+	}
+	if _, err := c.Active(); err != nil && list.Enabled {
+		list.Error = err.Error()
+		list.Stalled = ""
+		if failure != "" {
+			list.Error += ": " + failure
+		}
+	}
+	return list
+}
+
+// agentsBehind counts this server's agents that have not acknowledged the current keys.
+func (c *Controller) agentsBehind() int { return c.env.Agents.JWTBehind(c.published.Load().since) }

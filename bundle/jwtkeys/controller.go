@@ -1,0 +1,184 @@
+package jwtkeys
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Authority is a replica's copy of the authority document; see replica.Hold.
+type Authority interface {
+	Replica() string
+	Domain() trust.Domain
+	Document() *document.Document
+	NextDocument() <-chan struct{}
+	Err() error
+	IsLeader() bool
+	Change(context.Context, func(*document.Document) error) error
+	ChangeAsLeader(context.Context, func(*document.Document) error) error
+}
+
+// Agents delivers JWT bundles; see agents.Hub.
+type Agents interface {
+	PublishJWT(hub.JWTUpdate) error
+	JWTBehind(version uint64) int
+}
+
+// Replicas holds the status records of the replicas; see board.Board.
+type Replicas interface {
+	Others() []statusrecord.Note
+}
+
+// Env holds the parts of the server that a Controller uses.
+type Env struct {
+	Authority    Authority
+	Agents       Agents
+	Replicas     Replicas
+	Sealer       *keys.Sealer
+	Clock        *clock.Monitor // may be nil
+	BundleSigner func() (*trust.BundleSigner, error)
+	Readers      time.Duration // how long readers of the bundle endpoint need to get a new key
+	Follows      bool          // the config pins a parent
+	Cluster      string        // this cluster's name at the parent; empty if it is the only one
+	Log          *audit.Log
+	ActorOf      access.ActorFunc
+	Note         access.NoteFunc
+	Logger       *slog.Logger
+	Metrics      prometheus.Registerer // nil for none
+}
+
+// Controller manages the JWT keys. It also runs on a server that does not sign tokens, which still delivers the keys
+// of other replicas and of federated trust domains.
+type Controller struct {
+	settings  *Settings // nil if not enabled
+	env       Env
+	listener  net.Listener // of discovery; nil for none
+	active    atomic.Pointer[activeKey]
+	published atomic.Pointer[published]
+	failure   atomic.Pointer[string] // the error of the last pass
+
+	// Run owns the rest.
+	leading  time.Time // since when this replica is the leader; zero if it is not
+	prepared sighting
+}
+
+// sighting says when this replica first sent a prepared key to its agents, and in which version.
+type sighting struct {
+	id      string
+	version uint64
+	at      time.Time
+}
+
+const (
+	// pollEvery is the interval at which deadlines and leadership are checked. pollUrgent applies while no key
+	// signs, or agents are to acknowledge one.
+	pollEvery  = time.Second
+	pollUrgent = 100 * time.Millisecond
+	// storeTime bounds one pass.
+	storeTime = 30 * time.Second
+)
+
+// Open returns a Controller. s may be nil.
+func (s *Settings) Open(env Env) *Controller {
+	c := &Controller{settings: s, env: env}
+	c.published.Store(new(published))
+	c.failure.Store(new(string))
+	if env.Metrics != nil {
+		env.Metrics.MustRegister(metrics{c})
+	}
+	return c
+}
+
+func (c *Controller) state() *document.DomainState { return c.stateOf(c.env.Authority.Document()) }
+
+func (c *Controller) stateOf(doc *document.Document) *document.DomainState {
+	if s := doc.Of(c.env.Authority.Domain()); s != nil {
+		return s
+	}
+	return new(document.DomainState)
+}
+
+// Run manages the keys and serves discovery until ctx is canceled.
+func (c *Controller) Run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	if c.listener != nil {
+		g.Go(func() error { return c.serveDiscovery(ctx) })
+	}
+	g.Go(func() error { c.loop(ctx); return nil })
+	return g.Wait()
+}
+
+func (c *Controller) loop(ctx context.Context) {
+	retry := backoff.Backoff{Initial: pollEvery, Max: 30 * time.Second}
+	for ctx.Err() == nil {
+		adopted := c.env.Authority.NextDocument()
+		err := c.reconcile(ctx)
+		wait := pollEvery
+		s := c.state()
+		prepared := s.JWTKeyIn(document.JWTPrepared)
+		unconfirmedHere := prepared != nil && !slices.Contains(prepared.Replicas, c.env.Authority.Replica())
+		lacksActiveKey := c.settings != nil && s.JWTKeyIn(document.JWTActive) == nil
+		if unconfirmedHere || lacksActiveKey {
+			wait = pollUrgent
+		}
+		if err == nil {
+			retry.Reset()
+		} else {
+			wait = retry.Next() // each attempt is audited
+		}
+		if ctx.Err() == nil {
+			c.report(err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-adopted:
+		case <-time.After(wait):
+		}
+	}
+}
+
+// reconcile runs one pass.
+func (c *Controller) reconcile(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, storeTime)
+	defer cancel()
+	doc := c.env.Authority.Document()
+	err := c.publish(doc)
+	if err == nil {
+		err = c.confirm(ctx, doc)
+	} else if c.settings == nil && len(c.stateOf(doc).JWTKeys) == 0 {
+		err = nil // there is no bundle key, which is reported elsewhere
+	}
+	if led := c.lead(ctx); !errors.Is(led, replica.ErrNotLeader) {
+		err = errors.Join(err, led)
+	}
+	return err
+}
+
+// report keeps the result of a pass for the status, and logs a new error.
+func (c *Controller) report(err error) {
+	text := ""
+	if err != nil {
+		text = err.Error()
+	}
+	if was := c.failure.Swap(&text); err != nil && *was != text {
+		c.env.Logger.Warn("cannot update the JWT keys; retrying", "reason", text)
+	}
+}

@@ -1,0 +1,128 @@
+package jwtkeys
+
+import (
+	"context"
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/clock"
+)
+
+// generate returns a new prepared key of the configured type.
+func (c *Controller) generate() (document.JWTKey, error) {
+	var key crypto.Signer
+	var err error
+	if c.settings.algorithm == jose.RS256 {
+		key, err = rsa.GenerateKey(rand.Reader, 2048)
+	} else {
+		key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	}
+	if err != nil {
+		return document.JWTKey{}, fmt.Errorf("generating a JWT key: %w", err)
+	}
+	k, err := document.NewJWTKey(key, c.env.Authority.Domain(), c.env.Sealer, time.Now())
+	k.TTL = c.settings.LongestTTL()
+	return k, err
+}
+
+// publicJWK returns a key's public half, without a use.
+func publicJWK(k *document.JWTKey) (jose.JSONWebKey, error) {
+	public, err := x509.ParsePKIXPublicKey(k.Public)
+	if err != nil {
+		return jose.JSONWebKey{}, fmt.Errorf("JWT key %s: %w", k.ID, err)
+	}
+	algorithm := jose.ES256
+	if _, ok := public.(*rsa.PublicKey); ok {
+		algorithm = jose.RS256
+	}
+	return jose.JSONWebKey{Key: public, KeyID: k.ID, Algorithm: string(algorithm)}, nil
+}
+
+// algorithmOf returns a key's algorithm, or an empty string if the key is invalid.
+func algorithmOf(k *document.JWTKey) jose.SignatureAlgorithm {
+	jwk, _ := publicJWK(k)
+	return jose.SignatureAlgorithm(jwk.Algorithm)
+}
+
+// open returns the signer of a key.
+func (c *Controller) open(k *document.JWTKey) (jose.Signer, error) {
+	private, err := k.Open(c.env.Authority.Domain(), c.env.Sealer)
+	if err != nil {
+		return nil, err
+	}
+	return jose.NewSigner(
+		jose.SigningKey{Algorithm: algorithmOf(k), Key: jose.JSONWebKey{Key: private, KeyID: k.ID}},
+		new(jose.SignerOptions).WithType("JWT"))
+}
+
+// activeKey is the signing key of one version of the document.
+type activeKey struct {
+	doc *document.Document
+	key *csr.JWTKey
+	err error
+}
+
+var errNoKey = errors.New("no JWT key is active yet")
+
+// Active implements csr.JWTKeySource. It never returns a key that the newest loaded document has retired or tainted.
+func (c *Controller) Active() (*csr.JWTKey, error) {
+	if c.settings == nil {
+		return nil, csr.ErrJWTDisabled
+	}
+	if err := c.env.Authority.Err(); err != nil {
+		return nil, err
+	}
+	doc := c.env.Authority.Document()
+	was := c.active.Load()
+	if was != nil && was.doc == doc {
+		return was.key, was.err
+	}
+	a := &activeKey{doc: doc, err: errNoKey}
+	s := c.stateOf(doc)
+	if k := s.JWTKeyIn(document.JWTActive); k != nil {
+		// The key's TTL decides when it is removed, so a longer one applies only once the document has it.
+		a.key = &csr.JWTKey{ID: k.ID, TTL: min(c.settings.LongestTTL(), k.TTL), Issuer: c.issuer(s)}
+		a.err = nil
+		if was != nil && was.key != nil && was.key.ID == k.ID {
+			a.key.Signer = was.key.Signer
+		} else {
+			a.key.Signer, a.err = c.open(k)
+			if a.err != nil {
+				a.key = nil
+			}
+		}
+	}
+	c.active.Store(a)
+	return a.key, a.err
+}
+
+// Await implements csr.JWTKeySource. It bridges the moment between a start or a taint and the next key's activation.
+func (c *Controller) Await(ctx context.Context) error {
+	if c.settings == nil {
+		return csr.ErrJWTDisabled
+	}
+	if c.state().JWTKeyIn(document.JWTActive) != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, urgentWait+time.Second)
+	defer cancel()
+	for ctx.Err() == nil {
+		adopted := c.env.Authority.NextDocument()
+		if c.state().JWTKeyIn(document.JWTActive) != nil {
+			break
+		}
+		clock.Await(ctx, adopted)
+	}
+	return nil
+}

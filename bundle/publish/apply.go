@@ -1,0 +1,102 @@
+package publish
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// Limits on how often an overwritten key is restored.
+const (
+	mostHeals  = 3
+	healWindow = 10 * time.Minute
+	// forcedPause is how long a forced publisher waits between two such rounds.
+	forcedPause = time.Minute
+)
+
+// applied is what server-side apply needs of an object; fields that are not ours are not in it.
+type applied struct {
+	APIVersion string            `json:"apiVersion"`
+	Kind       string            `json:"kind"`
+	Metadata   metadata          `json:"metadata"`
+	Type       string            `json:"type,omitempty"`
+	Spec       *bundleSpec       `json:"spec,omitempty"`
+	Data       map[string]string `json:"data,omitempty"`
+}
+
+type metadata struct {
+	Namespace   string            `json:"namespace,omitempty"`
+	Name        string            `json:"name"`
+	Labels      map[string]string `json:"labels,omitempty"`
+	Annotations map[string]string `json:"annotations,omitempty"`
+}
+
+type bundleSpec struct {
+	SignerName  string `json:"signerName"`
+	TrustBundle string `json:"trustBundle"`
+}
+
+// apply writes the managed fields of an object, creating it if necessary.
+func (p *Writer) apply(
+	ctx context.Context, client rest.Interface, resource, manager string, o applied, force bool,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	body, err := json.Marshal(o)
+	if err != nil {
+		return err
+	}
+	err = client.Patch(types.ApplyPatchType).NamespaceIfScoped(o.Metadata.Namespace, o.Metadata.Namespace != "").Resource(resource).Name(o.Metadata.Name).
+		Param("fieldManager", manager).Param("force", strconv.FormatBool(force)).Body(body).Do(ctx).Error()
+	switch {
+	case apierrors.IsConflict(err):
+		p.metrics.writes.WithLabelValues(resource, "conflict").Inc()
+	case err != nil:
+		p.metrics.writes.WithLabelValues(resource, "failed").Inc()
+	default:
+		p.metrics.writes.WithLabelValues(resource, "ok").Inc()
+	}
+	return err
+}
+
+// contest is the recent history of fields that other managers took over.
+type contest struct {
+	heals []time.Time
+	held  string    // who holds them, and why we leave them; empty if they are ours
+	until time.Time // when it is tried again
+}
+
+// force decides whether to take fields back from another manager now. The error says why not.
+func (c *contest) force(is ownership, always bool, now time.Time) (force bool, err error) {
+	if is.other == "" {
+		return len(is.former) > 0, nil // a change of a shared field is a conflict too
+	}
+	if !is.ours && !always {
+		return false, nil // the API server says whose they are, unless the values are the same
+	}
+	for len(c.heals) > 0 && now.Sub(c.heals[0]) > healWindow {
+		c.heals = c.heals[1:]
+	}
+	if len(c.heals) >= mostHeals {
+		wait := healWindow
+		if always {
+			wait = forcedPause
+			c.heals = c.heals[1:]
+		}
+		c.until = now.Add(wait)
+		c.held = is.other
+		return false, fmt.Errorf(
+			"%s overwrote it %d times in %s, each time after it was restored; give one of the two publishers a "+
+				"different name or different namespaces", is.other, mostHeals, text.FlagValue(healWindow))
+	}
+	c.heals = append(c.heals, now)
+	return true, nil
+}

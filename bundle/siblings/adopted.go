@@ -1,0 +1,240 @@
+package siblings
+
+import (
+	"cmp"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// The file ca-crl.pem of an adopted CA is like the files of a sibling, but nobody wrote it for Chancery. It has the CRL
+// of this CA's own issuer, it lacks the certificates of the other CAs, and it need not name them all. So each of its
+// CRLs is used or reported by itself, and the file never takes away the CRLs that proxies would have without it.
+//
+// Programs that read files get every usable CRL, because one more makes OpenSSL refuse only what it lists. A proxy's
+// first CRL makes it refuse every CA without one, so the file turns proxies' CRLs on only if no such CA can exist.
+
+// adoptedInterval is how often that file is read, like the others in its directory.
+const adoptedInterval = 5 * time.Second
+
+// Adopt adds the CRLs in a file that need not exist. declared says that the config lists all other CAs under the
+// roots, even if there are none. Call it before Run.
+func (s *Set) Adopt(file string, declared bool) {
+	s.adopted = openSource(Config{Name: file, Files: []string{file}}, s.env)
+	s.adopted.optional = true
+	s.declared = declared
+}
+
+// polled returns the siblings, and the adopted file if there may be one.
+func (s *Set) polled() []*source {
+	if s.adopted == nil {
+		return s.sources
+	}
+	return append(slices.Clip(s.sources), s.adopted)
+}
+
+// CRLs returns the last good CRLs of every source, whether or not proxies get them.
+func (s *Set) CRLs() (all [][]byte) {
+	for _, src := range s.polled() {
+		if good := src.state.Load().good; good != nil {
+			all = append(all, good.CRLs...)
+		}
+	}
+	return all
+}
+
+// CRLsIn returns the CRLs in those of some files that can be read.
+func CRLsIn(paths []string) (all [][]byte) {
+	for _, path := range paths {
+		if l, err := readFiles(path); err == nil {
+			all = append(all, l.CRLs...)
+		}
+	}
+	return all
+}
+
+// loadAdopted is source.load for the adopted file. It returns nil if the file is missing or blank.
+func loadAdopted(file string, last *Lists) (*Lists, error) {
+	data, err := infile.Read(file, pki.MaxCRLFileSize)
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && pki.IsBlank(data)) {
+		return nil, nil
+	}
+	next, err := readFiles(file)
+	if err != nil || next.Equal(last) {
+		return last, err
+	}
+	if len(next.CRLs) > trust.MaxCRLs || len(next.Issuers) > trust.MaxCRLs {
+		return nil, fmt.Errorf("it has more than %d CRLs or certificates", trust.MaxCRLs)
+	}
+	crls, crlErr := collect.TryMap(next.CRLs, pki.ParseAnyCRL)
+	_, certErr := collect.TryMap(next.Issuers, x509.ParseCertificate)
+	if err := errors.Join(crlErr, certErr); err != nil || last == nil {
+		return next, err
+	}
+	before, _ := collect.TryMap(last.CRLs, pki.ParseAnyCRL)
+	before = newestOfEach(before)
+	for _, crl := range newestOfEach(crls) { // agents refuse an update that takes a CRL number back
+		if i := indexOfIssuer(before, crl); i >= 0 && isOlder(crl, before[i]) {
+			return nil, fmt.Errorf("the CRL of %q has number %s, lower than the previous number %s", crl.Issuer,
+				crl.Number, before[i].Number)
+		}
+	}
+	return next, nil
+}
+
+func isOlder(a, b *x509.RevocationList) bool {
+	return a.Number != nil && b.Number != nil && a.Number.Cmp(b.Number) < 0
+}
+
+// newestOfEach leaves out the CRLs that a later one of their issuer replaces, as in a file that was appended to.
+func newestOfEach(crls []*x509.RevocationList) (out []*x509.RevocationList) {
+	for _, crl := range crls {
+		if i := indexOfIssuer(out, crl); i < 0 || len(crl.AuthorityKeyId) == 0 {
+			out = append(out, crl)
+		} else if !isOlder(crl, out[i]) {
+			out[i] = crl
+		}
+	}
+	return out
+}
+
+// adoption is what becomes of the adopted file.
+type adoption struct {
+	without  *Lists   // Selection.All without the file; nil if the file adds nothing
+	revoking bool     // a CRL of another CA has an entry
+	harms    []string // why a proxy with CRLs might refuse a peer that the file does not revoke
+	relied   bool     // the config has `siblings: []`, so the file is the only source of other CAs' CRLs
+	problems []string
+}
+
+// FileProblems says which revocations of the adopted file are not enforced, or whom its gaps would lock out.
+func (s *Selection) FileProblems() []string {
+	a := s.adoption
+	effect := "after a revocation here, proxies would refuse peers that it does not revoke"
+	switch {
+	case len(a.harms) == 0 || (!a.revoking && !a.relied):
+		return a.problems
+	case len(s.CRLs) > 0:
+		effect = "proxies have CRLs because of another revocation, and may refuse peers that it does not revoke"
+	case a.revoking:
+		effect = "proxies accept what it revokes, because with its CRLs they would refuse other peers too"
+	}
+	return slices.Concat(a.problems, []string{effect}, a.harms)
+}
+
+// ForClusters returns All without the adopted file, because a cluster cannot tell whether its CRLs would do harm.
+func (s *Selection) ForClusters() *Lists { return cmp.Or(s.adoption.without, &s.All) }
+
+// adopt returns all with the usable CRLs of the adopted file, and records the rest in out.
+func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now time.Time) Lists {
+	a := &out.adoption
+	st := s.adopted.state.Load()
+	if st.err != nil {
+		a.problems = append(a.problems, "it is refused, and any earlier version stays in use: "+st.err.Error())
+	}
+	if st.good == nil {
+		return all
+	}
+	a.relied = s.declared && len(s.sources) == 0
+	crls, _ := collect.TryMap(st.good.CRLs, pki.ParseAnyCRL) // loadAdopted has parsed them
+	certs, _ := collect.TryMap(slices.Concat(st.good.Issuers, all.Issuers), x509.ParseCertificate)
+	served, _ := collect.TryMap(all.CRLs, x509.ParseRevocationList)
+	var ofSiblings []*x509.Certificate
+	for _, src := range s.sources {
+		ofSiblings = append(ofSiblings, src.state.Load().signers...)
+	}
+	certs = slices.Concat(certs, ofSiblings, b.All())
+	revoked := func(c *x509.Certificate) bool {
+		paths := pki.Paths(append([]*x509.Certificate{c}, certs...), b.All())
+		return len(paths) > 0 && pki.Revocation(paths[0], st.good.CRLs) != nil
+	}
+	next := Lists{CRLs: slices.Clone(all.CRLs), Issuers: slices.Clone(all.Issuers)}
+	gone := func(c *x509.Certificate) bool { return now.After(c.NotAfter) || revoked(c) }
+	named := slices.DeleteFunc(slices.Clone(certs[:len(st.good.Issuers)]), gone)
+	for _, c := range named {
+		next.Issuers = appendNew(next.Issuers, c.Raw)
+	}
+	for _, crl := range newestOfEach(crls) {
+		signed := func(c *x509.Certificate) bool { return pki.SignedCRL(c, crl) }
+		i := slices.IndexFunc(certs, signed)
+		if i >= 0 {
+			if other := crlOf(certs[i], served); other != nil {
+				a.compare(crl, other)
+				continue
+			}
+			// Without the CRL of a revoked CA, an Envoy that checks only leaves refuses its workloads too. That of
+			// a lost sibling may be newer than the file's.
+			if gone(certs[i]) || slices.ContainsFunc(ofSiblings, signed) {
+				continue
+			}
+		}
+		a.revoking = a.revoking || len(crl.RevokedCertificateEntries) > 0
+		switch _, err := (&Lists{[][]byte{crl.Raw}, next.Issuers}).current(b, false, now); {
+		case i < 0:
+			a.harms = append(a.harms, fmt.Sprintf("append the certificate of %q to the file", crl.Issuer))
+		case err != nil:
+			a.harms = append(a.harms, err.Error())
+		default:
+			next.CRLs = append(next.CRLs, crl.Raw)
+		}
+	}
+	for _, c := range append(slices.DeleteFunc(unusedRoots(b, certs), gone), named...) {
+		if crlOf(c, slices.Concat(crls, served)) == nil {
+			a.harms = append(a.harms, fmt.Sprintf("it has no CRL of %q", c.Subject))
+		}
+	}
+	for _, c := range out.issuers {
+		if revoked(c) {
+			a.problems = append(a.problems, fmt.Sprintf("it revokes %q, whose workloads an agent's Envoy accepts "+
+				"while that CA is under `siblings`", c.Subject))
+		}
+	}
+	if t.Hierarchy && a.revoking {
+		a.problems = append(a.problems, "the other clusters of the fleet get none of its CRLs; use `siblings` instead")
+	}
+	if !s.declared {
+		a.harms = append(a.harms, "other CAs may share the root; if the file has a CRL of each, set `siblings: []`")
+	}
+	if _, err := next.verifyUpTo(trust.MaxIssuerCRLs, b, false, now); err != nil {
+		a.harms = append(a.harms, err.Error())
+		return all
+	}
+	if len(next.CRLs) == len(all.CRLs) {
+		return all
+	}
+	a.without = &all
+	return next
+}
+
+// unusedRoots returns the roots that have signed none of the known CAs. Such a root stands for others.
+func unusedRoots(b *trust.Bundle, known []*x509.Certificate) []*x509.Certificate {
+	return collect.Filter(b.All(), func(root *x509.Certificate) bool {
+		below := func(c *x509.Certificate) bool { return !c.Equal(root) && pki.Issued(root, c) }
+		return !slices.ContainsFunc(known, below)
+	})
+}
+
+// crlOf returns the CRL that a CA has signed, or nil.
+func crlOf(c *x509.Certificate, crls []*x509.RevocationList) *x509.RevocationList {
+	return collect.Find(crls, func(crl *x509.RevocationList) bool { return pki.SignedCRL(c, crl) })
+}
+
+// compare reports the entries of a CRL in the file that the served CRL of the same issuer lacks.
+func (a *adoption) compare(crl, served *x509.RevocationList) {
+	if lacking := unlisted(served, crl); len(lacking) > 0 {
+		a.problems = append(a.problems, fmt.Sprintf("its CRL of %q is not served, because that CA signs its own; "+
+			"run `chancery revoke SERIAL` for %s at that CA's server, and then remove the CRL from the file",
+			crl.Issuer, text.List(lacking, maxSerials)))
+	}
+}
+
+const maxSerials = 10 // that are named

@@ -1,0 +1,208 @@
+package advice
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// This file leads from a tainted key to the end of its replacement.
+
+// Problem is a finding or, with Unknown, something that the CA cannot tell.
+type Problem struct {
+	ID, Subject, Text string
+	Remedy            string // empty if the catalogue's applies
+	Critical, Unknown bool
+}
+
+const (
+	// peerFetches is the number of refresh periods after which a peer counts as having fetched, as in a rotation.
+	peerFetches = 5
+	// importTime is how long the peers that need an import are named.
+	importTime = 24 * time.Hour
+)
+
+// Problems returns what is left to do after a theft. peers are the federated trust domains.
+func (c CA) Problems(peers document.FederatedDomains, now time.Time) (all []Problem) {
+	var tainted []string
+	for _, a := range c.State.Authorities {
+		if a.Tainted != nil && !a.Ended(now) {
+			tainted = append(tainted, string(a.Kind)+" "+a.ID)
+		}
+	}
+	absent := slices.Concat(c.absentClusters(), c.uncheckedPeers(peers, now))
+	if len(tainted) == 0 {
+		return absent
+	}
+	remedy := c.nextStep()
+	if c.recovering() {
+		all = append(all, Problem{
+			ID: "recovery.unfinished", Critical: true, Subject: "the recovery of " + text.Time(c.State.Recovered.Time),
+			Text: c.progress(), Remedy: remedy,
+		})
+		remedy = "Follow the remedy of `recovery.unfinished`."
+	}
+	for _, name := range tainted { // clients derive this finding themselves, and take only the remedy
+		all = append(all, Problem{
+			ID: "authority.tainted", Critical: true, Subject: name, Text: "is tainted", Remedy: remedy,
+		})
+	}
+	return append(all, absent...)
+}
+
+// replacing returns the rotation that removes the tainted keys, or nil. One from before a recovery may be the thief's.
+func (c CA) replacing() *document.Rotation {
+	r := c.State.Rotation
+	if r == nil || r.Reason != document.ReasonCompromised || !c.afterRecovery(r) {
+		return nil
+	}
+	return r
+}
+
+// afterRecovery reports whether a rotation began after the last recovery, if there was one.
+func (c CA) afterRecovery(r *document.Rotation) bool {
+	at := c.State.Recovered
+	pausedByIt := at != nil && r.Paused != nil && r.Paused.Equal(at.Time)
+	return at == nil || (!r.Started.Before(at.Time) && !pausedByIt)
+}
+
+// replaced returns the rotation that has finished the last recovery, or nil.
+func (c CA) replaced() *document.PastRotation {
+	for i, p := range slices.Backward(c.State.Past) {
+		if p.Reason == document.ReasonCompromised && p.Outcome == "done" && c.afterRecovery(&p.Rotation) {
+			return &c.State.Past[i]
+		}
+	}
+	return nil
+}
+
+func (c CA) recovering() bool { return c.State.Recovered != nil && c.replaced() == nil }
+
+// progress continues a sentence about the recovery with the steps that are done, and the one that is not.
+func (c CA) progress() string {
+	const keys = "the sealing key, the bundle key, the JWT keys and the issuance logs are replaced"
+	if r := c.replacing(); r != nil {
+		return fmt.Sprintf("is at step 3 of 3. Done: %s, and rotation %s has started. Open: the stolen keys work "+
+			"until that rotation, now in phase %s, has removed their root", keys, r.ID, r.Phase)
+	}
+	return "is at step 2 of 3. Done: " + keys + ". Open: workloads still trust the stolen issuer, and no rotation " +
+		"replaces it"
+}
+
+// nextStep returns what an admin does next about tainted keys.
+func (c CA) nextStep() string {
+	const watch = "chancery rotate status -w"
+	r := c.replacing()
+	var step Remedy
+	switch {
+	case r == nil && (c.State.Parent == nil || c.recovering()):
+		return sentences(c.pinStep(), absentFirst, c.ReplaceStolen().String(), c.tokenStep())
+	case r != nil && r.Paused != nil:
+		step = Remedy{Command: "chancery rotate resume"}
+	case c.State.Parent != nil:
+		step = Remedy{Command: "chancery status", AtParent: true, Caution: "The parent leads the rotation."}
+	case r.Deadline.IsZero() && r.Phase != document.PhaseRetire:
+		step.Command = "chancery rotate deadline " + text.FlagValue(c.Deadline())
+		step.Caution = sentences(c.unjoined(),
+			"The rotation has no deadline. After one, consumers that lag are cut off until they have caught up.")
+	default:
+		step = Remedy{Command: watch, Caution: c.unjoined()}
+	}
+	if c.recovering() {
+		return sentences(step.String(), afterwards)
+	}
+	return step.String()
+}
+
+const absentFirst = "The rotation cuts off the machines that other findings name, so bring them back first if you can."
+
+// afterwards lists the steps of a recovery that no server can check.
+const afterwards = "Afterwards, make a backup with `chancery state export -o FILE`, and replace the old pins " +
+	"and roots (docs/reference/stolen-server.md#afterwards)."
+
+// pinStep tells an admin to hand out the new pin, if the recovery had no ticket.
+func (c CA) pinStep() string {
+	if !c.recovering() || len(c.State.History().Last().Recovery) > 0 {
+		return ""
+	}
+	return fmt.Sprintf("First give each client the new pin %s (docs/reference/stolen-server.md#change-a-clients-pin); "+
+		"only the chart's agents get it by themselves.", c.State.BundleKey.Pin())
+}
+
+func (c CA) tokenStep() string {
+	if c.State.Parent == nil || c.ByAccount {
+		return ""
+	}
+	return "Run it only once. The parent refuses this CA until it has the new join token, in " +
+		"`parent.chancery.joinTokenFile` or from the printed Helm values."
+}
+
+// unjoined names the clusters that cannot follow a rotation, because they have not used their new join token.
+func (c CA) unjoined() string {
+	var names []string
+	for i := range c.State.Downstream {
+		x := &c.State.Downstream[i]
+		if x.Join != nil && !x.Join.Joined() && !x.Until.IsZero() && x.Forgotten.IsZero() {
+			names = append(names, c.State.DownstreamName(x))
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return "First give these clusters their new join tokens: " + strings.Join(names, ", ") + "."
+}
+
+// absentClusters names the clusters that have not reported since the recovery.
+func (c CA) absentClusters() []Problem {
+	at := c.State.Recovered
+	var names []string
+	for i := range c.State.Downstream {
+		x := &c.State.Downstream[i]
+		hadJoined := !x.Contact.IsZero() && x.Forgotten.IsZero()
+		if at != nil && hadJoined && x.Contact.Before(at.Time) {
+			names = append(names, c.State.DownstreamName(x))
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	slices.Sort(names)
+	return []Problem{{
+		ID:      "recovery.absent-clusters",
+		Subject: fmt.Sprintf("%d of %s", len(names), text.Count(len(c.State.Downstream), "cluster")),
+		Text: fmt.Sprintf("did not report since the recovery of %s: %s", text.Time(at.Time),
+			strings.Join(names, ", ")),
+	}}
+}
+
+// uncheckedPeers names the federated peers while they may still trust the stolen root. Their fetches are anonymous, so
+// this CA never learns which of them has returned.
+func (c CA) uncheckedPeers(peers document.FederatedDomains, now time.Time) []Problem {
+	inherited := func(name string) bool { return peers[name].Inherited() }
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(peers)), inherited)
+	if c.State.Recovered == nil || len(names) == 0 {
+		return nil
+	}
+	lasts := peerFetches * c.PeerRefresh
+	step := "run `chancery trust refresh` at each, and then `chancery trust list`"
+	if c.PeerRefresh == 0 {
+		lasts = importTime
+		step = "give each the output of `chancery trust export`, for `chancery trust import`"
+	}
+	switch done := c.replaced(); {
+	case done == nil && len(c.State.Tainted()) > 0:
+		step = "once the rotation has started and again when it has finished, " + step
+	case done == nil || now.After(done.Ended.Add(lasts)):
+		return nil
+	}
+	return []Problem{{
+		ID: "recovery.unfinished", Unknown: true,
+		Text: fmt.Sprintf("whether these federated peers have dropped the stolen root: %s; %s",
+			strings.Join(names, ", "), step),
+	}}
+}

@@ -1,0 +1,29 @@
+// Package stolen has the commands for a stolen key, for the layers that cannot import package advice. That package
+// chooses among them by the CA's state.
+package advice
+
+import (
+	"time"
+
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// The commands, without a deadline.
+const (
+	// StolenRoot gives up the root itself. An external root can then never return.
+	StolenRoot = "chancery rotate start --root --reason compromised"
+	// StolenIssuer leaves the root too, but lets an admin readmit an external one later.
+	StolenIssuer = "chancery rotate start --issuer --reason compromised --new-root generate"
+)
+
+// StolenRootOrIssuer names both commands, for a text that does not know the CA.
+const StolenRootOrIssuer = "`" + StolenRoot + "`, or under an external root whose own key is safe `" + StolenIssuer + "`"
+
+// StopCopy begins the remedy for two CAs that report under one name.
+const StopCopy = "Stop the copy. For a restore drill, block the copy's route to the parent. If nobody started a " +
+	"copy, the cluster's keys are stolen."
+
+// WithDeadline adds a deadline to a command.
+func WithDeadline(command string, deadline time.Duration) string {
+	return command + " --deadline " + text.FlagValue(deadline)
+}

@@ -1,0 +1,247 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/sys"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/endorsement"
+)
+
+// Logged lists the changes since a time that an audit log records and that d lacks. It serves a restore whose store no
+// longer has them. With an error, the list has what could be read.
+//
+// The log is not authenticated, and has failed commands too, so its records are only reported. The exception is a
+// compromise: Logged taints the authorities of d that it concerns, because a false taint costs only a rotation.
+// It also withdraws the target of a lost migration, which grants nothing.
+func Logged(ctx context.Context, path string, since time.Time, d *document.Document) ([]string, error) {
+	h := history{d, map[string]string{}}
+	files, err := logFiles(path, since)
+	for _, file := range files {
+		err = errors.Join(err, readLog(ctx, file, func(r *audit.Record) {
+			if !r.Time.Before(since) {
+				h.add(r)
+			}
+		}))
+	}
+	return slices.Sorted(maps.Values(h.lost)), err
+}
+
+// segmentTime is the layout of the time in the name of a rotated audit log.
+const segmentTime = "20060102T150405.000Z"
+
+// logFiles returns the files that may have records since a time, oldest first. The file with the admin records of
+// pruned segments comes first, so that the segments repeat its records in the right order.
+func logFiles(path string, since time.Time) ([]string, error) {
+	files := []string{path + ".admin"}
+	entries, err := os.ReadDir(filepath.Dir(path))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		stamp, ours := strings.CutPrefix(e.Name(), filepath.Base(path)+".")
+		rotated, err := time.Parse(segmentTime, strings.TrimSuffix(stamp, ".zst"))
+		if ours && err == nil && !rotated.Before(since) {
+			files = append(files, filepath.Join(filepath.Dir(path), e.Name()))
+		}
+	}
+	return append(files, path), err
+}
+
+// readLog calls each for the records of a file that may concern the state. It skips what is not a regular file.
+func readLog(ctx context.Context, path string, each func(*audit.Record)) error {
+	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || (err == nil && !info.Mode().IsRegular()) {
+		return nil
+	}
+	f, err := sys.OpenFile(path, os.O_RDONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	var in io.Reader = f
+	if strings.HasSuffix(path, ".zst") {
+		z, err := zstd.NewReader(f, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8<<20))
+		if err != nil {
+			return err
+		}
+		defer z.Close()
+		in = z
+	}
+	err = audit.EachLine(in, func(line []byte, _ int64) error {
+		_, event, _ := bytes.Cut(line, []byte(`"event":"`))
+		event, _, _ = bytes.Cut(event, []byte(`"`))
+		var r audit.Record
+		if slices.Contains([]audit.Event{audit.Admin, "enrolled", "purged"}, audit.Event(event)) &&
+			json.Unmarshal(line, &r) == nil {
+			each(&r)
+		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return fmt.Errorf("reading %s: %w", path, err)
+	}
+	return nil
+}
+
+// The details of the records that change the state. TestRestoreNamesWhatItDrops checks them against a real log.
+var (
+	machineDetail    = regexp.MustCompile(`^machine (\S+) \(UID (\S+)\)`)
+	evictDetail      = regexp.MustCompile(`^machine evict(?: --block-subject)? (\S+)$`)
+	createDetail     = regexp.MustCompile(`^registration (?:create|update (\S+) to) (\S+): (/\S*) on `)
+	deleteDetail     = regexp.MustCompile(`^registration delete "(\S+)"$`)
+	revokeDetail     = regexp.MustCompile(`^revoke ([^-].*) \(reason [^()]*\)$`)
+	restoreDetail    = regexp.MustCompile(`^restore (\S+)$`)
+	compromiseDetail = regexp.MustCompile(`^rotate start: rotation (\S+) of the (\S+), reason compromised`)
+	migrateDetail    = regexp.MustCompile(`^trust migrate start: migration (\S+) from (\S+) to (\S+), `)
+	importDetail     = regexp.MustCompile(`^trust import: bundle of (\S+), `)
+	bundleKeyDetail  = regexp.MustCompile(`^bundle key (\S+) succeeds \S+$`)
+	recoveryDetail   = regexp.MustCompile(`^recovery key (\S+)$`)
+	jwtTaintDetail   = regexp.MustCompile(`^jwt taint "(\S+)"$`)
+)
+
+// history follows an audit log, and holds the latest change of each object that a document lacks.
+type history struct {
+	d    *document.Document
+	lost map[string]string // by the object
+}
+
+// set records the change of an object, which undoes its earlier one.
+func (h history) set(object string, lacks bool, format string, args ...any) {
+	delete(h.lost, object)
+	if lacks {
+		h.lost[object] = fmt.Sprintf(format, args...)
+	}
+}
+
+func (h history) add(r *audit.Record) {
+	if r.Event != audit.Admin {
+		if f := machineDetail.FindStringSubmatch(r.Detail); f != nil {
+			m := h.d.Machines[f[1]]
+			loss := lostMachine + enrollAgain
+			if m != nil {
+				loss = lostMachineKey + replaceKey
+			}
+			h.set("machine "+f[1], r.Event == "enrolled" && (m == nil || m.UID != f[2]), loss, f[1])
+		}
+		return
+	}
+	if f := evictDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.set("machine "+f[1], h.d.Machines[f[1]] != nil, lostEviction, f[1])
+	}
+	if f := createDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.deleted(f[1])
+		h.set("registration "+f[2], h.d.Registrations[f[2]] == nil, lostRegistration+createAgain, f[2], f[3])
+	}
+	if f := deleteDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.deleted(f[1])
+	}
+	if f := importDetail.FindStringSubmatch(r.Detail); f != nil && h.d.Foreign[f[1]] == nil {
+		h.set("bundle "+f[1], true, lostBundle+importAgain, f[1])
+	} else if f != nil { // Since is truncated, and set just after the record
+		h.set("bundle "+f[1], h.d.Foreign[f[1]].Since.Add(time.Second).Before(r.Time), lostBundleUpdate, f[1])
+	}
+	if f := migrateDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.migrated(f[1], &document.Migration{From: f[2], To: f[3]}, r.Time)
+	}
+	for _, s := range h.d.Domains {
+		h.addTrust(s, r)
+	}
+}
+
+// migrated records a migration to a trust domain that the document does not know as aborted, so that the bundle
+// endpoint withdraws that domain's keys from federated peers.
+func (h history) migrated(id string, m *document.Migration, at time.Time) {
+	from, _ := trust.ParseDomain(m.From)
+	to, _ := trust.ParseDomain(m.To)
+	s := h.d.Of(from)
+	if m.Check() != nil || s == nil || h.d.Of(to) != nil {
+		return
+	}
+	s.Past = append(s.Past, document.PastRotation{Ended: at, Outcome: "aborted", Rotation: document.Rotation{
+		ID: document.Hash([]byte(id))[:16], Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "restore",
+		Phase: document.PhasePrepare, Started: at, Since: at, Migration: m,
+	}})
+	h.set("migration to "+m.To, true, lostMigration, m.To, h.d.Present(from))
+}
+
+func (h history) deleted(id string) {
+	delete(h.lost, "registration "+id)
+	if h.d.Registrations[id] != nil {
+		h.set("registration "+id, true, lostDeletion, id, h.d.Registrations[id].Path)
+	}
+}
+
+// addTrust handles the records of revocations and taints.
+func (h history) addTrust(s *document.DomainState, r *audit.Record) {
+	revoked := func(what string) bool {
+		return slices.ContainsFunc(s.Revocations, func(v document.Revocation) bool {
+			return v.Restored == nil && v.Predicate.String() == what
+		})
+	}
+	if f := revokeDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.set("revocation "+f[1], !revoked(f[1]), "the revocation of %s by %s at %s: revoke it again", f[1], r.Actor,
+			text.Time(r.Time))
+	}
+	if f := restoreDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.set("revocation "+f[1], revoked(f[1]), lostRestoration, f[1])
+	}
+	if f := jwtTaintDetail.FindStringSubmatch(r.Detail); f != nil {
+		k := s.JWTKey(f[1])
+		h.set("JWT key "+f[1], k != nil && k.State != document.JWTTainted, "the taint of JWT key %s: taint it again",
+			f[1])
+	}
+	if f := bundleKeyDetail.FindStringSubmatch(r.Detail); f != nil {
+		h.set("bundle key", !slices.Contains(s.History().Pins(), f[1]), "the bundle key %s, and clients accept no "+
+			"earlier one: import a later export, or see docs/reference/recovery.md#the-bundle-key-is-lost", f[1])
+	}
+	if f := recoveryDetail.FindStringSubmatch(r.Detail); f != nil {
+		has := func(x endorsement.Statement) bool { return endorsement.PinOf(x.Recovery) == f[1] }
+		h.set("recovery key", !slices.ContainsFunc(s.History(), has), "the recovery key %s, which clients still know: "+
+			"name it again with `chancery recovery-key create FILE` and the same file", f[1])
+	}
+	if f := compromiseDetail.FindStringSubmatch(r.Detail); f != nil {
+		known := (s.Rotation != nil && s.Rotation.ID == f[1]) ||
+			slices.ContainsFunc(s.Past, func(p document.PastRotation) bool { return p.ID == f[1] })
+		h.set("rotation "+f[1], !known && taintOlder(s, document.AuthorityKind(f[2]), r.Time),
+			"the rotation of a COMPROMISED key at %s. The restored keys are marked as tainted, but sign again: import "+
+				"a later export, or start the servers and follow `chancery status`", text.Time(r.Time))
+	}
+}
+
+// taintOlder taints the authorities that existed when a key of a kind was declared compromised, and reports whether
+// there are any. A root's compromise includes its issuers, and every compromise the JWT keys.
+func taintOlder(s *document.DomainState, kind document.AuthorityKind, at time.Time) (found bool) {
+	for _, a := range s.Authorities {
+		if !a.Created.After(at) && (kind == document.KindRoot || a.Kind == document.KindIssuer) {
+			s.Taint(a.Kind, a.ID, at)
+			found = true
+		}
+	}
+	for _, k := range s.PublishedJWTKeys() {
+		if !k.Created.After(at) {
+			s.TaintJWTKey(k.ID, at)
+		}
+	}
+	if found {
+		s.TaintClusterJWTKeys()
+	}
+	return found
+}

@@ -1,0 +1,226 @@
+package backup
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// This file has the rules for roots, issuers, rotations and trust domains.
+
+// takeCompromised gives the result the other's state of a trust domain if its own keys are stolen: if they are from
+// before a recovery, or would undo a part of a rotation for a compromised key. A taint alone is not enough: a tainted
+// root is trusted, and a tainted issuer signs, until they are replaced.
+func takeCompromised(p *pair) {
+	back := revived(p.s, p.theirs)
+	if p.reversed || p.stolen || (len(back) == 0 && !p.recovered) {
+		return
+	}
+	own := *p.s
+	tainted := p.theirs.TaintsOver(&own)
+	// After a recovery with a ticket, keepTaints follows the key history to the new bundle key.
+	if p.recovered && own.BundleKey != nil && !p.theirs.Leads(own.BundleKey.Pin()) {
+		p.err = fmt.Errorf("the result would use bundle key %s, from before the theft that %s has recovered from; "+
+			"restore a backup that was made after the recovery (docs/reference/stolen-server.md)",
+			own.BundleKey.Pin(), p.other.Name)
+		return
+	}
+	uses := fmt.Sprintf("the backup uses keys from before the theft that %s has recovered from", p.other.Name)
+	if len(back) > 0 {
+		uses = fmt.Sprintf("the backup uses %s %s, which %s has tainted", back[0].Kind, back[0].ID, p.other.Name)
+		if also := revived(p.theirs, &own); len(also) > 0 {
+			p.err = fmt.Errorf("%s, and that state uses %s %s, which the backup has tainted; restore a backup that "+
+				"has neither", uses, also[0].Kind, also[0].ID)
+			return
+		}
+	}
+	*p.s = *p.other.Clone().Domains[p.name]
+	p.s.Revocations = own.Revocations
+	p.s.BundleKey = own.BundleKey
+	p.s.KeyHistory = own.KeyHistory
+	if key, err := trust.ParseDomain(p.name); err == nil && p.d.Of(own.Present(key)) == nil {
+		p.err = fmt.Errorf("%s, and that state has no root for trust domain %s; restore a later backup",
+			uses, own.Present(key))
+		return
+	}
+	reverse := pair{
+		outcome: new(outcome), d: p.d, relation: Forked, now: p.now,
+		name: p.name, s: p.s, theirs: &own, related: p.related, stolen: p.recovered, reversed: true,
+	}
+	for _, r := range table() { // the backup may have refusals that the other state lacks
+		if r.keep != nil && r.of != ofDocument {
+			r.keep(&reverse)
+		}
+	}
+	for _, a := range back {
+		p.keep("the taint of %s %s, set at %s", a.Kind, a.ID, text.Time(*tainted[taintKey(a)]))
+	}
+	p.keep("the roots, issuers, JWT keys and rotations of %s, because those of the backup are compromised",
+		p.other.Name)
+}
+
+// revived returns the authorities that other has tainted, and that s trusts more than other does.
+func revived(s, other *document.DomainState) (all []document.Authority) {
+	own := s.EverTainted()
+	tainted := other.TaintsOver(s)
+	for _, a := range s.Authorities {
+		if tainted[taintKey(a)] == nil {
+			continue
+		}
+		// A rotation names only the latest issuer under a compromised root; the root's taint covers the earlier ones.
+		known := own[taintKey(a)] != nil ||
+			(a.State == document.StateRetiring && own[string(document.KindRoot)+a.RootID()] != nil)
+		there := other.Get(a.Kind, a.ID)
+		activeOnlyHere := there != nil && a.State == document.StateActive && there.State != a.State
+		if !known || there == nil || activeOnlyHere {
+			all = append(all, a)
+		}
+	}
+	return all
+}
+
+func taintKey(a document.Authority) string { return string(a.Kind) + a.ID }
+
+// keepTaints applies document.KeepExport to one trust domain.
+func keepTaints(p *pair) {
+	theirs := *p.theirs
+	theirs.Credential = nil // see keepCredential
+	only := &document.Document{Domains: map[string]*document.DomainState{p.name: &theirs}}
+	p.kept = append(p.kept, document.KeepExport(p.d, only)...)
+}
+
+func lacksTaint(p *pair) string {
+	if back := revived(p.s, p.theirs); len(back) > 0 {
+		return fmt.Sprintf("the taint of %s %s", back[0].Kind, back[0].ID)
+	}
+	return ""
+}
+
+// keepLastCRLs gives plugged-in issuers the later CRLs that the other state has stored. If an issuer's files were
+// replaced since the backup, its key is gone, and the backup's CRL would lift every later revocation.
+func keepLastCRLs(p *pair) {
+	for i := range p.s.Authorities {
+		own := &p.s.Authorities[i]
+		theirs := p.theirs.Get(own.Kind, own.ID)
+		if theirs != nil && pki.CRLNumber(pki.ParseCRL(theirs.CRL)) > pki.CRLNumber(pki.ParseCRL(own.CRL)) {
+			own.CRL = theirs.CRL
+		}
+	}
+}
+
+func loseAuthorities(p *pair) {
+	tainted := p.s.EverTainted()
+	for _, a := range p.theirs.Authorities {
+		if p.s.Get(a.Kind, a.ID) != nil || a.Ended(p.now) || tainted[taintKey(a)] != nil {
+			continue
+		}
+		kind := OfAdmin
+		if a.Kind == document.KindIssuer {
+			kind = OfIssuer
+		}
+		p.missing(kind, "", "%s %s (%s) of %s", a.Kind, a.ID, a.State, cmp.Or(a.Domain, p.theirs.Domain, p.name))
+	}
+	for _, past := range p.theirs.Past {
+		removed := past.Phase == document.PhaseRetire && p.theirs.Get(document.KindRoot, past.FromRoot) == nil
+		if removed && p.s.Get(document.KindRoot, past.FromRoot) != nil {
+			p.returns("the removal of root %s: workloads reject certificates under it until their agents have "+
+				"reconnected", past.FromRoot)
+		}
+	}
+}
+
+// taintAuthorities taints every key that a server could use, and every root that only a thief has reason to add.
+func taintAuthorities(t *stolenState) {
+	var inUse []string
+	for _, a := range t.s.Authorities {
+		if a.Kind == document.KindIssuer && a.State == document.StateActive {
+			inUse = append(inUse, a.RootID())
+		}
+	}
+	if r := t.s.Rotation; r != nil {
+		inUse = append(inUse, r.FromRoot, r.ToRoot)
+	}
+	for _, a := range t.s.Authorities {
+		externalRoot := a.Kind == document.KindRoot && !a.HasKey()
+		safeElsewhere := externalRoot && (t.s.Parent != nil || slices.Contains(inUse, a.ID))
+		if !safeElsewhere {
+			t.s.Taint(a.Kind, a.ID, t.By.Time)
+		}
+	}
+}
+
+func listAuthorities(t *stolenState) {
+	for _, a := range t.s.Authorities {
+		t.changed(a.Created, "%s %s was added", a.Kind, a.ID)
+	}
+}
+
+// keepCrossStops keeps the later decision whether a cross-certificate is served.
+func keepCrossStops(p *pair) {
+	for _, theirs := range p.theirs.CrossSigned {
+		i := slices.IndexFunc(p.s.CrossSigned, func(c document.CrossSigned) bool { return c.Root == theirs.Root })
+		if i >= 0 && !p.stolen && theirs.Changed.After(p.s.CrossSigned[i].Changed) {
+			p.s.CrossSigned[i] = theirs
+			p.keep("the last stop or resumption of the cross-certificate of root %s", theirs.Root)
+		}
+	}
+}
+
+func loseRotation(p *pair) {
+	if r := p.s.Rotation; r != nil && !r.Back && cancelled(p.theirs, r.ID) {
+		p.undone(OfAdmin, "the cancellation of rotation %s, which continues: abort it or roll it back again", r.ID)
+	}
+}
+
+// cancelled reports whether an admin has aborted or rolled back a rotation.
+func cancelled(s *document.DomainState, id string) bool {
+	if r := s.Rotation; r != nil && r.ID == id {
+		return r.Back
+	}
+	return slices.ContainsFunc(s.Past, func(p document.PastRotation) bool {
+		return p.ID == id && (p.Outcome == document.OutcomeAborted || p.Outcome == document.OutcomeRolledBack)
+	})
+}
+
+// pauseRotation pauses a rotation, which may be the thief's, until the one for the compromise ends it.
+func pauseRotation(t *stolenState) {
+	if r := t.s.Rotation; r != nil {
+		r.Paused = new(t.By.Time)
+		r.PausedBy = "the recovery"
+		r.Deadline = time.Time{}
+	}
+}
+
+func loseDomains(p *pair) {
+	for _, name := range onlyIn(p.other.Domains, p.d.Domains) {
+		p.missing(OfAdmin, "", "trust domain %s", name)
+	}
+}
+
+func loseMigration(p *pair) {
+	key, _ := trust.ParseDomain(p.name) // checked when the document was decoded
+	started := p.theirs.Rotation
+	startsMigration := started != nil && started.Migration != nil && !started.HasSigned()
+	had := issuingDomain(key, p.theirs)
+	gets := issuingDomain(key, p.s)
+	switch {
+	case had != gets:
+		p.undone(OfAdmin, lostMigration, had, gets)
+	case startsMigration && (p.s.Rotation == nil || p.s.Rotation.ID != started.ID):
+		p.undone(OfAdmin, "the start of the migration to trust domain %s: start it again", started.Migration.To)
+	}
+}
+
+// issuingDomain returns the trust domain that a CA has, or is moving its identities to.
+func issuingDomain(key trust.Domain, s *document.DomainState) string {
+	if r := s.Rotation; r != nil && r.Migration != nil && r.HasSigned() {
+		return r.Migration.To
+	}
+	return s.Present(key).String()
+}

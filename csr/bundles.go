@@ -1,0 +1,110 @@
+package csr
+
+import (
+	"bytes"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// EncodeRoots returns the wire form of a bundle and its migration bundles.
+func EncodeRoots(b *trust.Bundle) *chanceryv1.Bundle {
+	m := &chanceryv1.Bundle{TrustDomain: b.Domain().String(), Generation: b.Generation(), Roots: rawCertificates(b)}
+	m.FollowedRoots = collect.Map(b.Followed(), func(root *x509.Certificate) []byte { return root.Raw })
+	for _, k := range b.MigrationBundles() {
+		m.Kin = append(m.Kin, &chanceryv1.DomainRoots{TrustDomain: k.Domain().String(), Roots: rawCertificates(k)})
+	}
+	return m
+}
+
+func rawCertificates(b *trust.Bundle) [][]byte {
+	return collect.Map(b.Roots(), func(x *x509.Certificate) []byte { return x.Raw })
+}
+
+// BundlesConfig supplies the bundle and its signer. Both functions are called on each use.
+type BundlesConfig struct {
+	// Bundle returns the roots of this moment.
+	Bundle func() (*trust.Bundle, error)
+	// Signer returns the bundle signer, or why there is none. It returns the same pointer as long as the key is the
+	// same.
+	Signer func() (*trust.BundleSigner, error)
+	// KeyHistory returns the statements that lead to the signer's key. Optional.
+	KeyHistory func() []byte
+}
+
+// Bundles signs bundles with the bundle key. Its methods are safe for concurrent use. A nil *Bundles signs nothing.
+type Bundles struct {
+	config BundlesConfig
+	last   atomic.Pointer[signedBundle]
+}
+
+// signedBundle is the bundle that was signed last.
+type signedBundle struct {
+	bundle  *trust.Bundle
+	by      *trust.BundleSigner
+	message *chanceryv1.SignedBundle
+}
+
+// covers reports whether the message has a bundle's generation and roots.
+func (s *signedBundle) covers(b *trust.Bundle) bool {
+	return s.bundle == b || (s.bundle.Generation() == b.Generation() && s.bundle.SameRoots(b))
+}
+
+// NewBundles returns bundles that have not been signed yet.
+func NewBundles(c BundlesConfig) *Bundles { return &Bundles{config: c} }
+
+var errNoBundleKey = errors.New("this server does not sign bundles")
+
+// Signed returns a signed bundle, or why it cannot. Agents that have pinned the key accept no unsigned one.
+func (s *Bundles) Signed(b *trust.Bundle) (*chanceryv1.SignedBundle, error) {
+	if s == nil {
+		return nil, errNoBundleKey
+	}
+	by, err := s.config.Signer()
+	if err != nil {
+		return nil, err
+	}
+	var history []byte
+	if s.config.KeyHistory != nil {
+		history = s.config.KeyHistory()
+	}
+	if was := s.last.Load(); was != nil && was.by == by && bytes.Equal(was.message.GetKeyHistory(), history) && was.covers(b) {
+		return was.message, nil
+	}
+	roots := EncodeRoots(b)
+	roots.ServersEndorsed = true // clients then require servers that the bundle key endorses
+	encoded, err := proto.Marshal(roots)
+	if err != nil {
+		return nil, fmt.Errorf("encoding a bundle: %w", err)
+	}
+	if len(encoded) > trust.MaxSignedBundle { // agents would reject it
+		return nil, fmt.Errorf("the bundle of %s is %d bytes long; the limit is %d",
+			b.Domain(), len(encoded), trust.MaxSignedBundle)
+	}
+	x := by.Sign(encoded)
+	if err := by.Err(x.Signature); err != nil {
+		return nil, err
+	}
+	m := &chanceryv1.SignedBundle{Bundle: x.Bundle, Signature: x.Signature, Key: x.Key, KeyHistory: history}
+	s.last.Store(&signedBundle{b, by, m})
+	return m, nil
+}
+
+// Newest returns the bundle of this moment with its signature.
+func (s *Bundles) Newest() (*chanceryv1.SignedBundle, error) {
+	if s == nil {
+		return nil, errNoBundleKey
+	}
+	b, err := s.config.Bundle()
+	if err != nil {
+		return nil, err
+	}
+	return s.Signed(b)
+}

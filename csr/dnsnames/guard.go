@@ -1,0 +1,189 @@
+package dnsnames
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/kube/podwatch"
+)
+
+const (
+	// maxLag is how long a watch may be broken, outside an API server outage, before no more names are issued.
+	maxLag = time.Minute
+	// firstListWait is how long an admin's call waits for watches that have just started.
+	firstListWait = 20 * time.Second
+)
+
+// Env is what a Guard needs from the server.
+type Env struct {
+	ServerNames []string
+	HistoryFile string            // keeps former ServerNames
+	Others      map[string]string // more reserved hosts, and who they are reserved for
+	Clusters    []Cluster
+	Logger      *slog.Logger
+}
+
+// Cluster is a cluster whose tokens the server accepts.
+type Cluster struct {
+	Name string
+	Pods *podwatch.Watch // nil if its API server cannot be reached
+	// Pod returns the pod with a csr.PodHash, or nil.
+	Pod func(hash []byte) *podwatch.Pod
+	// MaxOutage is how long after the pod watch broke the cluster's last state is still used.
+	MaxOutage time.Duration
+}
+
+// Guard implements csr.Names.
+type Guard struct {
+	settings   Settings
+	own        reserved
+	historyErr error
+	clusters   []*cluster
+	blind      string // a cluster without API server access, if any
+
+	needed  chan struct{} // closed to start the watches
+	need    func()
+	changed notify.Signal
+}
+
+// Open returns a guard. Call it before the pod watches run.
+func (s Settings) Open(env Env) (*Guard, error) {
+	g := &Guard{settings: s, own: reserved{}, needed: make(chan struct{})}
+	g.need = sync.OnceFunc(func() { close(g.needed) })
+	if s.configured {
+		g.need()
+	}
+	var former []string
+	former, g.historyErr = rememberNames(env.HistoryFile, env.ServerNames, env.Logger)
+	for _, name := range former {
+		g.own.addOwn(name, "a server that had this name, as "+env.HistoryFile+" records")
+	}
+	for name, owner := range env.Others {
+		g.own.addOwn(name, owner)
+	}
+	for _, name := range env.ServerNames {
+		g.own.addOwn(name, "Chancery's servers")
+	}
+	for _, c := range env.Clusters {
+		if c.Pods == nil {
+			g.blind = c.Name
+			continue
+		}
+		watched := newCluster(c, s.services, g.changed.Notify, env.Logger.With("cluster", c.Name))
+		if len(env.Clusters) > 1 {
+			watched.restore(env.HistoryFile+"."+url.PathEscape(c.Name), env.Logger)
+		}
+		g.clusters = append(g.clusters, watched)
+	}
+	if err := s.CheckClusters(g.blind == "" && len(g.clusters) > 0); err != nil {
+		return nil, err
+	}
+	return g, nil
+}
+
+// CheckClusters fails if the settings need the Services of clusters, unless there are some and all are watched.
+func (s Settings) CheckClusters(watched bool) error {
+	if s.services && !watched {
+		return errors.New("dnsNames.services needs clusters, each with kubeconfig or inCluster")
+	}
+	return nil
+}
+
+// Run watches the clusters until ctx is canceled. Without the group dnsNames it begins only when a name is requested,
+// so that a server that issues none needs no permissions for it.
+func (g *Guard) Run(ctx context.Context) error {
+	if !clock.Await(ctx, g.needed) {
+		return nil
+	}
+	var running sync.WaitGroup
+	for _, c := range g.clusters {
+		running.Go(func() { c.run(ctx) })
+	}
+	<-ctx.Done()
+	running.Wait()
+	return nil
+}
+
+// Await starts the watches, and waits briefly until each has listed its objects or has failed.
+func (g *Guard) Await(ctx context.Context) {
+	g.need()
+	ctx, cancel := context.WithTimeout(ctx, firstListWait)
+	defer cancel()
+	for ctx.Err() == nil && slices.ContainsFunc(g.clusters, (*cluster).starting) {
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+// Check implements csr.Names.
+func (g *Guard) Check(dns []string, commonName string) *csr.Denial {
+	unavailable := g.available(time.Now(), nil) // first, so that the names are checked against what it has found current
+	for _, name := range append(slices.Clip(dns), commonName) {
+		if name == "" {
+			continue
+		}
+		if d := g.refuses(normalize(name)); d != nil {
+			return d
+		}
+	}
+	return unavailable
+}
+
+// available returns a denial unless all reserved names are known. For a pod of a cluster, own, the last known names of
+// another cluster that is lost suffice.
+func (g *Guard) available(now time.Time, own *cluster) *csr.Denial {
+	g.need()
+	err := g.historyErr
+	for _, c := range g.clusters {
+		if own == nil || own == c || !c.lostButKnown(now) {
+			err = cmp.Or(err, c.current(now))
+		}
+	}
+	if err != nil {
+		return unavailable(err)
+	}
+	return nil
+}
+
+func unavailable(err error) *csr.Denial {
+	return &csr.Denial{
+		Code: codes.Unavailable, Reason: csr.ReasonNamesUnavailable, RetryAfter: time.Second,
+		Detail: "no DNS name or common name is issued while the reserved ones are not known: " + err.Error(),
+	}
+}
+
+// refuses applies all rules to a normalized name.
+func (g *Guard) refuses(name string) *csr.Denial {
+	owner := cmp.Or(g.own.owner(name), builtIn(name))
+	for _, c := range g.clusters {
+		owner = cmp.Or(owner, c.owner(name))
+	}
+	deny := func(reason, why string) *csr.Denial {
+		return &csr.Denial{Code: codes.PermissionDenied, Reason: reason, Detail: fmt.Sprintf("%q %s", name, why)}
+	}
+	switch {
+	case owner != "" && strings.HasPrefix(name, "*."):
+		return deny(csr.ReasonNameReserved, "covers a name that is reserved for "+owner)
+	case owner != "":
+		return deny(csr.ReasonNameReserved, "is reserved for "+owner)
+	case g.blind != "" && isServiceName(name):
+		return deny(csr.ReasonNameReserved, "may name a webhook in cluster "+g.blind+", which the server cannot read")
+	case g.settings.denies(name):
+		return deny(csr.ReasonNameReserved, "is reserved by dnsNames.deny in the server's config")
+	case !g.settings.allows(name):
+		return deny(csr.ReasonNameNotAllowed, "matches no pattern of dnsNames.allow in the server's config")
+	}
+	return nil
+}

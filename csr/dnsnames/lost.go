@@ -1,0 +1,63 @@
+package dnsnames
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"time"
+
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/infile"
+)
+
+// This file keeps a lost cluster from stopping the names of other clusters' pods, also after a restart.
+
+const maxStored = 16 << 20
+
+// storedNames is the file with a cluster's reserved names. The cluster's lock guards names.
+type storedNames struct {
+	file   string // empty if the server has one cluster
+	logger *slog.Logger
+	opened time.Time
+	names  reserved // nil until they are loaded or all kinds are listed
+}
+
+func (c *cluster) restore(file string, logger *slog.Logger) {
+	c.stored = storedNames{file: file, logger: logger, opened: time.Now()}
+	var names reserved
+	data, err := infile.Read(file, maxStored)
+	if err == nil {
+		err = json.Unmarshal(data, &names)
+	}
+	if err == nil {
+		c.stored.names = names
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		logger.Warn("cannot load a cluster's reserved DNS names; no names are issued until it is read",
+			"file", file, "reason", err.Error())
+	}
+}
+
+// store replaces the stored names once all kinds are listed. The caller holds mu.
+func (c *cluster) store() {
+	s := &c.stored
+	if s.file == "" || len(c.called) < len(calledKinds) || (s.names != nil && maps.Equal(s.names, c.reserved)) {
+		return
+	}
+	s.names = c.reserved
+	data, _ := json.Marshal(s.names) // strings always encode
+	if err := durable.Replace(s.file, data, 0o600); err != nil {
+		s.logger.Warn("cannot store a cluster's reserved DNS names", "file", s.file, "reason", err.Error())
+	}
+}
+
+// lostButKnown reports whether the API server cannot be reached, and its reserved names were known before.
+func (c *cluster) lostButKnown(now time.Time) bool {
+	lag, listed := c.Pods.Lag(now)
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	lost := lag > 0 || !listed
+	return c.stored.names != nil && lost && now.Sub(c.stored.opened) >= clusters.StartupWait
+}

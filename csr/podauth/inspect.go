@@ -1,0 +1,167 @@
+package podauth
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"path"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/kube/volumes"
+	"github.com/chancery-project/chancery/policy/enforcement"
+)
+
+// PodRef identifies a pod in the watch.
+type PodRef struct {
+	Namespace, Name, Node string
+	Hash                  [16]byte // see csr.PodHash
+	TemplateHash          string   // the label of a Deployment's pod, if labels are watched
+	Static                bool     // it has no service account
+}
+
+func (p *pod) ref() PodRef {
+	return PodRef{p.Namespace, p.Name, p.Node, p.Hash, p.Labels["pod-template-hash"], p.Account == ""}
+}
+
+// Pods returns the pods in the watch, even if it is broken.
+func (c *Cluster) Pods() []PodRef {
+	if c.pods == nil {
+		return nil
+	}
+	c.pods.mu.RLock()
+	pods := slices.AppendSeq(make([]*pod, 0, c.pods.byHash.Len()), c.pods.byHash.All())
+	c.pods.mu.RUnlock()
+	refs := make([]PodRef, len(pods))
+	for i, p := range pods {
+		refs[i] = p.ref()
+	}
+	return refs
+}
+
+// PodByHash looks up a pod in the watch, even if it is broken. It does not block.
+func (c *Cluster) PodByHash(hash []byte) (_ PodRef, found bool) {
+	if c.pods == nil || len(hash) != len(podHash{}) {
+		return PodRef{}, false
+	}
+	c.pods.mu.RLock()
+	defer c.pods.mu.RUnlock()
+	if p := c.pods.byHash.Get(podHash(hash)); p != nil {
+		return p.ref(), true
+	}
+	return PodRef{}, false
+}
+
+// PodState is what the watch and the API server say about a pod.
+type PodState struct {
+	Watched     bool   // if not, the rest is zero
+	WatchError  string // why the watch cannot be relied on
+	LookupError string // why the API server could not be asked; the pod is then described from the watch
+
+	Found, InWatch, Live             bool
+	UID, Node, ServiceAccount, Phase string
+	AccountDeleted                   bool
+	AccountError                     string // why the ServiceAccount could not be checked
+
+	NodeAgents    []string // as configured, but ztunnel's only if it may serve the pod
+	NodeAgentPods []string // NAMESPACE/NAME of their pods on this pod's node
+	// Addresses are those of the pod and of NodeAgentPods, to recognize their unauthenticated requests.
+	Addresses []string
+
+	VolumeMistakes []string // in its use of the CSI driver's volumes
+}
+
+// InspectPod describes a pod. It asks the API server too, because the watch does not have terminated pods.
+func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodState {
+	w := c.pods
+	now := time.Now()
+	if w == nil {
+		return PodState{}
+	}
+	s := PodState{Watched: true, WatchError: w.missing(now), NodeAgents: slices.Sorted(maps.Keys(c.agents))}
+	if lag, _ := w.watch.Lag(now); s.WatchError == "" && lag > maxNodeLag {
+		s.WatchError = "the watch has been broken for " + lag.Round(time.Second).String()
+	}
+	watched := (*pod)(w.shared.Get(namespace, name))
+	var p *pod
+	if o, err := c.lookUp(ctx, podName{namespace, name}); err != nil {
+		p = watched
+		s.LookupError = err.Error()
+	} else if o != nil {
+		p = c.pods.podOf(o)
+		s.Phase = string(o.Status.Phase)
+		s.Addresses = addressesOf(o)
+		s.VolumeMistakes = volumes.Check(&o.Spec)
+		if enforcement.OfPod(nil, o.Annotations) != enforcement.Ztunnel {
+			s.NodeAgents = slices.DeleteFunc(s.NodeAgents, func(account string) bool {
+				return path.Base(account) == enforcement.ZtunnelAccount
+			})
+		}
+	}
+	if p == nil {
+		return s
+	}
+	s.Found = true
+	s.InWatch = watched != nil && watched.UID == p.UID
+	s.Live = p.alive(now)
+	s.UID = p.UID
+	s.Node = p.Node
+	s.ServiceAccount = p.Account
+	if c.accounts != nil && p.Account != "" {
+		if d, ok := errors.AsType[*csr.Denial](c.accounts.check(ctx, namespace, p.Account, "")); ok {
+			s.AccountDeleted = d.Reason == csr.ReasonAccountGone
+			if !s.AccountDeleted {
+				s.AccountError = d.Detail
+			}
+		}
+	}
+	for i, agent := range c.agentsOn(p.Node, s.NodeAgents) {
+		s.NodeAgentPods = append(s.NodeAgentPods, agent.namespace+"/"+agent.name)
+		if s.LookupError == "" && i < maxAgentLookups {
+			if o, _ := c.lookUp(ctx, agent); o != nil { // without its addresses, fewer refusals are shown
+				s.Addresses = append(s.Addresses, addressesOf(o)...)
+			}
+		}
+	}
+	slices.Sort(s.NodeAgentPods)
+	return s
+}
+
+// maxAgentLookups allows for an agent and a ztunnel, each during a rollout.
+const maxAgentLookups = 4
+
+// lookUp gets a pod from the API server. It is nil if there is none.
+func (c *Cluster) lookUp(ctx context.Context, n podName) (*corev1.Pod, error) {
+	ctx, cancel := context.WithTimeout(ctx, podTimeout)
+	defer cancel()
+	o, err := c.client.getPod(ctx, n.namespace, n.name)
+	if apierrors.IsNotFound(err) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	return o, nil
+}
+
+func addressesOf(o *corev1.Pod) []string {
+	return collect.Map(o.Status.PodIPs, func(ip corev1.PodIP) string { return ip.IP })
+}
+
+// agentsOn returns the node agents of a node that run as one of the service accounts, which are NAMESPACE/NAME.
+func (c *Cluster) agentsOn(node string, accounts []string) (all []podName) {
+	c.pods.mu.RLock()
+	defer c.pods.mu.RUnlock()
+	if n := c.pods.byNode[node]; n != nil {
+		for _, p := range n.agents {
+			if slices.Contains(accounts, p.Namespace+"/"+p.Account) {
+				all = append(all, podName{p.Namespace, p.Name})
+			}
+		}
+	}
+	return all
+}

@@ -1,0 +1,212 @@
+package podauth
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/names"
+	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// This file finds the roots of Linkerd proxies. They come from an environment variable, which is immutable in a pod's
+// spec, so the API server is the only evidence that is needed, on any replica and after any crash. The annotation
+// linkerd.io/trust-root-sha256 can be edited, and a new key shows only that a container restarted, possibly with the
+// same roots.
+
+const (
+	anchorsVariable = "LINKERD2_PROXY_IDENTITY_TRUST_ANCHORS"
+	// startMargin is how long after a change of the ConfigMap a container must have started to have read it. It allows
+	// for the kubelet's cache and clock.
+	startMargin = 10 * time.Second
+	// maxLag is how long the pod watch may have been closed for a rotation to rely on it.
+	maxLag = 5 * time.Second
+	// maxRootSets bounds the cache of parsed roots. A mesh has one or two sets.
+	maxRootSets = 64
+)
+
+// linkerdRoots parses the roots in pods, and follows Linkerd's ConfigMap.
+type linkerdRoots struct {
+	namespace string
+	watch     *kube.Watch
+
+	mu      sync.Mutex // guards the rest
+	parsed  map[[sha256.Size]byte][]string
+	roots   []string  // of the ConfigMap; nil if it has none
+	changed time.Time // the latest time at which it can have got them
+}
+
+// WatchLinkerd makes the cluster track the roots of Linkerd proxies, given the namespace of their control plane. Call
+// it before Run. It returns false if pods are not watched.
+func (c *Cluster) WatchLinkerd(namespace string) bool {
+	if c.pods == nil {
+		return false
+	}
+	l := &linkerdRoots{namespace: namespace, parsed: map[[sha256.Size]byte][]string{}}
+	l.watch = &kube.Watch{
+		Client: c.client.core, Scheme: c.client.scheme, Resource: "configmaps", Namespace: namespace, Logger: c.log,
+		Fields: "metadata.name=" + names.LinkerdConfigMap,
+		Object: &corev1.ConfigMap{}, List: func() runtime.Object { return &corev1.ConfigMapList{} },
+		Put: l.put, Drop: func(runtime.Object) { l.put(&corev1.ConfigMap{}) },
+		Replace: func(all []runtime.Object) { l.put(append(all, &corev1.ConfigMap{})[0]) },
+		Hint: func(err error) error {
+			if apierrors.IsForbidden(err) {
+				return fmt.Errorf("%w; the service account needs permission to list and watch the ConfigMap %s/%s",
+					err, namespace, names.LinkerdConfigMap)
+			}
+			return err
+		},
+	}
+	c.pods.shared.Need(podwatch.Needs{Proxies: l.proxiesOf})
+	c.pods.linkerd = l
+	c.watches = append(c.watches, l.watch)
+	return true
+}
+
+func (l *linkerdRoots) put(o runtime.Object) {
+	m := o.(*corev1.ConfigMap)
+	roots := l.parse(m.Data[names.LinkerdKey])
+	var written time.Time // changing a key makes the writer its manager, with a new time
+	for _, e := range m.ManagedFields {
+		if e.Time != nil && e.Time.After(written) && e.FieldsV1 != nil &&
+			bytes.Contains(e.FieldsV1.GetRawBytes(), []byte(`"f:`+names.LinkerdKey+`"`)) {
+			written = e.Time.Time
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !written.IsZero() {
+		l.changed = written
+	} else if !slices.Equal(roots, l.roots) {
+		l.changed = time.Now()
+	}
+	l.roots = roots
+}
+
+// parse returns the key IDs of the certificates in PEM text. Like the proxy, it skips those that do not parse.
+func (l *linkerdRoots) parse(text string) []string {
+	rest := []byte(text)
+	sum := sha256.Sum256(rest)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	ids, cached := l.parsed[sum]
+	if cached {
+		return ids
+	}
+	for block, rest := pem.Decode(rest); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && block.Type == "CERTIFICATE" {
+			ids = append(ids, pki.ID(c))
+		}
+	}
+	if len(l.parsed) >= maxRootSets {
+		clear(l.parsed)
+	}
+	l.parsed[sum] = ids
+	return ids
+}
+
+// proxiesOf returns a pod's proxies, including native sidecars, except those whose roots come from elsewhere.
+func (l *linkerdRoots) proxiesOf(p *corev1.Pod) (all []podwatch.Proxy) {
+	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+		var v corev1.EnvVar
+		for _, e := range c.Env {
+			if e.Name == anchorsVariable { // the last one counts
+				v = e
+			}
+		}
+		switch {
+		case v.Value != "":
+			if roots := l.parse(v.Value); roots != nil {
+				all = append(all, podwatch.Proxy{Roots: roots})
+			}
+		case v.ValueFrom != nil && p.Namespace == l.namespace:
+			ref := v.ValueFrom.ConfigMapKeyRef
+			if ref != nil && ref.Name == names.LinkerdConfigMap && ref.Key == names.LinkerdKey {
+				all = append(all, podwatch.Proxy{Started: startOf(p, c.Name)})
+			}
+		}
+	}
+	return all
+}
+
+func startOf(p *corev1.Pod, container string) time.Time {
+	for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
+		if s.Name == container && s.State.Running != nil {
+			return s.State.Running.StartedAt.Time
+		}
+	}
+	return time.Time{}
+}
+
+func (l *linkerdRoots) configMap() (roots []string, changed time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.roots, l.changed
+}
+
+// LinkerdHolders returns Linkerd's ConfigMap and the live pods with proxies, including pods that have yet to start. It
+// returns an error if some may be missing.
+func (c *Cluster) LinkerdHolders() ([]phases.Holder, error) {
+	w := c.pods
+	now := time.Now()
+	if w == nil || w.linkerd == nil {
+		return nil, errors.New("the pods of Linkerd proxies are not watched")
+	}
+	if lag, listed := w.watch.Lag(now); !listed || lag > maxLag {
+		return nil, fmt.Errorf("the pod watch of cluster %s is not up to date", c.name)
+	}
+	if err := w.linkerd.watch.Err(); err != nil {
+		return nil, err
+	}
+	roots, changed := w.linkerd.configMap()
+	all := []phases.Holder{
+		{Namespace: w.linkerd.namespace, Name: names.LinkerdConfigMap, ConfigMap: true, Roots: roots},
+	}
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	for p := range w.byHash.All() {
+		if !p.alive(now) {
+			continue
+		}
+		for _, x := range p.proxies() {
+			h := phases.Holder{Namespace: p.Namespace, Name: p.Name, Roots: x.Roots}
+			if x.Roots == nil {
+				if x.Started.IsZero() { // it reads the ConfigMap when it starts, which may be just now
+					x.Started = now
+				}
+				h.Roots = roots
+				h.Started = x.Started
+				h.Stale = x.Started.Before(changed.Add(startMargin))
+			}
+			all = append(all, h)
+		}
+	}
+	return all, nil
+}
+
+// ShowsRoots implements csr.LinkerdCluster.
+func (c *Cluster) ShowsRoots(hash []byte) bool {
+	w := c.pods
+	if w == nil || w.linkerd == nil || len(hash) != len(podHash{}) {
+		return false
+	}
+	roots, _ := w.linkerd.configMap()
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	p := w.byHash.Get(podHash(hash))
+	return p != nil && p.alive(time.Now()) &&
+		slices.ContainsFunc(p.proxies(), func(x podwatch.Proxy) bool { return x.Roots != nil || roots != nil })
+}

@@ -1,0 +1,75 @@
+package podauth
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/satoken/tokentest"
+)
+
+func TestANodeAgentAsksOnlyForALivePodOfItsNode(t *testing.T) {
+	ordinary := agent(func(c *csr.Caller) { c.Namespace = "foo" })
+	watched(t, func(w watching) {
+		w.s.put(podAs("web-1", "uid-1", "node-2", "web"))
+		synctest.Wait()
+		for _, c := range []struct {
+			caller               csr.Caller
+			account, uid, reason string
+		}{
+			{agent(), "web", "uid-0", ""},
+			{ordinary, "web", "uid-0", csr.ReasonNotNodeAgent},
+			{agent(), "db", "uid-0", csr.ReasonNotOnNode},
+			{agent(), "web", "uid-1", csr.ReasonNotOnNode},
+			{agent(), "web", "uid-9", csr.ReasonNotOnNode},
+		} {
+			err := w.c.PodOnNode(w.Context(), c.caller, "foo", c.account, c.uid)
+			tokentest.WantDenial(w, err, codes.PermissionDenied, c.reason)
+		}
+		_, _, _, err := w.c.PodRegistration(ordinary, "uid-0", "/web")
+		tokentest.WantDenial(w, err, codes.PermissionDenied, csr.ReasonNotNodeAgent)
+	})
+}
+
+func TestATruncatedListShowsNoPodToBeGone(t *testing.T) {
+	watched(t, func(w watching) {
+		w.s.with(func() { w.s.truncated = true })
+		err := w.c.Alive(w.Context(), "foo", "web", "node-1", csr.PodHash("Kubernetes", "uid-9"))
+		tokentest.WantDenial(w, err, codes.Unavailable, csr.ReasonPodUnknown)
+		tokentest.WantDenial(w, w.c.OnNode(w.Context(), agent(), "foo", "db"), codes.Unavailable, csr.ReasonPodUnknown)
+	}, func(s *apiServer, _ *Config) {
+		p := podAs("ztunnel-1", "uid-z", "node-1", "ztunnel")
+		p.Namespace = "istio-system"
+		s.put(p)
+	})
+}
+
+// The API server of these tests has no ServiceAccounts.
+func TestADeletedServiceAccountAuthenticatesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newAPIServer(t)
+		s.put(testPod())
+		w := watching{t, s, newCluster(t, Config{Client: s.client(t), CheckAccounts: true})}
+		w.gone(csr.ReasonAccountGone)
+		tokentest.WantDenial(w, w.c.AccountAlive(w.Context(), "foo", "vm", ""), codes.Unauthenticated, csr.ReasonTokenNoPod)
+
+		// Without permission to look, the server cannot tell, for a pod's token as for a VM.
+		s.with(func() { s.noAccounts = true })
+		w.auth(codes.Unavailable, csr.ReasonPodUnknown)
+		w.c = newCluster(t, Config{Client: s.client(t), CheckAccounts: true, AllowUnboundTokens: true})
+		tokentest.WantDenial(w, w.c.AccountAlive(w.Context(), "foo", "vm", ""), codes.Unavailable, csr.ReasonPodUnknown)
+	})
+}
+
+func TestLinkerdsProxiesAreUnknownWithoutACurrentWatch(t *testing.T) {
+	c := newCluster(t, Config{Client: newAPIServer(t).client(t)})
+	for _, want := range []string{"are not watched", "is not up to date"} {
+		if _, err := c.LinkerdHolders(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		c.WatchLinkerd("linkerd")
+	}
+}

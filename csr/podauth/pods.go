@@ -1,0 +1,204 @@
+package podauth
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/podwatch"
+)
+
+const (
+	// maxBroken is how long the watch may be broken and still count as synced. After that the replica is cut off.
+	maxBroken = 60 * time.Second
+	// deletionLeeway is how long after its deletion time a pod still counts; the API server's own leeway for tokens.
+	deletionLeeway = 60 * time.Second
+	// maxGone bounds the memory of deleted pods.
+	maxGone = 4096
+)
+
+type podName struct{ namespace, name string }
+
+type podHash [16]byte
+
+// nodeAccount is a service account on a node, for which a node agent requests an SVID.
+type nodeAccount struct{ node, namespace, account string }
+
+// pod is the record that all users of the watch share.
+type pod podwatch.Pod
+
+func (p *pod) nodeAccount() nodeAccount { return nodeAccount{p.Node, p.Namespace, p.Account} }
+
+func (p *pod) proxies() []podwatch.Proxy { return (*podwatch.Pod)(p).Proxies() }
+
+func (p *pod) alive(now time.Time) bool {
+	at, deleted := (*podwatch.Pod)(p).Deletion()
+	return p.Running && (!deleted || !now.After(at.Add(deletionLeeway)))
+}
+
+func (w *podWatch) podOf(o *corev1.Pod) *pod { return (*pod)(w.shared.Record(o)) }
+
+func (w *podWatch) hashOf(uid string) (h podHash) {
+	copy(h[:], csr.PodHash(w.cluster, uid))
+	return h
+}
+
+// podWatch indexes the pods of a cluster for issuance.
+type podWatch struct {
+	cluster   string
+	maxOutage time.Duration // see Config.MaxOutage
+	logger    *slog.Logger
+	linkerd   *linkerdRoots // see Cluster.WatchLinkerd
+	shared    *podwatch.Watch
+	watch     interface { // shared, except in tests
+		Run(context.Context)
+		Lag(now time.Time) (lag time.Duration, listed bool)
+	}
+	nodeAgents map[string]bool // by NAMESPACE/ACCOUNT
+	nodeWatch  *kube.Watch
+
+	mu     sync.RWMutex // guards the rest
+	byHash *collect.Keyed[podHash, pod]
+	byNode map[string]*nodeIndex // without pods that have no node yet
+	gone   map[podHash]struct{}  // pods that were seen and are no more; UIDs do not come back
+	ring   []podHash             // the same in order of their end, as a ring
+	next   int                   // where the ring goes on
+
+	nodes   map[string]bool // the Nodes that exist, and whether each is shut down
+	awaited map[string]bool // nodes that have had a caller, and whose Node was never seen
+}
+
+func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
+	w := &podWatch{
+		cluster: cluster, logger: log, maxOutage: DefaultMaxOutage, byNode: map[string]*nodeIndex{},
+		byHash: collect.NewKeyed(func(p *pod) podHash { return p.Hash }), gone: map[podHash]struct{}{},
+		nodes: map[string]bool{}, awaited: map[string]bool{},
+	}
+	w.shared = podwatch.New(podwatch.Config{
+		Client: client.pods, Logger: log, Changed: w.apply, Hash: func(uid string) [16]byte { return w.hashOf(uid) },
+	})
+	w.watch = w.shared
+	w.nodeWatch = w.newNodeWatch()
+	return w
+}
+
+// PodWatch returns the watch of the cluster's pods, for the server's other parts to follow. It is nil if pods are not
+// watched.
+func (c *Cluster) PodWatch() *podwatch.Watch {
+	if c.pods == nil {
+		return nil
+	}
+	return c.pods.shared
+}
+
+// missing returns why the watch is not synced, or "".
+func (w *podWatch) missing(now time.Time) string {
+	switch lag, listed := w.watch.Lag(now); {
+	case !listed:
+		return "not listed yet"
+	case lag >= w.maxOutage:
+		return "the watch has been broken for longer than maxOutage (" + w.maxOutage.String() + ")"
+	case lag >= maxBroken:
+		return "the watch is broken; known pods are served until " + text.Time(now.Add(w.maxOutage-lag))
+	}
+	return ""
+}
+
+func (w *podWatch) size() int {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	return w.byHash.Len()
+}
+
+// named returns the pod of a name and UID, or that it is gone. Neither: it was not seen, or the index is too old.
+func (w *podWatch) named(n podName, uid string, now time.Time) (p *pod, gone bool) {
+	if p := w.shared.Get(n.namespace, n.name); p != nil && p.UID == uid {
+		return w.ifUsable((*pod)(p), now), false
+	}
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	_, gone = w.gone[w.hashOf(uid)]
+	return nil, gone
+}
+
+// hashed is named for the hash of a UID.
+func (w *podWatch) hashed(h podHash, now time.Time) (p *pod, gone bool) {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	if p := w.byHash.Get(h); p != nil {
+		return w.ifUsable(p, now), false
+	}
+	_, gone = w.gone[h]
+	return nil, gone
+}
+
+// has reports whether the index has a pod, however old the index is.
+func (w *podWatch) has(uid string) bool {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	return w.byHash.Get(w.hashOf(uid)) != nil
+}
+
+// ifUsable returns p, or nil if the index is too old.
+func (w *podWatch) ifUsable(p *pod, now time.Time) *pod {
+	if !w.usable(now) {
+		return nil
+	}
+	return p
+}
+
+// runs reports whether a live pod has that node and account, as far as the watch knows.
+func (w *podWatch) runs(at nodeAccount, now time.Time) bool {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	return w.usable(now) && w.livesAt(at, now)
+}
+
+// livesAt is runs for an index of any age. mu is held.
+func (w *podWatch) livesAt(at nodeAccount, now time.Time) bool {
+	n := w.byNode[at.node]
+	return n != nil && slices.ContainsFunc(n.pods, func(p *pod) bool { return p.nodeAccount() == at && p.alive(now) })
+}
+
+// apply takes the changes of one event or list.
+func (w *podWatch) apply(changes []podwatch.Change) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, c := range changes {
+		old := (*pod)(c.Old)
+		p := (*pod)(c.New)
+		if old != nil && (p == nil || p.UID != old.UID) {
+			if known := w.byHash.Get(old.Hash); known != nil {
+				w.removeFromNode(known)
+				w.byHash.Delete(old.Hash)
+			}
+			w.bury(old.Hash)
+		}
+		if p != nil {
+			w.putOnNode(w.byHash.Put(p), p)
+		}
+	}
+}
+
+// bury remembers that a pod is gone, in place of the one that is so longest. mu is held for writing.
+func (w *podWatch) bury(h podHash) {
+	if _, ok := w.gone[h]; ok {
+		return
+	}
+	if len(w.ring) < maxGone {
+		w.ring = append(w.ring, h)
+	} else {
+		delete(w.gone, w.ring[w.next])
+		w.ring[w.next] = h
+		w.next = (w.next + 1) % maxGone
+	}
+	w.gone[h] = struct{}{}
+}

@@ -1,0 +1,121 @@
+package podauth
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	authn "k8s.io/api/authentication/v1"
+
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/satoken"
+)
+
+// Keys of what a TokenReview says beside the user name.
+const (
+	extraPodName    = "authentication.kubernetes.io/pod-name"
+	extraPodUID     = "authentication.kubernetes.io/pod-uid"
+	extraNode       = "authentication.kubernetes.io/node-name"
+	extraCredential = "authentication.kubernetes.io/credential-id"
+)
+
+// reviewPause is how long no TokenReview is sent after one timed out during an outage, so that callers do not all wait.
+const reviewPause = 30 * time.Second
+
+var errReviewHung = errors.New("the API server is unreachable, and a recent request timed out")
+
+// reviewer returns the jwt.Config.Ask function for some audiences.
+func (c *Cluster) reviewer(audiences []string) func(context.Context, string) (satoken.Answer, error) {
+	return func(ctx context.Context, token string) (satoken.Answer, error) {
+		return c.review(ctx, token, audiences)
+	}
+}
+
+// review asks the API server about a token. If there is no answer during an outage, the last one for the token stands.
+func (c *Cluster) review(ctx context.Context, token string, audiences []string) (satoken.Answer, error) {
+	start := time.Now()
+	scope := strings.Join(audiences, " ")
+	_, outage := c.pods.outage(start)
+	a := satoken.Answer{}
+	err := errReviewHung
+	if !outage || start.Sub(time.Unix(0, c.reviewHung.Load())) > reviewPause {
+		a, err = c.requestReview(ctx, token, audiences)
+	}
+	switch {
+	case err == nil:
+		if a.Caller.PodUID != "" {
+			c.pastReviews.put(scope, token, a, c.pods.has)
+		}
+		return a, nil
+	case isDenial(err):
+		c.pastReviews.forget(scope, token)
+		return satoken.Answer{}, err
+	case outage:
+		if time.Since(start) >= podTimeout {
+			c.reviewHung.Store(time.Now().UnixNano())
+		}
+		if a, ok := c.pastReviews.get(scope, token); ok {
+			return a, nil
+		}
+	}
+	return satoken.Answer{}, deny(codes.Unavailable, csr.ReasonNotReady, "requesting a TokenReview: %v", err)
+}
+
+// requestReview sends a TokenReview. Calls with the same token share one answer, except with Always.
+func (c *Cluster) requestReview(ctx context.Context, token string, audiences []string) (satoken.Answer, error) {
+	ask := func(ctx context.Context) (satoken.Answer, error) { return c.askReview(ctx, token, audiences) }
+	if c.mode == Always {
+		return c.reviews.run(ctx, ask)
+	}
+	return c.reviews.shared(ctx, strings.Join(audiences, " ")+" "+token, ask)
+}
+
+func (c *Cluster) askReview(ctx context.Context, token string, audiences []string) (satoken.Answer, error) {
+	start := time.Now()
+	status, err := c.client.reviewToken(ctx, authn.TokenReviewSpec{Token: token, Audiences: audiences})
+	c.metrics.reviewed(time.Since(start), err == nil)
+	if err != nil {
+		return satoken.Answer{}, err
+	}
+	caller, err := readReview(status, audiences)
+	return satoken.Answer{Caller: caller, Audiences: status.Audiences}, err
+}
+
+// readReview reads an answer. An API server that does not know audiences would leave status.audiences empty and have
+// checked nothing; that is a refusal.
+func readReview(s *authn.TokenReviewStatus, audiences []string) (csr.Caller, error) {
+	refuse := func(format string, args ...any) (csr.Caller, error) {
+		return csr.Caller{}, deny(codes.Unauthenticated, csr.ReasonTokenReview, "TokenReview: "+format, args...)
+	}
+	if !s.Authenticated {
+		return refuse("not authenticated: %.300s", s.Error)
+	}
+	if !slices.ContainsFunc(s.Audiences, func(a string) bool { return slices.Contains(audiences, a) }) {
+		return csr.Caller{}, deny(codes.Unauthenticated, csr.ReasonTokenAudience,
+			"TokenReview: the token's audience is %.200q; expected one of %q", s.Audiences, audiences)
+	}
+	ns, sa, err := satoken.ParseUser(s.User.Username)
+	if err != nil {
+		return refuse("user: %v", err)
+	}
+	extra := func(key string) string {
+		if v := s.User.Extra[key]; len(v) == 1 {
+			return v[0]
+		}
+		return ""
+	}
+	caller := csr.Caller{
+		Namespace: ns, ServiceAccount: sa, ServiceAccountUID: s.User.UID,
+		PodName: extra(extraPodName), PodUID: extra(extraPodUID),
+		Node: extra(extraNode), CredentialID: extra(extraCredential),
+	}
+	if caller.PodName != "" || caller.PodUID != "" {
+		if err := satoken.CheckPod(caller.PodName, caller.PodUID); err != nil {
+			return refuse("pod: %v", err)
+		}
+	}
+	return caller, nil
+}

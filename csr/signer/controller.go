@@ -1,0 +1,149 @@
+// Package kube is the controller for Kubernetes certificate requests. It watches the PodCertificateRequests and
+// CertificateSigningRequests of the configured signer names, passes them to csr/signers, and writes each result in one
+// status update.
+//
+// A request that may succeed later is left untouched and retried indefinitely with backoff, because a Failed condition
+// makes the kubelet give up on the pod. If a status update fails, it is repeated with the same certificate. Only after
+// a server exits in between is a second one signed; the first is logged, was never delivered, and counts until it
+// expires.
+//
+// Only the leader signs. Nodes are queued fairly, and only a few requests are processed at a time.
+package signer
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+	certificatesv1 "k8s.io/api/certificates/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/kube"
+)
+
+// callTimeout bounds each status update.
+const callTimeout = 10 * time.Second
+
+// ControllerConfig configures a Controller.
+type ControllerConfig struct {
+	// Kubeconfig is the path of a kubeconfig. If it is empty, the pod's service account is used.
+	Kubeconfig string
+	// PodSigner and NamedSigner are the signer names for PodCertificateRequests and CertificateSigningRequests. An
+	// empty name disables that kind.
+	PodSigner, NamedSigner string
+	// Drives reports whether this replica is the leader. It is polled every second.
+	Drives  func() bool
+	Logger  *slog.Logger
+	Metrics prometheus.Registerer
+}
+
+// Controller signs the certificate requests of one cluster.
+type Controller struct {
+	config  ControllerConfig
+	client  rest.Interface
+	http    *http.Client
+	queues  []*signerQueue
+	metrics *metrics
+}
+
+// NewController returns a controller. It does not contact the API server.
+func NewController(c ControllerConfig, signer *Signer) (*Controller, error) {
+	cfg, transport, err := kube.Client(c.Kubeconfig)
+	if err != nil {
+		return nil, err
+	}
+	scheme := runtime.NewScheme()
+	scheme.AddKnownTypes(certificatesv1.SchemeGroupVersion, &certificatesv1.PodCertificateRequest{},
+		&certificatesv1.PodCertificateRequestList{},
+		&certificatesv1.CertificateSigningRequest{}, &certificatesv1.CertificateSigningRequestList{})
+	metav1.AddToGroupVersion(scheme, certificatesv1.SchemeGroupVersion)
+	client, err := kube.Group(cfg, transport, scheme, certificatesv1.SchemeGroupVersion)
+	if err != nil {
+		return nil, fmt.Errorf("creating a client from kubeconfig %q: %w", c.Kubeconfig, err)
+	}
+	ctl := &Controller{config: c, client: client, http: transport, metrics: newMetrics(c.Metrics)}
+	if c.PodSigner != "" {
+		ctl.queues = append(ctl.queues, ctl.newQueue(scheme, podRequests{signer}, c.PodSigner))
+	}
+	if c.NamedSigner != "" {
+		ctl.queues = append(ctl.queues, ctl.newQueue(scheme, signingRequests{signer}, c.NamedSigner))
+	}
+	return ctl, nil
+}
+
+// Run signs while this replica is the leader, until ctx is canceled.
+func (c *Controller) Run(ctx context.Context) error {
+	defer c.http.CloseIdleConnections()
+	for {
+		if !waitUntil(ctx, c.config.Drives) {
+			return nil
+		}
+		c.config.Logger.Info("this replica is signing Kubernetes certificate requests")
+		c.runAsLeader(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		c.config.Logger.Info("this replica stopped signing Kubernetes certificate requests: it is no longer the leader")
+	}
+}
+
+// waitUntil polls a condition every second. It returns false if ctx is canceled.
+func waitUntil(ctx context.Context, condition func() bool) bool {
+	ticker := time.Tick(time.Second)
+	for !condition() {
+		if !clock.Await(ctx, ticker) {
+			return false
+		}
+	}
+	return ctx.Err() == nil
+}
+
+func (c *Controller) runAsLeader(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var g errgroup.Group
+	for _, l := range c.queues {
+		g.Go(func() error { l.run(ctx); return nil })
+	}
+	waitUntil(ctx, func() bool { return !c.config.Drives() })
+	cancel()
+	_ = g.Wait() // the goroutines return no errors
+}
+
+// Failures returns the errors that block signing, by signer name. It is nil if this replica is not the leader.
+func (c *Controller) Failures() map[string]error {
+	if !c.config.Drives() {
+		return nil
+	}
+	out := map[string]error{}
+	for _, l := range c.queues {
+		if err := l.err(); err != nil {
+			out[l.signer] = err
+		}
+	}
+	return out
+}
+
+// hint adds the missing permissions to an error.
+func hint(err error, resource, signer string) error {
+	switch {
+	case apierrors.IsForbidden(err),
+		apierrors.IsInvalid(err) && strings.Contains(err.Error(), `not permitted to "sign"`):
+		return fmt.Errorf(
+			"%w; the server's service account needs permission to list and watch %s, to update %s/status, and the "+
+				"verb sign on signers %s, all in certificates.k8s.io, as in deploy/kubernetes/signing/rbac.yaml",
+			err, resource, resource, signer)
+	case apierrors.IsNotFound(err):
+		return fmt.Errorf("%w; the API server must serve certificates.k8s.io/v1 %s (Kubernetes 1.37)", err, resource)
+	}
+	return err
+}

@@ -1,0 +1,93 @@
+package signer
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Env holds the parts of a server that a Service needs.
+type Env struct {
+	Domain      trust.Domain
+	Authority   *authority.Manager
+	Profile     *ca.Profile
+	Clusters    map[string]csr.ClusterConfig
+	Log         *audit.Log
+	Sampler     *ca.Sampler
+	Agents      *hub.Hub
+	Revocations func() *revocation.Set
+	Logger      *slog.Logger
+	Metrics     prometheus.Registerer
+
+	DerivesNames func() bool // see signers.SignerConfig
+}
+
+// Service signs Kubernetes certificate requests. A nil Service does nothing.
+type Service struct{ controller *Controller }
+
+// Open creates the signer without contacting the API server. A nil Settings returns nil.
+func (p *Settings) Open(e Env) (*Service, error) {
+	if p == nil {
+		return nil, nil
+	}
+	signer := NewSigner(SignerConfig{
+		Domain: e.Domain, IssuerFor: e.Authority.IssuerFor, IssuerOf: e.issuerOf, Profile: e.Profile,
+		Cluster: p.cluster.Name, Alive: e.Clusters[p.cluster.Name].Cluster.Alive, PodLife: p.life,
+		Requesters: p.requesters, Root: p.root, Log: e.Log, Sampler: e.Sampler, Ledger: e.Agents.Ledger(),
+		Issued: e.Agents.Issued, Revocations: e.Revocations, Logger: e.Logger, DerivesNames: e.DerivesNames,
+	})
+	c, err := NewController(ControllerConfig{
+		Kubeconfig: p.cluster.Kubeconfig, PodSigner: p.pods, NamedSigner: p.named, Drives: e.Authority.IsLeader,
+		Logger: e.Logger, Metrics: e.Metrics,
+	}, signer)
+	if err != nil {
+		return nil, fmt.Errorf("signing: %w", err)
+	}
+	return &Service{c}, nil
+}
+
+// issuerOf returns the issuer for an identity, which is issued exactly as requested or not at all.
+func (e Env) issuerOf(id trust.ID) (*ca.Issuer, error) {
+	p, err := e.Authority.Issuers()
+	if err != nil {
+		return nil, err
+	}
+	if err := p.Allows(id); err != nil {
+		return nil, fmt.Errorf("%w: %w", ca.ErrName, err)
+	}
+	return p.As(id)
+}
+
+// Run signs until ctx is canceled.
+func (s *Service) Run(ctx context.Context) error {
+	if s == nil {
+		return nil
+	}
+	return s.controller.Run(ctx)
+}
+
+// Problems is the health check of signing. s may be nil.
+func (s *Service) Problems() []*health.Result {
+	if s == nil {
+		return nil
+	}
+	all := s.controller.Failures()
+	var out []string
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		out = append(out, fmt.Sprintf("signer %s: %v", name, all[name]))
+	}
+	return health.Bad("signing.failing", "signer", "cannot sign Kubernetes requests", out...)
+}

@@ -1,0 +1,278 @@
+package signer
+
+import (
+	"context"
+	"crypto"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/random"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// The API's limits on the lifetime of pod certificates, and on their refresh time.
+const (
+	minPodLifetime = time.Hour
+	refreshMargin  = 10 * time.Minute // minimum distance from NotBefore and NotAfter
+)
+
+// SignerConfig configures a Signer.
+type SignerConfig struct {
+	Domain trust.Domain
+	// IssuerFor returns the issuer for an identity, and the identity in that issuer's trust domain. An error means not
+	// ready.
+	IssuerFor func(trust.ID) (*ca.Issuer, trust.ID, error)
+	// IssuerOf returns the issuer for exactly this identity. An error that wraps ca.ErrName means that its trust domain
+	// is not being issued.
+	IssuerOf func(trust.ID) (*ca.Issuer, error)
+	Profile  *ca.Profile
+	// Cluster names the cluster of the requests. Alive checks that a pod is live there, as in csr.Cluster.
+	Cluster string
+	Alive   func(ctx context.Context, namespace, account, node string, hash []byte) error
+	// PodLife is the lifetime of pod certificates, including backdating, unless the request asks for less.
+	PodLife time.Duration
+	// Requesters holds the ID paths that each user may request with a CertificateSigningRequest.
+	Requesters map[string]*ca.Profile
+	// Root appends the root to chains of CertificateSigningRequests.
+	Root        bool
+	Log         *audit.Log
+	Sampler     *ca.Sampler
+	Ledger      *evidence.Ledger
+	Issued      func(api, id string, notAfter time.Time) // called for each certificate; may be nil
+	Revocations func() *revocation.Set                   // nil if nothing is ever revoked
+	Logger      *slog.Logger
+	// DerivesNames reports whether certificates get the common name that is derived from their ID. Optional.
+	DerivesNames func() bool
+}
+
+// Signer signs Kubernetes certificate requests. Its methods are safe for concurrent use.
+type Signer struct {
+	config   SignerConfig
+	chains   csr.ChainCache
+	denials  csr.RefusalRate
+	unlogged csr.RefusalCounts
+}
+
+// NewSigner returns a signer.
+func NewSigner(c SignerConfig) *Signer {
+	return &Signer{config: c, denials: csr.NewRefusalRate(time.Second, 1000)}
+}
+
+// API labels the certificates that this package issues, as distinct from those of the APIs in csr.
+const API = "kubernetes"
+
+// Signed is an issued certificate, in the form that a request's status needs.
+type Signed struct {
+	Chain                        []byte // PEM, the leaf first
+	NotBefore, NotAfter, Refresh time.Time
+	ID                           string
+}
+
+// Refusal is the reason why a request was not signed.
+type Refusal struct {
+	Final  bool   // the request can never succeed; otherwise a retry may
+	Reason string // stable: a Reason constant of this package or of csr
+	Detail string
+}
+
+// Error returns reason and detail.
+func (r *Refusal) Error() string { return r.Reason + ": " + r.Detail }
+
+// Reasons of final refusals, as written to conditions. Kubernetes defines the first two.
+const (
+	ReasonKeyType     = "UnsupportedKeyType"
+	ReasonAnnotations = "InvalidUnverifiedUserAnnotations"
+	ReasonRequest     = "InvalidRequest"
+	ReasonRequester   = "RequesterNotAllowed"
+	ReasonNames       = "NamesNotAllowed"
+	ReasonUsages      = "UnsupportedUsages"
+)
+
+func permanent(reason, format string, args ...any) *Refusal {
+	return &Refusal{Final: true, Reason: reason, Detail: fmt.Sprintf(format, args...)}
+}
+
+func transient(reason, format string, args ...any) *Refusal {
+	return &Refusal{Reason: reason, Detail: fmt.Sprintf(format, args...)}
+}
+
+// issueRequest is a validated request for one certificate.
+type issueRequest struct {
+	id                       trust.ID
+	exact                    bool // issue exactly this ID or nothing, even during a migration
+	key                      crypto.PublicKey
+	attestation              *ca.Attestation
+	ttl                      time.Duration // used if maxLifetime is 0
+	minLifetime, maxLifetime time.Duration // bounds on NotAfter - NotBefore; 0 for none
+	root                     bool          // append the roots to the chain
+	requester                audit.Requester
+	node                     string
+}
+
+// sign issues a certificate and records it in the ledger.
+func (s *Signer) sign(ctx context.Context, o issueRequest) (*Signed, *Refusal) {
+	var id trust.ID
+	var err error
+	shared := evidence.Enter(s.config.Ledger, func() (*csr.Chains, *evidence.Calls) {
+		var issuer *ca.Issuer
+		if id = o.id; o.exact {
+			issuer, err = s.config.IssuerOf(id)
+		} else {
+			issuer, id, err = s.config.IssuerFor(id)
+		}
+		if err != nil {
+			return nil, nil
+		}
+		r := s.chains.Of(issuer, s.config.Ledger)
+		return r, r.Calls()
+	})
+	defer shared.Leave()
+	switch {
+	case errors.Is(err, ca.ErrName):
+		return nil, refusalOf(err)
+	case err != nil:
+		return nil, transient(csr.ReasonNotReady, "%v", err)
+	}
+	if s.revoked(o.id) || s.revoked(id) {
+		return nil, transient(csr.ReasonRevoked, "%s is revoked; it gets no certificate until an admin restores it", id)
+	}
+	issuer := shared.Issuer()
+	draft, err := s.draft(issuer, o, id)
+	if err != nil {
+		return nil, refusalOf(err)
+	}
+	switch until, err := s.config.Ledger.Reserve(ctx, draft.Certificate().NotAfter); {
+	case err != nil:
+		return nil, transient(csr.ReasonNotReady, "%v", err)
+	case !until.IsZero(): // its expiry could not be announced to the other replicas
+		issuer = issuer.Until(until)
+		if draft, err = s.draft(issuer, o, id); err != nil {
+			return nil, refusalOf(err)
+		}
+	}
+	leaf := draft.Certificate()
+	token, err := draft.Prepare()
+	if err != nil {
+		return nil, refusalOf(err)
+	}
+	cert, err := issuer.Issue(ctx, token)
+	if err != nil {
+		return nil, refusalOf(err)
+	}
+	s.recordIssued(o, id, cert, shared)
+	return s.result(o, id, cert, leaf, shared.Issuer()), nil
+}
+
+func (s *Signer) revoked(id trust.ID) bool {
+	return s.config.Revocations != nil && s.config.Revocations().Identity(id.String())
+}
+
+// recordIssued records a certificate. It counts until it expires, because there is no evidence of when a pod starts to
+// use the next one.
+func (s *Signer) recordIssued(o issueRequest, id trust.ID, cert *ca.Certificate, shared *csr.Chains) {
+	s.config.Sampler.Offer(cert)
+	if s.config.Issued != nil {
+		s.config.Issued(API, id.String(), cert.NotAfter)
+	}
+	name := id.String()
+	s.config.Ledger.ToClient(evidence.Client{
+		Cluster: s.config.Cluster, Identity: name, Caller: name, Place: o.node, Remote: o.requester.CredentialID,
+	}, shared.Leaf(cert))
+}
+
+// draft drafts the certificate. Lifetime bounds include backdating, which only a draft reveals, so it corrects the TTL
+// by the difference and drafts again.
+func (s *Signer) draft(i *ca.Issuer, o issueRequest, id trust.ID) (*ca.Draft, error) {
+	r := ca.Request{ID: id, PublicKey: o.key, TTL: o.ttl, Attestation: o.attestation, Requester: o.requester}
+	r.DeriveName = s.config.DerivesNames != nil && s.config.DerivesNames()
+	if o.maxLifetime == 0 {
+		return i.Draft(s.config.Profile, r)
+	}
+	r.TTL = o.maxLifetime
+	for range 4 { // the clock may tick between drafts
+		d, err := i.Draft(s.config.Profile, r)
+		if err != nil {
+			return nil, err
+		}
+		switch life := d.Certificate().NotAfter.Sub(d.Certificate().NotBefore); {
+		case life <= o.maxLifetime && life >= o.minLifetime:
+			return d, nil
+		case life < o.minLifetime && !d.Certificate().NotAfter.Before(i.NotAfter()):
+			return nil, tooShort(i, o.minLifetime)
+		default: // too long by the backdating, or too short because a new issuer limits backdating
+			r.TTL += o.maxLifetime - life
+		}
+	}
+	return nil, fmt.Errorf("%w: no lifetime between %s and %s is allowed by profile %s",
+		ca.ErrNotReady, text.Duration(o.minLifetime), text.Duration(o.maxLifetime), s.config.Profile.Name())
+}
+
+func tooShort(i *ca.Issuer, minLifetime time.Duration) error {
+	return fmt.Errorf("%w: the issuer's chain expires at %s, and pod certificates must be valid for at least %s",
+		ca.ErrNotReady, text.Time(i.NotAfter()), text.Duration(minLifetime))
+}
+
+func (s *Signer) result(
+	o issueRequest, id trust.ID, cert *ca.Certificate, leaf *x509.Certificate, i *ca.Issuer,
+) *Signed {
+	chain := trust.EncodeCertificates(&x509.Certificate{Raw: cert.DER})
+	chain = append(chain, trust.EncodeCertificates(i.Chain()...)...)
+	if o.root {
+		chain = append(chain, trust.EncodeCertificates(i.Bundle().All()...)...) // includes a migration's other domain
+	}
+	return &Signed{
+		Chain: chain, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
+		Refresh: refreshAt(leaf.NotBefore, leaf.NotAfter, time.Now()), ID: id.String(),
+	}
+}
+
+// refreshAt returns a random time between 40% and 60% of the remaining lifetime, within the API's limits, so that pods
+// that started together do not renew together.
+func refreshAt(notBefore, notAfter, now time.Time) time.Time {
+	left := notAfter.Sub(now)
+	at := now.Add(left*2/5 + random.N(left/5+1)).Truncate(time.Second)
+	at = clock.Later(at, notBefore.Add(refreshMargin))
+	return clock.Earlier(at, notAfter.Add(-refreshMargin))
+}
+
+// refusalOf maps an error of package ca to a refusal. Errors that depend on the config are not final.
+func refusalOf(err error) *Refusal {
+	switch {
+	case errors.Is(err, ca.ErrKey):
+		return permanent(ReasonKeyType, "%v", err)
+	case errors.Is(err, ca.ErrName):
+		return transient(csr.ReasonIdentity, "%v", err)
+	case errors.Is(err, ca.ErrNotReady):
+		return transient(csr.ReasonNotReady, "%v", err)
+	}
+	return transient(csr.ReasonInternal, "%v", err)
+}
+
+// auditRefusal appends a refusal to the audit log. Nothing was signed, so it does not wait for the disk.
+func (s *Signer) auditRefusal(r *Refusal, requested string, who audit.Requester) {
+	source := "user " + who.User
+	if who.Namespace != "" {
+		source = "namespace " + who.Namespace
+	}
+	if !s.denials.Allow(source) {
+		s.unlogged.Add(s.config.Log, r.Reason, source)
+		return
+	}
+	detail := text.Shorten(r.Detail, 500)
+	err := s.config.Log.Note(audit.Record{
+		Event: audit.Denied, SPIFFEID: requested, Reason: r.Reason, Detail: detail, Requester: who,
+	})
+	if err != nil {
+		s.config.Logger.Error("refusal not written to the audit log", "reason", err.Error())
+	}
+}

@@ -1,0 +1,80 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/chancery-project/chancery/ca/store/kubestore"
+	"github.com/chancery-project/chancery/kube/dependents"
+)
+
+// Guard returns an error if a Helm command would remove a feature that is in use, and lists such features.
+// It also refuses a release that cannot start. kubeconfig is empty in a pod.
+func Guard(ctx context.Context, kubeconfig, command string, plan *dependents.Plan, out io.Writer) (err error) {
+	if !slices.Contains([]string{"upgrade", "rollback", "uninstall"}, command) {
+		return fmt.Errorf("unknown Helm command %.40q; use upgrade, rollback or uninstall", command)
+	}
+	defer func() {
+		if command == "rollback" && errors.Is(err, ErrCannotStart) {
+			fmt.Fprintln(out, forgetRollback(plan))
+		}
+	}()
+	if err := CheckConfigs(ctx, plan, nil); err != nil {
+		return err
+	}
+	k, err := connect(kubestore.Config{Kubeconfig: kubeconfig})
+	if err != nil {
+		return err
+	}
+	impact, err := dependents.Assess(ctx, k.core, plan)
+	if err != nil {
+		return fmt.Errorf("finding the pods that the %s affects: %w", command, err)
+	}
+	if command == "rollback" && plan.Target.Server != nil && plan.StateNamespace != "" {
+		state := kubestore.Config{Kubeconfig: kubeconfig, InCluster: kubeconfig == "", Namespace: plan.StateNamespace}
+		if err := checkFormat(ctx, state, out); err != nil {
+			return err
+		}
+	}
+	if len(impact.Removals) == 0 {
+		fmt.Fprintf(out, "No feature in use is removed.\n")
+		return nil
+	}
+	fmt.Fprintf(out, "This %s removes:\n", command)
+	for _, r := range impact.Removals {
+		fmt.Fprintf(out, "  - %s\n", r)
+	}
+	if command == "upgrade" && plan.Force == impact.Token {
+		fmt.Fprintln(out, "The value force accepts this.")
+		return nil
+	}
+	fmt.Fprintln(out, remedy(command, plan, impact.Token))
+	return fmt.Errorf("the %s is refused, because it removes features in use", command)
+}
+
+func forgetRollback(plan *dependents.Plan) string {
+	return fmt.Sprintf("Before any other Helm command, delete Helm's record of this rollback with "+
+		"`kubectl -n %s delete secret -l owner=helm,name=%s,status=pending-rollback`.", plan.Namespace, plan.Name)
+}
+
+// remedy says how to go on after a refusal. Helm records a command before it runs the hooks, and a rollback starts from
+// the latest record, although none of its objects were applied. A rollback and an uninstall take no values.
+//
+// Helm 4 prints the log as one quoted line, so backticks mark the text to copy.
+func remedy(command string, plan *dependents.Plan, token string) string {
+	switch command {
+	case "upgrade":
+		return "Keep the installed values with `--reset-then-reuse-values`, or move the workloads away first.\n" +
+			"To proceed anyway, add `--set force=" + token + "`."
+	case "rollback":
+		return forgetRollback(plan) +
+			"\nThen choose another revision, or move the workloads away first. To proceed anyway, add `--no-hooks`."
+	default:
+		return fmt.Sprintf("Move the workloads away first. To proceed anyway, add `--no-hooks`.\n"+
+			"To keep the release, run `helm rollback %s REVISION -n %s` with the revision that is running.",
+			plan.Name, plan.Namespace)
+	}
+}

@@ -1,0 +1,61 @@
+package bootstrap
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/store/kubestore"
+	"github.com/chancery-project/chancery/kube/dependents"
+	"github.com/chancery-project/chancery/server"
+)
+
+// ErrCannotStart is wrapped by the errors that no retry mends.
+var ErrCannotStart = errors.New("the release is refused, because its pods could not start")
+
+// CheckConfigs fails if the servers or agents of a plan cannot start. It needs neither a server nor the installed
+// configs, so a valid config can replace a broken one. The plan and the CA's document may be nil.
+func CheckConfigs(ctx context.Context, plan *dependents.Plan, doc *document.Document) error {
+	if plan == nil {
+		return nil
+	}
+	var serverErr, agentErr error
+	if config := plan.Target.Server; config != nil {
+		data, _ := json.Marshal(config) // it came from JSON
+		serverErr = server.CheckText(ctx, data, "/etc/chancery/config/server.yaml", doc)
+	}
+	if a := plan.Target.Agent; a != nil {
+		data, _ := json.Marshal(a.Config)
+		agentErr = agent.Check(data, "/etc/chancery/config/agent.yaml", true).Err
+	}
+	if err := errors.Join(serverErr, agentErr); err != nil {
+		return fmt.Errorf("%w: %w", ErrCannotStart, err)
+	}
+	return nil
+}
+
+// checkFormat fails if the state is too new for this release. Any other fault of the state must not prevent a rollback.
+func checkFormat(ctx context.Context, c kubestore.Config, out io.Writer) error {
+	var data []byte
+	st, err := kubestore.Open(ctx, c, nil)
+	if err == nil {
+		defer st.Close()
+		data, _, err = st.Load(ctx)
+	}
+	var stored struct{ Document struct{ Format int } } // not authenticated, because the Job lacks the sealing key
+	if err == nil {
+		err = json.Unmarshal(data, &stored)
+	}
+	if err != nil {
+		fmt.Fprintf(out, "The state's format was not checked: %v\n", err)
+	} else if format := stored.Document.Format; format > document.NewestFormat {
+		return fmt.Errorf("%w: the state has format %d, and that release reads up to %d; the way back is a "+
+			"backup from before `chancery state upgrade` (docs/reference/upgrades.md#roll-back)",
+			ErrCannotStart, format, document.NewestFormat)
+	}
+	return nil
+}

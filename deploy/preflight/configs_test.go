@@ -1,0 +1,49 @@
+package preflight
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/deploy/bootstrap"
+	"github.com/chancery-project/chancery/kube/dependents"
+)
+
+func TestConfigVerdictMatchesTheChart(t *testing.T) {
+	const west = ",remoteClusters[0].name=west,remoteClusters[0].issuer=a,remoteClusters[0].kubeconfigSecret=a"
+	for _, c := range []struct{ set, key string }{
+		{everything + ",agent.brokers={a/b},jwt.config.issuer=https://a,server.config.profile.defaultTTL=12h", ""},
+		{everything + west + ",cluster.name=east,server.config.admins={spiffe://cluster.local/a}", ""},
+		{"server.enabled=false,remoteServers.addresses={a:1},agent.config.labelsFile=", ""},
+		{"server.config.parent.chancery.server=a:1,server.config.parent.chancery.serverRoots=root.pem," +
+			"server.cacertsSecret=a,server.config.issuer.forgetKey=true,server.config.policy.meshConfig=mesh.yaml", ""},
+		{everything + ",mesh.config.kuma.mode=enforce,mesh.config.injection.pod.metrics=true," +
+			"server.config.publishing.linkerd=true,server.config.signing.podCertificates.signerName=a.example/b," +
+			"server.config.scopes[0].name=a,server.config.scopes[0].kubernetesGroups={a}," +
+			"server.config.scopes[0].idPaths={/team}", ""},
+		{"server.config.profile.defaultTtl=12h", "profile.defaultTtl"},
+		{"server.config.profile.defaultTTL=48h", "defaultTTL"},
+		{"agent.config.logLevel=debug", "logLevel"},
+		{"jwt.enabled=true,jwt.config.ttl=soon", "jwt.ttl"},
+	} {
+		out, err := render(t, c.set)
+		match := regexp.MustCompile(`CHANCERY_PLAN, value: (".*")`).FindSubmatch(out)
+		var text string
+		if err != nil || match == nil || json.Unmarshal(match[1], &text) != nil {
+			t.Fatalf("%q: %v: %s", c.set, err, out)
+		}
+		ofChart, err := dependents.ParsePlan(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		own := (&Install{Namespace: "a", Values: load(t, Sources{Set: []string{c.set}})}).plan()
+		for who, plan := range map[string]*dependents.Plan{"the Job": ofChart, "preflight": own} {
+			err := bootstrap.CheckConfigs(t.Context(), plan, nil)
+			if (err == nil) != (c.key == "") || !strings.Contains(fmt.Sprint(err), c.key) {
+				t.Errorf("%q: %s says %v, want %q", c.set, who, err, c.key)
+			}
+		}
+	}
+}

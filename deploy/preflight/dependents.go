@@ -1,0 +1,68 @@
+package preflight
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/chancery-project/chancery/kube/dependents"
+)
+
+// dependents predicts whether the chart's hook would refuse the values, because they remove a feature in use.
+func (c *check) dependents(ctx context.Context) error {
+	impact, err := dependents.Assess(ctx, c.client, c.plan())
+	if err != nil {
+		return err
+	}
+	fix := "keep the installed values with Helm's --reset-then-reuse-values, and check them with `helm get values " +
+		c.Release + " -n " + c.Namespace + " -o yaml | chancery preflight -f -`; or accept with --set force=" +
+		impact.Token
+	if c.Values.Force == impact.Token {
+		fix = "none is needed, because the value force accepts this"
+	}
+	for i, r := range impact.Removals {
+		c.report(Warning, fmt.Sprintf("these values remove %s", r), only(i == len(impact.Removals)-1, fix))
+	}
+	if err := c.spiffeIDs(ctx); err != nil {
+		return err
+	}
+	return c.pass("the values remove no feature that is in use")
+}
+
+// only returns a value, or without the condition the zero value.
+func only[T any](condition bool, value T) (zero T) {
+	if condition {
+		return value
+	}
+	return zero
+}
+
+// plan repeats the chart's template chancery.plan as far as features and validity depend on it. Tests compare the two.
+func (i *Install) plan() *dependents.Plan {
+	v := &i.Values
+	p := &dependents.Plan{Namespace: i.Namespace, AgentNamespace: v.Agent.Namespace}
+	p.Target.Injects = v.injects()
+	if v.Server.Enabled {
+		p.Target.Server = v.serverConfig()
+		p.Target.External = v.Server.ExternalService.Type != ""
+	}
+	if v.Agent.Enabled {
+		p.Target.Agent = &dependents.Agent{
+			Config: v.agentConfig(), SPIFFEDriver: v.SPIRE.CSIDriver,
+			NodeSelector: v.Agent.NodeSelector, Tolerations: v.Agent.Tolerations,
+		}
+		if a := v.Agent.Affinity; a != nil { // the default excludes only nodes that run no DaemonSet
+			p.Target.Agent.NodeAffinity = a.NodeAffinity
+		}
+	}
+	return p
+}
+
+// over merges a copy of given into defaults, because other checks read the values at the same time.
+func over(defaults, given fields) fields {
+	var copied fields
+	if data, err := json.Marshal(given); err == nil && json.Unmarshal(data, &copied) == nil { // it came from JSON
+		merge(defaults, copied)
+	}
+	return defaults
+}

@@ -1,0 +1,40 @@
+package preflight
+
+import (
+	"context"
+	"net/url"
+
+	admissionv1 "k8s.io/api/admissionregistration/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// linkerdTargets names the namespaces in which Linkerd's own webhook refuses the targets of linkerd.extendedTargets.
+func (c *check) linkerdTargets(ctx context.Context) error {
+	if !c.Values.Linkerd.Enabled || c.Values.Linkerd.Config["extendedTargets"] != true {
+		return c.skip("linkerd.config.extendedTargets is off")
+	}
+	const path = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/linkerd-policy-validator-webhook-config"
+	var config admissionv1.ValidatingWebhookConfiguration
+	if _, err := c.get(ctx, path, &config); err != nil {
+		return err
+	}
+	for _, hook := range config.Webhooks {
+		selector, err := metav1.LabelSelectorAsSelector(hook.NamespaceSelector)
+		if err != nil {
+			return err
+		}
+		all, err := list[object](ctx, c.Cluster, "/api/v1/namespaces", url.Values{"labelSelector": {selector.String()}})
+		if err != nil {
+			return err
+		}
+		names := collect.Map(all, func(o object) string { return o.Name })
+		if len(names) > 0 {
+			c.report(Warning, "Linkerd's webhook refuses policies for ServiceAccounts and workloads in "+text.List(names, 10),
+				"set policyValidator.namespaceSelector in Linkerd's chart (docs/integrations/linkerd.md#wider-targets-beside-linkerd)")
+		}
+	}
+	return c.pass("no webhook of Linkerd refuses the wider targets")
+}

@@ -1,0 +1,97 @@
+package console
+
+import (
+	"context"
+	"maps"
+	"net/url"
+	"slices"
+
+	"github.com/chancery-project/chancery/admin/paging"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/explain"
+	"github.com/chancery-project/chancery/policy/workloads"
+)
+
+// target is a row of the list of workloads.
+type target struct {
+	Name, Account, Link string
+	Labels              []string
+	Set                 *policy.Set
+	Notices             []notice
+	// Continues is set if the row before has the same workload, whose pods differ in their ports or annotations.
+	Continues bool
+}
+
+type access struct {
+	listing[target]
+	Enabled bool
+	Search  string
+}
+
+func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
+	page, m, err := askTargets(ctx, f, "access", query, &chanceryv1.WorkloadQuery{Search: query.Get("q"), Limit: pageSize})
+	return &access{page, m != nil, query.Get("q")}, err
+}
+
+// askTargets returns the page of workloads at the cursor of a link. The mesh is nil as in askMesh.
+func askTargets(
+	ctx context.Context, f *fleet, path string, query url.Values, q *chanceryv1.WorkloadQuery,
+) (v listing[target], _ *mesh, _ error) {
+	q.Cursor = query.Get("after")
+	if before := query.Get("before"); before != "" {
+		q.Cursor = before
+		q.Backward = true
+	}
+	m, err := askMesh(ctx, f, q)
+	if m != nil && len(m.workloads) == 0 && m.before+m.after > 0 { // the rows beyond the cursor are gone
+		q.Cursor = ""
+		q.Backward = false
+		m, err = askMesh(ctx, f, q)
+	}
+	if m == nil {
+		return v, nil, err
+	}
+	byKey := map[string][]*workloads.Workload{} // several only if their pods differ in more than labels
+	for _, w := range m.workloads {
+		key := paging.WorkloadKey(w.String(), &w.Workload, m.volatile)
+		byKey[key] = append(byKey[key], w)
+	}
+	keys := paging.Nearest(slices.Sorted(maps.Keys(byKey)), q.Limit, q.Backward)
+	if len(keys) == 0 {
+		return v, m, nil
+	}
+	var rows []*workloads.Workload
+	firsts := map[int]bool{}
+	for _, key := range keys {
+		firsts[len(rows)] = true
+		rows = append(rows, byKey[key]...)
+	}
+	for i, set := range m.sets(rows...) {
+		v.Rows = append(v.Rows, m.targetOf(rows[i], set))
+		v.Rows[i].Continues = !firsts[i]
+	}
+	skipped := m.before
+	if q.Backward {
+		skipped -= len(keys)
+	}
+	v.First = skipped + 1
+	v.Last = skipped + len(keys)
+	v.Total = m.before + m.after
+	v.linkByCursor(int(q.Limit), path, query, keys[0], keys[len(keys)-1])
+	return v, m, nil
+}
+
+func (m *mesh) targetOf(w *workloads.Workload, set *policy.Set) target {
+	return target{Name: w.String(), Account: w.ServiceAccount, Labels: labelsOf(w), Set: set,
+		Notices: m.notices[paging.WorkloadKey(w.String(), &w.Workload, m.volatile)],
+		Link:    link("workload", nil, "name", w.String(), "variant", variantOf(w))}
+}
+
+// IsOpen reports whether no policy restricts who may call the workload.
+func (t target) IsOpen() bool { return explain.AuthorizationCoverage(t.Set) == explain.CoversNone }
+
+func labelsOf(w *workloads.Workload) []string {
+	return collect.Map(slices.Sorted(maps.Keys(w.Labels)), func(key string) string { return key + "=" + w.Labels[key] })
+}

@@ -1,0 +1,89 @@
+package console
+
+import (
+	"slices"
+
+	"github.com/chancery-project/chancery/admin/paging"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
+)
+
+func fingerprint(s string) uint64 { return paging.Fingerprint([]byte(s)) }
+
+func hasFingerprint(sorted []uint64, s string) bool {
+	_, found := slices.BinarySearch(sorted, fingerprint(s))
+	return found
+}
+
+// joinAgents accounts for the healthy agents, which a summary does not list, so that the surveys get the same findings
+// as full ones. An expected agent is not missing if it is connected to any replica.
+func (f *fleet) joinAgents() {
+	for _, r := range f.Replicas {
+		r.keys = r.answer.Agents.GetSummary().GetKeys()
+	}
+	for _, r := range f.Replicas {
+		survey := r.answer.Agents
+		if survey == nil {
+			continue
+		}
+		survey.Expected = slices.DeleteFunc(survey.Expected, func(e *adminv1.ExpectedAgent) bool {
+			return slices.ContainsFunc(f.Replicas, func(o *replica) bool { return hasFingerprint(o.keys, e.GetKey()) })
+		})
+		for _, client := range survey.Rejecting {
+			host := client.GetHost()
+			if slices.ContainsFunc(f.Replicas, func(o *replica) bool {
+				return hasFingerprint(o.answer.Agents.GetSummary().GetHosts(), host)
+			}) {
+				r.recovered = append(r.recovered, &adminv1.SurveyedAgent{Key: "host " + host, Host: host})
+			}
+		}
+	}
+}
+
+// assess judges the replicas with the agents that pick selects from each survey. Its counts of agents are not valid.
+func (f *fleet) assess(
+	pick func(*replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent),
+) *status.Installation {
+	var answers []*status.Answer
+	for _, r := range f.Replicas {
+		a := *r.answer
+		if all := a.Agents; all != nil {
+			agents, expected := pick(r)
+			a.Agents = &adminv1.SurveyAgentsResponse{Agents: slices.Concat(agents, r.recovered), Expected: expected,
+				Rejecting: all.Rejecting, UnsyncedClusters: all.UnsyncedClusters}
+		}
+		answers = append(answers, &a)
+	}
+	return status.Assess(answers, f.failures)
+}
+
+// connectedAgents counts the agents of the replicas that answered.
+func (f *fleet) connectedAgents() (n int) {
+	var lists [][]uint64
+	for _, r := range f.Replicas {
+		if lists = append(lists, r.keys); r.answer.Agents == nil && r.State.CRLs != nil {
+			n += int(r.State.CRLs.Agents)
+		}
+	}
+	return n + countAgents(lists)
+}
+
+// countAgents counts the keys of several replicas. An agent that is moving can have a stream at two replicas, while
+// those with one key at one replica are distinct.
+func countAgents(lists [][]uint64) (n int) {
+	if len(lists) == 1 {
+		return len(lists[0])
+	}
+	most := map[uint64]int{}
+	for _, keys := range lists {
+		own := make(map[uint64]int, len(keys))
+		for _, key := range keys {
+			own[key]++
+			if own[key] > most[key] {
+				most[key]++
+				n++
+			}
+		}
+	}
+	return n
+}

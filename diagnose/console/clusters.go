@@ -1,0 +1,54 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"strings"
+
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/health"
+)
+
+type clusters struct {
+	listing[status.Cluster]
+	Search string
+	// own has the IDs of the parent's roots.
+	own map[string]bool
+}
+
+// Foreign reports whether the parent lacks a root that a cluster has.
+func (c *clusters) Foreign(root string) bool { return !c.own[root] }
+
+// Style returns the class of a state's badge.
+func (c *clusters) Style(state string) string {
+	return map[string]string{
+		status.ClusterCritical: "critical", status.ClusterSilent: "warning",
+		status.ClusterWarning: "warning", status.ClusterBehind: "waiting", status.ClusterHealthy: "ok",
+	}[state]
+}
+
+func loadClusters(_ context.Context, f *fleet, query url.Values) (any, error) {
+	f.judge()
+	for _, r := range f.Replicas {
+		if err := r.answer.ClustersErr; err != nil {
+			f.addGap("Replica " + r.Name + " did not report its clusters: " + f.explain(err).Error())
+		}
+	}
+	v := &clusters{Search: query.Get("q"), own: map[string]bool{}}
+	for _, c := range f.State().Certs {
+		v.own[c.ID] = v.own[c.ID] || c.Kind == health.KindRoot
+	}
+	var rows []status.Cluster
+	for _, c := range f.Clusters {
+		roots := strings.Join(c.Roots, " ")
+		details := strings.Join(c.Details(), " ")
+		if f.search.Matches(c.Name, c.State, c.Version, c.Phase, roots, details) {
+			rows = append(rows, c)
+		}
+	}
+	v.listing = paginate(rows, "clusters", query)
+	return v, nil
+}
+
+// ClusterCounts returns how many downstream clusters are in each state.
+func (f *fleet) ClusterCounts() string { return status.CountClusters(f.Clusters) }

@@ -1,0 +1,90 @@
+package console
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/chancery-project/chancery/admin/paging"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/policy/workloads"
+)
+
+// notice is a policy that the proxies of some of a workload's pods do not enforce as written.
+type notice struct {
+	Policy string
+	enforcement.Share
+}
+
+// complaints joins what the replicas say against pods. A complaint stands unless a replica that knows the pod has none,
+// because only one replica may know of a pod's own Envoy.
+type complaints[Pod comparable, V any] struct {
+	pods      []Pod // in the order of their first complaint
+	first     map[Pod]V
+	dismissed map[Pod]bool
+}
+
+func newComplaints[Pod comparable, V any]() *complaints[Pod, V] {
+	return &complaints[Pod, V]{first: map[Pod]V{}, dismissed: map[Pod]bool{}}
+}
+
+func (c *complaints[Pod, V]) raise(pod Pod, v V) {
+	if _, ok := c.first[pod]; !ok {
+		c.pods = append(c.pods, pod)
+		c.first[pod] = v
+	}
+}
+
+func (c *complaints[Pod, V]) dismiss(pod Pod) { c.dismissed[pod] = true }
+
+// upheld yields one complaint for each pod that no replica has dismissed.
+func (c *complaints[Pod, V]) upheld() iter.Seq[V] {
+	return func(yield func(V) bool) {
+		for _, pod := range c.pods {
+			if !c.dismissed[pod] && !yield(c.first[pod]) {
+				return
+			}
+		}
+	}
+}
+
+// commonNotices returns the notices that the replicas agree on, by workload.
+func commonNotices(exports []*export, volatile []string) map[string][]notice {
+	type noticed struct {
+		pod     *policy.Workload
+		notices []enforcement.Notice
+	}
+	pods := newComplaints[[2]string, noticed]()
+	for _, e := range exports {
+		for i := range e.pods {
+			pod := [2]string{e.pods[i].Cluster, e.pods[i].String()}
+			if notices := e.notices[pod]; len(notices) > 0 {
+				pods.raise(pod, noticed{&e.pods[i], notices})
+			}
+		}
+		for pod, notices := range e.notices {
+			if len(notices) == 0 {
+				pods.dismiss(pod)
+			}
+		}
+	}
+	all := map[string][]notice{}
+	for c := range pods.upheld() {
+		p := c.pod
+		key := paging.WorkloadKey(workloads.NameOf(p, volatile), p, volatile)
+		for _, n := range c.notices {
+			i := slices.IndexFunc(all[key], func(x notice) bool { return x.Policy == n.Policy && x.Verdict == n.Verdict })
+			if i < 0 {
+				i = len(all[key])
+				all[key] = append(all[key], notice{n.Policy, enforcement.Share{Verdict: n.Verdict}})
+			}
+			all[key][i].Group = all[key][i].Plus(enforcement.One(p.String()))
+		}
+	}
+	return all
+}
+
+// Has reports whether one of the workload's policies has an outcome on some of its pods.
+func (t target) Has(outcome enforcement.Outcome) bool {
+	return slices.ContainsFunc(t.Notices, func(n notice) bool { return n.Outcome == outcome })
+}

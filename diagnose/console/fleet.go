@@ -1,0 +1,271 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/paging"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
+)
+
+// statusTimeout leaves time for the page if one replica hangs.
+const statusTimeout = pageTimeout / 2
+
+// replica is a server that reported its status for the current page.
+type replica struct {
+	Name   string
+	State  *health.State
+	answer *status.Answer
+	conn   *client.Conn
+	jwt    *adminv1.JWTKeyList
+
+	// agents waits for its survey of its agents, which goes on while the page loads.
+	agents func() (*adminv1.SurveyAgentsResponse, error)
+	// workloads does the same for its survey of workloads.
+	workloads func() *status.WorkloadsAnswer
+
+	keys      []uint64                 // the sorted fingerprints of its agents
+	recovered []*adminv1.SurveyedAgent // stand for the agents at hosts that have rejected its certificate
+}
+
+// problem is a finding and the replicas that report it.
+type problem struct {
+	health.Finding
+	Replicas []string // empty if there is only one
+}
+
+// fleet is what the replicas report for one page.
+type fleet struct {
+	Address  string
+	Replicas []*replica // the leader first
+	Problems []problem  // the worst first
+	// Unasked are the live replicas that did not answer.
+	Unasked []string
+	// Unknown is what was not checked, or has not settled.
+	Unknown []string
+	// Gaps say which of this page's calls failed.
+	Gaps []string
+	// Clusters are the downstream clusters, those with problems first.
+	Clusters []status.Cluster
+	// Workloads is nil if no replica answered.
+	Workloads *status.Workloads
+
+	search   *paging.Search // the words that the rows of this page must contain
+	parser   *exportParser
+	failures []error
+	judged   bool
+	absent   int        // machines
+	gapsMu   sync.Mutex // a page may make calls in parallel
+}
+
+// survey asks every replica for its status, and starts to ask for its agents, with byNode by node. Call judge before
+// using the agents or the problems.
+func (s *servers) survey(ctx context.Context, byNode bool) *fleet {
+	f, fresh := s.ask(ctx, byNode)
+	switch {
+	case fresh:
+	case len(f.Replicas) == 0: // the connections may have outlived their server
+		s.reset(0)
+		f, _ = s.ask(ctx, byNode)
+	case len(f.failures)+len(f.Unasked) > 0 && s.reset(redialInterval):
+		f, _ = s.ask(ctx, byNode)
+	}
+	return f
+}
+
+func (s *servers) ask(ctx context.Context, byNode bool) (f *fleet, fresh bool) {
+	f = &fleet{Address: s.address, parser: &s.parser}
+	dialing, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	conns, fresh, err := s.get(dialing)
+	if err != nil {
+		f.failures = append(f.failures, err)
+	}
+	replicas, errs := client.Each(conns, func(c *client.Conn) (*replica, error) {
+		return askReplica(ctx, c, byNode)
+	})
+	for i, r := range replicas {
+		if errs[i] != nil {
+			f.failures = append(f.failures, client.Explain(s.address, errs[i]))
+			continue
+		}
+		f.add(r)
+	}
+	if state := f.State(); state != nil {
+		for _, r := range state.Store.Replicas {
+			if r.DeclaredDead == nil && f.Replica(r.Name) == nil {
+				f.Unasked = append(f.Unasked, r.Name)
+			}
+		}
+	}
+	return f, fresh
+}
+
+func askReplica(ctx context.Context, c *client.Conn, byNode bool) (*replica, error) {
+	agents := sync.OnceValues(func() (*adminv1.SurveyAgentsResponse, error) {
+		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+		defer cancel()
+		// A summary lists only the agents that may have a problem.
+		summary := &adminv1.SurveyAgentsRequest{Summarize: true, ByNode: byNode}
+		return status.AskAgents(ctx, c, summary, largeResponse)
+	})
+	go agents()
+	workloads := sync.OnceValue(func() *status.WorkloadsAnswer { return status.AskWorkloads(ctx, c) })
+	go workloads()
+	state, jwt, err := askState(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	answer := &status.Answer{State: state}
+	limited, cancel := context.WithTimeout(ctx, statusTimeout/2)
+	defer cancel()
+	answer.Clusters, answer.ClustersErr = status.AskClusters(limited, c)
+	return &replica{
+		Name: answer.Name(), State: state, answer: answer, conn: c, jwt: jwt, agents: agents, workloads: workloads,
+	}, nil
+}
+
+func askState(ctx context.Context, c *client.Conn) (*health.State, *adminv1.JWTKeyList, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	resp, err := chanceryv1.NewAdminClient(c).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
+	if err != nil {
+		return nil, nil, err
+	}
+	state, err := status.StateOf(resp)
+	if err != nil {
+		return nil, nil, err
+	}
+	jwt, err := adminv1.NewJWTKeysClient(c).ListJWTKeys(ctx, new(adminv1.ListJWTKeysRequest))
+	if err != nil {
+		return nil, nil, fmt.Errorf("querying the server's JWT keys: %w", err)
+	}
+	state.JWT = status.JWTOf(jwt)
+	state.SPIRE, err = status.AskSPIRE(ctx, c)
+	return state, jwt, err
+}
+
+func (f *fleet) add(r *replica) {
+	at := len(f.Replicas)
+	if r.State.Store.Driver == r.Name {
+		at = 0
+	}
+	if f.Replica(r.Name) == nil { // two addresses may reach one replica
+		f.Replicas = slices.Insert(f.Replicas, at, r)
+	}
+}
+
+// judge waits for the replicas' agents, and merges the findings. Further calls do nothing.
+func (f *fleet) judge() {
+	if f.judged {
+		return
+	}
+	f.judged = true
+	if len(f.Replicas) == 0 {
+		f.Problems = []problem{{Finding: health.Finding{ID: "server.down", Severity: health.Critical,
+			Subject: "the server", Problem: "cannot be queried: " + health.OneLine(fmt.Sprint(errors.Join(f.failures...))),
+			Meaning: "Its health is unknown. If no replica is running, nothing is issued.",
+			Remedy:  "Check that the server is running, and that this machine and user may reach its admin address."}}}
+		return
+	}
+	var findings []health.Finding
+	var answers []*status.Answer
+	var workloads []*status.WorkloadsAnswer
+	reporters := map[health.Finding][]string{}
+	for _, r := range f.Replicas {
+		r.answer.Agents, r.answer.AgentsErr = r.agents()
+		answers = append(answers, r.answer)
+		w := r.workloads()
+		w.Replica = r.Name
+		workloads = append(workloads, w)
+		for _, one := range w.WithoutCovered(health.Judge(r.State)) {
+			if reporters[one] == nil {
+				findings = append(findings, one)
+			}
+			reporters[one] = append(reporters[one], r.Name)
+		}
+	}
+	f.joinAgents()
+	in := f.assess(func(r *replica) ([]*adminv1.SurveyedAgent, []*adminv1.ExpectedAgent) {
+		return r.answer.Agents.Agents, r.answer.Agents.Expected
+	})
+	in.AssessMachines(answers) // assess leaves them out
+	in.AssessClusters(answers)
+	in.AssessWorkloads(workloads)
+	f.Workloads = in.Workloads
+	f.absent = len(in.AbsentMachines)
+	findings = append(findings, in.Findings...)
+	f.Unknown = in.Unknown
+	f.Clusters = in.Clusters
+	health.Sort(findings)
+	for _, one := range findings {
+		p := problem{Finding: one}
+		if len(f.Replicas)+len(f.Unasked) > 1 {
+			p.Replicas = reporters[one]
+		}
+		f.Problems = append(f.Problems, p)
+	}
+}
+
+// State returns the status of the leader, or else of any replica. It is nil if none answered.
+func (f *fleet) State() *health.State {
+	if len(f.Replicas) == 0 {
+		return nil
+	}
+	return f.Replicas[0].State
+}
+
+// Replica returns the named replica if it answered.
+func (f *fleet) Replica(name string) *replica {
+	return collect.Find(f.Replicas, func(r *replica) bool { return r.Name == name })
+}
+
+// Now returns the server's clock, which is the one that decides expiry.
+func (f *fleet) Now() time.Time {
+	if s := f.State(); s != nil {
+		return s.Time
+	}
+	return time.Now()
+}
+
+func (f *fleet) admin() chanceryv1.AdminClient { return chanceryv1.NewAdminClient(f.Replicas[0].conn) }
+
+// explain makes the error of a call readable.
+func (f *fleet) explain(err error) error { return client.Explain(f.Address, err) }
+
+// gather calls all replicas. It fails only if all do, and records other failures in f.Gaps.
+func gather[R any](f *fleet, call func(*client.Conn) (R, error)) ([]R, error) {
+	results, errs := client.Each(f.Replicas, func(r *replica) (R, error) { return call(r.conn) })
+	var answers []R
+	var gaps []string
+	for i, r := range f.Replicas {
+		if errs[i] != nil {
+			gaps = append(gaps, fmt.Sprintf("Replica %s did not answer: %v", r.Name, f.explain(errs[i])))
+		} else {
+			answers = append(answers, results[i])
+		}
+	}
+	if len(answers) == 0 {
+		return nil, f.explain(errs[0])
+	}
+	for _, gap := range gaps {
+		f.addGap(gap)
+	}
+	return answers, nil
+}
+
+// addGap records a gap once, although a page may repeat a call.
+func (f *fleet) addGap(gap string) {
+	f.gapsMu.Lock()
+	defer f.gapsMu.Unlock()
+	f.Gaps = collect.AppendNew(f.Gaps, gap)
+}

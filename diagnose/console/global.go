@@ -1,0 +1,52 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+)
+
+// globalServices is the page about calls between clusters.
+type globalServices struct {
+	listing[*chanceryv1.GlobalService]
+	Clusters []*chanceryv1.GlobalCluster
+	Search   string
+	Omitted  uint32
+}
+
+// loadGlobalServices shows what the first replica has. A cluster counts as unreachable if any replica cannot follow it.
+func loadGlobalServices(ctx context.Context, f *fleet, query url.Values) (any, error) {
+	answers, err := gather(f, func(c *client.Conn) (*chanceryv1.GetMeshStatusResponse, error) {
+		resp, err := chanceryv1.NewMeshClient(c).GetMeshStatus(ctx, &chanceryv1.GetMeshStatusRequest{}, largeResponse)
+		if status.Code(err) == codes.FailedPrecondition {
+			return nil, nil // it has no mesh
+		}
+		return resp, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	first := answers[0]
+	v := &globalServices{
+		Clusters: first.GetGlobalClusters(), Search: query.Get("q"), Omitted: first.GetGlobalServicesOmitted(),
+	}
+	for _, answer := range answers[1:] {
+		for _, c := range answer.GetGlobalClusters() {
+			i := slices.IndexFunc(v.Clusters, func(o *chanceryv1.GlobalCluster) bool { return o.Name == c.Name })
+			if i >= 0 && v.Clusters[i].Error == "" {
+				v.Clusters[i].Error = c.Error
+			}
+		}
+	}
+	rows := slices.DeleteFunc(first.GetGlobalServices(), func(s *chanceryv1.GlobalService) bool {
+		return !f.search.Matches(s.Name)
+	})
+	v.listing = paginate(rows, "global", query)
+	return v, nil
+}

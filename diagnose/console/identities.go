@@ -1,0 +1,164 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"net/url"
+	"slices"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/paging"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/collect"
+)
+
+// largeResponse admits the longest lists that a server sends.
+var largeResponse = grpc.MaxCallRecvMsgSize(64 << 20)
+
+type identities struct {
+	listing[*adminv1.IdentityInUse]
+	Search, Sort  string
+	Node, Cluster string // the only node that is listed; empty for all
+	InUse         uint64
+	Expiry        *histogram // of the rows that match the search
+	Range         *bar       // the part of Expiry that is listed; nil for all
+	Unfiltered    string     // a link without Node and Range
+}
+
+func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error) {
+	v := &identities{Search: query.Get("q"), Sort: query.Get("sort"), Node: query.Get("node"),
+		Cluster: query.Get("cluster"), Range: rangeOf(query.Get("expires")),
+		Unfiltered: link("identities", nil, "q", query.Get("q"), "sort", query.Get("sort"))}
+	now := f.Now()
+	q := &adminv1.IdentityQuery{Search: v.Search, Node: v.Node, Cluster: v.Cluster, ByExpiry: v.Sort == "expiry",
+		Limit: pageSize, ExpiryBounds: expiryBounds(now), Cursor: parseCursor(query.Get("after"))}
+	if before := parseCursor(query.Get("before")); before != nil {
+		q.Cursor = before
+		q.Backward = true
+	}
+	if v.Range != nil {
+		q.ExpiresAfter, q.ExpiresBy = v.Range.bounds(now)
+	}
+	rows, counts, err := askIdentities(ctx, f, q)
+	if err == nil && len(rows) == 0 && counts.Matching > 0 { // the rows beyond the cursor are gone
+		q.Cursor = nil
+		q.Backward = false
+		rows, counts, err = askIdentities(ctx, f, q)
+	}
+	if err != nil {
+		return nil, err
+	}
+	f.judge()
+	if f.absent > 0 {
+		f.addGap(plural(f.absent, "machine is", "machines are") + " connected to no replica. The certificates of " +
+			"absent agents are not listed, and may expire sooner. `chancery status --verbose` names the machines.")
+	}
+	v.InUse = counts.InUse
+	v.Expiry = newHistogram(counts, now, query)
+	skipped := int(counts.BeforeCursor)
+	if q.Backward {
+		skipped -= len(rows)
+	}
+	v.Rows = rows
+	v.First = skipped + 1
+	v.Last = skipped + len(rows)
+	v.Total = int(counts.Matching)
+	if len(rows) > 0 {
+		v.linkByCursor(pageSize, "identities", query, cursorOf(rows[0]), cursorOf(rows[len(rows)-1]))
+	}
+	return v, nil
+}
+
+// cursorOf encodes a row for a link. Unlike a page number, it tells each replica where its part of the page starts.
+func cursorOf(x *adminv1.IdentityInUse) string {
+	data, _ := proto.Marshal(x) // it was decoded from protobuf
+	return base64.RawURLEncoding.EncodeToString(data)
+}
+
+// parseCursor returns nil for anything but a result of cursorOf.
+func parseCursor(s string) *adminv1.IdentityInUse {
+	x := new(adminv1.IdentityInUse)
+	if data, err := base64.RawURLEncoding.DecodeString(s); err != nil || s == "" || proto.Unmarshal(data, x) != nil {
+		return nil
+	}
+	return x
+}
+
+// identitySource is one replica's answer to a query.
+type identitySource struct {
+	conn    *client.Conn
+	rows    []*adminv1.IdentityInUse
+	counts  *adminv1.IdentityCounts
+	omitted uint64
+}
+
+func (s *identitySource) ask(ctx context.Context, q *adminv1.IdentityQuery) error {
+	resp, err := adminv1.NewInspectionClient(s.conn).ListIdentities(ctx,
+		&adminv1.ListIdentitiesRequest{Query: q}, largeResponse)
+	if err != nil {
+		return err
+	}
+	s.rows = resp.GetIdentities()
+	s.counts = resp.GetCounts()
+	s.omitted = resp.GetOmitted()
+	return nil
+}
+
+// askIdentities returns a page of the certificates of all replicas. It counts each holder once, although two replicas
+// report one that has moved between them.
+func askIdentities(
+	ctx context.Context, f *fleet, q *adminv1.IdentityQuery,
+) ([]*adminv1.IdentityInUse, *adminv1.IdentityCounts, error) {
+	q.WantHolders = len(f.Replicas) > 1
+	sources, err := gather(f, func(c *client.Conn) (*identitySource, error) {
+		s := &identitySource{conn: c}
+		return s, s.ask(ctx, q)
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := removeSuperseded(ctx, sources, q); err != nil {
+		return nil, nil, f.explain(err)
+	}
+	var rows []*adminv1.IdentityInUse
+	var omitted uint64
+	sum := &adminv1.IdentityCounts{ByExpiry: make([]uint64, len(q.ExpiryBounds)+1)}
+	for _, s := range sources {
+		rows = append(rows, s.rows...)
+		omitted += s.omitted
+		sum.InUse += s.counts.InUse
+		sum.Matching += s.counts.Matching
+		sum.BeforeCursor += s.counts.BeforeCursor
+		sum.LastExpiry = max(sum.LastExpiry, s.counts.LastExpiry)
+		for i := range min(len(s.counts.ByExpiry), len(sum.ByExpiry)) {
+			sum.ByExpiry[i] += s.counts.ByExpiry[i]
+		}
+	}
+	if omitted > 0 {
+		f.addGap(fmt.Sprintf("The list lacks %s, because there are too many.",
+			plural(omitted, "certificate", "certificates")))
+	}
+	slices.SortFunc(rows, paging.Compare(q))
+	return paging.Nearest(rows, q.Limit, q.Backward), sum, nil
+}
+
+// removeSuperseded repeats the query at the replicas that list a holder whose latest certificate is at another.
+func removeSuperseded(ctx context.Context, sources []*identitySource, q *adminv1.IdentityQuery) error {
+	counts := collect.Map(sources, func(s *identitySource) *adminv1.IdentityCounts { return s.counts })
+	superseded := paging.Superseded(counts)
+	_, errs := client.Each(sources, func(s *identitySource) (struct{}, error) {
+		again := proto.CloneOf(q)
+		again.WantHolders = false
+		again.Superseded = superseded[slices.Index(sources, s)]
+		if again.Superseded == nil {
+			return struct{}{}, nil
+		}
+		return struct{}{}, s.ask(ctx, again)
+	})
+	return cmp.Or(errs...)
+}

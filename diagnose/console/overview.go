@@ -1,0 +1,146 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
+)
+
+const (
+	// overviewLaggards limits the consumers that the overview lists for a rotation.
+	overviewLaggards = 5
+	// overviewReasons limits its reasons for refusals, and overviewPods the refused pods whose certificates it looks up.
+	// Each lookup makes the servers scan all certificates.
+	overviewReasons, overviewPods = 3, 2
+	// stillRetrying is the age after which a refusal no longer shows that its pod exists.
+	stillRetrying = 10 * time.Minute
+)
+
+type overview struct {
+	Rotation *rotation // nil if none is in progress
+	Timeline *timeline
+	// The counts are sums over the replicas that answered.
+	Issued uint64
+	Agents int
+	InUse  *adminv1.IdentityCounts // nil if the identities could not be listed
+
+	Reasons []reasonCount            // the most frequent of the last hour
+	Period  string                   // of Reasons
+	Pods    []*adminv1.RecentRefusal // of pods that have no certificate
+}
+
+type reasonCount struct {
+	Reason string
+	Count  uint64
+}
+
+// loadOverview records each failure as a gap, because the problems must be shown even if the rest is unavailable.
+func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
+	o := new(overview)
+	leader := f.Replicas[0]
+	var rootMaxAge *int64 // the timeline says if it is not known
+	server, err := adminv1.NewOperatorClient(leader.conn).DescribeServer(ctx, new(adminv1.DescribeServerRequest))
+	if err == nil {
+		rootMaxAge = server.RootMaxAgeSeconds
+	}
+	o.Timeline = newTimeline(leader.State, leader.jwt.GetKeys(), rootMaxAge)
+	o.Issued = collect.Sum(f.Replicas, func(r *replica) uint64 { return r.State.Requests.Issued.Hour })
+	if f.State().Rotation != nil {
+		if r, err := askRotation(ctx, f); err != nil {
+			f.addGap("The rotation could not be read: " + err.Error())
+		} else if r.Current != nil {
+			o.Rotation = r.Current
+			o.Rotation.limitLaggards(overviewLaggards)
+		}
+	}
+	o.Reasons = f.commonReasons()
+	o.Period = f.Period()
+	if err := o.countIdentities(ctx, f, askRefusedPods(ctx, f)); err != nil {
+		f.addGap("The identities could not be listed: " + err.Error())
+	}
+	f.judge()
+	o.Agents = f.connectedAgents()
+	return o, nil
+}
+
+// Refused counts the requests that the replicas have refused in the last hour.
+func (f *fleet) Refused() uint64 {
+	return collect.Sum(f.Replicas, func(r *replica) uint64 { return r.State.Requests.Refused.Hour })
+}
+
+// Period names the time that the hourly counts cover.
+func (f *fleet) Period() string {
+	states := collect.Map(f.Replicas, func(r *replica) *health.State { return r.State })
+	return status.Period(states...)
+}
+
+func (f *fleet) commonReasons() (all []reasonCount) {
+	counts := map[string]uint64{}
+	for _, r := range f.Replicas {
+		for reason, n := range r.State.Requests.Reasons {
+			counts[reason] += n.Hour
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(counts)) {
+		if counts[reason] > 0 {
+			all = append(all, reasonCount{reason, counts[reason]})
+		}
+	}
+	slices.SortStableFunc(all, func(a, b reasonCount) int { return cmp.Compare(b.Count, a.Count) })
+	return all[:min(len(all), overviewReasons)]
+}
+
+// askRefusedPods returns the latest refusal of each of the pods that were refused last.
+func askRefusedPods(ctx context.Context, f *fleet) (pods []*adminv1.RecentRefusal) {
+	if f.Refused() == 0 {
+		return nil
+	}
+	recent, _, err := askRefusals(ctx, f, &adminv1.ListRefusalsRequest{Limit: pageSize})
+	if err != nil {
+		f.addGap("The refusals could not be listed: " + err.Error())
+	}
+	for _, r := range recent {
+		if r.Pod != "" && len(pods) < overviewPods && f.Now().Sub(timeOf(r.Last)) <= stillRetrying &&
+			!slices.ContainsFunc(pods, func(p *adminv1.RecentRefusal) bool { return p.Pod == r.Pod }) {
+			pods = append(pods, r.RecentRefusal)
+		}
+	}
+	return pods
+}
+
+// countIdentities sets InUse, which every query returns, and finds the refused pods that have no usable certificate.
+// It names no pod unless all replicas have answered, because any of them may have issued one.
+func (o *overview) countIdentities(ctx context.Context, f *fleet, refused []*adminv1.RecentRefusal) (err error) {
+	if len(refused) == 0 {
+		_, o.InUse, err = askIdentities(ctx, f, new(adminv1.IdentityQuery))
+	}
+	type answer struct {
+		rows   []*adminv1.IdentityInUse
+		counts *adminv1.IdentityCounts
+	}
+	answers, errs := client.Each(refused, func(r *adminv1.RecentRefusal) (a answer, err error) {
+		a.rows, a.counts, err = askIdentities(ctx, f, &adminv1.IdentityQuery{Search: r.Pod, Limit: pageSize})
+		return a, err
+	})
+	if err = cmp.Or(err, cmp.Or(errs...)); err != nil {
+		return err
+	}
+	for i, a := range answers {
+		o.InUse = a.counts
+		usable := func(x *adminv1.IdentityInUse) bool { return x.Pod == refused[i].Pod && !x.Revoked }
+		complete := len(f.Gaps)+len(f.Unasked) == 0 && a.counts.Matching == uint64(len(a.rows))
+		if complete && !slices.ContainsFunc(a.rows, usable) {
+			o.Pods = append(o.Pods, refused[i])
+		}
+	}
+	return nil
+}

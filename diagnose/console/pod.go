@@ -1,0 +1,54 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"slices"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/diagnose/why"
+)
+
+// pod is the page with the report of `chancery why`.
+type pod struct {
+	Name, Cluster string
+	Clusters      []string // to choose from; nil if there is only one
+	Report        why.Report
+	Invalid       string // why there is no report
+}
+
+func loadPod(ctx context.Context, f *fleet, query url.Values) (any, error) {
+	v := &pod{Name: query.Get("name"), Cluster: query.Get("cluster")}
+	q, err := why.ParseSubject(v.Name, v.Cluster)
+	if err != nil {
+		v.Invalid = err.Error()
+		return v, nil
+	}
+	if clusters := f.State().Clusters; len(clusters) > 1 && q.GetPod() != "" {
+		for _, c := range clusters {
+			v.Clusters = append(v.Clusters, c.Name)
+		}
+		if v.Cluster == "" {
+			v.Invalid = "choose the pod's cluster"
+			return v, nil
+		}
+	}
+	// why.Run would wait for an update that is on its way. A page says so instead.
+	facts := why.Facts{Request: q, Unasked: f.Unasked}
+	facts.Answers, err = gather(f, func(c *client.Conn) (*adminv1.InspectWorkloadResponse, error) {
+		return adminv1.NewInspectionClient(c).InspectWorkload(ctx, q)
+	})
+	if err != nil {
+		v.Invalid = err.Error() // often about the name, so the form stays
+		return v, nil
+	}
+	for _, r := range f.Replicas {
+		answered := func(a *adminv1.InspectWorkloadResponse) bool { return a.GetReplica() == r.Name }
+		if len(facts.Answers) < len(f.Replicas) && !slices.ContainsFunc(facts.Answers, answered) {
+			facts.Unasked = append(slices.Clip(facts.Unasked), r.Name)
+		}
+	}
+	v.Report = why.Diagnose(facts)
+	return v, nil
+}

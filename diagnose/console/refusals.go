@@ -1,0 +1,56 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/clock"
+)
+
+type refusal struct {
+	*adminv1.RecentRefusal
+	Replica string
+}
+
+type refusals struct {
+	listing[refusal]
+	Search string
+	Since  time.Time // the latest start of a replica
+}
+
+func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) {
+	// Each replica may have all rows up to the end of the page.
+	request := &adminv1.ListRefusalsRequest{Search: query.Get("q"), Limit: uint32(pageOf(query) * pageSize)}
+	all, answers, err := askRefusals(ctx, f, request)
+	if err != nil {
+		return nil, err
+	}
+	v := &refusals{Search: query.Get("q")}
+	total := len(all)
+	for _, a := range answers {
+		total += int(a.GetOmitted())
+		v.Since = clock.Later(v.Since, timeOf(a.GetSince()))
+	}
+	v.listing = paginateFirst(all, total, "refusals", query)
+	return v, nil
+}
+
+// askRefusals returns the matching refusals of all replicas, the latest first, and the replicas' answers.
+func askRefusals(
+	ctx context.Context, f *fleet, request *adminv1.ListRefusalsRequest,
+) (all []refusal, answers []*adminv1.ListRefusalsResponse, err error) {
+	answers, err = gather(f, func(c *client.Conn) (*adminv1.ListRefusalsResponse, error) {
+		return adminv1.NewInspectionClient(c).ListRefusals(ctx, request, largeResponse)
+	})
+	for _, a := range answers {
+		for _, r := range a.GetRefusals() {
+			all = append(all, refusal{r, a.GetReplica()})
+		}
+	}
+	slices.SortStableFunc(all, func(a, b refusal) int { return timeOf(b.Last).Compare(timeOf(a.Last)) })
+	return all, answers, err
+}

@@ -1,0 +1,164 @@
+package console
+
+import (
+	"embed"
+	"encoding/hex"
+	"fmt"
+	"html/template"
+	"io"
+	"math"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/health"
+)
+
+//go:embed templates/*.html assets/*.css assets/*.js assets/*.svg
+var files embed.FS
+
+// templates are parsed on first use, so that other commands start no slower.
+var templates = sync.OnceValue(func() *template.Template {
+	return template.Must(template.New("").Funcs(template.FuncMap{
+		"ago": ago, "left": left, "stamp": stamp, "number": number, "plural": plural, "short": short,
+		"join": strings.Join, "quoted": quoted, "mentions": mentions, "pairs": pairs, "hex": hex.EncodeToString,
+		"causes": groupByCause,
+	}).ParseFS(files, "templates/*.html"))
+})
+
+// assetTypes does not depend on the machine's MIME database, which is often wrong on Windows.
+var assetTypes = map[string]string{
+	"console.css": "text/css; charset=utf-8", "live.js": "text/javascript; charset=utf-8", "icon.svg": "image/svg+xml",
+}
+
+func serveAsset(w http.ResponseWriter, r *http.Request) {
+	name := r.PathValue("name")
+	if assetTypes[name] == "" {
+		http.NotFound(w, r)
+		return
+	}
+	w.Header().Set("Content-Type", assetTypes[name])
+	http.ServeFileFS(w, r, files, "assets/"+name)
+}
+
+func render(w http.ResponseWriter, code int, name string, data any) {
+	var b strings.Builder
+	if err := templates().ExecuteTemplate(&b, name, data); err != nil {
+		http.Error(w, "Rendering the page failed: "+err.Error(), http.StatusInternalServerError)
+		return
+	}
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.WriteHeader(code)
+	io.WriteString(w, adaptToWidth(strings.Map(visible, b.String())))
+}
+
+// visible replaces control and format characters, with which a name could hide or reorder the text around it.
+func visible(r rune) rune {
+	if r == '\n' || r == '\r' || r == '\t' || unicode.IsGraphic(r) {
+		return r
+	}
+	return unicode.ReplacementChar
+}
+
+// timeOf accepts the forms in which responses hold a time. It returns zero for an absent one.
+func timeOf(v any) time.Time {
+	switch t := v.(type) {
+	case time.Time:
+		return t
+	case *time.Time:
+		if t != nil {
+			return *t
+		}
+	case *timestamppb.Timestamp:
+		if t != nil {
+			return t.AsTime()
+		}
+	}
+	return time.Time{}
+}
+
+func stamp(v any) string {
+	if t := timeOf(v); !t.IsZero() {
+		return t.UTC().Format(time.DateTime) + " UTC"
+	}
+	return "unknown"
+}
+
+// ago returns the time from v to now.
+func ago(now, v any) string {
+	const year = 365 * day
+	d := max(0, timeOf(now).Sub(timeOf(v)))
+	if d < year {
+		return health.Span(d)
+	}
+	return fmt.Sprintf("%g y", math.Round(10*float64(d)/float64(year))/10)
+}
+
+// left returns the time from now to v.
+func left(now, v any) string { return ago(v, now) }
+
+// number writes an integer with thousands separators.
+func number(n any) string {
+	s := fmt.Sprint(n)
+	for i := len(s) - 3; i > 0; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+func plural(n any, one, many string) string {
+	if s := number(n); s != "1" {
+		return s + " " + many
+	}
+	return "1 " + one
+}
+
+// short abbreviates a key identifier.
+func short(id string) string { return id[:min(len(id), 12)] }
+
+// pairs makes the argument of a template from names and values.
+func pairs(all ...any) map[any]any {
+	m := map[any]any{}
+	for i := 0; i+1 < len(all); i += 2 {
+		m[all[i]] = all[i+1]
+	}
+	return m
+}
+
+// segment is a part of a sentence. Templates escape it like any other text.
+type segment struct {
+	Text   string
+	Marked bool
+}
+
+// quoted splits a sentence, and marks what is in backquotes. One without a partner stays text.
+func quoted(s string) (out []segment) {
+	for i, part := range strings.SplitN(s, "`", strings.Count(s, "`")/2*2+1) {
+		out = append(out, segment{part, i%2 == 1})
+	}
+	return out
+}
+
+var podMention = regexp.MustCompile(`\bpod ([a-z0-9][a-z0-9-]*/[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?)`)
+
+// mentions splits a sentence, and marks the names of pods.
+func mentions(s string) (out []segment) {
+	at := 0
+	for _, m := range podMention.FindAllStringSubmatchIndex(s, -1) {
+		out = append(out, segment{Text: s[at:m[2]]}, segment{s[m[2]:m[3]], true})
+		at = m[3]
+	}
+	return append(out, segment{Text: s[at:]})
+}
+
+// integer parses a query parameter; anything invalid is 0.
+func integer(s string) int {
+	n, _ := strconv.Atoi(s)
+	return n
+}

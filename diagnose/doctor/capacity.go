@@ -1,0 +1,68 @@
+package doctor
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/network"
+)
+
+const maxMetrics = 16 << 20
+
+var agentSample = regexp.MustCompile(
+	`^chancery_(?:capacity|agent_delivery)_(used|limit|failing)\{(?:name|kind)="(\w+)"\} (\S+)$`)
+
+// checkCapacity reads the usage of a running agent's limits, and its failures to deliver, from its metrics.
+func (e *agentExam) checkCapacity(ctx context.Context) {
+	if e.agent.Metrics == "" || strings.HasSuffix(e.agent.Metrics, ":0") { // only the servers can report on it
+		return
+	}
+	values, err := scrapeAgent(ctx, e.agent.Metrics)
+	if err != nil {
+		e.unchecked("limits of the agent", err)
+	}
+	var limits []health.Capacity
+	for _, name := range slices.Sorted(maps.Keys(values["limit"])) {
+		limits = append(limits,
+			health.Capacity{Name: name, Used: int64(values["used"][name]), Limit: int64(values["limit"][name])})
+	}
+	e.judgeDelivery(values["failing"])
+	e.findings = append(e.findings, health.JudgeCapacity(limits)...)
+}
+
+// scrapeAgent returns the matches of agentSample, by the last word of the metric and by label.
+func scrapeAgent(ctx context.Context, address string) (map[string]map[string]float64, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/metrics", nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := (&http.Transport{DisableKeepAlives: true, DialContext: network.Dial}).RoundTrip(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s: %s", req.URL, resp.Status)
+	}
+	values := map[string]map[string]float64{"failing": {}, "used": {}, "limit": {}}
+	lines := bufio.NewScanner(io.LimitReader(resp.Body, maxMetrics))
+	for lines.Scan() {
+		if m := agentSample.FindStringSubmatch(lines.Text()); m != nil {
+			value, err := strconv.ParseFloat(m[3], 64)
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", req.URL, err)
+			}
+			values[m[1]][m[2]] = value
+		}
+	}
+	return values, lines.Err()
+}

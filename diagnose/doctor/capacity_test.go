@@ -1,0 +1,44 @@
+package doctor
+
+import (
+	"fmt"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/chancery-project/chancery/agent"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/limits"
+)
+
+func TestAgentLimitsAndFailuresAreReadFromItsMetrics(t *testing.T) {
+	reg := prometheus.NewRegistry()
+	limits.DeclareCapacity(reg, "memory_bytes", func() (used, limit int64) { return 200 << 20, 256 << 20 })
+	failing := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "chancery_agent_delivery_failing"}, []string{"kind"})
+	failing.WithLabelValues("disk").Set(1)
+	failing.WithLabelValues("unserved").Set(2)
+	reg.MustRegister(failing)
+	server := httptest.NewServer(promhttp.HandlerFor(reg, promhttp.HandlerOpts{}))
+	defer server.Close()
+	e := &agentExam{agent: new(agent.Settings)}
+	e.agent.Metrics = server.Listener.Addr().String()
+	e.checkCapacity(t.Context())
+	limits := health.JudgeCapacity([]health.Capacity{{Name: "memory_bytes", Used: 200 << 20, Limit: 256 << 20}})
+	got := e.findings
+	if len(got) != 3 || got[0].ID != "agent.disk" || got[1].ID != "agent.undelivered" || !slices.Equal(got[2:], limits) {
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestARandomMetricsPortIsNotDialed(t *testing.T) {
+	e := &agentExam{agent: new(agent.Settings)}
+	e.agent.Metrics = "127.0.0.1:0"
+	e.checkReady(t.Context(), "the agent")
+	if got := fmt.Sprint(e.findings); len(e.findings) != 1 || !strings.Contains(got, "set metrics to a fixed one") {
+		t.Errorf("got %s", got)
+	}
+}

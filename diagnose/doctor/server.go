@@ -1,0 +1,393 @@
+package doctor
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/server"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// checkedInstallation names the checks of status.Survey.
+const checkedInstallation = "replicas, nodes and agents"
+
+// exam holds the inputs and results of the checks of one server.
+type exam struct {
+	settings *server.Settings
+	config   string // path of the config file
+	offline  bool
+	routine  bool // see server.Examination
+	now      time.Time
+
+	state    *health.State  // nil if nothing is known
+	survey   *status.Report // of the installation, without the findings of state; nil unless the server answered
+	servers  diagnoses
+	findings []health.Finding
+	checked  []string
+
+	recovered *document.Recovered // of the stored document, if this process has read it
+}
+
+// examineServer runs all checks. A failed check does not stop the others.
+func examineServer(ctx context.Context, s *server.Settings, config string, offline bool) *status.Report {
+	return examineServerAt(ctx, s, config, offline, time.Now())
+}
+
+func examineServerAt(ctx context.Context, s *server.Settings, config string, offline bool,
+	now time.Time) *status.Report {
+	return (&exam{settings: s, config: config, offline: offline, now: now}).run(ctx)
+}
+
+// advice returns what is worth doing for a CA, which may be nil, although nothing is wrong.
+func advice(ca *health.State, findings []health.Finding) (lines []string) {
+	agentsHaveOne := slices.ContainsFunc(findings, func(f health.Finding) bool {
+		return f.ID == "recovery-key.differs"
+	})
+	if ca != nil && ca.Document != nil && ca.Document.RecoveryKey == "" && !agentsHaveOne {
+		lines = append(lines, "This CA has no recovery key, so the thief of a server could give its clients the first "+
+			"one. Create it with `chancery recovery-key create FILE`.")
+	}
+	return lines
+}
+
+func (e *exam) run(ctx context.Context) *status.Report {
+	for _, check := range []struct {
+		name string
+		run  func(context.Context)
+	}{
+		{"server", e.askServer},
+		{"state", e.readState},
+		{"chain, keys, logs and clusters", e.judge},
+		{"trust domain", e.checkDomain},
+		{"high-water mark", e.checkMark},
+		{"issuer files", e.checkPlugged},
+		{"roots.pem", e.checkRoots},
+		{"audit log", e.checkAuditLog},
+		{"issuance log", e.checkIssuanceLog},
+		{"key locations", e.checkLocations},
+		{"files", e.checkFiles},
+		{"disks", e.checkDisks},
+		{"clock", e.checkClock},
+	} {
+		check.run(ctx)
+		e.checked = append(e.checked, check.name)
+	}
+	r := status.NewReport(append(e.findings, e.othersFindings()...))
+	r.CA = e.state
+	r.Checked = e.checked
+	r.Advice = advice(e.state, e.findings)
+	if e.survey != nil {
+		r.Installation = e.survey.Installation
+		r.Checked = append(r.Checked, checkedInstallation)
+		r.AddUnknown(e.survey.Unknown...)
+		e.servers.addProductionAdvice(ctx, r)
+	} else if e.offline {
+		r.AddUnknown("the running server, other replicas and agents, because of --offline")
+	}
+	if e.isOtherUser() && health.Worst(r.Findings) != health.OK {
+		r.Advice = append(r.Advice, "Only root and the server's user can check everything. Run this with sudo.")
+	}
+	return r
+}
+
+// othersFindings returns the findings of the installation and of other replicas, unless this server has them too.
+func (e *exam) othersFindings() []health.Finding {
+	if e.survey == nil {
+		return nil
+	}
+	return slices.DeleteFunc(e.survey.Findings, func(f health.Finding) bool {
+		return slices.ContainsFunc(e.findings, func(own health.Finding) bool {
+			return own.ID == f.ID && own.Subject == f.Subject && strings.HasPrefix(f.Problem, own.Problem)
+		})
+	})
+}
+
+func (e *exam) found(id string, s health.Severity, subject, problem string, args ...any) {
+	e.findings = append(e.findings, health.Found(id, s, subject, problem, args...))
+}
+
+func (e *exam) unchecked(what string, err error) {
+	e.findings = append(e.findings, health.Unchecked(what, err))
+}
+
+// askServer queries the server, if it is running.
+func (e *exam) askServer(ctx context.Context) {
+	if e.offline || e.state != nil {
+		return
+	}
+	socket := e.settings.AdminSocket()
+	e.servers.address = socket
+	examine := func(ctx context.Context, conn *client.Conn, s *health.State) ([]health.Finding, error) {
+		findings, err := e.servers.ask(ctx, conn, s)
+		if !conn.Relayed { // this process checks the local server
+			return nil, nil
+		}
+		return findings, err
+	}
+	survey, err := status.Survey(ctx, socket, examine)
+	if err == nil {
+		e.state = survey.CA
+		e.survey = survey
+	} else if f, ok := status.FindingOf(err, socket); ok {
+		e.findings = append(e.findings, f)
+	} else {
+		e.unchecked("server", err)
+	}
+}
+
+// judge adds the findings of the state, or reports that they could not be checked.
+func (e *exam) judge(context.Context) {
+	if e.state == nil {
+		e.unchecked("chain and keys",
+			errors.New("neither the server nor the state could be read; see the other findings"))
+		return
+	}
+	e.findings = append(e.findings, health.Judge(e.state)...)
+}
+
+// checkRoots compares roots.pem with the trusted roots.
+func (e *exam) checkRoots(context.Context) {
+	path := e.settings.RootsFile()
+	data, err := readSmall(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		e.found("roots-file.missing", health.Warning, path, "does not exist")
+		return
+	case err != nil:
+		e.unchecked(path, err)
+		return
+	case e.state == nil:
+		e.unchecked(path, errors.New("the trusted roots are unknown"))
+		return
+	}
+	certs, err := trust.ParseCertificates(data)
+	if err != nil {
+		e.found("roots-file.differs", health.Warning, path, "does not contain certificates: %v", err)
+		return
+	}
+	trusted := func(c health.Certificate) bool { return c.Kind == health.KindRoot && c.State != "tainted" }
+	for _, c := range e.state.Certs {
+		if trusted(c) && !slices.ContainsFunc(certs,
+			func(x *x509.Certificate) bool { return string(x.Raw) == string(c.DER) }) {
+			e.found("roots-file.differs", health.Warning, path, "lacks root %s, which is trusted", c.ID)
+		}
+	}
+	for _, x := range certs {
+		if !slices.ContainsFunc(e.state.Certs,
+			func(c health.Certificate) bool { return trusted(c) && string(x.Raw) == string(c.DER) }) {
+			e.found("roots-file.differs", health.Warning, path, "contains root %x, which is not trusted here",
+				pki.KeyID(x))
+		}
+	}
+}
+
+// checkAuditLog checks that a stopped server could write its audit log. A running one reports that itself.
+func (e *exam) checkAuditLog(context.Context) {
+	if e.running() {
+		return
+	}
+	path := e.settings.AuditLog
+	if err := canWrite(path); errors.Is(err, fs.ErrPermission) && e.isOtherUser() {
+		e.unchecked("audit log "+path, err)
+	} else if err != nil {
+		e.found("audit-log.unusable", health.Critical, "audit log "+path, "cannot be written: %v", err)
+	}
+}
+
+// checkIssuanceLog checks a stopped server's issuance log against the authority document. A running one reports that
+// itself.
+func (e *exam) checkIssuanceLog(context.Context) {
+	dir := e.settings.IssuanceLog
+	if e.running() {
+		return
+	}
+	if dir == "" {
+		if listed, _ := e.listedLog(""); listed != "" {
+			e.found("issuance-log.other", health.Critical, "issuanceLog",
+				"is not set, and the authority document lists %s", listed)
+		}
+		return
+	}
+	subject := "issuance log " + dir
+	public, err := issuelog.PublicKey(dir)
+	var data []byte
+	if err == nil {
+		data, err = issuelog.ReadSmall(filepath.Join(dir, issuelog.CheckpointFile))
+	}
+	var c *issuelog.Checkpoint
+	if err == nil {
+		c, err = issuelog.ParseCheckpoint(data, public)
+	}
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		e.unchecked(subject, err)
+		return
+	case errors.Is(err, fs.ErrNotExist) && e.state == nil:
+		e.unchecked(subject,
+			errors.New("it does not exist, and it is not known whether the authority document lists it"))
+		return
+	case errors.Is(err, fs.ErrNotExist) && !e.listed(): // a new server creates it at its first start
+		return
+	case err != nil:
+		e.found("issuance-log.unusable", health.Critical, subject, "cannot be opened: %v", err)
+		return
+	}
+	listed, registered := e.listedLog(public)
+	switch {
+	case e.state == nil:
+		e.unchecked(subject, errors.New("the log that the authority document lists is unknown"))
+		return
+	case !registered: // it registers at its first start
+	case listed == "":
+		e.found("issuance-log.other", health.Critical, subject,
+			"is not listed in the authority document yet: run `chancery authority init` once")
+	case listed != public:
+		e.found("issuance-log.other", health.Critical, subject, "is %s, and the authority document lists %s", public,
+			listed)
+	}
+	e.state.IssuanceLog = &health.IssuanceLog{Dir: dir, Size: c.Size, Covered: c.Size,
+		Checkpoint: modTime(filepath.Join(dir, issuelog.CheckpointFile))}
+}
+
+// listed reports whether the document lists this server, with any log.
+func (e *exam) listed() bool {
+	_, registered := e.listedLog("")
+	return registered
+}
+
+// listedLog returns the log key that the document lists for this server, and whether it lists the server. public is the
+// key of the server's own log, if known.
+func (e *exam) listedLog(public string) (key string, registered bool) {
+	if e.state == nil || e.state.Document == nil {
+		return "", false
+	}
+	for _, mine := range []func(health.Log) bool{
+		func(l health.Log) bool { return public != "" && l.Key == public },
+		func(l health.Log) bool { return l.Replica == e.settings.Place().Replica() && !l.Dead },
+		func(l health.Log) bool { return l.Replica == "" && !l.Dead },
+	} {
+		if i := slices.IndexFunc(e.state.Document.Logs, mine); i >= 0 {
+			return e.state.Document.Logs[i].Key, true
+		}
+	}
+	return "", false
+}
+
+// checkMark compares the stored document with this server's high-water mark, to detect a rollback.
+func (e *exam) checkMark(context.Context) {
+	path := e.settings.Place().Mark()
+	if e.running() {
+		return
+	}
+	subject := "high-water mark " + path
+	if e.state == nil || e.state.Document == nil {
+		e.unchecked(subject, errors.New("the version of the stored document is unknown"))
+		return
+	}
+	sealer, err := keys.LoadSealer(e.settings.State.SealingKey)
+	if err != nil {
+		e.unchecked(subject, err)
+		return
+	}
+	m, err := replica.ReadMark(path, e.settings.Domain(), sealer)
+	_, registered := e.listedLog("")
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		e.unchecked(subject, err)
+	case errors.Is(err, fs.ErrNotExist):
+		if registered && e.state.Document.Logs[0].Replica != "" { // an unnamed entry has no mark
+			e.found("mark.unusable", health.Critical, subject,
+				"is missing, and the authority document lists this server, %s", e.settings.Place().Replica())
+		}
+	case err != nil && e.settings.MarkPredatesRecovery(e.recovered, sealer):
+	case err != nil:
+		e.found("mark.unusable", health.Critical, subject, "cannot be used: %v", err)
+	case e.state.Document.Version < m.Version:
+		e.found("state.rolled-back", health.Critical, e.stateName(),
+			"has version %d of the document, and this server has seen version %d", e.state.Document.Version, m.Version)
+	}
+}
+
+func (e *exam) running() bool { return e.state != nil && e.state.Running }
+
+// checkLocations reports secrets that are stored beside the keys that they protect, and state on a tmpfs.
+func (e *exam) checkLocations(context.Context) {
+	c := e.settings.Config
+	if dir := filepath.Dir(c.State.SQLite); c.State.SQLite != "" && within(c.State.SealingKey, dir) {
+		e.found("sealing-key.beside-state", health.Warning, "sealing key "+c.State.SealingKey,
+			"is in the state directory, %s", dir)
+	}
+	if c.Keys.Dir != "" && within(c.Keys.PassphraseFile, c.Keys.Dir) {
+		e.found("passphrase.beside-keys", health.Warning, "passphrase "+c.Keys.PassphraseFile,
+			"is in the key directory, %s", c.Keys.Dir)
+	}
+	for _, p := range []struct{ what, path string }{
+		{"state", c.State.SQLite}, {"audit log", c.AuditLog}, {"issuance log", c.IssuanceLog},
+		{"key directory", c.Keys.Dir}, {"high-water mark", e.settings.Place().Mark()},
+	} {
+		if p.path == "" {
+			continue
+		}
+		if volatile, err := isVolatile(p.path); err != nil {
+			e.unchecked("file system of "+p.path, err)
+		} else if volatile {
+			e.found("place.volatile", health.Warning, p.what+" "+p.path, "is on a tmpfs")
+		}
+	}
+}
+
+// within reports whether a path is in or below a directory, after resolving symbolic links where possible.
+func within(path, dir string) bool {
+	rel, err := filepath.Rel(resolveLinks(dir), resolveLinks(path))
+	return err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator))
+}
+
+func resolveLinks(path string) string {
+	if r, err := filepath.EvalSymlinks(path); err == nil {
+		return r
+	}
+	if r, err := filepath.EvalSymlinks(filepath.Dir(path)); err == nil { // the file may not exist
+		return filepath.Join(r, filepath.Base(path))
+	}
+	return path
+}
+
+// maxClockSkew is how far in the future a timestamp may be, to allow for network file systems.
+const maxClockSkew = 5 * time.Minute
+
+// checkClock reports timestamps in the future. Package checkup reports certificates that are not yet valid.
+func (e *exam) checkClock(context.Context) {
+	c := e.settings.Config
+	for _, path := range []string{c.State.SQLite, c.State.SQLite + "-wal", e.settings.Place().Mark(), c.AuditLog,
+		filepath.Join(c.IssuanceLog, issuelog.CheckpointFile)} {
+		if t := modTime(path); t != nil && t.Sub(e.now) > maxClockSkew {
+			e.found("clock.behind", health.Warning, "clock", "is at %s, and %s was written at %s", text.Time(e.now), path,
+				text.Time(*t))
+			return
+		}
+	}
+	if e.state != nil && e.state.Document != nil && e.state.Document.Created != nil &&
+		e.state.Document.Created.Sub(e.now) > maxClockSkew {
+		e.found("clock.behind", health.Warning, "clock", "is at %s, and the authority document was changed at %s",
+			text.Time(e.now), text.Time(*e.state.Document.Created))
+	}
+}
+
+// userName returns a user's name for messages.
+func userName(uid uint32) string { return strings.TrimPrefix(process.UserName(uid), "unix:") }

@@ -1,0 +1,113 @@
+package why
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+)
+
+const (
+	// askTimeout allows for a server that waits for its API server and for an agent.
+	askTimeout = 20 * time.Second
+	// settleTime is how long an update may take to reach an agent and its proxies.
+	settleTime = time.Second
+)
+
+// ParseSubject returns the request for NAMESPACE/POD, or for a machine's name. cluster may be empty.
+func ParseSubject(subject, cluster string) (*adminv1.InspectWorkloadRequest, error) {
+	namespace, pod, isPod := strings.Cut(strings.TrimSpace(subject), "/")
+	switch {
+	case namespace == "" || (isPod && (pod == "" || strings.Contains(pod, "/"))):
+		return nil, fmt.Errorf("%.80q is neither NAMESPACE/POD nor the name of a machine", subject)
+	case isPod:
+		return &adminv1.InspectWorkloadRequest{Cluster: cluster, Namespace: namespace, Pod: pod}, nil
+	case cluster != "":
+		return nil, fmt.Errorf("%.80q has no namespace; name a pod as NAMESPACE/POD", subject)
+	}
+	return &adminv1.InspectWorkloadRequest{Machine: namespace}, nil
+}
+
+// Run asks the servers of an admin address and diagnoses their answers. If an update seems to be on its way, it asks
+// once more. dialErr is the error of adminclient.DialAll, if any. The error is set only if no server answered.
+func Run(
+	ctx context.Context, address string, conns []*client.Conn, dialErr error,
+	q *adminv1.InspectWorkloadRequest,
+) (Report, error) {
+	for last := false; ; last = true {
+		facts, err := ask(ctx, address, conns, dialErr, q)
+		if err != nil {
+			return Report{}, err
+		}
+		if report := Diagnose(facts); last || !(report.Settling || report.agentAbsent) {
+			return report, nil
+		}
+		if !clock.Sleep(ctx, settleTime) {
+			return Report{}, ctx.Err()
+		}
+	}
+}
+
+// reply is what one server returned.
+type reply struct {
+	answer   *answer
+	replicas *chanceryv1.ListReplicasResponse
+	err      error
+}
+
+func ask(
+	ctx context.Context, address string, conns []*client.Conn, dialErr error,
+	q *adminv1.InspectWorkloadRequest,
+) (Facts, error) {
+	limited, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	replies := make([]reply, len(conns))
+	var wg sync.WaitGroup
+	for i, conn := range conns {
+		wg.Go(func() {
+			r := &replies[i]
+			r.replicas, r.err = chanceryv1.NewAdminClient(conn).ListReplicas(limited, &chanceryv1.ListReplicasRequest{})
+			if r.err == nil {
+				r.answer, r.err = adminv1.NewInspectionClient(conn).InspectWorkload(limited, q)
+			}
+			r.err = client.Explain(address, r.err)
+		})
+	}
+	wg.Wait()
+	f := Facts{Request: q}
+	failure := error(nil)
+	answered := map[string]bool{}
+	if dialErr != nil {
+		f.Errors = append(f.Errors, dialErr.Error())
+	}
+	for i, r := range replies {
+		if r.err != nil {
+			failure = cmp.Or(failure, r.err)
+			f.Errors = append(f.Errors, conns[i].Name+": "+r.err.Error())
+		} else if name := r.answer.GetReplica(); !answered[name] { // two addresses may reach one replica
+			answered[name] = true
+			f.Answers = append(f.Answers, r.answer)
+		}
+	}
+	if len(f.Answers) == 0 {
+		return f, cmp.Or(ctx.Err(), failure, dialErr, errors.New("no server to ask"))
+	}
+	for _, r := range replies {
+		for _, x := range r.replicas.GetReplicas() {
+			if x.GetDeclaredDead() == nil && !answered[x.GetName()] && !(x.GetOwn() && r.err == nil) {
+				f.Unasked = append(f.Unasked, x.GetName())
+			}
+		}
+	}
+	f.Unasked = collect.Distinct(f.Unasked)
+	return f, nil
+}

@@ -1,0 +1,307 @@
+package why
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh/callpath"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/policy/gateway"
+	"github.com/chancery-project/chancery/policy/witness"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// backendsName names a group of endpoints by its first.
+func backendsName(b *callpath.Backends) string {
+	name := b.Address
+	if b.Name != "" {
+		name = b.Namespace + "/" + b.Name
+	}
+	return fmt.Sprint(name, ":", b.Port)
+}
+
+func describeBackends(b *callpath.Backends) string {
+	return text.Sample([]string{backendsName(b)}, b.Count)
+}
+
+// checkBackends follows the call to one kind of endpoint.
+func (d *callDiagnosis) checkBackends(b *callpath.Backends) {
+	at := describeBackends(b)
+	e := (*policy.Effective)(nil)
+	err := error(nil)
+	if b.Policies != nil {
+		e, err = policy.NewEffective(b.Policies)
+	}
+	defer d.addNotices(b) // last, so that the summary names an obstacle if there is one
+	if b.Delegated && slices.ContainsFunc(b.Notices, func(n enforcement.Notice) bool { return n.Open() }) {
+		return // its proxy has other policies than b.Policies
+	}
+	if b.Proxy == callpath.None && b.Enforcer() == enforcement.OwnEnvoy {
+		d.add("policy", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
+			"%s has its own Envoy, whose listeners the server does not know", at)
+		return
+	}
+	mtls := d.usesMTLS(b)
+	if !d.checkTransport(b, e, mtls) || (mtls && !d.checkNaming(b, e)) {
+		return
+	}
+	switch {
+	case b.Proxy == callpath.None:
+		d.add("policy", Note, "", "%s: the port has no proxy, so no policy is enforced", at)
+	case b.Proxy == callpath.Linkerd:
+		d.add("policy", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
+			"the policies of Linkerd's proxy at %s were not evaluated", at)
+	case err != nil:
+		d.add("policy", Unknown, "use the server's version of this command", "the policies of %s cannot be read: %v",
+			at, err)
+	case e == nil:
+		d.add("policy", Unknown, "run `chancery policy status`", "the server has no policies for %s", at)
+	default:
+		d.checkPolicies(b, e, mtls)
+	}
+}
+
+// addNotices reports the policies that the endpoints' proxy does not enforce as written.
+func (d *callDiagnosis) addNotices(b *callpath.Backends) {
+	for _, n := range b.Notices {
+		n.Expected = n.Expected || n.Outcome == enforcement.Closes // the decision shows whether it closes this call
+		d.addNotice(describeBackends(b)+": ", n)
+	}
+}
+
+// usesMTLS reports whether the client's proxy uses mesh mTLS.
+func (d *callDiagnosis) usesMTLS(b *callpath.Backends) bool {
+	switch mode := d.f.Port.TLS.Mode; d.f.Client.Proxy {
+	case callpath.Envoy:
+		return mode == mesh.MeshMutual || (mode == mesh.Auto && b.MTLS)
+	case callpath.Ztunnel, callpath.Linkerd:
+		row := enforcement.MTLSTo(b.Enforcer())
+		return row != nil && row.On(d.f.Client.Enforcer(), 0).Outcome == enforcement.Enforced
+	}
+	return false
+}
+
+// checkTransport compares the client's transport with what the server accepts, and reports whether they fit.
+func (d *callDiagnosis) checkTransport(b *callpath.Backends, e *policy.Effective, mtls bool) bool {
+	at := describeBackends(b)
+	client := d.f.Client.Proxy
+	rule := d.f.Port.TLS.Mode
+	mode := policy.Permissive
+	from := (*policy.Ref)(nil)
+	if e != nil && b.Proxy != callpath.Linkerd {
+		mode, from = e.Mode(b.Port)
+	}
+	by := "its PeerAuthentication"
+	effect := "the server's proxy closes the connection"
+	if from != nil {
+		by = from.String()
+	}
+	if client == callpath.Envoy && d.http() {
+		effect += " and the client's answers 503"
+	}
+	const fixRule = "remove the DestinationRule's tls.mode, so that automatic mTLS applies"
+	switch strict := mode == policy.Strict && !mtls; {
+	case strict && client == callpath.None:
+		d.add("mtls", Problem, "inject a proxy into the client, or make the port PERMISSIVE",
+			"%s: %s is STRICT and the client has no proxy, so %s", at, by, effect)
+	case strict && client == callpath.Envoy && rule != mesh.Auto:
+		d.add("mtls", Problem, fixRule, "%s: %s is STRICT and a DestinationRule sets the mode %s, so %s", at, by, rule,
+			effect)
+	case strict:
+		d.add("mtls", Problem, "give both the same kind of proxy, or make the port PERMISSIVE",
+			"%s: %s is STRICT, and the client's %s sends plaintext to %s, so %s", at, by, client, b.Proxy, effect)
+	case mtls && client == callpath.Envoy && b.Proxy != callpath.Envoy:
+		d.add("mtls", Problem, fixRule, "%s: a DestinationRule demands mesh mTLS and the server has no Envoy, so %s",
+			at, d.refusal("the client's proxy", 503))
+	case mtls && client == callpath.Envoy && mode == policy.Disable:
+		d.add("mtls", Problem, fixRule, "%s: a DestinationRule demands mesh mTLS and %s is DISABLE, so %s", at, by,
+			d.refusal("the client's proxy", 503))
+	case mtls && terminatesTLS(b) && !d.declaresHTTP():
+		d.add("mtls", Problem, "give the port the mode DISABLE in a PeerAuthentication",
+			"%s: the gateway's proxy terminates TLS, but not inside mesh mTLS, so an HTTPS request fails", at)
+	case !mtls && terminatesTLS(b) && d.declaresHTTP() && rule != mesh.Simple && rule != mesh.Mutual:
+		d.add("mtls", Problem, "use HTTPS, and name the Service's port https",
+			"%s: the call is plain HTTP and the gateway's port takes HTTPS, so %s", at, effect)
+	case !mtls && terminatesTLS(b):
+		d.add("mtls", Note, "", "%s: HTTPS, which the gateway's proxy terminates; its certificate was not checked", at)
+		return true
+	case mtls:
+		d.add("mtls", OK, "", "%s: mesh mTLS", at)
+		return true
+	case client == callpath.Envoy && (rule == mesh.Simple || rule == mesh.Mutual):
+		d.add("mtls", Unknown, "", "a DestinationRule sets the mode %s for %s, and its certificates were not checked",
+			rule, at)
+		return true
+	case client != callpath.None && b.Proxy != callpath.None && client != b.Proxy:
+		d.add("mtls", Note, "give both the same kind of proxy",
+			"%s: plaintext, which it accepts; %s cannot use mTLS with %s", at, client, b.Proxy)
+		return true
+	default:
+		d.add("mtls", Note, "", "%s: plaintext, which it accepts", at)
+		return true
+	}
+	return false
+}
+
+// checkNaming checks that the client accepts the server's identity, and reports whether the call goes on.
+func (d *callDiagnosis) checkNaming(b *callpath.Backends, e *policy.Effective) bool {
+	if !d.f.Client.Enforcer().HasAgent() {
+		return true
+	}
+	at := describeBackends(b)
+	id := d.idOf(b.Workload)
+	accepted := d.f.Identities
+	source := "secure naming"
+	fix := "run `chancery naming show " + d.service() + " --why`"
+	if sans := d.f.Port.TLS.SANs; len(sans) > 0 {
+		accepted = sans
+		source = "a DestinationRule"
+		fix = "correct the rule's subjectAltNames"
+	}
+	same := func(name string) bool {
+		domain, path, _ := strings.Cut(strings.TrimPrefix(name, "spiffe://"), "/")
+		return slices.Contains(d.f.TrustDomains, domain) && path == "ns/"+b.Namespace+"/sa/"+b.Account
+	}
+	effect := d.refusal("the client's proxy", 503)
+	switch {
+	case len(accepted) == 0:
+		d.add("naming", Problem, fix, "%s: secure naming lists no identity for the service, so %s", at, effect)
+	case b.Account == "":
+		d.add("naming", Unknown, "", "%s has no pod, so its identity is unknown; the client accepts %s", at,
+			strings.Join(accepted, ", "))
+		return true
+	case !slices.ContainsFunc(accepted, same):
+		d.add("naming", Problem, fix, "%s: it has the identity %s, and %s accepts only %s, so %s", at, id, source,
+			strings.Join(accepted, ", "), effect)
+	case isRevoked(e, id):
+		d.add("naming", Problem, "if that is no longer intended, run `chancery restore "+id+"`",
+			"%s: its identity %s is revoked, so %s", at, id, effect)
+	default:
+		d.add("naming", OK, "", "%s: the client accepts %s", at, id)
+		return true
+	}
+	return false
+}
+
+func isRevoked(e *policy.Effective, name string) bool {
+	id, err := trust.ParseID(name)
+	return err == nil && e != nil && slices.ContainsFunc(e.Explain(policy.Query{Peer: policy.Peer{ID: id}}).Tried,
+		func(t policy.Tried) bool { return t.Matched && t.Policy.Name == enforcement.RevokedPolicy })
+}
+
+// query returns the call as the server's proxy sees it.
+func (d *callDiagnosis) query(b *callpath.Backends, mtls bool) policy.Query {
+	ip, _ := netip.ParseAddr(b.Address)
+	q := policy.Query{Capability: policy.TCP, Destination: netip.AddrPortFrom(ip, b.Port), Service: b.Service}
+	if mtls {
+		q.Peer.ID, _ = trust.ParseID(d.idOf(d.f.Client))
+		q.Peer.ServerName = d.f.Port.TLS.SNI
+	}
+	if i := slices.IndexFunc(d.f.Client.Addresses, func(a netip.Addr) bool { return a.Is4() == ip.Is4() }); i >= 0 {
+		q.Peer.Source = d.f.Client.Addresses[i]
+	}
+	mode := d.f.Port.TLS.Mode
+	protocol := b.Policies.Port(b.Port).Protocol
+	request := d.Call.Request
+	request.Host = cmp.Or(request.Host, d.f.Host)
+	switch {
+	case b.Proxy == callpath.Ztunnel && b.Service == "":
+		q.Capability = policy.Ztunnel
+	case terminatesTLS(b):
+		q.Capability = policy.HTTP
+		q.Request = &request
+	case d.f.Client.Proxy == callpath.Envoy && (mode == mesh.Simple || mode == mesh.Mutual):
+	case protocol == policy.ProtocolOpaque || protocol == policy.ProtocolTLS:
+	case d.http() || protocol != policy.ProtocolDetect:
+		q.Capability = policy.HTTP
+		q.Request = &request
+	}
+	return q
+}
+
+func (d *callDiagnosis) declaresHTTP() bool {
+	return d.f.Port.Protocol == mesh.HTTP || d.f.Port.Protocol == mesh.HTTP2
+}
+
+// terminatesTLS reports whether the endpoints are a gateway's, on an HTTPS port.
+func terminatesTLS(b *callpath.Backends) bool {
+	return b.Policies != nil && b.Enforcer().HasAgent() &&
+		gateway.Of(b.Policies.Workload.Labels, false).Terminates(b.Port)
+}
+
+func (d *callDiagnosis) checkPolicies(b *callpath.Backends, e *policy.Effective, mtls bool) {
+	at := describeBackends(b)
+	q := d.query(b, mtls)
+	t := e.Explain(q)
+	d.decisions = append(d.decisions, CallDecision{backendsName(b), b.Count, q.Capability, t.Decision})
+	what := "the connection"
+	effect := "the server's proxy closes it"
+	if r := q.Request; r != nil {
+		path, _, _ := strings.Cut(r.Path, "?") // a query can hold secrets
+		what = r.Method + " " + path
+		effect = "the server's proxy answers 403"
+	}
+	switch t.Decision.Outcome {
+	case policy.Denied:
+		if by := t.Decision.Policy; by != nil && by.Name == enforcement.RevokedPolicy {
+			d.add("policy", Problem, "if that is no longer intended, run `chancery restore "+q.Peer.ID.String()+"`",
+				"%s: the client's identity %s is revoked, so the server's proxy refuses it", at, q.Peer.ID)
+			return
+		}
+		d.add("policy", Problem, "see each rule with `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
+			"%s: %s is %s, so %s%s", at, what, strings.TrimSuffix(t.Why, "."), effect, misses(t))
+	case policy.NeedsExternal:
+		d.add("policy", Unknown, "read the provider's log", "on %s to %s, %s", what, at, t.Why)
+	default:
+		d.add("policy", OK, "", "%s: %s is %s", at, what, t.Why)
+		if t.DryRun != nil && t.DryRun.Outcome == policy.Denied {
+			d.add("policy", Note, "", "%s: the dry-run policies would deny it", at)
+		}
+	}
+	d.checkAssumptions(b, e, q, t.Decision.Outcome)
+}
+
+// misses says why the first few ALLOW rules do not match, if that is the reason of a denial.
+func misses(t policy.Trace) string {
+	const most = 3
+	var all []string
+	for _, x := range t.Tried {
+		if t.Decision.Policy == nil && x.Action == policy.Allow && !x.DryRun && !x.Matched && len(all) < most {
+			all = append(all, fmt.Sprintf(". %s: %s", x.Policy, x.Why))
+		}
+	}
+	return strings.Join(all, "")
+}
+
+// checkAssumptions reports what the decision rests on and the real call may not share.
+func (d *callDiagnosis) checkAssumptions(
+	b *callpath.Backends, e *policy.Effective, q policy.Query, outcome policy.Outcome,
+) {
+	if b.Name == "" {
+		d.add("policy", Unknown, "", "the labels of %s are unknown, so policies with a selector were not evaluated",
+			describeBackends(b))
+	}
+	for _, note := range witness.Unsaid(e.Set(), &q) {
+		d.add("policy", Note, "", "%s", note)
+	}
+	if q.Request == nil {
+		return
+	}
+	if len(e.Set().Requests) > 0 && q.Request.Claims == nil {
+		d.add("policy", Note, "give its claims with --claim, or verify one with the --jwt of `chancery policy explain`",
+			"the server verifies tokens, and the result is for a request without one")
+	}
+	q.Capability = policy.TCP
+	if d.f.Port.Protocol == mesh.Unknown && d.Protocol == "" && !terminatesTLS(b) {
+		if t := e.Explain(q); t.Decision.Outcome != outcome {
+			d.add("policy", Unknown, "give --tcp or --path, or declare the port's protocol",
+				"the port's protocol is detected, and another protocol than HTTP is %s", t.Why)
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package why
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// Subject is what a user asks about.
+type Subject struct {
+	// Name is NAMESPACE/NAME of a pod or a Deployment, or the name of a machine or a node, or node/NAME.
+	Name, Cluster string
+	// Deployment is set if the user has said that it is one.
+	Deployment bool
+}
+
+// SubjectOf applies a namespace, which may be empty, to kubectl's forms NAME, pod/NAME and deployment/NAME.
+func SubjectOf(text, namespace, cluster string) (Subject, error) {
+	s := Subject{Name: strings.TrimSpace(text), Cluster: cluster}
+	kind, name, hasKind := strings.Cut(s.Name, "/")
+	switch kind = strings.TrimSuffix(strings.TrimSuffix(kind, ".apps"), "s"); {
+	case namespace == "" || (hasKind && kind == "node"):
+	case !hasKind:
+		s.Name = namespace + "/" + s.Name
+	case kind == "pod" || kind == "deployment" || kind == "deploy":
+		s.Name = namespace + "/" + name
+		s.Deployment = kind != "pod"
+	default:
+		return s, fmt.Errorf("with -n, give NAME, pod/NAME or deployment/NAME, not %.80q", text)
+	}
+	return s, nil
+}
+
+// Diagnose is Run for a pod or a machine. If there is none of that name, it diagnoses each pod of such a Deployment or
+// node.
+func (s Subject) Diagnose(ctx context.Context, address string, conns []*client.Conn, dialErr error) (Report, error) {
+	q, err := ParseSubject(s.Name, s.Cluster)
+	var report Report
+	if err == nil && !s.Deployment {
+		if report, err = Run(ctx, address, conns, dialErr, q); err == nil && !report.missing {
+			return report, nil
+		}
+	}
+	group, members, listErr := s.Members(ctx, conns)
+	if len(members) == 0 && s.Deployment {
+		return report, cmp.Or(client.Explain(address, listErr), dialErr, errors.New(group+" has no pods"))
+	} else if len(members) == 0 {
+		if report.missing && strings.HasPrefix(s.Name, "node/") {
+			report.Summary = plain(group + " does not exist, or has no pods. " + report.Summary)
+		}
+		return report, err
+	}
+	var pods []holder
+	for _, m := range members {
+		pods = append(pods, holder{cluster: m.GetCluster(), name: m.GetPod()})
+	}
+	reports, err := diagnoseEach(ctx, pods, func(h holder) Report { return h.diagnoseAt(ctx, address, conns, dialErr) })
+	return diagnoseGroup(group, len(pods), reports), err
+}
+
+// Members describes the subject as a Deployment or a node, and returns its pods. It asks the first server that answers.
+func (s Subject) Members(
+	ctx context.Context, conns []*client.Conn,
+) (group string, _ []*adminv1.Member, err error) {
+	namespace, name, qualified := strings.Cut(s.Name, "/")
+	group = "Deployment " + s.Name
+	q := &adminv1.InspectWorkloadRequest{Cluster: s.Cluster, Namespace: namespace, Pod: name, Members: true}
+	if isNode := strings.TrimSuffix(namespace, "s") == "node" && !s.Deployment; isNode || !qualified {
+		q = &adminv1.InspectWorkloadRequest{Cluster: s.Cluster, Machine: cmp.Or(name, namespace), Members: true}
+		group = "Node " + q.Machine
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	for _, conn := range conns {
+		var a *answer
+		if a, err = adminv1.NewInspectionClient(conn).InspectWorkload(ctx, q); err == nil {
+			return group, a.GetMembers(), nil
+		}
+	}
+	return group, nil, err
+}
+
+// diagnoseGroup sums up the reports on a group's pods, which may be only the first of them.
+func diagnoseGroup(group string, pods int, reports []Report) Report {
+	d := &diagnosis{report: Report{Subject: strings.ToLower(group)}}
+	healthy := 0
+	for _, r := range reports {
+		if r.Verdict == Healthy {
+			healthy++
+		} else {
+			d.addPod(r)
+		}
+	}
+	if healthy > 0 {
+		d.add("pods", OK, "", "no problem was found in %d of %s", healthy, text.Count(pods, "pod"))
+	}
+	if n := pods - len(reports); n > 0 {
+		d.add("pods", Unknown, "ask about one by its name", "%s not checked", text.Phrase(n, "pod was", "pods were"))
+	}
+	d.concludeWith(group, "has "+text.Count(pods, "pod")+", and no problem was found")
+	return d.report
+}

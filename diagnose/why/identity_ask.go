@@ -1,0 +1,137 @@
+package why
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+)
+
+const (
+	// maxDiagnosed limits the pods and machines that are diagnosed for one SPIFFE ID.
+	maxDiagnosed = 5
+	// maxListed is the longest page of certificates. Those of the ID sort before others that contain it as a prefix.
+	maxListed = 1000
+)
+
+// holder is a pod or machine that has a certificate for an identity, or is meant to get one. A direct client whose pod
+// the server does not know has no name.
+type holder struct {
+	cluster, name string // NAMESPACE/POD or a machine
+	holds         bool   // it has a certificate
+	direct        bool   // without an agent
+	report        *Report
+}
+
+// identityFacts are the input of diagnoseIdentity.
+type identityFacts struct {
+	id            string
+	revoked       bool
+	registrations []*adminv1.RegistrationInfo
+	holders       []*holder
+	silent        []string // the replicas that did not answer
+}
+
+// RunIdentity finds the pods and machines that hold a SPIFFE ID or are registered for it, and diagnoses the first few.
+func RunIdentity(ctx context.Context, address, id string) (Report, error) {
+	all, err := client.DialReplicas(ctx, address)
+	if err != nil {
+		return Report{}, err
+	}
+	defer all.Close()
+	f := &identityFacts{id: id}
+	if err := f.findCertificates(ctx, all); err != nil {
+		return Report{}, err
+	}
+	if err := f.readState(ctx, all.Reached[0].Conn); err != nil {
+		return Report{}, client.Explain(address, err)
+	}
+	slices.SortFunc(f.holders, func(a, b *holder) int {
+		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.cluster, b.cluster))
+	})
+	for _, h := range f.holders[:min(len(f.holders), maxDiagnosed)] {
+		if h.name != "" {
+			h.report = new(h.diagnose(ctx, all))
+		}
+	}
+	return diagnoseIdentity(f), ctx.Err()
+}
+
+// add returns the holder of that name, which it adds if it is new.
+func (f *identityFacts) add(cluster, name string) *holder {
+	i := slices.IndexFunc(f.holders, func(h *holder) bool { return h.cluster == cluster && h.name == name })
+	if i < 0 {
+		i = len(f.holders)
+		f.holders = append(f.holders, &holder{cluster: cluster, name: name})
+	}
+	return f.holders[i]
+}
+
+// findCertificates asks each replica which of its agents and clients have a certificate for the identity.
+func (f *identityFacts) findCertificates(ctx context.Context, all *client.Replicas) error {
+	q := &adminv1.ListIdentitiesRequest{Query: &adminv1.IdentityQuery{Search: f.id, Limit: maxListed}}
+	answers, silent, err := client.Ask(ctx, all, askTimeout,
+		func(ctx context.Context, r *client.Replica) (*adminv1.ListIdentitiesResponse, error) {
+			return adminv1.NewInspectionClient(r.Conn).ListIdentities(ctx, q)
+		})
+	f.silent = silent.All()
+	for _, a := range answers {
+		for _, x := range a.Value.GetIdentities() {
+			if x.GetSpiffeId() != f.id || x.GetVia() == "mint" {
+				continue
+			}
+			name := x.GetPod()
+			if x.GetVia() == kindMachine {
+				name = x.GetNode()
+			}
+			h := f.add(x.GetCluster(), name)
+			h.holds = true
+			h.direct = directClients[x.GetVia()] != ""
+		}
+	}
+	return err
+}
+
+// readState reads what all replicas share: the identity's revocation, its registrations and their machines.
+func (f *identityFacts) readState(ctx context.Context, conn *client.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	revocations, err := chanceryv1.NewAdminClient(conn).ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest))
+	if err != nil {
+		return err
+	}
+	f.revoked = slices.ContainsFunc(revocations.GetRevocations(), func(r *chanceryv1.Revocation) bool {
+		return r.GetPredicate().GetSpiffeId() == f.id && r.GetRestored() == nil
+	})
+	registrations, err := adminv1.NewRegistrationsClient(conn).ListRegistrations(ctx,
+		new(adminv1.ListRegistrationsRequest))
+	if err != nil {
+		return err
+	}
+	machines, err := adminv1.NewMachinesClient(conn).ListMachines(ctx, new(adminv1.ListMachinesRequest))
+	if err != nil {
+		return err
+	}
+	groups := map[string]bool{}
+	for _, r := range registrations.GetRegistrations() {
+		if r.GetSpiffeId() != f.id {
+			continue
+		}
+		f.registrations = append(f.registrations, r)
+		f.revoked = f.revoked || r.GetRevoked()
+		if r.GetMachine() != "" {
+			f.add("", r.GetMachine())
+		} else {
+			groups[r.GetGroup()] = true
+		}
+	}
+	for _, m := range machines.GetMachines() {
+		if m.GetSpiffeId() == f.id || groups[m.GetGroup()] {
+			f.add("", m.GetName())
+		}
+	}
+	return nil
+}

@@ -1,0 +1,33 @@
+package why
+
+import (
+	"errors"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
+)
+
+// checkWorkloads applies the check of `chancery status` to the subject's workloads alone.
+func (d *diagnosis) checkWorkloads() {
+	var answers []*status.WorkloadsAnswer
+	for _, a := range d.Answers {
+		one := &status.WorkloadsAnswer{Replica: a.GetReplica(), Err: errors.New("it does not report them")}
+		if survey := new(adminv1.WorkloadSurvey); a.Workloads != nil && proto.Unmarshal(a.Workloads, survey) == nil {
+			one.Survey = survey
+		}
+		answers = append(answers, one)
+	}
+	r := status.CheckWorkloads(answers, !d.partial())
+	for _, f := range r.Findings {
+		d.behind("delivery", "fix the stated cause, or restart what is named", "%s %s", f.Subject, f.Problem)
+	}
+	switch {
+	case r.Workloads.Unknown > 0:
+		d.add("delivery", Unknown, "run `chancery status`", "%s", r.Unknown[len(r.Unknown)-1])
+	case r.Current+r.Unobserved > 0 && len(r.Findings) == 0:
+		d.add("delivery", Note, "", "%s", strings.TrimSuffix(r.String(), "."))
+	}
+}

@@ -1,0 +1,253 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca/advice"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// List describes the downstream servers, sorted by name. It does not block.
+func (s *Service) List() []*adminv1.DownstreamCluster {
+	doc := s.env.Authority.Document()
+	now := time.Now()
+	state := doc.Of(s.env.Domain)
+	var all []*adminv1.DownstreamCluster
+	for i := range state.Downstream {
+		all = append(all, s.describe(doc, &state.Downstream[i]))
+	}
+	for _, b := range state.Below {
+		if !now.Before(b.Until) || state.Get(document.KindRoot, b.Root) == nil {
+			continue
+		}
+		i := slices.IndexFunc(all, func(c *adminv1.DownstreamCluster) bool { return c.GetName() == b.To })
+		if i < 0 {
+			i = len(all)
+			all = append(all, &adminv1.DownstreamCluster{Name: b.To, Identity: b.To})
+		}
+		all[i].CountsUntil = rpc.Timestamp(clock.Later(b.Until, all[i].GetCountsUntil().AsTime()))
+	}
+	slices.SortFunc(all, func(a, b *adminv1.DownstreamCluster) int {
+		return strings.Compare(a.GetName(), b.GetName())
+	})
+	return all
+}
+
+// contact returns when a server last reported, and whether it has a stream to this replica.
+func (s *Service) contact(x *document.DownstreamServer) (last time.Time, connected bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if p := s.peers[key{x.Cluster, x.Account}]; p != nil && x.Forgotten.IsZero() {
+		return clock.Later(x.Contact, p.contact), p.streams > 0
+	}
+	return x.Contact, false
+}
+
+func (s *Service) describe(doc *document.Document, x *document.DownstreamServer) *adminv1.DownstreamCluster {
+	state := doc.Of(s.env.Domain)
+	last, connected := s.contact(x)
+	lag := lagOf(state, x, time.Now())
+	out := &adminv1.DownstreamCluster{
+		Name: state.DownstreamName(x), Follows: true, Connected: connected, LastContact: rpc.Timestamp(last),
+		CountsUntil: rpc.Timestamp(x.Until), Forgotten: rpc.Timestamp(x.Forgotten), RefusedCrl: x.Refused,
+		Current: x.Report != nil && x.Applied() >= state.Revision() && !hasOtherRoots(state, x.Report),
+		Lag:     lag.Problem, LagCritical: lag.Critical, Unjoined: x.Join != nil && !x.Join.Joined(),
+		SharesJwtKeys: state.SharesJWTKeys(x), IssuerLifetime: issuerLifetime(x),
+	}
+	namespace, account, _ := strings.Cut(x.Account, "/")
+	if id, err := trust.WorkloadID(doc.Present(s.env.Domain), namespace, account); err == nil {
+		out.Identity = id.String()
+	} else if x.Join != nil {
+		out.Identity = joinedID(doc, s.env.Domain, x.Cluster).String()
+	}
+	r := x.Report
+	if r == nil {
+		return out
+	}
+	out.Version = r.Version
+	out.TrustDomain = r.Domain
+	out.IssuerExpiry = rpc.Timestamp(r.IssuerExpiry)
+	out.Roots = r.Roots
+	out.SigningRoot = r.Signing
+	out.AllFindings = uint32(r.AllFindings)
+	if p := r.Progress; p != nil {
+		out.Phase = string(p.Phase)
+		out.Waiting = p.Waiting
+	}
+	for _, f := range r.Findings {
+		out.Findings = append(out.Findings,
+			&adminv1.DownstreamFinding{Id: f.ID, Critical: f.Critical, Subject: f.Subject, Problem: f.Problem})
+	}
+	return out
+}
+
+type adminService struct {
+	adminv1.UnimplementedDownstreamServer
+	*Service
+	follower *Follower
+}
+
+// Admin returns the admin service, which also describes the connection of this CA's follower.
+func (s *Service) Admin(f *Follower) adminv1.DownstreamServer {
+	return adminService{Service: s, follower: f}
+}
+
+func (s adminService) ListDownstream(
+	ctx context.Context, _ *adminv1.ListDownstreamRequest,
+) (*adminv1.ListDownstreamResponse, error) {
+	if err := access.Noted(ctx, access.ActorOf, s.env.Note, "downstream list"); err != nil {
+		return nil, err
+	}
+	a := s.env.Authority
+	doc := a.Document()
+	clusters := s.List()
+	for _, c := range clusters {
+		c.DocumentVersion = doc.Version
+	}
+	return &adminv1.ListDownstreamResponse{
+		Clusters: clusters, Replica: a.LogID(), Replicas: uint32(len(a.Document().Live())),
+		Parent: s.follower.connection(), Defaults: defaultsOf(doc, doc.Of(s.env.Domain)),
+	}, nil
+}
+
+func (s adminService) ForgetDownstream(
+	ctx context.Context, q *adminv1.ChangeDownstreamRequest,
+) (*adminv1.DownstreamCluster, error) {
+	return asCaller(ctx, s.Forget, q.GetName())
+}
+
+func (s adminService) AllowDownstream(
+	ctx context.Context, q *adminv1.ChangeDownstreamRequest,
+) (*adminv1.DownstreamCluster, error) {
+	return asCaller(ctx, s.Allow, q.GetName())
+}
+
+// Forget stops waiting for a downstream server. One that follows is also refused from then on. Its last CRLs stay, so
+// that its revocations do.
+func (s *Service) Forget(ctx context.Context, actor, name string) (*adminv1.DownstreamCluster, error) {
+	now := time.Now().UTC()
+	var ifStolen advice.Remedy
+	forget := func(state *document.DomainState, x *document.DownstreamServer) error {
+		if x == nil {
+			state.Below = slices.DeleteFunc(state.Below, func(b document.DownstreamIssuers) bool { return b.To == name })
+		} else if x.Forgotten.IsZero() {
+			x.Forgotten = now
+		}
+		ifStolen = advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x)
+		return nil
+	}
+	was, err := s.change(ctx, actor, "forget", name, forget)
+	if err != nil {
+		return nil, err
+	}
+	was.IfStolen = ifStolen.String()
+	return was, nil
+}
+
+// Allow deletes the record of a forgotten server, which can then join again. It refuses a credential from before a
+// compromise.
+func (s *Service) Allow(ctx context.Context, actor, name string) (*adminv1.DownstreamCluster, error) {
+	if err := s.checkAdmits(ctx); err != nil {
+		return nil, err
+	}
+	return s.change(ctx, actor, "allow", name, func(state *document.DomainState, x *document.DownstreamServer) error {
+		if x == nil || x.Forgotten.IsZero() {
+			return fmt.Errorf("downstream server %s is not forgotten", name)
+		}
+		if ca := (advice.CA{State: state}); ca.MayBeStolen(x) {
+			return fmt.Errorf("a copy of cluster %s could return with it. %s", name, ca.Readmit(x))
+		}
+		cluster := x.Cluster
+		account := x.Account
+		if x.Join.Joined() { // it has no other way to authenticate
+			// Its CRLs stay, so that its revocations do, and so that its issuers are known.
+			*x = document.DownstreamServer{
+				Cluster: cluster, Account: account, Join: x.Join, CRLs: x.CRLs, Changed: x.Changed, JWTKeys: x.JWTKeys,
+			}
+			return nil
+		} else if x.Join == nil && x.JWTKeys == document.Separate { // it must not return as one that shares its keys
+			*x = document.DownstreamServer{Cluster: cluster, Account: account, JWTKeys: x.JWTKeys, Contact: x.Contact}
+			return nil
+		}
+		state.Downstream = slices.DeleteFunc(state.Downstream, func(o document.DownstreamServer) bool {
+			return o.Cluster == cluster && o.Account == account
+		})
+		return nil
+	})
+}
+
+// change commits a command, and returns the server as it was before. do gets no record for a server that does not
+// follow.
+func (s *Service) change(
+	ctx context.Context, actor, command, name string, do func(*document.DomainState, *document.DownstreamServer) error,
+) (*adminv1.DownstreamCluster, error) {
+	before := &adminv1.DownstreamCluster{Name: name, Identity: name}
+	err := s.commit(ctx, actor, "downstream "+command+" "+name, func(next *document.Document) error {
+		state := next.State(s.env.Domain)
+		x, err := find(state, name)
+		if err != nil {
+			return err
+		} else if x != nil {
+			before = s.describe(next, x)
+		}
+		return do(state, x)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return before, nil
+}
+
+// commit tries a change, audits it and stores it.
+func (s *Service) commit(ctx context.Context, actor, detail string, apply func(*document.Document) error) error {
+	a := s.env.Authority
+	a.Follow(ctx) // validate against the newest document
+	if err := apply(a.Document().Clone()); err != nil {
+		return status.Error(codes.FailedPrecondition, err.Error())
+	}
+	if err := access.Record(ctx, s.env.Log, actor, detail); err != nil {
+		return err
+	}
+	if err := a.Change(ctx, apply); err != nil {
+		return access.ChangeError(err, "chancery downstream list")
+	}
+	return nil
+}
+
+// find returns the record with a name, or nil if the name is that of a server that does not follow.
+func find(s *document.DomainState, name string) (*document.DownstreamServer, error) {
+	for i := range s.Downstream {
+		if x := &s.Downstream[i]; name == s.DownstreamName(x) || name == x.Cluster+"/"+x.Account {
+			return x, nil
+		}
+	}
+	switch {
+	case slices.ContainsFunc(s.Below, func(b document.DownstreamIssuers) bool { return b.To == name }):
+		return nil, nil
+	case name == "":
+		return nil, errors.New("the name of the downstream server is empty")
+	}
+	return nil, fmt.Errorf("no downstream server is named %.200q; `chancery downstream list` shows the names", name)
+}
+
+// asCaller makes a change in the name of the admin who called.
+func asCaller[Q, R any](ctx context.Context, change func(context.Context, string, Q) (*R, error), q Q) (*R, error) {
+	actor, err := access.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return change(ctx, actor, q)
+}

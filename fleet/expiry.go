@@ -1,0 +1,68 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/clock"
+)
+
+// This file removes the records that no longer matter.
+
+const (
+	expireEvery = time.Minute
+	// keepExpired is how long the record of a server stays after its last issuer has expired.
+	keepExpired = 30 * 24 * time.Hour
+	// keepForgotten is the same for a forgotten cluster. It lets an admin take back a mistake.
+	keepForgotten = time.Hour
+)
+
+// obsolete reports whether a record neither admits nor refuses anybody, and covers no valid certificate.
+func obsolete(x *document.DownstreamServer, now time.Time) bool {
+	switch {
+	case x.Join == nil && (!x.Forgotten.IsZero() || x.JWTKeys == document.Separate):
+		return false // the config would admit it again, on the fleet's terms
+	case x.Forgotten.IsZero():
+		return !x.Join.Admits(now.Add(-keepExpired)) && now.Sub(clock.Later(x.Until, x.Contact)) > keepExpired
+	}
+	return now.Sub(clock.Later(x.Until, x.Forgotten)) > keepForgotten
+}
+
+// expire removes the obsolete records, if this replica is the leader.
+func (s *Service) expire(ctx context.Context) {
+	a := s.env.Authority
+	doc := a.Document()
+	now := a.Clock().Earliest(time.Now())
+	for _, old := range doc.Of(s.env.Domain).Downstream {
+		if !obsolete(&old, now) || !a.IsLeader() {
+			continue
+		}
+		event := "removing the record of cluster " + old.Cluster + ", which has no valid issuer and cannot get one"
+		err := s.env.Log.Append(audit.Record{Event: audit.Admin, Actor: "server " + a.Replica(), Detail: event})
+		if err == nil {
+			err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
+				state := next.State(s.env.Domain)
+				x := state.DownstreamOf(old.Cluster, old.Account)
+				if x == nil || !obsolete(x, now) {
+					return replica.ErrUnchanged
+				}
+				state.Fleet.Retire(x.Join)
+				state.Downstream = slices.DeleteFunc(state.Downstream, func(o document.DownstreamServer) bool {
+					return o.Cluster == old.Cluster && o.Account == old.Account
+				})
+				return nil
+			})
+		}
+		if err == nil {
+			s.env.Logger.Info(event)
+		} else if ctx.Err() == nil && !errors.Is(err, replica.ErrNotLeader) {
+			s.env.Logger.Warn("cannot yet remove the record of a cluster", "cluster", old.Cluster, "reason", err.Error())
+			return
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package fleet
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/endorsement"
+)
+
+// This file has what a downstream server's own status says about its parent.
+
+// Problems checks that a server follows its parent, and signs under one of its roots.
+func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
+	doc := f.config.Authority.Document()
+	issuer, err := doc.Active(f.config.Domain, document.KindIssuer)
+	if p := doc.Of(f.config.Domain).Parent; p != nil && err == nil && p.Root(issuer.RootID()) == nil {
+		out = append(out, &chanceryv1.GetStatusResponse_Problem{
+			Id: "parent.other-root", Subject: "the issuer",
+			Text: fmt.Sprintf("is under root %s, which the parent does not list", issuer.RootID()),
+		})
+	}
+	c := f.connection()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	out = append(out, recoveryKeyProblems(f.latest)...)
+	switch {
+	case !c.GetLeader() || c.GetConnected():
+	case f.lost == nil:
+		out = append(out, health.Retrying("connecting to the parent, which has not answered yet")...)
+	case time.Since(f.lostAt) < reportFailureAfter:
+		out = append(out, health.Retrying("connecting to the parent: "+f.lost.Error())...)
+	}
+	p := &chanceryv1.GetStatusResponse_Problem{Id: "parent.unfollowed", Subject: "the parent"}
+	switch {
+	case f.failure != nil:
+		p.Critical = true
+		p.Text = "cannot be followed: " + text.Shorten(f.failure.Error(), 1000)
+	case f.lost != nil && time.Since(f.lostAt) >= reportFailureAfter:
+		p.Text = fmt.Sprintf("has been unreachable since %s: %s", text.Time(f.lostAt), text.Shorten(f.lost.Error(), 1000))
+	default:
+		return out
+	}
+	return append(out, p)
+}
+
+// recoveryKeyProblems reports a followed recovery key that the parent's last state lacks. st may be nil.
+func recoveryKeyProblems(st *state) []*chanceryv1.GetStatusResponse_Problem {
+	followed := func(s endorsement.Statement) bool { return endorsement.PinOf(s.Recovery) == st.keys.Recovery }
+	if st == nil || st.keys.Recovery == "" || slices.ContainsFunc(st.history, followed) {
+		return nil
+	}
+	return []*chanceryv1.GetStatusResponse_Problem{{
+		Id: "recovery-key.differs", Subject: "recovery key " + st.keys.Recovery,
+		Text: "is the one that this cluster follows, but the parent's state lacks it",
+	}}
+}
+
+// CutOff reports whether the other clusters may have new issuers that the leader has not heard of. They may stop
+// waiting for it five minutes after its last report, and withdrawing the CRLs from Istio's sidecars takes three.
+func (f *Follower) CutOff() bool {
+	if f.config.Pin == "" || !f.config.Authority.IsLeader() {
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.contact.IsZero() || (f.lost != nil && time.Since(f.lostAt) >= reportFailureAfter)
+}
+
+// connection describes the stream to the parent. It is nil if this server does not follow one.
+func (f *Follower) connection() *adminv1.ParentConnection {
+	c := f.config
+	if c.Pin == "" {
+		return nil
+	}
+	out := &adminv1.ParentConnection{Server: c.Server, Cluster: c.Cluster, Leader: c.Authority.IsLeader()}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	out.Connected = f.lost == nil && !f.contact.IsZero()
+	out.LastContact = rpc.Timestamp(f.contact)
+	return out
+}

@@ -1,0 +1,191 @@
+package fleet
+
+import (
+	"bytes"
+	"compress/flate"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Each CA enrolls machines by itself, also while its parent is away, so nothing can refuse an ID that another CA has
+// given out. The parent compares the IDs afterwards.
+
+const (
+	// rereadAfter is the shortest time between two readings of the machines, and rereadEach what each one adds.
+	rereadAfter, rereadEach = 5 * time.Second, time.Millisecond
+	// maxRatio limits how much packed paths may expand, so that no cluster can exhaust the parent's memory.
+	maxRatio = 32
+)
+
+// MachineIDs follows the IDs of a CA's machines. It reads them only on demand.
+type MachineIDs struct {
+	table   *rows.Table
+	current atomic.Bool // no machine has changed since the last reading
+
+	mu    sync.Mutex // guards the fields below
+	paths []byte
+	next  time.Time // of the next reading, at the earliest
+}
+
+// WatchMachines returns the IDs of a table's machines.
+func WatchMachines(t *rows.Table) *MachineIDs {
+	m := &MachineIDs{table: t}
+	t.OnChange(func(_ *document.Document, all []rows.Changed) {
+		if slices.ContainsFunc(all, func(c rows.Changed) bool { _, is := rows.Machines.Is(c); return is }) {
+			m.current.Store(false)
+		}
+	})
+	return m
+}
+
+// packed returns the paths that each name one machine.
+func (m *MachineIDs) packed(now time.Time) []byte {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if now.Before(m.next) || m.current.Swap(true) {
+		return m.paths
+	}
+	all := rows.Machines.Find(m.table)
+	holders := map[string]int{}
+	for _, e := range all {
+		if !e.Value.Expired(now) {
+			holders[e.Value.Path]++
+		}
+	}
+	maps.DeleteFunc(holders, func(path string, n int) bool { return !namesOneMachine(path, n) })
+	m.paths = packPaths(slices.Sorted(maps.Keys(holders)))
+	m.next = now.Add(rereadAfter + time.Duration(len(all))*rereadEach)
+	return m.paths
+}
+
+// namesOneMachine reports whether a path is meant to be unique. A service account's is meant to be shared, and so is
+// one outside /machine/ that its own CA has given to several machines.
+func namesOneMachine(path string, holders int) bool {
+	id, err := trust.ParseID("spiffe://any" + path)
+	_, _, isWorkload := id.Workload()
+	meantToBeUnique := holders == 1 || strings.HasPrefix(path, "/machine/")
+	return err == nil && !isWorkload && meantToBeUnique
+}
+
+// packPaths compresses paths, but by no more than maxRatio.
+func packPaths(paths []string) []byte {
+	if len(paths) == 0 {
+		return nil
+	}
+	var out bytes.Buffer
+	plain := strings.Join(paths, "\n")
+	w, _ := flate.NewWriter(&out, flate.DefaultCompression) // the level is valid, and a buffer takes everything
+	_, _ = io.WriteString(w, plain)
+	_ = w.Close()
+	padding := max(len(plain)/maxRatio+1-out.Len(), 0) // the reader stops before it
+	return append(out.Bytes(), make([]byte, padding)...)
+}
+
+func unpackPaths(packed []byte) (string, error) {
+	if len(packed) == 0 {
+		return "", nil
+	}
+	most := maxRatio * min(len(packed), 8*maxFleetMachineBytes)
+	plain, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), int64(most)+1))
+	if len(plain) > most {
+		err = errors.New("the list expands too much")
+	}
+	return string(plain), err
+}
+
+// comparison is the result of the last comparison of machine IDs.
+type comparison struct {
+	mu     sync.Mutex
+	inputs [sha256.Size]byte
+	shared []string
+}
+
+// machineList holds the packed paths of one CA.
+type machineList struct {
+	name   string
+	packed []byte
+}
+
+// machineProblems reports the IDs that several CAs have given to a machine, and the clusters that were not compared.
+func (s *Service) machineProblems(now time.Time) (out []*chanceryv1.GetStatusResponse_Problem) {
+	state := s.env.Authority.Document().Of(s.env.Domain)
+	var lists []machineList
+	var omitted []string
+	for i := range state.Downstream {
+		switch x := &state.Downstream[i]; {
+		case !x.Forgotten.IsZero():
+		case x.Inventory.Omitted:
+			omitted = append(omitted, state.DownstreamName(x))
+		case len(x.Inventory.Machines) > 0:
+			lists = append(lists, machineList{state.DownstreamName(x), x.Inventory.Machines})
+		}
+	}
+	if len(omitted) > 0 {
+		out = append(out, &chanceryv1.GetStatusResponse_Problem{
+			Id: "downstream.uncompared", Subject: "this CA", Text: "has no room for the machine IDs of " + text.List(omitted, maxNamed),
+		})
+	}
+	if len(lists) == 0 {
+		return out
+	}
+	if shared := s.compared.of(append(lists, machineList{"the parent", s.env.Machines.packed(now)})); len(shared) > 0 {
+		out = append(out, &chanceryv1.GetStatusResponse_Problem{
+			Id: "downstream.machine-id", Subject: "the fleet",
+			Text: "has given one ID to machines in several clusters: " + text.List(shared, maxNamed),
+		})
+	}
+	return out
+}
+
+// of describes each path that is on more than one list, in order.
+func (c *comparison) of(lists []machineList) []string {
+	sum := sha256.New()
+	for _, l := range lists {
+		fmt.Fprintf(sum, "%q %d ", l.name, len(l.packed))
+		sum.Write(l.packed)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if inputs := [sha256.Size]byte(sum.Sum(nil)); inputs != c.inputs {
+		c.inputs = inputs
+		c.shared = sharedPaths(lists)
+	}
+	return c.shared
+}
+
+func sharedPaths(lists []machineList) (out []string) {
+	last := map[string]int{}
+	holders := map[string][]string{}
+	for i, l := range lists {
+		plain, _ := unpackPaths(l.packed) // parseInventory has checked it
+		for path := range strings.FieldsSeq(plain) {
+			if before, seen := last[path]; seen && before != i {
+				if holders[path] == nil {
+					holders[path] = []string{lists[before].name}
+				}
+				holders[path] = append(holders[path], l.name)
+			}
+			last[path] = i
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(holders)) {
+		if namesOneMachine(path, 1) { // a cluster's text is shown only if it is a valid path
+			out = append(out, fmt.Sprintf("%s (%s)", text.Shorten(path, 200), text.List(holders[path], maxNamed)))
+		}
+	}
+	return out
+}

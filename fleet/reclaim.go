@@ -1,0 +1,117 @@
+package fleet
+
+import (
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/bundle/siblings"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// The parent's state includes its copy of this cluster's own CRLs. After a restore, or beside a copy of this CA, they
+// may list certificates that this CA knows nothing of, or have a higher number than its own. The cluster then takes
+// over those entries and that number, so that its next CRL replaces the parent's without lifting a revocation.
+
+// reclaimEvery is the shortest time between two raises of the CRL number that add no entry. Two CAs that run at once
+// would otherwise outbid each other without a pause.
+const reclaimEvery = time.Minute
+
+// crlFinder returns a function that finds the CRL in a list with the same issuer as another, or nil. It parses the list
+// at most once.
+func crlFinder(own siblings.Lists) func(other *x509.RevocationList) []byte {
+	var byIssuer map[string][]byte
+	return func(other *x509.RevocationList) []byte {
+		if byIssuer == nil {
+			byIssuer = map[string][]byte{}
+			for _, der := range slices.Backward(own.CRLs) { // the first of each issuer counts
+				byIssuer[string(pki.ParseCRL(der).AuthorityKeyId)] = der
+			}
+		}
+		return byIssuer[string(other.AuthorityKeyId)]
+	}
+}
+
+// adoptEntries revokes by serial what only the parent's copies of this CA's CRLs list. before has the copies that were
+// stored until now.
+func adoptEntries(
+	d *document.Document, s *document.DomainState, before []document.IssuerCRL, own siblings.Lists,
+) (events []string) {
+	revoked := map[string]bool{}
+	ownCRL := crlFinder(own)
+	for _, r := range s.Revocations {
+		revoked[r.Serial] = true
+	}
+	for _, c := range s.Parent.CRLs {
+		if c.Entries == 0 || s.Get(document.KindIssuer, c.Issuer) == nil {
+			continue
+		}
+		// This CA has listed the entries of the previous copy, unless it was restored since. It drops them on expiry.
+		known := [][]byte{ownCRL(pki.ParseCRL(c.CRL))}
+		if was := crlOf(before, c.Issuer); was != nil && !restoredSince(s, was) {
+			known = append(known, was.CRL)
+		}
+		adopted := 0
+		for _, e := range onlyOn(c.CRL, known...) {
+			serial := hex.EncodeToString(e.SerialNumber.Bytes())
+			id := sha256.Sum256([]byte(serial)) // the same on every attempt
+			r := document.Revocation{
+				ID: hex.EncodeToString(id[:8]), Predicate: document.Predicate{Serial: serial}, Reason: e.ReasonCode,
+				Time: e.RevocationTime.UTC(), Actor: fromParent + "from this CA's earlier CRL", Until: &c.Until,
+				Version: d.Version,
+			}
+			if !revoked[serial] && len(s.Revocations) < document.MaxRevocations && r.Check(nil, r.Time) == nil {
+				s.Revocations = append(s.Revocations, r)
+				revoked[serial] = true
+				adopted++
+			}
+		}
+		if adopted > 0 {
+			s.Parent.Stored = d.Version
+			events = append(events, fmt.Sprintf("following the parent: revoke by serial what only its copy of the CRL "+
+				"of issuer %s lists (%d)", c.Issuer, adopted))
+		}
+	}
+	return events
+}
+
+// restoredSince reports whether this CA was restored after it signed a CRL.
+func restoredSince(s *document.DomainState, c *document.IssuerCRL) bool {
+	number := pki.CRLNumber(pki.ParseCRL(c.CRL))
+	last := s.LastCRL().Number
+	return number < last && !document.SameEpoch(number, last)
+}
+
+// raiseNumber makes this CA's next CRLs supersede those that another has signed with its keys. Unless mayOutbid is
+// set, it does so only if those lack an entry.
+func raiseNumber(s *document.DomainState, own siblings.Lists, mayOutbid bool) (events []string) {
+	ownCRL := crlFinder(own)
+	for _, c := range s.Parent.CRLs {
+		if s.Get(document.KindIssuer, c.Issuer) == nil {
+			continue
+		}
+		crl := pki.ParseCRL(c.CRL)
+		theirs := pki.CRLNumber(crl)
+		last := s.LastCRL()
+		if theirs < last.Number || theirs > maxCRLNumber {
+			continue
+		}
+		mine := ownCRL(crl)
+		current := last.Content != "" && pki.CRLNumber(pki.ParseCRL(mine)) == last.Number
+		lacksEntry := current && len(onlyOn(mine, c.CRL)) > 0
+		if lacksEntry || (mayOutbid && theirs > last.Number) {
+			s.CRL = nil
+			s.CRLNumber = theirs
+			events = append(events, fmt.Sprintf("following the parent: CRL numbers continue after %d, which a copy "+
+				"or an earlier state of this CA has used", theirs))
+		}
+	}
+	return slices.Compact(events)
+}
+
+// maxCRLNumber leaves room for the numbers after it.
+const maxCRLNumber = 1 << 62

@@ -1,0 +1,250 @@
+package fleet
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/chancery-project/chancery/ca/advice"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// This file keeps the parent's records of its downstream servers.
+
+const (
+	// writeEvery is the shortest time between two writes. Each stores all reports that have arrived.
+	writeEvery = 500 * time.Millisecond
+	// contactEvery is how often the time of an unchanged report is stored.
+	contactEvery = 5 * time.Minute
+)
+
+// Run stores the reports until ctx is canceled.
+func (s *Service) Run(ctx context.Context) error {
+	expiry := time.Tick(expireEvery)
+	for failing := false; ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-expiry:
+			s.expire(ctx)
+			continue
+		case <-s.wake:
+		}
+		s.gather(ctx)
+		err := s.store(ctx)
+		health.ReportTask(ctx, "cannot store the reports of downstream servers", err)
+		if err != nil && !failing && ctx.Err() == nil {
+			s.env.Logger.Error("cannot store the reports of downstream servers; retrying", "reason", err.Error())
+		}
+		wait := writeEvery
+		if failing = err != nil; failing {
+			wait = 2 * tick
+			notify.Wake(s.wake)
+		}
+		clock.Sleep(ctx, wait)
+	}
+}
+
+// store writes what this replica has received, if the document lacks it.
+func (s *Service) store(ctx context.Context) error {
+	a := s.env.Authority
+	now := time.Now()
+	peers := map[key]peer{}
+	s.mu.Lock()
+	for k, p := range s.peers {
+		peers[k] = *p
+	}
+	s.mu.Unlock()
+	used, limit := a.Size()
+	record := func(next *document.Document) error {
+		state := next.State(s.env.Domain)
+		changed := false
+		for _, k := range slices.SortedFunc(maps.Keys(peers), compareKeys) {
+			p := peers[k]
+			changed = recordPeer(state, k, p, next.Version, used > limit/4*3, now) || changed
+			changed = recordJWTKeys(state, k, p.received, now) || changed
+			changed = recordInventory(state, k, p.received, limit) || changed
+		}
+		if !changed {
+			return replica.ErrUnchanged
+		}
+		return nil
+	}
+	if record(a.Document().Clone()) == nil {
+		if err := a.Change(ctx, record); err != nil {
+			return err
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for k, was := range peers {
+		if p := s.peers[k]; p.received == was.received {
+			p.received = nil
+		}
+	}
+	return nil
+}
+
+func compareKeys(a, b key) int {
+	return strings.Compare(a.cluster+"/"+a.account, b.cluster+"/"+b.account)
+}
+
+// recordPeer updates the record of one server, and reports whether that is worth a write. If the document is full, its
+// CRLs may not grow.
+func recordPeer(s *document.DomainState, k key, p peer, version uint64, full bool, now time.Time) (changed bool) {
+	x := s.DownstreamOf(k.cluster, k.account)
+	r := p.received
+	if x == nil && r != nil {
+		x = addRecord(s, k, r.identity)
+	}
+	if x == nil || !x.Forgotten.IsZero() {
+		return false
+	}
+	changed = p.contact.Sub(x.Contact) > contactEvery
+	x.Contact = clock.Later(x.Contact, p.contact)
+	if r == nil {
+		return changed
+	}
+	refused := r.refused
+	most := allowance(s, x)
+	if r.twins {
+		refused = twinsText
+	}
+	fits := func(all []document.IssuerCRL) bool {
+		n := entriesOf(all)
+		had := entriesOf(x.CRLs)
+		switch {
+		case len(all) > maxIssuers:
+			refused = fmt.Sprintf("it has had more than %d unexpired issuers", maxIssuers)
+		case n > had && full:
+			refused = "its CRLs do not fit, because the parent's authority document is nearly full"
+		case n > had && n > most:
+			refused = fmt.Sprintf("its CRLs list %d certificates, and the parent has room for %d of them", n, most)
+		default:
+			return true
+		}
+		return false
+	}
+	more := slices.Clone(r.crls)
+	for i := range more {
+		more[i].Added = version
+		x.Until = clock.Later(x.Until, more[i].Until)
+	}
+	more = slices.DeleteFunc(more, func(c document.IssuerCRL) bool {
+		why := checkKeepsEntries(s, x, r, c, now)
+		refused = cmp.Or(refused, why)
+		return why != ""
+	})
+	slices.SortStableFunc(more, func(a, b document.IssuerCRL) int { return a.Entries - b.Entries })
+	crls, took := merge(x.CRLs, more, func(root string) bool { return s.Get(document.KindRoot, root) != nil }, now, fits)
+	if took {
+		x.Changed = version
+	}
+	for i := range crls {
+		c := &crls[i]
+		switch reported := crlOf(r.crls, c.Issuer) != nil; {
+		case reported && c.Added == 0: // a rollback has brought it back
+			c.Added = version
+			x.Changed = version
+			changed = true
+		case !reported && c.Added != 0 && slices.Contains(r.discarded, c.Issuer):
+			c.Added = 0
+			changed = true
+		}
+	}
+	refused = cmp.Or(refused, unlisted(crls, r.crls), lostIssuer(s, x, crls, r, now))
+	changed = changed || took || refused != x.Refused || !sameJSON(x.Report, &r.report)
+	x.CRLs = crls
+	x.Refused = refused
+	x.Report = &r.report
+	return changed
+}
+
+func sameJSON(a, b any) bool {
+	x, errX := json.Marshal(a)
+	y, errY := json.Marshal(b)
+	return errX == nil && errY == nil && bytes.Equal(x, y)
+}
+
+// addRecord adds a server that has started to follow. It takes over the issuers that it got before.
+func addRecord(s *document.DomainState, k key, identity string) *document.DownstreamServer {
+	x := document.DownstreamServer{Cluster: k.cluster, Account: k.account}
+	s.Below = slices.DeleteFunc(s.Below, func(b document.DownstreamIssuers) bool {
+		same := document.IdentityPath(b.To) == document.IdentityPath(identity)
+		if same {
+			x.Until = clock.Later(x.Until, b.Until)
+		}
+		return same
+	})
+	s.Downstream = append(s.Downstream, x)
+	return &s.Downstream[len(s.Downstream)-1]
+}
+
+// checkAllowed refuses a server that an admin has forgotten or replaced. A forgotten cluster can sign tokens for any
+// of the accounts under `issuers`, so it cannot return under a new one.
+func checkAllowed(s *document.DomainState, k key, credential string) *csr.Denial {
+	x := s.DownstreamOf(k.cluster, k.account)
+	if i := slices.IndexFunc(s.Downstream, func(o document.DownstreamServer) bool {
+		return o.Cluster == k.cluster && !o.Forgotten.IsZero()
+	}); x == nil && i >= 0 {
+		x = &s.Downstream[i]
+	}
+	if x == nil || x.Forgotten.IsZero() {
+		return checkKey(s, k, credential)
+	}
+	back := advice.CA{State: s}.Readmit(x)
+	back.AtParent = true
+	return &csr.Denial{Code: codes.PermissionDenied, Reason: csr.ReasonIdentity, Detail: fmt.Sprintf(
+		"the parent has forgotten cluster %s. %s", s.DownstreamName(x), back)}
+}
+
+func keyOf(who audit.Requester) key {
+	k := key{cluster: who.Cluster}
+	if id, err := trust.ParseID(who.SPIFFEID); err == nil {
+		namespace, account, _ := id.Workload()
+		k.account = namespace + "/" + account
+	}
+	return k
+}
+
+// CheckAllowed returns a *csr.Denial if an admin has forgotten or replaced the caller.
+func CheckAllowed(s *document.DomainState, who audit.Requester) error {
+	if denial := checkAllowed(s, keyOf(who), who.CredentialID); denial != nil {
+		return denial
+	}
+	return nil
+}
+
+// RecordIssuer records the issuer of a server that follows this one, or has done so, and reports whether that changed
+// anything. If the server has no record and gets none, ok is false.
+func RecordIssuer(
+	s *document.DomainState, who audit.Requester, issuer *x509.Certificate, follows bool, now time.Time,
+) (changed, ok bool) {
+	k := keyOf(who)
+	x := s.DownstreamOf(k.cluster, k.account)
+	if x == nil && follows {
+		x = addRecord(s, k, who.SPIFFEID)
+		changed = true
+	}
+	if x != nil && x.Until.Before(issuer.NotAfter) { // a little later, so that repeated requests cause no write
+		x.Until = issuer.NotAfter.Add(issuer.NotAfter.Sub(now) / 16).UTC()
+		changed = true
+	}
+	return changed, x != nil
+}

@@ -1,0 +1,187 @@
+package fleet
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/endorsement"
+)
+
+// This file builds the state that the parent sends. All downstream servers get the same.
+
+// state is the payload of FollowResponse.
+type state struct {
+	document.Parent
+	Revocations []document.Revocation `json:"revocations,omitempty"`
+	Federated   []federatedBundle     `json:"federated,omitempty"`
+
+	keys    endorsement.Trust   // under which a downstream server has verified it
+	history endorsement.History // that came with it; not verified
+}
+
+// rebuildEvery bounds how late the state reflects the passing of time.
+const rebuildEvery = 30 * time.Second
+
+// maxGaps limits Parent.Gaps, which every cluster stores.
+const maxGaps = 3
+
+// signedState is a state with what it was made from.
+type signedState struct {
+	inputs    inputs
+	made      time.Time
+	content   [sha256.Size]byte // without the version, so that a stored report alone sends nothing
+	responses *responses
+}
+
+type inputs struct {
+	doc         *document.Document
+	crls        distribute.Shared
+	own, lowest uint64 // the revisions that this replica, and all live ones, have acknowledged
+	loading     bool   // Istio's sidecars or an absent agent in the parent's cluster may lack a CRL
+}
+
+// current returns the signed state.
+func (s *Service) current(now time.Time) (*signedState, error) {
+	s.building.Lock()
+	defer s.building.Unlock()
+	signer, err := s.env.Distribution.Signer()
+	if err != nil {
+		return nil, err
+	}
+	in := inputs{doc: s.env.Authority.Document(), own: s.env.Board.Mine().Acknowledged}
+	revision := in.doc.Of(s.env.Domain).Revision()
+	in.crls = s.env.Distribution.Shared()
+	in.own = min(in.own, revision) // the CRLs are at least as new
+	if !in.crls.Ready() {
+		return nil, errors.New("its CRLs are not signed yet")
+	}
+	in.lowest = in.own
+	in.loading = s.env.Distribution.LoadingCRLs()
+	for _, n := range s.env.Board.Others() {
+		if slices.ContainsFunc(in.doc.Live(), func(l document.LogState) bool { return l.Replica == n.Replica }) {
+			in.lowest = min(in.lowest, n.Acknowledged)
+		}
+	}
+	if s.signed != nil && s.signed.inputs == in && now.Sub(s.signed.made) < rebuildEvery {
+		return s.signed, nil
+	}
+	st, err := stateOf(in, s.env.Domain, now)
+	if err == nil {
+		err = s.env.JWT.Distribute(&st.Parent, in.doc.Of(s.env.Domain), in.lowest, now)
+	}
+	if err != nil {
+		return nil, err
+	}
+	st.Pins = s.env.pins(in.doc.Of(s.env.Domain))
+	payload, err := json.Marshal(st)
+	if err != nil {
+		return nil, err
+	}
+	signature := signer.SignParentState(payload)
+	history := in.doc.Of(s.env.Domain).KeyHistory
+	if err := signer.Err(signature); err != nil {
+		return nil, err
+	}
+	if !bytes.Equal(signer.Public(), in.doc.Of(s.env.Domain).PublicBundleKey()) {
+		return nil, errors.New("its bundle key is changing")
+	}
+	st.Version = 0
+	content, _ := json.Marshal(st) // as above
+	content = append(content, history...)
+	s.signed = &signedState{in, now, sha256.Sum256(content), newResponses(&adminv1.FollowResponse{
+		State: payload, Signature: signature, Key: signer.Public(), KeyHistory: history,
+	})}
+	return s.signed, nil
+}
+
+func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
+	p, err := phases.ParentOf(in.doc, td)
+	if err != nil {
+		return nil, err
+	}
+	bundle, err := in.doc.Bundle(td)
+	if err != nil {
+		return nil, err
+	}
+	s := in.doc.Of(td)
+	out := &state{Parent: *p, Federated: federatedOf(in.doc, in.doc.Of(td))}
+	// This replica has signed the CRLs of the versions that it has acknowledged.
+	out.Revision = in.own
+	out.Withheld = in.crls.Withheld()
+	listed := func(root string) bool { return p.Root(root) != nil }
+	known := s.HierarchyCRLs()
+	own := in.crls.OwnAndSiblings(known)
+	issuers := parseIssuers(own.Issuers)
+	for _, der := range own.CRLs {
+		if crl, _, err := describe(der, issuers, bundle, now); err == nil {
+			out.CRLs = append(out.CRLs, crl)
+		}
+	}
+	out.CRLs, _ = merge(nil, append(out.CRLs, known...), listed, now, nil)
+	for _, der := range in.crls.RootCRLs() {
+		if crl, _, err := describe(der, bundle.All(), bundle, now); err == nil {
+			crl.Chain = nil
+			crl.Until = crl.Next
+			out.RootCRLs = append(out.RootCRLs, crl)
+		}
+	}
+	gaps := in.crls.Gaps()
+	out.Gaps = gaps[:min(len(gaps), maxGaps)]
+	if in.loading {
+		in.lowest = 0
+	}
+	out.Pending = pending(s, in.lowest, now)
+	for _, r := range s.Revocations {
+		// Each CA has its own names for clusters and nodes.
+		if r.Node == "" && (r.Until == nil || now.Before(*r.Until)) {
+			out.Revocations = append(out.Revocations, r)
+		}
+	}
+	return out, nil
+}
+
+// pending lists the issuers of downstream servers whose CRL a replica of the parent, or another cluster, may lack.
+// Sidecars that are still loading CRLs, and absent agents, may lack any.
+func pending(s *document.DomainState, replicas uint64, now time.Time) (ids []string) {
+	everywhere := uint64(math.MaxUint64)
+	revoking := s.Revoking(now)
+	for i := range s.Downstream {
+		if x := &s.Downstream[i]; x.NeedsCRLs(revoking, now) {
+			if everywhere = min(everywhere, x.Applied()); x.Report != nil && x.Report.LoadingCRLs {
+				everywhere = 0
+			}
+		}
+	}
+	for i := range s.Downstream {
+		for _, c := range s.Downstream[i].CRLs {
+			if c.Added > min(everywhere, replicas) {
+				ids = append(ids, c.Issuer)
+			}
+		}
+	}
+	return ids
+}
+
+// open verifies a response with the pinned key, and parses it.
+func open(resp *adminv1.FollowResponse, keys endorsement.Trust) (*state, error) {
+	if err := trust.VerifyParentState(resp.GetState(), resp.GetSignature(), resp.GetKey(), keys.Pin); err != nil {
+		return nil, err
+	}
+	st := &state{keys: keys}
+	st.history, _ = endorsement.ParseHistory(resp.GetKeyHistory()) // it has the statements before an error
+	if err := json.Unmarshal(resp.GetState(), st); err != nil {
+		return nil, fmt.Errorf("reading the parent's state: %w", err)
+	}
+	return st, nil
+}

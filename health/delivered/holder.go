@@ -1,0 +1,93 @@
+package delivered
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+
+	"github.com/chancery-project/chancery/policy/enforcement"
+)
+
+// Holder is an agent, or one identity of a client without an agent. Its fields are stored.
+type Holder struct {
+	// Key is the same at every replica. That of an agent stands for its node, machine or pod, so it outlasts its table.
+	Key     uint64
+	Agent   *Agent               `json:",omitempty"` // nil for a client
+	Client  enforcement.Enforcer `json:",omitempty"`
+	Cluster string               `json:",omitempty"`
+	Pod     PodHash              `json:",omitzero"` // zero for a node agent and a machine
+	// Identity is that of an agent, or the one that a ztunnel has asked for.
+	Identity string `json:",omitempty"`
+
+	At        int64   // of its last report or certificate, in milliseconds; 0 if that is unknown
+	Connected bool    `json:"-"`
+	Renewal   Renewal `json:",omitzero"`
+	Workloads
+}
+
+// Agent is where an agent runs, as in evidence.Origin.
+type Agent struct {
+	Cluster, Node, PodName, Machine, MachineUID string `json:",omitempty"`
+	NodeAgent                                   bool   `json:",omitempty"`
+}
+
+// Workloads are those behind a holder.
+type Workloads struct {
+	Leases []Lease `json:",omitempty"` // the worst first
+	// Omitted counts the workloads that are no worse than the last lease, and Unobserved those that cannot be judged.
+	Omitted, Unobserved uint32 `json:",omitempty"`
+}
+
+// Lease is the SVID that one workload was delivered. Its times are Unix seconds, and 0 if it has no valid one.
+type Lease struct {
+	Pod     PodHash `json:"P,omitzero"`  // if the holder is a node agent
+	Path    string  `json:"S,omitempty"` // of its SPIFFE ID, if the holder is a machine
+	Issuer  uint64  `json:"I"`           // see IssuerKey
+	Overdue uint32  `json:"O"`
+	Expires uint32  `json:"E"`
+	Fault   *Fault  `json:"F,omitempty"`
+}
+
+// Fault is an agent's claim that a workload lacks a current SVID; see chanceryv1.ReportedWorkload.
+type Fault struct {
+	Name, Why                    string `json:",omitempty"`
+	Invalid, Undelivered, Volume bool   `json:",omitempty"`
+}
+
+// Renewal is the last certificate that an agent was issued, and has not reported to this replica.
+type Renewal struct {
+	At      int64
+	Overdue uint32
+}
+
+// PodHash is the form of csr.PodHash that can be compared.
+type PodHash [16]byte
+
+// HashPod computes csr.PodHash.
+func HashPod(cluster, uid string) PodHash {
+	text := append(make([]byte, 0, 128), "chancery pod\x00"...) // on the stack
+	sum := sha256.Sum256(append(append(append(text, cluster...), 0), uid...))
+	return PodHash(sum[:16])
+}
+
+// MarshalText implements encoding.TextMarshaler.
+func (h PodHash) MarshalText() ([]byte, error) {
+	return base64.RawStdEncoding.AppendEncode(nil, h[:]), nil
+}
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (h *PodHash) UnmarshalText(text []byte) error {
+	data, err := base64.RawStdEncoding.AppendDecode(nil, text)
+	if copy(h[:], data) != len(h) {
+		return errors.New("invalid pod hash")
+	}
+	return err
+}
+
+// IssuerKey shortens an issuer's ID, which is a hash. It never returns 0.
+func IssuerKey(id []byte) uint64 {
+	var b [8]byte
+	copy(b[:], id)
+	return max(binary.BigEndian.Uint64(b[:]), 1)
+}

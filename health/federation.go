@@ -1,0 +1,92 @@
+package health
+
+import (
+	"cmp"
+	"time"
+)
+
+// Federated is a federated trust domain that has a bundle or is configured to get one.
+type Federated struct {
+	TrustDomain string     `json:"trustDomain"`
+	Since       *time.Time `json:"since,omitempty"` // when its bundle was accepted; nil if there is none yet
+	Roots       int        `json:"roots"`
+	URL         string     `json:"url,omitempty"`                // of its endpoint; empty if none is configured
+	RefreshHint float64    `json:"refreshHintSeconds,omitempty"` // from the bundle
+	LastSuccess *time.Time `json:"lastSuccess,omitempty"`        // of a fetch by this server
+	LastTry     *time.Time `json:"lastTry,omitempty"`
+	NextTry     *time.Time `json:"nextTry,omitempty"` // nil unless this server is the leader
+	Error       string     `json:"error,omitempty"`   // of the last fetch
+}
+
+// BundleEndpoint is the state of the endpoint that serves this CA's bundle.
+type BundleEndpoint struct {
+	Listen   string     `json:"listen"`
+	Error    string     `json:"error,omitempty"`    // why its certificate could not be reloaded
+	NotAfter *time.Time `json:"notAfter,omitempty"` // of its certificate; nil if it uses the server's SVID
+}
+
+// Thresholds for federation. A bundle is fetched at its refresh hint, within the bounds that trust/federation sets.
+const (
+	refreshDefault        = 5 * time.Minute
+	refreshShortest       = time.Minute
+	refreshLongest        = time.Hour
+	lateRefreshes         = 3 // a new root is published for at least this many intervals before it signs
+	endpointExpiryWarning = 24 * time.Hour
+)
+
+// judgeFederation reports stale federated bundles, and problems with the bundle endpoint's certificate.
+func (s *State) judgeFederation() (all []Finding) {
+	for i := range s.Federation {
+		f := &s.Federation[i]
+		subject := "trust domain " + f.TrustDomain
+		switch since := s.Time.Sub(f.lastSuccess(s)); {
+		case f.Error == "" || s.Starting():
+		case f.Since == nil:
+			all = append(all, Found("federation.failing", Warning, subject, "is federated and has no bundle yet: %s",
+				f.Error))
+		case since > lateRefreshes*f.refreshInterval():
+			all = append(all, Found("federation.failing", Warning, subject,
+				"is federated and its bundle was not fetched for %s: %s", Span(since), f.Error))
+		}
+	}
+	e := s.BundleEndpoint
+	if e == nil {
+		return all
+	}
+	subject := "bundle endpoint " + e.Listen
+	switch {
+	case e.NotAfter != nil && !s.Time.Before(*e.NotAfter):
+		all = append(all, Found("bundle-endpoint.failing", Critical, subject, "has a certificate that expired at %s%s",
+			stamp(*e.NotAfter), because(e.Error)))
+	case e.Error != "" && e.NotAfter == nil:
+		all = append(all, Found("bundle-endpoint.failing", Critical, subject, "has no certificate: %s", e.Error))
+	case e.Error != "":
+		all = append(all, Found("bundle-endpoint.failing", Warning, subject, "still uses its previous certificate: %s",
+			e.Error))
+	case e.NotAfter != nil && e.NotAfter.Sub(s.Time) < endpointExpiryWarning:
+		all = append(all, Found("bundle-endpoint.failing", Warning, subject,
+			"has a certificate that expires in %s, at %s", Span(e.NotAfter.Sub(s.Time)), stamp(*e.NotAfter)))
+	}
+	return all
+}
+
+// lastSuccess returns the time of the last successful fetch, or else the server's start.
+func (f *Federated) lastSuccess(s *State) time.Time {
+	if f.LastSuccess != nil {
+		return *f.LastSuccess
+	}
+	return s.startedOr(s.Time)
+}
+
+func (f *Federated) refreshInterval() time.Duration {
+	hint := time.Duration(f.RefreshHint * float64(time.Second))
+	hint = cmp.Or(hint, refreshDefault)
+	return min(max(hint, refreshShortest), refreshLongest)
+}
+
+func because(why string) string {
+	if why == "" {
+		return ""
+	}
+	return ": " + why
+}

@@ -1,0 +1,60 @@
+package health
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+// Every failure in a state is either a finding or pending, and never both.
+func TestNoFailureIsSilent(t *testing.T) {
+	Starting := func(s *State) { s.Started = new(s.Time.Add(-time.Second)) }
+	for _, c := range []struct {
+		name             string
+		change           func(*State)
+		finding, pending string
+	}{
+		{"healthy", func(*State) {}, "", ""},
+		{"healthy and young", Starting, "", ""},
+		{"key", func(s *State) { Starting(s); s.Keys[0].Checked = nil }, "", "key of issuer a has not been checked"},
+		{"store", func(s *State) { Starting(s); s.Store = new(Store) }, "", "not confirmed"},
+		{"policies loading", func(s *State) {
+			Starting(s)
+			s.Policies = &Policies{Unread: true, Error: "files: not synced yet"}
+		}, "", "policies are not loaded"},
+		{"malformed policy file", func(s *State) {
+			Starting(s)
+			s.Policies = &Policies{Unread: true, Error: "files: not synced yet; policy.yaml: line 1"}
+		}, "warning policy.failing", ""},
+		{"policy file just broke", func(s *State) { s.Retrying = []string{"a.yaml: line 1"} }, "", "a.yaml: line 1"},
+		{"policy file stays broken", func(s *State) {
+			s.Retrying = []string{"a.yaml: line 1"}
+			s.Policies = &Policies{Error: "a.yaml: line 1"}
+		}, "warning policy.failing", ""},
+		{"naming loading", func(s *State) {
+			Starting(s)
+			s.Kubernetes = Kubernetes{Unread: true, Naming: "cluster a: not synced yet"}
+		}, "", "secure naming"},
+		{"naming forbidden", func(s *State) {
+			Starting(s)
+			s.Kubernetes = Kubernetes{Unread: true, Naming: "services: forbidden"}
+		}, "warning naming.failing", ""},
+		{"CRL retried", func(s *State) { s.CRLs = &CRLs{Error: "no key", Failing: &s.Time} }, "", "no key"},
+		{"CRL failing", func(s *State) {
+			s.CRLs = &CRLs{Error: "no key", Failing: new(s.Time.Add(-time.Hour))}
+		}, "critical crl.stale", ""},
+		{"rotation", func(s *State) { s.Rotation = &Rotation{Since: s.Time, Trouble: "no key"} }, "", "no key"},
+		{"federation retried", func(s *State) {
+			s.Federation = []Federated{{TrustDomain: "b", Since: &s.Time, LastSuccess: &s.Time, Error: "refused"}}
+		}, "", "refused"},
+		{"no bundle", func(s *State) { s.Federation = []Federated{{TrustDomain: "b"}} }, "", "not been fetched"},
+	} {
+		s := caWith(t, RenewedByServer)
+		c.change(s)
+		finding := strings.Join(judged(t, s), ", ")
+		pending := strings.Join(Pending(s), "\n")
+		if finding != c.finding || !strings.Contains(pending, c.pending) || (pending == "") != (c.pending == "") {
+			t.Errorf("%s: finding %q, pending %q; want %q and %q", c.name, finding, pending, c.finding, c.pending)
+		}
+	}
+}

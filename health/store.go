@@ -1,0 +1,126 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Thresholds for the store. A replica polls the document every 10 s, and writes its status record at least once a
+// minute.
+const (
+	lateStore      = 30 * time.Second // a replica must confirm the document this often
+	downStore      = 5 * time.Minute  // equal to failCRL, because revocation fails meanwhile
+	lateReplica    = 3 * time.Minute
+	lostReplica    = time.Hour
+	behindAfter    = 2 * time.Minute // a replica loads a change within seconds
+	maxReplicaSkew = time.Minute     // how far another replica's clock may be ahead
+)
+
+// judgeStore reports an unavailable store, and replicas that are silent or behind.
+func (s *State) judgeStore() (all []Finding) {
+	st := s.Store
+	if st == nil {
+		return nil
+	}
+	if f, found := s.judgeConfirmation(st); found {
+		all = append(all, f)
+	}
+	for i := range st.Replicas {
+		if r := &st.Replicas[i]; !r.Own {
+			all = append(all, s.judgeReplica(st, r)...)
+		}
+	}
+	return all
+}
+
+// judgeConfirmation reports a store that has not confirmed the document recently. Revocations and issuer renewals fail
+// meanwhile, so it is critical after downStore, or once the issuer is due for renewal.
+func (s *State) judgeConfirmation(st *Store) (Finding, bool) {
+	since := s.Time.Sub(s.startedOr(s.Time))
+	if st.Confirmed != nil {
+		since = s.Time.Sub(*st.Confirmed)
+	}
+	subject := "store " + st.Place
+	if since <= lateStore && st.Error == "" {
+		return Finding{}, false
+	}
+	why := cmp.Or(st.Error, "it does not respond")
+	severity := Warning
+	if since > downStore || s.renewalDue() {
+		severity = Critical
+	}
+	return Found("store.down", severity, subject, "has not confirmed the authority document for %s: %s", Span(since),
+		why), true
+}
+
+func (s *State) startedOr(t time.Time) time.Time {
+	if s.Started != nil {
+		return *s.Started
+	}
+	return t
+}
+
+// renewalDue reports whether the active issuer is past half of its lifetime.
+func (s *State) renewalDue() bool {
+	for i := range s.Certs {
+		if c := &s.Certs[i]; c.Kind == KindIssuer && c.InUse && s.Time.After(c.NotBefore.Add(c.lifetime()/2)) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
+	subject := "replica " + r.Name
+	if r.Trouble != "" {
+		all = append(all, Found("replica.refused", Warning, subject, "has an invalid status record: %s", r.Trouble))
+	}
+	if r.DeclaredDead != nil {
+		return all
+	}
+	if s.Starting() { // the status records may not have been read yet
+		return all
+	}
+	switch {
+	case r.Seen != nil && s.distrustsClocks(st, r): // the record's age is unknown
+	case r.Seen == nil:
+		all = append(all, Found("replica.gone", Warning, subject, "is registered but has never reported"))
+	case s.Time.Sub(*r.Seen) > lateReplica:
+		severity := Warning
+		if s.Time.Sub(*r.Seen) > lostReplica && s.renewalDue() {
+			severity = Critical
+		}
+		all = append(all, Found("replica.gone", severity, subject, "last reported %s ago", Span(s.Time.Sub(*r.Seen))))
+	case r.Seen.Sub(s.Time) > maxReplicaSkew:
+		all = append(all, Found("clock.behind", Warning, subject,
+			"last reported at %s, but it is %s here; its clock was ahead, or this one is behind", stamp(*r.Seen),
+			stamp(s.Time)))
+	case s.Document != nil && r.Acknowledged < s.Document.Version && s.unchangedFor(st, behindAfter):
+		all = append(all, Found("replica.behind", Warning, subject, "%s", behind(r.Acknowledged, s.Document.Version)))
+	}
+	return all
+}
+
+// distrustsClocks reports whether the server has found that its own clock or a replica's is not to be trusted.
+func (s *State) distrustsClocks(st *Store, r *Replica) bool {
+	return slices.ContainsFunc(s.Reported, func(f Finding) bool {
+		if f.ID != "clock.wrong" && f.ID != "clock.disputed" {
+			return false
+		}
+		return f.Subject == "clock of replica "+r.Name || f.Subject == "clock of replica "+st.Replica
+	})
+}
+
+func behind(has, want uint64) string {
+	if has == 0 {
+		return fmt.Sprintf("has not loaded version %d of the document", want)
+	}
+	return fmt.Sprintf("has version %d of the document; the newest is %d", has, want)
+}
+
+// unchangedFor reports whether the document is known to have been unchanged for longer than d.
+func (s *State) unchangedFor(st *Store, d time.Duration) bool {
+	return st.Changed != nil && s.Time.Sub(*st.Changed) > d
+}

@@ -1,0 +1,29 @@
+package health
+
+// judgeTaint reports an authority with a compromised key, until its certificate expires.
+func (s *State) judgeTaint(c *Certificate) []Finding {
+	if c.Tainted == nil || s.Time.After(c.NotAfter) {
+		return nil
+	}
+	effect := "and its leaves are accepted as long as its root is trusted"
+	switch {
+	case c.Kind == KindRoot && c.InUse:
+		effect = "and is still trusted, and the active issuer is under it"
+	case c.Kind == KindRoot:
+		effect = "and is still trusted"
+	case c.InUse:
+		effect = "and still signs"
+	}
+	return []Finding{Found("authority.tainted", Critical, c.Name(), "has been tainted since %s, %s%s",
+		stamp(*c.Tainted), effect, s.Rotation.exposure(s.Time))}
+}
+
+// judgeBundleKey reports an unusable bundle key.
+func (s *State) judgeBundleKey() []Finding {
+	d := s.Document
+	if d == nil || d.BundleKeyError == "" {
+		return nil
+	}
+	return []Finding{Found("bundle-key.unusable", Critical, "bundle key "+d.BundleKey, "cannot be used: %s",
+		d.BundleKeyError)}
+}

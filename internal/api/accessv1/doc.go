@@ -1,4 +1,0 @@
-// Package accessv1 holds the generated types of the admin service for callers and their certificates.
-package accessv1
-
-//go:generate sh ../../../api/generate.sh chancery_access.proto

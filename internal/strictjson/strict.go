@@ -1,0 +1,73 @@
+// Package strictjson reads stored JSON strictly. It rejects unknown fields and trailing data, and limits the size of
+// files and the length of their lists.
+package strictjson
+
+import (
+	"bytes"
+	"encoding/json"
+	jsonv2 "encoding/json/v2"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/infile"
+)
+
+var errTrailing = errors.New("there is more than one JSON value")
+
+// strict makes a json.Decoder's checks without its copy of the input.
+var strict = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsonv2.RejectUnknownMembers(true))
+
+// Unmarshal decodes one JSON value. It rejects unknown fields and trailing data.
+func Unmarshal(data []byte, v any) error {
+	if len(bytes.TrimSpace(data)) == 0 {
+		return io.EOF
+	}
+	err := jsonv2.Unmarshal(data, v, strict)
+	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
+		switch {
+		case strings.HasSuffix(e.Error(), "after top-level value"):
+			return errTrailing
+		case strings.HasPrefix(e.Error(), "unexpected end"):
+			return io.ErrUnexpectedEOF
+		}
+	}
+	return err
+}
+
+// Read reads a file of at most most bytes. It refuses JSON whose lists are too long to decode in bounded memory. Root
+// does not follow another user's symlink.
+func Read(path string, most int) ([]byte, error) {
+	f, err := infile.OpenGuarded(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	data, err := infile.ReadAll(path, f, most)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkLists(data); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return data, nil
+}
+
+// Kept decodes a state file of at most most bytes into v, and checks its format. has must point to v's format field.
+func Kept(data []byte, most, format int, v any, has *int) error {
+	if len(data) > most {
+		return fmt.Errorf("it is larger than %d bytes", most)
+	}
+	if err := Unmarshal(data, v); err != nil {
+		return err
+	}
+	return checkFormat(*has, format)
+}
+
+func checkFormat(has, format int) error {
+	if has != format {
+		return fmt.Errorf("its format is %d; this version reads %d", has, format)
+	}
+	return nil
+}

@@ -1,0 +1,255 @@
+package dependents
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/chancery-project/chancery/policy/enforcement"
+)
+
+// feature is something that a release provides and that workloads may depend on.
+type feature struct {
+	name   string // followed by the instance, if there are several
+	values string // the chart values that turn it on
+	// in returns the instances that a release has. A plain switch has one, which is empty.
+	in func(*Release) []string
+	// usedBy is nil if the feature's users are outside the cluster. It then always counts as in use.
+	usedBy func(p *pod, instance string) bool
+	// evident is set if a pod's spec proves the use. Otherwise the pod only has the means.
+	evident bool
+}
+
+const defaultRootNamespace = "istio-system"
+
+// features is ordered from the general to the specific.
+var features = []feature{
+	{"the servers", "server.enabled", when(func(r *Release) bool { return r.Server != nil }), (*pod).isClient, false},
+	{"the node agents", "agent.enabled", when(func(r *Release) bool { return r.Agent != nil }), (*pod).usesAgent, true},
+	{"the CSI driver " + spiffeDriver, "spire.csiDriver",
+		when(func(r *Release) bool { return r.Agent != nil && r.Agent.SPIFFEDriver }), (*pod).mountsSPIFFE, true},
+	{"the socket's name", "spire.socketNames", socketAliases, (*pod).mountsSocket, false},
+	{"the proxies' configuration", "mesh.enabled", key("mesh"), (*pod).isMeshed, true},
+	{"proxy injection", "mesh.enabled, mesh.injection.enabled", when(func(r *Release) bool { return r.Injects }),
+		(*pod).isInjected, true},
+	{"the ban on unknown addresses", "mesh.passthrough",
+		when(func(r *Release) bool { return at(r.Server, "mesh.passthrough") == false }), (*pod).isMeshed, false},
+	{"the enforcement of Kuma's permissions", "mesh.config.kuma.mode",
+		when(func(r *Release) bool { return at(r.Server, "mesh.kuma.mode") == "enforce" }), (*pod).isMeshed, false},
+	{"the services in files", "mesh.config.files", key("mesh.files"), (*pod).isMeshed, false},
+	{"ztunnel's configuration", "mesh.config.ztunnel", key("mesh.ztunnel"), dials("XDS_ADDRESS"), true},
+	{"the mesh-wide DestinationRules of namespace", "policy.rootNamespace, mesh.config.rootNamespace",
+		rootNamespace("mesh"), (*pod).isMeshed, false},
+
+	{"policies", "policy.enabled", key("policy"), (*pod).isClient, false},
+	{"the mesh-wide policies of namespace", "policy.rootNamespace", rootNamespace("policy"), (*pod).isClient, false},
+	{"the policies in files", "server.config.policy.files", key("policy.files"), (*pod).isClient, false},
+	{"Istio's mesh config", "server.config.policy.meshConfig", key("policy.meshConfig"), (*pod).isClient, false},
+	{"external authorizers", "server.config.policy.providers", key("policy.providers"), (*pod).isClient, false},
+	{"secure naming", "naming.enabled", key("naming", "mesh"), (*pod).isClient, false},
+	{"Linkerd's policies", "linkerd.enabled", key("linkerd"), (*pod).isClient, false},
+	{"Linkerd's default policy", "linkerd.config.defaultPolicy", when(func(r *Release) bool {
+		return !slices.Contains([]string{"", "all-unauthenticated"}, stringAt(r.Server, "linkerd.defaultPolicy"))
+	}), (*pod).isClient, false},
+
+	{"the services for Linkerd's proxies", "linkerd.enabled, linkerd.proxies", key("linkerd.listen"),
+		dials(linkerdVariables...), true},
+	{"the redirection of Linkerd's proxies", "linkerd.redirect", key("linkerd.proxyEnv"),
+		dials(linkerdVariables...), false},
+	{"Linkerd's roots", "server.config.publishing.linkerd", key("publishing.linkerd"),
+		dials(linkerdVariables...), false},
+	{"Istio's roots and istiod's certificate", "istio.enabled", key("publishing.istio", "publishing.configMaps.istio"),
+		dials(istioVariables...), true},
+	{"the roots in ConfigMap", "server.config.publishing.configMaps.name", rootsMap, (*pod).mountsConfigMap, false},
+	{"ClusterTrustBundles", "server.config.publishing.clusterTrustBundle", key("publishing.clusterTrustBundle"),
+		projects(func(p *corev1.VolumeProjection) bool { return p.ClusterTrustBundle != nil }), false},
+	{"pod certificates", "server.config.signing.podCertificates", key("signing.podCertificates"),
+		projects(func(p *corev1.VolumeProjection) bool { return p.PodCertificate != nil }), false},
+	{"JWT-SVIDs", "jwt.enabled", key("jwt"), (*pod).isClient, false},
+	{"DNS names", "dnsNames.enabled", key("dnsNames.services"),
+		func(p *pod, _ string) bool { return p.Labels["chancery.dev/dns-names"] == "true" }, true},
+	{"the IDs from ClusterSPIFFEIDs", "spire.clusterSPIFFEIDs.enabled", when(readsSPIFFEIDs),
+		(*pod).mountsSocket, false},
+	{"federation", "server.config.federation", key("federation"), (*pod).isClient, false},
+	{"the siblings' CRLs", "server.config.siblings", key("siblings"), (*pod).isClient, false},
+	{"the node agent", "cluster.nodeAgents, istio.enabled", nodeAgents, (*pod).runsAs, false},
+	{"the broker", "agent.brokers", brokers, (*pod).runsAs, false},
+
+	{"cluster", "remoteClusters", remoteClusters, nil, false},
+	{"the Service chancery-external", "server.externalService.type",
+		when(func(r *Release) bool { return r.External }), nil, false},
+	{"OIDC discovery", "jwt.config.issuer", key("jwt.discovery"), nil, false},
+	{"the machines' settings", "server.config.machines", key("machines"), nil, false},
+	{"the signer of CertificateSigningRequests", "server.config.signing.csrSigner", key("signing.csrSigner"),
+		nil, false},
+	{"the bundle endpoint", "server.config.bundleEndpoint", key("bundleEndpoint"), nil, false},
+}
+
+// Features names what a release provides.
+func (r *Release) Features() (all []string) {
+	for _, f := range features {
+		for _, instance := range f.in(r) {
+			all = append(all, f.title(instance))
+		}
+	}
+	return all
+}
+
+func (f *feature) title(instance string) string { return strings.TrimSpace(f.name + " " + instance) }
+
+func when(on func(*Release) bool) func(*Release) []string {
+	return func(r *Release) []string {
+		if on(r) {
+			return []string{""}
+		}
+		return nil
+	}
+}
+
+// key is a feature that any of these keys of the servers' config turns on.
+func key(paths ...string) func(*Release) []string {
+	return when(func(r *Release) bool { return slices.ContainsFunc(paths, r.has) })
+}
+
+// rootNamespace counts the default also without the group, so that turning the group off is reported only once.
+func rootNamespace(group string) func(*Release) []string {
+	return func(r *Release) []string {
+		if r.Server == nil {
+			return nil
+		}
+		return []string{cmp.Or(stringAt(r.Server, group+".rootNamespace"), defaultRootNamespace)}
+	}
+}
+
+func rootsMap(r *Release) []string {
+	if !r.has("publishing.configMaps") {
+		return nil
+	}
+	return []string{cmp.Or(stringAt(r.Server, "publishing.configMaps.name"), "chancery-roots")}
+}
+
+// nodeAgents returns the service accounts of the first cluster, which is the servers' own.
+func nodeAgents(r *Release) []string {
+	if clusters := listAt(r.Server, "clusters"); len(clusters) > 0 {
+		return stringsAt(clusters[0], "nodeAgents")
+	}
+	return nil
+}
+
+func remoteClusters(r *Release) (names []string) {
+	for i, cluster := range listAt(r.Server, "clusters") {
+		if i > 0 {
+			names = append(names, stringAt(cluster, "name"))
+		}
+	}
+	return names
+}
+
+// brokers returns service accounts rather than SPIFFE IDs, which change in a migration.
+func brokers(r *Release) (accounts []string) {
+	if r.Agent == nil {
+		return nil
+	}
+	for _, id := range stringsAt(r.Agent.Config, "broker.ids") {
+		if _, account, ok := strings.Cut(id, "/ns/"); ok {
+			accounts = append(accounts, strings.Replace(account, "/sa/", "/", 1))
+		}
+	}
+	return accounts
+}
+
+// pod is a pod, in a cluster with a release in a namespace.
+type pod struct {
+	*corev1.Pod
+	release string
+}
+
+// Environment variables with the address of a proxy's CA or policy server.
+var (
+	istioVariables   = []string{"CA_ADDR", "CA_ADDRESS"}
+	linkerdVariables = []string{"LINKERD2_PROXY_IDENTITY_SVC_ADDR", "LINKERD2_PROXY_POLICY_SVC_ADDR"}
+)
+
+func (p *pod) isAgent() bool {
+	return p.Labels[nameLabel] == agentName && p.Spec.ServiceAccountName == agentName
+}
+
+// isOwn reports whether the pod is part of the release.
+func (p *pod) isOwn() bool {
+	return p.isAgent() || (p.Namespace == p.release && strings.HasPrefix(p.Labels[nameLabel], "chancery"))
+}
+
+// isInjected looks for the container, because anyone can copy or remove the label that enforcement.OfPod reads.
+func (p *pod) isInjected(string) bool {
+	return slices.ContainsFunc(p.Spec.InitContainers, func(c corev1.Container) bool {
+		return c.Name == "chancery-proxy"
+	})
+}
+
+// isMeshed also covers an Envoy of the user's own, which has the label for automatic mTLS. Istio's sidecars have that
+// label too, but istiod configures them.
+func (p *pod) isMeshed(string) bool {
+	return p.isInjected("") || (p.Labels["security.istio.io/tlsMode"] == "istio" && p.hasAgent() &&
+		enforcement.OfPod(p.Labels, p.Annotations) != enforcement.Istio)
+}
+
+func (p *pod) usesAgent(string) bool {
+	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
+		return (v.CSI != nil && v.CSI.Driver == csiDriver) || (v.HostPath != nil &&
+			slices.Contains([]string{"/run/chancery", "/run/chancery-broker"}, path.Clean(v.HostPath.Path)))
+	})
+}
+
+// hasAgent also covers a sidecar agent, which needs a token for the servers.
+func (p *pod) hasAgent() bool {
+	return p.usesAgent("") || projects(func(s *corev1.VolumeProjection) bool {
+		return s.ServiceAccountToken != nil && s.ServiceAccountToken.Audience == "chancery"
+	})(p, "")
+}
+
+func (p *pod) isClient(string) bool {
+	return p.hasAgent() || dials(istioVariables...)(p, "") || dials(linkerdVariables...)(p, "")
+}
+
+func (p *pod) runsAs(account string) bool {
+	return p.Namespace+"/"+p.Spec.ServiceAccountName == account
+}
+
+func (p *pod) mountsConfigMap(name string) bool {
+	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
+		return v.ConfigMap != nil && v.ConfigMap.Name == name
+	}) || projects(func(s *corev1.VolumeProjection) bool {
+		return s.ConfigMap != nil && s.ConfigMap.Name == name
+	})(p, "")
+}
+
+// dials selects the pods in which one of these variables names a Service of the release.
+func dials(variables ...string) func(*pod, string) bool {
+	return func(p *pod, _ string) bool {
+		for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+			for _, e := range c.Env {
+				if !slices.Contains(variables, e.Name) {
+					continue
+				}
+				host, _, _ := strings.Cut(strings.TrimPrefix(e.Value, "https://"), ":")
+				if name := strings.Split(host, "."); len(name) > 1 && strings.HasPrefix(name[0], "chancery") &&
+					name[1] == p.release {
+					return true
+				}
+			}
+		}
+		return false
+	}
+}
+
+func projects(match func(*corev1.VolumeProjection) bool) func(*pod, string) bool {
+	return func(p *pod, _ string) bool {
+		return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
+			return v.Projected != nil &&
+				slices.ContainsFunc(v.Projected.Sources, func(s corev1.VolumeProjection) bool { return match(&s) })
+		})
+	}
+}

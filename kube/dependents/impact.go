@@ -1,0 +1,112 @@
+package dependents
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy/enforcement"
+)
+
+// Pods counts pods, and names the first few.
+type Pods struct{ enforcement.Group }
+
+func (s *Pods) add(p *pod) { s.Group = s.With(p.Namespace, p.Name) }
+
+// String returns, for example, "2 pods: shop/db, shop/web".
+func (s Pods) String() string {
+	return text.Count(s.Workloads, "pod") + ": " + text.Sample(s.Examples, s.Workloads)
+}
+
+// Removal is a feature that is, or would be, taken from its users.
+type Removal struct {
+	feature  feature
+	instance string
+	pods     Pods
+}
+
+// String names the feature, its values and its users.
+func (r Removal) String() string {
+	users := "available to " + r.pods.String()
+	if r.feature.usedBy == nil {
+		users = "whose users cannot be seen from this cluster"
+	} else if r.feature.evident {
+		users = "used by " + r.pods.String()
+	}
+	return fmt.Sprintf("%s (%s), %s", r.feature.title(r.instance), r.feature.values, users)
+}
+
+// Impact is what a plan would take from its users.
+type Impact struct {
+	Removals []Removal
+	// Token is the value of force that accepts exactly these removals from the release as it is now. Unlike a plain
+	// switch, it has no effect once it is left behind in reused values or in Git.
+	Token string
+}
+
+// Assess compares a plan with the installed release. It lists pods only if the plan removes something.
+func Assess(ctx context.Context, client rest.Interface, plan *Plan) (*Impact, error) {
+	c := cluster{client, plan.Namespace}
+	installed, version, err := c.installed(ctx, plan.AgentNamespace)
+	if err != nil {
+		return nil, err
+	}
+	var removed []Removal
+	for _, f := range features {
+		for _, instance := range f.in(&installed) {
+			if !slices.Contains(f.in(&plan.Target), instance) {
+				removed = append(removed, Removal{feature: f, instance: instance})
+			}
+		}
+	}
+	if installed.Agent != nil && plan.Target.Agent != nil {
+		nodes, err := c.abandonedNodes(ctx, plan.Target.Agent)
+		if err != nil {
+			return nil, err
+		}
+		if len(nodes) > 0 {
+			version += strings.Join(slices.Sorted(maps.Keys(nodes)), " ")
+			removed = append(removed, Removal{feature: feature{
+				name: "the agent of " + text.Count(len(nodes), "node"), evident: true,
+				values: "agent.nodeSelector, agent.affinity, agent.tolerations",
+				usedBy: func(p *pod, _ string) bool { return nodes[p.Spec.NodeName] && p.usesAgent("") },
+			}})
+		}
+	}
+	for _, r := range removed {
+		version += "\n" + r.feature.title(r.instance)
+	}
+	if slices.ContainsFunc(removed, func(r Removal) bool { return r.feature.usedBy != nil }) {
+		uninstall := plan.Target.Server == nil && plan.Target.Agent == nil
+		if err := c.pods(ctx, "", func(p *pod) { countUser(removed, p, uninstall) }); err != nil {
+			return nil, err
+		}
+	}
+	sum := sha256.Sum256([]byte(version))
+	return &Impact{inUse(removed), fmt.Sprintf("remove-%x", sum[:4])}, nil
+}
+
+// countUser adds a pod to the removals that affect it, or only to the first of them.
+func countUser(all []Removal, p *pod, onlyFirst bool) {
+	if p.isOwn() {
+		return
+	}
+	for i := range all {
+		if r := &all[i]; r.feature.usedBy != nil && r.feature.usedBy(p, r.instance) {
+			r.pods.add(p)
+			if onlyFirst {
+				return
+			}
+		}
+	}
+}
+
+func inUse(all []Removal) []Removal {
+	return slices.DeleteFunc(all, func(r Removal) bool { return r.feature.usedBy != nil && r.pods.Workloads == 0 })
+}

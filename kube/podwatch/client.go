@@ -1,0 +1,95 @@
+package podwatch
+
+import (
+	"net/http"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/kube"
+)
+
+// Client reads the pods of one API server.
+type Client struct {
+	brief, detailed, whole decoder
+	view                   *kube.View
+}
+
+// decoder is a client that decodes the events of a watch into one type.
+type decoder struct {
+	client rest.Interface
+	scheme *runtime.Scheme
+	object runtime.Object
+}
+
+// NewClient returns a Client. It sends no request.
+func NewClient(cfg *rest.Config, transport *http.Client) (c Client, err error) {
+	c.brief.object = &briefPod{}
+	c.detailed.object = &detailedPod{}
+	c.whole.object = &corev1.Pod{}
+	for _, d := range []*decoder{&c.brief, &c.detailed, &c.whole} {
+		d.scheme = runtime.NewScheme()
+		d.scheme.AddKnownTypeWithName(corev1.SchemeGroupVersion.WithKind("Pod"), d.object)
+		d.scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.PodList{})
+		metav1.AddToGroupVersion(d.scheme, corev1.SchemeGroupVersion)
+		d.client, err = kube.Group(cfg, transport, d.scheme, corev1.SchemeGroupVersion)
+		if err != nil {
+			return Client{}, err
+		}
+	}
+	c.view, err = kube.NewView(cfg, transport)
+	return c, err
+}
+
+// briefPod is a pod whose containers, volumes and managed fields are not decoded from protobuf. They are most of it.
+type briefPod struct{ corev1.Pod }
+
+// Unmarshal decodes the fields that a record needs.
+func (p *briefPod) Unmarshal(data []byte) error {
+	return eachField(data, func(n protowire.Number, field []byte) error {
+		body := kube.Field(field, n)
+		switch n {
+		case 1: // name, namespace, uid, resourceVersion, the two timestamps, labels, annotations, ownerReferences
+			return decodeOnly(body, p.ObjectMeta.Unmarshal, 1, 3, 5, 6, 8, 9, 11, 12, 13)
+		case 2: // serviceAccountName, nodeName, hostNetwork
+			return decodeOnly(body, p.Spec.Unmarshal, 8, 10, 11)
+		case 3: // phase, podIP, podIPs, and the condition Ready
+			return eachField(body, func(n protowire.Number, field []byte) error {
+				if n == 1 || n == 6 || n == 12 || (n == 2 && string(kube.Field(kube.Field(field, 2), 1)) == "Ready") {
+					return p.Status.Unmarshal(field)
+				}
+				return nil
+			})
+		}
+		return nil
+	})
+}
+
+// decodeOnly passes some fields of a message to its decoder, which merges them.
+func decodeOnly(message []byte, merge func([]byte) error, wanted ...protowire.Number) error {
+	return eachField(message, func(n protowire.Number, field []byte) error {
+		if slices.Contains(wanted, n) {
+			return merge(field)
+		}
+		return nil
+	})
+}
+
+// eachField visits the fields of a message, each with its tag.
+func eachField(message []byte, visit func(protowire.Number, []byte) error) error {
+	for len(message) > 0 {
+		n, _, size := protowire.ConsumeField(message)
+		if size < 0 {
+			return protowire.ParseError(size)
+		}
+		if err := visit(n, message[:size]); err != nil {
+			return err
+		}
+		message = message[size:]
+	}
+	return nil
+}

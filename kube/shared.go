@@ -1,0 +1,122 @@
+package kube
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+)
+
+// sharedWatch feeds several Watches of one kind from one request. It holds no objects, since each reader keeps only the
+// part that it needs. So it lists again when a reader joins, which after the start only a new leader's publisher does.
+type sharedWatch struct {
+	mu      sync.Mutex // guards the rest
+	readers readers
+	stop    func() // ends the request; nil without readers
+}
+
+// serve feeds a reader until its context is canceled.
+func (s *sharedWatch) serve(r *run) {
+	s.mu.Lock()
+	if s.stop != nil {
+		s.stop()
+	}
+	s.readers = append(s.readers, r)
+	s.stop = slices.Clone(s.readers).start()
+	s.mu.Unlock()
+
+	<-r.ctx.Done()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.readers = slices.DeleteFunc(s.readers, func(other *run) bool { return other == r })
+	if len(s.readers) == 0 {
+		s.stop()
+		s.stop = nil
+	}
+}
+
+// readers are those of one request. One that has left ignores all calls.
+type readers []*run
+
+// trimmed has an object as each of the readers has trimmed it.
+type trimmed []runtime.Object
+
+// start lists and watches for the readers, and returns a function that ends that.
+func (all readers) start() (stop func()) {
+	each := func(call func(*run, any) error) func(trimmed) {
+		return func(o trimmed) {
+			for i, r := range all {
+				call(r, o[i])
+			}
+		}
+	}
+	first := all[0].w
+	source := Reader[trimmed]{
+		Parse: all.trim, Put: each((*run).Add), Drop: each((*run).Delete), Replace: all.replace,
+	}.Attach(&Watch{
+		Client: first.Client, Scheme: first.Scheme, Resource: first.Resource, Object: first.Object, List: first.List,
+		ListTrim: all.listTrim, Hint: all.fail, Logger: slog.New(slog.DiscardHandler), updated: all.mirror,
+	})
+	ctx, cancel := context.WithCancel(context.WithoutCancel(all[0].ctx))
+	r := &run{w: source, ctx: ctx}
+	r.start()
+	return func() {
+		cancel()
+		r.finish()
+		all.mirror(source)
+	}
+}
+
+func (all readers) trim(o runtime.Object) (out trimmed) {
+	for _, r := range all {
+		out = append(out, r.trim(o))
+	}
+	return out
+}
+
+func (all readers) listTrim() func(runtime.Object) runtime.Object {
+	trims := collect.Map(all, (*run).listTrim)
+	return func(o runtime.Object) runtime.Object {
+		out := new(kept[trimmed])
+		for _, trim := range trims {
+			out.Value = append(out.Value, trim(o))
+		}
+		return out
+	}
+}
+
+func (all readers) replace(list []trimmed) {
+	own := make([]any, len(list))
+	for i, r := range all {
+		for j, o := range list {
+			own[j] = o[i]
+		}
+		r.Replace(own, "")
+	}
+}
+
+func (all readers) fail(err error) error {
+	for _, r := range all {
+		r.fail(err)
+	}
+	return err
+}
+
+// mirror gives the readers the health of their source.
+func (all readers) mirror(source *Watch) {
+	for _, r := range all {
+		r.update(func(w *Watch) {
+			w.open = source.open
+			if source.open && source.failing == nil {
+				r.established(w)
+			}
+			w.current = clock.Later(w.current, source.current)
+		})
+	}
+}

@@ -1,0 +1,119 @@
+package machine
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// evictionPages begins the tokens of the pages of evictions, which follow those of machines.
+const evictionPages = "evicted:"
+
+// Service implements chancery.v1.Machines.
+type Service struct {
+	adminv1.UnimplementedMachinesServer
+	*Registry
+}
+
+func (r *Registry) describe(name string, m *document.Machine) *adminv1.EnrolledMachine {
+	id, _ := r.id(m.Path)
+	return &adminv1.EnrolledMachine{
+		Name: name, Uid: m.UID, SpiffeId: id.String(), Group: m.Group, Selectors: m.Selectors, Method: m.Method,
+		Subject: m.Subject, Enrolled: timestamppb.New(m.Enrolled), LastSeen: timestamppb.New(r.lastSeen(name, m)),
+		Expires: rpc.Timestamp(m.Expires),
+	}
+}
+
+// ListMachines implements chancery.v1.Machines.
+func (s Service) ListMachines(
+	ctx context.Context, q *adminv1.ListMachinesRequest,
+) (resp *adminv1.ListMachinesResponse, err error) {
+	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "machine list"); err != nil {
+		return nil, err
+	}
+	resp = new(adminv1.ListMachinesResponse)
+	size := int(q.GetPageSize())
+	token, atEvictions := strings.CutPrefix(q.GetPageToken(), evictionPages)
+	if !atEvictions {
+		page, next, err := rows.Machines.Page(s.env.Rows.For(ctx), token, size)
+		if err != nil {
+			return nil, status.Error(codes.InvalidArgument, err.Error())
+		}
+		for _, m := range page {
+			resp.Machines = append(resp.Machines, s.describe(m.Name, m.Value))
+		}
+		token = ""
+		resp.NextPageToken = next
+		if next != "" {
+			return resp, nil
+		}
+		if size > 0 && len(page) > 0 {
+			resp.NextPageToken = evictionPages
+			return resp, nil
+		}
+	}
+	page, next, err := rows.Evictions.Page(s.env.Rows.For(ctx), token, size)
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	for _, e := range page {
+		resp.Evicted = append(resp.Evicted, &adminv1.EvictedMachine{
+			Name: e.Name, Method: e.Value.Method, Subject: e.Value.Subject, Evicted: timestamppb.New(e.Value.Time),
+		})
+	}
+	if next != "" {
+		resp.NextPageToken = evictionPages + next
+	}
+	return resp, nil
+}
+
+// changeMachine audits and stores an admin's change to the machine with a name.
+func (s Service) changeMachine(ctx context.Context, verb, name string, f func(*rows.Tx) error) error {
+	if err := checkName("name", name); err != nil {
+		return status.Error(codes.InvalidArgument, err.Error())
+	}
+	if err := access.Audited(ctx, s.env.ActorOf, s.env.Log, "machine "+verb+" "+name); err != nil {
+		return err
+	}
+	if err := s.env.Rows.Change(ctx, f); err != nil {
+		return access.ChangeError(err, "chancery machine list")
+	}
+	return nil
+}
+
+// AllowMachine implements chancery.v1.Machines.
+func (s Service) AllowMachine(
+	ctx context.Context, q *adminv1.AllowMachineRequest,
+) (*adminv1.AllowMachineResponse, error) {
+	return new(adminv1.AllowMachineResponse), s.changeMachine(ctx, "allow", q.GetName(),
+		func(tx *rows.Tx) error {
+			if rows.Evictions.Get(tx, q.GetName()) == nil {
+				return fmt.Errorf("%s is not blocked; `chancery machine list` prints those that are", q.GetName())
+			}
+			rows.Evictions.Delete(tx, q.GetName())
+			return nil
+		})
+}
+
+// GetCAPin implements chancery.v1.Machines.
+func (s Service) GetCAPin(ctx context.Context, _ *adminv1.GetCAPinRequest) (*adminv1.GetCAPinResponse, error) {
+	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "machine ca-pin"); err != nil {
+		return nil, err
+	}
+	key, err := s.bundleKey()
+	if err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	return &adminv1.GetCAPinResponse{Pin: trust.KeyFingerprint(key)}, nil
+}

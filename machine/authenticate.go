@@ -1,0 +1,115 @@
+package machine
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/machine/join"
+)
+
+// Authenticate implements csr.Machines.
+func (r *Registry) Authenticate(ctx context.Context, token string) (csr.Caller, error) {
+	c, err := r.verify(ctx, token)
+	var m *document.Machine
+	if err == nil {
+		m, err = r.enrolled(c.Name, c.UID)
+	}
+	if err != nil {
+		if d, ok := errors.AsType[*csr.Denial](err); ok && d.Reason == csr.ReasonMachineUnknown {
+			r.noteUnknown(c)
+		}
+		return csr.Caller{}, err
+	}
+	if err := c.CheckTime(time.Now()); err != nil {
+		return csr.Caller{}, deny(codes.Unauthenticated, csr.ReasonTokenExpired, "%v", err)
+	}
+	r.returned(c.Name, m)
+	id, err := r.id(m.Path)
+	// Ends is not the token's expiry: a stream need not reconnect for a new token, because eviction closes it.
+	return csr.Caller{ID: id, Machine: c.Name, MachineUID: c.UID, Ends: m.Expires}, err
+}
+
+// verify returns the claims of a token that is signed by the key of the enrollment that it names.
+func (r *Registry) verify(ctx context.Context, token string) (join.Claims, error) {
+	sum := sha256.Sum256([]byte(token))
+	if c, ok := r.verified.get(sum); ok {
+		return c, nil
+	}
+	t, err := join.ParseToken(token)
+	if err != nil {
+		return join.Claims{}, deny(codes.Unauthenticated, csr.ReasonTokenMalformed, "%v", err)
+	}
+	version := r.document().Version // first, or it could be newer than the lookup
+	m, err := r.enrolled(t.Name, t.UID)
+	if err != nil && t.Version > version {
+		if err = r.catchUp(ctx); err == nil {
+			m, err = r.enrolled(t.Name, t.UID)
+		}
+	}
+	if err != nil {
+		return t.Claims, err
+	}
+	if t.Verify(m.Key) != nil {
+		return t.Claims, deny(codes.Unauthenticated, csr.ReasonTokenSignature,
+			"the token is not signed by the key of machine %s", t.Name)
+	}
+	r.verified.put(sum, t.Claims)
+	return t.Claims, nil
+}
+
+// Enrolled implements csr.Machines.
+func (r *Registry) Enrolled(name, uid string) error {
+	if rows.Enrolled(r.env.Rows, name, uid, time.Now()) {
+		return nil
+	}
+	_, err := r.enrolled(name, uid)
+	return err
+}
+
+func (r *Registry) enrolled(name, uid string) (*document.Machine, error) {
+	switch m := live(r.env.Rows, name, time.Now()); {
+	case m == nil:
+		return nil, deny(codes.Unauthenticated, csr.ReasonMachineUnknown,
+			"machine %.130q is not enrolled: it was evicted or purged, its enrollment expired, or an earlier state "+
+				"was restored", name)
+	case m.UID != uid:
+		return nil, deny(codes.Unauthenticated, csr.ReasonMachineUnknown,
+			"machine %s has enrolled again with another key", name)
+	default:
+		return m, nil
+	}
+}
+
+// maxCached bounds the tokenCache, which starts over when it is full.
+const maxCached = 1 << 14
+
+// tokenCache holds the claims of tokens whose signature was verified, by the token's SHA-256. An enrollment's key never
+// changes, so entries cannot go stale.
+type tokenCache struct {
+	mu     sync.Mutex
+	claims map[[sha256.Size]byte]join.Claims
+}
+
+func (c *tokenCache) get(sum [sha256.Size]byte) (join.Claims, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	claims, ok := c.claims[sum]
+	return claims, ok
+}
+
+func (c *tokenCache) put(sum [sha256.Size]byte, claims join.Claims) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.claims == nil || len(c.claims) >= maxCached {
+		c.claims = map[[sha256.Size]byte]join.Claims{}
+	}
+	c.claims[sum] = claims
+}

@@ -1,0 +1,157 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/internal/notify"
+)
+
+// enrollment identifies one enrollment of a machine.
+type enrollment struct{ name, uid string }
+
+// contacts holds when this replica last heard from each machine. The store has only a coarse copy.
+type contacts struct {
+	overdue chan struct{} // a machine has returned that may be purged before the next regular write
+	saved   time.Time     // see saveContacts; only Run uses it
+
+	mu   sync.Mutex
+	last map[enrollment]time.Time
+}
+
+// Seen records a contact of an authenticated machine. Open streams call it regularly.
+func (r *Registry) Seen(name, uid string) {
+	r.contacts.mu.Lock()
+	defer r.contacts.mu.Unlock()
+	r.contacts.last[enrollment{name, uid}] = time.Now().UTC().Truncate(time.Second)
+}
+
+// returned records a contact, and has it stored at once if the machine is about to be purged.
+func (r *Registry) returned(name string, m *document.Machine) {
+	r.Seen(name, m.UID)
+	if after := r.document().Purge.After; after > 0 && time.Since(m.Seen()) > after/2 {
+		notify.Wake(r.contacts.overdue)
+	}
+}
+
+// lastSeen returns the latest contact that this replica knows of.
+func (r *Registry) lastSeen(name string, m *document.Machine) time.Time {
+	r.contacts.mu.Lock()
+	defer r.contacts.mu.Unlock()
+	if at := r.contacts.last[enrollment{name, m.UID}]; at.After(m.Seen()) {
+		return at
+	}
+	return m.Seen()
+}
+
+// resolution returns how far a stored contact may lag. It grows with the fleet, which keeps the bytes written in a day
+// about constant. It follows the document, not the config, so that replicas with different configs agree.
+func (r *Registry) resolution() time.Duration {
+	lag := min(max(time.Duration(rows.Machines.Len(r.env.Rows))*time.Second, time.Hour), 24*time.Hour)
+	if after := r.document().Purge.After; after > 0 {
+		return min(lag, after/purgeSteps)
+	}
+	return lag
+}
+
+// snapshot returns a copy of the contacts, and forgets the machines that are gone.
+func (c *contacts) snapshot(v rows.View) map[enrollment]time.Time {
+	c.mu.Lock()
+	now := time.Now().UTC().Truncate(time.Second)
+	for e, at := range c.last {
+		if at.After(now) { // the clock was set back
+			c.last[e] = now
+		}
+	}
+	all := maps.Clone(c.last)
+	c.mu.Unlock()
+	for e := range all {
+		if _, ok := rows.Seen(v, e.name, e.uid); !ok {
+			delete(all, e)
+			c.mu.Lock()
+			delete(c.last, e)
+			c.mu.Unlock()
+		}
+	}
+	return all
+}
+
+// lagOf returns how far the stored contact of a machine is behind a newer one. The first contact after a recovery is
+// always due, because it tells all replicas that the machine has returned.
+func lagOf(v rows.View, e enrollment, contact, recovered time.Time) time.Duration {
+	stored, ok := rows.Seen(v, e.name, e.uid)
+	if !ok {
+		return 0
+	}
+	if contact.After(recovered) && !stored.After(recovered) {
+		return math.MaxInt64
+	}
+	return max(contact.Sub(stored), time.Until(stored)) // a stored time in the future is that of a wrong clock
+}
+
+// dueBatches returns the contacts to store now, starting with those that are closest to a purge.
+//
+// The Kubernetes store rewrites a whole shard to change one row. So a contact that is due takes along the others of its
+// shard, and from then on they fall due together. Recent ones are left out, so that a returning machine costs one row.
+func dueBatches(
+	v rows.View, all map[enrollment]time.Time, resolution time.Duration, recovered time.Time,
+) (due [][]enrollment) {
+	type batch struct {
+		machines []enrollment
+		lag      time.Duration // the largest
+	}
+	byShard := map[int]batch{}
+	for e, contact := range all {
+		if lag := lagOf(v, e, contact, recovered); lag >= resolution/3 {
+			shard := rows.Machines.Shard(v, e.name)
+			b := byShard[shard]
+			byShard[shard] = batch{append(b.machines, e), max(b.lag, lag)}
+		}
+	}
+	batches := slices.SortedFunc(maps.Values(byShard), func(a, b batch) int { return cmp.Compare(b.lag, a.lag) })
+	for i, b := range batches {
+		// One shard in each round may be a little early. That spreads the shards over the rounds, so that the
+		// document, which is written whole, rarely carries the changes of several.
+		if early := i == 0 && b.lag >= resolution-resolution/20; b.lag >= resolution || early {
+			due = slices.AppendSeq(due, slices.Chunk(b.machines, pruneBatch))
+		}
+	}
+	return due
+}
+
+// storeContacts writes the contacts that the store lags behind.
+func (r *Registry) storeContacts(ctx context.Context) error {
+	if r.env.Replica.Clock().MayLead() != nil { // it would replace true times with wrong ones
+		return nil
+	}
+	all := r.contacts.snapshot(r.env.Rows)
+	resolution := r.resolution()
+	recovered := r.recovered()
+	due := dueBatches(r.env.Rows, all, resolution, recovered)
+	for _, machines := range due {
+		if backlogged(r.env.Rows) {
+			return nil
+		}
+		if err := r.env.Rows.Change(ctx, func(tx *rows.Tx) error {
+			tx.Share = shareOfJoins // a full store must not make its machines look stale
+			for _, e := range machines {
+				if lagOf(tx, e, all[e], recovered) >= resolution/3 {
+					m := rows.Machines.Get(tx, e.name)
+					m.LastSeen = all[e]
+					rows.Machines.Put(tx, e.name, m)
+				}
+			}
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,142 @@
+package machine
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/machine/proof"
+)
+
+const (
+	// confirmTimeout is how long an eviction waits for the other replicas.
+	confirmTimeout = 15 * time.Second
+	// everyMethod is the Method of an eviction that exempts no method. No method can have this name.
+	everyMethod = "*"
+)
+
+// EvictMachine implements chancery.v1.Machines.
+func (s Service) EvictMachine(
+	ctx context.Context, q *adminv1.EvictMachineRequest,
+) (*adminv1.EvictMachineResponse, error) {
+	name := q.GetName()
+	note := ""
+	if q.GetBlockSubject() {
+		note = " --block-subject"
+	}
+	node := csr.MachineCluster + "/" + name
+	var resp *adminv1.EvictMachineResponse
+	var version uint64
+	err := s.changeMachine(ctx, "evict"+note, name, func(tx *rows.Tx) error {
+		m := rows.Machines.Get(tx, name)
+		if m == nil {
+			return fmt.Errorf("no machine is enrolled as %s; `chancery machine list` prints them, and `chancery "+
+				"revoke --node %s` revokes the SVIDs of a former one", name, node)
+		}
+		rows.Evict(tx, name, m, time.Now())
+		for _, t := range rows.JoinTokens.Find(tx, rows.UnusedFor(name)) { // it would let the machine back in
+			rows.JoinTokens.Delete(tx, t.Name)
+		}
+		resp = &adminv1.EvictMachineResponse{Node: node}
+		version = tx.Document().Version
+		if m.Method == methodJoinToken {
+			return nil
+		}
+		resp.Subject = m.Subject
+		if e := s.blockOf(name, m, q.GetBlockSubject()); e != nil {
+			if rows.LimitOf(ctx) != nil && !q.GetBlockSubject() { // machines beyond the limit may share the subject
+				e.Subject = ""
+			}
+			rows.Evictions.Put(tx, name, e)
+			resp.Blocked = true
+			resp.SubjectBlocked = e.Subject != ""
+			if method := s.methods[e.Method]; resp.SubjectBlocked && method != nil && method.sharesSubjects {
+				resp.ExemptMethod = e.Method
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	resp.Unconfirmed = s.waitForReplicas(ctx, version)
+	resp.Time = timestamppb.Now()
+	return resp, nil
+}
+
+// blockOf returns what keeps an evicted machine from enrolling again, or nil.
+//
+// A CI job shares its subject with every other job of its repository. It is recognized as an OIDC machine with a
+// lifetime or a generated name. A generated name never recurs, so it needs no block.
+func (r *Registry) blockOf(name string, m *document.Machine, blockSubject bool) *document.Eviction {
+	e := &document.Eviction{Method: m.Method, Subject: m.Subject, Time: time.Now().UTC().Truncate(time.Second)}
+	switch method := r.methods[m.Method]; {
+	case blockSubject:
+		e.Method = everyMethod
+	case name == generatedName(m.Method, m.Key):
+		return nil
+	case method != nil && method.oidc != nil && !m.Expires.IsZero():
+		e.Subject = ""
+	}
+	return e
+}
+
+// checkEvictions refuses an evicted machine. It is recognized by its name, and also by its subject wherever it could
+// come back under another name.
+func (m *method) checkEvictions(v rows.View, name string, got proof.Result) *csr.Denial {
+	refuse := func(evicted string, e *document.Eviction) *csr.Denial {
+		return deny(codes.PermissionDenied, csr.ReasonMachineEvicted,
+			"machine %s was evicted at %s; an admin can run `chancery machine allow %[1]s`", evicted, text.Time(e.Time))
+	}
+	if e := rows.Evictions.Get(v, name); e != nil {
+		return refuse(name, e)
+	}
+	for _, e := range rows.Evictions.Find(v, rows.OfSubject(got.Subject)) {
+		if !m.sharesSubjects || e.Value.Method != m.name {
+			return refuse(e.Name, e.Value)
+		}
+	}
+	return nil
+}
+
+// replaceAdvice tells an admin how to let another machine take the name or the subject of an enrolled one.
+func replaceAdvice(name string, m *document.Machine) string {
+	advice := "an admin can run `chancery machine evict " + name + "`"
+	if m.Method != methodJoinToken {
+		advice += ", and then `chancery machine allow " + name + "`"
+	}
+	return advice
+}
+
+// waitForReplicas waits until the other live replicas use a version of the document, and returns those that do not.
+func (r *Registry) waitForReplicas(ctx context.Context, version uint64) (behind []string) {
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+	for {
+		changed := r.env.Board.Changed()
+		behind = nil
+		for _, l := range r.document().Live() {
+			if l.Replica != r.env.Replica.Replica() && !slices.ContainsFunc(r.env.Board.Others(),
+				func(n statusrecord.Note) bool { return n.Replica == l.Replica && n.Acknowledged >= version }) {
+				behind = append(behind, l.Replica)
+			}
+		}
+		if len(behind) == 0 {
+			return nil
+		}
+		if !clock.Await(ctx, changed) {
+			return behind
+		}
+	}
+}

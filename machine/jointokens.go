@@ -1,0 +1,235 @@
+package machine
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/binary"
+	"encoding/hex"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/machine/join"
+	"github.com/chancery-project/chancery/machine/selector"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	methodJoinToken = rows.MethodJoinToken
+	maxTokenTTL     = 30 * 24 * time.Hour
+	// secretSize is that of the expiry in Unix seconds followed by 24 random bytes. With the expiry, a token that was
+	// pruned is still refused as expired, not as unknown.
+	secretSize = 8 + 24
+)
+
+func newSecret(expires time.Time) []byte {
+	secret := make([]byte, secretSize)
+	binary.BigEndian.PutUint64(secret, uint64(expires.Unix()))
+	rand.Read(secret[8:])
+	return secret
+}
+
+// tokenID returns the public ID and the stored hash of a secret.
+func tokenID(secret []byte) (id string, hash []byte) {
+	sum := sha256.Sum256(secret)
+	return hex.EncodeToString(sum[:6]), sum[:]
+}
+
+// byJoinToken verifies a join token.
+func (r *Registry) byJoinToken(ctx context.Context, q *adminv1.EnrollRequest) (*candidate, error) {
+	secret := q.GetCredential()
+	if len(secret) != secretSize {
+		return nil, deny(codes.Unauthenticated, csr.ReasonTokenMalformed, "the credential is not a join token")
+	}
+	id, hash := tokenID(secret)
+	expires := time.Unix(int64(binary.BigEndian.Uint64(secret)), 0)
+	find := func(v rows.View, now time.Time) (*document.JoinToken, *csr.Denial) {
+		if !now.Before(expires) {
+			return spentBy(v, id, q.GetKey(), expires)
+		}
+		if t := rows.JoinTokens.Get(v, id); t != nil && subtle.ConstantTimeCompare(t.Hash, hash) == 1 {
+			return t, nil
+		}
+		return nil, deny(codes.Unauthenticated, csr.ReasonJoinToken, "join token %s does not exist", id)
+	}
+	t, denial := find(r.env.Rows, time.Now())
+	if denial != nil && denial.Reason == csr.ReasonJoinToken {
+		if err := r.catchUp(ctx); err != nil {
+			return nil, err
+		}
+		t, denial = find(r.env.Rows, time.Now())
+	}
+	if denial != nil {
+		return nil, denial
+	}
+	return &candidate{
+		name: t.Name, credential: "join-token=" + id, share: shareOfJoins,
+		machine: document.Machine{
+			Path: t.Path, Selectors: t.Selectors, Group: t.Group, Method: methodJoinToken, Subject: id,
+		},
+		check: func(v rows.View, now time.Time) (bool, *csr.Denial) {
+			t, denial := find(v, now)
+			return t != nil && !t.Used.IsZero(), denial
+		},
+		spend: func(tx *rows.Tx, now time.Time) {
+			spent := rows.JoinTokens.Get(tx, id)
+			spent.Used = now
+			rows.JoinTokens.Put(tx, id, spent)
+		},
+	}, nil
+}
+
+// spentBy refuses an expired token, unless it has enrolled this key: that machine missed the response and is retrying.
+func spentBy(v rows.View, id string, key []byte, expires time.Time) (*document.JoinToken, *csr.Denial) {
+	for _, m := range rows.Machines.Find(v, rows.EnrolledBy(id)) {
+		if bytes.Equal(m.Value.Key, key) {
+			return &document.JoinToken{Name: m.Name, Path: m.Value.Path, Used: m.Value.Enrolled}, nil
+		}
+	}
+	return nil, deny(codes.Unauthenticated, csr.ReasonTokenExpired, "join token %s expired at %s", id,
+		text.Time(expires))
+}
+
+// CreateJoinToken implements chancery.v1.Machines.
+func (s Service) CreateJoinToken(
+	ctx context.Context, q *adminv1.CreateJoinTokenRequest,
+) (*adminv1.CreateJoinTokenResponse, error) {
+	actor, err := s.env.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	id, t, content, err := s.newToken(q)
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	key, err := s.bundleKey()
+	if err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	d := s.document()
+	td := s.env.Replica.Domain()
+	content.TrustDomain = d.Present(td).String()
+	content.Generation = d.Of(td).Generation
+	content.Pin, _ = hex.DecodeString(trust.KeyFingerprint(key))
+	content.ServersEndorsed = true
+	printed, err := join.EncodeJoinToken(content)
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	if err := access.Record(ctx, s.env.Log, actor, fmt.Sprintf(
+		"join-token create %s: machine %s, path %s, group %q, selectors %q, expires %s",
+		id, t.Name, t.Path, t.Group, t.Selectors, text.Time(t.Expires))); err != nil {
+		return nil, err
+	}
+	err = s.add(ctx, shareOfNewTokens, func(tx *rows.Tx, now time.Time) error {
+		if live(tx, t.Name, now) != nil {
+			return fmt.Errorf("machine %s is already enrolled; to replace it, run `chancery machine evict %[1]s` first",
+				t.Name)
+		}
+		rows.JoinTokens.Put(tx, id, t)
+		return nil
+	})
+	if err != nil {
+		return nil, access.ChangeError(err, "chancery join-token list")
+	}
+	return &adminv1.CreateJoinTokenResponse{Token: printed, Info: s.tokenInfo(id, t), Servers: content.Servers}, nil
+}
+
+// newToken validates a request, and returns the token's ID, its stored form, and its secret and servers.
+func (r *Registry) newToken(
+	q *adminv1.CreateJoinTokenRequest,
+) (id string, t *document.JoinToken, content *adminv1.JoinTokenContent, err error) {
+	ttl := q.GetTtl().AsDuration()
+	if ttl < time.Second || ttl > maxTokenTTL {
+		return "", nil, nil, fmt.Errorf("invalid lifetime %s: a join token lasts from 1s to 30d", text.FlagValue(ttl))
+	}
+	t = &document.JoinToken{Expires: time.Now().UTC().Add(ttl).Round(time.Second), Group: q.GetGroup()}
+	content = &adminv1.JoinTokenContent{Secret: newSecret(t.Expires), Servers: q.GetServers()}
+	if len(content.Servers) == 0 {
+		content.Servers = r.servers
+	}
+	if len(content.Servers) == 0 {
+		content.Servers = []string{r.env.Address()}
+	}
+	id, t.Hash = tokenID(content.Secret)
+	// The holder must not choose the name, because a name selects registrations.
+	t.Name = cmp.Or(q.GetName(), "m-"+id)
+	selectors, selectorErr := selector.ParseAll(q.GetSelectors())
+	t.Selectors = selectors.Strings()
+	var groupErr error
+	if t.Group != "" {
+		groupErr = checkName("group", t.Group)
+	}
+	domains := r.document().Names(r.env.Replica.Domain())
+	spiffeID, pathErr := ParseID(cmp.Or(q.GetId(), defaultPath(t.Name)), domains, r.env.Profile)
+	t.Path = spiffeID.Path()
+	return id, t, content,
+		cmp.Or(checkName("name", t.Name), groupErr, pathErr, selectorErr, join.CheckServers(content.Servers))
+}
+
+func (r *Registry) tokenInfo(id string, t *document.JoinToken) *adminv1.JoinTokenInfo {
+	spiffeID, _ := r.id(t.Path)
+	return &adminv1.JoinTokenInfo{
+		Id: id, Name: t.Name, SpiffeId: spiffeID.String(), Group: t.Group, Selectors: t.Selectors,
+		Expires: timestamppb.New(t.Expires), Used: !t.Used.IsZero(),
+	}
+}
+
+// ListJoinTokens implements chancery.v1.Machines.
+func (s Service) ListJoinTokens(
+	ctx context.Context, q *adminv1.ListJoinTokensRequest,
+) (*adminv1.ListJoinTokensResponse, error) {
+	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "join-token list"); err != nil {
+		return nil, err
+	}
+	page, next, err := rows.JoinTokens.Page(s.env.Rows.For(ctx), q.GetPageToken(), int(q.GetPageSize()))
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	resp := &adminv1.ListJoinTokensResponse{NextPageToken: next}
+	for _, t := range page {
+		resp.Tokens = append(resp.Tokens, s.tokenInfo(t.Name, t.Value))
+	}
+	return resp, nil
+}
+
+// DeleteJoinToken implements chancery.v1.Machines.
+func (s Service) DeleteJoinToken(
+	ctx context.Context, q *adminv1.DeleteJoinTokenRequest,
+) (*adminv1.DeleteJoinTokenResponse, error) {
+	id := q.GetId()
+	if b, err := hex.DecodeString(id); err != nil || len(b) != 6 { // it may be a secret, so it is not logged
+		return nil, status.Error(codes.InvalidArgument, "expected a token's ID from `chancery join-token list`")
+	}
+	if err := access.Audited(ctx, s.env.ActorOf, s.env.Log, "join-token delete "+id); err != nil {
+		return nil, err
+	}
+	err := s.env.Rows.Change(ctx, func(tx *rows.Tx) error {
+		switch t := rows.JoinTokens.Get(tx, id); {
+		case t == nil:
+			return fmt.Errorf("there is no join token %s; `chancery join-token list` prints them", id)
+		case !t.Used.IsZero():
+			return fmt.Errorf("join token %s has already enrolled machine %s and cannot be used again; to remove the "+
+				"machine, run `chancery machine evict %[2]s`", id, t.Name)
+		}
+		rows.JoinTokens.Delete(tx, id)
+		return nil
+	})
+	if err != nil {
+		return nil, access.ChangeError(err, "chancery join-token list")
+	}
+	return new(adminv1.DeleteJoinTokenResponse), nil
+}

@@ -1,0 +1,173 @@
+package machine
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/machine/proof"
+)
+
+// method is a parsed MethodConfig. Exactly one of its verifiers is set.
+type method struct {
+	name, group string
+	kind        string // its key in the config
+	lifetime    time.Duration
+	// sharesSubjects is set if a name template tells apart several machines of one subject. An eviction then spares
+	// the others.
+	sharesSubjects bool
+
+	oidc *proof.OIDC
+	x509 *proof.X509
+	aws  *proof.AWS
+	tpm  *proof.TPM
+}
+
+func (m *method) checkFiles() error {
+	switch {
+	case m.x509 != nil:
+		return m.x509.CheckFiles()
+	case m.aws != nil:
+		return m.aws.CheckFiles()
+	case m.tpm != nil:
+		return m.tpm.CheckFiles()
+	case m.oidc != nil:
+		return m.oidc.CheckFiles()
+	}
+	return nil
+}
+
+// outlastsMachines reports whether a copy of an instance's document can still enroll after its machine was removed.
+func (m *method) outlastsMachines(purgeAfter time.Duration) bool {
+	outlasts := func(d time.Duration) bool { return d > 0 && m.aws.MaxAge() > d }
+	return m.aws != nil && (outlasts(m.lifetime) || outlasts(purgeAfter))
+}
+
+// methodOf returns the method of a request, and what a proof must be bound to.
+func (r *Registry) methodOf(q *adminv1.EnrollRequest) (*method, proof.Binding, error) {
+	m := r.methods[q.GetMethod()]
+	switch {
+	case m == nil:
+		return nil, proof.Binding{}, deny(codes.Unauthenticated, csr.ReasonEnrollMethod,
+			"machines.methods has no %.80q", q.GetMethod())
+	case (m.x509 != nil) != (q.GetCertificate() != nil) || (m.tpm != nil) != (q.GetTpm() != nil):
+		return nil, proof.Binding{}, deny(codes.Unauthenticated, csr.ReasonEnrollMethod,
+			"method %s takes another kind of credential", m.name)
+	}
+	bundleKey, err := r.bundleKey()
+	return m, proof.Binding{BundleKey: bundleKey, MachineKey: q.GetKey()}, err
+}
+
+// challenge answers the first call of an enrollment by TPM.
+func (r *Registry) challenge(q *adminv1.EnrollRequest) (*adminv1.EnrollResponse, error) {
+	m, binding, err := r.methodOf(q)
+	if err != nil {
+		return nil, err
+	}
+	now := time.Now().Truncate(time.Second)
+	c, err := m.tpm.Challenge(endorsementOf(q.GetTpm()), binding, r.env.Sealer, now)
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.EnrollResponse{Challenge: &adminv1.TPMChallenge{
+		CredentialBlob: c.CredentialBlob, EncryptedSeed: c.EncryptedSeed, Time: timestamppb.New(now),
+	}}, nil
+}
+
+func endorsementOf(p *adminv1.TPMProof) proof.Endorsement {
+	return proof.Endorsement{Key: p.GetEndorsementKey(), Chain: p.GetChain()}
+}
+
+// byMethod verifies the credential of a configured method.
+func (r *Registry) byMethod(ctx context.Context, q *adminv1.EnrollRequest) (*candidate, error) {
+	m, binding, err := r.methodOf(q)
+	if err != nil {
+		return nil, err
+	}
+	got, err := m.verify(ctx, q, binding, r.env.Sealer)
+	if err != nil {
+		return nil, err
+	}
+	// Many machines may share the subject of an OIDC token, such as the jobs of a repository.
+	holder := []byte(got.Subject)
+	if m.oidc != nil {
+		holder = q.GetKey()
+	}
+	name := cmp.Or(got.Name, generatedName(m.name, holder))
+	if err := checkName("name", name); err != nil {
+		return nil, deny(codes.Unauthenticated, proof.ReasonClaim, "%v", err)
+	}
+	c := &candidate{
+		name: name, credential: got.Credential, lifetime: m.lifetime, replaces: true, share: shareOfMethods,
+		machine: document.Machine{
+			Path: cmp.Or(got.Path, defaultPath(name)), Group: m.group, Method: m.name, Subject: got.Subject,
+		},
+		check: func(v rows.View, _ time.Time) (bool, *csr.Denial) {
+			return rows.UsedTokens.Get(v, got.Use) != nil, m.checkEvictions(v, name, got)
+		},
+		spend: func(tx *rows.Tx, _ time.Time) { rows.UsedTokens.Put(tx, got.Use, new(got.Expires.UTC())) },
+	}
+	if m.aws != nil {
+		c.replaces = false
+		c.spend = func(*rows.Tx, time.Time) {}
+		c.check = func(v rows.View, now time.Time) (bool, *csr.Denial) {
+			retried, taken := c.checkInstance(v, now)
+			return retried, cmp.Or(m.checkEvictions(v, name, got), taken)
+		}
+	}
+	return c, nil
+}
+
+// checkInstance lets the first enrollment of an EC2 instance win, across all methods. Every process on the instance can
+// read its document, so a second one proves nothing.
+func (c *candidate) checkInstance(v rows.View, now time.Time) (retried bool, _ *csr.Denial) {
+	for _, have := range rows.Machines.Find(v, rows.OfInstance(c.machine.Subject)) {
+		switch m := have.Value; {
+		case m.Expired(now):
+		case have.Name == c.name && m.Method == c.machine.Method && bytes.Equal(m.Key, c.machine.Key):
+			retried = true
+		default:
+			return false, deny(codes.AlreadyExists, proof.ReasonInstanceEnrolled,
+				"this instance has been enrolled as machine %s since %s; %s", have.Name, text.Time(m.Enrolled),
+				replaceAdvice(have.Name, m))
+		}
+	}
+	return retried, nil
+}
+
+func (m *method) verify(
+	ctx context.Context, q *adminv1.EnrollRequest, b proof.Binding, mac proof.MACKey,
+) (proof.Result, error) {
+	switch now := time.Now(); {
+	case m.oidc != nil:
+		return m.oidc.Verify(ctx, string(q.GetCredential()), now)
+	case m.x509 != nil:
+		p := q.GetCertificate()
+		return m.x509.Verify(
+			proof.Possession{Chain: p.GetChain(), Time: p.GetTime().AsTime(), Signature: p.GetSignature()}, b, now)
+	case m.aws != nil:
+		got, err := m.aws.Verify(q.GetCredential(), now)
+		got.Subject = rows.InstancePrefix + got.Subject
+		return got, err
+	default:
+		p := q.GetTpm()
+		return m.tpm.Verify(endorsementOf(p), b, mac, p.GetSecret(), p.GetTime().AsTime(), now)
+	}
+}
+
+// generatedName names a machine of a method without a name template.
+func generatedName(method string, holder []byte) string {
+	sum := sha256.Sum256(holder)
+	return fmt.Sprintf("%s-%x", text.Clip(method, 64), sum[:8])
+}

@@ -1,0 +1,203 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// A stored contact proves little by itself: it is also old after an outage, a restore or a jump of the clock. So a
+// machine is purged only if it was absent for a whole period in which the servers were watching; see
+// document.PurgeWatch. Each of those events starts that period again.
+
+// Events of the audit log.
+const (
+	EventPurging audit.Event = "purging" // a stale machine is about to be removed, unless it returns first
+	EventPurged  audit.Event = "purged"
+)
+
+const (
+	minPurgeAfter = time.Minute
+	// purgeSteps divides the purge period. Contacts are stored once in each step, and the watch twice. A step without
+	// the watch is an interruption.
+	purgeSteps = 10
+	// settleRounds is how many rounds in a row the leader must find all replicas healthy before it purges. Meanwhile
+	// machines reconnect, and replicas store their contacts.
+	settleRounds = 10
+	// maxSilence is how far the time of a replica's status record may be from the leader's.
+	maxSilence = 3 * statusrecord.Beat
+)
+
+// round returns the interval of the background work.
+func (r *Registry) round() time.Duration {
+	if after := r.document().Purge.After; after > 0 {
+		return min(pruneEvery, after/(4*purgeSteps))
+	}
+	if r.purgeAfter > 0 {
+		return min(pruneEvery, r.purgeAfter/(4*purgeSteps))
+	}
+	return pruneEvery
+}
+
+// purge is one round of the leader: it advances the watch and, once that is safe, removes stale machines.
+func (r *Registry) purge(ctx context.Context, now time.Time) error {
+	settled := r.settled
+	r.settled = 0
+	if err := r.keepWatch(ctx, now); err != nil || r.purgeAfter == 0 {
+		return err
+	}
+	if err := r.checkReplicas(now); err != nil || backlogged(r.env.Rows) {
+		return err
+	}
+	r.settled = settled + 1
+	if r.settled <= settleRounds {
+		return nil
+	}
+	watch := r.document().Purge
+	cutoff := now.Add(-watch.After - watch.After/purgeSteps) // a stored contact lags by up to a step
+	if watch.After != r.purgeAfter || watch.Since.After(cutoff) {
+		return nil
+	}
+	stale, _ := rows.Unseen(r.env.Rows, cutoff, pruneBatch)
+	if len(stale) == 0 {
+		return nil
+	}
+	if err := r.confirmReplicas(ctx); err != nil {
+		r.settled = 0
+		return err
+	}
+	return r.remove(ctx, stale, watch, cutoff)
+}
+
+// confirmReplicas stores a new version and waits for every replica to read it. One that has just lost the store still
+// has a recent status record.
+func (r *Registry) confirmReplicas(ctx context.Context) error {
+	var version uint64
+	if err := r.env.Replica.ChangeAsLeader(ctx, func(d *document.Document) error {
+		version = d.Version
+		return nil
+	}); err != nil {
+		return err
+	}
+	if behind := r.waitForReplicas(ctx, version); len(behind) > 0 {
+		return fmt.Errorf("replica %s does not follow the store", strings.Join(behind, ", "))
+	}
+	return nil
+}
+
+// keepWatch advances the document's watch, starts it again, or removes it.
+func (r *Registry) keepWatch(ctx context.Context, now time.Time) error {
+	now = now.UTC().Truncate(time.Second) // compare by the wall clock, which can jump
+	old := r.document().Purge
+	step := r.purgeAfter / purgeSteps
+	next := document.PurgeWatch{After: r.purgeAfter, Since: now, Until: now}
+	why := ""
+	switch gap := now.Sub(old.Until); {
+	case r.purgeAfter == 0 && old.After == 0:
+		return nil
+	case r.purgeAfter == 0:
+		next = document.PurgeWatch{}
+	case old.After != r.purgeAfter:
+		why = "machines.purgeAfter is new, or the state was restored"
+	case gap.Abs() > step:
+		why = "the servers were down, or the clock has jumped"
+	case gap < step/2:
+		return nil
+	case r.fleetIsSilent(now):
+		if old.Since.Before(old.Until) {
+			why = "no machine has connected for half of machines.purgeAfter"
+		}
+	default:
+		next.Since = old.Since
+	}
+	err := r.env.Replica.ChangeAsLeader(ctx, func(d *document.Document) error {
+		if d.Purge.After != old.After || !d.Purge.Until.Equal(old.Until) {
+			return replica.ErrUnchanged
+		}
+		d.Purge = next
+		return nil
+	})
+	if err == nil && why != "" {
+		r.env.Logger.Info("counting the absence of machines from now", "reason", why)
+	}
+	return err
+}
+
+// fleetIsSilent reports whether there are several machines and none has been seen for long. It is then more likely that
+// they cannot reach the servers than that all are gone.
+func (r *Registry) fleetIsSilent(now time.Time) bool {
+	absent, seen := rows.Unseen(r.env.Rows, now.Add(-r.purgeAfter/2), 2)
+	return seen == 0 && len(absent) > 1
+}
+
+// checkReplicas returns an error if a replica may have contacts that it cannot store, or disagrees about the time.
+func (r *Registry) checkReplicas(now time.Time) error {
+	if _, outage := r.env.Replica.Fresh(); outage != nil {
+		return outage
+	}
+	notes := r.env.Board.Others()
+	for _, l := range r.document().Live() {
+		if l.Replica != r.env.Replica.Replica() && !slices.ContainsFunc(notes, func(n statusrecord.Note) bool {
+			return n.Replica == l.Replica && now.Sub(n.Seen).Abs() <= maxSilence
+		}) {
+			return fmt.Errorf("replica %s is silent, or its clock differs; if it is gone for good, run "+
+				"`chancery replica forget %[1]s`", l.Replica)
+		}
+	}
+	return nil
+}
+
+// remove deletes those of the machines that are still unseen since the cutoff. It blocks none of them.
+func (r *Registry) remove(ctx context.Context, names []string, watch document.PurgeWatch, cutoff time.Time) error {
+	var records []audit.Record
+	uids := map[string]string{}
+	for _, name := range names {
+		if m := rows.Machines.Get(r.env.Rows, name); m != nil && r.lastSeen(name, m).Before(cutoff) {
+			id, _ := r.id(m.Path)
+			uids[name] = m.UID
+			records = append(records, audit.Record{
+				Event: EventPurging, SPIFFEID: id.String(),
+				Requester: audit.Requester{Method: "purge", Cluster: csr.MachineCluster, Node: name},
+				Detail: fmt.Sprintf("machine %s (UID %s) by method %s as %s, last seen %s", name, m.UID, m.Method,
+					m.Subject, text.Time(m.Seen())),
+			})
+		}
+	}
+	if len(records) == 0 {
+		return nil
+	}
+	if err := r.env.Log.AppendAll(records); err != nil {
+		return err
+	}
+	var purged []audit.Record
+	if err := r.env.Rows.Change(ctx, func(tx *rows.Tx) error {
+		if w := tx.Document().Purge; w.After != watch.After || !w.Since.Equal(watch.Since) {
+			return errors.New("another replica has started the count again")
+		}
+		purged = nil
+		for _, record := range records {
+			name := record.Requester.Node
+			if m := rows.Machines.Get(tx, name); m != nil && m.UID == uids[name] && r.lastSeen(name, m).Before(cutoff) {
+				rows.Machines.Delete(tx, name)
+				record.Event = EventPurged
+				purged = append(purged, record)
+			}
+		}
+		return nil
+	}); err != nil || len(purged) == 0 {
+		return err
+	}
+	r.env.Logger.Info("purged stale machines", "count", len(purged), "unseen_since", text.Time(cutoff))
+	return r.env.Log.AppendAll(purged)
+}

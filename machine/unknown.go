@@ -1,0 +1,84 @@
+package machine
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/machine/join"
+)
+
+// A restore drops the machines that enrolled after the backup, with their keys. The server cannot authenticate them, so
+// anyone can claim to be one. The report is therefore limited in size, and to the time after a restore.
+const (
+	maxUnknown      = 20
+	keepUnknown     = 15 * time.Minute // after the last call; an agent retries much more often
+	reportUnknownBy = 30 * 24 * time.Hour
+)
+
+// unknown holds the names of the refused machines that a restore may have dropped.
+type unknown struct {
+	mu       sync.Mutex
+	last     map[string]time.Time // their last calls
+	overflow time.Time            // the last call for which there was no room
+}
+
+// noteUnknown records the refusal of an enrollment, if the last restore can explain it.
+func (r *Registry) noteUnknown(c join.Claims) {
+	d := r.document()
+	now := time.Now()
+	if d.Imported == nil || now.Sub(d.Imported.Time) > reportUnknownBy || !join.ValidName(c.Name) {
+		return
+	}
+	// The state has seen these enrollments, so it has removed them on purpose.
+	seenBy := func(version uint64) bool { return document.SameEpoch(c.Version, version) && c.Version <= version }
+	if seenBy(d.Version) || seenBy(d.Imported.Version) || rows.UsedTokens.Get(r.env.Rows, rows.EvictedID(c.UID)) != nil {
+		return
+	}
+	u := &r.unknown
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	r.forgetUnknown(now)
+	if _, listed := u.last[c.Name]; listed || len(u.last) < maxUnknown {
+		u.last[c.Name] = now
+	} else {
+		u.overflow = now
+	}
+}
+
+// forgetUnknown removes the machines that have stopped calling. The caller holds the lock.
+func (r *Registry) forgetUnknown(now time.Time) {
+	maps.DeleteFunc(r.unknown.last, func(_ string, last time.Time) bool { return now.Sub(last) > keepUnknown })
+}
+
+// Unknown describes the machines that this replica refuses since a restore, or returns "" if there are none.
+func (r *Registry) Unknown() string {
+	by := r.document().Imported
+	now := time.Now()
+	u := &r.unknown
+	if by == nil {
+		return ""
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	r.forgetUnknown(now)
+	maps.DeleteFunc(u.last, func(name string, _ time.Time) bool { // it has enrolled again
+		m := live(r.env.Rows, name, now)
+		return m != nil && !m.Enrolled.Before(by.Time)
+	})
+	if len(u.last) == 0 {
+		return ""
+	}
+	names := strings.Join(slices.Sorted(maps.Keys(u.last)), ", ")
+	if now.Sub(u.overflow) <= keepUnknown {
+		names += " and more"
+	}
+	return fmt.Sprintf("are refused, because the state that was restored at %s does not have them: %s",
+		text.Time(by.Time), names)
+}

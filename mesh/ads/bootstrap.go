@@ -1,0 +1,128 @@
+package ads
+
+import (
+	"encoding/json"
+	"net/netip"
+	"time"
+
+	bootstrapv3 "github.com/envoyproxy/go-control-plane/envoy/config/bootstrap/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	metricsv3 "github.com/envoyproxy/go-control-plane/envoy/config/metrics/v3"
+	internalv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/bootstrap/internal_listener/v3"
+	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/structpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/policy/envoy"
+	"github.com/chancery-project/chancery/sds/xds"
+)
+
+// Node returns the node that identifies the proxy to the agent.
+func (p *Proxy) Node() (*corev3.Node, error) {
+	text, err := json.Marshal(p)
+	return &corev3.Node{Id: xds.MeshProxy, Cluster: xds.MeshProxy, Metadata: &structpb.Struct{
+		Fields: map[string]*structpb.Value{metadataKey: structpb.NewStringValue(string(text))},
+	}}, err
+}
+
+// Bootstrap returns the JSON bootstrap of an Envoy that gets its configuration from the agent on a socket. With a zero
+// admin address, Envoy has no admin interface.
+func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
+	if err := p.check(admin); err != nil {
+		return nil, err
+	}
+	reported := *p
+	reported.OnDemand = p.captured()
+	node, err := reported.Node()
+	if err != nil {
+		return nil, err
+	}
+	// Envoy also sends this over SDS, which is how the gate of a rotation learns of it.
+	node.Metadata.Fields[xds.MLDSAKey] = structpb.NewBoolValue(true)
+	agent := staticCluster(envoy.DefaultAgentCluster, &corev3.Address{
+		Address: &corev3.Address_Pipe{Pipe: &corev3.Pipe{Path: socket}},
+	})
+	agent.TypedExtensionProtocolOptions = httpOptions(explicitHTTP2())
+	source := fromADS()
+	api := agentAPI(corev3.ApiConfigSource_DELTA_GRPC)
+	source.InitialFetchTimeout = noTimeout
+	api.SetNodeOnFirstMessageOnly = true
+	b := &bootstrapv3.Bootstrap{
+		Node:             node,
+		StaticResources:  &bootstrapv3.Bootstrap_StaticResources{Clusters: []*clusterv3.Cluster{agent}},
+		DynamicResources: &bootstrapv3.Bootstrap_DynamicResources{AdsConfig: api, CdsConfig: source, LdsConfig: source},
+		// Most clusters never carry traffic, and their statistics would take most of Envoy's memory.
+		DeferredStatOptions: &bootstrapv3.Bootstrap_DeferredStatOptions{EnableDeferredCreationStats: true},
+		StatsConfig:         smallHistograms,
+		// By default, Envoy keeps all memory that it has freed.
+		MemoryAllocatorManager: &bootstrapv3.MemoryAllocatorManager{BytesToRelease: 1 << 20},
+	}
+	if reported.OnDemand {
+		b.BootstrapExtensions = append(b.BootstrapExtensions, &corev3.TypedExtensionConfig{
+			Name: "envoy.bootstrap.internal_listener", TypedConfig: pack(&internalv3.InternalListener{}),
+		})
+		b.LayeredRuntime = noInternalResets
+	}
+	if admin.IsValid() {
+		b.Admin = &bootstrapv3.Admin{Address: addressOf(admin)}
+		if p.Metrics {
+			bootstrapMetrics(b, admin)
+		}
+	}
+	return envoy.JSON(b)
+}
+
+// smallHistograms makes histograms grow with their values. Each cluster has several, on each thread.
+var smallHistograms = &metricsv3.StatsConfig{HistogramBucketSettings: []*metricsv3.HistogramBucketSettings{{
+	Match: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Contains{Contains: "."}},
+	Bins:  wrapperspb.UInt32(1),
+}}}
+
+// noInternalResets works around Envoy 1.40, which resets a connection that an internal listener closes, and so loses
+// the last response. Envoy 1.36 logs that it does not know the flag.
+var noInternalResets = &bootstrapv3.LayeredRuntime{Layers: []*bootstrapv3.RuntimeLayer{
+	{Name: "chancery", LayerSpecifier: &bootstrapv3.RuntimeLayer_StaticLayer{StaticLayer: &structpb.Struct{
+		Fields: map[string]*structpb.Value{
+			"envoy.reloadable_features.enable_send_rst_on_user_space_socket": structpb.NewBoolValue(false),
+		},
+	}}},
+}}
+
+func explicitHTTP2() *upstreamv3.HttpProtocolOptions {
+	return &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_{
+		ExplicitHttpConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig{
+			ProtocolConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions{
+				Http2ProtocolOptions: &corev3.Http2ProtocolOptions{},
+			},
+		},
+	}}
+}
+
+func fromADS() *corev3.ConfigSource {
+	return &corev3.ConfigSource{
+		ResourceApiVersion:    corev3.ApiVersion_V3,
+		ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
+	}
+}
+
+// fromAgent is the source of secrets and policy filters. A listener or cluster waits until it has them.
+var fromAgent = &corev3.ConfigSource{
+	ResourceApiVersion: corev3.ApiVersion_V3, InitialFetchTimeout: noTimeout,
+	ConfigSourceSpecifier: &corev3.ConfigSource_ApiConfigSource{ApiConfigSource: agentAPI(corev3.ApiConfigSource_GRPC)},
+}
+
+func agentAPI(kind corev3.ApiConfigSource_ApiType) *corev3.ApiConfigSource {
+	// By default, Envoy can take 30 s to reconnect to a restarted agent.
+	retry := &corev3.RetryPolicy{RetryBackOff: &corev3.BackoffStrategy{
+		BaseInterval: durationpb.New(200 * time.Millisecond), MaxInterval: durationpb.New(2 * time.Second),
+	}}
+	return &corev3.ApiConfigSource{
+		ApiType: kind, TransportApiVersion: corev3.ApiVersion_V3,
+		GrpcServices: []*corev3.GrpcService{{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+			EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: envoy.DefaultAgentCluster, RetryPolicy: retry},
+		}}},
+	}
+}

@@ -1,0 +1,297 @@
+package ads
+
+import (
+	"context"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/notify"
+)
+
+// maxVariants bounds the views that are cached for one version of a destination.
+const maxVariants = 128
+
+// entry is one version of a destination, or the settings, with the resources derived from it so far.
+type entry struct {
+	settings    *mesh.Settings
+	destination *mesh.Destination
+	addresses   []dialed // those for all clients that no other destination takes
+
+	mu       sync.Mutex // guards variants
+	variants []variant
+}
+
+type variant struct {
+	seen      *mesh.Destination
+	style     *style
+	resources *resources
+}
+
+// resourcesFor returns a client's resources. Clients that see the destination alike get the same ones.
+func (e *entry) resourcesFor(c mesh.Client, s *style) *resources {
+	seen := e.destination.For(c)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, v := range e.variants {
+		if v.style.equal(s) && (v.seen == seen || reflect.DeepEqual(v.seen, seen)) {
+			return v.resources
+		}
+	}
+	if len(e.variants) == maxVariants {
+		e.variants = slices.Delete(e.variants, 0, 1)
+	}
+	r := outbound(seen, *s)
+	e.variants = append(e.variants, variant{seen, s, r})
+	return r
+}
+
+func (s *style) equal(o *style) bool {
+	return s.explicit == o.explicit && slices.Equal(s.trust.Local, o.trust.Local) &&
+		slices.Equal(s.trust.Former, o.trust.Former) && slices.Equal(s.trust.Federated, o.trust.Federated) &&
+		s.trust.mldsa == o.trust.mldsa && s.trust.MLDSARoot == o.trust.MLDSARoot &&
+		s.trust.OwnRoot == o.trust.OwnRoot && s.trust.onlyTLS13 == o.trust.onlyTLS13 &&
+		slices.Equal(s.trust.cipherSuites, o.trust.cipherSuites) && s.trust.family == o.trust.family
+}
+
+// catalog follows the mesh table for all proxies of an agent.
+type catalog struct {
+	entries notify.Table[*entry]
+	cluster atomic.Value // the name of the agent's cluster, or ""
+	applied notify.Signal
+
+	mu           sync.RWMutex // guards the rest, which only run writes
+	node, zone   string       // the agent's, or ""
+	destinations map[string]*mesh.Destination
+	claims       claims
+	blocked      map[netip.Addr]int
+	pods         map[mesh.PodAddress]*mesh.Pod
+	ranges       ranges
+	coverage     coverage
+	// delayed holds the destinations whose change of transport is being delayed; see clientDelay.
+	delayed     map[string]delay
+	delayedPods map[mesh.PodAddress]podDelay
+}
+
+type delay struct {
+	latest *mesh.Destination
+	until  time.Time
+}
+
+func (c *catalog) run(ctx context.Context, table *mesh.Table) {
+	var version uint64
+	for {
+		u, changed := table.Since(version)
+		if version = u.Version; version != 0 {
+			c.apply(u)
+		}
+		var due <-chan time.Time
+		if len(c.delayed)+len(c.delayedPods) > 0 {
+			due = time.After(clientDelay / 10)
+		}
+		select {
+		case <-changed:
+		case <-due:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (c *catalog) apply(u notify.Update[*mesh.Resource]) {
+	defer c.applied.Notify()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.destinations == nil {
+		c.destinations = map[string]*mesh.Destination{}
+		c.claims = newClaims()
+		c.delayed = map[string]delay{}
+		c.pods = map[mesh.PodAddress]*mesh.Pod{}
+		c.delayedPods = map[mesh.PodAddress]podDelay{}
+		c.blocked = map[netip.Addr]int{}
+		c.coverage = coverage{}
+		c.ranges = ranges{}
+	}
+	put := map[string]*entry{}
+	dirty := map[string]bool{}
+	now := time.Now()
+	if c.clusterName() == "" {
+		c.cluster.Store(anyCluster(u.Put))
+	}
+	if u.Full {
+		u.Removed = append(u.Removed, c.missingFrom(u.Put)...)
+	}
+	c.locate(u, dirty)
+	for _, name := range u.Removed {
+		if a, ok := mesh.ParsePodKey(name); ok {
+			c.setPod(a, nil, now)
+			continue
+		}
+		if mesh.IsMark(name) {
+			c.setMark(name, false)
+			continue
+		}
+		if name == mesh.SettingsKey {
+			put[name] = &entry{settings: new(mesh.Settings)}
+			continue
+		}
+		delete(c.delayed, name)
+		c.set(name, nil, dirty)
+	}
+	for name, r := range u.Put {
+		if r.Settings != nil {
+			put[name] = &entry{settings: r.Settings}
+		} else if r.Destination != nil {
+			c.set(name, c.delay(name, r.Current(), now), dirty)
+		} else if a, ok := mesh.ParsePodKey(name); ok && r.Reserved {
+			c.setPod(a, reservedAddress, now)
+		} else if ok {
+			c.setPod(a, r.Pod, now)
+		} else if mesh.IsMark(name) {
+			c.setMark(name, true)
+		}
+	}
+	for a, d := range c.delayedPods {
+		c.setPod(a, d.latest, now)
+	}
+	for name, d := range c.delayed {
+		if !now.Before(d.until) {
+			delete(c.delayed, name)
+			c.set(name, d.latest, dirty)
+		}
+	}
+	var removed []string
+	for name := range dirty {
+		d := c.destinations[name]
+		if d == nil {
+			removed = append(removed, name)
+			continue
+		}
+		put[name] = &entry{
+			destination: onNode(d, c.node, c.zone), addresses: c.claims.won(addressesOf(d, c.clusterName())),
+		}
+	}
+	if u.Full && put[mesh.SettingsKey] == nil {
+		put[mesh.SettingsKey] = &entry{settings: new(mesh.Settings)}
+	}
+	c.ranges.updateLists()
+	c.entries.Apply(put, removed)
+}
+
+// locate takes in the agent's node and zone, and marks the destinations that depend on them if they have changed.
+func (c *catalog) locate(u notify.Update[*mesh.Resource], dirty map[string]bool) {
+	node := c.node
+	zone := c.zone
+	// A server that does not know the node sends none, and the agent has not moved.
+	if r := u.Put[mesh.NodeKey]; r != nil {
+		node = r.Node
+	}
+	if r := u.Put[mesh.ZoneKey(node)]; r != nil {
+		zone = r.Zone
+	} else if u.Full || slices.Contains(u.Removed, mesh.ZoneKey(node)) {
+		zone = ""
+	}
+	if node == c.node && zone == c.zone {
+		return
+	}
+	c.node = node
+	c.zone = zone
+	for name, d := range c.destinations {
+		if d.NodeLocal || d.Hinted {
+			dirty[name] = true
+		}
+	}
+}
+
+// missingFrom returns the keys of what the catalog has and a whole table lacks. The caller holds mu.
+func (c *catalog) missingFrom(table map[string]*mesh.Resource) (keys []string) {
+	check := func(key string) {
+		if table[key] == nil {
+			keys = append(keys, key)
+		}
+	}
+	for name := range c.destinations {
+		check(name)
+	}
+	for key := range c.coverage {
+		check(key)
+	}
+	for a := range c.pods {
+		check(a.Key())
+	}
+	return keys
+}
+
+// known reports whether a server has sent the table. From then on, there are always settings.
+func (c *catalog) known() bool {
+	_, ok := c.entries.Get(mesh.SettingsKey)
+	return ok
+}
+
+func (c *catalog) clusterName() string { return c.cluster.Load().(string) }
+
+// anyCluster returns a cluster that destinations name, or "". A server accepts an agent without a cluster name only if
+// it knows a single cluster, so that is the agent's.
+func anyCluster(all map[string]*mesh.Resource) string {
+	for key, r := range all {
+		if a, ok := mesh.ParsePodKey(key); ok && a.Cluster != "" {
+			return a.Cluster
+		} else if r.Destination == nil {
+			continue
+		}
+		for name := range r.Destination.Addresses {
+			if name != "" {
+				return name
+			}
+		}
+		for _, p := range r.Destination.Ports {
+			for _, e := range p.Endpoints {
+				if e.Cluster != "" {
+					return e.Cluster
+				}
+			}
+		}
+	}
+	return ""
+}
+
+// delay returns the version of a destination to serve now.
+func (c *catalog) delay(name string, d *mesh.Destination, now time.Time) *mesh.Destination {
+	var kept *mesh.Destination
+	if previous := c.destinations[name]; previous != nil {
+		kept = keepTransports(previous, d)
+	}
+	if kept == nil {
+		delete(c.delayed, name)
+		return d
+	}
+	until := now.Add(clientDelay)
+	if running, ok := c.delayed[name]; ok {
+		until = running.until
+	}
+	c.delayed[name] = delay{d, until}
+	return kept
+}
+
+// set replaces or, with nil, removes a destination. It marks it as dirty, and those that gain or lose an address.
+func (c *catalog) set(name string, d *mesh.Destination, dirty map[string]bool) {
+	dirty[name] = true
+	c.block(c.destinations[name], -1)
+	c.block(d, 1)
+	for _, a := range addressesOf(c.destinations[name], c.clusterName()) {
+		c.claims.change(a, false, dirty)
+		c.ranges.add(a.address.Addr(), a.namespace(), -1)
+	}
+	for _, a := range addressesOf(d, c.clusterName()) {
+		c.claims.change(a, true, dirty)
+		c.ranges.add(a.address.Addr(), a.namespace(), 1)
+	}
+	c.destinations[name] = d
+	if d == nil {
+		delete(c.destinations, name)
+	}
+}

@@ -1,0 +1,108 @@
+package ads
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	statuspb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// The agent cannot read a gateway's certificates. The process that checks them reports its result as a rejection on an
+// ADS stream of its own, which stays open for as long as the result holds.
+
+const (
+	complaintHeader = "chancery-certificate"
+	// Limits of what an agent passes on.
+	maxComplaints, maxComplaint = 5, 200
+	// checkerGrace lets a checker start after its proxy, or reconnect.
+	checkerGrace = 15 * time.Second
+	unchecked    = "nothing checks its certificates; restart the pod, or on a host run `chancery proxy certificates`"
+)
+
+// Complain reports a problem with a gateway's certificates, or "" for none, until ctx is canceled or the stream fails.
+func Complain(ctx context.Context, agent grpc.ClientConnInterface, problem string) error {
+	ctx = metadata.AppendToOutgoingContext(ctx, complaintHeader, "1")
+	stream, err := discoveryv3.NewAggregatedDiscoveryServiceClient(agent).DeltaAggregatedResources(ctx)
+	if err != nil {
+		return err
+	}
+	// Recv returns the cause of a failure.
+	_ = stream.Send(&discoveryv3.DeltaDiscoveryRequest{ErrorDetail: &statuspb.Status{Message: problem}})
+	_, err = stream.Recv()
+	return err
+}
+
+func (s *Server) hearComplaint(conn deltaConn, w *Workload) error {
+	r, err := conn.Recv()
+	if err != nil {
+		return err
+	}
+	defer s.complaints.add(w, &complaint{problem: text.Shorten(r.GetErrorDetail().GetMessage(), maxComplaint)})()
+	<-conn.Context().Done()
+	return nil
+}
+
+// complaint is what one stream says about a gateway's certificates.
+type complaint struct {
+	namespace, workload, problem string
+	// A proxy's complaint counts only once its workload has had no checker for checkerGrace.
+	ofProxy    bool
+	aloneSince time.Time
+}
+
+type complaints struct {
+	mu  sync.Mutex
+	all []*complaint
+}
+
+func (x *complaints) add(w *Workload, c *complaint) (remove func()) {
+	client, _ := w.Client()
+	c.namespace = client.Namespace
+	c.workload = client.Namespace + "/" + cmp.Or(w.Name, client.ServiceAccount)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.all = append(x.all, c)
+	return func() {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		x.all = slices.DeleteFunc(x.all, func(other *complaint) bool { return other == c })
+	}
+}
+
+// Complaints returns lines for SyncRequest.not_enforcing. It has one for each namespace, so that none hides another's.
+func (s *Server) Complaints() []string {
+	last := map[string]string{}
+	for _, p := range s.Proxies() {
+		if p.Unsupported != "" { // one stands for all
+			last[""] = syncwire.NoticeFallback + syncwire.NoticeUnsupported + p.Workload + ": " + p.Unsupported
+		}
+	}
+	s.complaints.mu.Lock()
+	defer s.complaints.mu.Unlock()
+	checked := map[string]bool{}
+	for _, c := range s.complaints.all {
+		checked[c.workload] = checked[c.workload] || !c.ofProxy
+	}
+	for _, c := range s.complaints.all {
+		c.aloneSince = cmp.Or(c.aloneSince, time.Now())
+		early := checked[c.workload] || time.Since(c.aloneSince) < checkerGrace
+		if checked[c.workload] {
+			c.aloneSince = time.Time{}
+		}
+		if c.problem != "" && !(c.ofProxy && early) {
+			line := syncwire.NoticeFallback + syncwire.NoticeCertificate + c.workload + ": " + c.problem
+			last[c.namespace] = max(last[c.namespace], line)
+		}
+	}
+	return slices.Sorted(maps.Values(last))[:min(len(last), maxComplaints)]
+}

@@ -1,0 +1,114 @@
+package ads
+
+import (
+	"encoding/json"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/notify"
+)
+
+func TestAcceptedNames(t *testing.T) {
+	trust := Trust{Local: []string{"new", "old"}, Former: []string{"gone"}, Federated: []string{"far"}}
+	for names, want := range map[string]string{
+		"spiffe://old/a":                 "spiffe://new/a spiffe://old/a ROOTCA",
+		"spiffe://gone/a":                "spiffe://new/a spiffe://old/a ROOTCA",
+		"spiffe://far/a":                 "spiffe://far/a ALL",
+		"spiffe://far/a spiffe://new/b":  "spiffe://new/b spiffe://old/b ROOTCA",
+		"spiffe://far/a web.example.com": "spiffe://far/a ALL", // a federated root must not vouch for other names
+	} {
+		sans, roots := trust.accepted(strings.Fields(names))
+		if got := strings.Join(append(sans, roots), " "); got != want {
+			t.Errorf("%s: got %s, want %s", names, got, want)
+		}
+	}
+}
+
+func destination(identity string, mtls bool) *mesh.Destination {
+	return &mesh.Destination{
+		Name: "shop/web", Identities: []string{identity},
+		Addresses: map[string][]netip.Addr{"east": {netip.MustParseAddr("10.96.0.1")}},
+		Ports:     []mesh.Port{{Number: 80, Endpoints: []mesh.Endpoint{{Address: "10.0.0.1", Port: 80, MTLS: mtls}}}},
+	}
+}
+
+func TestClientsShareResources(t *testing.T) {
+	e := &entry{destination: destination("spiffe://td/a", true)}
+	e.destination.Rules = []mesh.Rule{{Labels: map[string]string{"old": ""}, TLS: mesh.TLS{Mode: mesh.Disable}}}
+	of := func(namespace string, labels map[string]string) *resources {
+		return e.resourcesFor(mesh.Client{Namespace: namespace, Labels: labels}, new(style))
+	}
+	old := map[string]string{"old": ""}
+	if of("a", nil) != of("b", nil) || of("a", old) != of("b", old) || of("a", nil) == of("a", old) {
+		t.Error("clients must share resources if and only if the same rule applies to them")
+	}
+}
+
+func TestEndpointsOfOtherNamesAreNotSent(t *testing.T) {
+	before := outbound(destination("spiffe://td/a", true), style{})
+	after := outbound(destination("spiffe://td/b", true), style{})
+	old := before.endpoints[0]
+	next := after.endpoints[0]
+	s := &stream{sent: map[key]*resources{keyOf("shop/web"): after}, subscribed: []key{keyOf(old.Name)}}
+	s.asked = []edsName{edsNameOf(old.Name)}
+	if len(s.wanted([]*resource{next})) > 0 {
+		t.Error("a proxy with the previous cluster got endpoints")
+	}
+	s.subscribed = []key{keyOf(next.Name)}
+	s.asked = []edsName{edsNameOf(next.Name)}
+	if !slices.Equal(s.wanted(nil), []*resource{next}) {
+		t.Error("a proxy with the new cluster did not get its endpoints")
+	}
+}
+
+func TestCatalogDelaysTransportAndInfersCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := new(mesh.Table)
+		c := new(catalog)
+		c.cluster.Store("")
+		go c.run(t.Context(), table)
+		current := func() *entry {
+			synctest.Wait()
+			e, _ := c.entries.Get("shop/web")
+			return e
+		}
+		for _, mtls := range []bool{false, true} {
+			table.Apply(map[string]*mesh.Resource{"shop/web": {Destination: destination("spiffe://td/a", mtls)}}, nil)
+			if e := current(); len(e.addresses) != 1 || e.destination.Ports[0].Endpoints[0].MTLS {
+				t.Fatalf("addresses %v, ports %v", e.addresses, e.destination.Ports)
+			}
+		}
+		time.Sleep(clientDelay)
+		if !current().destination.Ports[0].Endpoints[0].MTLS {
+			t.Error("the endpoint is still reached in plaintext")
+		}
+	})
+}
+
+// A server of 0.8.0 closes a large Service twice, for the proxies that agents now refuse.
+func TestWhatTheReleasedServerClosesForRefusedProxiesIsOpen(t *testing.T) {
+	var r *mesh.Resource
+	err := json.Unmarshal([]byte(`{
+		"destination": {"name": "shop/web", "blocked": {"": ["10.96.0.1"]}},
+		"onDemand": {"name": "shop/web", "addresses": {"": ["10.96.0.1"]},
+			"ports": [{"number": 80, "endpoints": [{"address": "10.0.0.1", "port": 80}]}],
+			"rules": [{"tls": {"mode": "CLOSED"}, "wholeMesh": true}, {"tls": {"mode": "ISTIO_MUTUAL"}}]}}`), &r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := new(catalog)
+	c.cluster.Store("")
+	c.apply(notify.Update[*mesh.Resource]{Put: map[string]*mesh.Resource{"shop/web": r}})
+	m := c.find("shop", netip.MustParseAddrPort("10.96.0.1:80"))
+	if m.entry == nil {
+		t.Fatalf("the address leads to %+v", m)
+	}
+	if p := m.entry.destination.For(mesh.Client{}).Ports[0]; p.TLS.Mode != mesh.MeshMutual || len(p.Endpoints) != 1 {
+		t.Errorf("a client gets %+v", p)
+	}
+}

@@ -1,0 +1,170 @@
+// Package https checks a gateway's certificates before its proxy gets them. Envoy itself would become ready without a
+// certificate that it cannot load, and would replace a good one with one that has expired.
+package ads
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+const (
+	maxCertificateFile = 1 << 20
+	// certificateInterval is the time between two checks.
+	certificateInterval = 2 * time.Second
+	// certificateRetryPause is the time between two attempts to report a problem.
+	certificateRetryPause = 10 * time.Second
+)
+
+// CertificateSourceOf returns the file that leads the Envoy of a bootstrap to one of its certificates.
+func CertificateSourceOf(bootstrap string, i int) string {
+	return fmt.Sprintf("%s.https/%d.json", bootstrap, i)
+}
+
+// GatewayCertificate is a certificate that Envoy can load.
+type GatewayCertificate struct {
+	chain, key []byte
+	leaf       *x509.Certificate
+}
+
+// LoadCertificate reads the certificate in a directory. It does not check its validity period.
+func LoadCertificate(dir string) (*GatewayCertificate, error) {
+	chain, chainErr := infile.Read(filepath.Join(dir, CertificateFile), maxCertificateFile)
+	key, keyErr := infile.Read(filepath.Join(dir, KeyFile), maxCertificateFile)
+	if err := cmp.Or(chainErr, keyErr); err != nil {
+		return nil, err
+	}
+	pair, err := tls.X509KeyPair(chain, key)
+	if err == nil {
+		_, err = x509.ParseCertificates(bytes.Join(pair.Certificate, nil))
+	}
+	if err == nil && bytes.Count(chain, []byte("BEGIN CERTIFICATE")) != len(pair.Certificate) {
+		err = fmt.Errorf("%s has a malformed certificate, or no line break between two", CertificateFile)
+	}
+	if err == nil {
+		err = checkServable(pair.Leaf.PublicKey)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", dir, err)
+	}
+	return &GatewayCertificate{chain, key, pair.Leaf}, nil
+}
+
+func checkServable(key crypto.PublicKey) error {
+	switch k := key.(type) {
+	case *ecdsa.PublicKey:
+		if k.Params().BitSize >= 256 {
+			return nil
+		}
+	case *rsa.PublicKey:
+		if k.N.BitLen() >= 2048 {
+			return nil
+		}
+	}
+	return errors.New("the proxy cannot serve this key; use ECDSA with at least 256 bits, or RSA with at least 2048")
+}
+
+// forbidsSigning reports whether Envoy rejects the certificate for its key usage. It loads an RSA certificate with any.
+func (p *GatewayCertificate) forbidsSigning() bool {
+	restricted := p.leaf.PublicKeyAlgorithm == x509.ECDSA && p.leaf.KeyUsage != 0
+	return restricted && p.leaf.KeyUsage&x509.KeyUsageDigitalSignature == 0
+}
+
+// CheckPeriod returns an error, which starts with the given name, unless the certificate is valid now.
+func (p *GatewayCertificate) CheckPeriod(name string) error {
+	return pki.CheckPeriod(name, p.leaf.NotBefore, p.leaf.NotAfter, time.Now())
+}
+
+// CertificateWatcher passes the valid certificates that appear in some directories on to Envoy. From a directory's first on, Envoy
+// no longer watches it.
+type CertificateWatcher struct {
+	// Sources has the file for each of Dirs. It gets Mode, and contains the key.
+	Dirs, Sources []string
+	Mode          fs.FileMode
+	// Report reports the problems, or "" for none, until its context is canceled.
+	Report func(ctx context.Context, problem string) error
+	Logger *slog.Logger
+}
+
+// Run checks the directories until ctx is canceled.
+func (k CertificateWatcher) Run(ctx context.Context) {
+	for problem := k.check(); ctx.Err() == nil; {
+		lasting, end := context.WithCancel(ctx)
+		if problem != "" {
+			k.Logger.Warn("an HTTPS certificate needs to be replaced", "reason", problem)
+		}
+		go k.report(lasting, problem)
+		for was := problem; problem == was && sleep(ctx, certificateInterval); {
+			problem = k.check()
+		}
+		end()
+	}
+}
+
+func (k CertificateWatcher) report(ctx context.Context, problem string) {
+	for first := true; first || sleep(ctx, certificateRetryPause); first = false {
+		if err := k.Report(ctx, problem); first && ctx.Err() == nil {
+			k.Logger.Warn("cannot report the state of the HTTPS certificates to the agent; retrying", "error", err)
+		}
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) bool {
+	return clock.Sleep(ctx, d) && ctx.Err() == nil
+}
+
+func (k CertificateWatcher) check() string {
+	var problems []string
+	for i, dir := range k.Dirs {
+		if problem := k.pass(dir, k.Sources[i]); problem != "" {
+			problems = append(problems, problem)
+		}
+	}
+	return strings.Join(problems, "; ")
+}
+
+// pass passes a certificate on if it is valid now, and describes any problem.
+func (k CertificateWatcher) pass(dir, file string) (problem string) {
+	p, err := LoadCertificate(dir)
+	if err != nil {
+		return err.Error()
+	}
+	if err := p.CheckPeriod(dir); err != nil {
+		return err.Error()
+	}
+	if p.forbidsSigning() {
+		return dir + ": the proxy cannot serve an ECDSA certificate without the key usage digitalSignature; reissue it"
+	}
+	source, err := CheckedSource(p.chain, p.key)
+	if current, _ := infile.Read(file, 4*maxCertificateFile); err == nil && !bytes.Equal(current, source) {
+		err = durable.Replace(file, source, k.Mode)
+	}
+	switch {
+	case err != nil:
+		if e, ok := errors.AsType[*fs.PathError](err); ok {
+			err = e.Err // its path is random
+		}
+		return fmt.Sprintf("cannot write %s: %v", file, err)
+	case time.Until(p.leaf.NotAfter) < min(p.leaf.NotAfter.Sub(p.leaf.NotBefore)/10, 14*24*time.Hour):
+		return dir + " expires at " + text.Time(p.leaf.NotAfter)
+	}
+	return ""
+}

@@ -1,0 +1,122 @@
+package ads
+
+import (
+	"sync"
+
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
+	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	metadatav3 "github.com/envoyproxy/go-control-plane/envoy/type/metadata/v3"
+	tracingv3 "github.com/envoyproxy/go-control-plane/envoy/type/tracing/v3"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/mesh/handshakes"
+)
+
+// A proxy reports its mutual TLS handshakes to the agent, which pauses a rotation when a peer that worked begins to
+// fail; see package proxytls. Envoy has no log of upstream connections, so their requests stand for them.
+
+// Conditions on an outbound request or connection, in CEL.
+const (
+	toMeshPeer     = `has(upstream.uri_san_peer_certificate)`
+	upstreamFailed = `has(upstream.transport_failure_reason) && upstream.transport_failure_reason != ""`
+	answered       = `has(response.code_details) && response.code_details == "via_upstream"`
+	// waited holds for a request that has waited for a handshake. It gets an idle connection within microseconds.
+	waited = `upstream.cx_pool_ready_duration > duration("300us")`
+)
+
+const (
+	// keptPercent is the share of all requests that are reported, so that a restarted agent learns of the servers that
+	// a proxy is still connected to.
+	keptPercent = 1
+	// openReports is how many times reportEvery passes between the reports of an open outbound TCP connection.
+	openReports = 2
+)
+
+var (
+	// A listener logs each connection when it closes.
+	inboundHandshakes = sync.OnceValue(func() *accesslogv3.AccessLog {
+		return handshakeLog(handshakes.Inbound, satisfies(onMTLSChain+" && (connection.mtls || "+certificateRejected+")"))
+	})
+	connectionHandshakes = sync.OnceValue(func() *accesslogv3.AccessLog {
+		return handshakeLog(handshakes.Outbound, allFilters(
+			onlyTypes(datav3.AccessLogType_TcpConnectionEnd, tcpPeriodic), satisfies(toMeshPeer+" || "+upstreamFailed)))
+	})
+	requestHandshakes = sync.OnceValue(func() *accesslogv3.AccessLog {
+		return handshakeLog(handshakes.Outbound, anyFilter(
+			allFilters(flagged("UF", "UC", "URX"), satisfies(toMeshPeer+" || "+upstreamFailed)),
+			allFilters(anyFilter(sample("chancery.report_kept", keptPercent), satisfies(waited)),
+				satisfies(toMeshPeer+" && "+answered))))
+	})
+)
+
+// handshakeLog reports in the form of TCP entries, also for HTTP, because they have no request headers. It keeps
+// Envoy's small buffer: a lost report only delays a pause.
+func handshakeLog(name string, filter *logFilter) *accesslogv3.AccessLog {
+	config := reportConfig("")
+	config.LogName = name
+	config.FilterStateObjectsToLog = nil
+	config.BufferSizeBytes = nil
+	if name == handshakes.Outbound {
+		config.CustomTags = metadataTags(ofCluster, clusterMetadata, handshakes.ServerTag)
+	}
+	return newLog("handshakes", filter, &grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
+}
+
+// clusterMetadata is the namespace of what markCluster sets.
+const clusterMetadata = "chancery"
+
+// markCluster gives a cluster with mesh mTLS the name for its reports, and makes it depend on the root of the proxy's
+// certificate. Envoy drains the idle connections of a cluster that changes. Otherwise they would hide a server that
+// rejects the new root until the rotation is over.
+func markCluster(c *clusterv3.Cluster, server string, t Trust) {
+	c.Metadata = metadataOf(clusterMetadata, textStruct(handshakes.ServerTag, server, "root", t.OwnRoot))
+}
+
+var (
+	ofCluster  = &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Cluster_{Cluster: &metadatav3.MetadataKind_Cluster{}}}
+	ofEndpoint = &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Host_{Host: &metadatav3.MetadataKind_Host{}}}
+)
+
+// metadataTags adds one value of metadata to reports, under its key.
+func metadataTags(kind *metadatav3.MetadataKind, namespace, key string) []*tracingv3.CustomTag {
+	return []*tracingv3.CustomTag{{Tag: key, Type: &tracingv3.CustomTag_Metadata_{
+		Metadata: &tracingv3.CustomTag_Metadata{Kind: kind, MetadataKey: metadataPath(namespace, key)},
+	}}}
+}
+
+func metadataPath(namespace, key string) *metadatav3.MetadataKey {
+	return &metadatav3.MetadataKey{Key: namespace, Path: []*metadatav3.MetadataKey_PathSegment{
+		{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: key}},
+	}}
+}
+
+// addHandshakeLogs adds the reports to a proxy's own listeners.
+func (r *resources) addHandshakeLogs() {
+	r.editListeners(func(l *listenerv3.Listener) {
+		switch l.TrafficDirection {
+		case corev3.TrafficDirection_INBOUND:
+			l.AccessLog = append(l.AccessLog, inboundHandshakes())
+		case corev3.TrafficDirection_OUTBOUND:
+			editProxies(l, reportOutboundConnections, func(m *hcmv3.HttpConnectionManager) {
+				m.AccessLog = append(m.AccessLog, requestHandshakes())
+			})
+		}
+	})
+}
+
+// reportOutboundConnections also has them reported while they are open, because those of a pool may never close.
+func reportOutboundConnections(p *tcpproxyv3.TcpProxy) {
+	if p.AccessLogOptions == nil {
+		p.AccessLog = onlyIf(p.AccessLog, onlyTypes(datav3.AccessLogType_TcpConnectionEnd))
+		p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
+			AccessLogFlushInterval: durationpb.New(openReports * reportEvery),
+		}
+	}
+	p.AccessLog = append(p.AccessLog, connectionHandshakes())
+}

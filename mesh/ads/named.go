@@ -1,0 +1,286 @@
+package ads
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"sync"
+
+	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
+	httpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_filter_state/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
+	sniv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/sni_dynamic_forward_proxy/v3"
+	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	rdsv3 "github.com/envoyproxy/go-control-plane/envoy/service/route/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// A listener for each port recognizes destinations by the Host of a request or by the TLS server name. The proxy resolves
+// that name itself, so a client gains nothing by sending it to another address. The names are only in the listener's
+// matcher and in its routes, which come by RDS. So a change to one name drains no connection to another.
+const (
+	forwardPrefix = "forward|"
+	// hostState has the name that the client sent, and hostFilter sets it for requests.
+	hostState, hostFilter = "chancery.host", "host"
+	// requestHost is the Host without its port and a final dot. It is "-" for a malformed one, of which a wildcard
+	// may have matched another part than the name.
+	requestHost = `%CEL(re.extract(request.host, r"^([-\w.]*\w)\.?(:\d+)?$", r"\1"))%`
+	// otherHost is a Host that matches no name. An entry may open it while its request lasts.
+	otherHost  = "%REQ(:AUTHORITY):260%"
+	serverName = "%REQUESTED_SERVER_NAME%"
+)
+
+// hostPath is where a name leads. The names with equal paths share a filter chain and a virtual host.
+type hostPath struct {
+	cluster string
+	// forwardTo is the format string of HOST:PORT, if the path is forwarded. For guarded, see dnsCache.
+	forwardTo string
+	guarded   bool
+	// namesServer is set if the proxy starts TLS, with the name that the client sent.
+	namesServer bool
+}
+
+// pathOf returns the path of a name. Its socket is nil unless it is forwarded.
+func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *corev3.TransportSocket) {
+	p := portOf(d, port)
+	to := hostPath{cluster: clusterName(d.Name, port), guarded: outsideOf(d).Wildcard != ""}
+	to.namesServer = to.guarded && startsTLS(d) && p.TLS.SNI == ""
+	switch {
+	case o.passthrough && !altersTraffic(d):
+		return hostPath{cluster: passthroughCluster}, nil
+	case d.OnlyRefuses() || (len(p.Endpoints) == 0 && d.Outside != nil):
+		return hostPath{cluster: blockedCluster}, nil
+	case !forwarded(p):
+		return to, nil
+	case to.guarded && !o.proxy.recent:
+		return hostPath{cluster: blockedCluster, guarded: true}, nil
+	}
+	e := p.Endpoints[0]
+	if e.Address == d.DialedName() {
+		e.Address = stateText(hostState)
+	}
+	to.forwardTo = fmt.Sprint(e.Address, ":", e.Port)
+	socket = socketOf(d, p, o.trust)
+	if socket == rawSocket() && d.Outside != nil { // each cluster has a copy of every host in the cache
+		to.cluster = map[bool]string{false: "hosts", true: "wildcards"}[to.guarded]
+	}
+	to.cluster = forwardPrefix + to.cluster
+	return to, socket
+}
+
+// state returns the filter state for a path, given the format string of the name that the client sent.
+func (to hostPath) state(name string) []*statev3.FilterStateValue {
+	all := []*statev3.FilterStateValue{
+		textState(hostState, name), filterState("envoy.upstream.dynamic_host", cmp.Or(to.forwardTo, "-")),
+	}
+	if to.namesServer {
+		all = append(all, filterState("envoy.network.upstream_server_name", name))
+	}
+	return all
+}
+
+// addForwarding adds the clusters of the forwarded names, and notes if the proxy cannot serve some.
+func (o *own) addForwarding(r *resources) {
+	o.unsupported = ""
+	added := map[string]bool{}
+	for _, p := range o.ports {
+		for _, d := range p.names {
+			switch to, socket := o.pathOf(d, p.number); {
+			case to.guarded && to.cluster == blockedCluster:
+				o.unsupported = "wildcard hosts stay closed, because Envoy before 1.40 cannot keep them out of the cluster"
+			case socket != nil && !added[to.cluster]:
+				added[to.cluster] = true
+				r.clusters = append(r.clusters, newResource(to.cluster, o.forwardCluster(to, socket)))
+			}
+		}
+	}
+}
+
+// namedListener returns the listener for the captured connections to a port that no address accounts for, without a
+// name.
+func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
+	l := &listenerv3.Listener{StatPrefix: "outbound", TrafficDirection: corev3.TrafficDirection_OUTBOUND}
+	detect(l, tlsInspector(), httpInspector())
+	if p.waits {
+		l.ListenerFiltersTimeout = noTimeout
+	}
+	chain := func(name string, filters ...*listenerv3.Filter) *onMatch {
+		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{Name: name, Filters: filters})
+		return useChain(name)
+	}
+	logs := o.proxy.logLevel().outbound(map[string]string{"host": stateText(hostState)})
+	const others = "%DYNAMIC_METADATA(" + clusterMetadata + ":" + othersKey + ")%"
+	m := httpProxy("outbound", "", logs, httpFilter(hostFilter, &httpstatev3.Config{}))
+	routeToCluster(m, stateText(othersKey))
+	m.RouteSpecifier = &hcmv3.HttpConnectionManager_Rds{
+		Rds: &hcmv3.Rds{RouteConfigName: fmt.Sprint(p.number), ConfigSource: fromAgent},
+	}
+	m.LocalReplyConfig = explainRefusals()
+	const httpChain = "http-explained"
+	chain(httpChain, selectCluster(others, textState(othersKey, others)), networkFilter("http", m))
+	byAddress := waitForCluster(tcpProxy("outbound", blockedCluster, logs))
+	if p.others == blockedCluster {
+		awaitDNS(byAddress)
+	}
+	// A late request must not pass through.
+	otherTCP := chain("others", selectCluster(others), httpGuard(), networkFilter("tcp", byAddress))
+	otherTLS := otherTCP
+	if !o.passthrough {
+		selectAndName := selectCluster(others, textState(hostState, serverName))
+		otherTLS = chain("others-tls", selectAndName, networkFilter("tcp", byAddress))
+	} else if p.others == blockedCluster {
+		otherTLS = chain("tls", tcpChain(passthroughCluster, logs).Filters...)
+	}
+	var cases []*matchCase
+	chains := map[hostPath]*onMatch{}
+	for _, d := range p.names {
+		to, _ := o.pathOf(d, p.number)
+		if portOf(d, p.number).Protocol != mesh.TCP {
+			if d.External == nil {
+				continue
+			}
+			to = hostPath{cluster: o.unknownCluster()} // and not that of a wildcard
+		}
+		if chains[to] == nil {
+			chains[to] = chain(fmt.Sprint(to), o.serverNameFilters(to, logs)...)
+		}
+		cases = append(cases, ifServerName(d.DialedName(), chains[to]))
+	}
+	l.FilterChainMatcher = ifTLS(firstOf(cases, otherTLS), ifALPN(plainHTTP, httpChain, otherTCP))
+	return l
+}
+
+// explainRefusals replaces Envoy's "no healthy upstream" for a request that nothing opens.
+var explainRefusals = sync.OnceValue(func() *hcmv3.LocalReplyConfig {
+	const reason = "Chancery's proxy has no open destination for %REQ(:AUTHORITY):260% at " + dialedAddress + ". " +
+		"A ServiceEntry can open it; see docs/guides/gateways.md#egress.\n"
+	unopened := `xds.cluster_name == "` + blockedCluster + `" || xds.cluster_name.startsWith("` + innerPrefix + `")`
+	const excluded = "%REQ(:AUTHORITY):260% resolves into a network that Chancery's proxy excludes for wildcard " +
+		"hosts. List the exact host in the ServiceEntry, or see mesh.clusterNetworks.\n"
+	denied := `has(response.code_details) && response.code_details.contains("address_denied")`
+	config := proto.CloneOf(outboundResets())
+	config.Mappers = append(config.Mappers,
+		&hcmv3.ResponseMapper{Filter: satisfies(denied), BodyFormatOverride: textFormat(excluded)},
+		&hcmv3.ResponseMapper{
+			Filter: allFilters(flagged("UH"), satisfies(unopened)), BodyFormatOverride: textFormat(reason),
+		})
+	return config
+})
+
+func ifServerName(name string, then *onMatch) *matchCase {
+	is := &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: name}, IgnoreCase: true}
+	if suffix, wildcard := strings.CutPrefix(name, "*"); wildcard {
+		is.MatchPattern = &xdsmatcherv3.StringMatcher_Suffix{Suffix: suffix}
+	}
+	return textCase(input("name", &inputsv3.ServerNameInput{}), is, then)
+}
+
+func (o *own) serverNameFilters(to hostPath, logs []*accesslogv3.AccessLog) []*listenerv3.Filter {
+	filters := []*listenerv3.Filter{
+		networkFilter(hostFilter, &tcpstatev3.Config{OnNewConnection: to.state(serverName)}),
+	}
+	if to.forwardTo != "" { // unlike the router, the TCP proxy cannot wait for DNS
+		filters = append(filters, networkFilter("resolve", &sniv3.FilterConfig{DnsCacheConfig: o.dnsCache(to.guarded)}))
+	}
+	return append(filters, tcpChain(to.cluster, logs).Filters...)
+}
+
+// namedRoutes returns the routes of a port, which may be nil.
+func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfiguration {
+	m := httpProxy("", "", nil)
+	routeToCluster(m, "")
+	config := m.GetRouteConfig()
+	config.Name = name
+	config.IgnorePortInHostMatching = true // or a client could choose a port that passes through in plaintext
+	config.VirtualHosts[0].TypedPerFilterConfig = setState(textState(hostState, otherHost))
+	hosts := map[hostPath]*routev3.VirtualHost{}
+	for _, d := range cmp.Or(p, new(outsidePort)).names {
+		host := d.DialedName()
+		if host == mesh.AnyHost {
+			continue
+		}
+		to, _ := o.pathOf(d, p.number)
+		if hosts[to] == nil {
+			hosts[to] = &routev3.VirtualHost{
+				Name: host, Routes: routesTo(to.cluster, false).RouteConfig.VirtualHosts[0].Routes,
+				TypedPerFilterConfig: setState(to.state(requestHost)...),
+			}
+			config.VirtualHosts = append(config.VirtualHosts, hosts[to])
+		}
+		hosts[to].Domains = append(hosts[to].Domains, host, host+".")
+	}
+	return config
+}
+
+func setState(values ...*statev3.FilterStateValue) map[string]*anypb.Any {
+	return map[string]*anypb.Any{hostFilter: pack(&httpstatev3.Config{OnRequestHeaders: values})}
+}
+
+// routeRequests is the RDS service. Each set of routes has a stream of its own.
+type routeRequests struct {
+	rdsv3.UnimplementedRouteDiscoveryServiceServer
+	server *Server
+}
+
+// StreamRoutes sends the routes of one port or of Kuma's egress, for as long as the proxy's ADS stream lasts.
+func (x routeRequests) StreamRoutes(conn rdsv3.RouteDiscoveryService_StreamRoutesServer) error {
+	r, st, err := firstRequest(x.server, conn)
+	if err != nil {
+		return err
+	}
+	name := strings.Join(r.GetResourceNames(), ",")
+	port, err := parsePort(name)
+	if err != nil && name != egressPrefix {
+		return status.Error(codes.InvalidArgument, "request the routes of one port")
+	}
+	go func() {
+		for r, err := conn.Recv(); err == nil; r, err = conn.Recv() {
+			if nack := r.GetErrorDetail(); nack != nil {
+				x.server.nacks.WithLabelValues("listener").Inc()
+				st.logger.Error("proxy rejected routes", "port", name, "error", text.Clip(nack.Message, maxNACKBytes))
+			}
+		}
+	}()
+	var from *resources
+	for {
+		var routes *anypb.Any
+		st.mu.Lock()
+		updated := st.updated.Next()
+		if st.own.ports != nil && st.ownSent != from {
+			from = st.ownSent
+			if name == egressPrefix {
+				routes = pack(st.own.egressRoutes())
+			} else {
+				routes = pack(st.own.namedRoutes(name, st.own.ports[port]))
+			}
+		}
+		st.mu.Unlock()
+		if version := digest(routes); routes != nil && version != r.VersionInfo {
+			r.VersionInfo = version
+			// A failure ends the context.
+			_ = conn.Send(&discoveryv3.DiscoveryResponse{
+				TypeUrl: routes.TypeUrl, VersionInfo: version, Nonce: version, Resources: []*anypb.Any{routes},
+			})
+		}
+		select {
+		case <-updated:
+		case <-conn.Context().Done():
+			return nil
+		case <-st.ctx.Done():
+			return errADSClosed
+		}
+	}
+}

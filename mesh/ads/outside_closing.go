@@ -1,0 +1,88 @@
+package ads
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
+	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/policy/wasm/closer"
+)
+
+// A proxy reports its open connections and requests to the outside, as it does the inbound ones. The agent orders it to
+// close those that no entry or permission allows any more.
+const (
+	outsideLogName = "chancery-outside"
+	noLongerOpen   = "no entry or permission opens the destination any more"
+)
+
+// addOutsideReports lets the listeners that lead outside the mesh close connections. It follows all other logs.
+func (o *own) addOutsideReports(r *resources) {
+	if !o.settings.Egress {
+		return
+	}
+	config := reportConfig("")
+	config.LogName = outsideLogName
+	config.GrpcService.InitialMetadata = []*corev3.HeaderValue{{Key: usageLogName, Value: "1"}}
+	config.BufferSizeBytes = nil // Envoy's default keeps each message small
+	config.FilterStateObjectsToLog = append(config.FilterStateObjectsToLog, hostState)
+	config.CustomTags = metadataTags(ofEndpoint, socketMatch, backendTag)
+	log := reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
+	r.editListeners(func(l *listenerv3.Listener) {
+		kind, _, _ := strings.Cut(l.Name, "|")
+		explicit, _ := o.explicitAt(addrPortOf(l.Address))
+		if kind != byNameChain && kind+"|" != outsidePrefix && kind != "egress" && !isOutside(explicit) {
+			return
+		}
+		for _, chain := range l.FilterChains {
+			chain.Filters = slices.Insert(chain.Filters, 0, closeFilter.network(""))
+		}
+		every := durationpb.New(reportEvery)
+		editProxies(l, func(p *tcpproxyv3.TcpProxy) {
+			if p.AccessLogOptions == nil {
+				p.AccessLog = onlyIf(p.AccessLog, exceptTypes(whileOpen...))
+			}
+			p.AccessLog = append(p.AccessLog, log)
+			p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{AccessLogFlushInterval: every}
+		}, func(m *hcmv3.HttpConnectionManager) {
+			m.AccessLog = append(onlyIf(m.AccessLog, exceptTypes(whileOpen...)), log)
+			m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{AccessLogFlushInterval: every}
+		})
+	})
+}
+
+func isOutside(d *mesh.Destination) bool { return d != nil && (d.External != nil || d.Outside != nil) }
+
+// explicitAt returns the destination and port of the explicit listener at an address, or nil.
+func (o *own) explicitAt(a netip.AddrPort) (*mesh.Destination, uint16) {
+	for _, out := range o.proxy.Outbound {
+		if overlap(out.Listen, a) {
+			return o.related[out.Destination], out.Port
+		}
+	}
+	return nil, 0
+}
+
+// reviewOutside closes a reported connection if the current configuration certainly forbids it.
+func (s *Server) reviewOutside(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {
+	st, err := s.streamOf(ctx, id)
+	var handle wrapperspb.BytesValue
+	_ = e.GetFilterStateObjects()[closer.HandleKey].UnmarshalTo(&handle) // it stays empty
+	c := connectionOf(e)
+	if err != nil || len(handle.Value) != len(closer.Handle{}) || st.mayAllow(c) {
+		return err
+	}
+	st.logger.Info("closing a connection", "workload", st.workload.Name, "reason", noLongerOpen,
+		"dialed", c.dialed.String())
+	return st.workload.Close(ctx, closer.Handle(handle.Value), noLongerOpen)
+}

@@ -1,0 +1,137 @@
+package ads
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/notify"
+)
+
+// connection is what a report shows of an open connection or request to the outside.
+type connection struct {
+	dialed, upstream netip.AddrPort
+	cluster, backend string
+	// name is the Host or, with tls, the server name. It is empty if the proxy has read neither.
+	name  string
+	tls   bool
+	peers []*peerName // at Kuma's egress
+}
+
+type peerName = datav3.TLSProperties_CertificateProperties_SubjectAltName
+
+func connectionOf(e *datav3.AccessLogCommon) *connection {
+	c := &connection{
+		dialed: addrPortOf(e.GetDownstreamLocalAddress()), upstream: addrPortOf(e.GetUpstreamRemoteAddress()),
+		cluster: e.GetUpstreamCluster(), backend: e.GetCustomTags()[backendTag], tls: e.GetTlsProperties() != nil,
+		peers: e.GetTlsProperties().GetPeerCertificateProperties().GetSubjectAltName(),
+	}
+	var state wrapperspb.StringValue
+	_ = e.GetFilterStateObjects()[hostState].UnmarshalTo(&state) // it stays empty
+	host, _, _ := strings.Cut(state.Value, ":")
+	host = strings.TrimSuffix(host, ".")
+	c.name = strings.ToLower(cmp.Or(e.GetTlsProperties().GetTlsSniHostname(), host))
+	return c
+}
+
+// mayAllow is false only if the proxy would certainly refuse the connection now, whatever admitted it before.
+func (s *stream) mayAllow(c *connection) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o := &s.own
+	configured := o.ports != nil && s.waitsFor == ""
+	connected := c.upstream.Port() != 0 // a resolvedCluster tries that port while it waits for DNS
+	if !configured || !c.dialed.IsValid() || !connected {
+		return true
+	}
+	m := s.server.catalog.find(o.client.Namespace, c.dialed)
+	latest, _ := s.server.catalog.entries.SinceWhere(s.version, func(string) bool { return false })
+	switch backend, atEgress := strings.CutPrefix(c.cluster, egressPrefix); {
+	case latest.Version != s.version: // m and o may each lack what the other has replaced
+		return true
+	case atEgress:
+		return o.egressAllows(backend, c.peers)
+	case !o.proxy.captured():
+		d, port := o.explicitAt(c.dialed)
+		return d != nil && o.permits(d, port, c)
+	case m.pending:
+		// The proxy does not request an address that it dialed before the mesh used that range.
+		if d := s.demand; d != nil && d.pending+len(d.unbuilt) < maxUnbuiltTargets && d.touch(c.dialed, false) {
+			notify.Wake(s.wake)
+		}
+		return true
+	case o.passthrough && c.cluster == passthroughCluster:
+		return true
+	case m.known():
+		return m.entry == nil || !isOutside(m.entry.destination) || o.permits(m.entry.destination, m.port, c)
+	}
+	return o.mayOpen(m, c)
+}
+
+// mayOpen decides on an unknown address in the order of namedListener and outsideClusters: names, subnets, TCP hosts.
+func (o *own) mayOpen(m match, c *connection) bool {
+	p := cmp.Or(o.ports[m.port], new(outsidePort))
+	otherProtocol := func(d *mesh.Destination) bool { return c.tls && portOf(d, p.number).Protocol != mesh.TCP }
+	named := collect.Find(p.names, func(d *mesh.Destination) bool {
+		malformed := c.name == "-" && c.cluster == clusterName(d.Name, p.number) // see requestHost
+		skipped := d.OnlyRefuses() || (otherProtocol(d) && d.External == nil)
+		return !skipped && (malformed || mesh.MatchesHost(d.DialedName(), c.name))
+	})
+	if named != nil && otherProtocol(named) {
+		return o.passthrough
+	}
+	if d := cmp.Or(named, p.subnetOf(m)); d != nil {
+		return o.permits(d, p.number, c)
+	}
+	// A resolvedCluster reports a destination's name, which has the host as a segment and changes if the entry moves.
+	resolved := strings.Contains(c.backend, "/")
+	sameHost := func(d *mesh.Destination) bool {
+		host := cmp.Or(outsideOf(d).Resolved, d.DialedName())
+		return host == c.name || strings.Contains(c.backend+"/", "/"+host+"/")
+	}
+	candidates := p.resolved
+	if c.name == "" { // the client may have sent a name to a listener that reads none
+		candidates = slices.Concat(p.resolved, p.names)
+	}
+	byAddress := strings.HasPrefix(c.cluster, innerPrefix) && c.dialed.Addr() == c.upstream.Addr()
+	anyHost := !resolved && (byAddress || c.cluster == passthroughCluster)
+	return o.passthrough || slices.ContainsFunc(candidates, func(d *mesh.Destination) bool {
+		stillOpen := sameHost(d) && d.Permits(o.client, p.number, "")
+		return stillOpen || (anyHost && o.mayReach(d, p.number, c.upstream))
+	})
+}
+
+// permits reports whether the client may use a destination for a connection. A Kuma backend may have a new name.
+func (o *own) permits(d *mesh.Destination, port uint16, c *connection) bool {
+	used := func(b mesh.Backend) bool { return b.Name == c.backend }
+	if x := d.External; x != nil && !x.ByAddress && !slices.ContainsFunc(x.Backends, used) {
+		return o.mayReach(d, port, c.upstream)
+	}
+	return d.Permits(o.client, port, c.backend)
+}
+
+// mayReach reports whether an endpoint that the client may use can have an address. Only the proxy resolves names.
+func (o *own) mayReach(d *mesh.Destination, port uint16, a netip.AddrPort) bool {
+	return slices.ContainsFunc(portOf(d.For(o.client), port).Endpoints, func(e mesh.Endpoint) bool {
+		ip, _ := netip.ParseAddr(e.Address)
+		possible := e.Port == a.Port() && (!ip.IsValid() || ip == a.Addr())
+		return possible && d.Permits(o.client, port, e.Backend)
+	})
+}
+
+// egressAllows reports whether a peer of Kuma's egress may use a backend.
+func (o *own) egressAllows(backend string, peers []*peerName) bool {
+	for d, b := range o.egressBackends {
+		allowed := func(name *peerName) bool { return !b.DecideAtEgress(name.GetUri()).Deny }
+		if b.Name == backend && (d.External.Report || slices.ContainsFunc(peers, allowed)) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,46 @@
+package ads
+
+import (
+	"net/netip"
+
+	"github.com/chancery-project/chancery/internal/notify"
+)
+
+const (
+	// apiServer is the Service of the Kubernetes API.
+	apiServer = "default/kubernetes"
+	// maxPreloaded bounds what that Service can add to every proxy.
+	maxPreloaded = 16
+)
+
+// preload treats the addresses of the Kubernetes API as dialed, so that the proxy has them while its agent or the
+// servers are down. That includes the endpoints, which some clusters' clients dial. Each is decided like any other
+// address, so rules and mesh.passthrough apply.
+func (s *stream) preload() {
+	d := s.demand
+	d.preloaded = d.preloaded[:0]
+	e, ok := s.server.catalog.entries.Get(apiServer)
+	if !ok {
+		return
+	}
+	use := func(a netip.AddrPort) {
+		if len(d.preloaded) == maxPreloaded {
+			return
+		}
+		d.preloaded = append(d.preloaded, a)
+		if d.touch(a, false) {
+			notify.Wake(s.wake)
+		}
+	}
+	for _, a := range e.addresses {
+		use(a.address)
+	}
+	for _, p := range e.destination.Ports {
+		for _, endpoint := range p.Endpoints {
+			ip, err := netip.ParseAddr(endpoint.Address)
+			if err == nil && (endpoint.Cluster == "" || endpoint.Cluster == s.own.client.Cluster) {
+				use(netip.AddrPortFrom(ip, endpoint.Port))
+			}
+		}
+	}
+}

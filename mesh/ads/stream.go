@@ -1,0 +1,527 @@
+package ads
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"hash/maphash"
+	"io"
+	"log/slog"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/policy"
+)
+
+const (
+	maxEndpointSubscriptions = 200_000
+	maxRejections            = 5
+
+	waitsForMesh = "the mesh's services"
+)
+
+var errTooManyNames = status.Errorf(codes.ResourceExhausted, "more than %d EDS names", maxEndpointSubscriptions)
+
+type deltaConn = discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
+
+// key stands for a name. A stream has two entries for each destination, and must not keep their names.
+type key uint64
+
+var (
+	seed = maphash.MakeSeed()
+	none = new(resources)
+)
+
+func keyOf(name string) key { return key(maphash.String(seed, name)) }
+
+// edsName stands for the name of an endpoint set. A proxy that stops reading must not make the stream keep long names.
+type edsName struct{ destination, name key }
+
+func edsNameOf(name string) edsName { return edsName{keyOf(destinationOf(name)), keyOf(name)} }
+
+// stream is the state of one proxy's connection.
+type stream struct {
+	server   *Server
+	workload *Workload
+	ctx      context.Context
+	logger   *slog.Logger // for records that the proxy can cause at will
+	wake     chan struct{}
+	updated  notify.Signal // after the responses of each update
+
+	mu                             sync.Mutex // guards the rest
+	clusters, endpoints, listeners subscription
+	subscribed                     []key     // EDS names, sorted
+	asked                          []edsName // those that were subscribed to since the last update
+	waitsFor                       string
+	closesAt                       time.Time // see announceDrain
+	unguarded                      string    // see guard
+
+	own      own
+	ownStale bool
+	ownSent  *resources
+	style    *style
+	version  uint64 // of the catalog
+	sent     map[key]*resources
+	topics   ownTopics
+	demand   *demand // nil without capture
+}
+
+// inputs are the channels that are closed when a stream's inputs change.
+type inputs struct{ client, policies, trust, catalog, targets <-chan struct{} }
+
+func newStream(ctx context.Context, s *Server, w *Workload) *stream {
+	return &stream{
+		server: s, workload: w, ctx: ctx, logger: s.logger(ctx), wake: make(chan struct{}, 1),
+		clusters:  subscription{url: ClusterType, kind: "cluster"},
+		endpoints: subscription{url: EndpointType, kind: "endpoint", started: true},
+		listeners: subscription{url: ListenerType, kind: "listener"},
+		own:       own{name: w.Name, related: map[string]*mesh.Destination{}, listening: map[uint16]bool{}},
+		ownSent:   none, sent: map[key]*resources{},
+	}
+}
+
+// serve runs until the stream closes. Requests are read separately, so that a proxy that writes before it reads cannot
+// block responses. It calls started whenever the proxy has been sent its listeners.
+func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest, started func()) error {
+	err := s.handle(first)
+	failed := make(chan error, 1)
+	go func() {
+		for err == nil {
+			var r *discoveryv3.DeltaDiscoveryRequest
+			if r, err = conn.Recv(); err == nil {
+				err = s.handle(r)
+			}
+		}
+		failed <- err
+	}()
+	var sweep <-chan time.Time
+	if s.demand != nil {
+		sweep = time.Tick(s.own.usageInterval)
+	}
+	for {
+		responses, changed := s.update()
+		for _, r := range responses {
+			if err := conn.Send(r); err != nil {
+				return err
+			}
+			s.server.pushes.WithLabelValues(s.subscription(r.TypeUrl).kind).Inc()
+		}
+		s.updated.Notify()
+		// Only this goroutine writes these. A client that does not begin with clusters is not a starting Envoy.
+		if s.listeners.started || (!s.clusters.started && s.waitsFor == "") {
+			started()
+		}
+		select {
+		case <-s.wake:
+		case <-changed.client:
+		case <-changed.policies:
+		case <-changed.trust:
+		case <-changed.catalog:
+		case <-changed.targets:
+		case <-sweep:
+			s.mu.Lock()
+			s.demand.sweep = true
+			s.mu.Unlock()
+		case <-s.own.modes.expired:
+			s.mu.Lock()
+			s.own.modes.earlier = nil
+			s.ownStale = true
+			s.mu.Unlock()
+		case err := <-failed:
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			return err
+		}
+	}
+}
+
+func (s *stream) subscription(url string) *subscription {
+	switch url {
+	case ClusterType:
+		return &s.clusters
+	case EndpointType:
+		return &s.endpoints
+	case ListenerType:
+		return &s.listeners
+	}
+	return nil
+}
+
+// handle applies a request. Clusters and listeners are always subscribed to as a whole.
+func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
+	sub := s.subscription(r.GetTypeUrl())
+	if sub == nil {
+		return status.Errorf(codes.InvalidArgument, "type %.200q is not served over ADS", r.GetTypeUrl())
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.account()
+	due := !sub.requested || !s.own.ready
+	if !sub.requested && sub != &s.endpoints { // endpoints are sent again: a warming cluster may wait for them
+		sub.restore(r.GetInitialResourceVersions())
+		if sub == &s.clusters && s.demand != nil {
+			s.restoreTargets(sub.initial)
+		}
+		if sub == &s.listeners {
+			s.restoreListeners(sub.initial)
+		}
+		if _, was := sub.initial[readyListener]; was {
+			s.own.ready = true
+			s.ownStale = true
+		}
+	}
+	sub.requested = true
+	if nack := sub.answer(r); nack != "" {
+		s.server.nacks.WithLabelValues(sub.kind).Inc()
+		s.logger.Error("proxy rejected an update, and keeps the previous version",
+			"workload", s.name(), "error", nack)
+		due = true
+	}
+	due = due || (s.demand != nil && s.demand.overLimit())
+	if sub == &s.endpoints {
+		if names := r.GetResourceNamesUnsubscribe(); len(names) > 0 {
+			gone := map[key]bool{}
+			for _, name := range names {
+				if _, found := slices.BinarySearch(s.subscribed, keyOf(name)); found {
+					gone[keyOf(name)] = true
+				}
+				delete(sub.rejected, name)
+			}
+			s.subscribed = slices.DeleteFunc(s.subscribed, func(k key) bool { return gone[k] })
+		}
+		if names := r.GetResourceNamesSubscribe(); len(names) > maxEndpointSubscriptions {
+			return errTooManyNames
+		} else if len(names) > 0 {
+			for _, name := range names {
+				s.subscribed = append(s.subscribed, keyOf(name))
+				s.asked = append(s.asked, edsNameOf(name))
+			}
+			slices.Sort(s.subscribed)
+			s.subscribed = slices.Compact(s.subscribed)
+			due = true
+		}
+		if max(len(s.subscribed), len(s.asked)) > maxEndpointSubscriptions {
+			return errTooManyNames
+		}
+	}
+	if due {
+		notify.Wake(s.wake)
+	}
+	return nil
+}
+
+// account reports what the proxy's requests make the stream keep.
+func (s *stream) account() {
+	limits.Keep(s.ctx, 8*len(s.subscribed)+16*len(s.asked)+s.clusters.kept+s.listeners.kept)
+}
+
+// update returns the responses that are due. It adds clusters, endpoints and listeners in that order, and then removes
+// listeners and clusters, so that no resource refers to a missing one. It never waits for an ACK, because Envoy
+// withholds the ACK of a cluster while any cluster lacks its endpoints.
+func (s *stream) update() (out []*response, changed inputs) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.account()
+	u, changed := s.read()
+	if s.waitsFor != "" {
+		return nil, changed // Envoy keeps what it has
+	}
+	var clusters, endpoints, listeners changes
+	differ := func(old, next *resources) {
+		before := len(clusters.put)
+		clusters.add(old.clusters, next.clusters)
+		for _, r := range next.endpoints {
+			// A cluster that returns to an earlier version warms again without a new subscription.
+			same := func(o *resource) bool { return o.Name == r.Name && o.Version == r.Version }
+			if len(clusters.put) > before || !slices.ContainsFunc(old.endpoints, same) {
+				endpoints.put = append(endpoints.put, r)
+			}
+		}
+	}
+	s.follow(u, differ)
+	if s.ownStale {
+		s.own.sortOutside()
+	}
+	if s.demand != nil {
+		s.refresh(differ)
+		s.preload()
+		changed.targets = s.demand.catalog
+	}
+	if !s.own.ready && s.accepted() {
+		s.own.ready = true
+		s.ownStale = true
+	}
+	if s.ownStale {
+		next := s.own.resources()
+		clusters.add(s.ownSent.clusters, next.clusters)
+		listeners.add(s.ownSent.listeners, next.listeners)
+		s.ownSent = next
+		s.ownStale = false
+	}
+	s.complete(&s.clusters, &clusters, func(r *resources) []*resource { return r.clusters })
+	s.complete(&s.listeners, &listeners, func(r *resources) []*resource { return r.listeners })
+	slices.SortStableFunc(listeners.put, func(a, b *resource) int { return rank(a) - rank(b) })
+	out = s.clusters.send(out, clusters.put)
+	out = s.endpoints.send(out, s.wanted(endpoints.put))
+	out = s.listeners.send(out, listeners.put)
+	out = s.listeners.remove(out, listeners.removed)
+	if own := s.ownSent.listeners; s.clusters.started && s.listeners.started && len(own) > 0 && own[0].Resource != nil {
+		s.ownSent = s.ownSent.versions() // only first responses need the contents, which take 250 kB
+	}
+	return s.clusters.remove(out, clusters.removed), changed
+}
+
+// rank orders listeners. Envoy starts once those of the first response are warm, so the inbound ones come first. The
+// capture listener comes after the internal ones that it hands over to.
+func rank(listener *resource) int {
+	switch {
+	case strings.HasPrefix(listener.Name, "inbound|"):
+		return 0
+	case listener.Name == captureListener:
+		return 2
+	}
+	return 1
+}
+
+// state is a workload's current state.
+type state struct {
+	client   mesh.Client
+	policies *policy.Effective
+	trust    *Trust
+}
+
+// poll returns the workload's state, and sets waitsFor if data is missing.
+func (s *stream) poll() (is state, changed inputs) {
+	is.client, changed.client = s.workload.Client()
+	is.policies, changed.policies = s.workload.Policies()
+	is.trust, changed.trust = s.workload.Trust()
+	changed.catalog = s.server.catalog.entries.Changed()
+	if s.style == nil {
+		s.own.client = is.client // for name
+	}
+	switch {
+	case is.trust == nil:
+		s.waitsFor = "a certificate"
+	case is.policies == nil:
+		s.waitsFor = "policies"
+	case !s.server.catalog.known():
+		s.waitsFor = waitsForMesh
+	default:
+		s.waitsFor = ""
+	}
+	return is, changed
+}
+
+// awaitData returns once the proxy can be configured.
+func (s *stream) awaitData(ctx context.Context) error {
+	for {
+		s.mu.Lock()
+		_, changed := s.poll()
+		waits := s.waitsFor != ""
+		s.mu.Unlock()
+		if !waits {
+			return nil
+		}
+		select {
+		case <-changed.policies:
+		case <-changed.trust:
+		case <-changed.catalog:
+		case <-ctx.Done():
+			return status.FromContextError(ctx.Err()).Err()
+		}
+	}
+}
+
+// read gets the workload's state, and returns the changes of the catalog. If data is missing, it sets waitsFor instead.
+func (s *stream) read() (u notify.Update[*entry], changed inputs) {
+	is, changed := s.poll()
+	if s.waitsFor != "" {
+		return u, changed
+	}
+	s.holdTopics(is)
+	c := &s.server.catalog
+	c.mu.RLock() // so that the changes are those of the state that is checked
+	defer c.mu.RUnlock()
+	if !s.covered() {
+		s.waitsFor = waitsForMesh
+		changed.catalog = c.changed()
+		return u, changed
+	}
+	o := &s.own
+	client := is.client
+	policies := is.policies
+	client.Cluster = o.client.Cluster
+	client.Waypoint = o.proxy.waypointName(policies)
+	next := &style{trust: *is.trust, explicit: !o.proxy.captured()}
+	next.trust.mldsa = o.mldsa
+	next.trust.family = familyOf(o.proxy.IPs...)
+	if e, known := c.entries.Get(mesh.SettingsKey); known && e.settings != nil {
+		next.trust.onlyTLS13 = e.settings.OnlyTLS13
+		next.trust.cipherSuites = e.settings.CipherSuites
+	}
+	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) ||
+		(o.policies != policies && !reflect.DeepEqual(o.policies.Set().Mesh.Providers, policies.Set().Mesh.Providers)) {
+		s.style = next
+		s.version = 0
+		o.client = client
+		o.trust = next.trust
+	}
+	if o.policies != policies {
+		o.policies = policies
+		s.ownStale = true
+		o.modes.set(&policies.Set().Peer)
+	}
+	u, changed.catalog = s.server.catalog.entries.Since(s.version)
+	if cluster := s.server.catalog.clusterName(); cluster != o.client.Cluster {
+		o.client.Cluster = cluster
+		if !u.Full {
+			u, changed.catalog = s.server.catalog.entries.Since(0)
+		}
+	}
+	s.version = u.Version
+	return u, changed
+}
+
+// follow applies changes of the catalog, and calls differ for each destination whose resources may have changed.
+func (s *stream) follow(u notify.Update[*entry], differ func(old, next *resources)) {
+	o := &s.own
+	previous := s.sent
+	if u.Full {
+		s.sent = make(map[key]*resources, len(u.Put))
+		s.ownStale = true
+		clear(o.related)
+	}
+	set := func(name string, d *mesh.Destination, next *resources) {
+		k := keyOf(name)
+		old := cmp.Or(previous[k], none)
+		delete(previous, k)
+		if next != none {
+			s.sent[k] = next
+		}
+		if old != next {
+			differ(old, next)
+		}
+		if d != nil && o.relates(d) {
+			o.related[name] = d
+			s.ownStale = true
+		} else if o.related[name] != nil {
+			delete(o.related, name)
+			s.ownStale = true
+		}
+	}
+	for name, e := range u.Put {
+		switch {
+		case e.settings != nil:
+			o.settings = *e.settings
+			s.ownStale = true
+		case o.dials(name), o.serves(e.destination), s.demand != nil && e.destination.DialedByName():
+			set(name, e.destination, e.resourcesFor(o.client, s.style))
+		default:
+			set(name, e.destination, none)
+		}
+	}
+	for _, name := range u.Removed {
+		set(name, nil, none)
+	}
+	if u.Full {
+		for _, old := range previous {
+			differ(old, none)
+		}
+	}
+}
+
+// complete adapts changes to the state of a subscription. Before the first request there are none, and the first
+// response covers all resources.
+func (s *stream) complete(sub *subscription, c *changes, of func(*resources) []*resource) {
+	switch {
+	case !sub.requested:
+		*c = changes{}
+	case sub.started:
+		c.keepMoved()
+	default:
+		all := slices.Clone(of(s.ownSent))
+		for _, r := range s.sent {
+			all = append(all, of(r)...)
+		}
+		for _, target := range s.targets() {
+			all = append(all, of(target.current())...)
+		}
+		if sub == &s.listeners {
+			s.announceDrain(all)
+		}
+		*c = sub.first(all)
+	}
+}
+
+// wanted returns the changed endpoint sets that the proxy subscribes to, and those that it has just asked for. The name
+// of an earlier version of a cluster gets no answer, so that version keeps its endpoints.
+func (s *stream) wanted(changed []*resource) (out []*resource) {
+	if len(s.asked) > 0 {
+		seen := make(map[*resource]bool, len(changed))
+		for _, r := range changed {
+			seen[r] = true
+		}
+		for _, asked := range s.asked {
+			of := s.sent[asked.destination]
+			if target := s.targets()[asked.destination]; target != nil {
+				of = target.resources
+			}
+			if of != nil {
+				i := slices.IndexFunc(of.endpoints, func(r *resource) bool { return keyOf(r.Name) == asked.name })
+				if i >= 0 && !seen[of.endpoints[i]] {
+					seen[of.endpoints[i]] = true
+					changed = append(changed, of.endpoints[i])
+				}
+			}
+		}
+		s.asked = nil
+	}
+	return slices.DeleteFunc(changed, func(r *resource) bool {
+		_, subscribed := slices.BinarySearch(s.subscribed, keyOf(r.Name))
+		return !subscribed
+	})
+}
+
+// accepted reports whether the proxy has answered its clusters and listeners, and has those that it cannot do without.
+func (s *stream) accepted() bool {
+	rejected := func(r *resource) bool { return s.listeners.rejected[r.Name] != "" }
+	return s.clusters.started && s.listeners.started && len(s.clusters.unanswered)+len(s.listeners.unanswered) == 0 &&
+		!slices.ContainsFunc(s.ownSent.listeners, rejected)
+}
+
+func (s *stream) name() string { return s.own.client.Namespace + "/" + s.own.name }
+
+func (s *stream) status() Status {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.own.ready && s.waitsFor == ""}
+	st.Unsupported = cmp.Or(s.own.unsupported, s.unguarded)
+	if time.Now().Before(s.closesAt) {
+		st.ClosesAt = s.closesAt
+	}
+	for _, sub := range []*subscription{&s.clusters, &s.endpoints, &s.listeners} {
+		st.Synced = st.Synced && len(sub.unanswered) == 0
+		st.Rejections = slices.AppendSeq(st.Rejections, maps.Values(sub.rejected))
+	}
+	for _, target := range s.targets() {
+		if target.rejection != "" {
+			st.Rejections = append(st.Rejections, target.rejection)
+		}
+	}
+	slices.Sort(st.Rejections)
+	st.Rejections = slices.Compact(st.Rejections)
+	st.Rejections = st.Rejections[:min(len(st.Rejections), maxRejections)]
+	return st
+}

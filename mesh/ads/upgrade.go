@@ -1,0 +1,42 @@
+package ads
+
+import (
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/collect"
+)
+
+// Envoy drains the connections of a filter chain that changes in any byte, even in its name. If a listener changes in
+// more than its chains and their matcher, Envoy drains all of them. So the listeners for the same inputs stay the same
+// from one release to the next, which a test checks against a golden file.
+
+// listenerMark starts the version of each listener. A release that does drain connections appends a segment to it, so
+// that announceDrain notices. The start must stay, because an agent of 0.8.0 changes the listeners that lack it.
+const listenerMark = "2/h/"
+
+// drainTime is Envoy's default for how long the connections of a changed listener may stay open.
+const drainTime = 10 * time.Minute
+
+// markListeners adds listenerMark to the versions of a proxy's listeners.
+func (r *resources) markListeners() {
+	for _, l := range r.listeners {
+		l.Version = listenerMark + l.Version
+	}
+}
+
+// announceDrain says when connections close, if a proxy that has just connected has listeners with another mark and
+// other contents. The agent knows only the versions of those, and so not which of their chains change.
+func (s *stream) announceDrain(listeners []*resource) {
+	changed := collect.Filter(listeners, func(r *resource) bool {
+		had := s.listeners.initial[r.Name]
+		at := strings.LastIndexByte(had, '/') + 1
+		return had != "" && had[:at] != listenerMark && listenerMark+had[at:] != r.Version
+	})
+	if len(changed) > 0 {
+		s.closesAt = time.Now().Add(drainTime)
+		s.logger.Warn("a running proxy gets changed listeners, as after an upgrade; the connections that use a "+
+			"changed part close when its drain time ends", "workload", s.name(), "listener", changed[0].Name,
+			"closesAt", s.closesAt.UTC().Format(time.RFC3339))
+	}
+}

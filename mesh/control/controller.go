@@ -1,0 +1,237 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/kube/webhook"
+	"github.com/chancery-project/chancery/mesh/destinationrule"
+	"github.com/chancery-project/chancery/mesh/namingserver"
+	"github.com/chancery-project/chancery/mesh/policyserver"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/mesh/wds"
+	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/policy/percluster"
+)
+
+// Env holds the parts of a server that a Controller needs.
+type Env struct {
+	// TrustDomains returns the local trust domains and their aliases, the current one first.
+	TrustDomains func() []string
+	// NextDocument returns a channel that is closed when TrustDomains may have changed. Optional.
+	NextDocument func() <-chan struct{}
+	Naming       *namingserver.Controller
+	// Policies is nil if policies are not configured.
+	Policies *percluster.Views
+	// Isolated is policy.isolateClusters.
+	Isolated bool
+	// PolicyFiles are the paths of policy.files.
+	PolicyFiles []string
+	// GlobalFile keeps the exports of global Services across restarts. Optional.
+	GlobalFile string
+	// GoodFile keeps the last valid objects across restarts. Optional.
+	GoodFile string
+	ActorOf  access.ActorFunc
+	Logger   *slog.Logger
+	Metrics  prometheus.Registerer
+	Webhook  webhook.Env
+	PodWatch podwatch.Shared // optional
+}
+
+// Controller keeps the registry and the destinations up to date. It is nil if the mesh is not configured.
+type Controller struct {
+	env      Env
+	settings *Settings
+	registry *registry.Registry
+	watch    *registry.Watch
+	clusters []*registry.Cluster
+	wds      *wds.Server // may be nil
+	scopes   wds.Scopes  // set with wds
+
+	injection *webhook.Server // may be nil
+
+	files      *policyserver.Watcher         // may be nil
+	fileKinds  map[string][]*registry.Object // by path; owned by followFiles
+	duplicates atomic.Pointer[[]string]
+
+	// With several clusters, each has a view: a Controller with only its objects and those of the files, of which the
+	// remaining fields are used. The whole serves the agents of no watched cluster.
+	views     []*Controller
+	whole     *Controller     // of a view; else the Controller itself
+	cluster   string          // whose proxies get the destinations; empty if those of several do, or none is watched
+	kumaWatch *registry.Watch // of a view's whole, if Kuma's objects are read
+	restored  atomic.Bool     // GoodFile was loaded
+	waitUntil time.Time       // for clusters that have not synced
+
+	fault   atomic.Pointer[string] // of the last pass of publish
+	derived derivation
+	entries entryIndex
+	kuma    kumaState
+	outside atomic.Pointer[outside]
+	global  globalState
+	table   table
+
+	ztunnels ztunnels
+	surveys  enforcement.Memo[*coverage]
+}
+
+// Open creates a Controller. It contacts no API server before Run.
+func (s *Settings) Open(env Env) (*Controller, error) {
+	if s == nil {
+		return nil, nil
+	}
+	c := &Controller{env: env, settings: s, fileKinds: map[string][]*registry.Object{}}
+	kinds := []*registry.Kind{destinationrule.Kind}
+	if s.config.Ztunnel != nil {
+		kinds = append(kinds, wds.Gateways)
+	}
+	if s.config.EnforceRegistryOnly {
+		kinds = append(kinds, registry.Sidecars)
+	}
+	c.registry = registry.New(s.Clusters(), append(kinds, s.kumaKinds()...)...)
+	c.registry.Exempt(s.config.RootNamespace, s.config.Kuma.SystemNamespace())
+	c.registry.FeedNaming(env.Naming.Cluster)
+	c.watch = c.registry.Watch()
+	c.derived.addresses = newAddressOwners(c.registry)
+	c.openViews()
+	c.openGlobal()
+	c.registerGlobalMetrics()
+	for i, one := range s.config.Clusters {
+		cluster, err := registry.NewCluster(c.registry, one.Name, s.kubeconfigs[i], env.PodWatch, env.Logger)
+		if err != nil {
+			return nil, fmt.Errorf("mesh.clusters[%d]: %w", i, err)
+		}
+		c.clusters = append(c.clusters, cluster)
+		limits.DeclareCapacity(env.Metrics, "registry_namespace_percent", cluster.QuotaUsage)
+	}
+	if len(s.config.Files) > 0 {
+		c.files = policyserver.NewWatcher(policyserver.FilesConfig{
+			Paths: s.config.Files, Take: c.takeFile, Gone: func(path string) { delete(c.fileKinds, path) },
+			Logger: env.Logger,
+		})
+	}
+	var err error
+	c.injection, err = s.injection.open(env.Webhook)
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range c.deriving() {
+		v.derived.usage.declare(env.Metrics)
+	}
+	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "chancery_mesh_invalid_objects",
+		Help: "Objects of the service registry that are invalid, over a limit or in conflict.",
+	}, func() float64 { return float64(len(c.faulty())) }))
+	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "chancery_mesh_failing",
+		Help: "Failures of the service registry's sources and of the injection webhook, as in `chancery mesh status`.",
+	}, func() float64 { return float64(len(c.failures(0))) }))
+	return c, nil
+}
+
+// Resources returns what agents follow, or nil if the mesh is not configured.
+func (c *Controller) Resources() *notify.Table[[]byte] {
+	if c == nil {
+		return nil
+	}
+	return &c.table.encoded
+}
+
+// NamingChanged reports services whose identities have changed, or none once naming has synced.
+func (c *Controller) NamingChanged(services ...string) {
+	if c == nil {
+		return
+	}
+	names := collect.Map(services, nameOf)
+	for _, v := range c.deriving() {
+		v.watch.Touch(names...)
+	}
+}
+
+// Run keeps everything up to date until ctx is canceled.
+func (c *Controller) Run(ctx context.Context) error {
+	if c == nil {
+		return nil
+	}
+	if c.wds != nil {
+		defer c.wds.Close()
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	if c.env.GoodFile != "" {
+		c.restore()
+		changes := c.registry.WatchKinds(c.registry.Persistent())
+		g.Go(func() error { return c.save(ctx, changes) })
+	}
+	if c.settings.config.Ztunnel != nil {
+		changes := c.registry.WatchKinds([]*registry.Kind{registry.Services, registry.Namespaces})
+		g.Go(func() error { return c.followWaypoints(ctx, changes) })
+		pods := c.registry.WatchKinds([]*registry.Kind{registry.Pods, registry.Namespaces, wds.Gateways})
+		g.Go(func() error { return c.followWaypointPods(ctx, pods) })
+	}
+	if len(c.global.group) > 0 {
+		g.Go(func() error { return c.maintainGlobal(ctx) })
+	}
+	for _, cluster := range c.clusters {
+		g.Go(func() error { return cluster.Run(ctx) })
+	}
+	if c.files != nil {
+		g.Go(func() error { return c.files.Follow(ctx, c.filesChanged) })
+	}
+	g.Go(func() error { return c.injection.Run(ctx) })
+	defer time.AfterFunc(time.Until(c.waitUntil), c.stopWaiting).Stop()
+	for _, v := range c.deriving() {
+		g.Go(func() error { return v.publish(ctx) })
+	}
+	return g.Wait()
+}
+
+func (c *Controller) takeFile(path string, data []byte) error {
+	all, err := c.readFile(path, data)
+	if err == nil {
+		c.fileKinds[path] = all
+	}
+	return err
+}
+
+func (c *Controller) filesChanged() {
+	var all []*registry.Object
+	for _, path := range slices.Sorted(maps.Keys(c.fileKinds)) {
+		all = append(all, c.fileKinds[path]...)
+	}
+	c.duplicates.Store(new(c.registry.ReplaceFiles(all)))
+}
+
+// failures lists the sources that have not synced, or have failed for at least long.
+func (c *Controller) failures(long time.Duration) (all []string) {
+	for _, cluster := range c.clusters {
+		all = append(all, cluster.Failures(long)...)
+	}
+	if c.files != nil {
+		all = append(all, c.files.Failures(long)...)
+	}
+	if err := c.injection.Failure(long); err != nil {
+		all = append(all, err.Error())
+	}
+	for _, v := range c.deriving() {
+		if fault := v.fault.Load(); fault != nil {
+			all = append(all, *fault)
+		}
+	}
+	if duplicates := c.duplicates.Load(); duplicates != nil {
+		all = append(all, *duplicates...)
+	}
+	return all
+}

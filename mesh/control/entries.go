@@ -1,0 +1,293 @@
+package control
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/sync/hub"
+)
+
+// maxSelections limits the work for a namespace's WorkloadEntries. Each host of a selecting object counts once for each
+// entry that has the selector's rarest label, and at least once.
+const maxSelections = 200_000
+
+// entryIndex matches WorkloadEntries with the Services and ServiceEntries that select them, and with machines. As in
+// secure naming, a selector applies only in its own namespace and cluster.
+type entryIndex struct {
+	objects map[string]map[registry.Key]*registry.Object // its inputs by namespace; owned by publish
+
+	changed *notify.Signal         // shared with the views
+	mu      sync.RWMutex           // guards spaces
+	spaces  map[string]*entrySpace // by namespace; nil until the sources are synced
+}
+
+// entrySpace is what the entries of one namespace yield. It is immutable.
+type entrySpace struct {
+	selections map[string][]selection           // by the name of a Service, or a host
+	machines   map[[2]string][]*registry.Object // WorkloadEntries by machine and service account
+	named      map[string][]*registry.Object    // WorkloadEntries by name
+}
+
+// selection is a Service or ServiceEntry with the WorkloadEntries that are its endpoints.
+type selection struct {
+	by       *registry.Object
+	entries  []*registry.Object
+	exceeded bool // maxSelections
+}
+
+// update applies changes, and marks the services whose selections may differ.
+func (x *entryIndex) update(r *registry.Registry, changes registry.Changes) {
+	if x.objects == nil {
+		x.objects = map[string]map[registry.Key]*registry.Object{}
+	}
+	next := map[string]*entrySpace{}
+	for key := range changes.Objects {
+		if k := key.Kind; k != registry.WorkloadEntries && k != registry.ServiceEntries && k != registry.Services {
+			continue
+		}
+		if o := r.Get(key); o != nil && (key.Kind == registry.WorkloadEntries || o.Selector() != "") {
+			x.objects[key.Namespace] = collect.Put(x.objects[key.Namespace], key, o)
+		} else {
+			collect.DeleteFrom(x.objects, key.Namespace, key)
+		}
+		if key.Kind != registry.Services || x.space(key.Namespace) != nil {
+			next[key.Namespace] = nil
+		}
+	}
+	for namespace := range next {
+		next[namespace] = newEntrySpace(x.objects[namespace])
+		markReselected(namespace, x.space(namespace), next[namespace], changes.Services)
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.spaces != nil && len(next) == 0 {
+		return
+	}
+	if x.spaces == nil {
+		x.spaces = map[string]*entrySpace{}
+	}
+	for namespace, s := range next {
+		x.spaces[namespace] = s
+		if s == nil {
+			delete(x.spaces, namespace)
+		}
+	}
+	x.changed.Notify()
+}
+
+// markReselected marks the services that differ between two versions of a namespace, of which either may be nil.
+func markReselected(namespace string, before, after *entrySpace, dirty map[registry.Name]bool) {
+	before = cmp.Or(before, new(entrySpace))
+	after = cmp.Or(after, new(entrySpace))
+	same := func(a, b selection) bool {
+		return a.by == b.by && a.exceeded == b.exceeded && slices.Equal(a.entries, b.entries)
+	}
+	for _, s := range []*entrySpace{before, after} {
+		for name := range s.selections {
+			if !slices.EqualFunc(before.selections[name], after.selections[name], same) {
+				dirty[registry.Name{Namespace: namespace, Name: name}] = true
+			}
+		}
+	}
+}
+
+// space returns a namespace's entries, or nil.
+func (x *entryIndex) space(namespace string) *entrySpace {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return x.spaces[namespace]
+}
+
+// newEntrySpace matches the objects of a namespace, oldest first. It returns nil if none is an entry.
+func newEntrySpace(objects map[registry.Key]*registry.Object) *entrySpace {
+	all := slices.SortedFunc(maps.Values(objects), func(a, b *registry.Object) int {
+		return cmp.Or(a.Created.Compare(b.Created), a.Name.Compare(b.Name), cmp.Compare(a.Cluster, b.Cluster),
+			cmp.Compare(a.Kind.Kind, b.Kind.Kind))
+	})
+	if !slices.ContainsFunc(all, func(o *registry.Object) bool { return o.Kind != registry.Services }) {
+		return nil
+	}
+	s := &entrySpace{map[string][]selection{}, map[[2]string][]*registry.Object{}, map[string][]*registry.Object{}}
+	byLabel := map[[2]string][]*registry.Object{} // by cluster and KEY=VALUE
+	for _, o := range all {
+		if o.Kind != registry.WorkloadEntries {
+			continue
+		}
+		e := o.Value.(*registry.Entry)
+		key := [2]string{e.Workload.Machine, e.Workload.Account}
+		s.machines[key] = append(s.machines[key], o)
+		s.named[o.Name.Name] = append(s.named[o.Name.Name], o)
+		for k, v := range e.Labels {
+			if label := [2]string{o.Cluster, k + "=" + v}; !e.Unreadable && e.Workload.Endpoint.Address.IsValid() {
+				byLabel[label] = append(byLabel[label], o)
+			}
+		}
+	}
+	work := quota.Quota[string]{Limit: quota.Cost{Count: maxSelections}}
+	for _, o := range all {
+		if names := servicesOf(o); len(names) > 0 {
+			s.addSelector(o, names, byLabel, &work)
+		}
+	}
+	return s
+}
+
+// servicesOf returns the names of the services that an object defines. A ServiceEntry's are its hosts, except those
+// that secure naming would reject or take for a Service.
+func servicesOf(o *registry.Object) (names []string) {
+	e, isEntry := o.Value.(*registry.Entry)
+	if !isEntry {
+		return []string{o.Name.Name}
+	}
+	for _, host := range e.Hosts {
+		if host = strings.ToLower(host); e.Selected != nil && !e.Unreadable && registry.IsEntryHost(host) {
+			names = append(names, host)
+		}
+	}
+	return collect.Distinct(names)
+}
+
+func (s *entrySpace) addSelector(
+	o *registry.Object, names []string, byLabel map[[2]string][]*registry.Object, work *quota.Quota[string],
+) {
+	labels := strings.Split(string(o.Selector()), ",")
+	var candidates []*registry.Object
+	for i, label := range labels {
+		if list := byLabel[[2]string{o.Cluster, label}]; i == 0 || len(list) < len(candidates) {
+			candidates = list
+		}
+	}
+	one := selection{by: o}
+	if !work.Add(o.Namespace, quota.Cost{Count: len(names) * max(len(candidates), 1)}) {
+		one.exceeded = true
+		candidates = nil
+		names = names[:1]
+	}
+	for _, candidate := range candidates {
+		lacks := func(label string) bool {
+			k, v, _ := strings.Cut(label, "=")
+			got, ok := candidate.Value.(*registry.Entry).Labels[k]
+			return !ok || got != v
+		}
+		if !slices.ContainsFunc(labels, lacks) {
+			one.entries = append(one.entries, candidate)
+		}
+	}
+	for _, name := range names {
+		// Of a cluster's ServiceEntries for one host, the oldest counts.
+		taken := slices.ContainsFunc(s.selections[name], func(x selection) bool { return x.by.Cluster == o.Cluster })
+		if !taken && (len(one.entries) > 0 || one.exceeded || o.Kind == registry.ServiceEntries) {
+			s.selections[name] = append(s.selections[name], one)
+		}
+	}
+}
+
+// instancesOf returns a service in each cluster that has it, with the WorkloadEntries that it selects.
+func (c *Controller) instancesOf(name registry.Name) (all []registry.Instance, found []finding) {
+	all = c.registry.Service(name)
+	s := c.entries.space(name.Namespace)
+	isService := len(all) > 0
+	if s == nil {
+		return all, nil
+	}
+	for _, one := range s.selections[name.Name] {
+		if e, ok := one.by.Value.(*registry.Entry); ok && !isService {
+			all = append(all, registry.Instance{Object: one.by, Service: e.Selected})
+		}
+		i := slices.IndexFunc(all, func(i registry.Instance) bool { return i.Key == one.by.Key && !i.Closed })
+		if i < 0 {
+			continue
+		}
+		for _, o := range one.entries {
+			all[i].Endpoints = append(all[i].Endpoints, registry.EndpointOf(o))
+		}
+		if one.exceeded {
+			found = append(found, findingOf(one.by, fmt.Sprintf("the namespace has more than %d pairs of a service "+
+				"and a WorkloadEntry", maxSelections), "it gets no WorkloadEntries as endpoints"))
+		}
+	}
+	return all, found
+}
+
+// addEntryAddresses adds the addresses of a ServiceEntry. Anyone can list any address there, so it gets none that the
+// cluster has assigned, and outside files and the root namespace the others count only for its own namespace's clients.
+func (c *Controller) addEntryAddresses(d *mesh.Destination, in *input, i registry.Instance) {
+	var free []netip.Addr
+	for _, a := range i.Addresses {
+		if holder, _ := c.derived.addresses.lookUp(i.Object, a); holder == nil {
+			free = append(free, a)
+		} else {
+			in.found = append(in.found, findingOf(i.Object, fmt.Sprintf("%s is the address of a Service or pod", a),
+				"that address is ignored"))
+		}
+	}
+	cluster := c.scopeOf(i.Cluster)
+	private := i.Value.(*registry.Entry).Private
+	switch {
+	case len(free) == 0:
+	case c.writtenByAdmins(i) && !private:
+		d.Addresses[cluster] = append(d.Addresses[cluster], free...)
+	default:
+		d.LocalAddresses = collect.Put(d.LocalAddresses, cluster, append(d.LocalAddresses[cluster], free...))
+		if !private {
+			in.found = append(in.found, warningOf(i.Object, "it is not in the root namespace",
+				"proxies of other namespaces treat its addresses as unknown"))
+		}
+	}
+}
+
+// MachineEntries returns where the workloads of machines get their labels, or nil if the mesh is not configured.
+func (c *Controller) MachineEntries() hub.MachineEntries {
+	if c == nil {
+		return nil
+	}
+	if len(c.views) == 0 {
+		return c.entries.ofMachine
+	}
+	return c.entryInAnyView
+}
+
+func (x *entryIndex) ofMachine(machine, namespace, account string) (*hub.MachineEntry, <-chan struct{}) {
+	changed := x.changed.Next()
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	if x.spaces == nil {
+		return nil, changed
+	}
+	all := cmp.Or(x.spaces[namespace], new(entrySpace)).machines[[2]string{machine, account}]
+	if len(all) == 0 {
+		return &hub.MachineEntry{Problem: fmt.Sprintf("namespace %s has no WorkloadEntry for machine %s; "+
+			"create one with serviceAccount %s, and the name %[2]s or the label %[4]s=%[2]s",
+			namespace, machine, account, mesh.MachineLabel)}, changed
+	}
+	// With only some of its labels, a workload could escape the policies that select it.
+	labels := all[0].Value.(*registry.Entry).Labels
+	for _, o := range all {
+		var problem string
+		if e := o.Value.(*registry.Entry); e.Unreadable {
+			problem = fmt.Sprintf("WorkloadEntry %s is invalid; see `chancery mesh status`", o.Name)
+		} else if !maps.Equal(e.Labels, labels) {
+			problem = fmt.Sprintf("WorkloadEntries %s and %s describe the same workload with different labels; "+
+				"make them equal, or delete one", all[0].Name, o.Name)
+		} else {
+			continue
+		}
+		return &hub.MachineEntry{Problem: problem}, changed
+	}
+	entry := &hub.MachineEntry{Labels: labels}
+	// The oldest decides, so that no cluster takes a machine from another by repeating its entry.
+	if all[0].Cluster != registry.Files {
+		entry.Cluster = all[0].Cluster
+	}
+	return entry, changed
+}

@@ -1,0 +1,53 @@
+package control
+
+import (
+	"path"
+
+	"github.com/chancery-project/chancery/kube/events"
+	"github.com/chancery-project/chancery/mesh/registry"
+)
+
+// Notices returns the problems of a cluster's objects, for their authors. c may be nil.
+func (c *Controller) Notices(cluster string) (all []events.Notice) {
+	if c == nil {
+		return nil
+	}
+	add := func(key registry.Key, uid, reason, message string) {
+		if key.Cluster == cluster && uid != "" { // a stand-in has no UID
+			all = append(all, events.Notice{
+				APIVersion: path.Join(key.Kind.Group, key.Kind.Versions[0]), Kind: key.Kind.Kind,
+				Namespace: key.Namespace, Name: key.Name.Name, UID: uid, Reason: reason, Message: message,
+			})
+		}
+	}
+	for _, s := range c.registry.Invalid() {
+		reason := events.Invalid
+		intro := "it is ignored until it is fixed: "
+		if s.Closed {
+			reason = events.Closed
+			intro = "traffic to its targets is closed until it is fixed: "
+		} else if s.LastGood {
+			intro = "the last valid version remains in effect: "
+		}
+		add(s.Key, s.UID, reason, events.Message(intro, s.Errors))
+	}
+	for _, o := range c.registry.Warned() {
+		reason := events.Warning
+		if entry, ok := o.Value.(*registry.Entry); ok && entry.Unreadable {
+			reason = events.Invalid
+		}
+		add(o.Key, o.UID, reason, events.Message("", o.Warnings))
+	}
+	for _, f := range c.findings(c.objectGaps()...) {
+		reason := events.Invalid
+		if f.closed {
+			reason = events.Closed
+		} else if f.warning {
+			reason = events.Warning
+		}
+		if o := c.registry.Get(f.Key); o != nil {
+			add(f.Key, o.UID, reason, events.Message(f.cause+"; "+f.effect, nil))
+		}
+	}
+	return all
+}

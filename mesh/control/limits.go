@@ -1,0 +1,237 @@
+package control
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/registry"
+)
+
+// An agent may need every destination, so each namespace has a budget of its own. There is no shared total.
+const (
+	// maxClosedClaims is how many addresses and ports a namespace's closed Services keep. Destination.Blocked closes the
+	// rest, but only at the addresses that the namespace owns.
+	maxClosedClaims = 1000
+	// maxClosedPorts limits the ports of a destination that closeEncoded replaces.
+	maxClosedPorts = 5000
+	// maxNamespaceBytes limits what agents derive from a namespace's endpoints, identities and rules.
+	maxNamespaceBytes = 16 << 20
+	// maxServiceBytes leaves room for the rules of other namespaces within maxEncodedBytes.
+	maxServiceBytes = 3 << 20
+	// maxEncodedBytes is what fits into one update of a Sync stream.
+	maxEncodedBytes = 4<<20 - 1024
+	// maxBlocked limits the blocked addresses of a Service in one cluster.
+	maxBlocked = 10_000
+
+	// Upper bounds on the JSON of a port and of an endpoint, without the names of its cluster and node.
+	portBytes, endpointBytes = 64, 128
+	// claimBytes is what an agent keeps for each address and port.
+	claimBytes = 128
+
+	serviceClosed = "connections to it are closed"
+)
+
+var (
+	serviceTooLarge   = fmt.Sprintf("its endpoints, identities and rules exceed %d bytes", maxServiceBytes)
+	namespaceTooLarge = fmt.Sprintf("the namespace's endpoints, identities and rules exceed %d bytes",
+		maxNamespaceBytes)
+)
+
+// cost is what a Service takes of its namespace's budget.
+type cost struct {
+	claims  int // pairs of an address and a port that clients dial
+	ports   int // clusters in a node agent
+	encoded int // bytes of its JSON
+	derived int // bytes that agents derive from it
+}
+
+// allowance is what a Service gets.
+type allowance struct {
+	closed string // the limit that it exceeds; empty if it is open
+	claims int    // that it keeps if it is closed
+}
+
+// account is a Service's entry in a budget.
+type account struct {
+	created time.Time
+	cost    cost
+	tcp     bool // it declares a port as TCP
+	allowance
+}
+
+// accountOf computes a Service's cost without building its destination. It returns nil if there is none.
+func (c *Controller) accountOf(in *input) *account {
+	if len(in.instances) == 0 {
+		return nil
+	}
+	a := &account{created: in.instances[0].Created}
+	rules := c.derived.rules.Load().Cost(in.name)
+	names := collect.Sum(in.identities, func(id string) int { return len(id) + 4 })
+	// a proxy has the addresses of the files and of one cluster
+	shared := 0
+	most := 0
+	endpoints := 0
+	ports := map[uint16]bool{}
+	for _, i := range in.instances {
+		for _, p := range i.Ports {
+			ports[p.Number] = true
+			a.tcp = a.tcp || p.Protocol == mesh.TCP
+		}
+		if n := len(i.Ports) * claimsPerPort(i, in.headless); i.Cluster == registry.Files {
+			shared = n
+		} else {
+			most = max(most, n)
+		}
+		endpoints += len(i.Ports) * (portBytes + len(i.Endpoints)*(endpointBytes+len(c.scopeOf(i.Cluster))))
+		for _, e := range i.Endpoints {
+			if node := nodeOf(i, e); node != "" {
+				endpoints += len(i.Ports) * (len(`,"node":""`) + len(node))
+			}
+		}
+	}
+	views := max(rules.Views, 1) // a node agent holds the resources of each
+	a.cost.claims = shared + most
+	a.cost.ports = len(ports) * views
+	a.cost.encoded = endpoints + names + rules.Bytes
+	a.cost.derived = rules.Bytes + names + endpoints*views + a.cost.ports*(names+rules.Largest) +
+		a.cost.claims*claimBytes
+	return a
+}
+
+func claimsPerPort(i registry.Instance, headless bool) int {
+	if headless {
+		return max(len(i.Addresses), 1) + len(i.Endpoints)
+	}
+	return max(len(i.Addresses), 1)
+}
+
+// budget holds the accounts of one namespace.
+type budget struct {
+	services map[string]*account
+	derived  int // the sum of cost.derived
+	// oversized counts the Services that exceed maxServiceBytes. limited is set while any Service is closed.
+	oversized int
+	limited   bool
+	tcp       int // Services that declare a port as TCP
+}
+
+// set replaces or, with nil, removes an account.
+func (b *budget) set(name string, a *account) {
+	count := func(a *account, sign int) {
+		b.derived += sign * a.cost.derived
+		if a.cost.encoded > maxServiceBytes {
+			b.oversized += sign
+		}
+		if a.tcp {
+			b.tcp += sign
+		}
+	}
+	if before := b.services[name]; before != nil {
+		count(before, -1)
+		delete(b.services, name)
+	}
+	if a != nil {
+		count(a, 1)
+		b.services[name] = a
+	}
+}
+
+// assign sets the allowances, oldest Service first, and returns the Services whose allowance has changed.
+//
+// Unlike a quota.Ledger, it continues after a Service that does not fit. A single Service can exceed a whole quota, and
+// would otherwise close all newer ones.
+func (b *budget) assign() (changed []string) {
+	if !b.limited && b.oversized == 0 && b.derived <= maxNamespaceBytes {
+		return nil
+	}
+	names := slices.SortedFunc(maps.Keys(b.services), func(x, y string) int {
+		return cmp.Or(b.services[x].created.Compare(b.services[y].created), cmp.Compare(x, y))
+	})
+	var closed []string
+	next := map[string]allowance{}
+	free := maxNamespaceBytes
+	for _, name := range names {
+		switch c := b.services[name].cost; {
+		case c.encoded > maxServiceBytes:
+			next[name] = allowance{closed: serviceTooLarge}
+		case c.derived > free:
+			next[name] = allowance{closed: namespaceTooLarge}
+		default:
+			free -= c.derived
+			continue
+		}
+		closed = append(closed, name)
+	}
+	slices.SortStableFunc(closed, func(x, y string) int { // so that as many as possible keep all their claims
+		return b.services[x].cost.claims - b.services[y].cost.claims
+	})
+	room := maxClosedClaims
+	for _, name := range closed {
+		n := min(room, b.services[name].cost.claims)
+		next[name] = allowance{next[name].closed, n}
+		room -= n
+	}
+	for name, a := range b.services {
+		if a.allowance != next[name] {
+			a.allowance = next[name]
+			changed = append(changed, name)
+		}
+	}
+	b.limited = len(closed) > 0
+	return changed
+}
+
+// buildClosed completes the destination of a Service that is over a limit. It must stay in the table, or connections
+// to its addresses would pass through as plaintext.
+func (c *Controller) buildClosed(d *mesh.Destination, in *input, a allowance) {
+	var kept []registry.Instance
+	for _, whole := range in.instances {
+		i := whole
+		service := *whole.Service
+		each := max(len(whole.Addresses), 1)
+		service.Ports = service.Ports[:min(len(service.Ports), a.claims/each)]
+		i.Service = &service
+		i.Endpoints = nil
+		if in.headless && len(service.Ports) > 0 {
+			i.Endpoints = whole.Endpoints[:min(len(whole.Endpoints), a.claims/len(service.Ports)-each)]
+		}
+		kept = append(kept, i)
+		if len(i.Ports) < len(whole.Ports) || (in.headless && len(i.Endpoints) < len(whole.Endpoints)) {
+			cluster := c.scopeOf(i.Cluster)
+			d.Blocked = collect.Put(d.Blocked, cluster, append(d.Blocked[cluster], c.ownedAddresses(in, whole)...))
+		}
+	}
+	c.addInstances(d, in, kept)
+	for i := range d.Ports {
+		d.Ports[i].TLS = mesh.ClosedTLS()
+	}
+	f := findingOf(in.instances[0].Object, a.closed, serviceClosed)
+	f.closed = true
+	in.found = append(in.found, f)
+}
+
+// closeEncoded returns the closed form of a destination that no Sync update could hold, and reports it. The limits
+// above keep those of Services smaller.
+func (c *Controller) closeEncoded(d *mesh.Destination, size int) *mesh.Resource {
+	c.derived.unsent.Store(d.Name, fmt.Sprintf("it has %d bytes; the limit is %d", size, maxEncodedBytes))
+	out := &mesh.Destination{
+		Name: d.Name, Hosts: d.Hosts, Addresses: d.Addresses, Yields: d.Yields, Headless: d.Headless,
+		LocalAddresses: d.LocalAddresses,
+	}
+	if x := d.External; x != nil {
+		out.External = &mesh.External{TrustDomain: x.TrustDomain, ByAddress: x.ByAddress}
+	}
+	for _, p := range d.Ports[:min(len(d.Ports), maxClosedPorts)] {
+		p.TLS = mesh.ClosedTLS()
+		if !d.Headless {
+			p.Endpoints = nil
+		}
+		out.Ports = append(out.Ports, p)
+	}
+	return &mesh.Resource{Destination: out}
+}

@@ -1,0 +1,567 @@
+package control
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"path"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/mesh/destinationrule"
+	"github.com/chancery-project/chancery/mesh/kuma"
+	"github.com/chancery-project/chancery/mesh/registry"
+)
+
+// This file derives the destinations that ServiceEntries open outside the mesh: one for each port of each host and
+// address.
+
+// Limits on what entries open for the clients of one namespace, or for all.
+const (
+	maxOutsideEndpoints = 2000
+	maxOutsideRuleBytes = 4 << 20
+	// A range with more host bits is one destination. A smaller one has one for each address.
+	maxRangeBits = 8
+)
+
+// outsidePrefix is part of the names of these destinations. No namespace has a dot, and no Service a slash.
+const outsidePrefix = "istio.entry"
+
+func checkEgressNamespaces(all []string) error {
+	for _, namespace := range all {
+		if namespace != "*" && len(validation.IsDNS1123Label(namespace)) > 0 {
+			return fmt.Errorf("mesh.egressNamespaces: %.80q is not a namespace or \"*\"", namespace)
+		}
+	}
+	return nil
+}
+
+// mayOpen reports whether a namespace's entries may open destinations.
+func (c *Config) mayOpen(namespace string) bool {
+	return slices.Contains(c.EgressNamespaces, namespace) || slices.Contains(c.EgressNamespaces, "*")
+}
+
+// scope is the clients for which something is open. Empty fields stand for all.
+type scope struct{ cluster, namespace string }
+
+// andWider returns the scopes that contain s, the widest first. Some may be equal.
+func (s scope) andWider() []scope {
+	return []scope{{}, {cluster: s.cluster}, {namespace: s.namespace}, s}
+}
+
+// opening is a port of a host or an IP address, for some clients.
+type opening struct {
+	scope
+	host string
+	port uint16
+}
+
+func (at opening) name() string {
+	return path.Join(at.namespace, outsidePrefix, at.host, fmt.Sprint(at.port), at.cluster)
+}
+
+// outside is one derivation from all entries. It is immutable once it is published.
+type outside struct {
+	opened    map[opening]*mesh.Destination
+	sidecars  map[string][]*mesh.Destination // by the namespace of their clients
+	refused   map[opening]*mesh.Destination  // see plaintext.go
+	takers    map[opening]*mesh.Destination  // those with Outside.TakesPort, without a host
+	published []string                       // the names of all those
+	found     []finding
+	notes     []finding             // of what needs no correction
+	rules     map[registry.Key]bool // the DestinationRules that match an opened host
+
+	// Its inputs besides the entries and the rules.
+	kuma      *kuma.Mesh
+	kumaHosts map[string]bool
+	addresses map[netip.Addr]bool
+	services  map[registry.Name]bool
+	// externalNames has the result of externalName for each such Service.
+	externalNames map[registry.Name]*registry.Service
+}
+
+func (x *outside) affected(c *Controller, changes registry.Changes, compiled *kuma.Mesh) bool {
+	if x == nil || changes.Has(registry.ServiceEntries, registry.Sidecars, destinationrule.Kind) {
+		return true
+	}
+	for a := range changes.Addresses {
+		if x.addresses[a] {
+			return true
+		}
+	}
+	for name := range changes.Services {
+		if x.services[name] || x.externalNames[name] != c.externalName(name) {
+			return true
+		}
+	}
+	return compiled != x.kuma && !maps.Equal(compiled.Hosts(), x.kumaHosts)
+}
+
+// publishOutside adds the entries' destinations to an update, if the changes may affect them. It follows publishKuma.
+func (c *Controller) publishOutside(changes registry.Changes, all bool, next map[string]*mesh.Resource) {
+	before := c.outside.Load()
+	compiled := c.kuma.compiled.Load()
+	if !all && !before.affected(c, changes, compiled) {
+		return
+	}
+	if before != nil {
+		for _, name := range before.published {
+			next[name] = nil
+		}
+	}
+	own := map[string]*mesh.Resource{}
+	x := c.deriveOutside(c.registry.List, compiled, own)
+	x.published = slices.Collect(maps.Keys(own))
+	maps.Copy(next, own)
+	c.outside.Store(x)
+}
+
+// deriveOutside adds the destinations of the listed objects to next.
+func (c *Controller) deriveOutside(
+	list func(*registry.Kind) []*registry.Object, compiled *kuma.Mesh, next map[string]*mesh.Resource,
+) *outside {
+	b := outsideBuilder{c: c, next: next, outside: &outside{
+		opened: map[opening]*mesh.Destination{}, rules: map[registry.Key]bool{}, kuma: compiled,
+		addresses: map[netip.Addr]bool{}, services: map[registry.Name]bool{}, takers: map[opening]*mesh.Destination{},
+		refused: map[opening]*mesh.Destination{}, externalNames: map[registry.Name]*registry.Service{},
+	}}
+	b.budget.Limit = quota.Cost{Count: maxOutsideEndpoints, Bytes: maxOutsideRuleBytes}
+	if compiled != nil {
+		b.kumaHosts = compiled.Hosts()
+	}
+	b.byHost = map[string][]entryHost{}
+	b.demands = c.derived.rules.Load().Demands(func(registry.Name) bool { return false })
+	all := list(registry.ServiceEntries)
+	entries := slices.DeleteFunc(slices.Clone(all), func(o *registry.Object) bool { return outsideOf(o) == nil })
+	slices.SortStableFunc(entries, func(x, y *registry.Object) int {
+		return cmp.Or(c.outsideRank(x)-c.outsideRank(y), x.Created.Compare(y.Created))
+	})
+	for _, o := range entries {
+		b.addEntry(o)
+	}
+	b.narrowWildcards()
+	b.openExternalNames(list(registry.Services))
+	b.reportKumaHosts()
+	b.addSidecars(list(registry.Sidecars))
+	if c.passthrough() {
+		b.refusePlaintext(all)
+	}
+	return b.outside
+}
+
+func outsideOf(o *registry.Object) *registry.Outside { return o.Value.(*registry.Entry).Outside }
+
+// outsideRank puts the root namespace's entries first, so that no other namespace can displace them.
+func (c *Controller) outsideRank(o *registry.Object) int {
+	switch {
+	case o.Namespace != c.settings.config.RootNamespace:
+		return 2
+	case outsideOf(o).ExportTo != nil:
+		return 1
+	}
+	return 0
+}
+
+// outsideFindings adds the entries' findings to those about rules that match no Service, less the rules that they use.
+func (c *Controller) outsideFindings(unmatched []finding) []finding {
+	x := c.outside.Load()
+	if x == nil {
+		return unmatched
+	}
+	return append(slices.DeleteFunc(unmatched, func(f finding) bool { return x.rules[f.Key] }), x.found...)
+}
+
+type outsideBuilder struct {
+	*outside
+	c       *Controller
+	next    map[string]*mesh.Resource
+	budget  quota.Quota[scope]
+	byHost  map[string][]entryHost
+	demands []destinationrule.Demand
+
+	// Of the current entry.
+	entry               *registry.Object
+	reported            map[string]bool // effects
+	usesSANs, startsTLS bool
+	narrowed            bool // it asks to serve other namespaces, and may not
+}
+
+// report records the first finding with each effect. A warning is neither a conflict nor over a limit.
+func (b *outsideBuilder) report(warning bool, effect, format string, args ...any) {
+	if !b.reported[effect] {
+		f := findingOf(b.entry, fmt.Sprintf(format, args...), effect)
+		f.warning = warning
+		b.reported[effect] = true
+		b.found = append(b.found, f)
+	}
+}
+
+// reportEffect records a harmful warning.
+func (b *outsideBuilder) reportEffect(effect, format string, args ...any) {
+	if !b.reported[effect] {
+		b.report(true, effect, format, args...)
+		b.found[len(b.found)-1].harmful = true
+	}
+}
+
+// begin makes an object the one that findings are about.
+func (b *outsideBuilder) begin(o *registry.Object) {
+	b.entry = o
+	b.reported = map[string]bool{}
+	b.usesSANs = false
+	b.startsTLS = false
+	b.narrowed = false
+}
+
+// byAdmin reports whether no tenant can have written the current entry.
+func (b *outsideBuilder) byAdmin() bool {
+	return b.entry.Cluster == registry.Files || b.entry.Namespace == b.c.settings.config.RootNamespace
+}
+
+// rangeSize returns the number of a range's destinations, and dialedIn their addresses or its subnet.
+func rangeSize(p netip.Prefix) int {
+	if bits := p.Addr().BitLen() - p.Bits(); bits <= maxRangeBits {
+		return 1 << bits
+	}
+	return 1
+}
+
+func dialedIn(p netip.Prefix) (all []string) {
+	if rangeSize(p) == 1 && !p.IsSingleIP() {
+		return []string{p.String()}
+	}
+	for ip := p.Addr(); p.Contains(ip); ip = ip.Next() {
+		all = append(all, ip.String())
+	}
+	return all
+}
+
+func (b *outsideBuilder) addEntry(o *registry.Object) {
+	b.begin(o)
+	x := *outsideOf(o)
+	if x.Loopback && !b.byAdmin() {
+		b.reportEffect("it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a loopback "+
+			"address, for a CUSTOM provider", b.c.settings.config.RootNamespace)
+		return
+	}
+	ips := collect.Sum(x.Ranges, rangeSize)
+	// The size includes what is taken, so that no other namespace's pod can move an entry into or out of the budget.
+	size := len(x.Ports) * (len(x.Hosts) + ips) * max(len(x.Endpoints), 1)
+	var scopes []scope
+	for _, namespace := range b.namespaces() {
+		if s := (scope{b.c.scopeOf(o.Cluster), namespace}); b.charge(s, quota.Cost{Count: size}) {
+			scopes = append(scopes, s)
+		}
+	}
+	if scopes == nil {
+		return
+	}
+	if x.ToHost && ips > 0 && b.taken(x.Host) {
+		x.Ranges = nil
+	}
+	dialed := slices.Clone(x.Hosts)
+	for _, p := range x.Ranges {
+		dialed = append(dialed, dialedIn(p)...)
+	}
+	listed := len(x.Endpoints)
+	x.Endpoints = slices.DeleteFunc(slices.Clone(x.Endpoints), func(e registry.OutsideEndpoint) bool {
+		return b.taken(e.Address)
+	})
+	if listed > 0 && len(x.Endpoints) == 0 {
+		return
+	}
+	dialed = slices.DeleteFunc(dialed, b.taken)
+	for _, s := range scopes {
+		b.open(&x, s, dialed, size)
+	}
+	if b.narrowed {
+		b.reportNarrowed()
+	}
+	if len(x.SANs) > 0 && !b.usesSANs {
+		b.report(true, "proxies check no certificate against them",
+			"spec.subjectAltNames: no DestinationRule without its own names starts TLS")
+	}
+}
+
+// reportNarrowed reports an entry that asks to serve other namespaces than its own. Most entries do so only by default.
+// That is harmless, unless those namespaces send plaintext where Istio would start TLS.
+func (b *outsideBuilder) reportNarrowed() {
+	const cause = "spec.exportTo: only entries in %s can serve other namespaces"
+	const effect = `it serves only its own; set exportTo: ["."], or move it`
+	root := b.c.settings.config.RootNamespace
+	switch {
+	case b.startsTLS:
+		b.reportEffect(effect, cause+", whose proxies therefore start no TLS", root)
+	case outsideOf(b.entry).ExportTo != nil:
+		b.reportEffect(effect, cause, root)
+	default:
+		b.report(true, effect, cause, root)
+	}
+}
+
+// namespaces returns those whose clients the entry serves, with "" for all.
+func (b *outsideBuilder) namespaces() []string {
+	config := &b.c.settings.config
+	own := b.entry.Namespace
+	to := outsideOf(b.entry).ExportTo
+	switch {
+	case !config.mayOpen(own):
+		b.reportEffect("it opens nothing", "mesh.egressNamespaces does not list the namespace %s", own)
+		return nil
+	case own == config.RootNamespace && to == nil:
+		return []string{""}
+	case own == config.RootNamespace || slices.Equal(to, []string{own}):
+		return to
+	case to != nil && !slices.Contains(to, own):
+		b.reportEffect("it opens nothing", "spec.exportTo: only entries in %s can serve other namespaces",
+			config.RootNamespace)
+		return nil
+	}
+	b.narrowed = true
+	return []string{own}
+}
+
+// charge adds a cost to the budget of some clients if it fits, and otherwise reports the entry.
+func (b *outsideBuilder) charge(s scope, cost quota.Cost) (fits bool) {
+	if fits = b.budget.Take(s, cost); !fits {
+		b.report(false, "it opens nothing there",
+			"with it, the entries for %s exceed %d endpoints, or %d bytes of DestinationRules",
+			cmp.Or(s.namespace, "all namespaces"), maxOutsideEndpoints, maxOutsideRuleBytes)
+	}
+	return fits
+}
+
+// taken reports a host or an address that belongs to a Service, a pod or an ExternalService.
+func (b *outsideBuilder) taken(host string) bool {
+	owner := ""
+	if b.kumaHosts[host] {
+		owner = "an ExternalService, whose permissions decide"
+	} else if b.inCluster(host) {
+		owner = "a Service or pod"
+	}
+	if owner != "" {
+		b.report(false, "the entry does not open such hosts and addresses", "%s belongs to %s", host, owner)
+	}
+	return owner != ""
+}
+
+// inCluster reports whether a Service or pod has a host or an address, and records the dependency. The address of a pod
+// on the host network is its node's.
+func (b *outsideBuilder) inCluster(host string) bool {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		b.addresses[ip] = true
+		return slices.ContainsFunc(b.c.registry.Holders(ip), func(o *registry.Object) bool {
+			pod, isPod := o.Value.(*registry.Pod)
+			return shareAddressSpace(o, b.entry) && !(isPod && pod.HostNetwork)
+		})
+	}
+	if strings.Contains(host, "/") {
+		return false // agents leave a subnet's reserved addresses out
+	}
+	inClusterDomain := strings.HasSuffix("."+host, "."+b.c.settings.config.ClusterDomain)
+	if inClusterDomain || !registry.IsEntryHost(strings.Replace(host, "*", "x", 1)) {
+		return true
+	}
+	name, namespace, _ := strings.Cut(host, ".")
+	if strings.Contains(namespace, ".") {
+		return false
+	}
+	service := registry.Name{Namespace: namespace, Name: name}
+	b.services[service] = true
+	return slices.ContainsFunc(b.c.registry.Service(service), func(i registry.Instance) bool {
+		return shareAddressSpace(i.Object, b.entry)
+	})
+}
+
+// open publishes the entry's destinations for some clients, if they fit into those clients' budget.
+func (b *outsideBuilder) open(x *registry.Outside, s scope, dialed []string, size int) {
+	withTLS, fits := b.hostWithTLS(s)
+	if !fits {
+		return
+	}
+	ofAddresses := cmp.Or(withTLS, x.Host)
+	ruleHost := func(host string) string {
+		if slices.Contains(x.Hosts, host) {
+			return host
+		}
+		return ofAddresses
+	}
+	rules := map[string][]mesh.Rule{}
+	bytes := map[string]int{}
+	cost := quota.Cost{}
+	for _, host := range dialed {
+		name := ruleHost(host)
+		if _, known := rules[name]; !known {
+			rules[name] = b.rulesFor(name, s, size)
+			data, _ := json.Marshal(rules[name]) // strings and numbers cannot fail
+			bytes[name] = len(data)
+		}
+		if s.namespace != "" { // otherwise they are the rules of other namespaces, which have their own limits
+			cost.Bytes += bytes[name] * len(x.Ports)
+		}
+	}
+	if !b.charge(s, cost) {
+		return
+	}
+	for _, host := range dialed {
+		for _, p := range x.Ports {
+			at := opening{s, host, p.Number}
+			if d := b.destination(x, at, p); d != nil && b.claim(at) {
+				d.Rules = b.portRules(rules[ruleHost(host)], ruleHost(host), p.Number, x.SANs)
+				if x.TakesPorts && p.Opaque {
+					b.takePort(at, d)
+				}
+				b.publish(at, d)
+				b.noteBreadth(d, host)
+				if d.DialedByName() {
+					b.byHost[host] = append(b.byHost[host], entryHost{at, x.SANs})
+				}
+			}
+		}
+	}
+}
+
+func (b *outsideBuilder) publish(at opening, d *mesh.Destination) {
+	b.opened[at] = d
+	b.next[d.Name] = &mesh.Resource{Destination: d}
+}
+
+// noteBreadth lists what an entry opens beyond exact names and addresses, and warns of what passthrough prevents.
+func (b *outsideBuilder) noteBreadth(d *mesh.Destination, host string) {
+	o := d.Outside
+	port := d.Ports[0].Number
+	switch {
+	case o.Wildcard != "" || o.Subnet.IsValid():
+		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "the cluster's own addresses stay closed")
+	case o.TakesPort:
+		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "it also gets that port's refused connections")
+	case o.Resolved != "":
+		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "TCP clients can dial its resolved addresses")
+	case !d.DialedByName() && o.Provider != "":
+		b.note("it leads "+host+" to the client's own pod", "only a CUSTOM provider of that name uses it, and in a "+
+			"cluster the entry must be in "+b.c.settings.config.RootNamespace)
+	}
+	if o.Resolved != "" && o.Host == "" && !o.AsDialed && !o.TakesPort {
+		b.report(true, "add spec.addresses to lead clients there", "without a name, the proxy connects only to the "+
+			"address that a TCP client dials, and applies no endpoint or targetPort while that passes through")
+	}
+}
+
+func (b *outsideBuilder) note(cause, effect string) {
+	if !b.reported[cause] {
+		b.reported[cause] = true
+		b.notes = append(b.notes, findingOf(b.entry, cause, effect))
+	}
+}
+
+// openedFor returns the destination of the opening that applies to the clients of a scope, or nil.
+func (x *outside) openedFor(at opening) *mesh.Destination { return at.widestIn(x.opened) }
+
+// widestIn returns the destination of the widest scope that contains the opening's, or nil.
+func (at opening) widestIn(all map[opening]*mesh.Destination) *mesh.Destination {
+	for _, s := range at.andWider() {
+		if d := all[opening{s, at.host, at.port}]; d != nil {
+			return d
+		}
+	}
+	return nil
+}
+
+func (b *outsideBuilder) claim(at opening) bool {
+	first := b.openedFor(at)
+	if first != nil && first.Outside.By != b.entry.Name.String() {
+		b.report(true, "that entry applies", "ServiceEntry %s also opens port %d of %s", first.Outside.By, at.port, at.host)
+	}
+	return first == nil
+}
+
+// destination returns nil if proxies cannot recognize the host on the port.
+func (b *outsideBuilder) destination(x *registry.Outside, at opening, p registry.OutsidePort) *mesh.Destination {
+	o := &mesh.Outside{By: b.entry.Name.String(), Cluster: at.cluster, Namespace: at.namespace}
+	d := &mesh.Destination{Name: at.name(), Outside: o}
+	named := slices.Contains(x.Hosts, at.host)
+	wildcard := at.host[0] == '*'
+	ip, _ := netip.ParseAddr(at.host)
+	switch {
+	case x.Loopback:
+	case named && !p.ByName && (wildcard || !p.Opaque):
+		return nil
+	case wildcard:
+		o.Wildcard = at.host
+	case named:
+		if p.ByName {
+			o.Host = at.host
+		}
+		if p.Opaque {
+			o.Resolved = at.host
+		}
+	case !ip.IsValid():
+		o.Subnet = netip.MustParsePrefix(at.host) // from dialedIn
+	case at.namespace == "":
+		d.Addresses = map[string][]netip.Addr{at.cluster: {ip}}
+	default:
+		d.LocalAddresses = map[string][]netip.Addr{at.cluster: {ip}}
+	}
+	if named && b.byAdmin() {
+		o.Provider = at.host
+	}
+	to := at.host
+	if x.ToHost && !named {
+		to = x.Host
+	}
+	o.AsDialed = to == at.host && len(x.Endpoints) == 0 && p.Target == p.Number
+	var endpoints []mesh.Endpoint
+	for _, e := range x.Endpoints {
+		endpoints = append(endpoints, mesh.Endpoint{Address: e.Address, Port: cmp.Or(e.Ports[p.Name], p.Target)})
+	}
+	if endpoints == nil {
+		endpoints = []mesh.Endpoint{{Address: to, Port: p.Target}}
+	}
+	d.Ports = []mesh.Port{
+		{Number: p.Number, Protocol: p.Protocol, TLS: mesh.TLS{Mode: mesh.Disable}, Endpoints: distinct(endpoints)},
+	}
+	return d
+}
+
+func (b *outsideBuilder) rulesFor(host string, s scope, copies int) []mesh.Rule {
+	rules, used, problems := b.c.derived.rules.Load().ForHost(host, s.namespace, copies)
+	for _, o := range used {
+		b.rules[o.Key] = true
+	}
+	for _, f := range ruleFindings(problems) {
+		if f.closed {
+			b.found = append(b.found, f)
+		}
+	}
+	return rules
+}
+
+// portRules returns the rules for one port. Those that start TLS get the entry's names, unless they have their own.
+func (b *outsideBuilder) portRules(rules []mesh.Rule, host string, port uint16, sans []string) (out []mesh.Rule) {
+	for _, r := range rules {
+		if own, ok := r.Ports[port]; ok {
+			r.TLS = own
+		}
+		r.Ports = nil
+		if r.TLS.Mode == mesh.Auto {
+			r.TLS.Mode = mesh.Disable
+		}
+		b.startsTLS = b.startsTLS || r.TLS.Mode != mesh.Disable
+		if r.TLS.Mode != mesh.Disable && len(r.TLS.SANs) == 0 {
+			r.TLS.SANs = sans
+			b.usesSANs = true
+		}
+		if r.TLS.Mode != mesh.Disable && r.TLS.SNI == "" && registry.IsEntryHost(host) {
+			r.TLS.SNI = host
+		}
+		out = append(out, r)
+	}
+	return out
+}

@@ -1,0 +1,180 @@
+package control
+
+import (
+	"cmp"
+	"encoding/json"
+	"iter"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/mesh/registry"
+)
+
+// This file derives the names that follow from an entry's hosts: those below a wildcard that need settings of their own,
+// and those of ExternalName Services.
+
+// entryHost is a name that an entry opens, with the entry's subjectAltNames.
+type entryHost struct {
+	opening
+	sans []string
+}
+
+// patternsOf returns a host and the wildcards that match it, the most specific first.
+func patternsOf(host string) []string {
+	all := []string{host}
+	for i, c := range host[:min(len(host), validation.DNS1123SubdomainMaxLength)] {
+		if c == '.' {
+			all = append(all, "*"+host[i:])
+		}
+	}
+	return all
+}
+
+// covering yields the names that open a host for some of a scope's clients, each with those clients.
+func (b *outsideBuilder) covering(host string, s scope) iter.Seq2[entryHost, scope] {
+	return func(yield func(entryHost, scope) bool) {
+		for _, pattern := range patternsOf(host) {
+			for _, from := range b.byHost[pattern] {
+				both := scope{cmp.Or(s.cluster, from.cluster), cmp.Or(s.namespace, from.namespace)}
+				if slices.Contains(both.andWider(), from.scope) && !yield(from, both) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// derive opens a name as an entry opens a host, with some rules before the host's. It returns nil if the name is open
+// already, or does not fit.
+func (b *outsideBuilder) derive(from entryHost, s scope, name, host string, rules []mesh.Rule) *mesh.Destination {
+	at := opening{s, name, from.port}
+	d := *b.opened[from.opening]
+	p := d.Ports[0]
+	if open := b.openedFor(at); open != nil || !b.charge(s, quota.Cost{Count: len(p.Endpoints)}) {
+		return nil
+	}
+	o := &mesh.Outside{By: d.Outside.By, Cluster: s.cluster, Namespace: s.namespace, AsDialed: d.Outside.AsDialed}
+	if d.Outside.Wildcard != "" {
+		o.Wildcard = name
+	} else {
+		o.Host = name
+	}
+	if len(p.Endpoints) == 1 && p.Endpoints[0].Address == from.host {
+		p.Endpoints = []mesh.Endpoint{{Address: host, Port: p.Endpoints[0].Port}}
+	}
+	d = mesh.Destination{Name: at.name(), Outside: o, Ports: []mesh.Port{p}}
+	d.Rules = b.portRules(slices.Concat(rules, b.rulesFor(host, s, 1)), host, from.port, from.sans)
+	data, _ := json.Marshal(d.Rules) // strings and numbers cannot fail
+	if s.namespace != "" && !b.charge(s, quota.Cost{Bytes: len(data)}) {
+		d.Rules = []mesh.Rule{{TLS: mesh.ClosedTLS()}}
+	}
+	b.publish(at, &d)
+	return &d
+}
+
+// narrowWildcards keeps a wildcard from opening an ExternalService's host, and from sending plaintext to a host whose
+// DestinationRule requires TLS. If that exceeds the limits of a wildcard's own clients, the wildcard closes.
+func (b *outsideBuilder) narrowWildcards() {
+	narrow := func(host string, clients scope) {
+		for from, s := range b.covering(host, clients) {
+			if from.host == host {
+				continue
+			}
+			d := b.derive(from, s, host, host, nil)
+			if open := b.openedFor(opening{s, host, from.port}); open == nil && s == from.scope {
+				b.opened[from.opening].Rules = []mesh.Rule{{TLS: mesh.ClosedTLS()}}
+			} else if d != nil && b.kumaHosts[host] {
+				d.Ports[0].Endpoints = nil
+			}
+		}
+	}
+	for _, host := range slices.Sorted(maps.Keys(b.kumaHosts)) {
+		b.begin(&registry.Object{Key: registry.Key{Kind: destinationKind, Name: registry.Name{Name: host}}})
+		narrow(host, scope{})
+	}
+	for _, d := range b.demands {
+		if d.Service.Name == "" {
+			b.begin(d.Object)
+			narrow(d.Host, b.scopesOf(d.Object)[0])
+		}
+	}
+}
+
+// openExternalNames lets the clients of each ExternalName Service's namespace reach an open host by the Service's names.
+func (b *outsideBuilder) openExternalNames(services []*registry.Object) {
+	withTLS := map[string]bool{} // by NAMESPACE/HOST
+	for _, d := range b.demands {
+		withTLS[b.scopesOf(d.Object)[0].namespace+"/"+d.Host] = true
+	}
+	for _, o := range services {
+		service := o.Value.(*registry.Service)
+		if !service.External {
+			continue
+		}
+		b.externalNames[o.Name] = b.c.externalName(o.Name)
+		host := fullHost(service.ExternalName)
+		if !registry.IsEntryHost(host) || b.kumaHosts[host] {
+			continue
+		}
+		b.begin(o)
+		clients := scope{b.c.scopeOf(o.Cluster), o.Namespace}
+		names := b.c.namesOf(o.Name)
+		var rules []mesh.Rule
+		hasRules := withTLS["/"+names[0]] || withTLS[o.Namespace+"/"+names[0]]
+		for from, s := range b.covering(host, clients) {
+			if hasRules && rules == nil {
+				rules = b.rulesFor(names[0], clients, len(names))
+			}
+			for _, name := range names {
+				if d := b.derive(from, s, name, host, rules); d != nil {
+					b.note("ServiceEntry "+d.Outside.By+" opens "+host, "clients can also use this Service's names")
+				}
+			}
+		}
+	}
+}
+
+// takePort gives a destination the refused connections to its port, unless some of its clients have another for them.
+func (b *outsideBuilder) takePort(at opening, d *mesh.Destination) {
+	if first := b.takerOf(at); first != nil {
+		b.reportEffect("that entry gets the refused connections", "ServiceEntry %s also has %s for port %d",
+			first.Outside.By, registry.TakesPortsAnnotation, at.port)
+		return
+	}
+	d.Outside.TakesPort = true
+	b.takers[opening{scope: at.scope, port: at.port}] = d
+}
+
+// takerOf returns the destination that gets a scope's refused connections to a port, or nil.
+func (x *outside) takerOf(at opening) *mesh.Destination {
+	return opening{scope: at.scope, port: at.port}.widestIn(x.takers)
+}
+
+// namesOf returns the DNS names that a Service has in its own namespace, the full one first.
+func (c *Controller) namesOf(service registry.Name) []string {
+	short := service.Name + "." + service.Namespace
+	return []string{short + ".svc." + c.settings.config.ClusterDomain, short + ".svc", short, service.Name}
+}
+
+// reached returns the destination that the clients of a scope reach at a host or an address, or nil.
+func (x *outside) reached(at opening) *mesh.Destination {
+	candidates := patternsOf(at.host)
+	if ip, err := netip.ParseAddr(at.host); err == nil && ip.IsGlobalUnicast() {
+		for bits := ip.BitLen(); bits >= 0; bits-- {
+			candidates = append(candidates, netip.PrefixFrom(ip, bits).Masked().String())
+		}
+	}
+	for _, at.host = range candidates {
+		if d := x.openedFor(at); d != nil && len(d.Ports[0].Endpoints) == 0 {
+			return nil
+		} else if d != nil && (d.Preloaded() || len(d.Addresses)+len(d.LocalAddresses) > 0) {
+			return d
+		}
+	}
+	return nil
+}

@@ -1,0 +1,284 @@
+package control
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/mesh/destinationrule"
+	"github.com/chancery-project/chancery/mesh/registry"
+)
+
+// A proxy can start TLS only to a host that an entry opens. Where a DestinationRule requires TLS for another host, the
+// plaintext would pass through. This file derives the destinations that refuse it.
+
+// maxRefusals limits those of one namespace other than the root namespace. Each lookup of a host's rules counts towards
+// the bytes, and so does each copy of a rule.
+var maxRefusals = quota.Cost{Count: 500, Bytes: 1 << 20}
+
+const lookupBytes = 100
+
+// maxTold limits the findings and notes of one rule.
+const maxTold = 50
+
+// target is a host as its clients dial it.
+type target struct {
+	scope
+	host string // whose rules apply
+	// names are what HTTP clients send.
+	names []string
+	ports []registry.ServicePort
+	// addresses are an entry's. Their clients need not send a name.
+	addresses []netip.Prefix
+	// quiet is set if nothing suggests that clients use the ports.
+	quiet bool
+}
+
+type refuser struct {
+	*outsideBuilder
+	budget quota.Quota[scope]
+	full   map[scope]bool
+	said   map[finding]bool
+	told   map[*registry.Object]int
+}
+
+// refusePlaintext follows the opening of all entries.
+func (b *outsideBuilder) refusePlaintext(entries []*registry.Object) {
+	r := refuser{
+		b, quota.Quota[scope]{Limit: maxRefusals}, map[scope]bool{}, map[finding]bool{}, map[*registry.Object]int{},
+	}
+	wildcards := map[opening][]registry.ServicePort{} // without a port
+	inMesh := map[string]bool{}                       // the hosts of entries that select workloads, by NAMESPACE/HOST
+	for _, o := range entries {
+		e := o.Value.(*registry.Entry)
+		for _, host := range e.Hosts {
+			host = fullHost(host)
+			if e.Selected != nil {
+				inMesh[o.Namespace+"/"+host] = true
+			}
+			if !isOutsideHost(host) {
+				continue
+			}
+			for _, s := range r.scopesOf(o) {
+				r.refuse(o, target{scope: s, host: host, names: []string{host}, ports: e.Declared, addresses: e.Addresses})
+				if at := (opening{scope: s, host: host}); host[0] == '*' && len(wildcards[at]) < maxRefusals.Count {
+					wildcards[at] = append(wildcards[at], e.Declared...)
+				}
+			}
+		}
+	}
+	for _, d := range b.demands {
+		if !inMesh[d.Namespace+"/"+d.Host] {
+			r.refuseFor(d, wildcards)
+		}
+	}
+}
+
+func fullHost(host string) string { return strings.TrimSuffix(strings.ToLower(host), ".") }
+
+func isOutsideHost(host string) bool {
+	if suffix, wildcard := strings.CutPrefix(host, "*"); wildcard {
+		return suffix == "" || registry.IsEntryHost("x"+suffix)
+	}
+	return registry.IsEntryHost(host)
+}
+
+// scopesOf returns the clients that an entry or a rule may affect.
+func (b *outsideBuilder) scopesOf(o *registry.Object) []scope {
+	namespaces := []string{o.Namespace}
+	if o.Namespace == b.c.settings.config.RootNamespace {
+		namespaces = []string{""}
+		if o.Kind == registry.ServiceEntries && outsideOf(o) != nil && outsideOf(o).ExportTo != nil {
+			namespaces = outsideOf(o).ExportTo
+		}
+	}
+	return collect.Map(namespaces, func(namespace string) scope { return scope{b.c.scopeOf(o.Cluster), namespace} })
+}
+
+// refuseFor protects a rule's own host, on the ports of a wildcard entry or an ExternalName Service that has it, on
+// those that the rule lists, and on that of HTTP.
+func (r *refuser) refuseFor(d destinationrule.Demand, wildcards map[opening][]registry.ServicePort) {
+	t := target{scope: r.scopesOf(d.Object)[0], host: d.Host, names: []string{d.Host}}
+	if s := d.Service; s.Name != "" {
+		service := r.externalNames[s]
+		if service == nil {
+			return
+		}
+		t.ports = slices.Clone(service.Ports)
+		t.names = r.c.namesOf(s)
+	} else if !isOutsideHost(strings.ReplaceAll(d.Host, "_", "x")) || r.kumaHosts[d.Host] {
+		return
+	}
+	for i := range d.Host {
+		for _, s := range t.scope.andWider() {
+			t.ports = append(t.ports, wildcards[opening{scope: s, host: "*" + d.Host[i:]}]...)
+		}
+	}
+	r.refuse(d.Object, t)
+
+	t.quiet = r.rules[d.Key]
+	t.ports = nil
+	for _, port := range append(slices.Sorted(maps.Keys(ruleOf(d.Object).Ports)), 80) {
+		t.ports = append(t.ports, registry.ServicePort{Number: port, Protocol: mesh.HTTP})
+	}
+	r.refuse(d.Object, t)
+}
+
+// externalName returns the Service of type ExternalName that has a name, or nil.
+func (c *Controller) externalName(name registry.Name) *registry.Service {
+	for _, cluster := range c.registry.Clusters() {
+		o := c.registry.Get(registry.Key{Cluster: cluster, Kind: registry.Services, Name: name})
+		if o != nil && o.Value.(*registry.Service).External {
+			return o.Value.(*registry.Service)
+		}
+	}
+	return nil
+}
+
+func ruleOf(o *registry.Object) mesh.Rule { return o.Value.(*destinationrule.Spec).Rule }
+
+// refuse publishes the refusals that an object's target needs.
+func (r *refuser) refuse(by *registry.Object, t target) {
+	if len(t.ports) == 0 || !r.afford(by, t.scope, quota.Cost{Bytes: lookupBytes + len(t.ports)}) {
+		return
+	}
+	rules, used, _ := r.c.derived.rules.Load().ForHost(t.host, t.namespace, len(t.ports)*len(t.names))
+	if !r.afford(by, t.scope, quota.Cost{Bytes: len(t.ports) * (len(used) + len(t.addresses))}) {
+		return
+	}
+	for _, p := range t.ports {
+		requires := func(rule mesh.Rule) bool { return destinationrule.RequiresTLS(rule, p.Number) }
+		if !slices.ContainsFunc(rules, requires) || r.isOpen(t, p.Number) {
+			continue
+		}
+		names := t.names
+		effect := "they refuse plain HTTP for that host on that port"
+		isHTTP := p.Protocol == mesh.HTTP || p.Protocol == mesh.HTTP2
+		if !isHTTP || len(t.addresses) > 0 {
+			names = []string{mesh.AnyHost}
+			effect = "they refuse all plaintext to unknown addresses on that port, since it may be for that host"
+		}
+		for _, name := range names {
+			if !r.add(by, t, name, p.Number, rules) {
+				return
+			}
+		}
+		cause := fmt.Sprintf("no ServiceEntry opens port %d of %s, so proxies cannot start TLS", p.Number, t.host)
+		opened := r.openedFor(opening{t.scope, t.host, p.Number})
+		if opened != nil {
+			cause = fmt.Sprintf("on port %d, proxies recognize %s by its addresses", p.Number, t.host)
+		}
+		for _, o := range used {
+			if r.told[o] < maxTold && requires(ruleOf(o)) {
+				r.told[o]++
+				r.tell(o, t.quiet || opened != nil, cause, effect)
+			}
+		}
+	}
+}
+
+// isOpen reports whether the target's clients already get a destination that applies its rules.
+func (r *refuser) isOpen(t target, port uint16) bool {
+	closed := func(host string) bool {
+		d := r.openedFor(opening{t.scope, host, port})
+		return d == nil || d.Outside.Resolved != "" // the client may resolve it to another address than its proxy
+	}
+	if len(t.addresses) == 0 {
+		return !closed(t.host)
+	}
+	return !slices.ContainsFunc(t.addresses, func(p netip.Prefix) bool { return closed(p.Addr().String()) && closed(p.String()) })
+}
+
+// add publishes one refusal, and reports whether it fits.
+func (r *refuser) add(by *registry.Object, t target, name string, port uint16, rules []mesh.Rule) bool {
+	at := opening{t.scope, "tls-only:" + t.host + ":" + name, port}
+	if r.refused[at] != nil {
+		return true
+	}
+	d := &mesh.Destination{
+		Name: at.name(), Ports: []mesh.Port{{Number: port}},
+		Outside: &mesh.Outside{By: by.Name.String(), Cluster: t.cluster, Namespace: t.namespace, TLSOnly: name},
+	}
+	for _, rule := range rules {
+		tls := mesh.TLS{}
+		if destinationrule.RequiresTLS(rule, port) {
+			tls = mesh.ClosedTLS()
+		}
+		rule.TLS = tls
+		rule.Ports = nil
+		d.Rules = append(d.Rules, rule)
+	}
+	data, _ := json.Marshal(d.Rules) // strings and numbers cannot fail
+	if !r.afford(by, t.scope, quota.Cost{Count: 1, Bytes: len(data)}) {
+		return false
+	}
+	r.refused[at] = d
+	r.next[d.Name] = &mesh.Resource{Destination: d}
+	return true
+}
+
+func (r *refuser) afford(by *registry.Object, s scope, cost quota.Cost) bool {
+	fits := by.Namespace == r.c.settings.config.RootNamespace || (!r.full[s] && r.budget.Take(s, cost))
+	if !fits && !r.full[s] {
+		r.full[s] = true
+		r.found = append(r.found, findingOf(by, "the namespace has too many hosts and ports that no entry opens",
+			"plaintext to the rest passes through, even if a DestinationRule requires TLS"))
+	}
+	return fits
+}
+
+// tell gives a rule a finding or a note.
+func (r *refuser) tell(rule *registry.Object, quiet bool, cause, effect string) {
+	f := findingOf(rule, cause, effect)
+	f.closed = true
+	r.rules[rule.Key] = true
+	switch {
+	case r.said[f]:
+	case quiet:
+		r.notes = append(r.notes, f)
+	default:
+		r.found = append(r.found, f)
+	}
+	r.said[f] = true
+}
+
+// hostWithTLS returns the first host of the current entry for which its own namespace or the root namespace requires
+// TLS, or "". An address does not show which of the hosts a client means.
+// The search counts towards the budget of the clients.
+func (b *outsideBuilder) hostWithTLS(s scope) (_ string, fits bool) {
+	e := b.entry.Value.(*registry.Entry)
+	if len(e.Addresses) == 0 {
+		return "", true
+	}
+	for _, host := range e.Hosts {
+		if !isOutsideHost(fullHost(host)) {
+			continue
+		}
+		rules, used, _ := b.c.derived.rules.Load().ForHost(fullHost(host), b.entry.Namespace, 1)
+		if !b.charge(s, quota.Cost{Bytes: len(host) + len(used)*len(e.Declared)}) {
+			return "", false
+		}
+		for _, p := range e.Declared {
+			if slices.ContainsFunc(rules, func(r mesh.Rule) bool { return destinationrule.RequiresTLS(r, p.Number) }) {
+				return fullHost(host), true
+			}
+		}
+	}
+	return "", true
+}
+
+// refusal returns the object because of which a client's plaintext to a host is refused, or "".
+func (x *outside) refusal(client mesh.Client, host string, port uint16) (by string) {
+	for at, d := range x.refused {
+		if at.port == port && mesh.MatchesHost(d.Outside.TLSOnly, host) && d.ExistsFor(client) {
+			by = max(by, d.Outside.By)
+		}
+	}
+	return by
+}

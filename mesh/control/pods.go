@@ -1,0 +1,212 @@
+package control
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// These limits keep a pod's resource under 1 KiB, so a namespace's quota of pods also bounds what agents hold.
+const (
+	// maxExceptions limits the ports whose transport differs from the pod's default. Further ports get mTLS.
+	maxExceptions = 80
+	// maxTCPPorts limits the ports that are declared as TCP. The protocol of further ones is detected.
+	maxTCPPorts = 32
+)
+
+// podPass derives the resources of pods in one pass of publish.
+type podPass struct {
+	*Controller
+	next map[string]*mesh.Resource // has the pass's destinations
+	ids  map[[3]string][]string    // by cluster, namespace and service account
+
+	decoded map[registry.Name]*mesh.Resource // see published
+}
+
+// derivePods adds the pods at the dirty addresses to an update, or all. A removed one is nil. An address belongs to the
+// pod that the cluster has assigned it to, so no Service or EndpointSlice has a say in its identity or transport.
+func (c *Controller) derivePods(dirty map[netip.Addr]bool, all bool, next map[string]*mesh.Resource) {
+	if domains := c.env.Naming.Domains(); !slices.Equal(domains, c.derived.domains) {
+		c.derived.domains = domains
+		all = true
+	}
+	if all {
+		for _, ip := range c.registry.Addresses() {
+			dirty[ip] = true
+		}
+	} else {
+		for name, r := range next {
+			if namespace, _, _ := strings.Cut(name, "/"); c.declaresTCP(namespace) || c.table.mayDeclareTCP(name) {
+				current, _ := c.table.Get(name)
+				markRedeclared(current, r, dirty)
+			}
+		}
+	}
+	scopes := collect.Set(c.registry.Clusters(), c.scopeOf)
+	p := podPass{c, next, map[[3]string][]string{}, map[registry.Name]*mesh.Resource{}}
+	for ip := range dirty {
+		for scope := range scopes {
+			at := mesh.PodAddress{Cluster: scope, IP: ip}
+			o := p.holder(at)
+			reserved := o != nil && c.reserve(ip)
+			if o != nil && o.Kind == registry.Pods && o.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue {
+				next[at.Key()] = &mesh.Resource{Pod: p.pod(o, at)}
+			} else if reserved {
+				next[at.Key()] = &mesh.Resource{Reserved: true}
+			} else if c.table.Has(at.Key()) {
+				next[at.Key()] = nil
+			}
+		}
+	}
+}
+
+// declaresTCP reports whether a Service of a namespace declares a port as TCP. Only then do the namespace's pods depend
+// on its destinations, which are costly to decode.
+func (c *Controller) declaresTCP(namespace string) bool {
+	b := c.derived.budgets[namespace]
+	return b != nil && b.tcp > 0
+}
+
+// markRedeclared marks the addresses of the endpoints whose declared protocol differs between two versions of a
+// destination.
+func markRedeclared(before, after *mesh.Resource, dirty map[netip.Addr]bool) {
+	type declaration struct {
+		address  string
+		port     uint16
+		protocol mesh.Protocol
+	}
+	versions := map[declaration]int{} // a bit for each
+	for i, r := range []*mesh.Resource{before, after} {
+		if r.Current() == nil {
+			continue
+		}
+		for _, p := range r.Current().Ports {
+			for _, e := range p.Endpoints {
+				versions[declaration{e.Address, e.Port, p.Protocol}] |= 1 << i
+			}
+		}
+	}
+	for d, in := range versions {
+		if in == 0b11 || d.protocol == mesh.Unknown {
+			continue
+		}
+		if ip, err := netip.ParseAddr(d.address); err == nil {
+			dirty[ip] = true
+		}
+	}
+}
+
+// reserve adds the network of a pod's or Service's address to mesh.Settings, and reports whether any entry could open
+// the address. No network is removed, because each change drains the TLS connections to wildcard hosts.
+func (c *Controller) reserve(ip netip.Addr) bool {
+	if len(c.settings.config.EgressNamespaces) == 0 {
+		return false
+	}
+	if slices.ContainsFunc(c.settings.networks, func(listed netip.Prefix) bool { return listed.Contains(ip) }) {
+		return true
+	}
+	network := netip.PrefixFrom(ip, min(ip.BitLen()/2, 48)).Masked()
+	if i, known := slices.BinarySearchFunc(c.derived.networks, network, netip.Prefix.Compare); !known {
+		c.derived.networks = slices.Insert(c.derived.networks, i, network)
+	}
+	return true
+}
+
+// holder returns the pod or Service that has an address, or nil. Pods on the host network have no address of their own.
+func (p podPass) holder(at mesh.PodAddress) *registry.Object {
+	var best *registry.Object
+	for _, o := range p.registry.Holders(at.IP) {
+		if pod, _ := o.Value.(*registry.Pod); p.scopeOf(o.Cluster) == at.Cluster && (pod == nil || !pod.HostNetwork) &&
+			(best == nil || compareOwners(o, best) < 0) {
+			best = o
+		}
+	}
+	return best
+}
+
+func (p podPass) pod(o *registry.Object, at mesh.PodAddress) *mesh.Pod {
+	pod := o.Value.(*registry.Pod)
+	account := [3]string{o.Cluster, o.Namespace, pod.Account}
+	if p.ids[account] == nil {
+		p.ids[account] = p.env.Naming.IdentitiesOf(o.Cluster, o.Namespace, pod.Account)
+	}
+	out := &mesh.Pod{Identities: p.ids[account], TCP: p.tcpPorts(o, at)}
+	var modes policy.PeerModes
+	if p.env.Policies != nil {
+		modes = p.env.Policies.Peer(policy.Workload{
+			Cluster: cmp.Or(p.cluster, o.Cluster), Namespace: o.Namespace, Labels: o.Labels,
+		})
+	}
+	var secure, plain []uint16
+	for _, port := range slices.Concat(slices.Collect(maps.Keys(modes.Ports)), pod.Capture.Excluded, pod.Capture.Only) {
+		if mode, _ := modes.At(port); mode != policy.Disable && pod.Capture.Has(port) {
+			secure = append(secure, port)
+		} else {
+			plain = append(plain, port)
+		}
+	}
+	secure = collect.Distinct(secure)
+	plain = collect.Distinct(plain)
+	if (modes.Mode == policy.Disable || pod.Capture.Limited) && len(secure) <= maxExceptions {
+		out.Plaintext = true
+		out.Except = secure
+	} else {
+		out.Except = slices.Clone(plain[:min(len(plain), maxExceptions)])
+	}
+	return out
+}
+
+// published returns a Service's current resource, or nil. It decodes each once.
+func (p podPass) published(service registry.Name) *mesh.Resource {
+	r, ok := p.decoded[service]
+	if !ok {
+		r, _ = p.table.Get(service.String())
+		p.decoded[service] = r
+	}
+	return r
+}
+
+// tcpPorts returns the ports that a pod's Services declare as TCP and none as HTTP, as the pod's own proxy finds them.
+func (p podPass) tcpPorts(o *registry.Object, at mesh.PodAddress) []uint16 {
+	if !p.declaresTCP(o.Namespace) {
+		return nil
+	}
+	var tcp, http []uint16
+	want := mesh.Endpoint{Cluster: at.Cluster, Address: at.IP.String()}
+	compare := func(x, y mesh.Endpoint) int {
+		return cmp.Or(strings.Compare(x.Cluster, y.Cluster), strings.Compare(x.Address, y.Address))
+	}
+	for _, service := range p.registry.ServicesOf(o.Key) {
+		r, changed := p.next[service.String()]
+		if !changed {
+			r = p.published(service)
+		}
+		if r.Current() == nil {
+			continue
+		}
+		for _, port := range r.Current().Ports {
+			if port.TLS.Mode == mesh.Closed {
+				break // all are, and they are not within the namespace's budget
+			}
+			switch i, found := slices.BinarySearchFunc(port.Endpoints, want, compare); {
+			case found && port.Protocol == mesh.TCP:
+				tcp = append(tcp, port.Endpoints[i].Port)
+			case found && port.Protocol != mesh.Unknown:
+				http = append(http, port.Endpoints[i].Port)
+			}
+		}
+	}
+	http = collect.Distinct(http)
+	tcp = slices.DeleteFunc(collect.Distinct(tcp), func(port uint16) bool {
+		_, found := slices.BinarySearch(http, port)
+		return found
+	})
+	return append([]uint16(nil), tcp[:min(len(tcp), maxTCPPorts)]...)
+}

@@ -1,0 +1,74 @@
+package control
+
+import (
+	"slices"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/destinationrule"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// This file tells authors what a server would make of their entries and rules, by the server's own derivation.
+
+// Remark says what becomes of a valid object.
+type Remark struct {
+	registry.Key
+	Source, Message string
+	// Closed is set if traffic is refused. Note is set if the object needs no correction.
+	Closed, Note bool
+}
+
+// Review returns the remarks on the ServiceEntries and DestinationRules among some objects of one cluster.
+func Review(config Config, objects []*registry.Object) []Remark {
+	r := registry.New([]string{registry.Files}, destinationrule.Kind, registry.Sidecars)
+	objects = slices.Clone(objects)
+	for i, o := range objects {
+		objects[i] = new(*o)
+		objects[i].Cluster = registry.Files
+	}
+	r.ReplaceFiles(objects)
+	return review(withDefaults(&config), r, r.List)
+}
+
+func review(s *Settings, r *registry.Registry, list func(*registry.Kind) []*registry.Object) (all []Remark) {
+	c := &Controller{settings: s, registry: r}
+	rules := c.indexRules(list(destinationrule.Kind))
+	c.derived.rules.Store(rules)
+	x := c.deriveOutside(list, nil, map[string]*mesh.Resource{})
+	for i, f := range slices.Concat(x.notes, x.found, ruleFindings(rules.Problems)) {
+		all = append(all, Remark{f.Key, f.source, f.cause + "; " + f.effect, f.closed, i < len(x.notes)})
+	}
+	return all
+}
+
+// Admit returns the warnings for a valid entry or rule that is about to be stored, including those that it causes for
+// the other objects of its namespace. c may be nil.
+func (c *Controller) Admit(o *registry.Object) (warnings []policy.Problem) {
+	if c == nil || !slices.Contains([]*registry.Kind{registry.ServiceEntries, registry.Sidecars, destinationrule.Kind}, o.Kind) {
+		return nil
+	}
+	r := c.viewOf(o.Cluster).registry
+	others := func(kind *registry.Kind) []*registry.Object {
+		return slices.DeleteFunc(r.List(kind), func(x *registry.Object) bool {
+			return x.Key == o.Key || (x.Namespace != o.Namespace && x.Namespace != c.settings.config.RootNamespace)
+		})
+	}
+	known := collect.Set(review(c.settings, r, others), func(remark Remark) Remark { return remark })
+	for _, remark := range review(c.settings, r, func(kind *registry.Kind) []*registry.Object {
+		if kind == o.Kind {
+			return append(others(kind), o)
+		}
+		return others(kind)
+	}) {
+		p := policy.Problem{Message: remark.Message}
+		if remark.Key != o.Key {
+			p.Field = remark.Kind.Kind + " " + remark.Name.String()
+		}
+		if !known[remark] && !remark.Note {
+			warnings = append(warnings, p)
+		}
+	}
+	return warnings
+}

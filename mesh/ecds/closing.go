@@ -1,0 +1,121 @@
+package ecds
+
+import (
+	"context"
+	"time"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	filterv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/wasm/v3"
+	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/policy/envoy"
+	"github.com/chancery-project/chancery/policy/wasm/closer"
+)
+
+const (
+	// closeDelay is how long orders are collected into one update of the filter.
+	closeDelay = 250 * time.Millisecond
+	// maxUnsent is how long an update waits for the previous one to be sent to a proxy that reads slowly.
+	maxUnsent = 2 * time.Second
+)
+
+// closing holds a workload's orders to close connections. It is guarded by the workload's lock. An order that gets lost
+// is given again at the connection's next report, so nothing waits for an ACK.
+type closing struct {
+	pending closer.Orders
+	handles map[closer.Handle]bool // of pending; every stream of a connection is reported with the same one
+	taken   chan struct{}          // closed when pending becomes the filter
+	filter  *resource              // with the latest orders; nil until it is requested
+	since   time.Time              // of filter
+}
+
+// close orders the workload's proxies to close a connection, and reports whether the order is new. If the next update
+// is full it waits for the one after that, so that many orders cannot displace another.
+func (w *Workload) close(ctx context.Context, h closer.Handle, reason string) (bool, error) {
+	for {
+		fresh, full := w.order(h, reason)
+		if full == nil {
+			return fresh, nil
+		}
+		if !clock.Await(ctx, full) {
+			return false, ctx.Err()
+		}
+	}
+}
+
+// Closer returns a function that orders a workload's proxies to close the connection with a handle.
+func Closer(w *Workload) func(_ context.Context, handle [12]byte, reason string) error {
+	return func(ctx context.Context, handle [12]byte, reason string) error {
+		_, err := w.close(ctx, handle, reason)
+		return err
+	}
+}
+
+// order adds an order to the next update. If that is full, it returns a channel that is closed when there is room.
+func (w *Workload) order(h closer.Handle, reason string) (fresh bool, full <-chan struct{}) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	c := &w.closing
+	if c.handles == nil {
+		c.handles = map[closer.Handle]bool{}
+		c.taken = make(chan struct{})
+		time.AfterFunc(closeDelay, w.sendOrders)
+	}
+	if c.handles[h] {
+		return false, nil
+	}
+	if !c.pending.Add(h, reason) {
+		return false, c.taken
+	}
+	c.handles[h] = true
+	return true, nil
+}
+
+func (w *Workload) sendOrders() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if time.Since(w.closing.since) < maxUnsent && w.hasUnsentOrders() {
+		time.AfterFunc(closeDelay, w.sendOrders)
+		return
+	}
+	close(w.closing.taken)
+	w.closing = closing{filter: closerWith(w.closing.pending), since: time.Now()}
+	w.wake()
+}
+
+// hasUnsentOrders reports whether a stream has yet to get the current filter. mu is held.
+func (w *Workload) hasUnsentOrders() bool {
+	for _, p := range w.processes {
+		for sub := range p.streams {
+			if e := sub.Names[closer.Filter]; e != nil && e.Sent != w.closing.filter {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// resource returns the current version of the filter.
+func (c *closing) resource() *resource {
+	if c.filter == nil {
+		c.filter = closerWith(nil)
+	}
+	return c.filter
+}
+
+func closerWith(orders closer.Orders) *resource {
+	module := &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: closer.Module()}}
+	// Encoding these messages cannot fail: their only text is constant.
+	configuration, _ := envoy.Pack(wrapperspb.Bytes(orders))
+	config, _ := envoy.Pack(&filterv3.Wasm{Config: &wasmv3.PluginConfig{
+		Name: closer.Filter, Configuration: configuration, FailurePolicy: wasmv3.FailurePolicy_FAIL_CLOSED,
+		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
+			Runtime: "envoy.wasm.runtime.v8",
+			Code:    &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Local{Local: module}},
+		}},
+	}})
+	r, _ := pack(closer.Filter, scope{}, &corev3.TypedExtensionConfig{TypedConfig: config})
+	return r
+}

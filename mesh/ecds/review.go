@@ -1,0 +1,217 @@
+package ecds
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/enforcement"
+)
+
+// unknowns are the attributes that a report lacks, besides headers and metadata, which none has.
+type unknowns struct{ serverName, dnsName, path, token bool }
+
+// hides reports whether a match tests an unknown attribute.
+func (u unknowns) hides(m policy.Match) bool {
+	switch m.Field {
+	case policy.FieldHeader, policy.FieldMetadata:
+		return true
+	case policy.FieldSNI:
+		return u.serverName
+	case policy.FieldPath:
+		return u.path
+	case policy.FieldRequestPrincipal, policy.FieldAudience, policy.FieldPresenter, policy.FieldClaim:
+		return u.token
+	}
+	return false
+}
+
+// view selects a form of a policy set for forbids.
+type view struct {
+	unknowns
+	http bool
+	part part
+}
+
+// part is what a view has of the policies.
+type part int
+
+const (
+	allPolicies   part = iota
+	revocations        // only the revoked identities
+	certainAllows      // see ofCertainAllows
+	addedDenies        // see history
+	removedAllows
+)
+
+func (v view) with(p part) view {
+	v.part = p
+	return v
+}
+
+const whyUnevaluated = undecided + "they cannot be evaluated"
+
+// forbids returns why an open connection or request must end, or "". It must if the policies deny it whatever its unknown
+// attributes are, or if they have changed in a way that may deny it.
+func (p *policies) forbids(o *open) string {
+	if d := p.decide(view{unknowns: o.unknown, http: o.Request != nil}, o.Query); d.Outcome == policy.Denied {
+		return reasonOf(d, o, p.effective)
+	}
+	// Clients would no longer accept this server's certificate.
+	asClient := policy.Query{Destination: o.Destination, Peer: policy.Peer{ID: o.local}}
+	if !o.local.IsZero() && p.decide(view{part: revocations}, asClient).Outcome == policy.Denied {
+		return "the server's identity is revoked"
+	}
+	return p.mayForbid(o)
+}
+
+// testsRequests reports whether a decision can depend on a request's method, host, path or token.
+func (p *policies) testsRequests() bool {
+	ofRequest := func(m policy.Match) bool { return !policy.TCP.Sees(m.Field) && m.Field != policy.FieldHeader }
+	set := p.effective.Set()
+	for _, a := range set.Authorizations {
+		if a.DryRun || (a.Action != policy.Allow && a.Action != policy.Deny) {
+			continue
+		}
+		if slices.ContainsFunc(a.Rules, func(r policy.Rule) bool { return slices.ContainsFunc(r.AllMatches(), ofRequest) }) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(set.Ports, func(port policy.PortPolicy) bool { return len(port.Routes) > 0 })
+}
+
+func reasonOf(d policy.Decision, o *open, e *policy.Effective) string {
+	mode, from := e.Mode(o.Destination.Port())
+	switch {
+	case mode == policy.Strict && o.Peer.ID.IsZero() && from != nil:
+		return fmt.Sprintf("%s is STRICT, and the client has no identity", from)
+	case d.Policy == nil:
+		return d.Why
+	case d.Rule < 0:
+		return fmt.Sprintf("%s: %s", d.Policy, d.Why)
+	}
+	return fmt.Sprintf("rule %d of %s denies it", d.Rule, d.Policy)
+}
+
+func (p *policies) decide(v view, q policy.Query) policy.Decision {
+	p.mu.Lock()
+	e, built := p.views[v]
+	if !built {
+		if p.views == nil {
+			p.views = map[view]*policy.Effective{}
+		}
+		e, _ = policy.NewEffective(p.setOf(v)) // fails only at the limits of a set
+		p.views[v] = e
+	}
+	p.mu.Unlock()
+	if e == nil {
+		return policy.Decision{Outcome: policy.Denied, Rule: -1, Why: whyUnevaluated}
+	}
+	return e.Decide(q)
+}
+
+func (p *policies) setOf(v view) *policy.Set {
+	whole := p.effective.Set()
+	switch v.part {
+	case certainAllows:
+		return v.ofCertainAllows(whole)
+	case addedDenies:
+		return v.ofChanges(whole, p.history.added, policy.Deny)
+	case removedAllows:
+		return v.ofChanges(whole, p.history.removed, policy.Allow)
+	}
+	return v.of(whole)
+}
+
+// emptyLike returns a set for the same workload that allows everything.
+func emptyLike(s *policy.Set) *policy.Set {
+	return &policy.Set{Workload: s.Workload, Mesh: s.Mesh, Peer: policy.PeerModes{Mode: policy.Permissive}}
+}
+
+// of returns the set in which each test of an unknown attribute takes the result that allows. It lacks CUSTOM policies,
+// whose providers cannot be asked again, and DISABLE, which moves clients to plaintext but forbids none.
+func (v view) of(whole *policy.Set) *policy.Set {
+	set := emptyLike(whole)
+	for _, a := range whole.Authorizations {
+		decides := a.Action == policy.Allow || a.Action == policy.Deny || a.Broken != ""
+		if !decides || (v.part == revocations && a.Ref.Name != enforcement.RevokedPolicy) {
+			continue
+		}
+		set.Authorizations = append(set.Authorizations, v.authorization(a, a.Action == policy.Allow))
+	}
+	if v.part == revocations {
+		return set
+	}
+	set.Peer = whole.Peer
+	set.Peer.Ports = maps.Clone(whole.Peer.Ports)
+	for port, mode := range set.Peer.Ports {
+		if mode == policy.Disable {
+			set.Peer.Ports[port] = policy.Permissive
+		}
+	}
+	if set.Peer.Mode == policy.Disable {
+		set.Peer.Mode = policy.Permissive
+	}
+	for _, p := range whole.Ports {
+		set.Ports = append(set.Ports, v.port(p))
+	}
+	return set
+}
+
+// never matches no connection.
+var never = policy.Match{
+	Field:  policy.FieldPort,
+	Values: []policy.Value{{Type: policy.Port, Number: 1}}, Not: []policy.Value{{Type: policy.Port, Number: 1}},
+}
+
+func (v view) authorization(a *policy.Authorization, hold bool) *policy.Authorization {
+	out := *a
+	out.Rules = make([]policy.Rule, len(a.Rules))
+	for i, r := range a.Rules {
+		out.Rules[i] = v.rule(r, hold)
+	}
+	return &out
+}
+
+// rule makes the matches on unknown attributes hold or fail. On TCP, matches on requests stay: Decide treats them as
+// Envoy does.
+func (v view) rule(r policy.Rule, hold bool) policy.Rule {
+	return mapClauses(r, func(c policy.Clause) (out policy.Clause) {
+		for _, m := range c {
+			switch {
+			case !v.hides(m) || (!v.http && !policy.TCP.Sees(m.Field)):
+				out = append(out, m)
+			case !hold:
+				return policy.Clause{never}
+			}
+		}
+		return out
+	})
+}
+
+func mapClauses(r policy.Rule, clause func(policy.Clause) policy.Clause) policy.Rule {
+	return policy.Rule{From: collect.Map(r.From, clause), To: collect.Map(r.To, clause), When: clause(r.When)}
+}
+
+// port widens a port policy. If the request's route is unknown, the grants of all routes count.
+func (v view) port(p policy.PortPolicy) policy.PortPolicy {
+	switch {
+	case v.dnsName:
+		p.Grants = []*policy.Grant{{Ref: p.Ref, Clients: policy.ClientsAll}}
+		p.Routes = nil
+	case v.http && (v.path || slices.ContainsFunc(p.Routes, matchesHeaders)):
+		for _, r := range p.Routes {
+			p.Grants = slices.Concat(p.Grants, r.Grants)
+		}
+		p.Routes = nil
+	}
+	return p
+}
+
+func matchesHeaders(route *policy.Route) bool {
+	return slices.ContainsFunc(route.Rules, func(r policy.RouteRule) bool {
+		return slices.ContainsFunc(r.Matches, func(m policy.RouteMatch) bool { return len(m.Headers) > 0 })
+	})
+}

@@ -1,0 +1,186 @@
+package extauthz
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
+	"github.com/chancery-project/chancery/policy/jwt"
+	"github.com/chancery-project/chancery/sds/socket"
+)
+
+// forgetAfter is how long a process's prepared policies are kept after its last check.
+const forgetAfter = 10 * time.Minute
+
+// cache holds the prepared policies of each calling process.
+type cache struct {
+	mu  sync.Mutex // guards all, and the used field of its entries
+	all map[process]*prepared
+}
+
+type process struct {
+	pid   int32
+	start uint64
+}
+
+// prepared is one policy set of a process.
+type prepared struct {
+	of       *policy.Effective
+	used     time.Time
+	services sync.Map // *ready by the result of of.ForService
+}
+
+// of returns the prepared form of a process's policies for a Service, rebuilding it when they change.
+func (c *cache) of(p socket.Peer, d *policy.Effective, service string, now time.Time) (*ready, error) {
+	services := &c.entry(process{p.PID, p.Start}, d, now).services
+	view := d.ForService(service)
+	if r, ok := services.Load(view); ok {
+		return r.(*ready), nil
+	}
+	r, err := newReady(view)
+	if err == nil {
+		services.Store(view, r)
+	}
+	return r, err
+}
+
+func (c *cache) entry(key process, d *policy.Effective, now time.Time) *prepared {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p := c.all[key]
+	if p == nil || p.of != d {
+		maps.DeleteFunc(c.all, func(_ process, p *prepared) bool { return now.Sub(p.used) > forgetAfter })
+		if c.all == nil {
+			c.all = map[process]*prepared{}
+		}
+		p = &prepared{of: d}
+		c.all[key] = p
+	}
+	p.used = now
+	return p
+}
+
+// ready is a policy set prepared for checks.
+type ready struct {
+	set    *policy.Set
+	tokens *jwt.Verifier
+	uses   blind    // attributes that rules use
+	meta   []string // filters whose metadata rules use
+	names  []string // headers that rules use, in lower case
+
+	mu       sync.Mutex // guards deciders
+	deciders map[blind]*policy.Effective
+}
+
+func newReady(d *policy.Effective) (*ready, error) {
+	r := &ready{set: d.Set(), tokens: jwt.New(d.Set().Requests), deciders: map[blind]*policy.Effective{}}
+	for _, a := range r.set.Authorizations {
+		for _, rule := range a.Rules {
+			for _, m := range rule.AllMatches() {
+				r.uses |= blindFields[m.Field]
+				if m.Field == policy.FieldMetadata && len(m.Key) > 0 {
+					r.meta = append(r.meta, m.Key[0])
+				}
+				if m.Field == policy.FieldHeader && len(m.Key) > 0 {
+					r.names = append(r.names, strings.ToLower(m.Key[0]))
+				}
+			}
+		}
+	}
+	others := r.others()
+	if len(others) < len(r.set.Authorizations) {
+		s := *r.set
+		s.Authorizations = others
+		e, err := policy.NewEffective(&s)
+		if err != nil {
+			return nil, fmt.Errorf("preparing policies without the CUSTOM policies that name the agent: %w", err)
+		}
+		d = e
+	}
+	r.deciders[0] = d
+	return r, nil
+}
+
+// others returns the policies without the CUSTOM ones that name the agent, whose answer is given by the remaining
+// policies. An invalid CUSTOM policy stays, and denies.
+func (r *ready) others() []*policy.Authorization {
+	names := map[string]bool{}
+	for _, a := range r.set.Authorizations {
+		if a.Action == policy.Custom && a.Broken == "" {
+			names[a.Provider] = true
+		}
+	}
+	if len(names) > 1 && !r.set.Mesh.SeveralProviders {
+		return r.set.Authorizations
+	}
+	return slices.DeleteFunc(slices.Clone(r.set.Authorizations), func(a *policy.Authorization) bool {
+		p, ok := r.set.Mesh.Providers[a.Provider]
+		return a.Action == policy.Custom && a.Broken == "" && ok && p.Type == "agent" && p.Invalid == ""
+	})
+}
+
+// decider returns the policies to apply when the proxy did not send some attributes. Access is never widened: an ALLOW
+// rule that needs a missing attribute never matches, and other rules drop only that condition, so they match more.
+func (r *ready) decider(q *asked) (*policy.Effective, error) {
+	b := q.blind
+	// A proxy sends only the metadata that its configuration lists, so missing metadata may be unset or just not sent.
+	if slices.ContainsFunc(r.meta, func(filter string) bool { return q.Peer.Metadata[filter] == nil }) {
+		b |= blindMetadata
+	}
+	// Rules match each occurrence of a header, and a value with a comma may have been two.
+	if q.joined && slices.ContainsFunc(r.names, func(name string) bool {
+		return slices.ContainsFunc(q.came[name], func(v string) bool { return strings.Contains(v, ",") })
+	}) {
+		b |= blindHeaders
+	}
+	b &= r.uses
+	if w := &r.set.Workload; b&blindRemote != 0 && gateway.TrustsNone(w.Labels, w.IsIngress()) {
+		b &^= blindRemote
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if d, ok := r.deciders[b]; ok {
+		return d, nil
+	}
+	s := *r.deciders[0].Set()
+	s.Authorizations = slices.Clone(s.Authorizations)
+	for i, a := range s.Authorizations {
+		s.Authorizations[i] = without(a, b)
+	}
+	d, err := policy.NewEffective(&s)
+	if err != nil {
+		return nil, fmt.Errorf("preparing policies without the attributes that the proxy did not send: %w", err)
+	}
+	r.deciders[b] = d
+	return d, nil
+}
+
+func without(a *policy.Authorization, b blind) *policy.Authorization {
+	hidden := func(m policy.Match) bool { return blindFields[m.Field]&b != 0 }
+	c := *a
+	c.Rules = nil
+	for _, rule := range a.Rules {
+		if !slices.ContainsFunc(rule.AllMatches(), hidden) {
+			c.Rules = append(c.Rules, rule)
+			continue
+		}
+		if a.Action == policy.Allow {
+			continue
+		}
+		c.Rules = append(c.Rules, policy.Rule{
+			From: visible(rule.From, hidden), To: visible(rule.To, hidden),
+			When: visible([]policy.Clause{rule.When}, hidden)[0],
+		})
+	}
+	return &c
+}
+
+func visible(clauses []policy.Clause, hidden func(policy.Match) bool) []policy.Clause {
+	return collect.Map(clauses, func(c policy.Clause) policy.Clause { return slices.DeleteFunc(slices.Clone(c), hidden) })
+}

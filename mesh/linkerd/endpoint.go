@@ -1,0 +1,75 @@
+package linkerd
+
+import (
+	"context"
+	"fmt"
+	"net"
+
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/podauth"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Endpoint is the listener for Linkerd proxies. A nil Endpoint serves nothing.
+type Endpoint struct {
+	// Server takes further gRPC services (RegisterService), and identifies their callers (Peer).
+	Server   *csr.LinkerdServer
+	address  string
+	listener net.Listener
+}
+
+// Open returns nil if no proxies are served. The certificate from own must have the ServerNames.
+func (s Settings) Open(service *csr.Service, own func() *trust.Identity) (*Endpoint, error) {
+	if s.Listen == "" {
+		return nil, nil
+	}
+	server, err := csr.NewLinkerdServer(service, own,
+		csr.LinkerdConfig{Cluster: s.Cluster, Profile: s.Profile, Name: s.Mesh.Name})
+	if err != nil {
+		return nil, fmt.Errorf("linkerd: %w", err)
+	}
+	return &Endpoint{Server: server, address: s.Listen}, nil
+}
+
+// WatchRoots makes the proxies' cluster track their roots, and returns the function that lists them. It returns nil if
+// no proxies are served or pods are not watched. Call it before the cluster runs.
+func (s Settings) WatchRoots(clusters map[string]csr.ClusterConfig) func() ([]phases.Holder, error) {
+	c, ok := clusters[s.Cluster].Cluster.(*podauth.Cluster)
+	if !ok || !c.WatchLinkerd(s.Mesh.ControlNamespace) {
+		return nil
+	}
+	return c.LinkerdHolders
+}
+
+// Listen opens the address.
+func (e *Endpoint) Listen() (err error) {
+	if e != nil {
+		e.listener, err = process.Listen("linkerd.listen", e.address)
+	}
+	return err
+}
+
+// AddrLine returns the endpoint's line of the address file.
+func (e *Endpoint) AddrLine() string {
+	if e == nil {
+		return ""
+	}
+	return fmt.Sprintf("linkerd=%s\n", e.listener.Addr())
+}
+
+// Run serves until ctx is canceled.
+func (e *Endpoint) Run(ctx context.Context) error {
+	if e == nil {
+		return nil
+	}
+	return e.Server.Run(ctx, e.listener)
+}
+
+// Close closes the listener.
+func (e *Endpoint) Close() {
+	if e != nil && e.listener != nil {
+		e.listener.Close()
+	}
+}

@@ -1,0 +1,52 @@
+package pods
+
+import (
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/enforcement"
+)
+
+// Inherit sets how a cluster's pods appear to their Linkerd proxies. It does not affect what agents get.
+func (x *Index) Inherit(cluster string, inherit func(policy.Pod) *policy.Pod) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.linkerdCluster = cluster
+	x.inherit = inherit
+	for _, w := range x.watchers {
+		w.Notify()
+	}
+}
+
+// Meshed reports whether any pod of a cluster has a Linkerd proxy.
+func (x *Index) Meshed(cluster string) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, w := range x.pods[cluster] {
+		if x.hasLinkerd(w) {
+			return true
+		}
+	}
+	return false
+}
+
+// The caller of the remaining methods holds mu.
+
+func (x *Index) hasLinkerd(w *policy.Workload) bool {
+	return enforcement.OfPod(w.Labels, nil) == enforcement.Linkerd || x.watchers[keyOf(w)] != nil
+}
+
+// asEnforced returns a pod as the proxy that it has sees it.
+func (x *Index) asEnforced(cluster string, w *policy.Workload) *policy.Workload {
+	if x.hasLinkerd(w) {
+		return x.asLinkerd(cluster, w)
+	}
+	return w
+}
+
+func (x *Index) asLinkerd(cluster string, w *policy.Workload) *policy.Workload {
+	if w == nil || x.inherit == nil || cluster != x.linkerdCluster {
+		return w
+	}
+	seen := *w
+	seen.Pod = x.inherit(*w.Pod)
+	return &seen
+}

@@ -1,0 +1,428 @@
+package namingserver
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/parse"
+	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/naming"
+)
+
+// Env holds the parts of a server that a Controller needs.
+type Env struct {
+	Document func() *document.Document // the newest one
+	Domain   trust.Domain
+	Aliases  []trust.Domain // trustDomainAliases
+	ActorOf  access.ActorFunc
+	Note     access.NoteFunc
+	Logger   *slog.Logger
+	Metrics  prometheus.Registerer
+	PodWatch podwatch.Shared // optional
+	// NextDocument returns a channel that is closed when Document changes. Without it, a change takes up to a second.
+	NextDocument func() <-chan struct{}
+}
+
+// Controller keeps secure naming up to date. It is nil if naming is not configured.
+type Controller struct {
+	env      Env
+	engine   *naming.Engine
+	readers  []reader
+	domains  map[string]trust.Domain // by cluster
+	changed  func(services ...string)
+	counted  prometheus.Counter
+	snapshot atomic.Pointer[snapshot]
+}
+
+type reader struct {
+	name    string
+	cluster *naming.Cluster
+	*registry.NamingReader
+}
+
+// Open creates a Controller. It contacts no API server before Run.
+func (p *Settings) Open(env Env) (*Controller, error) {
+	if p == nil {
+		return nil, nil
+	}
+	d := &Controller{env: env, changed: func(...string) {}, counted: prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "chancery_naming_changes_total", Help: "Changes to the identities that may serve a service.",
+	})}
+	d.update()
+	c := naming.Config{
+		Naming: trust.NewNaming(), Rules: p.rules, RootNamespace: p.root, ClusterDomain: p.clusterDomain,
+		Aliases: d.aliases, Revoked: d.revoked, Shared: registry.Files,
+		Changed: func(services []string) {
+			d.counted.Add(float64(len(services)))
+			d.changed(services...)
+		},
+	}
+	d.domains = map[string]trust.Domain{}
+	for _, one := range p.clusters {
+		d.domains[one.name] = one.domain
+		c.Clusters = append(c.Clusters, naming.ClusterConfig{Name: one.name, Domain: one.domain})
+	}
+	var err error
+	d.engine, err = naming.New(c)
+	if err != nil {
+		return nil, fmt.Errorf("naming: %w", err)
+	}
+	for i, one := range p.clusters {
+		if one.fed {
+			continue
+		}
+		pods, err := env.PodWatch.Open(one.name, one.kubeconfig, env.Logger)
+		if err != nil {
+			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
+		}
+		r, err := registry.NewNamingReader(registry.NamingConfig{
+			Pods: pods, Cluster: d.engine.Cluster(one.name), Logger: env.Logger.With("cluster", one.name),
+		})
+		if err != nil {
+			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
+		}
+		d.readers = append(d.readers, reader{one.name, d.engine.Cluster(one.name), r})
+	}
+	d.register()
+	return d, nil
+}
+
+// OnChange sets the function that receives changed services, or no names once everything has synced. Call it before
+// Run.
+func (d *Controller) OnChange(f func(services ...string)) {
+	if d != nil {
+		d.changed = f
+	}
+}
+
+// Source returns the lookup for the clients of a cluster. It is nil if naming is not configured: the server then sends
+// nothing, since another one may have the data.
+func (d *Controller) Source() func(cluster, service string) ([]string, trust.NamingStanding) {
+	if d == nil {
+		return nil
+	}
+	return func(cluster, service string) ([]string, trust.NamingStanding) {
+		list, standing := d.engine.LookupIn(cluster, service)
+		ids := make([]string, 0, len(list))
+		for _, id := range list {
+			ids = append(ids, id.String())
+		}
+		return ids, standing
+	}
+}
+
+// InheritsIn is naming.Engine.InheritsIn. d may be nil.
+func (d *Controller) InheritsIn(cluster, service, id string) bool {
+	return d != nil && d.engine.InheritsIn(cluster, service, id)
+}
+
+// Conflicts describes the services whose identities differ between clusters, sorted. d may be nil.
+func (d *Controller) Conflicts() []string {
+	if d == nil {
+		return nil
+	}
+	return d.engine.Conflicts()
+}
+
+// Cluster returns where the objects of a cluster go.
+func (d *Controller) Cluster(name string) *naming.Cluster { return d.engine.Cluster(name) }
+
+// IdentitiesOf returns the SPIFFE ID of a cluster's service account and its aliases, sorted. An invalid name has none.
+func (d *Controller) IdentitiesOf(cluster, namespace, account string) (ids []string) {
+	id, err := trust.WorkloadID(d.domains[cluster], namespace, account)
+	if err != nil {
+		return nil
+	}
+	ids = collect.Map(d.aliases(id), trust.ID.String)
+	slices.Sort(ids)
+	return ids
+}
+
+// Domains returns the local trust domain and its aliases. The results of IdentitiesOf change only with them.
+func (d *Controller) Domains() []trust.Domain { return d.snapshot.Load().aliases.All() }
+
+// Synced reports whether every cluster has been read once, or the others are served without the remaining ones.
+func (d *Controller) Synced() bool {
+	_, standing := d.engine.Naming().Lookup("")
+	return standing != trust.NamingUnread
+}
+
+// Run keeps naming up to date until ctx is canceled.
+func (d *Controller) Run(ctx context.Context) error {
+	if d == nil {
+		return nil
+	}
+	if d.Synced() {
+		d.changed() // rules alone are known from the start
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	defer time.AfterFunc(clusters.StartupWait, d.engine.Proceed).Stop()
+	g.Go(func() error { return d.engine.Run(ctx) })
+	g.Go(func() error { return d.follow(ctx) })
+	for _, r := range d.readers {
+		g.Go(func() error { return r.Run(ctx) })
+	}
+	return g.Wait()
+}
+
+// pollInterval is how often the authority document is checked, for an Env without NextDocument.
+const pollInterval = time.Second
+
+// follow applies the document's changes to aliases and revocations.
+func (d *Controller) follow(ctx context.Context) error {
+	ticker := time.Tick(pollInterval)
+	var seen uint64
+	for {
+		var adopted <-chan struct{}
+		if d.env.NextDocument != nil {
+			adopted = d.env.NextDocument()
+		}
+		if v := d.env.Document().Version; v != seen {
+			seen = v
+			if d.update() { // recomputes every list, so skip unrelated versions
+				d.engine.Refresh()
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-adopted:
+		case <-ticker:
+		}
+	}
+}
+
+// snapshot holds what naming needs from one version of the document.
+type snapshot struct {
+	aliases trust.Aliases
+	tainted bool              // a local authority is tainted
+	before  time.Time         // expiry of a revocation by issue time
+	revoked map[trust.ID]bool // revoked identities
+}
+
+// update reads the aliases and revocations from a new version of the document, and reports whether they changed.
+func (d *Controller) update() (news bool) {
+	doc := d.env.Document()
+	others := slices.Clone(d.env.Aliases)
+	if b, err := doc.Bundle(d.env.Domain); err == nil {
+		others = append(others, b.Domain())
+		for _, k := range b.MigrationBundles() {
+			others = append(others, k.Domain())
+		}
+	}
+	w := &snapshot{revoked: map[trust.ID]bool{}}
+	var err error
+	w.aliases, err = trust.NewAliases(d.env.Domain, others...)
+	if err != nil {
+		d.env.Logger.Error("secure naming is using only the trust domain from the config", "reason", err.Error())
+		w.aliases, _ = trust.NewAliases(d.env.Domain)
+	}
+	if state := doc.Of(d.env.Domain); state != nil {
+		w.tainted = slices.ContainsFunc(state.Authorities, func(a document.Authority) bool { return a.Tainted != nil })
+		for i := range state.Revocations {
+			w.take(&state.Revocations[i])
+		}
+	}
+	was := d.snapshot.Swap(w)
+	return was == nil || !was.equal(w)
+}
+
+func (w *snapshot) equal(o *snapshot) bool {
+	return w.tainted == o.tainted && w.before.Equal(o.before) && maps.Equal(w.revoked, o.revoked) &&
+		slices.Equal(w.aliases.All(), o.aliases.All())
+}
+
+// forever is the expiry of a permanent revocation.
+var forever = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// take adds a revocation. One by serial or node does not affect an identity.
+func (w *snapshot) take(r *document.Revocation) {
+	switch {
+	case r.SPIFFEID != "" && r.Restored == nil:
+		if id, err := trust.ParseID(r.SPIFFEID); err == nil {
+			for _, other := range w.aliases.Equivalent(id) {
+				w.revoked[other] = true
+			}
+		}
+	case r.SPIFFEID == "" && r.IssuedBefore != nil && r.Node == "":
+		until := forever
+		if r.Until != nil {
+			until = *r.Until
+		}
+		w.before = clock.Later(w.before, until)
+	}
+}
+
+func (d *Controller) aliases(id trust.ID) []trust.ID { return d.snapshot.Load().aliases.Equivalent(id) }
+
+// revoked reports whether an identity gets no grace period: a local authority is tainted, so that anyone could hold it,
+// or the identity or everything issued before some time is revoked.
+func (d *Controller) revoked(id trust.ID) bool {
+	w := d.snapshot.Load()
+	barred := w.tainted || w.revoked[id] || time.Now().Before(w.before)
+	return w.aliases.Has(id.Domain()) && barred
+}
+
+// maxFormer limits the uses that Former lists.
+const maxFormer = 20
+
+// Former returns the objects and rules that name a trust domain literally, for a migration that leaves it. Service
+// accounts migrate automatically.
+func (d *Controller) Former(from trust.Domain) (uses []controller.Use) {
+	if d == nil {
+		return nil
+	}
+	objects, ids, all := d.engine.Saying(from, maxFormer)
+	for i, o := range objects {
+		uses = append(uses, controller.Use{Kind: "names", Who: o, Detail: ids[i].String()})
+	}
+	if all > len(uses) {
+		uses = append(uses, controller.Use{Kind: "names", Who: "objects and rules of secure naming", Detail: "in total",
+			Count: uint64(all)})
+	}
+	return uses
+}
+
+// Pods returns up to frontend.MaxExportedPods watched pods. Those with equal labels share one map.
+func (d *Controller) Pods() (all []policy.Workload) {
+	if d == nil {
+		return nil
+	}
+	for cluster := range d.domains {
+		all = appendPods(all, cluster, d.engine.Cluster(cluster).Pods(parse.MaxExportedPods-len(all)))
+	}
+	return all
+}
+
+func appendPods(all []policy.Workload, cluster string, pods []naming.Pod) []policy.Workload {
+	all = slices.Grow(all, len(pods))
+	shared := map[naming.Labels]map[string]string{"": {}}
+	for _, p := range pods {
+		if shared[p.Labels] == nil {
+			shared[p.Labels] = map[string]string{}
+			for l := range strings.SplitSeq(string(p.Labels), ",") {
+				k, v, _ := strings.Cut(l, "=")
+				shared[p.Labels][k] = v
+			}
+		}
+		all = append(all, policy.Workload{
+			Cluster: cluster, Namespace: p.Namespace, ServiceAccount: p.Account, Name: p.Name, Labels: shared[p.Labels],
+		})
+	}
+	return all
+}
+
+// failureGrace is how long a watch may fail before it is reported, to allow for an API server restart.
+const failureGrace = time.Minute
+
+// Problems is the health check of the watches. d may be nil.
+func (d *Controller) Problems() []*health.Result {
+	if d == nil {
+		return nil
+	}
+	all := health.Retrying(d.failures(0)...)
+	grace := failureGrace
+	if !d.Synced() {
+		all = append(all, &health.Result{Id: health.NamingUnread, Unknown: true})
+		grace = 0
+	}
+	return append(all, health.Bad("naming.failing", "secure naming", "is stale", d.failures(grace)...)...)
+}
+
+// failures lists the watches that have failed for at least long, or have not synced.
+func (d *Controller) failures(long time.Duration) (all []string) {
+	for _, r := range d.readers {
+		failures := r.Failures(long)
+		for _, t := range failures {
+			all = append(all, "cluster "+r.name+": "+t)
+		}
+		if unread := r.cluster.Unread(); len(unread) > 0 && len(failures) == 0 {
+			all = append(all, fmt.Sprintf("cluster %s: not synced yet: %v", r.name, unread))
+		}
+	}
+	return all
+}
+
+func (d *Controller) register() {
+	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
+		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help,
+			ConstLabels: labels}, value))
+	}
+	d.env.Metrics.MustRegister(d.counted)
+	limits.DeclareCapacity(d.env.Metrics, "naming_namespace_pairs", d.engine.PairsUsage)
+	gauge("chancery_naming_services", "Services with secure naming data.", nil, func() float64 {
+		n, _ := d.engine.Size()
+		return float64(n)
+	})
+	gauge("chancery_naming_leaving",
+		"Identities that are still allowed to serve a service although no object or rule names them any more.",
+		nil, func() float64 {
+			_, n := d.engine.Size()
+			return float64(n)
+		})
+	for _, r := range d.readers {
+		labels := prometheus.Labels{"cluster": r.name}
+		gauge("chancery_naming_cluster_unread",
+			"Resource kinds of the cluster that have never synced. No secure naming data is served until this is "+
+				"0.", labels, func() float64 {
+				return float64(len(r.cluster.Unread()))
+			})
+		gauge("chancery_naming_cluster_failing",
+			"Resource kinds of the cluster whose watch is failing. Cached data is used for them.",
+			labels, func() float64 {
+				return float64(len(r.Failures(0)))
+			})
+	}
+}
+
+// maxListed is the number of identities at which the engine truncates a service's list.
+const maxListed = 1000
+
+// MigrationBreaks describes the services that other identities could serve after a migration. d may be nil.
+func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
+	if d == nil || slices.Contains(d.Domains(), to) {
+		return nil
+	}
+	if !d.Synced() {
+		return []string{"secure naming cannot be checked, because its clusters have not synced"}
+	}
+	own := d.env.Document().Present(d.env.Domain)
+	for _, service := range d.engine.Naming().Services() {
+		ids := d.engine.Naming().Allowed(service)
+		count := len(ids)
+		for _, id := range ids {
+			switch {
+			case id.Domain() == own && !slices.Contains(ids, id.WithDomain(to)):
+				count++
+			case id.Domain() == to && !slices.Contains(ids, id.WithDomain(own)):
+				all = append(all, fmt.Sprintf("secure naming of %s: %s would become a local identity; remove it, or "+
+					"write it in %s", service, id, own))
+			}
+		}
+		if count > maxListed {
+			all = append(all, fmt.Sprintf("secure naming of %s: it would have %d identities, and the limit is %d; "+
+				"split the service", service, count, maxListed))
+		}
+	}
+	return all
+}

@@ -1,0 +1,173 @@
+package policyserver
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// Limits of responses.
+const (
+	maxListed  = 10_000
+	maxNamed   = 20
+	maxMessage = 300
+)
+
+// admit checks that policies are enabled, then identifies and records the caller.
+func (d *Controller) admit(ctx context.Context, what string) error {
+	if d == nil {
+		return status.Error(codes.FailedPrecondition, "policies are not enabled: the server's config has no `policy`")
+	}
+	return access.Noted(ctx, d.env.ActorOf, d.env.Note, what)
+}
+
+// ListPolicies implements chancery.v1.Admin.
+func (d *Controller) ListPolicies(
+	ctx context.Context, q *chanceryv1.ListPoliciesRequest,
+) (*chanceryv1.ListPoliciesResponse, error) {
+	if err := d.admit(ctx, "policy status"); err != nil {
+		return nil, err
+	}
+	said := d.reports()
+	_, older := Older(said)
+	resp := &chanceryv1.ListPoliciesResponse{
+		Trouble: append(d.failures(0), older...), Generation: d.views.Generation(), Warnings: d.files.Warnings(),
+	}
+	reached := d.rollouts(said)
+	cohorts := newCohortList()
+	if q.GetWantCohorts() {
+		resp.Cohorts = cohorts.WorkloadCohorts
+	}
+	for _, s := range d.cover(d.statuses()) {
+		if (q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace()) || (q.GetName() != "" &&
+			s.Ref.Name != q.GetName()) {
+			continue
+		}
+		if len(resp.Policies) == maxListed {
+			resp.Omitted++
+			continue
+		}
+		if q.GetWantCohorts() {
+			s.Cohorts = cohorts.verdicts(s.sources)
+		}
+		text, err := json.Marshal(s)
+		if err != nil {
+			return nil, status.Error(codes.Internal, err.Error())
+		}
+		one := &chanceryv1.PolicyStatus{Status: text}
+		if r := reached(s.Source)[s.Ref]; r != nil {
+			one.Agents = r.Agents
+			one.Acknowledged = r.Acknowledged
+			one.Rejections = r.Rejections
+		}
+		resp.Policies = append(resp.Policies, one)
+	}
+	return resp, nil
+}
+
+// Status reports on policies for `chancery status`. It is nil if they are not configured.
+func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
+	if d == nil {
+		return nil
+	}
+	out := &chanceryv1.GetStatusResponse_Policies{
+		Unread: d.unread(), WriteError: text.Shorten(d.unwritten(failureGrace), maxMessage),
+	}
+	long := failureGrace
+	if out.Unread {
+		long = 0
+	}
+	for _, t := range d.failures(long) {
+		if out.Error != "" {
+			out.Error += "; "
+		}
+		out.Error = text.Shorten(out.Error+t, 10*maxMessage)
+	}
+	n, invalid := d.intake.Counted()
+	out.Objects = uint32(n)
+	out.Invalid = uint32(len(invalid))
+	for _, r := range invalid[:min(len(invalid), maxNamed)] {
+		out.InvalidNames = append(out.InvalidNames,
+			text.Shorten(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxMessage))
+	}
+	said := d.problems()
+	out.Rejected, out.Rejections = Rejected(said)
+	out.Older, out.OlderNames = Older(said)
+	out.Unresolved, out.UnresolvedNames = d.unresolved()
+	return out
+}
+
+// Problems is the health check of the failures that Status does not report yet. d may be nil.
+func (d *Controller) Problems() []*health.Result {
+	if d == nil {
+		return nil
+	}
+	all := d.failures(0)
+	if why := d.unwritten(0); why != "" {
+		all = append(all, why)
+	}
+	return health.Retrying(all...)
+}
+
+// unresolved counts the objects with unresolved references, and describes the first few.
+func (d *Controller) unresolved() (n uint32, some []string) {
+	if d.unread() || !d.intake.hasReferences() {
+		return 0, nil
+	}
+	for _, s := range d.views.Statuses(nil) {
+		if len(s.Unresolved) == 0 {
+			continue
+		}
+		n++
+		if len(some) < maxNamed {
+			some = append(some, text.Shorten(fmt.Sprintf("%s: %s", s.Ref, s.Unresolved[0]), maxMessage))
+		}
+	}
+	return n, some
+}
+
+func (d *Controller) register() {
+	d.intake.declareLimits(d.env.Metrics)
+	gauge := func(name, help string, labels prometheus.Labels, value func() float64) {
+		d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help,
+			ConstLabels: labels}, value))
+	}
+	gauge("chancery_policy_objects", "Policy objects read from all sources.", nil, func() float64 {
+		n, _ := d.intake.Counted()
+		return float64(n)
+	})
+	gauge("chancery_policy_invalid", "Invalid policy objects. Their last valid version applies; without one they deny.",
+		nil, func() float64 {
+			_, invalid := d.intake.Counted()
+			return float64(len(invalid))
+		})
+	gauge("chancery_policy_unread", "1 until every policy source has synced, else 0. Agents get no policies meanwhile.",
+		nil, func() float64 { return process.Truth(d.unread()) })
+	gauge("chancery_policy_failing",
+		"Policy files and resource kinds that cannot be read. Cached data is used for them.",
+		nil, func() float64 { return float64(len(d.failures(0))) })
+	gauge("chancery_policy_workloads", "Workloads for which agents subscribe to policies.",
+		nil, func() float64 { return float64(d.views.Subscribed()) })
+	gauge("chancery_policy_rejected", "Workloads whose proxies reject their compiled policies.", nil, func() float64 {
+		n, _ := Rejected(d.problems())
+		return float64(n)
+	})
+	gauge("chancery_policy_older", "Workloads whose agents reject this server's policies because they have newer ones.",
+		nil, func() float64 {
+			n, _ := Older(d.problems())
+			return float64(n)
+		})
+	d.env.Metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "chancery_policy_sets_total", Help: "Recomputations of a workload's policy set.",
+	}, func() float64 { return float64(d.views.Touched()) }))
+}

@@ -1,0 +1,153 @@
+package policyserver
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/policyserver/watch"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/policy/parse"
+)
+
+// reader watches the policies of one cluster.
+type reader struct {
+	cluster
+	source     string
+	controller *Controller
+	*watch.Reader
+
+	changes       atomic.Uint64 // that may outdate a status
+	routesChanged chan struct{}
+
+	mu              sync.Mutex // guards what follows
+	read            map[string]bool
+	relisted        map[string]bool // since the watches last started
+	objects, routes failure         // writing their statuses
+}
+
+// failure is an error and the time when it began.
+type failure struct {
+	err   error
+	since time.Time
+}
+
+func (f *failure) note(err error, now time.Time) (news bool) {
+	news = (err == nil) != (f.err == nil)
+	if err != nil && f.err == nil {
+		f.since = now
+	}
+	f.err = err
+	return news
+}
+
+// openClusters creates a reader for each cluster, without contacting any.
+func (d *Controller) openClusters() error {
+	for i, c := range d.settings.clusters {
+		view, err := d.env.PodWatch.View(c.name, c.kubeconfig)
+		if err != nil {
+			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
+		}
+		r := &reader{
+			cluster: c, source: sourceOf(c.name), controller: d, read: map[string]bool{},
+			relisted: map[string]bool{}, routesChanged: make(chan struct{}, 1),
+		}
+		r.Reader, err = watch.New(watch.Config{
+			View: view, Source: r.source, Logger: d.env.Logger.With("cluster", c.name),
+			Options: d.istioOptions(), Kinds: d.linkerdKinds(),
+			Parse: func(data []byte, source string) (policy.Object, bool) { return parseKnown(d.parse, data, source) },
+			Put:   func(o watch.Read) { d.intake.Put(r.source, ReadObjects(o)) },
+			Drop:  func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
+			Tell: d.revisions.Tell(c.name), Changed: r.changed,
+		})
+		if err != nil {
+			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
+		}
+		r.dropUnwatched()
+		d.watchIgnored(c.name, view)
+		d.readers = append(d.readers, r)
+		d.revisions.Follow(c.name, r.Failing)
+	}
+	return nil
+}
+
+// linkerdKinds returns the kinds to watch besides Istio's. They need further permissions, so there are none without the
+// group `linkerd`.
+func (d *Controller) linkerdKinds() (all []watch.Kind) {
+	if d.env.Linkerd == nil {
+		return nil
+	}
+	for _, k := range linkerd.Kinds {
+		kind := watch.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: k.Versions}
+		if k.Kind == linkerd.KindHTTPRoute || k.Kind == linkerd.KindGRPCRoute {
+			kind.Controller = linkerd.Controller
+			kind.ParentKind = linkerd.KindServer
+		}
+		all = append(all, kind)
+	}
+	return all
+}
+
+// parseKnown parses an object from an API server, and returns false if it is not a policy.
+func parseKnown(p parse.Parser, data []byte, source string) (policy.Object, bool) {
+	if !parse.KnownJSON(data) {
+		return policy.Object{}, false
+	}
+	return p.ParseJSON(data, source), true
+}
+
+// dropUnwatched removes the restored objects of kinds that are no longer watched, which no list would replace.
+func (r *reader) dropUnwatched() {
+	for _, k := range linkerd.Kinds {
+		if kind := (policy.Ref{Group: k.Group, Kind: k.Kind}).GroupKind(); !slices.Contains(r.Kinds(), kind) {
+			r.controller.intake.Replace(r.source, kind, nil)
+		}
+	}
+}
+
+// replace replaces all objects of a kind, and marks the cluster as ready once every kind has been listed.
+func (r *reader) replace(kind string, all []watch.Read) {
+	objects := collect.Map(all, func(o watch.Read) ReadObjects { return ReadObjects(o) })
+	r.controller.intake.Replace(r.source, kind, objects)
+	r.mu.Lock()
+	r.read[kind] = true
+	r.relisted[kind] = true
+	synced := len(r.read) == len(r.Kinds())
+	r.mu.Unlock()
+	if synced {
+		r.controller.intake.ready(r.source)
+	}
+}
+
+// synced reports whether every kind has been listed.
+func (r *reader) synced() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.read) == len(r.Kinds())
+}
+
+func (r *reader) run(ctx context.Context) error {
+	var g sync.WaitGroup
+	defer g.Wait()
+	if r.status || r.linkerdStatus {
+		g.Go(func() { r.keepStatuses(ctx, &r.objects, nil, r.synced, r.Write) })
+	}
+	if r.linkerdStatus {
+		g.Go(func() { r.keepStatuses(ctx, &r.routes, r.routesChanged, r.knowsServers, r.WriteRoutes) })
+	}
+	return r.watch(ctx)
+}
+
+// failures lists the watches that have failed for at least long, or have not synced.
+func (r *reader) failures(long time.Duration) []string {
+	all := r.Failures(long)
+	if len(all) == 0 && !r.synced() {
+		all = append(all, r.source+": not synced yet")
+	}
+	return all
+}

@@ -1,0 +1,46 @@
+package policyserver
+
+import (
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/policy/enforcement"
+)
+
+// cohortList names the workloads behind the counts of statuses. Each replica has evidence only of its own proxies, so
+// a command needs the names to join their answers.
+type cohortList struct {
+	*chanceryv1.WorkloadCohorts
+	index map[*members]int
+}
+
+func newCohortList() *cohortList {
+	return &cohortList{new(chanceryv1.WorkloadCohorts), map[*members]int{}}
+}
+
+// verdicts returns the verdicts on an object, and lists the cohorts that they refer to.
+func (l *cohortList) verdicts(sources []*coverage) (all []enforcement.CohortVerdict) {
+	for _, o := range sources {
+		for _, p := range o.parts {
+			if p.outside {
+				p.Expected = o.inMesh
+			}
+			all = append(all, enforcement.CohortVerdict{Verdict: p.Verdict, Cohort: l.add(p.of)})
+		}
+	}
+	return all
+}
+
+func (l *cohortList) add(m *members) int {
+	if i, ok := l.index[m]; ok {
+		return i
+	}
+	c := &chanceryv1.WorkloadCohorts_Cohort{Cluster: m.cluster, Connected: m.connected, Confirmed: m.seen}
+	c.Workloads = collect.Map(m.pods, func(p *podwatch.Pod) string { return p.Namespace + "/" + p.Name })
+	if len(m.pods) == 0 {
+		c.Workloads = m.Examples
+	}
+	l.index[m] = len(l.All)
+	l.All = append(l.All, c)
+	return l.index[m]
+}

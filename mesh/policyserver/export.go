@@ -1,0 +1,133 @@
+package policyserver
+
+import (
+	"context"
+	"encoding/json"
+	"iter"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/admin/paging"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/policy/parse"
+)
+
+// maxExported fits in an admin API response.
+const maxExported = 48 << 20
+
+// ExportPolicies implements chancery.v1.Admin.
+func (d *Controller) ExportPolicies(
+	ctx context.Context, req *chanceryv1.ExportPoliciesRequest,
+) (*chanceryv1.ExportPoliciesResponse, error) {
+	if err := d.admit(ctx, "policies exported"); err != nil {
+		return nil, err
+	}
+	cluster, err := d.exportedCluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	text, err := json.Marshal(d.meshNow())
+	if err != nil {
+		return nil, status.Error(codes.Internal, err.Error())
+	}
+	resp := &chanceryv1.ExportPoliciesResponse{
+		Mesh: text, Generation: d.views.Generation(), Objects: d.intake.Raw(),
+		DefaultNamespace: d.settings.config.DefaultNamespace, SourceErrors: d.failures(0),
+	}
+	within := func(all iter.Seq[policy.Workload]) iter.Seq[policy.Workload] { return d.withWatched(cluster, all) }
+	if cluster != "" {
+		resp.Objects = d.intake.raw(func(source string) bool { return d.views.Owns(cluster, source) })
+	} else if !d.clustersAgree() {
+		resp.SourceErrors = append(resp.SourceErrors, parse.ClustersDiffer+strings.Join(d.views.Clusters(), ", "))
+	}
+	resp.Linkerd, err = json.Marshal(d.parse.LinkerdSettings())
+	if err != nil {
+		return nil, status.Error(codes.Internal, err.Error())
+	}
+	var pods []policy.Workload
+	noticesOf := d.notifier()
+	if q := req.GetQuery(); q == nil {
+		pods = slices.Collect(within(slices.Values(d.views.Workloads())))
+	} else if q.WantCoverage {
+		resp.Summary = paging.CoverWorkloads(within(d.views.AllWorkloads()), resp.Objects, d.views.Preview, noticesOf)
+	} else {
+		pods, resp.Summary, err = paging.SelectWorkloads(q, within(d.views.AllWorkloads()), resp.Objects)
+		if err != nil {
+			return nil, status.Error(codes.InvalidArgument, err.Error())
+		}
+	}
+	resp.Workloads = make([][]byte, len(pods))
+	for i := range pods {
+		w := struct {
+			*policy.Workload
+			Enforcement []enforcement.Notice `json:"enforcement,omitempty"`
+		}{Workload: &pods[i]}
+		if req.GetQuery() != nil { // only the console sends one
+			w.Enforcement = noticesOf(w.Cluster, w.Namespace, w.Name)
+		}
+		resp.Workloads[i], err = json.Marshal(w)
+		if err != nil {
+			return nil, status.Error(codes.Internal, err.Error())
+		}
+	}
+	size := len(text) + collect.Sum(slices.Concat(resp.Objects, resp.Workloads), func(o []byte) int { return len(o) })
+	if size > maxExported {
+		return nil, status.Errorf(codes.ResourceExhausted,
+			"objects and workloads take %d bytes and the export limit is %d; use the files or the cluster "+
+				"directly", size, maxExported)
+	}
+	return resp, nil
+}
+
+// exportedCluster returns the cluster whose own objects and workloads a call asks for, or "" for those of all.
+func (d *Controller) exportedCluster(ctx context.Context) (cluster string, _ error) {
+	asked := metadata.ValueFromIncomingContext(ctx, parse.ClusterHeader)
+	all := d.views.Clusters()
+	if len(asked) > 0 && len(all) > 0 {
+		if cluster = asked[0]; !slices.Contains(all, cluster) {
+			return "", status.Errorf(codes.InvalidArgument, "cluster %.80q has no policies of its own; these do: %s",
+				cluster, strings.Join(all, ", "))
+		}
+	}
+	if d.unread() || (cluster != "" && !d.serves(cluster)) {
+		return "", status.Errorf(codes.FailedPrecondition, "policy sources are not synced yet: %q", d.failures(0))
+	}
+	if cluster != "" && d.views.Inherits() {
+		return cluster, grpc.SetHeader(ctx, metadata.Pairs(parse.InheritsHeader, "true"))
+	}
+	return cluster, nil
+}
+
+// withWatched iterates over the workloads that agents subscribe to, and then over the other watched pods. A cluster
+// other than "" selects among them.
+func (d *Controller) withWatched(cluster string, subscribed iter.Seq[policy.Workload]) iter.Seq[policy.Workload] {
+	watched := d.env.Pods()
+	if len(watched) == 0 && cluster == "" {
+		return subscribed
+	}
+	selected := func(w *policy.Workload) bool { return cluster == "" || w.Cluster == cluster }
+	return func(yield func(policy.Workload) bool) {
+		seen := make(map[string]bool, len(watched))
+		for w := range subscribed {
+			if !selected(&w) {
+				continue
+			}
+			if seen[w.String()] = true; !yield(w) {
+				return
+			}
+		}
+		for _, w := range watched {
+			if selected(&w) && !seen[w.String()] && !yield(w) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,132 @@
+package policyserver
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/chancery-project/chancery/internal/infile"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/linkerd"
+)
+
+const (
+	// linkerdConfigMap is where Linkerd's chart records its values.
+	linkerdConfigMap = "linkerd-config"
+	// maxStored bounds the file with some of those values. A whole ConfigMap has at most 1 MiB.
+	maxStored = 4 << 20
+)
+
+// InstallationFile returns the file with the last values of that ConfigMap, given Env.GoodFile.
+func InstallationFile(goodFile string) string {
+	return strings.TrimSuffix(goodFile, ".json") + "-linkerd.json"
+}
+
+// installation follows the settings of the Linkerd whose proxies are served. While they cannot be read, the last ones
+// stay in effect.
+type installation struct {
+	*kube.Watch
+	controller *Controller
+	file       string
+	// tried is closed after the first attempt to read them. Until then, the stored ones may be too lax.
+	tried     chan struct{}
+	markTried func()
+
+	mu      sync.Mutex // guards the rest
+	values  linkerd.Installed
+	invalid error // why the ConfigMap does not have them
+}
+
+// openInstallation loads the stored settings and prepares the watch, without contacting the cluster.
+func (d *Controller) openInstallation() error {
+	cluster := d.env.Proxies
+	if cluster.Name == "" {
+		return nil
+	}
+	view, err := d.env.PodWatch.View(cluster.Name, cluster.Kubeconfig)
+	if err != nil {
+		return fmt.Errorf("linkerd: watching %s in cluster %s: %w", linkerdConfigMap, cluster.Name, err)
+	}
+	in := &installation{controller: d, file: InstallationFile(d.env.GoodFile), tried: make(chan struct{})}
+	in.markTried = sync.OnceFunc(func() { close(in.tried) })
+	in.Watch = view.Watch(kube.ConfigMaps, &kube.Watch{
+		Namespace: d.env.Linkerd.ControlNamespace, Fields: "metadata.name=" + linkerdConfigMap,
+		Put:     func(o runtime.Object) { in.replace([]runtime.Object{o}) },
+		Drop:    func(runtime.Object) { in.replace(nil) },
+		Replace: in.replace, Logger: d.env.Logger.With("cluster", cluster.Name),
+		Hint: func(err error) error {
+			in.markTried()
+			return err
+		},
+	})
+	var stored linkerd.Installed
+	data, err := infile.Read(in.file, maxStored)
+	if err == nil {
+		err = json.Unmarshal(data, &stored)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		stored = nil
+		in.Logger.Warn("cannot load Linkerd's last settings", "file", in.file, "reason", err.Error())
+	}
+	in.use(stored)
+	d.installation = in
+	return nil
+}
+
+func (in *installation) use(values linkerd.Installed) {
+	d := in.controller
+	in.values = values
+	d.pods.Inherit(d.env.Proxies.Name, func(p policy.Pod) *policy.Pod { return d.env.Linkerd.Inherit(p, values) })
+}
+
+func (in *installation) replace(found []runtime.Object) {
+	defer in.markTried()
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	var values linkerd.Installed
+	in.invalid = errors.New("it does not exist")
+	if len(found) > 0 {
+		values, in.invalid = linkerd.ParseInstalled(found[0].(*corev1.ConfigMap).Data["values"])
+	}
+	if in.invalid != nil || maps.Equal(values, in.values) {
+		return
+	}
+	in.use(values)
+	data, _ := json.Marshal(values) // only strings
+	if err := process.ReplaceFile(in.file, data, 0o600); err != nil {
+		in.Logger.Warn("cannot store Linkerd's settings", "reason", err.Error())
+	}
+}
+
+// LinkerdProblems describes where the config overrides Linkerd's settings, and why those cannot be read if any proxy
+// depends on them. ttl is the lifetime of the proxies' certificates. d may be nil.
+func (d *Controller) LinkerdProblems(ttl time.Duration) (differences, unread []string) {
+	if d == nil || d.installation == nil {
+		return nil, nil
+	}
+	in := d.installation
+	since, err := in.Failing()
+	_, listed := in.Lag(time.Now())
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if listed && (err == nil || time.Since(since) < failureGrace) {
+		err = in.invalid
+	}
+	if err != nil && d.env.Linkerd.Inherits() && d.pods.Meshed(d.env.Proxies.Name) {
+		unread = []string{fmt.Sprintf("ConfigMap %s/%s: %.300s", in.Namespace, linkerdConfigMap, err)}
+	}
+	if in.invalid == nil {
+		differences = d.env.Linkerd.Differences(in.values, ttl)
+	}
+	return differences, unread
+}

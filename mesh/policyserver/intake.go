@@ -1,0 +1,269 @@
+package policyserver
+
+import (
+	"bytes"
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/istio"
+	"github.com/chancery-project/chancery/policy/jwt/fetch"
+	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/policy/percluster"
+)
+
+// ReadObjects is the current version of one object in a source.
+type ReadObjects struct {
+	policy.Object
+	JSON []byte
+}
+
+// Intake passes objects, including invalid ones, from their sources to the attacher. It adds JWT keys as they are
+// fetched, and keeps each object's JSON for export. Its methods are safe for concurrent use.
+type Intake struct {
+	attacher *percluster.Views
+	fetcher  *fetch.Fetcher
+
+	mu      sync.Mutex // guards the rest; held while calling the attacher, to keep updates in order
+	objects map[string]map[policy.Ref]*tracked
+	version uint64         // counts changes
+	changed notify.Guarded // notified at the next change
+	quotas  *quotas        // nil unless limit was called
+	// complete has the sources that have synced, now or before their objects were stored. completed signals a new one.
+	complete  map[string]bool
+	completed chan struct{}
+}
+
+// tracked is one object of a source. While its latest version is invalid, its last valid one stays in effect.
+type tracked struct {
+	latest   ReadObjects
+	inEffect objectVersion
+	cost     int // that its quota is charged: for latest and, if that is another version, for inEffect
+	jwt      jwtState
+}
+
+// objectVersion is one version of an object.
+type objectVersion struct {
+	json  []byte
+	valid bool
+	cost  int
+}
+
+func newIntake(v *percluster.Views, f *fetch.Fetcher) *Intake {
+	return &Intake{
+		attacher: v, fetcher: f, objects: map[string]map[policy.Ref]*tracked{},
+		complete: map[string]bool{}, completed: make(chan struct{}, 1),
+	}
+}
+
+// Put adds or updates an object.
+func (in *Intake) Put(source string, r ReadObjects) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	was := in.source(source)[r.Ref]
+	k := in.admit(source, r)
+	if r.Ref.GroupKind() == istio.KindRequest && (k != nil || was != nil) {
+		in.wantKeys()
+	}
+	if k != nil {
+		in.attacher.Put(source, in.fillKeys(k))
+	} else {
+		in.attacher.Drop(source, r.Ref)
+	}
+	in.quotas.reopen()
+	in.touched()
+}
+
+// admit stores an object's new version. If its quota refuses that, it removes the object and returns nil. The caller
+// holds mu.
+func (in *Intake) admit(source string, r ReadObjects) *tracked {
+	k := in.track(source, r)
+	in.remove(source, r.Ref)
+	if !in.quotas.admit(source, k) {
+		return nil
+	}
+	in.source(source)[r.Ref] = k
+	return k
+}
+
+// remove forgets an object. The caller holds mu.
+func (in *Intake) remove(source string, ref policy.Ref) {
+	in.quotas.release(source, ref, in.source(source)[ref])
+	delete(in.source(source), ref)
+}
+
+// Drop removes an object.
+func (in *Intake) Drop(source string, ref policy.Ref) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.remove(source, ref)
+	if ref.GroupKind() == istio.KindRequest {
+		in.wantKeys()
+	}
+	in.attacher.Drop(source, ref)
+	in.quotas.reopen()
+	in.touched()
+}
+
+// Replace replaces all objects of a source, or only those of kind, as Ref.GroupKind names it, if that is not empty.
+func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	listed := collect.Set(all, func(r ReadObjects) policy.Ref { return r.Ref })
+	var gone []policy.Ref
+	for ref := range in.source(source) {
+		if !listed[ref] && (kind == "" || ref.GroupKind() == kind) {
+			in.remove(source, ref)
+			gone = append(gone, ref)
+		}
+	}
+	in.quotas.relisted(source, kind)
+	var news []*tracked
+	for _, r := range all {
+		if was := in.source(source)[r.Ref]; was != nil && was.latest.same(&r) {
+			continue
+		}
+		if k := in.admit(source, r); k != nil {
+			news = append(news, k)
+		} else {
+			gone = append(gone, r.Ref)
+		}
+	}
+	in.wantKeys()
+	put := collect.Map(news, in.fillKeys)
+	in.touched()
+	in.attacher.Change(source, put, gone) // atomically, so that there is no gap when one denial replaces another
+	in.quotas.reopen()
+}
+
+func (r *ReadObjects) same(o *ReadObjects) bool {
+	return r.Resource == o.Resource && r.Source == o.Source && bytes.Equal(r.JSON, o.JSON)
+}
+
+func (in *Intake) source(name string) map[policy.Ref]*tracked {
+	if in.objects[name] == nil {
+		in.objects[name] = map[policy.Ref]*tracked{}
+	}
+	return in.objects[name]
+}
+
+// track returns the state of an object with a new version. It stores nothing. The caller holds mu.
+func (in *Intake) track(source string, r ReadObjects) *tracked {
+	valid := len(r.Errors) == 0
+	k := &tracked{latest: r, jwt: jwtState{lastValid: r.Request}}
+	if in.quotas.counts(source, r.Ref) {
+		k.cost = cost(&r)
+	}
+	k.inEffect = objectVersion{json: r.JSON, valid: valid, cost: k.cost}
+
+	was := in.source(source)[r.Ref]
+	if was == nil {
+		return k
+	}
+	k.jwt.attached = was.jwt.attached
+	if valid {
+		return k
+	}
+	k.jwt.lastValid = was.jwt.lastValid
+	if was.inEffect.valid && !r.NoFallback {
+		k.inEffect = was.inEffect
+		k.cost += was.inEffect.cost
+	}
+	return k
+}
+
+// Version returns a number that increases with each change.
+func (in *Intake) Version() uint64 {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.version
+}
+
+// hasReferences reports whether any object is of a kind that refers to others.
+func (in *Intake) hasReferences() bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, objects := range in.objects {
+		for _, k := range objects {
+			if k.latest.Spec != nil {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// required returns the authentications that each of Linkerd's policies requires.
+func (in *Intake) required() map[policy.Ref][]policy.Ref {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	all := map[policy.Ref][]policy.Ref{}
+	for _, objects := range in.objects {
+		for ref, k := range objects {
+			if a, ok := k.latest.Spec.(*linkerd.Authorization); ok {
+				all[ref] = append(all[ref], a.Required...)
+			}
+		}
+	}
+	return all
+}
+
+// Counted returns the number of objects, and the invalid ones sorted by name.
+func (in *Intake) Counted() (n int, invalid []ReadObjects) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, objects := range in.objects {
+		n += len(objects)
+		for _, k := range objects {
+			if len(k.latest.Errors) > 0 {
+				invalid = append(invalid, k.latest)
+			}
+		}
+	}
+	slices.SortFunc(invalid, func(a, b ReadObjects) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
+	return n, invalid
+}
+
+// Raw returns the JSON of each object's version in effect, sorted by name.
+func (in *Intake) Raw() (all [][]byte) { return in.raw(func(string) bool { return true }) }
+
+// raw is Raw for some sources.
+func (in *Intake) raw(selected func(source string) bool) (all [][]byte) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, source := range slices.Sorted(maps.Keys(in.objects)) {
+		if !selected(source) {
+			continue
+		}
+		type named struct {
+			name string
+			raw  []byte
+		}
+		objects := make([]named, 0, len(in.objects[source]))
+		for ref, o := range in.objects[source] {
+			objects = append(objects, named{ref.String(), o.inEffect.json})
+		}
+		slices.SortFunc(objects, func(a, b named) int { return cmp.Compare(a.name, b.name) })
+		for _, o := range objects {
+			all = append(all, o.raw)
+		}
+	}
+	return all
+}
+
+// Objects returns the latest version of each object.
+func (in *Intake) Objects() (all []policy.Object) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, objects := range in.objects {
+		for _, k := range objects {
+			all = append(all, k.latest.Object)
+		}
+	}
+	slices.SortFunc(all, func(a, b policy.Object) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
+	return all
+}

@@ -1,0 +1,140 @@
+package policyserver
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sync/hub"
+)
+
+// maxRejections limits the rejections reported for one object.
+const maxRejections = 5
+
+// Rollout is what agents report about one object.
+type Rollout struct {
+	Agents, Acknowledged uint32
+	Rejections           []*chanceryv1.PolicyRejection
+}
+
+// rolloutWith aggregates the agents' reports by object. It counts the objects that a policy requires along with it.
+func rolloutWith(reports []hub.PolicyReport, required map[policy.Ref][]policy.Ref) map[policy.Ref]*Rollout {
+	all := map[policy.Ref]*Rollout{}
+	for _, r := range reports {
+		if r.Set == nil {
+			continue
+		}
+		for ref := range refsOf(r.Set, required) {
+			one := all[ref]
+			if one == nil {
+				one = &Rollout{}
+				all[ref] = one
+			}
+			one.Agents++
+			if r.Acknowledged >= r.Set.Generation {
+				one.Acknowledged++
+			}
+			for _, j := range rejections(&r) {
+				if len(one.Rejections) < maxRejections {
+					one.Rejections = append(one.Rejections, j)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// rejections returns the proxies' rejections. A set refused as stale implies nothing about its objects.
+func rejections(r *hub.PolicyReport) []*chanceryv1.PolicyRejection {
+	if len(r.Newer) > 0 {
+		return nil
+	}
+	return r.Rejections
+}
+
+// refsOf returns the objects that a set is made of.
+func refsOf(s *policy.Set, required map[policy.Ref][]policy.Ref) map[policy.Ref]bool {
+	refs := collect.Set(s.Authorizations, func(a *policy.Authorization) policy.Ref { return a.Ref })
+	for _, r := range s.Requests {
+		refs[r.Ref] = true
+	}
+	for _, from := range []*policy.Ref{s.Peer.From, s.Peer.PortsFrom} {
+		if from != nil {
+			refs[*from] = true
+		}
+	}
+	add := func(grants []*policy.Grant) {
+		for _, g := range grants {
+			refs[g.Ref] = true
+			for _, ref := range required[g.Ref] {
+				refs[ref] = true
+			}
+		}
+	}
+	for _, p := range s.Ports {
+		refs[p.Ref] = true
+		add(p.Grants)
+		for _, route := range p.Routes {
+			refs[route.Ref] = true
+			add(route.Grants)
+		}
+	}
+	return refs
+}
+
+// Rejected counts the workloads whose proxies reject their policies, and describes the first few.
+func Rejected(reports []hub.PolicyReport) (n uint32, some []string) {
+	return summarize(reports, func(r *hub.PolicyReport) string {
+		all := rejections(r)
+		if len(all) == 0 {
+			return ""
+		}
+		return all[0].GetResource() + ": " + all[0].GetWhy()
+	})
+}
+
+// Older counts the workloads whose agents have newer policies than this server, and describes the first few.
+func Older(reports []hub.PolicyReport) (n uint32, some []string) {
+	return summarize(reports, func(r *hub.PolicyReport) string {
+		if len(r.Newer) == 0 {
+			return ""
+		}
+		k := r.Newer[0]
+		text := fmt.Sprintf("it keeps another server's %s from cluster %s at revision %d",
+			k.GetKind(), k.GetCluster(), k.GetRevision())
+		switch read, ok := hub.SubscribedWorkload(r.Read, k); {
+		case !ok:
+		case read.Failing:
+			text += fmt.Sprintf(", and rejects this server's revision %d; this server cannot read them now",
+				read.Revision)
+		default:
+			text += fmt.Sprintf(", and rejects this server's revision %d", read.Revision)
+		}
+		return text
+	})
+}
+
+// summarize counts the workloads for which say is not empty, and returns the first few messages.
+func summarize(reports []hub.PolicyReport, say func(*hub.PolicyReport) string) (n uint32, some []string) {
+	words := map[string]string{}
+	for i := range reports {
+		r := &reports[i]
+		what := say(r)
+		if what == "" {
+			continue
+		}
+		n++
+		who := r.Workload.String() + " of " + r.Agent
+		words[who] = text.Shorten(who+": "+what, maxMessage)
+	}
+	for _, who := range slices.Sorted(maps.Keys(words)) {
+		if len(some) < maxNamed {
+			some = append(some, words[who])
+		}
+	}
+	return n, some
+}

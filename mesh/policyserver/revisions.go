@@ -1,0 +1,110 @@
+package policyserver
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/sync/hub"
+)
+
+// Readings tracks the last resourceVersion applied for each cluster and Ref.GroupKind, by which agents recognize stale
+// updates. Non-numeric versions are ignored. The zero value is ready for use. After the calls to Follow, its methods
+// are safe for concurrent use.
+type Readings struct {
+	failing map[string]func() []string // by cluster: kinds whose watch is failing
+	names   []string                   // in the order of the config
+
+	mu sync.RWMutex                 // guards the rest; makes a change and its version visible together
+	of map[string]map[string]uint64 // by cluster, then by kind
+
+	last lastReadings
+}
+
+// lastReadings lets subscribers share one slice while it is unchanged.
+type lastReadings struct {
+	mu  sync.Mutex // guards all
+	all []hub.Reading
+}
+
+// Follow adds a cluster. failing returns the kinds whose watch is failing.
+func (b *Readings) Follow(cluster string, failing func() []string) {
+	if len(b.names) == hub.MaxReadings/hub.PolicyKinds {
+		return // further clusters' policies apply, but agents do not compare their versions
+	}
+	b.failing = collect.Put(b.failing, cluster, failing)
+	b.names = append(b.names, cluster)
+}
+
+// Tell returns the callback for a cluster's changes. It runs tell and records version atomically; all marks a full
+// list.
+func (b *Readings) Tell(cluster string) func(kind, version string, all bool, tell func()) {
+	return func(kind, version string, all bool, tell func()) {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		tell()
+		b.note(cluster, kind, version, all)
+	}
+}
+
+// note records a version. Only a full list may lower it, as after restoring an API server. The caller holds mu.
+func (b *Readings) note(cluster, kind, version string, all bool) {
+	n, err := strconv.ParseUint(version, 10, 64)
+	switch {
+	case err != nil || n == 0:
+		if all { // the old version no longer applies
+			delete(b.of[cluster], kind)
+		}
+		return
+	case !all && n <= b.of[cluster][kind]:
+		return
+	case b.of == nil:
+		b.of = map[string]map[string]uint64{}
+	}
+	b.of[cluster] = collect.Put(b.of[cluster], kind, n)
+}
+
+// At calls look while changes are blocked, and returns the sorted versions at that point. The result is read-only.
+func (b *Readings) At(look func()) []hub.Reading {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	look()
+	var all []hub.Reading
+	for _, name := range b.names {
+		if len(b.of[name]) == 0 {
+			continue
+		}
+		failing := b.failing[name]()
+		for kind, n := range b.of[name] {
+			all = append(all, hub.Reading{
+				Cluster: name, Kind: kind, Revision: n, Failing: slices.Contains(failing, kind),
+			})
+		}
+	}
+	slices.SortFunc(all, func(x, y hub.Reading) int {
+		return cmp.Or(cmp.Compare(x.Cluster, y.Cluster), cmp.Compare(x.Kind, y.Kind))
+	})
+	return b.last.shared(withinLimit(all))
+}
+
+// withinLimit drops readings beyond what agents accept. Those of Istio's kinds always fit, and have no group.
+func withinLimit(all []hub.Reading) []hub.Reading {
+	for i := len(all) - 1; len(all) > hub.MaxReadings && i >= 0; i-- {
+		if strings.Contains(all[i].Kind, ".") {
+			all = slices.Delete(all, i, i+1)
+		}
+	}
+	return all
+}
+
+func (l *lastReadings) shared(all []hub.Reading) []hub.Reading {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !slices.Equal(l.all, all) {
+		l.all = all
+	}
+	return l.all
+}

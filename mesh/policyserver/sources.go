@@ -1,0 +1,134 @@
+package policyserver
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/parse"
+)
+
+// pollInterval is how often files and the authority document are checked.
+const pollInterval = time.Second
+
+// Changed files must be quiet for settle before they apply, up to mostSettles times: writers truncate a file first, and
+// replace several files one by one.
+const (
+	settle      = 100 * time.Millisecond
+	mostSettles = 50
+)
+
+// followFiles polls the policy files.
+func (d *Controller) followFiles(ctx context.Context) error {
+	tick := time.Tick(pollInterval)
+	ready := false
+	for {
+		told := look(ctx, d.files)
+		if ctx.Err() != nil {
+			return nil
+		}
+		synced := d.files.Whole()
+		switch {
+		case ready && told, synced && !ready:
+			d.intake.Replace(sourceFiles, "", d.joined())
+		case told: // other restored objects may be in a file that has not loaded yet
+			for _, r := range d.joined() {
+				d.intake.Put(sourceFiles, r)
+			}
+		}
+		if synced && !ready {
+			ready = true
+			d.intake.ready(sourceFiles)
+		}
+		if !clock.Await(ctx, tick) {
+			return nil
+		}
+	}
+}
+
+// Follow polls until ctx is canceled. It calls changed once every file has been loaded, and after each later change
+// has settled.
+func (w *Watcher) Follow(ctx context.Context, changed func()) error {
+	ready := false
+	clock.Repeat(ctx, pollInterval, func() {
+		if told := look(ctx, w); ctx.Err() == nil && ((ready && told) || (!ready && w.Whole())) {
+			ready = true
+			changed()
+		}
+	})
+	return nil
+}
+
+// look polls until the files stop changing, because a half-written file would lack policies. It reports whether
+// anything changed.
+func look(ctx context.Context, w *Watcher) (told bool) {
+	for n := 0; n < mostSettles && w.Look(); n++ {
+		told = true
+		if !clock.Sleep(ctx, settle) {
+			return told
+		}
+	}
+	return told
+}
+
+// takeFile parses a file. Invalid YAML, or an object without a kind or name, rejects the whole file, and its previous
+// contents stay in effect.
+func (d *Controller) takeFile(path string, data []byte) error {
+	docs, err := yamldoc.Read(data)
+	if err != nil {
+		if at, ok := err.(*yamldoc.Error); ok {
+			return fmt.Errorf("%s:%d: %w", path, at.Line, at.Err)
+		}
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	var all []ReadObjects
+	for _, doc := range docs {
+		if (doc.Kind != "" || (doc.APIVersion == "" && registry.Typed(doc).Kind != "")) && !parse.Known(doc) {
+			continue // such as a Deployment in the same file
+		}
+		r := ReadObjects{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}
+		if r.Ref.Kind == "" || r.Ref.Name == "" {
+			why := policy.Problem{Message: "kind or name is missing"}
+			if len(r.Errors) > 0 {
+				why = r.Errors[0]
+			}
+			return fmt.Errorf("%s: %s", r.Source, why)
+		}
+		all = append(all, r)
+	}
+	d.texts[path] = all
+	d.review(path, docs)
+	return nil
+}
+
+func (d *Controller) fileGone(path string) { delete(d.texts, path) }
+
+// joined returns the objects of all files, and records and drops duplicates.
+func (d *Controller) joined() (all []ReadObjects) {
+	first := map[policy.Ref]string{}
+	var duplicates []string
+	for _, path := range slices.Sorted(maps.Keys(d.texts)) {
+		for _, r := range d.texts[path] {
+			if at, is := first[r.Ref]; is {
+				duplicates = append(duplicates,
+					fmt.Sprintf("%s: %s is also defined at %s, which takes precedence; remove one",
+						r.Source, r.Ref, at))
+				continue
+			}
+			first[r.Ref] = r.Source
+			all = append(all, r)
+		}
+	}
+	if was := d.duplicates.Swap(&duplicates); was == nil || !slices.Equal(*was, duplicates) {
+		for _, t := range duplicates {
+			d.env.Logger.Warn("a policy is defined twice in the policy files", "reason", t)
+		}
+	}
+	return all
+}

@@ -1,0 +1,184 @@
+package policyserver
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh/policyserver/watch"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/policy/linkerd"
+)
+
+const (
+	// Statuses are written after a change, and periodically in case another writer has changed them.
+	writeEvery = 2 * time.Second
+	writeAgain = time.Minute
+	// writeSettle batches the changes that cause an immediate write.
+	writeSettle = 50 * time.Millisecond
+)
+
+// serverKind is the kind of a route's parents.
+var serverKind = policy.Ref{Group: linkerd.Group, Kind: linkerd.KindServer}
+
+// changed records a change in the cluster. A route waits for its status, so that is written at once.
+func (r *reader) changed(kind string) {
+	r.changes.Add(1)
+	if name, _, _ := strings.Cut(kind, "."); slices.Contains(
+		[]string{linkerd.KindServer, linkerd.KindHTTPRoute, linkerd.KindGRPCRoute}, name) {
+		notify.Wake(r.routesChanged)
+	}
+}
+
+// knowsServers reports whether a Server that is not in the intake really is missing. A route's status applies to every
+// replica, so one with a partial view must not detach routes.
+func (r *reader) knowsServers() bool {
+	return r.controller.views.Known(r.name) && !slices.Contains(r.Failing(), serverKind.GroupKind())
+}
+
+// keepStatuses keeps statuses current while this server is the leader, and ready.
+func (r *reader) keepStatuses(
+	ctx context.Context, failed *failure, urgent <-chan struct{}, ready func() bool,
+	write func(context.Context, func() []watch.Outcome) error,
+) {
+	tick := time.Tick(writeEvery)
+	var seen string
+	var last time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick:
+		case <-urgent:
+			time.Sleep(writeSettle)
+		}
+		if !r.controller.env.Drives() || !ready() {
+			r.note(failed, nil)
+			continue
+		}
+		if now := r.state(); now != seen || time.Since(last) > writeAgain {
+			err := write(ctx, r.outcomes)
+			if ctx.Err() != nil {
+				return
+			}
+			r.note(failed, err)
+			if err == nil {
+				seen = now
+				last = time.Now()
+			}
+		}
+	}
+}
+
+func (r *reader) note(failed *failure, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if failed.note(err, time.Now()) && err != nil {
+		r.controller.env.Logger.Warn("cannot write policy statuses; retrying", "cluster", r.name, "reason", err.Error())
+	}
+}
+
+// unwritten returns the error of status writes that have failed for at least long, or "".
+func (r *reader) unwritten(long time.Duration) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, f := range []failure{r.routes, r.objects} {
+		if f.err != nil && time.Since(f.since) >= long {
+			return fmt.Sprintf("cluster %s: %v", r.name, f.err)
+		}
+	}
+	return ""
+}
+
+// state returns a value that changes when any status would.
+func (r *reader) state() string {
+	d := r.controller
+	took := uint64(0)
+	rejected := 0
+	all := d.reports()
+	for _, r := range all {
+		if r.Set != nil && r.Acknowledged >= r.Set.Generation {
+			took++
+		}
+		rejected += len(r.Rejections)
+	}
+	return fmt.Sprint(r.changes.Load(), d.intake.Version(), d.views.Generation(), len(all), took, rejected,
+		d.surveyed().digest())
+}
+
+// outcomes returns the statuses to write to the cluster's objects.
+func (r *reader) outcomes() (all []watch.Outcome) {
+	d := r.controller
+	reached := d.rollouts(d.reports())(r.source)
+	for _, s := range d.cover(append(d.views.StatusesOf(r.name, d.env.Pods()), d.intake.refusedStatuses()...)) {
+		if istio := s.Ref.Group == ""; s.Source != r.source || (istio && !r.status) || (!istio && !r.linkerdStatus) {
+			continue
+		}
+		o := watch.Outcome{
+			Status: s.Status, Proxies: s.Enforcement.String(),
+			Enforced:   s.held,
+			Unenforced: s.Enforcement.Where(enforcement.Verdict.Open).Total().Workloads,
+		}
+		o.NoFallback, o.Parents = d.intake.describe(r.source, s.Ref)
+		if strings.HasSuffix(s.Ref.Kind, "Route") && slices.Contains(s.Errors, policy.Problem{Message: whyOverQuota}) {
+			continue // its parents are unknown, and it must still be attached when its namespace reopens
+		}
+		if r := reached[s.Ref]; r != nil {
+			o.Took = int(r.Acknowledged)
+			o.Of = int(r.Agents)
+			for _, j := range r.Rejections {
+				o.Rejections = append(o.Rejections, text.Shorten(j.GetResource()+": "+j.GetWhy(), maxMessage))
+			}
+		}
+		all = append(all, o)
+	}
+	return all
+}
+
+// describe returns whether an object has NoFallback and, for a route, its references to Servers.
+func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, parents []watch.Parent) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	k := in.objects[source][ref]
+	if k == nil {
+		return false, nil
+	}
+	route, ok := k.latest.Spec.(*linkerd.Route)
+	if !ok {
+		return k.latest.NoFallback, nil
+	}
+	for _, p := range route.Parents {
+		parent := watch.Parent{Index: p.Index}
+		server := serverKind
+		server.Namespace = ref.Namespace
+		server.Name = p.Server
+		if !in.has(source, server) {
+			parent.Unmatched = server.String() + " does not exist"
+		}
+		parents = append(parents, parent)
+	}
+	for _, w := range k.latest.Warnings { // the parser ignored these references
+		var i int
+		if _, err := fmt.Sscanf(w.Field, "spec.parentRefs[%d]", &i); err == nil &&
+			!slices.ContainsFunc(parents, func(p watch.Parent) bool { return p.Index == i }) {
+			parents = append(parents, watch.Parent{Index: i, Unmatched: w.String()})
+		}
+	}
+	return false, parents
+}
+
+// has reports whether an object exists, as one of a source sees it. The caller holds mu.
+func (in *Intake) has(from string, ref policy.Ref) bool {
+	for source, objects := range in.objects {
+		visible := source == from || source == sourceFiles || !in.attacher.Isolated()
+		if visible && (objects[ref] != nil || in.quotas.isRefused(source, ref)) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,391 @@
+package watch
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/istio"
+)
+
+// requestTimeout limits requests other than watches and full lists.
+const requestTimeout = 10 * time.Second
+
+// Read is a policy from a cluster, with its JSON. That has no status, except for a route's acceptance.
+type Read struct {
+	policy.Object
+	JSON []byte
+}
+
+// Config names the cluster to watch and the callbacks. Callbacks for one kind run in order, never concurrently.
+type Config struct {
+	REST *rest.Config
+	HTTP *http.Client
+	// View is the server's view of the cluster, which replaces REST and HTTP. Optional.
+	View *kube.View
+	// Source is the prefix of each object's Source, such as "cluster east".
+	Source  string
+	Options istio.Options
+	// Kinds are watched besides Istio's. Parse parses their objects, and returns false for one that is not a policy,
+	// such as a gateway's route. That is treated as absent.
+	Kinds []Kind
+	Parse func(data []byte, source string) (policy.Object, bool)
+
+	// Put is called for each new or changed object, but not for status changes other than a route's acceptance. Drop
+	// is called for a deleted one. Replace is called with all objects of a kind, at the start and whenever changes may
+	// have been missed; a kind without a CRD has none.
+	Put     func(Read)
+	Drop    func(policy.Ref)
+	Replace func(kind string, all []Read)
+	// Tell, if not nil, wraps each call of these. It must call tell, after which the kind is current up to the given
+	// resourceVersion (empty if unknown). If all is set, the previous version is void. It is also called when only the
+	// version advanced.
+	Tell func(kind, version string, all bool, tell func())
+	// Changed, if not nil, is called once Write and WriteRoutes can see a change that may outdate a status.
+	Changed func(kind string)
+
+	// StatusesPerSecond bounds what Write writes. Default 10.
+	StatusesPerSecond int
+
+	Logger *slog.Logger
+}
+
+// Reader watches the policies of one cluster.
+type Reader struct {
+	config            Config
+	feeds             []*feed
+	limit, routeLimit *rate.Limiter
+	budget            budget
+}
+
+// New returns a Reader. It does not contact the API server before Run.
+func New(c Config) (*Reader, error) {
+	if len(c.Kinds) > 0 && c.Parse == nil {
+		return nil, errors.New("Config.Kinds needs Config.Parse")
+	}
+	var err error
+	if c.View == nil {
+		c.View, err = kube.NewView(c.REST, c.HTTP)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("creating a client for the policies of %s: %w", c.Source, err)
+	}
+	r := &Reader{config: c, limit: newLimiter(c.StatusesPerSecond), routeLimit: newLimiter(c.StatusesPerSecond)}
+	for _, k := range slices.Concat(istioKinds, c.Kinds) {
+		f := &feed{r: r, kind: k, log: c.Logger.With("resource", k.resourceName()), known: map[policy.Ref]*entry{}}
+		f.watch = kube.KindWatch{OnAbsent: f.miss, Follow: f.follow, Hint: f.hint, Logger: f.log}
+		c.View.WatchKind(kube.JSONKind[object](k.Group, k.Kind, k.Resource, k.Versions...), &f.watch, f.newWatch)
+		if len(k.Versions) == 0 {
+			return nil, fmt.Errorf("kind %s has no versions", k.Name())
+		}
+		r.feeds = append(r.feeds, f)
+	}
+	return r, nil
+}
+
+// Kinds names the watched kinds.
+func (r *Reader) Kinds() []string {
+	return collect.Map(r.feeds, func(f *feed) string { return f.kind.Name() })
+}
+
+// Run watches until ctx is canceled.
+func (r *Reader) Run(ctx context.Context) error {
+	var g sync.WaitGroup
+	for _, f := range r.feeds {
+		g.Go(func() { f.watch.Run(ctx) })
+	}
+	g.Wait()
+	return nil
+}
+
+// Failures describes the kinds that have been unreadable for at least long.
+func (r *Reader) Failures(long time.Duration) (all []string) {
+	for _, f := range r.feeds {
+		if why := f.failure(long); why != "" {
+			all = append(all, why)
+		}
+	}
+	return all
+}
+
+// Failing names the kinds that cannot be read now, or were not yet.
+func (r *Reader) Failing() (kinds []string) {
+	for _, f := range r.feeds {
+		failing := f.failure(0) != ""
+		f.mu.Lock()
+		if failing || !f.read {
+			kinds = append(kinds, f.kind.Name())
+		}
+		f.mu.Unlock()
+	}
+	return kinds
+}
+
+// Absent names the kinds of which the cluster has no definition.
+func (r *Reader) Absent() (kinds []string) {
+	for _, f := range r.feeds {
+		if f.watch.Absent() {
+			kinds = append(kinds, f.kind.Name())
+		}
+	}
+	return kinds
+}
+
+// Identify returns the apiVersion and UID of an object of the cluster, or false if it is unknown.
+func (r *Reader) Identify(ref policy.Ref) (apiVersion, uid string, ok bool) {
+	f := collect.Find(r.feeds, func(f *feed) bool { return f.kind.Name() == ref.GroupKind() })
+	if f == nil {
+		return "", "", false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if e := f.known[ref]; e != nil {
+		return f.client.APIVersion().String(), e.uid, true
+	}
+	return "", "", false
+}
+
+// entry is what is kept of an object, to see whether it changed, and for its status.
+type entry struct {
+	digest     [sha256.Size]byte
+	uid        string
+	resource   string // resourceVersion
+	generation int64
+	status     status
+	parents    []json.RawMessage // of a route's spec
+	last       lastWrite
+	fits       *Outcome // its status says this already
+}
+
+// lastWrite is the last status that this Reader wrote to an object.
+type lastWrite struct {
+	at         time.Time
+	generation int64
+	outcome    *Outcome
+}
+
+// feed follows the objects of one kind.
+type feed struct {
+	r     *Reader
+	kind  Kind
+	watch kube.KindWatch
+	log   *slog.Logger
+
+	mu     sync.Mutex // guards the rest
+	read   bool       // it was read once
+	known  map[policy.Ref]*entry
+	upTo   string           // resourceVersion of what is about to be told anew
+	client *rest.RESTClient // of the version that is followed, or was last
+}
+
+// newWatch returns the watch of one version.
+func (f *feed) newWatch() *kube.Watch {
+	return &kube.Watch{
+		Put: f.put, Drop: f.drop, Replace: f.replace, Version: f.version, Logger: f.log,
+		ListTrim: func() func(runtime.Object) runtime.Object { return f.r.budget.begin(f) },
+	}
+}
+
+// follow runs the watch of the version that the cluster serves.
+func (f *feed) follow(ctx context.Context, w *kube.Watch) {
+	f.mu.Lock()
+	f.client = w.Client.(*rest.RESTClient)
+	f.mu.Unlock()
+	w.Run(ctx)
+	f.r.budget.end(f)
+}
+
+// miss records that the cluster has no CRD for the kind, and so no objects.
+func (f *feed) miss() {
+	f.mu.Lock()
+	f.upTo = "" // there is nothing that could be older
+	f.mu.Unlock()
+	f.log.Info("the cluster has no CRD for this kind, so it has no such policies", "kind", f.kind.Name())
+	f.replace(nil)
+}
+
+// hint says what an operator can do about an error.
+func (f *feed) hint(err error) error {
+	if apierrors.IsForbidden(err) {
+		return fmt.Errorf("%w; the server's service account needs get, list and watch on API group %s (see %s)",
+			err, f.kind.Group, f.kind.manifests())
+	}
+	return err
+}
+
+func (f *feed) failure(long time.Duration) string {
+	since, err := f.watch.Failing()
+	if err == nil || time.Since(since) < long {
+		return ""
+	}
+	return fmt.Sprintf("cannot read %s from %s since %s: %.300s",
+		f.kind.resourceName(), f.r.config.Source, text.Time(since), strings.ToValidUTF8(err.Error(), "?"))
+}
+
+// parse parses an object. The entry is nil if the object is not a policy.
+func (f *feed) parse(o *object) (r Read, e *entry) {
+	err := kube.Survive(func() { r, e = f.parseAsIs(o) })
+	if err == nil {
+		return r, e
+	}
+	f.log.Error("cannot parse a policy", "namespace", o.Namespace, "name", o.Name, "reason", err.Error())
+	o.discardSpec()
+	r, e = f.parseAsIs(o)
+	r.Errors = []policy.Problem{{Message: err.Error()}}
+	return r, e
+}
+
+func (f *feed) parseAsIs(o *object) (Read, *entry) {
+	c := &f.r.config
+	r := Read{JSON: o.text(&f.kind)}
+	ours := true
+	if f.kind.isIstio() {
+		r.Object = c.Options.ParseJSON(r.JSON, c.Source)
+	} else {
+		r.Object, ours = c.Parse(r.JSON, c.Source)
+		if !ours {
+			return Read{}, nil
+		}
+	}
+	r.Ref = f.kind.ref(o.Namespace, o.Name)
+	r.Resource = o.ResourceVersion
+	if o.unread {
+		r.Errors = []policy.Problem{{Message: fmt.Sprintf(
+			"not read: the policies of namespace %s take more than %d MiB", o.Namespace, maxListedBytes>>20)}}
+	}
+	e := &entry{
+		digest: sha256.Sum256(r.JSON), uid: string(o.UID), resource: o.ResourceVersion, generation: o.Generation,
+		status: o.Status,
+	}
+	if f.kind.isRoute() {
+		e.parents = o.parents()
+	}
+	return r, e
+}
+
+// changed calls Config.Changed, if that is set.
+func (f *feed) changed() {
+	if f.r.config.Changed != nil {
+		f.r.config.Changed(f.kind.Name())
+	}
+}
+
+// version takes how far a watch has come, or what the list has that is told next.
+func (f *feed) version(version string, listed bool) {
+	if listed {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.upTo = version
+		return
+	}
+	f.tell(version, false, func() {})
+}
+
+// tell runs a callback through Config.Tell, if that is set.
+func (f *feed) tell(version string, all bool, tell func()) {
+	if f.r.config.Tell == nil {
+		tell()
+		return
+	}
+	f.r.config.Tell(f.kind.Name(), version, all, tell)
+}
+
+func (f *feed) put(x runtime.Object) {
+	o, ok := x.(*object)
+	if !ok {
+		return
+	}
+	r, e := f.parse(o)
+	if e == nil {
+		f.drop(o) // it may have been a policy before
+		return
+	}
+	f.watch.ClearFailure()
+	f.mu.Lock()
+	was := f.known[r.Ref]
+	f.mu.Unlock()
+	differs := was == nil || was.digest != e.digest
+	f.tell(o.ResourceVersion, false, func() {
+		if differs {
+			f.r.config.Put(r)
+		}
+	})
+	// Record the version only now, so that anyone who sees it knows that the callbacks have run.
+	f.mu.Lock()
+	if was != nil {
+		e.last = was.last // not earlier: the write that made this version may have been noted meanwhile
+	}
+	f.known[r.Ref] = e
+	f.mu.Unlock()
+	if differs || !f.kind.isIstio() {
+		f.changed()
+	}
+}
+
+func (f *feed) drop(x runtime.Object) {
+	o, ok := x.(*object)
+	if !ok {
+		return
+	}
+	ref := f.kind.ref(o.Namespace, o.Name)
+	f.mu.Lock()
+	known := f.known[ref] != nil
+	f.mu.Unlock()
+	if !known {
+		f.version(o.ResourceVersion, false)
+		return
+	}
+	f.tell(o.ResourceVersion, false, func() { f.r.config.Drop(ref) }) // of the deletion
+	f.mu.Lock()
+	delete(f.known, ref)
+	f.mu.Unlock()
+	f.changed()
+}
+
+func (f *feed) replace(list []runtime.Object) {
+	defer f.r.budget.end(f)
+	next := make(map[policy.Ref]*entry, len(list))
+	all := make([]Read, 0, len(list))
+	for _, x := range list {
+		o, ok := x.(*object)
+		if !ok {
+			continue
+		}
+		if r, e := f.parse(o); e != nil {
+			all = append(all, r)
+			next[r.Ref] = e
+		}
+	}
+	f.mu.Lock()
+	upTo := f.upTo
+	f.mu.Unlock()
+	f.tell(upTo, true, func() { f.r.config.Replace(f.kind.Name(), all) })
+	f.watch.ClearFailure()
+	f.mu.Lock()
+	for ref, e := range next {
+		if was := f.known[ref]; was != nil && was.uid == e.uid {
+			e.last = was.last
+		}
+	}
+	f.known = next
+	f.read = true
+	f.mu.Unlock()
+	f.changed()
+}

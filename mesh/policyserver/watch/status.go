@@ -1,0 +1,258 @@
+package watch
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// The condition types that Chancery writes. Other conditions on the object are left alone.
+const (
+	Accepted   = "Accepted"   // it is valid
+	Attached   = "Attached"   // it selects some workload
+	Programmed = "Programmed" // the proxies of those workloads enforce it
+	// ResolvedRefs is true if the objects that it refers to exist and are valid. Istio's kinds do not have it.
+	ResolvedRefs = "ResolvedRefs"
+)
+
+const (
+	maxMessage = 1024
+	// codePrefix marks Chancery's validation messages. Their schema has no text, so that goes in the conditions.
+	codePrefix = "CHANCERY-"
+)
+
+// Outcome is an object's status, with its rollout to agents.
+type Outcome struct {
+	policy.Status
+	// Took is how many agents applied the object, and Of how many need it.
+	Took, Of int
+	// Rejections are a few of the errors from proxies and agents that rejected it.
+	Rejections []string
+	// Enforced counts the workloads whose proxies are known to have it, and Unenforced those that it should protect and
+	// does not. Proxies describes all of them.
+	Enforced, Unenforced int
+	Proxies              string
+	// NoFallback is that of the policy.Object.
+	NoFallback bool
+	// Parents are a route's references to parents that get a status.
+	Parents []Parent
+}
+
+// status holds the status fields that Chancery writes. Others are not in the patch, and so are preserved.
+type status struct {
+	Conditions []json.RawMessage `json:"conditions,omitempty"`
+	Messages   []json.RawMessage `json:"validationMessages,omitempty"`
+	Parents    []json.RawMessage `json:"parents,omitempty"`
+}
+
+// condition is one of ours.
+type condition struct {
+	Type               string `json:"type"`
+	Status             string `json:"status"`
+	Reason             string `json:"reason,omitempty"`
+	Message            string `json:"message,omitempty"`
+	LastTransitionTime string `json:"lastTransitionTime,omitempty"`
+	ObservedGeneration int64  `json:"observedGeneration,omitempty"`
+}
+
+// message is one of ours among the validation messages.
+type message struct {
+	Type struct {
+		Name string `json:"name"`
+		Code string `json:"code"`
+	} `json:"type"`
+	Level string `json:"level"`
+}
+
+// What changes of a status.
+type change int
+
+const (
+	same change = iota
+	counts
+	more
+	attachment // whether a route is accepted
+)
+
+// with returns the status with Chancery's part updated, and the kind of change. Other entries keep their order and come
+// first.
+func (s status) with(o Outcome, generation int64, now time.Time) (next status, c change) {
+	want := conditions(o)
+	var ours []condition
+	for _, raw := range s.Conditions {
+		var k condition
+		err := json.Unmarshal(raw, &k)
+		if _, wanted := findCondition(want, k.Type); err == nil && wanted {
+			ours = append(ours, k)
+		} else {
+			next.Conditions = append(next.Conditions, raw)
+		}
+	}
+	c = stamp(want, ours, generation, now)
+	for _, k := range want {
+		if raw, err := json.Marshal(k); err == nil {
+			next.Conditions = append(next.Conditions, raw)
+		}
+	}
+	if o.Ref.Group != "" { // only Istio's kinds have validation messages
+		return next, c
+	}
+	next.Messages = messages(s.Messages, o)
+	if !slices.EqualFunc(next.Messages, s.Messages, sameJSON) {
+		c = more
+	}
+	return next, c
+}
+
+// stamp sets the generation and transition time of new conditions, and returns how they differ from the previous ones.
+func stamp(next, previous []condition, generation int64, now time.Time) (c change) {
+	if len(next) != len(previous) {
+		c = more
+	}
+	for i := range next {
+		want := &next[i]
+		was, there := findCondition(previous, want.Type)
+		want.ObservedGeneration = cmp.Or(want.ObservedGeneration, generation)
+		want.LastTransitionTime = text.Time(now)
+		if there && was.Status == want.Status {
+			want.LastTransitionTime = was.LastTransitionTime
+		}
+		switch {
+		case *want == was:
+		case was.Status == want.Status && was.Reason == want.Reason && was.ObservedGeneration == generation &&
+			(want.Type == Attached || want.Type == Programmed):
+			c = max(c, counts)
+		default:
+			c = more
+		}
+	}
+	return c
+}
+
+func sameJSON(a, b json.RawMessage) bool {
+	var x, y any
+	return bytes.Equal(a, b) || (json.Unmarshal(a, &x) == nil && json.Unmarshal(b, &y) == nil && fmt.Sprint(x) == fmt.Sprint(y))
+}
+
+func conditions(o Outcome) []condition {
+	attached := condition{Type: Attached, Status: "True", Reason: "Attached",
+		Message: "selects " + text.Count(o.Attached, "workload")}
+	if len(o.Examples) > 0 {
+		attached.Message += ", such as " + strings.Join(o.Examples, ", ")
+	}
+	if o.Attached == 0 {
+		attached.Status = "False"
+		attached.Reason = "NoWorkload"
+		attached.Message = "its selector or targetRefs match no known workload"
+	}
+	if o.Ref.Group == "" {
+		return []condition{accepted(o), attached, programmed(o)}
+	}
+	if o.Attached == 0 {
+		attached.Message = "it selects no port of a known workload"
+	}
+	return []condition{accepted(o), resolved(o), attached, programmed(o)}
+}
+
+func accepted(o Outcome) condition {
+	invalid := func(reason, effect string) condition {
+		return condition{Type: Accepted, Status: "False", Reason: reason, Message: words(effect, o.Errors)}
+	}
+	switch {
+	case !o.Accepted && o.LastGood:
+		return invalid("LastGoodCounts", "invalid; the last valid version remains in effect: ")
+	case !o.Accepted && o.NoFallback:
+		return invalid("Invalid", "invalid, so it grants nothing until it is fixed: ")
+	case o.Ignored:
+		return invalid("Invalid", "invalid, so it is ignored until it is fixed: ")
+	case !o.Accepted:
+		return invalid("Invalid",
+			"invalid, with no earlier valid version: all traffic to its target is denied until it is fixed: ")
+	case len(o.Warnings) > 0:
+		return condition{Type: Accepted, Status: "True", Reason: "ValidWithWarnings", Message: words("", o.Warnings)}
+	}
+	return condition{Type: Accepted, Status: "True", Reason: "Valid"}
+}
+
+func programmed(o Outcome) condition {
+	applied := fmt.Sprintf("applied by %d of %s", o.Took, text.Count(o.Of, "connected workload"))
+	c := condition{Type: Programmed, Status: "True", Reason: "Programmed", Message: applied}
+	switch {
+	case len(o.Rejections) > 0:
+		c.Status = "False"
+		c.Reason = "Rejected"
+		c.Message = applied + "; rejected: " + strings.Join(o.Rejections, "; ")
+	case o.Unenforced > 0:
+		c.Status = "False"
+		c.Reason = "NotEnforced"
+		c.Message = ""
+	case o.Of == 0 && o.Enforced > 0:
+		c.Message = ""
+	case o.Of == 0:
+		c.Status = "Unknown"
+		c.Reason = "NoAgent"
+		c.Message = "the leader cannot confirm that a proxy has it"
+	case o.Took < o.Of:
+		c.Status = "False"
+		c.Reason = "Pending"
+		c.Message = applied + " so far"
+	}
+	c.Message = clip(strings.Trim(c.Message+"; "+o.Proxies, "; "))
+	return c
+}
+
+func resolved(o Outcome) condition {
+	switch {
+	case len(o.Unresolved) > 0:
+		return condition{Type: ResolvedRefs, Status: "False", Reason: "Unresolved", Message: words("", o.Unresolved)}
+	case !o.Accepted && !o.LastGood:
+		return condition{Type: ResolvedRefs, Status: "Unknown", Reason: "Invalid", Message: "the object is invalid"}
+	}
+	return condition{Type: ResolvedRefs, Status: "True", Reason: ResolvedRefs, Message: "all references are resolved"}
+}
+
+func words(head string, problems []policy.Problem) string {
+	all := collect.Map(problems, policy.Problem.String)
+	return clip(head + strings.Join(all, "; "))
+}
+
+// clip limits a condition message to maxMessage bytes, including the ellipsis.
+func clip(s string) string {
+	if len(s) <= maxMessage {
+		return s
+	}
+	return text.Shorten(s, maxMessage-len("..."))
+}
+
+// messages returns validation messages with ours among them: one for errors, and one for warnings, if there are any.
+func messages(was []json.RawMessage, o Outcome) (all []json.RawMessage) {
+	for _, raw := range was {
+		var m message
+		if json.Unmarshal(raw, &m) != nil || !strings.HasPrefix(m.Type.Code, codePrefix) {
+			all = append(all, raw)
+		}
+	}
+	add := func(name, code, level string) {
+		m := message{Level: level}
+		m.Type.Name = name
+		m.Type.Code = codePrefix + code
+		if raw, err := json.Marshal(m); err == nil {
+			all = append(all, raw)
+		}
+	}
+	if len(o.Errors) > 0 {
+		add("PolicyInvalid", "1", "ERROR")
+	}
+	if len(o.Warnings) > 0 {
+		add("PolicyWarning", "2", "WARNING")
+	}
+	return all
+}

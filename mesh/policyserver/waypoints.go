@@ -1,0 +1,124 @@
+package policyserver
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/trust/naming"
+)
+
+const (
+	maxWaypoints = 1000
+	// unlistedWaypoint names the DENY policy of a waypoint that claims Services it may not serve. No Kubernetes object
+	// can have this name.
+	unlistedWaypoint = "chancery:unlisted-waypoint"
+)
+
+// WaypointConfig lets a waypoint serve Services of other namespaces, and so read the policies that target them.
+type WaypointConfig struct {
+	// ServiceAccount is the waypoint's, as NAMESPACE/NAME. Required.
+	ServiceAccount string `json:"serviceAccount"`
+	// Namespaces lists the other namespaces that its `gateway.services` may name. Required.
+	Namespaces []string `json:"namespaces"`
+}
+
+func (p *Settings) checkWaypoints() error {
+	if n := len(p.config.Waypoints); n > maxWaypoints {
+		return fmt.Errorf(".waypoints: %d entries; the limit is %d", n, maxWaypoints)
+	}
+	for i, w := range p.config.Waypoints {
+		if naming.CheckName(w.ServiceAccount) != nil || strings.Contains(w.ServiceAccount, "*") {
+			return fmt.Errorf(".waypoints[%d].serviceAccount: %.80q must be NAMESPACE/NAME", i, w.ServiceAccount)
+		}
+		if len(w.Namespaces) == 0 {
+			return fmt.Errorf(".waypoints[%d].namespaces is empty; list the namespaces that the waypoint serves", i)
+		}
+		for _, n := range w.Namespaces {
+			if !isNamespace(n) {
+				return fmt.Errorf(".waypoints[%d].namespaces: %.80q is not a valid namespace name", i, n)
+			}
+		}
+	}
+	return nil
+}
+
+// unlistedNamespace returns a namespace whose Services a workload claims without the config's permission, or "".
+func (p *Settings) unlistedNamespace(w *policy.Workload) string {
+	if w.Gateway == nil {
+		return ""
+	}
+	for _, s := range w.Gateway.Services {
+		allows := func(c WaypointConfig) bool {
+			return c.ServiceAccount == w.Namespace+"/"+w.ServiceAccount && slices.Contains(c.Namespaces, s.Namespace)
+		}
+		if s.Namespace != "" && s.Namespace != w.Namespace && !slices.ContainsFunc(p.config.Waypoints, allows) {
+			return s.Namespace
+		}
+	}
+	return ""
+}
+
+// subscription is a PolicySubscription for which agents need no goroutine.
+type subscription interface {
+	hub.PolicySubscription
+	OnChange(func())
+}
+
+// checkingWaypoints keeps follow from giving a workload the policies of another namespace on its agent's claim alone.
+// Such a workload gets a set that denies everything: if it got none, it would keep enforcing a cached one.
+func (d *Controller) checkingWaypoints(
+	follow func(policy.Workload) subscription,
+) func(policy.Workload) hub.PolicySubscription {
+	warnings := &rate.Sometimes{Interval: time.Minute}
+	return func(w policy.Workload) hub.PolicySubscription {
+		namespace := d.settings.unlistedNamespace(&w)
+		if namespace == "" {
+			return follow(w)
+		}
+		warnings.Do(func() {
+			d.env.Logger.Warn("a waypoint claims Services of another namespace, and denies all requests; "+
+				"list it in policy.waypoints if it should serve them",
+				"service_account", w.Namespace+"/"+w.ServiceAccount, "namespace", fmt.Sprintf("%.63s", namespace))
+		})
+		claimed := w.Gateway
+		own := *w.Gateway
+		own.Services = nil
+		w.Gateway = &own
+		return &closedSubscription{subscription: follow(w), claimed: claimed}
+	}
+}
+
+// closedSubscription replaces the authorization of each set with a denial.
+type closedSubscription struct {
+	subscription
+	claimed *policy.Gateway // an agent accepts only a set for the workload that it described
+
+	mu         sync.Mutex // guards the rest
+	of, closed *policy.Set
+}
+
+func (s *closedSubscription) Set() (*policy.Set, uint64, <-chan struct{}) {
+	set, generation, changed := s.subscription.Set()
+	if set == nil {
+		return nil, generation, changed
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if set != s.of {
+		closed := *set
+		ref := policy.Ref{Kind: "AuthorizationPolicy", Namespace: set.Workload.Namespace, Name: unlistedWaypoint}
+		closed.Workload.Gateway = s.claimed
+		closed.Requests = nil
+		closed.Authorizations = []*policy.Authorization{{Ref: ref, Action: policy.Deny, Rules: []policy.Rule{{}}}}
+		s.of = set
+		s.closed = &closed
+	}
+	return s.closed, generation, changed
+}

@@ -1,0 +1,191 @@
+package policyserver
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	exact "k8s.io/apimachinery/pkg/util/json"
+	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/internal/yamldoc"
+	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/volumes"
+	"github.com/chancery-project/chancery/kube/webhook"
+	redirect "github.com/chancery-project/chancery/mesh/linkerd"
+	"github.com/chancery-project/chancery/mesh/policyserver/watch"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
+	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/policy/lint"
+	"github.com/chancery-project/chancery/policy/workloads"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// WebhookPath is the URL path that the API server calls.
+const WebhookPath = "/validate"
+
+// Connect returns a client for a kubeconfig, or for the pod's own cluster if it is empty.
+func Connect(kubeconfig string) (*rest.Config, *http.Client, error) {
+	return kube.Client(kubeconfig)
+}
+
+// NewReader returns the webhook.Bundle of the named configuration, without contacting the API server.
+func NewReader(cfg *rest.Config, client *http.Client, name string) (*webhook.Bundle, error) {
+	return webhook.NewBundle(cfg, client, webhook.Configuration{
+		Kind: "ValidatingWebhookConfiguration", Name: name,
+		Manifest: "deploy/kubernetes/policy/webhook.yaml", RBAC: "deploy/kubernetes/policy/rbac.yaml",
+	})
+}
+
+// openHook prepares the validating admission webhook. It is deployed with failurePolicy Ignore, because invalid objects
+// deny anyway and an outage must not block a fix.
+func (d *Controller) openHook() error {
+	c := d.settings.webhook
+	if c == nil {
+		return nil
+	}
+	cfg, client, err := Connect(d.hookCluster().kubeconfig)
+	if err != nil {
+		return fmt.Errorf("policy.webhook: %w", err)
+	}
+	handler := &watch.Webhook{Options: d.istioOptions(), Check: d.check, Logger: d.env.Logger}
+	if os.Getenv(ownsCRDsVariable) != "" {
+		handler.Refuse = refuseEntry
+	}
+	handler.Parse = func(data []byte, namespace string) (policy.Object, bool) {
+		if o, is := reviewWorkload(data); is {
+			return o, len(o.Warnings) > 0
+		}
+		// Without the group `linkerd`, its kinds are another controller's.
+		if o, ours := d.parseMeshObject(data, namespace); ours || d.env.Linkerd == nil {
+			return o, ours
+		}
+		p := d.parse
+		p.DefaultNamespace = namespace
+		return parseKnown(p, data, "admission")
+	}
+	bundle, err := NewReader(cfg, client, c.Configuration)
+	if err != nil {
+		return fmt.Errorf("policy.webhook: %w", err)
+	}
+	d.hook = &webhook.Server{
+		Name: "policy", Key: "policy.webhook.listen", Address: c.Listen,
+		Path: WebhookPath, Handler: handler, Bundle: bundle,
+		Env: webhook.Env{
+			Own: d.env.Own, Leader: d.env.Drives, Logger: d.env.Logger,
+			Roots: func() (*trust.Bundle, error) { return d.env.Document().Bundle(d.env.Domain) },
+		},
+	}
+	return d.openRedirect(cfg, client)
+}
+
+// openRedirect adds the webhook that points Linkerd's proxies at the servers.
+func (d *Controller) openRedirect(cfg *rest.Config, client *http.Client) error {
+	if d.env.Linkerd == nil || len(d.env.Linkerd.ProxyEnv) == 0 {
+		return nil
+	}
+	const manifest = "deploy/kubernetes/linkerd-redirect"
+	bundle, err := webhook.NewBundle(cfg, client, webhook.Configuration{
+		Kind: "MutatingWebhookConfiguration", Name: redirect.RedirectConfiguration, Manifest: manifest, RBAC: manifest,
+	})
+	d.hook.Others = map[string]*webhook.Server{d.hookCluster().name: {
+		Env: d.hook.Env, Name: "linkerd", Path: redirect.RedirectPath, Handler: redirect.Redirector(d.env.Linkerd.ProxyEnv),
+		Bundle: bundle,
+	}}
+	return err
+}
+
+// reviewWorkload returns the warnings about the volumes of a pod or of its controller. It never has errors.
+func reviewWorkload(data []byte) (_ policy.Object, isWorkload bool) {
+	var head metav1.PartialObjectMetadata
+	_ = exact.Unmarshal(data, &head) // without a kind it is none
+	if !workloads.Known(yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind}) {
+		return policy.Object{}, false
+	}
+	o := policy.Object{Ref: policy.Ref{Kind: head.Kind, Name: cmp.Or(head.Name, head.GenerateName)}}
+	for _, mistake := range volumes.CheckObject(data) {
+		o.Warnings = append(o.Warnings, policy.Problem{Message: mistake})
+	}
+	return o, true
+}
+
+func (d *Controller) hookCluster() cluster { return d.settings.clusters[d.settings.webhookOf] }
+
+// check returns the warnings that `chancery policy check` has for a valid object by itself.
+func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) {
+	o.Warnings = nil // the webhook adds those
+	if o.Ref.Group == linkerd.Group && o.Ref.Kind == linkerd.KindServerAuthorization {
+		warnings = []policy.Problem{{Message: "ServerAuthorization is deprecated; `chancery policy convert` writes " +
+			"the equivalent AuthorizationPolicy"}}
+	}
+	mesh := d.meshNow()
+	if o.Authorization != nil && d.selectsOnlyGateways(&o.Target) {
+		mesh.Paths = policy.PathMerge
+	}
+	for _, f := range lint.Run(lint.Input{Mesh: mesh, Objects: []policy.Object{o}}) {
+		if f.ID != lint.TokenNotRequired && f.ID != lint.NoTokens { // another object may do that
+			warnings = append(warnings, policy.Problem{Field: f.Field, Message: f.Message})
+		}
+	}
+	return nil, warnings
+}
+
+// selectsOnlyGateways reports whether a target has pods, and all of them normalize paths as gateways do.
+func (d *Controller) selectsOnlyGateways(t *policy.Target) (some bool) {
+	watch := d.mesh.proxies.Pods[d.hookCluster().name]
+	if watch == nil {
+		return false
+	}
+	for _, p := range watch.All() {
+		if cmp.Or(t.Namespace, p.Namespace) != p.Namespace || !t.Selects(p.Labels) {
+			continue
+		}
+		if w := (policy.Workload{Labels: p.Labels}); !gateway.Of(p.Labels, w.IsIngress()).StrictPaths {
+			return false
+		}
+		some = true
+	}
+	return some
+}
+
+// Listen opens the webhook's address, so that one in use is an error before anything runs.
+func (d *Controller) Listen() error {
+	if d == nil {
+		return nil
+	}
+	return d.hook.Listen()
+}
+
+// Close closes the listener. It works on a nil Controller.
+func (d *Controller) Close() {
+	if d != nil {
+		d.hook.Close()
+	}
+}
+
+// AddrLine is the webhook's line of the address file; empty without one.
+func (d *Controller) AddrLine() string {
+	if d == nil {
+		return ""
+	}
+	return d.hook.AddrLine()
+}
+
+// unwritten returns the errors of cluster writes that have failed for at least long, or "".
+func (d *Controller) unwritten(long time.Duration) string {
+	var all []string
+	for _, r := range d.readers {
+		if why := r.unwritten(long); why != "" {
+			all = append(all, why)
+		}
+	}
+	if err := d.hook.Failure(long); err != nil {
+		all = append(all, err.Error())
+	}
+	return strings.Join(all, "; ")
+}

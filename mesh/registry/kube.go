@@ -1,0 +1,79 @@
+package registry
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/podwatch"
+)
+
+// Cluster feeds a Registry from one API server. A kind without a CRD has no objects, and a failed request never counts
+// as an empty list.
+type Cluster struct {
+	registry *Registry
+	name     string
+	pods     *podwatch.Follower
+	feeds    []*kindFeed // of the other kinds
+}
+
+// NewCluster returns a Cluster, which contacts the API server only in Run. An empty kubeconfig means in-cluster.
+func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, log *slog.Logger) (*Cluster, error) {
+	pods, err := shared.Open(name, kubeconfig, log)
+	if err != nil {
+		return nil, err
+	}
+	c := &Cluster{registry: r, name: name}
+	c.pods = pods.Follow("the service registry", podwatch.Needs{Mesh: true}, r.podHandler(name))
+	for _, kind := range r.kinds {
+		if kind.FilesOnly {
+			r.Replace(name, kind, nil) // so that the registry does not wait for a list
+		} else if kind != Pods {
+			c.feeds = append(c.feeds, newKindFeed(r, part{name, kind}, pods.View(), log))
+		}
+	}
+	return c, nil
+}
+
+// Run watches until ctx is canceled.
+func (c *Cluster) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	wg.Go(func() { c.pods.Run(ctx) })
+	for _, f := range c.feeds {
+		wg.Go(func() { f.watch.Run(ctx) })
+	}
+	wg.Wait()
+	return nil
+}
+
+// Failures describes the kinds that have not been listed yet, or have failed for at least long.
+func (c *Cluster) Failures(long time.Duration) (all []string) {
+	describe := func(kind *Kind, listed bool, since time.Time, err error) {
+		switch {
+		case err != nil && (!listed || time.Since(since) >= long):
+			all = append(all, fmt.Sprintf("cannot read %s from cluster %s since %s: %.300s",
+				kind.Resource, c.name, text.Time(since), err))
+		case !listed:
+			all = append(all, fmt.Sprintf("%s of cluster %s: not synced yet", kind.Resource, c.name))
+		}
+	}
+	since, err := c.pods.Failing()
+	describe(Pods, c.pods.Synced(), since, err)
+	for _, f := range c.feeds {
+		since, err := f.watch.Failing()
+		describe(f.kind, f.listed.Load(), since, err)
+	}
+	return all
+}
+
+// QuotaUsage returns the percentage of its quota that the fullest kind of any namespace takes, and 100.
+func (c *Cluster) QuotaUsage() (used, limit int64) {
+	most := c.registry.podUsage(c.name)
+	for _, f := range c.feeds {
+		most = max(most, f.gate.usage())
+	}
+	return int64(most), 100
+}

@@ -1,0 +1,32 @@
+package registry
+
+import (
+	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/trust/naming"
+)
+
+func followPods(c NamingConfig) *podwatch.Follower {
+	return c.Pods.Follow("secure naming", podwatch.Needs{Labels: true}, podwatch.Handler{
+		Put: func(p *podwatch.Pod) { c.Cluster.Put(NamingPods(p)[0]) },
+		Drop: func(p *podwatch.Pod) {
+			c.Cluster.Drop(naming.Key{Kind: naming.KindPod, Namespace: p.Namespace, Name: p.Name})
+		},
+		Replace: func(all []*podwatch.Pod) { c.Cluster.Replace(naming.KindPod, NamingPods(all...)) },
+	})
+}
+
+// NamingPods extracts the fields that naming needs from the records of pods.
+func NamingPods(pods ...*podwatch.Pod) []naming.Object {
+	all := make([]naming.Object, len(pods))
+	labels := map[*podwatch.Template]naming.Labels{}
+	for i, p := range pods {
+		if _, known := labels[p.Template]; !known {
+			labels[p.Template] = naming.LabelsOf(p.Labels)
+		}
+		all[i] = &naming.Pod{
+			Namespace: p.Namespace, Name: p.Name, UID: naming.UIDOf(p.UID), Account: p.Account,
+			Labels: labels[p.Template], Addresses: pairOf(p.Addresses), HostNetwork: p.HostNetwork,
+		}
+	}
+	return all
+}

@@ -1,0 +1,114 @@
+package registry
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/trust/naming"
+)
+
+// NamingConfig configures a NamingReader.
+type NamingConfig struct {
+	REST    *rest.Config
+	HTTP    *http.Client
+	Cluster *naming.Cluster
+	Logger  *slog.Logger
+	// Pods is the server's watch of the cluster's pods, whose view has the other kinds. If it is nil, the NamingReader has its
+	// own, from REST and HTTP.
+	Pods *podwatch.Watch
+}
+
+// watchedForNaming are those besides pods.
+var watchedForNaming = map[naming.Kind]*kube.Kind{
+	naming.KindService:  kube.Services,
+	naming.KindSlice:    kube.Slices,
+	naming.KindEntry:    kube.JSONKind[customObject]("networking.istio.io", "ServiceEntry", "serviceentries", "v1", "v1beta1"),
+	naming.KindWorkload: kube.JSONKind[customObject]("networking.istio.io", "WorkloadEntry", "workloadentries", "v1", "v1beta1"),
+}
+
+// NamingReader reads one cluster.
+type NamingReader struct {
+	feeds map[string]namingFeed // by resource
+}
+
+// namingFeed passes the objects of one kind to the naming engine.
+type namingFeed interface {
+	Run(context.Context)
+	Failing() (since time.Time, err error)
+}
+
+// NewNamingReader returns a reader. It does not contact the API server before Run.
+func NewNamingReader(c NamingConfig) (*NamingReader, error) {
+	log := c.Logger.With("for", "secure naming")
+	if c.Pods == nil {
+		client, err := podwatch.NewClient(c.REST, c.HTTP)
+		if err != nil {
+			return nil, err
+		}
+		c.Pods = podwatch.NewPrivate(client, log)
+	}
+	r := &NamingReader{map[string]namingFeed{"pods": followPods(c)}}
+	for kind, watched := range watchedForNaming {
+		reader := kube.Reader[naming.Object]{
+			Parse:   func(o runtime.Object) naming.Object { return parseForNaming(kind, o) },
+			Put:     c.Cluster.Put,
+			Drop:    func(o naming.Object) { c.Cluster.Drop(o.Key()) },
+			Replace: func(all []naming.Object) { c.Cluster.Replace(kind, all) },
+		}
+		w := &kube.KindWatch{Logger: log.With("resource", watched.Resource), OnAbsent: func() { reader.Replace(nil) }}
+		c.Pods.View().WatchKind(watched, w, func() *kube.Watch { return reader.Attach(&kube.Watch{Logger: log}) })
+		r.feeds[watched.Resource] = w
+	}
+	return r, nil
+}
+
+// Run watches until ctx is canceled.
+func (r *NamingReader) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	for _, f := range r.feeds {
+		wg.Go(func() { f.Run(ctx) })
+	}
+	wg.Wait()
+	return nil
+}
+
+// Failures returns the resources that have been unreadable for at least the given time, in order.
+func (r *NamingReader) Failures(long time.Duration) (all []string) {
+	for resource, f := range r.feeds {
+		if since, err := f.Failing(); err != nil && time.Since(since) >= long {
+			all = append(all, fmt.Sprintf("%s unreadable since %s: %.300s",
+				resource, text.Time(since), strings.ToValidUTF8(err.Error(), "?")))
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// parseForNaming is convert for an object of a watch.
+func parseForNaming(kind naming.Kind, o runtime.Object) naming.Object {
+	var kept naming.Object
+	var err error
+	if panicked := kube.Survive(func() { kept, err = convertForNaming(kind, o) }); panicked != nil {
+		c, isCustom := o.(*customObject) // the other kinds are only copied
+		if !isCustom {
+			panic(panicked)
+		}
+		kept, err = convertForNaming(kind, &customObject{ObjectMeta: c.ObjectMeta, Spec: []byte(`""`)}) // invalid, so it names no identity
+	}
+	if err != nil {
+		panic(err) // the watch delivers only the types of kinds
+	}
+	return kept
+}

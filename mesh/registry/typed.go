@@ -1,0 +1,43 @@
+package registry
+
+import (
+	"encoding/json"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/podwatch"
+)
+
+// typedKinds are those that the cluster's view decodes, by resource.
+var typedKinds = map[string]*kube.Kind{
+	"services": kube.Services, "endpointslices": kube.Slices, "namespaces": kube.Namespaces, "nodes": kube.Nodes,
+}
+
+// decodeTyped is Decode for one of typedKinds.
+func decodeTyped(cluster string, kind *Kind, in metav1.Object) *Object {
+	if !slices.Contains(builtIn, kind) { // another package's reading of the same objects
+		data, _ := json.Marshal(in) // an API type always encodes
+		return Decode(cluster, kind, data, "")
+	}
+	o := &Object{
+		Key: Key{cluster, kind, Name{podwatch.Intern(in.GetNamespace()), in.GetName()}}, UID: string(in.GetUID()),
+		Created: in.GetCreationTimestamp().UTC(), Labels: podwatch.InternEntries(in.GetLabels()),
+		Annotations: podwatch.MeshEntries(in.GetAnnotations()),
+	}
+	if kind.ClusterScoped {
+		o.Namespace = ""
+	}
+	switch in := in.(type) {
+	case *discoveryv1.EndpointSlice:
+		o.Value, o.Errors = sliceOf(o, in)
+		o.named = NamingSlice(in)
+	case *corev1.Service:
+		o.Value, o.Errors = serviceOf(&in.Spec)
+		o.named = NamingService(in)
+	}
+	return o.finish(nil)
+}

@@ -1,0 +1,127 @@
+package wds
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/mesh/registry"
+)
+
+// claim is a pod's or a Service's use of an address on the view's network. ztunnel would resolve a conflict by the
+// order of arrival, so the view gives each address to one object.
+type claim struct {
+	registry.Key
+	address      netip.Addr
+	local, ready bool
+	created      time.Time
+}
+
+// compare puts the owner first. Clusters often have the same ranges, so local objects come first. A later object cannot
+// displace one that is ready. Among pods that are not, the address has been passed on to the newest.
+func (c claim) compare(o claim) int {
+	first := map[bool]int{true: -1}
+	age := c.created.Compare(o.created)
+	if !c.ready {
+		age = -age
+	}
+	return cmp.Or(first[c.local]-first[o.local], first[c.ready]-first[o.ready], age,
+		first[c.Kind == registry.Services]-first[o.Kind == registry.Services], c.Name.Compare(o.Name),
+		strings.Compare(c.Cluster, o.Cluster))
+}
+
+type claims struct {
+	on map[netip.Addr][]claim   // sorted
+	by map[registry.Key][]claim // a Service's key has no cluster
+}
+
+// set replaces the claims of an object, and adds the old and new addresses to changed.
+func (c claims) set(key registry.Key, now []claim, changed map[netip.Addr]bool) {
+	if slices.Equal(c.by[key], now) {
+		return
+	}
+	for _, old := range c.by[key] {
+		a := old.address
+		c.on[a] = slices.DeleteFunc(c.on[a], func(x claim) bool { return x.Key == old.Key })
+		if len(c.on[a]) == 0 {
+			delete(c.on, a)
+		}
+		changed[a] = true
+	}
+	for _, one := range now {
+		i, _ := slices.BinarySearchFunc(c.on[one.address], one, claim.compare)
+		c.on[one.address] = slices.Insert(c.on[one.address], i, one)
+		changed[one.address] = true
+	}
+	c.by[key] = now
+	if now == nil {
+		delete(c.by, key)
+	}
+}
+
+// owns reports whether an object may have an address.
+func (c claims) owns(key registry.Key, a netip.Addr) bool {
+	return len(c.on[a]) == 0 || c.on[a][0].Key == key
+}
+
+// updateClaims records the addresses of the changed Services and pods, and adds those that compete with them. It
+// returns the addresses whose claims have changed.
+func (b *builder) updateClaims(services map[registry.Name]bool, pods map[registry.Key]bool) map[netip.Addr]bool {
+	changed := map[netip.Addr]bool{}
+	add := func(to []claim, o *registry.Object, addresses []netip.Addr, ready bool) []claim {
+		for _, a := range addresses {
+			if b.reachable(o.Cluster) {
+				to = append(to, claim{o.Key, a, b.local(o.Cluster), ready, o.Created})
+			}
+		}
+		return to
+	}
+	for name := range services {
+		var now []claim
+		instances, _ := b.instances(name)
+		for _, in := range instances {
+			now = add(now, in.Object, in.Addresses, true)
+		}
+		b.claims.set(registry.Key{Kind: registry.Services, Name: name}, now, changed)
+	}
+	for key := range pods {
+		var now []claim
+		if o := b.Registry.Get(key); o != nil {
+			if pod := o.Value.(*registry.Pod); !pod.HostNetwork {
+				now = add(nil, o, pod.Addresses, pod.Ready)
+			}
+		}
+		b.claims.set(key, now, changed)
+	}
+	for a := range changed {
+		b.claims.mark(a, services, pods)
+	}
+	return changed
+}
+
+// mark adds the objects that claim an address.
+func (c claims) mark(a netip.Addr, services map[registry.Name]bool, pods map[registry.Key]bool) {
+	for _, one := range c.on[a] {
+		if one.Kind == registry.Services {
+			services[one.Name] = true
+		} else {
+			pods[one.Key] = true
+		}
+	}
+}
+
+// keeps reports whether an object may have an address, and warns if another one in its cluster has it.
+func (b *builder) keeps(o *registry.Object, a netip.Addr) bool {
+	if !b.local(o.Cluster) && b.entries.addresses[a] {
+		return false
+	}
+	if b.claims.owns(o.Key, a) {
+		return true
+	}
+	if owner := b.claims.on[a][0]; owner.Cluster == o.Cluster {
+		b.warn(o, "its address %s belongs to %s %s", a, owner.Kind.Kind, owner.Name)
+	}
+	return false
+}

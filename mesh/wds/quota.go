@@ -1,0 +1,167 @@
+package wds
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/mesh/registry"
+)
+
+// What one namespace may add to a view. A ztunnel that reconnects lists all names in a request of at most 8 MiB, and
+// accepts a response of at most 200 MiB. The first response is not split, because ztunnel is ready once it has one.
+const (
+	maxListed  = 2 << 20
+	maxEncoded = 16 << 20
+	// listingOverhead is what a name's version and framing add to a request.
+	listingOverhead = 24
+)
+
+// Ranks of resources. A namespace that is over its quota loses the last ones first, so no pod is left without its
+// policies, or reachable at the address of a Service that ztunnel does not know.
+const (
+	rankPolicy = iota
+	rankService
+	rankPod
+	rankEndpoint
+	// rankRemote is added for another cluster's resources, so that they cannot displace local ones.
+	rankRemote
+	// rankStable is that of the policies for open connections, which new connections do not need.
+	rankStable = 2 * rankRemote
+)
+
+// classify returns the namespace and rank of the resource with a key.
+func classify(key string) (namespace string, rank int) {
+	name, isPolicy := strings.CutPrefix(key, prefixes[AuthorizationType])
+	if !isPolicy {
+		name = strings.TrimPrefix(key, prefixes[AddressType])
+		rank = rankService
+		if _, rest, ok := strings.CutLast(name, "//Pod/"); ok {
+			name = rest
+			rank = rankPod
+		} else if _, rest, ok := strings.CutLast(name, "//Service/"); ok {
+			name = rest
+			rank = rankEndpoint
+		} else if strings.Count(name, "/") > 1 {
+			return "", rank // a network gateway, which tenants cannot add
+		}
+	}
+	namespace, name, _ = strings.Cut(name, "/")
+	if isPolicy && strings.HasPrefix(name, stablePrefix) {
+		rank = rankStable
+	}
+	return namespace, rank
+}
+
+// namespaceLimit counts the bytes of names in Count.
+var namespaceLimit = quota.Cost{Count: maxListed, Bytes: maxEncoded}
+
+func costOf(r *Resource) quota.Cost {
+	if r == nil {
+		return quota.Cost{}
+	}
+	return quota.Cost{
+		Count: len(r.Name) + listingOverhead, Bytes: len(r.Name) + len(r.Resource.TypeUrl) + len(r.Resource.Value),
+	}
+}
+
+// applyQuotas changes the batch so that each namespace stays within its quota.
+func (b *builder) applyQuotas() {
+	changes := map[string]quota.Cost{}
+	for key, r := range b.batch {
+		namespace, _ := classify(key)
+		if namespace == "" || namespace == b.rootNamespace() {
+			continue
+		}
+		if b.shares[namespace] == nil {
+			b.shares[namespace] = map[string]*Resource{}
+		}
+		share := b.shares[namespace]
+		changes[namespace] = changes[namespace].Plus(costOf(r)).Minus(costOf(share[key]))
+		share[key] = r
+		if r == nil {
+			delete(share, key)
+		}
+	}
+	for namespace, change := range changes {
+		fitted := b.quota.Used(namespace).Within(namespaceLimit)
+		if fits := b.quota.Add(namespace, change); !fitted || !fits {
+			b.withhold(namespace, b.shares[namespace])
+		}
+		if len(b.shares[namespace]) == 0 {
+			delete(b.shares, namespace)
+		}
+	}
+}
+
+// declareLimits exports the usage of the fullest namespace in any view.
+func (s *Server) declareLimits() {
+	fullest := func() (most quota.Cost) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for _, b := range s.views {
+			most = most.Max(b.quota.Fullest())
+		}
+		return most
+	}
+	limits.DeclareCapacity(s.config.Metrics, "ztunnel_namespace_bytes",
+		func() (used, limit int64) { return int64(fullest().Count), maxListed })
+	limits.DeclareCapacity(s.config.Metrics, "ztunnel_namespace_bytes",
+		func() (used, limit int64) { return int64(fullest().Bytes), maxEncoded })
+}
+
+// remote reports whether the resource with a key and rank is only another cluster's.
+func (b *builder) remote(key string, rank int) bool {
+	name := strings.TrimPrefix(key, prefixes[AddressType])
+	if rank == rankPod || rank == rankEndpoint {
+		cluster, _, _ := strings.Cut(name, "//")
+		return !b.local(cluster)
+	}
+	namespace, host, _ := strings.Cut(name, "/")
+	short, _, _ := strings.Cut(host, ".")
+	service := registry.Name{Namespace: namespace, Name: short}
+	return rank == rankService && b.built[service] != nil && strings.HasPrefix(host, b.twinHost(service, anywhere)) &&
+		!b.hasLocal(service)
+}
+
+// withhold adds a namespace's resources to the batch: those that fit, and the rest as removals. It admits them by rank,
+// not by age: an old pod must not be sent without a newer policy that denies traffic to it.
+func (b *builder) withhold(namespace string, share map[string]*Resource) {
+	key := registry.Key{Kind: registry.Namespaces, Name: registry.Name{Name: namespace}}
+	defer b.warnings.collect(key)()
+	ranks := make(map[string]int, len(share))
+	for key := range share {
+		if _, ranks[key] = classify(key); b.remote(key, ranks[key]) {
+			ranks[key] += rankRemote
+		}
+	}
+	sent := quota.Quota[string]{Limit: namespaceLimit}
+	withheld := 0
+	stable := 0 // not counted as withheld
+	for _, key := range slices.SortedFunc(maps.Keys(ranks), func(x, y string) int {
+		return cmp.Or(ranks[x]-ranks[y], strings.Compare(x, y))
+	}) {
+		if sent.Add(namespace, costOf(share[key])) {
+			b.batch[key] = share[key]
+		} else {
+			b.batch.remove(key)
+			if ranks[key] == rankStable {
+				stable++
+			} else {
+				withheld++
+			}
+		}
+	}
+	if stable > 0 && withheld == 0 {
+		b.warn(&registry.Object{Key: key}, "it is at its limits, so a new policy may leave open connections open")
+	}
+	if withheld > 0 {
+		b.warn(&registry.Object{Key: key}, "%d of its %s cannot be sent, so its pods may refuse connections: "+
+			"the limits are %d MiB of names and %d MiB in all",
+			withheld, text.Count(len(ranks)-stable, "resource"), maxListed>>20, maxEncoded>>20)
+	}
+}

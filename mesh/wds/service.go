@@ -1,0 +1,280 @@
+package wds
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/registry"
+)
+
+const annotationDistribution = "networking.istio.io/traffic-distribution"
+
+// Each endpoint lists each port, so a small Service with many of both would take a lot of memory.
+const manyPorts, maxEndpointPorts = 100, 20_000
+
+// service is what a view has derived from a Service.
+type service struct {
+	keys    []string // of its resources
+	members map[registry.Key]membership
+	depends []registry.Name        // the waypoints' Services whose endpoints it depends on
+	copies  [2][]registry.Instance // for copyNames, until they are built
+}
+
+// membership is what an endpoint's workload says about a Service.
+type membership struct {
+	ports    [][2]uint16 // the Service's and the endpoint's
+	waypoint bool        // the Service has twins
+	// allowAll is the health policy. ztunnel applies it when it receives a workload, so a change must resend those.
+	allowAll bool
+}
+
+func (m membership) equal(o membership) bool {
+	return m.waypoint == o.waypoint && m.allowAll == o.allowAll && slices.Equal(m.ports, o.ports)
+}
+
+// join lists a Service and its twins in a workload.
+func (b *builder) join(w *istioworkload.Workload, name registry.Name, m membership) {
+	list := &istioworkload.PortList{}
+	for _, p := range m.ports {
+		list.Ports = append(list.Ports, &istioworkload.Port{ServicePort: uint32(p[0]), TargetPort: uint32(p[1])})
+	}
+	w.Services = collect.Put(w.Services, name.Namespace+"/"+b.twinHost(name, anywhere), list)
+	if m.waypoint {
+		if w.Network == b.network(b.cluster) {
+			w.Services[name.Namespace+"/"+b.twinHost(name, sameNetwork)] = list
+		}
+		if !b.SingleCluster && b.local(w.ClusterId) {
+			w.Services[name.Namespace+"/"+b.twinHost(name, sameCluster)] = list
+		}
+	}
+}
+
+// instances returns the instances of a Service that the view has, the local ones first, and whether it is GLOBAL.
+func (b *builder) instances(name registry.Name) (all []registry.Instance, global bool) {
+	var remote []registry.Instance
+	global = !b.SingleCluster
+	for _, in := range b.Registry.Service(name) {
+		switch is := b.Scopes.Global(b.namespace(in.Object), in.Object); {
+		case in.External:
+		case b.local(in.Cluster):
+			all = append(all, in)
+			global = global && is
+		case is:
+			remote = append(remote, in)
+		}
+	}
+	if global {
+		all = append(all, remote...)
+	}
+	return all, global
+}
+
+// usable reports whether ztunnel may select an endpoint of a Service.
+func usable(base registry.Instance, e registry.Endpoint) bool {
+	if e.Owner != nil {
+		return base.PublishNotReady || e.Owner.Value.(*registry.Pod).Ready
+	}
+	return e.Pod == "" && (base.PublishNotReady || e.Ready)
+}
+
+// buildService returns the resources of a Service: itself, its twins, and those of its endpoints that are not pods.
+func (b *builder) buildService(name registry.Name) (*service, []*Resource) {
+	instances, global := b.instances(name)
+	if len(instances) == 0 {
+		return nil, nil
+	}
+	out, s, resources := b.describe(name, instances)
+	limit := anywhere
+	if !b.SingleCluster {
+		s.Extensions = scopeExtension(global)
+		if !global {
+			limit = sameCluster
+		}
+	}
+	if !b.isWaypoint(name) {
+		b.setWaypoints(out, s, instances, limit)
+	} else if resources = append(resources, serviceResource(b.twin(s, sameNetwork))); !b.SingleCluster {
+		resources = append(resources, serviceResource(b.twin(s, sameCluster)))
+	}
+	return out, append(resources, serviceResource(s))
+}
+
+// describe returns a Service without its scope and waypoints, and the resources of its endpoints that are not pods.
+func (b *builder) describe(
+	name registry.Name, instances []registry.Instance,
+) (out *service, s *istioworkload.Service, resources []*Resource) {
+	base := instances[0]
+	out = &service{members: map[registry.Key]membership{}}
+	s = &istioworkload.Service{
+		Name: name.Name, Namespace: name.Namespace, Hostname: b.twinHost(name, anywhere), Canonical: true,
+		LoadBalancing: b.loadBalancing(base), IpFamilies: families(instances),
+	}
+	for _, p := range base.Ports {
+		s.Ports = append(s.Ports, &istioworkload.Port{ServicePort: uint32(p.Number), TargetPort: uint32(p.Target)})
+	}
+	for _, in := range instances {
+		for _, a := range in.Addresses {
+			if b.reachable(in.Cluster) && !b.keeps(in.Object, a) {
+				continue
+			}
+			s.Addresses = append(s.Addresses, &istioworkload.NetworkAddress{Network: b.network(in.Cluster), Address: a.AsSlice()})
+		}
+		if len(in.Ports) > manyPorts && len(in.Ports)*len(in.Endpoints) > maxEndpointPorts {
+			b.warn(in.Object, "its endpoints are left out: with more than %d ports, the limit is %d for all endpoints",
+				manyPorts, maxEndpointPorts)
+		} else if b.reachable(in.Cluster) {
+			resources = append(resources, b.endpoints(out, base, in)...)
+		} else if w := b.behindGateway(s, base, in); w != nil {
+			resources = append(resources, workloadResource(w, ""))
+		}
+	}
+	return out, s, resources
+}
+
+// families returns the IP families of all instances together, so that no cluster's endpoints are excluded.
+func families(instances []registry.Instance) (all istioworkload.IPFamilies) {
+	for _, in := range instances {
+		if !in.IPv4 && !in.IPv6 {
+			return istioworkload.IPFamilies_AUTOMATIC
+		}
+		if in.IPv4 {
+			all |= istioworkload.IPFamilies_IPV4_ONLY
+		}
+		if in.IPv6 {
+			all |= istioworkload.IPFamilies_IPV6_ONLY // both bits are DUAL
+		}
+	}
+	return all
+}
+
+func (b *builder) membership(base, in registry.Instance, e registry.Endpoint) membership {
+	m := membership{waypoint: b.isWaypoint(base.Name), allowAll: base.PublishNotReady}
+	for _, p := range in.Ports {
+		if target := e.Port(p); target != 0 {
+			m.ports = append(m.ports, [2]uint16{p.Number, target})
+		}
+	}
+	return m
+}
+
+// endpoints records the pods of an instance as members, and returns workloads for its other endpoints.
+func (b *builder) endpoints(out *service, base, in registry.Instance) (resources []*Resource) {
+	for _, e := range in.Endpoints {
+		m := b.membership(base, in, e)
+		if e.Owner != nil {
+			// A pod is in several slices if it has both IP families, or while it moves.
+			for _, p := range out.members[e.Owner.Key].ports {
+				if !slices.ContainsFunc(m.ports, func(q [2]uint16) bool { return p[0] == q[0] }) {
+					m.ports = append(m.ports, p)
+				}
+			}
+			out.members[e.Owner.Key] = m
+		} else if e.Pod == "" {
+			w := b.workload(in.Cluster, "/Service/"+in.Name.String()+"/"+e.Address.String())
+			w.Name = in.Name.Name
+			w.Namespace = in.Namespace
+			w.Node = e.Topology().Node
+			w.Addresses = [][]byte{e.Address.AsSlice()}
+			w.Locality = &istioworkload.Locality{Zone: e.Topology().Zone}
+			w.NetworkMode = istioworkload.NetworkMode_HOST_NETWORK // a slice must not claim a pod's address
+			if !e.Ready {
+				w.Status = istioworkload.WorkloadStatus_UNHEALTHY
+			}
+			if e.Listed != nil && UsesHBONE(e.Listed) {
+				standFor(w, e.Listed)
+			}
+			b.join(w, in.Name, m)
+			resources = append(resources, workloadResource(w, m.salt(in.Name)))
+		}
+	}
+	return resources
+}
+
+// standFor gives an endpoint's workload the identity of its pod. The pod's own workload does not join the Service, so
+// that no other namespace can change it.
+func standFor(w *istioworkload.Workload, pod *registry.Object) {
+	w.Name = w.Namespace + "/" + w.Name // ztunnel finds its own pods by name, and must never find this
+	w.Namespace = pod.Namespace
+	w.ServiceAccount = pod.Value.(*registry.Pod).Account
+	w.Node = pod.Value.(*registry.Pod).Node
+	w.TunnelProtocol = istioworkload.TunnelProtocol_HBONE
+}
+
+func (m membership) salt(name registry.Name) string {
+	if m.allowAll {
+		return name.String() + " "
+	}
+	return ""
+}
+
+// behindGateway returns one workload for the pods of an instance on another network, and adds their identities to the
+// Service. It returns nil if none can be reached.
+func (b *builder) behindGateway(s *istioworkload.Service, base, in registry.Instance) *istioworkload.Workload {
+	via := b.networks[b.network(in.Cluster)]
+	pods := map[registry.Key]bool{}
+	if via == nil {
+		return nil
+	}
+	for _, e := range in.Endpoints {
+		if e.Owner == nil || tunnel(e.Owner) != istioworkload.TunnelProtocol_HBONE {
+			continue
+		}
+		id := "spiffe://" + b.domain + "/ns/" + in.Namespace + "/sa/" + e.Owner.Value.(*registry.Pod).Account
+		if i, found := slices.BinarySearch(s.SubjectAltNames, id); !found {
+			s.SubjectAltNames = slices.Insert(s.SubjectAltNames, i, id)
+		}
+		if usable(base, e) {
+			pods[e.Owner.Key] = true
+		}
+	}
+	if len(pods) == 0 {
+		return nil
+	}
+	w := b.workload(in.Cluster, "/Service/"+in.Name.String())
+	w.Name = in.Name.Name
+	w.Namespace = in.Namespace
+	w.TunnelProtocol = istioworkload.TunnelProtocol_HBONE
+	w.Capacity = wrapperspb.UInt32(uint32(len(pods)))
+	if g := via.Value.(*gateway); g.address.IsValid() {
+		w.NetworkGateway = byAddress(w.Network, g.address.AsSlice(), g.port)
+	} else {
+		w.NetworkGateway = byHostname(via.Namespace, g.hostname, g.port)
+	}
+	m := membership{waypoint: b.isWaypoint(in.Name)}
+	for _, p := range in.Ports { // the other side resolves the target port
+		m.ports = append(m.ports, [2]uint16{p.Number, p.Number})
+	}
+	b.join(w, in.Name, m)
+	return w
+}
+
+func (b *builder) loadBalancing(in registry.Instance) *istioworkload.LoadBalancing {
+	lb := &istioworkload.LoadBalancing{}
+	if in.PublishNotReady {
+		lb.HealthPolicy = istioworkload.LoadBalancing_ALLOW_ALL
+	}
+	distribution := cmp.Or(in.TrafficDistribution, in.Annotations[annotationDistribution])
+	if namespace := b.namespace(in.Object); namespace != nil {
+		distribution = cmp.Or(distribution, namespace.Annotations[annotationDistribution])
+	}
+	zone := []istioworkload.LoadBalancing_Scope{sameNetwork, istioworkload.LoadBalancing_REGION, istioworkload.LoadBalancing_ZONE}
+	switch distribution = strings.ToLower(distribution); {
+	case in.NodeLocal: // nodes of different clusters may have the same name
+		lb.Mode = istioworkload.LoadBalancing_STRICT
+		lb.RoutingPreference = []istioworkload.LoadBalancing_Scope{sameCluster, istioworkload.LoadBalancing_NODE}
+	case distribution == "preferclose" || distribution == "prefersamezone":
+		lb.Mode = istioworkload.LoadBalancing_FAILOVER
+		lb.RoutingPreference = zone
+	case distribution == "prefersamenode":
+		lb.Mode = istioworkload.LoadBalancing_FAILOVER
+		lb.RoutingPreference = append(zone, istioworkload.LoadBalancing_SUBZONE, istioworkload.LoadBalancing_NODE)
+	case !in.PublishNotReady:
+		return nil
+	}
+	return lb
+}

@@ -1,0 +1,140 @@
+package wds
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/enforcement"
+)
+
+// PodUID returns the name of a pod's resource. ztunnel recognizes pods by this form.
+func PodUID(cluster string, pod registry.Name) string { return cluster + "//Pod/" + pod.String() }
+
+// workload returns the fields that all workloads of a cluster have.
+func (b *builder) workload(cluster, path string) *istioworkload.Workload {
+	return &istioworkload.Workload{
+		Uid: cluster + "/" + path, ClusterId: b.home(cluster), Network: b.network(cluster), TrustDomain: b.domain,
+	}
+}
+
+// nativeTunnel reports whether a pod terminates HBONE itself.
+func nativeTunnel(pod *registry.Object) bool {
+	g := policy.GatewayOf(pod.Labels)
+	behindZtunnel := enforcement.OfPod(pod.Labels, nil) == enforcement.Waypoint
+	bareWaypoint := g != nil && g.Waypoint && !behindZtunnel
+	return pod.Labels["networking.istio.io/tunnel"] == "http" || bareWaypoint
+}
+
+// UsesHBONE reports whether ztunnel reaches a pod with mTLS.
+func UsesHBONE(pod *registry.Object) bool { return tunnel(pod) == istioworkload.TunnelProtocol_HBONE }
+
+func tunnel(pod *registry.Object) istioworkload.TunnelProtocol {
+	if pod.Annotations["ambient.istio.io/redirection"] == "enabled" || nativeTunnel(pod) {
+		return istioworkload.TunnelProtocol_HBONE
+	}
+	return istioworkload.TunnelProtocol_NONE
+}
+
+// buildPod returns a pod's resource, or nil if it must not be published.
+func (b *builder) buildPod(key registry.Key) *Resource {
+	defer b.warnings.collect(key)()
+	o := b.Registry.Get(key)
+	if o == nil || !b.reachable(key.Cluster) {
+		b.policies.leave(key)
+		return nil
+	}
+	pod := o.Value.(*registry.Pod)
+	l := o.Labels
+	w := b.workload(key.Cluster, "/Pod/"+key.Name.String())
+	if b.local(key.Cluster) && !pod.HostNetwork {
+		var known bool
+		w.AuthorizationPolicies, known = b.policies.join(o)
+		if !known {
+			return nil
+		}
+		if g := b.policies.ofPod[key]; g != nil && g.unchecked {
+			b.warn(o, "its policies with a selector exceed %d KiB, so a new one may leave open connections open",
+				maxStableBytes>>10)
+		}
+	}
+	w.Name = key.Name.Name
+	w.Namespace = key.Namespace
+	w.ServiceAccount = pod.Account
+	w.Node = pod.Node
+	w.TunnelProtocol = tunnel(o)
+	w.NativeTunnel = nativeTunnel(o)
+	w.WorkloadName = cmp.Or(pod.OwnerName, w.Name)
+	w.WorkloadType = istioworkload.WorkloadType_POD
+	switch pod.OwnerKind {
+	case "Deployment":
+		w.WorkloadType = istioworkload.WorkloadType_DEPLOYMENT
+	case "Job":
+		w.WorkloadType = istioworkload.WorkloadType_JOB
+	}
+	w.CanonicalName = cmp.Or(l["service.istio.io/canonical-name"], l["app.kubernetes.io/name"], l["app"],
+		w.WorkloadName)
+	w.CanonicalRevision = cmp.Or(l["service.istio.io/canonical-revision"], l["app.kubernetes.io/version"], l["version"],
+		"latest")
+	w.Addresses = collect.Map(pod.Addresses, netip.Addr.AsSlice)
+	if !pod.Ready {
+		w.Status = istioworkload.WorkloadStatus_UNHEALTHY
+	}
+	if pod.HostNetwork || slices.ContainsFunc(pod.Addresses, func(a netip.Addr) bool { return !b.keeps(o, a) }) {
+		w.NetworkMode = istioworkload.NetworkMode_HOST_NETWORK // ztunnel does not look such a workload up by address
+	}
+	if node := b.clusterObject(key.Cluster, registry.Nodes, pod.Node); node != nil {
+		w.Locality = &istioworkload.Locality{
+			Region: node.Labels["topology.kubernetes.io/region"], Zone: node.Labels["topology.kubernetes.io/zone"],
+			Subzone: node.Labels["topology.istio.io/subzone"],
+		}
+	}
+	var salt string
+	isWaypoint := false
+	memberships := b.memberships[key]
+	for _, name := range slices.SortedFunc(maps.Keys(memberships), registry.Name.Compare) {
+		m := memberships[name]
+		b.join(w, name, m)
+		salt += m.salt(name)
+		isWaypoint = isWaypoint || m.waypoint
+	}
+	b.setWaypoint(w, o, isWaypoint)
+	return workloadResource(w, salt)
+}
+
+// setWaypoint sets the waypoint for connections to a pod's address or, if it is a waypoint itself, its binding.
+func (b *builder) setWaypoint(w *istioworkload.Workload, o *registry.Object, isWaypoint bool) {
+	if g := policy.GatewayOf(o.Labels); g != nil {
+		own := b.waypointNamed(o.Cluster, registry.Name{Namespace: o.Namespace, Name: g.Name})
+		if own.gateway != nil && own.binding != nil {
+			w.ApplicationTunnel = &istioworkload.ApplicationTunnel{Protocol: own.binding.protocol, Port: own.binding.port}
+		}
+		isWaypoint = isWaypoint || g.Waypoint || own.gateway != nil
+	}
+	if u, ok := b.waypointFor(o, forWorkloads); ok && !isWaypoint && u.pod != o.Key {
+		w.Waypoint = b.required(u, sameNetwork)
+	}
+}
+
+// buildNetworkGateways returns a workload for the gateway of each other network, from which ztunnel takes its identity.
+func (b *builder) buildNetworkGateways() (resources []*Resource) {
+	for _, o := range b.networks {
+		w := b.workload(o.Cluster, Gateways.Group+"/Gateway/"+o.Name.String())
+		w.Name = o.Name.Name
+		w.Namespace = o.Namespace
+		w.TunnelProtocol = istioworkload.TunnelProtocol_HBONE
+		w.ServiceAccount = cmp.Or(o.Annotations[annotationAccount], w.Name)
+		if g := o.Value.(*gateway); g.address.IsValid() {
+			w.Addresses = [][]byte{g.address.AsSlice()}
+		} else {
+			w.Hostname = g.hostname
+		}
+		resources = append(resources, workloadResource(w, ""))
+	}
+	return resources
+}

@@ -1,0 +1,77 @@
+package envoy
+
+import (
+	"fmt"
+
+	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/proxy_protocol/v3" // for listener
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+)
+
+// Keys of the filter state with the caller's SPIFFE ID and IP address. They are also those of the gRPC metadata for
+// CUSTOM providers.
+const (
+	WaypointPeerKey, WaypointSourceKey = "chancery-peer", "chancery-source"
+	// addressKey has the address in the form that RBAC can match.
+	addressKey = "chancery-address"
+)
+
+// In listener, 208 is the type of the field in which ztunnel sends the identity.
+const waypointListener = `{
+  "listenerFilters": [{"name": "ztunnel", "typedConfig": {"@type": "%[1]s.listener.proxy_protocol.v3.ProxyProtocol",
+    "rules": [{"tlvType": 208, "onTlvPresent": {"metadataNamespace": "ztunnel", "key": "peer"}}]}}],
+  "defaultFilterChain": {"filters": [
+    {"name": "caller", "typedConfig": {"@type": "%[1]s.network.set_filter_state.v3.Config", "onNewConnection": [%s, %s, %s]}},
+    {"name": "identified", "typedConfig": {"@type": "%[1]s.network.rbac.v3.RBAC", "statPrefix": "waypoint.",
+      "rules": {"policies": {"identified": {"permissions": [{"any": true}],
+        "principals": [{"filterState": {"key": %[5]q, "stringMatch": {"prefix": "spiffe://"}}}]}}}}}]}}`
+
+// WaypointFilters returns the listener filter that reads the header, and the network filters that must start each chain. They
+// close a connection without an identity.
+func WaypointFilters() (*listenerv3.ListenerFilter, []*listenerv3.Filter) {
+	state := func(key, factory, format string) string {
+		return fmt.Sprintf(`{"objectKey": %q, "factoryKey": %q, "formatString": {"textFormatSource": {"inlineString": %q}}}`,
+			key, factory, format)
+	}
+	const source = "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
+	l := new(listenerv3.Listener)
+	if err := protojson.Unmarshal(fmt.Appendf(nil, waypointListener, "type.googleapis.com/envoy.extensions.filters",
+		state(WaypointPeerKey, "envoy.string", "%DYNAMIC_METADATA(ztunnel:peer)%"), state(WaypointSourceKey, "envoy.string", source),
+		state(addressKey, "envoy.network.ip", source), WaypointPeerKey), l); err != nil {
+		panic("waypoint: " + err.Error()) // the text is constant
+	}
+	return l.ListenerFilters[0], l.DefaultFilterChain.Filters
+}
+
+// AdaptToWaypoint makes principals test the caller in the header, where they test a certificate or the connection's source.
+func AdaptToWaypoint(all ...*rbacv3.Principal) {
+	for _, p := range all {
+		switch id := p.GetIdentifier().(type) {
+		case *rbacv3.Principal_AndIds:
+			AdaptToWaypoint(id.AndIds.GetIds()...)
+		case *rbacv3.Principal_OrIds:
+			AdaptToWaypoint(id.OrIds.GetIds()...)
+		case *rbacv3.Principal_NotId:
+			AdaptToWaypoint(id.NotId)
+		case *rbacv3.Principal_Authenticated_:
+			p.Identifier = &rbacv3.Principal_Any{Any: true} // every caller has used TLS
+			if name := id.Authenticated.GetPrincipalName(); name != nil {
+				p.Identifier = &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
+					Key: WaypointPeerKey, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: name},
+				}}
+			}
+		case *rbacv3.Principal_DirectRemoteIp:
+			in := &matcherv3.AddressMatcher{Ranges: []*xdscorev3.CidrRange{
+				{AddressPrefix: id.DirectRemoteIp.AddressPrefix, PrefixLen: id.DirectRemoteIp.PrefixLen},
+			}}
+			p.Identifier = &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
+				Key: addressKey, Matcher: &matcherv3.FilterStateMatcher_AddressMatch{AddressMatch: in},
+			}}
+		}
+	}
+}

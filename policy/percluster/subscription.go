@@ -1,0 +1,122 @@
+package percluster
+
+import (
+	"reflect"
+	"sync"
+	"sync/atomic"
+
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/attach"
+)
+
+// Subscription tracks one workload's policy set. Its methods are like those of attach.Subscription.
+type Subscription interface {
+	Set() (*policy.Set, uint64, <-chan struct{})
+	OnChange(func())
+	Close()
+}
+
+// Share keeps a workload's set up to date until Close, like attach.Attacher.Share. Workload.Cluster selects the view.
+func (v *Views) Share(w policy.Workload) Subscription {
+	if len(v.own) == 0 {
+		return v.all.Share(w)
+	}
+	s := &subscription{views: v, workload: w}
+	if own := v.own[w.Cluster]; own != nil {
+		s.own = own.Share(w)
+		s.own.OnChange(s.announce)
+	}
+	if s.own == nil || !v.isolated {
+		s.all = v.all.Share(w)
+		s.all.OnChange(s.announce)
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.subscriptions[s] = true
+	return s
+}
+
+// subscription combines a workload's sets on a server with several clusters.
+type subscription struct {
+	views    *Views
+	workload policy.Workload
+	own, all *attach.Subscription // either may be nil
+	changed  notify.Signal
+	onChange atomic.Pointer[func()]
+
+	mu      sync.Mutex // guards the rest
+	inputs  inputs
+	set     *policy.Set
+	outcome Outcome
+}
+
+type inputs struct {
+	own, all  *policy.Set
+	annotated bool
+}
+
+func (s *subscription) announce() {
+	s.changed.Notify()
+	if f := s.onChange.Load(); f != nil {
+		(*f)()
+	}
+}
+
+func (s *subscription) OnChange(f func()) { s.onChange.Store(&f) }
+
+func (s *subscription) Set() (*policy.Set, uint64, <-chan struct{}) {
+	changed := s.changed.Next()
+	var set *policy.Set
+	switch {
+	case s.all == nil:
+		set, _, _ = s.own.Set()
+	case s.own != nil:
+		set, _ = s.inherit()
+	case s.views.Known(""): // stored objects may be older than those that its agent has
+		set, _, _ = s.all.Set()
+	}
+	if set == nil {
+		return nil, 0, changed
+	}
+	return set, set.Generation, changed
+}
+
+// inherit returns the set of a workload that has both views, or nil while either is not known.
+func (s *subscription) inherit() (*policy.Set, Outcome) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var in inputs
+	in.own, _, _ = s.own.Set()
+	in.all, _, _ = s.all.Set()
+	s.views.mu.Lock()
+	in.annotated = s.views.annotated[[2]string{s.workload.Cluster, s.workload.Namespace}]
+	s.views.mu.Unlock()
+	if in.own == nil || in.all == nil || in == s.inputs {
+		return s.set, s.outcome
+	}
+	next, outcome := Inherit(in.own, in.all, in.annotated)
+	s.inputs = in
+	s.outcome = outcome
+	if s.set != nil {
+		next.Generation = s.set.Generation
+		if reflect.DeepEqual(next, s.set) {
+			return s.set, outcome
+		}
+	}
+	// The sum is the same for the replicas of a workload, which then share their encoding.
+	next.Generation = max(in.own.Generation+in.all.Generation, next.Generation+1)
+	s.set = next
+	return next, outcome
+}
+
+func (s *subscription) Close() {
+	for _, inner := range []*attach.Subscription{s.own, s.all} {
+		if inner != nil {
+			inner.Close()
+		}
+	}
+	s.views.mu.Lock()
+	defer s.views.mu.Unlock()
+	delete(s.views.subscriptions, s)
+}

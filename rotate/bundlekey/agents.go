@@ -1,0 +1,47 @@
+package bundlekey
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/endorsement"
+)
+
+// Agents remember a recovery key that a restore has dropped, and ignore what any other one approves. This file compares
+// their keys with the state's.
+
+// maxNamed limits the keys and the agents that are named, because agents can report anything.
+const maxNamed = 5
+
+// otherRecoveryKeys returns the keys that agents follow and the history lacks, the most common first, with those
+// agents. An agent with an earlier key of the history is about to follow it to the present one.
+func (c *Controller) otherRecoveryKeys() (pins []string, agents map[string][]string) {
+	var known []string
+	for _, s := range c.state().History() {
+		known = append(known, endorsement.PinOf(s.Recovery))
+	}
+	agents = c.env.RecoveryKeys(known)
+	pins = slices.Sorted(maps.Keys(agents))
+	slices.SortStableFunc(pins, func(a, b string) int { return len(agents[b]) - len(agents[a]) })
+	return pins[:min(len(pins), maxNamed)], agents
+}
+
+func (c *Controller) recoveryKeyProblems() (all []*health.Result) {
+	has := "none"
+	if key := c.state().History().Last().Recovery; len(key) > 0 {
+		has = endorsement.PinOf(key)
+	}
+	pins, agents := c.otherRecoveryKeys()
+	for _, pin := range pins {
+		slices.Sort(agents[pin])
+		all = append(all, &health.Result{
+			Id: "recovery-key.differs", Subject: "recovery key " + pin,
+			Text: fmt.Sprintf("is the one that these agents follow, but the state has %s: %s", has,
+				text.List(agents[pin], maxNamed)),
+		})
+	}
+	return all
+}

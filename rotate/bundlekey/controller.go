@@ -1,0 +1,210 @@
+package bundlekey
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/trust/endorsement"
+)
+
+const (
+	// stepTimeout limits one pass, which may call the store and the key store.
+	stepTimeout = 30 * time.Second
+	// retryTime spaces failed activations, each of which is audited.
+	retryTime = 30 * time.Second
+	// overdueAfter is how long a rotation may wait without a finding.
+	overdueAfter = 5 * time.Minute
+)
+
+// Env holds the parts of a server that a Controller needs.
+type Env struct {
+	Authority *authority.Manager
+	Board     *statusrecord.Board
+	Consumers *evidence.Ledger
+	Sealer    *keys.Sealer
+	Keys      keys.Store // nil without one
+	InStore   bool       // new keys go there
+	Joins     bool       // this CA authenticates at a parent with its bundle key
+	// RecoveryKeys is agents.Hub.RecoveryKeys.
+	RecoveryKeys func(except []string) map[string][]string
+	Log          *audit.Log
+	Note         access.NoteFunc
+	Logger       *slog.Logger
+}
+
+// Controller is one replica's part of a rotation.
+type Controller struct {
+	env Env
+
+	// Only Run uses these.
+	checked string // the pin of the next key, once it has signed here
+	retry   time.Time
+}
+
+// New returns a controller.
+func New(env Env) *Controller { return &Controller{env: env} }
+
+func (c *Controller) state() *document.DomainState {
+	return c.env.Authority.Document().Of(c.env.Authority.Domain())
+}
+
+// Run takes part in rotations until ctx is canceled.
+func (c *Controller) Run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		changed := c.env.Authority.NextDocument()
+		var poll <-chan time.Time
+		if c.step(ctx) {
+			poll = time.After(time.Second)
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-poll:
+		}
+	}
+	return nil
+}
+
+// step reports whether a rotation is in progress.
+func (c *Controller) step(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	next := c.state().NextBundleKey
+	now := time.Now()
+	if next == nil {
+		c.env.Consumers.SetNextBundleKey("")
+		return false
+	}
+	c.env.Consumers.SetNextBundleKey(c.readiness(ctx, next).String())
+	if !c.env.Authority.IsLeader() || now.Before(c.retry) || len(c.waiting()) > 0 {
+		return true
+	}
+	err := c.activate(ctx, next)
+	health.ReportTask(ctx, "cannot activate the next bundle key", err)
+	if err != nil && !errors.Is(err, replica.ErrNotLeader) {
+		c.retry = now.Add(retryTime)
+		c.env.Logger.Error("cannot activate the next bundle key; retrying", "reason", err.Error())
+	}
+	return true
+}
+
+// readiness is a replica's answer to a next key, as in board.Evidence.NextBundleKey.
+type readiness struct{ pin, keyError string }
+
+func (r readiness) String() string {
+	return text.Shorten(r.pin+"\n"+strings.ReplaceAll(r.keyError, "\n", " "), statusrecord.MaxWhy-len("..."))
+}
+
+// parseReadiness ignores any lines after the second.
+func parseReadiness(s string) (r readiness) {
+	r.pin, s, _ = strings.Cut(s, "\n")
+	r.keyError, _, _ = strings.Cut(s, "\n")
+	return r
+}
+
+func (c *Controller) readiness(ctx context.Context, next *document.NextBundleKey) readiness {
+	r := readiness{pin: next.Pin()}
+	if c.checked != r.pin {
+		key, err := next.Open(ctx, c.env.Authority.Domain(), c.env.Sealer, c.env.Keys)
+		if err == nil {
+			err = keys.Check(key)
+		}
+		if err != nil {
+			r.keyError = err.Error()
+			return r
+		}
+		c.checked = r.pin
+	}
+	return r
+}
+
+// waiting returns what holds the gate of the rotation in progress.
+func (c *Controller) waiting() (lines []string) {
+	next := c.state().NextBundleKey
+	if next == nil {
+		return nil
+	}
+	notes := c.env.Board.All()
+	for _, l := range c.env.Authority.Document().Live() {
+		var r readiness
+		if i := slices.IndexFunc(notes, func(n statusrecord.Note) bool { return n.Replica == l.Replica }); i >= 0 {
+			r = parseReadiness(notes[i].Evidence.NextBundleKey)
+		}
+		switch {
+		case r.pin != next.Pin():
+			lines = append(lines, fmt.Sprintf("replica %s has not confirmed the new key", l.Replica))
+		case r.keyError != "":
+			lines = append(lines, fmt.Sprintf("replica %s cannot sign with the new key: %s", l.Replica, r.keyError))
+		}
+	}
+	return lines
+}
+
+// activate makes the next key the bundle key. The old key is deleted, unless it is also the credential for a parent.
+func (c *Controller) activate(ctx context.Context, next *document.NextBundleKey) error {
+	e := c.env
+	was := c.state()
+	td := e.Authority.Domain()
+	old, errOld := was.BundleKey.Open(ctx, td, e.Sealer, e.Keys)
+	key, errNew := next.Open(ctx, td, e.Sealer, e.Keys)
+	if err := cmp.Or(errOld, errNew); err != nil {
+		return err
+	}
+	last := was.History().Last()
+	s := endorsement.Statement{Kind: endorsement.Succeed, Key: next.Public, Recovery: last.Recovery, Serial: last.Serial}
+	if err := errors.Join(s.Approve(old), s.Sign(key)); err != nil {
+		return err
+	}
+	detail := fmt.Sprintf("bundle key %s succeeds %s", next.Pin(), was.BundleKey.Pin())
+	if err := e.Log.Append(audit.Record{Event: audit.Admin, Actor: "server", Detail: detail}); err != nil {
+		return err
+	}
+	return e.Authority.ChangeAsLeader(ctx, func(d *document.Document) error {
+		state := d.State(td)
+		if state.NextBundleKey == nil || state.NextBundleKey.Pin() != next.Pin() ||
+			!slices.Equal(state.KeyHistory, was.KeyHistory) {
+			return replica.ErrUnchanged
+		}
+		if e.Joins {
+			state.Credential = state.CurrentCredential()
+		}
+		state.BundleKey = &state.NextBundleKey.BundleKey
+		state.NextBundleKey = nil
+		state.AddStatement(s)
+		return nil
+	})
+}
+
+// Problems reports a rotation that has waited for long, and agents that follow another recovery key.
+func (c *Controller) Problems() []*health.Result {
+	return append(c.rotationProblems(), c.recoveryKeyProblems()...)
+}
+
+func (c *Controller) rotationProblems() []*health.Result {
+	next := c.state().NextBundleKey
+	now := time.Now()
+	if next == nil || now.Sub(next.Created) < overdueAfter {
+		return nil
+	}
+	why := cmp.Or(strings.Join(c.waiting(), "; "), "the leader has not activated it, and logs why")
+	return []*health.Result{{
+		Id: "bundle-key.waiting", Subject: "bundle key " + next.Pin(),
+		Text: fmt.Sprintf("has waited since %s: %s", text.Time(next.Created), why),
+	}}
+}

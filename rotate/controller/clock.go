@@ -1,0 +1,96 @@
+package controller
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// lapseWait is how long the policy leaves a root alone after an issuer was replaced only once it had expired.
+const lapseWait = ca.DefaultIssuerTTL
+
+// rootAgeIsCertain reports whether the clock may be believed about a root's age. A root that is created by a clock that
+// is ahead would be unusable after the correction. An issuer's lapse shows such a jump even after a restart.
+func (m *Manager) rootAgeIsCertain(doc *document.Document, now time.Time) bool {
+	issuer, err := doc.Active(m.config.Domain, document.KindIssuer)
+	return err == nil && !issuer.Ended(now) && !issuer.Postdated(now) &&
+		!doc.Of(m.config.Domain).Lapsed(now.Add(-lapseWait)) && m.config.Authority.Clock().Doubt().Ahead == 0
+}
+
+// checkClock returns an error while a rotation must wait for the clock to be confirmed. By a clock that is ahead, every
+// lagging consumer seems to have expired. A compromised root is replaced regardless.
+func (m *Manager) checkClock(r *document.Rotation) error {
+	skew := m.config.Authority.Clock().Doubt()
+	if skew.Ahead == 0 || r == nil || r.Kind != document.KindRoot || r.Reason == document.ReasonCompromised {
+		return nil
+	}
+	return fmt.Errorf("waiting until the clock can be trusted: %s", skew.Why)
+}
+
+// redateRotation restarts the timed waits of a rotation after a clock was corrected.
+func (m *Manager) redateRotation(ctx context.Context, now time.Time) error {
+	a := m.config.Authority
+	td := m.config.Domain
+	jumped := !m.redated.IsZero() && clock.Jumped(m.redated, now)
+	if doc := a.Document(); doc.Rotating(td) != nil && (jumped || isPostdated(doc, td, now)) {
+		if err := a.ChangeAsLeader(ctx, func(next *document.Document) error {
+			if next.Rotating(td) == nil {
+				return replica.ErrUnchanged
+			}
+			redate(next, next.Rotating(td), now.UTC())
+			return nil
+		}); err != nil {
+			return err
+		}
+		m.config.Logger.Warn("a clock has jumped; the rotation's timed waits start again")
+	}
+	m.redated = now
+	return nil
+}
+
+// maxWindow is the furthest that a leader sets Rotation.NotBefore ahead.
+const maxWindow = time.Hour
+
+// isPostdated reports whether a time that the gates wait for was stored by a clock that was ahead.
+func isPostdated(doc *document.Document, td trust.Domain, now time.Time) bool {
+	r := doc.Rotating(td)
+	future := func(t time.Time) bool { return clock.Future(t, now) }
+	return future(r.Started) || future(r.Since) || future(r.Spread) || future(r.NotBefore.Add(-maxWindow)) ||
+		slices.ContainsFunc(doc.Logs, func(l document.LogState) bool {
+			return l.DeclaredDead != nil && future(*l.DeclaredDead)
+		})
+}
+
+// redate moves the future times of a rotation to the present, and restarts the wait for readers.
+func redate(doc *document.Document, r *document.Rotation, now time.Time) {
+	if clock.Future(r.Started, now) {
+		if !r.Deadline.IsZero() && r.Deadline.After(r.Started) {
+			r.Deadline = now.Add(r.Deadline.Sub(r.Started))
+		}
+		r.Started = now
+	}
+	if clock.Future(r.Since, now) {
+		for i := range r.Overrides { // those from before the phase stay before it
+			if o := &r.Overrides[i]; o.Time.Before(r.Since) && !o.Time.Before(now) {
+				o.Time = now.Add(-time.Second)
+			} else if o.Time.After(now) {
+				o.Time = now
+			}
+		}
+		r.Since = now
+	}
+	r.Spread = time.Time{}
+	r.NotBefore = clock.Earlier(r.NotBefore, now.Add(maxWindow))
+	for i := range doc.Logs {
+		if l := &doc.Logs[i]; l.DeclaredDead != nil && clock.Future(*l.DeclaredDead, now) {
+			l.DeclaredDead = &now
+		}
+	}
+}

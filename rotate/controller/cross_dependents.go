@@ -1,0 +1,153 @@
+package controller
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// This file names the consumers that may still have a root which has cross-signed a later one.
+
+// crossWarning is how long before the end of a cross-certificate a finding names its dependents.
+const crossWarning = 30 * 24 * time.Hour
+
+// rootUse returns the consumers of all replicas that may lack the newest root. A cluster with such programs counts as one.
+func (m *Manager) rootUse(doc *document.Document, now time.Time) statusrecord.RootUse {
+	use := statusrecord.RootUseOf(doc.Live(), m.config.Notes(), now)
+	s := doc.Of(m.config.Domain)
+	isSuspected := func(f document.ReportedFinding) bool { return f.ID == "program.stale-roots" }
+	isStale := func(f document.ReportedFinding) bool { return isSuspected(f) && f.Subject != syncwire.UnreadSubject }
+	for i := range s.Downstream {
+		x := &s.Downstream[i]
+		switch programs := "programs in cluster " + s.DownstreamName(x); {
+		case !x.Counts(now) || x.Report == nil:
+		case slices.ContainsFunc(x.Report.Findings, isStale):
+			use.Stale.Add(1, programs)
+			use.MayBeStale = true
+		case x.Report.NeedsCross:
+			use.Unverified.Add(1, programs)
+			use.MayBeStale = true
+		case slices.ContainsFunc(x.Report.Findings, isSuspected):
+			use.Unread().Add(1, programs)
+		}
+	}
+	return use
+}
+
+// dependents describes who may still have only an earlier root.
+func (m *Manager) dependents(doc *document.Document, now time.Time) string {
+	use := m.rootUse(doc, now)
+	var parts []string
+	if pods, _ := m.oldRootPods(doc.Of(m.config.Domain), m.activeCross(doc, now), false); pods != "" {
+		parts = append(parts, "Linkerd proxies that trust the old root until their pods restart: "+pods)
+	}
+	if use.Stale.Count > 0 {
+		parts = append(parts, "Known to keep old roots: "+use.Stale.String())
+	} else if use.MayBeStale {
+		parts = append(parts, "An agent that has left its replica, or another cluster, may have programs with old roots")
+	}
+	if unread := use.Unread(); unread.Count > 0 {
+		parts = append(parts, "Not seen to open the current roots: "+unread.String())
+	}
+	if use.Unverified.Count > 0 {
+		parts = append(parts, "Not verified at the last report: "+use.Unverified.String())
+	}
+	unknown := "Unknown: copies of the roots"
+	if len(use.Unknown) > 0 {
+		unknown += ", and the consumers of replica " + text.List(use.Unknown, maxNamed)
+	}
+	if len(doc.Of(m.config.Domain).Downstream) > 0 {
+		unknown += ", and the unverified consumers of other clusters"
+	}
+	return strings.Join(append(parts, unknown), ". ")
+}
+
+// awaitsDependents reports whether a root rotation would end a cross-certificate that a consumer is known to need. A
+// replica that has just restarted may have known of one.
+func (m *Manager) awaitsDependents(doc *document.Document, now time.Time) bool {
+	c := m.activeCross(doc, now)
+	if c == nil || c.NeverServed() {
+		return false
+	}
+	use := m.rootUse(doc, now)
+	return use.MayBeStale || len(use.Unknown) > 0 || m.sparedPods(doc.Of(m.config.Domain), c) != ""
+}
+
+// crossBreaks names the programs that are known to need the cross-certificate which a rotation ends.
+func (m *Manager) crossBreaks(q Asked) []string {
+	doc := m.config.Authority.Document()
+	now := time.Now()
+	if c := m.activeCross(doc, now); !q.replacesRoot() || c == nil || c.Stopped {
+		return nil
+	}
+	stale := m.rootUse(doc, now).Stale
+	if stale.Count == 0 {
+		return nil
+	}
+	return []string{"new SVIDs lose the cross-certificate, but these programs keep their old roots: " + stale.String()}
+}
+
+// trustsThief says who may accept a thief through cross-certificates, or returns "" if there are none. stolen is a root
+// that may not be tainted yet.
+func (m *Manager) trustsThief(doc *document.Document, stolen string, now time.Time) string {
+	s := doc.Of(m.config.Domain)
+	tainted := s.EverTainted()
+	var signers []string
+	for _, c := range slices.Backward(s.AllCrossSigned()) {
+		if c.Root == stolen || slices.Contains(signers, c.Root) || tainted[string(document.KindRoot)+c.Root] != nil {
+			signers = append(signers, c.Signer)
+		}
+	}
+	if len(signers) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("a program that still has root %s accepts the thief too, through a cross-certificate. %s",
+		text.List(signers, maxNamed), m.dependents(doc, now))
+}
+
+// UnreadRoots names the programs that seem to keep their old roots, judging by access times. That is only a guess.
+func (m *Manager) UnreadRoots() string {
+	use := m.rootUse(m.config.Authority.Document(), time.Now())
+	return use.Unread().String()
+}
+
+// CrossProblems describes the consumers that keep their old roots, those that may depend on a cross-certificate which
+// is about to end, and those that may trust a thief through one. Each is empty if there is nothing to report.
+func (m *Manager) CrossProblems() (stale, ending, compromised string) {
+	doc := m.config.Authority.Document()
+	now := time.Now()
+	s := doc.Of(m.config.Domain)
+	r := s.Rotation
+	use := m.rootUse(doc, now)
+	if r != nil && r.Reason == document.ReasonCompromised {
+		return use.Stale.String(), "", m.trustsThief(doc, r.FromRoot, now)
+	}
+	switch c := m.activeCross(doc, now); {
+	case c == nil || c.NeverServed():
+	case r != nil && r.FromRoot == c.Root:
+		if use.Stale.Count+use.Unread().Count > 0 && r.ToRoot != c.Signer {
+			ending = fmt.Sprintf("from root %s ends with rotation %s, which `chancery rotate rollback` reverses. %s",
+				c.Signer, r.ID, m.dependents(doc, now))
+		}
+	case !c.Stopped && c.Until.Sub(now) < crossWarning:
+		ending = fmt.Sprintf("from root %s leaves new SVIDs at %s. %s",
+			c.Signer, text.Time(c.Until), m.dependents(doc, now))
+	case m.rootIsDue(doc, now) && m.awaitsDependents(doc, now):
+		ending = fmt.Sprintf("from root %s may still be needed, so rotation.rootMaxAge waits. %s",
+			c.Signer, m.dependents(doc, now))
+	}
+	last := slices.IndexFunc(s.Past, func(p document.PastRotation) bool {
+		return p.Kind == document.KindRoot && p.Outcome == document.OutcomeDone
+	})
+	if use.Suspected() && last >= 0 && s.Past[last].Reason == document.ReasonCompromised {
+		compromised = m.trustsThief(doc, s.Past[last].FromRoot, now)
+	}
+	return use.Stale.String(), cmp.Or(m.strandedPods(doc, now), ending), compromised
+}

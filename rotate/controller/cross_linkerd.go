@@ -1,0 +1,124 @@
+package controller
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/phases"
+)
+
+// This file names the pods that a cross-certificate has spared a restart. Linkerd's proxy reads its roots only once.
+
+// maxPods is how many of them a message names.
+const maxPods = 20
+
+// oldRootPods describes the pods whose Linkerd proxies still trust the signer of a cross-certificate, or returns "". If
+// lacking is set, it leaves out those that are known to have the new root too. c may be nil.
+func (m *Manager) oldRootPods(s *document.DomainState, c *document.CrossSigned, lacking bool) (_ string, listed bool) {
+	// On a downstream server, the gate restarts never relies on a cross-certificate.
+	if m.config.Holders == nil || c == nil || c.NeverServed() || m.config.Follows {
+		return "", true
+	}
+	isNew := s.Rotation != nil && s.Rotation.Kind == document.KindRoot && s.Rotation.ToRoot == c.Root
+	if isNew && !s.Rotation.HasSigned() {
+		return "", true
+	}
+	holders, err := m.config.Holders()
+	if err != nil {
+		return "possibly any, because they cannot be listed: " + err.Error(), false
+	}
+	var pods []string
+	since := s.RequiredSince(c.Root)
+	for _, h := range holders {
+		hasNew := slices.Contains(h.Roots, c.Root)
+		trusts := slices.Contains(h.Roots, c.Signer) && !(lacking && hasNew)
+		mayTrust := h.Stale && hasNew && (isNew || h.Started.Before(since))
+		if !h.ConfigMap && (trusts || mayTrust) {
+			pods = append(pods, h.Namespace+"/"+h.Name)
+		}
+	}
+	slices.Sort(pods)
+	return text.List(slices.Compact(pods), maxPods), true
+}
+
+// sparedPods is oldRootPods for a cross-certificate that is being served. While its signer is in the bundle, new pods
+// trust that too.
+func (m *Manager) sparedPods(s *document.DomainState, c *document.CrossSigned) string {
+	if c == nil || c.Stopped {
+		return ""
+	}
+	pods, _ := m.oldRootPods(s, c, s.Get(document.KindRoot, c.Signer) != nil)
+	return pods
+}
+
+// checkStop refuses to stop a cross-certificate that Linkerd proxies may depend on.
+func (m *Manager) checkStop(doc *document.Document, now time.Time) error {
+	for _, c := range m.crossRecords(doc, now) {
+		if pods := m.sparedPods(doc.Of(m.config.Domain), c); pods != "" {
+			return fmt.Errorf("some Linkerd proxies still trust root %s, and any without root %s would lose all its "+
+				"traffic. Restart their pods, or pass --force: %s", c.Signer, c.Root, pods)
+		}
+	}
+	return nil
+}
+
+// RestartNotes names the pods that have to restart before the next root rotation.
+func (m *Manager) RestartNotes() []string {
+	doc := m.config.Authority.Document()
+	c := m.activeCross(doc, time.Now())
+	pods := m.sparedPods(doc.Of(m.config.Domain), c)
+	if pods == "" {
+		return nil
+	}
+	return []string{fmt.Sprintf("Linkerd proxies still trust root %s. Restart their pods before the next root "+
+		"rotation, which waits for them: %s", c.Signer, pods)}
+}
+
+// strandedPods completes a sentence about the active root's cross-certificate, if that is stopped or has expired while
+// Linkerd proxies need it. Otherwise it returns "".
+func (m *Manager) strandedPods(doc *document.Document, now time.Time) string {
+	s := doc.Of(m.config.Domain)
+	root, err := doc.Active(m.config.Domain, document.KindRoot)
+	if err != nil || (s.Rotation != nil && s.Rotation.Kind == document.KindRoot) { // the gate restarts names them
+		return ""
+	}
+	for _, c := range s.CrossSigned {
+		if c.Root != root.ID || (!c.Stopped && now.Before(c.Until)) {
+			continue
+		}
+		if pods, listed := m.oldRootPods(s, &c, true); listed && pods != "" {
+			return fmt.Sprintf("from root %s is no longer served. Restart the pods whose Linkerd proxies may "+
+				"have only that root: %s", c.Signer, pods)
+		}
+	}
+	return ""
+}
+
+// restartWaits returns the wait of a root rotation for Linkerd proxies.
+func (m *Manager) restartWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
+	s := doc.Of(m.config.Domain)
+	canCross := m.checkCrossSign(doc, q) == nil
+	crosses := m.willServeCross(doc, q)
+	if r := s.Rotation; r != nil && r.Phase != document.PhasePrepare && r.Reason == q.Reason {
+		c := s.NextCross(now)
+		canCross = c != nil && c.Signer == r.FromRoot
+		crosses = canCross && !c.Stopped
+	}
+	const twice = "every pod with a Linkerd proxy must restart twice, in distribute and in retire; gate restarts " +
+		"names the pods and waits for them"
+	switch {
+	case !canCross || m.config.Follows:
+		f.add(document.PhaseRetire, phases.GateRestarts, twice)
+	case !crosses:
+		f.add(document.PhaseRetire, phases.GateRestarts,
+			twice+". `chancery rotate cross-certificate resume` in distribute spares them both")
+	case s.Rotation == nil:
+		if pods, _ := m.oldRootPods(s, m.activeCross(doc, now), false); pods != "" {
+			f.add(document.PhaseDistribute, phases.GateRestarts, "pods with an earlier root must restart: %s", pods)
+		}
+	}
+	return f
+}

@@ -1,0 +1,51 @@
+package controller
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/trust"
+)
+
+func TestMigrationThatChangesDecisionsNeedsForce(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newWorld(t, "a", nil)
+		m := w.makeLeader("a").m
+		q := migrationRequest(0)
+		w.acknowledge("a")
+		m.config.MigrationBreaks = func(trust.Domain) []string { return []string{"policy p", "policy p"} }
+		if got := fmt.Sprint(must(m.Plan(q)).Breaks); got != "[policy p]" {
+			t.Errorf("the plan has %s", got)
+		}
+		root := must(m.config.Authority.Document().Active(td, document.KindRoot))
+		for by, err := range map[string]error{
+			"an admin": m.Start(t.Context(), "uid 0", q),
+			"the config": m.startReplacement(t.Context(),
+				&Replacement{Root: root.ID, Reason: q.Reason, Migrate: q.Migrate}),
+		} {
+			if !strings.Contains(fmt.Sprint(err), "policy p") || w.phase() != "" {
+				t.Errorf("started by %s: %v, phase %q", by, err, w.phase())
+			}
+		}
+		q.Force = true
+		if err := m.Start(t.Context(), "uid 0", q); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestPlanSaysThatDownstreamPoliciesAreUnchecked(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := newWorld(t, "a", nil).makeLeader("a").m
+		doc := m.config.Authority.Document().Clone()
+		for clusters := range 2 {
+			doc.State(td).Downstream = make([]document.DownstreamServer, clusters)
+			notes := fmt.Sprint(m.migrationNotes(doc, migrationRequest(0).Migrate.Domain))
+			if says := strings.Contains(notes, "has not checked the policies"); says != (clusters > 0) {
+				t.Errorf("with %d clusters: %s", clusters, notes)
+			}
+		}
+	})
+}

@@ -1,0 +1,188 @@
+package controller
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/phases"
+)
+
+// This file foresees what the gates of later phases will wait for. The ledgers do that for the consumers.
+
+// A phase that waits for nothing takes about this long. Several replicas must also confirm each other's consumers.
+const (
+	singleStep = 2 * time.Second
+	sharedStep = 8 * time.Second
+	// gateMargin is what a gate adds to a fixed wait, for the clocks and the leader's next pass.
+	gateMargin = 7 * time.Second
+)
+
+// Prospect returns what can be foreseen of a rotation that starts now. It has no phases if none can.
+func (m *Manager) Prospect(q Asked) wait.Prospect {
+	doc := m.config.Authority.Document()
+	now := time.Now()
+	p, _ := m.outline(doc, q, now)
+	return m.prospect(doc, p.Phases, append(m.laterWaits(doc, q, now), m.successorWaits(doc, q, now)...))
+}
+
+// Remaining is Prospect for the rest of the rotation in progress.
+func (m *Manager) Remaining(s *Status) wait.Prospect {
+	doc := m.config.Authority.Document()
+	at := slices.IndexFunc(s.Phases, func(p PlannedPhase) bool { return p.Phase == s.Rotation.Phase })
+	if at < 0 {
+		return wait.Prospect{}
+	}
+	return m.prospect(doc, s.Phases[at:], m.laterWaits(doc, requestOf(s.Rotation), time.Now()))
+}
+
+func (m *Manager) prospect(doc *document.Document, planned []PlannedPhase, all foreseen) wait.Prospect {
+	p := wait.Prospect{Step: singleStep}
+	if len(doc.Live()) > 1 {
+		p.Step = sharedStep
+	}
+	if m.config.ReissueTime != nil {
+		p.ReissueTime = m.config.ReissueTime()
+	}
+	p.Phases = collect.Map(planned, func(x PlannedPhase) string { return string(x.Phase) })
+	for _, w := range all {
+		if slices.Index(p.Phases, w.Phase) > 0 {
+			w.Expected = w.Until
+			p.Later = append(p.Later, phases.Complete(*w))
+		}
+	}
+	return p
+}
+
+// foreseen collects waits. One without Until or Lasts has no known end.
+type foreseen []*wait.Wait
+
+func (f *foreseen) add(phase document.Phase, gate, format string, args ...any) *wait.Wait {
+	w := &wait.Wait{Phase: string(phase), Gate: gate, Why: fmt.Sprintf(format, args...)}
+	*f = append(*f, w)
+	return w
+}
+
+// laterWaits returns the waits that follow from the settings, the document and the status records.
+func (m *Manager) laterWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
+	f = m.replicaWaits(doc, q, now)
+	floor := m.floor(q.Reason)
+	isPartial := q.Partial != nil && q.Partial.Share < phases.All
+	if t := q.Migrate; t != nil {
+		floor = max(floor, m.config.MigrationFloor)
+		isPartial = t.Share < phases.All
+	}
+	if floor > 0 {
+		f.add(document.PhaseDistribute, phases.GateReaders, "readers of published roots get %s to fetch them",
+			text.Duration(floor)).Lasts = floor + gateMargin
+	}
+	if floor := m.fileReadersTime(doc, q, now); floor > 0 {
+		w := f.add(document.PhaseReissue, phases.GateReaders,
+			"%s get %s to load their new SVIDs, once those are written", wait.FileReaders, text.Duration(floor))
+		w.Who = wait.FileReaders
+		w.Lasts = floor + gateMargin
+	}
+	if isPartial {
+		f.add(document.PhaseIssue, phases.GateShare, "the phase issue lasts until you have moved all identities")
+	}
+	if ttl := m.config.TokenTTL; q.Migrate != nil && ttl > 0 && len(doc.Of(m.config.Domain).JWTKeys) > 0 {
+		f.add(document.PhaseReissue, phases.GateTokens, "JWT-SVIDs of the old trust domain may be valid for %s",
+			text.Duration(ttl)).Lasts = ttl + gateMargin
+	}
+	if q.replacesRoot() {
+		f = append(f, m.outsideWaits(doc, q, now)...)
+	}
+	return f
+}
+
+// replicaWaits returns the waits for replicas that are silent, dead, or have lost track of consumers.
+func (m *Manager) replicaWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
+	e := phases.Evidence{Notes: m.config.Notes(), LeafTTL: m.config.LeafTTL}
+	for _, l := range doc.Live() {
+		var silence string
+		switch at := slices.IndexFunc(e.Notes, func(n statusrecord.Note) bool { return n.Replica == l.Replica }); {
+		case at < 0:
+			silence = "has never reported"
+		case e.Notes[at].Stopped():
+			silence = "is stopped"
+		case now.Sub(e.Notes[at].Seen) > maxSilence:
+			silence = "last reported at " + text.Time(e.Notes[at].Seen)
+		default:
+			continue
+		}
+		w := wait.ForSilentReplica(l.Replica, silence+"; every gate waits for it")
+		w.Phase = string(document.PhaseDistribute)
+		w.Gate = phases.GateReplicas
+		f = append(f, &w)
+	}
+	if until := phases.StragglersUntil(doc, e, now); until.After(now) {
+		f.add(document.PhaseDistribute, phases.GateStragglers,
+			"certificates of a replica that was declared dead may be valid until %s", text.Time(until)).Until = until
+	}
+	if until := m.lostUntil(); until.After(now) && q.Deadline == 0 {
+		w := f.add(document.PhaseDistribute, phases.GateConsumers, "a replica has no record of some of its consumers, as "+
+			"after the loss of the store, so the rotation waits for their certificates to expire, until %s", text.Time(until))
+		w.Until = until
+		if q.Reason == document.ReasonCompromised {
+			w.Why += ". The stolen root stays trusted for that long; --deadline shortens the wait"
+		}
+	}
+	return f
+}
+
+// outsideWaits returns the waits of a root rotation for other CAs and for its admin. One that recurs is given for the
+// last phase that it holds.
+func (m *Manager) outsideWaits(doc *document.Document, q Asked, now time.Time) foreseen {
+	s := doc.Of(m.config.Domain)
+	f := downstreamWaits(s, now)
+	if s.Followed != nil {
+		f.add(document.PhaseDistribute, phases.GateSPIRE, "gate spire waits until `chancery spire share` has given SPIRE "+
+			"the new root; SPIRE's workloads keep trusting the old root until it expires, even if it is compromised")
+	}
+	if m.config.Holders != nil {
+		f = append(f, m.restartWaits(doc, q, now)...)
+	}
+	if q.Reason == document.ReasonFiles {
+		f.add(document.PhaseReissue, phases.GateFiles, "the old root stays until you remove it from the plugged-in files")
+	}
+	if m.config.Siblings != nil {
+		future := *s
+		future.Rotation = &document.Rotation{Kind: document.KindRoot, Phase: document.PhaseReissue}
+		if g, _ := m.config.Siblings.Gate(&future, now); g.Want > 0 {
+			f.add(document.PhaseReissue, phases.GateSiblings, "each sibling CA has to rotate too")
+		}
+	}
+	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil {
+		for _, x := range document.DownstreamUnder(s.Below, root.ID, now) {
+			f.add(document.PhaseDistribute, phases.GateIssuers, "downstream server %s has an issuer under this root and "+
+				"pins the root; gate issuers waits until that issuer expires, at %s or later if it is renewed",
+				x.To, text.Time(x.Until))
+		}
+	}
+	return f
+}
+
+// successorWaits returns the waits that depend on the successor. Once that exists, the gates show them.
+func (m *Manager) successorWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
+	if q.replacesRoot() && q.NewRoot.String() != Generate {
+		f.add(document.PhaseDistribute, phases.GateSuccessor,
+			"an issuer under the new root has to come from the plugged-in files, the parent CA or an import")
+	}
+	_, needs := m.plannedNeeds(doc, q)
+	for _, d := range m.risks(doc, needs&^m.activeNeeds(doc), now) {
+		f.add(document.PhaseDistribute, phases.GateVerifiers, "gate verifiers would wait: %s", d.Text)
+	}
+	if !m.willServeCross(doc, q) {
+		return f
+	}
+	if java := m.crossRejecters(doc, now); len(java) > 0 && java[0].Rejects {
+		f.add(document.PhaseDistribute, phases.GateVerifiers,
+			"gate verifiers would wait until the cross-certificate is stopped").Run(stopCommand)
+	}
+	return f
+}

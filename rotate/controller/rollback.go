@@ -1,0 +1,133 @@
+package controller
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// This file has the rollback of a rotation or migration that has removed its old root. Before that, it is
+// stages.Rollback.
+
+// canTurn reports whether a root rotation is in progress that still has its old root. r may be nil.
+func canTurn(r *document.Rotation) bool {
+	return r != nil && r.Kind == document.KindRoot && r.Phase != document.PhaseRetire
+}
+
+// lateRollback returns the rotation that a rollback means, if that one can no longer turn around, and otherwise nil.
+// Without an ID, it is the one in progress or else the last, not counting the automatic renewals of the issuer.
+func lateRollback(s *document.DomainState, id string) *document.PastRotation {
+	if r := s.Rotation; r != nil && (id == "" || id == r.ID) {
+		if r.Phase != document.PhaseRetire {
+			return nil
+		}
+		return &document.PastRotation{Rotation: *r, Outcome: document.OutcomeDone}
+	}
+	for _, p := range s.Past {
+		routine := p.Kind == document.KindIssuer && p.Reason == document.ReasonPolicy && p.Outcome == document.OutcomeDone
+		if p.ID == id || (id == "" && !routine) {
+			return &p
+		}
+	}
+	return nil
+}
+
+// rollBackLate starts the rotation or migration that reverses an earlier one.
+func (m *Manager) rollBackLate(ctx context.Context, actor string, s *document.DomainState, p *document.PastRotation) error {
+	refuse := func(why string) error {
+		if u := s.Undo; u != nil {
+			why += fmt.Sprintf(". `chancery rotate rollback --rotation %s` returns to the root that an earlier "+
+				"rotation removed", u.Rotation)
+		}
+		return fmt.Errorf("rotation %s cannot be rolled back: %s", p.ID, why)
+	}
+	switch {
+	case p.Reason == document.ReasonCompromised:
+		return refuse("the key that it replaced is tainted")
+	case p.Back || p.Reason == document.ReasonUndo || isReverse(s, p):
+		return refuse("it is itself a way back")
+	case p.Outcome != document.OutcomeDone:
+		return refuse("it was " + p.Outcome)
+	case p.Kind == document.KindIssuer:
+		return refuse("it has finished, and has changed only the issuer")
+	case p.Migration != nil:
+		return m.migrateBack(ctx, actor, p)
+	}
+	return m.undo(ctx, actor, p.ID)
+}
+
+// reverseID returns the ID of the migration that takes another one back. The stored formats have no field for that link.
+func reverseID(id string) string { return document.Hash([]byte("reverse of " + id))[:16] }
+
+func isReverse(s *document.DomainState, p *document.PastRotation) bool {
+	return slices.ContainsFunc(s.Past, func(earlier document.PastRotation) bool { return reverseID(earlier.ID) == p.ID })
+}
+
+// migrateBack starts the reverse of a migration. The earlier trust domain gets a new root, because its keys are deleted.
+func (m *Manager) migrateBack(ctx context.Context, actor string, p *document.PastRotation) error {
+	from, err := trust.ParseDomain(p.Migration.From)
+	if err != nil {
+		return err
+	}
+	byHand := "run `chancery trust migrate start --to " + p.Migration.From
+	until := p.Ended.Add(m.config.UndoFor)
+	switch {
+	case m.config.Follows:
+		return errFollows
+	case lateRollback(m.config.Authority.Document().Of(m.config.Domain), reverseID(p.ID)) != nil:
+		return fmt.Errorf("a rollback of migration %s was started before; %s`", p.ID, byHand)
+	case m.config.Authority.Present().String() != p.Migration.To:
+		return fmt.Errorf("the trust domain has changed again since migration %s; %s`", p.ID, byHand)
+	case !p.Ended.IsZero() && !time.Now().Before(until):
+		return fmt.Errorf("the time to roll back migration %s ended at %s; %s`", p.ID, text.Time(until), byHand)
+	case !m.config.Authority.HoldsRootKey():
+		return fmt.Errorf("the root's key is kept elsewhere, so you must name a root for %s; %s --new-root FILE`",
+			from, byHand)
+	}
+	return m.start(ctx, m.config.Authority.Change, phases.Request{
+		Kind: document.KindRoot, Reason: document.ReasonNow, Actor: actor, ID: reverseID(p.ID), Reverses: p.ID,
+		Migrate: &phases.Target{Domain: from, Share: phases.All},
+	}, nil)
+}
+
+// RollbackNotes says where a rollback of a rotation leads, and whom it may cut off. Call it before Change.
+func (m *Manager) RollbackNotes(ctx context.Context, id string) []string {
+	m.config.Authority.Follow(ctx)
+	doc := m.config.Authority.Document()
+	s := doc.Of(m.config.Domain)
+	r := s.Rotation
+	if lateRollback(s, id) != nil || r == nil {
+		return []string{"a program that has read its roots only once, since the old root was removed, will reject its " +
+			"peers until you restart it. " + m.dependents(doc, time.Now())}
+	}
+	isWayBack := r.Reason == document.ReasonUndo || isReverse(s, &document.PastRotation{Rotation: *r})
+	const canceled = "this has canceled the earlier rollback, so nothing goes back. To go back after all, run "
+	switch {
+	case r.HasSigned():
+	case isWayBack && r.Migration != nil:
+		return []string{canceled + "`chancery trust migrate start --to " + r.Migration.To + "`"}
+	case isWayBack && s.Undo != nil:
+		return []string{canceled + "`chancery rotate rollback --rotation " + s.Undo.Rotation + "`"}
+	default:
+		return nil
+	}
+	if r.Back != isWayBack {
+		return []string{"this has reversed the earlier rollback, so the rotation GOES FORWARD AGAIN, to issuer " +
+			r.FromIssuer + ". To go back after all, roll back once more before the phase retire"}
+	}
+	notes := []string{"agents replace the SVIDs that have moved at once"}
+	if p, has := r.Portion(); !has || p.Share == phases.All {
+		notes[0] += ". A second rollback would go forward again"
+	}
+	if r.Kind == document.KindRoot {
+		notes = append(notes, "agents have served both roots throughout, so this cuts off only a program that you have "+
+			"changed to accept nothing but the new root or IDs")
+	}
+	return notes
+}

@@ -1,0 +1,252 @@
+package controller
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// This file reports the state of rotations: to admins, in the log and as metrics.
+
+// Status is the state of rotations as this replica knows it.
+type Status struct {
+	Rotation *document.Rotation // nil if none is in progress; read-only
+	Gates    []phases.Gate      // of the current phase
+	Phases   []PlannedPhase     // current estimates; nil if unavailable
+	Past     []document.PastRotation
+	Former   []Use        // in a migration, what still uses the old trust domain
+	Trouble  string       // why the last step failed, if this replica is the leader
+	Version  uint64       // of the document
+	Domain   trust.Domain // the current trust domain
+	// RemovedBy is the latest time at which a deadline removes the compromised root; zero if none will.
+	RemovedBy time.Time
+	Undo      *document.Undo // the root that an undo could return to; nil if there is none; read-only
+	// Cross is the cross-certificate of the root in use; nil if there is none to serve.
+	Cross *document.CrossSigned
+}
+
+// Status returns the state of rotations.
+func (m *Manager) Status() Status {
+	doc := m.config.Authority.Document()
+	now := time.Now()
+	out := Status{Version: doc.Version, Domain: doc.Present(m.config.Domain)}
+	if state := doc.Of(m.config.Domain); state != nil {
+		out.Rotation = state.Rotation
+		out.Past = state.Past
+		out.Undo, _ = phases.Undoable(doc, m.config.Domain, now)
+		out.Cross = m.activeCross(doc, now)
+	}
+	if out.Rotation != nil {
+		e := m.currentEvidence(out.Rotation, now)
+		out.Gates = phases.Gates(doc, m.config.Domain, e, now)
+		out.RemovedBy = phases.RootRemovedBy(doc.Of(m.config.Domain), e, now)
+		// No deadline skips the gate successor. Only in prepare does the server pass it by itself.
+		lacksSuccessor := func(g phases.Gate) bool { return g.Name == phases.GateSuccessor && !g.Passed }
+		if phases.HoldsDeadline(out.Gates) ||
+			(out.Rotation.Phase != document.PhasePrepare && slices.ContainsFunc(out.Gates, lacksSuccessor)) {
+			out.RemovedBy = time.Time{}
+		}
+		if out.Rotation.Migration != nil {
+			out.Former = m.formerDomainUses(doc, now)
+		}
+		if p, err := m.outline(doc, requestOf(out.Rotation), now); err == nil { // the estimates are optional
+			out.Phases = p.Phases
+			extendPhase(out.Phases, out.Rotation.Phase, out.Rotation.Since, fixedWait(out.Gates, m.lostUntil()))
+			m.extendPrepare(out.Phases, out.Rotation)
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	out.Trouble = m.lastError
+	return out
+}
+
+// currentEvidence returns the complete evidence.
+func (m *Manager) currentEvidence(r *document.Rotation, now time.Time) phases.Evidence {
+	e := m.evidence()
+	if r.Reason == document.ReasonFiles {
+		e.Files = m.rootsInFiles(r, now)
+	}
+	return e
+}
+
+// logState is what Run has already logged, so that it logs each event once.
+type logState struct {
+	id           string
+	phase        document.Phase
+	paused       bool
+	back         bool
+	gatePassed   map[string]bool      // each gate's state in the last pass
+	gateLoggedAt map[string]time.Time // when each gate was last logged as passed
+	lastWarning  time.Time            // or the start of the phase, if there was none
+	finished     map[string]bool      // IDs of finished rotations
+	hint         string
+	hintAt       time.Time
+}
+
+// init treats the rotations that have already finished as logged.
+func (w *logState) init(doc *document.Document, td trust.Domain) {
+	w.finished = map[string]bool{}
+	if state := doc.Of(td); state != nil {
+		for _, p := range state.Past {
+			w.finished[p.ID] = true
+		}
+	}
+}
+
+// logChanges logs and counts what has changed since the last pass. It runs on every replica.
+func (m *Manager) logChanges(doc *document.Document, now time.Time) {
+	state := doc.Of(m.config.Domain)
+	if state == nil {
+		return
+	}
+	log := m.config.Logger
+	w := &m.logged
+	finished := map[string]bool{}
+	for _, p := range slices.Backward(state.Past) {
+		finished[p.ID] = true
+		if !w.finished[p.ID] {
+			m.finished.WithLabelValues(string(p.Kind), p.Outcome).Inc()
+			log.Info("rotation finished",
+				"rotation", p.ID, "kind", string(p.Kind), "outcome", p.Outcome,
+				"took", p.Ended.Sub(p.Started).Truncate(time.Second).String())
+		}
+	}
+	w.finished = finished
+	r := state.Rotation
+	if r == nil {
+		w.id = ""
+		return
+	}
+	if r.ID != w.id || r.Phase != w.phase || r.Back != w.back {
+		w.id = r.ID
+		w.phase = r.Phase
+		w.back = r.Back
+		w.lastWarning = now
+		w.gatePassed = map[string]bool{}
+		w.gateLoggedAt = map[string]time.Time{}
+		log.Info("rotation entered a new phase",
+			"rotation", r.ID, "kind", string(r.Kind), "reason", string(r.Reason), "phase", string(r.Phase),
+			"back", r.Back, "from", cmp.Or(r.FromRoot, r.FromIssuer), "to", cmp.Or(r.ToRoot, r.ToIssuer),
+			"generation", state.Generation)
+	}
+	if paused := r.Paused != nil; paused != w.paused {
+		w.paused = paused
+		log.Info("rotation paused or resumed", "rotation", r.ID, "paused", paused, "by", r.PausedBy)
+	}
+}
+
+// logPassedGates logs the gates that have passed since the last pass. A gate that flaps, as consumers come and go, is
+// logged once per warnEvery. It runs on the leader.
+func (m *Manager) logPassedGates(gates []phases.Gate, r *document.Rotation, now time.Time) {
+	w := &m.logged
+	if w.id != r.ID || w.phase != r.Phase {
+		return
+	}
+	for _, g := range gates {
+		last, logged := w.gateLoggedAt[g.Name]
+		loggedRecently := logged && now.Sub(last) < warnEvery
+		if g.Passed && !w.gatePassed[g.Name] && !loggedRecently {
+			w.gateLoggedAt[g.Name] = now
+			m.config.Logger.Info("rotation gate passed",
+				"rotation", r.ID, "phase", string(r.Phase), "gate", g.Name, "overridden", g.Overridden, "have", g.Have,
+				"want", g.Want)
+		}
+		w.gatePassed[g.Name] = g.Passed
+	}
+}
+
+// warnEvery is the minimum interval between repetitions of a log message.
+const warnEvery = time.Hour
+
+// warnIfStalled logs what a rotation is waiting for, once per warnEvery in the same phase. It runs on the leader.
+func (m *Manager) warnIfStalled(doc *document.Document, now time.Time) {
+	r := doc.Rotating(m.config.Domain)
+	w := &m.logged
+	if r == nil || now.Sub(w.lastWarning) < warnEvery {
+		return
+	}
+	w.lastWarning = now
+	if r.Paused != nil {
+		m.config.Logger.Warn("rotation is paused",
+			"rotation", r.ID, "phase", string(r.Phase), "by", r.PausedBy, "since", r.Paused.UTC())
+		return
+	}
+	var waits []string
+	for _, g := range phases.Gates(doc, m.config.Domain, m.currentEvidence(r, now), now) {
+		if !g.Passed {
+			waits = append(waits, fmt.Sprintf("%s: %s", g.Name, strings.Join(g.Waiting, "; ")))
+		}
+	}
+	m.config.Logger.Warn("rotation is waiting",
+		"rotation", r.ID, "phase", string(r.Phase), "since", r.Since.UTC(), "waits_for", waits)
+}
+
+// logFilesHint logs a change that the plugged-in files need. It repeats the same text once per warnEvery.
+func (m *Manager) logFilesHint(text string) {
+	w := &m.logged
+	now := time.Now()
+	if text == "" || (text == w.hint && now.Sub(w.hintAt) < warnEvery) {
+		return
+	}
+	w.hint = text
+	w.hintAt = now
+	m.config.Logger.Warn("the issuer files are in use but need a change", "reason", text)
+}
+
+// collector exports the state of rotations as metrics. It does no I/O.
+type collector struct{ m *Manager }
+
+var (
+	phaseDesc = prometheus.NewDesc("chancery_ca_rotation_phase",
+		"1 for the current phase of the rotation; absent if none is in progress.",
+		[]string{"kind", "reason", "phase"}, nil)
+	sinceDesc = prometheus.NewDesc("chancery_ca_rotation_phase_seconds",
+		"Time spent in the rotation's current phase; absent if none is in progress.", nil, nil)
+	gateDesc = prometheus.NewDesc("chancery_ca_rotation_gate_passed",
+		"1 if a gate of the rotation's phase has passed, else 0.", []string{"gate"}, nil)
+	missingDesc = prometheus.NewDesc("chancery_ca_rotation_gate_missing",
+		"Number of replicas or consumers that a gate is waiting for.", []string{"gate"}, nil)
+	pauseDesc = prometheus.NewDesc("chancery_ca_rotation_paused",
+		"1 if the rotation is paused, else 0; absent if none is in progress.", nil, nil)
+	failingDesc = prometheus.NewDesc("chancery_ca_rotation_failing",
+		"1 if this server is the leader and its last rotation step failed, else 0.", nil, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (c collector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{phaseDesc, sinceDesc, gateDesc, missingDesc, pauseDesc, failingDesc} {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c collector) Collect(ch chan<- prometheus.Metric) {
+	send := func(d *prometheus.Desc, value float64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	}
+	gaugeValue := map[bool]float64{true: 1}
+	s := c.m.Status()
+	send(failingDesc, gaugeValue[s.Trouble != ""])
+	r := s.Rotation
+	if r == nil {
+		return
+	}
+	send(phaseDesc, 1, string(r.Kind), string(r.Reason), string(r.Phase))
+	send(sinceDesc, time.Since(r.Since).Seconds())
+	send(pauseDesc, gaugeValue[r.Paused != nil])
+	for _, g := range s.Gates {
+		send(gateDesc, gaugeValue[g.Passed], g.Name)
+		if g.Want > 0 {
+			send(missingDesc, float64(g.Want-min(g.Have, g.Want)), g.Name)
+		}
+	}
+}

@@ -1,0 +1,103 @@
+package controller
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/phases"
+)
+
+// This file applies the commands that concern the root which a finished rotation has kept.
+
+// undo starts the rotation back to the kept root. rotation, unless it is empty, must be the current or the kept one.
+func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
+	if m.config.Follows {
+		return errFollows
+	}
+	a := m.config.Authority
+	td := m.config.Domain
+	id := newRotationID()
+	now := time.Now()
+	u, err := phases.Undoable(a.Document(), td, now)
+	if err != nil {
+		return err
+	}
+	r := a.Document().Rotating(td)
+	isCurrent := r != nil && rotation == r.ID
+	if rotation != "" && rotation != u.Rotation && !isCurrent {
+		return fmt.Errorf("rotation %.40q cannot be undone; only rotation %s can", rotation, u.Rotation)
+	}
+	if trial := a.Document().Clone(); phases.Undo(trial, td, actor, id, now) == nil {
+		if err := m.checkUndone(trial, now); err != nil {
+			return err
+		}
+	}
+	detail := fmt.Sprintf("rotate undo: rotation %s returns to root %s, which rotation %s removed",
+		id, u.Root, u.Rotation)
+	return m.store(ctx, actor, detail, m.keepingKeys(func(d *document.Document) error {
+		if kept := d.Of(td).Undo; kept != nil && kept.Rotation != u.Rotation {
+			return errConcurrentChange
+		}
+		return phases.Undo(d, td, actor, id, now)
+	}))
+}
+
+// commit deletes the kept root before its time.
+func (m *Manager) commit(ctx context.Context, actor string) error {
+	a := m.config.Authority
+	td := m.config.Domain
+	if err := phases.Commit(a.Document().Clone(), td); err != nil {
+		return err
+	}
+	detail := "rotate commit: deleting the keys of root " + a.Document().Of(td).Undo.Root
+	return m.store(ctx, actor, detail, func(d *document.Document) error { return phases.Commit(d, td) })
+}
+
+// expireUndo deletes the kept root when its time is up. Only the leader calls it.
+func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
+	a := m.config.Authority
+	td := m.config.Domain
+	due := func(d *document.Document) bool {
+		s := d.Of(td)
+		if s == nil || s.Undo == nil || s.Get(document.KindRoot, s.Undo.Root) != nil {
+			return false
+		}
+		return !now.Before(s.Undo.Until) || m.config.UndoFor <= 0
+	}
+	if !due(a.Document()) || a.Clock().Doubt().Ahead != 0 {
+		return nil
+	}
+	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
+		if !due(next) {
+			return replica.ErrUnchanged
+		}
+		detail := "the time for an undo is over: deleting the keys of root " + next.Of(td).Undo.Root
+		if err := m.audit(ctx, "policy", detail); err != nil {
+			return err
+		}
+		return phases.Commit(next, td)
+	})
+}
+
+// undoNote says whether a root rotation can be undone afterwards, and what that needs.
+func (m *Manager) undoNote(doc *document.Document, q Asked) string {
+	if q.Migrate != nil {
+		return fmt.Sprintf("for %s after the migration, `chancery trust migrate rollback` starts the reverse one, in "+
+			"which the old trust domain gets a new root", text.Duration(m.config.UndoFor))
+	}
+	if why := phases.WhyNoUndo(q.rotation(), m.config.UndoFor); why != "" {
+		return "it cannot be undone once the old root is removed: " + why
+	}
+	note := fmt.Sprintf("`chancery rotate rollback` returns to the old root for %s after its removal, so its keys stay "+
+		"sealed that long; `chancery rotate commit` deletes them sooner", text.Duration(m.config.UndoFor))
+	if issuer := m.config.Authority.InUse(); issuer != nil && !m.config.Authority.HoldsRootKey() {
+		note += fmt.Sprintf(". This server does not have that root's key, so an undo is impossible without the old "+
+			"source: it must supply the next issuer, at the latest when the current one expires at %s",
+			text.Time(issuer.NotAfter()))
+	}
+	return note
+}

@@ -1,0 +1,143 @@
+package controller
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/trust/verifiers"
+)
+
+// This file applies the table of verifiers outside the gate: in plans, to issuers that need no rotation, and to the
+// chain in use.
+
+// risks returns who is not known to accept some features, with the current consumers of this replica.
+func (m *Manager) risks(doc *document.Document, needs verifiers.Features, now time.Time) []phases.Doubt {
+	if needs&^verifiers.Universal == 0 {
+		return nil
+	}
+	e := m.evidence()
+	own := slices.IndexFunc(e.Notes, func(n statusrecord.Note) bool { return n.Replica == m.config.Authority.Replica() })
+	if own >= 0 && m.config.Verifiers != nil {
+		e.Notes = slices.Clone(e.Notes)
+		e.Notes[own].Evidence.Verifiers = m.config.Verifiers(now)
+	}
+	return phases.Doubts(doc, m.config.Domain, e, needs, now)
+}
+
+// activeNeeds returns the features of the chain in use.
+func (m *Manager) activeNeeds(doc *document.Document) verifiers.Features {
+	issuer, err := doc.Active(m.config.Domain, document.KindIssuer)
+	if err != nil {
+		return 0
+	}
+	return phases.IssuerNeeds(doc.Of(m.config.Domain), issuer)
+}
+
+// plannedNeeds returns the features of the successor that a request would get, as far as they are known beforehand, and
+// those of the predecessor that they replace.
+func (m *Manager) plannedNeeds(doc *document.Document, q Asked) (from, to verifiers.Features) {
+	from = m.activeNeeds(doc)
+	if !q.replacesRoot() { // the key of a generated issuer follows from its root's
+		return from, from
+	}
+	root, err := m.knownRoot(q)
+	kt := cmp.Or(m.config.KeyType, ca.P256)
+	issuers := verifiers.Keys(verifiers.Issuer, string(ca.IssuerType(kt)))
+	if svids := m.config.Authority.NextSVIDKeyType(root); svids.PostQuantum() {
+		to = verifiers.Keys(verifiers.Leaf, string(svids))
+		issuers = verifiers.Keys(verifiers.Issuer, string(svids))
+	}
+	switch {
+	case err != nil:
+		return from, from
+	case root != nil: // its issuer arrives later
+		active, _ := doc.Active(m.config.Domain, document.KindRoot)
+		return phases.ChainNeeds(active, nil), to | verifiers.OfChain(root)
+	}
+	return from, to | verifiers.Keys(verifiers.Root, string(kt)) | issuers
+}
+
+// planAlgorithms says how a rotation changes the algorithms, and who is not known to follow.
+func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Asked, now time.Time) {
+	add := func(format string, args ...any) { p.Notes = append(p.Notes, fmt.Sprintf(format, args...)) }
+	from, to := m.plannedNeeds(doc, q)
+	switch {
+	case to&^from == 0:
+		return
+	case from&^to == 0:
+		add("the algorithms change: the new chain adds %s", to&^from)
+	default:
+		add("the algorithms change from %s to %s", from&^to, to&^from)
+	}
+	added := to &^ m.activeNeeds(doc) &^ verifiers.Universal
+	if added == 0 {
+		return
+	}
+	for i := range p.Phases {
+		if x := &p.Phases[i]; x.Phase == document.PhaseDistribute {
+			x.WaitsFor = append(x.WaitsFor, "each consumer is known to accept "+added.String())
+		}
+	}
+	risks := m.risks(doc, added, now)
+	if q.Deadline > 0 && slices.ContainsFunc(risks, func(d phases.Doubt) bool { return d.Rejects }) {
+		add("the deadline does not skip consumers that reject the new chain")
+	}
+	if objections := verifiers.Objections(added); len(objections) > 0 {
+		add("check the programs that only read the roots, which no gate knows: %s", strings.Join(objections, "; "))
+	}
+	if conflict := verifiers.Conflict(added); conflict != "" {
+		add("no gate checks this: %s", conflict)
+	}
+}
+
+// rejections describes the consumers that are known to reject some features, or returns nil.
+func (m *Manager) rejections(doc *document.Document, needs verifiers.Features) error {
+	var all []string
+	for _, d := range m.risks(doc, needs, time.Now()) {
+		if d.Rejects {
+			all = append(all, d.Text)
+		}
+	}
+	if all == nil {
+		return nil
+	}
+	return errors.New(strings.Join(all, "; "))
+}
+
+// vetIssuer returns an error if an issuer's constraints exclude a name in use, or if a consumer is known to reject what
+// it adds to the chain in use. Outside a rotation there is no gate to override, so unknown programs do not hold the
+// issuer back.
+func (m *Manager) vetIssuer(doc *document.Document, next *document.Authority) error {
+	if root := doc.Of(m.config.Domain).Get(document.KindRoot, next.RootID()); root != nil {
+		path, _ := next.Path()
+		cert, err := root.X509()
+		if err == nil && len(path) > 0 {
+			if all := m.excludedNames(append(slices.Clip(path), cert), time.Now()); len(all) > 0 {
+				return errors.New(strings.Join(all, "; "))
+			}
+		}
+	}
+	return m.rejections(doc, phases.IssuerNeeds(doc.Of(m.config.Domain), next)&^m.activeNeeds(doc))
+}
+
+// Rejected returns, by issuer ID, the consumers that are known to reject an issuer that signs or is about to.
+func (m *Manager) Rejected() map[string]error {
+	doc := m.config.Authority.Document()
+	all := map[string]error{}
+	s := doc.Of(m.config.Domain)
+	active, _ := doc.Active(m.config.Domain, document.KindIssuer)
+	for _, issuer := range []*document.Authority{active, s.Second(), doc.Prepared(m.config.Domain)} {
+		if err := m.rejections(doc, phases.IssuerNeeds(s, issuer)); err != nil {
+			all[issuer.ID] = err
+		}
+	}
+	return all
+}

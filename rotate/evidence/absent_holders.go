@@ -1,0 +1,163 @@
+package evidence
+
+import (
+	"encoding/binary"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/health/delivered"
+	"github.com/chancery-project/chancery/policy/enforcement"
+)
+
+// absentHolders has the agents without a stream, and the proxies whose certificates have expired. Most have moved to
+// another replica. The others' workloads are failing, so they stay until ForgetHolders drops them, and are stored with
+// the entries. Its lock is taken last, and its holders are immutable.
+type absentHolders struct {
+	mu    sync.Mutex
+	byKey [shards]map[uint64]*delivered.Holder
+}
+
+// update replaces the holder with a key, which may be nil, by the result of next. A nil result deletes it.
+func (a *absentHolders) update(key uint64, next func(old *delivered.Holder) *delivered.Holder) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	all := &a.byKey[key%shards]
+	if *all == nil {
+		*all = map[uint64]*delivered.Holder{}
+	}
+	old := (*all)[key]
+	if h := next(old); h == nil || key == 0 {
+		delete(*all, key)
+	} else if old != nil || len(*all) < maxConsumers/shards {
+		(*all)[key] = h
+	}
+}
+
+// put adds a holder, unless one with a later contact is known, or it is a client that can never be judged.
+func (a *absentHolders) put(h *delivered.Holder) {
+	if h.Agent == nil && (h.Client == enforcement.None || h.Pod == delivered.PodHash{}) {
+		return
+	}
+	a.update(h.Key, func(old *delivered.Holder) *delivered.Holder {
+		if old != nil && old.At > h.At {
+			return old
+		}
+		if old != nil && old.Renewal.At > max(h.At, h.Renewal.At) {
+			h = new(*h)
+			h.Renewal = old.Renewal
+		}
+		return h
+	})
+}
+
+func (a *absentHolders) remove(key uint64) {
+	a.update(key, func(*delivered.Holder) *delivered.Holder { return nil })
+}
+
+// renewed records a certificate of an agent that has no stream. agent is the result of agentHolder.
+func (a *absentHolders) renewed(agent delivered.Holder, x leaf) {
+	a.update(agent.Key, func(old *delivered.Holder) *delivered.Holder {
+		if old != nil {
+			agent = *old
+		}
+		noteRenewal(&agent, x)
+		return &agent
+	})
+}
+
+// noteRenewal records a certificate that an agent has not reported, unless a later one is known.
+func noteRenewal(agent *delivered.Holder, x leaf) {
+	if x.at >= agent.Renewal.At {
+		agent.Renewal = delivered.Renewal{At: x.at, Overdue: overdue(x.at, x.until)}
+	}
+}
+
+func (a *absentHolders) list(shard int) []*delivered.Holder {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Collect(maps.Values(a.byKey[shard]))
+}
+
+// ForgetHolders drops the absent holders that are gone for good. It must be called regularly.
+func (l *Ledger) ForgetHolders(gone func(*delivered.Holder) bool) {
+	for shard := range shards {
+		for _, h := range slices.DeleteFunc(l.absent.list(shard), func(h *delivered.Holder) bool { return !gone(h) }) {
+			l.absent.update(h.Key, func(now *delivered.Holder) *delivered.Holder {
+				if now == h {
+					return nil
+				}
+				return now
+			})
+		}
+	}
+}
+
+// storedHolders returns the absent holders of a shard, and its connected agents, which are absent after a restart.
+func (l *Ledger) storedHolders(shard int) []*delivered.Holder {
+	all := l.absent.list(shard)
+	l.shards[shard].each(func(_ uint64, e *entry) {
+		e.eachOpenReport(func(x *report) { all = append(all, x.lastingHolder()) })
+	})
+	return all
+}
+
+// replayHolders restores the absent holders from a record of the journal. It omits a client's renewals within
+// journalSlack, so the last one may be that much later.
+func (l *Ledger) replayHolders(r *journalRecord) {
+	if r.Holder != nil {
+		l.absent.put(r.Holder)
+	}
+	for _, x := range loadLeaves(r.Given) {
+		switch {
+		case r.Agent && !r.StandIn:
+			pod := binary.BigEndian.AppendUint64(nil, r.Pod) // enough for the key
+			l.absent.renewed(agentHolder(r.Identity, new(r.Origin), pod), x)
+		case r.Client != nil && r.Client.Renews:
+			h := clientHolder(new(delivered.Holder), r.Client, x)
+			if x.at > 0 {
+				h.At = min(x.at+journalSlack.Milliseconds(), time.Now().UnixMilli())
+			}
+			l.absent.put(h)
+		}
+	}
+}
+
+// lastingHolder returns a holder that does not keep the report's stream in memory.
+func (x *report) lastingHolder() *delivered.Holder {
+	h := x.holder()
+	h.Agent = new(*h.Agent)
+	return &h
+}
+
+// notePresent records that an agent has reported. It journals the first report of a stream, and the first with
+// workloads, in case this process crashes and the agent never returns.
+func (s *Stream) notePresent(x *report) {
+	s.ledger.absent.remove(x.holder().Key)
+	leased := len(x.workloads.Leases) > 0
+	if s.consumer == 0 || (leased && !s.leased) {
+		s.ledger.journal.addHolder(x.lastingHolder())
+		s.leased = leased
+	}
+}
+
+// noteAbsent records that the stream of a report has closed. The agent may have delivered the certificates that
+// it had no time to report.
+func (s *Stream) noteAbsent(x *report, unreported []leaf) {
+	h := x.lastingHolder()
+	for _, g := range unreported {
+		noteRenewal(h, g)
+	}
+	s.ledger.absent.put(h)
+	s.ledger.journal.addHolder(h)
+	x.workloads = delivered.Workloads{}
+}
+
+// weight returns the size of a stored holder in entries. h may be nil.
+func weight(h *delivered.Holder) int {
+	if h == nil {
+		return 0
+	}
+	return 1 + len(h.Leases)/4
+}

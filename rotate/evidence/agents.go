@@ -1,0 +1,329 @@
+package evidence
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/health/delivered"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// Limits on an agent's report.
+const (
+	AgentID    = 16 // bytes
+	maxHeld    = 32
+	maxIssuer  = 64
+	maxLagging = 5
+	maxName    = 200
+	maxWhy     = 300
+	maxDetails = 500
+	maxID      = 64
+)
+
+// Check validates an agent's report, which may be nil.
+func Check(m *chanceryv1.ConsumersState, now time.Time) error {
+	if m == nil {
+		return nil
+	}
+	if n := len(m.GetAgent()); n != AgentID {
+		return fmt.Errorf("consumers: agent ID is %d bytes long; expected %d", n, AgentID)
+	}
+	hasStandIn := len(m.GetStandIn()) > 0 || m.GetUnrecorded() > 0
+	if id := m.GetStandIn(); hasStandIn && (len(id) != AgentID || bytes.Equal(id, m.GetAgent())) {
+		return fmt.Errorf("consumers: the stand-in ID must be %d bytes long, and differ from the agent ID", AgentID)
+	}
+	if n := len(m.GetHeld()); n > maxHeld {
+		return fmt.Errorf("consumers: %d issuers reported; the limit is %d", n, maxHeld)
+	}
+	if n := len(m.GetLagging()); n > maxLagging {
+		return fmt.Errorf("consumers: %d lagging consumers reported; the limit is %d", n, maxLagging)
+	}
+	limit := now.Add(ca.LeafTTLLimit + time.Hour)
+	invalid := func(t *timestamppb.Timestamp) bool {
+		return t.CheckValid() != nil || t.AsTime().After(limit) || t.GetSeconds() < 0
+	}
+	if t := m.GetUntil(); t != nil && invalid(t) {
+		return fmt.Errorf("consumers: invalid latest SVID expiry %v; no SVID from this server expires after %s",
+			t, text.Time(limit))
+	}
+	for _, h := range m.GetHeld() {
+		if n := len(h.GetIssuer()); n == 0 || n > maxIssuer {
+			return fmt.Errorf("consumers: issuer key ID is %d bytes long; expected 1 to %d", n, maxIssuer)
+		}
+		if t := h.GetUntil(); t == nil || invalid(t) {
+			return fmt.Errorf(
+				"consumers: SVIDs of issuer %x have invalid expiry %v; no SVID from this server expires after %s",
+				h.GetIssuer(), t, text.Time(limit))
+		}
+	}
+	for _, x := range m.GetLagging() {
+		if len(x.GetName()) > maxName || len(x.GetWhy()) > maxWhy {
+			return fmt.Errorf(
+				"consumers: lagging consumer has a name of %d bytes and a reason of %d bytes; the limits are %d and "+
+					"%d", len(x.GetName()), len(x.GetWhy()), maxName, maxWhy)
+		}
+	}
+	if n := len(m.GetDetails()); n > maxDetails {
+		return fmt.Errorf("consumers: %d consumers described; the limit is %d", n, maxDetails)
+	}
+	return nil
+}
+
+// report is an agent's latest report on one stream.
+type report struct {
+	stream     *Stream           // nil once it has closed
+	opened     int64             // when the stream opened, in nanoseconds; orders two streams
+	at         int64             // when it was received, in milliseconds
+	generation uint64            // the lowest bundle generation among the agent and its consumers
+	expiry     uint32            // of the last certificate that it holds
+	unverified uint32            // see isVerified
+	held       []leaf            // the last expiry for each issuer
+	pods       map[uint64]string // by issuer, one pod that holds an SVID from it
+
+	remainder *remainder // nil if single consumers cannot be skipped
+
+	details []detail // its consumers, for display
+	omitted int      // consumers that are not in details
+	// omittedProven and omittedAcknowledged count those of them that are more than delivered to.
+	omittedProven, omittedAcknowledged uint16
+	omittedDelivered                   uint16 // those that the agent has described as merely delivered to
+	omittedFiles                       bool   // see mayOmitFiles
+
+	groups  []group // the agent and all its consumers, by program
+	watched []program
+	stale   *statusrecord.Tally // nil if no consumer keeps its old roots
+	unread  *statusrecord.Tally // nil if none seems to, judging by access times
+	closed  int64               // when the stream closed, in milliseconds; 0 in a report from before a restart
+
+	released uint64 // the stand-in that this process no longer needs, or 0
+
+	workloads delivered.Workloads // while the stream is open
+}
+
+// lastExpiry returns when the last certificate that the report covers expires.
+func (x *report) lastExpiry() uint32 {
+	end := x.expiry
+	for _, h := range x.held {
+		end = max(end, h.until)
+	}
+	return end
+}
+
+// Stream receives an agent's reports about its consumers. It is not safe for concurrent use.
+type Stream struct {
+	ledger   *Ledger
+	identity string
+	pod      string // as in Client.Pod
+	remote   string
+	origin   Origin
+	opened   int64
+	consumer uint64  // 0 before the first report
+	leased   bool    // the journal has a report with workloads
+	standIn  *Stream // nil until the agent needs one
+}
+
+// InPod records the agent's pod, given as in Client.Pod.
+func (s *Stream) InPod(pod []byte) { s.pod = string(pod) }
+
+// From records where the agent runs.
+func (s *Stream) From(o Origin) { s.origin = o }
+
+// OpenStream returns the stream of an agent that authenticated as identity.
+func (l *Ledger) OpenStream(identity, remote string) *Stream {
+	return &Stream{ledger: l, identity: identity, remote: remote, opened: time.Now().UnixNano()}
+}
+
+// Say replaces the agent's report. It must have passed Check. A nil report changes nothing: a caller without a consumer
+// table requests its certificates without an agent ID, and so counts as a client.
+func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
+	if m == nil {
+		return nil
+	}
+	consumer := Agent(s.ledger.canonicalID(s.identity), m.GetAgent())
+	err := s.say(consumer, s.origin.AgentName(s.identity)+" at "+s.remote, m)
+	if err != nil || len(m.GetStandIn()) == 0 {
+		return err
+	}
+	return s.followStandIn(m)
+}
+
+func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState) error {
+	l := s.ledger
+	if s.consumer != 0 && s.consumer != consumer { // the agent lost its table; its earlier report stays in effect
+		s.Close()
+	}
+	now := time.Now()
+	x := s.newReport(m, now)
+	standIn := s.standInOf(m)
+	if m.GetUnrecorded() == 0 {
+		x.released = standIn
+	}
+	sh := l.shard(consumer)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	e := sh.all[consumer]
+	if e == nil {
+		e = l.add(sh, consumer, name)
+	}
+	if e == nil {
+		l.raiseExpiry(&l.overflowExpiry, time.Unix(int64(x.lastExpiry()), 0))
+		return nil
+	}
+	e.agent = true
+	e.standIn = consumer == standIn
+	if e.standIn {
+		x.watched = nil // the agent's own entry has them
+	}
+	e.identity = s.identity
+	e.origin = s.origin
+	e.setPod([]byte(s.pod))
+	e.name = shorten(name, statusrecord.MaxName)
+	x.keepStarts(e.reports)
+	e.tally(&x, m)
+	wasStale := slices.ContainsFunc(e.reports, func(o report) bool { return o.stale != nil })
+	wasUnread := slices.ContainsFunc(e.reports, func(o report) bool { return o.unread != nil })
+	failures := len(e.failures())
+	if err := l.addReport(e, x); err != nil {
+		return err
+	}
+	if len(e.failures()) != failures || wasStale != (x.stale != nil) || wasUnread != (x.unread != nil) {
+		l.failing.Store(true)
+	}
+	if !e.standIn {
+		s.notePresent(&x)
+	}
+	s.consumer = consumer
+	e.issued = slices.DeleteFunc(e.issued, func(g leaf) bool { return x.covers(g) })
+	l.touch()
+	return nil
+}
+
+// covers reports whether a report includes an issued certificate, or shows that it was received and replaced since.
+func (x *report) covers(g leaf) bool {
+	// The report is the later of the two, so a negative difference means that the clock was set back.
+	return max(x.at-g.at, g.at-x.at) > deliveryTime.Milliseconds() || slices.ContainsFunc(x.held, func(h leaf) bool {
+		return h.issuer == g.issuer && h.until >= g.until
+	})
+}
+
+func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
+	x := report{
+		stream: s, opened: s.opened, at: now.UnixMilli(),
+		generation: m.GetGeneration(), expiry: uint32(max(0, m.GetUntil().GetSeconds())),
+	}
+	if m.GetUntil().GetNanos() > 0 {
+		x.expiry++
+	}
+	for _, h := range m.GetHeld() {
+		end := h.GetUntil().GetSeconds()
+		if h.GetUntil().GetNanos() > 0 {
+			end++
+		}
+		x.held = append(x.held, leaf{issuer: delivered.IssuerKey(h.GetIssuer()), until: uint32(end), at: x.at})
+		if h.GetPod() != "" {
+			if x.pods == nil {
+				x.pods = map[uint64]string{}
+			}
+			x.pods[delivered.IssuerKey(h.GetIssuer())] = strings.Clone(shorten(h.GetPod(), maxName))
+		}
+	}
+	x.details, x.omitted = detailsOf(m, s.origin.detailLimit())
+	for _, c := range m.GetDetails()[min(len(x.details), len(m.GetDetails())):] {
+		switch a, _, _ := strings.Cut(c.GetAssurance(), ": "); a {
+		case syncwire.Proven:
+			x.omittedProven++
+		case syncwire.Acknowledged:
+			x.omittedAcknowledged++
+		default:
+			x.omittedDelivered++
+		}
+	}
+	x.omittedFiles = mayOmitFiles(m, len(x.details))
+	x.remainder = s.remainderOf(m, len(x.details))
+	x.groups = groupsOf(m)
+	x.watched = programsOf(m, now)
+	x.workloads = s.workloadsOf(m)
+	return x
+}
+
+// addReport records a report. An agent has one stream, so a newer stream supersedes an older one. If the older one
+// keeps reporting, two processes share one table, and the worst of their reports applies.
+func (l *Ledger) addReport(e *entry, x report) error {
+	if !e.sharedTable {
+		for i := range e.reports {
+			if o := &e.reports[i]; o.stream != nil && o.stream != x.stream && o.opened > x.opened {
+				e.sharedTable = true
+				l.config.Logger.Warn(
+					"two agents share one consumer table, as happens with a copied disk; each needs its own", "agent",
+					e.name)
+				break
+			}
+		}
+	}
+	e.reports = slices.DeleteFunc(e.reports, func(o report) bool {
+		switch {
+		case o.stream == x.stream:
+			return true
+		case o.stream != nil:
+			return false
+		}
+		// The report of a closed stream may be the other process's, whose certificates count until they expire.
+		return !e.sharedTable || o.lastExpiry() <= uint32(x.at/1000)
+	})
+	if len(e.reports) >= maxReports {
+		i := slices.IndexFunc(e.reports, func(o report) bool { return o.stream == nil })
+		if i < 0 {
+			return fmt.Errorf("consumers: %d streams claim the same agent ID; each agent needs its own consumer table",
+				len(e.reports)+1)
+		}
+		x.remainder = nil
+		x.generation = min(x.generation, e.reports[i].generation)
+		x.held = append(x.held, leaf{issuer: 0, until: e.reports[i].lastExpiry()})
+		e.reports = slices.Delete(e.reports, i, i+1)
+	}
+	e.reports = append(e.reports, x)
+	return nil
+}
+
+// Close closes the stream. That alone releases no consumer: the last report stays in effect until its last certificate
+// expires, or the agent opens another stream.
+func (s *Stream) Close() {
+	if s.standIn != nil {
+		s.standIn.Close()
+	}
+	if s.consumer == 0 {
+		return
+	}
+	sh := s.ledger.shard(s.consumer)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	e := sh.all[s.consumer]
+	s.consumer = 0
+	s.ledger.touch()
+	if e == nil {
+		return
+	}
+	i := slices.IndexFunc(e.reports, func(o report) bool { return o.stream == s })
+	if i < 0 {
+		return
+	}
+	newer := slices.ContainsFunc(e.reports, func(o report) bool { return o.stream != nil && o.opened > s.opened })
+	if !e.standIn && !newer {
+		s.noteAbsent(&e.reports[i], e.issued)
+	}
+	if newer && !e.sharedTable {
+		e.reports = slices.Delete(e.reports, i, i+1)
+		return
+	}
+	e.reports[i].stream = nil
+	e.reports[i].closed = time.Now().UnixMilli()
+}

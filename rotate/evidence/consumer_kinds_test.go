@@ -1,0 +1,158 @@
+package evidence_test
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/rotate/evidence"
+)
+
+// TestWhenEachKindOfConsumerIsReleased checks the list in doc.go for the consumers that a server
+// tracks itself, with and without a crash of the server. Package consumers has the same test for the processes behind
+// an agent.
+func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
+	podHash := bytes.Repeat([]byte{7}, 16)
+	agent := func(pod []byte, o evidence.Origin) func(*replica) {
+		return func(r *replica) {
+			r.ToAgentFrom(nameOf(1), agentID(1), pod, o, leaf(i1, 1, time.Hour))
+			s := r.open(1)
+			s.InPod(pod)
+			s.From(o)
+			r.report(s, state(1, 1, i1))
+			s.Close()
+		}
+	}
+	client := func(c evidence.Client) func(*replica) {
+		c.Identity = nameOf(1)
+		c.Caller = nameOf(1)
+		return func(r *replica) { r.ToClient(c, leaf(i1, 1, time.Hour)) }
+	}
+	const silent, exited, forceDeleted, evicted, revoked, expired = "silent", "pod exited", "pod or node force-deleted",
+		"machine evicted", "identity revoked", "certificate expired"
+	const removed = "root removed"
+	kinds := []struct {
+		name     string
+		start    func(*replica)
+		hostPath bool
+		released []string
+	}{
+		{"sidecar agent", agent(podHash, evidence.Origin{}), false, []string{exited, revoked}},
+		{"sidecar agent with a hostPath volume", agent(podHash, evidence.Origin{}), true, []string{revoked}},
+		{"node agent", agent(podHash, evidence.Origin{NodeAgent: true}), true, nil},
+		{"machine's agent", agent(nil, evidence.Origin{Machine: "vm1", MachineUID: "1"}), false, []string{evicted}},
+		{"Istio agent", client(evidence.Client{Pod: podHash, Renews: true}), false, []string{exited, revoked}},
+		{"ztunnel", client(evidence.Client{Pod: podHash, Renews: true, Exact: true}), true, []string{exited, revoked}},
+		{"Linkerd proxy", client(evidence.Client{Pod: podHash, Renews: true, FixedRoots: true}), false,
+			[]string{exited, revoked}},
+		{"client on a machine", client(evidence.Client{Renews: true, Machine: "vm1", MachineUID: "1"}), false,
+			[]string{evicted}},
+		{"client outside a pod", client(evidence.Client{Renews: true}), false, []string{revoked}},
+		{"Kubernetes certificate request", client(evidence.Client{}), false, []string{revoked}},
+		{"admin credential", client(evidence.Client{Pod: []byte("hash of its key")}), false, []string{revoked}},
+	}
+	for _, kind := range kinds {
+		for _, end := range []string{silent, exited, forceDeleted, evicted, revoked, expired, removed} {
+			t.Run(kind.name+"/"+end, func(t *testing.T) {
+				dir := t.TempDir()
+				inWorld(t, func(w *world) {
+					var ended atomic.Bool
+					start := func() *replica {
+						r := w.start("a", w.journaled(dir))
+						r.WatchPods(func(evidence.Client) (bool, bool) { return !ended.Load() || end == silent, true })
+						r.WatchExclusions(func(_ string, o evidence.Origin) bool { // as package csr does
+							return ended.Load() && ((end == evicted && o.Machine != "") ||
+								(end == revoked && o.Machine == "" && !o.NodeAgent))
+						})
+						if r.SetRemoved([]string{i2}); ended.Load() && end == removed {
+							r.SetRemoved([]string{i1})
+						}
+						return r
+					}
+					r := start()
+					kind.start(r)
+					r.acknowledge(2, leaveOldIssuer)
+					sleep(15 * time.Second)
+					r.expect("before", 1, 0)
+
+					switch ended.Store(true); end {
+					case exited:
+						r.PodTerminated(podHash, kind.hostPath)
+					case removed:
+						r.SetRemoved([]string{i1})
+					case expired:
+						sleep(time.Hour + time.Minute)
+					}
+					want := 1
+					if end == expired || end == removed || slices.Contains(kind.released, end) {
+						want = 0
+					}
+					sleep(30 * time.Second)
+					r.expect("after", want, 0)
+
+					r.kill()
+					r = start()
+					r.acknowledge(3, leaveOldIssuer)
+					sleep(15 * time.Second)
+					if e := r.expect("after a crash of the server", want, 0); !e.Lost.IsZero() {
+						t.Errorf("unknown consumers count until %v", e.Lost)
+					}
+				})
+			})
+		}
+	}
+}
+
+// Exited processes must not hide a live pod.
+func TestEveryLaggingConsumerIsNamed(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		m := state(1, 0, i1, i2)
+		for n := range 110 {
+			pod := fmt.Sprint("demo/dead-", n)
+			m.Details = append(m.Details, &chanceryv1.ReportedConsumer{
+				Name: "pod " + pod + ", pid 7", Pod: pod, Issuers: [][]byte{unhex(i1)}, Why: "not connected",
+			})
+		}
+		for pod, issuer := range map[string]string{"demo/live": i1, "demo/renewed": i2} {
+			m.Details = append(m.Details, &chanceryv1.ReportedConsumer{
+				Name: "pod " + pod + ", pid 8", Pod: pod, Generation: 2, Issuers: [][]byte{unhex(issuer)},
+				Connected: true,
+			})
+		}
+		s := r.open(1)
+		s.From(evidence.Origin{Cluster: "east", Node: "n2", NodeAgent: true})
+		r.report(s, m)
+		r.acknowledge(2, leaveOldIssuer)
+		sleep(15 * time.Second)
+
+		if e := r.expect("connected", 1, 0); !named(e, "node east/n2", "pod demo/live, pid 8: still has an SVID") ||
+			!named(e, "", " more") {
+			t.Errorf("the status record has %+v", e.Sample)
+		}
+		check := func(why string) {
+			t.Helper()
+			all, omitted := r.Laggards(time.Now(), 1000)
+			if len(all) != 111 || omitted != 0 || all[0].Pod != "demo/live" || all[0].Node != "east/n2" ||
+				!strings.Contains(all[0].Why, why) {
+				t.Errorf("%d listed and %d omitted, starting with %+v", len(all), omitted, all[0])
+			}
+		}
+		check("old issuer")
+		s.Close()
+		check("its agent has been disconnected")
+
+		// A sidecar agent cannot make the server remember as many.
+		m.Agent = agentID(2)
+		r.report(r.open(2), m)
+		if all, _ := r.Laggards(time.Now(), 1000); len(all) != 111+6 ||
+			!slices.ContainsFunc(all, func(l evidence.Laggard) bool { return l.Process == "up to 107 other consumers" }) {
+			t.Errorf("%d listed", len(all))
+		}
+	})
+}

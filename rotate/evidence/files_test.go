@@ -1,0 +1,98 @@
+package evidence_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+const notReloaded = syncwire.Delivered + ": its writer reloads no program"
+
+// withFiles returns the report of agent 1, whose unconfirmed files have an SVID of the first issuer.
+func withFiles(issuers ...string) *chanceryv1.ConsumersState {
+	m := state(1, 2, issuers...)
+	m.Details = []*chanceryv1.ReportedConsumer{{
+		Name: "a writer", Generation: 2, Connected: true, Assurance: notReloaded, WritesFiles: new(true),
+		Issuers: [][]byte{unhex(issuers[0])},
+	}}
+	return m
+}
+
+func (r *replica) expectFiles(when, want string) {
+	r.t.Helper()
+	sleep(30 * time.Second)
+	if got := r.stored().Files; got != want {
+		r.t.Errorf("%s: the files are %q; want %q", when, got, want)
+	}
+}
+
+func TestWhichConsumersHaveUnconfirmedFiles(t *testing.T) {
+	type consumer = chanceryv1.ReportedConsumer
+	for c, want := range map[*consumer]bool{
+		{Assurance: notReloaded, WritesFiles: new(true)}:                                 true,
+		{Assurance: unread, WritesFiles: new(true)}:                                      true,
+		{Assurance: syncwire.Acknowledged, WritesFiles: new(true)}:                       false,
+		{Assurance: syncwire.ProvenWithControl, WritesFiles: new(true)}:                  false,
+		{Assurance: syncwire.Delivered, WritesFiles: new(false), Name: "sds files in x"}: false,
+	} {
+		inWorld(t, func(w *world) {
+			r := w.start("a")
+			r.acknowledge(0, document.Goal{})
+			s := r.open(1)
+			for _, others := range []int{0, 10} { // the ledger keeps only five by name
+				m := state(1, 2, i1)
+				m.Details = append(slices.Repeat([]*consumer{{Assurance: syncwire.Delivered}}, others), c)
+				r.report(s, m)
+				if got := r.HasUnconfirmedFiles(time.Now()); got != want {
+					t.Errorf("%v, after %d others: got %t", c, others, got)
+				}
+			}
+		})
+	}
+}
+
+func TestFilesFollowTheirAgentToAnotherReplica(t *testing.T) {
+	inWorld(t, func(w *world) {
+		a := w.start("a")
+		b := w.start("b")
+		s := a.open(1)
+		a.report(s, withFiles(i1))
+		a.acknowledge(5, leaveOldIssuer)
+		b.acknowledge(5, leaveOldIssuer)
+		a.expectFiles("with an old SVID", "old pending present")
+		b.expectFiles("without consumers", "none")
+		s.Close()
+		a.expectFiles("while the agent is away", "pending present")
+		s = b.open(1)
+		b.report(s, withFiles(i2, i1))
+		b.expectFiles("while only another consumer lags", "present")
+		b.report(s, withFiles(i2))
+		a.expectFiles("once another replica has settled the agent", "none")
+		b.expectFiles("at that replica", "present")
+	})
+}
+
+func TestFilesOutlastARestartOfTheReplica(t *testing.T) {
+	for before, want := range map[string]string{i1: "pending present", i2: "present", "": "none"} {
+		eachRestart(t, func(r *replica, restart func() *replica) {
+			r.acknowledge(5, leaveOldIssuer)
+			m := state(1, 2, i2)
+			if before != "" {
+				m = withFiles(before)
+			}
+			r.ToAgent(nameOf(1), agentID(1), leaf(i1, 2, time.Hour))
+			sleep(time.Minute)
+			r.report(r.open(1), m)
+			sleep(30 * time.Second)
+			r = restart()
+			r.acknowledge(5, leaveOldIssuer)
+			r.expectFiles("before the agent returns", want)
+			r.report(r.open(1), state(1, 2, i2))
+			r.expectFiles("when it has returned without files", "none")
+		})
+	}
+}

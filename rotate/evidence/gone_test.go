@@ -1,0 +1,207 @@
+package evidence_test
+
+import (
+	"fmt"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/rotate/evidence"
+)
+
+// eachRestart runs a test with a replica that restarts from its snapshot, and with one that does from its journal.
+func eachRestart(t *testing.T, test func(r *replica, restart func() *replica)) {
+	for _, crash := range []bool{false, true} {
+		t.Run(fmt.Sprint("crash=", crash), func(t *testing.T) {
+			dir := t.TempDir()
+			inWorld(t, func(w *world) {
+				files := func(c *evidence.Config) {
+					c.File = filepath.Join(dir, "snapshot")
+					c.Journal = filepath.Join(dir, "journal")
+					c.Sealer = w.sealer
+				}
+				r := w.start("a", files)
+				test(r, func() *replica {
+					if crash {
+						r.kill()
+					}
+					r.stop()
+					return w.start("a", files)
+				})
+			})
+		})
+	}
+}
+
+// expectOnly checks the names of the lagging consumers, once the status record is written.
+func (r *replica) expectOnly(when string, names ...string) {
+	r.t.Helper()
+	sleep(time.Minute)
+	e := r.expect(when, len(names), 0)
+	for _, name := range names {
+		if !named(e, name, "") {
+			r.t.Errorf("%s: %s is not among %+v", when, name, e.Sample)
+		}
+	}
+}
+
+func TestGivenUpAndRevokedNodesAreReleased(t *testing.T) {
+	eachRestart(t, func(r *replica, restart func() *replica) {
+		connect := func(n int, node string) *evidence.Stream {
+			o := evidence.Origin{Cluster: "east", Node: node, NodeAgent: true}
+			r.ToAgentFrom(nameOf(n), agentID(n), nil, o, leaf(i1, 1, time.Hour))
+			s := r.open(n)
+			s.From(o)
+			r.report(s, state(n, 1, i1))
+			return s
+		}
+		connect(1, "gone").Close()
+		connect(2, "revoked").Close()
+		connect(3, "silent").Close()
+		ztunnel := pod(4)
+		ztunnel.Place = "east/gone"
+		r.ToClient(ztunnel, leaf(i1, 1, time.Hour))
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("at first", "node east/gone", "revoked", "silent", nameOf(4))
+
+		revokedAt := time.Now()
+		r.WatchNodes(func(_, node string) bool { return node == "gone" },
+			func(_, node string, issued time.Time) bool { return node == "revoked" && issued.Before(revokedAt) })
+		r.expectOnly("released", "silent")
+		if absent := r.AbsentAgents(time.Now()); len(absent) != 1 {
+			r.t.Errorf("the absent agents are %v", absent)
+		}
+		back := connect(1, "gone")
+		connect(2, "revoked").Close()
+		r.expectOnly("they have reconnected", "gone", "revoked", "silent")
+		back.Close()
+		sleep(time.Minute)
+
+		r = restart()
+		r.acknowledge(3, leaveOldIssuer)
+		r.expectOnly("after a restart, with Nodes unknown", "revoked", "silent", nameOf(4))
+	})
+}
+
+// watchNodes gives up every node while the flag is set.
+func (r *replica) watchNodes(givenUp *atomic.Bool) {
+	r.WatchNodes(func(_, _ string) bool { return givenUp.Load() }, func(_, _ string, _ time.Time) bool { return false })
+}
+
+func TestDirectClientsCountAgainWhenTheirNodeReturns(t *testing.T) {
+	eachRestart(t, func(r *replica, restart func() *replica) {
+		var givenUp atomic.Bool
+		r.watchNodes(&givenUp)
+		hashOf := func(n int) []byte { return fmt.Appendf(nil, "pod-%04d", n) }
+		// The third is a certificate request, which names only its cluster.
+		for n, place := range []string{"east/n1", "east/n1", "east", ""} {
+			c := pod(n + 1)
+			c.Pod = hashOf(n + 1)
+			c.Place = place
+			r.ToClient(c, leaf(i1, 1, time.Hour))
+		}
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("at first", nameOf(1), nameOf(2), nameOf(3), nameOf(4))
+		givenUp.Store(true)
+		r.PodTerminated(hashOf(2), false)
+		r.expectOnly("given up", nameOf(3), nameOf(4))
+		if all, _ := r.Laggards(time.Now(), 10); len(all) != 2 {
+			r.t.Errorf("the laggards are %+v", all)
+		}
+		givenUp.Store(false)
+		r.expectOnly("the node is back", nameOf(1), nameOf(3), nameOf(4))
+
+		givenUp.Store(true)
+		sleep(time.Minute)
+		r = restart()
+		r.watchNodes(&givenUp)
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("after a restart", nameOf(3), nameOf(4))
+		givenUp.Store(false)
+		r.expectOnly("the node is back after a restart", nameOf(1), nameOf(3), nameOf(4))
+	})
+}
+
+func TestAGivenUpNodeReleasesAClientThatThePreviousProcessListed(t *testing.T) {
+	inWorld(t, func(w *world) {
+		c := pod(1)
+		c.Place = "east/n1"
+		r := w.start("a")
+		r.ToClient(c, leaf(i1, 1, time.Hour))
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("at first", nameOf(1))
+		r.stop()
+
+		r = w.start("a") // without a journal
+		var givenUp atomic.Bool
+		r.watchNodes(&givenUp)
+		r.ToClient(c, leaf(i1, 1, time.Hour))
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("after a restart", nameOf(1))
+		givenUp.Store(true)
+		r.expectOnly("given up")
+	})
+}
+
+func TestRecordedAdminsAreExcluded(t *testing.T) {
+	eachRestart(t, func(r *replica, restart func() *replica) {
+		var records []document.AdminCertificate
+		add := func(n int, api, hash string, laterThanRecord time.Duration) {
+			c := pod(n)
+			c.API = api
+			c.Certificate = hash
+			x := leaf(i1, 1, time.Hour)
+			r.ToClient(c, x)
+			records = append(records, document.AdminCertificate{
+				Hash: "recorded", Path: document.IdentityPath(c.Identity), NotAfter: x.NotAfter.Add(-laterThanRecord),
+			})
+		}
+		add(1, "admin-cert", "recorded", 0)
+		add(2, "admin-cert", "another", 0)
+		add(3, "admin-cert", "", 0) // stored without the hash
+		add(4, "admin-cert", "", time.Second)
+		add(5, "mint", "", 0)
+		r = restart()
+		r.WatchAdmins(func() []document.AdminCertificate { return records })
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("with records", nameOf(2), nameOf(4), nameOf(5))
+	})
+}
+
+func TestANewAgentHasTheRootsOfItsFirstSVID(t *testing.T) {
+	inWorld(t, func(w *world) {
+		a := w.start("a")
+		b := w.start("b")
+		issue := func(n int, generation uint64) { a.ToAgent(nameOf(n), agentID(n), leaf(i1, generation, time.Hour)) }
+		leave := func(r *replica, n int, m *chanceryv1.ConsumersState) {
+			s := r.open(n)
+			r.report(s, m)
+			s.Close()
+		}
+		issue(1, 2)
+		leave(a, 2, &chanceryv1.ConsumersState{Agent: agentID(2)})
+		issue(2, 2)
+
+		// A renewal says nothing about an agent's consumers, at any replica.
+		leave(a, 3, &chanceryv1.ConsumersState{Agent: agentID(3)})
+		issue(3, 1)
+		issue(3, 2)
+		leave(a, 4, state(4, 1, i1))
+		issue(4, 2)
+		leave(b, 5, state(5, 1, i1))
+		issue(5, 2)
+		// A report overrules the first SVID.
+		issue(6, 2)
+		leave(a, 6, state(6, 0, i1))
+
+		a.acknowledge(2, trustNewBundle)
+		b.acknowledge(2, trustNewBundle)
+		a.expectOnly("in distribute", nameOf(3), nameOf(4), nameOf(5), nameOf(6))
+		if e := a.stored(); named(e, "", "1970") {
+			t.Errorf("%+v", e.Sample)
+		}
+	})
+}

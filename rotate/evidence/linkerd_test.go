@@ -1,0 +1,40 @@
+package evidence_test
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/rotate/evidence"
+)
+
+func TestProxyWithUnknownRootsHoldsARootRotation(t *testing.T) {
+	inWorld(t, func(w *world) {
+		var shown atomic.Bool
+		r := w.start("a")
+		proxy := sidecar(1)
+		proxy.FixedRoots = true
+		proxy.PodName = "web-0"
+		r.WatchRoots(func(evidence.Client) bool { return shown.Load() })
+		r.ToClient(proxy, leaf(i1, 0, time.Hour))
+		r.acknowledge(2, document.Goal{Generation: 2})
+		sleep(time.Minute)
+		r.expect("in an issuer rotation", 0, 0)
+
+		r.acknowledge(3, document.Goal{Generation: 3, Live: true})
+		for range 3 {
+			sleep(40 * time.Minute)
+			r.ToClient(proxy, leaf(i1, 0, time.Hour))
+		}
+		sleep(time.Minute)
+		r.held("after renewals", "web-0", "cannot be read from its pod")
+
+		shown.Store(true)
+		sleep(time.Minute)
+		r.expect("once its pod shows its roots", 0, 0)
+		r.acknowledge(4, reissuing)
+		sleep(time.Minute)
+		r.expect("with a certificate of the old issuer", 1, 0)
+	})
+}

@@ -1,0 +1,137 @@
+package evidence
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document/wait"
+)
+
+// Holding is the last certificate of a client without a consumer table. It must not be changed.
+type Holding struct {
+	Client *Client
+	Leaf   *Leaf
+	Issued time.Time
+}
+
+// Holdings returns the clients whose last certificate from this replica has not expired, and is not known to have been
+// replaced. It locks one shard at a time.
+func (l *Ledger) Holdings(now time.Time) []Holding {
+	var all []Holding
+	for i := range l.shards {
+		s := &l.shards[i]
+		s.mu.Lock()
+		for _, e := range s.all {
+			if e.holder != nil && e.latest != nil && len(e.issued) > 0 && now.Before(e.latest.NotAfter) {
+				all = append(all, Holding{e.holder, e.latest, time.UnixMilli(e.respondedAt)})
+			}
+		}
+		s.mu.Unlock()
+	}
+	return all
+}
+
+// Laggard is a client or an agent that a rotation waits for, or one consumer of such an agent.
+type Laggard struct {
+	Consumer  uint64
+	Name, Why string
+	Until     time.Time
+	Connected bool
+	// Pod is NAMESPACE/NAME as far as the ledger knows it. Otherwise PodKey, unless it is 0, identifies the pod.
+	Pod    string
+	PodKey uint64
+	// Node is CLUSTER/NAME. Process names one consumer of an agent. Each may be empty.
+	Node, Machine, Process string
+
+	reason wait.Reason // of a whole client or agent
+	course *wait.Course
+}
+
+// String describes the laggard and its reason in one line.
+func (l Laggard) String() string {
+	if l.Process == "" {
+		return l.Name + ": " + l.Why
+	}
+	return l.Name + ": " + l.Process + ": " + l.Why
+}
+
+// Laggards returns up to limit consumers that are behind the current goal, and counts the others. As in the gate, one
+// that another replica has settled does not count, unless it is connected here.
+func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.goal.IsZero() {
+		return nil, 0
+	}
+	a := l.targetOf(l.goal, now)
+	l.eachClassified(a, func(consumer uint64, e *entry, v verdict) {
+		switch {
+		case !v.reason.Waits():
+		case v.here && e.standIn: // the agent's own entry names the same consumers
+		case !v.here && l.settledElsewhere(consumer):
+		case len(all) >= limit:
+			omitted++
+		default:
+			why, reason := e.explain(&a, v)
+			all = append(all, e.laggards(&a, Laggard{
+				Consumer: consumer, Name: e.displayName(), Why: why, Until: time.Unix(int64(v.until), 0),
+				Connected: v.here, reason: reason,
+			})...)
+		}
+	})
+	return all[:min(len(all), limit)], omitted + max(0, len(all)-limit)
+}
+
+// settledElsewhere reports whether another replica has settled a consumer for the current goal. The caller holds mu.
+func (l *Ledger) settledElsewhere(consumer uint64) bool {
+	if _, settled := l.window.settled[consumer]; settled {
+		return true
+	}
+	for i := range l.peerRecords {
+		if n := &l.peerRecords[i]; n.Acknowledged >= l.since && n.Evidence.Goal.Equal(l.goal) {
+			if _, settled := slices.BinarySearch(n.Evidence.Settled, consumer); settled {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// locate adds the consumer's node, machine and pod.
+func (e *entry) locate(whole Laggard) Laggard {
+	whole.Node = e.origin.node()
+	whole.Machine = e.origin.Machine
+	if e.holder != nil {
+		whole.Pod = e.holder.CallerPod
+		whole.Machine = e.holder.Machine
+		if whole.Machine == "" {
+			whole.Node = e.holder.Place
+		}
+	}
+	if !e.origin.NodeAgent {
+		whole.Pod = cmp.Or(whole.Pod, e.origin.PodName)
+		if e.pod != severalPods {
+			whole.PodKey = e.pod
+		}
+	}
+	return whole
+}
+
+// laggards returns one copy of whole for each lagging consumer that an agent has described, or else whole itself.
+func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
+	whole = e.withCourse(e.locate(whole), a)
+	if e.standIn { // its report may name programs that have caught up since
+		return []Laggard{whole}
+	}
+	for i := range e.reports {
+		x := &e.reports[i]
+		for _, d := range x.lagging(a) {
+			out = append(out, x.rowOf(d, whole))
+		}
+	}
+	if out == nil {
+		return []Laggard{whole}
+	}
+	return out
+}

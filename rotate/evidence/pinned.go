@@ -1,0 +1,86 @@
+package evidence
+
+import (
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/limits"
+)
+
+// pinned finds the clients that depend on the trust domain that a migration leaves, because they ask for identities
+// by name. ztunnel does, and it keeps renewing an old name after it has moved. So a client has moved once it holds the
+// same path in the new domain, from any replica, whatever else it asks for.
+type pinned struct {
+	aim   *target
+	old   map[uint64]pin // by Client.nameKey
+	moved map[uint64]bool
+}
+
+type pin struct {
+	client *Client
+	until  uint32
+	why    string
+}
+
+// nameKey identifies a client together with the path that it asks for, in any trust domain.
+func (c *Client) nameKey() uint64 {
+	holder := string(c.Pod)
+	if holder == "" {
+		holder = limits.Host(c.Remote)
+	}
+	return hash("name", c.Cluster, holder, document.IdentityPath(c.Identity))
+}
+
+func newPinned(a *target, refused []*Client) *pinned {
+	p := &pinned{a, map[uint64]pin{}, map[uint64]bool{}}
+	for _, c := range refused {
+		if c.pins(a.from) && a.gated {
+			p.old[c.nameKey()] = pin{c, a.heldUntil(),
+				"it is refused, because it asks for the old trust domain by name; " +
+					"switch it to the new one, or roll back"}
+		}
+	}
+	return p
+}
+
+// add records a consumer that counts until the given time.
+func (p *pinned) add(e *entry, until uint32) {
+	if p.aim.from == "" || e.client == nil || !e.client.Exact || len(e.issued) == 0 || e.skipped {
+		return
+	}
+	switch key := e.client.nameKey(); {
+	case !e.client.pins(p.aim.from):
+		p.moved[key] = true
+	case p.aim.pinnedOnly && until > p.old[key].until:
+		p.old[key] = pin{
+			e.client, until, "it asks for the old trust domain by name, and would be refused; switch it to the new one",
+		}
+	}
+}
+
+// report lists the clients that have not moved, and settles the moved ones that other replicas wait for. It marks both
+// kinds in judged, so that they are not also inherited from the previous process.
+func (p *pinned) report(
+	out *scanResult, peerLagging map[uint64]time.Time, judged map[uint64]bool,
+) (sample []statusrecord.Laggard) {
+	for key := range p.moved {
+		if _, ok := peerLagging[key]; ok {
+			out.Settled = append(out.Settled, key)
+		}
+		judged[key] = true
+	}
+	for key, x := range p.old {
+		if p.moved[key] {
+			continue
+		}
+		judged[key] = true
+		out.Behind = append(out.Behind, statusrecord.Behind{Consumer: key, Until: time.Unix(int64(x.until), 0).UTC()})
+		sample = append(sample, statusrecord.Laggard{
+			Consumer: key, Name: shorten(x.client.name(), statusrecord.MaxName), Why: statusrecord.NeedsAction + x.why,
+			Reason: wait.NeedsAction,
+		})
+	}
+	return sample
+}

@@ -1,0 +1,94 @@
+package evidence_test
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/rotate/evidence"
+)
+
+func TestTerminatedPodsAreReleased(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		hash := func(n int) []byte { return bytes.Repeat([]byte{byte(n)}, 16) }
+		agent := func(n, pod int) *evidence.Stream {
+			s := r.open(n)
+			s.InPod(hash(pod))
+			r.report(s, state(n, 1, i1))
+			return s
+		}
+		client := pod(1)
+		client.Pod = hash(1)
+		r.ToClient(client, leaf(i1, 1, time.Hour))
+		agent(2, 2).Close()
+		agent(3, 3)          // still connected, so its token is used outside the pod
+		agent(4, 4).Close()  // has a hostPath volume
+		agent(5, 50).Close() // its table moved from a pod that may still run
+		agent(5, 5).Close()
+		agent(6, 6).Close() // only silent
+		r.acknowledge(2, leaveOldIssuer)
+		sleep(time.Minute)
+		r.expect("before", 6, 0)
+		for n := 1; n <= 5; n++ {
+			r.PodTerminated(hash(n), n == 4)
+		}
+		sleep(15 * time.Second)
+		if e := r.expect("after", 4, 0); named(e, nameOf(1), "") || named(e, nameOf(2), "") {
+			t.Errorf("%+v", e.Sample)
+		}
+	})
+}
+
+func TestSnapshot(t *testing.T) {
+	for _, between := range []string{"nothing", "clean run", "crash", "crash and clean run", "stale file", "corrupt file"} {
+		t.Run(between, func(t *testing.T) {
+			file := filepath.Join(t.TempDir(), "consumers")
+			inWorld(t, func(w *world) {
+				start := func() *replica {
+					return w.start("a", func(c *evidence.Config) {
+						c.File = file
+						c.Sealer = w.sealer
+					})
+				}
+				r := start()
+				r.ToClient(pod(1), leaf(i1, 1, time.Hour))
+				r.report(r.open(2), state(2, 1, i1))
+				r.stop()
+				saved := must(os.ReadFile(file))
+				if strings.Contains(between, "crash") {
+					start().kill()
+				}
+				if between != "nothing" && between != "crash" {
+					start().stop()
+				}
+				if between == "corrupt file" {
+					saved[0]++
+				}
+				if strings.Contains(between, "file") {
+					must(0, os.WriteFile(file, saved, 0o600))
+				}
+				sleep(5 * time.Minute)
+				r = start()
+				r.acknowledge(2, trustNewBundle)
+				sleep(15 * time.Second)
+				complete := between == "nothing" || between == "clean run"
+				if lost := r.stored().Lost; lost.IsZero() != complete {
+					t.Fatalf("unknown consumers count until %v", lost)
+				}
+				if complete {
+					if got := r.Holdings(time.Now()); len(got) != 1 || got[0].Client.Identity != pod(1).Identity {
+						t.Errorf("the restored clients are %v", got)
+					}
+					r.expect("restored", 2, 0)
+					r.report(r.open(2), state(2, 2, i1))
+					sleep(15 * time.Second)
+					r.expect("the agent is back", 1, 0)
+				}
+			})
+		})
+	}
+}

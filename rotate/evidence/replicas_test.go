@@ -1,0 +1,360 @@
+package evidence_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/rotate/evidence"
+)
+
+// stillLagging merges the evidence of two replicas as the consumers gate does, and counts the result.
+func stillLagging(a, b statusrecord.Evidence) (n int) {
+	settled := map[uint64]bool{}
+	for _, e := range []statusrecord.Evidence{a, b} {
+		for _, x := range e.Settled {
+			settled[x] = true
+		}
+	}
+	behind := map[uint64]bool{}
+	for _, e := range []statusrecord.Evidence{a, b} {
+		for _, x := range e.Behind {
+			if x.Here || !settled[x.Consumer] {
+				behind[x.Consumer] = true
+			}
+		}
+	}
+	return len(behind)
+}
+
+// A consumer that got its certificate from one replica and then uses another lags until the second one settles it,
+// based on a confirmation that is newer than the first one's listing.
+func TestD2AnotherReplicaSettlesALaggingConsumer(t *testing.T) {
+	inWorld(t, func(w *world) {
+		a := w.start("a")
+		b := w.start("b")
+		s := b.open(1)
+		b.report(s, state(1, 1, i1))
+		a.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
+		a.ToClient(pod(2), leaf(i1, 1, time.Hour))
+		b.ToClient(pod(2), leaf(i1, 2, time.Hour)) // b is ahead of a
+		sleep(20 * time.Minute)
+		b.ToClient(pod(2), leaf(i1, 2, time.Hour)) // confirms the previous response, but it may have called a since
+		a.acknowledge(5, trustNewBundle)
+		b.acknowledge(5, trustNewBundle)
+		sleep(20 * time.Second)
+		if n := stillLagging(a.expect("at first, a", 2, 0), b.expect("at first, b", 1, 0)); n != 2 {
+			t.Errorf("%d are left", n)
+		}
+		b.report(s, state(1, 2, i1))
+		sleep(12 * time.Second)
+		if n := stillLagging(a.expect("the agent has it, a", 2, 0), b.expect("the agent has it, b", 0, 1)); n != 1 {
+			t.Errorf("%d are left", n)
+		}
+		sleep(20 * time.Minute)
+		b.ToClient(pod(2), leaf(i1, 2, time.Hour)) // confirms a response from before b saw a's listing
+		sleep(20 * time.Minute)
+		b.ToClient(pod(2), leaf(i1, 2, time.Hour))
+		sleep(12 * time.Second)
+		// The certificates from a have expired.
+		if n := stillLagging(a.expect("the client has it, a", 0, 0), b.expect("the client has it, b", 0, 0)); n != 0 {
+			t.Errorf("%d are left", n)
+		}
+	})
+}
+
+// A report from before another replica listed the agent proves nothing, so a new report is requested.
+func TestD2SettledIsNewerThanBehind(t *testing.T) {
+	inWorld(t, func(w *world) {
+		a := w.start("a")
+		b := w.start("b")
+		s := b.open(1)
+		b.report(s, state(1, 1, i2))
+		sleep(time.Minute)
+		a.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
+		b.acknowledge(5, leaveOldIssuer)
+		a.acknowledge(5, leaveOldIssuer)
+		sleep(20 * time.Second)
+		if n := stillLagging(a.expect("a", 1, 0), b.expect("b", 0, 0)); n != 1 || b.asked.Load() == 0 {
+			t.Errorf("%d are left, and it was asked %d times", n, b.asked.Load())
+		}
+		b.report(s, state(1, 1, i1, i2))
+		sleep(12 * time.Second)
+		b.expect("it has that certificate", 1, 0)
+		b.report(s, state(1, 1, i2))
+		sleep(12 * time.Second)
+		if n := stillLagging(a.expect("a", 1, 0), b.expect("it has replaced it", 0, 1)); n != 0 {
+			t.Errorf("%d are left", n)
+		}
+		asked := b.asked.Load()
+		s.Close()
+		sleep(12 * time.Second)
+		b.expect("it has gone, and cannot go back", 0, 1)
+		if sleep(time.Minute); b.asked.Load() != asked {
+			t.Error("it is asked, though it has answered")
+		}
+		again := a.open(1) // it reports differently to the other replica
+		a.report(again, state(1, 1, i1))
+		sleep(12 * time.Second)
+		if n := stillLagging(a.expect("a", 1, 0), b.expect("b", 0, 1)); n != 1 {
+			t.Errorf("%d are left: what it says itself is newer", n)
+		}
+	})
+}
+
+// After a crash without a journal, the sets stay valid for their own goal. For any other goal the consumers are
+// unknown, and count until the announced maximum NotAfter. After a clean stop they count only until the last actual
+// expiry.
+func TestD2EvidenceDoesNotVanish(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		r.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
+		r.ToClient(pod(2), leaf(i1, 1, time.Hour))
+		s := r.open(3)
+		r.report(s, state(3, 2, i1))
+		r.acknowledge(5, trustNewBundle)
+		sleep(2 * time.Second)
+		before := r.expect("at first", 2, 0)
+		r.kill()
+
+		r = w.start("a")
+		if e := r.stored(); len(e.Behind) != 2 || e.Ahead.Before(before.Ahead) {
+			t.Errorf("before it has acknowledged, it says %+v", e)
+		}
+		if err := r.Acknowledge(w.t.Context(), 6, 5, trustNewBundle); err != nil { // the phase is the same
+			t.Fatal(err)
+		}
+		sleep(2 * time.Second)
+		e := r.expect("for the same goal", 2, 0)
+		if !e.Lost.IsZero() || e.Ahead.Before(before.Ahead) || !named(e, "before this server's last start", "has not reported") {
+			t.Errorf("for the same goal: %+v", e)
+		}
+		r.report(r.open(1), state(1, 2, i1))
+		r.ToClient(pod(2), leaf(i1, 2, time.Hour)) // may not arrive
+		sleep(12 * time.Second)
+		r.expect("one has said it", 1, 0)
+		r.acknowledge(7, leaveOldIssuer)
+		sleep(2 * time.Second)
+		if e = r.expect("for another goal", 2, 0); !e.Lost.Equal(before.Ahead) {
+			t.Errorf("for another goal, lost until %s; want %s", e.Lost, before.Ahead)
+		}
+		r.kill()
+		r = w.start("a")
+		r.acknowledge(7, leaveOldIssuer)
+		sleep(2 * time.Second)
+		if e = r.expect("killed once more", 2, 0); !e.Lost.Equal(before.Ahead) {
+			t.Errorf("killed once more, lost until %s; want %s", e.Lost, before.Ahead)
+		}
+		r.acknowledge(8, document.Goal{})
+		if sleep(12 * time.Second); !r.stored().Lost.After(before.Ahead) {
+			t.Errorf("with no goal, lost until %s", r.stored().Lost)
+		}
+		sleep(4 * time.Hour)
+		if e = r.expect("all has ended", 0, 0); !e.Lost.IsZero() {
+			t.Errorf("lost until %s", e.Lost)
+		}
+		x := leaf(i1, 2, time.Minute)
+		r.ToClient(pod(2), x)
+		r.stop()
+		if _, err := r.Reserve(w.t.Context(), x.NotAfter); err == nil {
+			t.Error("a certificate is signed after the last note")
+		}
+		r = w.start("a")
+		r.acknowledge(9, trustNewBundle)
+		sleep(2 * time.Second)
+		if e = r.expect("after an orderly stop", 0, 0); !e.Lost.Equal(x.NotAfter.UTC()) {
+			t.Errorf("after an orderly stop, lost until %s; want %s", e.Lost, x.NotAfter)
+		}
+		r.kill()
+		sleep(time.Hour)
+		r = w.start("a") // the store may have been unreachable until just before the crash
+		r.acknowledge(10, leaveOldIssuer)
+		sleep(2 * time.Second)
+		if e = r.stored(); e.Lost.Before(time.Now().Add(time.Hour)) {
+			t.Errorf("after a time of which nobody knows, lost until %s", e.Lost)
+		}
+		r.stop()
+		for _, served := range []bool{false, true} {
+			fresh := w.start(fmt.Sprint("b", served), func(c *evidence.Config) { c.Served = served })
+			fresh.acknowledge(9, trustNewBundle)
+			sleep(2 * time.Second)
+			if e = fresh.stored(); served == e.Lost.IsZero() {
+				t.Errorf("without a note, served %v: lost until %s", served, e.Lost)
+			}
+			fresh.stop()
+		}
+	})
+}
+
+// A certificate with the default lifetime neither waits nor touches the store. A longer one waits once, until it is
+// announced. Without the store, few requests wait, and only briefly.
+func TestD2MaximumNotAfterIsAnnounced(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a", func(c *evidence.Config) {
+			c.Life = time.Hour
+			c.MaxLife = 24 * time.Hour
+		})
+		sleep(2 * time.Second)
+		reserve := func(life time.Duration) time.Duration {
+			t.Helper()
+			begun := time.Now()
+			until, err := r.Reserve(w.t.Context(), begun.Add(life))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if away := w.store.down.Load(); until.IsZero() == away || (away && until.Unix() > max(r.board.Announced(), time.Now().Add(time.Hour).Unix())) {
+				t.Errorf("one for %s may end at %s; announced is %s", life, until, r.stored().Ahead)
+			}
+			return time.Since(begun)
+		}
+		for range 4 * 60 { // over four hours
+			puts := w.store.puts.Load()
+			reads := w.store.reads.Load()
+			for range 100 {
+				if d := reserve(time.Hour); d != 0 {
+					t.Fatalf("a usual certificate waits for %s", d)
+				}
+			}
+			if w.store.puts.Load() != puts || w.store.reads.Load() != reads {
+				t.Fatal("the store is asked for a certificate")
+			}
+			sleep(time.Minute)
+		}
+		before := w.store.puts.Load()
+		if d := reserve(5 * time.Hour); d > 1100*time.Millisecond || time.Until(r.stored().Ahead) < 5*time.Hour {
+			t.Errorf("an unusual one waited for %s, and announced is %s", d, r.stored().Ahead)
+		}
+		for range 60 {
+			if d := reserve(5 * time.Hour); d > 0 {
+				t.Errorf("another one waits for %s", d)
+			}
+			sleep(time.Minute)
+		}
+		if n := w.store.puts.Load() - before; n > 70 {
+			t.Errorf("%d writes in an hour", n)
+		}
+		w.store.down.Store(true)
+		var waited time.Duration
+		slow := 0
+		for range 600 {
+			d := reserve(10 * time.Hour)
+			if waited += d; d > 0 {
+				slow++
+			}
+			sleep(100 * time.Millisecond)
+		}
+		if slow == 0 || slow > 8 || waited > time.Duration(slow)*2100*time.Millisecond {
+			t.Errorf("without the store %d of 600 waited, for %s", slow, waited)
+		}
+		w.store.down.Store(false)
+		sleep(time.Minute)
+		if d := reserve(10 * time.Hour); d > 0 {
+			t.Errorf("with the store again it waits for %s", d)
+		}
+	})
+}
+
+// 10,000 agents on two servers acknowledge each of two phases over half a minute.
+func TestD2TenThousandAgentsCostTheStoreTenWritesAMinute(t *testing.T) {
+	inWorld(t, func(w *world) {
+		const agents = 10_000
+		a := w.start("a")
+		b := w.start("b")
+		streams := make([]*evidence.Stream, agents)
+		for i := range streams {
+			r := []*replica{a, b}[i%2]
+			streams[i] = r.open(i)
+			r.report(streams[i], state(i, 1, i1))
+			a.ToAgent(nameOf(i), agentID(i), leaf(i1, 1, time.Hour))
+		}
+		sleep(2 * time.Minute)
+		begun := time.Now()
+		before := w.store.puts.Load()
+		for version, phase := range []struct {
+			goal       document.Goal
+			generation uint64
+			issuer     string
+		}{{trustNewBundle, 2, i1}, {leaveOldIssuer, 2, i2}} {
+			a.acknowledge(uint64(5+version), phase.goal)
+			b.acknowledge(uint64(5+version), phase.goal)
+			sleep(15 * time.Second)
+			if n := stillLagging(a.stored(), b.stored()); n != agents {
+				t.Errorf("%d of %d are left at first", n, agents)
+			}
+			for i, s := range streams {
+				[]*replica{a, b}[i%2].report(s, state(i, phase.generation, phase.issuer))
+				if i%(agents/300) == 0 {
+					sleep(100 * time.Millisecond)
+				}
+			}
+			sleep(12 * time.Second)
+			if n := stillLagging(a.stored(), b.stored()); n != 0 {
+				t.Errorf("%d are left: %d and %d behind, %d and %d settled", n, len(a.stored().Behind), len(b.stored().Behind), len(a.stored().Settled), len(b.stored().Settled))
+			}
+		}
+		minutes := time.Since(begun).Minutes()
+		writes := w.store.puts.Load() - before
+		t.Logf("%d agents, twice, in %.1f minutes: %d writes of 2 replicas, %.1f a minute each", agents, minutes, writes, float64(writes)/2/minutes)
+		if float64(writes)/2/minutes >= 10 {
+			t.Errorf("%d writes in %.1f minutes", writes, minutes)
+		}
+	})
+}
+
+// The phase issue of a migration may last for weeks, and every renewal changes the set of lagging consumers. No gate
+// waits for that set, so it is written rarely. The next phase is reported at once.
+func TestD2InformationalGoalCausesFewWrites(t *testing.T) {
+	inWorld(t, func(w *world) {
+		const agents = 600
+		r := w.start("a")
+		streams := make([]*evidence.Stream, agents)
+		for i := range streams {
+			streams[i] = r.open(i)
+			r.report(streams[i], state(i, 1, i1))
+		}
+		shown := document.Goal{Leave: []string{i1}, Shown: true}
+		r.acknowledge(5, shown)
+		sleep(2 * time.Second)
+		r.expect("as issue begins", agents, 0)
+		before := w.store.puts.Load()
+		for i, s := range streams { // one renews each second; half of them get the new trust domain
+			r.report(s, state(i, 1, []string{i1, i2}[i%2]))
+			sleep(time.Second)
+		}
+		writes := w.store.puts.Load() - before
+		t.Logf("%d writes in %d minutes", writes, agents/60)
+		if writes > 2*agents/60 { // one heartbeat a minute, plus the announcements
+			t.Errorf("%d writes in %d minutes", writes, agents/60)
+		}
+		sleep(7 * time.Minute)
+		r.expect("later", agents/2, 0)
+		r.report(streams[0], state(0, 1, i2))
+		r.acknowledge(6, leaveOldIssuer)
+		sleep(2 * time.Second)
+		r.expect("as reissue begins", agents/2-1, 0)
+		r.report(streams[2], state(2, 1, i2))
+		sleep(12 * time.Second)
+		r.expect("in reissue", agents/2-2, 0)
+	})
+}
+
+// A recovery discards the status records. Agents get a moment to report, while they may hold earlier certificates.
+func TestAgentsHaveAMomentToReturnAfterARecovery(t *testing.T) {
+	inWorld(t, func(w *world) {
+		for ago, want := range map[time.Duration]bool{time.Minute: true, 2 * time.Hour: false} {
+			start := time.Now()
+			r := w.start(fmt.Sprint("a", ago), func(c *evidence.Config) {
+				c.MaxLife = time.Hour
+				c.Recovered = start.Add(-ago)
+			})
+			r.acknowledge(9, trustNewBundle)
+			sleep(2 * time.Second)
+			if lost := r.stored().Lost; lost.After(time.Now()) != want || lost.After(start.Add(time.Minute)) {
+				t.Errorf("%s after a recovery, lost until %s", ago, lost)
+			}
+			r.stop()
+		}
+	})
+}

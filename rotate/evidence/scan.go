@@ -1,0 +1,488 @@
+package evidence
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/health/delivered"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// target is a goal in the form that entries are compared with.
+type target struct {
+	generation uint64
+	leave      []uint64
+	now        int64 // milliseconds
+
+	life time.Duration // see Config.Life
+
+	from       string // see document.Goal
+	pinnedOnly bool
+	gated      bool // a gate depends on the goal
+
+	planned, live  bool // see document.Goal
+	awaitDelivered bool // see Config.AwaitDelivered
+
+	skips    bool // an admin's skips apply
+	forecast bool // it is not the goal of the current phase
+}
+
+func (l *Ledger) targetOf(g document.Goal, now time.Time) target {
+	a := target{now: now.UnixMilli(), from: g.From, pinnedOnly: g.PinnedOnly, gated: !g.IsZero() && !g.Shown}
+	a.skips = true
+	if g.PinnedOnly {
+		return a
+	}
+	a.life = l.config.Life
+	a.planned = g.Planned
+	a.live = g.Live
+	a.awaitDelivered = g.Switching && l.config.AwaitDelivered
+	a.generation = g.Generation
+	for _, id := range g.Leave {
+		a.leave = append(a.leave, Leaf{Issuer: id}.key())
+	}
+	return a
+}
+
+// isLeaving reports whether certificates of an issuer must be replaced. Issuer 0 may be any.
+func (a *target) isLeaving(issuer uint64) bool {
+	return issuer == 0 || slices.Contains(a.leave, issuer)
+}
+
+// oldExpiry returns the last expiry among the certificates that must be replaced, or 0 if none of them is still valid.
+func (a *target) oldExpiry(all []leaf) (end uint32) {
+	for _, x := range all {
+		if a.isLeaving(x.issuer) {
+			end = max(end, x.until)
+		}
+	}
+	if int64(end)*1000 <= a.now || len(a.leave) == 0 {
+		return 0
+	}
+	return end
+}
+
+func formatSeconds(end uint32) string { return text.Time(time.Unix(int64(end), 0)) }
+
+func formatMillis(at int64) string { return text.Time(time.UnixMilli(at)) }
+
+// judge reports whether a consumer lags behind the goal. It formats a reason only if explain is set, because a scan
+// needs few of them.
+func (e *entry) judge(a *target, explain bool) (v verdict) {
+	v.lastExpiry = e.lastExpiry()
+	if int64(v.lastExpiry)*1000 <= a.now {
+		return v
+	}
+	behind := func(until uint32, here bool, why func() (string, wait.Reason)) {
+		v.behind = true
+		v.until = max(v.until, until)
+		v.here = v.here || here
+		if explain && v.why == "" {
+			v.why, v.reason = why()
+		}
+	}
+	if !e.agent {
+		if a.generation > 0 && e.minGeneration < a.generation && len(e.issued) > 0 {
+			behind(v.lastExpiry, false, e.silenceReason)
+		}
+		if end := a.oldExpiry(e.issued); end > 0 {
+			behind(end, false, e.silenceReason)
+		}
+		return v
+	}
+	unreported := func() (string, wait.Reason) {
+		if e.recovered && len(e.reports) == 0 {
+			return "has not reported to this server since its restart; its last certificate expires by " +
+				formatSeconds(v.lastExpiry), wait.Follows
+		}
+		return fmt.Sprintf(
+			"it was issued a certificate at %s that expires at %s, and has not reported to this server since",
+			formatMillis(e.issued[len(e.issued)-1].at), formatSeconds(v.lastExpiry)), wait.Follows
+	}
+	for i := range e.reports {
+		x := &e.reports[i]
+		reported := func() (string, wait.Reason) { return x.summary(a) }
+		lacksGeneration := a.generation > 0 && x.generation < a.generation
+		if x.stream == nil && x.lastExpiry() == 0 && len(e.issued) > 0 { // it precedes the first SVID
+			reported = unreported
+			lacksGeneration = lacksGeneration && e.minGeneration < a.generation
+		}
+		if lacksGeneration {
+			behind(v.lastExpiry, x.stream != nil, reported)
+		}
+		if end := a.oldExpiry(x.held); end > 0 {
+			behind(end, x.stream != nil, reported)
+		}
+	}
+	if e.minGeneration < a.generation && len(e.reports) == 0 {
+		behind(v.lastExpiry, false, unreported)
+	}
+	if end := a.oldExpiry(e.issued); end > 0 {
+		behind(end, false, unreported)
+	}
+	return v
+}
+
+// silenceReason explains why a client lags.
+func (e *entry) silenceReason() (string, wait.Reason) {
+	return fmt.Sprintf("has not called again since %s; its certificate expires at %s",
+		formatMillis(e.respondedAt), formatSeconds(e.lastExpiry())), wait.Follows
+}
+
+// confirmedAfter reports whether a consumer has confirmed its state after a time. If not, ask reports whether it is a
+// connected agent, from which a report can be requested.
+func (e *entry) confirmedAfter(after time.Time) (proved, ask bool) {
+	t := after.UnixMilli()
+	if !e.agent {
+		return e.confirmedAt > t, false
+	}
+	for i := range e.reports {
+		x := &e.reports[i]
+		proved = proved || x.at > t
+		ask = ask || x.stream != nil
+	}
+	return proved, !proved && ask
+}
+
+// confirmedSince reports whether the consumer has confirmed its state at or after t.
+func (e *entry) confirmedSince(t time.Time) bool {
+	proved, _ := e.confirmedAfter(t.Add(-time.Millisecond))
+	return proved
+}
+
+// scanResult lists the lagging and the settled consumers.
+type scanResult struct {
+	statusrecord.Evidence
+	needReports bool // a fresh report could clear or settle an agent
+	unsettled   int  // how many consumers that other replicas list are not settled here
+	// awaited counts what can still improve within moments: connected agents that lag or have yet to confirm their
+	// state, and the untracked consumers.
+	awaited   int
+	untracked bool // it lists consumers without an entry, whose progress does not mark the ledger as dirty
+}
+
+// scan evaluates all consumers, and drops those that have expired or terminated. The caller holds mu.
+func (l *Ledger) scan(now time.Time) (out scanResult) {
+	out.Goal = l.goal
+	a := l.targetOf(l.goal, now)
+	var sample []statusrecord.Laggard
+	// Calls in progress come first: one that has finished by now has its entry in the shards.
+	l.addUntracked(&out, &sample, now)
+	out.awaited = len(out.Behind)
+	out.untracked = len(out.Behind) > 0
+	// For each consumer that the previous process listed, judged is set if this process has newer evidence.
+	judged := map[uint64]bool{}
+	inherits := l.inherits() && !l.previous.listed
+	if inherits {
+		for _, b := range l.previous.behind {
+			judged[b.Consumer] = false
+		}
+	}
+	pins := newPinned(&a, l.failures.expire(now))
+	earliest := l.earliest(now).Unix()
+	var programs census
+	var failed newest
+	var use rootUse
+	for i := range l.shards {
+		s := &l.shards[i]
+		s.mu.Lock()
+		for consumer, e := range s.all {
+			l.checkNewAgent(consumer, e, now)
+			e, v := l.classify(consumer, e, a)
+			if failures := e.failures(); l.since != 0 && len(failures) > 0 && !l.isExcluded(e) {
+				failed.add(failures)
+			}
+			switch {
+			case v.reason == wait.Expired:
+				if int64(v.lastExpiry) <= earliest || e.connected() { // otherwise it counts again once the clock is corrected
+					l.dropExpired(s, consumer, e, &a)
+				}
+				continue
+			case v.reason == wait.Gone:
+				l.setAside(s, consumer, e, judged)
+				continue
+			case v.reason.Waits():
+				out.Behind = append(out.Behind,
+					statusrecord.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
+				if (v.why != "" && len(sample) < statusrecord.MaxBehind) || len(sample) < 10*statusrecord.MaxSample {
+					sample = append(sample, e.recorded(consumer, &a, v))
+				}
+				out.needReports = out.needReports || e.reportWouldHelp(&a)
+				if v.here {
+					out.awaited++
+				}
+			case !v.behind || !v.isExcluded(): // another replica may know of a certificate beyond the exclusion
+				l.addIfSettled(&out, consumer, e)
+				l.settleStandIns(&out, e)
+			}
+			pins.add(e, v.lastExpiry)
+			if l.verifiesHere(consumer, e, v) {
+				programs.add(consumer, e)
+				l.countRootUse(&use, e, v, &a, now)
+			}
+			// In the other cases, the previous process's verdict still applies.
+			decidedHere := v.reason.Waits() || e.skipped || (v.behind && v.isExcluded())
+			if _, inherited := judged[consumer]; inherited && (decidedHere || e.confirmedSince(l.start)) {
+				judged[consumer] = true
+			}
+		}
+		s.mu.Unlock()
+	}
+	sample = append(sample, pins.report(&out, l.peerLagging, judged)...)
+	if inherits {
+		l.addInherited(&out, &sample, judged, now)
+	}
+	maps.DeleteFunc(l.terminated, func(_ uint64, t termination) bool { return now.Sub(t.at) > terminationMemory })
+	l.fitToRecord(&out.Evidence, sample, &a, now)
+	out.unsettled = len(l.peerLagging) - len(out.Settled)
+	out.Verifiers = programs.counts()
+	out.Failure = failed.record()
+	use.record(&out.Evidence)
+	return out
+}
+
+// recorded describes a lagging consumer for the status record.
+func (e *entry) recorded(consumer uint64, a *target, v verdict) statusrecord.Laggard {
+	why, reason := e.explain(a, v)
+	return statusrecord.Laggard{Consumer: consumer, Name: e.displayName(), Why: shorten(why, statusrecord.MaxWhy), Reason: reason}
+}
+
+// checkNewAgent stops crediting an agent with the roots of its first SVID if it may be new only to this process. The
+// caller holds mu and the shard.
+func (l *Ledger) checkNewAgent(consumer uint64, e *entry, now time.Time) {
+	if !e.agent || e.minGeneration == 0 {
+		return
+	}
+	if _, listed := l.peerLagging[consumer]; listed || now.Before(l.unlisted()) {
+		e.minGeneration = 0
+	}
+}
+
+// forget removes a released consumer, also from the journal. The caller holds the shard.
+func (l *Ledger) forget(s *shard, consumer uint64) {
+	delete(s.all, consumer)
+	l.count.Add(-1)
+	l.journal.addRelease(consumer)
+}
+
+// earliest returns the earliest that the true time can be.
+func (l *Ledger) earliest(now time.Time) time.Time {
+	if l.config.Clock == nil {
+		return now
+	}
+	return l.config.Clock.Earliest(now)
+}
+
+// addInherited adds the consumers that the previous process listed, unless this one has judged them.
+func (l *Ledger) addInherited(out *scanResult, sample *[]statusrecord.Laggard, judged map[uint64]bool, now time.Time) {
+	for _, b := range l.previous.behind {
+		if judged[b.Consumer] || !now.Before(b.Until) {
+			continue
+		}
+		b.Here = false
+		out.Behind = append(out.Behind, b)
+		if len(*sample) < 10*statusrecord.MaxSample {
+			*sample = append(*sample, statusrecord.Laggard{
+				Consumer: b.Consumer, Name: "a consumer from before this server's last start",
+				Why: "has not reported to this server since",
+			})
+		}
+	}
+}
+
+// addIfSettled adds a consumer that has reached the goal to the settled ones, if another replica lists it and it has
+// confirmed its state since. The caller holds mu and the shard.
+func (l *Ledger) addIfSettled(out *scanResult, consumer uint64, e *entry) {
+	since, listed := l.peerLagging[consumer]
+	if !listed {
+		return
+	}
+	switch proved, ask := e.confirmedAfter(l.window.confirmAfter(e, since)); {
+	case proved || e.skipped:
+		out.Settled = append(out.Settled, consumer)
+	case ask:
+		out.needReports = true
+		out.awaited++
+	}
+}
+
+// reportWouldHelp reports whether a connected agent lags because of an issued certificate that its next report would
+// cover. The caller holds the shard.
+func (e *entry) reportWouldHelp(a *target) bool {
+	if a.oldExpiry(e.issued) == 0 || a.now-e.issued[len(e.issued)-1].at <= deliveryTime.Milliseconds() {
+		return false
+	}
+	return e.connected()
+}
+
+// dropExpired removes a consumer whose certificates have all expired, and logs it if it is an agent that was lagging.
+// The caller holds the shard.
+func (l *Ledger) dropExpired(s *shard, consumer uint64, e *entry, a *target) {
+	if e.connected() {
+		return
+	}
+	delete(s.all, consumer)
+	l.count.Add(-1)
+	if x, known := e.lastResponse(); known {
+		l.absent.put(clientHolder(new(delivered.Holder), e.client, x))
+	}
+	if (a.generation > 0 || len(a.leave) > 0) && e.agent {
+		before := *a
+		before.now = 0
+		if e.judge(&before, false).behind {
+			l.dropLog.Do(func() {
+				l.config.Logger.Info(
+					"no longer waiting for an agent: it did not report before its last certificate from this server "+
+						"expired", "agent", e.name)
+			})
+		}
+	}
+}
+
+// addUntracked adds the consumers without an entry: calls in progress, and the server's own certificate. Their names
+// are hashed into consumer IDs and must not change. The caller holds mu.
+func (l *Ledger) addUntracked(out *scanResult, sample *[]statusrecord.Laggard, now time.Time) {
+	if l.goal.IsZero() || l.goal.PinnedOnly {
+		return
+	}
+	add := func(name, what, why string, until time.Time) {
+		c := hash(name, l.config.Board.Replica(), what)
+		out.Behind = append(out.Behind,
+			statusrecord.Behind{Consumer: c, Until: until.Truncate(time.Second).Add(time.Second).UTC()})
+		// Another replica may show the name.
+		name = fmt.Sprintf("replica %.100s, %s", l.config.Board.Replica(),
+			strings.Replace(name, "this server's", "its", 1))
+		*sample = append([]statusrecord.Laggard{{Consumer: c, Name: name, Why: why}}, *sample...)
+	}
+	const what = "certificates that are being signed"
+	if !l.awaitEntering() {
+		add(what, "", "a moment ago", now.Add(l.config.MaxLife))
+	}
+	l.calls.Range(func(k, c any) bool {
+		if k := k.(callKey); c.(*Calls).n.Load() > 0 &&
+			(slices.Contains(l.goal.Leave, k.issuer) || k.generation < l.goal.Generation) {
+			add(what, fmt.Sprintf("%s %d", k.issuer, k.generation), fmt.Sprintf(
+				"by issuer %s, with bundle generation %d, a moment ago", k.issuer, k.generation),
+				now.Add(l.config.MaxLife))
+		}
+		return true
+	})
+	if l.config.Own == nil {
+		return
+	}
+	if issuer, end := l.config.Own(); slices.Contains(l.goal.Leave, issuer) && now.Before(end) {
+		add("this server's own certificate", "", "is from issuer "+issuer, end)
+	}
+}
+
+// fitToRecord sorts and truncates the evidence for a status record. Lost covers every lagging consumer that is not
+// listed. The caller holds mu.
+func (l *Ledger) fitToRecord(e *statusrecord.Evidence, sample []statusrecord.Laggard, a *target, now time.Time) {
+	behind, settled := l.config.Board.EvidenceRoom()
+	e.Behind = l.withoutSettled(e.Behind, behind)
+	slices.SortFunc(e.Behind, func(a, b statusrecord.Behind) int {
+		return cmp.Or(cmp.Compare(a.Consumer, b.Consumer), b.Until.Compare(a.Until))
+	})
+	// A consumer without an entry, such as the server's own certificate, may also be inherited from the previous process.
+	e.Behind = slices.CompactFunc(e.Behind, func(a, b statusrecord.Behind) bool { return a.Consumer == b.Consumer })
+	slices.Sort(e.Settled)
+	e.Settled = slices.Compact(e.Settled)
+	lost := time.Unix(l.overflowExpiry.Load(), 0)
+	if !l.inherits() && l.previous.unlisted.After(lost) {
+		lost = l.previous.unlisted
+	}
+	lost = clock.Later(lost, l.previous.lost)
+	if len(e.Behind) > behind {
+		for _, b := range e.Behind[behind:] {
+			lost = clock.Later(lost, b.Until)
+		}
+		e.Behind = slices.Clone(e.Behind[:behind])
+	}
+	e.Lost = (time.Time{})
+	if now.Before(lost) {
+		e.Lost = lost.UTC()
+	}
+	e.Settled = e.Settled[:min(len(e.Settled), settled)]
+	e.Total = uint64(max(int64(len(e.Behind)), l.count.Load()))
+	if l.window.settled != nil {
+		sample = l.sampleOf(e.Behind, sample, a)
+	}
+	slices.SortStableFunc(sample, func(a, b statusrecord.Laggard) int {
+		return cmp.Compare(reasonRank(a), reasonRank(b))
+	})
+	sample = slices.Clone(sample[:min(len(sample), statusrecord.MaxSample)])
+	slices.SortFunc(sample, func(a, b statusrecord.Laggard) int { return cmp.Compare(a.Consumer, b.Consumer) })
+	e.Sample = slices.CompactFunc(sample, func(a, b statusrecord.Laggard) bool { return a.Consumer == b.Consumer })
+}
+
+// reasonRank orders reasons: those that need action, then what an agent or a proxy reported, then the generic ones. Its
+// prefix must match the generic reasons of judge and summary.
+func reasonRank(l statusrecord.Laggard) int {
+	if l.Cause() == wait.NeedsAction {
+		return -1
+	}
+	for _, generic := range []string{"has not ", "it was issued"} {
+		if strings.HasPrefix(l.Why, generic) {
+			return 1
+		}
+	}
+	return 0
+}
+
+// inherits reports whether the previous process's record covers the current phase, so that it lists all of that
+// process's lagging consumers. The caller holds mu.
+func (l *Ledger) inherits() bool {
+	return l.acknowledged && l.previous.acknowledged >= l.since && l.previous.goal.Equal(l.goal) && !l.goal.IsZero()
+}
+
+// readPeers records which consumers the other replicas list as lagging, and when each was first seen there. Only a
+// confirmation that is newer than that can settle one. The caller holds mu.
+func (l *Ledger) readPeers(now time.Time) {
+	if l.config.Board == nil {
+		return
+	}
+	changed := l.config.Board.Changed()
+	if changed == l.changed {
+		return
+	}
+	l.changed = changed
+	l.peerRecords = l.config.Board.Others()
+	previous := l.peerLagging
+	l.peerLagging = map[uint64]time.Time{}
+	if l.goal.IsZero() {
+		return
+	}
+	for i := range l.peerRecords {
+		n := &l.peerRecords[i]
+		if n.Acknowledged < l.since || !n.Evidence.Goal.Equal(l.goal) {
+			continue
+		}
+		l.window.observe(n, now)
+		for _, b := range n.Evidence.Behind {
+			if !now.Before(b.Until) || len(l.peerLagging) >= maxConsumers {
+				continue
+			}
+			since, known := previous[b.Consumer]
+			if !known {
+				since = now
+			}
+			l.peerLagging[b.Consumer] = since
+		}
+	}
+	l.touch()
+}
+
+// Goal returns the current goal and the number of tracked consumers.
+func (l *Ledger) Goal() (document.Goal, int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return document.Goal{Generation: l.goal.Generation, Leave: slices.Clone(l.goal.Leave)}, int(l.count.Load())
+}

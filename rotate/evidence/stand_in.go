@@ -1,0 +1,66 @@
+package evidence
+
+import (
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/clock"
+)
+
+// While an agent cannot store its table, its reports also go to a second entry, the stand-in. Only that process knows
+// the stand-in's ID. After a crash, the stale table therefore replaces or settles only the first entry, at any replica,
+// and the stand-in counts until its certificates expire.
+
+// followStandIn updates the stand-in and returns once the journal has it, or releases it if the table is complete.
+func (s *Stream) followStandIn(m *chanceryv1.ConsumersState) error {
+	l := s.ledger
+	consumer := s.standInOf(m)
+	if m.GetUnrecorded() == 0 {
+		s.release(consumer)
+		return nil
+	}
+	if s.standIn == nil {
+		s.standIn = new(*s)
+		s.standIn.consumer = 0
+	}
+	name := "unrecorded consumers of " + s.origin.AgentName(s.identity)
+	if err := s.standIn.say(consumer, name, m); err != nil {
+		return err
+	}
+	until := clock.Earlier(m.GetUntil().AsTime(), time.Now().Add(l.config.MaxLife))
+	l.record(consumer, Leaf{Issuer: "any", NotAfter: until}, func() string { return name }, func(*entry) {})
+	return nil
+}
+
+// standInOf returns the consumer ID of a report's stand-in, or 0.
+func (s *Stream) standInOf(m *chanceryv1.ConsumersState) uint64 {
+	if len(m.GetStandIn()) == 0 {
+		return 0
+	}
+	return Agent(s.ledger.canonicalID(s.identity), m.GetStandIn())
+}
+
+// release removes a stand-in, unless a later stream has reported for it.
+func (s *Stream) release(consumer uint64) {
+	sh := s.ledger.shard(consumer)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	later := func(x report) bool { return x.opened > s.opened }
+	if e := sh.all[consumer]; e != nil && !slices.ContainsFunc(e.reports, later) {
+		delete(sh.all, consumer)
+		s.ledger.count.Add(-1)
+		s.ledger.journal.addRelease(consumer)
+		s.ledger.touch()
+	}
+}
+
+// settleStandIns settles the released stand-ins of an agent that has reached the goal. Only its own process
+// counts for each. The caller holds mu and the shard.
+func (l *Ledger) settleStandIns(out *scanResult, e *entry) {
+	for i := range e.reports {
+		if consumer := e.reports[i].released; consumer != 0 {
+			l.addIfSettled(out, consumer, &entry{agent: true, reports: e.reports[i : i+1]})
+		}
+	}
+}

@@ -1,0 +1,259 @@
+package evidence_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
+)
+
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
+
+var td = must(trust.ParseDomain("cluster.local"))
+
+// The IDs of the old and the new issuer.
+const (
+	i1 = "1111111111111111111111111111111111111111"
+	i2 = "2222222222222222222222222222222222222222"
+)
+
+var (
+	trustNewBundle = document.Goal{Generation: 2}
+	leaveOldIssuer = document.Goal{Leave: []string{i1}}
+)
+
+// countingStore is a real store that counts its calls, and can be made unreachable.
+type countingStore struct {
+	*store.SQLite
+	down        atomic.Bool
+	puts, reads atomic.Int64
+	maxRecord   int // in bytes; 0 for the default
+}
+
+func (s *countingStore) NoteRoom() int { return cmp.Or(s.maxRecord, store.MaxNote) }
+
+func (s *countingStore) PutNote(ctx context.Context, replica string, data []byte) error {
+	s.puts.Add(1)
+	if s.down.Load() {
+		return errors.New("the store is unreachable")
+	}
+	return s.SQLite.PutNote(ctx, replica, data)
+}
+
+func (s *countingStore) Notes(ctx context.Context) (map[string][]byte, error) {
+	s.reads.Add(1)
+	if s.down.Load() {
+		return nil, errors.New("the store is unreachable")
+	}
+	return s.SQLite.Notes(ctx)
+}
+
+// logRecorder keeps a ledger's log messages.
+type logRecorder struct {
+	slog.Handler
+	mu  sync.Mutex
+	all []string
+}
+
+func (w *logRecorder) Enabled(context.Context, slog.Level) bool { return true }
+
+func (w *logRecorder) Handle(_ context.Context, r slog.Record) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	line := r.Message
+	r.Attrs(func(a slog.Attr) bool { line += fmt.Sprintf(" %s=%v", a.Key, a.Value); return true })
+	w.all = append(w.all, line)
+	return nil
+}
+
+func (w *logRecorder) count(part string) (n int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, l := range w.all {
+		if strings.Contains(l, part) {
+			n++
+		}
+	}
+	return n
+}
+
+// world is a store with its replicas.
+type world struct {
+	t      *testing.T
+	store  *countingStore
+	sealer *keys.Sealer
+	wg     sync.WaitGroup
+	stops  []func()
+}
+
+// inWorld runs a test with a new store and a fake clock.
+func inWorld(t *testing.T, f func(w *world)) {
+	t.Helper()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{t: t, sealer: must(keys.CreateSealer(filepath.Join(dir, "k")))}
+		w.store = &countingStore{SQLite: must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))}
+		defer func() {
+			for _, stop := range w.stops {
+				stop()
+			}
+			w.wg.Wait()
+			w.store.Close()
+		}()
+		f(w)
+	})
+}
+
+// replica is a ledger with its status record.
+type replica struct {
+	*evidence.Ledger
+	t     *testing.T
+	board *statusrecord.Board
+	logs  *logRecorder
+	stop  func() // stops cleanly
+	kill  func() // stops without a final status record
+	asked atomic.Int64
+}
+
+func (w *world) start(name string, change ...func(*evidence.Config)) *replica {
+	w.t.Helper()
+	r := &replica{t: w.t, logs: &logRecorder{Handler: slog.DiscardHandler}}
+	r.board = statusrecord.Open(statusrecord.Config{Store: w.store, Sealer: w.sealer, Domain: td, Replica: name, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))})
+	c := evidence.Config{Board: r.board, Life: time.Hour, MaxLife: 24 * time.Hour, Logger: slog.New(r.logs)}
+	for _, f := range change {
+		f(&c)
+	}
+	r.Ledger = evidence.New(c)
+	r.Ask(func() { r.asked.Add(1) })
+	ctx, cancel := context.WithCancel(context.Background())
+	var one sync.WaitGroup
+	run := func(f func(context.Context) error) {
+		one.Add(1)
+		w.wg.Go(func() {
+			defer one.Done()
+			if err := f(ctx); err != nil {
+				w.t.Errorf("%s: %v", name, err)
+			}
+		})
+	}
+	run(r.board.Run)
+	run(r.Run)
+	run(func(ctx context.Context) error { return w.store.Watch(ctx, r.board.Wake) })
+	r.stop = sync.OnceFunc(func() { cancel(); one.Wait() })
+	r.kill = func() { r.board.Last(func() {}); r.cutOffStore(w); r.stop(); w.store.down.Store(false) }
+	w.stops = append(w.stops, r.stop)
+	r.board.Own(func(n *statusrecord.Note) { n.LogID = 1 << 24 })
+	sleep(2 * time.Second)
+	return r
+}
+
+// cutOffStore prevents the final status record from being written.
+func (r *replica) cutOffStore(w *world) { w.store.down.Store(true) }
+
+// sleep advances the fake clock, and waits for the background work.
+func sleep(d time.Duration) { time.Sleep(d); synctest.Wait() }
+
+// acknowledge applies a document version that starts a phase with the given goal.
+func (r *replica) acknowledge(version uint64, goal document.Goal) {
+	r.t.Helper()
+	if err := r.Acknowledge(r.t.Context(), version, version, goal); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// stored returns the replica's evidence as it is in the store.
+func (r *replica) stored() statusrecord.Evidence {
+	r.t.Helper()
+	for _, n := range r.board.All() {
+		if n.Replica == r.board.Replica() {
+			return n.Evidence
+		}
+	}
+	r.t.Fatalf("%s has written nothing", r.board.Replica())
+	return statusrecord.Evidence{}
+}
+
+// expect checks the sizes of the stored sets.
+func (r *replica) expect(when string, behind, settled int) statusrecord.Evidence {
+	r.t.Helper()
+	e := r.stored()
+	if len(e.Behind) != behind || len(e.Settled) != settled {
+		r.t.Errorf("%s: %d behind and %d settled; want %d and %d: %+v", when, len(e.Behind), len(e.Settled), behind, settled, e)
+	}
+	return e
+}
+
+func agentID(n int) []byte { return fmt.Appendf(nil, "agent %010d", n) }
+
+func nameOf(n int) string { return fmt.Sprintf("spiffe://cluster.local/ns/foo/sa/a%d", n) }
+
+// state returns an agent's report: its generation, and certificates from the issuers that expire in an hour.
+func state(n int, generation uint64, issuers ...string) *chanceryv1.ConsumersState {
+	end := timestamppb.New(time.Now().Add(time.Hour).Truncate(time.Second))
+	m := &chanceryv1.ConsumersState{Agent: agentID(n), Generation: generation, Until: end, Consumers: 1}
+	for _, i := range issuers {
+		m.Held = append(m.Held, &chanceryv1.HeldIssuer{Issuer: unhex(i), Until: end, Consumers: 1})
+	}
+	return m
+}
+
+func unhex(s string) []byte {
+	var b []byte
+	if _, err := fmt.Sscanf(s, "%x", &b); err != nil {
+		panic(err)
+	}
+	return b
+}
+
+// open opens the stream of agent n.
+func (r *replica) open(n int) *evidence.Stream {
+	return r.OpenStream(nameOf(n), fmt.Sprintf("192.0.2.1:%d", n))
+}
+
+func (r *replica) report(s *evidence.Stream, m *chanceryv1.ConsumersState) {
+	r.t.Helper()
+	if err := evidence.Check(m, time.Now()); err != nil {
+		r.t.Fatal(err)
+	}
+	if err := s.Say(m); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+var serials atomic.Int64
+
+// leaf returns a certificate that is issued now.
+func leaf(issuer string, generation uint64, life time.Duration) evidence.Leaf {
+	return evidence.Leaf{Issuer: issuer, Generation: generation, Serial: fmt.Sprintf("%040x", serials.Add(1)), NotAfter: time.Now().Add(life).Truncate(time.Second)}
+}
+
+func pod(n int) evidence.Client {
+	return evidence.Client{Cluster: "east", Pod: fmt.Appendf(nil, "pod %d", n), Identity: nameOf(n), Caller: nameOf(n), Remote: fmt.Sprintf("192.0.2.2:%d", n)}
+}
+
+// named reports whether the sample has a consumer whose name and reason contain the given texts.
+func named(e statusrecord.Evidence, who, why string) bool {
+	return slices.ContainsFunc(e.Sample, func(l statusrecord.Laggard) bool {
+		return strings.Contains(l.Name, who) && strings.Contains(l.Why, why)
+	})
+}

@@ -1,0 +1,284 @@
+// Package outlook says what a rotation waits for and when it should end, for the commands and the console. It joins the
+// waits of one server's gates with the consumers of all replicas, and then goes through the remaining phases.
+package forecast
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/rotate/phases"
+)
+
+const (
+	// patience is how late a client may call before nothing predicts when it does.
+	patience = time.Minute
+	// moment is a wait too short to act on. The consumer of an agent may be that late.
+	moment = 15 * time.Second
+
+	hurry      = "chancery rotate hurry"
+	letItRenew = "let it renew"
+)
+
+// Wait is a wait with the consumer's row, if a replica has listed one.
+type Wait struct {
+	wait.Wait
+	Row *adminv1.Laggard `json:"-"`
+
+	length time.Duration // from the start of its phase
+	others int           // how many more rows it stands for; see Merge
+}
+
+// Outlook is the future of a rotation, if no consumer comes, goes or fails.
+type Outlook struct {
+	Waits []Wait // by phase
+	// End is when the rotation should finish. Unless Predictable is set, it leaves out some waits.
+	End         time.Time
+	Predictable bool
+}
+
+// Longest returns the waits that last for more than a moment: first those without a known end, then the longest.
+func Longest(all []Wait, now time.Time) []Wait {
+	all = slices.DeleteFunc(Merge(all), func(w Wait) bool { return w.Ending(now) == "" })
+	slices.SortStableFunc(all, func(a, b Wait) int { return cmp.Compare(b.length, a.length) })
+	return all
+}
+
+// OfPlan returns the outlook of a rotation that starts now. hurried is set for one like that of --now.
+func OfPlan(p *chanceryv1.RotationProspect, c Consumers, hurried bool) Outlook {
+	f := newForecast(p, c, p.GetTime().AsTime(), hurried)
+	for _, phase := range p.GetPhases() {
+		f.addLaterPhase(phase)
+	}
+	return f.Outlook
+}
+
+// OfRotation returns the outlook of a rotation in progress, at the server's time now.
+func OfRotation(r *chanceryv1.Rotation, c Consumers, now time.Time) Outlook {
+	if r.GetToDomain() != "" && r.GetPhase() == string(document.PhasePrepare) {
+		c.Later = slices.Concat(c.Later, c.OneDomain)
+	}
+	f := newForecast(r.GetProspect(), c, now, r.GetBack() || document.Reason(r.GetReason()).Urgent())
+	f.begin(r.GetPhase(), r.GetSince().AsTime())
+	for _, g := range r.GetGates() {
+		if !g.GetPassed() {
+			f.addGate(g)
+		}
+	}
+	for _, phase := range r.GetProspect().GetPhases() {
+		if phase != r.GetPhase() {
+			f.addLaterPhase(phase)
+		}
+	}
+	for i := range f.Waits {
+		if w := &f.Waits[i]; w.Command == hurry && r.GetReason() == string(document.ReasonFiles) {
+			w.Command = "" // it would be refused
+			w.Remedy = letItRenew
+		}
+	}
+	f.Predictable = f.Predictable && r.GetPaused() == nil && r.GetTrouble() == ""
+	if r.GetDeadline() != nil && r.GetLatest() != nil {
+		f.End = clock.Earlier(f.End, r.GetLatest().AsTime())
+	}
+	return f.Outlook
+}
+
+// forecast builds an Outlook, one phase after another. Its End is that of the phases so far.
+type forecast struct {
+	Outlook
+	prospect  *chanceryv1.RotationProspect
+	consumers Consumers
+	now       time.Time
+	hurried   bool
+
+	phase  string
+	start  time.Time // of the phase
+	prompt time.Time // when the phase ends if everything follows at once
+}
+
+func newForecast(p *chanceryv1.RotationProspect, c Consumers, now time.Time, hurried bool) *forecast {
+	o := Outlook{Waits: []Wait{}, End: now, Predictable: p != nil && c.Foreseen}
+	return &forecast{Outlook: o, prospect: p, consumers: c, now: now, hurried: hurried}
+}
+
+func (f *forecast) in(p document.Phase) bool { return f.phase == string(p) }
+
+func (f *forecast) waitsForConsumers() bool {
+	return f.in(document.PhaseDistribute) || f.in(document.PhaseReissue) || f.in(document.PhaseRetire)
+}
+
+func (f *forecast) waitsForRenewals() bool { return f.in(document.PhaseReissue) && !f.hurried }
+
+func (f *forecast) begin(phase string, start time.Time) {
+	f.phase = phase
+	f.start = start
+	f.prompt = start.Add(time.Second)
+	if f.waitsForConsumers() {
+		f.prompt = start.Add(f.prospect.GetStep().AsDuration())
+	}
+	if f.in(document.PhaseReissue) && f.hurried {
+		f.prompt = f.prompt.Add(f.prospect.GetReissueTime().AsDuration())
+	}
+	f.End = clock.Later(f.End, f.prompt)
+}
+
+func (f *forecast) add(w Wait) {
+	w.Phase = f.phase
+	w.length = w.Expected.Sub(clock.Later(f.start, f.now))
+	if w.Expected.IsZero() {
+		w.length = math.MaxInt64
+	}
+	f.Waits = append(f.Waits, w)
+	f.End = clock.Later(f.End, w.Expected)
+	f.Predictable = f.Predictable && !w.Expected.IsZero()
+}
+
+// addGate adds what a gate of the current phase waits for.
+func (f *forecast) addGate(g *chanceryv1.Gate) {
+	all := collect.Map(g.GetWaits(), f.waitOf)
+	if g.GetName() == phases.GateConsumers {
+		all = f.withRows(all)
+	}
+	for _, w := range all {
+		f.add(w)
+	}
+	f.delayFileReaders()
+}
+
+// withRows replaces the gate's sample of consumers, which is from the status records, with the replicas' lists.
+func (f *forecast) withRows(all []Wait) []Wait {
+	described := f.consumers.described()
+	all = slices.DeleteFunc(all, func(w Wait) bool { return described[w.Consumer] })
+	for _, l := range f.consumers.Now {
+		all = append(all, f.currentWait(l))
+	}
+	connected := map[uint64]bool{}
+	for _, l := range f.consumers.Later {
+		connected[l.GetConsumer()] = l.GetConnected()
+	}
+	for i, w := range all {
+		if connected[w.Consumer] && !w.Row.GetConnected() {
+			all[i].Why = "has caught up, and the gate has yet to record that"
+			all[i].Expected = f.prompt
+			all[i].Command = ""
+			all[i].Remedy = ""
+			all[i].LastResort = ""
+		}
+	}
+	return all
+}
+
+// currentWait returns the wait for a consumer that lags now.
+func (f *forecast) currentWait(l *adminv1.Laggard) Wait {
+	w := rowWait(l)
+	allowed := patience
+	switch l.GetEnds() {
+	case wait.AtOnce:
+		w.Expected = f.now
+	case wait.ByCalls:
+		w.Expected = lastRenewal(l, time.Time{})
+		if lastCall := w.Expected.Add(-l.GetInterval().AsDuration()); lastCall.Before(f.start) {
+			w.Expected = w.Expected.Add(l.GetInterval().AsDuration())
+		}
+	case wait.ByAgent:
+		allowed = moment
+		w.Expected = f.prompt
+		if renewal := lastRenewal(l, time.Time{}); f.waitsForRenewals() && renewal.After(f.prompt) {
+			w.Expected = renewal
+			w.Run(hurry)
+		}
+	}
+	if f.now.Sub(w.Expected) > allowed && l.GetEnds() != "" {
+		w.Expected = time.Time{}
+		w.Remedy = correct(l)
+		w.Offer(wait.Skip(l.GetSkip()))
+	}
+	return w
+}
+
+// addLaterPhase adds a phase that has not begun. Of the consumers that renew, it names only the last.
+func (f *forecast) addLaterPhase(phase string) {
+	f.begin(phase, f.End)
+	for _, w := range f.prospect.GetLater() {
+		if w.GetPhase() == phase {
+			f.add(f.waitOf(w))
+		}
+	}
+	if !f.waitsForConsumers() {
+		return
+	}
+	var last Wait
+	for _, l := range f.consumers.Later {
+		w := rowWait(l)
+		switch ends := l.GetEnds(); {
+		case ends == wait.ByCalls:
+			w.Expected = lastRenewal(l, f.start).Add(l.GetInterval().AsDuration())
+			w.Why = "is the last client without an agent to renew twice"
+		case ends == wait.ByAgent && f.waitsForRenewals():
+			w.Expected = lastRenewal(l, f.start)
+			w.Why = "is the last agent to renew its SVIDs"
+			w.Run(hurry)
+		case w.Expected.After(f.start), ends == "" && f.in(document.PhaseDistribute):
+			f.add(w)
+			continue
+		}
+		if w.Expected.After(clock.Later(last.Expected, f.start)) {
+			last = w
+		}
+	}
+	if last.Row != nil {
+		f.add(last)
+	}
+	f.delayFileReaders()
+}
+
+// lastRenewal returns when a consumer will have renewed all its certificates after a time; zero if it has none.
+func lastRenewal(l *adminv1.Laggard, after time.Time) (last time.Time) {
+	interval := max(l.GetInterval().AsDuration(), time.Second)
+	for _, t := range l.GetRenewals() {
+		at := t.AsTime()
+		switch passed := after.Sub(at); {
+		case l.GetEnds() == wait.ByAgent && passed > interval/3: // its later renewals are not drawn yet
+			at = after.Add(interval * 2 / 3)
+		case passed > 0:
+			at = after.Add(interval - passed%interval)
+		}
+		last = clock.Later(last, at)
+	}
+	return last
+}
+
+// rowWait returns the wait for a consumer, with its end if that is an expiry.
+func rowWait(l *adminv1.Laggard) Wait {
+	w := wait.Wait{
+		Gate: phases.GateConsumers, Who: Who(l), Why: l.GetWhy(), Consumer: l.GetConsumer(),
+		Remedy: remedyOf(l),
+	}
+	w.Offer(wait.Skip(l.GetSkip()))
+	if l.GetEnds() == wait.ByExpiry {
+		w.Expected = rpc.Time(l.GetUntil())
+		w.Until = w.Expected
+	}
+	return Wait{Wait: w, Row: l}
+}
+
+func (f *forecast) waitOf(x *chanceryv1.RotationWait) Wait {
+	w := wait.Wait{
+		Gate: x.GetGate(), Who: x.GetWho(), Why: x.GetWhy(), Expected: rpc.Time(x.GetExpected()),
+		Until: rpc.Time(x.GetUntil()), Command: x.GetCommand(), Consumer: x.GetConsumer(), Remedy: x.GetRemedy(),
+		LastResort: x.GetLastResort(), Phase: f.phase,
+	}
+	if lasts := x.GetLasts().AsDuration(); lasts > 0 {
+		w.Expected = f.start.Add(lasts)
+		w.Lasts = lasts
+	}
+	return Wait{Wait: w}
+}

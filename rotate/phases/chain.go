@@ -1,0 +1,44 @@
+package phases
+
+import (
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// Gates that protect neither invariant, but workloads that have everything that the other gates require.
+const (
+	// GateChain holds a successor under which the names in use cannot be issued, or whose root is about to expire.
+	GateChain = "chain"
+	// GateTokens keeps a migration's old trust domain until the JWT-SVIDs with its subjects have expired.
+	GateTokens = "tokens"
+)
+
+// chain appears only when it fails. Its override may precede the phase; see Request.Force.
+func (v *view) chain() Gate {
+	root := v.s.Get(document.KindRoot, v.r.ToRoot)
+	if v.e.Breaks == nil || root == nil || !v.goal.Switching {
+		return Gate{}
+	}
+	g := Gate{Name: GateChain, Waiting: v.e.Breaks(v.s.SuccessorPath())}
+	if len(g.Waiting) == 0 {
+		return Gate{}
+	}
+	for i, line := range g.Waiting {
+		g.Waiting[i] = "the new chain: " + statusrecord.NeedsAction + line
+	}
+	return g
+}
+
+// tokens counts from the start of reissue, when every replica had stopped signing them.
+func (v *view) tokens() Gate {
+	if v.r.Migration == nil || v.r.Reason == document.ReasonCompromised || len(v.s.JWTKeys) == 0 || v.e.TokenTTL <= 0 {
+		return Gate{}
+	}
+	g := Gate{Name: GateTokens, Until: v.r.Since.Add(v.e.TokenTTL + clockSkew)}
+	g.Passed = !v.now.Before(g.Until)
+	if !g.Passed {
+		g.Waiting = []string{"JWT-SVIDs of " + v.r.Migration.From + " may be valid until " + text.Time(g.Until)}
+	}
+	return g
+}

@@ -1,0 +1,95 @@
+package phases
+
+import (
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// A new root may certify the key that already signs. Leaves from before and after the switch then look the same, and
+// only the chains that were sent with them differ. No consumer can report that, so the old root stays until every leaf
+// that was signed before the switch has expired. So it does if the new root has the old one's key: those leaves still
+// verify then, so their CRL must stay.
+
+func (v *view) keepsKey() bool { return v.s.KeepsIssuerKey() || v.s.KeepsRootKey() }
+
+// boundEarlierLeaves sets NotBefore to that time. It is called when activate finishes, so the replicas' announced
+// maximum covers everything that they signed with the old chain.
+func (v *view) boundEarlierLeaves(r *document.Rotation) {
+	if !v.keepsKey() {
+		return
+	}
+	until := v.now
+	for _, l := range v.d.Logs {
+		n := v.record(l.Replica)
+		switch {
+		case l.DeclaredDead != nil: // it may be cut off, and still sign
+			until = clock.Later(until, r.NotBefore)
+			if n != nil {
+				until = clock.Later(until, n.Evidence.Ahead)
+			}
+		case n == nil || n.Acknowledged < v.r.Version || n.Evidence.Ahead.IsZero(): // after an override
+			until = clock.Later(until, clock.Later(r.NotBefore, v.now.Add(v.longestLeaf())))
+		default:
+			until = clock.Later(until, n.Evidence.Ahead)
+		}
+	}
+	r.NotBefore = until.UTC()
+}
+
+func (v *view) longestLeaf() time.Duration {
+	if v.e.LeafTTL <= 0 {
+		return ca.LeafTTLLimit
+	}
+	return v.e.LeafTTL
+}
+
+// earlierLeaves is the gate wait of such a rotation.
+func (v *view) earlierLeaves() Gate {
+	g := Gate{Name: GateWait, Until: v.r.NotBefore.Add(clockSkew)}
+	for i := range v.s.Authorities {
+		// The key came back under the new root during this phase, so NotBefore does not cover its leaves.
+		a := &v.s.Authorities[i]
+		earlier := func(o document.Authority) bool { return o.ID == a.ID && o.RootID() != a.RootID() }
+		if a.Created.After(v.r.Since) && slices.ContainsFunc(v.s.Authorities, earlier) {
+			g.Until = clock.Later(g.Until, v.r.Since.Add(v.longestLeaf()+clockSkew))
+		}
+	}
+	g.Passed = !v.now.Before(g.Until)
+	if !g.Passed && !v.s.KeepsIssuerKey() {
+		g.Waiting = []string{"the root keeps its key, so the old certificates need their CRL until they have expired at " +
+			text.Time(g.Until)}
+	} else if !g.Passed {
+		g.Waiting = []string{"the issuer keeps its key, so consumers cannot show which chain they have; certificates " +
+			"that were sent with the old chain are valid until " + text.Time(g.Until)}
+	}
+	return g
+}
+
+// checkUncertified returns an error if a compromise would lead to a root that has certified a stolen key.
+func (q Request) checkUncertified(s *document.DomainState, root, issuer *document.Authority) error {
+	switch {
+	case q.Root == nil:
+		return nil
+	case s.CheckUntainted(q.Root) != nil: // checkNewRoot refuses a tainted root
+		return nil
+	case pki.ID(q.Root) == root.ID && !q.takesOver(s.Rotation): // and the active one
+		return nil
+	}
+	if q.takesOver(s.Rotation) {
+		root = s.Get(document.KindRoot, s.Rotation.FromRoot)
+		issuer = s.Predecessor()
+	}
+	switch {
+	case q.Reason != document.ReasonCompromised:
+		return s.CheckUncertified(q.Root)
+	case q.Kind == document.KindRoot:
+		return s.CheckUncertified(q.Root, issuer, root)
+	}
+	return s.CheckUncertified(q.Root, issuer)
+}

@@ -1,0 +1,145 @@
+package phases
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+)
+
+const (
+	noFiles  = wait.FilesNone
+	newFiles = wait.FilesPresent
+	// The agent of awayFiles is not connected.
+	awayFiles = newFiles + " " + wait.FilesPending
+	oldFiles  = awayFiles + " " + wait.FilesOld
+)
+
+// reissue is a root rotation that has entered that phase at minute 0, with a floor of 10 minutes.
+type reissue struct {
+	*testing.T
+	doc *document.Document
+}
+
+func newReissue(t *testing.T, kind string) *reissue {
+	s := new(world).first()
+	if err := s.begin(kind); err != nil {
+		t.Fatal(err)
+	}
+	addSuccessor(s.doc, Make{Root: s.dom().Rotation.Kind == document.KindRoot, Under: "R1"})
+	v := newView(s.doc, td, Evidence{}, at(0))
+	v.activate(s.dom())
+	v.beginPhase(s.dom().Rotation, document.PhaseReissue)
+	return &reissue{t, s.doc}
+}
+
+// step gives the leader the records of a and b, and returns the gate afterwards. A consumer of b lags if lags is set.
+func (r *reissue) step(minute int16, a, b string, lags bool) Gate {
+	e := Evidence{Floor: 10 * time.Minute}
+	for i, files := range []string{a, b} {
+		e.Notes = append(e.Notes, statusrecord.Note{
+			Replica: serverNames[i], Acknowledged: r.doc.Version,
+			Evidence: statusrecord.Evidence{Goal: domain(r.doc).Goal(), Files: files},
+		})
+	}
+	if lags {
+		e.Notes[1].Evidence.Behind = []statusrecord.Behind{{Consumer: 1, Until: at(600)}}
+	}
+	r.doc, _ = Next(r.doc, td, e, at(minute))
+	gates := Gates(r.doc, td, e, at(minute))
+	if i := slices.IndexFunc(gates, func(g Gate) bool { return g.Name == GateReaders }); i >= 0 {
+		return gates[i]
+	}
+	return Gate{}
+}
+
+func (r *reissue) wantUntil(when string, g Gate, minute int16) {
+	r.Helper()
+	if g.Passed || !g.Until.Equal(at(minute).Add(clockSkew)) {
+		r.Errorf("%s: %+v; want a wait until minute %d", when, g, minute)
+	}
+}
+
+func (r *reissue) wantUnstarted(when string, g Gate) {
+	r.Helper()
+	if g.Name == "" || g.Passed || !g.Until.IsZero() || g.Waits()[0].Lasts < 10*time.Minute {
+		r.Errorf("%s: %+v; want a wait that has not begun", when, g)
+	}
+}
+
+func (r *reissue) wantOver(when string, want bool) {
+	r.Helper()
+	rotation := domain(r.doc).Rotation
+	if over := rotation == nil || rotation.Phase != document.PhaseReissue; over != want {
+		r.Errorf("%s: the phase is over: %t", when, over)
+	}
+}
+
+func TestFileReadersCountFromTheLastReplacement(t *testing.T) {
+	r := newReissue(t, "root")
+	r.wantUnstarted("with old files", r.step(1, newFiles, oldFiles, true))
+	r.wantUnstarted("while their agent is away", r.step(2, newFiles, awayFiles, true))
+	r.wantUntil("while only another consumer lags", r.step(3, newFiles, newFiles, true), 13)
+	r.wantUntil("after a replica's restart", r.step(4, newFiles, awayFiles, true), 13)
+	r.wantUntil("when none lags", r.step(13, noFiles, newFiles, false), 13)
+	r.wantOver("at the floor", false)
+	r.step(14, noFiles, newFiles, false)
+	r.wantOver("after it", true)
+}
+
+func TestFilesThatGetAnOldSVIDLateHaveTheWholeWait(t *testing.T) {
+	r := newReissue(t, "root")
+	r.wantUntil("at first", r.step(1, newFiles, noFiles, true), 11)
+	r.wantUnstarted("with old files", r.step(5, newFiles, oldFiles, true))
+	r.wantUntil("once they are replaced", r.step(7, newFiles, newFiles, false), 17)
+}
+
+func TestANewWriterDoesNotStartTheWaitAgain(t *testing.T) {
+	r := newReissue(t, "root")
+	r.step(1, noFiles, noFiles, true)
+	r.step(20, newFiles, noFiles, false)
+	r.wantOver("with a writer that never had an old SVID", true)
+}
+
+func TestFileReadersBesideARecordThatCannotTell(t *testing.T) {
+	const name = "a record that no longer changes"
+	r := newReissue(t, "root")
+	r.wantUnstarted(name, r.step(1, noFiles, oldFiles, true))
+	r.wantUntil(name, r.step(2, noFiles, oldFiles, false), 12)
+}
+
+func TestWhoDoesNotWaitForFileReaders(t *testing.T) {
+	for kind, files := range map[string]string{"root": noFiles, "root compromised": newFiles, "issuer": newFiles} {
+		r := newReissue(t, kind)
+		if g := r.step(1, files, files, true); g.Name != "" {
+			t.Errorf("%s: %+v", kind, g)
+		}
+		r.step(1, files, files, false)
+		r.wantOver(kind, true)
+	}
+}
+
+func TestFileReadersCanBeOverridden(t *testing.T) {
+	r := newReissue(t, "root")
+	r.wantUntil("at first", r.step(1, newFiles, newFiles, false), 11)
+	o := document.Override{Gate: GateReaders, Because: "reloaded", Actor: "admin"}
+	if err := Override(r.doc, td, o, at(2)); err != nil {
+		t.Fatal(err)
+	}
+	r.step(2, newFiles, newFiles, false)
+	r.wantOver("after the override", true)
+}
+
+func TestARollbackWaitsForFileReadersAgain(t *testing.T) {
+	r := newReissue(t, "root")
+	r.wantUntil("at first", r.step(1, newFiles, newFiles, false), 11)
+	if err := Rollback(r.doc, td, "admin", at(5)); err != nil {
+		t.Fatal(err)
+	}
+	r.step(5, newFiles, newFiles, false) // leaves activate
+	r.wantUnstarted("with files of the abandoned root", r.step(6, oldFiles, newFiles, true))
+	r.wantUntil("once they are replaced", r.step(7, newFiles, newFiles, false), 17)
+}

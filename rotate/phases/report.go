@@ -1,0 +1,111 @@
+package phases
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// CAs under one root each run their own rotation, and tell each other how far their own gates have come.
+
+// peerGates wait for the CAs that a report is sent to. The report leaves them out, or each side would wait for the other.
+var peerGates = []string{GateParent, GateSiblings}
+
+// phaseOrder lists the phases in their order.
+var phaseOrder = []document.Phase{
+	document.PhasePrepare, document.PhaseDistribute, document.PhaseIssue, document.PhaseActivate,
+	document.PhaseReissue, document.PhaseRetire,
+}
+
+// ReportOf returns the parts of a CA's report that follow from its document and evidence.
+func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) document.Report {
+	out := document.Report{Domain: d.Present(td).String()}
+	s := d.Of(td)
+	if s == nil {
+		return out
+	}
+	for i := range s.Authorities {
+		if a := &s.Authorities[i]; a.Kind == document.KindRoot {
+			out.Roots = append(out.Roots, a.ID)
+		}
+	}
+	if issuer, err := d.Active(td, document.KindIssuer); err == nil {
+		out.Signing = issuer.RootID()
+		if cert, err := issuer.X509(); err == nil {
+			out.IssuerExpiry = cert.NotAfter
+		}
+	}
+	if p := s.Parent; p != nil {
+		out.Lagging = LaggingReplicas(d, e.Notes, p.Stored)
+		if len(out.Lagging) == 0 {
+			out.Applied = p.Revision
+		}
+	}
+	if v := newView(d, td, e, now); v != nil && v.r.Kind == document.KindRoot {
+		out.Progress = v.progress()
+	}
+	return out
+}
+
+// LaggingReplicas names the live replicas that have not acknowledged a document version.
+func LaggingReplicas(d *document.Document, notes []statusrecord.Note, version uint64) (names []string) {
+	v := &view{d: d, e: Evidence{Notes: notes}}
+	for _, l := range d.Live() {
+		if n := v.record(l.Replica); n == nil || n.Acknowledged < version {
+			names = append(names, l.Replica)
+		}
+	}
+	return names
+}
+
+func (v *view) progress() *document.Progress {
+	p := &document.Progress{ToRoot: v.r.ToRoot, Phase: v.r.Phase}
+	if failure := v.r.PausedFor(); failure != "" {
+		p.Waiting = []string{fmt.Sprintf("its rotation: %sit has paused there, because %s", statusrecord.NeedsAction, failure)}
+	} else if v.r.Paused != nil {
+		p.Waiting = []string{fmt.Sprintf("its rotation: %sit was paused there by %s", statusrecord.NeedsAction, v.r.PausedBy)}
+	}
+	gates := slices.DeleteFunc(v.gates(), func(g Gate) bool { return g.Passed || slices.Contains(peerGates, g.Name) })
+	for _, g := range gates {
+		p.Waiting = append(p.Waiting, g.Waiting...)
+		if len(g.Waiting) == 0 {
+			p.Waiting = append(p.Waiting, "gate "+g.Name)
+		}
+		p.Responding = p.Responding || g.Name == GateSuccessor
+	}
+	p.Responding = p.Responding || (len(gates) > 0 && v.responding(gates))
+	return p
+}
+
+// Outstanding returns what another CA lacks to complete a phase of a rotation to the root with the ID to, or nil if it
+// has. leaving are the roots that the rotation removes. The report may be nil.
+func Outstanding(r *document.Report, to string, leaving []string, phase document.Phase) []string {
+	if r == nil {
+		return []string{"its server: has not reported yet"}
+	}
+	why := ""
+	if r.Trouble != "" {
+		why = "; " + r.Trouble
+	}
+	p := r.Progress
+	switch {
+	case p == nil && r.Signing != to:
+		return []string{fmt.Sprintf("its server: has not started to rotate to root %s%s", to, why)}
+	case p != nil && p.ToRoot != to:
+		return append([]string{fmt.Sprintf("its server: is still rotating to root %s%s", p.ToRoot, why)}, p.Waiting...)
+	case p != nil && slices.Index(phaseOrder, p.Phase) < slices.Index(phaseOrder, phase):
+		return append([]string{fmt.Sprintf("its rotation: is still in phase %s", p.Phase)}, p.Waiting...)
+	case p != nil && p.Phase == phase && len(p.Waiting) > 0:
+		return p.Waiting
+	}
+	for _, root := range leaving {
+		if phase == document.PhaseRetire && slices.Contains(r.Roots, root) {
+			return []string{fmt.Sprintf("its server: still trusts root %s", root)}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+package phases
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// An undo is a rotation like any other, whose successor is the root that the last planned rotation removed.
+
+// WhyNoUndo returns why a rotation will not keep its old root, or "" if it will. keep is Evidence.UndoFor.
+func WhyNoUndo(r *document.Rotation, keep time.Duration) string {
+	switch {
+	case r.Reason == document.ReasonCompromised:
+		return "a rotation for a compromised key keeps nothing"
+	case r.Migration != nil:
+		return "a migration keeps nothing; migrate back instead"
+	case r.Back || r.Reason == document.ReasonUndo:
+		return "it is itself a return to an earlier root"
+	case keep <= 0:
+		return "rotation.undoFor is 0s"
+	}
+	return ""
+}
+
+// keepForUndo runs just before the old root is removed. A rollback leaves an earlier rotation's undo as it was.
+func (v *view) keepForUndo(s *document.DomainState) {
+	r := s.Rotation
+	switch u := s.Undo; {
+	case !r.Back || r.Migration != nil:
+		s.Undo = nil
+	case u != nil && u.Root == r.FromRoot: // an undo is rolled back; a later one needs the CRLs of what it has signed
+		s.KeepForUndo(u.Until)
+		s.Undo.Rotation = u.Rotation
+	}
+	tainted := slices.ContainsFunc(s.Authorities, func(a document.Authority) bool { return a.Tainted != nil })
+	if WhyNoUndo(r, v.e.UndoFor) == "" && !tainted {
+		s.KeepForUndo(v.now.Add(v.e.UndoFor))
+	}
+}
+
+// Undoable returns the kept root that a rotation could return to now, or an error that says why there is none.
+func Undoable(d *document.Document, td trust.Domain, now time.Time) (*document.Undo, error) {
+	active, err := d.Active(td, document.KindRoot)
+	if err != nil {
+		return nil, err
+	}
+	s := d.Of(td)
+	u := s.Undo
+	if u == nil || u.Successor != active.ID || !now.Before(u.Until) {
+		return nil, errors.New("no old root is kept, so start another rotation instead. A planned root rotation keeps " +
+			"one for rotation.undoFor; a migration and an undo keep none. `chancery rotate " +
+			"commit`, a compromise or a restore deletes it sooner")
+	}
+	if r := s.Rotation; r != nil && r.Kind == document.KindRoot && r.ID != u.Rotation {
+		return nil, inProgressError(r)
+	}
+	for _, a := range u.Authorities {
+		if a.Kind == document.KindRoot && a.Ended(now) {
+			return nil, fmt.Errorf("the old root %s has expired; start another rotation instead", a.ID)
+		}
+	}
+	return u, nil
+}
+
+// Undo starts a rotation, with the given ID, back to the root that the last one removed. It does not wait for that
+// rotation's last phase, nor for an issuer rotation, because it replaces the issuer anyway.
+func Undo(d *document.Document, td trust.Domain, actor, id string, now time.Time) error {
+	if err := checkActor(actor); err != nil {
+		return err
+	}
+	if _, err := Undoable(d, td, now); err != nil {
+		return err
+	}
+	s := d.Of(td)
+	if r := s.Rotation; r != nil && !r.HasSigned() {
+		dropSuccessor(s)
+		s.EndRotation(document.OutcomeAborted, now)
+	}
+	s.EndRotation(document.OutcomeDone, now)
+	return begin(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonUndo, Actor: actor, ID: id}, now)
+}
+
+// Commit drops the root that the last rotation kept, with its keys.
+func Commit(d *document.Document, td trust.Domain) error {
+	s := d.Of(td)
+	switch {
+	case s == nil || s.Undo == nil:
+		return errors.New("no old root is kept, so there is nothing to delete")
+	case s.Get(document.KindRoot, s.Undo.Root) != nil:
+		return fmt.Errorf("rotation %s is returning to root %s; abort it or roll it back first",
+			s.Rotation.ID, s.Undo.Root)
+	}
+	s.Undo = nil
+	return nil
+}

@@ -1,0 +1,275 @@
+// Package files watches the certificate and key files that proxies request by name, and keeps the last valid content of
+// each.
+//
+// It reads only under the configured directories, even through symlinks. It polls instead of using inotify, because
+// Kubernetes swaps whole directories behind symlinks. Content that does not parse, or a chain without its matching key,
+// is ignored, so a set of files changes atomically.
+package sds
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/trust"
+)
+
+const (
+	filePollInterval = 5 * time.Second
+	maxFileRefs      = 1000 // watched at once
+)
+
+// FileWatcherConfig configures a FileWatcher.
+type FileWatcherConfig struct {
+	Dirs   []string // the only directories that are read; if empty, every FileRef is refused
+	Logger *slog.Logger
+}
+
+// FileRef names a set of files by absolute paths: certificates, and the private key of the first of them. Without a key
+// the certificates are roots.
+type FileRef struct{ Certificates, Key string }
+
+// FileContent is what a FileRef's files hold, in PEM, re-encoded. It is immutable.
+type FileContent struct {
+	Certificates []byte
+	Key          []byte // PKCS#8; nil for roots
+}
+
+// FileWatcher watches the files of the refs that are held. Its methods are safe for concurrent use.
+type FileWatcher struct {
+	dirs []string // absolute
+	log  *slog.Logger
+
+	mu      sync.Mutex // guards what follows; not held while reading files
+	watched map[FileRef]*fileWatch
+	changed notify.Guarded // notified when the content of any ref changes
+}
+
+type fileWatch struct {
+	holders int
+	good    *FileContent
+	sum     [sha256.Size]byte // of good
+	failure string            // last error, so that it is logged once
+}
+
+// NewFileWatcher returns a watcher that reads nothing until a ref is held. The directories need not exist yet.
+func NewFileWatcher(cfg FileWatcherConfig) (*FileWatcher, error) {
+	w := &FileWatcher{log: cfg.Logger, watched: make(map[FileRef]*fileWatch)}
+	for _, d := range cfg.Dirs {
+		if d == "" {
+			return nil, errors.New("files: empty directory name; expected a path such as /etc/certs")
+		}
+		abs, err := filepath.Abs(d)
+		if err != nil {
+			return nil, fmt.Errorf("files: directory %s: %w", d, err)
+		}
+		w.dirs = append(w.dirs, abs)
+	}
+	return w, nil
+}
+
+// Run rereads the held files every 5s until ctx is canceled.
+func (w *FileWatcher) Run(ctx context.Context) {
+	for range clock.Ticks(ctx, filePollInterval) {
+		w.mu.Lock()
+		refs := slices.Collect(maps.Keys(w.watched))
+		w.mu.Unlock()
+		changed := false
+		for _, r := range refs {
+			changed = w.load(r) || changed
+		}
+		if changed {
+			w.announce()
+		}
+	}
+}
+
+// announce signals a change.
+func (w *FileWatcher) announce() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.changed.Notify()
+}
+
+// Hold reads a ref and watches it until Drop has been called as often as Hold. Files that are not there yet are
+// waited for. A ref outside the allowed directories is refused.
+func (w *FileWatcher) Hold(r FileRef) error {
+	for _, p := range r.paths() {
+		if _, _, err := w.allow(p); err != nil {
+			return err
+		}
+	}
+	w.mu.Lock()
+	held := w.watched[r]
+	switch {
+	case held != nil:
+		held.holders++
+	case len(w.watched) >= maxFileRefs:
+		w.mu.Unlock()
+		return fmt.Errorf("limit of %d watched file sets reached", maxFileRefs)
+	default:
+		w.watched[r] = &fileWatch{holders: 1}
+	}
+	w.mu.Unlock()
+	if held == nil && w.load(r) {
+		w.announce() // another caller may have started holding it meanwhile
+	}
+	return nil
+}
+
+// Drop undoes one successful Hold.
+func (w *FileWatcher) Drop(r FileRef) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if held := w.watched[r]; held != nil {
+		held.holders--
+		if held.holders == 0 {
+			delete(w.watched, r)
+		}
+	}
+}
+
+// Content returns the last good content of a held ref; nil if there was none yet.
+func (w *FileWatcher) Content(r FileRef) *FileContent {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if held := w.watched[r]; held != nil {
+		return held.good
+	}
+	return nil
+}
+
+// Changes returns a channel that is closed when the content of any ref changes next.
+func (w *FileWatcher) Changes() <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.changed.Next()
+}
+
+// load reads a ref's files and stores their content, unless it is invalid or the ref is no longer held. It reports
+// whether the content changed.
+func (w *FileWatcher) load(r FileRef) (changed bool) {
+	c, err := w.read(r)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	held := w.watched[r]
+	if held == nil {
+		return false
+	}
+	if err != nil {
+		if text := err.Error(); text != held.failure {
+			held.failure = text
+			w.log.Warn("cannot read certificate files; serving the last valid content",
+				"certificates", r.Certificates, "key", r.Key, "reason", text)
+		}
+		return false
+	}
+	held.failure = ""
+	sum := sha256.Sum256(append(slices.Clone(c.Certificates), c.Key...))
+	if held.good != nil && sum == held.sum {
+		return false
+	}
+	held.good = c
+	held.sum = sum
+	return true
+}
+
+func (r FileRef) paths() []string {
+	if r.Key == "" {
+		return []string{r.Certificates}
+	}
+	return []string{r.Certificates, r.Key}
+}
+
+// allow splits a path into the directory that allows it and the rest.
+func (w *FileWatcher) allow(path string) (dir, rest string, err error) {
+	if !filepath.IsAbs(path) {
+		return "", "", fmt.Errorf("path %q is not absolute", path)
+	}
+	for _, d := range w.dirs {
+		if rest, err := filepath.Rel(d, filepath.Clean(path)); err == nil && rest != "." && filepath.IsLocal(rest) {
+			return d, rest, nil
+		}
+	}
+	return "", "", fmt.Errorf("path %q is not under a directory listed in the files setting", path)
+}
+
+// read returns the current content, validated. Matching the key to the chain also catches a half-replaced pair.
+func (w *FileWatcher) read(r FileRef) (*FileContent, error) {
+	data, err := w.readFile(r.Certificates)
+	if err != nil {
+		return nil, err
+	}
+	certs, err := trust.ParseCertificates(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", r.Certificates, err)
+	}
+	c := &FileContent{Certificates: trust.EncodeCertificates(certs...)}
+	if r.Key == "" {
+		return c, nil
+	}
+	if data, err = w.readFile(r.Key); err != nil {
+		return nil, err
+	}
+	key, err := trust.ParseKey(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", r.Key, err)
+	}
+	if !trust.SameKey(certs[0].PublicKey, key.Public()) {
+		return nil, fmt.Errorf("%s is not the key of the first certificate in %s", r.Key, r.Certificates)
+	}
+	c.Key, err = trust.EncodeKey(key)
+	return c, err
+}
+
+// readFile reads one file. os.Root keeps every step, symlinks included, under the allowed directory; it is opened
+// anew each time because a mount may have replaced the directory.
+func (w *FileWatcher) readFile(path string) ([]byte, error) {
+	dir, rest, err := w.allow(path)
+	if err != nil {
+		return nil, err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
+	// O_NONBLOCK keeps a FIFO at this path from blocking the poll.
+	file, err := root.OpenFile(rest, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s is not a regular file", path)
+	}
+	var buf bytes.Buffer
+	if _, err := io.Copy(&buf, io.LimitReader(file, trust.MaxPEMBytes+1)); err != nil {
+		return nil, fmt.Errorf("reading %s: %w", path, err)
+	}
+	return buf.Bytes(), nil // a longer file fails in the parser, which says so
+}
+
+// Usage returns the number of watched file sets, and their limit.
+func (w *FileWatcher) Usage() (used, limit int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return int64(len(w.watched)), maxFileRefs
+}

@@ -1,0 +1,365 @@
+package svidfiles
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/sys"
+)
+
+// The layout is the kubelet's: each set has its own directory, one symlink points to the current set, and readers open
+// symlinks that go through it.
+const (
+	currentLink  = "..data"
+	nextLink     = "..data.new"
+	setPrefix    = "..set-"
+	setTime      = "20060102T150405.000000000"
+	reloadedMark = "..reloaded" // exists in a set once the program has been told to reload it
+)
+
+var setName = regexp.MustCompile(`^\.\.set-\d{8}T\d{6}\.\d{9}$`)
+
+// lockWait is how long a writer waits for the directory's lock, so that one-shot writers can overlap.
+const lockWait = 2 * time.Second
+
+// file is one file of a set.
+type file struct {
+	name   string
+	data   []byte
+	secret bool
+	// equivalent reports whether stored data has the same meaning. If it is nil, the bytes must be equal.
+	equivalent func(stored []byte) bool
+}
+
+// directory is a locked output directory.
+type directory struct {
+	path   string
+	access Access
+	held   *handle // nil until open succeeds
+
+	swapped time.Time     // when this process last replaced the set; zero if it has not
+	names   []string      // of the files that it last wrote
+	delay   time.Duration // between writing a set and swapping it in
+}
+
+// open creates the directory if needed and locks it. It does so again if the directory was removed or replaced.
+func (d *directory) open() error {
+	if d.locked() {
+		return nil
+	}
+	d.close()
+	h, err := d.openOrCreate(d.path)
+	if err != nil {
+		return err
+	}
+	err = sys.TryLock(h.file)
+	for end := time.Now().Add(lockWait); errors.Is(err, sys.ErrLocked) && time.Now().Before(end); {
+		time.Sleep(20 * time.Millisecond)
+		err = sys.TryLock(h.file)
+	}
+	if err == nil {
+		d.held = h
+		return nil
+	}
+	h.close()
+	if errors.Is(err, sys.ErrLocked) {
+		return errors.New("another process is writing to this directory; stop it or choose another directory")
+	}
+	return fmt.Errorf("locking %s: %w", d.path, err)
+}
+
+// locked reports whether the path still leads to the locked directory.
+func (d *directory) locked() bool {
+	now, err := os.Stat(d.path)
+	if err != nil || d.held == nil {
+		return false
+	}
+	held, err := d.held.file.Stat()
+	return err == nil && os.SameFile(held, now)
+}
+
+// openOrCreate makes a missing directory and its missing parents, so that the readers of the files can reach them. An
+// existing one keeps its mode.
+func (d *directory) openOrCreate(path string) (*handle, error) {
+	h, err := openHandle(path)
+	if !errors.Is(err, fs.ErrNotExist) || filepath.Dir(path) == path {
+		return h, err
+	}
+	parent, err := d.openOrCreate(filepath.Dir(path))
+	if err != nil {
+		return nil, err
+	}
+	defer parent.close()
+	if h, err = parent.mkdir(filepath.Base(path)); errors.Is(err, fs.ErrExist) {
+		return openHandle(path)
+	} else if err != nil {
+		return nil, fmt.Errorf("creating %s: %w", path, err)
+	}
+	defer h.close()
+	if err := d.access.apply(h.file, d.access.directoryMode()); err != nil {
+		return nil, errors.Join(err, parent.Remove(filepath.Base(path)))
+	}
+	if err := parent.sync(); err != nil {
+		return nil, err
+	}
+	return openHandle(path)
+}
+
+func (d *directory) close() {
+	if d.held != nil {
+		d.held.close()
+		d.held = nil
+	}
+}
+
+func (d *directory) join(names ...string) string {
+	return filepath.Join(d.path, filepath.Join(names...))
+}
+
+// write makes files the current set, unless they already are. A crash leaves the old set or the new one. The replaced
+// set stays until the next write or sweep, for readers that are in the middle of it.
+func (d *directory) write(files []file) error {
+	if err := d.open(); err != nil {
+		return err
+	}
+	if err := cmp.Or(d.checkKind(files), d.checkUnmanaged(files)); err != nil {
+		return err
+	}
+	// Links to new names dangle until the swap, and so appear together with the rest.
+	for _, f := range files {
+		if !d.isLink(f.name) {
+			if err := d.held.symlink(filepath.Join(currentLink, f.name), f.name); err != nil {
+				return err
+			}
+		}
+	}
+	if !d.holds(files) {
+		if err := d.replace(files); err != nil {
+			return err
+		}
+	}
+	d.names = nil
+	for _, f := range files {
+		d.names = append(d.names, f.name)
+	}
+	if err := d.removeDanglingLinks(); err != nil {
+		return err
+	}
+	return d.held.sync()
+}
+
+// isLink reports whether a name is the link through which readers open the file of that name.
+func (d *directory) isLink(name string) bool {
+	target, err := d.held.Readlink(name)
+	return err == nil && target == filepath.Join(currentLink, name)
+}
+
+// checkUnmanaged fails if a name that is needed is taken by a file that this package did not create.
+func (d *directory) checkUnmanaged(files []file) error {
+	names := []string{currentLink, nextLink}
+	for _, f := range files {
+		names = append(names, f.name)
+	}
+	for _, name := range names {
+		if _, err := d.held.Lstat(name); errors.Is(err, fs.ErrNotExist) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		ours := d.isLink(name)
+		if name == currentLink || name == nextLink {
+			target, _ := d.held.Readlink(name)
+			ours = setName.MatchString(target)
+		}
+		if !ours {
+			return fmt.Errorf("%s already exists and was not created by this command; "+
+				"remove it or choose another directory", d.join(name))
+		}
+	}
+	return nil
+}
+
+// current opens the current set.
+func (d *directory) current() (*handle, error) {
+	if d.held == nil {
+		return nil, fs.ErrClosed
+	}
+	name, err := d.held.Readlink(currentLink)
+	if err != nil {
+		return nil, err
+	}
+	if !setName.MatchString(name) {
+		return nil, errReplaced(d.join(currentLink))
+	}
+	return d.held.subdirectory(name)
+}
+
+// holds reports whether the current set consists of these files, with the configured permissions.
+func (d *directory) holds(files []file) bool {
+	set, err := d.current()
+	if err != nil {
+		return false
+	}
+	defer set.close()
+	entries, err := set.entries()
+	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == reloadedMark })
+	if err != nil || len(entries) != len(files) {
+		return false
+	}
+	for _, f := range files {
+		stored, ok := set.read(f.name, func(info fs.FileInfo) bool { return d.access.applied(info, d.access.modeOf(f)) })
+		if !ok || (!bytes.Equal(stored, f.data) && (f.equivalent == nil || !f.equivalent(stored))) {
+			return false
+		}
+	}
+	return true
+}
+
+// replace writes a new set and swaps it in.
+func (d *directory) replace(files []file) error {
+	if err := d.sweep(); err != nil {
+		return err
+	}
+	name := setPrefix + time.Now().UTC().Format(setTime)
+	set, err := d.held.mkdir(name)
+	if err != nil {
+		return err
+	}
+	err = d.fill(set, files)
+	set.close()
+	time.Sleep(d.delay)
+	if err == nil {
+		err = d.held.symlink(name, nextLink)
+	}
+	if err == nil {
+		err = d.held.sync() // the set's name must be durable before the swap is
+	}
+	if err == nil {
+		err = d.held.step(durable.Rename, nextLink, func(next string) error { return d.held.Rename(next, currentLink) })
+	}
+	if err != nil {
+		_ = d.sweep() // the next write tries again
+		return err
+	}
+	d.swapped = time.Now()
+	return nil
+}
+
+// written returns when the current set was swapped in, or the present time if that is not known.
+func (d *directory) written() time.Time {
+	if !d.swapped.IsZero() {
+		return d.swapped
+	}
+	if info, err := d.held.Lstat(currentLink); err == nil {
+		return info.ModTime()
+	}
+	return time.Now()
+}
+
+// missing reports whether the directory, or a file that was written to it, has been removed.
+func (d *directory) missing() bool {
+	gone := func(name string) bool {
+		_, err := os.Stat(d.join(name))
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	return slices.ContainsFunc(d.names, gone)
+}
+
+// fill writes a set. Only the owner can enter its directory until each file has its final group and mode.
+func (d *directory) fill(set *handle, files []file) error {
+	if err := set.file.Chmod(0o700); err != nil { // whatever the umask
+		return err
+	}
+	for _, f := range files {
+		err := set.create(f.name, f.data, func(out *os.File) error { return d.access.apply(out, d.access.modeOf(f)) })
+		if err != nil {
+			return err
+		}
+	}
+	if err := d.access.apply(set.file, d.access.directoryMode()); err != nil {
+		return err
+	}
+	return set.sync()
+}
+
+// removeDanglingLinks removes the links to files that the current set does not have.
+func (d *directory) removeDanglingLinks() error {
+	for _, name := range fileNames {
+		if _, err := d.held.Stat(name); errors.Is(err, fs.ErrNotExist) && d.isLink(name) {
+			if err := d.held.step(durable.Remove, name, d.held.Remove); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// sweep removes all sets but the current one, including those that a crash left incomplete.
+func (d *directory) sweep() error {
+	keep, err := d.held.Readlink(currentLink)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	entries, err := d.held.entries()
+	if err != nil {
+		return err
+	}
+	// After a failed sync, the link on disk may still point to a set that is about to be removed.
+	if err := d.held.sync(); err != nil {
+		return err
+	}
+	for _, e := range entries {
+		name := e.Name()
+		target, _ := d.held.Readlink(name)
+		if (e.IsDir() && setName.MatchString(name) && name != keep) || (name == nextLink && setName.MatchString(target)) {
+			if err := d.held.step(durable.Remove, name, d.held.RemoveAll); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// reloaded reports whether the program has been told to reload the current set. The mark is a file, so that a reload
+// that a crash or a failure prevented is made up for by the next process.
+func (d *directory) reloaded() bool {
+	set, err := d.current()
+	if err != nil {
+		return false
+	}
+	defer set.close()
+	_, err = set.Lstat(reloadedMark)
+	return err == nil
+}
+
+func (d *directory) markReloaded() error {
+	set, err := d.current()
+	if err != nil {
+		return err
+	}
+	defer set.close()
+	return set.create(reloadedMark, nil, func(f *os.File) error { return f.Chmod(0o600) })
+}
+
+// explainAccess adds a remedy to a file system error.
+func explainAccess(err error) error {
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%w; the directory must be writable by this user (uid %d)", err, os.Getuid())
+	case errors.Is(err, syscall.EROFS):
+		return fmt.Errorf("%w; choose a writable directory", err)
+	case errors.Is(err, syscall.ENOTDIR):
+		return fmt.Errorf("%w; specify a directory, or a path where one can be created", err)
+	}
+	return err
+}

@@ -1,0 +1,138 @@
+package svidfiles
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/sys"
+)
+
+// clockSlack is how much later than its pid file a process may appear to have started, because of clock adjustments.
+const clockSlack = time.Minute
+
+// Signal reloads a program by signaling the process in its pid file.
+type Signal struct {
+	PIDFile string
+	Signal  os.Signal
+}
+
+// ParseSignal parses a name such as HUP or SIGUSR1.
+func ParseSignal(name string) (os.Signal, error) {
+	if s := signals[strings.TrimPrefix(strings.ToUpper(name), "SIG")]; s != nil {
+		return s, nil
+	}
+	return nil, fmt.Errorf("invalid --signal %q; use %s", name, strings.Join(slices.Sorted(maps.Keys(signals)), ", "))
+}
+
+// ErrNotRunning matches the error of a reload whose program is stopped. That program reads the files when it starts.
+var ErrNotRunning = errors.New("the program is not running")
+
+type notRunning struct{ error }
+
+// Is implements the interface of errors.Is.
+func (notRunning) Is(target error) bool { return target == ErrNotRunning }
+
+// startSlack covers the resolution of a process's start time.
+const startSlack = 20 * time.Millisecond
+
+// Reload implements Reloader. It reads the pid file each time, because the program may have restarted. A program that
+// started after the files were written has them, and is not signaled: it may not handle the signal yet.
+func (s Signal) Reload(_ context.Context, written time.Time) error {
+	pid, info, err := readPID(s.PIDFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return notRunning{fmt.Errorf("pid file %s does not exist; check that the program is running", s.PIDFile)}
+	} else if err != nil {
+		return fmt.Errorf("pid file %s: %w", s.PIDFile, err)
+	}
+	p, err := os.FindProcess(pid) // on Linux this pins the process, so the PID cannot be reused after the check
+	var started time.Time
+	if err == nil {
+		defer p.Release()
+		started, err = checkProcess(pid, info)
+	}
+	if err == nil && !started.After(written.Add(startSlack)) {
+		err = p.Signal(s.Signal)
+	}
+	if errors.Is(err, os.ErrProcessDone) {
+		return notRunning{fmt.Errorf("pid file %s is stale: process %d is not running", s.PIDFile, pid)}
+	} else if err != nil {
+		return fmt.Errorf("pid file %s: cannot signal process %d: %w", s.PIDFile, pid, err)
+	}
+	return nil
+}
+
+// readPID parses the first line of a pid file. Some programs, such as PostgreSQL, write more.
+func readPID(path string) (int, fs.FileInfo, error) {
+	f, err := sys.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO must not block
+	if err != nil {
+		return 0, nil, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return 0, nil, err
+	}
+	if !info.Mode().IsRegular() {
+		return 0, nil, errors.New("not a regular file")
+	}
+	content, err := readText(f)
+	if err != nil {
+		return 0, nil, err
+	}
+	if end := strings.IndexAny(content, "\r\n"); end >= 0 {
+		content = strings.TrimSpace(content[:end])
+	}
+	pid, err := strconv.ParseUint(content, 10, 31) // zero and negative numbers would address process groups
+	if err != nil || pid == 0 {
+		return 0, nil, errors.New("the first line is not a process ID")
+	}
+	return int(pid), info, nil
+}
+
+// checkProcess fails if a process cannot be the one that wrote the pid file: most signals would terminate an unrelated
+// process that has reused the PID. It returns when the process started. Without /proc, that is zero, and little can be
+// checked.
+func checkProcess(pid int, pidFile fs.FileInfo) (started time.Time, _ error) {
+	if pid == os.Getpid() {
+		return started, errors.New("it is this process, so the file is stale")
+	}
+	dir := "/proc/" + strconv.Itoa(pid)
+	info, err := os.Stat(dir)
+	if err != nil {
+		return started, nil
+	}
+	process, _ := sys.IDOf(info)
+	owner, _ := sys.IDOf(pidFile)
+	if owner.UID != 0 && owner.UID != process.UID && int(owner.UID) != os.Geteuid() {
+		return started, fmt.Errorf("it belongs to uid %d, but the file to uid %d", process.UID, owner.UID)
+	}
+	stat, _ := os.ReadFile(dir + "/stat")
+	uptime, _ := os.ReadFile("/proc/uptime")
+	// After the name in parentheses, proc_pid_stat(5) has the state first and the start time, in 1/100 s, 20th.
+	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
+	var ticks, seconds float64
+	if len(fields) < 20 {
+		return started, nil
+	}
+	if fields[0] == "Z" && fields[17] == "1" { // with more threads, only the main one has exited
+		return started, os.ErrProcessDone
+	}
+	if _, err := fmt.Sscan(fields[19]+" "+string(uptime), &ticks, &seconds); err != nil {
+		return started, nil
+	}
+	age := time.Duration((seconds - ticks/100) * float64(time.Second))
+	if time.Since(pidFile.ModTime()) > age+clockSlack {
+		return started, errors.New("it started after the file was written, so the file is stale; " +
+			"if it is the right process and the clock was changed, touch the file")
+	}
+	return time.Now().Add(-age), nil
+}

@@ -1,0 +1,188 @@
+package server
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/roles"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/server/adminapi/scope"
+)
+
+// The calls of each role, with a service and its methods on a line. An upgrade gives a new call to everyone who has the
+// role. So if it lets a scoped admin or a viewer obtain more identities, it needs a config key that is off by default.
+const (
+	scopedCalls = `
+		Access: RefreshAdminCertificate WhoAmI
+		Admin: ListPolicies ListReplicas ListRevocations Restore Revoke
+		Inspection: InspectWorkload ListIdentities
+		Machines: AllowMachine CreateJoinToken DeleteJoinToken EvictMachine GetCAPin ListJoinTokens ListMachines
+		Mint: MintSVID
+		Operator: DescribeServer ListSVIDs PlanRevocation
+		Registrations: ApplyRegistrations CreateRegistration DeleteRegistration ListRegistrations UpdateRegistration
+		Relay: Call
+		Traffic: DescribeCall`
+	viewerCalls = `
+		Access: RefreshAdminCertificate WhoAmI
+		Admin: ExportPolicies GetAuthorities GetRotation GetStatus ListPolicies ListReplicas ListRevocations
+		Admin: ListServed ListTrust PlanRotation ShowNaming
+		BundleKeys: GetBundleKeys
+		Downstream: ListDownstream
+		Fleet: SurveyAgents SurveyWorkloads
+		Inspection: InspectWorkload ListIdentities ListLagging ListRefusals
+		JWTKeys: ListJWTKeys
+		Machines: GetCAPin ListJoinTokens ListMachines
+		Mesh: ExplainRoute GetExternalServices GetMeshStatus
+		Operator: CopyLog DescribeServer Diagnose ListAuditRecords ListSVIDs PlanRevocation ProveSerial SearchLog
+		Registrations: ListRegistrations
+		Relay: Call
+		SPIRE: ComparePods GetFollowed
+		Traffic: DescribeCall`
+	adminCalls = viewerCalls + `
+		Access: IssueAdminCertificate
+		Admin: ChangeRotation ExportState ForgetReplica ImportIssuer ImportTrust RefreshTrust RequestIssuer Restore
+		Admin: Revoke StartRotation
+		BundleKeys: AbortBundleKeyRotation RotateBundleKey SetRecoveryKey
+		Downstream: AddDownstream AllowDownstream ForgetDownstream SetDownstream SetFleetDefaults
+		JWTKeys: RotateJWTKey TaintJWTKey
+		Machines: AllowMachine CreateJoinToken DeleteJoinToken EvictMachine
+		Mint: MintSVID
+		Operator: ChangeFormat ExportCheckedState ReloadConfig
+		Registrations: ApplyRegistrations CreateRegistration DeleteRegistration UpdateRegistration
+		SPIRE: DropFollowed FollowBundle
+		Sealing: ResealState`
+)
+
+// TestD14EveryRPCForEveryRole and TestD14ScopedAdminStaysInItsScope show that a server follows the same tables.
+func TestD14NoRoleGainsACall(t *testing.T) {
+	for role, text := range map[roles.Role]string{
+		roles.Scoped: scopedCalls, roles.Viewer: viewerCalls, roles.Admin: adminCalls,
+	} {
+		var listed []string
+		for line := range strings.Lines(strings.TrimSpace(text)) {
+			service, methods, _ := strings.Cut(strings.TrimSpace(line), ":")
+			for method := range strings.FieldsSeq(methods) {
+				listed = append(listed, "/chancery.v1."+service+"/"+method)
+			}
+		}
+		allowed := callsOf(role)
+		for _, method := range slices.Concat(listed, allowed) {
+			if !slices.Contains(listed, method) {
+				t.Errorf("the role %s has gained %s; list it only if existing configs should grant it", role, method)
+			} else if !slices.Contains(allowed, method) {
+				t.Errorf("the role %s has lost %s", role, method)
+			}
+		}
+	}
+}
+
+func callsOf(role roles.Role) (allowed []string) {
+	protoregistry.GlobalFiles.RangeFilesByPackage("chancery.v1", func(f protoreflect.FileDescriptor) bool {
+		for i := range f.Services().Len() {
+			service := f.Services().Get(i)
+			for j := range service.Methods().Len() {
+				method := fmt.Sprintf("/%s/%s", service.FullName(), service.Methods().Get(j).Name())
+				need, served := roles.RoleFor(method)
+				confined := role == roles.Scoped && new(scope.Enforcer).Covers(method)
+				if served && (role >= need || confined) {
+					allowed = append(allowed, method)
+				}
+			}
+		}
+		return true
+	})
+	return allowed
+}
+
+const mintKey = "scopes[].mint"
+
+// wantMint mints a certificate and a token. If refusal is not empty, both calls must be denied with that text.
+func (s remoteServer) wantMint(mint adminv1.MintClient, q *adminv1.MintSVIDRequest, refusal string) {
+	s.t.Helper()
+	q.Csr = requestFor(must(ca.GenerateKey(ca.P256)))
+	for _, audiences := range [][]string{nil, {"cloud"}} {
+		q.Audiences = audiences
+		var err error
+		s.await("the server can sign", func() bool {
+			_, err = mint.MintSVID(s.t.Context(), q)
+			return status.Code(err) != codes.Unavailable
+		})
+		want := codes.OK
+		if refusal != "" {
+			want = codes.PermissionDenied
+		}
+		if status.Code(err) != want || !strings.Contains(fmt.Sprint(err), refusal) {
+			s.t.Errorf("%s with %q and %q for %q: got %v, want %q",
+				q.SpiffeId, q.DnsNames, q.CommonName, audiences, err, refusal)
+		}
+	}
+}
+
+func TestInvariant2AScopeMintsOnlyWhatItMay(t *testing.T) {
+	t.Parallel()
+	const tom = local + "/admin/tom"
+	s := startRemote(t, fmt.Sprintf(`jwt: {}
+scopes:
+- {name: on-call, admins: [%[1]s, %s, %s, %s], idPaths: [/ns/pay], dnsSuffixes: [pay.example.org], commonNames: [pay]}
+- {name: hosts, admins: [%[1]s], idPaths: [/hosts], machines: [host-*], dnsSuffixes: [hosts.example.org]}
+- {name: group, admins: [%[1]s], idPaths: [/group], groups: [group]}
+- {name: tests, admins: [%[1]s], idPaths: [/tests], mint: true}
+- {name: strict, admins: [%[1]s], idPaths: [/strict], machines: [strict-*], mint: false}
+`, sam, tom, victor, alice))
+	for _, c := range []struct{ caller, id, dns, commonName, refusal string }{
+		{caller: tom, id: "/ns/pay/sa/ledger", refusal: mintKey},
+		{caller: tom, id: "/tests/a", refusal: "outside your scope"},
+		{caller: tom, id: "/strict/a", refusal: "outside your scope"},
+		{caller: victor, id: "/ns/pay/sa/ledger", refusal: mintKey},
+		{caller: alice, id: "/ns/pay/sa/ledger"},
+		{caller: alice, id: "/strict/a"},
+		{caller: sam, id: "/hosts/a"},
+		{caller: sam, id: "/group/a", dns: "hosts.example.org"},
+		{caller: sam, id: "/tests/a"},
+		{caller: sam, id: "/strict/a", refusal: mintKey},
+		{caller: sam, id: "/ns/pay/sa/ledger", refusal: mintKey},
+		{caller: sam, id: "/hosts/ns/pay/sa/ledger", refusal: mintKey},
+		{caller: sam, id: "/hosts/a", dns: "pay.example.org", refusal: mintKey},
+		{caller: sam, id: "/hosts/a", commonName: "pay", refusal: mintKey},
+	} {
+		s.wantMint(adminv1.NewMintClient(s.dial(s.valid(c.caller))),
+			&adminv1.MintSVIDRequest{SpiffeId: c.id, DnsNames: strings.Fields(c.dns), CommonName: c.commonName},
+			c.refusal)
+	}
+
+	t.Log("the key limits neither registrations nor revocations")
+	for _, id := range []string{"/strict/a", "/ns/pay/sa/ledger"} {
+		must(adminv1.NewRegistrationsClient(s.dial(s.valid(sam))).CreateRegistration(t.Context(),
+			&adminv1.CreateRegistrationRequest{
+				SpiffeId: id, Machine: "strict-1", Selectors: []string{"uid:1"},
+			}))
+	}
+	must(chanceryv1.NewAdminClient(s.dial(s.valid(tom))).Revoke(t.Context(),
+		&chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: local + "/ns/pay/sa/ledger"}}))
+}
+
+func TestReloadAppliesMintToOpenConnections(t *testing.T) {
+	t.Parallel()
+	keys := "groups: []"
+	c := startFederated(t, t.TempDir(), "cluster.local",
+		"jwt: {}\nscopes: [{name: pay, admins: ["+sam+"], idPaths: [/pay], "+keys+"}]\n")
+	mint := adminv1.NewMintClient(c.dial(c.valid(sam)))
+	for _, step := range []struct{ keys, refusal string }{
+		{"mint: true", ""}, {"machines: []", mintKey}, {"groups: [pay]", ""}, {"groups: [pay], mint: false", mintKey},
+	} {
+		c.edit(keys, step.keys)
+		keys = step.keys
+		c.wantDrift(`config.unapplied .*a reload: scopes\|`)
+		must(0, c.Reload())
+		c.wantMint(mint, &adminv1.MintSVIDRequest{SpiffeId: "/pay/ledger"}, step.refusal)
+	}
+}

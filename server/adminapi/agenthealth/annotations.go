@@ -1,0 +1,64 @@
+package agenthealth
+
+import (
+	"context"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/names"
+	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// choosingCluster is a Cluster that knows the annotations of its pods.
+type choosingCluster interface {
+	Cluster
+	Ready() error
+	PodChoices(ctx context.Context, namespace, name, node string, hash []byte) (names.PodAnnotations, error)
+}
+
+// withoutMisannotated records the suspects that are refused because of their own annotation, and returns the others.
+// It needs no query, so any number of such pods leaves the queries to those with real failures.
+func (s *Service) withoutMisannotated(
+	ctx context.Context, a hub.Agent, suspects []suspect, out *adminv1.SurveyedAgent,
+) (others []suspect) {
+	for _, x := range suspects {
+		if x.pod != "" {
+			x.owner = "pod " + x.pod + s.ofCluster(a.Origin.Cluster)
+		} else if !a.IsMachine() {
+			x.owner = out.GetName()
+		}
+		if err := s.annotationError(ctx, a.Origin, x.podHash, x.id); err != nil {
+			addMisannotated(out, x, err.Error())
+		} else {
+			others = append(others, x)
+		}
+	}
+	return others
+}
+
+func addMisannotated(out *adminv1.SurveyedAgent, x suspect, why string) {
+	out.Misannotated = append(out.Misannotated, text.Shorten(x.owner+": "+why, maxFailure))
+}
+
+// annotationError returns why the annotations of a running pod deny it an SVID. It is nil if they do not, or if the
+// pod watch cannot tell.
+func (s *Service) annotationError(ctx context.Context, at hub.Origin, podHash []byte, id trust.ID) error {
+	cluster, knows := s.clusters[at.Cluster].(choosingCluster)
+	if !knows || cluster.Ready() != nil || !s.needsSVID(at.Cluster, podHash, id) {
+		return nil // PodChoices would ask the API server
+	}
+	namespace, _, _ := id.Workload()
+	chosen, _ := cluster.PodChoices(ctx, namespace, "", at.Node, podHash) // an error chooses nothing
+	return checkChoices(chosen, s.config.CheckKeyType)
+}
+
+// checkChoices returns why a server refuses a pod with these annotations.
+func checkChoices(chosen names.PodAnnotations, checkKeyType func(ca.KeyType) error) error {
+	keyType, _, err := chosen.Parse()
+	if err != nil || keyType == "" {
+		return err
+	}
+	return checkKeyType(ca.KeyType(keyType))
+}

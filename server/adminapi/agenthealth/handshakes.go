@@ -1,0 +1,69 @@
+package agenthealth
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/limits"
+)
+
+const (
+	// rejectionMemory exceeds an agent's longest pause between two attempts to connect.
+	rejectionMemory = 90 * time.Second
+	// maxRejectingHosts bounds what unauthenticated clients can make the server remember.
+	maxRejectingHosts = 1000
+)
+
+// handshakeTable counts, by address, the handshakes that clients aborted because of the server's certificate.
+type handshakeTable struct {
+	mu    sync.Mutex
+	hosts map[string]rejections
+}
+
+type rejections struct {
+	count uint64
+	last  time.Time
+}
+
+// CertificateRejected implements csr.HandshakeObserver.
+func (s *Service) CertificateRejected(remote string) { s.handshakes.add(limits.Host(remote)) }
+
+func (t *handshakeTable) add(host string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r, known := t.hosts[host]
+	if !known {
+		t.sweep()
+		if len(t.hosts) >= maxRejectingHosts {
+			return
+		}
+	}
+	if t.hosts == nil {
+		t.hosts = map[string]rejections{}
+	}
+	if time.Since(r.last) > rejectionMemory {
+		r.count = 0
+	}
+	t.hosts[host] = rejections{r.count + 1, time.Now()}
+}
+
+// sweep drops the hosts that have stopped. mu is held.
+func (t *handshakeTable) sweep() {
+	oldest := time.Now().Add(-rejectionMemory)
+	maps.DeleteFunc(t.hosts, func(_ string, r rejections) bool { return r.last.Before(oldest) })
+}
+
+func (t *handshakeTable) list() (all []*adminv1.RejectingClient) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.sweep()
+	for host, r := range t.hosts {
+		all = append(all,
+			&adminv1.RejectingClient{Host: host, Count: r.count, SinceLast: durationpb.New(time.Since(r.last))})
+	}
+	return all
+}

@@ -1,0 +1,295 @@
+// Package agenthealth serves chancery.v1.Fleet: the health of one replica's agents, and the agents that it expects but does
+// not see. It only collects facts. internal/admin/status joins those of all replicas and judges them.
+package agenthealth
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"iter"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/podauth"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// sampleInterval is the precision of the times for which agents have been absent or have rejected an update.
+const sampleInterval = 5 * time.Second
+
+// Cluster is the part of a *kube.ClusterObjects that describes nodes and pods.
+type Cluster interface {
+	NodesNeedingAgents() (nodes []podauth.NodeWithPods, synced bool)
+	Running(hash []byte, namespace, account string) (running, known bool)
+	NodeGivenUp(name string) bool
+}
+
+// Config connects a Service to the server's components.
+type Config struct {
+	Agents      func() []hub.Agent
+	Clusters    map[string]csr.ClusterConfig
+	Revocations func() *revocation.Set
+	Domain      func() trust.Domain
+	DefaultTTL  func() time.Duration
+	// CheckKeyType returns why a pod may not choose a key type.
+	CheckKeyType func(ca.KeyType) error
+	// Sampled is a cheaper form of Agents for Run, which reads no SVIDs. Optional.
+	Sampled func() []hub.Agent
+	// Scan is a form of Agents that keeps none in memory, for summaries.
+	Scan func() iter.Seq[hub.Agent]
+	// Absent returns the agents that may be missing a revocation. Optional.
+	Absent func() []evidence.AbsentAgent
+	// Recorded returns the absent agents also while they can miss nothing. Optional.
+	Recorded func() []evidence.AbsentAgent
+	// SeenFile keeps the time at which an agent was last connected. Optional.
+	SeenFile string
+	// Machines compares the enrolled machines with the connected ones. Optional.
+	Machines func(ctx context.Context, connected func(name string) bool) *adminv1.MachineSurvey
+	// Workloads answers SurveyWorkloads.
+	Workloads *Workloads
+}
+
+// Service implements fleetv1.FleetServer. It is safe for concurrent use.
+type Service struct {
+	adminv1.UnimplementedFleetServer
+	config     Config
+	clusters   map[string]Cluster
+	handshakes handshakeTable
+	lastSize   atomic.Int64 // the number of agents in the last summary, to allocate the next at once
+	hadAgents  bool         // before the start
+	reached    atomic.Bool  // an agent has connected since the start
+
+	mu        sync.Mutex           // guards the rest, which is indexed by an agent's key
+	nodes     map[string]*expected // nodes with pods
+	sidecars  map[string]*expected // running pods whose agent has been connected
+	rejecting map[string]time.Time // since when an agent has rejected updates
+}
+
+// expected is an agent that should be connected to some replica.
+type expected struct {
+	name     string
+	since    time.Time // when it was last connected, or first expected
+	agentPod string    // of a node
+
+	cluster, node string
+	pod, id       string // of a sidecar
+}
+
+// New returns a service that has observed nothing yet.
+func New(c Config) *Service {
+	s := &Service{config: c, clusters: map[string]Cluster{}, sidecars: map[string]*expected{}}
+	for name, one := range c.Clusters {
+		if cluster, ok := one.Cluster.(Cluster); ok {
+			s.clusters[name] = cluster
+		}
+	}
+	s.hadAgents = c.hadAgents()
+	return s
+}
+
+// Run samples the agents until ctx is canceled, so that a survey can tell a reconnecting agent from a missing one.
+func (s *Service) Run(ctx context.Context) error {
+	connected := s.config.Sampled
+	if connected == nil {
+		connected = s.config.Agents
+	}
+	var noted time.Time
+	for now := range clock.Ticks(ctx, sampleInterval) {
+		all := connected()
+		s.sample(all)
+		if len(all) > 0 && now.Sub(noted) > noteEvery && s.config.noteAgents(now) {
+			noted = now
+		}
+	}
+	return nil
+}
+
+// SurveyAgents implements fleetv1.FleetServer.
+func (s *Service) SurveyAgents(
+	ctx context.Context, q *adminv1.SurveyAgentsRequest,
+) (*adminv1.SurveyAgentsResponse, error) {
+	out := &adminv1.SurveyAgentsResponse{Rejecting: s.handshakes.list()}
+	var connected []hub.Agent
+	if q.GetSummarize() {
+		out.Summary, connected = s.summarize(q.GetByNode()) // Run samples the others
+	} else {
+		connected = s.config.Agents()
+		out.Absent = s.absent()
+	}
+	out.UnsyncedClusters = s.sample(connected)
+	out.Unreached = s.unreached()
+	listed := make(map[string]bool, len(connected))
+	s.mu.Lock()
+	for _, a := range connected {
+		key, name := s.identify(a)
+		listed[key] = true
+		one := &adminv1.SurveyedAgent{
+			Key: key, Name: name, Host: limits.Host(a.Remote), Pending: a.Pending, Rejection: a.Rejected,
+			LastingEnrollment: a.LastingEnrollment(), Release: a.Release,
+		}
+		for _, c := range s.claimsOf(a) {
+			one.Claims = append(one.Claims, &adminv1.AgentClaim{Id: c.ID, Text: c.Text, Hurts: c.Hurts})
+		}
+		if since, ok := s.rejecting[key]; ok {
+			one.RejectingFor = durationpb.New(time.Since(since))
+		}
+		out.Agents = append(out.Agents, one)
+	}
+	for _, table := range []map[string]*expected{s.nodes, s.sidecars} {
+		for key, e := range table {
+			if e.pod != "" && isConnected(out.Summary, key) {
+				continue
+			}
+			out.Expected = append(out.Expected, &adminv1.ExpectedAgent{
+				Key: key, Name: e.name, Node: e.pod == "", AgentPod: e.agentPod,
+				AbsentFor: durationpb.New(time.Since(e.since)), Cluster: e.cluster, NodeName: e.node,
+			})
+		}
+	}
+	s.mu.Unlock()
+	if s.config.Machines != nil {
+		out.Machines = s.config.Machines(ctx, func(name string) bool {
+			return listed["machine "+name] || isConnected(out.Summary, "machine "+name)
+		})
+	}
+	s.checkRenewals(ctx, connected, out.Agents)
+	return out, nil
+}
+
+// absent returns the absent agents that another replica's survey could identify.
+func (s *Service) absent() (all []*adminv1.SurveyedAgent) {
+	if s.config.Absent == nil {
+		return nil
+	}
+	for _, a := range s.config.Absent() {
+		one := new(adminv1.SurveyedAgent)
+		switch o := a.Origin; {
+		case a == evidence.AbsentAgent{}:
+			one.Key = "lost"
+			one.Name = "any agent from before the record of consumers was lost"
+		case o.Machine != "":
+			one.Key = "machine " + o.Machine
+			one.Name = "machine " + o.Machine
+		case o.NodeAgent && o.Node != "":
+			one.Key = string(appendNodeKey(nil, o.Cluster, o.Node))
+			one.Name = s.nodeName(o.Cluster, o.Node)
+		case a.PodKey != 0:
+			one.Key = fmt.Sprintf("pod %016x", a.PodKey)
+			one.Name = "pod " + cmp.Or(o.PodName, "of unknown name") + s.ofCluster(o.Cluster)
+		default:
+			continue
+		}
+		all = append(all, one)
+	}
+	return all
+}
+
+// sample updates the tables, and returns the clusters whose nodes are unknown.
+func (s *Service) sample(connected []hub.Agent) (unsynced []string) {
+	if len(connected) > 0 {
+		s.reached.Store(true)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	nodes := map[string]*expected{}
+	rejecting := map[string]time.Time{}
+	for cluster, c := range s.clusters {
+		list, synced := c.NodesNeedingAgents()
+		if !synced {
+			unsynced = append(unsynced, cluster)
+		}
+		for _, n := range list {
+			key := string(appendNodeKey(nil, cluster, n.Name))
+			name := s.nodeName(cluster, n.Name)
+			e := &expected{name: name, since: now, agentPod: n.AgentPod, cluster: cluster, node: n.Name}
+			if old := s.nodes[key]; old != nil && old.agentPod == e.agentPod { // a new agent pod gets time to start
+				e.since = old.since
+			}
+			nodes[key] = e
+		}
+	}
+	for _, a := range connected {
+		key, name := s.identify(a)
+		if a.Rejected != "" {
+			rejecting[key] = cmp.Or(s.rejecting[key], now)
+		}
+		if e := nodes[key]; e != nil {
+			e.since = now
+		} else if !a.NodeMode && a.Pod != "" {
+			s.sidecars[key] = &expected{
+				name: name, since: now, cluster: a.Origin.Cluster, node: a.Origin.Node, pod: a.Pod, id: a.ID,
+			}
+		}
+	}
+	for key, e := range s.sidecars {
+		id, err := trust.ParseID(e.id)
+		if err != nil || !s.needsSVID(e.cluster, []byte(e.pod), id) || s.clusters[e.cluster].NodeGivenUp(e.node) {
+			delete(s.sidecars, key)
+		}
+	}
+	s.nodes = nodes
+	s.rejecting = rejecting
+	return unsynced
+}
+
+// needsSVID reports whether a pod is known to run, and its identity is not revoked.
+func (s *Service) needsSVID(cluster string, pod []byte, id trust.ID) bool {
+	namespace, account, ok := id.Workload()
+	if !ok || s.clusters[cluster] == nil {
+		return false
+	}
+	running, _ := s.clusters[cluster].Running(pod, namespace, account)
+	return running && !s.config.Revocations().Identity(id.String())
+}
+
+// identify returns an agent's key and its name for people.
+func (s *Service) identify(a hub.Agent) (key, name string) {
+	key = string(appendKey(make([]byte, 0, 128), a))
+	switch o := a.Origin; {
+	case a.IsMachine():
+		return key, key
+	case a.NodeMode && o.Node != "":
+		return key, s.nodeName(o.Cluster, o.Node)
+	case a.Pod != "" && o.PodName != "": // an SVID, unlike a token, does not name the pod
+		return key, "pod " + o.PodName + s.ofCluster(o.Cluster)
+	}
+	return key, a.ID + " at " + limits.Host(a.Remote)
+}
+
+func appendKey(to []byte, a hub.Agent) []byte {
+	switch o := a.Origin; {
+	case a.IsMachine():
+		return append(append(to, "machine "...), o.Node...)
+	case a.NodeMode && o.Node != "":
+		return appendNodeKey(to, o.Cluster, o.Node)
+	case a.Pod != "":
+		return hex.AppendEncode(append(to, "pod "...), []byte(a.Pod))
+	}
+	return append(to, a.ID+" "+a.Remote...)
+}
+
+func appendNodeKey(to []byte, cluster, node string) []byte {
+	return append(to, "node "+cluster+" "+node...)
+}
+
+func (s *Service) nodeName(cluster, node string) string { return "node " + node + s.ofCluster(cluster) }
+
+func (s *Service) ofCluster(name string) string {
+	if len(s.config.Clusters) < 2 {
+		return ""
+	}
+	return " of cluster " + name
+}

@@ -1,0 +1,94 @@
+package agenthealth
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/csr/podauth"
+	"github.com/chancery-project/chancery/sync/hub"
+)
+
+type oneNode struct{ agentPod string }
+
+func (n *oneNode) NodesNeedingAgents() ([]podauth.NodeWithPods, bool) {
+	return []podauth.NodeWithPods{{Name: "a", AgentPod: n.agentPod}}, true
+}
+
+func (*oneNode) Running([]byte, string, string) (running, known bool) { return true, true }
+
+func (*oneNode) NodeGivenUp(string) bool { return false }
+
+func survey(t *testing.T, s *Service) *adminv1.SurveyAgentsResponse {
+	r, err := s.SurveyAgents(t.Context(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func withoutAgents() *Service {
+	return New(Config{
+		Agents: func() []hub.Agent { return nil }, Revocations: func() *revocation.Set { return nil },
+	})
+}
+
+func TestAbsenceRestartsWithANewAgentPod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := withoutAgents()
+		node := &oneNode{"x/first"}
+		s.clusters["k"] = node
+		absence := func() time.Duration { return survey(t, s).GetExpected()[0].GetAbsentFor().AsDuration() }
+		absence()
+		time.Sleep(time.Minute)
+		if d := absence(); d != time.Minute {
+			t.Errorf("absent for %s", d)
+		}
+		node.agentPod = "x/second"
+		if d := absence(); d != 0 {
+			t.Errorf("the new pod is absent for %s", d)
+		}
+	})
+}
+
+func TestRejectingHostsAreBoundedAndForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := withoutAgents()
+		for i := range 2 * maxRejectingHosts {
+			s.CertificateRejected(fmt.Sprintf("10.0.%d.%d:1", i/256, i%256))
+		}
+		if n := len(survey(t, s).GetRejecting()); n != maxRejectingHosts {
+			t.Errorf("%d hosts", n)
+		}
+		time.Sleep(rejectionMemory)
+		s.CertificateRejected("10.0.0.1:2")
+		time.Sleep(time.Second)
+		if r := survey(t, s).GetRejecting(); len(r) != 1 || r[0].GetHost() != "10.0.0.1" || r[0].GetCount() != 2 {
+			t.Errorf("got %v", r)
+		}
+	})
+}
+
+func TestARestartedServerExpectsAgentsForAWeek(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		config := withoutAgents().config
+		config.SeenFile = filepath.Join(t.TempDir(), "agents-seen")
+		unreached := func() bool { return survey(t, New(config)).GetUnreached() }
+		if unreached() {
+			t.Error("a new server is in doubt")
+		}
+		config.noteAgents(time.Now())
+		time.Sleep(expectedFor - time.Minute)
+		if !unreached() {
+			t.Error("a server that had agents within the week is not in doubt")
+		}
+		time.Sleep(time.Minute)
+		if unreached() {
+			t.Error("a server whose agents left a week ago is still in doubt")
+		}
+	})
+}

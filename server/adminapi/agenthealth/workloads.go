@@ -1,0 +1,276 @@
+package agenthealth
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health/delivered"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// This file finds the running workloads behind each holder in the ledger. leases.go judges their SVIDs.
+
+// WorkloadsConfig connects Workloads to the server's components.
+type WorkloadsConfig struct {
+	Ledger   *evidence.Ledger
+	Clusters map[string]PodIndex
+	Document func() *document.Document
+	Domain   trust.Domain // names the CA in the document
+	Profile  *ca.Profile
+	// Revoked reports whether a SPIFFE ID is revoked.
+	Revoked func(id string) bool
+	// ExpectsMachine reports whether an enrolled machine should always be connected.
+	ExpectsMachine func(name, uid string) bool
+}
+
+// PodIndex is the part of a *kube.ClusterObjects that tells which pods run.
+type PodIndex interface {
+	PodsKnown() (watched, synced bool)
+	LivePod(hash [16]byte) *podwatch.Pod
+	LivePodsOn(node string) []*podwatch.Pod
+}
+
+// Workloads is one replica's part of the check of workloads. It is safe for concurrent use.
+type Workloads struct {
+	config  WorkloadsConfig
+	started time.Time
+}
+
+// NewWorkloads returns the check of a server that has just started.
+func NewWorkloads(c WorkloadsConfig) *Workloads { return &Workloads{c, time.Now()} }
+
+// SurveyWorkloads implements fleetv1.FleetServer.
+func (s *Service) SurveyWorkloads(
+	_ context.Context, q *adminv1.SurveyWorkloadsRequest,
+) (*adminv1.WorkloadSurvey, error) {
+	v := s.config.Workloads.newPass()
+	keys := slices.Sorted(slices.Values(q.GetDescribe()))
+	v.describe = len(keys) > 0
+	return v.run(func(h *delivered.Holder) bool {
+		_, found := slices.BinarySearch(keys, h.Key)
+		return found || !v.describe
+	}), nil
+}
+
+// OfMachine surveys the workloads of one machine.
+func (w *Workloads) OfMachine(name string) *adminv1.WorkloadSurvey {
+	v := w.newPass()
+	v.describe = true
+	return v.run(func(h *delivered.Holder) bool { return h.Agent != nil && h.Agent.Machine == name })
+}
+
+// OfPod surveys the workloads of one pod. If pods are not watched, it has only a name.
+func (w *Workloads) OfPod(cluster, node, name string, hash delivered.PodHash) *adminv1.WorkloadSurvey {
+	v := w.newPass()
+	v.describe = true
+	v.only = hash
+	return v.run(func(h *delivered.Holder) bool {
+		switch {
+		case h.Cluster != cluster:
+			return false
+		case h.Agent == nil:
+			return h.Client == enforcement.Ztunnel || (h.Pod == hash && hash != delivered.PodHash{})
+		case h.Agent.NodeAgent:
+			return h.Agent.Node == node
+		}
+		return h.Pod == hash || (hash == delivered.PodHash{} && h.Agent.PodName == name)
+	})
+}
+
+// forgetInterval is how often the holders that are gone are dropped.
+const forgetInterval = 10 * time.Second
+
+// Run drops the holders that are gone for good, until ctx is canceled.
+func (w *Workloads) Run(ctx context.Context) error {
+	for range clock.Ticks(ctx, forgetInterval) {
+		w.config.Ledger.ForgetHolders(w.newPass().isGone)
+	}
+	return nil
+}
+
+// pass is one look at the holders.
+type pass struct {
+	*Workloads
+	now      time.Time
+	issuers  map[uint64]string // see issuerFaults
+	clusters map[string]watch
+	ambient  map[ambientKey][]*podwatch.Pod // filled in by node, on demand
+	describe bool
+	only     delivered.PodHash // unless it is zero, no other pod counts
+}
+
+// watch is the pods of a cluster. PodIndex is nil if they are not watched.
+type watch struct {
+	PodIndex
+	synced bool
+}
+
+// ambientKey names the pods of an identity on a node. One without an account marks a node as read.
+type ambientKey struct{ cluster, node, namespace, account string }
+
+func (w *Workloads) newPass() *pass {
+	v := &pass{
+		Workloads: w, now: time.Now(), issuers: issuerFaults(w.config.Document().Of(w.config.Domain)),
+		clusters: map[string]watch{}, ambient: map[ambientKey][]*podwatch.Pod{},
+	}
+	for name, c := range w.config.Clusters {
+		if watched, synced := c.PodsKnown(); watched {
+			v.clusters[name] = watch{c, synced}
+		}
+	}
+	return v
+}
+
+func (v *pass) run(match func(*delivered.Holder) bool) *adminv1.WorkloadSurvey {
+	out := new(adminv1.WorkloadSurvey)
+	unrecorded := v.config.Ledger.Unrecorded(v.now)
+	for _, l := range v.config.Document().Logs {
+		if l.DeclaredDead != nil {
+			unrecorded = clock.Later(unrecorded, *l.DeclaredDead)
+		}
+	}
+	if !unrecorded.IsZero() {
+		out.UnrecordedBefore = durationpb.New(max(0, v.now.Sub(unrecorded)))
+	}
+	v.config.Ledger.Holders(func(h *delivered.Holder) {
+		if !match(h) || (!h.Connected && v.isGone(h)) {
+			return
+		}
+		t := tally{v, h, &adminv1.Holder{Key: h.Key}}
+		if !h.Connected {
+			t.out.Age = max(1, v.now.UnixMilli()-h.At)
+		}
+		if h.Agent != nil {
+			t.addAgent()
+		} else {
+			t.addClient()
+		}
+		out.Holders = append(out.Holders, t.out)
+	})
+	return out
+}
+
+// isGone reports whether no workload can be behind a holder that is not connected. While the pod watch is not synced,
+// nothing is gone. Without a watch, the last certificate of a client is all that shows it to exist.
+func (v *pass) isGone(h *delivered.Holder) bool {
+	pods := v.clusters[h.Cluster]
+	o := h.Agent
+	switch {
+	case o != nil && o.Machine != "":
+		return !v.config.ExpectsMachine(o.Machine, o.MachineUID)
+	case pods.PodIndex == nil:
+		return o != nil || v.hasExpired(h.Leases[0])
+	case !pods.synced:
+		return false
+	case o != nil && o.NodeAgent:
+		return len(pods.LivePodsOn(o.Node)) == 0
+	case o == nil && h.Pod == delivered.PodHash{}:
+		return v.hasExpired(h.Leases[0])
+	}
+	p := pods.LivePod(h.Pod)
+	switch {
+	case p == nil || o != nil:
+		return p == nil
+	case h.Client == enforcement.Ztunnel:
+		return len(v.ambientPods(h, p.Node)) == 0
+	}
+	return !renewsByItself(h, p) && v.hasExpired(h.Leases[0])
+}
+
+func (v *pass) hasExpired(x delivered.Lease) bool { return v.now.Unix() >= int64(x.Expires) }
+
+// renewsByItself reports whether a client is a pod's proxy. Istio's gateways renew only on demand, and any other
+// program may have called just once.
+func renewsByItself(h *delivered.Holder, p *podwatch.Pod) bool {
+	return h.Client == enforcement.Linkerd || (h.Client == enforcement.Istio && p.Sidecar)
+}
+
+// ambientPods returns the pods for which a ztunnel on a node needs its certificate.
+func (v *pass) ambientPods(h *delivered.Holder, node string) []*podwatch.Pod {
+	key := ambientKey{cluster: h.Cluster, node: node}
+	if _, read := v.ambient[key]; !read {
+		v.ambient[key] = nil
+		for _, p := range v.clusters[h.Cluster].LivePodsOn(node) {
+			if at := (ambientKey{h.Cluster, node, p.Namespace, p.Account}); p.Ambient {
+				v.ambient[at] = append(v.ambient[at], p)
+			}
+		}
+	}
+	id, _ := trust.ParseID(h.Identity)
+	key.namespace, key.account, _ = id.Workload()
+	return v.ambient[key]
+}
+
+// addClient counts the pods that depend on a client's certificate.
+func (t tally) addClient() {
+	h := t.holder
+	pods := t.clusters[h.Cluster]
+	var p *podwatch.Pod
+	if pods.PodIndex != nil {
+		p = pods.LivePod(h.Pod)
+	}
+	switch {
+	case p == nil && pods.PodIndex != nil && !pods.synced:
+		t.add(h.Leases[0], nil, 1)
+	case p != nil && h.Client == enforcement.Ztunnel:
+		for _, ambient := range t.ambientPods(h, p.Node) {
+			if t.includes(ambient.Hash) {
+				t.add(h.Leases[0], ambient, 1)
+			}
+		}
+	case p != nil && renewsByItself(h, p):
+		t.add(h.Leases[0], p, 1)
+	case t.includes(h.Pod):
+		t.group(adminv1.WorkloadState_WORKLOAD_STATE_UNOBSERVED).Count++
+	}
+}
+
+// addAgent counts an agent's workloads.
+func (t tally) addAgent() {
+	h := t.holder
+	renews := h.Renewal.At > h.At && t.now.Unix() < int64(h.Renewal.Overdue)
+	if renews { // but it does not say whether it delivers
+		t.out.Age = max(1, t.now.UnixMilli()-h.Renewal.At)
+		t.group(adminv1.WorkloadState_WORKLOAD_STATE_UNKNOWN).Count = uint32(max(1, len(h.Leases)))
+		return
+	}
+	if h.Connected && h.Unobserved > 0 && t.includes(h.Pod) {
+		t.group(adminv1.WorkloadState_WORKLOAD_STATE_UNOBSERVED).Count = h.Unobserved
+	}
+	pods := t.clusters[h.Cluster]
+	for i, x := range h.Leases {
+		n := uint32(1)
+		if i == len(h.Leases)-1 && t.includes(delivered.PodHash{}) {
+			n += h.Omitted
+		}
+		hash := cmp.Or(x.Pod, h.Pod)
+		inPod := pods.PodIndex != nil && hash != delivered.PodHash{}
+		switch {
+		case !t.includes(hash):
+		case h.Connected && t.isCurrent(x): // spares most lookups
+			t.out.Current += n
+		case !inPod:
+			t.add(x, nil, n)
+		default:
+			if p := pods.LivePod(hash); p != nil || !pods.synced {
+				t.add(x, p, n)
+			}
+		}
+	}
+}
+
+// includes reports whether a pod is among those that are asked for.
+func (v *pass) includes(pod delivered.PodHash) bool {
+	return v.only == delivered.PodHash{} || v.only == pod
+}

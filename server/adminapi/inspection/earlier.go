@@ -1,0 +1,70 @@
+package inspection
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/hex"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// viaLog marks a certificate from the issuance log, which does not say what kind of holder has requested it.
+const viaLog = "log"
+
+// byHolder has certificates by holder.name, the oldest first.
+type byHolder map[string][]issuedCertificate
+
+// earlierTable has the certificates that this replica issued before it started. It is read on first use.
+type earlierTable struct {
+	reading singleflight.Group
+	all     atomic.Value // byHolder
+}
+
+// issuedEarlier returns nil if the log cannot be read in time. A long read continues for the next call.
+func (s *Service) issuedEarlier(ctx context.Context) byHolder {
+	if s.config.Logged == nil || time.Since(s.started) > max(s.config.Profile.MaxTTL(), ca.DefaultMaxTTL) {
+		s.earlier.all.Store(byHolder{}) // all have expired
+	}
+	if s.earlier.all.Load() == nil {
+		select {
+		case <-s.earlier.reading.DoChan("", func() (any, error) { return nil, s.readEarlier(context.WithoutCancel(ctx)) }):
+		case <-time.After(queryTimeout):
+		}
+	}
+	all, _ := s.earlier.all.Load().(byHolder)
+	return all
+}
+
+func (s *Service) readEarlier(ctx context.Context) error {
+	all := byHolder{}
+	count := 0
+	err := s.config.Logged(ctx, func(c *x509.Certificate) {
+		a, _ := ca.AttestationOf(c)
+		id, err := trust.LeafID(c)
+		if a == nil || err != nil || c.NotBefore.After(s.started) {
+			return
+		}
+		name := string(a.PodHash)
+		if a.Cluster == csr.MachineCluster {
+			name = a.Node
+		}
+		if name != "" && count < maxIssued {
+			count++
+			all[name] = append(all[name], issuedCertificate{id, evidence.Leaf{
+				Serial: hex.EncodeToString(c.SerialNumber.Bytes()), Issuer: hex.EncodeToString(c.AuthorityKeyId),
+				NotAfter: c.NotAfter,
+			}, c.NotBefore})
+		}
+	})
+	if err == nil {
+		s.earlier.all.Store(all)
+	}
+	return err
+}

@@ -1,0 +1,85 @@
+package inspection
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Kinds of agents.
+const (
+	kindNode    = "node"
+	kindSidecar = "sidecar"
+	kindMachine = "machine"
+)
+
+const (
+	maxIssued     = 200_000
+	sweepInterval = time.Minute
+)
+
+// holder is a pod or a machine, and the kind of agent that serves it.
+type holder struct{ kind, name string } // name is the pod's hash, or the machine's name
+
+type issuedCertificate struct {
+	id     trust.ID
+	leaf   evidence.Leaf
+	issued time.Time
+}
+
+// issuedTable has the last certificate of each identity that agents were issued for a holder.
+type issuedTable struct {
+	mu    sync.Mutex
+	all   map[holder][]issuedCertificate
+	count int
+	swept time.Time
+}
+
+func (t *issuedTable) add(h holder, c issuedCertificate) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.all == nil {
+		t.all = map[holder][]issuedCertificate{}
+	}
+	if c.issued.Sub(t.swept) > sweepInterval {
+		t.swept = c.issued
+		maps.DeleteFunc(t.all, func(_ holder, all []issuedCertificate) bool {
+			if slices.ContainsFunc(all, func(o issuedCertificate) bool { return o.leaf.NotAfter.After(c.issued) }) {
+				return false
+			}
+			t.count -= len(all)
+			return true
+		})
+	}
+	all := t.all[h]
+	if i := slices.IndexFunc(all, func(o issuedCertificate) bool { return o.id.Path() == c.id.Path() }); i >= 0 {
+		all[i] = c
+	} else if t.count < maxIssued {
+		t.all[h] = append(all, c)
+		t.count++
+	}
+}
+
+func (t *issuedTable) of(h holder) []issuedCertificate {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Clone(t.all[h])
+}
+
+// IssuedToAgent implements csr.Observer.
+func (s *Service) IssuedToAgent(c csr.AgentCertificate) {
+	h := holder{kindSidecar, string(c.PodHash)}
+	if c.NodeMode {
+		h.kind = kindNode
+	} else if c.Caller.Machine != "" {
+		h = holder{kindMachine, c.Caller.Machine}
+	}
+	if h.name != "" {
+		s.issued.add(h, issuedCertificate{c.ID, c.Leaf, time.Now()})
+	}
+}

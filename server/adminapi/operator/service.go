@@ -1,0 +1,135 @@
+// Package operator implements chancery.v1.Operator, the admin service for commands that would otherwise need the
+// server's config file or its logs. It reads only the paths in the server's config, and never returns a private key.
+package operator
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/server/adminapi/inspection"
+)
+
+// Config configures a Service.
+type Config struct {
+	ActorOf access.ActorFunc
+	Note    access.NoteFunc
+	// Admin identifies and audits its callers itself.
+	Admin    chanceryv1.AdminServer
+	Describe func() (*adminv1.ServerDescription, error)
+	Diagnose func(context.Context) (*adminv1.Diagnosis, error)
+	// ChangeFormat audits the change itself.
+	ChangeFormat func(context.Context, *adminv1.ChangeFormatRequest) (*adminv1.FormatChange, error)
+	// Reload audits the change itself.
+	Reload func(actor string) (*adminv1.ConfigReload, error)
+
+	Inspection *inspection.Service
+	MaxTTL     time.Duration // of SVIDs
+	// Exported is told of each export that a command gets as a backup.
+	Exported func(export []byte)
+
+	SealingKey, AuditLog string
+	// LogDir and LogKey are empty without an issuance log.
+	LogDir, LogKey string
+}
+
+// Service implements chancery.v1.Operator.
+type Service struct {
+	adminv1.UnimplementedOperatorServer
+	config  Config
+	readers slots
+}
+
+// New returns the service.
+func New(c Config) *Service { return &Service{config: c} }
+
+func (s *Service) admit(ctx context.Context, detail string) error {
+	return access.Noted(ctx, s.config.ActorOf, s.config.Note, detail)
+}
+
+// read admits a call that reads a log, and runs it in one of the limited slots.
+func (s *Service) read(ctx context.Context, detail string, do func() error) error {
+	if err := s.admit(ctx, detail); err != nil {
+		return err
+	}
+	release, err := s.readers.take(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	err = do()
+	if _, isStatus := status.FromError(err); isStatus {
+		return err
+	}
+	return status.Error(codes.FailedPrecondition, err.Error())
+}
+
+// DescribeServer implements chancery.v1.Operator.
+func (s *Service) DescribeServer(
+	ctx context.Context, _ *adminv1.DescribeServerRequest,
+) (*adminv1.ServerDescription, error) {
+	if err := s.admit(ctx, "server settings read"); err != nil {
+		return nil, err
+	}
+	return s.config.Describe()
+}
+
+// Diagnose implements chancery.v1.Operator.
+func (s *Service) Diagnose(ctx context.Context, _ *adminv1.DiagnoseRequest) (*adminv1.Diagnosis, error) {
+	if err := s.admit(ctx, "doctor"); err != nil {
+		return nil, err
+	}
+	return s.config.Diagnose(ctx)
+}
+
+// ExportCheckedState implements chancery.v1.Operator.
+func (s *Service) ExportCheckedState(
+	ctx context.Context, _ *adminv1.ExportCheckedStateRequest,
+) (*adminv1.CheckedExport, error) {
+	resp, err := s.config.Admin.ExportState(ctx, new(chanceryv1.ExportStateRequest))
+	if err != nil {
+		return nil, err
+	}
+	checked, err := CheckExport(resp.GetExport(), s.config.SealingKey)
+	if err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	s.config.Exported(checked.GetExport())
+	return checked, nil
+}
+
+// CheckExport checks that the key file can restore an export, and summarizes the export.
+func CheckExport(data []byte, sealingKeyFile string) (*adminv1.CheckedExport, error) {
+	sealer, err := keys.LoadSealer(sealingKeyFile)
+	if err != nil {
+		return nil, err
+	}
+	e, _, err := document.OpenExport(data, sealer)
+	if err != nil {
+		return nil, fmt.Errorf("the export would not be restorable: %w", err)
+	}
+	e.Document = nil
+	e.Entries = nil
+	summary, err := json.Marshal(e)
+	return &adminv1.CheckedExport{Export: data, Summary: summary, SealingKeyFile: sealingKeyFile}, err
+}
+
+// PlanRevocation implements chancery.v1.Operator.
+func (s *Service) PlanRevocation(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
+	release, err := s.readers.take(ctx) // it searches the issuance log
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	q.DryRun = true
+	return s.config.Admin.Revoke(ctx, q)
+}

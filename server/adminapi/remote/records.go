@@ -1,0 +1,63 @@
+package remote
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/notice"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// A recorded certificate keeps its role without its chain. The thief of a CA key can forge an admin's certificate until
+// the key is tainted, so a caller that has only a chain must not cause a record.
+
+// mayRecord reports whether the caller proved more than a chain: it is on the admin socket, has a Kubernetes session,
+// or shows a recorded certificate.
+func (s *Service) mayRecord(ctx context.Context) bool {
+	caller, ok := access.CallerOf(ctx)
+	if _, err := trust.ParseID(caller.Name); err != nil {
+		return ok
+	}
+	chain := peerChain(ctx)
+	if len(chain) == 0 {
+		return false
+	}
+	recorded, _ := s.config.SVIDs.recorded(chain[0])
+	return recorded
+}
+
+// keep records a new certificate in the authority document, or returns why it does not.
+func (s *Service) keep(ctx context.Context, leaf *x509.Certificate) error {
+	state := s.config.State
+	if !s.mayRecord(ctx) {
+		return errors.New("your own certificate is not recorded; create it on the admin socket instead")
+	}
+	now := time.Now()
+	return state.Change(ctx, func(next *document.Document) error {
+		return next.State(s.config.SVIDs.Domain).RecordAdminCertificate(leaf, now, state.Clock().Earliest(now))
+	})
+}
+
+// keepOrTell is keep for a certificate that is useful without a record.
+func (s *Service) keepOrTell(ctx context.Context, leaf *x509.Certificate) {
+	if err := s.keep(ctx, leaf); err != nil {
+		notice.Tell(ctx, fmt.Sprintf("The certificate is not recorded, so it stops working when its root is tainted "+
+			"or removed: %s.", err))
+	}
+}
+
+// recorded reports whether a certificate is recorded, and whether it is revoked.
+func (s *SVIDs) recorded(leaf *x509.Certificate) (recorded, revoked bool) {
+	return s.Document().Of(s.Domain).RecordedAdmin(leaf)
+}
+
+// lasting returns the certificates that work after a rotation which their holders have missed. The server knows the
+// holder by the record, and the holder knows the server by the CA pin.
+func (s *SVIDs) lasting() []document.AdminCertificate {
+	return s.Document().Of(s.Domain).AdminCertificates
+}

@@ -1,0 +1,405 @@
+package adminapi
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/phases"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// RotationManager carries rotations out; *staged.Manager is one.
+type RotationManager interface {
+	Plan(controller.Asked) (controller.Plan, error)
+	Start(ctx context.Context, actor string, q controller.Asked) error
+	Change(ctx context.Context, actor string, c controller.Change) error
+	Status() controller.Status
+}
+
+// RotationsConfig configures Rotations.
+type RotationsConfig struct {
+	Manager RotationManager
+	ActorOf access.ActorFunc
+	Note    access.NoteFunc
+	// Elsewhere says what a rotation of the root needs from other CAs. May be nil.
+	Elsewhere func(compromised bool) []string
+}
+
+// ReplicaState is what Rotations needs of its replica. It is apart from RotationsConfig, whose fields are public API.
+type ReplicaState struct {
+	// Board has the status records, from which a plan estimates its waits. May be nil.
+	Board *statusrecord.Board
+	// ExternalRoot reports whether the active root's key is held elsewhere. May be nil.
+	ExternalRoot func() bool
+}
+
+// Rotations handles the RPCs that plan, start, show and change a rotation.
+type Rotations struct {
+	config  RotationsConfig
+	replica ReplicaState
+}
+
+// OpenRotations creates a Rotations.
+func OpenRotations(c RotationsConfig, r ReplicaState) *Rotations { return &Rotations{c, r} }
+
+// PlanRotation implements chancery.v1.Admin. It changes nothing.
+func (d *Rotations) PlanRotation(
+	ctx context.Context, q *chanceryv1.StartRotationRequest,
+) (*chanceryv1.PlanRotationResponse, error) {
+	actor, err := d.config.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	what, err := parseRequest(q)
+	if err != nil {
+		return nil, err
+	}
+	note := "rotate plan"
+	if what.Migrate != nil {
+		note = "trust migrate plan"
+	}
+	d.config.Note(actor, note)
+	hasOwnRecord := d.awaitOwnRecord(ctx)
+	plan, err := d.config.Manager.Plan(what)
+	if err != nil {
+		return nil, access.ChangeError(err, "chancery rotate status")
+	}
+	resp := &chanceryv1.PlanRotationResponse{FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, Notes: plan.Notes}
+	resp.Breaks = plan.Breaks
+	resp.NewRoot = plan.NewRoot
+	resp.Notes = append(resp.Notes, d.elsewhere(what.Kind, what.Reason)...)
+	m, foresees := d.config.Manager.(*controller.Manager)
+	resp.Busy = foresees && m.Status().Rotation != nil && what.Reason != document.ReasonCompromised
+	if !hasOwnRecord {
+		resp.Notes = append(resp.Notes, "this server has not written its status record yet, so the rotation may wait "+
+			"longer than shown; check `chancery status`, and plan again")
+	} else if foresees {
+		resp.Prospect = describeProspect(m.Prospect(what))
+	}
+	for _, p := range plan.Phases {
+		resp.Phases = append(resp.Phases, &chanceryv1.PlannedPhase{
+			Phase: string(p.Phase), Does: p.Does, WaitsFor: p.WaitsFor, Least: durationpb.New(p.Least),
+			Most: durationpb.New(p.Most),
+		})
+	}
+	return resp, nil
+}
+
+// awaitOwnRecord waits briefly for this replica's first status record, and returns false if it is still missing. Only
+// that record says which consumers the replica has lost track of, as after a restore.
+func (d *Rotations) awaitOwnRecord(ctx context.Context) bool {
+	b := d.replica.Board
+	if b == nil {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	own := func(n statusrecord.Note) bool { return n.Replica == b.Replica() && n.Acknowledged > 0 }
+	for changed := b.Changed(); !slices.ContainsFunc(b.All(), own); changed = b.Changed() {
+		if !clock.Await(ctx, changed) {
+			return false
+		}
+	}
+	return true
+}
+
+// StartRotation implements chancery.v1.Admin. The manager audits the call, as it does for ChangeRotation.
+func (d *Rotations) StartRotation(
+	ctx context.Context, q *chanceryv1.StartRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
+	actor, err := d.config.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	what, err := parseRequest(q)
+	if err != nil {
+		return nil, err
+	}
+	stolenRoot := what.Kind == document.KindRoot && what.Reason == document.ReasonCompromised
+	barsExternalRoot := stolenRoot && d.replica.ExternalRoot != nil && d.replica.ExternalRoot()
+	var harm []string
+	var prospect wait.Prospect
+	if m, ok := d.config.Manager.(*controller.Manager); ok {
+		harm = m.StartNotes(what)
+		prospect = m.Prospect(what)
+	}
+	if err := d.config.Manager.Start(ctx, actor, what); err != nil {
+		return nil, access.ChangeError(err, "chancery rotate status")
+	}
+	resp := d.Describe()
+	resp.Notes = append(d.elsewhere(what.Kind, what.Reason), d.problemNotes()...)
+	resp.Notes = append(resp.Notes, harm...)
+	if r := resp.GetRotation(); r.GetPhase() == string(document.PhasePrepare) { // only the request knows the successor
+		r.Prospect = describeProspect(prospect)
+	}
+	if barsExternalRoot {
+		resp.Notes = append(resp.Notes, "the external root counts as stolen, and can never return to this CA")
+	}
+	return resp, nil
+}
+
+// problemNotes returns the problems as notes. It warns of a cross-certificate even if no known consumer rejects it.
+func (d *Rotations) problemNotes() (notes []string) {
+	if m, ok := d.config.Manager.(*controller.Manager); ok {
+		if harm, seen := m.CrossHarm(); harm != "" && !seen {
+			notes = append(notes, "the cross-certificate "+harm)
+		}
+	}
+	for _, p := range d.Problems() {
+		notes = append(notes, p.GetSubject()+" "+p.GetText())
+	}
+	return notes
+}
+
+func (d *Rotations) elsewhere(kind document.AuthorityKind, reason document.Reason) []string {
+	compromised := reason == document.ReasonCompromised
+	if d.config.Elsewhere == nil || (kind != document.KindRoot && !compromised) {
+		return nil
+	}
+	return d.config.Elsewhere(compromised)
+}
+
+// GetRotation implements chancery.v1.Admin.
+func (d *Rotations) GetRotation(
+	ctx context.Context, _ *chanceryv1.GetRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
+	if err := access.Noted(ctx, d.config.ActorOf, d.config.Note, "rotate status"); err != nil {
+		return nil, err
+	}
+	resp := d.Describe()
+	if m, ok := d.config.Manager.(*controller.Manager); ok {
+		resp.Notes = m.RestartNotes()
+	}
+	return resp, nil
+}
+
+// ChangeRotation implements chancery.v1.Admin.
+func (d *Rotations) ChangeRotation(
+	ctx context.Context, q *chanceryv1.ChangeRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
+	actor, err := d.config.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.check(q); err != nil {
+		return nil, err
+	}
+	c := controller.Change{
+		What: q.GetChange(), Gate: q.GetGate(), Because: q.GetBecause(), Rotation: q.GetRotation(),
+		Namespaces: q.GetNamespaces(), Deadline: q.GetDeadline().AsDuration(), IgnoreFailures: q.GetIgnoreFailures(),
+	}
+	if q.Share != nil {
+		c.Share = new(int(min(q.GetShare(), phases.All+1))) // rejected later if too large
+	}
+	c.Root = q.GetRoot()
+	c.Force = q.GetConfirmed()
+	if der := q.GetStolenIssuer(); len(der) > 0 {
+		c.Stolen, err = x509.ParseCertificate(der)
+		if err != nil {
+			return nil, status.Errorf(codes.InvalidArgument, "the stolen issuer's certificate: %v", err)
+		}
+	}
+	var notes []string
+	if m, ok := d.config.Manager.(*controller.Manager); ok && (c.What == "rollback" || c.What == "undo") {
+		notes = m.RollbackNotes(ctx, c.Rotation)
+	}
+	if c.What == "skip" {
+		c.Gate = q.GetSkip()
+		notes = []string{fmt.Sprintf("the rotation no longer waits for %s. Whatever still uses such an SVID %s. All other "+
+			"consumers stay protected", wait.Skip(c.Gate), wait.SkipRisk)}
+	}
+	if err := d.config.Manager.Change(ctx, actor, c); err != nil {
+		return nil, access.ChangeError(err, "chancery rotate status")
+	}
+	resp := d.Describe()
+	if strings.HasSuffix(c.What, "-cross-certificate") { // either change breaks some programs
+		resp.Notes = d.problemNotes()
+	}
+	if c.What == "deadline" || c.What == "retire" { // both can end the wait for other CAs
+		resp.Notes = d.elsewhere(document.KindRoot, document.ReasonCompromised)
+	}
+	if resp.GetRotation().GetReason() == string(document.ReasonUndo) && (c.What == "undo" || c.What == "rollback") {
+		resp.Notes = append(d.elsewhere(document.KindRoot, document.ReasonUndo),
+			"if the old root had another source, such as plugged-in files or a parent, restore that source too")
+		resp.Notes = append(resp.Notes, d.problemNotes()...) // that root's cross-certificate returns with it
+	}
+	if r := resp.GetRotation(); c.What == "rollback" && r.GetToDomain() != "" && !r.GetBack() {
+		resp.Notes = append(resp.Notes, r.GetToDomain()+" gets a new root, so replace every copy of its earlier one")
+	}
+	resp.Notes = append(notes, resp.Notes...)
+	return resp, nil
+}
+
+// parseRequest validates a request to plan or start a rotation.
+func parseRequest(q *chanceryv1.StartRotationRequest) (what controller.Asked, err error) {
+	what = controller.Asked{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonAsked, Force: q.GetForce()}
+	if what.Kind != document.KindRoot && what.Kind != document.KindIssuer {
+		return what, status.Errorf(codes.InvalidArgument, "cannot rotate %.40q; use root or issuer", q.GetKind())
+	}
+	switch q.GetReason() {
+	case "":
+	case string(document.ReasonNow):
+		what.Reason = document.ReasonNow
+	case Compromised:
+		what.Reason = document.ReasonCompromised
+	default:
+		return what, status.Errorf(codes.InvalidArgument, "unknown reason %.40q; use now, %s or none",
+			q.GetReason(), Compromised)
+	}
+	if q.GetDeadline() != nil {
+		what.Deadline = q.GetDeadline().AsDuration()
+		if err := phases.CheckDeadline(what.Reason, what.Deadline); err != nil {
+			return what, status.Error(codes.InvalidArgument, err.Error())
+		}
+	}
+	what.NewRoot, err = newRoot(q)
+	if err != nil {
+		return what, status.Errorf(codes.InvalidArgument, "the new root: %v", err)
+	}
+	what.Partial, err = partial(q)
+	if err != nil {
+		return what, err
+	}
+	what.Migrate, err = target(q)
+	return what, err
+}
+
+// newRoot returns the root that a request names. It never reads a file.
+func newRoot(q *chanceryv1.StartRotationRequest) (n controller.NewRoot, err error) {
+	n.Name = q.GetNewRoot()
+	switch {
+	case len(q.GetNewRootCertificate()) > 0 && n.Name != "":
+		err = errors.New("both a name and a certificate are given")
+	case len(q.GetNewRootCertificate()) > 0:
+		n.Certificate, err = x509.ParseCertificate(q.GetNewRootCertificate())
+	case n.Name != "" && n.Name != controller.Generate:
+		n.Name, err = pki.ParseFingerprint(n.Name)
+	}
+	return n, err
+}
+
+// RotationChanges are the changes that ChangeRotation accepts.
+var RotationChanges = []string{
+	"pause", "resume", "abort", "rollback", "override", "issue", "retire", "deadline", "undo", "commit", "readmit",
+	"stop-cross-certificate", "resume-cross-certificate", "skip", "hurry",
+}
+
+// check verifies that the rotation and gate of a change exist. The manager checks again when it updates the document.
+func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
+	if !slices.Contains(RotationChanges, q.GetChange()) {
+		return status.Errorf(codes.InvalidArgument, "unknown change %.40q; use one of %s",
+			q.GetChange(), strings.Join(RotationChanges, ", "))
+	}
+	if q.GetChange() == "readmit" {
+		return checkReadmit(q)
+	}
+	s := d.config.Manager.Status()
+	switch q.GetChange() { // these need no rotation in progress
+	case "undo", "commit", "stop-cross-certificate", "resume-cross-certificate":
+		return nil
+	case "rollback":
+		if len(s.Past) > 0 {
+			return nil
+		}
+	}
+	if s.Rotation == nil {
+		return status.Errorf(codes.FailedPrecondition,
+			"no rotation or migration is in progress, so there is nothing to %s; `chancery rotate status` shows "+
+				"past ones", strings.Replace(q.GetChange(), "deadline", "set a deadline for", 1))
+	}
+	if id := q.GetRotation(); id != "" && id != s.Rotation.ID {
+		return status.Errorf(codes.FailedPrecondition,
+			"rotation %.40q is not in progress; the current one is %s of the %s, in phase %s",
+			id, s.Rotation.ID, s.Rotation.Kind, s.Rotation.Phase)
+	}
+	if !slices.Contains([]string{"override", "skip", "retire"}, q.GetChange()) {
+		return nil
+	}
+	if err := CheckBecause(q.GetBecause()); err != nil {
+		return status.Error(codes.InvalidArgument, err.Error())
+	}
+	if q.GetChange() != "override" {
+		return nil
+	}
+	return checkGate(&s, q.GetGate())
+}
+
+func checkReadmit(q *chanceryv1.ChangeRotationRequest) error {
+	switch {
+	case !q.GetConfirmed():
+		return status.Errorf(codes.InvalidArgument, "pass --confirm once the root's owner has assured you that %s",
+			controller.ReadmitTerms)
+	case CheckBecause(q.GetBecause()) != nil:
+		return status.Errorf(codes.InvalidArgument,
+			"give a reason for the audit log with --because, in one line of at most %d printable bytes", MaxBecause)
+	}
+	return nil
+}
+
+// CheckBecause validates the reason for an override, which is stored in the document and in logs.
+func CheckBecause(text string) error {
+	switch {
+	case strings.TrimSpace(text) == "":
+		return errors.New("an override requires a reason for the audit log: --because TEXT")
+	case len(text) > MaxBecause || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }):
+		return fmt.Errorf("the reason for an override (--because) must be one line of at most %d printable bytes",
+			MaxBecause)
+	}
+	return nil
+}
+
+// checkGate refuses a gate that the phase does not have, or that cannot be overridden.
+func checkGate(s *controller.Status, gate string) error {
+	var open, known []string
+	for _, g := range s.Gates {
+		if phases.Risk(s.Rotation.Phase, g.Name) == "" {
+			if g.Name == gate && g.Passed {
+				return status.Errorf(codes.FailedPrecondition, "gate %q has already passed", gate)
+			}
+			if g.Name == gate {
+				return status.Errorf(codes.FailedPrecondition, "gate %q of phase %s cannot be overridden: %s", gate,
+					s.Rotation.Phase, strings.Join(g.Waiting, "; "))
+			}
+			continue
+		}
+		known = append(known, g.Name)
+		if !g.Passed {
+			open = append(open, g.Name)
+		}
+		if g.Name == gate {
+			return nil
+		}
+	}
+	switch {
+	case len(known) == 0:
+		return status.Errorf(codes.FailedPrecondition, "phase %s has no gate that can be overridden", s.Rotation.Phase)
+	case len(open) == 0:
+		return status.Errorf(codes.FailedPrecondition, "phase %s has no gate %.40q; it has %s, which have passed",
+			s.Rotation.Phase, gate, strings.Join(known, ", "))
+	}
+	return status.Errorf(codes.FailedPrecondition, "phase %s has no gate %.40q; it has %s, and waits for %s",
+		s.Rotation.Phase, gate, strings.Join(known, ", "), strings.Join(open, ", "))
+}
+
+// Compromised is the reason of a rotation that taints what it replaces.
+const Compromised = "compromised"
+
+// MaxBecause bounds the reason of an override, in bytes.
+const MaxBecause = 500

@@ -1,0 +1,245 @@
+package adminapi
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/rpc"
+	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/phases"
+)
+
+// Describe returns the current rotation and past ones.
+func (d *Rotations) Describe() *chanceryv1.RotationStatus {
+	s := d.config.Manager.Status()
+	now := time.Now()
+	resp := &chanceryv1.RotationStatus{
+		Time: timestamppb.New(now), Version: s.Version, TrustDomain: s.Domain.String(), Rotation: d.current(&s, now),
+	}
+	if u := s.Undo; u != nil {
+		resp.Undo = &chanceryv1.RotationStatus_Undo{Rotation: u.Rotation, Root: u.Root, Until: timestamppb.New(u.Until)}
+	}
+	if c := s.Cross; c != nil {
+		resp.CrossCertificate = &chanceryv1.RotationStatus_CrossCertificate{
+			Signer: c.Signer, Root: c.Root, Until: timestamppb.New(c.Until), Stopped: c.Stopped,
+		}
+	}
+	for _, u := range s.Former {
+		resp.Former = append(resp.Former, &chanceryv1.FormerUse{
+			Kind: u.Kind, Who: u.Who, Detail: u.Detail, Count: u.Count,
+		})
+	}
+	for i := range s.Past {
+		p := &s.Past[i]
+		one := describe(&p.Rotation)
+		one.Ended = timestamppb.New(p.Ended)
+		one.Outcome = p.Outcome
+		resp.Past = append(resp.Past, one)
+	}
+	return resp
+}
+
+// Problems reports the issuers whose chains some consumers reject, and the dependents of a cross-certificate.
+func (d *Rotations) Problems() (all []*health.Result) {
+	m, ok := d.config.Manager.(*controller.Manager)
+	if !ok {
+		return nil
+	}
+	rejected := m.Rejected()
+	for _, id := range slices.Sorted(maps.Keys(rejected)) {
+		all = append(all, &health.Result{
+			Id: "chain.unsupported", Subject: "issuer " + id,
+			Text: "has a chain that consumers cannot verify: " + rejected[id].Error(),
+		})
+	}
+	stale, ending, compromised := m.CrossProblems()
+	if stale != "" {
+		text := "keep their old roots: " + stale
+		all = append(all, &health.Result{Id: "program.stale-roots", Subject: "some programs", Text: text})
+	}
+	if unread := m.UnreadRoots(); unread != "" {
+		text := "may keep their old roots, judging by access times: " + unread
+		all = append(all, &health.Result{Id: "program.stale-roots", Subject: syncwire.UnreadSubject, Text: text})
+	}
+	if harm, seen := m.CrossHarm(); seen {
+		all = append(all, &health.Result{Id: "cross.rejected", Subject: "the cross-certificate", Text: harm})
+	}
+	if ending != "" {
+		all = append(all, &health.Result{Id: "cross.ending", Subject: "the cross-certificate", Text: ending})
+	}
+	if compromised != "" {
+		all = append(all, &health.Result{
+			Id: "cross.compromised", Critical: true, Subject: "the compromised root",
+			Text: "is cross-signed: " + compromised,
+		})
+	}
+	return all
+}
+
+// Current returns the rotation in progress, or nil.
+func (d *Rotations) Current() *chanceryv1.Rotation {
+	s := d.config.Manager.Status()
+	return d.current(&s, time.Now())
+}
+
+func (d *Rotations) current(s *controller.Status, now time.Time) *chanceryv1.Rotation {
+	if s.Rotation == nil {
+		return nil
+	}
+	out := describe(s.Rotation)
+	out.Trouble = s.Trouble
+	if m, ok := d.config.Manager.(*controller.Manager); ok {
+		out.Prospect = describeProspect(m.Remaining(s))
+	}
+	for _, g := range s.Gates {
+		one := &chanceryv1.Gate{
+			Name: g.Name, Passed: g.Passed, Overridden: g.Overridden, Have: g.Have, Want: g.Want, Waiting: g.Waiting,
+			Waits: collect.Map(g.Waits(), describeWait), Until: optionalTime(g.Until),
+		}
+		out.Gates = append(out.Gates, one)
+	}
+	if s.Phases != nil {
+		e := estimate{s.Phases, s, now}
+		// an admin ends that phase
+		if most, ok := e.phase(s.Rotation.Phase); ok && s.Rotation.Phase != document.PhaseIssue {
+			out.PhaseEstimate = durationpb.New(most)
+		}
+		if at, ok := e.latest(""); ok {
+			out.Latest = timestamppb.New(at)
+		}
+		if s.Rotation.Reason == document.ReasonCompromised && s.Rotation.Phase != document.PhaseRetire {
+			if at, ok := e.latest(document.PhaseRetire); ok {
+				out.TrustedUntil = timestamppb.New(at)
+			}
+		}
+	}
+	if !s.RemovedBy.IsZero() {
+		out.Latest = earlier(out.Latest, s.RemovedBy.Add(phases.DeadlineGrace))
+		if s.Rotation.Phase != document.PhaseRetire {
+			out.TrustedUntil = earlier(out.TrustedUntil, s.RemovedBy)
+		}
+	}
+	return out
+}
+
+func describeWait(w wait.Wait) *chanceryv1.RotationWait {
+	return &chanceryv1.RotationWait{
+		Phase: w.Phase, Gate: w.Gate, Who: w.Who, Why: w.Why, Expected: optionalTime(w.Expected),
+		Until: optionalTime(w.Until), Command: w.Command, Consumer: w.Consumer, Lasts: durationpb.New(w.Lasts),
+		Remedy: w.Remedy, LastResort: w.LastResort,
+	}
+}
+
+func describeProspect(p wait.Prospect) *chanceryv1.RotationProspect {
+	if len(p.Phases) == 0 {
+		return nil
+	}
+	return &chanceryv1.RotationProspect{
+		Time: timestamppb.Now(), Phases: p.Phases, Later: collect.Map(p.Later, describeWait), Step: durationpb.New(p.Step),
+		ReissueTime: durationpb.New(p.ReissueTime),
+	}
+}
+
+func describe(r *document.Rotation) *chanceryv1.Rotation {
+	out := &chanceryv1.Rotation{
+		Id: r.ID, Kind: string(r.Kind), Reason: string(r.Reason), Actor: r.Actor, FromRoot: r.FromRoot,
+		FromIssuer: r.FromIssuer, ToRoot: r.ToRoot, ToIssuer: r.ToIssuer,
+		Started: timestamppb.New(r.Started), Phase: string(r.Phase), Since: timestamppb.New(r.Since),
+		PausedBy: r.PausedBy, Back: r.Back,
+	}
+	if failure := r.PausedFor(); failure != "" {
+		out.PausedBy = document.ActorFailures
+		out.PausedBecause = failure
+	}
+	if m := r.Migration; m != nil {
+		out.FromDomain = m.From
+		out.ToDomain = m.To
+	}
+	portion, _ := r.Portion()
+	out.Partial = r.Partial != nil
+	out.Share = uint32(max(0, portion.Share))
+	out.Namespaces = portion.Namespaces
+	out.Deadline = rpc.Timestamp(r.Deadline)
+	out.Paused = rpc.OptionalTimestamp(r.Paused)
+	for _, o := range r.Overrides {
+		out.Overrides = append(out.Overrides, &chanceryv1.RotationOverride{
+			Gate: o.Gate, Phase: string(o.Phase), Because: o.Because, Actor: o.Actor, Time: timestamppb.New(o.Time),
+		})
+	}
+	return out
+}
+
+// estimate computes upper bounds on the duration of a rotation.
+type estimate struct {
+	plan   []controller.PlannedPhase
+	status *controller.Status
+	now    time.Time
+}
+
+// phase returns how long a phase takes at most.
+func (e *estimate) phase(p document.Phase) (most time.Duration, ok bool) {
+	i := e.index(p)
+	if i < 0 {
+		return 0, false
+	}
+	return e.plan[i].Most, true
+}
+
+func (e *estimate) index(p document.Phase) int {
+	return slices.IndexFunc(e.plan, func(x controller.PlannedPhase) bool { return x.Phase == p })
+}
+
+// latest returns the latest time at which a later phase begins, or the rotation finishes if there is no such phase.
+// That is unknown while it is paused, and while any open gate has no bound. Only the creation of the successor gets its
+// estimate as one, because it depends on nothing but the server.
+func (e *estimate) latest(phase document.Phase) (time.Time, bool) {
+	r := e.status.Rotation
+	i := e.index(r.Phase)
+	if i < 0 || r.Paused != nil {
+		return time.Time{}, false
+	}
+	// an admin decides
+	if portion, has := r.Portion(); has && e.index(document.PhaseIssue) >= i && portion.Share < phases.All {
+		return time.Time{}, false
+	}
+	end := e.now
+	for _, g := range e.status.Gates {
+		switch {
+		case g.Name == phases.GateRestarts && g.Want > 0 && r.Phase != document.PhaseRetire:
+			return time.Time{}, false // an admin restarts them again in retire
+		case g.Passed:
+		case !g.Until.IsZero():
+			end = clock.Later(end, g.Until)
+		case r.Phase == document.PhasePrepare && e.now.Before(r.Since.Add(e.plan[i].Most)):
+			end = clock.Later(end, r.Since.Add(e.plan[i].Most))
+		default:
+			return time.Time{}, false
+		}
+	}
+	for _, p := range e.plan[i+1:] {
+		if p.Phase == phase {
+			break
+		}
+		end = end.Add(p.Most)
+	}
+	return end, true
+}
+
+// earlier returns the earlier of two bounds, of which the first may be nil.
+func earlier(a *timestamppb.Timestamp, b time.Time) *timestamppb.Timestamp {
+	if a != nil && a.AsTime().Before(b) {
+		return a
+	}
+	return timestamppb.New(b)
+}

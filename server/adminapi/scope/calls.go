@@ -1,0 +1,91 @@
+package scope
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Enforcer implements access.Scopes.
+type Enforcer struct {
+	Set    func() *Set
+	Rows   *rows.Table
+	Domain trust.Domain // any name of the CA
+	// Plan is Operator.PlanRevocation, which limits the searches of the issuance log.
+	Plan func(context.Context, *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error)
+}
+
+// call is one call that needs the caller's scopes.
+type call struct {
+	*Enforcer
+	*scope
+	caller access.Caller
+	handle grpc.UnaryHandler
+}
+
+// rules has the RPCs that the scoped role may call. One that is missing here is refused.
+var rules = map[string]func(call, context.Context, any) (any, error){
+	// They concern only the caller, or are public.
+	"/chancery.v1.Access/WhoAmI":                  call.pass,
+	"/chancery.v1.Access/RefreshAdminCertificate": call.pass,
+	"/chancery.v1.Machines/GetCAPin":              call.pass,
+
+	// They read and write only rows, through a transaction or Table.For.
+	"/chancery.v1.Machines/CreateJoinToken":         call.pass,
+	"/chancery.v1.Machines/ListJoinTokens":          call.pass,
+	"/chancery.v1.Machines/DeleteJoinToken":         call.pass,
+	"/chancery.v1.Machines/ListMachines":            call.pass,
+	"/chancery.v1.Machines/EvictMachine":            call.pass,
+	"/chancery.v1.Machines/AllowMachine":            call.pass,
+	"/chancery.v1.Registrations/CreateRegistration": call.pass,
+	"/chancery.v1.Registrations/ListRegistrations":  call.pass,
+	"/chancery.v1.Registrations/UpdateRegistration": call.pass,
+	"/chancery.v1.Registrations/DeleteRegistration": call.pass,
+	"/chancery.v1.Registrations/ApplyRegistrations": call.pass,
+
+	"/chancery.v1.Admin/Revoke":            call.revoke,
+	"/chancery.v1.Admin/Restore":           call.restore,
+	"/chancery.v1.Admin/ListRevocations":   call.listRevocations,
+	"/chancery.v1.Operator/PlanRevocation": call.planRevocation,
+	"/chancery.v1.Operator/DescribeServer": call.describeServer,
+
+	// Their handlers use CheckRegistration and ShowsSVID.
+	"/chancery.v1.Mint/MintSVID":             call.pass,
+	"/chancery.v1.Inspection/ListIdentities": call.listIdentities,
+	"/chancery.v1.Operator/ListSVIDs":        call.pass,
+
+	"/chancery.v1.Admin/ListReplicas":         call.listReplicas,
+	"/chancery.v1.Inspection/InspectWorkload": call.inspectWorkload,
+	"/chancery.v1.Admin/ListPolicies":         call.listPolicies,
+	"/chancery.v1.Traffic/DescribeCall":       call.describeCall,
+}
+
+// Covers implements access.Scopes.
+func (*Enforcer) Covers(method string) bool { return rules[method] != nil }
+
+// Call implements access.Scopes.
+func (e *Enforcer) Call(ctx context.Context, method string, request any, handle grpc.UnaryHandler) (any, error) {
+	caller, _ := access.CallerOf(ctx)
+	s := e.Set().ofCaller(caller.Scopes)
+	return rules[method](call{e, s, caller, handle}, rows.WithLimit(ctx, s), request)
+}
+
+func (c call) pass(ctx context.Context, request any) (any, error) { return c.handle(ctx, request) }
+
+// describeServer keeps what a command needs to ask every replica.
+func (c call) describeServer(ctx context.Context, request any) (any, error) {
+	response, err := c.handle(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	d := response.(*adminv1.ServerDescription)
+	return &adminv1.ServerDescription{
+		Replica: d.Replica, TrustDomain: d.TrustDomain, LogKey: d.LogKey, Replicas: d.Replicas, Scoped: true,
+	}, nil
+}

@@ -1,0 +1,98 @@
+package scope
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/trust/idpath"
+)
+
+// ShowsSVID reports whether the caller may see a certificate of this CA. It clears the names of a holder that is outside
+// the caller's scope.
+func ShowsSVID(ctx context.Context, x *adminv1.IdentityInUse) bool {
+	s, scoped := rows.LimitOf(ctx).(*scope)
+	if !scoped {
+		return true
+	}
+	if x.Cluster == "" && !s.HasMachine(x.Node) {
+		x.Node = ""
+	}
+	if namespace, _, _ := strings.Cut(x.Pod, "/"); !s.mayStandFor(idpath.Owner{Namespace: namespace}) {
+		x.Pod = ""
+	}
+	return s.hasPath(document.IdentityPath(x.SpiffeId))
+}
+
+// listIdentities refuses the search for an ID outside the scope, which would look as if it were unused.
+func (c call) listIdentities(ctx context.Context, request any) (any, error) {
+	id := request.(*adminv1.ListIdentitiesRequest).GetQuery().GetSearch()
+	if strings.HasPrefix(id, "spiffe://") && !c.hasID(id) {
+		return nil, outside(false, "the SPIFFE ID", id, c.paths).Status()
+	}
+	return c.handle(ctx, request)
+}
+
+// listReplicas keeps what `why` needs to name the replicas that it could not ask.
+func (c call) listReplicas(ctx context.Context, request any) (any, error) {
+	response, err := c.handle(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	out := new(chanceryv1.ListReplicasResponse)
+	for _, r := range response.(*chanceryv1.ListReplicasResponse).GetReplicas() {
+		out.Replicas = append(out.Replicas, &chanceryv1.Replica{Name: r.Name, Own: r.Own, DeclaredDead: r.DeclaredDead})
+	}
+	return out, nil
+}
+
+// inspectWorkload answers for a machine that only the scope uses, and for a pod of its namespaces or service accounts.
+func (c call) inspectWorkload(ctx context.Context, request any) (any, error) {
+	q := request.(*adminv1.InspectWorkloadRequest)
+	isPod := q.GetMachine() == ""
+	pod := q.GetNamespace() + "/" + q.GetPod()
+	refused := outside(c.mayStandFor(idpath.Owner{Namespace: q.GetNamespace()}), "the pod", pod, c.paths)
+	if !isPod {
+		refused = c.targets(c.Rows).checkMachine(q.GetMachine())
+	}
+	if q.GetMembers() { // a node also has the pods of others
+		refused = outside(isPod && c.hasNamespace(q.GetNamespace()), "the workload", pod+q.GetMachine(), c.paths)
+	}
+	if refused != nil {
+		return nil, refused.Status()
+	}
+	response, err := c.handle(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	r := response.(*adminv1.InspectWorkloadResponse)
+	if isPod && !c.hasNamespace(q.GetNamespace()) && !c.hasID(r.SpiffeId) {
+		return nil, outside(false, "the pod", pod, c.paths).Status()
+	}
+	if r.NotReady != "" {
+		r.NotReady = "it has a problem" + askViewer
+	}
+	// A node agent also serves other pods, and a machine may have had other identities.
+	ofOthers := func(x *adminv1.RecentRefusal) bool {
+		if isPod {
+			return x.Pod != pod
+		}
+		return slices.ContainsFunc([]string{x.Caller, x.Requested}, func(id string) bool {
+			return strings.HasPrefix(id, "spiffe:") && !c.hasID(id)
+		})
+	}
+	r.Refusals = slices.DeleteFunc(r.Refusals, ofOthers)
+	r.Issued = slices.DeleteFunc(r.Issued, func(x *adminv1.InspectedCertificate) bool {
+		return !isPod && !c.hasID(x.SpiffeId)
+	})
+	for _, a := range r.Agents {
+		if a.Report != nil && a.Kind == "node" {
+			a.Report.Refusals = slices.DeleteFunc(a.Report.Refusals, ofOthers)
+		}
+	}
+	return r, nil
+}

@@ -1,0 +1,228 @@
+package scope
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/roles"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// maxRevocations keeps one scope from using up document.MaxRevocations.
+const maxRevocations = 500
+
+// machineNode begins the node of a machine.
+const machineNode = csr.MachineCluster + "/"
+
+func (c call) revoke(ctx context.Context, request any) (any, error) {
+	q := request.(*chanceryv1.RevokeRequest)
+	if q.GetDryRun() {
+		return c.planRevocation(ctx, q)
+	}
+	p := q.GetPredicate()
+	if p.GetSpiffeId() == "" { // only the log tells whose certificates these are
+		if _, err := c.plan(ctx, &chanceryv1.RevokeRequest{Predicate: p, Reason: q.GetReason()}); err != nil {
+			return nil, err
+		}
+	} else if refused := c.checkIdentity(p.GetSpiffeId()); refused != nil {
+		return nil, refused.Status()
+	}
+	if c.stored() >= maxRevocations {
+		return nil, reject("your scope has %d revocations, which is its limit; ask an admin", maxRevocations).Status()
+	}
+	response, err := c.handle(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return c.revoked(response.(*chanceryv1.RevokeResponse), q.GetWait().AsDuration() > 0), nil
+}
+
+func (c call) planRevocation(ctx context.Context, request any) (any, error) {
+	plan, err := c.plan(ctx, request.(*chanceryv1.RevokeRequest))
+	if err != nil {
+		return nil, err
+	}
+	return c.revoked(plan, false), nil
+}
+
+// plan returns what a revocation matches in this replica's log, or an error unless all of that is within the scope.
+func (c call) plan(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
+	p := q.GetPredicate()
+	machine, isMachine := strings.CutPrefix(p.GetNode(), machineNode)
+	var refused *access.Rejection
+	switch {
+	case p.GetSpiffeId() != "":
+		refused = c.checkIdentity(p.GetSpiffeId())
+	case isMachine:
+		refused = c.targets(c.Rows).checkMachine(machine)
+	case p.GetSerial() == "":
+		refused = reject("only an admin may revoke by time alone, or a node of a cluster; name a SPIFFE ID, a serial "+
+			"or --node %sNAME", machineNode)
+	}
+	if refused != nil {
+		return nil, refused.Status()
+	}
+	plan, err := c.Plan(ctx, q)
+	outOfScope := slices.ContainsFunc(plan.GetCertificates(),
+		func(x *chanceryv1.RevokedCertificate) bool { return !c.hasID(x.GetSpiffeId()) })
+	switch {
+	case err != nil:
+		return nil, err
+	case p.GetSerial() != "" && (outOfScope || plan.GetCount() == 0):
+		return nil, reject("this replica's log has no unexpired certificate of your scope with that serial; revoke " +
+			"its SPIFFE ID, or add the replica that issued it to the address").Status()
+	case outOfScope:
+		return nil, closed(true, "machine", machine).Status()
+	case isMachine && plan.GetCount() > uint64(len(plan.GetCertificates())):
+		return nil, reject("machine %s has too many certificates to check; revoke their SPIFFE IDs, or ask an admin",
+			machine).Status()
+	}
+	return plan, nil
+}
+
+func (c call) restore(ctx context.Context, request any) (any, error) {
+	if refused := c.checkIdentity(request.(*chanceryv1.RestoreRequest).GetSpiffeId()); refused != nil {
+		return nil, refused.Status()
+	}
+	return c.handle(ctx, request)
+}
+
+// checkIdentity also checks the machines that have an ID, because revoking it stops all their registrations.
+func (c call) checkIdentity(id string) *access.Rejection {
+	if !c.hasID(id) {
+		return outside(false, "the SPIFFE ID", id, c.paths)
+	}
+	path := document.IdentityPath(id)
+	t := c.targets(c.Rows)
+	for _, m := range rows.Machines.Find(c.Rows) {
+		if m.Value.Path == path && t.checkMachine(m.Name) != nil {
+			return closed(true, "the machine with the ID", id)
+		}
+	}
+	return nil
+}
+
+func (c call) hasID(text string) bool {
+	id, err := trust.ParseID(text)
+	return err == nil && slices.Contains(c.Rows.Document().Names(c.Domain), id.Domain()) && c.hasPath(id.Path())
+}
+
+func (c call) hasNode(node string) bool {
+	name, ok := strings.CutPrefix(node, machineNode)
+	return ok && c.HasMachine(name)
+}
+
+// stored counts the scope's revocations. One by serial records no identity, so it belongs to the caller that made it.
+func (c call) stored() (n int) {
+	now := time.Now()
+	for _, r := range c.Rows.Document().Revocations(c.Domain) {
+		own := r.Actor == c.caller.Name || c.hasID(r.SPIFFEID) || c.hasNode(r.Cluster+"/"+r.Node)
+		if own && (r.Until == nil || now.Before(*r.Until)) {
+			n++
+		}
+	}
+	return n
+}
+
+func (c call) listRevocations(ctx context.Context, request any) (any, error) {
+	response, err := c.handle(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	all := response.(*chanceryv1.ListRevocationsResponse)
+	t := c.targets(c.Rows)
+	var own []*chanceryv1.Revocation
+	for _, r := range all.Revocations {
+		p := r.GetPredicate()
+		byCaller := r.Actor == c.caller.Name
+		onMachine := c.hasNode(p.GetNode()) && t.checkMachine(strings.TrimPrefix(p.GetNode(), machineNode)) == nil
+		ownSerial := p.GetSerial() != "" && byCaller
+		if c.hasID(p.GetSpiffeId()) || onMachine || ownSerial {
+			own = append(own, r)
+		}
+		if !byCaller {
+			r.Actor = "another admin"
+		}
+	}
+	waited := len(own) > 0 && request.(*chanceryv1.ListRevocationsRequest).GetWait().AsDuration() > 0
+	return &chanceryv1.ListRevocationsResponse{
+		Revocations: own, Unconfirmed: all.Unconfirmed, Published: published(all.Published),
+		MissingLogs: gaps(all.MissingLogs), NotEnforcing: summary(all.NotEnforcing, someConsumers),
+		Delayed: delayed(all.Delayed, waited && all.Acknowledged < all.Agents),
+	}, nil
+}
+
+// revoked returns the part of a response that the caller may read.
+func (c call) revoked(r *chanceryv1.RevokeResponse, waited bool) *chanceryv1.RevokeResponse {
+	if c.caller.Role >= roles.Viewer {
+		return r
+	}
+	out := &chanceryv1.RevokeResponse{
+		Count: r.Count, Revocation: r.Revocation, Unconfirmed: r.Unconfirmed, Confirmed: r.Confirmed,
+		Downstream: r.Downstream, Published: published(r.Published), MissingLogs: gaps(r.MissingLogs),
+		NotEnforcing: summary(r.NotEnforcing, someConsumers), Warnings: summary(r.Warnings, someWarnings),
+		Delayed: delayed(r.Delayed, waited && r.Acknowledged < r.Agents),
+	}
+	for _, x := range r.Certificates {
+		if !c.hasNode(x.Node) {
+			x.Node = ""
+		}
+		if c.hasID(x.SpiffeId) {
+			out.Certificates = append(out.Certificates, x)
+		}
+	}
+	return out
+}
+
+// The server's own reports name consumers and revocations of the whole CA. These texts keep only their verdicts, so
+// that an incomplete revocation is still reported as one.
+const (
+	askViewer     = "; a viewer or an admin can see the details"
+	someConsumers = "some consumers" + askViewer
+	someWarnings  = "this has side effects, such as programs that must restart" + askViewer
+	someGaps      = "a log was not searched, or a CRL is incomplete" + askViewer
+	// otherLog marks the line with which a dry run names another replica's log, which the command then searches.
+	otherLog = ": a dry run searches only the log"
+)
+
+func summary(lines []string, text string) []string {
+	if len(lines) == 0 {
+		return nil
+	}
+	return []string{text}
+}
+
+func gaps(lines []string) (out []string) {
+	for _, line := range lines {
+		if !strings.Contains(line, otherLog) {
+			line = someGaps
+		}
+		out = collect.AppendNew(out, line)
+	}
+	return out
+}
+
+func published(p *chanceryv1.PublishedCRLs) *chanceryv1.PublishedCRLs {
+	if p == nil {
+		return nil
+	}
+	return &chanceryv1.PublishedCRLs{Number: p.Number, Gaps: gaps(p.Gaps)}
+}
+
+func delayed(why string, agentsLag bool) string {
+	switch {
+	case why != "":
+		return "the CRLs are not up to date" + askViewer
+	case agentsLag:
+		return "not every agent has confirmed the latest CRLs" + askViewer
+	}
+	return ""
+}

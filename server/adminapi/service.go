@@ -1,0 +1,139 @@
+package adminapi
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/bundle/federation"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/mesh/control"
+	"github.com/chancery-project/chancery/mesh/namingserver"
+	"github.com/chancery-project/chancery/mesh/policyserver"
+)
+
+// Service implements chancery.v1.Admin and chancery.v1.Sealing. It handles the RPCs about the authority document
+// itself, and delegates the others to the component that has the data.
+type Service struct {
+	chanceryv1.UnimplementedSealingServer
+	*distribute.Distributor // for Revoke, Restore, ListRevocations and ListServed
+
+	Rotations  *Rotations
+	Naming     *namingserver.Controller // nil if not configured
+	Policies   *policyserver.Controller // nil if not configured
+	Mesh       *control.Controller      // nil if not configured
+	Federation *federation.Controller
+	Authority  *authority.Manager
+	Log        *audit.Log
+	Report     *Reporter
+	Replicas   *Replicas
+	Export     func(context.Context) ([]byte, error) // see Exporter
+	Reseal     func(context.Context) (remaining []string, err error)
+
+	// More holds further services for the admin socket, with their implementations.
+	More map[*grpc.ServiceDesc]any
+}
+
+// Register registers chancery.v1.Traffic and the services in More.
+func (s Service) Register(r grpc.ServiceRegistrar) {
+	adminv1.RegisterTrafficServer(r, control.Traffic{
+		Controller: s.Mesh, Follow: s.Policies.Follow().Follow, Notices: s.Policies.Notifier(),
+	})
+	for desc, implementation := range s.More {
+		r.RegisterService(desc, implementation)
+	}
+}
+
+var (
+	_ chanceryv1.AdminServer   = Service{}
+	_ chanceryv1.SealingServer = Service{}
+)
+
+// ListReplicas returns the servers on the store.
+func (s Service) ListReplicas(
+	ctx context.Context, q *chanceryv1.ListReplicasRequest,
+) (*chanceryv1.ListReplicasResponse, error) {
+	return s.Replicas.List(ctx, q)
+}
+
+// ForgetReplica declares a replica dead.
+func (s Service) ForgetReplica(
+	ctx context.Context, q *chanceryv1.ForgetReplicaRequest,
+) (*chanceryv1.ForgetReplicaResponse, error) {
+	return s.Replicas.Forget(ctx, q)
+}
+
+// PlanRotation returns what a rotation would do.
+func (s Service) PlanRotation(
+	ctx context.Context, q *chanceryv1.StartRotationRequest,
+) (*chanceryv1.PlanRotationResponse, error) {
+	return s.Rotations.PlanRotation(ctx, q)
+}
+
+// StartRotation starts a rotation or migration.
+func (s Service) StartRotation(
+	ctx context.Context, q *chanceryv1.StartRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
+	return s.Rotations.StartRotation(ctx, q)
+}
+
+// GetRotation returns the current and past rotations.
+func (s Service) GetRotation(
+	ctx context.Context, q *chanceryv1.GetRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
+	return s.Rotations.GetRotation(ctx, q)
+}
+
+// ChangeRotation applies one of RotationChanges to the current rotation.
+func (s Service) ChangeRotation(
+	ctx context.Context, q *chanceryv1.ChangeRotationRequest,
+) (*chanceryv1.RotationStatus, error) {
+	return s.Rotations.ChangeRotation(ctx, q)
+}
+
+// ShowNaming returns the identities that may serve a service.
+func (s Service) ShowNaming(
+	ctx context.Context, q *chanceryv1.ShowNamingRequest,
+) (*chanceryv1.ShowNamingResponse, error) {
+	return s.Naming.ShowNaming(ctx, q)
+}
+
+// MeshServer returns the service chancery.v1.Mesh, which refuses calls if the mesh is not configured.
+func (s Service) MeshServer() chanceryv1.MeshServer { return control.Service{Controller: s.Mesh} }
+
+// ListPolicies returns the status of each policy.
+func (s Service) ListPolicies(
+	ctx context.Context, q *chanceryv1.ListPoliciesRequest,
+) (*chanceryv1.ListPoliciesResponse, error) {
+	return s.Policies.ListPolicies(ctx, q)
+}
+
+// ExportPolicies returns the policy objects and workloads.
+func (s Service) ExportPolicies(
+	ctx context.Context, q *chanceryv1.ExportPoliciesRequest,
+) (*chanceryv1.ExportPoliciesResponse, error) {
+	return s.Policies.ExportPolicies(ctx, q)
+}
+
+// ListTrust shows the trust domains whose roots are known.
+func (s Service) ListTrust(ctx context.Context, q *chanceryv1.ListTrustRequest) (*chanceryv1.ListTrustResponse, error) {
+	return s.Federation.ListTrust(ctx, q)
+}
+
+// ImportTrust stores or removes a federated bundle.
+func (s Service) ImportTrust(
+	ctx context.Context, q *chanceryv1.ImportTrustRequest,
+) (*chanceryv1.ImportTrustResponse, error) {
+	return s.Federation.ImportTrust(ctx, q)
+}
+
+// RefreshTrust fetches federated bundles now.
+func (s Service) RefreshTrust(
+	ctx context.Context, q *chanceryv1.RefreshTrustRequest,
+) (*chanceryv1.RefreshTrustResponse, error) {
+	return s.Federation.RefreshTrust(ctx, q)
+}

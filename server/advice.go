@@ -1,0 +1,37 @@
+package server
+
+import (
+	"time"
+
+	"github.com/chancery-project/chancery/ca/advice"
+	"github.com/chancery-project/chancery/health"
+)
+
+// AdviceSetup returns what advice needs to know of a config.
+func (s *Settings) AdviceSetup() advice.Setup {
+	parent := s.parent.Followed()
+	return advice.Setup{
+		PeerRefresh: s.BundleEndpoint.RefreshInterval(), Siblings: len(s.Siblings) > 0,
+		ParentAddress: parent.Server, Cluster: parent.Cluster, ByAccount: parent.Pin != "" && !parent.Joins,
+	}
+}
+
+// AdviceSetupOf is AdviceSetup for the groups that s has. s may be nil.
+func AdviceSetupOf(s *Sources) advice.Setup {
+	if s == nil {
+		return advice.Setup{}
+	}
+	return (&s.settings).AdviceSetup()
+}
+
+// theftProblems reports what is left to do after a theft.
+func (s *Server) theftProblems() (all []*health.Result) {
+	doc := s.authority.Document()
+	ca := advice.CA{Setup: s.settings.AdviceSetup(), State: doc.Of(s.settings.domain)}
+	for _, p := range ca.Problems(doc.Foreign, time.Now()) {
+		all = append(all, &health.Result{
+			Id: p.ID, Subject: p.Subject, Text: p.Text, Remedy: p.Remedy, Critical: p.Critical, Unknown: p.Unknown,
+		})
+	}
+	return all
+}

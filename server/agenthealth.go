@@ -1,0 +1,56 @@
+package server
+
+import (
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/server/adminapi/agenthealth"
+)
+
+// observers passes the outcomes of requests and of handshakes to the components that report them.
+type observers struct {
+	csr.Observer
+	csr.HandshakeObserver
+}
+
+func (s *Server) openAgentHealth(d *distribute.Distributor, clusters map[string]csr.ClusterConfig) *agenthealth.Service {
+	pods := map[string]agenthealth.PodIndex{}
+	for name, c := range clusters {
+		if index, ok := c.Cluster.(agenthealth.PodIndex); ok {
+			pods[name] = index
+		}
+	}
+	s.workloads = agenthealth.NewWorkloads(agenthealth.WorkloadsConfig{
+		Ledger: d.Consumers(), Clusters: pods, Document: s.authority.Document, Domain: s.settings.domain,
+		Profile: s.settings.profile, ExpectsMachine: s.machines.Expected,
+		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
+	})
+	s.add(s.workloads)
+	f := agenthealth.New(agenthealth.Config{
+		Workloads: s.workloads,
+		Agents:    d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
+		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL,
+		Sampled: d.Agents().AgentsWithoutSVIDs, Scan: d.Agents().Scan, Machines: s.machines.Survey,
+		SeenFile: s.settings.stateStore.Beside("agents-seen"),
+		Recorded: func() []evidence.AbsentAgent { return d.RecordedAgents() },
+		Absent: func() []evidence.AbsentAgent {
+			return d.AbsentAgents(s.authority.Document().Of(s.settings.domain), s.settings.profile.MaxTTL())
+		},
+		CheckKeyType: s.settings.profile.CheckChoice,
+	})
+	s.add(f)
+	return f
+}
+
+// unsupportedAgents reports the agents that keep serving without updates, because Sync refuses them.
+func (s *Server) unsupportedAgents() []*health.Result {
+	results := health.Bad("agent.unsupported", "some agents",
+		"are refused, because they are older than "+syncwire.Baseline+", and get no new roots, CRLs or policies",
+		s.distributor.Agents().Unsupported()...)
+	for _, r := range results {
+		r.Critical = true
+	}
+	return results
+}

@@ -1,0 +1,81 @@
+package server
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/ca/backup"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/rotate/bundlekey"
+)
+
+func (s *core) openBundleKeys(d *distribute.Distributor) *bundlekey.Controller {
+	c := bundlekey.New(bundlekey.Env{
+		Authority: s.authority, Board: s.board, Consumers: d.Consumers(), Sealer: s.sealer,
+		Keys: s.keys.Store(), InStore: !s.keys.SealsNewKeys(),
+		Joins: s.settings.parent.Followed().Joins, RecoveryKeys: d.Agents().RecoveryKeys,
+		Log: s.log, Note: s.notes.Note, Logger: s.logger,
+	})
+	s.add(c)
+	return c
+}
+
+// MarkPredatesRecovery reports whether the high-water mark was written with a sealing key that a recovery, which may be
+// nil, has replaced. The server removes such a mark when it starts.
+func (s *Settings) MarkPredatesRecovery(r *document.Recovered, sealer *keys.Sealer) bool {
+	text, _ := r.FormerKeys(sealer)
+	former, err := keys.ParseSealer(text, "")
+	if err == nil {
+		_, err = replica.ReadMark(s.stateStore.Mark(), s.domain, former)
+	}
+	return err == nil
+}
+
+// afterRecovery makes this replica a new one if its files are from before a recovery, which may be nil. It returns a
+// sealer that also opens the keys which a key store sealed before then.
+func (s *core) afterRecovery(r *document.Recovered) (*keys.Sealer, error) {
+	text, err := r.FormerKeys(s.sealer)
+	if r == nil || err != nil {
+		return s.sealer, err
+	}
+	former, err := keys.ParseSealer(text, "")
+	if err != nil {
+		return nil, err
+	}
+	c := s.settings
+	if key, err := issuelog.PublicKey(c.IssuanceLog); c.IssuanceLog != "" && err == nil && slices.Contains(r.Logs, key) {
+		aside := filepath.Clean(c.IssuanceLog) + ".before-" + r.Time.Format("20060102T150405Z")
+		if err := durable.RenameFree(c.IssuanceLog, aside); err != nil {
+			return nil, err
+		}
+		s.logger.Warn("the issuance log from before the recovery is closed", "moved_to", aside)
+	}
+	if c.MarkPredatesRecovery(r, s.sealer) {
+		in := func(name string) string { return filepath.Join(c.State.Dir, name) }
+		// The mark goes last, so that the next start finishes after a crash.
+		for _, path := range []string{in("consumers.sealed"), in("consumers.journal"), c.SavedKeys(), c.stateStore.Mark()} {
+			if err := durable.RemoveFile(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return nil, err
+			}
+		}
+	}
+	return s.sealer.With(former), nil
+}
+
+// ExternalSecrets names the settings with secrets that a server holds, and that a recovery cannot replace.
+func (s *Settings) ExternalSecrets() []string { return backup.ExternalSecrets(&s.Config) }
+
+// ExternalSecrets is Settings.ForeignSecrets for the groups that s has. s may be nil.
+func (s *Sources) ExternalSecrets() []string {
+	if s == nil {
+		return nil
+	}
+	return s.settings.ExternalSecrets()
+}

@@ -1,0 +1,35 @@
+package server
+
+import (
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+// declareLimits declares the limits of the authority document. Other components declare their own.
+func (s *Server) declareLimits() {
+	declare := func(name string, limit int64, used func(*document.Document) int) {
+		limits.DeclareCapacity(s.registry, name, func() (int64, int64) { return int64(used(s.authority.Document())), limit })
+	}
+	declare("replicas", store.MaxNotes, func(d *document.Document) int { return len(d.Live()) })
+	declare("replicas", document.MaxReplicas, func(d *document.Document) int { return len(d.Logs) })
+	declare("federated_domains", document.MaxDomains, func(d *document.Document) int { return len(d.Foreign) })
+	declare("federated_bytes", document.MaxFederatedBytes, func(d *document.Document) (n int) {
+		for _, f := range d.Foreign {
+			n += len(f.Bundle)
+		}
+		return n
+	})
+}
+
+// reportResources adds the release, the disks and the usage of limits to a status.
+func (s *Server) reportResources(r *chanceryv1.GetStatusResponse) {
+	r.Release = process.Release()
+	s.logs.Report(r)
+	for _, u := range limits.ReadCapacity(s.registry) {
+		r.Capacity = append(r.Capacity, &chanceryv1.Capacity{Name: u.Name, Used: u.Used, Limit: u.Limit})
+	}
+	r.AgentCapacity = s.distributor.Agents().NearLimits()
+}

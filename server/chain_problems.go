@@ -1,0 +1,99 @@
+package server
+
+import (
+	"crypto/x509"
+	"path/filepath"
+	"time"
+
+	"github.com/chancery-project/chancery/bundle/siblings"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+const chainRejected = "signs SVIDs that OpenSSL or Envoy rejects"
+
+// chainProblems checks the active issuer and a prepared one as peers do, and that SVIDs get their lifetime.
+func (s *Server) chainProblems() (all []*health.Result) {
+	issuer := s.authority.InUse()
+	if issuer == nil {
+		return nil
+	}
+	chains := [][]*x509.Certificate{issuer.Path()}
+	if next := s.authority.Document().Prepared(s.settings.domain); next != nil {
+		if chain, err := next.Path(); err == nil {
+			chains = append(chains, chain)
+		}
+	}
+	crls := s.distributor.Siblings().Set().CRLs()
+	for i, chain := range chains {
+		err := pki.Rejection(chain, issuer.Bundle().All(), crls, time.Now())
+		if err == nil {
+			continue
+		}
+		text := chainRejected
+		if i > 0 {
+			text = "is prepared, and then " + text
+		}
+		all = append(all, &health.Result{
+			Id: "chain.rejected", Critical: true, Subject: "issuer " + pki.ID(chain[0]),
+			Text: text + ": " + err.Error(),
+		})
+	}
+	if why := s.current().shortening(pki.Lifetime(issuer.Certificate())); why != "" {
+		all = append(all, &health.Result{Id: "issuer.short", Subject: "SVIDs", Text: why})
+	}
+	return all
+}
+
+// shortening is pki.Shortening for the longest lifetime that the config names. A default is nothing that was asked for.
+func (s *Settings) shortening(issuer time.Duration) string {
+	switch {
+	case s.Profile.MaxTTL != "":
+		return pki.Shortening(s.profile.MaxTTL(), issuer)
+	case s.Profile.DefaultTTL != "":
+		return pki.Shortening(s.profile.Lifetime(0), issuer)
+	}
+	return ""
+}
+
+// crlFile returns where the directory of an adopted CA may have the CRLs of its mesh, or "".
+func (s *Settings) crlFile() string {
+	p := s.Issuer.plugged()
+	if p == nil && s.Parent != nil && s.Parent.Files != nil {
+		p = (&IssuerConfig{CACerts: s.Parent.Files.CACerts, TLS: s.Parent.Files.TLS}).plugged()
+	}
+	if p == nil {
+		return ""
+	}
+	return filepath.Join(p.Dir, "ca-crl.pem")
+}
+
+// Rejection is pki.Rejection with the CRLs in the files that the config names.
+func (s *Settings) Rejection(chain, roots []*x509.Certificate, now time.Time) error {
+	paths := []string{s.crlFile()}
+	for _, c := range s.Siblings {
+		paths = append(paths, c.Files...)
+	}
+	return pki.Rejection(chain, roots, siblings.CRLsIn(paths), now)
+}
+
+// issuerWarnings returns what chainProblems will report about the issuer of a new CA.
+func (s *Settings) issuerWarnings(doc *document.Document) (all []string) {
+	active, err := doc.Active(s.domain, document.KindIssuer)
+	if err != nil {
+		return nil
+	}
+	chain, chainErr := active.Path()
+	bundle, bundleErr := doc.Bundle(s.domain)
+	if chainErr != nil || bundleErr != nil {
+		return nil
+	}
+	if err := s.Rejection(chain, bundle.All(), time.Now()); err != nil {
+		all = append(all, "the issuer "+chainRejected+": "+err.Error())
+	}
+	if why := s.shortening(pki.Lifetime(chain[0])); why != "" {
+		all = append(all, "SVIDs "+why)
+	}
+	return all
+}

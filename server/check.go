@@ -1,0 +1,152 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/internal/config"
+)
+
+// Check says whether a server would start with data as its config file. It changes nothing, and tries no PIN.
+func Check(ctx context.Context, data []byte, file string) *config.Check {
+	c := new(config.Check)
+	if own := locate(data, file); own.State.Dir != "" {
+		c.FindHost(filepath.Join(own.State.Dir, "state.mark"), own.State.SQLite, own.AuditLog)
+	}
+	s, err := parseConfig(data, file, func(config *Config) { config.omitUnseen(c) })
+	if err != nil {
+		return &config.Check{Err: err}
+	}
+	c.Err = s.check(ctx, c, nil)
+	return c
+}
+
+// CheckText is Check for a config of another host. The CA's document may be nil.
+func CheckText(ctx context.Context, data []byte, name string, doc *document.Document) error {
+	c := new(config.Check)
+	s, err := parseConfig(data, name, func(config *Config) { config.omitUnseen(c) })
+	if err != nil {
+		return err
+	}
+	if doc != nil {
+		c.Refuse(s.checkDocument(doc))
+	}
+	return s.check(ctx, c, nil)
+}
+
+// omitUnseen removes what parseConfig would look up on this host in vain: its name, and the database's TLS files.
+func (c *Config) omitUnseen(check *config.Check) {
+	if !check.OnHost {
+		config.SetDefault(&c.State.Replica, "server")
+	}
+	if c.State.Postgres == nil {
+		return
+	}
+	base, parameters, _ := strings.Cut(c.State.Postgres.URL, "?")
+	query, err := url.ParseQuery(parameters)
+	names := []string{"sslrootcert", "sslcert", "sslkey"}
+	unseen := func(name string) bool {
+		path := query.Get(name)
+		return path != "" && path != "system" && !check.Host("state.postgres.url", func() error {
+			f, err := os.Open(path)
+			f.Close()
+			return err
+		})
+	}
+	if err == nil && c.State.Postgres.Check() != nil && slices.ContainsFunc(names, unseen) {
+		for _, name := range names {
+			query.Del(name)
+		}
+		c.State.Postgres.URL = base + "?" + query.Encode()
+		check.OnHost = false // the password must not go to a database that cannot be verified
+	}
+}
+
+// check follows Open and Listen. running is the server in this process that a restart would replace, or nil.
+func (s *Settings) check(ctx context.Context, c *config.Check, running *core) error {
+	s.clusters.Check(c, c.OnHost && s.hasServed(), running != nil)
+	_, _, err := s.linkerdPolicies()
+	c.Refuse(err)
+	blind := slices.ContainsFunc(s.Clusters, func(k clusters.Config) bool { return k.Kubeconfig == "" && !k.InCluster })
+	c.Refuse(s.dnsNames.CheckClusters(len(s.Clusters) > 0 && !blind))
+	s.checkAddresses(c, running)
+	c.Host("auditLog", func() error { return s.explainAuditLog(config.CanAppend(s.AuditLog)) })
+	s.checkState(ctx, c, running)
+	c.Host("state.dir", func() error {
+		return cmp.Or(config.CanReplace(s.stateStore.Mark()), config.CanServeSocket(s.AdminSocket()))
+	})
+	if s.AddrFile != "" {
+		c.Host("addrFile", func() error { return config.CanReplace(s.AddrFile) })
+	}
+	if s.Policy != nil && s.Policy.MeshConfig != "" {
+		c.Host("policy.meshConfig", func() error { return s.policies.CheckMeshConfig(s.PolicyObjects()) })
+	}
+	if s.parent != nil {
+		c.Skip("parent", errors.New("the check does not call a parent CA"))
+	}
+	if why := s.shortening(s.lifetimes.Issuer); why != "" && s.Issuer == nil && s.parent == nil {
+		c.Warnings = append(c.Warnings, "with lifetimes.issuer, SVIDs "+why)
+	}
+	c.See(s.readFiles()...)
+	if c.Err != nil {
+		return s.configError(c.Err)
+	}
+	return nil
+}
+
+// address is a key with a TCP address to listen on.
+type address struct{ key, host, port string }
+
+func (s *Settings) addresses() (all []address) {
+	add := func(key, value string) {
+		if host, port, err := net.SplitHostPort(value); err == nil {
+			all = append(all, address{key, host, cmp.Or(port, "0")})
+		}
+	}
+	add("listen", s.Listen)
+	add("metrics", s.Metrics)
+	add("adminListen", s.remote.Listen)
+	add("linkerd.listen", s.linkerd.Listen)
+	if s.BundleEndpoint != nil {
+		add("bundleEndpoint.listen", s.BundleEndpoint.Listen)
+	}
+	if s.JWT != nil {
+		add("jwt.discovery.listen", s.JWT.Discovery.Listen)
+	}
+	s.webhookAddresses(add)
+	return all
+}
+
+func (a address) overlaps(b address) bool {
+	isAny := func(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
+	sameHost := a.host == b.host || isAny(a.host) || isAny(b.host)
+	return sameHost && a.port == b.port && a.port != "0"
+}
+
+func (s *Settings) checkAddresses(c *config.Check, running *core) {
+	var own []address
+	if running != nil {
+		own = append(running.settings.addresses(), running.current().addresses()...)
+	}
+	all := s.addresses()
+	for i, a := range all {
+		if j := slices.IndexFunc(all[:i], a.overlaps); j >= 0 {
+			c.Refuse(fmt.Errorf("%s and %s both use port %s; give each its own", all[j].key, a.key, a.port))
+		}
+		mayHavePort := func(b address) bool { return b.port == a.port || (b.port == "0" && b.key == a.key) }
+		mayBeOwn := running == nil || slices.ContainsFunc(own, mayHavePort)
+		if !slices.Contains(own, a) {
+			c.Host(a.key, func() error { return config.CanListen(net.JoinHostPort(a.host, a.port), mayBeOwn) })
+		}
+	}
+}

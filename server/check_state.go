@@ -1,0 +1,212 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/plugged"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/config"
+	"github.com/chancery-project/chancery/internal/network"
+	"github.com/chancery-project/chancery/server/sources"
+)
+
+// checkStoreTimeout keeps a store that does not answer from holding up `status`.
+const checkStoreTimeout = 3 * time.Second
+
+// stateCheck follows core.openState. Each step needs what the earlier ones have read.
+type stateCheck struct {
+	*Settings
+	running *core // nil unless this process serves from the same store
+
+	data    []byte
+	version uint64
+	sealer  *keys.Sealer
+	doc     *document.Document
+	log     document.LogState
+}
+
+func (s *Settings) checkState(ctx context.Context, c *config.Check, running *core) {
+	k := &stateCheck{Settings: s}
+	if running != nil && s.sameStore(running.settings) {
+		k.running = running
+	}
+	isRead := c.Host("state."+s.stateStore.Kind(), func() error { return k.read(ctx) })
+	if !isRead || !c.Host("state.sealingKey", k.unseal) {
+		return
+	}
+	c.Refuse(s.checkDocument(k.doc))
+	if c.Err != nil {
+		return
+	}
+	s.InLine(k.doc)
+	if c.Host("issuanceLog", k.checkLog) {
+		c.Host("state.dir or state.replica", func() error { return k.checkReplica(ctx) })
+	}
+	if root, err := k.doc.Active(s.domain, document.KindRoot); err == nil && len(s.grants) > 0 {
+		_, err := k.doc.ClusterSigner(s.domain, root)
+		c.Skip("issuers", err)
+	}
+	issuer, err := k.doc.Active(s.domain, document.KindIssuer)
+	switch {
+	case err != nil && s.parent == nil:
+		c.Refuse(fmt.Errorf("parent is not set: %w: %w", err, authority.ErrOffline))
+	case err != nil: // the parent signs the first one
+	case issuer.HasKey():
+		c.Host("keys", func() error { return k.checkKey(ctx, issuer) })
+	default:
+		c.Host("issuer", func() error { return k.checkPlugged(issuer) })
+	}
+}
+
+// checkDocument compares the config's trust domains with those of the CA.
+func (s *Settings) checkDocument(doc *document.Document) error {
+	return cmp.Or(doc.CheckDomain(s.domain), s.CheckIssuers(doc.Names(s.domain)...), s.federation.Check(doc, s.aliases))
+}
+
+// sameStore also knows a database file by another name: if its server read it, SQLite would lose its locks.
+func (s *Settings) sameStore(other *Settings) bool {
+	if s.stateStore.Shared() {
+		return reflect.DeepEqual(s.State.Postgres, other.State.Postgres) &&
+			reflect.DeepEqual(s.State.Kubernetes, other.State.Kubernetes)
+	}
+	a, _ := os.Stat(s.State.SQLite)
+	b, _ := os.Stat(other.State.SQLite)
+	return os.SameFile(a, b)
+}
+
+func (k *stateCheck) read(ctx context.Context) (err error) {
+	if k.running != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkStoreTimeout)
+	defer cancel()
+	read := k.stateStore.Read
+	if p := k.State.Postgres; p != nil && !network.IsSimulated() {
+		read = p.ReadDocument
+		if _, err := keys.ReadSecret("passwordFile", p.PasswordFile); err != nil && p.PasswordFile != "" {
+			return err
+		}
+	}
+	k.data, k.version, err = read(ctx)
+	_, otherHost := errors.AsType[x509.HostnameError](err)
+	switch {
+	case errors.Is(err, store.ErrMissing):
+		return k.explainStore(err)
+	case otherHost: // unlike an outage, this does not pass
+		return err
+	case !k.stateStore.Shared():
+		return cmp.Or(config.CanAppend(k.State.SQLite), config.Inconclusive(err))
+	}
+	return config.Inconclusive(err)
+}
+
+func (k *stateCheck) unseal() (err error) {
+	k.sealer, err = keys.LoadSealer(k.State.SealingKey)
+	switch {
+	case err != nil:
+	case k.running == nil:
+		k.doc, err = document.Decode(k.data, k.version, k.sealer)
+	case k.sealer.CheckMAC(nil, k.running.sealer.MAC(nil)):
+		k.doc = k.running.authority.Document()
+	default:
+		err = fmt.Errorf("%s lacks the key with which the server seals the state", k.State.SealingKey)
+	}
+	return err
+}
+
+func (k *stateCheck) checkLog() error {
+	if k.IssuanceLog != "" {
+		key, err := issuelog.PublicKey(k.IssuanceLog)
+		own := k.doc.Own(k.State.Replica, "")
+		isNew := errors.Is(err, fs.ErrNotExist) && (own == nil || own.DeclaredDead != nil)
+		recovered := k.doc.Of(k.domain).Recovered
+		if isNew || (recovered != nil && slices.Contains(recovered.Logs, key)) { // the start creates a log
+			return config.CanMakeDir(k.IssuanceLog)
+		}
+		if err == nil {
+			k.log, err = state(key)
+		}
+		if err := cmp.Or(err, config.CanMakeDir(k.IssuanceLog)); err != nil {
+			return err
+		}
+	}
+	if own := k.doc.Own(k.State.Replica, k.log.Key); own != nil {
+		return own.Check(k.log)
+	}
+	return nil
+}
+
+func (k *stateCheck) checkReplica(ctx context.Context) error {
+	c := replica.Config{Name: k.State.Replica, Domain: k.domain, Sealer: k.sealer, Issuance: k.log}
+	_, missing := os.Stat(k.stateStore.Mark())
+	// A running server's own mark follows its document, and a start removes one from before a recovery.
+	if missing != nil || (k.running == nil && !k.MarkPredatesRecovery(k.doc.Of(k.domain).Recovered, k.sealer)) {
+		c.Mark = k.stateStore.Mark()
+	}
+	err := c.Check(k.doc, k.data)
+	if before := k.version; err != nil && (k.read(ctx) != nil || k.version != before) {
+		return config.Inconclusive(errors.New("the state has changed during the check"))
+	}
+	return err
+}
+
+func (k *stateCheck) checkKey(ctx context.Context, issuer *document.Authority) error {
+	c := authority.IssuersConfig{
+		Domain: k.domain, Sealer: k.sealer, Profiles: k.Profiles(), LogID: func() uint32 { return ca.MinLogID },
+	}
+	isService := func(c sources.KeysConfig) bool { return c.PKCS11 != "" || c.KMS != "" || c.Secrets != nil }
+	if isService(k.Keys) || isService(k.Previous.Keys) {
+		return config.Inconclusive(errors.New("the check does not open a key store, because a wrong PIN could lock it"))
+	}
+	stores := sources.OpenKeyStores(ctx, k.keys, k.previousKeys, k.sealer, slog.New(slog.DiscardHandler))
+	defer stores.Close()
+	c.Keys = stores.Store()
+	if r := k.running; r != nil && r.settings.Keys == k.Keys && r.settings.Previous.Keys == k.Previous.Keys {
+		c.Keys = r.keys.Store() // decrypting a key again would cost each `status` 64 MiB
+	}
+	held := authority.NewIssuers(c)
+	opened, err := held.Open(ctx, k.doc, issuer)
+	if err != nil {
+		err = cmp.Or(stores.Err(), err)
+	} else {
+		err = held.Check(opened.Issuer)
+	}
+	cert, _ := issuer.X509()
+	isValid := cert != nil && !time.Now().Before(cert.NotBefore) && !issuer.Ended(time.Now())
+	if !isValid || k.Issuer != nil { // the server then starts, and may get another issuer
+		return config.Inconclusive(err)
+	}
+	return cmp.Or(err, config.Inconclusive(stores.Err()))
+}
+
+func (k *stateCheck) checkPlugged(issuer *document.Authority) error {
+	p := k.plugged()
+	if p == nil {
+		return config.Inconclusive(fmt.Errorf("it is not set, so the server lacks the key of issuer %s", issuer.ID))
+	}
+	_, err := plugged.Read(p.Dir, p.Layout)
+	switch {
+	case k.HasSavedKey(k.doc) || k.Previous.Issuer.mayHold(issuer):
+	case err != nil:
+		return err
+	case !k.Issuer.mayHold(issuer):
+		return config.Inconclusive(fmt.Errorf("%s lacks the key of the active issuer, %s", p.Dir, issuer.ID))
+	}
+	return config.Inconclusive(p.Check(k.doc.Present(k.domain), k.Profiles()))
+}

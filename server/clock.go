@@ -1,0 +1,104 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+const (
+	// clockEvery is how often the store is asked for its time.
+	clockEvery = 5 * time.Second
+	// clockTimeout also bounds the error of a reading.
+	clockTimeout = 3 * time.Second
+)
+
+// timedStore is a store on another host, whose clock is a witness for this one.
+type timedStore interface {
+	Time(context.Context) (time.Time, error)
+}
+
+// openClock compares the clocks before the server signs or leads, and keeps doing so while it runs.
+func (s *core) openClock(ctx context.Context) {
+	s.authority.UseClock(s.clock)
+	s.readStoreClock(ctx)
+	if s.board.Read(ctx) == nil { // the board logs a failure, and retries
+		if former, _ := s.board.Former(); former != nil {
+			s.clock.Resume(former.Seen)
+		}
+	}
+	s.add(componentFunc(s.watchClock))
+}
+
+// readStoreClock ignores errors, because an outage of the store is reported elsewhere.
+func (s *core) readStoreClock(ctx context.Context) {
+	if st, ok := s.store.(timedStore); ok {
+		ctx, cancel := context.WithTimeout(ctx, clockTimeout)
+		defer cancel()
+		asked := time.Now()
+		now, err := st.Time(ctx)
+		// An answer is stale if this process was paused or suspended while it waited.
+		if err == nil && time.Since(asked) <= clockTimeout && !clock.Jumped(asked, time.Now()) {
+			s.clock.Heard(clock.Store, now)
+		}
+	}
+}
+
+// watchClock feeds the monitor, and logs changes of its verdict.
+func (s *core) watchClock(ctx context.Context) error {
+	ticker := time.NewTicker(clockEvery)
+	defer ticker.Stop()
+	for objected, skewed := false, false; ; {
+		s.clock.Tick()
+		err := s.clock.MayLead()
+		skew := s.clock.Doubt()
+		switch {
+		case err != nil && !objected:
+			s.logger.Error("this server does not lead until the clocks agree", "reason", err.Error())
+		case err == nil && objected:
+			s.logger.Info("this server's clock has a majority again")
+		}
+		if skew.Ahead > 0 && !skewed {
+			s.logger.Info("root rotations and the deletion of expired data wait for now", "reason", skew.Why)
+		}
+		objected = err != nil
+		skewed = skew.Ahead > 0
+		if !clock.Await(ctx, ticker.C) {
+			return nil
+		}
+		s.readStoreClock(ctx)
+	}
+}
+
+// clockProblems names the clocks that are in the minority.
+func (s *core) clockProblems() (all []*health.Result) {
+	own := "clock of replica " + s.authority.Replica()
+	if err := s.clock.MayLead(); errors.Is(err, clock.ErrWrong) {
+		return []*health.Result{{
+			Id: "clock.wrong", Critical: true, Subject: own, Text: "stops it from issuing and leading: " + err.Error(),
+		}}
+	} else if err != nil {
+		return []*health.Result{{
+			Id: "clock.disputed", Critical: true, Subject: own, Text: "stops it from leading: " + err.Error(),
+		}}
+	}
+	for _, d := range s.clock.Dissenters() {
+		all = append(all, &health.Result{
+			Id: "clock.wrong", Subject: "clock of " + d.Name(), Text: "is " + clock.Offset(d.Ahead) + " the majority",
+		})
+	}
+	if skew := s.clock.Doubt(); skew.Jumped {
+		all = append(all, &health.Result{Id: "clock.jumped", Subject: own, Text: "is unconfirmed: " + skew.Why})
+	}
+	var future []string
+	for _, r := range s.authority.Document().Revocations(s.settings.domain) {
+		if s.issuance == nil && clock.Future(r.Cutoff(), time.Now()) { // a log shows which certificates came later
+			future = append(future, r.Predicate.String()+" until "+text.Time(r.Cutoff()))
+		}
+	}
+	return append(all, health.Bad("revocation.future", "some revocations", "cover new certificates", future...)...)
+}

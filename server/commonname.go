@@ -1,0 +1,49 @@
+package server
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// The values of defaultCommonName.
+const (
+	commonNameDerived = "derived"
+	commonNameDNS     = "dns"
+)
+
+func checkDefaultCommonName(value string) error {
+	if value != "" && value != commonNameDerived && value != commonNameDNS {
+		return fmt.Errorf("defaultCommonName: %.40q is unknown; use %s or %s", value, commonNameDerived, commonNameDNS)
+	}
+	return nil
+}
+
+// derivesNames reports whether an SVID without a chosen common name gets the one that is derived from its ID.
+func (s *core) derivesNames() bool {
+	if value := s.settings.DefaultCommonName; value != "" {
+		return value == commonNameDerived
+	}
+	return s.authority.Document().DerivedNames
+}
+
+// sharedNameProblems reports the first common name that several service accounts get from a Service.
+func (s *Server) sharedNameProblems() []*health.Result {
+	if s.derivesNames() {
+		return nil
+	}
+	shared := s.names.SharedFirstNames()
+	if len(shared) == 0 {
+		return nil
+	}
+	name := slices.Min(slices.Collect(maps.Keys(shared)))
+	problem := "is the common name of the service accounts " + text.Shorten(strings.Join(shared[name], ", "), 300)
+	if len(shared) > 1 {
+		problem += fmt.Sprintf("; %d names are shared in all", len(shared))
+	}
+	return []*health.Result{{Id: "names.shared", Subject: name, Text: problem}}
+}

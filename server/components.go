@@ -1,0 +1,165 @@
+package server
+
+import (
+	"path/filepath"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/bundle/federation"
+	"github.com/chancery-project/chancery/bundle/jwtkeys"
+	"github.com/chancery-project/chancery/bundle/publish"
+	"github.com/chancery-project/chancery/bundle/siblings"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/csr/signer"
+	"github.com/chancery-project/chancery/mesh/namingserver"
+	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/spire/follow"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// feeds are the components whose data the distributor sends to agents. Each is nil if it is not configured.
+type feeds struct {
+	naming *namingserver.Controller
+	meshParts
+}
+
+// migrationFloor is how long the policies and secure naming of a new trust domain may take to reach the proxies. A
+// proxy that met the new identities earlier would apply the wrong rules to them.
+const migrationFloor = 2 * time.Second
+
+// openFeeds opens naming, policies and the mesh, and the recorders of their Events.
+func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
+	pods := clusters.PodWatches(all)
+	src.naming, err = s.settings.naming.Open(namingserver.Env{
+		Document: s.authority.Document, Domain: s.settings.domain, Aliases: s.settings.aliases,
+		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry, PodWatch: pods,
+		NextDocument: s.authority.NextDocument,
+	})
+	if err != nil {
+		return src, err
+	}
+	src.meshParts, err = s.openMesh(src.naming, pods)
+	if err != nil {
+		return src, err
+	}
+	s.add(src.naming, src.policies, src.mesh)
+	return src, s.openEvents(src)
+}
+
+// openDistribution connects the sources of bundles, naming and policies to the agents.
+func (s *core) openDistribution(src feeds, all []*clusters.Cluster, clusterNames []string) *distribute.Distributor {
+	c := s.settings
+	d := distribute.Open(distribute.Config{
+		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
+		Keys: s.keys.Store(), Log: s.log, Clusters: clusterNames,
+		ActorOf: access.ActorOf, NamingIn: src.naming.Source(), Policies: src.policies.Follow(),
+		Own: s.certificate.Serial, MeshIn: src.mesh.ResourcesIn(),
+		Leaf: s.certificate.Leaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
+		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
+		Mesh:          src.mesh.Resources(),
+		ReissueRate:   c.Rotation.ReissueRate, AwaitDelivered: c.Rotation.AwaitDelivered,
+		Siblings: c.Siblings, SiblingsDir: c.State.Dir, SignRate: s.keys.SignRate, Nodes: s.rememberNode(),
+	})
+	if file := c.crlFile(); file != "" {
+		d.Siblings().Set().Adopt(file, c.Siblings != nil)
+	}
+	for _, cluster := range all {
+		cluster.OnTerminated(d.Consumers().PodTerminated)
+	}
+	s.connectAgents(src, d.Agents())
+	s.add(d)
+	return d
+}
+
+func (s *Server) openRotation(
+	d *distribute.Distributor, src feeds, publisher *publish.Publisher, byName map[string]csr.ClusterConfig,
+	names controller.NamesInUse,
+) *controller.Manager {
+	c := s.settings
+	if on := c.Rotation.CrossSign; on != nil && *on {
+		s.logger.Warn("with rotation.crossSign: true, a root rotation breaks programs that use java-spiffe; " +
+			"see docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root")
+	}
+	m := controller.New(controller.Config{
+		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed,
+		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(), MigrationFloor: migrationFloor,
+		Unpublished: publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Profile: c.profile,
+		RootMaxAge: c.rotation.RootMaxAge, Holders: c.linkerd.WatchRoots(byName), MigrationBreaks: s.migrationBreaks,
+		Former:  func(from trust.Domain) []controller.Use { return former(from, d, src) },
+		Blind:   func() []string { return d.Agents().NotEnforcing(time.Now()) },
+		Refuses: func(to trust.Domain) error { return adminapi.RefusesMigration(c.aliases, s.federated())(to) },
+		Log:     s.log, Logger: s.logger,
+		Metrics: s.registry, ReissueTime: d.ReissueTime,
+		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers, DerivesNames: s.derivesNames,
+		UnconfirmedFiles: d.Consumers().HasUnconfirmedFiles,
+		UndoFor:          c.rotation.UndoFor, TokenTTL: c.jwt.LongestTTL(), Names: names,
+		Webhooks: c.needsWebhooks(),
+		Siblings: d.Siblings().Set(), LoadingCRLs: d.Istio().Loading,
+		FollowRoots: c.Parent != nil && c.Parent.FollowRoots,
+		Parent:      s.parent.ForRotations(), Replacement: c.replacement,
+		Follows: c.parent.Followed().Pin != "",
+	})
+	d.Siblings().Exchange(siblings.Caller{Own: s.own}, m.ReportForSiblings)
+	s.add(m)
+	return m
+}
+
+// federated returns the trust domains under `federation`.
+func (s *core) federated() []trust.Domain { return s.current().federation.Domains() }
+
+func (s *core) openFederation(
+	d *distribute.Distributor, jwt *jwtkeys.Controller, followed *follow.Controller,
+) (*federation.Controller, error) {
+	c := s.settings
+	f, err := federation.Open(federation.Config{
+		Wrap: jwt.WithDiscovery, Followed: followed.Fetches, Endorse: d.Endorse,
+		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
+		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
+	})
+	if err != nil {
+		return nil, err
+	}
+	d.Agents().OnUnknown(f.Unknown)
+	s.add(f)
+	return f, nil
+}
+
+func (s *core) openReplicas() *adminapi.Replicas {
+	r := adminapi.OpenReplicas(adminapi.ReplicasConfig{
+		Place: s.settings.stateStore, Authority: s.authority, Board: s.board, Log: s.log, ActorOf: access.ActorOf,
+		Metrics: s.registry,
+	})
+	s.add(r)
+	return r
+}
+
+func (s *core) openSampler() *ca.Sampler {
+	found := prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "chancery_ca_lint_findings_total",
+		Help: "Sampled certificates that failed an RFC lint after issuance. Each one is a bug.",
+	})
+	s.registry.MustRegister(found)
+	sampler := &ca.Sampler{Logger: s.logger, Found: found.Inc}
+	s.add(sampler)
+	return sampler
+}
+
+// openSigner returns nil unless the server signs Kubernetes requests.
+func (s *core) openSigner(
+	d *distribute.Distributor, sampler *ca.Sampler, byName map[string]csr.ClusterConfig,
+) (*signer.Service, error) {
+	c := s.settings
+	signer, err := c.signing.Open(signer.Env{
+		Domain: c.domain, Authority: s.authority, Profile: c.profile, Clusters: byName, Log: s.log,
+		Sampler: sampler, Agents: d.Agents(), Revocations: d.Revoked, Logger: s.logger, Metrics: s.registry,
+		DerivesNames: s.derivesNames,
+	})
+	s.add(signer)
+	return signer, err
+}

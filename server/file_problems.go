@@ -1,0 +1,53 @@
+package server
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/chancery-project/chancery/ca/plugged"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/machine"
+)
+
+// InvalidFile is a file of an optional feature that cannot be used. Such a file stops only its feature.
+type InvalidFile struct {
+	Subject, Effect string
+	Err             error
+}
+
+// InvalidFiles returns the files that a server would report if it started now.
+func (c *Settings) InvalidFiles() ([]InvalidFile, error) {
+	methods, err := machine.BrokenMethodsOf(c.Machines)
+	return c.invalidFiles(methods, c.checkJWKSRoots()), err
+}
+
+func (c *Settings) invalidFiles(methods map[string]error, jwksRoots error) (all []InvalidFile) {
+	for _, name := range slices.Sorted(maps.Keys(methods)) {
+		all = append(all, InvalidFile{"method " + name, "enrolls no machine until its file is corrected", methods[name]})
+	}
+	if jwksRoots != nil {
+		all = append(all, InvalidFile{
+			"policy.jwks.roots", "verifies no server until it is corrected and this server is restarted", jwksRoots,
+		})
+	}
+	if p := c.Parent; p != nil && p.Files != nil {
+		dir := (&IssuerConfig{CACerts: p.Files.CACerts, TLS: p.Files.TLS}).plugged()
+		if _, err := plugged.Read(dir.Dir, dir.Layout); err != nil {
+			all = append(all, InvalidFile{"parent.files", "signs no issuer until it is corrected", err})
+		}
+	}
+	return all
+}
+
+// fileProblems reports the invalid files of a running server.
+func (s *Server) fileProblems() (all []*health.Result) {
+	invalid := s.settings.invalidFiles(s.machines.BrokenMethods(), s.policies.RootsError())
+	if err := s.authority.SavedKeysError(); err != nil {
+		invalid = append(invalid,
+			InvalidFile{s.settings.SavedKeys(), "cannot be updated, so a restart may need valid issuer files", err})
+	}
+	for _, f := range invalid {
+		all = append(all, health.Bad("file.invalid", f.Subject, f.Effect, f.Err.Error())...)
+	}
+	return all
+}

@@ -1,0 +1,148 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/admin/paging"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/health"
+)
+
+// agentStartTime is how long a new node may be without its agent.
+const agentStartTime = 30 * time.Second
+
+// peerTimeout is how long another replica may take to report its workloads.
+const peerTimeout = 5 * time.Second
+
+// findingsCheck collects what `chancery doctor` would report about this replica and its agents, for the metrics. It is
+// no admin's call, so it is not audited.
+type findingsCheck struct {
+	*Server
+	// A replica cannot tell a missing node agent from one that another replica serves. The alerting rules add these up.
+	nodes, connectedNodes prometheus.Gauge
+	workloadCounts        *prometheus.GaugeVec
+}
+
+func (s *Server) exportFindings() {
+	c := findingsCheck{
+		Server: s,
+		nodes: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "chancery_server_nodes",
+			Help: "Nodes with pods that need a node agent, except new nodes whose agent may still be starting.",
+		}),
+		connectedNodes: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "chancery_server_nodes_connected", Help: "Nodes with pods whose agent is connected to this server.",
+		}),
+		workloadCounts: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "chancery_server_workloads",
+			Help: "Running workloads of all replicas, by the state of their SVIDs: current, overdue, invalid, unknown " +
+				"or unobserved. Every replica has the same counts.",
+		}, []string{"state"}),
+	}
+	gauge := health.NewGauge(c.check, s.logger)
+	s.registry.MustRegister(gauge, c.nodes, c.connectedNodes, c.workloadCounts)
+	s.add(gauge)
+}
+
+func (c findingsCheck) check(ctx context.Context) ([]health.Finding, error) {
+	e, err := c.examination()
+	if err != nil {
+		return nil, err
+	}
+	e.Routine = true
+	state, err := status.StateOf(e.Status)
+	if err != nil {
+		return nil, err
+	}
+	state.JWT = status.JWTOf(e.JWT)
+	state.SPIRE = status.SPIREOf(e.SPIRE)
+	own, err := c.ownFindings(ctx, e, state)
+	if err != nil {
+		return nil, err
+	}
+	agents, err := c.surveyAgents(ctx)
+	if err != nil {
+		return nil, err
+	}
+	answers := c.surveyWorkloads(ctx)
+	workloads := status.CheckWorkloads(answers, true)
+	for state, n := range map[string]int{
+		"current": workloads.Current, "overdue": workloads.Overdue, "invalid": workloads.Invalid,
+		"unknown": workloads.Workloads.Unknown, "unobserved": workloads.Unobserved,
+	} {
+		c.workloadCounts.WithLabelValues(state).Set(float64(n))
+	}
+	installation := status.Assess([]*status.Answer{{State: state, Agents: agents}}, nil)
+	return slices.Concat(answers[0].WithoutCovered(own), installation.Findings, workloads.Findings), nil
+}
+
+// surveyWorkloads returns this replica's survey, and then those of the other live ones.
+func (c findingsCheck) surveyWorkloads(ctx context.Context) []*status.WorkloadsAnswer {
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	defer cancel()
+	own := new(status.WorkloadsAnswer)
+	all := []*status.WorkloadsAnswer{own}
+	var wg sync.WaitGroup
+	for _, l := range c.authority.Document().Live() {
+		if l.ID != c.authority.LogID() {
+			a := &status.WorkloadsAnswer{Replica: l.Replica}
+			all = append(all, a)
+			wg.Go(func() { a.Survey, a.Err = c.relay.SurveyWorkloads(ctx, l.Replica) })
+		}
+	}
+	own.Survey, own.Err = c.agentHealth.SurveyWorkloads(ctx, nil)
+	wg.Wait()
+	return all
+}
+
+// ownFindings returns the findings of doctor or, in a server that is embedded in another program, those of status.
+func (c findingsCheck) ownFindings(
+	ctx context.Context, e Examination, state *health.State,
+) ([]health.Finding, error) {
+	if c.settings.doctor == nil {
+		return health.Judge(state), nil
+	}
+	data, err := c.settings.doctor(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	var report struct{ Findings []health.Finding }
+	err = json.Unmarshal(data, &report)
+	return report.Findings, err
+}
+
+// surveyAgents returns the agents that may have a problem, and those that show a node or a host to be connected.
+func (c findingsCheck) surveyAgents(ctx context.Context) (*adminv1.SurveyAgentsResponse, error) {
+	r, err := c.agentHealth.SurveyAgents(ctx, &adminv1.SurveyAgentsRequest{Summarize: true})
+	if err != nil {
+		return nil, err
+	}
+	has := func(fingerprints []uint64, name string) bool {
+		_, found := slices.BinarySearch(fingerprints, paging.Fingerprint([]byte(name)))
+		return found
+	}
+	var connected, absent float64
+	for _, e := range r.GetExpected() {
+		if has(r.GetSummary().GetKeys(), e.GetKey()) { // a summary expects no sidecar that is connected
+			connected++
+			r.Agents = append(r.Agents, &adminv1.SurveyedAgent{Key: e.GetKey()})
+		} else if e.GetNode() && e.GetAbsentFor().AsDuration() >= agentStartTime {
+			absent++
+		}
+	}
+	for _, x := range r.GetRejecting() {
+		if has(r.GetSummary().GetHosts(), x.GetHost()) {
+			r.Agents = append(r.Agents, &adminv1.SurveyedAgent{Key: "host " + x.GetHost(), Host: x.GetHost()})
+		}
+	}
+	c.nodes.Set(connected + absent)
+	c.connectedNodes.Set(connected)
+	return r, nil
+}

@@ -1,0 +1,77 @@
+// Package formats raises the stored format at an admin's request, or to the one in the config. That locks out the
+// releases that cannot read it. Package replica checks the replicas and writes the audit record.
+//
+// There is nothing to raise while the newest format is the one to which a starting server migrates.
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/clock"
+)
+
+// formatCheckInterval is how often the leader compares the stored format with the configured one.
+const formatCheckInterval = 2 * time.Second
+
+// FormatController raises the stored format.
+type FormatController struct {
+	Replica *replica.Hold
+	Logger  *slog.Logger
+	// Configured is state.format, or 0.
+	Configured int
+}
+
+// Run raises the stored format to the configured one once this replica is the leader, and returns when ctx is canceled.
+func (c *FormatController) Run(ctx context.Context) error {
+	logged := ""
+	for tick := time.Tick(formatCheckInterval); c.Replica.Document().Format < c.Configured && clock.Await(ctx, tick); {
+		if !c.Replica.IsLeader() {
+			continue
+		}
+		err := c.Replica.ChangeAsLeader(ctx, func(next *document.Document) error { return raiseFormat(next, c.Configured) })
+		if err != nil && !errors.Is(err, replica.ErrNotLeader) && ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
+			c.Logger.Warn("cannot raise the state's format to state.format yet", "reason", logged)
+		}
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// Change raises the stored format at an admin's request.
+func (c *FormatController) Change(ctx context.Context, q *adminv1.ChangeFormatRequest) (*adminv1.FormatChange, error) {
+	if q.GetDowngrade() { // a 0.8.0 command has `state downgrade`
+		return nil, errors.New("this server cannot lower the state's format; a rollback to the previous release " +
+			"needs no command (docs/reference/upgrades.md#roll-back)")
+	}
+	result := &adminv1.FormatChange{Newest: document.NewestFormat}
+	err := c.Replica.Change(ctx, func(next *document.Document) error {
+		result.From = uint32(next.Format)
+		err := raiseFormat(next, int(cmp.Or(q.GetFormat(), result.GetNewest())))
+		result.To = uint32(next.Format)
+		if err == nil && q.GetDryRun() {
+			return cmp.Or(c.Replica.CheckReplicas(ctx, next.Format), replica.ErrUnchanged)
+		}
+		return err
+	})
+	return result, err
+}
+
+func raiseFormat(next *document.Document, to int) error {
+	switch {
+	case to > document.NewestFormat:
+		return fmt.Errorf("format %d is unknown; this binary supports up to %d", to, document.NewestFormat)
+	case to <= next.Format:
+		return replica.ErrUnchanged
+	}
+	next.Format = to
+	return nil
+}

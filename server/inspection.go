@@ -1,0 +1,21 @@
+package server
+
+import (
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/server/adminapi/inspection"
+	"github.com/chancery-project/chancery/server/adminapi/operator"
+)
+
+func (s *Server) openInspection(
+	d *distribute.Distributor, clusters map[string]csr.ClusterConfig, ready func() error,
+) *inspection.Service {
+	log := operator.New(operator.Config{LogDir: s.settings.IssuanceLog, LogKey: s.logKey(), MaxTTL: s.settings.MaxTTL()})
+	return inspection.New(inspection.Config{
+		Replica: s.settings.stateStore.Replica(), Domain: s.settings.domain, Document: s.authority.Document,
+		Rows:    s.rows,
+		Issuers: s.authority.Issuers, Ready: ready, Revocations: d.Revoked, Profile: s.settings.profile,
+		Agents: d.Agents(), Clusters: clusters, Notices: s.policies.Notifier(), PodIDs: s.podIDs.Inspect,
+		Logged: log.EachUnexpired, Workloads: s.workloads,
+	})
+}

@@ -1,0 +1,19 @@
+package server
+
+import (
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/bundle/jwtkeys"
+)
+
+func (s *core) openJWT(d *distribute.Distributor) *jwtkeys.Controller {
+	parent := s.settings.parent.Followed()
+	c := s.settings.jwt.Open(jwtkeys.Env{
+		Authority: s.authority, Agents: d.Agents(), Replicas: s.board, Sealer: s.sealer, Clock: s.clock,
+		BundleSigner: d.BundleSigner, Readers: s.settings.federation.Readers(),
+		Follows: parent.Pin != "", Cluster: parent.Cluster,
+		Log: s.log, ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
+	})
+	s.add(c)
+	return c
+}

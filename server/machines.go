@@ -1,0 +1,52 @@
+package server
+
+import (
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/machine"
+)
+
+// openMachines takes a function for the address of the issuance API, which is known only after Listen.
+func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (*machine.Registry, error) {
+	c := s.settings
+	r, err := machine.Open(c.Machines, machine.Env{
+		Replica: s.authority.Hold, Rows: s.rows, Board: s.board, Profile: s.settings.profile, Sealer: s.sealer,
+		Address: func() string { return outsideAddress(listen().(*net.TCPAddr), c.ServerNames) },
+		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
+		Log:     s.log, ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
+		ContactsFile: c.stateStore.Beside("machine-contacts"),
+	})
+	s.add(r)
+	return r, err
+}
+
+func (s *Server) machineProblems() []*health.Result {
+	why := s.machines.Unknown()
+	if why == "" {
+		return nil
+	}
+	return []*health.Result{{Id: "machine.unknown", Subject: "machines", Text: why}}
+}
+
+// outsideAddress guesses where machines reach the server: at the address that it listens on or, if that is every
+// address, at the first of serverNames that is not local, or else at the host's name.
+func outsideAddress(addr *net.TCPAddr, names []string) string {
+	if !addr.IP.IsUnspecified() {
+		return addr.String()
+	}
+	host, _ := os.Hostname()
+	if i := slices.IndexFunc(names, func(name string) bool {
+		ip, _ := netip.ParseAddr(name)
+		return name != "localhost" && !ip.IsLoopback()
+	}); i >= 0 {
+		host = names[i]
+	}
+	return net.JoinHostPort(host, strconv.Itoa(addr.Port))
+}

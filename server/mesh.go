@@ -1,0 +1,156 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/fleet/peers"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/kube/events"
+	"github.com/chancery-project/chancery/kube/podwatch"
+	"github.com/chancery-project/chancery/kube/webhook"
+	"github.com/chancery-project/chancery/mesh/control"
+	"github.com/chancery-project/chancery/mesh/linkerd"
+	"github.com/chancery-project/chancery/mesh/namingserver"
+	"github.com/chancery-project/chancery/mesh/policyserver"
+	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/sync/hub"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// The files mesh*.go wire in the optional part of the server: policies, the service registry, Kuma and Linkerd. Apart
+// from config.go, no other file may import those packages, which test/house checks.
+
+// meshParts are the mesh's components. Each is nil if it is not configured.
+type meshParts struct {
+	policies *policyserver.Controller
+	mesh     *control.Controller
+	proxies  *linkerd.Endpoint // serves Linkerd proxies; see openLinkerd
+}
+
+// openMesh opens the policies and the service registry.
+func (s *core) openMesh(names *namingserver.Controller, pods podwatch.Shared) (m meshParts, err error) {
+	c := s.settings
+	linkerdSettings, proxies, err := c.linkerdPolicies()
+	if err != nil {
+		return m, err
+	}
+	m.policies, err = c.policies.Open(policyserver.Env{
+		Linkerd: linkerdSettings, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
+		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Federated: s.federated,
+		ActorOf: access.ActorOf, Note: s.notes.Note, NextDocument: s.authority.NextDocument,
+		Pods: names.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.IsLeader,
+		Own: s.own, Logger: s.logger, Metrics: s.registry,
+	})
+	if err != nil {
+		return m, err
+	}
+	m.mesh, err = c.mesh.Open(control.Env{
+		Isolated: c.Policy != nil && c.Policy.IsolateClusters, GlobalFile: c.globalExports(),
+		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
+		Naming: names, Policies: m.policies.Views(), ActorOf: access.ActorOf, Logger: s.logger,
+		Metrics:      s.registry,
+		NextDocument: s.authority.NextDocument,
+		TrustDomains: func() []string { return policyserver.LocalDomains(s.authority.Document(), c.domain, c.aliases) },
+		Webhook: webhook.Env{
+			Own: s.own, Leader: s.authority.IsLeader, Logger: s.logger,
+			Roots: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(c.domain) },
+		},
+	})
+	return m, err
+}
+
+// openEvents creates a recorder for each cluster with API server access.
+func (s *core) openEvents(src feeds) error {
+	for i, c := range s.settings.Clusters {
+		if c.Kubeconfig == "" && !c.InCluster {
+			continue
+		}
+		policies := src.policies.Notices(c.Name)
+		r, err := events.New(c.Kubeconfig, func() []events.Notice {
+			return slices.Concat(policies(), src.mesh.Notices(c.Name), src.naming.Notices(c.Name))
+		}, s.authority.IsLeader, s.logger.With("cluster", c.Name))
+		if err != nil {
+			return fmt.Errorf("clusters[%d]: %w", i, err)
+		}
+		s.add(r)
+	}
+	return nil
+}
+
+// connectAgents passes changes of the feeds to the agents, and the agents' reports to the feeds.
+func (s *core) connectAgents(src feeds, hub *hub.Hub) {
+	src.naming.OnChange(func(services ...string) {
+		hub.NamingChanged(services...)
+		src.mesh.NamingChanged(services...)
+	})
+	hub.SetMachineEntries(src.mesh.MachineEntries())
+	limits.DeclareCapacity(s.registry, "policy_subscription_bytes", hub.PolicyUsage)
+	src.policies.ReportedBy(hub.Policies, hub.PolicyProblems)
+}
+
+// former returns the remaining uses of a trust domain that a migration is leaving.
+func former(from trust.Domain, d *distribute.Distributor, src feeds) []controller.Use {
+	return append(append(adminapi.FormerUses(d.Agents().Former)(from), src.naming.Former(from)...),
+		src.policies.Former(from)...)
+}
+
+// migrationBreaks describes what cannot follow a migration to a trust domain.
+func (s *Server) migrationBreaks(to trust.Domain) []string {
+	return slices.Concat(s.policies.MigrationBreaks(to), s.naming.MigrationBreaks(to),
+		control.MigrationBreaks(s.mesh, to.String()), s.podIDs.MigrationBreaks(to))
+}
+
+// openPeers opens the exchange of global Services with the other CAs of a fleet.
+func (s *Server) openPeers() *peers.Exchange {
+	x := peers.New(peers.Env{
+		Group: s.mesh.Global(), Domain: s.settings.domain, Authority: s.authority, Own: s.own,
+		Endorse: s.distributor.Endorse, Logger: s.logger,
+	})
+	s.add(x)
+	return x
+}
+
+// ztunnelServices returns the gRPC services that configure ztunnel, if there are any.
+func (s *Server) ztunnelServices(service *csr.Service) []*grpc.ServiceDesc {
+	return s.mesh.ServeZtunnel(control.ZtunnelEnv{
+		Service: service, Policies: s.policies.Follow(), Linkerd: s.settings.Linkerd != nil, Domain: s.settings.domain,
+		Authority: s.authority,
+	})
+}
+
+// openLinkerd assembles the services for Linkerd proxies, if linkerd.listen is set.
+// They stop with the issuance API, so they are not among the components.
+func (s *core) openLinkerd(service *csr.Service, controller *policyserver.Controller) (*linkerd.Endpoint, error) {
+	e, err := s.settings.linkerd.Open(service, s.own)
+	if e == nil {
+		return nil, err
+	}
+	controller.ServeLinkerdRechecked(e.Server, func(ctx context.Context) (string, string, error) {
+		p, err := e.Server.PolicyPeer(ctx)
+		return p.Namespace, p.ServiceAccount, err
+	}, e.Server.Recheck)
+	return e, controller.ServeOutbound(e.Server, s.settings.linkerd.ClusterDomain, e.Server.Recheck)
+}
+
+// observeProxies tells the policies which pods and proxies there are.
+func (s *Server) observeProxies() {
+	known := policyserver.Surroundings{
+		Pods: map[string]*podwatch.Watch{}, Ztunnel: s.mesh.Ztunnel, OptedIn: s.mesh.OptedIn,
+		OpaquePorts: s.mesh.OpaquePorts, Admit: s.mesh.Admit, WaypointsOf: s.mesh.WaypointsOf,
+		BackendsOf: s.mesh.BackendsOf,
+	}
+	for _, c := range s.clusters {
+		if c.Pods != nil {
+			known.Pods[c.Name] = c.Pods
+		}
+	}
+	s.policies.Observe(known)
+}

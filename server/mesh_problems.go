@@ -1,0 +1,77 @@
+package server
+
+import (
+	"slices"
+
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/policy/enforcement"
+)
+
+// enforcementProblems returns the findings about restrictions that some workloads' proxies do not enforce as written.
+func (s *Server) enforcementProblems() []*health.Result {
+	open, closed := s.policies.Gaps()
+	outbound, plaintext := s.mesh.Gaps()
+	ignored, unread := s.policies.Ignored()
+	ignored = slices.Compact(slices.Sorted(slices.Values(append(ignored, s.mesh.Ignored()...))))
+	return slices.Concat(s.linkerdProblems(),
+		health.Bad("policy.ignored", "some restrictions", "have no effect", ignored...),
+		health.Unknown("whether the clusters have restrictions that are not implemented", unread...),
+		health.Bad("config.blank", "some settings", "have no value", s.settings.blanks...),
+		health.Bad("policy.unenforced", "policies", "do not protect every pod", open...),
+		health.Bad("policy.closes", "policies", "are stricter than written", closed...),
+		health.Bad("mesh.unenforced", "outbound restrictions", "have gaps", outbound...),
+		health.Bad("mesh.plaintext", "proxies of different kinds", "cannot use mTLS", plaintext...),
+		health.Bad("proxy.unconfigured", "proxies", "get no configuration", s.unconfigured()...))
+}
+
+// unconfigured describes the injected pods, if the server lacks a group that their proxies need.
+func (s *Server) unconfigured() []string {
+	missing := "`mesh`"
+	switch {
+	case s.mesh != nil && s.policies != nil:
+		return nil
+	case s.mesh != nil:
+		missing = "`policy`"
+	}
+	var pods enforcement.Group
+	for _, c := range s.clusters {
+		if c.Pods == nil {
+			continue
+		}
+		for _, p := range c.Pods.All() {
+			if p.Injected {
+				pods = pods.Plus(enforcement.One(p.Namespace + "/" + p.Name))
+			}
+		}
+	}
+	if pods.Workloads == 0 {
+		return nil
+	}
+	return []string{"the server's config has no " + missing + ", and there " +
+		map[bool]string{true: "is ", false: "are "}[pods.Workloads == 1] + enforcement.Injected.Count(pods)}
+}
+
+// linkerdProblems returns the findings about the settings of the Linkerd whose proxies are served.
+func (s *Server) linkerdProblems() []*health.Result {
+	profile := s.settings.linkerd.Profile
+	if profile == nil {
+		return nil
+	}
+	differences, unread := s.policies.LinkerdProblems(profile.DefaultTTL())
+	return slices.Concat(health.Bad("linkerd.differs", "some settings", "override Linkerd's", differences...),
+		health.Bad("linkerd.unread", "Linkerd's settings", "cannot be read", unread...))
+}
+
+// clusterProblems checks the pod watches, and where the objects of several clusters meet.
+func (s *Server) clusterProblems() (all []*health.Result) {
+	for _, k := range s.clusters {
+		all = append(all, health.Retrying(k.Failures()...)...)
+	}
+	const subject = "policies of several clusters"
+	conflicts, inherited := s.policies.Conflicts()
+	kumaConflicts, kumaInherited := s.mesh.Conflicts()
+	return slices.Concat(all,
+		health.Bad("policy.conflict", subject, "disagree", append(conflicts, kumaConflicts...)...),
+		health.Bad("policy.inherited", subject, "cross clusters", append(inherited, kumaInherited...)...),
+		health.Bad("naming.conflict", "secure naming", "differs between clusters", s.naming.Conflicts()...))
+}

@@ -1,0 +1,110 @@
+package server
+
+import (
+	"context"
+	"crypto/x509"
+	"log/slog"
+	"os"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/server/sources"
+)
+
+// RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state. The root may
+// name one root of a rotation; see authority.Manager.Request.
+func RequestIssuer(ctx context.Context, t Target, root string, fresh bool) (der []byte, err error) {
+	err = t.eitherWay(ctx, sources.KeyTimeout, func() error {
+		return t.Settings.withAuthority(ctx, "RequestIssuer", func(ctx context.Context, c authority.Config) error {
+			der, err = authority.Request(ctx, c, localActor(), root, fresh)
+			return err
+		})
+	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
+		resp, err := c.RequestIssuer(ctx, &chanceryv1.RequestIssuerRequest{Fresh: fresh, Root: root})
+		der = resp.GetRequest()
+		return err
+	})
+	return der, err
+}
+
+// ImportIssuer imports a signed issuer, through the running server or directly into the state. If the issuer is a
+// rotation's successor, it returns that rotation's ID.
+func ImportIssuer(ctx context.Context, t Target, chain []*x509.Certificate) (rotation string, err error) {
+	req := new(chanceryv1.ImportIssuerRequest)
+	req.Certificates = collect.Map(chain, func(c *x509.Certificate) []byte { return c.Raw })
+	err = t.EitherWay(ctx, func() error {
+		return t.Settings.withAuthority(ctx, "ImportIssuer", func(ctx context.Context, c authority.Config) error {
+			if err := authority.Import(ctx, c, localActor(), chain); err != nil {
+				return err
+			}
+			data, version, err := c.Store.Load(ctx)
+			if err != nil {
+				return err
+			}
+			doc, err := document.Decode(data, version, c.Sealer)
+			if err == nil {
+				rotation = adminapi.AwaitedBy(doc, chain[0])
+			}
+			return err
+		})
+	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
+		resp, err := c.ImportIssuer(ctx, req)
+		rotation = resp.GetRotation()
+		return err
+	})
+	return rotation, err
+}
+
+// withAuthority calls f with everything needed to change the authority document while no server is running.
+func (s *Settings) withAuthority(
+	ctx context.Context, action string, f func(context.Context, authority.Config) error,
+) error {
+	logger := slog.New(slog.DiscardHandler)
+	st, err := s.stateStore.Open(ctx, logger)
+	if err != nil {
+		return s.explainStore(err)
+	}
+	defer st.Close()
+	sealer, err := keys.LoadSealer(s.State.SealingKey)
+	if err != nil {
+		return err
+	}
+	log, err := s.OpenAuditLog()
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	issued, listed, err := OpenIssuanceLog(s.IssuanceLog, log, logger)
+	if err != nil {
+		return err
+	}
+	if issued != nil {
+		defer issued.Close()
+		defer log.Close() // before the issuance log
+	}
+	kept, err := s.OpenKeys(ctx, sealer, logger)
+	if err != nil {
+		return s.configError(err)
+	}
+	if kept != nil {
+		defer kept.Close()
+	}
+	c := authority.Config{
+		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.stateStore.Replica(),
+		Mark: s.stateStore.Mark(), Plugged: s.Issuer.plugged(), IssuanceLog: listed,
+		Profiles: s.Profiles(), Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
+		IssuerTTL: s.lifetimes.Issuer,
+	}
+	return access.Perform(ctx, action, "", "", func(ctx context.Context) error { return f(ctx, c) })
+}
+
+func localActor() string { return process.UserName(uint32(os.Getuid())) }
+
+// HasParent reports whether a parent CA renews the issuer.
+func (s *Settings) HasParent() bool { return s.parent != nil }

@@ -1,0 +1,106 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"path/filepath"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/bundle/jwtkeys"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/server/adminapi/operator"
+)
+
+// Examination is what a running server knows about itself, for a Doctor.
+type Examination struct {
+	Settings *Settings
+	Config   string // absolute path of the config file
+	Status   *chanceryv1.GetStatusResponse
+	JWT      *adminv1.JWTKeyList
+	SPIRE    *adminv1.FollowedStatus
+	Scraped  time.Time // when the metrics were last read
+	Routine  bool      // the checks are repeated for the metrics, so they skip the many files of the issuance log
+	// CrossHarm is not empty while SVIDs carry a cross-certificate; see staged.Manager.CrossHarm.
+	CrossHarm string
+}
+
+// Doctor runs the checks of `chancery doctor` inside a server, and returns the report as JSON.
+type Doctor func(context.Context, Examination) ([]byte, error)
+
+// SetDoctor enables remote diagnosis. The checks are in the command, which this package cannot import.
+func (s *Settings) SetDoctor(d Doctor) { s.doctor = d }
+
+// withOperator adds chancery.v1.Operator, which builds on the other admin RPCs.
+func (s *Server) withOperator(service adminapi.Service) adminapi.Service {
+	c := s.settings
+	service.More[&adminv1.Operator_ServiceDesc] = operator.New(operator.Config{
+		ActorOf: access.ActorOf, Note: s.notes.Note, Admin: service, Describe: s.describe, Diagnose: s.diagnose,
+		SealingKey: c.State.SealingKey, AuditLog: c.AuditLog, LogDir: c.IssuanceLog, LogKey: s.logKey(),
+		ChangeFormat: s.formats.Change, Inspection: s.inspection, MaxTTL: c.MaxTTL(), Exported: c.RecordBackup,
+		Reload: s.reloadAs,
+	})
+	return service
+}
+
+func (s *Server) logKey() string {
+	if s.issuance == nil {
+		return ""
+	}
+	return s.issuance.PublicKey()
+}
+
+func (s *Server) describe() (_ *adminv1.ServerDescription, err error) {
+	c := s.settings
+	d := &adminv1.ServerDescription{
+		Replica: c.stateStore.Replica(), TrustDomain: c.TrustDomain, HasParent: c.HasParent(),
+		LogDir: c.IssuanceLog, LogKey: s.logKey(), RootMaxAgeSeconds: new(int64(c.rotation.RootMaxAge.Seconds())),
+		Release: process.Release(),
+	}
+	for _, l := range s.authority.Document().Logs {
+		d.Replicas = append(d.Replicas,
+			&adminv1.ListedReplica{Name: l.Replica, LogKey: l.Key, Dead: l.DeclaredDead != nil})
+	}
+	d.PolicySettings, err = json.Marshal(c.describeMesh())
+	return d, err
+}
+
+func (s *Server) diagnose(ctx context.Context) (*adminv1.Diagnosis, error) {
+	c := s.settings
+	if c.doctor == nil {
+		return nil, status.Error(codes.FailedPrecondition,
+			"this server is embedded in another program; run `chancery doctor -c FILE` on its host")
+	}
+	e, err := s.examination()
+	if err != nil {
+		return nil, err
+	}
+	report, err := c.doctor(ctx, e)
+	return &adminv1.Diagnosis{Report: report, Replica: c.stateStore.Replica(), ConfigFile: e.Config}, err
+}
+
+// examination collects the server's health, without an audit record.
+func (s *Server) examination() (e Examination, err error) {
+	e = Examination{Settings: s.settings, JWT: jwtkeys.StatusOf(s.jwt), Scraped: time.Unix(s.scraped.Load(), 0)}
+	e.Config, err = filepath.Abs(s.settings.file)
+	if err != nil {
+		return e, err
+	}
+	e.Status, err = s.report.Health()
+	if err != nil {
+		return e, err
+	}
+	harm, isFinding := s.rotation.CrossHarm()
+	e.CrossHarm = harm
+	if isFinding {
+		e.CrossHarm = "breaks java-spiffe; the finding cross.rejected has the remedy"
+	}
+	e.SPIRE, err = s.following.Status(time.Now())
+	return e, err
+}

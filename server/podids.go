@@ -1,0 +1,37 @@
+package server
+
+import (
+	"cmp"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/podauth"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/spire/podids"
+)
+
+// openPodIDs opens the registrations of pods. A cluster that has them is not ready before they are known.
+func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Controller, error) {
+	c := s.settings
+	ids := podids.New(podids.Env{
+		Domain: c.domain, Federated: s.federated, Rows: s.rows, Profile: c.profile, Names: s.names,
+		IsAdmin: s.access.svids.Listed, Leader: s.authority.IsLeader, ActorOf: access.ActorOf, Note: s.notes.Note,
+		TokenTTL: c.jwt.TokenTTL, Issuer: s.authority.Issuer, Logger: s.logger,
+	})
+	for i, cluster := range s.clusters {
+		registrar, err := ids.Add(c.Clusters[i], cluster.Pods)
+		if err != nil {
+			return nil, err
+		}
+		if k, ok := byName[cluster.Name].Cluster.(*podauth.Cluster); ok && registrar != nil {
+			k.SetRegistrar(registrar)
+			cluster.Ready = func() error { return cmp.Or(k.Ready(), registrar.Ready()) }
+		}
+	}
+	s.add(ids)
+	return ids, nil
+}
+
+func (s *Server) podIDProblems() []*health.Result {
+	return health.Bad("pod.registration", "ClusterSPIFFEIDs", "are not fully in effect", s.podIDs.Problems()...)
+}

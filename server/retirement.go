@@ -1,0 +1,42 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/clock"
+)
+
+// A server that has missed a recovery still signs with the stolen keys, and its agents would never leave it. So it
+// closes its gRPC port. The process keeps running, because it may have the only good copy of the state.
+
+// serveUntilRetired serves gRPC until ctx is canceled, or until a recovery has retired this server.
+func (s *Server) serveUntilRetired(ctx context.Context) error {
+	serving, stop := context.WithCancel(ctx)
+	defer stop()
+	if s.settings.State.Kubernetes == nil { // the chart restarts its servers, and needs them ready for that
+		go func() {
+			defer stop()
+			s.awaitRetirement(serving)
+		}()
+	}
+	if err := s.grpc.Run(serving, s.listener); err != nil {
+		return err
+	}
+	<-ctx.Done()
+	return nil
+}
+
+func (s *Server) awaitRetirement(ctx context.Context) {
+	for range clock.Ticks(ctx, time.Second) {
+		if _, why := s.authority.Fresh(); errors.Is(why, replica.ErrSuperseded) {
+			s.retired.Store(new(fmt.Errorf("%w, so this server has closed its port; after a recovery, copy the "+
+				"sealing key from a recovered server to %s, and restart this one", replica.ErrSuperseded,
+				s.settings.State.SealingKey)))
+			return
+		}
+	}
+}

@@ -1,0 +1,21 @@
+package server
+
+import (
+	"context"
+
+	"github.com/chancery-project/chancery/ca/rows"
+	capacity "github.com/chancery-project/chancery/internal/limits"
+)
+
+func (s *core) openRows(ctx context.Context) (err error) {
+	s.rows, err = rows.Open(ctx, rows.Config{
+		Replica: s.authority.Hold, Store: s.store, Logger: s.logger,
+	})
+	if err != nil {
+		return err
+	}
+	capacity.DeclareCapacity(s.registry, "machine_and_registration_bytes", s.rows.Usage)
+	capacity.DeclareCapacity(s.registry, "registration_backlog_bytes", s.rows.Backlog)
+	capacity.DeclareCapacity(s.registry, "document_bytes", s.authority.Size)
+	return nil
+}

@@ -1,0 +1,411 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/bundle/federation"
+	"github.com/chancery-project/chancery/bundle/jwtkeys"
+	"github.com/chancery-project/chancery/bundle/publish"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/clusters"
+	"github.com/chancery-project/chancery/csr/dnsnames"
+	"github.com/chancery-project/chancery/csr/signer"
+	"github.com/chancery-project/chancery/fleet"
+	"github.com/chancery-project/chancery/fleet/peers"
+	"github.com/chancery-project/chancery/internal/notice"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/machine"
+	"github.com/chancery-project/chancery/machine/registrations"
+	"github.com/chancery-project/chancery/rotate/bundlekey"
+	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/rotate/servercert"
+	"github.com/chancery-project/chancery/server/adminapi"
+	"github.com/chancery-project/chancery/server/adminapi/agenthealth"
+	"github.com/chancery-project/chancery/server/adminapi/inspection"
+	"github.com/chancery-project/chancery/server/adminapi/remote"
+	"github.com/chancery-project/chancery/server/sources"
+	"github.com/chancery-project/chancery/spire/follow"
+	"github.com/chancery-project/chancery/spire/podids"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// Server is everything that `chancery server` runs. Call Open, Listen, Run and Close, in that order.
+type Server struct {
+	core
+	feeds
+
+	// The components that the admin API, the status or the shutdown needs.
+	clusters      []*clusters.Cluster
+	distributor   *distribute.Distributor
+	publisher     *publish.Publisher // publishes roots to Kubernetes; may be nil
+	signer        *signer.Service    // signs Kubernetes requests; may be nil
+	rotation      *controller.Manager
+	rotations     *adminapi.Rotations
+	replicas      *adminapi.Replicas
+	federation    *federation.Controller
+	following     *follow.Controller
+	jwt           *jwtkeys.Controller
+	bundleKeys    *bundlekey.Controller
+	machines      *machine.Registry
+	registrations *registrations.Registry
+	names         *dnsnames.Guard
+	podIDs        *podids.Controller
+	workloads     *agenthealth.Workloads
+	inspection    *inspection.Service
+	agentHealth   *agenthealth.Service
+	access        *adminAccess
+	requests      *csr.Metrics
+	checker       *sources.Checker
+	onDemand      *servercert.OnDemand
+	report        *adminapi.Reporter
+	downstream    *fleet.Service  // for the servers that follow this one
+	follower      *fleet.Follower // of this server's parent
+	peers         *peers.Exchange
+	relay         *remote.Relay
+	issuer        *csr.Service
+	adminAPI      adminapi.Service // one for all listeners, so that they share its limits
+	grpc          *csr.Server
+	retired       atomic.Pointer[error] // why grpc was stopped early, or nil
+
+	listener  net.Listener // set by Listen
+	metrics   net.Listener // set by Listen
+	admin     net.Listener // set by Listen
+	listeners []listener
+
+	wasReady atomic.Bool  // at least once since startup
+	scraped  atomic.Int64 // when the metrics were last read, in Unix seconds
+
+	reloading sync.Mutex
+	reloadErr atomic.Pointer[error] // of the last reload
+}
+
+// listener is a component with an optional address. Its methods do nothing if that is not configured.
+type listener interface {
+	Listen() error
+	AddrLine() string // for the address file
+	Close()
+}
+
+// Open assembles a server. It reports missing dependencies before anything listens, and config errors before it touches
+// the state or the audit log.
+func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Server, err error) {
+	s := &Server{core: core{settings: settings, logger: logger, registry: process.NewRegistry()}}
+	defer func() {
+		if err != nil {
+			s.Close()
+		}
+	}()
+	if settings.hasServed() { // a first start fails instead, which shows a mistake sooner
+		settings.clusters.SurviveFiles()
+	}
+	var byName map[string]csr.ClusterConfig
+	s.clusters, byName, err = settings.clusters.Open(logger, s.registry)
+	if err != nil {
+		return nil, settings.configError(err)
+	}
+	for _, c := range s.clusters {
+		s.add(componentFunc(c.Run))
+	}
+	if err := s.open(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.assemble(byName); err != nil {
+		return nil, settings.configError(err)
+	}
+	if err := s.assembleIssuance(byName); err != nil {
+		return nil, err
+	}
+	s.listeners = []listener{s.access, s.federation, s.policies, s.proxies, s.mesh.Injection(), s.jwt}
+	s.registerMetrics()
+	return s, nil
+}
+
+// assemble opens the components that issuance depends on.
+func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
+	src, err := s.openFeeds(s.clusters)
+	if err != nil {
+		return err
+	}
+	d := s.openDistribution(src, s.clusters, slices.Collect(maps.Keys(byName)))
+	publisher, err := s.openPublishing(d, s.clusters)
+	if err != nil {
+		return err
+	}
+	rotation := s.openRotation(d, src, publisher, byName, func(f func(string, []string, string)) {
+		s.registrations.Names(f) // all are opened below, before anything runs
+		s.names.Names(f)
+		s.podIDs.Names(f)
+	})
+	s.rotations = adminapi.OpenRotations(adminapi.RotationsConfig{
+		Manager: rotation, ActorOf: access.ActorOf, Note: s.notes.Note, Elsewhere: s.otherCANotes,
+	}, adminapi.ReplicaState{Board: s.board, ExternalRoot: s.hasExternalRoot})
+	jwt := s.openJWT(d)
+	followed := s.openFollowing(d)
+	s.feeds = src
+	s.distributor = d
+	s.publisher = publisher
+	s.rotation = rotation
+	s.jwt = jwt
+	s.following = followed
+	s.checker = s.newSourceChecker(rotation)
+	s.onDemand = s.certificate.OnDemand(d.Revoked)
+	s.registry.MustRegister(s.checker.OfferedRootGauge())
+
+	var federationErr, machinesErr, accessErr error
+	s.federation, federationErr = s.openFederation(d, jwt, followed)
+	s.machines, machinesErr = s.openMachines(d, func() net.Addr { return s.listener.Addr() })
+	s.access, accessErr = s.openAccess(d)
+	if err := errors.Join(federationErr, machinesErr, accessErr); err != nil {
+		return err
+	}
+	s.names, err = s.openDNSNames(byName)
+	if err != nil {
+		return err
+	}
+	s.podIDs, err = s.openPodIDs(byName)
+	if err != nil {
+		return err
+	}
+	s.openFleet(d, rotation)
+	s.peers = s.openPeers()
+	s.bundleKeys = s.openBundleKeys(d)
+	s.replicas = s.openReplicas()
+	s.registrations = s.openRegistrations(s.names, d)
+	s.agentHealth = s.openAgentHealth(d, byName)
+	s.inspection = s.openInspection(d, byName, s.ready)
+	return nil
+}
+
+// assembleIssuance opens the services that sign for clients.
+func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
+	c := s.settings
+	d := s.distributor
+	sampler := s.openSampler()
+	s.requests = csr.NewMetrics(s.registry)
+	service, err := csr.NewService(csr.Config{
+		Domain: c.domain, Present: s.authority.Present, Issuers: s.authority.Issuers, Aliases: c.aliases,
+		Profile: c.profile, Clusters: byName, Admission: c.admission,
+		Log: s.log, Sampler: sampler, Logger: s.logger, Metrics: s.requests,
+		Revocations: d.Revoked, Agents: d.Agents(), Checkpoints: d.Checkpoints,
+		Bundles: d.Bundles(), Tainted: d.Tainted, OwnIssuer: d.OwnIssuer, Endorse: d.Endorse,
+		MaxConnectionAge: c.connections.MaxAge, DrainDelay: c.connections.DrainDelay,
+		Outgoing: s.onDemand.Outgoing, MinTLSVersion: c.minTLS, Registrations: s.registrations, Machines: s.machines,
+		Observer: observers{s.inspection, s.agentHealth}, Names: s.names, DerivesNames: s.derivesNames,
+	})
+	if err != nil {
+		return err
+	}
+	s.signer, err = s.openSigner(d, sampler, byName)
+	if err != nil {
+		return c.configError(err)
+	}
+	// Picks up new roots, and replaces at once a certificate that expired while there was no issuer.
+	s.authority.OnUse(s.certificate.Renew)
+	more, err := fleet.Services(service, c.domain, s.authority, c.grants, s.downstream)
+	if err != nil {
+		return c.configError(err)
+	}
+	more = append(more, s.ztunnelServices(service)...)
+	more = append(more, service.EnrollmentService(s.machines.Enroll), service.JWTService(s.jwt), d.SiblingService())
+	s.proxies, err = s.openLinkerd(service, s.policies)
+	if err != nil {
+		return c.configError(err)
+	}
+	s.issuer = service
+	s.grpc = csr.NewServer(service, s.own, append(more, s.peers.Desc(), s.assembleAdmin())...)
+	return nil
+}
+
+// assembleAdmin opens the admin API, and returns the service by which other replicas reach it.
+func (s *Server) assembleAdmin() *grpc.ServiceDesc {
+	s.relay = &remote.Relay{
+		Authority: s.authority, Board: s.board, Own: s.own, Endorse: s.distributor.Endorse,
+		Revocations: s.distributor.Revoked, Fleet: s.agentHealth,
+	}
+	s.report = s.newReport()
+	s.adminAPI = s.service()
+	s.serveScopes(s.adminAPI)
+	return s.relay.Desc(access.NewRelayed(s.access.guard, s.adminAPI))
+}
+
+// Registry returns where the server's metrics are registered.
+func (s *Server) Registry() *prometheus.Registry { return s.registry }
+
+// Bundle returns the roots that the server issues under.
+func (s *Server) Bundle() (*trust.Bundle, error) {
+	issuer, err := s.authority.Issuer()
+	if err != nil {
+		return nil, err
+	}
+	return issuer.Bundle(), nil
+}
+
+// expiries returns the expiry of each certificate that the server depends on.
+func (s *Server) expiries() map[string]time.Time {
+	out := s.authority.Expiries()
+	if own := s.own(); own != nil {
+		out["server"] = own.NotAfter()
+	}
+	return out
+}
+
+// ready returns nil if certificates can be issued, else what is missing.
+func (s *Server) ready() error {
+	if why := s.retired.Load(); why != nil {
+		return *why
+	}
+	if _, err := s.authority.Issuer(); err != nil {
+		return s.parent.Explain(err)
+	}
+	own := s.own()
+	if own == nil {
+		return errors.New("the server has no certificate yet")
+	}
+	err := pki.CheckPeriod("the server's own certificate", own.Leaf().NotBefore, own.NotAfter(), time.Now())
+	if err != nil {
+		return err
+	}
+	for _, err := range []error{s.health.Err(s.authority.KeyName()), s.authority.Whole(),
+		s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.board.Err()} {
+		if err != nil {
+			return err
+		}
+	}
+	needed := func(cluster string) error { return s.policies.Needed(cluster) }
+	if err := clusters.Blocking(s.clusters, needed); err != nil {
+		return err
+	}
+	if s.issuance != nil && s.issuance.Err() != nil {
+		return s.issuance.Err()
+	}
+	return cmp.Or(s.log.Err(), s.logs.Err(), s.distributor.Ready())
+}
+
+// readyToServe is like ready, but also fails while the server is draining.
+func (s *Server) readyToServe() error {
+	if s.grpc.Stopping() && s.retired.Load() == nil {
+		return errors.New("the server is stopping")
+	}
+	return s.ready()
+}
+
+// Listen opens all addresses and the admin socket, so that one in use is an error before anything runs.
+func (s *Server) Listen() (listen, metrics net.Addr, err error) {
+	s.listener, err = process.Listen("listen", s.settings.Listen)
+	if err != nil {
+		return nil, nil, s.settings.configError(err)
+	}
+	if s.settings.stateStore.Shared() {
+		s.board.SetAddresses(remote.RelayAddresses(s.listener.Addr().(*net.TCPAddr)))
+		s.board.SetConfig(s.settings.sharedDigests())
+	}
+	s.metrics, err = process.Listen("metrics", s.settings.Metrics)
+	if err != nil {
+		return nil, nil, s.settings.configError(err)
+	}
+	s.admin, err = access.Listen(s.settings.AdminSocket())
+	if err != nil {
+		return nil, nil, err
+	}
+	var errs []error
+	for _, l := range s.listeners {
+		errs = append(errs, l.Listen())
+	}
+	if err := errors.Join(errs...); err != nil {
+		return nil, nil, s.settings.configError(err)
+	}
+	return s.listener.Addr(), s.metrics.Addr(), nil
+}
+
+// Run serves on the listeners until stopCtx is canceled. It calls started, if not nil, when the server first becomes
+// ready. During shutdown /readyz fails, and everything that requests need keeps running until the last one is answered.
+func (s *Server) Run(stopCtx context.Context, started func()) error {
+	// Background work reports through the log, not to the terminal of the command that started the server.
+	rest, answered := context.WithCancel(notice.With(context.WithoutCancel(stopCtx), "", nil))
+	defer answered()
+	if err := s.authority.Serve(rest); err != nil {
+		return err
+	}
+	g, ctx := errgroup.WithContext(rest)
+	serving, stop := context.WithCancel(ctx) // until told to stop, or until something else fails
+	defer stop()
+	defer context.AfterFunc(stopCtx, stop)()
+	context.AfterFunc(serving, s.peers.Drain)
+	for _, c := range s.components {
+		g.Go(func() error { return c.Run(ctx) })
+	}
+	metrics := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+		s.scraped.Store(time.Now().Unix())
+		return s.registry.Gather()
+	})
+	g.Go(func() error { return process.HTTP{Metrics: metrics, Ready: s.readyToServe}.Run(ctx, s.metrics) })
+	g.Go(func() error { return access.Serve(ctx, s.admin, s.adminAPI, s.access.guard.Options()...) })
+	g.Go(func() error { return s.serveRemoteAdmins(ctx) })
+	g.Go(func() error { return s.reloadOnHangup(ctx) })
+	go RetryAuditLog(ctx, s.log, s.logger) // not waited for: a write to a hung disk never returns
+	g.Go(func() error { return s.watchReady(serving, started) })
+	g.Go(func() error {
+		defer answered()
+		listeners, serving := errgroup.WithContext(serving)
+		listeners.Go(func() error { return s.serveUntilRetired(serving) })
+		listeners.Go(func() error { return s.proxies.Run(serving) })
+		return listeners.Wait()
+	})
+	return g.Wait()
+}
+
+func (s *Server) writeAddrFile() error {
+	var addrs string
+	for _, l := range s.listeners {
+		addrs += l.AddrLine()
+	}
+	addrs += fmt.Sprintf("listen=%s\nmetrics=%s\n", s.listener.Addr(), s.metrics.Addr())
+	return process.WriteAddrFile(s.settings.AddrFile, addrs)
+}
+
+// watchReady keeps gRPC health in step with readiness and writes the address file.
+func (s *Server) watchReady(ctx context.Context, started func()) error {
+	if err := s.writeAddrFile(); err != nil {
+		return err
+	}
+	WatchReadiness(ctx, ReadinessConfig{
+		Ready: s.ready, Clusters: s.clusters, Logger: s.logger, Started: started,
+		Where: []any{"listen", s.listener.Addr().String(), "metrics", s.metrics.Addr().String()},
+		Set: func(ready bool) {
+			s.grpc.SetReady(ready)
+			s.wasReady.Store(ready || s.wasReady.Load())
+		},
+	})
+	return nil
+}
+
+// Close releases what Open and Listen opened. It works on a partly opened server.
+func (s *Server) Close() {
+	for _, l := range []net.Listener{s.listener, s.metrics, s.admin} {
+		if l != nil {
+			l.Close()
+		}
+	}
+	for _, l := range s.listeners {
+		l.Close()
+	}
+	s.close()
+}

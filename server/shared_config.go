@@ -1,0 +1,136 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// rolloutTime is how long after the last start or reload of a replica the rules may still differ.
+const rolloutTime = 10 * time.Minute
+
+// sharedDigests returns KEY=DIGEST for each key that decides whom a replica trusts.
+func (s *Settings) sharedDigests() []string {
+	domains := collect.Map(s.federation.Domains(), trust.Domain.String)
+	return []string{
+		digestOf("admins", s.Admins), digestOf("viewers", s.Viewers), digestOf("scopes", s.Scopes),
+		digestOf("federation", domains),
+	}
+}
+
+// digestOf ignores the order of the entries.
+func digestOf[T any](key string, entries []T) string {
+	encoded := collect.Map(entries, func(entry T) []byte {
+		data, _ := json.Marshal(entry) // it was decoded from JSON
+		return data
+	})
+	slices.SortFunc(encoded, bytes.Compare)
+	return fmt.Sprintf("%s=%.8x", key, sha256.Sum256(slices.Concat(encoded...)))
+}
+
+// replicaFacts is what a replica publishes for the findings of the others. The times are in Unix seconds.
+type replicaFacts struct {
+	Changed int64  `json:"c"` // its last start or reload
+	Backup  int64  `json:"b"`
+	Rules   string `json:"r"` // see ruleDigest; empty if the record has no facts
+}
+
+func factsOf(n *statusrecord.Note) (f replicaFacts) {
+	_ = json.Unmarshal([]byte(n.Facts()), &f)
+	return f
+}
+
+// sharedConfig compares this replica's config with those of the others.
+type sharedConfig struct {
+	*core
+
+	mu       sync.Mutex // guards the rest
+	digested *Settings
+	rules    map[string]any
+	facts    replicaFacts
+}
+
+func (s *core) compareConfigs() health.Check {
+	c := &sharedConfig{core: s}
+	if s.settings.stateStore.Shared() {
+		c.publish() // in the first record
+		s.add(c)
+	}
+	return c.problems
+}
+
+// Run keeps the published facts current.
+func (c *sharedConfig) Run(ctx context.Context) error {
+	for range clock.Ticks(ctx, statusrecord.Beat/6) {
+		c.publish()
+	}
+	return nil
+}
+
+func (c *sharedConfig) publish() {
+	_, facts := c.own()
+	facts.Backup = c.settings.LastBackup("").Unix()
+	data, _ := json.Marshal(facts) // numbers and a string always encode
+	c.board.SetFacts(string(data))
+}
+
+func (c *sharedConfig) own() (rules map[string]any, _ replicaFacts) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if current := c.current(); current != c.digested {
+		c.digested = current
+		c.rules = current.rules()
+		c.facts = replicaFacts{Changed: time.Now().Unix()}
+		for _, key := range slices.Sorted(maps.Keys(c.rules)) {
+			_, digest := ruleDigest(key, c.rules[key])
+			c.facts.Rules += digest + " "
+		}
+	}
+	return c.rules, c.facts
+}
+
+// problems names the running replicas that trust others than this one does or, after a rollout, have other rules.
+func (c *sharedConfig) problems() []*health.Result {
+	trusted := c.current().sharedDigests()
+	rules, facts := c.own()
+	changed := facts.Changed
+	var cases, otherRules []string
+	for _, n := range c.board.Others() {
+		if n.Stopped() || time.Since(n.Seen) >= 2*statusrecord.Beat {
+			continue
+		}
+		at := " at replica " + n.Replica
+		for _, digest := range n.Config() {
+			if key, _, _ := strings.Cut(digest, "="); !slices.Contains(trusted, digest) {
+				cases = append(cases, key+at)
+			}
+		}
+		other := factsOf(&n)
+		changed = max(changed, other.Changed)
+		for _, key := range differingRules(rules, strings.Fields(other.Rules)) {
+			if other.Rules != "" && !slices.Contains(cases, key+at) {
+				otherRules = append(otherRules, key+at)
+			}
+		}
+	}
+	var pending []*health.Result
+	if time.Since(time.Unix(changed, 0)).Abs() < rolloutTime {
+		pending = health.Unknown("whether a rollout ends these differences before they count as config.differs", otherRules...)
+	} else {
+		cases = append(cases, otherRules...)
+	}
+	return append(pending, health.Bad("config.differs", "replica "+c.board.Replica(), "has other settings", cases...)...)
+}

@@ -1,0 +1,16 @@
+package server
+
+import (
+	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/server/sources"
+)
+
+func (s *core) newSourceChecker(rotation *controller.Manager) *sources.Checker {
+	c := s.settings
+	return &sources.Checker{
+		Domain: c.domain, Authority: s.authority, Rotation: rotation, Keys: s.keys, Parent: s.parent,
+		ParentErr: s.parentErr, SVIDKeyType: c.keys.SVIDKeyType(),
+		HasIssuer: c.Issuer != nil, HasPreviousIssuer: c.Previous.Issuer != nil,
+		HasParent: c.Parent != nil, HasPreviousParent: c.previousParent != nil,
+	}
+}

@@ -1,0 +1,127 @@
+package sources
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+
+	"github.com/chancery-project/chancery/ca/parent/renewal"
+	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/fleet"
+	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/endorsement"
+)
+
+// Followed describes the Chancery parent that a server follows. It is zero for any other parent, and without one.
+type Followed struct {
+	Pin     string
+	Stolen  string // an earlier pin; may be empty
+	Server  string
+	Cluster string
+	Joins   bool // with a join token
+}
+
+// Followed returns the parent that a server with these settings follows. p may be nil.
+func (p *ParentSettings) Followed() Followed {
+	if p == nil || p.pin == "" {
+		return Followed{}
+	}
+	c := p.config.Chancery
+	return Followed{Pin: p.pin, Stolen: p.stolen, Server: c.Server, Cluster: c.Cluster, Joins: c.JoinTokenFile != ""}
+}
+
+// FollowedClient returns the renewer's client of a followed parent.
+func (r *Renewer) FollowedClient() *client.Parent { return r.followed }
+
+// SetFollower tells the renewer, which may be nil, of the stream to a followed parent. Call it before anything runs.
+func (r *Renewer) SetFollower(f *fleet.Follower) {
+	if r != nil && r.stream != nil {
+		r.stream.Follower = f
+	}
+}
+
+// parentStream tells the renewer of the stream to a followed parent. The follower is opened later, but before anything
+// runs.
+type parentStream struct{ *fleet.Follower }
+
+// followedParent is a Chancery that this server follows. It signs under the root that a request names.
+type followedParent struct {
+	client *client.Parent
+	root   string
+	stream *parentStream
+}
+
+// Connected reports whether the stream to the parent works. It is true without a follower, as in a command.
+func (p followedParent) Connected() bool {
+	return p.stream.Follower == nil || p.stream.Connected()
+}
+
+// Under returns the parent for one root.
+func (p followedParent) Under(root string) renewal.Parent {
+	p.root = root
+	return p
+}
+
+// Sign implements renewal.Parent. A request without a root is a probe, which the parent's state makes unnecessary.
+func (p followedParent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
+	if p.root == "" {
+		return nil, errors.New("a followed parent is not probed")
+	}
+	if p.stream.Follower != nil {
+		if err := p.stream.AwaitFirstState(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return p.client.SignUnder(ctx, der, p.root)
+}
+
+// openFollowed returns the client of a parent whose bundle key is pinned. The document's roots verify the parent. If
+// they do not, as after a missed rotation, the client fetches those that the pinned key has signed.
+func (p *ParentSettings) openFollowed(e ParentEnv) *client.Parent {
+	// Not the document's trust domain, which the thief of an earlier bundle key may have migrated.
+	td := cmp.Or(p.domain, e.Authority.Present())
+	anchor, _ := client.OpenAnchor(client.AnchorConfig{Domain: td, Pin: p.pin}) // cannot fail without a file
+	c := p.chanceryClient(td, anchor)
+	keys := func() endorsement.Trust { // the leader stores what it has learned, for restarts and the other replicas
+		if parent := e.Authority.Document().Of(e.Domain).Parent; parent != nil {
+			anchor.ResumeKeys(parent.Keys)
+		}
+		return anchor.FollowKeys(nil)
+	}
+	c.Roots = func() ([]*x509.Certificate, error) {
+		keys() // before each connection
+		bundle, err := e.Authority.Document().Bundle(e.Domain)
+		if err != nil {
+			return nil, err
+		}
+		return bundle.All(), nil
+	}
+	c.RootsAt = "the authority document"
+	if f := p.config.Chancery; f.JoinTokenFile != "" {
+		joined := func() bool {
+			parent := e.Authority.Document().Of(e.Domain).Parent
+			return parent != nil && parent.Pin == p.pin
+		}
+		c.Cluster = csr.JoinedCluster
+		pin := func() string { return keys().Pin }
+		c.Token = fleet.SignedTokens(f.Cluster, f.JoinTokenFile, pin, joined, e.credential)
+	}
+	return client.NewParent(c)
+}
+
+// credential opens the key with which this CA authenticates at its parent.
+func (e ParentEnv) credential() (*trust.BundleSigner, error) {
+	key := e.Authority.Document().Of(e.Domain).CurrentCredential()
+	if key == nil || e.sealer == nil {
+		return nil, errors.New("this CA has no bundle key yet")
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), KeyTimeout)
+	defer cancel()
+	signer, err := key.Open(ctx, e.Domain, e.sealer, e.keys)
+	if err != nil {
+		return nil, err
+	}
+	return trust.BundleSignerOf(signer), nil
+}

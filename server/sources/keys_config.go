@@ -1,0 +1,213 @@
+package sources
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/keys/kms"
+	"github.com/chancery-project/chancery/ca/keys/pkcs11"
+	"github.com/chancery-project/chancery/ca/keys/secrets"
+	"github.com/chancery-project/chancery/internal/network"
+)
+
+// KeysConfig selects where new private keys are created and stored.
+type KeysConfig struct {
+	// Dir is a directory of age-encrypted key files, created if missing. Not allowed with a shared store.
+	Dir string `json:"dir,omitempty"`
+	// PassphraseFile holds the passphrase for `dir`: one line of at least 16 bytes, mode 0600. Keep it separate from
+	// `dir`.
+	PassphraseFile string `json:"passphraseFile,omitempty"`
+	// Secrets stores keys in Kubernetes Secrets, sealed with `state.sealingKey`. Set `kubeconfig` or `inCluster`.
+	Secrets *SecretsConfig `json:"secrets,omitempty"`
+	// PKCS11 is a token URI, `pkcs11:module-path=FILE;token=LABEL?pin-source=FILE`, with absolute paths and a PIN file
+	// of mode 0600. Needs the build tag pkcs11.
+	PKCS11 string `json:"pkcs11,omitempty"`
+	// KMS is `awskms:region=REGION`, `gcpkms:ring=projects/P/locations/L/keyRings/R` or `azurekms:vault=NAME`. Needs
+	// the build tag of the same name.
+	KMS string `json:"kms,omitempty"`
+	// Type is p256 (default), p384 or rsa; except with `pkcs11` and `kms`, also ed25519, mldsa65 or mldsa87. Issuers
+	// get their root's type, but under ML-DSA they get `svidType`.
+	Type string `json:"type,omitempty"`
+	// SVIDType is the key type of the SVIDs under the next root: p256 (default), mldsa65 or mldsa87
+	// (docs/reference/post-quantum.md). An ML-DSA type is also the default of `type`.
+	SVIDType string `json:"svidType,omitempty"`
+}
+
+// SecretsConfig locates the Secrets that hold keys.
+type SecretsConfig struct {
+	// Namespace is a namespace that holds nothing else. Required. The server needs create, get and delete on its
+	// Secrets. Deleting them destroys the keys.
+	Namespace string `json:"namespace"`
+	// Kubeconfig is a kubeconfig file.
+	Kubeconfig string `json:"kubeconfig,omitempty"`
+	// InCluster uses the pod's service account.
+	InCluster bool `json:"inCluster,omitempty"`
+}
+
+// Paths are the fields that name files.
+func (c *KeysConfig) Paths() []*string {
+	paths := []*string{&c.Dir, &c.PassphraseFile}
+	if c.Secrets != nil {
+		paths = append(paths, &c.Secrets.Kubeconfig)
+	}
+	return paths
+}
+
+// backends counts the key stores that are set.
+func (c *KeysConfig) backends() (n int) {
+	for _, set := range []bool{c.Dir != "", c.Secrets != nil, c.PKCS11 != "", c.KMS != ""} {
+		if set {
+			n++
+		}
+	}
+	return n
+}
+
+// KeySettings is a validated KeysConfig.
+type KeySettings struct {
+	config KeysConfig
+	kind   ca.KeyType
+	svids  ca.KeyType
+	token  *pkcs11.URI
+	cloud  *kms.URI
+}
+
+// KeyStore is a key store that this process opened.
+type KeyStore interface {
+	keys.Store
+	io.Closer
+}
+
+// ParseKeys checks a config without opening anything. Its paths should be absolute.
+func ParseKeys(c KeysConfig) (*KeySettings, error) {
+	p := &KeySettings{config: c}
+	var err error
+	if c.Type != "" {
+		p.kind, err = ca.ParseKeyType(c.Type)
+		if err != nil {
+			return nil, fmt.Errorf("keys.type: %w", err)
+		}
+	}
+	if err := p.parseSVIDType(); err != nil {
+		return nil, err
+	}
+	switch {
+	case c.backends() > 1:
+		return nil, errors.New("keys: more than one of dir, secrets, pkcs11 and kms is set; set only one")
+	case (c.Dir != "") != (c.PassphraseFile != ""):
+		return nil, errors.New(
+			"keys: dir and passphraseFile must be set together: the key directory, and the file with the " +
+				"passphrase that encrypts the keys")
+	case (c.PKCS11 != "" || c.KMS != "") && (p.kind == ca.Ed25519 || p.kind.PostQuantum()):
+		return nil, errors.New("keys.type: pkcs11 and kms support only p256, p384 and rsa")
+	case c.PKCS11 != "":
+		p.token, err = pkcs11.ParseURI(c.PKCS11)
+		if err != nil {
+			return nil, fmt.Errorf("keys.pkcs11: %w", err)
+		}
+	case c.KMS != "":
+		p.cloud, err = kms.ParseURI(c.KMS)
+		if err != nil {
+			return nil, fmt.Errorf("keys.kms: %w", err)
+		}
+	case c.Secrets != nil:
+		return p, c.Secrets.check()
+	}
+	return p, nil
+}
+
+// parseSVIDType validates keys.svidType, which is also the default of keys.type.
+func (p *KeySettings) parseSVIDType() error {
+	p.svids = ca.KeyType(p.config.SVIDType)
+	switch {
+	case p.svids == "" || p.svids == ca.P256:
+		return nil
+	case !p.svids.PostQuantum():
+		return fmt.Errorf("keys.svidType: %.40q is unknown; use p256, mldsa65 or mldsa87", p.svids)
+	case p.config.PKCS11 != "" || p.config.KMS != "":
+		return fmt.Errorf("keys.svidType: %s needs ML-DSA issuers, which pkcs11 and kms do not support", p.svids)
+	}
+	p.kind = cmp.Or(p.kind, p.svids)
+	if !p.kind.PostQuantum() {
+		return fmt.Errorf("keys.svidType: %s needs an ML-DSA root, but keys.type is %s; remove keys.type",
+			p.svids, p.kind)
+	}
+	return nil
+}
+
+// ParsePreviousKeys is ParseKeys for a former store. It returns nil if c names none, since sealed keys need no setting.
+func ParsePreviousKeys(c KeysConfig) (*KeySettings, error) {
+	if c.backends() == 0 {
+		return nil, nil
+	}
+	return ParseKeys(c)
+}
+
+func (c *SecretsConfig) check() error {
+	if (c.Kubeconfig != "") == c.InCluster {
+		return errors.New("keys.secrets: set exactly one of kubeconfig and inCluster, to reach the API server")
+	}
+	if err := secrets.CheckNamespace(c.Namespace); err != nil {
+		return fmt.Errorf("keys.secrets.namespace: %w", err)
+	}
+	return nil
+}
+
+// Type returns the type of new keys; empty means the default.
+func (p *KeySettings) Type() ca.KeyType { return p.kind }
+
+// SVIDKeyType returns the key type of the SVIDs under the next root; empty means the default.
+func (p *KeySettings) SVIDKeyType() ca.KeyType { return p.svids }
+
+// InSecrets reports whether keys are in Kubernetes Secrets. p may be nil.
+func (p *KeySettings) InSecrets() bool { return p != nil && p.config.Secrets != nil }
+
+// Local reports whether new keys would be inaccessible to other servers.
+func (p *KeySettings) Local() bool { return p.config.Dir != "" }
+
+// Open opens the key store. It returns nil if keys are sealed in the state.
+func (p *KeySettings) Open(ctx context.Context, sealer *keys.Sealer, logger *slog.Logger) (store KeyStore, err error) {
+	switch {
+	case p.config.Secrets != nil:
+		if standIn, ok := network.StandIn[KeyStore](p.config.Secrets.Namespace); ok {
+			return standIn, nil
+		}
+		store, err = secrets.Open(secrets.Config{
+			Namespace: p.config.Secrets.Namespace, Kubeconfig: p.config.Secrets.Kubeconfig, Sealer: sealer,
+		})
+	case p.config.Dir != "":
+		store, err = keys.OpenFiles(keys.FilesConfig{Dir: p.config.Dir, PassphraseFile: p.config.PassphraseFile})
+	case p.token != nil:
+		store, err = pkcs11.Open(ctx, pkcs11.Config{URI: p.token, Logger: logger})
+	case p.cloud != nil:
+		store, err = kms.Open(ctx, p.cloud)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("keys: %w", err)
+	}
+	return store, nil
+}
+
+// Describe tells an admin where keys are stored. It returns sealed if they are in the state.
+func (p *KeySettings) Describe(sealed string) string {
+	switch {
+	case p.config.Dir != "":
+		return fmt.Sprintf("Private keys are stored in %s, encrypted with the passphrase in %s.",
+			p.config.Dir, p.config.PassphraseFile)
+	case p.config.Secrets != nil:
+		return fmt.Sprintf(
+			"Private keys are stored in Secrets in namespace %s, sealed with the sealing key: anyone with both "+
+				"controls the CA.", p.config.Secrets.Namespace)
+	case p.token != nil:
+		return "Private keys are stored in the token and never leave it."
+	case p.cloud != nil:
+		return fmt.Sprintf("Private keys are stored in %s and never leave it.", p.cloud)
+	}
+	return sealed
+}

@@ -1,0 +1,166 @@
+package sources
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/ca/parent/renewal"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// ParentEnv holds the parts of a server that a Renewer needs.
+type ParentEnv struct {
+	Domain    trust.Domain
+	Authority *authority.Manager
+	Log       *audit.Log
+	Logger    *slog.Logger
+	Metrics   prometheus.Registerer
+	MinLife   time.Duration // see renewal.Config
+
+	sealer *keys.Sealer
+	keys   keys.Store // nil without one
+}
+
+// Renewer renews a server's issuer. A nil Renewer, for a server without a parent, does nothing.
+type Renewer struct {
+	renewer  *renewal.Renewer
+	previous *renewal.Renewer    // only probes the previous parent; nil without one
+	followed *client.Parent      // nil unless the server follows its parent
+	stream   *parentStream       // likewise
+	vaults   [2]*vaultCredential // of the current and the previous parent; nil for another kind
+}
+
+// OpenParents creates a server's renewer without contacting a parent. It returns nil without a parent. After an error
+// the renewer still works, because each request tries to create the parent's client again. The sealer and the store,
+// which may be nil, open the key with which a joined cluster authenticates.
+func OpenParents(
+	current, previous *ParentSettings, e ParentEnv, sealer *keys.Sealer, store keys.Store,
+) (*Renewer, error) {
+	if current == nil {
+		return nil, nil
+	}
+	e.sealer = sealer
+	e.keys = store
+	parent := &parentClients{settings: current, env: e}
+	c := renewal.Config{
+		Name: current.kind, Parent: parent, Authority: e.Authority, Domain: e.Domain, Asked: current.lifetime,
+		MinLife: e.MinLife, Logger: e.Logger, Metrics: e.Metrics,
+		Early: current.config.CertManager != nil && !current.config.FollowRoots,
+	}
+	if previous != nil {
+		c.Previous = &parentClients{settings: previous, env: e}
+		c.PreviousName = previous.kind
+	}
+	if current.pin != "" {
+		followed := current.openFollowed(e)
+		stream := new(parentStream)
+		c.Parent = followedParent{client: followed, stream: stream}
+		return &Renewer{renewal.New(c), nil, followed, stream, vaultCredentials(nil, previous)}, nil
+	}
+	_, err := parent.client(e.Authority.Present())
+	r := &Renewer{renewer: renewal.New(c), vaults: vaultCredentials(current, previous)}
+	if previous != nil {
+		r.previous = renewal.New(renewal.Config{
+			Name: previous.kind, Parent: c.Previous, Authority: e.Authority, Domain: e.Domain, Logger: e.Logger,
+			Metrics: prometheus.NewRegistry(),
+		})
+	}
+	return r, err
+}
+
+// Wait blocks until the server has its first issuer, so that callers do not fail and back off meanwhile.
+func (*Renewer) Wait(ctx context.Context, a *authority.Manager) {
+	for a.InUse() == nil {
+		if !clock.Sleep(ctx, 100*time.Millisecond) {
+			return
+		}
+	}
+}
+
+// ForRotations returns the renewer as rotations use it, or nil.
+func (r *Renewer) ForRotations() controller.Parent {
+	if r == nil {
+		return nil
+	}
+	return r
+}
+
+// Roots implements staged.Parent.
+func (r *Renewer) Roots() []*x509.Certificate { return r.renewer.Offer().Roots }
+
+// Probe implements staged.Parent.
+func (r *Renewer) Probe(ctx context.Context, td trust.Domain) ([]*x509.Certificate, error) {
+	offer := r.renewer.Probe(ctx, td)
+	return offer.Roots, offer.Err
+}
+
+// HasLeft reports whether the parent, and the previous one if there is one, last signed under another root. It asks
+// each of them again, unless that one last signed under this root.
+func (r *Renewer) HasLeft(ctx context.Context, td trust.Domain, root *x509.Certificate) bool {
+	left := func(parent *renewal.Renewer) bool {
+		if last := parent.Offer(); last.Chain != nil && last.Under(root) {
+			return false
+		}
+		offer := parent.Probe(ctx, td)
+		return offer.Chain != nil && !offer.Under(root)
+	}
+	return left(r.renewer) && (r.previous == nil || left(r.previous))
+}
+
+// Intermediate is that method of the renewer, for rotations.
+func (r *Renewer) Intermediate(
+	ctx context.Context, td trust.Domain, ask bool,
+) (chain []*x509.Certificate, requested bool, err error) {
+	chain, requested, err = r.renewer.Intermediate(ctx, td, ask)
+	if err != nil {
+		err = errors.New(renewal.Shorten(err))
+	}
+	return chain, requested, err
+}
+
+// IsChancery reports whether the parent is another Chancery.
+func (r *Renewer) IsChancery() bool { return r.renewer.Name() == "chancery" }
+
+// Err implements staged.Parent.
+func (r *Renewer) Err() error {
+	if err := r.renewer.Err(); err != nil {
+		return errors.New(renewal.Shorten(err))
+	}
+	return nil
+}
+
+// Run renews until ctx is canceled.
+func (r *Renewer) Run(ctx context.Context) error {
+	if r == nil {
+		return nil
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, v := range r.vaults {
+		if v != nil {
+			wg.Go(func() { v.parent.Maintain(ctx, func(err error) { v.failure.Store(&err) }) })
+		}
+	}
+	return r.renewer.Run(ctx)
+}
+
+// Explain adds the parent's failure, if any, to the reason why nothing can be issued.
+func (r *Renewer) Explain(err error) error {
+	if r == nil || r.renewer.Err() == nil {
+		return err
+	}
+	return fmt.Errorf("%w: %s", err, renewal.Shorten(r.renewer.Err()))
+}

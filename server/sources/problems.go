@@ -1,0 +1,255 @@
+package sources
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/parent/renewal"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/controller"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// Checker reports where the config and the authority document disagree about the sources of roots, issuers and keys.
+type Checker struct {
+	Domain    trust.Domain
+	Authority *authority.Manager
+	Rotation  *controller.Manager
+	Keys      *KeyStores
+	Parent    *Renewer // nil without one
+	ParentErr error    // why the parent's client could not be created at the start
+
+	// What the config sets.
+	SVIDKeyType                  ca.KeyType
+	HasIssuer, HasPreviousIssuer bool
+	HasParent                    bool // under `parent`; without it, Parent is the previous one
+	HasPreviousParent            bool // beside `parent`
+}
+
+// Problems returns the findings about offered roots, and about sources that are missing or no longer used.
+func (c *Checker) Problems() []*health.Result {
+	all := slices.Concat(c.filesProblems(), c.parentProblems(), c.keyStoreProblems())
+	for _, p := range all {
+		if u := c.Authority.Document().Of(c.Domain).Undo; u != nil && p.Id == "source.unused" {
+			p.Text += ". If it is the previous root's source, `chancery rotate rollback` needs it until " + text.Time(u.Until)
+		}
+	}
+	if err := c.Rotation.ReplacementError(); err != nil {
+		all = append(all, &health.Result{
+			Id: "rotation.config", Subject: "rotation.replace", Text: "is not applied: " + err.Error(),
+		})
+	}
+	return all
+}
+
+func offered(subject string, root *x509.Certificate) *health.Result {
+	return &health.Result{Id: "root.offered", Subject: subject, Text: fmt.Sprintf(
+		"offers a new root; compare the fingerprint with its owner, then run `chancery rotate start --root "+
+			"--new-root %s`. The root is %.200q, with ID %s",
+		pki.Fingerprint(root), root.Subject.String(), pki.ID(root))}
+}
+
+func unused(key, why string) []*health.Result {
+	return []*health.Result{{Id: "source.unused", Subject: key, Text: "in the config is not in use: " + why}}
+}
+
+func missing(key, why string) []*health.Result {
+	return []*health.Result{{Id: "source.missing", Subject: key, Text: "in the config " + why}}
+}
+
+// rotatesRoot reports whether a root rotation is in progress, which may need the sources of both sides.
+func (c *Checker) rotatesRoot() bool {
+	r := c.Authority.Document().Rotating(c.Domain)
+	return r != nil && r.Kind == document.KindRoot
+}
+
+func (c *Checker) filesProblems() []*health.Result {
+	a := c.Authority
+	issuer, err := a.Document().Active(c.Domain, document.KindIssuer)
+	if err != nil {
+		return nil
+	}
+	if !c.HasIssuer && !issuer.HasKey() && c.Parent == nil {
+		return missing("issuer", fmt.Sprintf("is not set, but the active issuer %s was plugged in from files; set it "+
+			"again, or if the files are lost run `chancery rotate start --root --new-root generate`", issuer.ID))
+	}
+	set, step, err := a.Swap(time.Now())
+	switch {
+	case set == nil || err != nil || c.rotatesRoot() || step.Kind == authority.SwapAdd:
+		return nil
+	case step.Kind == authority.SwapOffer:
+		return []*health.Result{offered("issuer", step.Root)}
+	case !a.UsesFiles():
+		why := fmt.Sprintf("its issuer is under root %s, and the active root is %s. Remove `issuer`, "+
+			"or after a rollback restore the previous files", authority.FilesRootID(set), issuer.RootID())
+		for _, root := range set.Roots {
+			if pki.ID(root) == authority.FilesRootID(set) && a.IsNewRoot(root) {
+				why += fmt.Sprintf(". To move to its root after all, run `chancery rotate start --root --new-root %s`",
+					pki.Fingerprint(root))
+			}
+		}
+		return unused("issuer", why)
+	case authority.FilesRootID(set) != issuer.RootID() && step.Hint != "":
+		return missing("issuer", fmt.Sprintf("lacks the active issuer %s; restore its files: %s", issuer.ID, step.Hint))
+	case c.HasPreviousIssuer && issuer.ID == pki.ID(set.Chain[0]):
+		return unused("previous.issuer", "`issuer` has the active issuer. Remove it")
+	}
+	return nil
+}
+
+// offeredRoot returns the parent's new root, if that waits for an admin.
+func (c *Checker) offeredRoot() *x509.Certificate {
+	if c.Parent == nil || c.Parent.followed != nil {
+		return nil
+	}
+	roots := c.Parent.Roots()
+	i := slices.IndexFunc(roots, c.Authority.IsNewRoot)
+	if i < 0 || c.Rotation.RootToFollow() != nil {
+		return nil
+	}
+	return roots[i]
+}
+
+// OfferedRootGauge is the metric of the finding root.offered, for a parent that no longer renews the issuer.
+func (c *Checker) OfferedRootGauge() prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "chancery_ca_parent_root_offered",
+		Help: "1 while the parent CA signs under a root that an admin must accept before the issuer expires, else 0.",
+	}, func() float64 {
+		offers := func(p *health.Result) bool { return p.Id == "root.offered" }
+		return process.Truth(len(c.Authority.ExternalRoots()) > 0 && slices.ContainsFunc(c.parentProblems(), offers))
+	})
+}
+
+func (c *Checker) parentProblems() []*health.Result {
+	if c.Parent == nil || c.Parent.followed != nil { // a followed parent's roots need no admin
+		return nil
+	}
+	a := c.Authority
+	key := "parent"
+	if !c.HasParent {
+		key = "previous.parent"
+	}
+	offer := c.Parent.renewer.Offer()
+	roots := a.ExternalRoots()
+	if root := c.offeredRoot(); root != nil {
+		p := offered(key, root)
+		if i := a.InUse(); i != nil && len(roots) > 0 {
+			p.Text += ". The issuer under the old root expires at " + text.Time(i.NotAfter())
+		}
+		return []*health.Result{p}
+	} else if c.Rotation.RootToFollow() != nil {
+		return nil
+	}
+	trusted := false
+	if bundle, err := a.Document().Bundle(c.Domain); err == nil {
+		trusted = slices.ContainsFunc(bundle.All(), offer.Under)
+	}
+	switch {
+	case c.ParentErr != nil && offer.Chain == nil:
+		return missing(key, "cannot be used: "+c.ParentErr.Error())
+	case c.rotatesRoot():
+	case offer.Chain != nil && !trusted && len(offer.Roots) == 0 && len(roots) > 0 && !c.leftRoot(offer.Chain):
+		return []*health.Result{{Id: "root.offered", Subject: key, Text: fmt.Sprintf(
+			"signs under an unknown root, %.200q, and does not send it; get that certificate from its owner, then "+
+				"run `chancery rotate start --root --new-root FILE`", offer.Chain[len(offer.Chain)-1].Issuer.String())}}
+	case offer.Err != nil && offer.Chain == nil && len(roots) == 0: // such as a former parent after a migration
+		return unused(key, "the issuers under the active root have another source. Remove it, or correct it before "+
+			"you move to its root: "+offer.Err.Error())
+	case offer.Err != nil && offer.Chain == nil && c.HasPreviousParent:
+		return missing(key, "does not sign: "+offer.Err.Error())
+	case offer.Chain != nil && !trusted && c.isTainted(offer.Chain):
+		return unused(key, "it signs under a root that was given up as compromised. Remove it, or give that CA a "+
+			"root with a new key. If only an issuer was stolen, see docs/integrations/existing-ca.md#readmit-a-root")
+	case offer.Chain != nil && (len(roots) == 0 || !trusted):
+		return unused(key, "the issuers under the active root have another source. Remove it, or move to its root "+
+			"with `chancery rotate start --root --new-root FILE`")
+	case c.HasPreviousParent && len(roots) > 0 && offer.Under(roots[0].Certificate):
+		return unused("previous.parent", "`parent` signs under the active root. Remove it")
+	}
+	return nil
+}
+
+// isTainted reports whether a chain has a tainted key, or names a tainted root that it does not include.
+func (c *Checker) isTainted(chain []*x509.Certificate) bool {
+	state := c.Authority.Document().Of(c.Domain)
+	return state.CheckUntainted(chain...) != nil ||
+		state.EverTainted()[string(document.KindRoot)+document.RootOf(chain)] != nil
+}
+
+// leftRoot reports whether a chain names a root that a rotation has removed.
+func (c *Checker) leftRoot(chain []*x509.Certificate) bool {
+	return slices.ContainsFunc(c.Authority.Document().Of(c.Domain).Past, func(p document.PastRotation) bool {
+		return p.FromRoot == document.RootOf(chain) && p.Outcome != document.OutcomeAborted
+	})
+}
+
+func (c *Checker) keyStoreProblems() []*health.Result {
+	k := c.Keys
+	switch {
+	case k.throttled():
+		return []*health.Result{{Id: "keys.throttled", Subject: "keys.kms", Text: fmt.Sprintf(
+			"has refused signatures; this server now makes at most %.0f signatures a second", k.SignRate())}}
+	case k.Err() != nil:
+		key := "keys"
+		if k.currentErr == nil {
+			key = "previous.keys"
+		}
+		return missing(key, fmt.Sprintf("did not open; correct it and restart: %v", cmp.Or(k.currentErr, k.previousErr)))
+	case k.previous != nil && !k.needsPrevious(c.Authority.Document().KeyRefs()):
+		return unused("previous.keys", "it holds no key that the CA needs. Remove it")
+	}
+	return nil
+}
+
+// CredentialProblems reports a credential for Vault that cannot be renewed.
+func (c *Checker) CredentialProblems() (all []*health.Result) {
+	if c.Parent == nil {
+		return nil
+	}
+	for _, v := range c.Parent.vaults {
+		if v == nil {
+			continue
+		}
+		if err := v.failure.Load(); err != nil && *err != nil {
+			all = append(all, &health.Result{
+				Id: "parent.credential", Subject: "Vault at " + v.address,
+				Text: "needs another credential: " + renewal.Shorten(*err),
+			})
+		}
+	}
+	return all
+}
+
+// SVIDTypeProblems reports SVIDs that are not what the config suggests.
+func (c *Checker) SVIDTypeProblems() []*health.Result {
+	issuer := c.Authority.InUse()
+	if issuer == nil || c.rotatesRoot() {
+		return nil
+	}
+	have := issuer.SVIDKeyType()
+	want := cmp.Or(c.SVIDKeyType, ca.P256)
+	text := ""
+	if have != want {
+		text = fmt.Sprintf("is %s, but SVIDs have %s keys until the root is rotated", want, have)
+	} else if i := slices.IndexFunc(issuer.Chain(), isClassical); i >= 0 && have.PostQuantum() {
+		text = fmt.Sprintf("is %s, but the SVIDs are not post-quantum, because CA %.200q has a classical key",
+			want, issuer.Chain()[i].Subject.String())
+	} else {
+		return nil
+	}
+	return []*health.Result{{Id: "keys.svid-type", Subject: "keys.svidType", Text: text}}
+}
+
+func isClassical(c *x509.Certificate) bool { return c.PublicKeyAlgorithm != x509.MLDSA }

@@ -1,0 +1,222 @@
+package server
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/test/simulation/world"
+	"github.com/chancery-project/chancery/trust"
+)
+
+func TestAnOldFormatIsMigratedOnceAtTheStart(t *testing.T) {
+	t.Parallel()
+	for _, format := range []int{3, 8, 13} {
+		t.Run(fmt.Sprint(format), func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world.World) { testMigrationAtTheStart(w, format) })
+		})
+	}
+}
+
+func testMigrationAtTheStart(w *world.World, format int) {
+	t := w.T
+	m := newOutageCA(w, 2, "profile: {defaultTTL: 10m, maxTTL: 10m}")
+	m.start()
+	defer m.Always(m.podsWork)()
+	oldRoot := m.activeRoot()
+	m.stopReplicas()
+	m.Check(replica.Change(t.Context(), m.Database.Direct(), m.sealer, func(d *document.Document) error {
+		d.Format = format
+		return nil
+	}))
+	if got := m.document().MigratedFrom; got != format {
+		t.Fatalf("the store has format %d; want %d", got, format)
+	}
+
+	m.startReplicas()
+	m.roll()
+	if got := m.document().MigratedFrom; got != 0 {
+		t.Errorf("the store still has format %d", got)
+	}
+	record := fmt.Sprintf("state format %d to %d", format, document.NewestFormat)
+	for i, want := range []int{1, 0} {
+		if got := strings.Count(string(must(os.ReadFile(m.Replicas[i].Path("audit.jsonl")))), record); got != want {
+			t.Errorf("the audit log of replica %d has %q %d times; want %d", i, record, got, want)
+		}
+	}
+
+	m.Within(time.Minute, m.issues, m.signsJWTs, m.trustsOnly(oldRoot))
+	m.Check(m.rotateAt(0, rotationOf(document.KindRoot)))
+	m.Within(time.Hour, m.inPhase(""))
+	if m.activeRoot() == oldRoot {
+		t.Error("the rotation has kept the root")
+	}
+	m.Within(time.Minute, m.trustsOnly(m.activeRoot()), m.hasNoFindings)
+	m.Within(time.Minute, m.revokes(m.revokeNewLeaf()))
+}
+
+func (m *testCA) hasNoFindings() error {
+	if all := m.allFindings(); len(all) > 0 {
+		return fmt.Errorf("the status has %q", all)
+	}
+	return nil
+}
+
+// revokeNewLeaf revokes a certificate that no pod holds.
+func (m *testCA) revokeNewLeaf() *x509.Certificate {
+	leaf := must(m.issue(0))
+	m.revoke(&chanceryv1.Predicate{Serial: hex.EncodeToString(leaf.SerialNumber.Bytes())})
+	return leaf
+}
+
+func TestALowerConfiguredFormatDoesNotHoldTheMigration(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(t *testing.T, w *world.World) {
+		m := newCA(w, "ca", 1)
+		m.create()
+		m.Check(replica.Change(t.Context(), m.Database.Direct(), m.sealer, func(d *document.Document) error {
+			d.Format = 12
+			return nil
+		}))
+		m.Config["state"] = fmt.Sprintf("{postgres: {url: %q}, replica: %s, sealingKey: %q, dir: ., format: 12}",
+			m.settings(0).State.Postgres.URL, m.Replicas[0].Name, m.SealingKey())
+		m.start()
+		if got := m.document().MigratedFrom; got != 0 {
+			t.Errorf("the store still has format %d", got)
+		}
+		m.Check(m.hasNoFindings())
+		change := must(m.servers[0].formats.Change(t.Context(), new(adminv1.ChangeFormatRequest)))
+		if newest := uint32(document.NewestFormat); change.GetFrom() != newest || change.GetTo() != newest {
+			t.Errorf("`state upgrade` reports %v", change)
+		}
+	})
+}
+
+func TestInitAuditsTheMigrationWhenItAddsAnIssuanceLog(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s := configIn(t, dir, "")
+	must(0, Init(t.Context(), s, t.Output()))
+	stored := must(s.OpenState(t.Context()))
+	must(0, replica.Change(t.Context(), stored.Store, stored.Sealer, func(d *document.Document) error {
+		d.Format = 13
+		return nil
+	}))
+	stored.Store.Close()
+
+	s = configIn(t, dir, "issuanceLog: log\n")
+	checkRefusal(t, Init(t.Context(), s, t.Output()), "has been created")
+	must(0, openAndClose(t, s))
+	if n := strings.Count(string(must(os.ReadFile(s.AuditLog))), "state format 13 to"); n != 1 {
+		t.Errorf("the audit log has %d records of the migration; want 1", n)
+	}
+}
+
+// unsupportedAgents returns the findings agent.unsupported in the status of the first replica.
+func (m *testCA) unsupportedAgents() (all []health.Finding) {
+	m.Replicas[0].Do(func() {
+		all = health.Judge(must(status.StateOf(must(m.servers[0].report.Status("test")))))
+	})
+	return slices.DeleteFunc(all, func(f health.Finding) bool { return f.ID != "agent.unsupported" })
+}
+
+func TestStatusIsCriticalWhileAnUnsupportedAgentRuns(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(t *testing.T, w *world.World) {
+		m := newOutageCA(w, 1)
+		m.start()
+		namesNone := func() error {
+			if all := m.unsupportedAgents(); len(all) > 0 {
+				return fmt.Errorf("the status has %v", all)
+			}
+			return nil
+		}
+		namesIt := func() error {
+			all := m.unsupportedAgents()
+			if len(all) != 1 || all[0].Severity != health.Critical || !strings.Contains(all[0].Problem, "outdated") {
+				return fmt.Errorf("the status has %v", all)
+			} else if strings.Contains(all[0].Problem, "web") {
+				return errors.New("the status also names a current agent: " + all[0].Problem)
+			}
+			return nil
+		}
+
+		t.Log("a current agent starts, and reconnects")
+		m.startPod("api")
+		m.Throughout(time.Now().Add(time.Minute), namesNone)
+		m.roll()
+		m.Throughout(time.Now().Add(35*time.Minute), namesNone) // longer than a stream lasts
+
+		t.Log("an agent without a release keeps trying")
+		config := m.callAs(world.Cluster, "foo", "outdated")
+		config.Metrics = client.NewMetrics(prometheus.NewRegistry())
+		config.Metrics.SetSelfReport("", nil)
+		stop := m.Background(func(ctx context.Context) error {
+			return client.New(config).Sync(ctx, client.SyncConfig{
+				Apply:  func(*trust.Bundle) error { return nil },
+				Served: func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
+			})
+		})
+		m.Within(10*time.Second, namesIt)
+		m.Throughout(time.Now().Add(30*time.Minute), namesIt)
+		m.roll()
+		m.Within(2*time.Minute, namesIt)
+
+		t.Log("a revocation does not count as delivered to it")
+		list := must(m.servers[0].distributor.ListRevocations(m.asAdmin(), nil))
+		if list.GetAgents() != list.GetAcknowledged()+1 || !strings.Contains(fmt.Sprint(list.GetNotEnforcing()), "outdated") {
+			t.Errorf("the revocations are listed as %v", list)
+		}
+
+		t.Log("it stops")
+		stop()
+		m.Within(3*time.Minute, namesNone, m.hasNoFindings)
+		m.Throughout(time.Now().Add(5*time.Minute), namesNone)
+	})
+}
+
+// Replicas of two releases compare these during an upgrade, so an equal config must give the digests of 0.8.0.
+func TestDigestsMatchTheLastRelease(t *testing.T) {
+	const base = "trustDomain: td\nstate: {sqlite: s/db, sealingKey: k/key}\nauditLog: audit\n"
+	const nobody = "admins=e3b0c44298fc1c14 viewers=e3b0c44298fc1c14 scopes=e3b0c44298fc1c14 federation=e3b0c44298fc1c14"
+	for config, want := range map[string]string{
+		"":                     "OAXgROjW 8zCkWjoR GQDUV9Wa " + nobody,
+		"jwt: {audiences: []}": "/JPiX+oN OAXgROjW 8zCkWjoR GQDUV9Wa " + nobody,
+		`admins: [spiffe://td/admin/a]
+viewers: [spiffe://td/admin/v]
+adminListen: ':8445'
+scopes: [{name: team, idPaths: [/team]}]
+clusters: [{name: c, inCluster: true, issuer: 'https://i', audiences: [a], nodeAgents: [ns/agent]}]
+federation: [{trustDomain: peer, url: 'https://peer/bundle', profile: https_web}]
+profile: {defaultTTL: 2h, idPaths: [/ns/*, /team/*]}
+rotation: {readers: 3s, crossSign: false}
+machines: {purgeAfter: 30d}
+jwt: {ttl: 2m, audiences: [{name: billing, ttl: 1m}]}
+policy: {files: [p], clusters: [{name: c}]}
+mesh: {clusters: [{name: c}], passthrough: false, ztunnel: {singleCluster: true}}`: "634WKiau jOMgk5IO " +
+			"/JPY3K/c OAXgROjW VwnX57qT 0wy9vyvb 8zCkWjoR gjQqiATF GQD31Kpg IkYku089 " +
+			"admins=3defe132a55494e9 viewers=cc901885edd6c330 scopes=67584c0f0286ac73 federation=b7216580e29672c1",
+	} {
+		s := must(parseConfig([]byte(base+config), "/etc/server.yaml"))
+		_, facts := (&sharedConfig{core: &core{settings: s}}).own()
+		if got := facts.Rules + strings.Join(s.sharedDigests(), " "); got != want {
+			t.Errorf("the digests of\n%s\nare %q; want %q", config, got, want)
+		}
+	}
+}

@@ -1,0 +1,171 @@
+package follow
+
+import (
+	"bytes"
+	"crypto/x509"
+	"encoding/json"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+
+	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/bundle/federation"
+	"github.com/chancery-project/chancery/bundle/jwtkeys"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
+	"github.com/chancery-project/chancery/trust/spiffebundle"
+)
+
+// Reasons for refusing a bundle. They are in errors and in the audit log.
+const (
+	ReasonInvalid      = "BUNDLE_INVALID"
+	ReasonTooLarge     = "BUNDLE_TOO_LARGE"
+	ReasonEmpty        = "BUNDLE_EMPTY"
+	ReasonOlder        = "BUNDLE_OLDER"
+	ReasonOtherDomain  = "BUNDLE_OF_OTHER_DOMAIN"
+	ReasonEndpoint     = "ENDPOINT_INVALID"
+	ReasonFetch        = "FETCH_FAILED"
+	ReasonNotFollowing = "NOT_FOLLOWING"
+	ReasonMigrating    = "MIGRATION_IN_PROGRESS"
+)
+
+const (
+	// maxRoots and maxKeys leave room for this CA's own in a bundle.
+	maxRoots = 64
+	maxKeys  = 64
+	maxBytes = 128 << 10
+)
+
+// parse reads a SPIFFE bundle in JSON, or roots in PEM.
+func parse(td trust.Domain, data []byte) (*spiffebundle.Bundle, error) {
+	b, err := federation.ParseBundle(td, data)
+	if err != nil {
+		return nil, access.Reject(ReasonInvalid,
+			"%v; expected the output of `spire-server bundle show -format spiffe`", err)
+	}
+	return b, nil
+}
+
+// accept returns the record for a bundle of SPIRE's, without its source. It sets apart the roots and keys that are or
+// were this CA's: SPIRE is given them and cannot remove them, so they would otherwise outlive a rotation or a taint.
+func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now time.Time) (*document.Followed, error) {
+	was := s.Followed
+	if was == nil {
+		was = &document.Followed{Retired: formerRoots(s)}
+	}
+	if b.Sequence < was.Sequence && !force {
+		return nil, access.Reject(ReasonOlder, "the bundle has sequence number %d, and %d was already accepted; "+
+			"if SPIRE was restored or recreated, run `chancery spire follow --force FILE`", b.Sequence, was.Sequence)
+	}
+	f := &document.Followed{Sequence: b.Sequence, Retired: was.Retired, Ours: map[string]time.Time{}}
+	seen := func(id string) {
+		f.Ours[id] = was.Ours[id]
+		if f.Ours[id].IsZero() {
+			f.Ours[id] = now.UTC()
+		}
+	}
+	var theirs []*x509.Certificate
+	size := 0
+	for _, root := range b.Roots {
+		id := pki.ID(root)
+		if s.Get(document.KindRoot, id) != nil || slices.Contains(f.Retired, id) || generated(root) {
+			seen(id)
+		} else {
+			theirs = append(theirs, root)
+			f.Roots = append(f.Roots, root.Raw)
+			size += len(root.Raw)
+		}
+	}
+	for _, k := range b.Keys {
+		switch {
+		case k.Use != spiffebundle.UseJWT:
+		case s.JWTKey(k.ID) != nil:
+			seen(k.ID)
+		case !jwtkeys.KeyID.MatchString(k.ID):
+			jwk, err := normalize(k)
+			if err != nil {
+				return nil, err
+			}
+			f.JWTKeys = append(f.JWTKeys, jwk)
+			size += len(jwk)
+		}
+	}
+	switch {
+	case len(b.Roots) == 0 || len(f.Roots)+len(f.JWTKeys) == 0:
+		return nil, access.Reject(ReasonEmpty, "the bundle has no root, or nothing but this CA's roots and keys; "+
+			"to stop trusting SPIRE, run `chancery spire drop`")
+	case len(f.Roots) > maxRoots || len(f.JWTKeys) > maxKeys || size > maxBytes:
+		return nil, access.Reject(ReasonTooLarge, "the bundle has %d roots and %d JWT keys in %d bytes; "+
+			"the limits are %d, %d and %d", len(f.Roots), len(f.JWTKeys), size, maxRoots, maxKeys, maxBytes)
+	case !force && ofOtherDomain(theirs, was, b.Domain):
+		return nil, access.Reject(ReasonOtherDomain, "the roots name %.300s, not %s; federate with another trust "+
+			"domain, or add --force if they are those of SPIRE's upstream CA", theirs[0].URIs[0], b.Domain.URI())
+	}
+	return f, nil
+}
+
+// generated reports whether a root has the name that a Chancery server or ceremony gives it. This recognizes former
+// roots that the document no longer records, as after a restore.
+func generated(root *x509.Certificate) bool {
+	suffix, is := strings.CutPrefix(root.Subject.CommonName, "chancery root ")
+	return is && strings.HasPrefix(pki.ID(root), suffix)
+}
+
+// formerRoots returns the IDs of the roots that past rotations name and that have left the document.
+func formerRoots(s *document.DomainState) (ids []string) {
+	named := func(r *document.Rotation) {
+		for _, id := range []string{r.FromRoot, r.ToRoot} {
+			if id != "" && s.Get(document.KindRoot, id) == nil && !slices.Contains(ids, id) {
+				ids = append(ids, id)
+			}
+		}
+	}
+	if s.Rotation != nil {
+		named(s.Rotation)
+	}
+	for i := range s.Past {
+		named(&s.Past[i].Rotation)
+	}
+	return ids
+}
+
+// ofOtherDomain reports whether all roots are new and name only other trust domains.
+func ofOtherDomain(roots []*x509.Certificate, was *document.Followed, td trust.Domain) bool {
+	other := func(u *url.URL) bool { return u.Scheme == "spiffe" && u.Host != td.String() }
+	return len(roots) > 0 && !slices.ContainsFunc(roots, func(root *x509.Certificate) bool {
+		return len(root.URIs) != 1 || !other(root.URIs[0]) ||
+			slices.ContainsFunc(was.Roots, func(der []byte) bool { return bytes.Equal(der, root.Raw) })
+	})
+}
+
+// normalize encodes a key in one form, whatever its source.
+func normalize(k spiffebundle.Key) (json.RawMessage, error) {
+	var jwk jose.JSONWebKey
+	if jwk.UnmarshalJSON(k.JWK) != nil || !jwk.Valid() || !jwk.IsPublic() {
+		return nil, access.Reject(ReasonInvalid, "JWT key %.80q is not a valid public key", k.ID)
+	}
+	return jose.JSONWebKey{Key: jwk.Key, KeyID: k.ID, Use: spiffebundle.UseJWT}.MarshalJSON()
+}
+
+// verifier returns the roots that verify SPIRE's endpoint: its own or, if it has none, those that it shares with this
+// CA. A tainted root would let a thief add roots that outlast the rotation.
+func verifier(s *document.DomainState, f *document.Followed, td trust.Domain) (*trust.Bundle, error) {
+	roots, err := f.Certificates()
+	if err != nil {
+		return nil, err
+	}
+	for id := range f.Ours {
+		if a := s.Get(document.KindRoot, id); len(f.Roots) == 0 && a != nil && a.Tainted == nil {
+			root, err := a.X509()
+			if err != nil {
+				return nil, err
+			}
+			roots = append(roots, root)
+		}
+	}
+	return trust.NewBundle(td, 0, roots)
+}

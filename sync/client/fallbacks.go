@@ -1,0 +1,60 @@
+package client
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/text"
+)
+
+// Limits of SyncRequest.not_enforcing.
+const maxNotices, maxNotice = 20, 200
+
+// notices returns the client's own fallbacks, followed by the lines of SyncConfig.NotEnforcing. The server makes a
+// finding of each fallback. It sees by itself if an agent keeps outdated roots, CRLs, JWT keys or policies.
+func (w *syncStream) notices() (all []string) {
+	add := func(what, why string) {
+		if why != "" {
+			all = append(all, text.Clip(syncwire.NoticeFallback+what+": "+why, maxNotice))
+		}
+	}
+	if !w.federationOlder {
+		add("it keeps the previous federated bundles", w.federationError)
+	}
+	add("it keeps a service's previous identities", w.Client.config.Naming.firstRefusal())
+	add("a restart would load previous roots", w.Client.config.Anchor.unsaved())
+	all = append(all, w.config.notEnforcing()...)
+	return all[:min(len(all), maxNotices)]
+}
+
+// firstRefusal describes one service whose identities were rejected, or returns "". t may be nil.
+func (t *NamingTable) firstRefusal() string {
+	if t == nil {
+		return ""
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.refused) == 0 {
+		return ""
+	}
+	name := slices.Min(slices.Collect(maps.Keys(t.refused)))
+	return name + ": " + t.refused[name]
+}
+
+// unsaved says which file lacks the newest bundle, or returns "". a may be nil.
+func (a *Anchor) unsaved() string {
+	if a == nil {
+		return ""
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.dirty && (durable.Prefixes{a.config.File}).Retry() == nil { // the disk works again
+		a.save()
+	}
+	if !a.dirty {
+		return ""
+	}
+	return "cannot write " + a.config.File
+}

@@ -1,0 +1,183 @@
+package client_test
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sync/client"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// The first message of a stream subscribes to the workload's policies. They apply without an update to acknowledge, and
+// the agent reports when the enforcer has them. Each server has its own generations.
+func TestPoliciesOverSync(t *testing.T) {
+	w := newWorld(t)
+	s, addr := w.newSyncing()
+	own := w.identity(web)
+	c := w.config()
+	c.Servers = []string{addr}
+	c.Current = func() *trust.Identity { return own }
+	var mu sync.Mutex
+	var enforced *policy.Set
+	state := client.PolicyState{Consumers: 1}
+	changed := make(chan struct{})
+	workload := policy.Workload{Namespace: "foo", ServiceAccount: "web", Labels: map[string]string{"app": "web"}}
+	table := client.OpenPolicies(client.PolicyConfig{
+		Workload: workload,
+		Enforce: func(s *policy.Set) (uint64, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			enforced = s
+			return s.Generation, nil
+		},
+		State: func() (client.PolicyState, <-chan struct{}) {
+			mu.Lock()
+			defer mu.Unlock()
+			return state, changed
+		},
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() { ended <- table.Run(ctx) }()
+	defer func() {
+		cancel()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	}()
+	c.Policies = table
+	w.startSync(c, own)
+
+	st := s.next(t)
+	first := st.request().GetWorkloads()
+	if len(first) != 1 || first[0].GetNamespace() != "foo" || first[0].GetLabels()["app"] != "web" || first[0].GetAcknowledged() != 0 || first[0].GetConsumers() != 1 {
+		t.Fatalf("the agent begins with %v", first)
+	}
+	say := func(generation uint64, mode policy.Mode) *chanceryv1.SyncUpdate {
+		set := &policy.Set{Generation: generation, Workload: workload, Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase}, Peer: policy.PeerModes{Mode: mode}}
+		return &chanceryv1.SyncUpdate{Policies: []*chanceryv1.PolicySet{{Key: first[0].GetKey(), Generation: generation, Set: must(set.Encode())}}}
+	}
+	// until reads the agent's requests until one acknowledges the generation.
+	until := func(generation uint64) {
+		t.Helper()
+		for {
+			r := st.request()
+			if r.GetAcknowledged() != 0 {
+				t.Errorf("policies alone are acknowledged as an update: %v", r)
+			}
+			if x := r.GetWorkloads(); len(x) == 1 && x[0].GetAcknowledged() == generation {
+				return
+			}
+		}
+	}
+	taken := func(number uint64) {
+		mu.Lock()
+		defer mu.Unlock()
+		state.Taken = number
+		close(changed)
+		changed = make(chan struct{})
+	}
+	if err := st.Send(say(7, policy.Strict)); err != nil {
+		t.Fatal(err)
+	}
+	taken(7)
+	until(7)
+	mu.Lock()
+	if enforced == nil || enforced.Peer.Mode != policy.Strict {
+		t.Errorf("enforced is %+v", enforced)
+	}
+	mu.Unlock()
+	st.end <- status.Error(codes.Unavailable, "stopping")
+	st = s.next(t)
+	if x := st.request().GetWorkloads(); len(x) != 1 || x[0].GetAcknowledged() != 0 || x[0].GetKey() != first[0].GetKey() {
+		t.Errorf("at another server it begins with %v", x)
+	}
+	if err := st.Send(say(3, policy.Strict)); err != nil { // the same policies, under this server's generation number
+		t.Fatal(err)
+	}
+	until(3)
+}
+
+// TestAgentLeavesAServerWithOlderPolicies checks that an agent switches servers when its server keeps sending stale
+// policies, and that it accepts a set without resource versions, as a server sends that reads only files.
+func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
+	w := newWorld(t)
+	key := bundleKey()
+	a := w.newSigning(key, 1, w.made.Root)
+	b := w.newSigning(key, 1, w.made.Root)
+	own := w.identity(web)
+	c := w.config()
+	c.Servers = []string{a.addr, b.addr}
+	c.Current = func() *trust.Identity { return own }
+	workload := policy.Workload{Namespace: "foo", ServiceAccount: "web"}
+	var mode policy.Mode
+	var mu sync.Mutex // guards mode
+	table := client.OpenPolicies(client.PolicyConfig{
+		Workload: workload,
+		Enforce: func(s *policy.Set) (uint64, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			mode = s.Peer.Mode
+			return s.Generation, nil
+		},
+		State: func() (client.PolicyState, <-chan struct{}) { return client.PolicyState{}, nil },
+	})
+	c.Policies = table
+	agent := w.startSync(client.Behind(c, 200*time.Millisecond), own)
+	say := func(st *syncStream, mode policy.Mode, read ...*chanceryv1.PolicyReading) {
+		t.Helper()
+		asked := st.request().GetWorkloads()
+		set := &policy.Set{Generation: 7, Workload: workload, Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase}, Peer: policy.PeerModes{Mode: mode}}
+		if err := st.Send(&chanceryv1.SyncUpdate{Policies: []*chanceryv1.PolicySet{{Key: asked[0].GetKey(), Generation: 7, Set: must(set.Encode()), Readings: read}}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	up := func(revision uint64) *chanceryv1.PolicyReading {
+		return &chanceryv1.PolicyReading{Cluster: "east", Kind: "PeerAuthentication", Revision: revision}
+	}
+	st, at := nextOf(t, a, b)
+	say(st, policy.Strict, up(105))
+	until := func(what string, is func(client.PolicyStatus) bool) {
+		t.Helper()
+		for end := time.Now().Add(20 * time.Second); !is(table.Status()); time.Sleep(5 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatalf("not within 20 s: %s; it is %+v", what, table.Status())
+			}
+		}
+	}
+	until("it is taken", func(s client.PolicyStatus) bool { return s.Said })
+	st.end <- status.Error(codes.Unavailable, "stopping")
+	stale, to := nextOf(t, a, b)
+	if to == at {
+		t.Fatal("it goes back to the server that stops")
+	}
+	say(stale, policy.Permissive, up(104))
+	for {
+		w := stale.request().GetWorkloads()[0]
+		if len(w.GetNewer()) == 1 && w.GetNewer()[0].GetRevision() == 105 && len(w.GetRejections()) == 1 && w.GetRejections()[0].GetGeneration() == 7 {
+			break
+		}
+	}
+	last, other := nextOf(t, a, b)
+	if other == to {
+		t.Error("it stays with the server that has older policies")
+	}
+	if !strings.Contains(agent.log.String(), "another server has had newer roots, CRLs or policies for a while") {
+		t.Errorf("it says %s", agent.log)
+	}
+	mu.Lock()
+	if mode != policy.Strict {
+		t.Errorf("enforced is %s", mode)
+	}
+	mu.Unlock()
+	say(last, policy.Disable)
+	until("it is taken", func(s client.PolicyStatus) bool { return s.Said && s.Set.Peer.Mode == policy.Disable })
+}

@@ -1,0 +1,49 @@
+package client
+
+import (
+	"errors"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/chancery-project/chancery/internal/backoff"
+	"github.com/chancery-project/chancery/internal/random"
+)
+
+// jitter spreads the reconnections of a fleet whose server came back.
+const jitter = 0.5
+
+// pacing computes the delays between Sync's reconnections.
+type pacing struct {
+	failures int
+}
+
+// after returns the delay before the next stream, and a warning to log. There is no warning if the server closed the
+// stream normally, as it does on shutdown and at the maximum age.
+func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, warning string) {
+	if lived > steady {
+		p.failures = 0
+	}
+	r, refused := errors.AsType[*Refused](err)
+	if !refused || r.Code == codes.Unavailable {
+		p.failures = min(p.failures, outageFailures)
+	}
+	retry := backoff.Backoff{Initial: firstBackoff, Max: maxBackoff, Jitter: jitter}
+	if refused && r.Reason == reasonNotEnrolled {
+		retry.Max = unenrolledBackoff
+	}
+	wait = retry.Delay(p.failures)
+	if refused && r.After > 0 {
+		wait += min(r.After, maxBackoff)
+	}
+	p.failures++
+	switch {
+	case refused && r.Reason == reasonMove:
+		return wait, ""
+	case errors.Is(err, errDistrusted):
+		return wait, ""
+	case isGoAway(err): // there is no retry hint, and all agents may be disconnected at once
+		return wait + random.N(moveSpread), ""
+	}
+	return wait, "not connected to the server; keeping the last good roots and CRLs"
+}

@@ -1,0 +1,45 @@
+package hub
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	// lingerTime bounds how long a stream outlasts its agent. The server's keepalives close it within 80 s.
+	lingerTime = 2 * time.Minute
+	// handoverTime bounds how long requests arrive on a stream after its agent has opened the next.
+	handoverTime = 10 * time.Second
+)
+
+// Copies describes the machines whose enrollment two running agents use at this replica.
+func (h *Hub) Copies() (lines []string) {
+	byEnrollment := map[string][]*stream{}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for s := range h.streams {
+		if uid := s.origin.MachineUID; uid != "" && s.reported {
+			byEnrollment[uid] = append(byEnrollment[uid], s)
+		}
+	}
+	for _, all := range byEnrollment {
+		slices.SortFunc(all, func(a, b *stream) int { return a.opened.Compare(b.opened) })
+		for i, next := range all[1:] {
+			if s := all[i]; s.heard.Sub(next.opened) > handoverTime || time.Since(next.opened) > lingerTime {
+				lines = append(lines, fmt.Sprintf("machine %s at %s and %s", s.origin.Machine, s.remote, next.remote))
+				break
+			}
+		}
+	}
+	slices.Sort(lines)
+	return lines
+}
+
+// LastingEnrollment returns the UID of a machine's enrollment once any earlier stream of this agent must have closed.
+func (a Agent) LastingEnrollment() string {
+	if a.stream == nil || time.Since(a.stream.opened) <= lingerTime {
+		return ""
+	}
+	return a.Origin.MachineUID
+}

@@ -1,0 +1,15 @@
+// Package agents implements the server side of the Sync stream. It tracks the connected agents, what each was sent and
+// has acknowledged, and what each reports serving.
+//
+// Roots, CRLs and federated bundles go to all agents, as one versioned update. A stream gets the newest update and
+// skips older ones, so a slow agent delays no other. Versions start at the process's start time, so that they grow
+// across restarts, and an acknowledgement counts only for a version sent on its own stream. Everything else, such as
+// secure naming, policies and a node's pods, goes only to subscribers; see resourceType.
+//
+// Streams and reports are limited, in total and per quota key. That is an identity together with the node, pod or
+// address that it calls from. Reports are unverified and authorize nothing. A revoked identity may keep its stream: the
+// data is public, and an agent that serves other workloads still needs the CRLs.
+//
+// A stream whose first request names no release is refused, and nothing in that request counts; see package syncwire
+// and Hub.Unsupported. The first update does not wait for a request, so such an agent may still receive that one.
+package hub

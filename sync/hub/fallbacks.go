@@ -1,0 +1,52 @@
+package hub
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/api/syncwire"
+)
+
+// jwtGrace is how long an agent may take to acknowledge other JWT keys before it counts as keeping the previous ones.
+const jwtGrace = 10 * time.Second
+
+// Fallbacks describes the connected agents that check less than they should, in sorted lines: those that withhold CRLs
+// from a workload, and all others.
+func (h *Hub) Fallbacks() (withheld, others []string) {
+	h.mu.Lock()
+	for s := range h.streams {
+		if i := slices.IndexFunc(s.notEnforcing, withholdsCRLs); i >= 0 {
+			withheld = append(withheld, s.name()+": "+s.notEnforcing[i])
+		}
+		for _, line := range s.notEnforcing {
+			if what, is := strings.CutPrefix(line, syncwire.NoticeFallback); is {
+				others = append(others, s.name()+": "+what)
+			}
+		}
+	}
+	h.mu.Unlock()
+	others = append(others, h.jwt.outdated()...)
+	slices.Sort(withheld)
+	slices.Sort(others)
+	return withheld, others
+}
+
+func withholdsCRLs(notice string) bool {
+	return strings.HasPrefix(notice, syncwire.NoticeWithheld) || strings.HasPrefix(notice, syncwire.NoticeNotServed)
+}
+
+func (s *stream) name() string { return fmt.Sprintf("agent %s at %s", s.id, s.remote) }
+
+// outdated describes the agents that keep previous JWT keys, which may include a tainted one.
+func (t *jwtType) outdated() (lines []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for s := range t.streams {
+		if !s.awaited.IsZero() && time.Since(s.awaited) >= jwtGrace {
+			lines = append(lines, s.agent.name()+": it has not accepted the current JWT keys")
+		}
+	}
+	return lines
+}

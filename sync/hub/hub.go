@@ -1,0 +1,388 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/rotate/evidence"
+	"github.com/chancery-project/chancery/sync/meshtable"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// Limits on all streams together, and on one agent's report.
+const (
+	maxAgents      = 20_000
+	maxKeyAgents   = 256      // agents may share an identity and an address, but not this many
+	maxReported    = 200_000  // SVIDs reported by all agents
+	maxReportBytes = 48 << 20 // their size, which fits in an admin API response
+	// maxKeyReportBytes is the share of one quota key, so that it cannot crowd out the others.
+	maxKeyReportBytes = maxReportBytes / 8
+	maxNotEnforcing   = 20 // lines about consumers that do not enforce CRLs
+	maxText           = 200
+	maxHolders        = 10_000
+	checkpointTime    = 10 * time.Second
+	// checkpointBytes scales the interval between checkpoint-only updates: each checkpointBytes of update size adds one
+	// checkpointTime.
+	checkpointBytes = 64 << 10
+)
+
+// Config configures a Hub.
+type Config struct {
+	// Checkpoints returns the latest checkpoint of each issuance log. It is called for each message, because an agent
+	// that saw a later checkpoint elsewhere would take an earlier one for a rollback. Optional.
+	Checkpoints func() []string
+	// Mark returns the high-water mark of the server's document. It is also called for each message. Optional.
+	Mark func() *chanceryv1.DocumentMark
+	// Seen is called when an agent presents a high-water mark above Mark's: the server is behind, its store was rolled
+	// back, or the mark is forged. It verifies the mark and may block, which delays only that stream. ctx is canceled
+	// when the stream closes. Optional.
+	Seen func(ctx context.Context, mark *chanceryv1.DocumentMark)
+	// NamingIn returns the SPIFFE IDs that may serve a service, "NS/NAME", for a cluster's agents. It must not block. See
+	// NamingChanged. If it is nil, or returns trust.NamingUnread, agents are sent nothing and keep what another server
+	// sent, because replicas get a config change one at a time.
+	NamingIn func(cluster, service string) ([]string, trust.NamingStanding)
+	// Policies supplies the policies of the workloads that agents subscribe to. If it is unset, agents are sent none.
+	Policies PolicySource
+	// Mesh holds the encoded destinations. If it is nil, agents are sent none.
+	Mesh *notify.Table[[]byte]
+	// MeshIn returns the table for a cluster's agents, or for the machines that its WorkloadEntries describe. It may be
+	// Mesh. For a machine it may be nil, and is then requested again. Optional; without it all agents get Mesh.
+	MeshIn func(cluster string, machine bool) *notify.Table[[]byte]
+	// Ledger receives the agents' reports about their consumers. Optional.
+	Ledger  *evidence.Ledger
+	Logger  *slog.Logger // nil for none
+	Metrics prometheus.Registerer
+}
+
+// Hub sends updates to agents. Its methods are safe for concurrent use.
+type Hub struct {
+	config    Config
+	start     time.Time
+	rejected  prometheus.Counter
+	ending    chan struct{} // closed by Close
+	end       sync.Once     // closes ending
+	naming    naming
+	jwt       jwtType
+	mesh      meshType
+	policies  *PolicyRegistry
+	onUnknown atomic.Pointer[func(trust.Domain)] // see OnUnknown
+	istioCRLs atomic.Pointer[func(cluster string) (ztunnel, sidecars bool)]
+
+	unsupported unsupportedAgents
+
+	mu          sync.Mutex // guards all below
+	current     *update    // nil before the first Publish
+	published   time.Time  // see Published
+	changed     notify.Guarded
+	streams     map[*stream]struct{}
+	slots       quota.Keyed // one per stream
+	kept        int         // SVIDs in reports
+	reportBytes quota.Keyed // of these SVIDs
+	pushed      time.Time   // when checkpoints were last pushed
+	checkpoints []string    // the checkpoints pushed then
+	markVersion uint64      // the high-water mark's version then
+	wantReports bool        // the next push is sent even if nothing has changed; see requestReports
+	checking    bool        // checkAccess is scheduled
+	former      int         // bytes of the names of former domains, of all streams
+	reissuer    reissuer
+
+	issuedMu sync.Mutex // guards issued; separate from mu, because every issuance takes it
+	issued   map[holder]lastIssued
+	forgot   time.Time // when expired holders were last removed
+	volume   volume
+}
+
+// holder is an identity with certificates from one API. It has no trust domain, because a migration changes that.
+type holder struct{ api, path string }
+
+// lastIssued is a holder's last certificate.
+type lastIssued struct {
+	id       string
+	notAfter time.Time
+}
+
+// update is one version of the state that all agents are sent.
+type update struct {
+	version uint64
+	content uint64 // the version at which roots or CRLs changed last
+	shared  []byte // the encoded update, without the fields that are set per stream
+}
+
+// stream is one connected agent.
+type stream struct {
+	id, remote         string
+	quotaKey           string // Caller.ID and Caller.Place
+	sent, acknowledged uint64 // versions
+	refused            string // why the agent rejected the last update, if it did
+	served             servedList
+	bytes              int    // size of served
+	omitted            uint64 // SVIDs of the report that were not kept
+	notEnforcing       []string
+	schedule           schedule
+	former             []string    // names of former domains that are asked for
+	timer              *time.Timer // wakes the stream
+	pending            bool        // a subscriber may have resources to send
+	paused             time.Time   // no resources are sent before this time
+
+	subscribers []subscriber // one per resource type; immutable after join
+	// The subscribers that other code needs by name.
+	policies *PolicyStream
+	pods     podsStream
+	queries  queryStream
+
+	// The sources of the caller's own resources. Each may be nil.
+	node     Node
+	podNames PodNames
+	machine  Machine
+
+	access   Access                  // may be nil
+	cancel   context.CancelCauseFunc // set once, by watchAccess
+	withheld atomic.Bool             // something was not sent because the caller is revoked
+
+	origin   Origin
+	pod      string // as in Caller
+	reported bool   // the agent has sent a request
+	nodeMode bool   // its last request asked for the pods of its node
+
+	nearLimits  []*chanceryv1.Capacity // as it reported them
+	recoveryKey string                 // likewise; a valid pin, or empty
+
+	release  string                     // as in Agent
+	findings []*chanceryv1.AgentFinding // valid, and immutable
+
+	opened, heard time.Time     // when the first and the last request arrived
+	journaled     atomic.Uint64 // SyncUpdate.journaled, until it is sent
+}
+
+// New returns a hub that has nothing to send yet.
+func New(c Config) *Hub {
+	if c.Checkpoints == nil {
+		c.Checkpoints = func() []string { return nil }
+	}
+	if c.Mark == nil {
+		c.Mark = func() *chanceryv1.DocumentMark { return nil }
+	}
+	if c.Ledger == nil {
+		c.Ledger = evidence.New(evidence.Config{})
+	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	h := &Hub{
+		config: c, start: time.Now(), ending: make(chan struct{}),
+		streams: map[*stream]struct{}{}, issued: map[holder]lastIssued{},
+		slots: quota.NewKeyed(maxAgents, maxKeyAgents), reportBytes: quota.NewKeyed(maxReportBytes, maxKeyReportBytes),
+		policies: NewPolicyRegistry(PolicyConfig{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
+	}
+	h.naming = naming{
+		newServiceRegistry((*chanceryv1.SyncRequest).GetServices, h.naming.encodeService, c.Logger),
+		c.NamingIn,
+	}
+	if c.Mesh != nil {
+		h.mesh = meshType{all: c.Mesh, tableOf: c.MeshIn, server: meshtable.Server{Done: h.ending}}
+		limits.DeclareCapacity(c.Metrics, "mesh_topics", h.mesh.server.Usage)
+	}
+	if c.Metrics != nil {
+		h.register(c.Metrics)
+	}
+	c.Ledger.Ask(h.requestReports)
+	return h
+}
+
+// Close closes all streams, so that a stopping server need not wait for agents.
+func (h *Hub) Close() { h.end.Do(func() { close(h.ending) }) }
+
+// nextVersion returns a version above all earlier ones. The caller holds mu.
+func (h *Hub) nextVersion() uint64 {
+	if h.current == nil {
+		return uint64(h.start.UnixMicro())
+	}
+	return h.current.version + 1
+}
+
+// set installs an update and wakes all streams. The caller holds mu.
+func (h *Hub) set(u *update) {
+	h.current = u
+	h.changed.Notify()
+}
+
+// Published returns when bundle or CRLs changed last; zero before the first.
+func (h *Hub) Published() time.Time {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.published
+}
+
+// SVIDs estimates how many SVIDs the connected agents hold.
+func (h *Hub) SVIDs() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	agents, _ := h.counts()
+	return max(agents, h.kept)
+}
+
+// Ledger returns the ledger that receives the agents' reports about their consumers.
+func (h *Hub) Ledger() *evidence.Ledger { return h.config.Ledger }
+
+// Policies returns the agents' reports about the policies of their workloads.
+func (h *Hub) Policies() []PolicyReport { return h.policies.Reports() }
+
+// PolicyProblems returns only the reports that have Trouble, Rejections or Newer. Health checks run often, and
+// would otherwise visit every workload.
+func (h *Hub) PolicyProblems() []PolicyReport { return h.policies.problemReports() }
+
+// requestReports requests a fresh report from every agent, even if nothing has changed: each is resent the current
+// update and acknowledges it. The ledger limits how often it asks, so only a large update waits for the rate limit of
+// PushCheckpoints. The update is spread over the streams either way.
+func (h *Hub) requestReports() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.current == nil || len(h.current.shared) >= checkpointBytes {
+		h.wantReports = true
+		return
+	}
+	h.pushed = time.Now()
+	h.set(&update{h.nextVersion(), h.current.content, h.current.shared})
+}
+
+// PushCheckpoints sends the checkpoints and the high-water mark if they have changed: at most every 10 s, less often if
+// updates are large, and spread over the streams. Call it about once a second.
+func (h *Hub) PushCheckpoints(now time.Time) {
+	all := h.config.Checkpoints()
+	mark := h.config.Mark().GetVersion()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	unchanged := slices.Equal(h.checkpoints, all) && h.markVersion == mark
+	if h.current == nil || (unchanged && !h.wantReports) {
+		return
+	}
+	if now.Sub(h.pushed) < checkpointTime*time.Duration(1+len(h.current.shared)/checkpointBytes) {
+		return
+	}
+	h.pushed = now
+	h.checkpoints = all
+	h.markVersion = mark
+	h.wantReports = false
+	h.set(&update{h.nextVersion(), h.current.content, h.current.shared})
+}
+
+// Counts returns how many agents are connected, and how many of them have acknowledged the last bundle and CRLs.
+func (h *Hub) Counts() (agents, acknowledged int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.counts()
+}
+
+func (h *Hub) counts() (agents, acknowledged int) {
+	for s := range h.streams {
+		if h.current != nil && s.acknowledged >= h.current.content {
+			acknowledged++
+		}
+	}
+	return len(h.streams), acknowledged
+}
+
+// Wait blocks until every connected agent has acknowledged or rejected the latest bundle and CRLs, or ctx is canceled.
+// It then returns Counts.
+func (h *Hub) Wait(ctx context.Context) (agents, acknowledged int) {
+	ticker := time.Tick(20 * time.Millisecond)
+	for ctx.Err() == nil && !h.answered() {
+		clock.Await(ctx, ticker)
+	}
+	return h.Counts() // after the wait, to include the last acknowledgements
+}
+
+// answered reports whether each agent has acknowledged the last content or refused it.
+func (h *Hub) answered() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.current == nil {
+		return true
+	}
+	for s := range h.streams {
+		refusedLast := s.refused != "" && s.sent >= h.current.content
+		if s.acknowledged < h.current.content && !refusedLast {
+			return false
+		}
+	}
+	return true
+}
+
+// Served returns the SVIDs that agents report serving, and how many were dropped because of the limits.
+func (h *Hub) Served() (all []*chanceryv1.ServedByAgent, omitted uint64) {
+	var lists []servedList
+	h.mu.Lock()
+	for s := range h.streams {
+		all = append(all, &chanceryv1.ServedByAgent{SpiffeId: s.id, Remote: s.remote})
+		lists = append(lists, s.served)
+		omitted += s.omitted
+	}
+	h.mu.Unlock()
+	for i, list := range lists {
+		all[i].Served = list.decode()
+	}
+	return all, omitted
+}
+
+// Issued records that an identity has a certificate from an API, and when it expires.
+func (h *Hub) Issued(api, id string, notAfter time.Time) {
+	h.issuedMu.Lock()
+	defer h.issuedMu.Unlock()
+	if h.volume == nil {
+		h.volume = volume{}
+	}
+	h.volume.add(id, notAfter)
+	_, path, _ := strings.Cut(strings.TrimPrefix(id, "spiffe://"), "/")
+	key := holder{api, cmp.Or(path, id)}
+	if _, known := h.issued[key]; !known && len(h.issued) >= maxHolders && !h.forgetExpired(time.Now()) {
+		return
+	}
+	h.issued[key] = lastIssued{id, notAfter}
+}
+
+// forgetExpired removes the holders whose certificates have expired, at most once a minute. The caller holds issuedMu.
+func (h *Hub) forgetExpired(now time.Time) (room bool) {
+	if now.Sub(h.forgot) < time.Minute {
+		return false
+	}
+	h.forgot = now
+	maps.DeleteFunc(h.issued, func(_ holder, last lastIssued) bool { return now.After(last.notAfter) })
+	return len(h.issued) < maxHolders
+}
+
+// register adds the metrics.
+func (h *Hub) register(r prometheus.Registerer) {
+	gauge := func(name, help string, read func() float64) {
+		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, read))
+	}
+	gauge("chancery_csr_agents", "Agents with a Sync stream.", func() float64 { n, _ := h.Counts(); return float64(n) })
+	gauge("chancery_csr_agents_behind",
+		"Agents with a Sync stream that have not acknowledged the last bundle and CRLs.", func() float64 {
+			n, acknowledged := h.Counts()
+			return float64(n - acknowledged)
+		})
+	gauge("chancery_csr_sync_version", "Version of the last update for agents; 0 before the first.", func() float64 {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if h.current == nil {
+			return 0
+		}
+		return float64(h.current.version)
+	})
+	h.rejected = prometheus.NewCounter(prometheus.CounterOpts{Name: "chancery_csr_sync_refused_total",
+		Help: "Updates that an agent rejected."})
+	r.MustRegister(h.rejected)
+	h.declareLimits(r)
+}

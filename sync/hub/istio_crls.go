@@ -1,0 +1,60 @@
+package hub
+
+import (
+	"time"
+
+	"github.com/chancery-project/chancery/policy/enforcement"
+)
+
+// SetIstioCRLs sets the function that reports which of a cluster's Istio proxies have CRLs published for them. Without
+// one, none have.
+func (h *Hub) SetIstioCRLs(published func(cluster string) (ztunnel, sidecars bool)) {
+	h.istioCRLs.Store(&published)
+}
+
+// IstioCRLs returns the result of the function that SetIstioCRLs has set.
+func (h *Hub) IstioCRLs(cluster string) (ztunnel, sidecars bool) {
+	if published := h.istioCRLs.Load(); published != nil {
+		return (*published)(cluster)
+	}
+	return false, false
+}
+
+// istioNotEnforcing describes those of the Istio API's identities whose proxies may not enforce CRLs.
+func (h *Hub) istioNotEnforcing(ids []string, now time.Time) (lines []string) {
+	type holders struct{ any, blind, sidecar bool }
+	byID := map[string]holders{}
+	setups := map[string]enforcement.Setup{}
+	if len(ids) > 0 && h.Ledger() != nil {
+		for _, holding := range h.Ledger().Holdings(now) {
+			c := holding.Client
+			if c.API != Istio {
+				continue
+			}
+			if _, known := setups[c.Cluster]; !known {
+				setups[c.Cluster] = enforcement.CRLs(h.IstioCRLs(c.Cluster))
+			}
+			e := enforcement.OfClient(c.API, c.Caller, c.Identity)
+			was := byID[c.Identity]
+			blind := enforcement.Revocation.On(e, setups[c.Cluster]).Outcome != enforcement.Enforced
+			byID[c.Identity] = holders{true, was.blind || blind, was.sidecar || e == enforcement.Istio}
+		}
+	}
+	var blind, sidecars []string
+	for _, id := range ids {
+		if of := byID[id]; of.blind || !of.any {
+			blind = append(blind, id)
+		} else if of.sidecar {
+			sidecars = append(sidecars, id)
+		}
+	}
+	if len(blind) > 0 {
+		lines = append(lines, some(blind, "has a certificate", "have certificates")+
+			" from the Istio API, whose clients get no CRLs from this server")
+	}
+	if len(sidecars) > 0 {
+		lines = append(lines, "any gateway or waypoint among these: "+some(sidecars, "runs", "run")+
+			" Istio's proxy, and only sidecars get the published CRLs")
+	}
+	return lines
+}

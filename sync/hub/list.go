@@ -1,0 +1,87 @@
+package hub
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+)
+
+// Origin is where an agent runs, according to its credential. Any field may be empty.
+type Origin struct {
+	Cluster, Node string
+	PodName       string // NAMESPACE/NAME
+	// Machine and MachineUID are set for an enrolled machine.
+	Machine, MachineUID string
+	NodeAgent           bool // it may serve the pods of its node
+}
+
+// Agent is a snapshot of a connected agent.
+type Agent struct {
+	ID, Remote string
+	Origin     Origin
+	Pod        string // as in Caller
+	NodeMode   bool   // it requests the pods of its node, which does not mean that it may
+
+	Served   []*chanceryv1.ServedSvid // must not be changed
+	Omitted  uint64                   // SVIDs that were not kept
+	Pending  bool                     // it has not acknowledged the last roots and CRLs
+	Rejected string                   // why, if it rejected them
+	Release  string                   // as reported, or "other" if that text is malformed
+
+	findings []*chanceryv1.AgentFinding
+	stream   *stream
+}
+
+// Agents returns a copy of each agent of Scan.
+func (h *Hub) Agents() []Agent {
+	all := []Agent{}
+	for a := range h.Scan() {
+		all = append(all, a.Clone())
+	}
+	return all
+}
+
+// AgentsWithoutSVIDs is like Agents, but leaves out Served, which is most of the cost.
+func (h *Hub) AgentsWithoutSVIDs() []Agent {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	all := make([]Agent, 0, len(h.streams))
+	for s := range h.streams {
+		if s.reported {
+			all = append(all, h.describe(s))
+		}
+	}
+	return all
+}
+
+// describe returns a stream's agent without Served. The caller holds mu.
+func (h *Hub) describe(s *stream) Agent {
+	return Agent{
+		ID: s.id, Remote: s.remote, Origin: s.origin, Pod: s.pod, NodeMode: s.nodeMode,
+		Omitted: s.omitted, Pending: h.current != nil && s.acknowledged < h.current.content,
+		Rejected: s.refused, Release: s.release, findings: s.findings, stream: s,
+	}
+}
+
+// Policies returns the server's current generation of a workload's policies, and any reason why the agent does not get
+// them. The generation is 0 if the agent has not subscribed or they are not known yet. The pod selects the workload of
+// a node agent. Of a machine, it is the workload with the first key.
+func (a Agent) Policies(namespace, pod string) (generation uint64, problem string) {
+	s := a.stream.policies
+	s.registry.mu.Lock()
+	defer s.registry.mu.Unlock()
+	items := s.items
+	if s.machine != nil && len(items) > 0 {
+		items = []*policyItem{slices.MinFunc(items, func(x, y *policyItem) int { return cmp.Compare(x.key, y.key) })}
+	}
+	for _, it := range items {
+		if a.NodeMode && (it.entry.workload.Namespace != namespace || it.name != pod) {
+			continue
+		}
+		if set := it.current(); set != nil {
+			return set.Generation, it.failure().failure
+		}
+	}
+	return 0, ""
+}

@@ -1,0 +1,176 @@
+package hub
+
+import (
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+)
+
+const (
+	// podsInterval is the minimum time between two pod lists for one agent.
+	podsInterval = 10 * time.Millisecond
+	// podsRecheck is how soon a Node's error is noticed or cleared.
+	podsRecheck = 2 * time.Second
+)
+
+// Node is the node of a stream's caller. Its pods come from Cluster.NodePods, in csr/kube/nodes.go.
+type Node interface {
+	// Pods returns the node's pods, or the reason why the caller does not get them. The channel, which may be nil, is
+	// closed when they change. Pods does not block.
+	Pods() (*chanceryv1.NodePods, <-chan struct{})
+}
+
+// podsType is the resource type for the pods of a node. Each update has the whole list.
+//
+// Unlike other types, it does not call wake: the stream's sending goroutine selects on podsStream.changed and
+// podsStream.timer itself. That saves a goroutine per stream, and avoids the delay of resourceInterval, which a new pod
+// would meet twice: for this list, and then for its policies.
+type podsType struct{}
+
+func (podsType) check(*chanceryv1.SyncRequest) error { return nil }
+
+func (podsType) open(s *stream, _ func()) subscriber {
+	s.pods.stream = s
+	s.pods.timer = time.NewTimer(time.Hour)
+	s.pods.timer.Stop()
+	return &s.pods
+}
+
+// podsStream watches the pods of a stream's node.
+type podsStream struct {
+	stream *stream
+	timer  *time.Timer // fires when refresh is due; stopped until the agent subscribes
+
+	subscribed bool // only the goroutine that receives uses it
+
+	// Only the goroutine that sends uses the rest.
+	changed <-chan struct{}      // closed when the pods change, which makes refresh due; may be nil
+	last    *chanceryv1.NodePods // the latest list that was encoded
+	unsent  mem.BufferSlice      // last, encoded, until Parts returns it
+}
+
+func (p *podsStream) subscribe(m *chanceryv1.SyncRequest) {
+	if m.GetNode() && p.stream.node != nil && !p.subscribed {
+		p.subscribed = true
+		p.timer.Reset(0)
+	}
+}
+
+// refreshIfDue polls changed and timer without blocking. A busy stream needs it, because it never waits for them.
+func (p *podsStream) refreshIfDue() {
+	select {
+	case <-p.changed:
+	case <-p.timer.C:
+	default:
+		return
+	}
+	p.refresh()
+}
+
+// refresh reads the node's pods, encodes them if they have changed, and schedules the next call.
+func (p *podsStream) refresh() {
+	s := p.stream
+	list, changed := s.node.Pods()
+	if s.revoked() { // the agent keeps the pods that it has
+		list = &chanceryv1.NodePods{Node: list.GetNode(), Error: "the agent's identity is revoked"}
+		changed = nil
+	}
+	if samePods(list, p.last) {
+		p.changed = changed
+		// All streams recheck at the same moments, so an idle server wakes up once for them instead of once for each.
+		p.timer.Reset(time.Until(time.Now().Truncate(podsRecheck).Add(podsRecheck)))
+		return
+	}
+	podsKnown := list.GetError() == "" || len(list.GetPods()) > 0 // an error may come with the last known list
+	if podsKnown {
+		s.policies.SetPods(list.GetPods()) // before the agent can request their policies
+	}
+	p.last = list
+	p.unsent = encodePods(list)
+	p.changed = nil // further changes wait for the timer
+	p.timer.Reset(podsInterval)
+}
+
+// samePods reports whether two lists are equal. It compares the UIDs first, which is cheap and usually decides.
+func samePods(a, b *chanceryv1.NodePods) bool {
+	sameUID := func(x, y *chanceryv1.NodePod) bool { return x.GetUid() == y.GetUid() }
+	return a == b || (slices.EqualFunc(a.GetPods(), b.GetPods(), sameUID) && proto.Equal(a, b))
+}
+
+// Field numbers from chancery.proto. TestEncodedPodsHaveEveryField checks them.
+const (
+	fieldNode = 12 // SyncUpdate.node
+
+	fieldNodeName  = 1 // of NodePods
+	fieldNodePods  = 2
+	fieldNodeError = 3
+
+	fieldPodUID            = 1 // of NodePod
+	fieldPodNamespace      = 2
+	fieldPodName           = 3
+	fieldPodServiceAccount = 4
+	fieldPodLabels         = 5
+	fieldPodProbe          = 6
+	fieldPodIP             = 7
+	fieldPodKeysInMemory   = 8
+	fieldPodRegistrations  = 15
+
+	fieldMapKey   = 1 // of an entry of any map
+	fieldMapValue = 2
+)
+
+// encodePods returns a SyncUpdate that has only a node's pods. It encodes them by hand, because proto.Marshal would
+// allocate for each label of each pod.
+func encodePods(list *chanceryv1.NodePods) mem.BufferSlice {
+	body := appendString(nil, fieldNodeName, list.GetNode())
+	body = appendString(body, fieldNodeError, list.GetError())
+	var pod, nested []byte // reused for all pods
+	for i, p := range list.GetPods() {
+		pod = appendString(pod[:0], fieldPodUID, p.GetUid())
+		pod = appendString(pod, fieldPodNamespace, p.GetNamespace())
+		pod = appendString(pod, fieldPodName, p.GetName())
+		pod = appendString(pod, fieldPodServiceAccount, p.GetServiceAccount())
+		if p.GetProbe() != "" || p.GetKeysInMemory() != "" {
+			pod = appendString(pod, fieldPodProbe, p.GetProbe())
+			pod = appendString(pod, fieldPodIP, p.GetIp())
+			pod = appendString(pod, fieldPodKeysInMemory, p.GetKeysInMemory())
+		}
+		for key, value := range p.GetLabels() {
+			nested = appendString(appendString(nested[:0], fieldMapKey, key), fieldMapValue, value)
+			pod = appendMessage(pod, fieldPodLabels, nested)
+		}
+		for _, r := range p.GetRegistrations() {
+			nested, _ = proto.MarshalOptions{}.MarshalAppend(nested[:0], r) // its strings are valid UTF-8
+			pod = appendMessage(pod, fieldPodRegistrations, nested)
+		}
+		if i == 0 { // reserve room for all, since the others are usually of a similar size
+			body = slices.Grow(body, len(list.GetPods())*min(len(pod)+16, 1<<10))
+		}
+		body = appendMessage(body, fieldNodePods, pod)
+	}
+	header := protowire.AppendVarint(protowire.AppendTag(nil, fieldNode, protowire.BytesType), uint64(len(body)))
+	return mem.BufferSlice{mem.SliceBuffer(header), mem.SliceBuffer(body)}
+}
+
+func appendString(data []byte, field protowire.Number, value string) []byte {
+	return protowire.AppendString(protowire.AppendTag(data, field, protowire.BytesType), value)
+}
+
+func appendMessage(data []byte, field protowire.Number, message []byte) []byte {
+	return protowire.AppendBytes(protowire.AppendTag(data, field, protowire.BytesType), message)
+}
+
+// Parts implements subscriber.
+func (p *podsStream) Parts() (parts mem.BufferSlice) {
+	parts = p.unsent
+	p.unsent = nil
+	return parts
+}
+
+// Close implements subscriber.
+func (p *podsStream) Close() { p.timer.Stop() }

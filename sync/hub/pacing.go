@@ -1,0 +1,124 @@
+package hub
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/random"
+)
+
+// Roots and CRLs go to all agents at once. Everything else is spread over time: 10,000 simultaneous messages occupy the
+// CPUs for a second or two, during which new pods would wait for certificates.
+
+// checkpointRate is how many streams per second are sent a checkpoint-only update.
+const checkpointRate = 1000
+
+// Publish sets the state for all agents. The hub adds the version and the checkpoints. If only a reissue request is
+// new, agents have nothing to acknowledge and are notified in turn; see SetReissueRate. If nothing is new,
+// nothing is sent.
+func (h *Hub) Publish(m *chanceryv1.SyncUpdate) error {
+	r := m.GetReissue()
+	m.Reissue = nil
+	shared, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	m.Reissue = r
+	if err != nil {
+		return fmt.Errorf("encoding an update for agents: %w", err)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	before := h.reissuer.request
+	if sameIssuers(before, r) { // agents keep their turns
+		r = before
+	}
+	h.startReissue(r)
+	sameContent := h.current != nil && bytes.Equal(h.current.shared, shared)
+	replacesRequest := before != nil && before != r
+	if sameContent && !replacesRequest {
+		return nil
+	}
+	h.published = time.Now()
+	v := h.nextVersion()
+	h.set(&update{v, v, shared})
+	return nil
+}
+
+func sameIssuers(a, b *chanceryv1.Reissue) bool {
+	return a != nil && b != nil && slices.EqualFunc(a.GetIssuers(), b.GetIssuers(), bytes.Equal)
+}
+
+// schedule says when a stream is sent updates that are not urgent. The hub's lock guards it.
+type schedule struct {
+	checkpointsAt time.Time // when to send an update whose roots and CRLs the agent already has, or zero
+	turn
+}
+
+// turn is a stream's progress with the current reissue request.
+type turn struct {
+	queued  bool                // the stream was added to reissuer.waiting
+	grant   *grant              // nil until its turn
+	reissue *chanceryv1.Reissue // nil until its turn; every later update includes it
+	told    bool                // an update with reissue was sent
+}
+
+// message says what a stream's next message has, besides any unsent pods.
+type message struct {
+	update    *update             // nil for resources or pods only
+	reissue   *chanceryv1.Reissue // the SVIDs to replace
+	resources bool                // include the pending resources
+}
+
+// next returns what to send on the stream now. If there is nothing, it returns a channel that is closed at the next
+// update, and the time at which s.timer fires, or zero.
+func (h *Hub) next(s *stream, now time.Time) (n message, changed <-chan struct{}, again time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	u := h.current
+	if u == nil {
+		return message{}, h.changed.Next(), time.Time{}
+	}
+	due, again := h.isDue(s, u, now)
+	n.resources = s.pending && !now.Before(s.paused)
+	if !due && !n.resources && len(s.pods.unsent) == 0 {
+		if s.pending && (again.IsZero() || s.paused.Before(again)) {
+			again = s.paused
+		}
+		s.timer.Stop()
+		if !again.IsZero() {
+			s.timer.Reset(again.Sub(now))
+		}
+		return message{}, h.changed.Next(), again
+	}
+	if n.resources {
+		s.pending = false
+		s.paused = now.Add(resourceInterval)
+	}
+	if !due {
+		return n, nil, time.Time{}
+	}
+	n.update = u
+	s.sent = u.version
+	s.schedule.checkpointsAt = time.Time{}
+	n.reissue = s.schedule.reissue
+	s.schedule.told = s.schedule.reissue != nil
+	return n, nil, time.Time{}
+}
+
+// isDue reports whether a stream is due an update, and otherwise when to check again, or zero. The caller holds mu.
+func (h *Hub) isDue(s *stream, u *update, now time.Time) (due bool, again time.Time) {
+	lacksContent := s.sent < u.content
+	lacksCheckpoints := !lacksContent && s.sent != u.version
+	if lacksCheckpoints && s.schedule.checkpointsAt.IsZero() {
+		s.schedule.checkpointsAt = now.Add(random.N(time.Duration(len(h.streams))*time.Second/checkpointRate + 1))
+	}
+	checkpointsDue := lacksCheckpoints && !now.Before(s.schedule.checkpointsAt)
+	reissueDue := s.schedule.reissue != nil && !s.schedule.told
+	if lacksContent || checkpointsDue || reissueDue {
+		return true, time.Time{}
+	}
+	return false, s.schedule.checkpointsAt
+}

@@ -1,0 +1,69 @@
+package hub
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/clock"
+)
+
+// podNamesInterval is the minimum time between two evaluations for one stream.
+const podNamesInterval = time.Second
+
+// PodNames supplies the DNS names of the pods that a stream's caller serves.
+type PodNames interface {
+	// PodNames returns the names, or nil while they are not known, and a channel that is closed when they may have
+	// changed. It does not block.
+	PodNames() (*chanceryv1.PodNames, <-chan struct{})
+}
+
+// podNamesType is the resource type for the DNS names of pods. Each update has the whole list.
+type podNamesType struct{}
+
+func (podNamesType) check(*chanceryv1.SyncRequest) error { return nil }
+
+func (podNamesType) open(s *stream, wake func()) subscriber {
+	return &podNamesStream{source: s.podNames, wake: wake}
+}
+
+type podNamesStream struct {
+	listStream
+	source PodNames // may be nil
+	wake   func()
+}
+
+func (p *podNamesStream) subscribe(m *chanceryv1.SyncRequest) {
+	if p.source != nil && m.GetReads()&syncwire.ReadsPodNames != 0 {
+		p.start(p.watch)
+	}
+}
+
+// watch sends the names once they are known, and again when they change.
+func (p *podNamesStream) watch(ctx context.Context) {
+	var last *chanceryv1.PodNames
+	for ctx.Err() == nil {
+		names, changed := p.source.PodNames()
+		if names != nil && !proto.Equal(names, last) {
+			p.send(names)
+			last = names
+		}
+		clock.Sleep(ctx, podNamesInterval)
+		if names != nil { // the end of an outage is not signaled
+			clock.Await(ctx, changed)
+		}
+	}
+}
+
+// send drops a list that exceeds a batch. Its pods then get their names at their next renewal.
+func (p *podNamesStream) send(names *chanceryv1.PodNames) {
+	data, err := proto.Marshal(&chanceryv1.SyncUpdate{PodNames: names})
+	if err != nil || len(data) > syncwire.MaxBatch {
+		return
+	}
+	p.set(data)
+	p.wake()
+}

@@ -1,0 +1,434 @@
+package hub
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+	"weak"
+
+	"golang.org/x/time/rate"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/quota"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// PolicySubscription tracks the policies that apply to one workload.
+type PolicySubscription interface {
+	// Set returns the current set, its generation, and a channel that is closed when it changes. The set is nil until
+	// the source is synced. Set must not block.
+	Set() (set *policy.Set, generation uint64, changed <-chan struct{})
+	// Close is called once, when the subscription ends.
+	Close()
+}
+
+// PolicyConfig configures a PolicyRegistry.
+type PolicyConfig struct {
+	// Follow subscribes to a workload's policies, and must not block. It may be called twice for equal workloads. If it
+	// is nil, agents are sent nothing and keep what another server sent. A subscription costs a goroutine unless it has
+	// the method OnChange, like attach.Subscription.
+	Follow func(policy.Workload) PolicySubscription
+	// At calls look while the inputs of the sets cannot change, and returns the resource versions observed at that
+	// moment, or nil if they are unknown. Optional.
+	At     func(look func()) []Reading
+	Logger *slog.Logger // nil: nothing is logged
+}
+
+// PolicySource is the part of PolicyConfig that supplies policies.
+type PolicySource struct {
+	Follow func(policy.Workload) PolicySubscription
+	At     func(look func()) []Reading
+}
+
+// PolicyReport is the state of one workload of one connected agent.
+type PolicyReport struct {
+	Agent, Remote string // authenticated identity and address
+	Workload      policy.Workload
+	// Set is what the agent was sent last; nil if nothing.
+	Set *policy.Set
+	// Acknowledged is the generation that all of the agent's consumers have. It is 0 if that is not from this server,
+	// or if there are no consumers.
+	Acknowledged uint64
+	Consumers    int
+	Rejections   []*chanceryv1.PolicyRejection // must not be changed
+	Trouble      string                        // why the current set cannot be sent, or empty
+	// Newer holds the resource versions of the agent's policies if it rejected Set as older, and Read those of Set.
+	// Neither may be modified.
+	Newer []*chanceryv1.PolicyReading
+	Read  []Reading
+}
+
+// PolicyRegistry is the resource type for policies. It tracks the workloads that each stream subscribes to, the set it
+// was sent, and the agent's report on it. Its methods are safe for concurrent use.
+//
+// Sets are sent in the neutral policy model, which each agent compiles itself. An agent may subscribe only to workloads
+// of its own identity, node or machine.
+// Nothing is sent until the source is synced, so that agents keep the policies they have.
+type PolicyRegistry struct {
+	config   PolicyConfig
+	warnings rate.Sometimes // limits how often warnings are logged
+
+	mu      sync.Mutex // guards the fields below, and those of streams, items and entries
+	entries map[workloadKey]*workloadEntry
+	streams map[*PolicyStream]struct{} // with at least one workload
+	all     int                        // number of workloads of all streams
+	bytes   quota.Keyed                // of workloads and their reports
+	waiting bool                       // pollRevisions is running
+	cache   map[uint64]weak.Pointer[encodedSet]
+
+	problems map[*policyItem]struct{} // the items that Hub.PolicyProblems reports
+
+	namespaces namespaceQuota
+
+	machineEntries MachineEntries // may be nil
+}
+
+// PolicyStream holds the policy subscriptions of one agent.
+type PolicyStream struct {
+	registry                *PolicyRegistry
+	agent, remote, quotaKey string
+	cluster                 string // of the agent; empty if unknown
+	wake                    func()
+	revoked                 func() bool      // may be nil
+	machine                 *machinePolicies // nil for other agents
+
+	items  []*policyItem // the registry's lock guards this and the fields below
+	closed bool
+	pods   []*chanceryv1.NodePod // of a node agent's node, sorted by UID
+}
+
+// policyItem is one workload of one stream. The registry's lock guards it, except for changed.
+type policyItem struct {
+	key, name    string
+	stream       *PolicyStream
+	entry        *workloadEntry
+	subscription PolicySubscription
+	sent         *policy.Set    // the last set sent, or nil
+	read         []Reading      // resource versions of sent
+	problem      *policyProblem // nil if it has none
+	acknowledged uint64
+	consumers    uint32
+	changed      atomic.Bool // the set may differ from sent
+	resend       bool        // the set is due even if it was sent before
+}
+
+// policyProblem is what is wrong with an item's policies.
+type policyProblem struct {
+	failure    string // why the set is not sent
+	rejections []*chanceryv1.PolicyRejection
+	newer      []*chanceryv1.PolicyReading
+}
+
+func (it *policyItem) workload() policy.Workload {
+	w := it.entry.workload
+	w.Name = it.name
+	w.Cluster = it.stream.cluster
+	return w
+}
+
+// failure returns a copy of the item's problem, which is zero if it has none.
+func (it *policyItem) failure() policyProblem {
+	if it.problem == nil {
+		return policyProblem{}
+	}
+	return *it.problem
+}
+
+// size returns what an item takes of the quota, besides its report and its entry.
+func (it *policyItem) size() int { return itemOverhead + len(it.key) + len(it.name) }
+
+// size returns what the agent's report takes of the quota.
+func (p policyProblem) size() int {
+	size := readingsSize(p.newer)
+	for _, r := range p.rejections {
+		size += 100 + len(r.GetResource()) + len(r.GetConsumer()) + len(r.GetWhy())
+	}
+	return size
+}
+
+// NewPolicyRegistry returns an empty registry.
+func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	return &PolicyRegistry{
+		problems: map[*policyItem]struct{}{},
+		config:   c, warnings: rate.Sometimes{Interval: time.Minute},
+		bytes:   quota.NewKeyed(maxPolicyBytes, maxKeyPolicyBytes),
+		entries: map[workloadKey]*workloadEntry{}, streams: map[*PolicyStream]struct{}{},
+		cache: map[uint64]weak.Pointer[encodedSet]{}, namespaces: namespaceQuota{Limit: subscriptionLimit},
+	}
+}
+
+// Open adds a stream. agent is its authenticated ID, and quotaKey selects its quota. wake is called whenever Parts
+// may return something; it must not block or call the registry.
+func (d *PolicyRegistry) Open(agent, remote, quotaKey string, wake func()) *PolicyStream {
+	return &PolicyStream{registry: d, agent: agent, remote: remote, quotaKey: quotaKey, wake: wake}
+}
+
+func (d *PolicyRegistry) check(m *chanceryv1.SyncRequest) error {
+	return CheckWorkloads(m.GetWorkloads())
+}
+
+func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
+	s.policies = d.Open(s.id, s.remote, s.quotaKey, wake)
+	s.policies.revoked = s.revoked
+	s.policies.cluster = s.origin.Cluster
+	if s.machine != nil {
+		s.policies.machine = &machinePolicies{Machine: s.machine, name: s.origin.Machine}
+	}
+	return s.policies
+}
+
+func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) { s.Ask(m.GetWorkloads()) }
+
+// Close releases the stream's subscriptions.
+func (s *PolicyStream) Close() {
+	d := s.registry
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, it := range s.items {
+		d.release(it)
+	}
+	s.items = nil
+	s.closed = true
+	delete(d.streams, s)
+}
+
+// Ask replaces the stream's subscriptions and reports. They must have passed CheckWorkloads.
+func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
+	d := s.registry
+	if d.config.Follow == nil {
+		return
+	}
+	var registrations *chanceryv1.MachineRegistrations
+	if s.machine != nil && len(workloads) > 0 {
+		registrations, _ = s.machine.Registrations()
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if s.machine != nil {
+		workloads = s.ofMachine(registrations, workloads)
+	}
+	if s.closed || (len(workloads) == 0 && len(s.items) == 0) {
+		return
+	}
+	had := collect.Index(s.items, func(it *policyItem) string { return it.key })
+	var fresh []*chanceryv1.PolicyWorkload
+	s.items = make([]*policyItem, 0, len(workloads))
+	for _, w := range workloads {
+		if w.GetPodUid() != "" && !s.describePod(w) {
+			continue
+		}
+		it := had[w.GetKey()]
+		if it == nil || it.name != w.GetName() || !it.entry.is(w) {
+			fresh = append(fresh, w)
+			continue
+		}
+		delete(had, w.GetKey())
+		d.report(it, w)
+		s.items = append(s.items, it)
+	}
+	for _, it := range had {
+		d.release(it)
+	}
+	for _, w := range fresh {
+		it, err := d.add(s, w)
+		if err != nil {
+			d.warnings.Do(func() {
+				d.config.Logger.Warn("refusing an agent's policy subscription",
+					"agent", s.agent, "workload", w.GetNamespace()+"/"+w.GetName(), "reason", err.Error())
+			})
+			continue
+		}
+		s.items = append(s.items, it)
+	}
+	d.streams[s] = struct{}{}
+	if len(s.items) == 0 {
+		delete(d.streams, s)
+	}
+}
+
+// checkOwn checks that a workload has the agent's authenticated identity, because the policies of other workloads are
+// confidential. Labels are self-reported, since the agent enforces the policies itself.
+func (s *PolicyStream) checkOwn(w *chanceryv1.PolicyWorkload) error {
+	if w.GetPodUid() != "" || s.machine != nil {
+		return nil // describePod found it on the agent's node, or ofMachine among its registrations
+	}
+	id, err := trust.ParseID(s.agent)
+	if err != nil {
+		return err
+	}
+	namespace, account, _ := id.Workload()
+	if w.GetNamespace() != namespace || w.GetServiceAccount() != account {
+		return fmt.Errorf(
+			"requested the policies of service account %.100q in namespace %.100q, which is not the agent's "+
+				"identity", w.GetServiceAccount(), w.GetNamespace())
+	}
+	return nil
+}
+
+// add subscribes a stream to a workload. The caller holds mu.
+func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*policyItem, error) {
+	if err := s.checkOwn(w); err != nil {
+		return nil, err
+	}
+	it := &policyItem{key: w.GetKey(), name: w.GetName(), stream: s}
+	var err error
+	it.entry, err = d.join(s.quotaKey, w, it.size())
+	if err != nil {
+		return nil, err
+	}
+	d.report(it, w)
+	d.follow(it)
+	return it, nil
+}
+
+// release removes one subscription. The caller holds mu.
+func (d *PolicyRegistry) release(it *policyItem) {
+	it.subscription.Close()
+	delete(d.problems, it)
+	d.leave(it.stream.quotaKey, it.entry, it.size()+it.failure().size())
+}
+
+// report records an agent's report on a set. The caller holds mu.
+func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
+	it.acknowledged = 0
+	it.consumers = w.GetConsumers()
+	if g := w.GetAcknowledged(); it.sent != nil && g <= it.sent.Generation {
+		it.acknowledged = g
+	}
+	p := it.failure()
+	namespace := it.entry.workload.Namespace
+	p.rejections = w.GetRejections()
+	p.newer = w.GetNewer()
+	size := p.size() - it.failure().size()
+	if size > d.bytes.Available(it.stream.quotaKey) || !d.withinShare(namespace, 0, size) {
+		return
+	}
+	d.setProblem(it, p)
+	d.resendWhenCaughtUp(it)
+	if size != 0 {
+		d.charge(it.stream.quotaKey, namespace, 0, size)
+	}
+}
+
+// Parts returns the pending sets as parts of an update. Those that do not fit in one message stay pending, as do
+// those of a revoked node agent's pods.
+func (s *PolicyStream) Parts() mem.BufferSlice {
+	d := s.registry
+	revoked := s.revoked != nil && s.revoked()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	var due []*policyItem
+	for _, it := range s.items {
+		if !it.resend && !it.changed.Load() {
+			continue
+		}
+		if withheld := revoked && it.entry.ofPod; !withheld {
+			due = append(due, it)
+		}
+	}
+	var b syncwire.Batch
+	sets, read := d.current(due)
+	read = ofCluster(read, s.cluster)
+	readings := encodeReadings(read)
+	for i, it := range due {
+		if sets[i] == nil || (sets[i] == it.sent && !it.resend) {
+			continue
+		}
+		p := it.failure()
+		set, err := d.encode(sets[i])
+		if err != nil { // the agent keeps its current set; a partial one could drop a DENY
+			it.resend = false
+			p.failure = err.Error()
+			d.setProblem(it, p)
+			d.warnings.Do(func() {
+				d.config.Logger.Warn("cannot send a workload's policies to an agent",
+					"agent", s.agent, "workload", new(it.workload()).String(), "reason", err.Error())
+			})
+			continue
+		}
+		if !b.Add(mem.SliceBuffer(encodeHeader(it.key, set, readings)), mem.SliceBuffer(set.data)) {
+			for _, later := range due[i:] {
+				later.changed.Store(true)
+			}
+			s.wake()
+			break
+		}
+		it.resend = false
+		it.sent = sets[i]
+		it.read = read
+		p.failure = ""
+		d.setProblem(it, p)
+	}
+	return b.Parts
+}
+
+// Numbers of the protobuf fields that are encoded by hand, so that streams can share the bytes of a set.
+const (
+	fieldPolicies   = 11 // SyncUpdate.policies
+	fieldKey        = 1  // PolicySet.key
+	fieldGeneration = 2
+	fieldSet        = 3
+)
+
+// encodeHeader returns the bytes that precede a set in an update.
+func encodeHeader(key string, set *encodedSet, readings []byte) []byte {
+	inner := appendString(nil, fieldKey, key)
+	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldGeneration, protowire.VarintType),
+		set.set.Generation)
+	inner = append(inner, readings...)
+	inner = protowire.AppendVarint(protowire.AppendTag(inner, fieldSet, protowire.BytesType), uint64(len(set.data)))
+	out := protowire.AppendVarint(protowire.AppendTag(nil, fieldPolicies, protowire.BytesType),
+		uint64(len(inner)+len(set.data)))
+	return append(out, inner...)
+}
+
+// Reports returns the state of each workload of each agent.
+func (d *PolicyRegistry) Reports() []PolicyReport {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	out := make([]PolicyReport, 0, d.all)
+	for s := range d.streams {
+		for _, it := range s.items {
+			out = append(out, it.describe())
+		}
+	}
+	return out
+}
+
+func (d *PolicyRegistry) problemReports() (out []PolicyReport) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for it := range d.problems {
+		out = append(out, it.describe())
+	}
+	return out
+}
+
+// setProblem records an item's problem, or that it has none. The caller holds mu.
+func (d *PolicyRegistry) setProblem(it *policyItem, p policyProblem) {
+	if p.failure != "" || len(p.rejections)+len(p.newer) > 0 {
+		it.problem = new(p)
+		d.problems[it] = struct{}{}
+	} else if it.problem != nil {
+		it.problem = nil
+		delete(d.problems, it)
+	}
+}
+
+func (it *policyItem) describe() PolicyReport {
+	p := it.failure()
+	return PolicyReport{
+		Agent: it.stream.agent, Remote: it.stream.remote, Workload: it.workload(), Set: it.sent,
+		Trouble: p.failure, Acknowledged: it.acknowledged, Consumers: int(it.consumers),
+		Rejections: p.rejections, Newer: p.newer, Read: it.read,
+	}
+}

@@ -1,0 +1,158 @@
+package hub
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// Limits on reported resource versions.
+const (
+	MaxReadings = 300
+	PolicyKinds = 3 // Istio's kinds; MaxReadings covers them in 100 clusters
+	maxKind     = 63
+)
+
+// revisionPoll is how often resource versions are polled while an agent has newer policies than this server.
+const revisionPoll = time.Second
+
+// Reading is the last resourceVersion observed for one policy kind in one cluster.
+type Reading struct {
+	Cluster, Kind string // Kind is as policy.Ref.GroupKind returns it
+	Revision      uint64
+	Failing       bool // the watch is failing
+}
+
+// SubscribedWorkload returns the reading with the same cluster and kind as n.
+func SubscribedWorkload(all []Reading, n *chanceryv1.PolicyReading) (Reading, bool) {
+	i := slices.IndexFunc(all, func(r Reading) bool { return r.Cluster == n.GetCluster() && r.Kind == n.GetKind() })
+	if i < 0 {
+		return Reading{}, false
+	}
+	return all[i], true
+}
+
+// ofCluster returns the readings of an agent's cluster, or all if there are none. The agent would otherwise refuse its
+// own cluster's changes from a server that has seen less of another cluster, for as long as that one is lost.
+func ofCluster(all []Reading, cluster string) []Reading {
+	first := slices.IndexFunc(all, func(r Reading) bool { return r.Cluster == cluster })
+	if first < 0 {
+		return all
+	}
+	ofOtherCluster := func(r Reading) bool { return r.Cluster != cluster }
+	if !slices.ContainsFunc(all, ofOtherCluster) {
+		return all // streams share it
+	}
+	return slices.DeleteFunc(slices.Clone(all[first:]), ofOtherCluster)
+}
+
+func encodeReadings(all []Reading) []byte {
+	if len(all) == 0 {
+		return nil
+	}
+	s := &chanceryv1.PolicySet{}
+	for _, r := range all[:min(len(all), MaxReadings)] {
+		s.Readings = append(s.Readings, &chanceryv1.PolicyReading{Cluster: r.Cluster, Kind: r.Kind,
+			Revision: r.Revision, Failing: r.Failing})
+	}
+	data, err := proto.Marshal(s)
+	if err != nil {
+		return nil // a name is not UTF-8; the agent then compares nothing
+	}
+	return data
+}
+
+func checkReadings(all []*chanceryv1.PolicyReading) error {
+	if n := len(all); n > MaxReadings {
+		return fmt.Errorf("%d resource versions reported; the limit is %d", n, MaxReadings)
+	}
+	for _, r := range all {
+		c := len(r.GetCluster())
+		k := len(r.GetKind())
+		if c == 0 || c > maxName || k == 0 || k > maxKind {
+			return fmt.Errorf(
+				"resource version has a cluster name of %d bytes and a kind of %d bytes; expected 1 to %d and 1 to %d",
+				c, k, maxName, maxKind)
+		}
+	}
+	return nil
+}
+
+func readingsSize(all []*chanceryv1.PolicyReading) int {
+	return collect.Sum(all, func(r *chanceryv1.PolicyReading) int { return 100 + len(r.GetCluster()) + len(r.GetKind()) })
+}
+
+// current returns the sets of items and the resource versions of the same moment, so that the two are consistent. The
+// caller holds mu.
+func (d *PolicyRegistry) current(items []*policyItem) (sets []*policy.Set, read []Reading) {
+	look := func() {
+		for _, it := range items {
+			it.changed.Store(false)
+			sets = append(sets, it.current())
+		}
+	}
+	if d.config.At == nil || len(items) == 0 {
+		look()
+	} else {
+		read = d.config.At(look)
+	}
+	return sets, read
+}
+
+// resendWhenCaughtUp arranges to resend a set that the agent rejected as older, once the server has caught up. The
+// caller holds mu.
+func (d *PolicyRegistry) resendWhenCaughtUp(it *policyItem) {
+	if len(it.failure().newer) > 0 && d.config.At != nil && !d.waiting {
+		d.waiting = true
+		go d.pollRevisions()
+	}
+}
+
+// pollRevisions runs until no agent has newer policies.
+func (d *PolicyRegistry) pollRevisions() {
+	for d.resendIfAdvanced() {
+		time.Sleep(revisionPoll)
+	}
+}
+
+// resendIfAdvanced resends each rejected set whose revisionState has changed, and reports whether any agent still has
+// newer policies.
+func (d *PolicyRegistry) resendIfAdvanced() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.waiting = false
+	read := d.config.At(func() {})
+	for it := range d.problems {
+		newer := it.problem.newer
+		if len(newer) == 0 {
+			continue
+		}
+		d.waiting = true
+		read := ofCluster(read, it.stream.cluster)
+		if !it.resend && it.sent != nil && !slices.Equal(it.read, read) &&
+			slices.ContainsFunc(newer, func(n *chanceryv1.PolicyReading) bool {
+				return compareRevision(it.read, n) != compareRevision(read, n)
+			}) {
+			it.resend = true
+			it.stream.wake()
+		}
+	}
+	return d.waiting
+}
+
+// revisionState compares the server's resource version with an agent's.
+type revisionState struct{ known, reaches, failing bool }
+
+func compareRevision(read []Reading, n *chanceryv1.PolicyReading) revisionState {
+	r, ok := SubscribedWorkload(read, n)
+	if !ok {
+		return revisionState{}
+	}
+	return revisionState{true, r.Revision >= n.GetRevision(), r.Failing}
+}

@@ -1,0 +1,108 @@
+package hub
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/time/rate"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/rotate/evidence"
+)
+
+// Rate limit for reading an agent's messages. Excess messages wait in the transport.
+const (
+	messageRate  = 5
+	messageBurst = 50
+)
+
+// receiver reads the requests of one stream.
+type receiver struct {
+	hub       *Hub
+	stream    *stream
+	transport grpc.ServerStream
+	consumers *evidence.Stream
+	cancel    context.CancelCauseFunc
+
+	reports, interests *rate.Limiter
+	pace               *rate.Limiter // reports or interests, whichever the last message was
+	admitted           bool          // the first request has passed Hub.admit
+	seenMark           uint64        // the highest version passed to Config.Seen from this stream
+	journaled          uint64        // the last ConsumersState.unrecorded that was answered
+	unknown            []string      // the trust domains with unknown authorities in the last request
+}
+
+// startReceiving handles the agent's requests until the stream closes, at the latest after ServeCaller returns.
+func (h *Hub) startReceiving(s *stream, g grpc.ServerStream, cancel context.CancelCauseFunc) {
+	r := &receiver{
+		hub: h, stream: s, transport: g, consumers: h.config.Ledger.OpenStream(s.id, s.remote), cancel: cancel,
+		reports: rate.NewLimiter(messageRate, messageBurst), interests: rate.NewLimiter(interestRate, interestBurst),
+	}
+	r.pace = r.reports
+	r.consumers.InPod([]byte(s.pod))
+	r.consumers.From(evidence.Origin(s.origin))
+	r.run()
+}
+
+// run handles one request, and leaves the next to a new goroutine. This one's stack has grown, and would stay twice as
+// large as waiting needs.
+func (r *receiver) run() {
+	if err := r.receive(); err != nil {
+		r.cancel(err)
+		r.consumers.Close()
+		return
+	}
+	go r.run()
+}
+
+func (r *receiver) receive() error {
+	h := r.hub
+	s := r.stream
+	ctx := r.transport.Context()
+	if err := r.pace.Wait(ctx); err != nil {
+		return err
+	}
+	m := new(chanceryv1.SyncRequest)
+	if err := r.transport.RecvMsg(m); err != nil {
+		return err
+	}
+	if !r.admitted {
+		if err := h.admit(s, m); err != nil {
+			return err
+		}
+		r.admitted = true
+	}
+	if m.GetMeshInterest().GetAlone() {
+		if err := h.takeInterest(s, m); err != nil {
+			return err
+		}
+		r.interests.ReserveN(time.Now(), surcharge(m.GetMeshInterest()))
+		r.pace = r.interests
+		return nil
+	}
+	r.pace = r.reports
+	if err := h.take(s, m); err != nil {
+		return err
+	}
+	for _, sub := range s.subscribers {
+		sub.subscribe(m)
+	}
+	r.unknown = h.forwardUnknown(m.GetUnknownAuthorities(), r.unknown)
+	if err := r.consumers.Say(m.GetConsumers()); err != nil {
+		return status.Error(codes.InvalidArgument, err.Error())
+	}
+	if number := m.GetConsumers().GetUnrecorded(); number > r.journaled {
+		r.journaled = number
+		s.journaled.Store(number)
+		h.wake(s)
+	}
+	if mark := m.GetDocumentMark(); h.config.Seen != nil && mark.GetVersion() > r.seenMark &&
+		mark.GetVersion() > h.config.Mark().GetVersion() {
+		r.seenMark = mark.GetVersion()
+		h.config.Seen(ctx, mark)
+	}
+	return nil
+}

@@ -1,0 +1,106 @@
+package hub
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/clock"
+)
+
+const (
+	// registrationsInterval is the minimum time between two lists for one agent.
+	registrationsInterval = 10 * time.Millisecond
+	// catchUpChanges is how many new documents a lagging replica needs to reach any version that existed when a stream
+	// opened: one load may already have been in progress.
+	catchUpChanges = 2
+)
+
+// Machine is the enrolled machine of a stream's caller.
+type Machine interface {
+	// Registrations returns the machine's registrations, and a channel that is closed when they may have changed. It
+	// does not block.
+	Registrations() (*chanceryv1.MachineRegistrations, <-chan struct{})
+}
+
+// Advancing is implemented by a Machine or its source if not every version closes the channel of Registrations.
+type Advancing interface {
+	// Advanced returns a channel that is closed when a newer version is in use, or nil.
+	Advanced() <-chan struct{}
+}
+
+// registrationsType is the resource type for a machine's registrations. Each update has the whole list.
+type registrationsType struct{ hub *Hub }
+
+func (registrationsType) check(*chanceryv1.SyncRequest) error { return nil }
+
+func (t registrationsType) open(s *stream, _ func()) subscriber {
+	return &registrationsStream{hub: t.hub, stream: s}
+}
+
+type registrationsStream struct {
+	listStream
+	hub    *Hub
+	stream *stream
+}
+
+func (r *registrationsStream) subscribe(m *chanceryv1.SyncRequest) {
+	if m.GetMachine() {
+		r.start(r.watch)
+	}
+}
+
+// watch sends the list at once, and again when it changes.
+func (r *registrationsStream) watch(ctx context.Context) {
+	if r.stream.machine == nil {
+		r.send(&chanceryv1.MachineRegistrations{Error: "the caller is not an enrolled machine"})
+		return
+	}
+	var last *chanceryv1.MachineRegistrations
+	for changes := 0; ; changes++ {
+		var advanced <-chan struct{}
+		if m, ok := r.stream.machine.(Advancing); ok && changes < catchUpChanges {
+			advanced = m.Advanced()
+		}
+		list, changed := r.stream.machine.Registrations()
+		// The agent may have a different list from another replica, of a version that this one skipped.
+		skipped := changes <= catchUpChanges && list.GetVersion() > last.GetVersion()+1
+		if last == nil || skipped || !sameRegistrations(list, last) {
+			r.send(list)
+			clock.Sleep(ctx, registrationsInterval)
+		}
+		last = list
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-advanced:
+		}
+	}
+}
+
+func sameRegistrations(a, b *chanceryv1.MachineRegistrations) bool {
+	return a.GetEvicted() == b.GetEvicted() && a.GetError() == b.GetError() && slices.EqualFunc(
+		a.GetRegistrations(), b.GetRegistrations(),
+		func(a, b *chanceryv1.Registration) bool { return proto.Equal(a, b) })
+}
+
+// send does not wait for resourceInterval, because a workload may be waiting for its identity.
+func (r *registrationsStream) send(list *chanceryv1.MachineRegistrations) {
+	h := r.hub
+	s := r.stream
+	data, err := proto.Marshal(&chanceryv1.SyncUpdate{Registrations: list})
+	if err != nil {
+		h.config.Logger.Error("cannot encode a machine's registrations", "spiffe_id", s.id, "reason", err.Error())
+		return
+	}
+	r.set(data)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s.pending = true
+	s.paused = time.Time{}
+	s.timer.Reset(0)
+}

@@ -1,0 +1,267 @@
+package hub
+
+import (
+	"bytes"
+	"math"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/clock"
+)
+
+// A reissue request asks agents to replace the SVIDs of some issuers. The hub sends it to one agent after another, and
+// records each as a grant. A grant counts towards a window of outstanding SVIDs until the server has answered the
+// agent's calls. So the pace follows what the server achieves, and no queue forms in front of new pods.
+const (
+	// reissueWindow is the work that may be outstanding, in SVIDs. The last grant may exceed it.
+	reissueWindow = 256
+	// grantOverhead is the cost of a call, in SVIDs. Each grant counts that much more towards the window.
+	grantOverhead = 7
+	// leastReissueRate is the rate, in SVIDs per second, at which grants lapse if their agents do not call. Agents that
+	// are distant, dead or hostile therefore cannot slow down the others any further.
+	leastReissueRate = 600
+	// busyHold is how long an agent keeps its grant after the server was too busy for it. It exceeds the agent's pause.
+	busyHold = 3 * time.Second
+	// rateSlack is how far grants may catch up with the rate limit, because timers fire late.
+	rateSlack = 20 * time.Millisecond
+)
+
+// reissuer schedules the current reissue request. The hub's lock guards it.
+type reissuer struct {
+	rate, admitted float64 // see SetReissueRate and SetAdmissionRate
+
+	request *chanceryv1.Reissue // nil if there is none
+	derived float64             // the rate that spreads all SVIDs over the request's Within
+	waiting []*stream           // the queue of streams without a grant
+	granted map[string]*grant   // by the quota key of the stream
+	window  map[*grant]struct{} // the grants that are outstanding
+	next    time.Time           // the rate limit allows no grant before this
+	timer   *time.Timer         // calls grantReissue when the next grant may be possible
+}
+
+// grant records that an agent was told to replace its SVIDs.
+type grant struct {
+	quotaKey string
+	svids    int       // that it has to replace
+	left     int       // of those, not answered yet
+	calls    int       // in progress
+	until    time.Time // when it lapses, unless a call is in progress
+}
+
+// lease returns how long the agent has to call. If a full window of such grants lapsed in that time, the hub would
+// still grant leastReissueRate SVIDs per second.
+func (g *grant) lease() time.Duration {
+	return time.Duration(g.svids) * reissueWindow * time.Second / time.Duration(g.svids+grantOverhead) / leastReissueRate
+}
+
+// SetReissueRate limits re-issue to a number of SVIDs per second, which may be infinite. If it is 0, each request is
+// spread over at least its window.
+func (h *Hub) SetReissueRate(perSecond float64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.reissuer.rate = perSecond
+}
+
+// SetAdmissionRate tells the hub how many requests per second the server admits at most, or 0 for no limit. Re-issue is
+// granted no faster.
+func (h *Hub) SetAdmissionRate(perSecond float64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.reissuer.admitted = perSecond
+}
+
+// limit returns the SVIDs per second that may be granted.
+func (p *reissuer) limit() float64 {
+	rate := p.rate
+	if rate <= 0 {
+		rate = p.derived
+	}
+	if p.admitted > 0 {
+		rate = min(rate, p.admitted)
+	}
+	return rate
+}
+
+// startReissue replaces the current request with r, which may be nil. The caller holds mu.
+func (h *Hub) startReissue(r *chanceryv1.Reissue) {
+	p := &h.reissuer
+	if p.request == r {
+		return
+	}
+	p.request = r
+	p.waiting = nil
+	p.next = time.Time{}
+	p.derived = math.Inf(1)
+	p.granted = map[string]*grant{}
+	p.window = map[*grant]struct{}{}
+	if within := r.GetWithin().AsDuration(); within > 0 {
+		p.derived = float64(max(1, len(h.streams), h.kept)) / within.Seconds()
+	}
+	for s := range h.streams {
+		s.schedule.turn = turn{}
+		h.enqueue(s)
+	}
+	h.grantReissue()
+}
+
+// enqueue queues a stream for the current request, and returns false if there is none or the stream was queued
+// before. The caller holds mu.
+func (h *Hub) enqueue(s *stream) bool {
+	if h.reissuer.request == nil || s.schedule.queued {
+		return false
+	}
+	s.schedule.queued = true
+	h.reissuer.waiting = append(h.reissuer.waiting, s)
+	return true
+}
+
+// dequeue ends the turn of a stream that has closed. The caller holds mu.
+func (h *Hub) dequeue(s *stream) {
+	if g := s.schedule.grant; g != nil {
+		if h.reissuer.granted[g.quotaKey] == g {
+			delete(h.reissuer.granted, g.quotaKey)
+		}
+		delete(h.reissuer.window, g)
+		h.grantReissue()
+	}
+}
+
+// grantReissue grants as many turns as the window and the rate allow. The caller holds mu.
+func (h *Hub) grantReissue() {
+	p := &h.reissuer
+	now := time.Now()
+	load := 0
+	for g := range p.window {
+		if g.calls == 0 && !now.Before(g.until) {
+			delete(p.window, g)
+		} else {
+			load += g.svids + grantOverhead
+		}
+	}
+	for len(p.waiting) > 0 && load < reissueWindow && !now.Before(p.next) {
+		s := p.waiting[0]
+		p.waiting[0] = nil
+		p.waiting = p.waiting[1:]
+		if _, open := h.streams[s]; open {
+			load += p.grantTo(s, now)
+		}
+	}
+	if len(p.waiting) == 0 {
+		return
+	}
+	again := p.next
+	if load >= reissueWindow {
+		again = now.Add(busyHold)
+		for g := range p.window {
+			if g.calls == 0 && g.until.Before(again) {
+				again = g.until
+			}
+		}
+	}
+	if p.timer != nil {
+		p.timer.Reset(again.Sub(now))
+		return
+	}
+	p.timer = time.AfterFunc(again.Sub(now), func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.grantReissue()
+	})
+}
+
+// grantTo wakes a stream with the request, and returns how much its grant counts towards the window.
+func (p *reissuer) grantTo(s *stream, now time.Time) int {
+	n := s.toReplace(p.request.GetIssuers())
+	share := time.Duration(min(float64(n)/p.limit(), time.Hour.Seconds()) * float64(time.Second))
+	var within time.Duration // at once, so that the agent sends one batch
+	if n > 1 && share > time.Second {
+		within = share
+	}
+	s.schedule.reissue = &chanceryv1.Reissue{
+		Issuers: p.request.GetIssuers(), Within: durationpb.New(within),
+		Partial: p.request.GetPartial(), Share: p.request.GetShare(), Namespaces: p.request.GetNamespaces(),
+	}
+	s.timer.Reset(0)
+	g := &grant{quotaKey: s.quotaKey, svids: n, left: n}
+	s.schedule.grant = g
+	p.granted[s.quotaKey] = g
+	if n == 0 {
+		return 0
+	}
+	g.until = now.Add(within + g.lease())
+	p.window[g] = struct{}{}
+	p.next = clock.Later(p.next, now.Add(-rateSlack))
+	p.next = p.next.Add(share)
+	return n + grantOverhead
+}
+
+// toReplace estimates how many SVIDs of these issuers the agent serves. Only node agents and machines count for more
+// than one, because any workload can report what it likes.
+func (s *stream) toReplace(issuers [][]byte) int {
+	if !s.reported {
+		return 1
+	}
+	n := int(s.omitted)
+	for of := range s.served.values(fieldServedIssuer) {
+		// The first release does not report issuers.
+		if len(of) == 0 || slices.ContainsFunc(issuers, func(id []byte) bool {
+			return bytes.HasPrefix(id, of) // see pki.ChainID
+		}) {
+			n++
+		}
+	}
+	if !s.origin.NodeAgent && s.machine == nil {
+		return min(n, 1)
+	}
+	return n
+}
+
+// ReissueCall is a call with which an agent follows a reissue request.
+type ReissueCall struct {
+	hub   *Hub
+	grant *grant
+	held  bool // it keeps the grant in the window
+}
+
+// BeginReissue returns nil unless the caller, with the ID and Place of its stream, was told to replace its SVIDs. The
+// result must be ended with Done.
+func (h *Hub) BeginReissue(id, location string) *ReissueCall {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.reissuer.request == nil {
+		return nil
+	}
+	g := h.reissuer.granted[id+" "+location]
+	if g == nil {
+		return nil
+	}
+	c := &ReissueCall{h, g, g.left > 0}
+	if c.held {
+		g.calls++
+		h.reissuer.window[g] = struct{}{} // also if the grant had lapsed
+	}
+	return c
+}
+
+// Done records how many requests were answered, whatever the result, and whether the server was too busy for others.
+// It does nothing on nil.
+func (c *ReissueCall) Done(answered int, busy bool) {
+	if c == nil || !c.held {
+		return
+	}
+	h := c.hub
+	g := c.grant
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	g.calls--
+	g.left -= answered
+	if g.left <= 0 {
+		delete(h.reissuer.window, g)
+	} else if busy {
+		g.until = time.Now().Add(busyHold)
+	}
+	h.grantReissue()
+}

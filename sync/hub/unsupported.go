@@ -1,0 +1,114 @@
+package hub
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/rotate/evidence"
+)
+
+// ReasonUnsupported is the status reason of a stream whose agent does not speak the protocol of package syncwire.
+const ReasonUnsupported = "AGENT_UNSUPPORTED"
+
+const (
+	// unsupportedTime is how long a refused agent counts as running. It tries again within 90 s, and may need some more
+	// to connect.
+	unsupportedTime = 2 * time.Minute
+	// maxUnsupported bounds the refused agents that are kept by name.
+	maxUnsupported = 1000
+)
+
+// unsupportedAgents holds the agents that were refused recently. They keep serving with their last roots, CRLs and
+// policies, so an admin must learn of them. The zero value is empty.
+type unsupportedAgents struct {
+	mu      sync.Mutex // guards the rest
+	named   map[agentKey]refusedAgent
+	unnamed time.Time // when an agent was last refused that did not fit
+}
+
+// agentKey identifies an agent by its consumer table, which outlasts an upgrade in place, or else by its location.
+type agentKey struct{ identity, instance string }
+
+type refusedAgent struct {
+	name string
+	last time.Time
+}
+
+// admit decides on a stream by its first request, before anything in that request takes effect.
+func (h *Hub) admit(s *stream, first *chanceryv1.SyncRequest) error {
+	key := agentKey{s.id, s.quotaKey}
+	if table := first.GetConsumers().GetAgent(); len(table) == evidence.AgentID {
+		key.instance = string(table)
+	}
+	if first.GetRelease() != "" {
+		h.unsupported.remove(key)
+		return nil
+	}
+	name := text.Shorten(evidence.Origin(s.origin).AgentName(s.id)+" at "+s.remote, 2*maxText)
+	if h.unsupported.add(key, name, time.Now()) {
+		h.config.Logger.Error("refusing Sync to an unsupported agent; "+upgradeAgent, "agent", name)
+	}
+	// With a reason, the agent backs off as for any denial, instead of retrying as in an outage.
+	st := status.New(codes.FailedPrecondition, "Sync is refused: the agent reports no release, so it is not "+
+		"supported and gets no further roots, CRLs or policies; "+upgradeAgent)
+	st, _ = st.WithDetails(&errdetails.ErrorInfo{Reason: ReasonUnsupported, Domain: "chancery"}) // fails only for OK
+	return st.Err()
+}
+
+const upgradeAgent = "upgrade the agent to " + syncwire.Baseline + " or later"
+
+// add records a refusal, and reports whether the agent is newly named.
+func (u *unsupportedAgents) add(key agentKey, name string, now time.Time) (isNew bool) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if a, known := u.named[key]; !known || a.stopped(now) {
+		u.expire(now)
+		if len(u.named) >= maxUnsupported {
+			u.unnamed = now
+			return false
+		}
+		isNew = true
+	}
+	u.named = collect.Put(u.named, key, refusedAgent{name, now})
+	return isNew
+}
+
+func (u *unsupportedAgents) remove(key agentKey) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	delete(u.named, key)
+}
+
+func (a refusedAgent) stopped(now time.Time) bool { return now.Sub(a.last) >= unsupportedTime }
+
+// expire removes the agents that have stopped trying. The caller holds mu.
+func (u *unsupportedAgents) expire(now time.Time) {
+	maps.DeleteFunc(u.named, func(_ agentKey, a refusedAgent) bool { return a.stopped(now) })
+}
+
+// Unsupported names the agents whose streams are refused, until they are admitted here or have stopped trying.
+func (h *Hub) Unsupported() (names []string) {
+	u := &h.unsupported
+	now := time.Now()
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.expire(now)
+	for _, a := range u.named {
+		names = append(names, a.name)
+	}
+	slices.Sort(names)
+	if now.Sub(u.unnamed) < unsupportedTime {
+		names = append(names, "further agents, which were too many to name")
+	}
+	return names
+}

@@ -1,0 +1,54 @@
+package hub
+
+import (
+	"maps"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/collect"
+)
+
+const (
+	// volumeStep is the resolution of expiry times in a volume, and volumeIdentities how many it tracks for each step.
+	volumeStep       = 10 * time.Minute
+	volumeIdentities = 100
+)
+
+// volume counts the unexpired certificates of the identities that have the most, by step of expiry. Each step is a
+// Misra-Gries summary: a count is too low by at most 1% of all certificates of its step, and never too high.
+type volume map[int64]map[string]int
+
+func stepOf(t time.Time) int64 { return t.Unix() / int64(volumeStep/time.Second) }
+
+func (v volume) add(id string, notAfter time.Time) {
+	counts := v[stepOf(notAfter)]
+	if counts == nil {
+		now := stepOf(time.Now())
+		maps.DeleteFunc(v, func(step int64, _ map[string]int) bool { return step < now })
+		counts = map[string]int{}
+		v[stepOf(notAfter)] = counts
+	}
+	if counts[id] > 0 || len(counts) < volumeIdentities {
+		counts[id]++
+		return
+	}
+	for other := range counts {
+		collect.AddCount(counts, other, -1)
+	}
+}
+
+// LargeHolders returns the identities with at least a number of unexpired certificates from this process, and a lower
+// bound on how many each has.
+func (h *Hub) LargeHolders(now time.Time, atLeast int) map[string]int {
+	h.issuedMu.Lock()
+	defer h.issuedMu.Unlock()
+	out := map[string]int{}
+	for step, counts := range h.volume {
+		if step > stepOf(now) {
+			for id, n := range counts {
+				out[id] += n
+			}
+		}
+	}
+	maps.DeleteFunc(out, func(_ string, n int) bool { return n < atLeast })
+	return out
+}

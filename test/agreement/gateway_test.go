@@ -1,0 +1,129 @@
+package agreement_test
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	bootstrapv3 "github.com/envoyproxy/go-control-plane/envoy/config/bootstrap/v3"
+
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/envoy"
+	"github.com/chancery-project/chancery/policy/gateway"
+	"github.com/chancery-project/chancery/policy/policytest"
+	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
+)
+
+// TestInvariant9Gateway checks that a real Envoy acting as a gateway agrees with Decide on alternative encodings of the
+// cases' paths and hosts.
+func TestInvariant9Gateway(t *testing.T) {
+	process.EachEnvoy(t, func(t *testing.T, tool string) {
+		path := process.Tool(t, tool)
+		w := newWorld(t)
+		config := &bootstrapv3.Bootstrap{StaticResources: w.static(t)}
+		r := rand.New(rand.NewPCG(uint64(policytest.Seed(t)), 0))
+		var all []policytest.Case
+		for _, c := range casesFor(t, tool, policy.HTTP) {
+			rules := pkitest.Must(policytest.YAML(c.Set))
+			if strings.Contains(rules, "aths:") || strings.Contains(rules, "osts:") {
+				c = atGateway(c, r)
+				all = append(all, c)
+				config.StaticResources.Listeners = append(config.StaticResources.Listeners, w.listeners(t, c, envoy.ProtocolHTTP)...)
+			}
+		}
+		w.start(t, path, config)
+		agreed := map[policy.Outcome]int{}
+		byDecoding := 0
+		for i, answers := range w.askAll(all) {
+			e := effectiveOf(t, all[i].Set)
+			keeping := effectiveOf(t, labeled(all[i].Set, gateway.KeepPathsLabel))
+			for j, q := range all[i].Queries {
+				want := e.Decide(q.Query)
+				if got := answers[j]; got.err != nil || got.outcome != want.Outcome {
+					t.Fatalf("%s, seed %d: got %s (%v), want %s, for\n%s\nof\n%s", all[i].Name, policytest.Seed(t),
+						got.outcome, got.err, want.Why, q, withoutKeys(pkitest.Must(policytest.YAML(all[i].Set))))
+				}
+				agreed[want.Outcome]++
+				if want.Outcome == policy.Denied && want.Policy != nil && decided(keeping, q) == policy.Allowed {
+					byDecoding++
+				}
+			}
+		}
+		t.Log(agreed, "denied only by a decoded form:", byDecoding)
+		if min(agreed[policy.Allowed], agreed[policy.Denied]) < 200 || byDecoding < 10 {
+			t.Error("too few pairs")
+		}
+	})
+}
+
+// labeled returns a set whose workload is a gateway, and has some labels with the value true.
+func labeled(set *policy.Set, labels ...string) *policy.Set {
+	s := *set
+	s.Workload.Labels = map[string]string{gateway.ProxiesLabel: "0"}
+	maps.Copy(s.Workload.Labels, set.Workload.Labels)
+	for _, label := range labels {
+		s.Workload.Labels[label] = "true"
+	}
+	return &s
+}
+
+// atGateway makes a case's workload a gateway, and replaces each request with two randomly re-encoded variants.
+func atGateway(c policytest.Case, r *rand.Rand) policytest.Case {
+	c.Set = labeled(c.Set)
+	c.Queries = slices.Repeat(c.Queries, 2)
+	slashes := []string{"/", "/", "/", "%2F", "%2f", "%5C", "/%2F", "%2F/", ";a%2F", "%3Ba/", "%2F..%2F", "%252F", "/[a]/"}
+	for i := range c.Queries {
+		request := *c.Queries[i].Request
+		path, query, _ := strings.Cut(request.Path, "?")
+		respelled := "/"
+		for _, b := range []byte(path[1:]) {
+			switch {
+			case b == '/':
+				respelled += slashes[r.IntN(len(slashes))]
+			case b != '%' && r.IntN(8) == 0:
+				respelled += fmt.Sprintf("%%%02x", b)
+			default:
+				respelled += string([]byte{b})
+			}
+		}
+		// Only the newest Envoy takes a segment such as ".;a" for a dot segment.
+		request.Path = strings.TrimSuffix(strings.ReplaceAll(respelled, ".;", ".%3B")+"?"+query, "?")
+		if !strings.Contains(request.Host, ":") && r.IntN(2) == 0 {
+			request.Host += ":8443"
+		}
+		c.Queries[i].Request = &request
+	}
+	return c
+}
+
+func TestOnlyAGatewayThatRestrictsPathsDecodesThem(t *testing.T) {
+	set := func(action policy.Action, field policy.Field) *policy.Set {
+		m := policy.Match{Field: field, Values: []policy.Value{policy.StringValue("/a")}}
+		return &policy.Set{
+			Peer: policy.PeerModes{Mode: policy.Permissive}, Mesh: policy.Mesh{Paths: policy.PathBase},
+			Authorizations: []*policy.Authorization{{
+				Ref:    policy.Ref{Kind: "AuthorizationPolicy", Namespace: "a", Name: "p"},
+				Action: action, Rules: []policy.Rule{{To: []policy.Clause{{m}}}},
+			}},
+		}
+	}
+	for name, s := range map[string]*policy.Set{
+		"decodes":        labeled(set(policy.Deny, policy.FieldPath)),
+		"an allow list":  labeled(set(policy.Allow, policy.FieldPath)),
+		"another denial": labeled(set(policy.Deny, policy.FieldMethod)),
+		"keep-paths":     labeled(set(policy.Deny, policy.FieldPath), gateway.KeepPathsLabel),
+		"a sidecar":      set(policy.Deny, policy.FieldPath),
+	} {
+		c := pkitest.Must(envoy.Compile(effectiveOf(t, s), envoy.Options{}))
+		discovered := bytes.Contains(pkitest.Must(c.ECDS())[envoy.HTTPDecode].GetTypedConfig().GetValue(), []byte("function"))
+		inline := strings.HasSuffix(c.HTTP[0].GetName(), ".lua")
+		if want := name == "decodes"; discovered != want || inline != want {
+			t.Errorf("%s: a script by ECDS: %t, and inline: %t", name, discovered, inline)
+		}
+	}
+}

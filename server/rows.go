@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/chancery-project/chancery/ca/rows"
-	capacity "github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/limits"
 )
 
 func (s *core) openRows(ctx context.Context) (err error) {
@@ -14,8 +14,8 @@ func (s *core) openRows(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	capacity.DeclareCapacity(s.registry, "machine_and_registration_bytes", s.rows.Usage)
-	capacity.DeclareCapacity(s.registry, "registration_backlog_bytes", s.rows.Backlog)
-	capacity.DeclareCapacity(s.registry, "document_bytes", s.authority.Size)
+	limits.DeclareCapacity(s.registry, "machine_and_registration_bytes", s.rows.Usage)
+	limits.DeclareCapacity(s.registry, "registration_backlog_bytes", s.rows.Backlog)
+	limits.DeclareCapacity(s.registry, "document_bytes", s.authority.Size)
 	return nil
 }

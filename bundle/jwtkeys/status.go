@@ -1,6 +1,6 @@
 package jwtkeys
 
-import jwtv1 "github.com/chancery-project/chancery/api/adminv1"
+import "github.com/chancery-project/chancery/api/adminv1"
 
 // StatusOf describes the keys as ListJWTKeys does, without an audit record.
-func StatusOf(c *Controller) *jwtv1.JWTKeyList { return c.list() }
+func StatusOf(c *Controller) *adminv1.JWTKeyList { return c.list() }

@@ -3,7 +3,7 @@ package httpguard
 import (
 	"slices"
 
-	w "github.com/chancery-project/chancery/policy/wasm"
+	"github.com/chancery-project/chancery/policy/wasm"
 )
 
 // The module is also an HTTP filter, so that both share one virtual machine. It does what no built-in filter can:
@@ -52,15 +52,15 @@ const (
 	continueStream
 )
 
-var streamImports = []w.Function{
+var streamImports = []wasm.Function{
 	{Name: "proxy_get_header_map_value", Parameters: 5, Results: 1},
 	{Name: "proxy_replace_header_map_value", Parameters: 5, Results: 1},
 	{Name: "proxy_remove_header_map_value", Parameters: 3, Results: 1},
 	{Name: "proxy_continue_stream", Parameters: 1, Results: 1},
 }
 
-func streamExports() []w.Function {
-	return []w.Function{
+func streamExports() []wasm.Function {
+	return []wasm.Function{
 		{Name: "proxy_on_request_headers", Parameters: 3, Results: 1, Locals: 2, Body: onRequestHeaders()},
 		{Name: "proxy_on_request_body", Parameters: 3, Results: 1, Locals: 2, Body: onRequestBody()},
 		{Name: "proxy_on_response_headers", Parameters: 3, Results: 1, Body: onResponseHeaders()},
@@ -78,8 +78,8 @@ var texts = []string{
 	"connection", ResetHeader, TunnelMessage,
 }
 
-func textSegment() w.Segment {
-	s := w.Segment{Address: textsAt}
+func textSegment() wasm.Segment {
+	s := wasm.Segment{Address: textsAt}
 	for _, t := range texts {
 		s.Data = append(s.Data, t...)
 	}
@@ -87,119 +87,121 @@ func textSegment() w.Segment {
 }
 
 // text returns the address and size of one of texts.
-func text(s string) w.Code {
+func text(s string) wasm.Code {
 	at := textsAt
 	for _, t := range texts[:slices.Index(texts, s)] {
 		at += len(t)
 	}
-	return slices.Concat(w.Constant(at), w.Constant(len(s)))
+	return slices.Concat(wasm.Constant(at), wasm.Constant(len(s)))
 }
 
-func equals(a w.Code, n int) w.Code       { return w.Equal(a, w.Constant(n)) }
-func word(at int) w.Code                  { return w.LoadWord(at, w.Constant(0)) }
-func setWord(at int, value w.Code) w.Code { return w.StoreWord(w.Constant(at), value) }
+func equals(a wasm.Code, n int) wasm.Code       { return wasm.Equal(a, wasm.Constant(n)) }
+func word(at int) wasm.Code                     { return wasm.LoadWord(at, wasm.Constant(0)) }
+func setWord(at int, value wasm.Code) wasm.Code { return wasm.StoreWord(wasm.Constant(at), value) }
 
 var (
-	intoBuffer = slices.Concat(w.Constant(resultAt), w.Constant(sizeAt))
-	proceed    = w.Constant(actionContinue)
-	isInbound  = slices.Concat(setWord(sizeAt, w.Constant(0)),
-		w.Drop(w.Call(getProperty, text("plugin_root_id"), intoBuffer)), w.IsZero(word(sizeAt)))
+	intoBuffer = slices.Concat(wasm.Constant(resultAt), wasm.Constant(sizeAt))
+	proceed    = wasm.Constant(actionContinue)
+	isInbound  = slices.Concat(setWord(sizeAt, wasm.Constant(0)),
+		wasm.Drop(wasm.Call(getProperty, text("plugin_root_id"), intoBuffer)), wasm.IsZero(word(sizeAt)))
 )
 
 // hasHeader reads a header into the buffer. A value that does not fit reads as empty.
-func hasHeader(headers int, name string) w.Code {
-	return slices.Concat(setWord(sizeAt, w.Constant(0)),
-		w.IsZero(equals(w.Call(getHeader, w.Constant(headers), text(name), intoBuffer), notFound)))
+func hasHeader(headers int, name string) wasm.Code {
+	return slices.Concat(setWord(sizeAt, wasm.Constant(0)),
+		wasm.IsZero(equals(wasm.Call(getHeader, wasm.Constant(headers), text(name), intoBuffer), notFound)))
 }
 
-func bufferIs(value string) w.Code {
+func bufferIs(value string) wasm.Code {
 	same := equals(word(sizeAt), len(value))
 	for i, c := range []byte(value) {
-		same = w.And(same, equals(w.Load(bufferAt, w.Constant(i)), int(c)))
+		same = wasm.And(same, equals(wasm.Load(bufferAt, wasm.Constant(i)), int(c)))
 	}
 	return same
 }
 
-func reset(stream int) w.Code {
-	return slices.Concat(w.Drop(w.Call(closeStream, w.Constant(stream))), w.Exit(w.Constant(actionPause)))
+func reset(stream int) wasm.Code {
+	return slices.Concat(wasm.Drop(wasm.Call(closeStream, wasm.Constant(stream))), wasm.Exit(wasm.Constant(actionPause)))
 }
 
-func saveState(mode int, number w.Code) w.Code {
-	return slices.Concat(setWord(modeAt, w.Constant(mode)), setWord(numberAt, number),
-		w.When(w.Call(setProperty, text(streamProperty), w.Constant(modeAt), w.Constant(streamStateSize)),
+func saveState(mode int, number wasm.Code) wasm.Code {
+	return slices.Concat(setWord(modeAt, wasm.Constant(mode)), setWord(numberAt, number),
+		wasm.When(wasm.Call(setProperty, text(streamProperty), wasm.Constant(modeAt), wasm.Constant(streamStateSize)),
 			reset(request)))
 }
 
 // loadState reads the state into the buffer, or ends the function if there is none.
-func loadState() w.Code {
-	return w.When(w.Call(getProperty, text(streamProperty), intoBuffer), w.Exit(proceed))
+func loadState() wasm.Code {
+	return wasm.When(wasm.Call(getProperty, text(streamProperty), intoBuffer), wasm.Exit(proceed))
 }
 
-func modeIs(mode int) w.Code { return equals(word(bufferAt), mode) }
-func savedNumber() w.Code    { return word(bufferAt + numberAt - modeAt) }
+func modeIs(mode int) wasm.Code { return equals(word(bufferAt), mode) }
+func savedNumber() wasm.Code    { return word(bufferAt + numberAt - modeAt) }
 
-func onRequestHeaders() w.Code {
+func onRequestHeaders() wasm.Code {
 	const length, i = 3, 4
 	const maxDigits = 9
-	more := w.Less(w.Get(i), word(sizeAt))
-	remove := func(name string) w.Code { return w.Drop(w.Call(removeHeader, w.Constant(requestHeaders), text(name))) }
-	digit := w.Subtract(w.Load(bufferAt, w.Get(i)), w.Constant('0'))
+	more := wasm.Less(wasm.Get(i), word(sizeAt))
+	remove := func(name string) wasm.Code {
+		return wasm.Drop(wasm.Call(removeHeader, wasm.Constant(requestHeaders), text(name)))
+	}
+	digit := wasm.Subtract(wasm.Load(bufferAt, wasm.Get(i)), wasm.Constant('0'))
 	return slices.Concat(
-		w.When(hasHeader(requestHeaders, "upgrade"),
+		wasm.When(hasHeader(requestHeaders, "upgrade"),
 			// Envoy has validated the length. If digits are left out, too little passes, never too much.
-			w.Drop(hasHeader(requestHeaders, "content-length")),
-			w.While(w.And(w.And(more, w.Less(w.Get(i), w.Constant(maxDigits))), w.Less(digit, w.Constant(10))),
-				w.Set(length, w.Add(w.Multiply(w.Get(length), w.Constant(10)), digit)),
-				w.Set(i, w.Add(w.Get(i), w.Constant(1)))),
+			wasm.Drop(hasHeader(requestHeaders, "content-length")),
+			wasm.While(wasm.And(wasm.And(more, wasm.Less(wasm.Get(i), wasm.Constant(maxDigits))), wasm.Less(digit, wasm.Constant(10))),
+				wasm.Set(length, wasm.Add(wasm.Multiply(wasm.Get(length), wasm.Constant(10)), digit)),
+				wasm.Set(i, wasm.Add(wasm.Get(i), wasm.Constant(1)))),
 			// Envoy 1.40 would hold the body back too, for which the application waits.
-			w.When(w.Get(length), remove("upgrade"), remove("connection")),
+			wasm.When(wasm.Get(length), remove("upgrade"), remove("connection")),
 			// A retry would send the shared buffer. So a client's proxy, which needs retries, holds nothing back.
-			w.When(w.IsZero(isInbound), w.Exit(proceed)),
-			w.When(w.Call(replaceHeader, w.Constant(requestHeaders), text("x-envoy-max-retries"), text("0")),
+			wasm.When(wasm.IsZero(isInbound), wasm.Exit(proceed)),
+			wasm.When(wasm.Call(replaceHeader, wasm.Constant(requestHeaders), text("x-envoy-max-retries"), text("0")),
 				reset(request)),
-			saveState(offered, w.Get(length)), w.Exit(proceed)),
-		w.Drop(hasHeader(requestHeaders, ":method")),
-		w.When(bufferIs("CONNECT"), w.When(isInbound, saveState(scanning, w.Constant(int(undecided))))),
+			saveState(offered, wasm.Get(length)), wasm.Exit(proceed)),
+		wasm.Drop(hasHeader(requestHeaders, ":method")),
+		wasm.When(bufferIs("CONNECT"), wasm.When(isInbound, saveState(scanning, wasm.Constant(int(undecided))))),
 		proceed,
 	)
 }
 
-func onRequestBody() w.Code {
+func onRequestBody() wasm.Code {
 	const size, number, offset = 1, 3, 4
-	hold := w.Exit(w.Constant(actionWatermark))
-	is := func(v verdict) w.Code { return equals(w.Get(number), int(v)) }
-	inBuffer := w.Remainder(w.Get(offset), w.Constant(bufferSize))
+	hold := wasm.Exit(wasm.Constant(actionWatermark))
+	is := func(v verdict) wasm.Code { return equals(wasm.Get(number), int(v)) }
+	inBuffer := wasm.Remainder(wasm.Get(offset), wasm.Constant(bufferSize))
 	return slices.Concat(
-		loadState(), w.Set(number, savedNumber()),
-		w.When(modeIs(passing), w.Exit(proceed)),
-		w.When(modeIs(holding), hold),
-		w.When(modeIs(offered),
-			w.When(w.Less(w.Get(number), w.Get(size)), saveState(holding, w.Constant(0)), hold),
-			saveState(offered, w.Subtract(w.Get(number), w.Get(size))), w.Exit(proceed)),
-		w.While(w.And(w.Less(w.Get(offset), w.Get(size)), w.IsZero(w.Or(is(isHTTP), is(isOther)))),
-			w.When(w.IsZero(inBuffer),
-				w.When(w.Call(getBufferBytes, w.Constant(requestBody), w.Get(offset), w.Constant(bufferSize),
+		loadState(), wasm.Set(number, savedNumber()),
+		wasm.When(modeIs(passing), wasm.Exit(proceed)),
+		wasm.When(modeIs(holding), hold),
+		wasm.When(modeIs(offered),
+			wasm.When(wasm.Less(wasm.Get(number), wasm.Get(size)), saveState(holding, wasm.Constant(0)), hold),
+			saveState(offered, wasm.Subtract(wasm.Get(number), wasm.Get(size))), wasm.Exit(proceed)),
+		wasm.While(wasm.And(wasm.Less(wasm.Get(offset), wasm.Get(size)), wasm.IsZero(wasm.Or(is(isHTTP), is(isOther)))),
+			wasm.When(wasm.IsZero(inBuffer),
+				wasm.When(wasm.Call(getBufferBytes, wasm.Constant(requestBody), wasm.Get(offset), wasm.Constant(bufferSize),
 					intoBuffer), reset(request))),
-			w.Set(number,
-				w.Load(tableAt, w.Add(w.Multiply(w.Get(number), w.Constant(256)), w.Load(bufferAt, inBuffer)))),
-			w.Set(offset, w.Add(w.Get(offset), w.Constant(1)))),
-		w.When(is(isOther), saveState(passing, w.Constant(0)), w.Exit(proceed)),
-		saveState(scanning, w.Get(number)),
-		w.When(is(isHTTP), w.Drop(w.Call(logMessage, w.Constant(levelWarn), text(TunnelMessage))), reset(request)),
+			wasm.Set(number,
+				wasm.Load(tableAt, wasm.Add(wasm.Multiply(wasm.Get(number), wasm.Constant(256)), wasm.Load(bufferAt, inBuffer)))),
+			wasm.Set(offset, wasm.Add(wasm.Get(offset), wasm.Constant(1)))),
+		wasm.When(is(isOther), saveState(passing, wasm.Constant(0)), wasm.Exit(proceed)),
+		saveState(scanning, wasm.Get(number)),
+		wasm.When(is(isHTTP), wasm.Drop(wasm.Call(logMessage, wasm.Constant(levelWarn), text(TunnelMessage))), reset(request)),
 		proceed,
 	)
 }
 
-func onResponseHeaders() w.Code {
+func onResponseHeaders() wasm.Code {
 	return slices.Concat(
-		w.When(hasHeader(responseHeaders, ResetHeader),
-			w.When(bufferIs(Relay), w.When(isInbound, w.Exit(proceed))), reset(response)),
-		w.Drop(hasHeader(responseHeaders, ":status")),
-		w.When(w.IsZero(bufferIs("101")), w.Exit(proceed)),
+		wasm.When(hasHeader(responseHeaders, ResetHeader),
+			wasm.When(bufferIs(Relay), wasm.When(isInbound, wasm.Exit(proceed))), reset(response)),
+		wasm.Drop(hasHeader(responseHeaders, ":status")),
+		wasm.When(wasm.IsZero(bufferIs("101")), wasm.Exit(proceed)),
 		loadState(),
-		w.When(modeIs(holding), saveState(passing, w.Constant(0)), w.Drop(w.Call(continueStream, w.Constant(request))),
-			w.Exit(proceed)),
-		w.When(modeIs(offered), saveState(passing, w.Constant(0))),
+		wasm.When(modeIs(holding), saveState(passing, wasm.Constant(0)), wasm.Drop(wasm.Call(continueStream, wasm.Constant(request))),
+			wasm.Exit(proceed)),
+		wasm.When(modeIs(offered), saveState(passing, wasm.Constant(0))),
 		proceed,
 	)
 }

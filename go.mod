@@ -60,7 +60,7 @@ require (
 	golang.org/x/tools v0.52.0
 	google.golang.org/api v0.310.0
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20261110000943-09e21b237f2c
-	// internal/lib/limits/conn.go assumes the sizes of gRPC's buffers for DATA frames (bufferOverhead), and that gRPC reads
+	// internal/limits/conn.go assumes the sizes of gRPC's buffers for DATA frames (bufferOverhead), and that gRPC reads
 	// no frame ahead when its read buffer is off. Check both when you upgrade.
 	google.golang.org/grpc v1.85.1
 	google.golang.org/protobuf v1.36.12

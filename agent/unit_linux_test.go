@@ -11,7 +11,7 @@ import (
 
 // ProtectSystem=strict makes the rest of /run read-only.
 func TestTheSystemdUnitCanCreateTheDefaultSockets(t *testing.T) {
-	unit := string(must(os.ReadFile("../../deploy/systemd/chancery-agent.service")))
+	unit := string(must(os.ReadFile("../deploy/systemd/chancery-agent.service")))
 	writable := strings.Fields(regexp.MustCompile(`(?m)^RuntimeDirectory=(.*)$`).FindStringSubmatch(unit)[1])
 	s := must(parseConfig([]byte("machine: {}\nbroker: {ids: [spiffe://a/b]}"), "agent.yaml"))
 	for _, socket := range []string{s.Socket, s.Broker.Socket} {
@@ -23,7 +23,7 @@ func TestTheSystemdUnitCanCreateTheDefaultSockets(t *testing.T) {
 
 // A probe of any address but the loopback one lists the host's addresses.
 func TestTheSystemdUnitAllowsNetlink(t *testing.T) {
-	unit := must(os.ReadFile("../../deploy/systemd/chancery-agent.service"))
+	unit := must(os.ReadFile("../deploy/systemd/chancery-agent.service"))
 	if !regexp.MustCompile(`(?m)^RestrictAddressFamilies=AF_.* AF_NETLINK\b`).Match(unit) {
 		t.Error("RestrictAddressFamilies lacks AF_NETLINK")
 	}

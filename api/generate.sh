@@ -1,6 +1,6 @@
 #!/bin/sh
-# Generates the Go code of the .proto files named, in the folder where it is called, with the pinned protoc of .tools and the plugins that
-# go.mod pins.
+# Generates the Go code of the .proto files named, in the current directory, with the pinned protoc of .tools and the
+# plugins that go.mod pins.
 set -eu
 tools=${CHANCERY_TOOLS:-$PWD/../../.tools}
 bin=$(mktemp -d)

@@ -8,7 +8,7 @@
 //
 // The identity never comes from the CSR. Only its public key is used, and a CSR with names that differ from the derived
 // identity is denied. Every denial has a stable reason, which is the same in the audit log, the metrics and the status
-// details. Kubernetes is behind the Cluster interface, which csr/kube implements.
+// details. Kubernetes is behind the Cluster interface, which csr/podauth implements.
 //
 // A client certificate must come from one of this CA's own issuers, because another CA under the same root could state
 // any identity.

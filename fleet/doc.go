@@ -3,7 +3,7 @@
 // The leader of each downstream server keeps one stream to any replica of the parent. The parent sends its roots,
 // taints, rotation and revocations, and the CRLs of all clusters, signed by its bundle key. The downstream server sends
 // its report and its own CRLs. Each side stores what it receives in its authority document, from which its other
-// replicas, its gates and its agents get it. Package rotate/stages decides what follows from that.
+// replicas, its gates and its agents get it. Package rotate/phases decides what follows from that.
 //
 // A downstream server is not trusted. Its report affects only the gates that wait for it. Its CRLs are verified,
 // limited and never replaced by older ones, and their absence affects only its own certificates.

@@ -25,7 +25,7 @@ type BundleEndpoint struct {
 	NotAfter *time.Time `json:"notAfter,omitempty"` // of its certificate; nil if it uses the server's SVID
 }
 
-// Thresholds for federation. A bundle is fetched at its refresh hint, within the bounds that trust/federation sets.
+// Thresholds for federation. A bundle is fetched at its refresh hint, within the bounds that bundle/federation sets.
 const (
 	refreshDefault        = 5 * time.Minute
 	refreshShortest       = time.Minute

@@ -309,11 +309,11 @@ func TestSpan(t *testing.T) {
 
 // TestCatalogue checks that the code and the catalogue have the same findings and severities.
 func TestCatalogue(t *testing.T) {
-	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status", "../../internal/server",
-		"../../internal/trust/distribution", "../../internal/trust/federation", "../../internal/identity/jwtkeys",
-		"../../csr/agents", "../../internal/adminapi", "../../internal/fleet", "../../internal/advice",
-		"../../internal/trust/bundlekeys", "../../internal/trust/sources", "../../internal/mesh/control",
-		"../../cmd/chancery/status")
+	made := idsInCode(t, ".", "../diagnose/doctor", "../admin/status", "../server",
+		"../bundle/distribute", "../bundle/federation", "../bundle/jwtkeys",
+		"../sync/hub", "../server/adminapi", "../fleet", "../ca/advice",
+		"../rotate/bundlekey", "../server/sources", "../mesh/control",
+		"../cmd/chancery/status")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {
 		for s := range made[e.ID] {

@@ -61,7 +61,7 @@ type KeeperConfig struct {
 	// to expiry. An error with a method KeyType() string that names another of KeyTypes is retried at once with such a
 	// key, which later renewals use too.
 	//
-	// The agent passes IdentityManager.issue, in internal/agent/identity.go.
+	// The agent passes IdentityManager.issue, in agent/identity.go.
 	Issue  func(ctx context.Context, key crypto.Signer) (Issued, error)
 	Logger *slog.Logger
 	// Observe receives the outcome of each attempt, for metrics. May be nil.

@@ -9,7 +9,7 @@ import (
 
 // Source returns a caller's current view and a channel that is closed when there is a newer one. It must not block or
 // return a nil view, and must be safe for concurrent use. The agent's are built on views.current, in
-// internal/agent/view.go.
+// agent/view.go.
 type Source func() (*View, <-chan struct{})
 
 // forWorkloadAPI returns a source that prefers View.Workload.

@@ -33,7 +33,7 @@ const drainTimeout = 5 * time.Second
 
 // Config configures a Server.
 type Config struct {
-	// Attest identifies callers. Required. The agent passes assembly.attest, in internal/agent/assembly.go.
+	// Attest identifies callers. Required. The agent passes assembly.attest, in agent/assembly.go.
 	Attest Attest
 
 	// Files lists the directories that file-cert: and file-root: names may refer to. Every caller that Attest accepts

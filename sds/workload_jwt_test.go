@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// stubJWT is a JWTSource whose tokens are their audiences. internal/agent/jwtsvid tests the real one.
+// stubJWT is a JWTSource whose tokens are their audiences. agent/jwtsvid tests the real one.
 type stubJWT struct {
 	sign func() error // optional
 

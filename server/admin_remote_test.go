@@ -193,7 +193,7 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 		for _, method := range methods {
 			need, listed := roles.RoleFor(method)
 			if !listed {
-				t.Fatalf("%s has no role; add it to internal/api/roles/roles.go", method)
+				t.Fatalf("%s has no role; add it to api/roles/roles.go", method)
 			}
 			conn := s.dial(c.cert)
 			err := callEmpty(t.Context(), conn, method)

@@ -13,7 +13,7 @@ import (
 // manifest reads the first object of a file in deploy/kubernetes.
 func manifest(t *testing.T, name string, into any) {
 	t.Helper()
-	data, err := os.ReadFile(filepath.Join("../../deploy/kubernetes", name))
+	data, err := os.ReadFile(filepath.Join("../deploy/kubernetes", name))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.." || exit
 govulncheck=$(go tool -n govulncheck) || exit
 
 # The words in the product's build constraints, without those that the platform decides.
-tags=$(grep -rh --include='*.go' --exclude='*_test.go' '^//go:build' api ca cmd csr internal policy rotate sds trust |
+tags=$(grep -rh --include='*.go' --exclude='*_test.go' --exclude-dir={test,examples} '^//go:build' -- */ |
 	cut -d' ' -f2- | grep -oE '\w+' | sort -u |
 	grep -vxF "$(go tool dist list | tr / '\n'; printf '%s\n' unix cgo race)" | paste -sd,)
 

@@ -41,8 +41,8 @@ lint_api() {
 # Every function is reachable from the binary, except in the public packages and the few aids that tests of several
 # packages need. deadcode takes most exported methods for reachable, so test/house checks those.
 lint_dead_code() {
-	local unreachable aids='ca/keys (New)?Memory|ca/durable Inject|ca/replica Change|ca/revocation NewSet'
-	aids+='|internal/lib/host Simulate'
+	local unreachable aids='ca/keys (New)?Memory|internal/durable Inject|ca/replica Change|ca/revocation NewSet'
+	aids+='|internal/network Simulate'
 	unreachable=$(go tool deadcode -tags $no_plugins -filter "^$module/" \
 		-f '{{range .Funcs}}{{println $.Path .Name}}{{end}}' ./cmd/chancery)
 	if grep -Ev "^$module/(($(IFS='|' && echo "${public[*]}")) |($aids)\b)|^$" <<<"$unreachable"; then
@@ -54,10 +54,10 @@ lint_dead_code() {
 # The files behind build tags. With cgo, every package that imports net is compiled and analyzed again, so only those
 # that need cgo get it.
 lint_key_stores() {
-	local staticcheck needs_cgo=(./ca/keys/pkcs11 ./internal/lib/pki/hsmtest)
+	local staticcheck needs_cgo=(./ca/keys/pkcs11 ./ca/keys/hsmtest)
 	staticcheck=$(go tool -n staticcheck)
-	go vet -tags $no_plugins,pkcs11,awskms,gcpkms,azurekms ./ca/keys/... ./internal/lib/pki/hsmtest ./internal/server
-	"$staticcheck" -tags $no_plugins,pkcs11,awskms ./ca/keys/... ./internal/lib/pki/hsmtest ./internal/server
+	go vet -tags $no_plugins,pkcs11,awskms,gcpkms,azurekms ./ca/keys/... ./ca/keys/hsmtest ./server
+	"$staticcheck" -tags $no_plugins,pkcs11,awskms ./ca/keys/... ./ca/keys/hsmtest ./server
 	"$staticcheck" -tags gcpkms,azurekms ./ca/keys/kms # with all three clouds, the stubs' helper would be unused
 	CGO_ENABLED=1 go vet -tags pkcs11 "${needs_cgo[@]}"
 	CGO_ENABLED=1 "$staticcheck" -tags pkcs11 "${needs_cgo[@]}"
@@ -84,7 +84,7 @@ lint_shell() {
 }
 
 lint_javascript() {
-	set -- internal/admin/console/assets/*.js test/console/testdata/*.js
+	set -- diagnose/console/assets/*.js test/console/testdata/*.js
 	local modules=$CHANCERY_TOOLS/js-lint/node_modules
 	NODE_PATH=$modules "$modules/.bin/eslint" --config test/tools/eslint.config.cjs "$@"
 	"$modules/.bin/tsc" --noEmit --allowJs --checkJs --strict --target es2022 --lib es2022,dom,dom.iterable "$@"
@@ -104,7 +104,7 @@ lint_java() {
 }
 
 lint_python() {
-	set -- test/{e2e,lifecycle}/testdata/*.py internal/mesh/kuma/testdata/*.py examples/python/*.py \
+	set -- test/{e2e,lifecycle}/testdata/*.py mesh/kuma/testdata/*.py examples/python/*.py \
 		test/cluster/testdata/lifecycle/*.py
 	"$CHANCERY_TOOLS/py-lint" -m ruff check --no-cache --line-length 120 "$@" test/site/*.py
 	"$CHANCERY_TOOLS/py-lint" -m ruff format --no-cache --line-length 120 --diff "$@" test/site/*.py

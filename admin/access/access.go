@@ -1,7 +1,7 @@
 // Package access identifies and audits the callers of admin RPCs. The admin service and the components that it
 // delegates to share it, so that all of them refuse and record calls in the same way.
 //
-// Guard looks up each RPC's role in one table (internal/api/roles), so an RPC without a role is refused. It checks the
+// Guard looks up each RPC's role in one table (api/roles), so an RPC without a role is refused. It checks the
 // caller of an open stream again on each request, and twice a second.
 package access
 

@@ -512,7 +512,7 @@ const file_chancery_access_proto_rawDesc = "" +
 	"\x15IssueAdminCertificate\x12).chancery.v1.IssueAdminCertificateRequest\x1a\x1d.chancery.v1.AdminCertificate\x12e\n" +
 	"\x17RefreshAdminCertificate\x12+.chancery.v1.RefreshAdminCertificateRequest\x1a\x1d.chancery.v1.AdminCertificate2I\n" +
 	"\x04Mint\x12A\n" +
-	"\bMintSVID\x12\x1c.chancery.v1.MintSVIDRequest\x1a\x17.chancery.v1.MintedSVIDB<Z:github.com/chancery-project/chancery/internal/api/accessv1b\x06proto3"
+	"\bMintSVID\x12\x1c.chancery.v1.MintSVIDRequest\x1a\x17.chancery.v1.MintedSVIDB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_access_proto_rawDescOnce sync.Once

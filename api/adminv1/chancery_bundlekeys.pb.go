@@ -306,7 +306,7 @@ const file_chancery_bundlekeys_proto_rawDesc = "" +
 	"\rGetBundleKeys\x12!.chancery.v1.GetBundleKeysRequest\x1a\x1d.chancery.v1.BundleKeysStatus\x12U\n" +
 	"\x0fRotateBundleKey\x12#.chancery.v1.RotateBundleKeyRequest\x1a\x1d.chancery.v1.BundleKeysStatus\x12c\n" +
 	"\x16AbortBundleKeyRotation\x12*.chancery.v1.AbortBundleKeyRotationRequest\x1a\x1d.chancery.v1.BundleKeysStatus\x12S\n" +
-	"\x0eSetRecoveryKey\x12\".chancery.v1.SetRecoveryKeyRequest\x1a\x1d.chancery.v1.BundleKeysStatusB@Z>github.com/chancery-project/chancery/internal/api/bundlekeysv1b\x06proto3"
+	"\x0eSetRecoveryKey\x12\".chancery.v1.SetRecoveryKeyRequest\x1a\x1d.chancery.v1.BundleKeysStatusB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_bundlekeys_proto_rawDescOnce sync.Once

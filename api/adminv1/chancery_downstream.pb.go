@@ -1212,7 +1212,7 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"\x0fAllowDownstream\x12$.chancery.v1.ChangeDownstreamRequest\x1a\x1e.chancery.v1.DownstreamCluster\x12V\n" +
 	"\rAddDownstream\x12!.chancery.v1.AddDownstreamRequest\x1a\".chancery.v1.AddDownstreamResponse\x12R\n" +
 	"\rSetDownstream\x12!.chancery.v1.SetDownstreamRequest\x1a\x1e.chancery.v1.DownstreamCluster\x12T\n" +
-	"\x10SetFleetDefaults\x12$.chancery.v1.SetFleetDefaultsRequest\x1a\x1a.chancery.v1.FleetDefaultsB@Z>github.com/chancery-project/chancery/internal/api/downstreamv1b\x06proto3"
+	"\x10SetFleetDefaults\x12$.chancery.v1.SetFleetDefaultsRequest\x1a\x1a.chancery.v1.FleetDefaultsB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_downstream_proto_rawDescOnce sync.Once

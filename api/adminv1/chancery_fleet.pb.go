@@ -1370,7 +1370,7 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\x17WORKLOAD_STATE_UNSERVED\x10\x052\xb1\x01\n" +
 	"\x05Fleet\x12S\n" +
 	"\fSurveyAgents\x12 .chancery.v1.SurveyAgentsRequest\x1a!.chancery.v1.SurveyAgentsResponse\x12S\n" +
-	"\x0fSurveyWorkloads\x12#.chancery.v1.SurveyWorkloadsRequest\x1a\x1b.chancery.v1.WorkloadSurveyB;Z9github.com/chancery-project/chancery/internal/api/fleetv1b\x06proto3"
+	"\x0fSurveyWorkloads\x12#.chancery.v1.SurveyWorkloadsRequest\x1a\x1b.chancery.v1.WorkloadSurveyB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_fleet_proto_rawDescOnce sync.Once

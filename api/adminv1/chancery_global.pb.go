@@ -134,7 +134,7 @@ const file_chancery_global_proto_rawDesc = "" +
 	"\aexports\x18\x01 \x01(\fR\aexports\x12\x1a\n" +
 	"\bcomplete\x18\x02 \x01(\bR\bcomplete2g\n" +
 	"\x0eGlobalServices\x12U\n" +
-	"\fWatchExports\x12 .chancery.v1.WatchExportsRequest\x1a!.chancery.v1.WatchExportsResponse0\x01B<Z:github.com/chancery-project/chancery/internal/api/globalv1b\x06proto3"
+	"\fWatchExports\x12 .chancery.v1.WatchExportsRequest\x1a!.chancery.v1.WatchExportsResponse0\x01B2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_global_proto_rawDescOnce sync.Once

@@ -2919,7 +2919,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x0eListIdentities\x12\".chancery.v1.ListIdentitiesRequest\x1a#.chancery.v1.ListIdentitiesResponse\x12S\n" +
 	"\fListRefusals\x12 .chancery.v1.ListRefusalsRequest\x1a!.chancery.v1.ListRefusalsResponse\x12P\n" +
 	"\vListLagging\x12\x1f.chancery.v1.ListLaggingRequest\x1a .chancery.v1.ListLaggingResponse\x12\\\n" +
-	"\x0fInspectWorkload\x12#.chancery.v1.InspectWorkloadRequest\x1a$.chancery.v1.InspectWorkloadResponseB@Z>github.com/chancery-project/chancery/internal/api/inspectionv1b\x06proto3"
+	"\x0fInspectWorkload\x12#.chancery.v1.InspectWorkloadRequest\x1a$.chancery.v1.InspectWorkloadResponseB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_inspection_proto_rawDescOnce sync.Once

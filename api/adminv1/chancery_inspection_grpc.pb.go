@@ -41,7 +41,7 @@ type InspectionClient interface {
 	// in Gate.waiting are only a sample, and do not name the pod of a sidecar. Those of the gate for Linkerd restarts do.
 	ListLagging(ctx context.Context, in *ListLaggingRequest, opts ...grpc.CallOption) (*ListLaggingResponse, error)
 	// InspectWorkload returns the facts about one pod or machine, including the answers of its agents. Package
-	// internal/admin/why turns the responses of all replicas into a verdict.
+	// diagnose/why turns the responses of all replicas into a verdict.
 	InspectWorkload(ctx context.Context, in *InspectWorkloadRequest, opts ...grpc.CallOption) (*InspectWorkloadResponse, error)
 }
 
@@ -107,7 +107,7 @@ type InspectionServer interface {
 	// in Gate.waiting are only a sample, and do not name the pod of a sidecar. Those of the gate for Linkerd restarts do.
 	ListLagging(context.Context, *ListLaggingRequest) (*ListLaggingResponse, error)
 	// InspectWorkload returns the facts about one pod or machine, including the answers of its agents. Package
-	// internal/admin/why turns the responses of all replicas into a verdict.
+	// diagnose/why turns the responses of all replicas into a verdict.
 	InspectWorkload(context.Context, *InspectWorkloadRequest) (*InspectWorkloadResponse, error)
 	mustEmbedUnimplementedInspectionServer()
 }

@@ -581,7 +581,7 @@ const file_chancery_jwtkeys_proto_rawDesc = "" +
 	"\aJWTKeys\x12G\n" +
 	"\vListJWTKeys\x12\x1f.chancery.v1.ListJWTKeysRequest\x1a\x17.chancery.v1.JWTKeyList\x12I\n" +
 	"\fRotateJWTKey\x12 .chancery.v1.RotateJWTKeyRequest\x1a\x17.chancery.v1.JWTKeyList\x12G\n" +
-	"\vTaintJWTKey\x12\x1f.chancery.v1.TaintJWTKeyRequest\x1a\x17.chancery.v1.JWTKeyListB9Z7github.com/chancery-project/chancery/internal/api/jwtv1b\x06proto3"
+	"\vTaintJWTKey\x12\x1f.chancery.v1.TaintJWTKeyRequest\x1a\x17.chancery.v1.JWTKeyListB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_jwtkeys_proto_rawDescOnce sync.Once

@@ -1632,7 +1632,7 @@ const file_chancery_machines_proto_rawDesc = "" +
 	"\fListMachines\x12 .chancery.v1.ListMachinesRequest\x1a!.chancery.v1.ListMachinesResponse\x12S\n" +
 	"\fEvictMachine\x12 .chancery.v1.EvictMachineRequest\x1a!.chancery.v1.EvictMachineResponse\x12S\n" +
 	"\fAllowMachine\x12 .chancery.v1.AllowMachineRequest\x1a!.chancery.v1.AllowMachineResponse\x12G\n" +
-	"\bGetCAPin\x12\x1c.chancery.v1.GetCAPinRequest\x1a\x1d.chancery.v1.GetCAPinResponseB>Z<github.com/chancery-project/chancery/internal/api/machinesv1b\x06proto3"
+	"\bGetCAPin\x12\x1c.chancery.v1.GetCAPinRequest\x1a\x1d.chancery.v1.GetCAPinResponseB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_machines_proto_rawDescOnce sync.Once

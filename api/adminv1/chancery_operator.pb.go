@@ -7,7 +7,7 @@
 package adminv1
 
 import (
-	"github.com/chancery-project/chancery/api/chanceryv1"
+	chanceryv1 "github.com/chancery-project/chancery/api/chanceryv1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
@@ -1484,7 +1484,7 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\tListSVIDs\x12\x1d.chancery.v1.ListSVIDsRequest\x1a\x15.chancery.v1.SVIDList\x12K\n" +
 	"\fReloadConfig\x12 .chancery.v1.ReloadConfigRequest\x1a\x19.chancery.v1.ConfigReload2=\n" +
 	"\x05Relay\x124\n" +
-	"\x04Call\x12\x14.chancery.v1.Relayed\x1a\x14.chancery.v1.Relayed0\x01B>Z<github.com/chancery-project/chancery/internal/api/operatorv1b\x06proto3"
+	"\x04Call\x12\x14.chancery.v1.Relayed\x1a\x14.chancery.v1.Relayed0\x01B2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_operator_proto_rawDescOnce sync.Once

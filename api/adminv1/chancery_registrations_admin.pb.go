@@ -1032,7 +1032,7 @@ const file_chancery_registrations_admin_proto_rawDesc = "" +
 	"\x11ListRegistrations\x12%.chancery.v1.ListRegistrationsRequest\x1a&.chancery.v1.ListRegistrationsResponse\x12e\n" +
 	"\x12DeleteRegistration\x12&.chancery.v1.DeleteRegistrationRequest\x1a'.chancery.v1.DeleteRegistrationResponse\x12]\n" +
 	"\x12UpdateRegistration\x12&.chancery.v1.UpdateRegistrationRequest\x1a\x1f.chancery.v1.RegistrationChange\x12e\n" +
-	"\x12ApplyRegistrations\x12&.chancery.v1.ApplyRegistrationsRequest\x1a'.chancery.v1.ApplyRegistrationsResponseBCZAgithub.com/chancery-project/chancery/internal/api/registrationsv1b\x06proto3"
+	"\x12ApplyRegistrations\x12&.chancery.v1.ApplyRegistrationsRequest\x1a'.chancery.v1.ApplyRegistrationsResponseB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_registrations_admin_proto_rawDescOnce sync.Once

@@ -641,7 +641,7 @@ const file_chancery_spire_proto_rawDesc = "" +
 	"\vGetFollowed\x12\x1f.chancery.v1.GetFollowedRequest\x1a\x1b.chancery.v1.FollowedStatus\x12M\n" +
 	"\fFollowBundle\x12 .chancery.v1.FollowBundleRequest\x1a\x1b.chancery.v1.FollowedStatus\x12M\n" +
 	"\fDropFollowed\x12 .chancery.v1.DropFollowedRequest\x1a\x1b.chancery.v1.FollowedStatus\x12P\n" +
-	"\vComparePods\x12\x1f.chancery.v1.ComparePodsRequest\x1a .chancery.v1.ComparePodsResponseB;Z9github.com/chancery-project/chancery/internal/api/spirev1b\x06proto3"
+	"\vComparePods\x12\x1f.chancery.v1.ComparePodsRequest\x1a .chancery.v1.ComparePodsResponseB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_spire_proto_rawDescOnce sync.Once

@@ -120,7 +120,7 @@ func (x *DescribeCallRequest) GetHost() string {
 
 type DescribeCallResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The JSON of Facts in internal/mesh/call.
+	// The JSON of Facts in mesh/callpath.
 	Facts         []byte `protobuf:"bytes,1,opt,name=facts,proto3" json:"facts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -179,7 +179,7 @@ const file_chancery_traffic_proto_rawDesc = "" +
 	"\x14DescribeCallResponse\x12\x14\n" +
 	"\x05facts\x18\x01 \x01(\fR\x05facts2^\n" +
 	"\aTraffic\x12S\n" +
-	"\fDescribeCall\x12 .chancery.v1.DescribeCallRequest\x1a!.chancery.v1.DescribeCallResponseB=Z;github.com/chancery-project/chancery/internal/api/trafficv1b\x06proto3"
+	"\fDescribeCall\x12 .chancery.v1.DescribeCallRequest\x1a!.chancery.v1.DescribeCallResponseB2Z0github.com/chancery-project/chancery/api/adminv1b\x06proto3"
 
 var (
 	file_chancery_traffic_proto_rawDescOnce sync.Once

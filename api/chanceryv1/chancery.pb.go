@@ -1100,7 +1100,7 @@ type SyncRequest struct {
 	DocumentMark *DocumentMark `protobuf:"bytes,5,opt,name=document_mark,json=documentMark,proto3" json:"document_mark,omitempty"`
 	// The report on the agent's consumers. Absent if the agent keeps no table of consumers.
 	Consumers *ConsumersState `protobuf:"bytes,6,opt,name=consumers,proto3" json:"consumers,omitempty"`
-	// A constant bit mask, defined in internal/api/syncwire. Only servers of 0.8.0 read it.
+	// A constant bit mask, defined in api/syncwire. Only servers of 0.8.0 read it.
 	Reads uint32 `protobuf:"varint,7,opt,name=reads,proto3" json:"reads,omitempty"`
 	// The services for which the agent wants SyncUpdate.naming, as NAMESPACE/NAME. Sorted, and at most 2,000.
 	Services []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`
@@ -2629,7 +2629,7 @@ type MeshInterest struct {
 	// Drops all previous topics. The first interest of a stream must set it.
 	Restart bool `protobuf:"varint,2,opt,name=restart,proto3" json:"restart,omitempty"`
 	// The topics to add. A topic is an IP address of 4 or 16 bytes, or a hash of 8 bytes as defined in
-	// internal/mesh/topic.go. An agent may have 20,000 topics.
+	// api/mesh/topic.go. An agent may have 20,000 topics.
 	Add [][]byte `protobuf:"bytes,3,rep,name=add,proto3" json:"add,omitempty"`
 	// The topics to remove.
 	Remove [][]byte `protobuf:"bytes,4,rep,name=remove,proto3" json:"remove,omitempty"`
@@ -2736,7 +2736,7 @@ type MeshChange struct {
 	Restart bool `protobuf:"varint,3,opt,name=restart,proto3" json:"restart,omitempty"`
 	// Ends a group of changes, which the agent now applies.
 	Complete bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
-	// Replaces value: a binary patch to the resource's previous value, in the format of internal/lib/feed/patch.go.
+	// Replaces value: a binary patch to the resource's previous value, in the format of internal/notify/patch.go.
 	Patch []byte `protobuf:"bytes,5,opt,name=patch,proto3" json:"patch,omitempty"`
 	// With complete: the MeshInterest.serial that this group answers, or 0 if it answers none.
 	Answers uint64 `protobuf:"varint,6,opt,name=answers,proto3" json:"answers,omitempty"`

@@ -483,7 +483,7 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"\bDelivery\x12P\n" +
 	"\vAcknowledge\x12\x1f.chancery.v1.AcknowledgeRequest\x1a .chancery.v1.AcknowledgeResponse\x12J\n" +
 	"\tReloading\x12\x1d.chancery.v1.ReloadingRequest\x1a\x1e.chancery.v1.ReloadingResponse\x12J\n" +
-	"\tFetchCRLs\x12\x1d.chancery.v1.FetchCRLsRequest\x1a\x1e.chancery.v1.FetchCRLsResponseB<Z:github.com/chancery-project/chancery/internal/api/deliveryb\x06proto3"
+	"\tFetchCRLs\x12\x1d.chancery.v1.FetchCRLsRequest\x1a\x1e.chancery.v1.FetchCRLsResponseB3Z1github.com/chancery-project/chancery/api/deliveryb\x06proto3"
 
 var (
 	file_chancery_delivery_proto_rawDescOnce sync.Once

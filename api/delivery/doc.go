@@ -2,4 +2,4 @@
 // tells the CA's own trust domains from federated ones.
 package delivery
 
-//go:generate sh ../../../api/generate.sh chancery_delivery.proto
+//go:generate sh ../generate.sh chancery_delivery.proto

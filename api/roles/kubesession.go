@@ -1,5 +1,5 @@
 // Package kubesession defines how an admin proves a Kubernetes identity to a server without sending it a credential.
-// internal/admin/kube is the client's side, and kubeauth the server's.
+// admin/portforward is the client's side, and kubeauth the server's.
 //
 // The client generates a key and creates a CertificateSigningRequest for it, the session, which nobody approves or
 // signs. The API server writes the creator's name and groups into it, and they cannot be changed. The client then

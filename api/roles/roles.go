@@ -4,7 +4,7 @@ import "strings"
 
 // roles is the role that each RPC needs, by service and method. An RPC that is missing here is refused for everyone.
 // Viewer is only for RPCs that change nothing and return no secret. A caller with scopes may also use the RPCs that
-// have a rule in internal/adminapi/scope.
+// have a rule in server/adminapi/scope.
 var roles = map[string]Role{
 	"Access/WhoAmI":                  Viewer,
 	"Access/IssueAdminCertificate":   Admin,

@@ -2,7 +2,7 @@ package syncwire
 
 import "google.golang.org/protobuf/types/known/timestamppb"
 
-// The values of AgentFinding.id. Each is also an ID in the catalogue of ca/checkup.
+// The values of AgentFinding.id. Each is also an ID in the catalogue of health.
 const (
 	TokenEnding        = "token.ending"
 	TokenUnusable      = "token.unusable"

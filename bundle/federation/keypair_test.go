@@ -10,7 +10,7 @@ import (
 )
 
 func TestEndpointReadsOpenSSLsMLDSAKeys(t *testing.T) {
-	read := func(name string) []byte { return must(os.ReadFile("../../lib/pki/testdata/mldsa/" + name + ".pem")) }
+	read := func(name string) []byte { return must(os.ReadFile("../../trust/pki/testdata/mldsa/" + name + ".pem")) }
 	key := read("44-seed-priv")
 	web := pkitest.New(t, "web", nil, func(s *pkitest.Spec) { s.Key = must(trust.ParseKey(key)) })
 	certificate := []byte(pkitest.PEM(web))

@@ -1,5 +1,5 @@
 // Package publish defines how an authority's roots are published for readers that cannot acknowledge them: the
-// contents, the Kubernetes names, and when each of the two ClusterTrustBundles is updated. Package trust/publish/kube
+// contents, the Kubernetes names, and when each of the two ClusterTrustBundles is updated. Package bundle/publish
 // writes them.
 //
 // Only the authority's own roots are published, those of both domains during a migration. Readers use one flat pool, in

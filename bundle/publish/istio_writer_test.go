@@ -90,7 +90,7 @@ func newIstioWorld(t *testing.T, root *signingRoot, before func(*istioWorld)) *i
 		w.names[0] = istioRoots
 		rules := append(w.role(),
 			rbacv1.PolicyRule{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"list", "watch"}})
-		shipped := must(os.ReadFile("../../../deploy/kubernetes/istio/rbac.yaml"))
+		shipped := must(os.ReadFile("../../deploy/kubernetes/istio/rbac.yaml"))
 		for text := range bytes.SplitSeq(shipped, []byte("\n---\n")) {
 			var role rbacv1.ClusterRole
 			if err := yaml.Unmarshal(text, &role); err != nil {

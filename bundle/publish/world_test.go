@@ -85,7 +85,7 @@ type world struct {
 
 // role is the shipped one for this test's names, without some verbs.
 func (w *world) role(without ...string) []rbacv1.PolicyRule {
-	data := must(os.ReadFile("../../../deploy/kubernetes/publishing/rbac.yaml"))
+	data := must(os.ReadFile("../../deploy/kubernetes/publishing/rbac.yaml"))
 	role := new(rbacv1.ClusterRole)
 	if err := yaml.UnmarshalStrict([]byte(strings.Split(string(data), "\n---\n")[0]), role); err != nil {
 		w.t.Fatal(err)

@@ -34,7 +34,7 @@ const callTime = 10 * time.Second
 
 // WriterConfig says what is published, and where.
 type WriterConfig struct {
-	REST *rest.Config // see internal/kube.Client
+	REST *rest.Config // see kube.Client
 	HTTP *http.Client
 	// Bundle returns the current roots. It is called every second.
 	Bundle func() (*trust.Bundle, error)

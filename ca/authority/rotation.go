@@ -12,9 +12,9 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 )
 
-// This file has the Manager's part of a rotation. Package rotate/stages decides the next step.
+// This file has the Manager's part of a rotation. Package rotate/phases decides the next step.
 
-// Staged declares that package rotate/staged rotates the issuers by policy. Otherwise Run renews them at half of their
+// Staged declares that package rotate/controller rotates the issuers by policy. Otherwise Run renews them at half of their
 // lifetime. Call it before Run.
 func (a *Manager) Staged() { a.staged = true }
 

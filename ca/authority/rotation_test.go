@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/durable/durabletest"
 )
 
-// rotating starts a rotation in the document, as package rotate/stages does.
+// rotating starts a rotation in the document, as package rotate/phases does.
 func rotating(t *testing.T, k *Manager, kind document.AuthorityKind) {
 	t.Helper()
 	err := k.Change(t.Context(), func(next *document.Document) error {

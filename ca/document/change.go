@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// This file has the changes that a rotation makes. Package rotate/stages decides when to make them.
+// This file has the changes that a rotation makes. Package rotate/phases decides when to make them.
 
 // Activate makes an authority the active one of its kind and retires the previous one. It returns false if the
 // authority is missing, or tainted and not already active.

@@ -63,7 +63,7 @@ const ActorDeadline = "deadline"
 // the failure follow it.
 const ActorFailures = "failures"
 
-// Rotation is a change of root or issuer in progress. A trust domain has at most one. Only package rotate/stages
+// Rotation is a change of root or issuer in progress. A trust domain has at most one. Only package rotate/phases
 // advances it.
 type Rotation struct {
 	ID     string        `json:"id"`   // hex, 8 bytes

@@ -13,7 +13,7 @@ import (
 )
 
 // Machines, join tokens, used tokens, evictions and registrations are entries. They are either inline, in the maps of
-// Document, or all in the store's rows, which Document.Rows authenticates. Servers read them through internal/machines/rows.
+// Document, or all in the store's rows, which Document.Rows authenticates. Servers read them through ca/rows.
 
 // The key of an entry's row is one of these prefixes, followed by its name or ID.
 const (

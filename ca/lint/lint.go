@@ -2,7 +2,7 @@
 //
 // The lints check the parsed to-be-signed bytes (Read), not the template, so they also catch encoder bugs. Fuzz tests
 // verify that Read agrees with crypto/x509, which also parses a sample of what is signed. The lints of the zlint
-// project are in package ca/zlint.
+// project are in package ca/lint.
 package lint
 
 import (

@@ -15,7 +15,7 @@
 // The request path reads the predicates from the document, so no number of certificates can prevent or delay a denial.
 //
 // Each replica searches its own log, and shares the serials in its status record. Serials are encrypted counters
-// (internal/lib/pki/serials), so those of a whole fleet take a few kilobytes. The document binds each CRL number to a hash
+// (ca/serials), so those of a whole fleet take a few kilobytes. The document binds each CRL number to a hash
 // of its entries, so replicas sign independently without conflict (replicas.go). If the serials exceed the CRLs, the
 // replicas divide the room by demand (room.go).
 //

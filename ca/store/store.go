@@ -3,7 +3,7 @@
 // leader's lease, and shards of rows that the document authenticates.
 //
 // The store is trusted for availability only. The document is authenticated and its keys are sealed, so write access
-// allows at most a rollback or deletion; see the comment of package internal/server.
+// allows at most a rollback or deletion; see the comment of package server.
 //
 // Opening a store never creates it. Only one process at a time can open the embedded store; packages store/kube and
 // store/postgres are shared.

@@ -110,7 +110,7 @@ func isHelp(stack []ast.Node) bool {
 // readMessages reads the product's Go code, its console, and everything under deploy but the samples.
 var readMessages = sync.OnceValues(func() (all []message, err error) {
 	const top = "../.."
-	notShown := []string{"bin", "dist", "docs", "deploy/samples", "deploy/image", "internal/simulation"}
+	notShown := []string{"bin", "dist", "docs", "deploy/samples", "deploy/image", "test/simulation"}
 	fset := token.NewFileSet()
 	packages := map[string][]*ast.File{}
 	err = filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {

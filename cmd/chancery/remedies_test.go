@@ -255,7 +255,7 @@ func TestOnlyPackageAdviceWritesCommandsForStolenKeys(t *testing.T) {
 	irreversible := regexp.MustCompile("rotate start [^`]*--reason compromised")
 	for _, m := range productMessages(t) {
 		isManual := m.help || m.file || strings.Contains(m.at, "examples.go")
-		if irreversible.MatchString(m.text) && !isManual && !strings.Contains(m.at, "internal/advice/") {
+		if irreversible.MatchString(m.text) && !isManual && !strings.Contains(m.at, "ca/advice/") {
 			t.Errorf("%s has its own advice: %s", m.at, m.text)
 		}
 	}
@@ -365,7 +365,7 @@ func TestEveryConfigKeyThatTheGuardReadsExists(t *testing.T) {
 	for _, config := range configTypes {
 		walkConfig(config, "", func(path string, _ reflect.Type) { known[strings.TrimSuffix(path, "[]")] = true })
 	}
-	source, err := os.ReadFile("../../internal/kube/dependents/features.go")
+	source, err := os.ReadFile("../../kube/dependents/features.go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/chancery-project/chancery/test/simulation"
 )
 
-// These tests are here because the simulation runs this package's commands. internal/simulation/README.md describes them.
+// These tests are here because the simulation runs this package's commands. test/simulation/README.md describes them.
 
-const simulationDir = "../../internal/simulation"
+const simulationDir = "../../test/simulation"
 
 func TestSimulationChild(t *testing.T) {
 	simulation.Child(t, func(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
@@ -68,7 +68,7 @@ func TestSimulationRunsEveryCommand(t *testing.T) {
 		name := commandName(cmd)
 		onlyReads := slices.Contains(unannounced, name) || strings.HasSuffix(name, " list") || name == "ui"
 		if usesServer(cmd) && !onlyReads && notSimulated[name] == "" && !slices.Contains(ran, name) {
-			t.Errorf("`%s` may change a CA, so it needs an operation in internal/simulation, and a step in "+
+			t.Errorf("`%s` may change a CA, so it needs an operation in test/simulation, and a step in "+
 				"every-command.sim", name)
 		}
 	})

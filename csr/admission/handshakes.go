@@ -12,7 +12,7 @@ import (
 )
 
 // DefaultHandshakeWait is how long a connection waits for its handshake to start. It is less than the agents' connect
-// timeout (connectTime in csr/client).
+// timeout (connectTime in sync/client).
 const DefaultHandshakeWait = 2 * time.Second
 
 // errBusy closes a connection that got no slot.

@@ -11,7 +11,7 @@
 //	go cluster.Run(ctx)
 //	caller, err := cluster.Authenticate(ctx, token)
 //
-// Package csr/jwt verifies the token itself. This package supplies the keys, requests a TokenReview where configured,
+// Package csr/satoken verifies the token itself. This package supplies the keys, requests a TokenReview where configured,
 // and checks the pod on every call.
 //
 // A pod is live while it has the token's UID, node and service account, is Pending or Running, and is at most 60 s past

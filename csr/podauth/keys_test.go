@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/csr/satoken/tokentest"
 )
 
-// What csr/jwt has: between loads that unknown key IDs cause, and for a load.
+// What csr/satoken has: between loads that unknown key IDs cause, and for a load.
 const (
 	minReload     = 10 * time.Second
 	reloadTimeout = 10 * time.Second

@@ -1,5 +1,5 @@
 // Package kube is the controller for Kubernetes certificate requests. It watches the PodCertificateRequests and
-// CertificateSigningRequests of the configured signer names, passes them to csr/signers, and writes each result in one
+// CertificateSigningRequests of the configured signer names, passes them to csr/signer, and writes each result in one
 // status update.
 //
 // A request that may succeed later is left untouched and retried indefinitely with backoff, because a Failed condition

@@ -92,7 +92,7 @@ var errNoIssuer = errors.New("opening the key of the issuer: the token is away")
 // clusterRole reads a ClusterRole from a file in deploy/kubernetes.
 func clusterRole(t testing.TB, file, name string) *rbacv1.ClusterRole {
 	t.Helper()
-	data, err := os.ReadFile(filepath.Join("../../../deploy/kubernetes", file))
+	data, err := os.ReadFile(filepath.Join("../../deploy/kubernetes", file))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-//go:generate cp ../../../deploy/helm/chancery/values.schema.json .
+//go:generate cp ../helm/chancery/values.schema.json .
 
 //go:embed values.schema.json
 var chartSchema []byte

@@ -53,7 +53,7 @@ func TestDefaultsMatchTheChart(t *testing.T) {
 func TestSchemaMatchesTheChart(t *testing.T) {
 	want, err := os.ReadFile(chartFile(t, "values.schema.json"))
 	if err != nil || !bytes.Equal(chartSchema, want) {
-		t.Errorf("the schema is not the chart's; run go generate ./internal/admin/preflight (%v)", err)
+		t.Errorf("the schema is not the chart's; run go generate ./deploy/preflight (%v)", err)
 	}
 	load(t, Sources{Files: []string{chartFile(t, "values.yaml")}})
 }

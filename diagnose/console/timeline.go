@@ -69,7 +69,7 @@ func newTimeline(s *health.State, keys []*adminv1.JWTKeyInfo, rootMaxAge *int64)
 	return t
 }
 
-// planFor mirrors the schedules of rotate/staged and ca/parent/renewal.
+// planFor mirrors the schedules of rotate/controller and ca/parent/renewal.
 func planFor(s *health.State, c *health.Certificate, rootMaxAge *int64) (time.Time, string) {
 	var never time.Time
 	half := c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 2)

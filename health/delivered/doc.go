@@ -1,8 +1,8 @@
 // Package delivered has the types of the check of workloads, which judges the SVIDs that they were delivered.
 //
 // An agent's consumer table lists each Workload, and the agent reports them. A server's ledger keeps each report, and
-// the last certificate of each proxy without an agent, as a Holder. internal/adminapi/agenthealth compares those with
-// the running pods and the current roots, and internal/admin/status joins the results of all replicas.
+// the last certificate of each proxy without an agent, as a Holder. server/adminapi/agenthealth compares those with
+// the running pods and the current roots, and admin/status joins the results of all replicas.
 //
 // A replica cannot tell a holder that fails from one that has moved to another replica. So it keeps an absent holder
 // for as long as its pod, node or machine exists, and the latest contact of any replica decides.

@@ -11,7 +11,7 @@ import (
 
 // Findings and alerts send their readers to the tables in docs/reference/limits.md.
 func TestEveryLimitIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/reference/limits.md")
+	page, err := os.ReadFile("../../docs/reference/limits.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -21,27 +21,25 @@ func TestEveryLimitIsDocumented(t *testing.T) {
 	for _, m := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\|").FindAllStringSubmatch(table, -1) {
 		documented[m[1]] = true
 	}
-	declaration := regexp.MustCompile(`(?:capacity\.Declare\([\w.]+, |\tdeclare\()"(\w+)"`)
+	declaration := regexp.MustCompile(`(?:limits\.DeclareCapacity\([\w.]+, |\tdeclare\()"(\w+)"`)
 	declared := map[string]bool{}
-	for _, dir := range []string{"ca", "csr", "internal", "policy", "rotate", "sds", "trust"} {
-		err := filepath.WalkDir("../../../../"+dir, func(path string, _ fs.DirEntry, err error) error {
-			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
-				return err
-			}
-			code, err := os.ReadFile(path)
-			if !strings.Contains(string(code), "capacity.Declare(") {
-				return err
-			}
-			for _, m := range declaration.FindAllStringSubmatch(string(code), -1) {
-				if declared[m[1]] = true; !documented[m[1]] {
-					t.Errorf("%s: test/reference/testdata/limits.txt has no row for %s", path, m[1])
-				}
-			}
-			return nil
-		})
-		if err != nil {
-			t.Fatal(err)
+	err = filepath.WalkDir("../..", func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+			return err
 		}
+		code, err := os.ReadFile(path)
+		if !strings.Contains(string(code), "limits.DeclareCapacity(") {
+			return err
+		}
+		for _, m := range declaration.FindAllStringSubmatch(string(code), -1) {
+			if declared[m[1]] = true; !documented[m[1]] {
+				t.Errorf("%s: test/reference/testdata/limits.txt has no row for %s", path, m[1])
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 	for name := range documented {
 		if !declared[name] {

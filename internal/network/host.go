@@ -1,5 +1,5 @@
 // Package host is where servers, agents and commands reach the world outside their process: the network, and the
-// services that their configs name. The simulation in internal/simulation/world replaces both, to run whole programs
+// services that their configs name. The simulation in test/simulation/world replaces both, to run whole programs
 // in one process. Without it, every function here does what package net does.
 package network
 
@@ -20,7 +20,7 @@ type SimulatedHost interface {
 var current = func() SimulatedHost { return nil }
 
 // Simulate sets the function that returns the calling goroutine's host, or nil for the real one. Only
-// internal/simulation/world calls it, during initialization.
+// test/simulation/world calls it, during initialization.
 func Simulate(of func() SimulatedHost) { current = of }
 
 // Dial is like net.Dialer.DialContext.

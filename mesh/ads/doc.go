@@ -17,7 +17,7 @@
 // dead peers (keepalive_linux.go).
 //
 // Envoy selects a filter chain before it can see late or encrypted bytes. So the TCP chains of ports with protocol
-// detection check the client's first line again, and close HTTP (internal/lib/wasm/httpguard).
+// detection check the client's first line again, and close HTTP (policy/wasm/httpguard).
 //
 // # Listeners
 //

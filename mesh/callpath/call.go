@@ -1,5 +1,5 @@
 // Package call defines what a server knows about the path from a pod to a service. Servers collect it, and
-// internal/admin/why judges it. Fields may be added but never changed.
+// diagnose/why judges it. Fields may be added but never changed.
 package callpath
 
 import (

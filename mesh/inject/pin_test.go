@@ -14,7 +14,7 @@ func TestTheDefaultProxyIsTheTestedOne(t *testing.T) {
 	want := version.FindStringSubmatch(DefaultProxyImage)[1]
 	for _, file := range []string{
 		"test/tools/install.sh", "deploy/helm/chancery/values.yaml", "deploy/examples/envoy.yaml",
-		"internal/mesh/inject/config.go",
+		"mesh/inject/config.go",
 	} {
 		found := version.FindAllSubmatch(must(os.ReadFile(filepath.Join(process.Root(t), file))), -1)
 		if len(found) == 0 {

@@ -267,7 +267,7 @@ func (d *Controller) failures(long time.Duration) (all []string) {
 	}
 	slices.Sort(untold)
 	all = append(all, untold[:min(len(untold), maxNamed)]...)
-	return append(all, d.missingKeys()...) // last, because ca/checkup cuts them off to make a finding of their own
+	return append(all, d.missingKeys()...) // last, because health cuts them off to make a finding of their own
 }
 
 // serves reports whether the agents of a cluster get policies.

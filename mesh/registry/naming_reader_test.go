@@ -349,7 +349,7 @@ func TestNothingWithoutRights(t *testing.T) {
 	lacks("endpointslices", "pods", "serviceentries", "services", "workloadentries")
 	b.wait("default/kubernetes", "unread")
 
-	data, err := os.ReadFile("../../../deploy/kubernetes/naming/rbac.yaml")
+	data, err := os.ReadFile("../../deploy/kubernetes/naming/rbac.yaml")
 	b.must(err)
 	roleText, bindingText, _ := strings.Cut(string(data), "\n---\n")
 	var role rbacv1.ClusterRole

@@ -46,7 +46,7 @@ func TestEveryKindOfIstioIsEnforcedOrReported(t *testing.T) {
 
 func TestTheChartCoversEachWatchedKind(t *testing.T) {
 	for _, template := range []string{"rbac", "webhook"} {
-		text := pkitest.Must(os.ReadFile("../../../deploy/helm/chancery/templates/" + template + ".yaml"))
+		text := pkitest.Must(os.ReadFile("../../deploy/helm/chancery/templates/" + template + ".yaml"))
 		for _, k := range Kinds {
 			if !regexp.MustCompile(`\b` + k.Resource + `\b`).Match(text) {
 				t.Errorf("%s.yaml lacks %s", template, k.Resource)

@@ -270,7 +270,7 @@ func manual() string {
 func TestManualHasTheTable(t *testing.T) {
 	const (
 		page  = "../../docs/reference/enforcement.md"
-		begin = "<!-- generated from internal/enforcement/table.go: go test ./internal/enforcement -update -->\n"
+		begin = "<!-- generated from policy/enforcement/table.go: go test ./policy/enforcement -update -->\n"
 		end   = "<!-- end of the generated part -->\n"
 	)
 	data, err := os.ReadFile(page)
@@ -287,7 +287,7 @@ func TestManualHasTheTable(t *testing.T) {
 			t.Fatal(err)
 		}
 	case got != manual():
-		t.Errorf("%s is out of date; run go test ./internal/enforcement -update", page)
+		t.Errorf("%s is out of date; run go test ./policy/enforcement -update", page)
 	}
 }
 

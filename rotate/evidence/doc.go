@@ -1,6 +1,6 @@
 // Package evidence tracks this replica's consumers: which bundle generation each trusts, and from which issuers it may
 // hold certificates. From that it derives the evidence in the replica's status record, on which the gates of
-// rotate/stages rely: the consumers that lag behind the document's goal (Behind), and those that other replicas list as
+// rotate/phases rely: the consumers that lag behind the document's goal (Behind), and those that other replicas list as
 // lagging but that have since reached the goal here (Settled).
 //
 // An agent's state is its latest report, plus each certificate issued to it since. A client without an agent is judged

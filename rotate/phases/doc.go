@@ -1,5 +1,5 @@
 // Package stages is the state machine of CA rotations and trust domain migrations. Its phases, gates and admin commands
-// are pure functions of the authority document, the evidence and the time. Package rotate/staged performs the side
+// are pure functions of the authority document, the evidence and the time. Package rotate/controller performs the side
 // effects, and stores each step as one compare-and-swap, so a crash cannot leave half a step.
 //
 // # Invariants
@@ -43,7 +43,7 @@
 // A phase has a goal ([document.Goal]): a bundle generation to trust, or issuers to stop using. Each replica's status
 // record ([board.Note]) has the document version that the replica has applied, the goal that it derived from that,
 // the set of its consumers that lag behind the goal, and an upper bound on the NotAfter of its certificates. Package
-// csr/evidence computes these.
+// rotate/evidence computes these.
 //
 // A record covers a phase if it has the phase's goal and at least the version that began the phase. It then stays
 // valid, because consumers that the replica serves later get what the phase requires. So any leader may act on an old
@@ -68,7 +68,7 @@
 //	siblings    workloads of sibling CAs: each has reported that they have the root, and its replicas the issuer's CRL
 //
 // Having a root is not enough if it brings new algorithms or constraints. The gate verifiers then compares the programs
-// that the records count with the table in internal/lib/pki/verifiers. This evidence does not cover consumers that arrive
+// that the records count with the table in trust/verifiers. This evidence does not cover consumers that arrive
 // later, so the gate also keeps the old root in reissue, when a rollback is still possible.
 //
 // # Expire before removing

@@ -17,7 +17,7 @@ import (
 // record is always true. Any step may wait for any time, so a message that is lost or late needs no step of its own.
 // One that is overtaken by a newer message does.
 //
-// The functions that carry reports and states mirror those in internal/fleet, which imports this package.
+// The functions that carry reports and states mirror those in fleet, which imports this package.
 
 const (
 	maxCAs, maxRoots = 3, 4

@@ -55,7 +55,7 @@ func TestOnlyEvidenceReleases(t *testing.T) {
 	}
 }
 
-// TestEveryEndOfEveryProcess checks the list in csr/evidence/doc.go for the processes behind an agent. The end
+// TestEveryEndOfEveryProcess checks the list in rotate/evidence/doc.go for the processes behind an agent. The end
 // of a pod is in TestOnlyEvidenceReleases.
 func TestEveryEndOfEveryProcess(t *testing.T) {
 	revoked, served := revoking(t, issuer)

@@ -9,5 +9,5 @@
 // go-control-plane's server and caches are not used, because the services need control over each send: SDS records an
 // SVID on disk first, and both SDS and ECDS hold an update back until the proxy has acknowledged another stream's.
 //
-// Packages ads and wds of internal/mesh do not use a Subscription, because they keep no state for each resource.
+// Packages mesh/ads and mesh/wds do not use a Subscription, because they keep no state for each resource.
 package xds

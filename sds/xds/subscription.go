@@ -24,7 +24,7 @@ type entry interface{ protocol() *Entry }
 
 // Owner is the service's side of a Subscription. E is its state for one name, and R is what it records about each
 // resource of a response until the client answers. The Subscription calls these methods synchronously. They are in
-// sds/subscription.go for secrets, and in sds/rbac/subscription.go for policies.
+// sds/subscription.go for secrets, and in mesh/ecds/subscription.go for policies.
 type Owner[E entry, R any] interface {
 	// OnSubscribe returns the entry for a new name.
 	OnSubscribe(name string) E

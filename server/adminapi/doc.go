@@ -5,5 +5,5 @@
 // package access. Changes and occasional reads fail if that record cannot be written. Reads that monitoring repeats,
 // such as the status, are recorded once an hour and never wait for the log.
 //
-// The package makes no decisions about rotations: rotate/stages makes them and rotate/staged carries them out.
+// The package makes no decisions about rotations: rotate/phases makes them and rotate/controller carries them out.
 package adminapi

@@ -65,7 +65,7 @@ type ReportCluster struct {
 }
 
 // Reporter collects a server's health. It never waits for a write, a signature or an API server, so that a failing
-// server still answers. It reports facts; the client judges them with ca/checkup.
+// server still answers. It reports facts; the client judges them with health.
 type Reporter struct {
 	config  ReportConfig
 	started time.Time

@@ -27,7 +27,7 @@ import (
 	"github.com/chancery-project/chancery/trust/hostname"
 )
 
-// Cluster renders the registrations of one cluster's pods, for csr/kube.
+// Cluster renders the registrations of one cluster's pods, for csr/podauth.
 type Cluster struct {
 	env     *Env
 	owners  *owners

@@ -18,7 +18,7 @@ const (
 	podsRecheck = 2 * time.Second
 )
 
-// Node is the node of a stream's caller. Its pods come from Cluster.NodePods, in csr/kube/nodes.go.
+// Node is the node of a stream's caller. Its pods come from Cluster.NodePods, in csr/podauth/nodes.go.
 type Node interface {
 	// Pods returns the node's pods, or the reason why the caller does not get them. The channel, which may be nil, is
 	// closed when they change. Pods does not block.

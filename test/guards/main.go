@@ -26,9 +26,9 @@ const module = "github.com/chancery-project/chancery/"
 
 // guarded matches the files that decide who gets a certificate, and what is trusted.
 var guarded = []string{
-	"ca/*.go", "ca/lint/*.go", "csr/*.go", "csr/client/anchor*.go", "csr/jwt/*.go", "csr/kube/*.go", "csr/pkcs10/*.go",
-	"internal/adminapi/access/*.go", "internal/adminapi/scope/*.go", "internal/agent/attest/*.go",
-	"internal/agent/csi/*.go", "sds/*.go", "trust/*.go",
+	"trust/*.go", "ca/*.go", "ca/lint/*.go", "ca/pkcs10/*.go", "sds/*.go", "admin/access/*.go", "sync/client/anchor*.go",
+	"csr/*.go", "csr/satoken/*.go", "csr/podauth/*.go", "agent/attestor.go", "agent/csi/*.go",
+	"server/adminapi/scope/*.go",
 }
 
 //go:embed exceptions.txt

@@ -10,11 +10,11 @@ import (
 func TestFalseClocksAreForTests(t *testing.T) {
 	for _, p := range packages(t) {
 		for _, only := range []string{"clock/clocktest", "simulation", "simulation/world"} {
-			if slices.Contains(p.Imports, module+"/internal/"+only) && !strings.HasPrefix(p.dir(), "internal/simulation") {
+			if slices.Contains(p.Imports, module+"/internal/"+only) && !strings.HasPrefix(p.dir(), "test/simulation") {
 				t.Errorf("%s imports %s outside its tests", p.dir(), only)
 			}
 		}
 	}
 }
 
-func TestClocksPageNamesRealTests(t *testing.T) { namesRealTests(t, "internal/server/README.md", 8) }
+func TestClocksPageNamesRealTests(t *testing.T) { namesRealTests(t, "server/README.md", 8) }

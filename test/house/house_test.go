@@ -79,10 +79,10 @@ var layers = map[string][]string{
 
 // shared are the internal packages outside internal/lib that import no other layer.
 var shared = []string{
-	"internal/advice/stolen", "internal/api/delivery", "internal/api/syncwire", "internal/enforcement", "internal/kube",
-	"internal/kube/podwatch", "internal/kube/podwatch/choice", "internal/mesh", "internal/mesh/meshsync",
-	"internal/delivered", "internal/kube/volumes",
-	"internal/policies/gateway", "internal/policies/gateway/hcm", "internal/policies/gateway/waypoint",
+	"ca/advice", "api/delivery", "api/syncwire", "policy/enforcement", "kube",
+	"kube/podwatch", "kube/names", "api/mesh", "sync/meshtable",
+	"health/delivered", "kube/volumes",
+	"policy/gateway", "policy/envoy", "policy/envoy",
 }
 
 // serverOnly matches the server and its components.
@@ -92,7 +92,7 @@ var serverOnly = regexp.MustCompile(`^internal/(server|(adminapi|fleet|linkerd|s
 	`trust/(bundlekeys|distribution|federation|naming|publishing|siblings|sources))$`)
 
 // opensServers are the internal packages that run a server or read its files.
-var opensServers = []string{"internal/admin/doctor", "internal/simulation", "internal/state/bootstrap"}
+var opensServers = []string{"diagnose/doctor", "test/simulation", "deploy/bootstrap"}
 
 func layerOf(dir string) string {
 	if strings.HasPrefix(dir, "internal/lib/") {
@@ -117,16 +117,16 @@ func TestImportRules(t *testing.T) {
 			if from != to && !common && !slices.Contains(layers[from], to) {
 				t.Errorf("%s imports %s; layer %s may import only %v", p.dir(), dir, from, layers[from])
 			}
-			client := strings.HasPrefix(p.dir(), "internal/admin/") || strings.HasPrefix(p.dir(), "internal/agent")
+			client := strings.HasPrefix(p.dir(), "internal/admin/") || strings.HasPrefix(p.dir(), "agent")
 			belowServer := from == "internal" && !slices.Contains(opensServers, p.dir())
-			if belowServer && (dir == "internal/server" || (client && serverOnly.MatchString(dir))) {
+			if belowServer && (dir == "server" || (client && serverOnly.MatchString(dir))) {
 				t.Errorf("%s imports %s; clients may not import the server's components, nor those its assembly", p.dir(), dir)
 			}
 		}
 	}
 }
 
-// TestDesignNamesTheTree checks that DESIGN.md has a row for each directory in internal, and that internal/server has
+// TestDesignNamesTheTree checks that DESIGN.md has a row for each directory in internal, and that server has
 // no subpackages.
 func TestDesignNamesTheTree(t *testing.T) {
 	design, err := os.ReadFile("../../DESIGN.md")
@@ -139,7 +139,7 @@ func TestDesignNamesTheTree(t *testing.T) {
 		if internal && !strings.Contains(string(design), "`internal/"+top+"` |") {
 			t.Errorf("DESIGN.md has no row for internal/%s", top)
 		}
-		if strings.HasPrefix(p.dir(), "internal/server/") {
+		if strings.HasPrefix(p.dir(), "server/") {
 			t.Errorf("%s belongs under its subject in internal", p.dir())
 		}
 	}
@@ -148,14 +148,14 @@ func TestDesignNamesTheTree(t *testing.T) {
 // usesKubernetes reports whether a package may use client-go and the Kubernetes API types.
 func usesKubernetes(dir string) bool {
 	return slices.Contains([]string{
-		"ca/keys/kube", "ca/parent/kube", "ca/store/kube", "cmd/chancery/policy/source/kube",
-		"csr/kube", "csr/signers/kube", "internal/kube",
-		"internal/state/bootstrap", "internal/policies", "policy/istio/kube",
-		"trust/naming/kube", "trust/publish/kube",
-		"internal/kube/events", "internal/kube/podwatch", "internal/mesh/registry", "internal/mesh/inject", "internal/kube/webhook",
-		"internal/linkerd/redirect",
-		"internal/adminapi/kubeauth", "internal/admin/kube", "internal/admin/preflight", "internal/identity/dnsnames",
-		"internal/kube/dependents", "internal/kube/volumes", "internal/spire/podid", "internal/spire/podids",
+		"ca/keys/secrets", "ca/parent/certmanager", "ca/store/kubestore", "cmd/chancery/policy",
+		"csr/podauth", "csr/signer", "kube",
+		"deploy/bootstrap", "mesh/policyserver", "mesh/policyserver/watch",
+		"mesh/registry", "bundle/publish",
+		"kube/events", "kube/podwatch", "mesh/registry", "mesh/inject", "kube/webhook",
+		"mesh/linkerd",
+		"admin/kubeauth", "admin/portforward", "deploy/preflight", "csr/dnsnames",
+		"kube/dependents", "kube/volumes", "spire/podids", "spire/podids",
 	}, dir)
 }
 
@@ -169,13 +169,13 @@ func TestRestrictedLibraries(t *testing.T) {
 		{"k8s.io/client-go", usesKubernetes, "it is not listed in usesKubernetes"},
 		{"k8s.io/api/", usesKubernetes, "it is not listed in usesKubernetes"},
 		{"github.com/envoyproxy/go-control-plane", func(r string) bool {
-			return r == "sds" || strings.HasPrefix(r, "sds/") || r == "internal/lib/xds" || r == "policy/envoy" ||
-				r == "internal/policies/gateway/hcm" || r == "internal/policies/gateway/waypoint" ||
-				strings.HasPrefix(r, "internal/mesh/ads") || strings.Contains(r, "/wds") || strings.HasPrefix(r, "policy/envoy/")
+			return r == "sds" || strings.HasPrefix(r, "sds/") || r == "sds/xds" || r == "policy/envoy" ||
+				r == "policy/envoy" || r == "policy/envoy" ||
+				strings.HasPrefix(r, "mesh/ads") || strings.Contains(r, "/wds") || strings.HasPrefix(r, "policy/envoy/")
 		}, "Envoy's API is known only in the packages that serve or compile xDS"},
 		{"github.com/jackc/", func(r string) bool { return r == "ca/store/postgres" || r == "ca/store/postgres/pgtest" }, "only the store knows its engine"},
 		{"modernc.org/sqlite", func(r string) bool { return r == "ca/store" }, "only the store knows its engine"},
-		{"github.com/zmap/", func(r string) bool { return r == "ca/zlint" }, "only ca/zlint lints"},
+		{"github.com/zmap/", func(r string) bool { return r == "ca/lint" }, "only ca/lint lints"},
 		{"github.com/cloudflare/cfssl", func(r string) bool {
 			return r == "ca/cfssl" || r == "ca/parent/cfssl" || r == "cmd/chancery/inspect"
 		}, "cfssl stays off the issuing path"},
@@ -304,10 +304,10 @@ func namesRealTests(t *testing.T, name string, least int) {
 	}
 }
 
-// TestFaultsAreForTests checks that production code does not use the fault injection hooks of ca/durable.
+// TestFaultsAreForTests checks that production code does not use the fault injection hooks of internal/durable.
 func TestFaultsAreForTests(t *testing.T) {
 	for _, p := range packages(t) {
-		if p.dir() == "ca/durable" || p.dir() == "ca/durable/durabletest" {
+		if p.dir() == "internal/durable" || p.dir() == "internal/durable/durabletest" {
 			continue
 		}
 		for _, imp := range p.Imports {

@@ -15,13 +15,13 @@ var meshPackage = regexp.MustCompile(`^internal/(mesh|policies|linkerd)(/|$)`)
 // meshImporters are the other packages that import the mesh. The list should only shrink.
 var meshImporters = []string{
 	"cmd/chancery/agent", "cmd/chancery/dev", "cmd/chancery/mesh", "cmd/chancery/policy",
-	"cmd/chancery/policy/source/kube", "cmd/chancery/proxy", "cmd/chancery/why", "csr/agents",
-	"internal/admin/console", "internal/admin/paging", "internal/admin/why", "internal/adminapi",
-	"internal/adminapi/scope", "internal/agent", "internal/fleet/peers", "internal/server", "internal/trust/naming",
-	"policy", "policy/envoy", "policy/lint", "policy/witness", "policy/workloads", "sds/extauthz", "sds/rbac",
+	"cmd/chancery/policy", "cmd/chancery/proxy", "cmd/chancery/why", "sync/hub",
+	"diagnose/console", "admin/paging", "diagnose/why", "server/adminapi",
+	"server/adminapi/scope", "agent", "fleet/peers", "server", "mesh/namingserver",
+	"policy", "policy/envoy", "policy/lint", "policy/witness", "policy/workloads", "mesh/extauthz", "mesh/ecds",
 }
 
-// meshFilesOfServer are the files of internal/server that import the mesh.
+// meshFilesOfServer are the files of server that import the mesh.
 var meshFilesOfServer = []string{"config.go", "mesh.go", "mesh_settings.go"}
 
 // The certificate authority must stay readable without the mesh. Tests may import it freely.
@@ -37,7 +37,7 @@ func TestMeshGainsNoImporters(t *testing.T) {
 		if !slices.Contains(dirs, dir) {
 			dirs = append(dirs, dir)
 		}
-		if dir == "internal/server" {
+		if dir == "server" {
 			serverFiles = append(serverFiles, name)
 		}
 	}
@@ -52,7 +52,7 @@ func TestMeshGainsNoImporters(t *testing.T) {
 		}
 	}
 	if !slices.Equal(serverFiles, meshFilesOfServer) {
-		t.Errorf("in internal/server, %v import the mesh; want %v. Put its wiring into mesh*.go", serverFiles,
+		t.Errorf("in server, %v import the mesh; want %v. Put its wiring into mesh*.go", serverFiles,
 			meshFilesOfServer)
 	}
 }

@@ -19,35 +19,35 @@ const (
 	clientGo    = "client-go honors the proxy variables itself"
 )
 
-// direct lists the files that connect without internal/lib/outbound.
+// direct lists the files that connect without internal/network.
 var direct = map[string]string{
-	"cmd/chancery/proxy/certificates.go":       localSocket,
-	"cmd/chancery/proxy/drain.go":              ownHost,
-	"cmd/chancery/svid/command.go":             localSocket,
-	"cmd/chancery/svid/volume.go":              localSocket,
-	"internal/admin/client/dial.go":            "its callers supply the dialer",
-	"internal/admin/client/socket.go":          localSocket,
-	"internal/admin/client/with.go":            localSocket,
-	"internal/adminapi/relay/relay.go":         "other replicas, at addresses that no config names for NO_PROXY",
-	"internal/lib/tlsprobe/probe.go":           ownHost,
-	"internal/admin/doctor/agent.go":           ownHost,
-	"internal/admin/doctor/capacity.go":        ownHost,
-	"internal/spire/spireapi/spireapi.go":      localSocket,
-	"internal/kube/config.go":                  clientGo,
-	"internal/machines/enroll/proof/imds.go":   metadata,
-	"internal/machines/enroll/proof/tokens.go": metadata,
-	"internal/machines/enroll/tpm/device.go":   localSocket,
-	"internal/machines/selector/engine.go":     localSocket,
-	"internal/mesh/capture/request.go":         localSocket,
-	"internal/mesh/capture/verify_linux.go":    ownHost,
-	"internal/mesh/inject/probe/probe.go":      ownHost,
-	"internal/process/systemd.go":              localSocket,
-	"internal/identity/svidclient/client.go":   localSocket,
-	"sds/socket/listen.go":                     localSocket,
-	"trust/mtls/watch.go":                      localSocket,
+	"cmd/chancery/proxy/certificates.go": localSocket,
+	"cmd/chancery/proxy/drain.go":        ownHost,
+	"cmd/chancery/svid/command.go":       localSocket,
+	"cmd/chancery/svid/volume.go":        localSocket,
+	"admin/client/dial.go":               "its callers supply the dialer",
+	"admin/client/socket.go":             localSocket,
+	"admin/client/with.go":               localSocket,
+	"server/adminapi/remote/relay.go":    "other replicas, at addresses that no config names for NO_PROXY",
+	"trust/tlsprobe/probe.go":            ownHost,
+	"diagnose/doctor/agent.go":           ownHost,
+	"diagnose/doctor/capacity.go":        ownHost,
+	"spire/spireapi/spireapi.go":         localSocket,
+	"kube/config.go":                     clientGo,
+	"machine/proof/imds.go":              metadata,
+	"machine/proof/tokens.go":            metadata,
+	"machine/tpm/device.go":              localSocket,
+	"machine/selector/engine.go":         localSocket,
+	"mesh/capture/request.go":            localSocket,
+	"mesh/capture/verify_linux.go":       ownHost,
+	"mesh/inject/probe/probe.go":         ownHost,
+	"internal/process/systemd.go":        localSocket,
+	"sds/svidclient/client.go":           localSocket,
+	"sds/socket/listen.go":               localSocket,
+	"trust/mtls/watch.go":                localSocket,
 }
 
-var notProduct = regexp.MustCompile(`_test\.go$|test/|^examples/|^internal/(lib/host|lib/outbound|simulation)/`)
+var notProduct = regexp.MustCompile(`_test\.go$|test/|^examples/|^internal/network/`)
 
 func TestClientsDialThroughOutbound(t *testing.T) {
 	found := map[string]bool{}
@@ -70,7 +70,7 @@ func TestClientsDialThroughOutbound(t *testing.T) {
 		}
 		found[f.path] = first != "" && !usesOutbound
 		if found[f.path] && direct[f.path] == "" {
-			t.Errorf("%s uses %s; connect through internal/lib/outbound, or list the file in direct", f.path, first)
+			t.Errorf("%s uses %s; connect through internal/network, or list the file in direct", f.path, first)
 		}
 	}
 	for path := range direct {

@@ -12,7 +12,7 @@ import (
 func TestAllRandomnessCanBeSeeded(t *testing.T) {
 	for _, f := range sources(t, repository) {
 		for _, line := range unseededDraws(f) {
-			t.Errorf("%s:%d: use internal/lib/random, or in a test a generator of internal/lib/seeded", f.path, line)
+			t.Errorf("%s:%d: use internal/random, or in a test a generator of internal/testenv", f.path, line)
 		}
 	}
 }

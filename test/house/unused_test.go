@@ -35,10 +35,10 @@ func TestUnusedMethodsAreFound(t *testing.T) {
 	for name, text := range map[string]string{
 		"a/a.go": `package a; type T int; func (t T) Called() { t.Called() }; func (T) Unused() {}
 			func (T) Tested() {}; func (T) Aid() {}; func (T) Shown() {}`,
-		"a/a_test.go": "package a; var _ = T.Tested",
-		"b/b_test.go": "package b; var _ = a.T.Aid",
-		"trust/a.go":  "package trust; func (ID) Public() {}",
-		"internal/admin/console/templates/a.html": "{{.Shown}}",
+		"a/a_test.go":                       "package a; var _ = T.Tested",
+		"b/b_test.go":                       "package b; var _ = a.T.Aid",
+		"trust/a.go":                        "package trust; func (ID) Public() {}",
+		"diagnose/console/templates/a.html": "{{.Shown}}",
 	} {
 		tree[name] = &fstest.MapFile{Data: []byte(text)}
 	}
@@ -52,7 +52,7 @@ var templateCall = regexp.MustCompile(`\.([A-Z]\w*)`)
 // unusedMethods returns the exported methods whose name no template selects, and no code but their package's tests.
 func unusedMethods(t *testing.T, tree fs.FS) (unused []string) {
 	users := map[string][]string{} // by name: the directories of the tests that select it, and "" for other code
-	templates, _ := fs.Glob(tree, "internal/admin/console/templates/*")
+	templates, _ := fs.Glob(tree, "diagnose/console/templates/*")
 	for _, name := range templates {
 		text, err := fs.ReadFile(tree, name)
 		if err != nil {

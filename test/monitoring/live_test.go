@@ -69,7 +69,7 @@ func (w *world) checkFindings() {
 	w.await(`ALERTS{alertname="ChanceryFinding", job="chancery-server", code="file.writable", severity="warning"}`)
 }
 
-// ofFleets matches the metrics that need a parent or a downstream cluster. The tests of internal/server check those.
+// ofFleets matches the metrics that need a parent or a downstream cluster. The tests of server check those.
 var ofFleets = regexp.MustCompile(`chancery_ca_(parent_up|downstream_)`)
 
 // rejectSecret acts as a proxy that rejects its certificate.

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -22,21 +23,20 @@ var positions = token.NewFileSet()
 // parsed has the product's files, without tests, by directory.
 var parsed = sync.OnceValues(func() (map[string][]*ast.File, error) {
 	all := map[string][]*ast.File{}
-	for _, top := range []string{"ca", "cmd", "csr", "internal", "policy", "rotate", "sds", "trust"} {
-		err := fs.WalkDir(os.DirFS(root), top, func(path string, _ fs.DirEntry, err error) error {
-			if err != nil || filepath.Ext(path) != ".go" || strings.Contains(path, "/testdata/") ||
-				strings.HasSuffix(path, "_test.go") || strings.HasSuffix(path, ".pb.go") {
-				return err
-			}
-			file, err := parser.ParseFile(positions, filepath.Join(root, path), nil, parser.SkipObjectResolution)
-			all[filepath.Dir(path)] = append(all[filepath.Dir(path)], file)
+	err := fs.WalkDir(os.DirFS(root), ".", func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil || path == ".":
 			return err
-		})
-		if err != nil {
-			return nil, err
+		case d.IsDir() && (d.Name()[0] == '.' || slices.Contains([]string{"test", "testdata", "examples"}, d.Name())):
+			return fs.SkipDir
+		case filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") || strings.HasSuffix(path, ".pb.go"):
+			return nil
 		}
-	}
-	return all, nil
+		file, err := parser.ParseFile(positions, filepath.Join(root, path), nil, parser.SkipObjectResolution)
+		all[filepath.Dir(path)] = append(all[filepath.Dir(path)], file)
+		return err
+	})
+	return all, err
 })
 
 func product(t *testing.T) map[string][]*ast.File {

@@ -76,7 +76,7 @@ other. The runs are random ones and the scripts. These commands generate the tab
 ` + "```text" + `
 export SIM_OVERLAPS=$(mktemp -d)
 SIM_SEEDS=new:500 go test -timeout 0 ./cmd/chancery -run Simulation
-go test ./internal/simulation -run Overlap
+go test ./test/simulation -run Overlap
 ` + "```\n\n"
 )
 

@@ -131,7 +131,7 @@ var (
 	pageName    = regexp.MustCompile(`^[\w./-]*\.md$`)
 	callsShort  = regexp.MustCompile(`testing\.Short\(\)`)
 	concurrency = regexp.MustCompile(`(?m)^\s*go \w|\.Go\(|"sync|t\.Parallel|AfterFunc|synctest|httptest|net\.Listen`)
-	shortening  = regexp.MustCompile(`^(testing\.Short|os\.Gete?uid|needs\.(Is)?(Root|Privileged))$`)
+	shortening  = regexp.MustCompile(`^(testing\.Short|os\.Gete?uid|testenv\.(Is|Need)(Root|Privilege[ds]))$`)
 	execution   = regexp.MustCompile(`"os/exec"|/testscript"|/go/packages"|"go/importer"|StartProcess\(|ForkExec\(`)
 	callsFull   = regexp.MustCompile(`process\.Full\(\)`)
 )

@@ -20,21 +20,21 @@ var (
 
 	// concurrent packages share state between goroutines on the paths of issuance, replication and delivery.
 	concurrent = []string{
-		"ca/audit", "ca/authority", "ca/board", "ca/replica", "ca/revocation",
-		"csr", "csr/admission", "csr/agents", "csr/client", "csr/evidence",
-		"rotate", "rotate/staged", "sds", "sds/consumers", "sds/rbac",
-		"internal/agent", "internal/kube/podwatch", "internal/mesh/meshsync", "internal/trust/distribution",
-		"internal/lib/feed", "internal/lib/limits", "internal/lib/notify", "internal/lib/xds",
+		"ca/audit", "ca/authority", "ca/statusrecord", "ca/replica", "ca/revocation",
+		"csr", "csr/admission", "sync/hub", "sync/client", "rotate/evidence",
+		"rotate", "rotate/controller", "sds", "sds/consumers", "mesh/ecds",
+		"agent", "kube/podwatch", "sync/meshtable", "bundle/distribute",
+		"internal/notify", "internal/limits", "internal/notify", "sds/xds",
 	}
 
 	// simulations are the concurrent packages whose tests simulate days, which takes minutes under the race detector.
-	simulations = []string{"ca/revocation", "csr/evidence", "rotate/staged"}
+	simulations = []string{"ca/revocation", "rotate/evidence", "rotate/controller"}
 
 	// The race detector's other packages are in four stages, each with about as many lines of tests.
 	raceCA     = []string{"trust/...", "ca/...", "csr/..."}
-	racePolicy = []string{"rotate/...", "sds/...", "policy/...", "internal/policies/...", "internal/linkerd/..."}
+	racePolicy = []string{"rotate/...", "sds/...", "policy/...", "mesh/policyserver/...", "mesh/linkerd/..."}
 	raceServer = []string{
-		"internal/adminapi/...", "internal/fleet/...", "internal/machines/...", "internal/mesh/...",
+		"server/adminapi/...", "fleet/...", "machine/...", "api/mesh/...",
 		"internal/state/...", "internal/trust/...",
 	}
 	raceRest = slices.Concat(ordinary, except(raceCA), except(racePolicy), except(raceServer), except(server),
@@ -48,7 +48,7 @@ var (
 	lifecycle = []string{"test/lifecycle"}
 
 	// The long tests of these packages have stages of their own.
-	server    = []string{"internal/server"}
+	server    = []string{"server"}
 	isolation = []string{"test/isolation"}
 )
 
@@ -187,7 +187,7 @@ var ciStages = []stage{{
 	Name: "packages", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
 	covers: "all other tests that core leaves, with real databases, API servers and proxies",
 	Steps: append(packageSteps(slowInCore, slowInOthers), step{
-		Packages: []string{"internal/mesh/ads"}, Flags: fewTests, Only: []string{
+		Packages: []string{"mesh/ads"}, Flags: fewTests, Only: []string{
 			"Test(Outbound|PoliciesAndAccessLogs|WaypointEnforcesPolicies|HostsResolveOnDemand|AGatewayPasses.*)/envoy-oldest",
 		},
 	}),
@@ -295,7 +295,7 @@ var fullStages = []stage{{
 	Steps: []step{
 		{Command: "go test -vet=off -c -fuzz . -o /dev/null ./cmd/chancery", Early: true}, // instruments most packages
 		{Packages: []string{"..."}, Only: []string{"Fuzz.*"}, Command: "bash test/fuzz.sh 30s " +
-			"'FuzzCSR|csr FuzzMessages|FuzzToken|FuzzParseID|FuzzProfile|ca/files FuzzRead|FuzzPEM|FuzzParseCertificates" +
+			"'FuzzCSR|csr FuzzMessages|FuzzToken|FuzzParseID|FuzzProfile|ca/plugged FuzzRead|FuzzPEM|FuzzParseCertificates" +
 			"|FuzzGuard' 5s"},
 	},
 }, {
@@ -347,7 +347,7 @@ var fullStages = []stage{{
 	covers: "the race detector on the commands, the node agent and all other packages that start goroutines",
 	Steps: []step{
 		{Packages: with(raceRest, except(concurrent)...), Race: true, Short: true},
-		{Packages: []string{"internal/agent"}, Only: []string{"TestNode.*"}, Race: true},
+		{Packages: []string{"agent"}, Only: []string{"TestNode.*"}, Race: true},
 	},
 }, {
 	Name: "sources", Suite: "full", Tools: with(commonTools, "bao"), Binary: true,
@@ -402,7 +402,7 @@ var fullStages = []stage{{
 		{Packages: slices.Concat(ordinary, except(core), except(server), except(isolation), e2e, demo),
 			Kind: longTests, Long: true,
 			Except: slices.Concat(fleet, rings, ringClusters, sourceRings, programTests), Flags: manyPackages},
-		{Packages: []string{"internal/agent"}, Only: fleet, Long: true},
+		{Packages: []string{"agent"}, Only: fleet, Long: true},
 	},
 }, {
 	Name: "istio", Suite: "full", Root: true, Binary: true,
@@ -426,7 +426,7 @@ var fullStages = []stage{{
 	Tools:  with(commonTools, "spire-server", "spire-agent"),
 	covers: "federation with a real SPIRE, and the move from it",
 	Steps: []step{{
-		Packages: with(e2e, "internal/lib/pki/verifiers"), Only: []string{"Test.*SPIRE.*"}, Long: true, Flags: fewTests,
+		Packages: with(e2e, "trust/verifiers"), Only: []string{"Test.*SPIRE.*"}, Long: true, Flags: fewTests,
 	}},
 }, {
 	Name: "keystores", Suite: "full", Root: true, Binary: true,
@@ -442,7 +442,7 @@ var fullStages = []stage{{
 	Tools:  []string{"kubernetes", "kube-apiserver-newest", "etcd-newest", "envoy"},
 	covers: "the newest API server, with pod certificates and ClusterTrustBundles",
 	Steps: []step{
-		{Packages: []string{"ca/store/kube", "csr/kube", "csr/signers/kube", "trust/publish/kube", "test/admission"},
+		{Packages: []string{"ca/store/kubestore", "csr/podauth", "csr/signer", "bundle/publish", "test/admission"},
 			Flags: manyPackages},
 		{Packages: e2e, Only: []string{"TestD3PodCertificates", "TestStoryTokenToEnvoyMTLS"}},
 	},
@@ -451,7 +451,7 @@ var fullStages = []stage{{
 	Tools:  with(commonTools, "postgresql-oldest", "pgbouncer", newestRelease),
 	covers: "the store, three servers and an upgrade on the oldest supported PostgreSQL, which pgx no longer tests",
 	Steps: []step{
-		{Packages: []string{"ca/store/postgres", "internal/state/stores", "cmd/chancery/state"}, Flags: manyPackages},
+		{Packages: []string{"ca/store/postgres", "ca/store/backends", "cmd/chancery/state"}, Flags: manyPackages},
 		{Packages: e2e, Only: []string{"TestThreeServers/postgres"}},
 		{Packages: compat, Only: []string{"TestStored/.*/.*postgres.*"}},
 	},
@@ -563,12 +563,12 @@ var benchStages = []stage{
 		Steps:  []step{{Packages: cluster, Only: []string{"TestCost"}, Env: []string{"CHANCERY_BENCH=1"}}},
 	},
 	{
-		Name: "bench-etcd", Suite: "bench", Tools: apiServerTools, Reads: []string{"internal/machines"},
+		Name: "bench-etcd", Suite: "bench", Tools: apiServerTools, Reads: []string{"machine"},
 		covers: "what 10,000 idle machines write to etcd",
-		Steps:  []step{{Command: "go test -run NONE -bench IdleMachines -benchtime 1x ./internal/machines"}},
+		Steps:  []step{{Command: "go test -run NONE -bench IdleMachines -benchtime 1x ./machine"}},
 	},
 	{
-		Name: "bench-fleet", Suite: "bench", Reads: []string{"internal/agent/..."}, covers: "10,000 agents after an outage",
-		Steps: []step{{Command: "FLEET_AGENTS=10000 go test -count=1 -v -run AFleet ./internal/agent"}},
+		Name: "bench-fleet", Suite: "bench", Reads: []string{"agent/..."}, covers: "10,000 agents after an outage",
+		Steps: []step{{Command: "FLEET_AGENTS=10000 go test -count=1 -v -run AFleet ./agent"}},
 	},
 }

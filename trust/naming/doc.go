@@ -1,5 +1,5 @@
 // Package naming computes secure naming: which identities may serve a service. It derives them from Kubernetes and
-// Istio objects and from explicit rules, and keeps a trust.Naming up to date. Package trust/naming/kube watches the
+// Istio objects and from explicit rules, and keeps a trust.Naming up to date. Package mesh/registry watches the
 // objects.
 //
 // A service is named "NAMESPACE/NAME". Services of that name in several clusters are one service. The index has the

@@ -82,7 +82,7 @@ func TestGoConfirmsItsCells(t *testing.T) {
 }
 
 func TestGoSPIFFEConfirmsItsCells(t *testing.T) {
-	required := regexp.MustCompile(`go-spiffe/v2 v(\S+)`).FindSubmatch(pkitest.Must(os.ReadFile("../../../../go.mod")))
+	required := regexp.MustCompile(`go-spiffe/v2 v(\S+)`).FindSubmatch(pkitest.Must(os.ReadFile("../../go.mod")))
 	v := Parse(GoSPIFFE + "/" + string(required[1]))
 	for _, s := range testedSamples(t, v) {
 		_, err := x509svid.Load(s.file("chain.pem"), s.file("key.pem"))

@@ -142,7 +142,7 @@ func manualTable() string {
 }
 
 func TestManualHasTheTable(t *testing.T) {
-	const page, marker = "../../../../docs/integrations/verifiers.md", "-run Manual -->\n"
+	const page, marker = "../../docs/integrations/verifiers.md", "-run Manual -->\n"
 	data, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-// Package files has issuers signed by a parent whose certificate and key are in files, in the layouts of ca/files. That
+// Package files has issuers signed by a parent whose certificate and key are in files, in the layouts of ca/plugged. That
 // CA then signs short-lived issuers instead of workload certificates, and can be replaced by another under the same
 // root.
 //

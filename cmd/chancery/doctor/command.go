@@ -1,4 +1,4 @@
-// Package doctor implements `chancery doctor`. The checks are in internal/admin/doctor.
+// Package doctor implements `chancery doctor`. The checks are in diagnose/doctor.
 package doctor
 
 import (

@@ -43,7 +43,7 @@ func packageComment(t *testing.T) string {
 }
 
 // TestD3GatesAreDocumented checks that the manual has a row for each gate, including the minimum wait
-// for readers, and that the package comment quotes the risk of each override as rotate/stages states it.
+// for readers, and that the package comment quotes the risk of each override as rotate/phases states it.
 func TestD3GatesAreDocumented(t *testing.T) {
 	text, comment := page(t), packageComment(t)
 	gates := []string{

@@ -1,6 +1,6 @@
 // Package status implements `chancery status`, and the report that it shares with `chancery doctor`.
 //
-// It uses only the servers' responses. The findings come from ca/checkup and internal/admin/status.
+// It uses only the servers' responses. The findings come from health and admin/status.
 package status
 
 import (

@@ -1,4 +1,4 @@
-// Package why implements `chancery why`. The findings come from internal/admin/why.
+// Package why implements `chancery why`. The findings come from diagnose/why.
 package why
 
 import (

@@ -1,4 +1,4 @@
-# What a server may read besides, where its config has `naming`, in each cluster that is listed there: trust/naming/kube's tests hold that it
+# What a server may read besides, where its config has `naming`, in each cluster that is listed there: mesh/registry's tests hold that it
 # is enough, and that nothing less is. docs/reference/naming.md says what for. Istio's definitions need not be there.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

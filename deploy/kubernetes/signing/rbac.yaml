@@ -1,4 +1,4 @@
-# For `signing` in the server's config, beside what rbac.yaml gives; each is needed, which csr/signers/kube's tests hold (list where the API
+# For `signing` in the server's config, beside what rbac.yaml gives; each is needed, which csr/signer's tests hold (list where the API
 # server does not stream lists with the watch). Leave out the rules of what you do not configure.
 # docs/integrations/kubernetes.md says what for.
 apiVersion: rbac.authorization.k8s.io/v1

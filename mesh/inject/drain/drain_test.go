@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// internal/mesh/ads tests the drain with a real Envoy.
+// mesh/ads tests the drain with a real Envoy.
 
 func table(rows ...string) *fstest.MapFile {
 	text := "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n"

@@ -1,5 +1,5 @@
 // Package agenthealth serves chancery.v1.Fleet: the health of one replica's agents, and the agents that it expects but does
-// not see. It only collects facts. internal/admin/status joins those of all replicas and judges them.
+// not see. It only collects facts. admin/status joins those of all replicas and judges them.
 package agenthealth
 
 import (

@@ -15,7 +15,7 @@ const (
 	largeServers, largeCores = 3, 2 // cores of each server
 )
 
-// These repeat the pacing of csr/agents and csr/evidence.
+// These repeat the pacing of sync/hub and rotate/evidence.
 const (
 	reissueWindow, grantOverhead = 256, 7 // in SVIDs
 	reportsPerSecond             = 1000   // that a server requests

@@ -16,7 +16,7 @@ kustomize.toolkit.fluxcd.io/prune: disabled
 {{/*
 Takes (list . KIND NAME) of a Namespace or CRD. "true" if an installation under another name left it behind. Helm would
 refuse to install over it, so the chart uses it as it is. A kept CRD may lack the label, and Istio keeps its
-own too, so there the namespace of the owner decides. internal/admin/preflight follows the same rule.
+own too, so there the namespace of the owner decides. deploy/preflight follows the same rule.
 */}}
 {{- define "chancery.leftBehind" -}}
 {{- $release := (first .).Release }}

@@ -4,7 +4,7 @@ revision describes what it provides, and the Job compares that with the cluster.
 same for an upgrade. They also refuse a config that cannot start, and a rollback to a release that cannot read the state.
 */}}
 
-{{- /* The JSON of a Plan of internal/kube/dependents. internal/admin/preflight derives the same from the values. */}}
+{{- /* The JSON of a Plan of kube/dependents. deploy/preflight derives the same from the values. */}}
 {{- define "chancery.plan" -}}
 {{- $target := dict "injects" (not (empty (include "chancery.injection" .))) }}
 {{- if include "chancery.servers" . }}

@@ -17,7 +17,7 @@ type MachineConfig struct {
 	// Anyone who can read it can obtain all identities of this machine. Default: /var/lib/chancery-agent.
 	StateDir string `json:"stateDir,omitempty"`
 	// ContainerSockets lists the API sockets of Docker and Podman, for container selectors
-	// (docs/reference/machines.md#docker-and-podman-containers). A path with {uid} is that of each user's rootless
+	// (docs/identities/machines.md#docker-and-podman-containers). A path with {uid} is that of each user's rootless
 	// engine; root must serve the others. Default: /run/docker.sock, /run/podman/podman.sock, and both under
 	// /run/user/{uid}.
 	ContainerSockets []string `json:"containerSockets,omitempty"`

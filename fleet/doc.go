@@ -96,9 +96,9 @@
 // A cluster stops following if its admins must approve each new root themselves. It then gets only its issuers from the
 // parent, and must authenticate with service account tokens. Do this while no root rotation runs:
 //
-//  1. In the cluster's config, replace bundleKey with serverRoots (docs/integrations/existing-ca.md#another-chancery).
+//  1. In the cluster's config, replace bundleKey with serverRoots (docs/move-in/existing-ca.md#another-chancery).
 //  2. At the parent, run `chancery downstream forget NAME`, so that rotations stop waiting for the cluster's reports.
 //     That also blocks the cluster.
 //  3. At the parent, run `chancery downstream allow NAME`. It deletes the follower's record, and with it the block.
-//  4. List the server in the parent's siblings, or proxies get no CRLs (docs/reference/revocation.md#other-chancerys).
+//  4. List the server in the parent's siblings, or proxies get no CRLs (docs/operate/revocation.md#other-chancerys).
 package fleet

@@ -265,7 +265,7 @@ func (f *Follower) checkNewer(st *state, have *document.Parent) error {
 		return fmt.Errorf("the parent's recovery key has overruled bundle key %s", st.keys.Pin)
 	case st.keys.Epoch == have.Keys.Epoch && st.Version < have.Version:
 		return trust.NewOlder(fmt.Sprintf("the parent sent version %d of its document, but version %d was already "+
-			"seen; if its store was rolled back, restore it as docs/reference/recovery.md "+
+			"seen; if its store was rolled back, restore it as docs/operate/recovery.md "+
 			"describes", st.Version, have.Version))
 	}
 	return nil

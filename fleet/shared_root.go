@@ -33,5 +33,5 @@ func (f *Follower) checkSharedRoot(d *document.Document, st *state, have *docume
 	return fmt.Errorf("nothing was changed, because other CAs may share this CA's root %s, and their workloads would "+
 		"reject certificates under the parent's. First list all CAs under that root in `siblings`, in each of them, "+
 		"and then join them in any order. If there are none, set `siblings: []`. See "+
-		"docs/reference/clusters.md#clusters-that-share-a-root", root.ID)
+		"docs/clusters/layouts.md#clusters-that-share-a-root", root.ID)
 }

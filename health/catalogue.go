@@ -58,23 +58,23 @@ var Catalogue = slices.Concat([]Entry{
 	{"recovery.unfinished", criticals,
 		"The recovery has replaced the server's other keys, but workloads accept whatever the thief signs " +
 			"until the root is replaced too.",
-		"Run the command that `chancery status` prints (docs/reference/stolen-server.md)."},
+		"Run the command that `chancery status` prints (docs/security/stolen-server.md)."},
 	{"recovery.absent-clusters", warns,
 		"The cluster has not reached the recovered CA. It trusts the stolen root, and may be following the thief.",
 		"Run `chancery status` in that cluster. After a recovery without a ticket, it needs the new pin " +
-			"(docs/reference/downstream.md#a-stolen-bundle-key). If it is gone for good, run " +
+			"(docs/clusters/downstream.md#a-stolen-bundle-key). If it is gone for good, run " +
 			"`chancery downstream forget NAME`."},
 	{"certificate.ended", both,
 		"The certificate has expired, so nothing under it verifies. Only a warning if the server renews it at " +
 			"start.",
 		"Issuer: start the server, import a new one, or replace the plugged-in files. Root: set up the trust " +
-			"domain again (docs/reference/recovery.md)."},
+			"domain again (docs/operate/recovery.md)."},
 	{"certificate.ending", both,
 		"Less than a third of the lifetime is left (a quarter for plugged-in files), so renewal is failing. " +
 			"Critical below a tenth.",
 		"Issuer: check the log, the parent, or the tool that writes the files, or import a new one. Root: " +
 			"`chancery rotate plan --root` if Chancery has its key; otherwise see " +
-			"docs/reference/rotation.md#change-the-source."},
+			"docs/operate/rotation.md#change-the-source."},
 	{"certificate.not-begun", criticals,
 		"The certificate is not yet valid. This clock is behind, or the one that issued it was ahead.",
 		"Check the clock (`timedatectl`). If it is right, a running server replaces its own certificate, and an " +
@@ -85,14 +85,14 @@ var Catalogue = slices.Concat([]Entry{
 	{"chain.rejected", criticals,
 		"OpenSSL or Envoy rejects the issuer's chain, or a loaded CRL revokes a CA in it. Such peers reject every " +
 			"SVID of that issuer. The server goes on signing, because other programs may accept them.",
-		"Replace the named certificate (docs/integrations/existing-ca.md#the-chain-check)."},
+		"Replace the named certificate (docs/move-in/existing-ca.md#the-chain-check)."},
 	{"issuer.short", warns,
 		"A lifetime in `profile` exceeds half of the issuer's. No SVID outlives its issuer, so some are shorter.",
 		"Lower `profile.maxTTL` or `defaultTTL`, or raise `lifetimes.issuer` or `parent.lifetime` to twice as much."},
 	{"issuer-files.unusable", both,
 		"The plugged-in issuer files are invalid. The server keeps the last good issuer (warning). Without a " +
 			"saved key, it does not start.",
-		"Fix the stated cause or restore the previous files (docs/integrations/existing-ca.md)."},
+		"Fix the stated cause or restore the previous files (docs/move-in/existing-ca.md)."},
 }, fleetEntries, sharingEntries, presenceEntries, clientEntries, []Entry{
 	{"cross.ending", warns,
 		"A program that has only the previous root rejects its peers once their SVIDs lack the cross-certificate.",
@@ -112,34 +112,34 @@ var Catalogue = slices.Concat([]Entry{
 		"The parent CA, or files that are not in use, have a root that is not trusted. Nothing changes until you " +
 			"accept it, and a parent that has moved no longer renews the issuer.",
 		"Confirm the fingerprint with the root's owner, and run the command in the finding " +
-			"(docs/reference/rotation.md#change-the-source)."},
+			"(docs/operate/rotation.md#change-the-source)."},
 	{"file.invalid", warns,
 		"A file of an optional feature cannot be read or parsed. That feature refuses, and the CA keeps issuing.",
 		"Correct the named file. For policy.jwks.roots, then restart the server."},
 	{"keys.throttled", warns,
 		"The KMS, or the server's share of `quota`, has refused signatures in the last five minutes.",
-		"Make `quota` in keys.kms match what the KMS allows, and raise both if needed (docs/integrations/keys.md#quotas)."},
+		"Make `quota` in keys.kms match what the KMS allows, and raise both if needed (docs/move-in/keys.md#quotas)."},
 	{"parent.credential", warns,
 		"The credential for Vault is about to expire, cannot be read, or was rejected. The CA stops when its issuer expires.",
-		"Replace the credential (docs/integrations/existing-ca.md#vault-or-openbao). The server needs no restart."},
+		"Replace the credential (docs/move-in/existing-ca.md#vault-or-openbao). The server needs no restart."},
 	{"source.missing", warns,
 		"The config lacks a working source of keys or issuers that the CA needs now, or will need for its next issuer.",
 		"Correct the named key of the config, or rotate to another source " +
-			"(docs/reference/rotation.md#change-the-source)."},
+			"(docs/operate/rotation.md#change-the-source)."},
 	{"source.unused", warns,
 		"The config names a source of keys or issuers that the CA does not use, usually after a rotation.",
-		"Remove it from the config of every server (docs/reference/rotation.md#change-the-source)."},
+		"Remove it from the config of every server (docs/operate/rotation.md#change-the-source)."},
 	{"rotation.config", warns, "The rotation that `rotation.replace` asks for has not started, or cannot be changed.",
-		"Fix the stated cause, or remove `rotation.replace` (docs/reference/rotation.md#from-the-config)."},
+		"Fix the stated cause, or remove `rotation.replace` (docs/operate/rotation.md#from-the-config)."},
 	{"keys.svid-type", warns,
 		"SVIDs do not have the keys that `keys.svidType` names, or their chain has a classical CA.",
-		"Rotate the root, or correct the config; replace a classical issuer (docs/reference/post-quantum.md)."},
+		"Rotate the root, or correct the config; replace a classical issuer (docs/security/post-quantum.md)."},
 	{"names.shared", warns,
 		"Several service accounts get one common name from a Service. Databases and OpenBao see them as one user.",
 		"Add the derived names to those programs, then set `defaultCommonName: derived` " +
-			"(docs/reference/naming.md#turn-on-derived-names)."},
+			"(docs/traffic/naming.md#turn-on-derived-names)."},
 	{"chain.weak", warns, "A CA certificate works with Chancery, but some verifiers may reject it.",
-		"Correct it when you next replace that certificate (docs/integrations/existing-ca.md)."},
+		"Correct it when you next replace that certificate (docs/move-in/existing-ca.md)."},
 	{"chain.unsupported", warns,
 		"A consumer runs a program that rejects an algorithm or constraint in the issuer's chain, so it rejects " +
 			"every peer under that issuer. A prepared issuer waits meanwhile.",
@@ -151,7 +151,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"key.failed", both,
 		"The key cannot sign. The issuer's key is needed for every certificate (critical), the root's for the " +
 			"next issuer.",
-		"Fix the stated cause (docs/integrations/keys.md). The token may have been removed or restarted, or its PIN " +
+		"Fix the stated cause (docs/move-in/keys.md). The token may have been removed or restarted, or its PIN " +
 			"changed."},
 	{"key.slow", warns, "The key signs slowly, which delays every certificate.",
 		"Check the token and its network, or raise its sessions. A signature times out after 30 s."},
@@ -179,11 +179,11 @@ var Catalogue = slices.Concat([]Entry{
 			"(docs/integrations/kubernetes.md)."},
 	{"jwt.failing", both,
 		"JWT-SVIDs are enabled, but this server has no key that may sign.",
-		"Fix the stated cause, and enable `jwt` on every server (docs/reference/jwt.md)."},
+		"Fix the stated cause, and enable `jwt` on every server (docs/identities/jwt.md)."},
 	{"jwt.refused", warns,
 		"The parent does not distribute a JWT key of a cluster, so the rest of the fleet would reject its tokens.",
 		"At the limit, wait until the cluster's retiring keys are removed. Otherwise run `chancery jwt taint KEY` in " +
-			"that cluster, which makes another (docs/reference/jwt.md#in-a-fleet)."},
+			"that cluster, which makes another (docs/identities/jwt.md#in-a-fleet)."},
 	{"jwt.stalled", warns,
 		"A JWT key cannot be activated or removed. The active key keeps signing.",
 		"Start the replica that the message names, or run `chancery replica forget NAME`. If the key waits for " +
@@ -191,18 +191,18 @@ var Catalogue = slices.Concat([]Entry{
 	{"jwt.too-many-keys", warns,
 		"The fleet has more JWT keys than some verifiers accept, so they reject some tokens or the whole set.",
 		"Exclude the clusters that need no shared keys with `chancery downstream set NAME --share-jwt-keys=false`, " +
-			"and give them an issuer of their own (docs/reference/jwt.md#in-a-fleet)."},
+			"and give them an issuer of their own (docs/identities/jwt.md#in-a-fleet)."},
 	{"mesh.failing", warns,
 		"A source of the service registry fails, or an object is invalid. Proxies keep the last good configuration.",
 		"See `chancery mesh status`."},
 	{"mesh.ineffective", warns,
 		"A ServiceEntry, Sidecar or Service closes traffic by mistake, or does not restrict what it says.",
-		"Correct the object, or `mesh.egressNamespaces` (docs/guides/gateways.md#what-has-no-effect)."},
+		"Correct the object, or `mesh.egressNamespaces` (docs/traffic/gateways.md#what-has-no-effect)."},
 	{"mesh.overlap", warns,
 		"The pod networks of two clusters in `mesh.global` overlap. Proxies get no remote endpoint at an address that " +
 			"both may have.",
 		"Correct the `podRanges`, or move one cluster's pods to another network " +
-			"(docs/reference/clusters.md#global-services)."},
+			"(docs/clusters/layouts.md#global-services)."},
 	{"mesh.peer-unreachable", warns,
 		"This replica has not been able to follow another cluster's global Services for a minute. Proxies keep that " +
 			"cluster's last known endpoints, unless it refuses this one or the fleet no longer lists it.",
@@ -210,7 +210,7 @@ var Catalogue = slices.Concat([]Entry{
 			"cluster that is gone."},
 	{"mesh.export-ignored", warns,
 		"A cluster exports endpoints outside its `podRanges`, or exceeds a quota. Other clusters do not use them.",
-		"Correct the `podRanges`, or make fewer Services global (docs/reference/clusters.md#limits-of-global-services)."},
+		"Correct the `podRanges`, or make fewer Services global (docs/clusters/layouts.md#limits-of-global-services)."},
 	{"mesh.unenforced", warns,
 		"Some pods of the mesh have no proxy that enforces an outbound restriction, and can connect regardless of it.",
 		"Turn off a setting that the finding names. Otherwise give the pods an injected Envoy, or restrict them " +
@@ -228,21 +228,21 @@ var Catalogue = slices.Concat([]Entry{
 		"A ClusterSPIFFEID is invalid or has an unsupported field, some of its pods are refused an ID or a DNS " +
 			"name, or the objects cannot be read.",
 		"Correct the object or the server's permissions. `chancery spire pods` lists the pods " +
-			"(docs/integrations/spire.md#move-pods)."},
+			"(docs/move-in/spire.md#move-pods)."},
 	{"naming.conflict", warns,
 		"Clusters give a service different identities. A cluster's clients accept only its own, so their calls to " +
 			"the other cluster's pods fail.",
 		"Use one service account in all clusters, or list the other identity in `naming.rules` " +
-			"(docs/reference/one-ca.md)."},
+			"(docs/clusters/one-ca.md)."},
 	{"policy.conflict", warns,
 		"Clusters disagree about a policy. Each cluster's own version applies to its workloads, and another's " +
 			"never grants access there.",
 		"Make the objects equal, or set `policy.isolateClusters` if they are meant to differ " +
-			"(docs/reference/one-ca.md)."},
+			"(docs/clusters/one-ca.md)."},
 	{"policy.inherited", warns,
 		"One cluster's object restricts the workloads of another, which does not have it.",
 		"Copy the object to each cluster that needs it, and then set `policy.isolateClusters` " +
-			"(docs/reference/one-ca.md)."},
+			"(docs/clusters/one-ca.md)."},
 	{"policy.failing", both,
 		"Policy changes are not being applied. Critical before the first sync, when agents keep their cached " +
 			"policies, or deny if they have none.",
@@ -261,7 +261,7 @@ var Catalogue = slices.Concat([]Entry{
 		"This server's view of a cluster is staler than another's. Agents that have seen the newer one keep " +
 			"it, and ignore this server's policies.",
 		"Usually the API server is unreachable (`policy.failing`). After an API server is restored or " +
-			"replaced, agents accept its policies after 10 minutes (docs/reference/policy.md)."},
+			"replaced, agents accept its policies after 10 minutes (docs/traffic/policy.md)."},
 	{"policy.invalid", warns,
 		"A policy is invalid. Its last valid version applies; without one, it denies all requests to its " +
 			"target. An invalid Linkerd authorization or authentication grants nothing, and an invalid dry run or " +
@@ -274,7 +274,7 @@ var Catalogue = slices.Concat([]Entry{
 		"A policy selects pods that have no proxy, or one that cannot enforce it. Traffic that it forbids reaches them.",
 		"Give the pods a proxy that enforces it and restart them, or narrow the policy " +
 			"(docs/reference/enforcement.md). At a gateway, set the label that the finding names " +
-			"(docs/guides/gateways.md#ingress)."},
+			"(docs/traffic/gateways.md#ingress)."},
 	{"policy.ignored", warns,
 		"A restriction has no effect: Chancery does not implement its kind or setting, or does not read its file.",
 		"Express it in a supported way, or add the file to a kustomization. Then delete what has no effect " +
@@ -283,7 +283,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The server's config and Linkerd's ConfigMap linkerd-config disagree. Proxies that Chancery serves get the " +
 			"server's value.",
 		"Set the named key of the server's config to Linkerd's value, or change Linkerd's " +
-			"(docs/integrations/linkerd.md#linkerds-settings)."},
+			"(docs/move-in/linkerd.md#linkerds-settings)."},
 	{"linkerd.unread", warns,
 		"Linkerd's proxies run, but the server cannot read their default policy and networks. The last known values " +
 			"apply, or else those that each proxy started with.",
@@ -292,20 +292,20 @@ var Catalogue = slices.Concat([]Entry{
 	{"gateway.certificate", warns,
 		"A gateway's HTTPS certificate is about to expire, has expired, is unusable or is not being checked. " +
 			"The proxy serves the last one that passed the check, which may have expired since.",
-		"Renew or correct the named Secret or directory, or start the check (docs/guides/gateways.md#https)."},
+		"Renew or correct the named Secret or directory, or start the check (docs/traffic/gateways.md#https)."},
 	{"policy.closes", warns,
 		"A policy has parts that the pods' proxy cannot evaluate, so the proxy refuses more than the policy forbids.",
 		"Move the rules about HTTP to a policy for a waypoint, or give the pods an Envoy " +
-			"(docs/reference/enforcement.md). At a gateway, let the proxy terminate TLS (docs/guides/gateways.md#ingress)."},
+			"(docs/reference/enforcement.md). At a gateway, let the proxy terminate TLS (docs/traffic/gateways.md#ingress)."},
 	{"proxy.unconfigured", warns,
 		"Injected pods run, but the server does not configure proxies. They keep stale endpoints, and stay unready " +
 			"after a restart.",
-		"Restore the groups `mesh` and `policy`, or restart the pods without a proxy (docs/reference/injection.md)."},
+		"Restore the groups `mesh` and `policy`, or restart the pods without a proxy (docs/traffic/injection.md)."},
 	{"proxy.unsupported", warns,
 		"A proxy is too old for a destination outside the mesh or lacks its Secret, or a waypoint cannot serve a " +
 			"Service or admits others than ztunnel.",
 		"Restart the pod with a current Envoy and the annotation `chancery.dev/egress-secrets`, or correct the " +
-			"waypoint (docs/integrations/ztunnel.md#add-a-waypoint)."},
+			"waypoint (docs/move-in/ztunnel.md#add-a-waypoint)."},
 	{"policy.unwritten", warns,
 		"Policy statuses are not written, or the validating webhook is not configured. New routes do not attach " +
 			"without a status; other policies are enforced.",
@@ -328,7 +328,7 @@ var Catalogue = slices.Concat([]Entry{
 			"log is unavailable. Replicas that have applied the revocation refuse renewal, but peers may accept " +
 			"the certificates until they expire.",
 		"After a restore, after the loss of a key, or if the CRLs have no room, wait until the certificates expire, " +
-			"or replace the root. Otherwise start that server, or restore the key (docs/reference/revocation.md)."},
+			"or replace the root. Otherwise start that server, or restore the key (docs/operate/revocation.md)."},
 	{"crl.stale", both,
 		"Recent revocations may not have reached verifiers. After a CRL's next update, agents stop serving " +
 			"it. Critical after 5 minutes of failures, or if that is within a day.",
@@ -344,13 +344,13 @@ var Catalogue = slices.Concat([]Entry{
 			"restart it."},
 	{"crl.file", warns,
 		"The adopted CA's `ca-crl.pem` has revocations that some peers do not enforce, lacks a CA, or cannot be read.",
-		"Fix the stated cause (docs/integrations/existing-ca.md#the-meshs-crls)."},
+		"Fix the stated cause (docs/move-in/existing-ca.md#the-meshs-crls)."},
 	{"crl.shortened", warns,
 		"A node's CSI driver lacks the memory to give each volume the whole CRLs. Programs that read `crl.pem` there " +
 			"accept the revoked certificates that are left out. If a whole CRL is left out, they reject that " +
 			"issuer's peers.",
 		"Raise the memory limit in `agent.csiResources`, or set the attribute `crl` to `none` where programs " +
-			"read no CRLs (docs/reference/files.md#memory). It also clears after the certificates have expired."},
+			"read no CRLs (docs/identities/files.md#memory). It also clears after the certificates have expired."},
 	{"sibling.lost", warns,
 		"A sibling's CRLs have expired or were never fetched. Revocations stay enforced without them.",
 		"Restore the connection to it, or its files. If it is gone for good, remove it from `siblings`. If it has " +
@@ -359,7 +359,7 @@ var Catalogue = slices.Concat([]Entry{
 		"A sibling has no usable CRLs while a certificate is revoked, so Envoy rejects all of its workloads.",
 		"Restore the connection to it, or its files. If it has another root, rotate both to the same one, and " +
 			"override the gate `siblings`. Declaring it with `noCRL` lets them in, and lifts every " +
-			"revocation (docs/integrations/shared-root.md)."},
+			"revocation (docs/clusters/shared-root.md)."},
 	{"sibling.awaited", warns,
 		"A new issuer does not sign, because a sibling's workloads may lack its CRL or root. It starts anyway " +
 			"shortly before the active issuer expires.",
@@ -371,13 +371,13 @@ var Catalogue = slices.Concat([]Entry{
 	{"sibling.other-root", criticals,
 		"This CA or a sibling signs under a root that the other lacks, so calls between their workloads fail.",
 		"Finish the rotation to the same root at both, or roll it back. If each waits for the other, override the gate " +
-			"`siblings` (docs/integrations/shared-root.md)."},
+			"`siblings` (docs/clusters/shared-root.md)."},
 	{"revocation.restart", warns,
 		"A client without an agent still uses a revoked certificate. Peers that check CRLs refuse it until it renews.",
 		"Delete the pods that the finding names. For ztunnel, restarting the workload is not enough."},
 	{"revocation.unenforced", warns,
 		"Some proxies check no CRLs, and accept revoked certificates until they expire.",
-		"Publish CRLs for Istio's proxies (docs/integrations/istio.md), or deny the revoked identity with a policy."},
+		"Publish CRLs for Istio's proxies (docs/move-in/istio.md), or deny the revoked identity with a policy."},
 	{"revocation.unconfirmed", warns,
 		"A replica has not confirmed a revocation. If it runs without its store, it may still issue what was revoked.",
 		"Restore its access to the store, or stop it. If it is lost, run `chancery replica forget NAME`."},
@@ -390,7 +390,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"rotation.waiting", warns,
 		"A rotation gate has waited twice as long as estimated (at least 10 minutes; a day without an " +
 			"estimate).",
-		"`chancery rotate status` shows what it waits for; docs/reference/rotation.md#gates explains each gate."},
+		"`chancery rotate status` shows what it waits for; docs/operate/rotation.md#gates explains each gate."},
 	{"rotation.paused", warns,
 		"A rotation has paused because programs fail, or has been paused for over a day (an hour after a compromise).",
 		"Correct what fails and run `chancery rotate resume`, or go back with `abort` or `rollback`."},
@@ -408,12 +408,12 @@ var Catalogue = slices.Concat([]Entry{
 	{"federation.failing", warns,
 		"A federated bundle has missed three refreshes, or was never fetched. The last one stays in use. Or the " +
 			"endpoint serves keys, none of which is usable.",
-		"Check the endpoint's address, network and certificate (docs/integrations/federation.md). `chancery trust " +
+		"Check the endpoint's address, network and certificate (docs/clusters/federation.md). `chancery trust " +
 			"refresh` retries."},
 	{"spire.trust", warns,
 		"SPIRE's bundle is followed, and the workloads of one CA reject those of the other, or soon will.",
 		"Keep `chancery spire share --spire-socket PATH --watch` running. See `chancery spire status` and " +
-			"docs/integrations/spire.md."},
+			"docs/move-in/spire.md."},
 	{"bundle-endpoint.failing", both,
 		"The bundle endpoint's certificate cannot be read, expires within a day, or has expired " +
 			"(critical). Federated peers then cannot fetch the roots.",
@@ -446,12 +446,12 @@ var Catalogue = slices.Concat([]Entry{
 			"rotation, but revocations, issuer renewals and imports fail. Critical after 5 minutes, " +
 			"or when the issuer is due for renewal.",
 		"See `state.unreachable`. If the store is lost, `chancery state export -o FILE` still works on a running " +
-			"server (docs/reference/recovery.md)."},
+			"server (docs/operate/recovery.md)."},
 	{"replica.gone", both,
 		"A registered replica is not reporting, and the next issuer waits for it. Critical after an hour if " +
 			"the issuer is due for renewal.",
 		"Start it. If it is lost, run `chancery replica forget NAME`. Its issuance log is needed to revoke " +
-			"what it issued (docs/reference/recovery.md)."},
+			"what it issued (docs/operate/recovery.md)."},
 	{"replica.unreachable", warns,
 		"A server did not answer. It may be down, restarting or cut off, and agents use the others.",
 		"Check its process or pod, its log and its network. If it is lost, run `chancery replica forget NAME`."},
@@ -474,7 +474,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"state.rolled-back", criticals,
 		"The store has an older document than this server has seen, which could undo revocations. The server " +
 			"does not start.",
-		"Import the newest document from a server or an export (docs/reference/recovery.md), and find out " +
+		"Import the newest document from a server or an export (docs/operate/recovery.md), and find out " +
 			"who can write to the store."},
 	{"backup.stopped", warns,
 		"Backups once ran, and no replica has had a recent one. A restore would lose all later changes.",
@@ -501,21 +501,21 @@ var Catalogue = slices.Concat([]Entry{
 	{"config.wrong-domain", criticals,
 		"The config names a trust domain that this CA never had, so the server does not start with it.",
 		"Undo the edit of `trustDomain`, and leave the state and its files as they are. Only `chancery trust migrate` " +
-			"changes the trust domain of a CA (docs/reference/migration.md)."},
+			"changes the trust domain of a CA (docs/operate/migration.md)."},
 	{"mark.unusable", criticals,
 		"The high-water mark is unusable, so a rollback of the store could go unnoticed. The server does not " +
 			"start.",
 		"Restore the file. If it is lost, remove it and run `chancery replica forget NAME` for this server " +
-			"(docs/reference/recovery.md)."},
+			"(docs/operate/recovery.md)."},
 	{"state.unreachable", criticals, "The shared store is unreachable from here, so a server does not start.",
-		"Check the address, password, certificates and permissions (docs/integrations/postgres.md, " +
-			"docs/reference/kubernetes-state.md), and the store itself."},
+		"Check the address, password, certificates and permissions (docs/install/postgres.md, " +
+			"docs/install/kubernetes-state.md), and the store itself."},
 	{"sealing-key.unusable", criticals,
 		"Without the sealing key the state cannot be read, and the server does not start.",
 		"Restore it from its backup, with mode 0600, owned by the server's user."},
 	{"bundle-key.unusable", criticals,
 		"Bundles are not signed. Agents that pinned the bundle key keep their last roots and CRLs.",
-		"Restore an export from before the damage (docs/reference/recovery.md). Issuance continues meanwhile."},
+		"Restore an export from before the damage (docs/operate/recovery.md). Issuance continues meanwhile."},
 	{"bundle-key.waiting", warns, "The old bundle key stays in use. Nothing fails meanwhile.",
 		"Start or forget the named replicas. `chancery bundle-key abort` gives up."},
 	{"sealing-key.beside-state", warns, "Anyone with a copy of this directory, such as a backup, has the CA's keys.",
@@ -532,7 +532,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"file.exposed", both, "Other users can read a secret (critical; the server refuses most such files) or a log.",
 		"`chmod` it to the stated mode. Treat a secret in it as compromised."},
 	{"file.writable", warns, "Other users can write a file that the CA depends on " +
-		"(docs/reference/security.md#files-on-hosts).",
+		"(docs/security/threat-model.md#files-on-hosts).",
 		"`chmod` it to the stated mode."},
 	{"file.unreadable", both, "A file is missing or unreadable. Critical if the server cannot start without it.",
 		"Create it, and give the server's user read permission."},
@@ -587,7 +587,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"agent.unsupported", criticals,
 		"The servers send no updates to an agent from before 0.8.0. It keeps serving, but its workloads get no " +
 			"revocations, new roots or policies.",
-		"Upgrade the named agents (docs/reference/upgrades.md). The finding ends 2 minutes after their last attempt."},
+		"Upgrade the named agents (docs/install/upgrades.md). The finding ends 2 minutes after their last attempt."},
 	{"agent.reported", warns,
 		"Agents have found a problem with their own token, roots or enrollment. The quoted text and the time are " +
 			"their claims, which the server cannot verify.",
@@ -596,22 +596,22 @@ var Catalogue = slices.Concat([]Entry{
 		"A pod is refused an SVID because of its own `chancery.dev/svid-ttl` or `chancery.dev/key-type`. Other pods " +
 			"are not affected.",
 		"Correct the annotation in the pod's template, or add the key type to `profile.keyTypes` " +
-			"(docs/guides/use-an-identity.md#key-types-and-lifetimes)."},
+			"(docs/identities/use-an-identity.md#key-types-and-lifetimes)."},
 	{"program.failing", both,
 		"A program does not use what its agent delivers: its reload fails, it rejects an update or a certificate, or " +
 			"it still serves an SVID that was replaced. Critical if that SVID has expired.",
-		"Correct the named program's configuration or its reload (docs/reference/rotation.md#probes). `chancery why " +
+		"Correct the named program's configuration or its reload (docs/operate/rotation.md#probes). `chancery why " +
 			"NAMESPACE/POD` or `chancery why MACHINE` has the details. " + rescueStale},
 	{"program.stale-roots", warns,
 		"A probe shows that a program lacks the new roots, or access times suggest it. Such a program still trusts " +
 			"the old root, and accepts peers under a new one only through a cross-certificate.",
-		"Restart the program, and make its reload read the roots (docs/reference/files.md#stale-readers). " +
+		"Restart the program, and make its reload read the roots (docs/identities/files.md#stale-readers). " +
 			"`chancery rotate plan --root` lists each program with the reason. " + rescueStale},
 	{"agent.disk", warns,
 		"An agent cannot write one of its files. It delivers new SVIDs only while it reaches a server. After a " +
 			"restart it may load outdated state, and rotations wait until its SVIDs expire.",
 		"Free or repair the disk with the named file, or delete a damaged cache key. The agent needs no restart " +
-			"(docs/reference/outages.md#an-agents-disk)."},
+			"(docs/operate/outages.md#an-agents-disk)."},
 	{"agent.undelivered", both,
 		"A connected workload lacks the SVID that its agent has for it. Critical if it has no valid one, or if " +
 			"the agent has lost its socket.",
@@ -631,20 +631,20 @@ var Catalogue = slices.Concat([]Entry{
 			"clock or the server's may be wrong, or it may have pinned another CA, or have stale roots.",
 		"Read its log, and compare its clock with the server's (`timedatectl`); a wrong clock needs only " +
 			"correcting. " +
-			"If the CA was replaced by mistake, restore it (docs/reference/recovery.md). If only its bundle key is " +
+			"If the CA was replaced by mistake, restore it (docs/operate/recovery.md). If only its bundle key is " +
 			"new, change the agent's pin " +
-			"(docs/reference/stolen-server.md#the-bundle-key). For a new CA, update the agent's serverRoots, " +
+			"(docs/security/stolen-server.md#the-bundle-key). For a new CA, update the agent's serverRoots, " +
 			"delete its `bundle` file and restart it; a machine must join again."},
 	{"identity.ambiguous", warns,
 		"Policies find `/ns/NAMESPACE/` and `/sa/ACCOUNT` anywhere in an ID. So these identities get the access of a " +
 			"namespace or a service account with which their path does not begin.",
 		"Delete the entry, and run `chancery revoke SPIFFE-ID`. If that access is intended, a scope can allow it, " +
-			"but the scope's admins then get it too (docs/reference/admin.md#namespaces-in-a-path)."},
+			"but the scope's admins then get it too (docs/operate/admin.md#namespaces-in-a-path)."},
 	{"machine.unknown", warns,
 		"Callers claim to be machines that enrolled after the restored backup. They get no SVIDs and no new " +
 			"roots. The server lacks their keys, so it cannot verify the names.",
 		"Enroll each of these machines again if it is yours, starting with `chancery join-token create --name NAME` " +
-			"(docs/reference/recovery.md#machines-that-enrolled-after-the-backup). " +
+			"(docs/operate/recovery.md#machines-that-enrolled-after-the-backup). " +
 			"Unless you have recovered from a " +
 			"theft since, a later backup also brings them back."},
 	{"agent.disconnected", warns,

@@ -7,5 +7,5 @@ var clientEntries = []Entry{
 			"not follow a recovery with any other key.",
 		"Do not make a new key. At the CA that lacks it, run `chancery recovery-key create FILE` with the file of " +
 			"the key that they follow. If the state has another, add --replace with that one's file. If FILE is " +
-			"lost, or nobody made that key, see docs/reference/stolen-server.md#the-bundle-key."},
+			"lost, or nobody made that key, see docs/security/stolen-server.md#the-bundle-key."},
 }

@@ -11,7 +11,7 @@ var fleetEntries = []Entry{
 			"it receives the parent's state and cannot apply it.",
 		"Fix the stated cause: the route, the token, `parent.chancery.bundleKey`, or `issuers` at the parent. The " +
 			"server then catches up by itself. If the parent was recovered from a theft without a ticket, this " +
-			"server trusts the thief until it has the new pin (docs/reference/downstream.md#a-stolen-bundle-key)."},
+			"server trusts the thief until it has the new pin (docs/clusters/downstream.md#a-stolen-bundle-key)."},
 	{"parent.other-root", warns,
 		"The parent's workloads, and the clusters that have caught up with it, reject this cluster's certificates.",
 		"This server rotates to the parent's root by itself; `chancery rotate status` shows what it waits for. If it " +
@@ -35,7 +35,7 @@ var fleetEntries = []Entry{
 		"A copy of a cluster's CA, such as a restored backup, runs beside the original. Both can issue certificates, " +
 			"and this CA cannot tell whose reports to believe.",
 		advice.StopCopy + " Run `chancery downstream add NAME --server HOST:PORT --stolen`, which cannot be undone " +
-			"(docs/reference/downstream.md#a-clusters-stolen-keys)."},
+			"(docs/clusters/downstream.md#a-clusters-stolen-keys)."},
 	{"downstream.unhealthy", both,
 		"The cluster has findings of its own, with this severity. The quoted text comes from that cluster.",
 		"`chancery downstream list` shows the findings, and `chancery status` in that cluster their remedies."},

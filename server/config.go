@@ -41,18 +41,18 @@ type Config struct {
 	// Metrics is the unauthenticated HTTP address of /metrics, /healthz and /readyz. On loopback, /readyz also gives
 	// the reason and /debug/pprof/ is served. Default 127.0.0.1:9443.
 	Metrics string `json:"metrics,omitempty"`
-	// Admins lists the SPIFFE IDs that may run every command over mutual TLS (docs/reference/admin.md), such as
+	// Admins lists the SPIFFE IDs that may run every command over mutual TLS (docs/operate/admin.md), such as
 	// spiffe://cluster.local/admin/alice. They may be in a federated trust domain; local ones follow a migration.
 	// Anyone who can obtain one of these identities controls the CA.
 	Admins []string `json:"admins,omitempty"`
 	// Viewers lists the SPIFFE IDs that may run the commands that change nothing and read no secret.
 	Viewers []string `json:"viewers,omitempty"`
 	// Scopes lets teams manage the registrations, join tokens, machines and revocations within their own names
-	// (docs/reference/admin.md#administration-by-teams). Scopes may not overlap.
+	// (docs/operate/admin.md#administration-by-teams). Scopes may not overlap.
 	Scopes []scope.Config `json:"scopes,omitempty"`
 	// Brokers lists the SPIFFE IDs in the agents' `broker.ids`, so that `chancery svid mint` refuses them.
 	Brokers []string `json:"brokers,omitempty"`
-	// KubernetesAdmins admits the users of a cluster, with roles from its RBAC (docs/reference/admin.md); `{}` uses the
+	// KubernetesAdmins admits the users of a cluster, with roles from its RBAC (docs/operate/admin.md); `{}` uses the
 	// default.
 	// Anyone who can create ClusterRoleBindings there, or impersonate an admin, controls the CA.
 	KubernetesAdmins *KubernetesAdminsConfig `json:"kubernetesAdmins,omitempty"`
@@ -62,85 +62,85 @@ type Config struct {
 	// AddrFile is a file written once the server listens, with a line NAME=HOST:PORT for listen, metrics and, if
 	// configured, admin, bundleEndpoint, policyWebhook, injectionWebhook, jwtDiscovery and linkerd.
 	AddrFile string `json:"addrFile,omitempty"`
-	// State is the store of the authority document (docs/reference/kubernetes-state.md). Set exactly one of `sqlite`,
+	// State is the store of the authority document (docs/install/kubernetes-state.md). Set exactly one of `sqlite`,
 	// `postgres` and `kubernetes`; several servers can share the last two. Write access to the store allows rolling the
 	// state back or deleting it, but not forging it.
 	State backends.Config `json:"state"`
 	// AuditLog is the audit log file (JSON lines). Required. Nothing is signed while it is unwritable. SIGHUP reopens
 	// it. Write access allows hiding issuance.
 	AuditLog string `json:"auditLog"`
-	// AuditStdout also writes each audit record to standard output, for a log collector (docs/reference/log.md). A slow
+	// AuditStdout also writes each audit record to standard output, for a log collector (docs/operate/log.md). A slow
 	// reader misses records, and delays nothing.
 	AuditStdout bool `json:"auditStdout,omitempty"`
-	// IssuanceLog is the directory of the optional issuance log (docs/reference/log.md), which `chancery authority
+	// IssuanceLog is the directory of the optional issuance log (docs/operate/log.md), which `chancery authority
 	// init` creates.
 	// From then on the server does not start without it, and signs nothing while it is unwritable. Write access allows
 	// hiding issuance from anyone without a checkpoint.
 	IssuanceLog string `json:"issuanceLog,omitempty"`
-	// Logs sets the rotation and retention of both logs (docs/reference/log.md). New servers apply the defaults; a
+	// Logs sets the rotation and retention of both logs (docs/operate/log.md). New servers apply the defaults; a
 	// server installed without retention deletes nothing until this group is set.
 	Logs *retention.Config `json:"logs,omitempty"`
-	// Issuer plugs in an existing issuer from files (docs/integrations/existing-ca.md). Set exactly one key. Write
+	// Issuer plugs in an existing issuer from files (docs/move-in/existing-ca.md). Set exactly one key. Write
 	// access to the directory gives control of the CA. Changed files are reloaded; invalid ones are ignored. A new
 	// issuer under the same root is used once every server has it and every agent has its CRL. Files with a new root
-	// start a rotation (docs/integrations/existing-ca.md#change-the-files). Under the root of the files, they take
+	// start a rotation (docs/move-in/existing-ca.md#change-the-files). Under the root of the files, they take
 	// precedence over `parent`.
 	Issuer *IssuerConfig `json:"issuer,omitempty"`
 	// Parent is an external CA that signs and renews this server's issuer
-	// (docs/integrations/existing-ca.md#use-a-parent-ca). Set exactly one kind. Each issuer is verified against the roots
+	// (docs/move-in/existing-ca.md#use-a-parent-ca). Set exactly one kind. Each issuer is verified against the roots
 	// given to `authority init --root` or to a rotation, and a failing parent never affects the issuer in use. Credential
 	// and root files are reread for each request.
 	Parent *sources.ParentConfig `json:"parent,omitempty"`
 	// Previous keeps the former `parent` or `keys` available until a rotation has replaced what depends on it
-	// (docs/reference/rotation.md#change-the-source).
+	// (docs/operate/rotation.md#change-the-source).
 	Previous PreviousConfig `json:"previous,omitzero"`
 	// Issuers lists the downstream servers that may obtain an issuer from this server. It signs with the root's key, or
-	// with an intermediate (docs/reference/downstream.md#use-the-companys-root). Each can then issue any identity of the
+	// with an intermediate (docs/clusters/downstream.md#use-the-companys-root). Each can then issue any identity of the
 	// trust domain. They authenticate with a token from one of `clusters`, not with a certificate.
 	Issuers []DownstreamConfig `json:"issuers,omitempty"`
-	// Siblings lists the other CAs under the same roots, whose CRLs proxies also need (docs/reference/revocation.md).
+	// Siblings lists the other CAs under the same roots, whose CRLs proxies also need (docs/operate/revocation.md).
 	// Each sets exactly one of `server`, `files` and `noCRL`. An empty list says that there are none, for a CA that joins
 	// a parent.
 	Siblings []siblings.Config `json:"siblings,omitempty"`
-	// Keys selects where new root and issuer keys are created (docs/integrations/keys.md). Set at most one of `dir`,
+	// Keys selects where new root and issuer keys are created (docs/move-in/keys.md). Set at most one of `dir`,
 	// `secrets`, `pkcs11` and `kms`. By default keys are sealed in the state. To leave another store, move it to
 	// `previous.keys`.
 	Keys sources.KeysConfig `json:"keys,omitzero"`
 	// Lifetimes sets the lifetimes of the root and issuers that the server creates.
 	Lifetimes LifetimesConfig `json:"lifetimes,omitzero"`
-	// Rotation tunes root and issuer rotation (docs/reference/rotation.md).
+	// Rotation tunes root and issuer rotation (docs/operate/rotation.md).
 	Rotation adminapi.RotationConfig `json:"rotation,omitzero"`
-	// Naming enables secure naming: which identities may serve a service (docs/reference/naming.md). Set at least one
+	// Naming enables secure naming: which identities may serve a service (docs/traffic/naming.md). Set at least one
 	// of `clusters` and `rules`.
 	Naming *namingserver.Config `json:"naming,omitempty"`
-	// Policy enables policy distribution to agents (docs/reference/policy.md). Set at least one of `files` and
+	// Policy enables policy distribution to agents (docs/traffic/policy.md). Set at least one of `files` and
 	// `clusters`. An object in several sources is taken from the first: clusters by name, then files. Write access to a
 	// source gives control of authorization. The last valid objects are kept in policy-objects.json in `state.dir`.
 	Policy *policyserver.Config `json:"policy,omitempty"`
 	// Mesh enables the service registry, from which proxies are configured
-	// (docs/reference/proxy.md#how-the-proxy-finds-services).
+	// (docs/traffic/proxy.md#how-the-proxy-finds-services).
 	Mesh *control.Config `json:"mesh,omitempty"`
 	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies
-	// (docs/integrations/linkerd.md).
+	// (docs/move-in/linkerd.md).
 	Linkerd *linkerd.Config `json:"linkerd,omitempty"`
-	// JWT enables JWT-SVIDs (docs/reference/jwt.md); `jwt: {}` uses the defaults.
+	// JWT enables JWT-SVIDs (docs/identities/jwt.md); `jwt: {}` uses the defaults.
 	JWT *jwtkeys.Config `json:"jwt,omitempty"`
 	// Profile sets the lifetimes and key types of workload certificates.
 	Profile ca.ProfileConfig `json:"profile,omitzero"`
 	// DNSNames bounds the DNS names and common names of workloads, and lets pods opt in to them
-	// (docs/reference/naming.md#dns-names-for-pods).
+	// (docs/traffic/naming.md#dns-names-for-pods).
 	DNSNames *dnsnames.Config `json:"dnsNames,omitempty"`
 	// DefaultCommonName is the common name of an SVID without a chosen one: `derived` for a name that is derived from
-	// its ID, or `dns` for its first DNS name, if any (docs/reference/naming.md#dns-names-for-pods). Default: `derived`
-	// in a new installation; an upgraded one may keep `dns` (docs/reference/upgrades.md).
+	// its ID, or `dns` for its first DNS name, if any (docs/traffic/naming.md#dns-names-for-pods). Default: `derived`
+	// in a new installation; an upgraded one may keep `dns` (docs/install/upgrades.md).
 	DefaultCommonName string `json:"defaultCommonName,omitempty"`
-	// Machines configures the enrollment of machines outside Kubernetes (docs/reference/machines.md). Join tokens need
+	// Machines configures the enrollment of machines outside Kubernetes (docs/identities/machines.md). Join tokens need
 	// none.
 	Machines *machine.Config `json:"machines,omitempty"`
 	// Clusters lists the Kubernetes clusters whose tokens are accepted, if any. Each needs one of `jwksFile`,
 	// `discovery`, `kubeconfig` and `inCluster`. Only the last two watch pods; otherwise a token is accepted until it
 	// expires. A starting server waits 10 s for all clusters, and then needs only one. An outage fails only that
-	// cluster's requests (docs/reference/one-ca.md).
+	// cluster's requests (docs/clusters/one-ca.md).
 	Clusters []clusters.Config `json:"clusters,omitempty"`
 	// Signing makes the leader sign Kubernetes certificate requests (docs/integrations/kubernetes.md).
 	Signing *signer.Config `json:"signing,omitempty"`
@@ -154,7 +154,7 @@ type Config struct {
 	Admission AdmissionConfig `json:"admission,omitzero"`
 	// Connections controls when client connections close.
 	Connections ConnectionsConfig `json:"connections,omitzero"`
-	// Federation lists up to 100 federated trust domains (docs/integrations/federation.md). None may be the local trust
+	// Federation lists up to 100 federated trust domains (docs/clusters/federation.md). None may be the local trust
 	// domain, a former one or an alias. Write access to `roots` or `bootstrap` allows impersonating that trust domain.
 	Federation []federation.RelationshipConfig `json:"federation,omitempty"`
 	// BundleEndpoint serves this trust domain's roots to federated peers, without authentication.

@@ -50,7 +50,7 @@
 //
 // # What workloads, agents and proxies can do
 //
-// These lists complete the threat model of docs/reference/security.md. Each entry has everything that its caller can
+// These lists complete the threat model of docs/security/threat-model.md. Each entry has everything that its caller can
 // do.
 //
 //   - An unauthenticated caller: read the health status, the list of gRPC services, signed roots and CRLs, and the

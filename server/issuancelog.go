@@ -57,7 +57,7 @@ func openIssuanceLog(
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf(
 			"%w; restore it or, if it is lost, run `chancery replica forget %s` for this server "+
-				"(docs/reference/recovery.md). "+
+				"(docs/operate/recovery.md). "+
 				"If it never existed, run `chancery authority init -c FILE` once; if another server has this name, "+
 				"set a different state.replica", err, name)
 	}

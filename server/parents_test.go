@@ -86,7 +86,7 @@ func TestParentPathsAreAbsolute(t *testing.T) {
 
 // TestParentExamples checks that the server configs in the documentation of parent CAs are valid.
 func TestParentExamples(t *testing.T) {
-	data := must(os.ReadFile("../docs/integrations/existing-ca.md"))
+	data := must(os.ReadFile("../docs/move-in/existing-ca.md"))
 	kinds := map[string]bool{}
 	for i, block := range strings.Split(string(data), "```") {
 		text, ok := strings.CutPrefix(block, "yaml\n# server")

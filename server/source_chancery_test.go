@@ -39,7 +39,7 @@ func (m *testCA) waitsOnlyFor(phase document.Phase, gate string) func() error {
 	}
 }
 
-// The steps of "Rotate the parent's root" in docs/integrations/existing-ca.md. The workloads of both CAs accept each other
+// The steps of "Rotate the parent's root" in docs/move-in/existing-ca.md. The workloads of both CAs accept each other
 // throughout, also if the admin takes longer between the steps than the downstream issuer lives.
 func TestRotateTheRootOfAChanceryParent(t *testing.T) {
 	t.Parallel()

@@ -137,7 +137,7 @@ func (g *Guard) admit(ctx context.Context, method string, confinable bool) (cont
 	case refusal != nil:
 	case caller.Role < roles.Scoped:
 		refusal = &Refusal{Reason: ReasonNoRole, Actor: caller.Name, Message: caller.Name +
-			" is neither an admin nor a viewer of this server; ask an admin for a role (docs/reference/admin.md)"}
+			" is neither an admin nor a viewer of this server; ask an admin for a role (docs/operate/admin.md)"}
 	case !listed:
 		refusal = &Refusal{Reason: ReasonUnknownRPC, Actor: caller.Name, Message: "no role may call " + method}
 	case !allowed && caller.Role == roles.Scoped:
@@ -180,7 +180,7 @@ func (g *Guard) identify(ctx context.Context, from *peer.Peer) (Caller, *Refusal
 		}
 	}
 	return Caller{}, &Refusal{Reason: ReasonNoCredential,
-		Message: "the call has no credential that this server accepts; see docs/reference/admin.md for how to get one"}
+		Message: "the call has no credential that this server accepts; see docs/operate/admin.md for how to get one"}
 }
 
 // SocketCaller identifies a caller on the admin socket. Root and the server's own user are admins.

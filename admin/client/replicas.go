@@ -86,7 +86,7 @@ func DialPeers(ctx context.Context, address string, first *Replica) *Replicas {
 
 // errUnsupported refuses a server that would ignore parts of a request, or leave out parts of its answer.
 var errUnsupported = errors.New("it reports no release, so it is too old for this command; upgrade it to 0.8.0 or " +
-	"later, or use the chancery binary of its own release (docs/reference/upgrades.md)")
+	"later, or use the chancery binary of its own release (docs/install/upgrades.md)")
 
 // Identify asks a server which replica it is, once for each connection. It refuses a server that reports no release,
 // unless the caller has only scopes, because such a caller is never told the release.

@@ -23,7 +23,7 @@ type Report struct {
 	Production   *Production   `json:"production,omitempty"`   // set by a server's own checks
 }
 
-// Production is what one server knows of the list in docs/guides/production.md.
+// Production is what one server knows of the list in docs/install/production.md.
 type Production struct {
 	Kubernetes  bool      `json:"kubernetes,omitempty"` // its store; the cluster then knows of the backups
 	LastBackup  time.Time `json:"lastBackup,omitzero"`  // with the current recovery key

@@ -81,7 +81,7 @@ type SignedBundle struct {
 	// The bundle key: an Ed25519 public key of 32 bytes or, in a key store, an uncompressed P-256 point of 65. A client
 	// that has pinned a key must reject any other, unless key_history leads to it.
 	Key []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	// The signed statements about this CA's bundle keys and recovery keys; see docs/reference/stolen-server.md#the-bundle-key.
+	// The signed statements about this CA's bundle keys and recovery keys; see docs/security/stolen-server.md#the-bundle-key.
 	KeyHistory    []byte `protobuf:"bytes,4,opt,name=key_history,json=keyHistory,proto3" json:"key_history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4850,7 +4850,7 @@ func (*GetRotationRequest) Descriptor() ([]byte, []int) {
 type ChangeRotationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "pause", "resume", "abort", "rollback", "override", "retire", "deadline", "issue", "undo", "commit" or "readmit".
-	// docs/reference/rotation.md describes them. "issue" moves more identities in a migration or a partial root rotation.
+	// docs/operate/rotation.md describes them. "issue" moves more identities in a migration or a partial root rotation.
 	// "rollback", "undo" and "commit" also apply to a root rotation that has finished; see RotationStatus.undo.
 	// "skip" stops the wait for some consumers, and "hurry" continues as with the reason "now".
 	// After a migration, "rollback" starts the reverse one.
@@ -5504,7 +5504,7 @@ func (x *Rotation) GetProspect() *RotationProspect {
 // Gate is a condition that must hold before a rotation enters its next phase.
 type Gate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The gate's name, such as "replicas" or "consumers". docs/reference/rotation.md#gates lists the gates.
+	// The gate's name, such as "replicas" or "consumers". docs/operate/rotation.md#gates lists the gates.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The gate does not hold the rotation back.
 	Passed bool `protobuf:"varint,2,opt,name=passed,proto3" json:"passed,omitempty"`

@@ -454,7 +454,7 @@ const (
 //
 // Admin inspects and changes the CA. It is served on the Unix socket admin.sock, to root and the server's user. If
 // remote administration is configured, it is also served on adminListen, where each RPC requires the role admin or
-// viewer. See docs/reference/admin.md.
+// viewer. See docs/operate/admin.md.
 type AdminClient interface {
 	// GetAuthorities returns the roots and issuers of each trust domain, without private keys.
 	GetAuthorities(ctx context.Context, in *GetAuthoritiesRequest, opts ...grpc.CallOption) (*GetAuthoritiesResponse, error)
@@ -729,7 +729,7 @@ func (c *adminClient) ChangeRotation(ctx context.Context, in *ChangeRotationRequ
 //
 // Admin inspects and changes the CA. It is served on the Unix socket admin.sock, to root and the server's user. If
 // remote administration is configured, it is also served on adminListen, where each RPC requires the role admin or
-// viewer. See docs/reference/admin.md.
+// viewer. See docs/operate/admin.md.
 type AdminServer interface {
 	// GetAuthorities returns the roots and issuers of each trust domain, without private keys.
 	GetAuthorities(context.Context, *GetAuthoritiesRequest) (*GetAuthoritiesResponse, error)

@@ -30,7 +30,7 @@ const (
 //
 // Issuers signs CA certificates for downstream servers in the same trust domain. A caller must be listed under
 // `issuers` in the parent's config, or be a cluster that has joined the parent. It authenticates with a token; a client
-// certificate is not enough. See docs/reference/downstream.md.
+// certificate is not enough. See docs/clusters/downstream.md.
 type IssuersClient interface {
 	// SignIssuer signs a CA certificate for the key in a request. The parent's settings for the caller determine the
 	// certificate's path length and its maximum lifetime.
@@ -61,7 +61,7 @@ func (c *issuersClient) SignIssuer(ctx context.Context, in *SignIssuerRequest, o
 //
 // Issuers signs CA certificates for downstream servers in the same trust domain. A caller must be listed under
 // `issuers` in the parent's config, or be a cluster that has joined the parent. It authenticates with a token; a client
-// certificate is not enough. See docs/reference/downstream.md.
+// certificate is not enough. See docs/clusters/downstream.md.
 type IssuersServer interface {
 	// SignIssuer signs a CA certificate for the key in a request. The parent's settings for the caller determine the
 	// certificate's path length and its maximum lifetime.

@@ -312,5 +312,5 @@ func (d Distributor) ListServed(
 // ServerNodeWarning returns the warning about a revoked node on which a replica has run.
 func ServerNodeWarning(node string) string {
 	return "node " + node + " has run a server of this CA, so whoever controls it has the sealing key and the state. " +
-		"A revocation is not enough; see docs/reference/stolen-server.md"
+		"A revocation is not enough; see docs/security/stolen-server.md"
 }

@@ -29,10 +29,10 @@ type Config struct {
 	ClusterTrustBundle *BundleConfig `json:"clusterTrustBundle,omitempty"`
 	// ConfigMaps publishes a ConfigMap in each namespace.
 	ConfigMaps *MapsConfig `json:"configMaps,omitempty"`
-	// Istio replaces istiod's CA (docs/integrations/istio.md). Implies `configMaps`.
+	// Istio replaces istiod's CA (docs/move-in/istio.md). Implies `configMaps`.
 	Istio *IstioConfig `json:"istio,omitempty"`
 	// Linkerd publishes the roots to the ConfigMap linkerd-identity-trust-roots in `linkerd.controlNamespace`, replacing
-	// its contents (docs/integrations/linkerd.md).
+	// its contents (docs/move-in/linkerd.md).
 	Linkerd bool `json:"linkerd,omitempty"`
 	// FieldManager is the server-side apply manager; two CAs in one cluster need different ones. Default
 	// chancery-TRUSTDOMAIN.

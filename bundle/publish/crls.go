@@ -231,7 +231,7 @@ func checkChains(b *trust.Bundle, lists siblings.Lists, now time.Time, margin ti
 		}
 	}
 	if err := lists.CheckFullChain(); err != nil {
-		return fmt.Errorf("%w; supply it under siblings (docs/integrations/istio.md)", err)
+		return fmt.Errorf("%w; supply it under siblings (docs/move-in/istio.md)", err)
 	}
 	for _, der := range lists.CRLs {
 		l, err := x509.ParseRevocationList(der)

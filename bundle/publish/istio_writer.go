@@ -213,7 +213,7 @@ func (x *mesh) look() bool {
 		next.sidecar = firstOf(x.sidecars)
 		if pod := firstOf(x.cas); pod != "" && !x.p.config.Force {
 			next.yield = fmt.Sprintf("istiod's own CA still runs in pod %s; finish the cut-over with "+
-				"ENABLE_CA_SERVER=false (docs/integrations/istio.md)", pod)
+				"ENABLE_CA_SERVER=false (docs/move-in/istio.md)", pod)
 		}
 	})
 	if was := x.state.Load(); was != nil && *was == next {

@@ -260,7 +260,7 @@ func (s *secret) trusted(data map[string][]byte) error {
 	}
 	if err := verify(data, roots); err != nil {
 		return fmt.Errorf("proxies would not trust it with the roots in ConfigMap %s (%w); a running mesh needs "+
-			"Chancery to start with its CA (docs/integrations/istio.md)", at, err)
+			"Chancery to start with its CA (docs/move-in/istio.md)", at, err)
 	}
 	return nil
 }

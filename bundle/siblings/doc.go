@@ -40,6 +40,6 @@
 //  1. In east, remove west's certificate from ca-crl.pem. East can then no longer verify west's old CRL, and withdraws
 //     it. East reports crl.file until step 3.
 //  2. In west, install Chancery.
-//  3. In both clusters, list both installations in siblings (docs/reference/revocation.md#other-chancerys).
+//  3. In both clusters, list both installations in siblings (docs/operate/revocation.md#other-chancerys).
 //  4. In west, run `chancery revoke SERIAL` for each entry of the old CRL. Then remove that CRL from east's file.
 package siblings

@@ -158,7 +158,7 @@ func (c CA) ShutOut(x *document.DownstreamServer) Remedy {
 }
 
 const recoverFirst = "If the thief has the cluster's state, as a copy does, first recover the cluster " +
-	"(docs/reference/stolen-server.md)."
+	"(docs/security/stolen-server.md)."
 
 const addressHint = "For `--server`, use `parent.chancery.server` from the cluster's config."
 
@@ -192,7 +192,7 @@ func (c CA) Readmit(x *document.DownstreamServer) Remedy {
 			"thief gets no more tokens of its service account."
 	default:
 		allow.Caution = "The next command also lets any copy of the cluster return. If its keys may be stolen, follow " +
-			"docs/reference/downstream.md#a-clusters-stolen-keys instead."
+			"docs/clusters/downstream.md#a-clusters-stolen-keys instead."
 	}
 	return allow
 }

@@ -123,14 +123,14 @@ const absentFirst = "The rotation cuts off the machines that other findings name
 
 // afterwards lists the steps of a recovery that no server can check.
 const afterwards = "Afterwards, make a backup with `chancery state export -o FILE`, and replace the old pins " +
-	"and roots (docs/reference/stolen-server.md#afterwards)."
+	"and roots (docs/security/stolen-server.md#afterwards)."
 
 // pinStep tells an admin to hand out the new pin, if the recovery had no ticket.
 func (c CA) pinStep() string {
 	if !c.recovering() || len(c.State.History().Last().Recovery) > 0 {
 		return ""
 	}
-	return fmt.Sprintf("First give each client the new pin %s (docs/reference/stolen-server.md#change-a-clients-pin); "+
+	return fmt.Sprintf("First give each client the new pin %s (docs/security/stolen-server.md#change-a-clients-pin); "+
 		"only the chart's agents get it by themselves.", c.State.BundleKey.Pin())
 }
 

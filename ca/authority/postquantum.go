@@ -14,7 +14,7 @@ import (
 
 // StaysClassical tells an admin what ML-DSA SVIDs do not protect.
 const StaysClassical = "JWT keys, the bundle key, tokens, and the keys of admins and other projects' clients stay " +
-	"classical, and the key exchange remains each program's default (docs/reference/post-quantum.md)"
+	"classical, and the key exchange remains each program's default (docs/security/post-quantum.md)"
 
 // svidKeyTypeUnder returns the SVIDKeyType for a new root. A classical root keeps classical SVIDs, because ML-DSA keys
 // under it would have the cost and none of the protection.

@@ -210,7 +210,7 @@ func (h history) addTrust(s *document.DomainState, r *audit.Record) {
 	}
 	if f := bundleKeyDetail.FindStringSubmatch(r.Detail); f != nil {
 		h.set("bundle key", !slices.Contains(s.History().Pins(), f[1]), "the bundle key %s, and clients accept no "+
-			"earlier one: import a later export, or see docs/reference/recovery.md#the-bundle-key-is-lost", f[1])
+			"earlier one: import a later export, or see docs/operate/recovery.md#the-bundle-key-is-lost", f[1])
 	}
 	if f := recoveryDetail.FindStringSubmatch(r.Detail); f != nil {
 		has := func(x endorsement.Statement) bool { return endorsement.PinOf(x.Recovery) == f[1] }

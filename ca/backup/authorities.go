@@ -27,7 +27,7 @@ func takeCompromised(p *pair) {
 	// After a recovery with a ticket, keepTaints follows the key history to the new bundle key.
 	if p.recovered && own.BundleKey != nil && !p.theirs.Leads(own.BundleKey.Pin()) {
 		p.err = fmt.Errorf("the result would use bundle key %s, from before the theft that %s has recovered from; "+
-			"restore a backup that was made after the recovery (docs/reference/stolen-server.md)",
+			"restore a backup that was made after the recovery (docs/security/stolen-server.md)",
 			own.BundleKey.Pin(), p.other.Name)
 		return
 	}

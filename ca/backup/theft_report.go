@@ -106,7 +106,7 @@ func (r *TheftReport) Lines() []string {
 	list(pins)
 	if r.RecoveryKey == "" {
 		lines = append(lines, "No client finds the new key by itself, except the chart's agents. Give each the new pin, as",
-			"docs/reference/stolen-server.md#the-bundle-key describes. "+
+			"docs/security/stolen-server.md#the-bundle-key describes. "+
 				"Then create a recovery key, because this CA has none now.")
 	}
 	lines = append(lines, "", "The thief also has the secrets of these settings, which you must revoke and replace:")

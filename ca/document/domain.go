@@ -23,6 +23,6 @@ func (d *Document) CheckDomain(configured trust.Domain) error {
 	}
 	return fmt.Errorf("the existing CA is for trust domain %s, not %s: set trustDomain back to %[1]s. To move the CA "+
 		"to the new name after that, start the server and run `chancery trust migrate plan --to %[2]s` "+
-		"(docs/reference/migration.md)",
+		"(docs/operate/migration.md)",
 		strings.Join(have, " or "), configured)
 }

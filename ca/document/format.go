@@ -29,7 +29,7 @@ func decodeAnyFormat(raw []byte) (*Document, error) {
 	case stored.Format > NewestFormat:
 		return nil, fmt.Errorf("authority document has format %d; this binary supports up to %d: use a newer one. To "+
 			"go back to this release, import an export from before `chancery state upgrade` into an empty store "+
-			"(docs/reference/upgrades.md#roll-back)", stored.Format, NewestFormat)
+			"(docs/install/upgrades.md#roll-back)", stored.Format, NewestFormat)
 	case stored.Format < migrate.Target:
 		d.MigratedFrom = stored.Format
 		raw, err = migrate.Document(raw, stored.Format)

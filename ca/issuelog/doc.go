@@ -1,5 +1,5 @@
 // Package issuelog implements the issuance log: an append-only Merkle tree of every intent to sign and every
-// certificate, with signed checkpoints, in a local directory in the C2SP tlog-tiles layout. docs/reference/log.md
+// certificate, with signed checkpoints, in a local directory in the C2SP tlog-tiles layout. docs/operate/log.md
 // describes its use.
 //
 // Write appends entries to a journal, as part of the audit log's group commit. Once a second the journal is moved into

@@ -193,7 +193,7 @@ func (s *SQLite) checkFile() error {
 	now, err := os.Stat(s.path)
 	if errors.Is(err, os.ErrNotExist) || (err == nil && !os.SameFile(s.file, now)) {
 		return errors.New("the file was deleted or replaced; run `chancery state export -o FILE` before you " +
-			"stop this server (docs/reference/recovery.md)")
+			"stop this server (docs/operate/recovery.md)")
 	}
 	return err
 }

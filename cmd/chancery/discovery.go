@@ -32,7 +32,7 @@ var enrollmentDir = join.DefaultStateDir
 const discoveryHelp = "Commands find the server by -c FILE or --admin ADDRESS, then by the address in $" +
 	cli.AdminEnv + ", then by\nthe config file in $" + cli.ConfigEnv + ", then by a running `chancery dev` in its default " +
 	"directory, then by\n/etc/chancery/server.yaml. On a host that runs only an agent, `doctor` uses " +
-	"/etc/chancery/agent.yaml. An address is\nan admin socket or a remote server (docs/reference/admin.md).\n" +
+	"/etc/chancery/agent.yaml. An address is\nan admin socket or a remote server (docs/operate/admin.md).\n" +
 	"Without a flag, a command that changes or exports state names the server on standard error.\n`server`, " +
 	"`authority init`, `bootstrap init` and `state move` use neither the dev server nor /etc/chancery,\nand " +
 	"`state import` does not use the dev server."

@@ -158,7 +158,7 @@ func fieldComments(t *testing.T, config reflect.Type) map[string]string {
 	return nil
 }
 
-var docsPage = regexp.MustCompile(`\bdocs/([a-z]+)/([a-z-]+\.md)(#[a-z0-9-]+)?`)
+var docsPage = regexp.MustCompile(`\bdocs/([a-z-]+)/([a-z-]+\.md)(#[a-z0-9-]+)?`)
 
 // markdownText links the pages that a comment names, and escapes markup outside code spans.
 func markdownText(s string) string {

@@ -28,10 +28,10 @@ func (c exitCodes) add(name string, codes ...string) {
 	}
 }
 
-// documentedExitCodes reads the table in docs/reference/operations.md, by command.
+// documentedExitCodes reads the table in docs/operate/operations.md, by command.
 func documentedExitCodes(t *testing.T) exitCodes {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/reference/operations.md")
+	page, err := os.ReadFile("../../docs/operate/operations.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestExitCodesAreDocumented(t *testing.T) {
 		inHelp.add(name, number.FindAllString(text, -1)...)
 	}
 	if !maps.EqualFunc(documented, inHelp, slices.Equal) {
-		t.Errorf("docs/reference/operations.md and the help differ:\ndocs %v\nhelp %v", documented, inHelp)
+		t.Errorf("docs/operate/operations.md and the help differ:\ndocs %v\nhelp %v", documented, inHelp)
 	}
 
 	borrowed := map[string]string{
@@ -123,6 +123,6 @@ func TestExitCodesAreDocumented(t *testing.T) {
 		byPackage.add(dir, codes...)
 	}
 	if inSource := exitCodesInSource(t); len(inSource) == 0 || !maps.EqualFunc(byPackage, inSource, slices.Equal) {
-		t.Errorf("docs/reference/operations.md and the code differ:\ndocs %v\ncode %v", byPackage, inSource)
+		t.Errorf("docs/operate/operations.md and the code differ:\ndocs %v\ncode %v", byPackage, inSource)
 	}
 }

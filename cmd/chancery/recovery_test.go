@@ -38,7 +38,7 @@ var hostSections = regexp.MustCompile(`(?s)## Back up a host\n.*?## Servers with
 func allBlocks(t *testing.T) map[string][]string {
 	t.Helper()
 	all := map[string][]string{}
-	for _, file := range []string{"../../docs/reference/recovery.md", "../../docs/reference/kubernetes-state.md"} {
+	for _, file := range []string{"../../docs/operate/recovery.md", "../../docs/install/kubernetes-state.md"} {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -97,7 +97,7 @@ type site struct {
 	metrics string
 }
 
-// newSite sets up a machine with the config of docs/reference/recovery.md. State, if not empty, replaces its `state`.
+// newSite sets up a machine with the config of docs/operate/recovery.md. State, if not empty, replaces its `state`.
 func newSite(t *testing.T, state string) *site {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "rec") // short: there will be sockets
@@ -113,7 +113,7 @@ func newSite(t *testing.T, state string) *site {
 		}
 		*addr = fmt.Sprintf("127.0.0.1:%d", port)
 	}
-	data, err := os.ReadFile("../../docs/reference/recovery.md")
+	data, err := os.ReadFile("../../docs/operate/recovery.md")
 	if err != nil {
 		t.Fatal(err)
 	}

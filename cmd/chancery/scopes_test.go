@@ -19,12 +19,12 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// TestScopedAdmin runs the section on teams in docs/reference/admin.md through each transport.
+// TestScopedAdmin runs the section on teams in docs/operate/admin.md through each transport.
 func TestScopedAdmin(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs servers: not under -short")
 	}
-	page := between(t, string(pkitest.Must(os.ReadFile("../../docs/reference/admin.md"))),
+	page := between(t, string(pkitest.Must(os.ReadFile("../../docs/operate/admin.md"))),
 		"\n## Administration by teams\n", "\n## Console\n")
 	scopes := between(t, page, "scopes:\n", "```")
 	t.Run("tls", func(t *testing.T) {

@@ -47,7 +47,7 @@ type Config struct {
 	// Needs API server access.
 	NodeAgents []string `json:"nodeAgents,omitempty"`
 	// ClusterSPIFFEIDs gives pods the further IDs that SPIRE's ClusterSPIFFEID objects describe. Whoever can write
-	// those objects can give a pod any ID that is not refused (docs/integrations/spire.md#move-pods). Needs `nodeAgents`.
+	// those objects can give a pod any ID that is not refused (docs/move-in/spire.md#move-pods). Needs `nodeAgents`.
 	ClusterSPIFFEIDs *SPIFFEIDsConfig `json:"clusterSPIFFEIDs,omitempty"`
 	// DownstreamAccount is the service account (NAMESPACE/NAME) of this cluster's own CA, which `issuers` must list. Only
 	// its tokens are then accepted, and the cluster gets no SVIDs from this server.

@@ -119,7 +119,7 @@ func checkLatest(c Config, state *document.Document, latest []byte, sealer *keys
 	}
 	if why := backup.Lacks(state, last, now); why != "" {
 		return fmt.Errorf("the state (version %d) was rolled back or replaced since the latest backup (version %d): "+
-			"%s; restore that backup (docs/reference/recovery.md), or delete Secret %s/%s to accept this state",
+			"%s; restore that backup (docs/operate/recovery.md), or delete Secret %s/%s to accept this state",
 			state.Version, last.Version, why, c.BackupNamespace, names.LatestBackup)
 	}
 	return nil

@@ -167,7 +167,7 @@ func Init(ctx context.Context, s *server.Settings, readRoots func() ([]*x509.Cer
 		case hasCA:
 			return auditRestore(ctx, s)
 		case !marked:
-			return fmt.Errorf("namespace %s holds no CA; restore the state (docs/reference/recovery.md) or, during "+
+			return fmt.Errorf("namespace %s holds no CA; restore the state (docs/operate/recovery.md) or, during "+
 				"the first install, see the log of the Job chancery-prepare", k.config.Namespace)
 		case s.State.Replica == names.FirstServer:
 			var roots []*x509.Certificate

@@ -63,7 +63,7 @@ func (k *cluster) recoverTheft(ctx context.Context, c Config, key *corev1.Secret
 	case len(state.Data) == 0 || len(key.Data[keyField]) == 0:
 		return false, errors.New("recoverFrom needs the CA's state and sealing key; first upgrade with restoreFrom alone")
 	case !found:
-		return false, fmt.Errorf("recoverFrom names %s, which does not exist (docs/reference/stolen-server.md)", name)
+		return false, fmt.Errorf("recoverFrom names %s, which does not exist (docs/security/stolen-server.md)", name)
 	}
 	st, err := kubestore.Create(ctx, k.config, nil)
 	if err != nil {

@@ -40,7 +40,7 @@ const (
 func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) error {
 	if sealer == nil {
 		return fmt.Errorf("restoreFrom needs the sealing key of the backup; create Secret %s/%s from it "+
-			"(docs/reference/recovery.md)", c.Namespace, names.KeySecret)
+			"(docs/operate/recovery.md)", c.Namespace, names.KeySecret)
 	}
 	source := new(corev1.Secret)
 	state := new(corev1.Secret)
@@ -64,10 +64,10 @@ func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, ou
 		return verify(ctx, c, sealer, out)
 	case !found:
 		return fmt.Errorf(
-			"restoreFrom names %s, which does not exist; create it from a backup (docs/reference/recovery.md)", name)
+			"restoreFrom names %s, which does not exist; create it from a backup (docs/operate/recovery.md)", name)
 	case used != "":
 		return fmt.Errorf("namespace %s holds no CA, and %s was already restored at %.30s; delete that Secret and "+
-			"create it from your newest backup (docs/reference/recovery.md)", k.config.Namespace, name, used)
+			"create it from your newest backup (docs/operate/recovery.md)", k.config.Namespace, name, used)
 	case len(source.Data) != 1:
 		return fmt.Errorf("%s has %d keys; it must have one, with the backup", name, len(source.Data))
 	}
@@ -155,7 +155,7 @@ func (k *cluster) checkRestored(ctx context.Context, c Config, source *corev1.Se
 		return nil
 	}
 	return fmt.Errorf("the state does not descend from the backup in Secret %s/%s, although that is marked as "+
-		"restored; to restore it, delete the Secret and create it again (docs/reference/recovery.md), and otherwise "+
+		"restored; to restore it, delete the Secret and create it again (docs/operate/recovery.md), and otherwise "+
 		"only delete it", c.Namespace, c.RestoreFrom)
 }
 

@@ -33,7 +33,7 @@ func checkSources(ctx context.Context, c Config, doc *document.Document) error {
 	if running, err := k.hasLeader(ctx); err != nil || !running {
 		return err
 	}
-	return fmt.Errorf("the new values would stop the servers: %w (docs/reference/rotation.md#change-the-source)", lacking)
+	return fmt.Errorf("the new values would stop the servers: %w (docs/operate/rotation.md#change-the-source)", lacking)
 }
 
 // hasLeader reports whether a server has recently renewed the lease.

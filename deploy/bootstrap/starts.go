@@ -54,7 +54,7 @@ func checkFormat(ctx context.Context, c kubestore.Config, out io.Writer) error {
 		fmt.Fprintf(out, "The state's format was not checked: %v\n", err)
 	} else if format := stored.Document.Format; format > document.NewestFormat {
 		return fmt.Errorf("%w: the state has format %d, and that release reads up to %d; the way back is a "+
-			"backup from before `chancery state upgrade` (docs/reference/upgrades.md#roll-back)",
+			"backup from before `chancery state upgrade` (docs/install/upgrades.md#roll-back)",
 			ErrCannotStart, format, document.NewestFormat)
 	}
 	return nil

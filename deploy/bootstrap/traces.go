@@ -24,8 +24,8 @@ func (k *cluster) checkNoEarlierCA(ctx context.Context, c Config) error {
 		}
 		if found {
 			return fmt.Errorf("namespace %s holds no CA, but %s %s/%s shows that there was one; restore it with the "+
-				"value restoreFrom (docs/reference/recovery.md) or remove the rest of the old CA "+
-				"(docs/reference/install.md)",
+				"value restoreFrom (docs/operate/recovery.md) or remove the rest of the old CA "+
+				"(docs/install/helm.md)",
 				c.State.Namespace, o.Resource, o.Namespace, o.Name)
 		}
 	}

@@ -1,4 +1,4 @@
-# A Java pod that gets its SVID as keystore.p12 and truststore.p12. See docs/reference/files.md#settings-for-each-program.
+# A Java pod that gets its SVID as keystore.p12 and truststore.p12. See docs/identities/files.md#settings-for-each-program.
 # It needs the ConfigMap `hello` with examples/java/Hello.java.
 apiVersion: v1
 kind: Pod

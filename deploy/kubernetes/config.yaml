@@ -6,7 +6,7 @@ metadata:
   namespace: chancery
 data:
   server.yaml: |
-    # CHANGE: choose the trust domain now; changing it later is a migration (docs/reference/migration.md).
+    # CHANGE: choose the trust domain now; changing it later is a migration (docs/operate/migration.md).
     trustDomain: cluster.local
     listen: 0.0.0.0:8443
     serverNames: [chancery.chancery.svc, chancery.chancery.svc.cluster.local, chancery-servers.chancery.svc, chancery-servers.chancery.svc.cluster.local]

@@ -29,7 +29,7 @@ func (c *check) ca(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	const putBack = "create it from your copy (docs/reference/install.md), or install into the namespace that has it"
+	const putBack = "create it from your copy (docs/install/helm.md), or install into the namespace that has it"
 	switch hasCA := len(state.Data) > 0; {
 	case !hasKey && (hasCA || v.RestoreFrom != ""):
 		c.report(Failed, fmt.Sprintf("the existing CA or its backup needs the Secret %s/%s, which is missing",
@@ -91,8 +91,8 @@ func (c *check) earlierCA(ctx context.Context) error {
 		if exists {
 			c.report(Failed, fmt.Sprintf("namespace %s holds no CA, but %s %s/%s shows that there was one",
 				c.Values.StateNamespace, o.Resource, o.Namespace, o.Name),
-				"correct stateNamespace, set restoreFrom (docs/reference/recovery.md), or delete the old CA "+
-					"(docs/reference/install.md)")
+				"correct stateNamespace, set restoreFrom (docs/operate/recovery.md), or delete the old CA "+
+					"(docs/install/helm.md)")
 			break
 		}
 	}
@@ -131,7 +131,7 @@ func (c *check) istioCA(ctx context.Context) error {
 		if exists {
 			c.report(Warning, fmt.Sprintf("istiod's workloads trust the CA in the Secret %s/%s, and not a new one",
 				c.Values.Istio.Namespace, name),
-				"copy it and --set server.cacertsSecret=cacerts (docs/integrations/istio.md)")
+				"copy it and --set server.cacertsSecret=cacerts (docs/move-in/istio.md)")
 			break
 		}
 	}

@@ -30,8 +30,8 @@ func (c *check) release(ctx context.Context) error {
 	case role == nil || c.owns(role):
 	case role.Annotations[ownerName] == "":
 		c.report(Warning, "Chancery is installed without Helm, so `helm install` would refuse its objects",
-			"keep applying manifests (docs/integrations/gitops.md), or install with --take-ownership "+
-				"(docs/reference/install.md)")
+			"keep applying manifests (docs/install/gitops.md), or install with --take-ownership "+
+				"(docs/install/helm.md)")
 	default:
 		name := role.Annotations[ownerName]
 		namespace := role.Annotations[ownerNamespace]

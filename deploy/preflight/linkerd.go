@@ -33,7 +33,7 @@ func (c *check) linkerdTargets(ctx context.Context) error {
 		names := collect.Map(all, func(o object) string { return o.Name })
 		if len(names) > 0 {
 			c.report(Warning, "Linkerd's webhook refuses policies for ServiceAccounts and workloads in "+text.List(names, 10),
-				"set policyValidator.namespaceSelector in Linkerd's chart (docs/integrations/linkerd.md#wider-targets-beside-linkerd)")
+				"set policyValidator.namespaceSelector in Linkerd's chart (docs/move-in/linkerd.md#wider-targets-beside-linkerd)")
 		}
 	}
 	return c.pass("no webhook of Linkerd refuses the wider targets")

@@ -13,7 +13,7 @@ fail() {
 
 read -ra targets <<<"$TARGETS"
 for target in "${targets[@]}"; do
-	grep -qF "TARGETS \"$target\"" deploy/release/goreleaser.yaml || fail "unknown target $target; see docs/reference/install.md#build-a-release"
+	grep -qF "TARGETS \"$target\"" deploy/release/goreleaser.yaml || fail "unknown target $target; see docs/install/helm.md#build-a-release"
 done
 [[ $TARGETS == *linux/* ]] || fail "TARGETS needs a Linux target for the image"
 [[ $IMAGE_REPOSITORY =~ ^([A-Za-z0-9.-]+(:[0-9]+)?/)?[a-z0-9]+([./_-]+[a-z0-9]+)*$ ]] ||

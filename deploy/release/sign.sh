@@ -10,7 +10,7 @@ fail() {
 	exit 1
 }
 
-[[ ${SIGNING_KEY:-} ]] || fail "set SIGNING_KEY to a Cosign key file or a KMS URI; see docs/reference/install.md#build-a-release"
+[[ ${SIGNING_KEY:-} ]] || fail "set SIGNING_KEY to a Cosign key file or a KMS URI; see docs/install/helm.md#build-a-release"
 key=${SIGNING_KEY/#\~\//$HOME/} # not every shell expands it in an argument of make
 [[ $key == *://* || -f $key ]] || fail "SIGNING_KEY is neither a KMS URI nor a file; a relative path starts at $PWD"
 [[ -f dist/SHA256SUMS ]] || fail "dist has no release; run make release first"

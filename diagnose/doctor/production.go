@@ -62,7 +62,7 @@ func (d *diagnoses) addProductionAdvice(ctx context.Context, r *status.Report) {
 			remedy = withHelm
 		}
 		if missing {
-			r.Advice = append(r.Advice, problem+". "+remedy+" (docs/guides/production.md).")
+			r.Advice = append(r.Advice, problem+". "+remedy+" (docs/install/production.md).")
 		}
 	}
 	var cluster portforward.Protection

@@ -46,7 +46,7 @@ const (
 
 // Check is one finding. Its text may quote agents and proxies, but has no control characters.
 type Check struct {
-	Name   string `json:"name"` // stable; see docs/reference/why.md
+	Name   string `json:"name"` // stable; see docs/operate/troubleshoot.md
 	Status Status `json:"status"`
 	Text   string `json:"text"`
 	Fix    string `json:"fix,omitempty"`

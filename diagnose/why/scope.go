@@ -77,7 +77,7 @@ func (h holder) diagnoseAt(ctx context.Context, address string, conns []*client.
 		failure := Check{Name: "holder", Status: Unknown, Text: plain(err.Error())}
 		if lockedOut := strings.HasPrefix(failure.Text, "OUT_OF_SCOPE") && q.GetMachine() != ""; lockedOut {
 			failure.Status = Problem
-			failure.Fix = "ask an admin to remove the entries of others (docs/reference/admin.md#administration-by-teams)"
+			failure.Fix = "ask an admin to remove the entries of others (docs/operate/admin.md#administration-by-teams)"
 		}
 		return Report{Subject: h.name, Verdict: Incomplete, Summary: h.name + ": " + failure.Text, Checks: []Check{failure}}
 	}

@@ -136,7 +136,7 @@ func (d *diagnosis) checkPodIDs() {
 		id := cmp.Or(x.GetSpiffeId(), "an ID")
 		switch {
 		case x.GetError() != "":
-			d.add("identity", Problem, "correct the object or the pod; see docs/integrations/spire.md#move-pods",
+			d.add("identity", Problem, "correct the object or the pod; see docs/move-in/spire.md#move-pods",
 				"ClusterSPIFFEID %s cannot give it %s: %s", x.GetObject(), id, x.GetError())
 		case x.GetRevoked():
 			d.add("revocation", Problem, "if that is no longer intended, run `chancery restore "+id+"`",

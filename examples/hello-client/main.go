@@ -1,5 +1,5 @@
 // Command hello-client calls hello-server with its SVID, and checks the server's identity. See
-// docs/guides/use-an-identity.md.
+// docs/identities/use-an-identity.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Command hello-server serves HTTPS with its SVID to the listed clients. See docs/guides/use-an-identity.md.
+// Command hello-server serves HTTPS with its SVID to the listed clients. See docs/identities/use-an-identity.md.
 package main
 
 import (

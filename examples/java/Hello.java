@@ -19,7 +19,7 @@ import javax.net.ssl.TrustManagerFactory;
 
 /**
  * Mutual TLS with the files of {@code chancery svid watch --write DIR --format pkcs12}. See
- * docs/guides/use-an-identity.md#java.
+ * docs/identities/use-an-identity.md#java.
  */
 public final class Hello {
   private static final String USAGE =

@@ -21,7 +21,7 @@ import java.util.Set;
 import java.util.stream.Collectors;
 import javax.net.ssl.SSLContext;
 
-/** Mutual TLS with java-spiffe and the Workload API. See docs/guides/use-an-identity.md#java. */
+/** Mutual TLS with java-spiffe and the Workload API. See docs/identities/use-an-identity.md#java. */
 public final class HelloSpiffe {
   private static final String USAGE =
       "HelloSpiffe.java serve HOST PORT CLIENT_ID...   greets these clients, and fails the handshakes of others\n"

@@ -1,4 +1,4 @@
-// Mutual TLS with the files of `chancery svid watch --write DIR`. See docs/guides/use-an-identity.md#java.
+// Mutual TLS with the files of `chancery svid watch --write DIR`. See docs/identities/use-an-identity.md#java.
 import { once } from "node:events";
 import fs from "node:fs";
 import https from "node:https";

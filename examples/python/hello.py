@@ -1,4 +1,4 @@
-"""Mutual TLS with the files of `chancery svid watch --write DIR`. See docs/guides/use-an-identity.md#java.
+"""Mutual TLS with the files of `chancery svid watch --write DIR`. See docs/identities/use-an-identity.md#java.
 
 hello.py serve DIR HOST PORT CLIENT_ID...   greets these clients, and answers 403 to others
 hello.py call DIR HOST PORT SERVER_ID...    calls such a server every second, until a call fails

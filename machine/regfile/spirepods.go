@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-const seeClusterSPIFFEID = "describe it in a ClusterSPIFFEID (docs/integrations/spire.md#move-pods)"
+const seeClusterSPIFFEID = "describe it in a ClusterSPIFFEID (docs/move-in/spire.md#move-pods)"
 
 // selectsPods reports whether only the processes of pods can match the entry.
 func (e *spireEntry) selectsPods() bool {

@@ -38,7 +38,7 @@ func (g *Registry) warnOfTeams(ctx context.Context, changes ...change) error {
 		return nil
 	}
 	warning := text.Shorten(strings.Join(collect.Distinct(effects), "; "), 2000) +
-		" (docs/reference/admin.md#administration-by-teams)"
+		" (docs/operate/admin.md#administration-by-teams)"
 	if len(metadata.ValueFromIncomingContext(ctx, adminv1.AskFirst)) > 0 {
 		return access.Reject(adminv1.ReasonAffectsTeam, "%s", warning)
 	}

@@ -89,7 +89,7 @@ func (e *edge) startServers() {
 		}
 	})
 	e.web.serve(":8002", nil, func(out http.ResponseWriter, r *http.Request) { fmt.Fprint(out, r.URL.EscapedPath()) })
-	guide := string(pkitest.Must(os.ReadFile("../../docs/guides/gateways.md")))
+	guide := string(pkitest.Must(os.ReadFile("../../docs/traffic/gateways.md")))
 	flags := regexp.MustCompile(`(?m)^--entryPoints\S+`).FindAllString(guide, -1)
 	temporary := ""
 	for _, kind := range []string{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} {

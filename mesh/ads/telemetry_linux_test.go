@@ -189,7 +189,7 @@ func TestPrometheusScrapesAStrictProxy(t *testing.T) {
 
 	// The job of the guide, with the targets that Kubernetes would give for the pod. Debian's build cannot discover them.
 	const discovery = "kubernetes_sd_configs: [{role: pod}]"
-	_, job, _ := strings.Cut(string(pkitest.Must(os.ReadFile("../../docs/reference/injection.md"))), "```yaml\nscrape_configs:")
+	_, job, _ := strings.Cut(string(pkitest.Must(os.ReadFile("../../docs/traffic/injection.md"))), "```yaml\nscrape_configs:")
 	job, _, _ = strings.Cut(job, "```")
 	job = strings.Replace(job, discovery, `scrape_interval: 1s
   static_configs:

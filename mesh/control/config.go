@@ -29,7 +29,7 @@ type Config struct {
 	// Passthrough lets a proxy's connections to unknown addresses leave unchanged. Default true.
 	Passthrough *bool `json:"passthrough,omitempty"`
 	// EgressNamespaces lists the namespaces whose ServiceEntries may open hosts and addresses outside the mesh
-	// (docs/guides/gateways.md#egress), or is ["*"] for all. It also applies to files and the root namespace. Default
+	// (docs/traffic/gateways.md#egress), or is ["*"] for all. It also applies to files and the root namespace. Default
 	// none.
 	EgressNamespaces []string `json:"egressNamespaces,omitempty"`
 	// ClusterNetworks lists the networks of pods and Services, such as 10.0.128.0/18, which no wildcard host may
@@ -47,9 +47,9 @@ type Config struct {
 	// Ztunnel serves workloads and policies to ztunnel on `listen`. Gateways are then watched too.
 	Ztunnel *ZtunnelConfig `json:"ztunnel,omitempty"`
 	// Global lets injected proxies fail over to other clusters for global Services
-	// (docs/reference/clusters.md#global-services).
+	// (docs/clusters/layouts.md#global-services).
 	Global *GlobalConfig `json:"global,omitempty"`
-	// Injection enables the webhook that adds proxies to pods (docs/reference/injection.md).
+	// Injection enables the webhook that adds proxies to pods (docs/traffic/injection.md).
 	Injection *InjectionConfig `json:"injection,omitempty"`
 }
 

@@ -36,10 +36,10 @@ type Config struct {
 	// Limits are the resource limits of each injected container. The small sidecar gets at most 128Mi.
 	Limits map[string]string `json:"limits,omitempty"`
 	// Metrics makes each proxy serve counters by peer identity, unless its pod opts out
-	// (docs/reference/injection.md#proxy-metrics).
+	// (docs/traffic/injection.md#proxy-metrics).
 	Metrics bool `json:"metrics,omitempty"`
 	// AccessLog is the least that each proxy logs: all (the default), or exceptions for only refusals, failures,
-	// plaintext and audits (docs/reference/proxy.md#access-logs).
+	// plaintext and audits (docs/traffic/proxy.md#access-logs).
 	AccessLog string `json:"accessLog,omitempty"`
 }
 

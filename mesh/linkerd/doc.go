@@ -38,7 +38,7 @@
 // Linkerd's own components still apply webhookFailurePolicy, proxyInjector, policyValidator, profileValidator and
 // proxyInit, and the proxy's enableShutdownEndpoint, enableExternalProfiles and logHTTPHeaders.
 //
-// The procedure in docs/integrations/linkerd.md works with Helm 3, Helm 4 and server-side apply. The webhook keeps the
+// The procedure in docs/move-in/linkerd.md works with Helm 3, Helm 4 and server-side apply. The webhook keeps the
 // labeled identity Deployment at zero replicas through upgrades of Linkerd's chart too.
 //
 // # Inbound policies

@@ -30,7 +30,7 @@ type Config struct {
 	// Clusters lists the clusters whose policies are watched. A cluster's agents get none until it has synced.
 	Clusters []ClusterConfig `json:"clusters,omitempty"`
 	// IsolateClusters applies the policies and Kuma objects of each of several clusters only to its own workloads. By
-	// default, workloads also inherit the restrictions of other clusters (docs/reference/one-ca.md).
+	// default, workloads also inherit the restrictions of other clusters (docs/clusters/one-ca.md).
 	IsolateClusters bool `json:"isolateClusters,omitempty"`
 	// RootNamespace is the namespace of mesh-wide policies. A change needs a restart. Default: from `meshConfig`, else
 	// istio-system.

@@ -23,7 +23,7 @@ const (
 var (
 	noProxy     = notEnforced("traffic reaches the application unchecked")
 	noOutbound  = notEnforced("the application connects directly")
-	captured    = enforced("traffic on [excluded ports](injection.md#exclude-traffic) bypasses the proxy")
+	captured    = enforced("traffic on [excluded ports](../traffic/injection.md#exclude-traffic) bypasses the proxy")
 	withFilters = enforced("each listener must have the [policy filters](../integrations/envoy.md#policies)")
 	listeners   = enforced("the proxy checks only traffic through its listeners, so bind the application to 127.0.0.1")
 	bootstrap   = byHand("the proxy must be set up by `chancery proxy bootstrap`, and must capture the traffic")
@@ -46,7 +46,7 @@ func istioPolicy(name string, ztunnel Cell) *Restriction {
 	return &Restriction{Name: name, section: inbound, reported: byPolicy, cells: cells{
 		Injected: captured, OwnEnvoy: withFilters, Machine: listeners,
 		Istio: byIstiod, Ztunnel: onZtunnel, Linkerd: istioOnly, None: noProxy,
-		Waypoint: enforced("the backends must [admit only the waypoint](../integrations/ztunnel.md#add-a-waypoint)"),
+		Waypoint: enforced("the backends must [admit only the waypoint](../move-in/ztunnel.md#add-a-waypoint)"),
 	}}
 }
 
@@ -57,7 +57,7 @@ func linkerdPolicy(name string, ztunnel Cell) *Restriction {
 		Istio: linkerdOnly, Ztunnel: when(ServesZtunnel, ztunnel, linkerdOnly),
 		Linkerd: when(ServesLinkerd,
 			enforced("until the proxy has received a port's policy, it applies "+
-				"[its default](../integrations/linkerd.md#when-a-proxy-has-no-policy)"), byLinkerd),
+				"[its default](../move-in/linkerd.md#when-a-proxy-has-no-policy)"), byLinkerd),
 		None: noProxy,
 	}}
 }
@@ -65,7 +65,7 @@ func linkerdPolicy(name string, ztunnel Cell) *Restriction {
 // onHTTP adds what the injected Envoy does with a row's restriction where it sees no HTTP.
 func onHTTP(r *Restriction) *Restriction {
 	r.cells[Injected] = enforced(captured.Note + ". On a port without a declared protocol, the proxy closes " +
-		"connections that [only resemble HTTP](proxy.md#protocol-detection), such as RTSP's")
+		"connections that [only resemble HTTP](../traffic/proxy.md#protocol-detection), such as RTSP's")
 	return r
 }
 
@@ -92,7 +92,7 @@ var (
 		closes("ztunnel sees no HTTP, so it closes the port unless one route matches every request")))
 
 	DryRun = advisory(istioPolicy(
-		"Dry runs", byHand("only [ztunnel 1.29 and later](../integrations/ztunnel.md#dry-runs) get them")))
+		"Dry runs", byHand("only [ztunnel 1.29 and later](../move-in/ztunnel.md#dry-runs) get them")))
 	Audit = advisory(istioPolicy("AUDIT", notEnforced("ztunnel has no AUDIT action")))
 
 	OpenConnections = &Restriction{
@@ -104,7 +104,7 @@ var (
 			Istio:    delegated("istiod configures this proxy"),
 			Ztunnel: when(ServesZtunnel,
 				enforced("ztunnel closes a forbidden connection at once, with "+
-					"[two exceptions](../integrations/ztunnel.md#open-connections)"),
+					"[two exceptions](../move-in/ztunnel.md#open-connections)"),
 				delegated("istiod configures this proxy")),
 			Linkerd: enforced("this holds only for Linkerd's policies"), None: noProxy,
 		},
@@ -157,7 +157,7 @@ var (
 		cells: cells{
 			Injected: unread, OwnEnvoy: unread, Machine: unread, Istio: unread, Ztunnel: unread, None: noOutbound,
 			Linkerd: when(ServesLinkerd,
-				notEnforced("Chancery's [outbound policies](../integrations/linkerd.md#outbound-traffic) "+
+				notEnforced("Chancery's [outbound policies](../move-in/linkerd.md#outbound-traffic) "+
 					"tell the proxy only each Service's name"),
 				delegated("Linkerd's policy controller configures this proxy")),
 		},
@@ -198,7 +198,7 @@ var (
 			Injected: noIdentity, OwnEnvoy: noIdentity, Machine: noIdentity, Istio: noIdentity, Ztunnel: noIdentity,
 			None: noIdentity,
 			Linkerd: enforced("calls to a cluster IP use mTLS only if the server may " +
-				"[watch Services](../integrations/linkerd.md#outbound-traffic)"),
+				"[watch Services](../move-in/linkerd.md#outbound-traffic)"),
 		},
 	}
 	noIdentity = notEnforced("calls are plaintext, which a port that requires an identity refuses")
@@ -211,7 +211,7 @@ var (
 		cells: cells{
 			Injected: enforced(""), Machine: enforced(""),
 			OwnEnvoy: byHand("a proxy that uses the SDS context `ALL` " +
-				"[gets no CRLs](revocation.md#who-does-not-enforce-it)"),
+				"[gets no CRLs](../operate/revocation.md#who-does-not-enforce-it)"),
 			Istio: when(SidecarCRLs, enforced("gateways and waypoints check no CRLs. Neither does a sidecar that "+
 				"started before its namespace had the ConfigMap `istio-ca-crl`"), noCRLs),
 			Ztunnel: when(ZtunnelCRLs, enforced("ztunnel's chart must have `peerCaCrl.enabled`"), noCRLs),

@@ -297,7 +297,7 @@ var conditions = map[Setup]string{
 	ServesLinkerd: "the server's config has `linkerd.listen` and `policy`",
 	InCluster:     "the object is in the pod's cluster",
 	FailsClosed:   "`policy.compat` is not `istio`",
-	ZtunnelCRLs:   "the server [publishes CRLs for ztunnel](../integrations/istio.md#revocation)",
-	SidecarCRLs: "[sidecars get CRLs](../integrations/istio.md#crls-for-sidecars), as they do by default under a " +
+	ZtunnelCRLs:   "the server [publishes CRLs for ztunnel](../move-in/istio.md#revocation)",
+	SidecarCRLs: "[sidecars get CRLs](../move-in/istio.md#crls-for-sidecars), as they do by default under a " +
 		"generated root",
 }

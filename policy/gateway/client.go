@@ -90,5 +90,5 @@ func (e Edge) Describe() string {
 	} else if e.StrictPaths {
 		said += ". It forwards %2F, so an ALLOW of /a/* refuses /a%2Fb and one of /a/{*} admits /a/b%2Fc"
 	}
-	return said + " (docs/guides/gateways.md#ingress)"
+	return said + " (docs/traffic/gateways.md#ingress)"
 }

@@ -230,15 +230,15 @@ func TestWithoutWorkloads(t *testing.T) {
 	}
 }
 
-// TestDocs checks that docs/reference/policy.md has a row for each lint.
+// TestDocs checks that docs/traffic/policy.md has a row for each lint.
 func TestDocs(t *testing.T) {
-	data, err := os.ReadFile("../../docs/reference/policy.md")
+	data, err := os.ReadFile("../../docs/traffic/policy.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, l := range Catalogue {
 		if !strings.Contains(string(data), "| `"+l.ID+"` |") {
-			t.Errorf("docs/reference/policy.md has no row for %s: %s", l.ID, l.What)
+			t.Errorf("docs/traffic/policy.md has no row for %s: %s", l.ID, l.What)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func Parse(line []byte) (*Record, error) {
 	return parseText(string(line))
 }
 
-// entry is a line in JSON. The names are those of Istio's format; docs/reference/policy.md says which to add.
+// entry is a line in JSON. The names are those of Istio's format; docs/traffic/policy.md says which to add.
 type entry struct {
 	Workload     string         `json:"workload"`
 	Namespace    string         `json:"namespace"`

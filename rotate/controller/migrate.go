@@ -160,7 +160,7 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 	}
 	if len(doc.Of(m.config.Domain).Downstream) > 0 {
 		add("this plan has not checked the policies of downstream clusters; compare them with " +
-			"docs/reference/migration.md#policies")
+			"docs/operate/migration.md#policies")
 	}
 	for _, u := range m.federationUses(doc, from) {
 		add("%s federates: %s", u.Who, u.Detail)

@@ -171,7 +171,7 @@ func (v *view) outsideRisks(needs verifiers.Features) (all []Doubt) {
 func settingsHint(program verifiers.Verifier, needs verifiers.Features) string {
 	program.Configured = true
 	if program.Check(needs).OK() {
-		return " without the settings in docs/reference/post-quantum.md"
+		return " without the settings in docs/security/post-quantum.md"
 	}
 	return ""
 }

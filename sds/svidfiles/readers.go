@@ -82,7 +82,7 @@ func (w *Writer) Unread() string {
 		time.Sleep(2 * clockTick)
 	}
 	if why != w.reported && why != "" && why != notYetRead {
-		w.cfg.Warn(w.explain(errors.New("the program " + why + "; see docs/reference/files.md#stale-readers")))
+		w.cfg.Warn(w.explain(errors.New("the program " + why + "; see docs/identities/files.md#stale-readers")))
 	}
 	w.reported = why
 	return why

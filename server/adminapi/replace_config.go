@@ -27,7 +27,7 @@ type ReplaceConfig struct {
 	Reason string `json:"reason,omitempty"`
 	// Deadline is how long a rotation for a compromised key waits for lagging consumers: 1s to 168h. Default: no limit.
 	Deadline string `json:"deadline,omitempty"`
-	// TrustDomain makes the rotation a migration to this trust domain (docs/reference/migration.md). It excludes
+	// TrustDomain makes the rotation a migration to this trust domain (docs/operate/migration.md). It excludes
 	// `reason`.
 	TrustDomain string `json:"trustDomain,omitempty"`
 	// Share is the percentage of identities that move to the new root. It can only grow. Default 100, or 0 with

@@ -30,10 +30,10 @@ type RotationConfig struct {
 	// (docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root).
 	CrossSign *bool `json:"crossSign,omitempty"`
 	// AwaitDelivered makes a planned root rotation wait for the unconfirmed consumers, which neither
-	// acknowledge new roots nor have a probe (docs/reference/rotation.md#probes). Default false.
+	// acknowledge new roots nor have a probe (docs/operate/rotation.md#probes). Default false.
 	AwaitDelivered bool `json:"awaitDelivered,omitempty"`
 	// Replace starts one root rotation or migration, for servers that are managed only through their config
-	// (docs/reference/rotation.md#from-the-config). It starts once, and may stay in the config afterwards.
+	// (docs/operate/rotation.md#from-the-config). It starts once, and may stay in the config afterwards.
 	Replace *ReplaceConfig `json:"replace,omitempty"`
 }
 

@@ -35,7 +35,7 @@ type KeysConfig struct {
 	// get their root's type, but under ML-DSA they get `svidType`.
 	Type string `json:"type,omitempty"`
 	// SVIDType is the key type of the SVIDs under the next root: p256 (default), mldsa65 or mldsa87
-	// (docs/reference/post-quantum.md). An ML-DSA type is also the default of `type`.
+	// (docs/security/post-quantum.md). An ML-DSA type is also the default of `type`.
 	SVIDType string `json:"svidType,omitempty"`
 }
 

@@ -171,7 +171,7 @@ func (c *Checker) parentProblems() []*health.Result {
 		return missing(key, "does not sign: "+offer.Err.Error())
 	case offer.Chain != nil && !trusted && c.isTainted(offer.Chain):
 		return unused(key, "it signs under a root that was given up as compromised. Remove it, or give that CA a "+
-			"root with a new key. If only an issuer was stolen, see docs/integrations/existing-ca.md#readmit-a-root")
+			"root with a new key. If only an issuer was stolen, see docs/move-in/existing-ca.md#readmit-a-root")
 	case offer.Chain != nil && (len(roots) == 0 || !trusted):
 		return unused(key, "the issuers under the active root have another source. Remove it, or move to its root "+
 			"with `chancery rotate start --root --new-root FILE`")

@@ -23,7 +23,7 @@ func addAdmins(n *node) {
 		END
 		kubeadm kubeconfig user --config /root/kubeadm.yaml --client-name alice >/root/alice.conf
 		kubeadm kubeconfig user --config /root/kubeadm.yaml --client-name bob --org oncall >/root/bob.conf
-		` + n.documented("docs/reference/admin.md", "Grant a role"))
+		` + n.documented("docs/operate/admin.md", "Grant a role"))
 }
 
 // testRoles follows a rotation by alice.

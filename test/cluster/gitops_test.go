@@ -15,7 +15,7 @@ func TestGitOps(t *testing.T) {
 		t.Skip("set CHANCERY_FULL=1")
 	}
 	const (
-		page   = "docs/integrations/gitops.md"
+		page   = "docs/install/gitops.md"
 		helm3  = "/images/helm3"
 		values = " --set server.replicas=1,server.config.connections.drainDelay=1s" +
 			",mesh.enabled=true,mesh.installCRDs=true"

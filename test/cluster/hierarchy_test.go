@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	clustersGuide = "docs/reference/clusters.md"
+	clustersGuide = "docs/clusters/layouts.md"
 	inWork        = "cd /root/work; PARENT=10.201.0.1:30443\n"
 )
 
@@ -60,7 +60,7 @@ func runOnBoth(a, b *node, name string, test func(a, b *node)) {
 	})
 }
 
-// followGuide runs a step of docs/reference/clusters.md, with more flags.
+// followGuide runs a step of docs/clusters/layouts.md, with more flags.
 func followGuide(n *node, heading, more string) string {
 	n.Helper()
 	return n.sh(inWork + n.documented(clustersGuide, heading) + more)

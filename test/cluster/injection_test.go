@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	injectionGuide = "docs/guides/mutual-tls.md"
+	injectionGuide = "docs/traffic/mutual-tls.md"
 	webPod         = "kubectl -n demo get pod -l app=web -o jsonpath="
 
 	nameProxyImage = `default=$(awk '/proxyImage:/ {print $2}' deploy/helm/chancery/values.yaml)

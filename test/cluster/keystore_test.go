@@ -21,7 +21,7 @@ func TestKeystorePod(t *testing.T) {
 	n.step("install")
 	n.sh(n.documented(guide, "Install the chart") + " --set server.replicas=1")
 	n.sh("ctr -n k8s.io images tag images.test/java:1 docker.io/library/eclipse-temurin:21")
-	n.sh(n.documented("docs/reference/files.md", "A pod with a keystore"))
+	n.sh(n.documented("docs/identities/files.md", "A pod with a keystore"))
 
 	const (
 		id      = "spiffe://cluster.local/ns/default/sa/default"

@@ -13,10 +13,10 @@ import (
 const (
 	firstLifetime = 90 * time.Second // of SVIDs
 
-	productionGuide = "docs/guides/production.md"
-	rotationGuide   = "docs/reference/rotation.md"
-	revocationGuide = "docs/reference/revocation.md"
-	migrationGuide  = "docs/reference/migration.md"
+	productionGuide = "docs/install/production.md"
+	rotationGuide   = "docs/operate/rotation.md"
+	revocationGuide = "docs/operate/revocation.md"
+	migrationGuide  = "docs/operate/migration.md"
 
 	oldDomain = "cluster.local"
 	newDomain = "mesh.example"

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-const oneCAGuide = "docs/reference/one-ca.md"
+const oneCAGuide = "docs/clusters/one-ca.md"
 
-// testOneCA follows docs/reference/one-ca.md. The servers run in east, and west gets only agents. All commands of the
+// testOneCA follows docs/clusters/one-ca.md. The servers run in east, and west gets only agents. All commands of the
 // guide run on east's node, which has a kubectl context for each cluster.
 func testOneCA(east, west *node) {
 	steps := numberedBlocks(east, oneCAGuide, "Add a cluster")

@@ -4,7 +4,7 @@ import "strings"
 
 const (
 	guide      = "docs/start/install-kubernetes.md"
-	chartGuide = "docs/reference/install.md"
+	chartGuide = "docs/install/helm.md"
 	showRoots  = "admin authority show -o pem"
 )
 

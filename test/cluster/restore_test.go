@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	recoveryGuide = "docs/reference/recovery.md"
+	recoveryGuide = "docs/operate/recovery.md"
 	// adminRoots prints the roots as a cluster admin.
 	adminRoots = "kubectl chancery authority show -o pem"
 )

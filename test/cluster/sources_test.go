@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-const sourcesGuide = "docs/reference/rotation.md"
+const sourcesGuide = "docs/operate/rotation.md"
 
 // testSources moves a mesh under traffic from istiod's root to cert-manager's, to that one's renewal, and to a root
 // that is generated in a key store after a compromise. It changes only Helm's values and the Secrets that they name.

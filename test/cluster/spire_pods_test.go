@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-const spirePodsGuide = "docs/integrations/spire.md"
+const spirePodsGuide = "docs/move-in/spire.md"
 
 // testPodsForSPIRE runs a pod that was written for SPIRE's chart.
 func testPodsForSPIRE(n *node) {

@@ -8,7 +8,7 @@ import (
 // testTheft follows the procedure for a stolen server under traffic, twice: with a recovery key, and without it.
 func testTheft(n *node, l *load) {
 	const (
-		page       = "docs/reference/stolen-server.md"
+		page       = "docs/security/stolen-server.md"
 		sealingKey = `kubectl -n chancery get secret chancery-sealing-key -o jsonpath='{.data}' | sha256sum`
 		pin        = "kubectl chancery machine ca-pin"
 	)

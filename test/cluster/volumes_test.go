@@ -72,7 +72,7 @@ func testGroups(n *node) {
 // deployNginxWithVolume follows the guide, and makes a judge call that pod until the end of TestLifecycle.
 func deployNginxWithVolume(n *node) {
 	const task = "call=mtls://hello:8443"
-	manifest := n.documented("docs/reference/files.md", "A pod's volume")
+	manifest := n.documented("docs/identities/files.md", "A pod's volume")
 	n.sh(`kubectl() { command kubectl -n canary "$@"; }
 		` + strings.ReplaceAll(manifest, "nginx:stable", "images.test/judge:1"))
 	n.await("kubectl -n canary exec visitor -- judge once=mtls://hello:8443", "ok once")

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	ztunnelGuide = "docs/integrations/ztunnel.md"
+	ztunnelGuide = "docs/move-in/ztunnel.md"
 	ztunnelData  = "test/cluster/testdata/ztunnel/"
 )
 
@@ -46,7 +46,7 @@ func testZtunnel(n *node, heading string) {
 	n.sh(nameProxyImage)
 	n.sh("sed '/^---/,$d' " + appsData + "waypoint.yaml | kubectl apply -f -") // the Gateway's CRD
 	if heading == "Beside istiod" {                                            // all of such a mesh but istiod itself
-		n.sh(n.documented("docs/integrations/istio.md", "A new mesh"))
+		n.sh(n.documented("docs/move-in/istio.md", "A new mesh"))
 		n.sh(`helm install istio-base /images/istio/base -n istio-system
 			helm install ztunnel /images/istio/ztunnel -n istio-system -f deploy/istio/ztunnel.yaml ` + ztunnelValues)
 	}

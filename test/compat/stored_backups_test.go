@@ -37,7 +37,7 @@ func (f fixture) rowsInKubernetes() {
 	stored, err := core.Secrets(backups).List(f.Context(), metav1.ListOptions{})
 	check(f.T, err)
 
-	// The parts are copied as docs/reference/recovery.md describes.
+	// The parts are copied as docs/operate/recovery.md describes.
 	latest := f.secret(f.api, backups, "chancery-backup-latest")
 	further := strings.Fields(latest.Annotations["chancery.dev/parts"])
 	if f.release == "0.3.0" && len(further) == 0 {

@@ -4,5 +4,5 @@
 // one in the manual:
 //
 //	CHANCERY_SCREENSHOTS=$PWD/bin/screenshots go test ./test/console -run Screenshot
-//	cp bin/screenshots/console.png docs/reference/
+//	cp bin/screenshots/console.png docs/operate/
 package console

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-const hostGuide = "docs/start/install-hosts.md"
+const hostGuide = "docs/install/hosts.md"
 
 var (
 	// lookUpTable matches the pages that are generated or checked row by row, and that nobody reads from start to end.
@@ -22,9 +22,9 @@ var (
 
 	// walkThroughs are the pages that most readers follow, except those that need a cluster, which test/cluster runs.
 	walkThroughs = []string{
-		"start/tutorial.md", "start/install-hosts.md", "guides/production.md", "guides/use-an-identity.md",
-		"reference/policy.md", "reference/rotation.md", "reference/revocation.md", "reference/migration.md",
-		"reference/recovery.md", "reference/why.md",
+		"start/tutorial.md", "install/hosts.md", "install/production.md", "identities/use-an-identity.md",
+		"traffic/policy.md", "operate/rotation.md", "operate/revocation.md", "operate/migration.md",
+		"operate/recovery.md", "operate/troubleshoot.md",
 	}
 )
 

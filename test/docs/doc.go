@@ -12,7 +12,7 @@
 //	<!-- run with SVIDs of DURATION -->                replaces the new server's 10-second lifetime
 //	<!-- run on a new host -->                         continues in an empty directory, on a simulated host that has
 //	                                                   the package's configs and units (testdata/host.sh)
-//	<!-- run on an installed host -->                  also runs docs/start/install-hosts.md there first, up to the
+//	<!-- run on an installed host -->                  also runs docs/install/hosts.md there first, up to the
 //	                                                   block that has this comment itself
 //	<!-- this fails -->                                requires the block's last command to fail
 //

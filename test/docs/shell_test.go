@@ -201,7 +201,7 @@ func (m *machine) withJava(script string) string {
 }
 
 func TestJavaExcerptIsFromTheExample(t *testing.T) {
-	_, rest, found := strings.Cut(readFile(t, "docs/guides/use-an-identity.md"), "```java\n")
+	_, rest, found := strings.Cut(readFile(t, "docs/identities/use-an-identity.md"), "```java\n")
 	excerpt, _, _ := strings.Cut(rest, "```")
 	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
 	if !found || !strings.Contains(words(readFile(t, "examples/java/HelloSpiffe.java")), words(excerpt)) {

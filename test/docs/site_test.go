@@ -15,20 +15,20 @@ func TestSearchFindsAnswers(t *testing.T) {
 	const mostPages = 3
 	all := pages(t)
 	for query, answer := range map[string]string{
-		"pod dns name":       "docs/reference/naming.md",
-		"nginx files":        "docs/reference/files.md",
-		"backup restore":     "docs/reference/recovery.md",
-		"server is down":     "docs/reference/why.md",
-		"monitor hosts":      "docs/guides/production.md",
-		"longer certificate": "docs/guides/production.md",
-		"upgrade hosts":      "docs/guides/production.md",
-		"two servers":        "docs/guides/production.md",
-		"ci job":             "docs/integrations/attestation.md",
-		"github actions":     "docs/integrations/attestation.md",
-		"team":               "docs/reference/admin.md",
-		"laptop":             "docs/integrations/attestation.md",
-		"python":             "docs/guides/use-an-identity.md",
-		"java":               "docs/guides/use-an-identity.md",
+		"pod dns name":       "docs/traffic/naming.md",
+		"nginx files":        "docs/identities/files.md",
+		"backup restore":     "docs/operate/recovery.md",
+		"server is down":     "docs/operate/troubleshoot.md",
+		"monitor hosts":      "docs/install/production.md",
+		"longer certificate": "docs/install/production.md",
+		"upgrade hosts":      "docs/install/production.md",
+		"two servers":        "docs/install/production.md",
+		"ci job":             "docs/identities/attestation.md",
+		"github actions":     "docs/identities/attestation.md",
+		"team":               "docs/operate/admin.md",
+		"laptop":             "docs/identities/attestation.md",
+		"python":             "docs/identities/use-an-identity.md",
+		"java":               "docs/identities/use-an-identity.md",
 	} {
 		var found []string
 		for name, p := range all {

@@ -110,7 +110,7 @@ func TestProgramsThroughTwoRotationsAndARollback(t *testing.T) {
 	}
 }
 
-// TestProgramsWithGnuTLSNeedOnlyTheRootsCRLs checks a limit that docs/reference/files.md states.
+// TestProgramsWithGnuTLSNeedOnlyTheRootsCRLs checks a limit that docs/identities/files.md states.
 func TestProgramsWithGnuTLSNeedOnlyTheRootsCRLs(t *testing.T) {
 	if !process.Full() {
 		t.Skip("runs only with CHANCERY_FULL=1")

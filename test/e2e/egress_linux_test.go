@@ -51,9 +51,9 @@ func firstManifest(t *testing.T, page string) string {
 	return string(regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(text)[1])
 }
 
-// egressEntries returns the ServiceEntries in the section "Egress" of docs/guides/gateways.md.
+// egressEntries returns the ServiceEntries in the section "Egress" of docs/traffic/gateways.md.
 func egressEntries(t *testing.T) string {
-	return manual.Blocks(t, "guides/gateways.md", "Egress", "yaml")[0]
+	return manual.Blocks(t, "traffic/gateways.md", "Egress", "yaml")[0]
 }
 
 // getAt requests a URL from an address, as if its host had resolved to that. It returns what get does.
@@ -113,7 +113,7 @@ const moreEntries = `
  spec: {hosts: [bank.example.com], resolution: DNS, ports: [{name: http, number: 80}, {name: tls, number: 443}]}}
 `
 
-// TestEgressByServiceEntry follows docs/guides/gateways.md with real Envoys. The pods and the outside hosts are
+// TestEgressByServiceEntry follows docs/traffic/gateways.md with real Envoys. The pods and the outside hosts are
 // network namespaces.
 func TestEgressByServiceEntry(t *testing.T) {
 	t.Parallel()

@@ -54,7 +54,7 @@ type EnvoyConfig struct {
 	// Extensions are the filters that a server Envoy fetches from SDSSocket.
 	Extensions []Extension
 
-	// MLDSA allows ML-DSA leaves and declares that, as docs/reference/post-quantum.md says.
+	// MLDSA allows ML-DSA leaves and declares that, as docs/security/post-quantum.md says.
 	MLDSA bool
 
 	// Anonymous is a client that shows no certificate.

@@ -27,12 +27,12 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// guideBlocks returns the code blocks of a language in the section "Ingress" of docs/guides/gateways.md.
+// guideBlocks returns the code blocks of a language in the section "Ingress" of docs/traffic/gateways.md.
 func guideBlocks(t *testing.T, language string) []string {
-	return manual.Blocks(t, "guides/gateways.md", "Ingress", language)
+	return manual.Blocks(t, "traffic/gateways.md", "Ingress", language)
 }
 
-// TestIngressGuide follows docs/guides/gateways.md with its policies and its nginx configuration, and with real
+// TestIngressGuide follows docs/traffic/gateways.md with its policies and its nginx configuration, and with real
 // nginx, Prometheus and Envoys. The pods are network namespaces, which a real API server describes.
 func TestIngressGuide(t *testing.T) {
 	t.Parallel()

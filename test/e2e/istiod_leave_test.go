@@ -13,7 +13,7 @@ import (
 )
 
 // TestIstiodRootIsReplaced takes over the CA of a real istiod, replaces it with a generated one as in
-// docs/integrations/existing-ca.md, and then migrates. Istio's sidecars make a handshake for each request, and lose
+// docs/move-in/existing-ca.md, and then migrates. Istio's sidecars make a handshake for each request, and lose
 // none.
 func TestIstiodRootIsReplaced(t *testing.T) {
 	t.Parallel()

@@ -28,7 +28,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestIstiodCutOver follows docs/integrations/istio.md with a real istiod, pilot-agents and Envoys, under constant
+// TestIstiodCutOver follows docs/move-in/istio.md with a real istiod, pilot-agents and Envoys, under constant
 // traffic.
 func TestIstiodCutOver(t *testing.T) {
 	t.Parallel()

@@ -110,7 +110,7 @@ func namesCaller(name string) http.HandlerFunc {
 	}
 }
 
-// TestMachineInTheMesh follows docs/reference/proxy.md with real Envoys and a real API server. The machine and
+// TestMachineInTheMesh follows docs/traffic/proxy.md with real Envoys and a real API server. The machine and
 // the pod are network namespaces.
 func TestMachineInTheMesh(t *testing.T) {
 	t.Parallel()
@@ -146,7 +146,7 @@ func TestMachineInTheMesh(t *testing.T) {
 	site.why(t, "vm1", 1, noEntry, "add or correct its WorkloadEntry")
 	m.expect(ledger, "http://127.0.0.1:15021/healthz/ready", "closed")
 
-	page := pkitest.Must(os.ReadFile(filepath.Join(repoRoot(t), "docs/reference/proxy.md")))
+	page := pkitest.Must(os.ReadFile(filepath.Join(repoRoot(t), "docs/traffic/proxy.md")))
 	guide := string(regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(page)[1])
 	guide = strings.ReplaceAll(guide, "192.0.2.10", machineIP)
 	m.apply(guide)

@@ -150,12 +150,12 @@ func TestAgentAcceptsKeepalives(t *testing.T) {
 	}
 }
 
-// TestStandaloneConfig runs the server config of docs/reference/install.md against a real API server.
+// TestStandaloneConfig runs the server config of docs/install/helm.md against a real API server.
 func TestStandaloneConfig(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
 	a := devAdmin{t, SocketDir(t)}
-	config := regexp.MustCompile("(?s)# server.yaml\n(.*?)```").FindStringSubmatch(readFile(t, "../../docs/reference/install.md"))[1]
+	config := regexp.MustCompile("(?s)# server.yaml\n(.*?)```").FindStringSubmatch(readFile(t, "../../docs/install/helm.md"))[1]
 	config = strings.NewReplacer("127.0.0.1:8443", process.FreeAddr(t), "127.0.0.1:9443", process.FreeAddr(t), "https://kubernetes.default.svc", k.Issuer).Replace(config)
 	writeFile(t, a.dir+"/server.yaml", config, 0o644)
 	writeFile(t, a.dir+"/kubeconfig", readFile(t, k.AdminKubeconfig), 0o600)

@@ -26,10 +26,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// parentsDoc returns the code block of docs/integrations/existing-ca.md that is in the language and contains word.
+// parentsDoc returns the code block of docs/move-in/existing-ca.md that is in the language and contains word.
 func parentsDoc(t *testing.T, language, word string) string {
 	t.Helper()
-	page := readFile(t, filepath.Join(repoRoot(t), "docs", "integrations", "existing-ca.md"))
+	page := readFile(t, filepath.Join(repoRoot(t), "docs/move-in/existing-ca.md"))
 	for i, block := range strings.Split(page, "```") {
 		if text, ok := strings.CutPrefix(block, language+"\n"); ok && i%2 == 1 && strings.Contains(text, word) {
 			return text

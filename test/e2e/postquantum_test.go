@@ -191,7 +191,7 @@ func TestPostQuantumRotationWaitsForAnUnconfiguredEnvoy(t *testing.T) {
 	Tool(t, "envoy")
 	m := startSmallMesh(t, map[string]string{"svidType": "mldsa65"})
 	load, from, _ := m.traffic("shop", "shop")
-	named := []string{"Envoy 1.40 is not known to accept ML-DSA-65 leaves", "docs/reference/post-quantum.md", "shop/web-1"}
+	named := []string{"Envoy 1.40 is not known to accept ML-DSA-65 leaves", "docs/security/post-quantum.md", "shop/web-1"}
 	Eventually(t, patience, "the plan names the Envoys", func() error {
 		if plan := m.rotate("plan", "--root"); !strings.Contains(plan, "gate verifiers would wait: "+named[0]) {
 			return errors.New(plan)

@@ -89,7 +89,7 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 	old := rootsOf(t, s.server)[0]
 	writeFile(t, services, fmt.Sprintf(programServiceYAML, p.spiffeID(), p.port, c.protocol), 0o600)
 
-	// Envoy 1.36.4 crashes if the Service appears after the proxy's first connection; see docs/reference/proxy.md.
+	// Envoy 1.36.4 crashes if the Service appears after the proxy's first connection; see docs/traffic/proxy.md.
 	Eventually(t, patience, "the server has the Service", func() error {
 		out, _, _ := Run(t, "", "mesh", "status", "-o", "json", "-c", s.server.Config)
 		return contains(out, `"endpoints": 1`)

@@ -27,7 +27,7 @@ import (
 // TestProgramsOfJobsAndPeople runs the config and the commands of the manual's page.
 func TestProgramsOfJobsAndPeople(t *testing.T) {
 	t.Parallel()
-	page := readFile(t, filepath.Join(repoRoot(t), "docs/integrations/attestation.md"))
+	page := readFile(t, filepath.Join(repoRoot(t), "docs/identities/attestation.md"))
 	block := func(heading string) string {
 		_, section, _ := strings.Cut(page, "## "+heading+"\n")
 		_, code, _ := strings.Cut(strings.Split(section, "```")[1], "\n")

@@ -100,7 +100,7 @@ func (r *ringClusters) replacesStolenKeys() {
 	r.isUnder(r.replaces("east's stolen issuer", issuer).ToRoot, issuer)
 }
 
-// replaces runs the command in docs/reference/downstream.md for a stolen key. If words are given, the gate's status
+// replaces runs the command in docs/clusters/downstream.md for a stolen key. If words are given, the gate's status
 // must contain them.
 func (r *ringClusters) replaces(what string, key stolen, words ...string) *document.PastRotation {
 	r.presents(key, true, "before the compromise")

@@ -11,7 +11,7 @@ import (
 )
 
 // TestRingCompanyRoot moves a parent and two clusters from a generated root to OpenBao's, renews the intermediate, and
-// moves back, by the steps in docs/reference/downstream.md. Envoys have CRLs throughout, every request has a full
+// moves back, by the steps in docs/clusters/downstream.md. Envoys have CRLs throughout, every request has a full
 // handshake, and none is lost. It runs alone, because it needs three API servers and six servers.
 func TestRingCompanyRoot(t *testing.T) {
 	if !process.Full() {

@@ -34,7 +34,7 @@ type ringSite struct {
 // downstreamAccount is the service account of the downstream servers, which is the same in each cluster.
 var downstreamAccount = Pod{Namespace: "chancery", ServiceAccount: "chancery"}
 
-// startRingClusters sets the clusters up as docs/reference/downstream.md describes, and starts the traffic.
+// startRingClusters sets the clusters up as docs/clusters/downstream.md describes, and starts the traffic.
 func startRingClusters(t *testing.T, kubes []*Kube, cfg ringConfig) *ringClusters {
 	t.Helper()
 	cfg.Servers = 2

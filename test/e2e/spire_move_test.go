@@ -28,7 +28,7 @@ import (
 
 const moveWait = 5 * time.Minute
 
-// move is a SPIRE server and a Chancery server of one trust domain, with the commands of docs/integrations/spire.md.
+// move is a SPIRE server and a Chancery server of one trust domain, with the commands of docs/move-in/spire.md.
 type move struct {
 	t      *testing.T
 	spire  *spire
@@ -305,7 +305,7 @@ func (m *move) ours() []string {
 	return regexp.MustCompile(`\b(?:[0-9a-f]{40}|[0-9a-f]{32})\b`).FindAllString(shown, -1)
 }
 
-// TestMoveFromSPIRE follows docs/integrations/spire.md with a real spire-server and spire-agent. Three workloads move
+// TestMoveFromSPIRE follows docs/move-in/spire.md with a real spire-server and spire-agent. Three workloads move
 // one at a time, and one moves back, while both CAs rotate their roots and JWT keys. No call may fail.
 func TestMoveFromSPIRE(t *testing.T) {
 	if !process.Full() {

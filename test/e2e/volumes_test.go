@@ -229,7 +229,7 @@ func (s *volumeSite) guidesNginx() (call func(client tls.Certificate) string) {
 	t := s.t
 	p := s.mount("nginx")
 	address := process.FreeAddr(t)
-	manifest := manual.Blocks(t, "reference/files.md", "A pod's volume", "sh")[0]
+	manifest := manual.Blocks(t, "identities/files.md", "A pod's volume", "sh")[0]
 	_, config, _ := strings.Cut(manifest, "nginx.conf: |")
 	config, _, _ = strings.Cut(config, "---")
 	config = strings.NewReplacer(" /tmp/", " "+s.dir+"/", " /tls/", " "+s.file(p, ""), "8443", address).Replace(config)

@@ -194,7 +194,7 @@ func (n netns) guardWaypoint(t *testing.T) {
 	Eventually(t, patience, "the waypoint is guarded", func() error { return capture.GuardWaypoint(ctx, envoy, dir+"/i") })
 }
 
-// TestWaypointsOnTwoClusters follows docs/integrations/ztunnel.md. The pods are network namespaces.
+// TestWaypointsOnTwoClusters follows docs/move-in/ztunnel.md. The pods are network namespaces.
 func TestWaypointsOnTwoClusters(t *testing.T) {
 	skipShort(t)
 	t.Parallel()
@@ -203,7 +203,7 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 	c1 := network.startWaypointCluster(1)
 	c2 := network.startWaypointCluster(2)
 	policies := filepath.Join(t.TempDir(), "policies.yaml")
-	writeFile(t, policies, firstManifest(t, "docs/integrations/ztunnel.md")+c1.policies, 0o600)
+	writeFile(t, policies, firstManifest(t, "docs/move-in/ztunnel.md")+c1.policies, 0o600)
 	s := NewServer(t, serverYAML{
 		Clusters: []clusterYAML{c1.config(t), c2.config(t)},
 		Policy:   map[string]any{"files": []string{policies}, "providers": []map[string]string{{"name": "node", "type": "agent"}}},
@@ -234,7 +234,7 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 	}
 
 	// Now the agent decides too, as a CUSTOM provider, and the backends admit everyone.
-	writeFile(t, policies, strings.Replace(firstManifest(t, "docs/integrations/ztunnel.md"), "/items", "/asked", 1)+`---
+	writeFile(t, policies, strings.Replace(firstManifest(t, "docs/move-in/ztunnel.md"), "/items", "/asked", 1)+`---
 {apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: ask, namespace: shop},
  spec: {targetRefs: [{kind: Service, name: cart}], action: CUSTOM, provider: {name: node}, rules: [{}]}}`, 0o600)
 	c1.expectWithHeader(t, "web", globalService, "/asked", "c1 web")
@@ -263,7 +263,7 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 ---
 {apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: local, namespace: shop},
  spec: {targetRefs: [{kind: Service, name: local}], rules: [{}]}}`
-	writeFile(t, policies, firstManifest(t, "docs/integrations/ztunnel.md")+c1.policies+allowNothing, 0o600)
+	writeFile(t, policies, firstManifest(t, "docs/move-in/ztunnel.md")+c1.policies+allowNothing, 0o600)
 	expectStatus("policy.unenforced", false)
 	out, _, _ := Run(t, "", "why", "-c", s.Config, "--cluster", "c1", "--from", "shop/web", "--to", "shop/local:80")
 	if !strings.Contains(out, "is allowed, and") {
@@ -289,7 +289,7 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 	}
 	usePods(true)
 	expectStatus("through the waypoint", true)
-	onGateway := strings.Replace(firstManifest(t, "docs/integrations/ztunnel.md"), "name: cart,", "name: pods,", 1)
+	onGateway := strings.Replace(firstManifest(t, "docs/move-in/ztunnel.md"), "name: cart,", "name: pods,", 1)
 	onGateway = strings.Replace(onGateway, `Service, group: "", name: cart`,
 		"Gateway, group: gateway.networking.k8s.io, name: waypoint", 1)
 	writeFile(t, policies, onGateway+"\n---\n"+readFile(t, policies), 0o600)

@@ -13,7 +13,7 @@ import (
 
 // The table of keys must name each field of the document that holds a sealed key, and each file of a key or sealed data.
 func TestEveryStoredSecretHasARow(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/security.md")
+	page, err := os.ReadFile("../../docs/security/threat-model.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func TestEveryStoredSecretHasARow(t *testing.T) {
 	}
 	for _, name := range names {
 		if !strings.Contains(table, "`"+name+"`") {
-			t.Errorf("the table of keys in security.md lacks `%s`", name)
+			t.Errorf("the table of keys in threat-model.md lacks `%s`", name)
 		}
 	}
 }

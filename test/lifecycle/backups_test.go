@@ -8,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/test/internal/manual"
 )
 
-const backupGuide = "reference/recovery.md"
+const backupGuide = "operate/recovery.md"
 
 func (s *site) backUp() {
 	s.server().Run("rm -f backup.json config-and-key.tar") // the admin has moved the previous ones off the host

@@ -26,7 +26,7 @@ func (s *site) removeMachine() {
 	last := len(s.machines) - 1
 	h := s.machines[last]
 	s.machines = s.machines[:last]
-	s.enter(s.server(), s.replace(manual.Commands(s, "reference/machines.md", "Eviction")[0], "db1", h.Name))
+	s.enter(s.server(), s.replace(manual.Commands(s, "identities/machines.md", "Eviction")[0], "db1", h.Name))
 	h.Await("! runuser -u job -- chancery svid fetch", "machine_evicted")
 	registration := s.find(s.server().Run("chancery registration list"), `(?m)^(\w+) .*`+h.Name)
 	s.enter(s.server(), "chancery registration delete "+registration)

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	installGuide    = "start/install-hosts.md"
-	productionGuide = "guides/production.md"
+	installGuide    = "install/hosts.md"
+	productionGuide = "install/production.md"
 	replicasSection = "Run two servers for high availability"
 
 	// These stand for the default lifetimes, and for the production guide's longer one.
@@ -59,7 +59,7 @@ func (s *site) addReplicas() {
 }
 
 func (s *site) createDatabase() {
-	s.sql(manual.Blocks(s, "integrations/postgres.md", "Set up", "sql")[0])
+	s.sql(manual.Blocks(s, "install/postgres.md", "Set up", "sql")[0])
 }
 
 func (s *site) sql(statements string) {

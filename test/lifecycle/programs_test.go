@@ -126,13 +126,13 @@ func (s *site) configureEnvoy(p *program) (command string) {
 
 // configureNginx also starts the writer of its files.
 func (s *site) configureNginx(p *program) (command string) {
-	settings := manual.Blocks(s, "reference/files.md", "nginx", "nginx")[0]
+	settings := manual.Blocks(s, "identities/files.md", "nginx", "nginx")[0]
 	config := s.render("nginx.conf.tmpl", map[string]any{
 		"Settings": s.replace(settings, "8443", fmt.Sprint(p.port)), "Routes": s.routesOf(p),
 		"Peers": honest, "Backend": backend, "DNSName": peerDNSName,
 	})
 	p.host.Write("/etc/nginx/nginx.conf", s.replace(config, "/run/tls", "/run/chancery-files/nginx"))
-	s.follow(p.host, "reference/files.md", "systemd", "sudo ", "",
+	s.follow(p.host, "identities/files.md", "systemd", "sudo ", "",
 		"/var/lib/postgresql/17/main/postmaster.pid", fmt.Sprint("/run/peer-nginx/pid --probe ", p.port),
 		"postgres", "nginx")
 	return "nginx"

@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	rotationGuide   = "reference/rotation.md"
-	revocationGuide = "reference/revocation.md"
-	migrationGuide  = "reference/migration.md"
+	rotationGuide   = "operate/rotation.md"
+	revocationGuide = "operate/revocation.md"
+	migrationGuide  = "operate/migration.md"
 	newDomain       = "mesh.example"
 )
 

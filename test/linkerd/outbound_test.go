@@ -240,7 +240,7 @@ func (m *mesh) awaitCart(port int, answers ...string) {
 	})
 }
 
-// callServices follows docs/integrations/linkerd.md, and sends traffic through a real proxy to a Service whose two pods
+// callServices follows docs/move-in/linkerd.md, and sends traffic through a real proxy to a Service whose two pods
 // have proxies too.
 func (m *mesh) callServices() {
 	server := m.addReplica("never", "publishing: {linkerd: true}\npolicy: {clusters: [{name: Kubernetes}]}")

@@ -72,7 +72,7 @@ func (m *mesh) installCRDs() {
 	m.kubectl("wait", "--for=condition=Established", "-f", crds)
 }
 
-// enforcePolicies follows docs/integrations/linkerd.md with default settings, and sends requests through a
+// enforcePolicies follows docs/move-in/linkerd.md with default settings, and sends requests through a
 // real proxy.
 func (m *mesh) enforcePolicies() {
 	m.addReplica("never", fmt.Sprintf("issuer: {tls: %s}\npublishing: {linkerd: true}\n"+

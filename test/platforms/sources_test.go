@@ -66,7 +66,7 @@ func parseYAML(t *testing.T, text string) (c config) {
 	return c
 }
 
-// pairValues returns the value `server` during a rotation, as docs/reference/rotation.md describes it.
+// pairValues returns the value `server` during a rotation, as docs/operate/rotation.md describes it.
 func pairValues(t *testing.T, from, to rootSource, replacement string) string {
 	replace := parseYAML(t, replacement)
 	replace["root"] = strings.Repeat("5b", 20)

@@ -34,7 +34,7 @@ func boot(t *testing.T, d dist) *machine {
 // rpm.
 func TestReleasePackages(t *testing.T) {
 	d := openDist(t)
-	scheduleBackups := manual.Commands(t, "guides/production.md", "Schedule backups")[0]
+	scheduleBackups := manual.Commands(t, "install/production.md", "Schedule backups")[0]
 	for format, commands := range map[string]struct{ install, reinstall, remove, list string }{
 		"deb": {"apt-get install -y", "apt-get install -y --reinstall", "apt-get purge -y chancery", "dpkg -L chancery"},
 		"rpm": {"rpm --nodeps --install", "rpm --nodeps --reinstall", "rpm --erase chancery", "rpm -ql chancery"},
@@ -97,7 +97,7 @@ func TestReleaseWithoutAPackage(t *testing.T) {
 	d := openDist(t)
 	m := boot(t, d)
 	m.Run("cd /root; tar -xf /dist/" + filepath.Base(d.file("linux/"+runtime.GOARCH, "tar.gz")) +
-		"\ninstall chancery /usr/local/bin; cd systemd\n" + manual.Commands(m.t, "reference/machines.md", "Without a package")[0])
+		"\ninstall chancery /usr/local/bin; cd systemd\n" + manual.Commands(m.t, "identities/machines.md", "Without a package")[0])
 	m.setUp()
 }
 
@@ -107,10 +107,10 @@ const setTrustDomain = "sed -i s/example.org/corp.test/ /etc/chancery/server.yam
 func (m *machine) setUp() {
 	m.t.Helper()
 	m.Run(setTrustDomain + "; useradd billing")
-	m.Run(manual.Commands(m.t, "start/install-hosts.md", "Start a server")[0])
+	m.Run(manual.Commands(m.t, "install/hosts.md", "Start a server")[0])
 	m.Expect("chancery status", "corp.test") // the unit has waited, and the command finds the config
 	token := m.Run(asServer + "join-token create --name vm1 --server 127.0.0.1:8443" + config + " 2>/dev/null")
-	m.Run("TOKEN=" + token + "\n" + manual.Commands(m.t, "start/install-hosts.md", "Start an agent")[0])
+	m.Run("TOKEN=" + token + "\n" + manual.Commands(m.t, "install/hosts.md", "Start an agent")[0])
 	m.Run(asServer + "registration create --machine vm1 --id /billing" + config +
 		" --selector user:billing --selector path:$(command -v chancery)")
 	m.Await(fetch, billingID)

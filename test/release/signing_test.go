@@ -17,7 +17,7 @@ import (
 
 // These tests run the commands of the manual.
 
-const releasesPage = "reference/install.md"
+const releasesPage = "install/helm.md"
 
 // shell runs scripts in a directory.
 type shell struct {

@@ -6,7 +6,7 @@ import (
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
 
-// This file sets wrong clocks, and knows what docs/reference/outages.md allows them to cause.
+// This file sets wrong clocks, and knows what docs/operate/outages.md allows them to cause.
 
 func (s *sim) setClock(args []string) bool {
 	c, h := s.host(args[0])

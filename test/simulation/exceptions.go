@@ -26,18 +26,18 @@ type Exception struct {
 
 // Exceptions are all the exceptions. A new one does not fix a fault.
 var Exceptions = []Exception{{
-	Name: "peer without CRLs", Page: "docs/reference/revocation.md", Says: "federated trust domains",
+	Name: "peer without CRLs", Page: "docs/operate/revocation.md", Says: "federated trust domains",
 	Told: `(?i)federated`,
 	covers: func(_ *sim, v violation) bool {
 		return v.withdrawal != nil && v.withdrawal.holder != nil && v.verifier.federatedWith(v.withdrawal.holder)
 	},
 }, {
-	Name: "outage", Page: "docs/reference/outages.md", Says: "Until the SVIDs expire",
+	Name: "outage", Page: "docs/operate/outages.md", Says: "Until the SVIDs expire",
 	covers: func(s *sim, v violation) bool {
 		return v.is(world.ErrExpired, world.ErrNoSVID, world.ErrRevoked) && s.cutOff(v.prover)
 	},
 }, {
-	Name: "late news", Page: "docs/reference/revocation.md", Says: "A disconnected agent keeps its last CRLs",
+	Name: "late news", Page: "docs/operate/revocation.md", Says: "A disconnected agent keeps its last CRLs",
 	covers: func(s *sim, v violation) bool {
 		if v.reason == issuing {
 			return false
@@ -50,23 +50,23 @@ var Exceptions = []Exception{{
 		return late && (s.cutOff(v.verifier) || notSent || missedTaint)
 	},
 }, {
-	Name: "wrong clock", Page: "docs/reference/outages.md", Says: "work again within 3 minutes",
+	Name: "wrong clock", Page: "docs/operate/outages.md", Says: "work again within 3 minutes",
 	covers: (*sim).causedByClock,
 }, {
-	Name: "tainted JWT key", Page: "docs/reference/jwt.md", Says: "until they next fetch the keys", Told: `.`,
+	Name: "tainted JWT key", Page: "docs/identities/jwt.md", Says: "until they next fetch the keys", Told: `.`,
 	covers: func(s *sim, v violation) bool {
 		aboutKey := (v.token && v.check == accepted) ||
 			(v.withdrawal != nil && v.withdrawal.what == "key" && v.reason == still)
 		return aboutKey && v.verifier.site.Name == "peer"
 	},
 }, {
-	Name: unreportedKeys, Page: "docs/reference/jwt.md", Says: "only when it has reported its keys again",
+	Name: unreportedKeys, Page: "docs/identities/jwt.md", Says: "only when it has reported its keys again",
 	covers: func(s *sim, v violation) bool {
 		ofCluster := v.token && v.is(world.ErrUnknownKey) && v.prover.site.parent != nil && v.verifier.site != v.prover.site
 		return ofCluster && s.inWindow(unreportedKeys) && (s.disturbed(v.prover.site) || v.verifier.site.Name == "peer")
 	},
 }, {
-	Name: "deadline", Page: "docs/reference/rotation.md",
+	Name: "deadline", Page: "docs/operate/rotation.md",
 	Says: "After the deadline, the rotation skips every gate",
 	Told: `"deadline"`,
 	covers: func(s *sim, v violation) bool {
@@ -77,39 +77,39 @@ var Exceptions = []Exception{{
 		return lags(v.verifier) || lags(v.prover) || (s.layout.Sibling && v.verifier.site != v.prover.site)
 	},
 }, {
-	Name: "override", Page: "docs/reference/rotation.md",
+	Name: "override", Page: "docs/operate/rotation.md",
 	Says: "The consumers that lag may then reject their peers", Told: `"overrides": \[\s*\{`,
 	covers: func(_ *sim, v violation) bool { return v.lacksTrust() },
 }, {
-	Name: "peer that cannot fetch", Page: "docs/reference/outages.md", Says: "Workloads trust its last bundle",
+	Name: "peer that cannot fetch", Page: "docs/operate/outages.md", Says: "Workloads trust its last bundle",
 	covers: func(s *sim, v violation) bool {
 		return v.verifier.site.Name == "peer" && v.verifier != v.prover && v.reason != again &&
 			(s.cutOff(v.verifier) || s.disturbed(s.site("main")))
 	},
 }, {
-	Name: "lost authority", Page: "docs/reference/recovery.md",
+	Name: "lost authority", Page: "docs/operate/recovery.md",
 	Says:   "The restored CA does not have such an issuer",
 	Told:   `(?m)^(root|issuer|JWT key|the migration|the removal of root|Roots, issuers and JWT keys)`,
 	covers: func(_ *sim, v violation) bool { return v.lacksTrust() },
 }, {
 	// The checks forget these revocations and taints, so that no violation is left to cover.
-	Name: "lost revocations", Page: "docs/reference/recovery.md", Says: "If the store is empty",
+	Name: "lost revocations", Page: "docs/operate/recovery.md", Says: "If the store is empty",
 	Told:   `Revocations made after the export are lost|the removal of trust domain`,
 	covers: func(*sim, violation) bool { return false },
 }, {
-	Name: "lost issuance log", Page: "docs/reference/recovery.md", Says: "issuance log is gone",
+	Name: "lost issuance log", Page: "docs/operate/recovery.md", Says: "issuance log is gone",
 	covers: func(s *sim, v violation) bool {
 		return v.withdrawal != nil && v.withdrawal.what == "certificate" && s.inWindow("lost issuance log")
 	},
 }, {
-	Name: "forgotten cluster", Page: "docs/reference/downstream.md",
+	Name: "forgotten cluster", Page: "docs/clusters/downstream.md",
 	Says: "Calls between it and the others fail until it has caught up", Told: `.`,
 	covers: func(s *sim, v violation) bool {
 		left := func(w *workload) bool { return w != nil && w.site.parent != nil && s.disturbed(w.site) }
 		return left(v.verifier) || (v.check == accepted && left(v.prover))
 	},
 }, {
-	Name: "cluster without the tainted root", Page: "docs/reference/downstream.md", Says: "never gets the tainted root",
+	Name: "cluster without the tainted root", Page: "docs/clusters/downstream.md", Says: "never gets the tainted root",
 	covers: func(s *sim, v violation) bool {
 		r := s.site("main").rotation.Rotation
 		lacksTainted := func(w *workload) bool {
@@ -121,7 +121,7 @@ var Exceptions = []Exception{{
 		return replacing && (lacksTainted(v.verifier) || lacksTainted(v.prover))
 	},
 }, {
-	Name: "new cluster", Page: "docs/reference/downstream.md", Says: "reject a new cluster's first certificates",
+	Name: "new cluster", Page: "docs/clusters/downstream.md", Says: "reject a new cluster's first certificates",
 	covers: func(s *sim, v violation) bool {
 		if !v.is(world.ErrNoCRL) || v.prover.site.parent == nil {
 			return false
@@ -130,7 +130,7 @@ var Exceptions = []Exception{{
 		return age < restartLag || (age < s.layout.TTL+recoveryLag && (s.cutOff(v.verifier) || s.cutOff(v.prover)))
 	},
 }, {
-	Name: "tainted root", Page: "docs/reference/rotation.md", Says: "workloads trust whatever the thief signs",
+	Name: "tainted root", Page: "docs/operate/rotation.md", Says: "workloads trust whatever the thief signs",
 	covers: func(s *sim, v violation) bool {
 		if v.withdrawal == nil || v.withdrawal.chain == nil || s.strict { // revocations hold throughout a recovery
 			return false
@@ -139,17 +139,17 @@ var Exceptions = []Exception{{
 		return root != nil && s.isWithdrawn(idOf(root))
 	},
 }, {
-	Name: "followed SPIRE", Page: "docs/reference/revocation.md", Says: "A revocation only prevents renewal",
+	Name: "followed SPIRE", Page: "docs/operate/revocation.md", Says: "A revocation only prevents renewal",
 	covers: func(s *sim, v violation) bool {
 		return v.withdrawal != nil && v.withdrawal.what == "certificate" && s.inWindow("followed SPIRE")
 	},
 }, {
-	Name: "frozen program", Page: "docs/reference/outages.md",
+	Name: "frozen program", Page: "docs/operate/outages.md",
 	Says:   "each workload that lacks its current SVID",
 	covers: func(_ *sim, v violation) bool { return v.verifier.Frozen() || (v.prover != nil && v.prover.Frozen()) },
 }, {
 	// No Kubernetes API server lists the pods, so status cannot tell that this one still runs.
-	Name: "absent sidecar", Page: "docs/reference/operations.md", Says: "from one that was switched off", ByDoctor: true,
+	Name: "absent sidecar", Page: "docs/operate/operations.md", Says: "from one that was switched off", ByDoctor: true,
 	covers: func(s *sim, v violation) bool {
 		lacksSVID := v.is(world.ErrExpired, world.ErrNoSVID, world.ErrRevoked)
 		return lacksSVID && !v.prover.isMachine() && s.isImpaired(v.prover.Agent.Host)

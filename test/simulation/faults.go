@@ -7,14 +7,14 @@ import (
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
 
-// The times within which everything must work again, as docs/reference/outages.md promises them.
+// The times within which everything must work again, as docs/operate/outages.md promises them.
 const (
 	restartLag  = 30 * time.Second // after a program has started
 	networkLag  = 70 * time.Second // after a kill or a partition, which a connection notices only by its keepalives
 	recoveryLag = 3 * time.Minute  // after any other fault
 )
 
-// noticeLag is the time within which a server notices that it has lost the store (docs/reference/kubernetes-state.md).
+// noticeLag is the time within which a server notices that it has lost the store (docs/install/kubernetes-state.md).
 const noticeLag = 30 * time.Second
 
 // fault is a fault that has not ended.
@@ -187,7 +187,7 @@ func (s *sim) freeze(args []string) bool {
 	return s.begin(&fault{name: "freeze " + args[0], site: w.site, host: w.Agent.Host, end: end}, args[1])
 }
 
-// loseDisk loses a host's disk, and recovers as docs/reference/recovery.md says.
+// loseDisk loses a host's disk, and recovers as docs/operate/recovery.md says.
 func (s *sim) loseDisk(args []string) bool {
 	c, h := s.host(args[0])
 	if h == nil || s.killed(h) {

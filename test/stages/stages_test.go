@@ -75,20 +75,20 @@ func TestStagesUseTheReleaseOfCompat(t *testing.T) {
 func sample() fstest.MapFS {
 	files := fstest.MapFS{}
 	for name, text := range map[string]string{
-		"go.mod":                    "module " + module + "\ngo 1.27",
-		"README.md":                 "# Title\n",
-		"docs/reference/install.md": "# Install\nProse.\n```sh\nhelm install\n```\n",
-		"docs/other.md":             "# Other\n```sh\nls\n```\n",
-		"ca/ca.go":                  "package ca",
-		"ca/ca_test.go":             "package ca\nfunc TestPlain(t *T) {}\nfunc TestLong(t *T) { size() }\nfunc Testament() {}",
-		"ca/size_test.go":           "package ca\nfunc size() bool { return process.Full() }",
-		"ca/page_test.go":           `package ca; func TestPage(t *T) { read("../docs/other.md") }`,
-		"ca/cloud_test.go":          "//go:build cloud\n\npackage ca\nfunc TestCloud(t *T) {}",
-		"test/tool/tool.go":         "package tool\nvar short = testing.Short()",
-		"test/other/other.go":       "package other",
-		"test/e2e/testdata/a":       "data",
+		"go.mod":               "module " + module + "\ngo 1.27",
+		"README.md":            "# Title\n",
+		"docs/install/helm.md": "# Install\nProse.\n```sh\nhelm install\n```\n",
+		"docs/other.md":        "# Other\n```sh\nls\n```\n",
+		"ca/ca.go":             "package ca",
+		"ca/ca_test.go":        "package ca\nfunc TestPlain(t *T) {}\nfunc TestLong(t *T) { size() }\nfunc Testament() {}",
+		"ca/size_test.go":      "package ca\nfunc size() bool { return process.Full() }",
+		"ca/page_test.go":      `package ca; func TestPage(t *T) { read("../docs/other.md") }`,
+		"ca/cloud_test.go":     "//go:build cloud\n\npackage ca\nfunc TestCloud(t *T) {}",
+		"test/tool/tool.go":    "package tool\nvar short = testing.Short()",
+		"test/other/other.go":  "package other",
+		"test/e2e/testdata/a":  "data",
 		"test/e2e/e2e_test.go": `package e2e; import "` + module + `/test/tool"
-			const guide = "docs/reference/install.md"
+			const guide = "docs/install/helm.md"
 			func TestGuide(t *T) { read(guide); tool.Start() }`,
 	} {
 		files[name] = &fstest.MapFile{Data: []byte(text)}
@@ -188,8 +188,8 @@ func TestAnEditRepeatsOnlyTheStagesThatDependOnIt(t *testing.T) {
 		{"README.md", "Prose.", "docs"},
 		{"docs/new.md", "# New", "docs"},
 		{"docs/other.md", "```sh\npwd\n```\n", "docs"},
-		{"docs/reference/install.md", "## More\nProse.\n", "docs"},
-		{"docs/reference/install.md", "```sh\nhelm test\n```\n", "e2e docs"},
+		{"docs/install/helm.md", "## More\nProse.\n", "docs"},
+		{"docs/install/helm.md", "```sh\nhelm test\n```\n", "e2e docs"},
 		{"bin/chancery", "built", ""},
 		{"log.txt", "the output of make", ""},
 		{"ca/.ca.go.swp", "an editor's", ""},

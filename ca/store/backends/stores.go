@@ -192,7 +192,7 @@ func (p *Settings) Explain(err error, file string) error {
 		return fmt.Errorf("config %s: %w", file, err)
 	case errors.Is(err, store.ErrMissing):
 		return fmt.Errorf("%w: run `chancery authority init -c %s` once to create a new CA; to restore a lost one, "+
-			"see docs/reference/recovery.md", err, process.Quote(file))
+			"see docs/operate/recovery.md", err, process.Quote(file))
 	case errors.Is(err, store.ErrLocked):
 		return fmt.Errorf("%w (a server or another command); stop it, or set another file in state.sqlite in %s",
 			err, file)

@@ -1,7 +1,7 @@
 // Package postgres implements the shared store in PostgreSQL. The document, status records and lease are rows, changes
 // are announced with NOTIFY in the statement that makes them, and the lease uses the database's clock. Each call is its
 // own transaction. Once the tables exist, the role only needs to read and write their rows
-// (docs/integrations/postgres.md).
+// (docs/install/postgres.md).
 //
 // Every call has a timeout. Connections use verified TLS unless they are local or the URL says otherwise. The store
 // rejects tables from a newer version, and standbys, which may be stale.
@@ -157,7 +157,7 @@ func explain(err error) error {
 	if errors.As(err, &pg) {
 		switch pg.Code {
 		case "42501": // insufficient_privilege
-			hint = "; see docs/integrations/postgres.md for the privileges that the role needs"
+			hint = "; see docs/install/postgres.md for the privileges that the role needs"
 		case "28P01", "28000": // invalid_password, invalid_authorization_specification
 			hint = "; check url, passwordFile and the database's pg_hba.conf"
 		case "25006": // read_only_sql_transaction

@@ -16,10 +16,10 @@ import (
 	"github.com/chancery-project/chancery/test/patience"
 )
 
-// fromDocs returns the statements in docs/integrations/postgres.md, block by block.
+// fromDocs returns the statements in docs/install/postgres.md, block by block.
 func fromDocs(t *testing.T) [][]string {
 	t.Helper()
-	data, err := os.ReadFile("../../../docs/integrations/postgres.md")
+	data, err := os.ReadFile("../../../docs/install/postgres.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,12 +38,12 @@ func fromDocs(t *testing.T) [][]string {
 		all = append(all, statements)
 	}
 	if len(all) != 3 {
-		t.Fatalf("docs/integrations/postgres.md has %d blocks of SQL", len(all))
+		t.Fatalf("docs/install/postgres.md has %d blocks of SQL", len(all))
 	}
 	return all
 }
 
-// TestSetUpOfTheDocs checks that the single-role setup in docs/integrations/postgres.md gives a working store.
+// TestSetUpOfTheDocs checks that the single-role setup in docs/install/postgres.md gives a working store.
 func TestSetUpOfTheDocs(t *testing.T) {
 	c := pgtest.New(t)
 	c.Exec(t, "postgres", fromDocs(t)[0]...)
@@ -61,7 +61,7 @@ func TestSetUpOfTheDocs(t *testing.T) {
 	}
 }
 
-// TestRightsOfTheDocs checks that the privileges listed in docs/integrations/postgres.md are sufficient for the store
+// TestRightsOfTheDocs checks that the privileges listed in docs/install/postgres.md are sufficient for the store
 // contract, and that each one is necessary.
 func TestRightsOfTheDocs(t *testing.T) {
 	c := pgtest.New(t)
@@ -117,7 +117,7 @@ func TestRightsOfTheDocs(t *testing.T) {
 				}
 				err = errors.Join(err, written)
 			}
-			if err == nil || !strings.Contains(err.Error(), "permission denied") || !strings.Contains(err.Error(), "docs/integrations/postgres.md") {
+			if err == nil || !strings.Contains(err.Error(), "permission denied") || !strings.Contains(err.Error(), "docs/install/postgres.md") {
 				t.Errorf("got %v", err)
 			}
 		})

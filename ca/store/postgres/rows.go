@@ -51,7 +51,7 @@ func (s *Store) prepareRows(ctx context.Context) error {
 		return err
 	case !allowed:
 		return errors.New(
-			"the role needs SELECT, INSERT and UPDATE on both, and DELETE on entry; see docs/integrations/postgres.md")
+			"the role needs SELECT, INSERT and UPDATE on both, and DELETE on entry; see docs/install/postgres.md")
 	case count == 2:
 		return nil
 	}

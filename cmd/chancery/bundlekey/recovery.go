@@ -79,11 +79,11 @@ func nameRecoveryKey(st *status, file, replace string, force bool) (s endorsemen
 		return s, errors.New("this CA has no recovery key to replace; leave out --replace")
 	case len(last.Recovery) == 0 && agentsIgnore && !force:
 		return s, fmt.Errorf("agents follow the recovery key %s, which this state lacks, and would ignore another: "+
-			"give the file of that key. If it is lost, see docs/reference/stolen-server.md#the-bundle-key",
+			"give the file of that key. If it is lost, see docs/security/stolen-server.md#the-bundle-key",
 			process.Printable(followed[0]))
 	case len(last.Recovery) > 0 && replace == "":
 		return s, fmt.Errorf("this CA has the recovery key %s, and only that key can name another: pass its file with "+
-			"--replace. If it is lost, see docs/reference/stolen-server.md#the-bundle-key", endorsement.PinOf(last.Recovery))
+			"--replace. If it is lost, see docs/security/stolen-server.md#the-bundle-key", endorsement.PinOf(last.Recovery))
 	case replace != "":
 		present, err := readRecoveryKey(replace)
 		if err != nil {

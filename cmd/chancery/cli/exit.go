@@ -2,7 +2,7 @@ package cli
 
 import "fmt"
 
-// ExitError is an error with an exit code other than 1. The command's help and docs/reference/operations.md document
+// ExitError is an error with an exit code other than 1. The command's help and docs/operate/operations.md document
 // it.
 type ExitError struct {
 	Code int

@@ -48,9 +48,9 @@ func addCommand() *cobra.Command {
 		Short: "Let a cluster join, and print its Helm values",
 		Long: "Prints the values with which the chart installs a CA that follows this one. They hold a join token that\n" +
 			"works once. Whoever uses it first can issue any identity, so keep the values secret until the cluster\n" +
-			"has joined. See docs/reference/clusters.md.\n" + shareRisk + "\n" +
+			"has joined. See docs/clusters/layouts.md.\n" + shareRisk + "\n" +
 			"--stolen cannot be undone. If the thief has the cluster's state, first recover the cluster, as\n" +
-			"docs/reference/stolen-server.md describes.",
+			"docs/security/stolen-server.md describes.",
 		Example: "  chancery downstream add east --server ca.example.org:8443 > east.yaml",
 		Args:    cli.OneArg,
 	}
@@ -128,7 +128,7 @@ func replaceRoot(cmd *cobra.Command, parent *adminflags.Flags, q *chanceryv1.Sta
 	fmt.Fprintln(cmd.ErrOrStderr(), "A rotation of the root has started, and waits until the cluster has the new values. "+
 		"The stolen issuer works until it is done.\n`chancery status` shows the next step. If the thief has the "+
 		"cluster's state, recover the cluster before you give it the values: "+
-		cli.LinkDocs("docs/reference/stolen-server.md"))
+		cli.LinkDocs("docs/security/stolen-server.md"))
 	for _, note := range started.GetNotes() {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Note:", process.Printable(note))
 	}

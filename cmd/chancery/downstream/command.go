@@ -28,7 +28,7 @@ type action func(ctx context.Context, c adminv1.DownstreamClient, args []string,
 func Command() *cobra.Command {
 	return cli.NewGroup(&cobra.Command{
 		Use: "downstream", Short: "Add, change, list or forget the clusters under this CA",
-		Long: "Manages the downstream servers of a parent CA. See docs/reference/downstream.md.",
+		Long: "Manages the downstream servers of a parent CA. See docs/clusters/downstream.md.",
 	}, addCommand(), listCommand(), setCommand(), defaultsCommand(), subcommand(forget, &cobra.Command{
 		Use: "forget -c FILE|--admin ADDRESS NAME", Short: "Stop waiting for a downstream server", Args: cli.OneArg,
 		Long: "Rotations and revocations no longer wait for the server. If it follows this CA, it is also refused\n" +
@@ -102,7 +102,7 @@ func printForgotten(out io.Writer, was *adminv1.DownstreamCluster) {
 	if was.GetFollows() && was.GetCountsUntil() == nil {
 		fmt.Fprintln(out, "This CA has no record of an issuer for it.")
 	} else {
-		const fromEarlierServer = "See docs/reference/downstream.md#a-clusters-stolen-keys."
+		const fromEarlierServer = "See docs/clusters/downstream.md#a-clusters-stolen-keys."
 		fmt.Fprintf(out, "Its issuer stays valid until it expires. If its keys may be compromised, do not allow it "+
 			"again, and do this:\n%s\n", cli.LinkDocs(process.Printable(cmp.Or(was.GetIfStolen(), fromEarlierServer))))
 	}

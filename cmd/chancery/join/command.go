@@ -25,7 +25,7 @@ func Command() *cobra.Command {
 			"a join token\n(an argument, - for standard input, --token-file or $" + TokenEnv + "), or else an OIDC " +
 			"token, a\ncertificate, an EC2 instance identity or a TPM for one of the server's methods. It is sent " +
 			"only after the\nserver is verified. Other users can see arguments in the process list. See " +
-			"docs/reference/machines.md.",
+			"docs/identities/machines.md.",
 		Example: "  chancery join --server ca.example.org:8443 --ca-pin PIN --method ec2 --aws\n" +
 			"  chancery join --server ca.example.org:8443 --ca-pin PIN --method metal --tpm",
 		Args: func(_ *cobra.Command, args []string) error {

@@ -23,7 +23,7 @@ func Command() *cobra.Command {
 		Long: "Reads issuance logs (the issuanceLog directory in a server's config), even while the server is " +
 			"running.\n" +
 			"The commands ask every replica, and name those that do not answer.\n" +
-			"docs/reference/log.md describes the format.",
+			"docs/operate/log.md describes the format.",
 	}, verifyCommand(), proveCommand(), checkProofCommand(), searchCommand(), auditCommand(), eventsCommand())
 }
 

@@ -14,7 +14,7 @@ func ekHashCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ek-hash", Short: "Print the hash of this machine's TPM endorsement key", Args: cli.NoArgs,
 		Long: "Prints the SHA-256 of the TPM's RSA 2048 endorsement key, for the keysFile of a TPM method. Run it on " +
-			"the machine;\nit needs no server. See docs/integrations/attestation.md.",
+			"the machine;\nit needs no server. See docs/identities/attestation.md.",
 		Example: "  chancery machine ek-hash",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			d, err := tpm.Open(device)

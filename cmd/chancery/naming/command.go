@@ -27,7 +27,7 @@ func Command() *cobra.Command {
 	return cli.NewGroup(&cobra.Command{
 		Use: "naming", Short: "Show which identities may serve which service",
 		Long: "Shows secure naming: the identities that may serve a service, as sent to agents for the SDS name\n" +
-			"service:NAMESPACE/NAME. docs/reference/naming.md describes where they come from.",
+			"service:NAMESPACE/NAME. docs/traffic/naming.md describes where they come from.",
 	}, showCommand(), listCommand())
 }
 
@@ -84,7 +84,7 @@ func listCommand() *cobra.Command {
 	})
 }
 
-// The shape of -o json. It is stable: fields are added, never changed. docs/reference/naming.md has them all.
+// The shape of -o json. It is stable: fields are added, never changed. docs/traffic/naming.md has them all.
 
 type serviceJSON struct {
 	Service    string         `json:"service"`

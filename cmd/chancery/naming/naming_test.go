@@ -16,14 +16,14 @@ import (
 
 func page(t *testing.T) string {
 	t.Helper()
-	data, err := os.ReadFile("../../../docs/reference/naming.md")
+	data, err := os.ReadFile("../../../docs/traffic/naming.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(data)
 }
 
-// TestCommandsOfTheDocs checks that docs/reference/naming.md shows every `chancery naming` subcommand, and only
+// TestCommandsOfTheDocs checks that docs/traffic/naming.md shows every `chancery naming` subcommand, and only
 // commands and flags that exist.
 func TestCommandsOfTheDocs(t *testing.T) {
 	seen := map[string]bool{}
@@ -41,12 +41,12 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	for _, cmd := range Command().Commands() {
 		if !seen[cmd.Name()] {
-			t.Errorf("docs/reference/naming.md does not show `chancery naming %s`", cmd.Name())
+			t.Errorf("docs/traffic/naming.md does not show `chancery naming %s`", cmd.Name())
 		}
 	}
 }
 
-// TestFieldsAreDocumented checks that docs/reference/naming.md mentions every field of the -o json output.
+// TestFieldsAreDocumented checks that docs/traffic/naming.md mentions every field of the -o json output.
 func TestFieldsAreDocumented(t *testing.T) {
 	_, section, _ := strings.Cut(page(t), "\n## JSON\n")
 	for _, v := range []any{serviceJSON{}, identityJSON{}, listJSON{}} {

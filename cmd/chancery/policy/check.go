@@ -24,7 +24,7 @@ func checkCommand() *cobra.Command {
 		Use: "check FILE|DIR...", Short: "Validate policies and warn about likely mistakes",
 		Args: cobra.ArbitraryArgs,
 		Long: "Validates each policy with the same rules as the server and its webhook, then lints the valid ones\n" +
-			"(docs/reference/policy.md#lints). It also validates DestinationRules, ServiceEntries, WorkloadEntries " +
+			"(docs/traffic/policy.md#lints). It also validates DestinationRules, ServiceEntries, WorkloadEntries " +
 			"and Gateways, and\n" +
 			"warns about each mesh kind and field that is not enforced. Exits with 1 if an object is invalid, or " +
 			"with\n" +
@@ -39,7 +39,7 @@ func checkCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, id := range ignore {
 				if !slices.ContainsFunc(lint.Catalogue, func(l lint.Lint) bool { return l.ID == id }) {
-					return fmt.Errorf("policy check: --ignore: unknown lint %q; see docs/reference/policy.md#lints", id)
+					return fmt.Errorf("policy check: --ignore: unknown lint %q; see docs/traffic/policy.md#lints", id)
 				}
 			}
 			f.Files = append(f.Files, args...)
@@ -116,7 +116,7 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 		PassedOver: w.Passed[:min(len(w.Passed), maxListed)], PassedOverCount: len(w.Passed), ignore: ignore}
 	if len(w.Workloads) == 0 && len(w.Objects) > 0 {
 		r.Notes = append(r.Notes,
-			"no workloads were loaded: lints that need them were skipped (docs/reference/policy.md#lints)")
+			"no workloads were loaded: lints that need them were skipped (docs/traffic/policy.md#lints)")
 	}
 	settings := w.Parser().LinkerdSettings()
 	for _, one := range w.Workloads {

@@ -12,7 +12,7 @@ func Command() *cobra.Command {
 		Use: "policy", Short: "Check, explain, test, compare and compile policies",
 		Long: "Works with Istio's and Linkerd's authorization and authentication policies, and Kuma's permissions\n" +
 			"for external services. It reads them from files, a cluster or a running server.\n" +
-			"See docs/reference/policy.md for the file formats and the differences from Istio.",
+			"See docs/traffic/policy.md for the file formats and the differences from Istio.",
 	}, checkCommand(), explainCommand(), compileCommand(), testCommand(), diffCommand(), SimulateCommand(),
 		StatusCommand(), convertCommand())
 }

@@ -16,14 +16,14 @@ import (
 
 func page(t *testing.T) string {
 	t.Helper()
-	data, err := os.ReadFile("../../../docs/reference/policy.md")
+	data, err := os.ReadFile("../../../docs/traffic/policy.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(data)
 }
 
-// TestCommandsOfTheDocs checks that docs/reference/policy.md shows every `chancery policy` subcommand, and only
+// TestCommandsOfTheDocs checks that docs/traffic/policy.md shows every `chancery policy` subcommand, and only
 // commands and flags that exist.
 func TestCommandsOfTheDocs(t *testing.T) {
 	seen := map[string]bool{}
@@ -45,12 +45,12 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	for _, cmd := range Command().Commands() {
 		if !seen[cmd.Name()] {
-			t.Errorf("docs/reference/policy.md does not show `chancery policy %s`", cmd.Name())
+			t.Errorf("docs/traffic/policy.md does not show `chancery policy %s`", cmd.Name())
 		}
 	}
 }
 
-// TestFormatsOfTheDocs checks that the YAML examples in docs/reference/policy.md parse, and that the page mentions
+// TestFormatsOfTheDocs checks that the YAML examples in docs/traffic/policy.md parse, and that the page mentions
 // every field of an assertion.
 func TestFormatsOfTheDocs(t *testing.T) {
 	tests := 0
@@ -87,7 +87,7 @@ func TestFormatsOfTheDocs(t *testing.T) {
 	}
 	for f := range reflect.TypeFor[assert.Assertion]().Fields() {
 		if name := f.Tag.Get("json"); !strings.Contains(page(t), "`"+name+"`") {
-			t.Errorf("docs/reference/policy.md does not have the field %s of assertions", name)
+			t.Errorf("docs/traffic/policy.md does not have the field %s of assertions", name)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func SimulateCommand() *cobra.Command {
 		Use: "simulate --access-log FILE -f FILE...", Short: "Replay Envoy's access logs against policies", Args: cli.NoArgs,
 		Long: "Evaluates each request in an access log against the policies, and shows those that were allowed and " +
 			"would now be\n" +
-			"denied, and the reverse. The log is JSON with the fields in docs/reference/policy.md#access-logs, or " +
+			"denied, and the reverse. The log is JSON with the fields in docs/traffic/policy.md#access-logs, or " +
 			"Envoy's or Istio's\n" +
 			"text format. A line counts as undetermined if the decision depends on something that it lacks, such " +
 			"as the caller.\n" +

@@ -21,7 +21,7 @@ func testCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "test FILE|DIR... [-v]", Short: "Check policies against their test assertions",
 		Args: cobra.ArbitraryArgs,
-		Long: "Reads PolicyTest documents (docs/reference/policy.md#assertions), evaluates each request in them " +
+		Long: "Reads PolicyTest documents (docs/traffic/policy.md#assertions), evaluates each request in them " +
 			"against the policies that\n" +
 			"they name, and reports those with an unexpected decision. Exits with 1 if an assertion fails or " +
 			"cannot be\n" +
@@ -86,7 +86,7 @@ func runTests(args []string, stdin *input, empty bool, now time.Time) (*testsJSO
 		return nil, err
 	}
 	if len(w.Tests) == 0 {
-		return nil, fmt.Errorf("no %s document found in %s; see docs/reference/policy.md#assertions for the format",
+		return nil, fmt.Errorf("no %s document found in %s; see docs/traffic/policy.md#assertions for the format",
 			assert.Kind, strings.Join(args[:min(len(args), 5)], ", "))
 	}
 	all := &testsJSON{Tests: []*testJSON{}}

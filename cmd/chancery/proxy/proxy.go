@@ -11,7 +11,7 @@ import (
 func Command(defaultSocket string) *cobra.Command {
 	return cli.NewGroup(&cobra.Command{
 		Use: "proxy", Short: "Run Envoy as a sidecar with automatic mTLS",
-		Long: "The agent configures a stock Envoy over ADS. docs/reference/proxy.md describes what the proxy does.",
+		Long: "The agent configures a stock Envoy over ADS. docs/traffic/proxy.md describes what the proxy does.",
 	}, bootstrapCommand(defaultSocket), plaintextCommand(), captureCommand(defaultSocket), probesCommand(),
 		drainCommand(defaultSocket), certificatesCommand(defaultSocket), waypointCommand())
 }

@@ -28,7 +28,7 @@ func waypointCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "waypoint NAMESPACE/NAME", Short: "Print the manifests of a waypoint behind ztunnel", Args: cli.OneArg,
 		Long: "Prints a waypoint that enforces the policies of its namespace's Services, and policies that make their\n" +
-			"pods admit only the waypoint. See docs/integrations/ztunnel.md#add-a-waypoint.",
+			"pods admit only the waypoint. See docs/move-in/ztunnel.md#add-a-waypoint.",
 		Example: "  chancery proxy waypoint shop/waypoint --backends app=cart --image IMAGE >waypoint.yaml",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return cli.Prefix("proxy waypoint", printWaypoint(cmd.OutOrStdout(), args[0], backends, config))

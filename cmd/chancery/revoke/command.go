@@ -45,7 +45,7 @@ func Command() *cobra.Command {
 			"with a valid\n" +
 			"token gets a new one. Established connections continue until their next handshake, except that sidecar\n" +
 			"proxies close those of a revoked SPIFFE ID, and ztunnel those of any certificate on its CRLs.\n" +
-			"docs/reference/revocation.md describes enforcement.\n" +
+			"docs/operate/revocation.md describes enforcement.\n" +
 			"\n" +
 			incompleteHelp,
 		Args: cli.MaybeOneArg,

@@ -98,7 +98,7 @@ func (a *assuranceJSON) lines(most int) (l lines) {
 		l.add("    - and %d more; `-o json` lists up to 1,000 from each replica", more)
 	}
 	if a.Delivered > 0 && most == maxDelivered {
-		l.add("    One of these that does not load new roots may reject its peers; see docs/reference/rotation.md#probes.")
+		l.add("    One of these that does not load new roots may reject its peers; see docs/operate/rotation.md#probes.")
 	}
 	for _, err := range a.Errors {
 		l.add("    These counts may be too low: %s", err)

@@ -100,7 +100,7 @@ func Command(dev string) *cobra.Command {
 			"A phase finishes when its gates pass, that is, when servers and consumers have confirmed it. Programs " +
 			"that load\n" +
 			"new roots lose no connection; probes find those that do not. " +
-			"docs/reference/rotation.md#gates explains each gate.",
+			"docs/operate/rotation.md#gates explains each gate.",
 	})
 	ask := func() *Asker { return NewAsker("rotate", dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()),

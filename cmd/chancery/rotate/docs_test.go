@@ -20,8 +20,8 @@ func page(t *testing.T) string {
 	t.Helper()
 	var text strings.Builder
 	for _, path := range []string{
-		"../../../docs/reference/rotation.md",
-		"../../../docs/integrations/existing-ca.md",
+		"../../../docs/operate/rotation.md",
+		"../../../docs/move-in/existing-ca.md",
 	} {
 		data, err := os.ReadFile(path)
 		if err != nil {

@@ -41,7 +41,7 @@ func Command(dev string) *cobra.Command {
 	cmd := cli.NewGroup(&cobra.Command{
 		Use: "spire", Short: "Move over from SPIRE within one trust domain",
 		Long: "Makes the workloads of SPIRE and of this CA trust each other while they move. See " +
-			"docs/integrations/spire.md.",
+			"docs/move-in/spire.md.",
 	})
 	for _, build := range []func(*options) *cobra.Command{
 		followCommand, shareCommand, statusCommand, podsCommand, dropCommand,

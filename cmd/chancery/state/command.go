@@ -53,7 +53,7 @@ func exportCommand() *cobra.Command {
 			"lost. With -c, it reads the store if no server is running. A remote caller needs the admin role.\n" +
 			"\n" +
 			"The export does not include the sealing key, keys in key stores or plugged-in files, or logs. " +
-			"docs/reference/recovery.md\n" +
+			"docs/operate/recovery.md\n" +
 			"describes what else to back up, and how to restore.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if out == "" {

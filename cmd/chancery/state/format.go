@@ -20,7 +20,7 @@ func upgradeCommand() *cobra.Command {
 		Use: "upgrade -c FILE|--admin ADDRESS", Short: "Finish an upgrade by raising the state's format",
 		Long: "Raises the state to a format that the previous release cannot read. Run it once every server is " +
 			"upgraded\nand you no longer need to roll back. This release has no such format, so the command changes " +
-			"nothing.\nSee docs/reference/upgrades.md#the-states-format.",
+			"nothing.\nSee docs/install/upgrades.md#the-states-format.",
 		Args: cli.NoArgs,
 	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

@@ -60,7 +60,7 @@ func importCommand() *cobra.Command {
 			"the store are\n" +
 			"kept. Other changes since the export are lost; the command lists those in the store and in the audit " +
 			"log.\n" +
-			"--dry-run prints what would happen and changes nothing. docs/reference/recovery.md has the full " +
+			"--dry-run prints what would happen and changes nothing. docs/operate/recovery.md has the full " +
 			"procedure.\nFor a planned change of the store, use `chancery state move`.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := server.Load(file)

@@ -43,7 +43,7 @@ func recoverCommand() *cobra.Command {
 			"With a ticket from `chancery recovery-key sign`, clients follow by themselves. Without one, each needs\n" +
 			"the new pin.\n\n" +
 			"First end the thief's access to the store, the key store and the parent, and stop all servers.\n" +
-			"docs/reference/stolen-server.md has the full procedure.",
+			"docs/security/stolen-server.md has the full procedure.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := server.Load(file)
 			if err != nil {

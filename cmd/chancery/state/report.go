@@ -63,7 +63,7 @@ func (r *restoring) report(
 		}
 		report.Warnings = append(report.Warnings, "Roots, issuers and JWT keys made after the export are lost. Their "+
 			"SVIDs are rejected until they are renewed. If the bundle key was rotated since, clients reject this CA "+
-			"(docs/reference/recovery.md#the-bundle-key-is-lost).")
+			"(docs/operate/recovery.md#the-bundle-key-is-lost).")
 		if len(r.from.Machines) > 0 {
 			report.Warnings = append(report.Warnings, "Machines evicted and registrations deleted after the export "+
 				"are back. Find them in the audit logs, and remove them again.")

@@ -43,7 +43,7 @@ func Command(dev string) *cobra.Command {
 		Use: "trust", Short: "Manage trusted roots, federation and migrations",
 		Long: "Shows the trust domains whose roots the server has, and imports or removes those of federated " +
 			"domains.\n" +
-			"See docs/integrations/federation.md.",
+			"See docs/clusters/federation.md.",
 	})
 	for _, build := range []func(*adminflags.Options) *cobra.Command{
 		listCommand, showCommand, diffCommand, exportCommand, importCommand, refreshCommand, forgetCommand,

@@ -23,7 +23,7 @@ func MigrateCommand(dev string) *cobra.Command {
 			"trusted), issue\n" +
 			"(some identities have the new one), only (all have it), retire (the old root is removed). Nothing " +
 			"restarts, no\n" +
-			"connection is lost, and `rollback` goes back. See docs/reference/migration.md.",
+			"connection is lost, and `rollback` goes back. See docs/operate/migration.md.",
 	})
 	ask := func() *rotate.Asker { return rotate.NewAsker(name, dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), rotate.IssueCommand(ask(), "migration", "the new domain"),

@@ -11,7 +11,7 @@ import (
 // TestCommandsOfTheDocs checks that the manual shows every `chancery trust migrate` subcommand, and only subcommands
 // and flags that exist.
 func TestCommandsOfTheDocs(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/reference/migration.md")
+	page, err := os.ReadFile("../../../docs/operate/migration.md")
 	if err != nil {
 		t.Fatal(err)
 	}

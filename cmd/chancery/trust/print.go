@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// domainJSON is a trust domain in -o json. docs/integrations/federation.md promises its shape.
+// domainJSON is a trust domain in -o json. docs/clusters/federation.md promises its shape.
 type domainJSON struct {
 	TrustDomain  string            `json:"trustDomain"`
 	Standing     string            `json:"standing"` // own, kin, former or federated

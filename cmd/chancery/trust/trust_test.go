@@ -14,9 +14,9 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 )
 
-// TestFieldsAreDocumented checks that docs/integrations/federation.md lists every field of -o json.
+// TestFieldsAreDocumented checks that docs/clusters/federation.md lists every field of -o json.
 func TestFieldsAreDocumented(t *testing.T) {
-	data, err := os.ReadFile("../../../docs/integrations/federation.md")
+	data, err := os.ReadFile("../../../docs/clusters/federation.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -37,7 +37,7 @@ func Command() *cobra.Command {
 			"  chancery why --from shop/web-1 --to shop/cart:80 --path /admin",
 		Long: "Asks every replica about a pod or an enrolled machine, and checks that server, agent and proxy agree\n" +
 			"on its SVID, its roots and its policies. Prints a verdict, then each check, with what to do about a\n" +
-			"failure. docs/reference/why.md lists the checks.\n\n" +
+			"failure. docs/operate/troubleshoot.md lists the checks.\n\n" +
 			"For a Deployment or a node, checks each of its pods. For a SPIFFE ID or its path, checks the first\n" +
 			"five pods and machines that hold it or are registered for it.\n\n" +
 			"With --from and --to, explains a 403, a 503 or a closed connection instead: it checks the service's\n" +

@@ -1,4 +1,4 @@
-# Values for GKE Autopilot (docs/integrations/platforms.md).
+# Values for GKE Autopilot (docs/install/platforms.md).
 
 # Autopilot forbids the node agent's privileges. Pods run the agent as a sidecar instead.
 agent:

@@ -1,4 +1,4 @@
-# Values for OpenShift (docs/integrations/platforms.md).
+# Values for OpenShift (docs/install/platforms.md).
 openshift: true
 networkPolicy:
   metricsNamespace: openshift-user-workload-monitoring

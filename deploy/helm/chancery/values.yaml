@@ -7,23 +7,23 @@ imagePullSecrets: []
 commonLabels: {}
 
 # To change it after the first install, first migrate with server.config.rotation.replace
-# (docs/reference/rotation.md#from-the-config).
+# (docs/operate/rotation.md#from-the-config).
 trustDomain: cluster.local
 # The DNS domain of Services.
 clusterDomain: cluster.local
 # Holds only the CA's state, apart from the sealing key. It is created once and never deleted.
 stateNamespace: chancery-state
 # Finishes an upgrade: the servers raise the state to this format, and releases that cannot read it no longer start
-# (docs/reference/upgrades.md#upgrade). 0 keeps the stored format. A new installation starts with the newest.
+# (docs/install/upgrades.md#upgrade). 0 keeps the stored format. A new installation starts with the newest.
 stateFormat: 0
 # Accepts an upgrade that removes a feature in use. The refusal prints the value, which fits only that one change
-# (docs/reference/install.md#features-in-use).
+# (docs/install/helm.md#features-in-use).
 force: ""
-# Render for OpenShift (docs/integrations/platforms.md): true, false, or auto for true if the cluster has its API.
+# Render for OpenShift (docs/install/platforms.md): true, false, or auto for true if the cluster has its API.
 openshift: auto
 
 # Refuse the deletion of the namespaces with the CA's key, state and backups, and of the chart's CRDs
-# (docs/guides/production.md). Uninstalling keeps this admission policy. `helm template` always renders it.
+# (docs/install/production.md). Uninstalling keeps this admission policy. `helm template` always renders it.
 protectNamespaces: false
 
 logging:
@@ -31,10 +31,10 @@ logging:
   level: info
   # text or json.
   format: text
-  # The servers also write their audit records to standard output, as JSON (docs/reference/log.md).
+  # The servers also write their audit records to standard output, as JSON (docs/operate/log.md).
   audit: false
 
-# Scheduled backups of the state, as Secrets (docs/reference/recovery.md). They do not include the sealing key.
+# Scheduled backups of the state, as Secrets (docs/operate/recovery.md). They do not include the sealing key.
 backup:
   enabled: true
   # Cron syntax, in UTC. The alert ChanceryBackupStale expects at least one backup a day.
@@ -44,11 +44,11 @@ backup:
   # Holds only the backups. Uninstalling keeps it.
   namespace: chancery-backups
   createNamespace: true
-# A Secret in the release's namespace with a backup to restore (docs/reference/recovery.md). With it, no CA is ever
+# A Secret in the release's namespace with a backup to restore (docs/operate/recovery.md). With it, no CA is ever
 # created. The backup is restored once, and undoes no change unless you choose that, so the value can stay set.
 restoreFrom: ""
 # A Secret in the release's namespace that describes the theft of a server. The upgrade then replaces the CA's keys
-# (docs/reference/stolen-server.md). Each name is used once, so the value can stay set.
+# (docs/security/stolen-server.md). Each name is used once, so the value can stay set.
 recoverFrom: ""
 
 # The server's entry in `clusters` (docs/reference/config.md).
@@ -58,12 +58,12 @@ cluster:
   issuer: ""
   # When to ask the API server about a token: never, always, or fallback for unknown keys and issuers, as on EKS.
   tokenReview: fallback
-  # How long into an API server outage known pods still get certificates (docs/reference/outages.md). Empty: 24h.
+  # How long into an API server outage known pods still get certificates (docs/operate/outages.md). Empty: 24h.
   maxOutage: ""
   # Other node agents as NAMESPACE/SERVICEACCOUNT, besides ours and the ztunnel of istio.enabled.
   nodeAgents: []
 
-# Further clusters that these servers serve, and that run agents alone (docs/reference/one-ca.md). Each has:
+# Further clusters that these servers serve, and that run agents alone (docs/clusters/one-ca.md). Each has:
 #   name: its cluster.name
 #   issuer: that of its service-account tokens
 #   kubeconfigSecret: a Secret in the release's namespace, with the key `kubeconfig`
@@ -79,17 +79,17 @@ remoteServers:
   # server.externalService.names.
   injectionURL: ""
 
-# `kubectl chancery`, with the ClusterRoles chancery-viewer and chancery-admin (docs/reference/admin.md).
+# `kubectl chancery`, with the ClusterRoles chancery-viewer and chancery-admin (docs/operate/admin.md).
 admin:
   enabled: true
   # Kubernetes users and groups to bind to each role. Cluster admins need no binding.
   admins: {users: [], groups: []}
   viewers: {users: [], groups: []}
 
-# Secure naming from Services and pods (docs/reference/naming.md).
+# Secure naming from Services and pods (docs/traffic/naming.md).
 naming:
   enabled: true
-# Istio's security policies from the API server (docs/reference/policy.md). The CRDs need not be installed.
+# Istio's security policies from the API server (docs/traffic/policy.md). The CRDs need not be installed.
 policy:
   enabled: true
   # Leave this off beside an istiod, which writes the same status.
@@ -103,7 +103,7 @@ policy:
   # With mesh.enabled, create that namespace unless it exists. Uninstalling keeps it.
   createRootNamespace: true
 
-# JWT-SVIDs (docs/reference/jwt.md). Off by default, because versions without them cannot read a state that has JWT
+# JWT-SVIDs (docs/identities/jwt.md). Off by default, because versions without them cannot read a state that has JWT
 # keys.
 jwt:
   enabled: false
@@ -111,14 +111,14 @@ jwt:
   # discovery, so discovery.listen has no effect.
   config: {}
 
-# DNS names and common names for pods that opt in, and for registrations (docs/reference/naming.md#dns-names-for-pods). The servers then
+# DNS names and common names for pods that opt in, and for registrations (docs/traffic/naming.md#dns-names-for-pods). The servers then
 # read Services, webhook configurations, CRDs and APIServices.
 dnsNames:
   enabled: false
   # Keys of the group `dnsNames` (docs/reference/config.md), such as allow.
   config: {}
 
-# The service registry, from which agents configure Envoy proxies (docs/reference/proxy.md#how-the-proxy-finds-services).
+# The service registry, from which agents configure Envoy proxies (docs/traffic/proxy.md#how-the-proxy-finds-services).
 mesh:
   enabled: false
   # Install CRDs for the kinds of Istio that Chancery reads. Leave this off if the cluster has Istio's.
@@ -126,7 +126,7 @@ mesh:
   installCRDs: false
   # Let connections to addresses outside the registry leave a proxy unchanged. Otherwise they are closed.
   passthrough: true
-  # Let proxies fail over to other clusters for global Services (docs/reference/clusters.md#global-services).
+  # Let proxies fail over to other clusters for global Services (docs/clusters/layouts.md#global-services).
   global:
     # The clusters that take part, including this one. Each has:
     #   name: its cluster.name or, if it has its own CA, its name at the parent
@@ -135,24 +135,24 @@ mesh:
     clusters: []
   # Other keys of the group `mesh` (docs/reference/config.md), such as ztunnel or egressNamespaces.
   config: {}
-  # Add a proxy to pods that opt in (docs/reference/injection.md). Needs agent.enabled and policy.enabled.
+  # Add a proxy to pods that opt in (docs/traffic/injection.md). Needs agent.enabled and policy.enabled.
   injection:
     enabled: true
     # Who installs a pod's traffic rules. node: the agent, so that pods pass the restricted Pod Security Standard.
     # pod: an init container with root and NET_ADMIN.
     capture: node
     proxyImage: envoyproxy/envoy:v1.40.2
-    # Each proxy serves counters by peer identity to any caller, on port 15021 (docs/reference/injection.md#proxy-metrics).
+    # Each proxy serves counters by peer identity to any caller, on port 15021 (docs/traffic/injection.md#proxy-metrics).
     metrics: false
     # The least that each proxy logs: all, or exceptions for only refusals, failures, plaintext and audits
-    # (docs/reference/proxy.md#access-logs).
+    # (docs/traffic/proxy.md#access-logs).
     accessLog: all
     # The proxy's requests, and the limits of each injected container. The small sidecar gets at most 128Mi.
     resources:
       requests: {cpu: 50m, memory: 64Mi}
       limits: {memory: 512Mi}
 
-# Linkerd's policies from the API server (docs/integrations/linkerd.md). Needs policy.enabled.
+# Linkerd's policies from the API server (docs/move-in/linkerd.md). Needs policy.enabled.
 linkerd:
   enabled: false
   # Install the CRDs of policy.linkerd.io. Leave this off if the cluster has Linkerd's. Uninstalling keeps them. The
@@ -162,7 +162,7 @@ linkerd:
   writeStatus: true
   # Serve identities and policies to Linkerd proxies at chancery-linkerd:8080.
   proxies: true
-  # Point new Linkerd proxies at that address (docs/integrations/linkerd.md): none, identity for their
+  # Point new Linkerd proxies at that address (docs/move-in/linkerd.md): none, identity for their
   # certificates, or all for their policies too.
   redirect: none
   # Other keys of the group `linkerd` (docs/reference/config.md), such as defaultPolicy.
@@ -173,7 +173,7 @@ kuma:
   # Install the CRDs of kuma.io that Chancery reads. Leave this off if the cluster has Kuma's. Uninstalling keeps them.
   installCRDs: false
 
-# Run pods that were written for SPIRE's chart (docs/integrations/spire.md#move-pods).
+# Run pods that were written for SPIRE's chart (docs/move-in/spire.md#move-pods).
 spire:
   # Also register the CSI driver as csi.spiffe.io. Remove SPIRE's driver first.
   csiDriver: false
@@ -187,7 +187,7 @@ spire:
     # Keys of a cluster's `clusterSPIFFEIDs` (docs/reference/config.md), such as className.
     config: {}
 
-# Replace istiod's CA (docs/integrations/istio.md). A running mesh also needs server.cacertsSecret.
+# Replace istiod's CA (docs/move-in/istio.md). A running mesh also needs server.cacertsSecret.
 istio:
   enabled: false
   # Where istiod runs. It must exist.
@@ -199,7 +199,7 @@ istio:
   # Revisions and tags, and other names by which proxies reach istiod.
   revisions: []
   dnsNames: []
-  # Publish CRLs for sidecars even if some CA of the mesh may be missing from them. Read docs/integrations/istio.md
+  # Publish CRLs for sidecars even if some CA of the mesh may be missing from them. Read docs/move-in/istio.md
   # first: a sidecar rejects peers of a CA without a CRL.
   sidecarCRLs: false
   # Give sidecars no CRLs, even under Chancery's own root. Set this if they trust other roots too.
@@ -236,7 +236,7 @@ networkPolicy:
   # Pods of this namespace may read the servers' and agents' metrics.
   metricsNamespace: monitoring
   # Servers may reach these TCP ports, besides DNS, the API server and the addresses in their config
-  # (docs/integrations/platforms.md). Add those of JWKS URLs, and with `helm template` that of the API server.
+  # (docs/install/platforms.md). Add those of JWKS URLs, and with `helm template` that of the API server.
   egressPorts: [443, 6443, 8443]
   # More rules for the servers' NetworkPolicy.
   extraIngress: []
@@ -249,15 +249,15 @@ server:
   # Merged over the generated server.yaml (docs/reference/config.md). `parent`, `keys` and `previous` are sources of the
   # root, and get their permissions, tokens and egress ports from the chart. `rotation.replace` replaces the root, such
   # as with {root: ID, with: generate}. Keep the old source until that rotation is done and needs no undo
-  # (docs/reference/rotation.md#from-the-config).
+  # (docs/operate/rotation.md#from-the-config).
   config: {}
   # Files beside server.yaml, by name, such as new-root.pem for config.rotation.replace.with. They are stored in a
   # ConfigMap, so mount secrets with extraVolumes instead.
   configFiles: {}
   # The pods' ports. Managed control planes can often reach only 443 and 10250, so the two webhooks use those.
   ports: {grpc: 8443, metrics: 9443, injection: 10250, policy: 443}
-  # The Service chancery-external, for machines (docs/reference/machines.md#join-and-serve) and other clusters
-  # (docs/reference/clusters.md). TLS must pass through.
+  # The Service chancery-external, for machines (docs/identities/machines.md#join-and-serve) and other clusters
+  # (docs/clusters/layouts.md). TLS must pass through.
   externalService:
     # LoadBalancer or NodePort. Empty: no Service.
     type: ""
@@ -278,7 +278,7 @@ server:
   # Path of a root whose key is kept elsewhere, for config.parent. Only the first install reads it. Mount it with
   # extraVolumes, or put it into configFiles, which are in /etc/chancery/config.
   rootFile: ""
-  # From `chancery downstream add` at a parent CA, which prints all values that it needs (docs/reference/clusters.md).
+  # From `chancery downstream add` at a parent CA, which prints all values that it needs (docs/clusters/layouts.md).
   # To keep it out of the values, create the Secret chancery-join-token with the key `token` instead.
   joinToken: ""
   # For each server's audit log and issuance log. Kubernetes does not allow changing these in an upgrade.
@@ -286,7 +286,7 @@ server:
     size: 10Gi
     className: ""
   serviceAccountAnnotations: {}
-  # The limit holds 150,000 pods. Raise the requests with the cluster's size (docs/reference/performance.md#sizing).
+  # The limit holds 150,000 pods. Raise the requests with the cluster's size (docs/operate/performance.md#sizing).
   resources:
     requests: {cpu: 100m, memory: 64Mi}
     limits: {memory: 1Gi}
@@ -296,7 +296,7 @@ server:
   tolerations: []
   # Each key replaces that of the default, a podAntiAffinity that prefers separate nodes.
   affinity: {}
-  # Run the Jobs that can read the sealing key only on a node that has a server (docs/reference/kubernetes-state.md).
+  # Run the Jobs that can read the sealing key only on a node that has a server (docs/install/kubernetes-state.md).
   # Turn this off where a node runs one pod, as on Fargate.
   colocateJobs: true
   # Empty: prefer separate zones.
@@ -304,7 +304,7 @@ server:
   # Each key replaces that of the defaults, which meet the restricted Pod Security Standard. They apply to Jobs too.
   podSecurityContext: {}
   securityContext: {}
-  # Such as the credentials of a cloud KMS (docs/integrations/platforms.md).
+  # Such as the credentials of a cloud KMS (docs/install/platforms.md).
   env: []
   envFrom: []
   # Of the StatefulSet, and of the pods of servers and Jobs.
@@ -332,7 +332,7 @@ agent:
   resources:
     requests: {cpu: 20m, memory: 48Mi}
     limits: {memory: 256Mi}
-  # The files of the pods' volumes count against this limit (docs/reference/files.md#memory).
+  # The files of the pods' volumes count against this limit (docs/identities/files.md#memory).
   csiResources:
     requests: {cpu: 5m, memory: 16Mi}
     limits: {memory: 256Mi}

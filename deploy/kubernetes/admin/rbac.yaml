@@ -1,4 +1,4 @@
-# For `kubectl chancery` (docs/reference/admin.md), in addition to publishing/. With more servers, add their pods to
+# For `kubectl chancery` (docs/operate/admin.md), in addition to publishing/. With more servers, add their pods to
 # both roles.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

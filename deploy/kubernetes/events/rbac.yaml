@@ -1,5 +1,5 @@
 # For `policy`, `mesh` or `naming` with `clusters` in the server's config, in each cluster that is listed there. The
-# leader reports the problems of objects to their authors as Events (docs/reference/policy.md).
+# leader reports the problems of objects to their authors as Events (docs/traffic/policy.md).
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -1,4 +1,4 @@
-# For `publishing.istio` (docs/integrations/istio.md), in addition to ../rbac.yaml and ../publishing/rbac.yaml.
+# For `publishing.istio` (docs/move-in/istio.md), in addition to ../rbac.yaml and ../publishing/rbac.yaml.
 # CHANGE: the namespace of the Role and the RoleBinding, if istiod does not run in istio-system.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -1,4 +1,4 @@
-# For `publishing.linkerd` (docs/integrations/linkerd.md), in addition to ../linkerd/rbac.yaml.
+# For `publishing.linkerd` (docs/move-in/linkerd.md), in addition to ../linkerd/rbac.yaml.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

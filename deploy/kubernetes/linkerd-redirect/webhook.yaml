@@ -1,4 +1,4 @@
-# For `linkerd.proxyEnv` (docs/integrations/linkerd.md), in addition to ../policy/webhook.yaml.
+# For `linkerd.proxyEnv` (docs/move-in/linkerd.md), in addition to ../policy/webhook.yaml.
 # The API server calls these in the order of their names, and this one has to follow Linkerd's injector.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration

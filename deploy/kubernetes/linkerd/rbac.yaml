@@ -1,4 +1,4 @@
-# For the group `linkerd` (docs/integrations/linkerd.md), in addition to ../policy/rbac.yaml, in each cluster of
+# For the group `linkerd` (docs/move-in/linkerd.md), in addition to ../policy/rbac.yaml, in each cluster of
 # `policy.clusters`.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

@@ -1,5 +1,5 @@
 # What a server may read besides, where its config has `naming`, in each cluster that is listed there: mesh/registry's tests hold that it
-# is enough, and that nothing less is. docs/reference/naming.md says what for. Istio's definitions need not be there.
+# is enough, and that nothing less is. docs/traffic/naming.md says what for. Istio's definitions need not be there.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

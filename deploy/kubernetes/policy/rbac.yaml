@@ -1,5 +1,5 @@
 # For `policy` with `clusters` in the server's config, beside what rbac.yaml gives, in each cluster that is listed
-# there. docs/reference/policy.md says what for.
+# there. docs/traffic/policy.md says what for.
 # Istio's CustomResourceDefinitions of security.istio.io must be there. Leave out the rules of what you do not configure.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

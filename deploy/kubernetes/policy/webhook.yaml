@@ -1,7 +1,7 @@
 # For `policy.webhook: {listen: 0.0.0.0:9444}`. Add chancery-policy.chancery.svc to `serverNames`, and open port 9444
 # in ../network.yaml. The leader maintains caBundle, also during a root rotation. To validate DestinationRules or
 # Kuma's kinds too, add the rules of the chart's templates/webhook.yaml. Managed control planes often cannot reach
-# port 9444 (docs/integrations/platforms.md): there, use 10250 in the config, in targetPort and in ../network.yaml.
+# port 9444 (docs/install/platforms.md): there, use 10250 in the config, in targetPort and in ../network.yaml.
 apiVersion: v1
 kind: Service
 metadata:

@@ -32,7 +32,7 @@ var unimplemented = map[string]string{
 	"defaultConfig.connectionSettings": "proxies have Chancery's limits and path handling",
 	"serviceSettings":                  "only global Services are reached in other clusters",
 	"serviceScopeConfigs":              "set mesh.ztunnel.serviceScopeConfigs",
-	"defaultConfig.gatewayTopology":    "a gateway's labels describe its clients (docs/guides/gateways.md#ingress)",
+	"defaultConfig.gatewayTopology":    "a gateway's labels describe its clients (docs/traffic/gateways.md#ingress)",
 	"defaultConfig.proxyHeaders":       "proxies pass headers on as they are",
 }
 

@@ -49,7 +49,7 @@ import (
 
 const (
 	targetStolen, targetRevoked = 60 * time.Second, 10 * time.Second
-	// deadline is the one that docs/reference/downstream.md gives for a stolen key.
+	// deadline is the one that docs/clusters/downstream.md gives for a stolen key.
 	deadline  = 20 * time.Second
 	pollEvery = 100 * time.Millisecond
 )

@@ -1,7 +1,7 @@
 # The source of docs/reference/reason-codes.md. After a change, run: go test ./test/reference -update
 introduction: |
   When Chancery refuses a request, it gives a reason code beside the message. This page explains every code. The
-  [findings](findings.md) of `chancery status` and the [exit codes](operations.md#exit-codes) of commands have pages of
+  [findings](findings.md) of `chancery status` and the [exit codes](../operate/operations.md#exit-codes) of commands have pages of
   their own.
 
   Programs should test the code and not the message, whose wording can change. A server's gRPC errors, and those of the
@@ -11,8 +11,8 @@ sections:
 - title: Certificate requests
   introduction: |
     A server gives these codes when it refuses an X.509-SVID or a JWT-SVID. They appear in the caller's error, in the audit
-    log and in the output of [`chancery why`](why.md). Linkerd's proxies get
-    [the gRPC status codes that Linkerd defines](../integrations/linkerd.md).
+    log and in the output of [`chancery why`](../operate/troubleshoot.md). Linkerd's proxies get
+    [the gRPC status codes that Linkerd defines](../move-in/linkerd.md).
   codes:
   - code: NO_CREDENTIAL
     cause: >-
@@ -38,14 +38,14 @@ sections:
     cause: >-
       The token has expired or is not valid yet. An enrolled machine gets this code if its clock is more than 5 minutes
       off.
-    remedy: Check that the token file is refreshed, and [compare the clocks](outages.md#clock-skew).
+    remedy: Check that the token file is refreshed, and [compare the clocks](../operate/outages.md#clock-skew).
   - code: TOKEN_REVIEW_REFUSED
     cause: The server asked the Kubernetes API server about the token, and the API server rejected it.
     remedy: Read the API server's answer in the message. Check that the pod and its service account still exist.
   - code: TOKEN_NOT_POD_BOUND
     cause: The token is not bound to a pod. A plain `kubectl create token` makes such a token.
     remedy: >-
-      Use a pod's projected service account token. For a caller that is not a pod, [enroll a machine](machines.md), or
+      Use a pod's projected service account token. For a caller that is not a pod, [enroll a machine](../identities/machines.md), or
       set the cluster's `allowUnboundTokens`. A node agent always needs a bound token.
   - code: CLUSTER_UNKNOWN
     cause: >-
@@ -63,7 +63,7 @@ sections:
     remedy: Replace the pod. If the code recurs, find out who presents the credential.
   - code: POD_UNKNOWN
     cause: The server has not seen the pod yet, and cannot look up the pod or its service account.
-    remedy: Clients retry. If the code persists, check the server's [access to the API server](outages.md).
+    remedy: Clients retry. If the code persists, check the server's [access to the API server](../operate/outages.md).
   - code: NOT_A_NODE_AGENT
     cause: The caller requested the identity of another pod, but is not a node agent.
     remedy: Add the agent's service account to the cluster's `nodeAgents`.
@@ -96,10 +96,10 @@ sections:
     remedy: Request the ID of the pod's service account, or change the machine's ID or the server's profile.
   - code: IDENTITY_REVOKED
     cause: An admin has revoked the SPIFFE ID.
-    remedy: See `chancery revoke list`, and [restore the identity](revocation.md) if it may be used again.
+    remedy: See `chancery revoke list`, and [restore the identity](../operate/revocation.md) if it may be used again.
   - code: TRUST_DOMAIN_NOT_NOW
     cause: >-
-      The requested ID is in a trust domain that the server does not issue in this phase of a [migration](migration.md).
+      The requested ID is in a trust domain that the server does not issue in this phase of a [migration](../operate/migration.md).
     remedy: Configure the caller with the trust domain in the message.
   - code: REGISTRATION_UNKNOWN
     cause: A machine requested a registration that does not exist, or that is for other machines.
@@ -117,11 +117,11 @@ sections:
     remedy: Repeat the request with the type in the message. Chancery's agents do that by themselves.
   - code: CHOICE_INVALID
     cause: >-
-      A pod or a registration has chosen a [key type or a lifetime](../guides/use-an-identity.md#key-types-and-lifetimes) that is invalid, or a key type that
+      A pod or a registration has chosen a [key type or a lifetime](../identities/use-an-identity.md#key-types-and-lifetimes) that is invalid, or a key type that
       `profile.keyTypes` lacks.
     remedy: Correct the pod's annotation or the registration, or add the type to `profile.keyTypes`.
   - code: NO_TRIAL
-    cause: An agent asked for a [trial certificate](rotation.md#probes) while no new issuer was waiting to sign.
+    cause: An agent asked for a [trial certificate](../operate/rotation.md#probes) while no new issuer was waiting to sign.
     remedy: None. The server neither logs nor counts this answer as a refusal.
   - code: LIFETIME_INVALID
     cause: The requested lifetime is out of range.
@@ -129,7 +129,7 @@ sections:
   - code: JWT_NOT_ENABLED
     cause: The server's config has no `jwt` group.
     remedy: >-
-      [Enable JWT-SVIDs](jwt.md) on every server.
+      [Enable JWT-SVIDs](../identities/jwt.md) on every server.
   - code: AUDIENCE_INVALID
     cause: A request for a JWT-SVID has no audience, an empty one, too many, or one that is too long.
     remedy: Correct the audiences.
@@ -142,10 +142,10 @@ sections:
     remedy: Run `chancery status`.
   - code: REPLICA_CUT_OFF
     cause: This server has lost its connection to the API server, and tells the agent to try another server first.
-    remedy: Nothing, if other servers work. Otherwise see [what survives an outage](outages.md).
+    remedy: Nothing, if other servers work. Otherwise see [what survives an outage](../operate/outages.md).
   - code: AGENT_UNSUPPORTED
     cause: The agent is from before 0.8.0, so it gets no new roots, CRLs or policies.
-    remedy: "[Upgrade](upgrades.md) the agent."
+    remedy: "[Upgrade](../install/upgrades.md) the agent."
   - code: MOVE
     cause: >-
       This is not a refusal. The server closed an agent's stream normally, because the stream was old or the server is
@@ -159,7 +159,7 @@ sections:
     remedy: Read the server's log, and report the error.
 - title: Enrollment
   introduction: |
-    A server gives these codes when a [machine enrolls](machines.md), or when a cluster [joins a parent CA](clusters.md).
+    A server gives these codes when a [machine enrolls](../identities/machines.md), or when a cluster [joins a parent CA](../clusters/layouts.md).
     Enrollment also uses the `TOKEN_` and `IDENTITY_` codes of [certificate requests](#certificate-requests), for join
     tokens and OIDC tokens.
   codes:
@@ -251,7 +251,7 @@ sections:
       the agent is not in `nodeAgents`.
     remedy: Read the agent's log.
   - code: not_registered
-    cause: No [registration](machines.md#registrations) matches the process.
+    cause: No [registration](../identities/machines.md#registrations) matches the process.
     remedy: Compare the process with the selectors in `chancery registration list`.
   - code: registrations_unavailable
     cause: The machine's agent has no cached registrations, and no server listed them within 3 seconds.
@@ -297,7 +297,7 @@ sections:
     remedy: Use another selector.
   - code: container_unknown
     cause: The container has just exited, or the agent is not in the host's cgroup namespace.
-    remedy: Run the agent on the host. See [containers](machines.md#docker-and-podman-containers).
+    remedy: Run the agent on the host. See [containers](../identities/machines.md#docker-and-podman-containers).
   - code: container_engine_unavailable
     cause: Docker or Podman is down, or did not answer within 5 seconds.
     remedy: Check the engine and its socket.
@@ -331,7 +331,7 @@ sections:
   - code: trust_domain
     cause: The agent has no JWT keys for the token's trust domain.
     remedy: >-
-      [Federate](../integrations/federation.md) with that domain, if you trust it.
+      [Federate](../clusters/federation.md) with that domain, if you trust it.
   - code: key
     cause: The token's key is not in the bundle. It may have been retired or marked as compromised.
     remedy: Have the client fetch a new token.
@@ -421,7 +421,7 @@ sections:
     remedy: Use only the usages that the message lists.
 - title: Registrations
   introduction: |
-    The server refuses a change of [registrations](machines.md#registrations) with one of these codes, or with the code of a
+    The server refuses a change of [registrations](../identities/machines.md#registrations) with one of these codes, or with the code of a
     [DNS name](#dns-names). It then changes nothing, and writes the code to the audit log.
   codes:
   - code: FILE_INVALID
@@ -441,10 +441,10 @@ sections:
     cause: There are [too many registrations](limits.md#servers), or the change is too large for the store.
     remedy: Remove unused registrations, or apply the change in parts.
   - code: OUT_OF_SCOPE
-    cause: A value is outside the caller's [scopes](admin.md#administration-by-teams), others also use the machine or group, or `scopes[].mint` is off.
+    cause: A value is outside the caller's [scopes](../operate/admin.md#administration-by-teams), others also use the machine or group, or `scopes[].mint` is off.
     remedy: Use the scope's names, or ask an admin.
   - code: AFFECTS_TEAM
-    cause: A change would [lock a team out](admin.md#shared-machines), or prune its registrations.
+    cause: A change would [lock a team out](../operate/admin.md#shared-machines), or prune its registrations.
     remedy: Answer the command's question.
   - code: MINT_REFUSED
     cause: The ID is revoked, or belongs to an admin, a server, an agent or a broker.
@@ -454,7 +454,7 @@ sections:
     remedy: Change the entry, or apply the others with `--skip-unsupported`.
 - title: DNS names
   introduction: |
-    The server checks [DNS names](naming.md#dns-names-for-pods) when it stores a registration, and again for each certificate. It writes
+    The server checks [DNS names](../traffic/naming.md#dns-names-for-pods) when it stores a registration, and again for each certificate. It writes
     each refusal to the audit log.
   codes:
   - code: NAME_RESERVED
@@ -470,18 +470,18 @@ sections:
   - code: NAMES_UNAVAILABLE
     cause: >-
       The server does not know which names are reserved. It has never read a cluster, has not read it for a minute (in
-      an [API server outage](outages.md), for `maxOutage`), or could not read the file `server-names` at startup. It
+      an [API server outage](../operate/outages.md), for `maxOutage`), or could not read the file `server-names` at startup. It
       issues no certificates with DNS names. Other SVIDs are not affected.
     remedy: Restore the server's access to the cluster. Agents keep their certificates and retry.
 - title: Admin API
   introduction: |
-    The server writes a refused [admin call](admin.md) to the audit log as a `denied` record with one of these codes.
+    The server writes a refused [admin call](../operate/admin.md) to the audit log as a `denied` record with one of these codes.
     `chancery_ca_admin_refusals_total` counts them.
   codes:
   - code: admin_no_credential
     cause: The call has no credential that the server accepts.
     remedy: >-
-      [Get a credential](admin.md).
+      [Get a credential](../operate/admin.md).
   - code: admin_bad_credential
     cause: The call's credential is invalid.
     remedy: Get a new credential.
@@ -507,7 +507,7 @@ sections:
     cause: The caller is a viewer, and the call needs an admin.
     remedy: Use an admin's credential.
   - code: admin_scope
-    cause: The call is not one that a [scoped admin](admin.md#administration-by-teams) may make, or it reaches outside the caller's scopes.
+    cause: The call is not one that a [scoped admin](../operate/admin.md#administration-by-teams) may make, or it reaches outside the caller's scopes.
     remedy: Use the scope's names, or ask an admin.
   - code: admin_unix_user
     cause: The Unix user may not use the admin socket.
@@ -535,7 +535,7 @@ sections:
     remedy: Report it.
 - title: Following SPIRE
   introduction: |
-    The server refuses a bundle from [SPIRE](../integrations/spire.md) with one of these codes. It then changes nothing, and
+    The server refuses a bundle from [SPIRE](../move-in/spire.md) with one of these codes. It then changes nothing, and
     writes the code to the audit log.
   codes:
   - code: BUNDLE_INVALID
@@ -563,11 +563,11 @@ sections:
     cause: An update arrived after SPIRE's roots were dropped.
     remedy: Stop the job that sends updates.
   - code: MIGRATION_IN_PROGRESS
-    cause: A [trust domain migration](migration.md) is in progress.
+    cause: A [trust domain migration](../operate/migration.md) is in progress.
     remedy: Finish the migration first.
 - title: Status of policies and routes
   introduction: |
-    These reasons appear in the conditions of [policies](policy.md) and routes, in `chancery policy status`, and in
+    These reasons appear in the conditions of [policies](../traffic/policy.md) and routes, in `chancery policy status`, and in
     Kubernetes Events.
   codes:
   - code: Valid
@@ -627,7 +627,7 @@ sections:
 
 - title: Status of ClusterSPIFFEIDs
   introduction: |
-    These reasons appear in the condition of a [ClusterSPIFFEID](../integrations/spire.md#status), besides
+    These reasons appear in the condition of a [ClusterSPIFFEID](../move-in/spire.md#status), besides
     `Accepted` and `Invalid`.
   codes:
   - code: UnsupportedField

@@ -158,7 +158,7 @@ func (r *Replica) WriteConfig() string {
 	return r.Write("server.yaml", text.String())
 }
 
-// addSources adds the current and the previous source, as docs/reference/rotation.md describes.
+// addSources adds the current and the previous source, as docs/operate/rotation.md describes.
 func (c *CA) addSources(config map[string]string) {
 	key := ""
 	if c.Source != nil {

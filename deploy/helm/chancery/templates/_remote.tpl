@@ -1,4 +1,4 @@
-{{/* One CA for several clusters (docs/reference/one-ca.md). */}}
+{{/* One CA for several clusters (docs/clusters/one-ca.md). */}}
 
 {{/* "true" unless the release has agents alone. */}}
 {{- define "chancery.servers" -}}

@@ -33,7 +33,7 @@ spec:
       !(oldObject.metadata.name in {{ list .Release.Namespace .Values.stateNamespace (include "chancery.backupNamespace" .) | toJson }}) &&
       !(has(oldObject.metadata.labels) && "chancery.dev/keep" in oldObject.metadata.labels)
     reason: Forbidden
-    message: deleting it can destroy Chancery's CA or policies; see docs/integrations/gitops.md
+    message: deleting it can destroy Chancery's CA or policies; see docs/install/gitops.md
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

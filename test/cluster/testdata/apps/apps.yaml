@@ -57,7 +57,7 @@ items:
             wait $! || wait $!
           readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 2, timeoutSeconds: 10}
           lifecycle:
-            # The hook must return before nginx exits; see "Shutdown" in docs/reference/injection.md.
+            # The hook must return before nginx exits; see "Shutdown" in docs/traffic/injection.md.
             preStop: {exec: {command: [sh, -c, 'sleep 10; while [ -e /tmp/stay ]; do sleep 1; done']}}
 - apiVersion: apps/v1
   kind: Deployment

@@ -1,4 +1,3 @@
-// Package attest finds the Kubernetes pod of the process at the other end of a Unix socket, from its cgroup.
 package agent
 
 import (
@@ -16,6 +15,8 @@ import (
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
+
+// This file finds the Kubernetes pod of the process at the other end of a Unix socket, from its cgroup.
 
 // Reasons for refusing a caller. They are sent to the caller and used as metric labels.
 const (

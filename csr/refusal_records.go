@@ -1,4 +1,3 @@
-// Package refusals bounds the audit records of refused requests, which any caller can cause at will.
 package csr
 
 import (
@@ -11,6 +10,8 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
 )
+
+// This file bounds the audit records of refused requests, which any caller can cause at will.
 
 // refusalShare is the inverse of the share of records that one source can use.
 const refusalShare = 5

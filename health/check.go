@@ -1,7 +1,3 @@
-// Package health is the route by which a server's components report to its status.
-//
-// A check answers good, bad or unknown about each thing that it covers. Good is the absence of a result. Bad is a
-// finding with an entry in checkup.Catalogue. Unknown changes no exit code, but keeps a status from being complete.
 package health
 
 import (

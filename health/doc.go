@@ -1,5 +1,9 @@
-// Package checkup judges a CA's health. State holds the facts, Judge turns them into findings, and Catalogue explains
-// each finding.
+// Package health judges a CA's health. State holds the facts, Judge turns them into findings, and Catalogue explains
+// each finding. Package delivered has the types of the check of workloads.
+//
+// A server's components report through a Check. It answers good, bad or unknown about each thing that it covers. Good
+// is the absence of a result. Bad is a finding with an entry in the Catalogue. Unknown changes no exit code, but keeps
+// a status from being complete.
 //
 // Judge reads no clock, file or network, so a server's report and its files are judged by the same thresholds. A check
 // that could not run is a finding too.
@@ -25,8 +29,8 @@
 // Chancery's file writers acknowledge an SVID. For other clients, sending it counts as delivery.
 //
 // A finding lasts until the workload has a good SVID or is gone, also across restarts of agents and servers. It is
-// unknown instead while pods are not listed, or while a replica that may have renewed the SVID is silent.
-// After a replica is removed or loses its journal, it is unknown for the SVID's lifetime.
+// unknown instead while pods are not listed, or while a replica that may have renewed the SVID is silent. After a
+// replica is removed or loses its journal, it is unknown for the SVID's lifetime.
 //
 // A proxy without an agent is judged from its first certificate on. `status` cannot tell a new pod that never reaches a
 // server from one that uses another CA. If you point running proxies at another CA, restart their pods. In a cluster

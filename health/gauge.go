@@ -1,8 +1,3 @@
-// Package findings exports the findings of a server or an agent as one gauge, by code and severity.
-//
-// A scrape asks for a check, so a process that nobody scrapes does no work. The check runs outside the scrape, one at a
-// time and with pauses, because the endpoint is unauthenticated and a check may hang. A check that fails, hangs or has
-// not run yet counts as the finding "unchecked".
 package health
 
 import (
@@ -18,6 +13,12 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/notify"
 )
+
+// This file exports the findings of a server or an agent as one gauge, by code and severity.
+//
+// A scrape asks for a check, so a process that nobody scrapes does no work. The check runs outside the scrape, one at a
+// time and with pauses, because the endpoint is unauthenticated and a check may hang. A check that fails, hangs or has
+// not run yet counts as the finding "unchecked".
 
 const (
 	// maxWait is how long a scrape waits for its check. Otherwise it gets the previous result.

@@ -1,4 +1,3 @@
-// Package tasks tells a server which of its background tasks keep failing.
 package health
 
 import (

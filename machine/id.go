@@ -1,4 +1,3 @@
-// Package machineid validates the SPIFFE IDs that admins give to machines and to the workloads on them.
 package machine
 
 import (

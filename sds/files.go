@@ -1,9 +1,3 @@
-// Package files watches the certificate and key files that proxies request by name, and keeps the last valid content of
-// each.
-//
-// It reads only under the configured directories, even through symlinks. It polls instead of using inotify, because
-// Kubernetes swaps whole directories behind symlinks. Content that does not parse, or a chain without its matching key,
-// is ignored, so a set of files changes atomically.
 package sds
 
 import (
@@ -26,6 +20,13 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
 )
+
+// This file watches the certificate and key files that proxies request by name, and keeps the last valid content of
+// each.
+//
+// It reads only under the configured directories, even through symlinks. It polls instead of using inotify, because
+// Kubernetes swaps whole directories behind symlinks. Content that does not parse, or a chain without its matching key,
+// is ignored, so a set of files changes atomically.
 
 const (
 	filePollInterval = 5 * time.Second

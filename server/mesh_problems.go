@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
@@ -33,14 +34,14 @@ func (s *Server) unconfigured() []string {
 	case s.mesh != nil:
 		missing = "`policy`"
 	}
-	var pods enforcement.Group
+	var pods dataplane.Group
 	for _, c := range s.clusters {
 		if c.Pods == nil {
 			continue
 		}
 		for _, p := range c.Pods.All() {
 			if p.Injected {
-				pods = pods.Plus(enforcement.One(p.Namespace + "/" + p.Name))
+				pods = pods.Plus(dataplane.One(p.Namespace + "/" + p.Name))
 			}
 		}
 	}
@@ -48,7 +49,7 @@ func (s *Server) unconfigured() []string {
 		return nil
 	}
 	return []string{"the server's config has no " + missing + ", and there " +
-		map[bool]string{true: "is ", false: "are "}[pods.Workloads == 1] + enforcement.Injected.Count(pods)}
+		map[bool]string{true: "is ", false: "are "}[pods.Workloads == 1] + enforcement.Count(dataplane.Injected, pods)}
 }
 
 // linkerdProblems returns the findings about the settings of the Linkerd whose proxies are served.

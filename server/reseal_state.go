@@ -1,4 +1,3 @@
-// Package reseal moves the state of a running server to a new sealing key.
 package server
 
 import (

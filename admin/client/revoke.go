@@ -1,8 +1,3 @@
-// Package revoking revokes at one replica, and finds out from all of them how far the revocations have come.
-//
-// The replica that stores a revocation knows which others have applied it, but not whether their agents have the CRLs.
-// A CRL number has the same entries at every replica. So each of the others is asked to wait until it has published
-// the first one's number, and then to count its agents.
 package client
 
 import (
@@ -21,6 +16,12 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
+
+// This file revokes at one replica, and finds out from all of them how far the revocations have come.
+//
+// The replica that stores a revocation knows which others have applied it, but not whether their agents have the CRLs.
+// A CRL number has the same entries at every replica. So each of the others is asked to wait until it has published the
+// first one's number, and then to count its agents.
 
 const (
 	// RevokeTimeout bounds a call to a server, which may have to read a whole log and then wait for agents.

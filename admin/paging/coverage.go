@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/explain"
@@ -55,7 +56,7 @@ func CoverWorkloads(
 		pod := Fingerprint([]byte(p.Cluster + "/" + p.String()))
 		if slices.ContainsFunc(noticesOf(p.Cluster, p.Namespace, p.Name), notEnforced) {
 			sum.Unenforced[pod] = workload
-		} else if !enforcement.OfPod(p.Labels, nil).HasAgent() { // every replica sees a label's Envoy
+		} else if !dataplane.OfPod(p.Labels, nil).HasAgent() { // every replica sees a label's Envoy
 			sum.OtherPods = append(sum.OtherPods, pod)
 		}
 		if before, ok := last[workload]; ok && before.cluster == p.Cluster && reflect.DeepEqual(before.pod, p.Pod) {

@@ -1,5 +1,9 @@
-// Package kubesession defines how an admin proves a Kubernetes identity to a server without sending it a credential.
-// admin/portforward is the client's side, and kubeauth the server's.
+package roles
+
+import "time"
+
+// This file defines how an admin proves a Kubernetes identity to a server without sending it a credential.
+// admin/portforward is the client's side, and admin/kubeauth the server's.
 //
 // The client generates a key and creates a CertificateSigningRequest for it, the session, which nobody approves or
 // signs. The API server writes the creator's name and groups into it, and they cannot be changed. The client then
@@ -7,9 +11,6 @@
 // session, compares the keys, and gets the user's role from a SubjectAccessReview.
 //
 // An aggregated API would need no session, but an unavailable APIService blocks the deletion of every namespace.
-package roles
-
-import "time"
 
 const (
 	// SessionSigner marks a CertificateSigningRequest as a session.

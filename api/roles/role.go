@@ -1,4 +1,6 @@
 // Package roles defines the roles of the admin API and which one each RPC needs, for the server and its clients.
+//
+// It also has the names of the Kubernetes sessions and permissions from which an admin gets a role.
 package roles
 
 // Role is what a caller may do. A role includes the lower ones; the zero value may do nothing.

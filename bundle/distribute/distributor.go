@@ -1,5 +1,5 @@
-// Package distribution sends signed roots, CRLs, federated bundles and checkpoints to agents, and handles the admin
-// RPCs about revocation and about what agents serve.
+// Package distribute sends signed roots, CRLs, federated bundles and checkpoints to agents, and handles the admin RPCs
+// about revocation and about what agents serve.
 //
 // A revocation is reported only once it is stored, and the response lists what it does not reach: other replicas' logs,
 // lagging agents, and consumers that ignore CRLs.

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/rotate/evidence"
 )
@@ -22,13 +23,13 @@ import (
 // maxRestarts is how many pods of one kind are named.
 const maxRestarts = 20
 
-func enforcerOf(c *evidence.Client) enforcement.Enforcer {
-	return enforcement.OfClient(c.API, c.Caller, c.Identity)
+func enforcerOf(c *evidence.Client) dataplane.Enforcer {
+	return dataplane.OfClient(c.API, c.Caller, c.Identity)
 }
 
 // restarts names the pods whose certificates pass a test, in one line for each kind of client.
 func (d Distributor) restarts(revoked func(evidence.Holding) bool) (lines []string) {
-	pods := map[enforcement.Enforcer]map[string]bool{}
+	pods := map[dataplane.Enforcer]map[string]bool{}
 	for _, h := range d.ledger.LiveHoldings(time.Now()) {
 		if !revoked(h) {
 			continue
@@ -36,7 +37,7 @@ func (d Distributor) restarts(revoked func(evidence.Holding) bool) (lines []stri
 		c := h.Client
 		e := enforcerOf(h.Client)
 		name := c.CallerPod
-		if e == enforcement.Ztunnel {
+		if e == dataplane.Ztunnel {
 			name += " on node " + c.Place
 		} else if len(d.config.Clusters) > 1 {
 			name += " in cluster " + c.Cluster
@@ -48,11 +49,11 @@ func (d Distributor) restarts(revoked func(evidence.Holding) bool) (lines []stri
 		if len(names) == 0 {
 			continue
 		}
-		noun := map[enforcement.Enforcer]string{enforcement.Ztunnel: "ztunnel pod"}[e]
+		noun := map[dataplane.Enforcer]string{dataplane.Ztunnel: "ztunnel pod"}[e]
 		count := text.Count(len(names), cmp.Or(noun, "pod"))
 		names = text.First(names, maxRestarts)
 		lines = append(lines, fmt.Sprintf("restart %s (%s), because %s", count, strings.Join(names, ", "),
-			e.RestartReason()))
+			enforcement.RestartReason(e)))
 	}
 	return lines
 }
@@ -112,10 +113,10 @@ func (d Distributor) revocationProblems() (out []*chanceryv1.GetStatusResponse_P
 		}
 		v := enforcement.Revocation.Judge(e, setups[c.Cluster], true)
 		pod := [2]string{c.Cluster, c.CallerPod}
-		if v.Gap() && e != enforcement.None && !seen[pod] { // an application may well check CRLs
+		if v.Gap() && e != dataplane.None && !seen[pod] { // an application may well check CRLs
 			seen[pod] = true
-			sidecars = sidecars || e == enforcement.Istio
-			blind.Add(v, enforcement.One(c.CallerPod))
+			sidecars = sidecars || e == dataplane.Istio
+			blind.Add(v, dataplane.One(c.CallerPod))
 		}
 	}
 	if len(blind) > 0 {

@@ -1,4 +1,3 @@
-// Package bundlefile parses trust bundles in the forms in which people save them.
 package federation
 
 import (

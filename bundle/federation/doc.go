@@ -1,5 +1,9 @@
-// Package federation keeps the bundles of federated trust domains up to date in the authority document, serves the
-// local bundle endpoint, and handles the trust admin RPCs.
+// Package federation fetches the bundles of federated trust domains (SPIFFE Federation), and keeps them up to date in
+// the authority document. It also runs the local bundle endpoint, and handles the trust admin RPCs.
+//
+// Relationships are never inferred, redirects must lead to valid endpoint URLs, and an endpoint is verified only by its
+// configured profile. A Client makes size- and time-limited fetches, and a Poller schedules them. The Controller stores
+// the bundles, and decides whether one is newer.
 //
 // Every change of trust is audited before it is stored. Only the leader polls, but any replica fetches when an admin
 // asks or an agent meets an unknown authority.

@@ -1,8 +1,3 @@
-// Package federation fetches the bundles of federated trust domains from their bundle endpoints (SPIFFE Federation). It
-// defines relationships, makes size- and time-limited fetches, and schedules them.
-//
-// Relationships are never inferred, redirects must lead to valid endpoint URLs, and an endpoint is verified only by its
-// configured profile. The caller stores the bundles and decides whether one is newer.
 package federation
 
 import (

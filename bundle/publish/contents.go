@@ -1,10 +1,3 @@
-// Package publish defines how an authority's roots are published for readers that cannot acknowledge them: the
-// contents, the Kubernetes names, and when each of the two ClusterTrustBundles is updated. Package bundle/publish
-// writes them.
-//
-// Only the authority's own roots are published, those of both domains during a migration. Readers use one flat pool, in
-// which a federated domain's root could issue local identities. An empty set is never published: readers would trust
-// nobody or, with an empty file, anybody.
 package publish
 
 import (

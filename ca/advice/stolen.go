@@ -1,5 +1,3 @@
-// Package stolen has the commands for a stolen key, for the layers that cannot import package advice. That package
-// chooses among them by the CA's state.
 package advice
 
 import (
@@ -8,7 +6,7 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// The commands, without a deadline.
+// The commands for a stolen key, without a deadline. CA chooses among them by its state.
 const (
 	// StolenRoot gives up the root itself. An external root can then never return.
 	StolenRoot = "chancery rotate start --root --reason compromised"

@@ -1,5 +1,3 @@
-// Package auditline reads the lines of an audit log in bounded memory. A stored line may have any length.
-// A reader gets a short record in place of such a line, so that it neither fails nor hides that there was one.
 package audit
 
 import (
@@ -11,6 +9,9 @@ import (
 	"io"
 	"time"
 )
+
+// This file reads the lines of an audit log in bounded memory. A stored line may have any length. A reader gets a short
+// record in place of such a line, so that it neither fails nor hides that there was one.
 
 // MaxLine is the length of the longest line that is read whole. The writer's lines are shorter.
 const MaxLine = 320 << 10

@@ -1,11 +1,12 @@
-// Package action carries the description of an admin's request to the code that audits its intent, and lets the code
-// that knows its outcome audit that.
 package audit
 
 import (
 	"context"
 	"sync/atomic"
 )
+
+// This file carries the description of an admin's request to the code that audits its intent, and lets the code that
+// knows its outcome audit that.
 
 // The outcomes of admin records. A change has two records: a pending one before it, and one of the next three after it.
 const (

@@ -1,4 +1,3 @@
-// Package exportfile reads state exports in the forms in which people store them, and compresses them.
 package backup
 
 import (
@@ -14,6 +13,8 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/trust/pki"
 )
+
+// This file reads state exports in the forms in which people store them, and compresses them.
 
 // maxSize is that of the largest export. It leaves room for UTF-16 up to half of that.
 const maxSize = document.MaxRowsExportSize

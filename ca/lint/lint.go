@@ -1,8 +1,7 @@
 // Package lint has the rules that every certificate and CRL must meet before it is signed.
 //
 // The lints check the parsed to-be-signed bytes (Read), not the template, so they also catch encoder bugs. Fuzz tests
-// verify that Read agrees with crypto/x509, which also parses a sample of what is signed. The lints of the zlint
-// project are in package ca/lint.
+// verify that Read agrees with crypto/x509, which also parses a sample of what is signed.
 package lint
 
 import (

@@ -1,7 +1,3 @@
-// Package zlint runs the RFC lints of the zlint project. Every finding is an error, including warnings and notices.
-//
-// The lints cost as much as issuing a certificate, so they never run on the request path. Package ca runs them when
-// profiles and issuers are loaded, on a sample of issued certificates, and before a ceremony.
 package lint
 
 import (
@@ -16,6 +12,11 @@ import (
 	"github.com/zmap/zlint/v3"
 	"github.com/zmap/zlint/v3/lint"
 )
+
+// This file runs the RFC lints of the zlint project. Every finding is an error, including warnings and notices.
+//
+// These lints cost as much as issuing a certificate, so they never run on the request path. Package ca runs them when
+// profiles and issuers are loaded, on a sample of issued certificates, and before a ceremony.
 
 var rfcLints = sync.OnceValues(func() (lint.Registry, error) {
 	return lint.GlobalRegistry().Filter(lint.FilterOptions{

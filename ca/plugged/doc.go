@@ -1,5 +1,5 @@
-// Package files reads a plugged-in issuer from a directory laid out like Istio's cacerts Secret or a kubernetes.io/tls
-// Secret.
+// Package plugged reads a plugged-in issuer from a directory laid out like Istio's cacerts Secret or a
+// kubernetes.io/tls Secret.
 //
 // The directory is polled, because a mounted Secret changes by a symlink swap that file notifications often miss.
 //

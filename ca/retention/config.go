@@ -1,5 +1,5 @@
-// Package logs keeps a server's logs from filling its disk. It prunes them by age and by size, reserves space for admin
-// actions, and estimates when each disk will be full.
+// Package retention keeps a server's logs from filling its disk. It prunes them by age and by size, reserves space for
+// admin actions, and estimates when each disk will be full.
 package retention
 
 import (

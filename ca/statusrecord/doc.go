@@ -1,6 +1,6 @@
-// Package board exchanges status records, called notes, between the replicas of a CA. Each replica writes one note to
-// the store and reads all others. A note holds a heartbeat, the acknowledged document version, the issuance log's
-// checkpoint, the revoked certificates in that log, and rotation evidence.
+// Package statusrecord exchanges status records, called notes, between the replicas of a CA. Each replica writes one
+// note to the store and reads all others. A note holds a heartbeat, the acknowledged document version, the issuance
+// log's checkpoint, the revoked certificates in that log, and rotation evidence.
 //
 // Notes are authenticated with the sealing key and bound to the trust domain and replica, so write access to the store
 // allows only deleting a note or replaying an old one. Notes outlive their replicas: the others keep and restore them,

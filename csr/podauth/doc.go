@@ -1,4 +1,4 @@
-// Package kube authenticates callers against a Kubernetes cluster. A [Cluster] implements [csr.Cluster]: it verifies
+// Package podauth authenticates callers against a Kubernetes cluster. A [Cluster] implements [csr.Cluster]: it verifies
 // tokens with that cluster's keys only, and watches its pods, so that a typical request needs no API call.
 //
 //	client, err := kube.NewClient("kubeconfig.yaml")

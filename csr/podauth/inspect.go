@@ -13,8 +13,8 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/volumes"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // PodRef identifies a pod in the watch.
@@ -97,9 +97,9 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 		s.Phase = string(o.Status.Phase)
 		s.Addresses = addressesOf(o)
 		s.VolumeMistakes = volumes.Check(&o.Spec)
-		if enforcement.OfPod(nil, o.Annotations) != enforcement.Ztunnel {
+		if dataplane.OfPod(nil, o.Annotations) != dataplane.Ztunnel {
 			s.NodeAgents = slices.DeleteFunc(s.NodeAgents, func(account string) bool {
-				return path.Base(account) == enforcement.ZtunnelAccount
+				return path.Base(account) == dataplane.ZtunnelAccount
 			})
 		}
 	}

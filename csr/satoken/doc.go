@@ -1,4 +1,4 @@
-// Package jwt verifies Kubernetes service-account tokens. A [Verifier] holds one issuer's key set and returns the
+// Package satoken verifies Kubernetes service-account tokens. A [Verifier] holds one issuer's key set and returns the
 // caller that a token identifies.
 //
 //	tokens, err := jwt.New(jwt.Config{

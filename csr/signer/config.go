@@ -1,5 +1,3 @@
-// Package signing validates the config group `signing` and connects the signer of Kubernetes certificate requests to
-// the server.
 package signer
 
 import (

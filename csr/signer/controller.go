@@ -1,13 +1,3 @@
-// Package kube is the controller for Kubernetes certificate requests. It watches the PodCertificateRequests and
-// CertificateSigningRequests of the configured signer names, passes them to csr/signer, and writes each result in one
-// status update.
-//
-// A request that may succeed later is left untouched and retried indefinitely with backoff, because a Failed condition
-// makes the kubelet give up on the pod. If a status update fails, it is repeated with the same certificate. Only after
-// a server exits in between is a second one signed; the first is logged, was never delivered, and counts until it
-// expires.
-//
-// Only the leader signs. Nodes are queued fairly, and only a few requests are processed at a time.
 package signer
 
 import (
@@ -29,6 +19,17 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/kube"
 )
+
+// This file is the controller for Kubernetes certificate requests. It watches the PodCertificateRequests and
+// CertificateSigningRequests of the configured signer names, passes them to the Signer, and writes each result in one
+// status update.
+//
+// A request that may succeed later is left untouched and retried indefinitely with backoff, because a Failed condition
+// makes the kubelet give up on the pod. If a status update fails, it is repeated with the same certificate. Only after
+// a server exits in between is a second one signed; the first is logged, was never delivered, and counts until it
+// expires.
+//
+// Only the leader signs. Nodes are queued fairly, and only a few requests are processed at a time.
 
 // callTimeout bounds each status update.
 const callTimeout = 10 * time.Second

@@ -1,6 +1,7 @@
-// Package signers decides on and signs Kubernetes certificate requests: PodCertificateRequests, whose pod the API
-// server has verified, and approved CertificateSigningRequests from requesters listed in the config, such as istiod as
-// a registration authority. Package csr/signer watches the objects and writes their status.
+// Package signer decides on and signs Kubernetes certificate requests: PodCertificateRequests, whose pod the API server
+// has verified, and approved CertificateSigningRequests from requesters listed in the config, such as istiod as a
+// registration authority. The Controller watches the objects and writes their status, and the Service connects both to
+// the server. The config group is `signing`.
 //
 // These certificates take the same path as all others (Prepare, audit log, token, Issue), subject to revocations and
 // taints. The ledger counts each until it expires, because its holder acknowledges nothing.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/admin/paging"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -78,7 +79,7 @@ func commonNotices(exports []*export, volatile []string) map[string][]notice {
 				i = len(all[key])
 				all[key] = append(all[key], notice{n.Policy, enforcement.Share{Verdict: n.Verdict}})
 			}
-			all[key][i].Group = all[key][i].Plus(enforcement.One(p.String()))
+			all[key][i].Group = all[key][i].Plus(dataplane.One(p.String()))
 		}
 	}
 	return all

@@ -4,13 +4,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 func TestUnenforcedPoliciesAreShownForTheirWorkload(t *testing.T) {
 	const name = "AuthorizationPolicy shop/selected"
-	open := enforcement.Authorization.Judge(enforcement.None, 0, false)
-	closes := enforcement.HTTPAllow.Judge(enforcement.Ztunnel, enforcement.ServesZtunnel, true)
+	open := enforcement.Authorization.Judge(dataplane.None, 0, false)
+	closes := enforcement.HTTPAllow.Judge(dataplane.Ztunnel, enforcement.ServesZtunnel, true)
 	a := &fakeReplica{name: "a", notices: map[string][]enforcement.Notice{}}
 	b := &fakeReplica{name: "b", notices: map[string][]enforcement.Notice{}}
 	for _, x := range []struct {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/enforcement"
@@ -62,7 +63,7 @@ func wantRows(t *testing.T, body string, want ...string) {
 
 func smallMesh() *fakeReplica {
 	const allow, peer = "AuthorizationPolicy", "PeerAuthentication"
-	unenforced := enforcement.Authorization.Judge(enforcement.None, 0, false)
+	unenforced := enforcement.Authorization.Judge(dataplane.None, 0, false)
 	return &fakeReplica{name: "a", replicas: "a",
 		pods: podsOf("shop/cart", "shop/closed", "shop/search", "shop/web", "ops/logs", "ops/metrics", "bank/bare",
 			"bank/ledger"),

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/enforcement"
@@ -110,7 +111,7 @@ func (d *callDiagnosis) unchecked() []string {
 			"that balances services at the socket, as Cilium can without socketLB.hostNamespaceOnly=true; the proxy "+
 			"then logs no line for "+d.service())
 	}
-	if e := d.f.Client.Enforcer(); e == enforcement.None || e == enforcement.Linkerd || e == enforcement.Istio {
+	if e := d.f.Client.Enforcer(); e == dataplane.None || e == dataplane.Linkerd || e == dataplane.Istio {
 		v := enforcement.SecureNaming.Judge(e, 0, true)
 		all = append(all, "the server's identity, because secure naming is "+v.Warning())
 	}
@@ -138,11 +139,11 @@ func (d *callDiagnosis) idOf(w callpath.Workload) string {
 // checkClient describes the client's proxy, and reports whether further checks make sense.
 func (d *callDiagnosis) checkClient() bool {
 	switch client := d.f.Client; {
-	case client.Proxy == callpath.None && client.Enforcer() != enforcement.None:
+	case client.Proxy == callpath.None && client.Enforcer() != dataplane.None:
 		d.add("client", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
 			"the client has a proxy whose configuration the server does not know")
 		return false
-	case client.Enforcer() == enforcement.Istio:
+	case client.Enforcer() == dataplane.Istio:
 		d.report.SPIFFEID = d.idOf(client)
 		d.add("client", Unknown, "", "the client has Istio's proxy, whose routing the server does not know")
 	case client.Proxy == callpath.None:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/enforcement"
@@ -42,7 +43,7 @@ func (d *callDiagnosis) checkBackends(b *callpath.Backends) {
 	if b.Delegated && slices.ContainsFunc(b.Notices, func(n enforcement.Notice) bool { return n.Open() }) {
 		return // its proxy has other policies than b.Policies
 	}
-	if b.Proxy == callpath.None && b.Enforcer() == enforcement.OwnEnvoy {
+	if b.Proxy == callpath.None && b.Enforcer() == dataplane.OwnEnvoy {
 		d.add("policy", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`",
 			"%s has its own Envoy, whose listeners the server does not know", at)
 		return

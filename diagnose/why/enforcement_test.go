@@ -8,21 +8,22 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
-func noticeOf(r *enforcement.Restriction, e enforcement.Enforcer, s enforcement.Setup) []enforcement.Notice {
+func noticeOf(r *enforcement.Restriction, e dataplane.Enforcer, s enforcement.Setup) []enforcement.Notice {
 	return []enforcement.Notice{{Policy: "P", Verdict: r.Judge(e, s, true)}}
 }
 
 func TestCallsNameWhatIsNotEnforced(t *testing.T) {
 	var (
 		bare     = callpath.Workload{}
-		injected = callpath.Workload{Proxy: callpath.Envoy, Marked: enforcement.Injected}
-		istio    = callpath.Workload{Proxy: callpath.Envoy, Marked: enforcement.Istio}
-		own      = callpath.Workload{Marked: enforcement.OwnEnvoy}
+		injected = callpath.Workload{Proxy: callpath.Envoy, Marked: dataplane.Injected}
+		istio    = callpath.Workload{Proxy: callpath.Envoy, Marked: dataplane.Istio}
+		own      = callpath.Workload{Marked: dataplane.OwnEnvoy}
 		ambient  = callpath.Workload{Proxy: callpath.Ztunnel}
 		linkerd  = callpath.Workload{Proxy: callpath.Linkerd}
 	)
@@ -37,19 +38,19 @@ func TestCallsNameWhatIsNotEnforced(t *testing.T) {
 		want, never    string
 	}{
 		{name: "enforced", client: injected, server: injected, strict: true, verdict: Healthy, want: "mesh mTLS"},
-		{name: "no proxy", client: injected, server: bare, notices: noticeOf(enforcement.Strict, enforcement.None, 0),
+		{name: "no proxy", client: injected, server: bare, notices: noticeOf(enforcement.Strict, dataplane.None, 0),
 			verdict: Unhealthy, want: "P: not enforced for pods without a proxy"},
 		{name: "Istio's policy on Linkerd", client: linkerd, server: linkerd,
-			notices: noticeOf(enforcement.Authorization, enforcement.Linkerd, 0),
+			notices: noticeOf(enforcement.Authorization, dataplane.Linkerd, 0),
 			verdict: Unhealthy, want: "enforces only Linkerd's policies"},
 		{name: "a file's STRICT on Istio", client: bare, server: istio, strict: true,
-			notices: noticeOf(enforcement.Strict, enforcement.Istio, 0),
+			notices: noticeOf(enforcement.Strict, dataplane.Istio, 0),
 			verdict: Unhealthy, want: "not enforced for pods with Istio's proxy", never: "closes the connection"},
 		{name: "a cluster's STRICT on Istio", client: bare, server: istio, strict: true,
-			notices: noticeOf(enforcement.Strict, enforcement.Istio, inCluster),
+			notices: noticeOf(enforcement.Strict, dataplane.Istio, inCluster),
 			verdict: Unhealthy, want: "delegated for pods with Istio's proxy"},
 		{name: "another rule admits the call", client: ambient, server: ambient,
-			notices: noticeOf(enforcement.HTTPAllow, enforcement.Ztunnel, served),
+			notices: noticeOf(enforcement.HTTPAllow, dataplane.Ztunnel, served),
 			verdict: Healthy, want: "closes traffic for pods with ztunnel"},
 		{name: "Envoy to ztunnel", client: injected, server: ambient, verdict: Healthy, want: "cannot use mTLS with"},
 		{name: "ztunnel to Envoy", client: ambient, server: injected, strict: true, verdict: Unhealthy,
@@ -72,7 +73,7 @@ func TestCallsNameWhatIsNotEnforced(t *testing.T) {
 		x.server.Account = "cart"
 		b := callpath.Backends{
 			Workload: x.server, Address: "10.0.0.1", Port: 80, Count: 1, MTLS: x.server.Proxy == callpath.Envoy,
-			Notices: x.notices, Delegated: x.server.Marked == enforcement.Istio,
+			Notices: x.notices, Delegated: x.server.Marked == dataplane.Istio,
 		}
 		if x.server.Proxy != callpath.None {
 			b.Policies = &policy.Set{
@@ -96,7 +97,7 @@ func TestCallsNameWhatIsNotEnforced(t *testing.T) {
 
 // Only the replica of its agent knows that a pod has its own Envoy.
 func TestAPodIsUnprotectedOnlyIfAllReplicasAgree(t *testing.T) {
-	open, _ := json.Marshal(noticeOf(enforcement.Strict, enforcement.None, 0))
+	open, _ := json.Marshal(noticeOf(enforcement.Strict, dataplane.None, 0))
 	for _, other := range [][]byte{open, nil} {
 		d := &diagnosis{Facts: Facts{Answers: []*adminv1.InspectWorkloadResponse{
 			{Enforcement: open}, {Enforcement: other},
@@ -112,7 +113,7 @@ func TestATeamIsToldWhoCanRunAnAdvisedCommand(t *testing.T) {
 	ends, _ := ParseCall("shop/web", "cart", "")
 	for _, scoped := range []bool{false, true} {
 		r := DiagnoseCall(Call{Ends: ends}, &callpath.Facts{
-			Scoped: scoped, Client: callpath.Workload{Marked: enforcement.OwnEnvoy}, SourceErrors: []string{"stale"},
+			Scoped: scoped, Client: callpath.Workload{Marked: dataplane.OwnEnvoy}, SourceErrors: []string{"stale"},
 		}, Report{Subject: "pod shop/web", Verdict: Unhealthy})
 		marked := ""
 		if scoped {

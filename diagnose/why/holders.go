@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
@@ -112,7 +113,7 @@ func (d *diagnosis) noAgent(unlisted *adminv1.InspectedAgent) {
 // requests.
 func orIdleZtunnel(p *adminv1.InspectedPod) string {
 	for _, account := range p.GetNodeAgents() {
-		if strings.HasSuffix(account, "/"+enforcement.ZtunnelAccount) {
+		if strings.HasSuffix(account, "/"+dataplane.ZtunnelAccount) {
 			return ", or is a ztunnel that has not requested this identity"
 		}
 	}
@@ -125,7 +126,7 @@ func (d *diagnosis) checkClient(c *certificate) {
 	d.add("agent", OK, "", "%s requests certificates directly, last at %s", who, text.Time(c.GetIssued().AsTime()))
 	fix := "restart it, so that it requests a new certificate"
 	if c.GetVia() == "ztunnel" {
-		fix = "restart the ztunnel pod of its node, because " + enforcement.Ztunnel.RestartReason()
+		fix = "restart the ztunnel pod of its node, because " + enforcement.RestartReason(dataplane.Ztunnel)
 	}
 	if d.checkUsable(c, "the server issued it", fix) {
 		d.add("svid", OK, "", "the server issued it %s", d.describe(c))

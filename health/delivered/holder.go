@@ -6,17 +6,17 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/kube/dataplane"
 )
 
 // Holder is an agent, or one identity of a client without an agent. Its fields are stored.
 type Holder struct {
 	// Key is the same at every replica. That of an agent stands for its node, machine or pod, so it outlasts its table.
 	Key     uint64
-	Agent   *Agent               `json:",omitempty"` // nil for a client
-	Client  enforcement.Enforcer `json:",omitempty"`
-	Cluster string               `json:",omitempty"`
-	Pod     PodHash              `json:",omitzero"` // zero for a node agent and a machine
+	Agent   *Agent             `json:",omitempty"` // nil for a client
+	Client  dataplane.Enforcer `json:",omitempty"`
+	Cluster string             `json:",omitempty"`
+	Pod     PodHash            `json:",omitzero"` // zero for a node agent and a machine
 	// Identity is that of an agent, or the one that a ztunnel has asked for.
 	Identity string `json:",omitempty"`
 

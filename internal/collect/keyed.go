@@ -1,5 +1,3 @@
-// Package keyed indexes records by a key that they contain, in about 13 bytes each. A map repeats the key, and takes
-// three to four times as much.
 package collect
 
 import (
@@ -7,6 +5,9 @@ import (
 	"iter"
 	"math/bits"
 )
+
+// This file indexes records by a key that they contain, in about 13 bytes each. A map repeats the key, and takes three
+// to four times as much.
 
 // Keyed is a hash table with linear probing. Like a map, it is not safe for concurrent use, and nil reads as empty. The
 // key of a record must not change while it is in a Keyed.

@@ -1,4 +1,3 @@
-// Package lazymap changes maps that are nil or absent until they have an entry.
 package collect
 
 // Put sets a key of a map that may be nil. As with append, the caller must store the result.

@@ -1,4 +1,3 @@
-// Package lists has the operations on slices that the standard library lacks.
 package collect
 
 import (

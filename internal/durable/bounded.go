@@ -1,5 +1,3 @@
-// Package disk changes the files that an agent can work without. It bounds the wait for a disk that hangs, and keeps
-// each file's last change until that has succeeded. Like the file system, its state belongs to the whole process.
 package durable
 
 import (
@@ -17,6 +15,9 @@ import (
 
 	"github.com/chancery-project/chancery/internal/sys"
 )
+
+// This file changes the files that a program can work without. It bounds the wait for a disk that hangs, and keeps each
+// file's last change until that has succeeded. Like the file system, its state belongs to the whole process.
 
 // hangTimeout is how long a caller waits for the disk.
 const hangTimeout = 5 * time.Second

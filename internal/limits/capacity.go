@@ -1,8 +1,3 @@
-// Package capacity reports how much of each fixed limit a process uses.
-//
-// A component declares a limit where it registers its metrics. The limit then has the metrics chancery_capacity_used
-// and chancery_capacity_limit, the alert on them, and a finding in `status` and `doctor` from WarnAt on. Each name
-// needs a row in docs/reference/limits.md, which test/reference generates.
 package limits
 
 import (
@@ -13,6 +8,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 )
+
+// This file reports how much of each fixed limit a process uses.
+//
+// A component declares a limit where it registers its metrics. The limit then has the metrics chancery_capacity_used
+// and chancery_capacity_limit, the alert on them, and a finding in `status` and `doctor` from WarnAt on. Each name
+// needs a row in docs/reference/limits.md, which test/reference generates.
 
 // WarnAt is the share of a limit from which it is reported.
 const WarnAt = 0.7

@@ -1,5 +1,6 @@
 // Package limits bounds the memory and log space that network callers can use, and shares them fairly. A caller is a
-// host, a Unix user or a pod.
+// host, a Unix user or any other key that a server chooses. The package also reports how much of each fixed limit a
+// process uses.
 //
 // A message passes three checks before it is decoded: its length against the limit of its method, an estimate of its
 // decoded size, and a budget for the messages in flight. Small messages bypass the budget. NewServer applies the checks

@@ -1,6 +1,3 @@
-// Package host is where servers, agents and commands reach the world outside their process: the network, and the
-// services that their configs name. The simulation in test/simulation/world replaces both, to run whole programs
-// in one process. Without it, every function here does what package net does.
 package network
 
 import (

@@ -1,4 +1,3 @@
-// Package feed holds a keyed set of values that any number of readers follow by their changes.
 package notify
 
 import (

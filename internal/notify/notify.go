@@ -1,4 +1,6 @@
 // Package notify broadcasts changes to any number of waiters.
+//
+// A Table also holds a keyed set of values, whose changes any number of readers watch.
 package notify
 
 import "sync"

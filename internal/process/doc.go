@@ -1,3 +1,3 @@
-// Package process holds what the server, the agent and the commands share: strict config decoding, the metrics and
-// health endpoint, output helpers and shutdown handling.
+// Package process holds what the server, the agent and the commands share: the metrics and health endpoint, output
+// helpers, the memory limit and shutdown handling.
 package process

@@ -1,4 +1,3 @@
-// Package memlimit finds the memory limit of this process's control group, and derives Go's soft limit from it.
 package process
 
 import (

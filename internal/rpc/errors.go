@@ -1,4 +1,3 @@
-// Package rpcerror words gRPC errors for people.
 package rpc
 
 import (

@@ -1,4 +1,3 @@
-// Package prototime converts optional times, which are zero in Go and absent in a protobuf message.
 package rpc
 
 import (

@@ -1,5 +1,3 @@
-// Package needs lets a test say what it needs of the machine. Where that is missing, the test skips and says why. Only
-// the stages of test/stages make it fail instead, so `go test ./...` passes wherever Go is installed.
 package testenv
 
 import (

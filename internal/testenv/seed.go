@@ -1,8 +1,3 @@
-// Package seeded gives tests their random inputs, such as an order of events or the moment of a crash. Only tests
-// import it.
-//
-// The inputs are the same in every run, unless CHANCERY_SEED is another number or "new". A test must pass with every
-// seed. An assertion that holds only for most draws needs testing/cryptotest.SetGlobalRandom instead.
 package testenv
 
 import (

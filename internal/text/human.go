@@ -1,4 +1,3 @@
-// Package human formats counts, sizes and durations for people.
 package text
 
 import (
@@ -65,14 +64,12 @@ func Bytes[N integer](n N) string {
 	return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + " " + unit
 }
 
-const oneDay = 24 * time.Hour
-
 // Duration returns a non-negative duration rounded down to two adjacent units, such as "7 d" or "1 h 30 min".
 func Duration(d time.Duration) string {
 	units := []struct {
 		size time.Duration
 		name string
-	}{{oneDay, "d"}, {time.Hour, "h"}, {time.Minute, "min"}, {time.Second, "s"}}
+	}{{day, "d"}, {time.Hour, "h"}, {time.Minute, "min"}, {time.Second, "s"}}
 	for len(units) > 1 && d < units[0].size {
 		units = units[1:]
 	}
@@ -89,8 +86,8 @@ func FlagValue(d time.Duration) string {
 	switch {
 	case d == 0:
 		return "0"
-	case d%oneDay == 0:
-		return fmt.Sprintf("%dd", d/oneDay)
+	case d%day == 0:
+		return fmt.Sprintf("%dd", d/day)
 	case d%time.Hour == 0:
 		return strings.TrimSuffix(s, "0m0s")
 	case d%time.Minute == 0:

@@ -1,13 +1,14 @@
-// Package pattern compiles regular expressions on first use.
-//
-// A counted repetition such as {1,253} or a Unicode class compiles to as much as 200 kB. In a package variable, every
-// agent and server would hold that memory, several times over with the garbage collector's allowance.
 package text
 
 import (
 	"regexp"
 	"sync"
 )
+
+// This file compiles regular expressions on first use.
+//
+// A counted repetition such as {1,253} or a Unicode class compiles to as much as 200 kB. In a package variable, every
+// agent and server would hold that memory, several times over with the garbage collector's allowance.
 
 // Pattern is a regular expression that is compiled on first use.
 type Pattern func() *regexp.Regexp

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/kube/dataplane"
 )
 
 // feature is something that a release provides and that workloads may depend on.
@@ -182,7 +182,7 @@ func (p *pod) isOwn() bool {
 	return p.isAgent() || (p.Namespace == p.release && strings.HasPrefix(p.Labels[nameLabel], "chancery"))
 }
 
-// isInjected looks for the container, because anyone can copy or remove the label that enforcement.OfPod reads.
+// isInjected looks for the container, because anyone can copy or remove the label that dataplane.OfPod reads.
 func (p *pod) isInjected(string) bool {
 	return slices.ContainsFunc(p.Spec.InitContainers, func(c corev1.Container) bool {
 		return c.Name == "chancery-proxy"
@@ -193,7 +193,7 @@ func (p *pod) isInjected(string) bool {
 // label too, but istiod configures them.
 func (p *pod) isMeshed(string) bool {
 	return p.isInjected("") || (p.Labels["security.istio.io/tlsMode"] == "istio" && p.hasAgent() &&
-		enforcement.OfPod(p.Labels, p.Annotations) != enforcement.Istio)
+		dataplane.OfPod(p.Labels, p.Annotations) != dataplane.Istio)
 }
 
 func (p *pod) usesAgent(string) bool {

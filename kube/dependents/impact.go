@@ -11,11 +11,11 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/text"
-	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/kube/dataplane"
 )
 
 // Pods counts pods, and names the first few.
-type Pods struct{ enforcement.Group }
+type Pods struct{ dataplane.Group }
 
 func (s *Pods) add(p *pod) { s.Group = s.With(p.Namespace, p.Name) }
 

@@ -22,7 +22,6 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
-	"github.com/chancery-project/chancery/policy"
 )
 
 const (
@@ -56,8 +55,8 @@ type Notice struct {
 }
 
 // Message joins problems after an introduction.
-func Message(intro string, problems []policy.Problem) string {
-	all := collect.Map(problems, policy.Problem.String)
+func Message[P fmt.Stringer](intro string, problems []P) string {
+	all := collect.Map(problems, P.String)
 	return text.Shorten(intro+strings.Join(all, "; "), maxMessage)
 }
 

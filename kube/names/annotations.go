@@ -1,4 +1,3 @@
-// Package choice has the annotations with which a pod chooses how its X.509-SVIDs are issued and checked.
 package names
 
 import (

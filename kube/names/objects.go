@@ -1,4 +1,3 @@
-// Package layout names the Kubernetes objects of an installation, as the chart and the plain manifests create them.
 package names
 
 const (

@@ -12,8 +12,8 @@ import (
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/names"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 const (
@@ -94,9 +94,9 @@ type templates struct{ sharedValues[Template] }
 
 func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	t := Template{Namespace: o.Namespace, Account: o.Spec.ServiceAccountName, Choices: names.AnnotationsOf(o.Annotations)}
-	t.Injected = enforcement.OfPod(o.Labels, nil) == enforcement.Injected
-	t.Sidecar = enforcement.HasIstioSidecar(o.Labels, o.Annotations)
-	t.Ambient = enforcement.OfPod(nil, o.Annotations) == enforcement.Ztunnel
+	t.Injected = dataplane.OfPod(o.Labels, nil) == dataplane.Injected
+	t.Sidecar = dataplane.HasIstioSidecar(o.Labels, o.Annotations)
+	t.Ambient = dataplane.OfPod(nil, o.Annotations) == dataplane.Ztunnel
 	size := Size(o.Labels)
 	if needs.Labels || needs.Mesh || needs.Ports {
 		t.HostNetwork = o.Spec.HostNetwork

@@ -1,5 +1,5 @@
-// Package enroll is the machine's side of enrollment. Join verifies a server, registers a new key with it, and writes
-// a state directory. Load reads that directory, and the Machine then signs the tokens that authenticate its calls.
+// Package join is the machine's side of enrollment. Join verifies a server, registers a new key with it, and writes a
+// state directory. Load reads that directory, and the Machine then signs the tokens that authenticate its calls.
 //
 // The package also defines the formats that the server shares: join tokens and machines' tokens.
 package join

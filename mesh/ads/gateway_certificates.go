@@ -1,5 +1,3 @@
-// Package https checks a gateway's certificates before its proxy gets them. Envoy itself would become ready without a
-// certificate that it cannot load, and would replace a good one with one that has expired.
 package ads
 
 import (
@@ -25,6 +23,9 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/pki"
 )
+
+// This file checks a gateway's certificates before its proxy gets them. Envoy itself would become ready without a
+// certificate that it cannot load, and would replace a good one with one that has expired.
 
 const (
 	maxCertificateFile = 1 << 20

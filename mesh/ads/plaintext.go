@@ -1,5 +1,3 @@
-// Package plaintext finds the clients that do not use mesh mTLS, in the access logs of proxies that the agent
-// configures.
 package ads
 
 import (
@@ -23,6 +21,8 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 )
+
+// This file finds the clients that do not use mesh mTLS, in the access logs of proxies that the agent configures.
 
 const (
 	maxLine    = 1 << 20

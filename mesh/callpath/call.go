@@ -1,4 +1,4 @@
-// Package call defines what a server knows about the path from a pod to a service. Servers collect it, and
+// Package callpath defines what a server knows about the path from a pod to a service. Servers collect it, and
 // diagnose/why judges it. Fields may be added but never changed.
 package callpath
 
@@ -6,6 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
@@ -22,19 +23,19 @@ const (
 )
 
 // Enforcer returns the workload's column in the table of restrictions.
-func (w Workload) Enforcer() enforcement.Enforcer {
+func (w Workload) Enforcer() dataplane.Enforcer {
 	if w.Marked != "" {
 		return w.Marked
 	}
 	switch w.Proxy {
 	case Envoy:
-		return enforcement.Injected
+		return dataplane.Injected
 	case Ztunnel:
-		return enforcement.Ztunnel
+		return dataplane.Ztunnel
 	case Linkerd:
-		return enforcement.Linkerd
+		return dataplane.Linkerd
 	}
-	return enforcement.None
+	return dataplane.None
 }
 
 // Workload is a pod, or an endpoint that has none.
@@ -45,7 +46,7 @@ type Workload struct {
 	Account   string `json:"account,omitempty"`
 	Proxy     Proxy  `json:"proxy,omitempty"`
 	// Marked is the enforcer by a pod's labels and annotations. It tells apart the kinds of Envoy.
-	Marked enforcement.Enforcer `json:"marked,omitempty"`
+	Marked dataplane.Enforcer `json:"marked,omitempty"`
 	// Addresses may be unknown.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 }

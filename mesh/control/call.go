@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/mesh/destinationrule"
@@ -139,7 +140,7 @@ func partyOf(o *registry.Object) party {
 	pod := o.Value.(*registry.Pod)
 	p := party{labels: o.Labels, node: pod.Node, Workload: callpath.Workload{
 		Namespace: o.Namespace, Name: o.Name.Name, Account: pod.Account, Addresses: pod.Addresses, Proxy: proxyOf(o),
-		Marked: enforcement.OfPod(o.Labels, o.Annotations),
+		Marked: dataplane.OfPod(o.Labels, o.Annotations),
 	}}
 	if o.Cluster != registry.Files {
 		p.Cluster = o.Cluster
@@ -165,12 +166,12 @@ func partyOfEntry(o *registry.Object) party {
 }
 
 func proxyOf(o *registry.Object) callpath.Proxy {
-	switch e := enforcement.OfPod(o.Labels, o.Annotations); {
+	switch e := dataplane.OfPod(o.Labels, o.Annotations); {
 	case o.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue: // this label decides on automatic mTLS
 		return callpath.Envoy
-	case e == enforcement.Ztunnel || e == enforcement.Waypoint:
+	case e == dataplane.Ztunnel || e == dataplane.Waypoint:
 		return callpath.Ztunnel
-	case e == enforcement.Linkerd:
+	case e == dataplane.Linkerd:
 		return callpath.Linkerd
 	}
 	return callpath.None
@@ -302,7 +303,7 @@ func (t Traffic) describeBackends(
 				if p = partyOf(pod); p.Proxy == callpath.Envoy &&
 					!pod.Value.(*registry.Pod).Capture.Has(e.Port(in.Ports[i])) {
 					p.Proxy = callpath.None
-					p.Marked = enforcement.None
+					p.Marked = dataplane.None
 				}
 			} else {
 				p.Proxy = proxyOf(e.Slice)
@@ -373,8 +374,8 @@ func (t Traffic) group(ctx context.Context, f *callpath.Facts, usable []mesh.End
 			index[key] = len(f.Backends)
 			f.Backends = append(f.Backends, callpath.Backends{
 				Workload: p.Workload, Address: e.Address, Count: 1, Port: e.Port, MTLS: e.MTLS,
-				Policies: t.policiesOf(ctx, p), Delegated: p.Marked == enforcement.Istio ||
-					(p.Marked == enforcement.Ztunnel && t.Controller.settings.config.Ztunnel == nil),
+				Policies: t.policiesOf(ctx, p), Delegated: p.Marked == dataplane.Istio ||
+					(p.Marked == dataplane.Ztunnel && t.Controller.settings.config.Ztunnel == nil),
 			})
 			if t.Notices != nil {
 				f.Backends[index[key]].Notices = t.Notices(p.Cluster, p.Namespace, p.Name)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/mesh/kuma"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -52,7 +53,7 @@ func (c *Controller) OptedIn(cluster, namespace string) bool {
 		return false
 	}
 	o := c.registry.Get(registry.Key{Cluster: cluster, Kind: registry.Namespaces, Name: registry.Name{Name: namespace}})
-	return o != nil && enforcement.OptedIn(o.Labels)
+	return o != nil && dataplane.OptedIn(o.Labels)
 }
 
 // client is a workload of the mesh, with its replicas.
@@ -60,7 +61,7 @@ type client struct {
 	registry.Key
 	replicas registry.Replicas
 	labels   map[string]string
-	enforcer enforcement.Enforcer
+	enforcer dataplane.Enforcer
 }
 
 // clients returns the workloads that have a proxy, and the pods of the mesh that lack one unintentionally.
@@ -68,13 +69,13 @@ func (c *Controller) clients() (all []client) {
 	meshed := map[[2]string]bool{}
 	for o, replicas := range c.registry.AllReplicas() {
 		pod := o.Value.(*registry.Pod)
-		e := enforcement.OfPod(o.Labels, o.Annotations)
+		e := dataplane.OfPod(o.Labels, o.Annotations)
 		switch space := [2]string{o.Cluster, o.Namespace}; {
-		case e == enforcement.Waypoint:
+		case e == dataplane.Waypoint:
 			continue // it dials only its backends
-		case e != enforcement.None:
+		case e != dataplane.None:
 			meshed[space] = true
-		case o.Cluster == registry.Files || enforcement.OptedOut(enforcement.Pod{
+		case o.Cluster == registry.Files || dataplane.OptedOut(dataplane.Pod{
 			Namespace: o.Namespace, OwnerKind: pod.OwnerKind, Labels: o.Labels, HostNetwork: pod.HostNetwork,
 		}):
 			continue // a pod in a file need not declare its proxy
@@ -86,11 +87,11 @@ func (c *Controller) clients() (all []client) {
 		if _, known := meshed[space]; !known {
 			meshed[space] = c.OptedIn(w.Cluster, w.Namespace)
 		}
-		return !meshed[space] && !enforcement.OptedIn(w.labels)
+		return !meshed[space] && !dataplane.OptedIn(w.labels)
 	})
 	for _, o := range c.registry.List(registry.WorkloadEntries) {
 		if e, ok := o.Value.(*registry.Entry); ok && e.Workload != nil && e.Workload.Proxied {
-			all = append(all, client{o.Key, registry.Alone(o), e.Labels, enforcement.Machine})
+			all = append(all, client{o.Key, registry.Alone(o), e.Labels, dataplane.Machine})
 		}
 	}
 	return all
@@ -191,14 +192,14 @@ func (c *Controller) survey() *coverage {
 }
 
 func plaintextPairs(clients []client) (all []string) {
-	kinds := collect.Set(clients, func(w client) enforcement.Enforcer { return w.enforcer })
-	delete(kinds, enforcement.None)
+	kinds := collect.Set(clients, func(w client) dataplane.Enforcer { return w.enforcer })
+	delete(kinds, dataplane.None)
 	if len(kinds) < 2 {
 		return nil
 	}
-	groups := map[string]map[enforcement.Enforcer]enforcement.Group{}
+	groups := map[string]map[dataplane.Enforcer]dataplane.Group{}
 	for _, w := range clients {
-		if of := groups[w.Cluster]; w.enforcer != enforcement.None {
+		if of := groups[w.Cluster]; w.enforcer != dataplane.None {
 			groups[w.Cluster] = collect.Put(of, w.enforcer, of[w.enforcer].Plus(w.replicas.Group()))
 		}
 	}
@@ -212,7 +213,7 @@ func plaintextPairs(clients []client) (all []string) {
 				back := enforcement.MTLSTo(x).On(y, 0)
 				// istiod has its own ways to connect its proxies with ztunnel.
 				if there.Outcome == enforcement.NotEnforced && back.Outcome == enforcement.NotEnforced {
-					all = append(all, fmt.Sprintf("between %s and %s, %s", x.Count(of[x]), y.Count(of[y]), there.Note))
+					all = append(all, fmt.Sprintf("between %s and %s, %s", enforcement.Count(x, of[x]), enforcement.Count(y, of[y]), there.Note))
 				}
 			}
 		}

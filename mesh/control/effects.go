@@ -8,9 +8,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // This file finds the valid objects that close traffic by mistake, or do not restrict what they say.
@@ -87,7 +87,7 @@ func withoutAgents(clients []client, root string) map[[2]string]bool {
 	none := map[[2]string]bool{}
 	for _, w := range clients {
 		for _, at := range [][2]string{{w.Cluster, w.Namespace}, {w.Cluster, root}} {
-			if soFar, seen := none[at]; w.enforcer != enforcement.None && (soFar || !seen) {
+			if soFar, seen := none[at]; w.enforcer != dataplane.None && (soFar || !seen) {
 				none[at] = !w.enforcer.HasAgent()
 			}
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/chancery-project/chancery/kube/events"
 	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
 )
 
 // Notices returns the problems of a cluster's objects, for their authors. c may be nil.
@@ -46,7 +47,7 @@ func (c *Controller) Notices(cluster string) (all []events.Notice) {
 			reason = events.Warning
 		}
 		if o := c.registry.Get(f.Key); o != nil {
-			add(f.Key, o.UID, reason, events.Message(f.cause+"; "+f.effect, nil))
+			add(f.Key, o.UID, reason, events.Message(f.cause+"; "+f.effect, []policy.Problem(nil)))
 		}
 	}
 	return all

@@ -10,12 +10,12 @@ import (
 
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/mesh/callpath"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/wds"
 	"github.com/chancery-project/chancery/mesh/wds/route"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // This file tells waypoints which Services they serve.
@@ -112,7 +112,7 @@ func (t Traffic) describeWaypoint(ctx context.Context, f *callpath.Facts, servic
 	pod := registry.Name{Namespace: h.Workload.GetNamespace(), Name: h.Workload.GetName()}
 	p, err := whole.findClient(h.Workload.GetClusterId(), pod)
 	gateway := policy.GatewayOf(p.labels)
-	ours := err == nil && p.Marked == enforcement.Waypoint && gateway != nil
+	ours := err == nil && p.Marked == dataplane.Waypoint && gateway != nil
 	alike := func(w callpath.Waypoint) bool { return w.Cluster == p.Cluster && w.Account == p.Account }
 	if !ours || slices.ContainsFunc(f.Waypoints, alike) {
 		return

@@ -1,4 +1,4 @@
-// Package rbac serves a workload's policies to Envoy as filter configurations, over ECDS v3 (state of the world, delta
+// Package ecds serves a workload's policies to Envoy as filter configurations, over ECDS v3 (state of the world, delta
 // and fetch) on the agent's socket, and reports which proxies have acknowledged them.
 //
 // It fails closed: if no policies arrive, proxies get filters that deny everything. If policies do not compile, the

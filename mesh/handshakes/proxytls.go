@@ -1,6 +1,6 @@
-// Package proxytls follows the mutual TLS handshakes that proxies report to their agent, and finds the peers that have
-// worked and now fail. Scanners and peers that never worked cause nothing, because only a completed mutual handshake
-// makes a peer known.
+// Package handshakes follows the mutual TLS handshakes that proxies report to their agent, and finds the peers that
+// have worked and now fail. Scanners and peers that never worked cause nothing, because only a completed mutual
+// handshake makes a peer known.
 //
 // In TLS 1.3 a server rejects a certificate after its client has finished the handshake. Envoy does not report that
 // alert, only a connection that closed without an answer, as it also does when a server crashes. Such connections

@@ -10,17 +10,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/mesh/inject/probe"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/trust/tlsprobe"
 )
 
 // Label opts a namespace or a pod in with the value Enabled, and a pod out with Disabled. The webhook configuration's
 // selectors decide which pods the webhook sees.
 const (
-	Label    = enforcement.InjectLabel
+	Label    = dataplane.InjectLabel
 	Enabled  = "enabled"
 	Disabled = "disabled"
 )

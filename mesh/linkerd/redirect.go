@@ -1,9 +1,3 @@
-// Package redirect is the mutating webhook that points Linkerd's proxies at Chancery, and keeps Linkerd's identity
-// service stopped.
-//
-// Linkerd's chart has a value for neither. Its proxy.additionalEnv repeats a variable, which server-side apply refuses,
-// and each of its upgrades resets the replicas. A change at admission leaves the chart's manifests and the owners of
-// their fields as they are, so it causes no conflict.
 package linkerd
 
 import (
@@ -18,6 +12,13 @@ import (
 
 	"github.com/chancery-project/chancery/kube/webhook"
 )
+
+// This file has the mutating webhook that points Linkerd's proxies at Chancery, and keeps Linkerd's identity service
+// stopped.
+//
+// Linkerd's chart has a value for neither. Its proxy.additionalEnv repeats a variable, which server-side apply refuses,
+// and each of its upgrades resets the replicas. A change at admission leaves the chart's manifests and the owners of
+// their fields as they are, so it causes no conflict.
 
 const (
 	// RedirectPath is the URL path that the API server calls.

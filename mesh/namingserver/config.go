@@ -1,4 +1,4 @@
-// Package naming runs secure naming in the server: it feeds the engine of trust/naming from clusters, rules,
+// Package namingserver runs secure naming in the server: it feeds the engine of trust/naming from clusters, rules,
 // revocations and migrations, and serves its metrics and admin RPC.
 package namingserver
 

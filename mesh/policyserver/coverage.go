@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/mesh/linkerd/pods"
 	"github.com/chancery-project/chancery/mesh/registry"
@@ -76,7 +77,7 @@ type ruling struct {
 // members are the workloads of a cohort.
 type members struct {
 	cohort
-	enforcement.Group
+	dataplane.Group
 	pods []*podwatch.Pod // empty for a workload that is no watched pod, which is then the only example
 }
 
@@ -101,7 +102,7 @@ type survey struct {
 type cohort struct {
 	*podwatch.Template // nil for a workload that is no watched pod
 	cluster            string
-	enforcer           enforcement.Enforcer
+	enforcer           dataplane.Enforcer
 	connected, seen    bool // see survey.envoys
 	setup              enforcement.Setup
 }
@@ -139,7 +140,7 @@ func (d *Controller) survey() *survey {
 				g = &members{cohort: c}
 				groups[c] = g
 				s.noteEnvoy(c)
-				if c.enforcer != enforcement.None {
+				if c.enforcer != dataplane.None {
 					s.meshed[[2]string{cluster, p.Namespace}] = true
 				}
 			}
@@ -151,17 +152,17 @@ func (d *Controller) survey() *survey {
 	for c, g := range groups {
 		set := s.setOf(c.cluster, g.pods[0])
 		s.count(g, set)
-		if c.enforcer == enforcement.Waypoint && set != nil {
+		if c.enforcer == dataplane.Waypoint && set != nil {
 			s.countAtWaypointsZtunnel(g, set)
 			s.countBehindWaypoint(g, set)
 		}
 	}
 	for name, r := range unwatched {
-		c := cohort{cluster: name.cluster, enforcer: enforcement.OwnEnvoy, connected: true, seen: s.envoys[name]}
+		c := cohort{cluster: name.cluster, enforcer: dataplane.OwnEnvoy, connected: true, seen: s.envoys[name]}
 		if name.cluster == csr.MachineCluster || strings.HasPrefix(name.name, "machine:") {
-			c.enforcer = enforcement.Machine
+			c.enforcer = dataplane.Machine
 		}
-		s.count(&members{cohort: c, Group: enforcement.One(r.Workload.String())}, r.Set)
+		s.count(&members{cohort: c, Group: dataplane.One(r.Workload.String())}, r.Set)
 	}
 	s.countWithoutWaypoint()
 	for at, o := range s.objects {
@@ -185,20 +186,20 @@ func (d *Controller) watches(name podName) bool {
 }
 
 func (s *survey) cohortOf(cluster string, p *podwatch.Pod) cohort {
-	c := cohort{Template: p.Template, cluster: cluster, enforcer: enforcement.OfPod(p.Labels, p.Annotations)}
-	c.setup = c.setup.With(enforcement.ServesZtunnel, c.enforcer == enforcement.Waypoint)
+	c := cohort{Template: p.Template, cluster: cluster, enforcer: dataplane.OfPod(p.Labels, p.Annotations)}
+	c.setup = c.setup.With(enforcement.ServesZtunnel, c.enforcer == dataplane.Waypoint)
 	switch acknowledged, connected := s.envoys[podName{cluster, p.Namespace, p.Name}]; {
 	case connected:
 		c.connected = true
 		c.seen = acknowledged
-		if !c.enforcer.HasAgent() && c.enforcer != enforcement.Waypoint {
-			c.enforcer = enforcement.OwnEnvoy
+		if !c.enforcer.HasAgent() && c.enforcer != dataplane.Waypoint {
+			c.enforcer = dataplane.OwnEnvoy
 		}
-	case c.enforcer == enforcement.Ztunnel:
+	case c.enforcer == dataplane.Ztunnel:
 		var served bool
 		served, c.seen = s.mesh.proxies.Ztunnel(cluster, p.Node)
 		c.setup = c.setup.With(enforcement.ServesZtunnel, served)
-	case c.enforcer == enforcement.Linkerd:
+	case c.enforcer == dataplane.Linkerd:
 		_, c.seen = s.pods.Details(cluster, pods.Key{Namespace: p.Namespace, Name: p.Name})
 		c.setup = c.setup.With(enforcement.ServesLinkerd, s.env.Proxies.Name == cluster)
 	}
@@ -217,7 +218,7 @@ func (s *survey) setOf(cluster string, p *podwatch.Pod) *policy.Set {
 func (s *survey) count(m *members, set *policy.Set) {
 	c := m.cohort
 	g := m.Group
-	if c.enforcer != enforcement.None {
+	if c.enforcer != dataplane.None {
 		s.proxied[c.cluster] = true
 	}
 	for u := range s.judge(c, set) {
@@ -273,8 +274,8 @@ type use struct {
 func (s *survey) judge(c cohort, set *policy.Set) iter.Seq[use] {
 	return func(yield func(use) bool) {
 		edge := s.edgeOf(c, set)
-		unproxied := c.enforcer == enforcement.None
-		for _, u := range usesOf(set, c.enforcer == enforcement.Ztunnel, s.required) {
+		unproxied := c.enforcer == dataplane.None
+		for _, u := range usesOf(set, c.enforcer == dataplane.Ztunnel, s.required) {
 			source, selects := s.intake.locate(c.cluster, u.Ref)
 			builtIn := u.Kind == policy.KindDefault
 			ofOtherCluster := source == "" && !builtIn
@@ -284,7 +285,7 @@ func (s *survey) judge(c cohort, set *policy.Set) iter.Seq[use] {
 			inCluster := builtIn || source == sourceOf(c.cluster)
 			u.Verdict = c.tableVerdict(u, set, inCluster)
 			u.Verdict = edge.judge(u)
-			if c.enforcer == enforcement.Waypoint && !s.judgeAtWaypoint(c, &u, set) {
+			if c.enforcer == dataplane.Waypoint && !s.judgeAtWaypoint(c, &u, set) {
 				continue
 			}
 			if unproxied && !selects && !u.Expected {
@@ -307,7 +308,7 @@ func (c cohort) tableVerdict(u use, set *policy.Set, inCluster bool) enforcement
 		With(enforcement.FailsClosed, set.Mesh.Compat != policy.CompatIstio)
 	v := u.row.Judge(c.enforcer, setup, c.seen)
 	v.Expected = v.Expected || u.harmless
-	if v.Outcome == enforcement.Enforced && c.enforcer == enforcement.Injected && c.Annotations[excludedPorts] != "" {
+	if v.Outcome == enforcement.Enforced && c.enforcer == dataplane.Injected && c.Annotations[excludedPorts] != "" {
 		v.Reason = "except on its excluded ports"
 	}
 	return v
@@ -315,14 +316,14 @@ func (c cohort) tableVerdict(u use, set *policy.Set, inCluster bool) enforcement
 
 // optedOut reports whether the cohort's pods are meant to have no proxy.
 func (c cohort) optedOut() bool {
-	return enforcement.OptedOut(enforcement.Pod{
+	return dataplane.OptedOut(dataplane.Pod{
 		Namespace: c.Namespace, OwnerKind: c.OwnerKind, Labels: c.Labels, HostNetwork: c.HostNetwork,
 	})
 }
 
 // belongsToMesh reports whether a cohort's pods or their Namespace ask for proxies, or a pod of that namespace has one.
 func (s *survey) belongsToMesh(c cohort) bool {
-	return enforcement.OptedIn(c.Labels) || s.meshed[[2]string{c.cluster, c.Namespace}] ||
+	return dataplane.OptedIn(c.Labels) || s.meshed[[2]string{c.cluster, c.Namespace}] ||
 		s.mesh.proxies.OptedIn(c.cluster, c.Namespace)
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
@@ -54,7 +55,7 @@ func (d *Controller) cover(statuses []policy.Status) []coveredStatus {
 		}
 		for _, gap := range c.Enforcement.Where(enforcement.Verdict.Gap) {
 			p := policy.Problem{Message: gap.Warning()}
-			if gap.Enforcer == enforcement.Ztunnel {
+			if gap.Enforcer == dataplane.Ztunnel {
 				p.Field = field
 			}
 			c.Warnings = append(c.Warnings, p)

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/enforcement"
@@ -234,7 +235,7 @@ func TestCohortsNameThePodsOfEachShare(t *testing.T) {
 	var shares enforcement.Shares
 	for _, v := range s.Cohorts {
 		for _, name := range resp.GetCohorts().GetAll()[v.Cohort].GetWorkloads() {
-			shares.Add(v.Verdict, enforcement.One(name))
+			shares.Add(v.Verdict, dataplane.One(name))
 		}
 	}
 	if len(shares) < 2 || shares.String() != s.Enforcement.String() {

@@ -1,5 +1,5 @@
-// Package policies reads policies from files and clusters, supplies them to agents, writes their statuses, and serves
-// the admission webhook and the policy admin RPCs.
+// Package policyserver reads policies from files and clusters, supplies them to agents, writes their statuses, and
+// serves the admission webhook and the policy admin RPCs.
 //
 // A cluster's agents get nothing until its sources have synced, because a partial set could lack a denial. Package
 // policy decides what an object means, and package scoped which cluster's objects apply.

@@ -11,11 +11,11 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/events"
 	"github.com/chancery-project/chancery/mesh/kuma"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/unenforced"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/linkerd"
 )
 
@@ -106,7 +106,7 @@ func (s *survey) leftToIstio(cluster, namespace string) bool {
 // noteEnvoy records a pod's proxy for leftToIstio.
 func (s *survey) noteEnvoy(c cohort) {
 	for _, at := range [][2]string{{c.cluster, c.Namespace}, {c.cluster, s.mesh.root}} {
-		s.withIstio[at] = s.withIstio[at] || c.enforcer == enforcement.Istio
+		s.withIstio[at] = s.withIstio[at] || c.enforcer == dataplane.Istio
 		s.withAgent[at] = s.withAgent[at] || c.enforcer.HasAgent()
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -128,8 +129,8 @@ func (s *survey) backendsOf(waypoint cohort, services ...registry.Name) iter.Seq
 func (s *survey) admitsOthers(cluster string, p *podwatch.Pod, port uint16, accounts []string) bool {
 	enforcer := s.cohortOf(cluster, p).enforcer
 	set := s.setOf(cluster, p)
-	if enforcer == enforcement.None || set == nil {
-		return enforcer == enforcement.None
+	if enforcer == dataplane.None || set == nil {
+		return enforcer == dataplane.None
 	}
 	e, err := policy.NewEffective(set)
 	if err != nil {
@@ -154,7 +155,7 @@ func (s *survey) countAtWaypointsZtunnel(m *members, set *policy.Set) {
 	served, seen := s.mesh.proxies.Ztunnel(m.cluster, m.pods[0].Node)
 	for _, a := range cmp.Or(s.views.Preview(w), new(policy.Set)).Authorizations {
 		if len(a.Target.Labels) > 0 {
-			v := useOf(a, true).row.Judge(enforcement.Ztunnel, m.setup.With(enforcement.ServesZtunnel, served), seen)
+			v := useOf(a, true).row.Judge(dataplane.Ztunnel, m.setup.With(enforcement.ServesZtunnel, served), seen)
 			s.coverageOf(m.cluster, a.Ref).shares.Add(v, m.Group)
 		}
 	}
@@ -177,7 +178,7 @@ func (s *survey) countBehindWaypoint(m *members, set *policy.Set) {
 		for _, a := range own {
 			if allows(a) && !printed(a) && !counted[a.Ref] {
 				counted[a.Ref] = true
-				v := enforcement.Verdict{Enforcer: enforcement.Waypoint, Outcome: enforcement.NotEnforced}
+				v := enforcement.Verdict{Enforcer: dataplane.Waypoint, Outcome: enforcement.NotEnforced}
 				v.Reason = "every client reaches the Service " + b.Service.Name +
 					" through it; attach an ALLOW policy to that Service"
 				if b.Service == podsOf(m.cohort) {
@@ -208,7 +209,7 @@ func (s *survey) countWithoutWaypoint() {
 					s.coverageOf(cluster, ref).shares.Add(enforcement.Verdict{
 						Enforcer: s.cohortOf(cluster, p).enforcer, Outcome: enforcement.NotEnforced,
 						Reason: "only a waypoint enforces targetRefs to a Service, and " + name + " has none; use a selector",
-					}, enforcement.One(ref.Namespace+"/"+b.Pod))
+					}, dataplane.One(ref.Namespace+"/"+b.Pod))
 				}
 			}
 		}

@@ -10,9 +10,9 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/quota"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
@@ -156,7 +156,7 @@ func (r *Registry) PodsIn(cluster, namespace string) (all []*Object) {
 type Replicas struct {
 	namespace string
 	n         int
-	first     [enforcement.MaxExamples]string // sorted names
+	first     [dataplane.MaxExamples]string // sorted names
 }
 
 // Alone returns the Replicas of a single object.
@@ -176,8 +176,8 @@ func (r *Replicas) add(name string) {
 }
 
 // Group returns their number and their first names.
-func (r *Replicas) Group() enforcement.Group {
-	g := enforcement.Group{Workloads: r.n}
+func (r *Replicas) Group() dataplane.Group {
+	g := dataplane.Group{Workloads: r.n}
 	for _, name := range r.first[:min(r.n, len(r.first))] {
 		g.Examples = append(g.Examples, Name{r.namespace, name}.String())
 	}

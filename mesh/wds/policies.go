@@ -13,9 +13,9 @@ import (
 	"github.com/chancery-project/chancery/api/istiosecurity"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/percluster"
 	"github.com/chancery-project/chancery/policy/ztunnel"
 )
@@ -73,7 +73,7 @@ func (p *policies) join(o *registry.Object) (references []string, known bool) {
 		w.Name = o.Name.Name
 	}
 	encoded, _ := json.Marshal(w) // strings always encode
-	ambient := enforcement.OfPod(nil, o.Annotations) == enforcement.Ztunnel
+	ambient := dataplane.OfPod(nil, o.Annotations) == dataplane.Ztunnel
 	id := fmt.Sprint(string(encoded), ambient)
 	g := p.groups[id]
 	if g == nil {

@@ -8,9 +8,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/istioworkload"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // PodUID returns the name of a pod's resource. ztunnel recognizes pods by this form.
@@ -26,7 +26,7 @@ func (b *builder) workload(cluster, path string) *istioworkload.Workload {
 // nativeTunnel reports whether a pod terminates HBONE itself.
 func nativeTunnel(pod *registry.Object) bool {
 	g := policy.GatewayOf(pod.Labels)
-	behindZtunnel := enforcement.OfPod(pod.Labels, nil) == enforcement.Waypoint
+	behindZtunnel := dataplane.OfPod(pod.Labels, nil) == dataplane.Waypoint
 	bareWaypoint := g != nil && g.Waypoint && !behindZtunnel
 	return pod.Labels["networking.istio.io/tunnel"] == "http" || bareWaypoint
 }

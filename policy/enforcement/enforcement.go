@@ -2,38 +2,22 @@
 // findings, `chancery why`, the console and docs/reference/enforcement.md are derived from it.
 package enforcement
 
-// Enforcer is what stands between a workload and the network. The values appear in JSON.
-type Enforcer string
-
-// The enforcers.
-const (
-	Injected Enforcer = "injectedEnvoy"
-	OwnEnvoy Enforcer = "ownEnvoy"
-	Istio    Enforcer = "istio" // a sidecar, gateway or waypoint that istiod configures
-	Ztunnel  Enforcer = "ztunnel"
-	Waypoint Enforcer = "waypoint" // an Envoy behind ztunnel that an agent configures
-	Linkerd  Enforcer = "linkerd"
-	Machine  Enforcer = "machine"
-	None     Enforcer = "none"
-)
+import "github.com/chancery-project/chancery/kube/dataplane"
 
 // Enforcers lists the columns of the table.
-var Enforcers = []Enforcer{Injected, OwnEnvoy, Istio, Ztunnel, Waypoint, Linkerd, Machine, None}
+var Enforcers = []dataplane.Enforcer{dataplane.Injected, dataplane.OwnEnvoy, dataplane.Istio, dataplane.Ztunnel, dataplane.Waypoint, dataplane.Linkerd, dataplane.Machine, dataplane.None}
 
 // names has each enforcer's heading, and the words for one and for several of its workloads.
-var names = map[Enforcer][3]string{
-	Injected: {"Injected Envoy", "pod with an injected Envoy", "pods with an injected Envoy"},
-	OwnEnvoy: {"Own Envoy", "workload with its own Envoy", "workloads with their own Envoy"},
-	Istio:    {"Istio's sidecar", "pod with Istio's proxy", "pods with Istio's proxy"},
-	Ztunnel:  {"ztunnel", "pod with ztunnel", "pods with ztunnel"},
-	Waypoint: {"Waypoint", "waypoint pod", "waypoint pods"},
-	Linkerd:  {"Linkerd's proxy", "pod with Linkerd's proxy", "pods with Linkerd's proxy"},
-	Machine:  {"Machine", "machine", "machines"},
-	None:     {"No proxy", "pod without a proxy", "pods without a proxy"},
+var names = map[dataplane.Enforcer][3]string{
+	dataplane.Injected: {"Injected Envoy", "pod with an injected Envoy", "pods with an injected Envoy"},
+	dataplane.OwnEnvoy: {"Own Envoy", "workload with its own Envoy", "workloads with their own Envoy"},
+	dataplane.Istio:    {"Istio's sidecar", "pod with Istio's proxy", "pods with Istio's proxy"},
+	dataplane.Ztunnel:  {"ztunnel", "pod with ztunnel", "pods with ztunnel"},
+	dataplane.Waypoint: {"Waypoint", "waypoint pod", "waypoint pods"},
+	dataplane.Linkerd:  {"Linkerd's proxy", "pod with Linkerd's proxy", "pods with Linkerd's proxy"},
+	dataplane.Machine:  {"Machine", "machine", "machines"},
+	dataplane.None:     {"No proxy", "pod without a proxy", "pods without a proxy"},
 }
-
-// HasAgent reports whether the enforcer is an Envoy that gets its certificate from an agent.
-func (e Enforcer) HasAgent() bool { return e == Injected || e == OwnEnvoy || e == Machine }
 
 // Outcome is what an enforcer does with a restriction. The values appear in JSON.
 type Outcome string
@@ -114,21 +98,21 @@ type Restriction struct {
 
 	section  string // of the manual
 	reported string // where the outcomes are shown
-	cells    map[Enforcer]Cell
+	cells    map[dataplane.Enforcer]Cell
 }
 
-type cells = map[Enforcer]Cell
+type cells = map[dataplane.Enforcer]Cell
 
 // cell returns an enforcer's cell. What a waypoint does not enforce itself is up to the ztunnel around it.
-func (r *Restriction) cell(e Enforcer) Cell {
-	if c, ok := r.cells[e]; ok || e != Waypoint {
+func (r *Restriction) cell(e dataplane.Enforcer) Cell {
+	if c, ok := r.cells[e]; ok || e != dataplane.Waypoint {
 		return c
 	}
-	return r.cells[Ztunnel]
+	return r.cells[dataplane.Ztunnel]
 }
 
 // On returns what an enforcer does with the restriction.
-func (r *Restriction) On(e Enforcer, s Setup) Cell {
+func (r *Restriction) On(e dataplane.Enforcer, s Setup) Cell {
 	c := r.cell(e)
 	for c.condition&^s != 0 {
 		c = *c.otherwise
@@ -137,13 +121,13 @@ func (r *Restriction) On(e Enforcer, s Setup) Cell {
 }
 
 // MTLSTo returns the row for calls to a server with an enforcer, or nil if it has no proxy.
-func MTLSTo(server Enforcer) *Restriction {
+func MTLSTo(server dataplane.Enforcer) *Restriction {
 	switch server {
-	case Ztunnel, Waypoint:
+	case dataplane.Ztunnel, dataplane.Waypoint:
 		return MTLSToZtunnel
-	case Linkerd:
+	case dataplane.Linkerd:
 		return MTLSToLinkerd
-	case None:
+	case dataplane.None:
 		return nil
 	}
 	return MTLSToEnvoy

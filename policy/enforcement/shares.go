@@ -8,13 +8,14 @@ import (
 
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/dataplane"
 )
 
 // Verdict is what becomes of a restriction on some workloads.
 type Verdict struct {
-	Enforcer Enforcer `json:"enforcer"`
-	Outcome  Outcome  `json:"outcome"`
-	Reason   string   `json:"reason,omitempty"`
+	Enforcer dataplane.Enforcer `json:"enforcer"`
+	Outcome  Outcome            `json:"outcome"`
+	Reason   string             `json:"reason,omitempty"`
 	// Expected marks an outcome that raises no finding: the pods are outside the mesh, or nothing is restricted.
 	Expected bool `json:"expected,omitempty"`
 }
@@ -44,7 +45,7 @@ func Plain(text string) string {
 }
 
 // Judge returns the verdict on a restriction. Seen says that the server has evidence of a proxy that follows it.
-func (r *Restriction) Judge(e Enforcer, s Setup, seen bool) Verdict {
+func (r *Restriction) Judge(e dataplane.Enforcer, s Setup, seen bool) Verdict {
 	c := r.On(e, s)
 	v := Verdict{Enforcer: e, Outcome: c.Outcome, Reason: c.Note, Expected: r.Advisory}
 	switch {
@@ -72,8 +73,8 @@ func (v Verdict) Warning() string {
 	return outcomes[v.Outcome] + " for " + names[v.Enforcer][2] + ": " + v.Reason
 }
 
-// Count describes some workloads with the enforcer, such as "2 pods with ztunnel (shop/a, shop/b)".
-func (e Enforcer) Count(g Group) string {
+// Count describes some workloads with an enforcer, such as "2 pods with ztunnel (shop/a, shop/b)".
+func Count(e dataplane.Enforcer, g dataplane.Group) string {
 	words, known := names[e]
 	if !known { // from a newer server
 		words = [3]string{1: "workload with " + string(e), 2: "workloads with " + string(e)}
@@ -92,7 +93,7 @@ func (e Enforcer) Count(g Group) string {
 // Share is the workloads that have one verdict.
 type Share struct {
 	Verdict
-	Group
+	dataplane.Group
 }
 
 // String describes the share, as the predicate of a restriction.
@@ -100,7 +101,7 @@ func (s Share) String() string {
 	if (s.Outcome == Enforced && s.Reason == "") || s.Outcome == Logged {
 		s.Examples = nil
 	}
-	text := cmp.Or(outcomes[s.Outcome], string(s.Outcome)) + " for " + s.Enforcer.Count(s.Group)
+	text := cmp.Or(outcomes[s.Outcome], string(s.Outcome)) + " for " + Count(s.Enforcer, s.Group)
 	if s.Reason != "" {
 		text += ": " + s.Reason
 	}
@@ -114,7 +115,7 @@ func (s Share) String() string {
 type Shares []Share
 
 // Add counts more workloads.
-func (all *Shares) Add(v Verdict, g Group) {
+func (all *Shares) Add(v Verdict, g dataplane.Group) {
 	i, found := slices.BinarySearchFunc(*all, v, func(s Share, v Verdict) int {
 		return cmp.Or(cmp.Compare(s.rank(), v.rank()), cmp.Compare(s.Outcome, v.Outcome),
 			cmp.Compare(s.Enforcer, v.Enforcer), cmp.Compare(s.Reason, v.Reason))
@@ -141,7 +142,7 @@ func (all Shares) Where(test func(Verdict) bool) Shares {
 }
 
 // Total returns the workloads of all shares.
-func (all Shares) Total() (g Group) {
+func (all Shares) Total() (g dataplane.Group) {
 	for _, s := range all {
 		g = g.Plus(s.Group)
 	}

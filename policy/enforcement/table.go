@@ -1,5 +1,7 @@
 package enforcement
 
+import "github.com/chancery-project/chancery/kube/dataplane"
+
 // Table lists the rows in the order of the manual. Each must have a cell for every enforcer.
 var Table = []*Restriction{
 	Strict, Authorization, HTTPAllow, HTTPDeny, Custom, Tokens, LinkerdPorts, LinkerdRoutes, DryRun, Audit,
@@ -44,27 +46,27 @@ func istioPolicy(name string, ztunnel Cell) *Restriction {
 		onZtunnel = when(ServesZtunnel|ztunnel.condition, ztunnel, when(ServesZtunnel, *ztunnel.otherwise, byIstiod))
 	}
 	return &Restriction{Name: name, section: inbound, reported: byPolicy, cells: cells{
-		Injected: captured, OwnEnvoy: withFilters, Machine: listeners,
-		Istio: byIstiod, Ztunnel: onZtunnel, Linkerd: istioOnly, None: noProxy,
-		Waypoint: enforced("the backends must [admit only the waypoint](../move-in/ztunnel.md#add-a-waypoint)"),
+		dataplane.Injected: captured, dataplane.OwnEnvoy: withFilters, dataplane.Machine: listeners,
+		dataplane.Istio: byIstiod, dataplane.Ztunnel: onZtunnel, dataplane.Linkerd: istioOnly, dataplane.None: noProxy,
+		dataplane.Waypoint: enforced("the backends must [admit only the waypoint](../move-in/ztunnel.md#add-a-waypoint)"),
 	}}
 }
 
 // linkerdPolicy is istioPolicy for Linkerd's objects.
 func linkerdPolicy(name string, ztunnel Cell) *Restriction {
 	return &Restriction{Name: name, section: inbound, reported: byPolicy, cells: cells{
-		Injected: captured, OwnEnvoy: withFilters, Machine: listeners,
-		Istio: linkerdOnly, Ztunnel: when(ServesZtunnel, ztunnel, linkerdOnly),
-		Linkerd: when(ServesLinkerd,
+		dataplane.Injected: captured, dataplane.OwnEnvoy: withFilters, dataplane.Machine: listeners,
+		dataplane.Istio: linkerdOnly, dataplane.Ztunnel: when(ServesZtunnel, ztunnel, linkerdOnly),
+		dataplane.Linkerd: when(ServesLinkerd,
 			enforced("until the proxy has received a port's policy, it applies "+
 				"[its default](../move-in/linkerd.md#when-a-proxy-has-no-policy)"), byLinkerd),
-		None: noProxy,
+		dataplane.None: noProxy,
 	}}
 }
 
 // onHTTP adds what the injected Envoy does with a row's restriction where it sees no HTTP.
 func onHTTP(r *Restriction) *Restriction {
-	r.cells[Injected] = enforced(captured.Note + ". On a port without a declared protocol, the proxy closes " +
+	r.cells[dataplane.Injected] = enforced(captured.Note + ". On a port without a declared protocol, the proxy closes " +
 		"connections that [only resemble HTTP](../traffic/proxy.md#protocol-detection), such as RTSP's")
 	return r
 }
@@ -99,14 +101,14 @@ var (
 		Name: "A policy change on open connections", section: inbound,
 		reported: "the same as for the policy. `mesh status` also warns of ztunnel's exceptions",
 		cells: cells{
-			Injected: closesOpen, Machine: closesOpen, Waypoint: closesOpen,
-			OwnEnvoy: closeFilter,
-			Istio:    delegated("istiod configures this proxy"),
-			Ztunnel: when(ServesZtunnel,
+			dataplane.Injected: closesOpen, dataplane.Machine: closesOpen, dataplane.Waypoint: closesOpen,
+			dataplane.OwnEnvoy: closeFilter,
+			dataplane.Istio:    delegated("istiod configures this proxy"),
+			dataplane.Ztunnel: when(ServesZtunnel,
 				enforced("ztunnel closes a forbidden connection at once, with "+
 					"[two exceptions](../move-in/ztunnel.md#open-connections)"),
 				delegated("istiod configures this proxy")),
-			Linkerd: enforced("this holds only for Linkerd's policies"), None: noProxy,
+			dataplane.Linkerd: enforced("this holds only for Linkerd's policies"), dataplane.None: noProxy,
 		},
 	}
 	closesOpen = enforced("the proxy closes a forbidden connection " +
@@ -118,27 +120,27 @@ var (
 	Passthrough = &Restriction{
 		Name: "`mesh.passthrough: false`", section: outbound, reported: "`mesh status` and `mesh.unenforced`",
 		cells: cells{
-			Injected: captured, OwnEnvoy: bootstrap, Machine: bootstrap,
-			Istio:   notEnforced("istiod does not read this setting; use Istio's outboundTrafficPolicy"),
-			Ztunnel: notEnforced("ztunnel passes every unknown address through; use a NetworkPolicy"),
-			Linkerd: notEnforced("Linkerd's proxy passes every unknown address through; use a NetworkPolicy"),
-			None:    noOutbound,
+			dataplane.Injected: captured, dataplane.OwnEnvoy: bootstrap, dataplane.Machine: bootstrap,
+			dataplane.Istio:   notEnforced("istiod does not read this setting; use Istio's outboundTrafficPolicy"),
+			dataplane.Ztunnel: notEnforced("ztunnel passes every unknown address through; use a NetworkPolicy"),
+			dataplane.Linkerd: notEnforced("Linkerd's proxy passes every unknown address through; use a NetworkPolicy"),
+			dataplane.None:    noOutbound,
 		},
 	}
 	RegistryOnly = &Restriction{
 		Name: "REGISTRY_ONLY", section: outbound, reported: Passthrough.reported,
 		cells: cells{
-			Injected: enforced("the server's config must have `mesh.enforceRegistryOnly`"),
-			OwnEnvoy: bootstrap, Machine: bootstrap, Istio: delegated("istiod configures this proxy"),
-			Ztunnel: Passthrough.cells[Ztunnel], Linkerd: Passthrough.cells[Linkerd], None: noOutbound,
+			dataplane.Injected: enforced("the server's config must have `mesh.enforceRegistryOnly`"),
+			dataplane.OwnEnvoy: bootstrap, dataplane.Machine: bootstrap, dataplane.Istio: delegated("istiod configures this proxy"),
+			dataplane.Ztunnel: Passthrough.cells[dataplane.Ztunnel], dataplane.Linkerd: Passthrough.cells[dataplane.Linkerd], dataplane.None: noOutbound,
 		},
 	}
 	ExternalPermissions = &Restriction{
 		Name: "Kuma's permissions", section: outbound, reported: "`mesh external`, `why --from`, " + byMesh,
 		cells: cells{
-			Injected: enforced("the server's config must have `mesh.passthrough: false`"),
-			OwnEnvoy: bootstrap, Machine: bootstrap,
-			Istio: dialsExternal, Ztunnel: dialsExternal, Linkerd: dialsExternal, None: noOutbound,
+			dataplane.Injected: enforced("the server's config must have `mesh.passthrough: false`"),
+			dataplane.OwnEnvoy: bootstrap, dataplane.Machine: bootstrap,
+			dataplane.Istio: dialsExternal, dataplane.Ztunnel: dialsExternal, dataplane.Linkerd: dialsExternal, dataplane.None: noOutbound,
 		},
 	}
 	dialsExternal = notEnforced("the proxy dials external addresses directly; use an egress and a NetworkPolicy")
@@ -146,17 +148,17 @@ var (
 	DestinationTLS = &Restriction{
 		Name: "A DestinationRule's TLS", section: outbound, reported: byMesh,
 		cells: cells{
-			Injected: captured, OwnEnvoy: bootstrap, Machine: bootstrap, Istio: byIstiod,
-			Ztunnel: notEnforced("ztunnel does not read DestinationRules"),
-			Linkerd: notEnforced("Linkerd's proxy does not read DestinationRules"), None: noOutbound,
+			dataplane.Injected: captured, dataplane.OwnEnvoy: bootstrap, dataplane.Machine: bootstrap, dataplane.Istio: byIstiod,
+			dataplane.Ztunnel: notEnforced("ztunnel does not read DestinationRules"),
+			dataplane.Linkerd: notEnforced("Linkerd's proxy does not read DestinationRules"), dataplane.None: noOutbound,
 		},
 	}
 	LinkerdOutbound = &Restriction{
 		Name: "Linkerd's EgressNetworks and routes of Services", section: outbound,
 		reported: "`policy check` and `policy.ignored`. Routes of Services are reported only if they are in files",
 		cells: cells{
-			Injected: unread, OwnEnvoy: unread, Machine: unread, Istio: unread, Ztunnel: unread, None: noOutbound,
-			Linkerd: when(ServesLinkerd,
+			dataplane.Injected: unread, dataplane.OwnEnvoy: unread, dataplane.Machine: unread, dataplane.Istio: unread, dataplane.Ztunnel: unread, dataplane.None: noOutbound,
+			dataplane.Linkerd: when(ServesLinkerd,
 				notEnforced("Chancery's [outbound policies](../move-in/linkerd.md#outbound-traffic) "+
 					"tell the proxy only each Service's name"),
 				delegated("Linkerd's policy controller configures this proxy")),
@@ -167,37 +169,37 @@ var (
 	SecureNaming = &Restriction{
 		Name: "Secure naming", section: outbound, reported: "`why --from`",
 		cells: cells{
-			Injected: captured, Machine: enforced(""),
-			OwnEnvoy: byHand("the proxy must use a [`service:` context](../integrations/envoy.md#services), or be " +
+			dataplane.Injected: captured, dataplane.Machine: enforced(""),
+			dataplane.OwnEnvoy: byHand("the proxy must use a [`service:` context](../integrations/envoy.md#services), or be " +
 				"set up by `chancery proxy bootstrap`"),
-			Istio: delegated("istiod tells this proxy which identities to accept"),
-			Ztunnel: when(ServesZtunnel, enforced("ztunnel accepts only the identity of the pod that it selects"),
+			dataplane.Istio: delegated("istiod tells this proxy which identities to accept"),
+			dataplane.Ztunnel: when(ServesZtunnel, enforced("ztunnel accepts only the identity of the pod that it selects"),
 				delegated("istiod tells this proxy which identities to accept")),
-			Linkerd: delegated("Linkerd's destination service tells this proxy which identities to accept"),
-			None:    noOutbound,
+			dataplane.Linkerd: delegated("Linkerd's destination service tells this proxy which identities to accept"),
+			dataplane.None:    noOutbound,
 		},
 	}
 
 	MTLSToEnvoy = &Restriction{
 		Name: "mTLS to Envoy or Istio's sidecar", section: outbound, reported: byCall,
 		cells: cells{
-			Injected: captured, OwnEnvoy: bootstrap, Machine: enforced(""),
-			Istio: delegated("istiod configures this proxy"), Ztunnel: plaintext, Linkerd: plaintext, None: plaintext,
+			dataplane.Injected: captured, dataplane.OwnEnvoy: bootstrap, dataplane.Machine: enforced(""),
+			dataplane.Istio: delegated("istiod configures this proxy"), dataplane.Ztunnel: plaintext, dataplane.Linkerd: plaintext, dataplane.None: plaintext,
 		},
 	}
 	MTLSToZtunnel = &Restriction{
 		Name: "mTLS to ztunnel", section: outbound, reported: byCall,
 		cells: cells{
-			Injected: plaintext, OwnEnvoy: plaintext, Machine: plaintext,
-			Istio: delegated("istiod configures this proxy"), Ztunnel: enforced(""), Linkerd: plaintext, None: plaintext,
+			dataplane.Injected: plaintext, dataplane.OwnEnvoy: plaintext, dataplane.Machine: plaintext,
+			dataplane.Istio: delegated("istiod configures this proxy"), dataplane.Ztunnel: enforced(""), dataplane.Linkerd: plaintext, dataplane.None: plaintext,
 		},
 	}
 	MTLSToLinkerd = &Restriction{
 		Name: "mTLS to Linkerd's proxy", section: outbound, reported: byCall,
 		cells: cells{
-			Injected: noIdentity, OwnEnvoy: noIdentity, Machine: noIdentity, Istio: noIdentity, Ztunnel: noIdentity,
-			None: noIdentity,
-			Linkerd: enforced("calls to a cluster IP use mTLS only if the server may " +
+			dataplane.Injected: noIdentity, dataplane.OwnEnvoy: noIdentity, dataplane.Machine: noIdentity, dataplane.Istio: noIdentity, dataplane.Ztunnel: noIdentity,
+			dataplane.None: noIdentity,
+			dataplane.Linkerd: enforced("calls to a cluster IP use mTLS only if the server may " +
 				"[watch Services](../move-in/linkerd.md#outbound-traffic)"),
 		},
 	}
@@ -209,14 +211,14 @@ var (
 	Revocation = &Restriction{
 		Name: "Revocation, for new connections", section: revocation, reported: "`revoke` and `revocation.unenforced`",
 		cells: cells{
-			Injected: enforced(""), Machine: enforced(""),
-			OwnEnvoy: byHand("a proxy that uses the SDS context `ALL` " +
+			dataplane.Injected: enforced(""), dataplane.Machine: enforced(""),
+			dataplane.OwnEnvoy: byHand("a proxy that uses the SDS context `ALL` " +
 				"[gets no CRLs](../operate/revocation.md#who-does-not-enforce-it)"),
-			Istio: when(SidecarCRLs, enforced("gateways and waypoints check no CRLs. Neither does a sidecar that "+
+			dataplane.Istio: when(SidecarCRLs, enforced("gateways and waypoints check no CRLs. Neither does a sidecar that "+
 				"started before its namespace had the ConfigMap `istio-ca-crl`"), noCRLs),
-			Ztunnel: when(ZtunnelCRLs, enforced("ztunnel's chart must have `peerCaCrl.enabled`"), noCRLs),
-			Linkerd: notEnforced("Linkerd's proxy does not check CRLs"),
-			None:    notEnforced("the application must check CRLs itself"),
+			dataplane.Ztunnel: when(ZtunnelCRLs, enforced("ztunnel's chart must have `peerCaCrl.enabled`"), noCRLs),
+			dataplane.Linkerd: notEnforced("Linkerd's proxy does not check CRLs"),
+			dataplane.None:    notEnforced("the application must check CRLs itself"),
 		},
 	}
 	noCRLs = notEnforced("the proxy gets no CRLs from this server")
@@ -224,10 +226,10 @@ var (
 	RevokedConnections = &Restriction{
 		Name: "Revocation, for open connections", section: revocation, reported: "`revoke`",
 		cells: cells{
-			Injected: closesRevoked, Machine: closesRevoked,
-			OwnEnvoy: closeFilter, Istio: staysOpen,
-			Ztunnel: when(ZtunnelCRLs, enforced("ztunnel closes the connections once it has loaded the CRL"), noCRLs),
-			Linkerd: staysOpen, None: staysOpen,
+			dataplane.Injected: closesRevoked, dataplane.Machine: closesRevoked,
+			dataplane.OwnEnvoy: closeFilter, dataplane.Istio: staysOpen,
+			dataplane.Ztunnel: when(ZtunnelCRLs, enforced("ztunnel closes the connections once it has loaded the CRL"), noCRLs),
+			dataplane.Linkerd: staysOpen, dataplane.None: staysOpen,
 		},
 	}
 	closesRevoked = enforced("the proxy closes a revoked identity's connections within 30 s. After a revocation by " +
@@ -236,14 +238,14 @@ var (
 )
 
 // restarts has what replaces a revoked certificate that each enforcer holds. It is empty where an agent does so.
-var restarts = map[Enforcer]string{
-	Injected: "", OwnEnvoy: "", Machine: "",
-	Istio:    "Istio's proxy renews only on its own schedule",
-	Ztunnel:  "ztunnel keeps a certificate for half of its lifetime, even if the workload restarts",
-	Waypoint: "its ztunnel holds the certificate, and keeps it for half of its lifetime",
-	Linkerd:  "Linkerd's proxy renews only at 70% of a certificate's lifetime",
-	None:     "a client without an agent is not told of a revocation",
+var restarts = map[dataplane.Enforcer]string{
+	dataplane.Injected: "", dataplane.OwnEnvoy: "", dataplane.Machine: "",
+	dataplane.Istio:    "Istio's proxy renews only on its own schedule",
+	dataplane.Ztunnel:  "ztunnel keeps a certificate for half of its lifetime, even if the workload restarts",
+	dataplane.Waypoint: "its ztunnel holds the certificate, and keeps it for half of its lifetime",
+	dataplane.Linkerd:  "Linkerd's proxy renews only at 70% of a certificate's lifetime",
+	dataplane.None:     "a client without an agent is not told of a revocation",
 }
 
 // RestartReason returns why the holder of a revoked certificate must be restarted, or "" if it need not be.
-func (e Enforcer) RestartReason() string { return restarts[e] }
+func RestartReason(e dataplane.Enforcer) string { return restarts[e] }

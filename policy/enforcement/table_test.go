@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/chancery-project/chancery/kube/dataplane"
 )
 
 var update = flag.Bool("update", false, "rewrite the tables in docs/reference/enforcement.md")
@@ -28,7 +30,7 @@ func faults(r *Restriction) (all []string) {
 				all = append(all, fmt.Sprintf("the cell of %s is empty", e))
 			case c.Note == "" && (c.Outcome != Enforced || c.ByHand):
 				all = append(all, fmt.Sprintf("the cell of %s gives no reason", e))
-			case e == None && c.Outcome != NotEnforced:
+			case e == dataplane.None && c.Outcome != NotEnforced:
 				all = append(all, "it is enforced without an enforcer")
 			}
 		}
@@ -50,7 +52,7 @@ func TestNoCellIsEmpty(t *testing.T) {
 		}
 	}
 	holed := istioPolicy("new", enforced(""))
-	delete(holed.cells, Linkerd)
+	delete(holed.cells, dataplane.Linkerd)
 	if got := faults(holed); !slices.Equal(got, []string{"the cell of linkerd is empty"}) {
 		t.Errorf("a row without a cell has the faults %q", got)
 	}
@@ -72,7 +74,7 @@ func TestEveryRowAndColumnIsListed(t *testing.T) {
 		return n
 	}
 	rows := exported("table.go", func(v *ast.ValueSpec) bool { return v.Names[0].Name != "Table" })
-	columns := exported("enforcement.go", func(v *ast.ValueSpec) bool { return fmt.Sprint(v.Type) == "Enforcer" })
+	columns := exported("../../kube/dataplane/enforcer.go", func(v *ast.ValueSpec) bool { return fmt.Sprint(v.Type) == "Enforcer" })
 	if rows != len(Table) || columns != len(Enforcers) {
 		t.Errorf("%d rows and %d columns are declared, but %d and %d are listed", rows, columns, len(Table),
 			len(Enforcers))
@@ -82,23 +84,23 @@ func TestEveryRowAndColumnIsListed(t *testing.T) {
 func TestCellsFollowTheSetup(t *testing.T) {
 	for _, x := range []struct {
 		row  *Restriction
-		e    Enforcer
+		e    dataplane.Enforcer
 		s    Setup
 		seen bool
 		want Outcome
 	}{
-		{Strict, Ztunnel, ServesZtunnel, true, Enforced},
-		{Strict, Ztunnel, ServesZtunnel, false, Unconfirmed},
-		{Strict, Ztunnel, InCluster, false, Delegated},
-		{Strict, Ztunnel, 0, false, NotEnforced},
-		{HTTPDeny, Ztunnel, ServesZtunnel | FailsClosed, true, Closes},
-		{HTTPDeny, Ztunnel, ServesZtunnel | InCluster, true, NotEnforced},
-		{HTTPDeny, Ztunnel, FailsClosed | InCluster, true, Delegated},
-		{DryRun, Injected, 0, true, Logged},
-		{DryRun, Ztunnel, ServesZtunnel, true, Unconfirmed},
-		{Passthrough, OwnEnvoy, 0, true, Unconfirmed},
-		{Revocation, Istio, ZtunnelCRLs, true, NotEnforced},
-		{Revocation, Istio, SidecarCRLs, true, Enforced},
+		{Strict, dataplane.Ztunnel, ServesZtunnel, true, Enforced},
+		{Strict, dataplane.Ztunnel, ServesZtunnel, false, Unconfirmed},
+		{Strict, dataplane.Ztunnel, InCluster, false, Delegated},
+		{Strict, dataplane.Ztunnel, 0, false, NotEnforced},
+		{HTTPDeny, dataplane.Ztunnel, ServesZtunnel | FailsClosed, true, Closes},
+		{HTTPDeny, dataplane.Ztunnel, ServesZtunnel | InCluster, true, NotEnforced},
+		{HTTPDeny, dataplane.Ztunnel, FailsClosed | InCluster, true, Delegated},
+		{DryRun, dataplane.Injected, 0, true, Logged},
+		{DryRun, dataplane.Ztunnel, ServesZtunnel, true, Unconfirmed},
+		{Passthrough, dataplane.OwnEnvoy, 0, true, Unconfirmed},
+		{Revocation, dataplane.Istio, ZtunnelCRLs, true, NotEnforced},
+		{Revocation, dataplane.Istio, SidecarCRLs, true, Enforced},
 	} {
 		if got := x.row.Judge(x.e, x.s, x.seen); got.Outcome != x.want {
 			t.Errorf("%s on %s with %b: %v; want %s", x.row.Name, x.e, x.s, got, x.want)
@@ -109,8 +111,8 @@ func TestCellsFollowTheSetup(t *testing.T) {
 func TestSharesNameTheFirstWorkloads(t *testing.T) {
 	var all Shares
 	for _, name := range []string{"d", "b", "e", "a", "c"} {
-		all.Add(Strict.Judge(Injected, 0, true), One("x"+name))
-		all.Add(Strict.Judge(None, 0, false), One(name))
+		all.Add(Strict.Judge(dataplane.Injected, 0, true), dataplane.One("x"+name))
+		all.Add(Strict.Judge(dataplane.None, 0, false), dataplane.One(name))
 	}
 	const want = "not enforced for 5 pods without a proxy (a, b, c, ...): traffic reaches the application unchecked; " +
 		"enforced for 5 pods with an injected Envoy"
@@ -143,16 +145,6 @@ func TestASurveyIsKeptWhileItsInputsAreEqual(t *testing.T) {
 			t.Errorf("the surveys were %v", got)
 		}
 	})
-}
-
-func TestAGroupNamesItsFirstPodsInAnyOrder(t *testing.T) {
-	var g Group
-	for _, pod := range [][2]string{{"b", "4"}, {"b", "2"}, {"b", "5"}, {"b", "6"}, {"b", "1"}, {"a", "9"}, {"c", "0"}} {
-		g = g.With(pod[0], pod[1])
-	}
-	if g.Workloads != 7 || !slices.Equal(g.Examples, []string{"a/9", "b/1", "b/2"}) {
-		t.Errorf("got %v", g)
-	}
 }
 
 // sentence capitalizes a note, unless it starts with a name that is written in lower case.
@@ -193,14 +185,14 @@ func describe(c Cell) string {
 
 // tried lists, for the proxies of other projects, the rows that have been run against the real program. The manual
 // marks their other cells.
-var tried = map[Enforcer][]*Restriction{
-	Istio: {Revocation},
-	Ztunnel: {
+var tried = map[dataplane.Enforcer][]*Restriction{
+	dataplane.Istio: {Revocation},
+	dataplane.Ztunnel: {
 		Strict, Authorization, HTTPAllow, HTTPDeny, Custom, Tokens, LinkerdPorts, LinkerdRoutes, DryRun, Audit,
 		OpenConnections, Passthrough, ExternalPermissions, DestinationTLS, MTLSToEnvoy, MTLSToZtunnel, Revocation,
 		RevokedConnections,
 	},
-	Linkerd: {LinkerdPorts, LinkerdRoutes, MTLSToLinkerd},
+	dataplane.Linkerd: {LinkerdPorts, LinkerdRoutes, MTLSToLinkerd},
 }
 
 // manual returns the generated part of the page. Cells with the same text share a note.
@@ -253,10 +245,10 @@ func manual() string {
 		switch {
 		case e.HasAgent():
 			row(names[e][0], "Nothing", "Its agent requests a new certificate within 5 s")
-		case e == Ztunnel || e == Waypoint:
-			row(names[e][0], "The ztunnel pod of that node", strings.TrimSuffix(sentence(e.RestartReason()), "."))
+		case e == dataplane.Ztunnel || e == dataplane.Waypoint:
+			row(names[e][0], "The ztunnel pod of that node", strings.TrimSuffix(sentence(RestartReason(e)), "."))
 		default:
-			row(names[e][0], "The pod", strings.TrimSuffix(sentence(e.RestartReason()), "."))
+			row(names[e][0], "The pod", strings.TrimSuffix(sentence(RestartReason(e)), "."))
 		}
 	}
 	b.WriteString("\n## Where each restriction is reported\n\n")

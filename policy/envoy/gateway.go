@@ -1,5 +1,3 @@
-// Package hcm adapts Envoy's HTTP connection manager to a gateway, whose clients are not trusted to spell a request in
-// the usual way, nor to say who they are.
 package envoy
 
 import (
@@ -17,6 +15,9 @@ import (
 
 	"github.com/chancery-project/chancery/policy/gateway"
 )
+
+// This file adapts Envoy's HTTP connection manager to a gateway, whose clients are not trusted to spell a request in
+// the usual way, nor to say who they are.
 
 // The headers by which proxies describe a request's origin, or replace its path. Some servers read _ as -.
 var (

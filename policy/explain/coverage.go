@@ -1,4 +1,3 @@
-// Package coverage says how far a workload's policies protect it, for the console's summary of each namespace.
 package explain
 
 import (

@@ -1,4 +1,5 @@
-// Package explain describes the decision on one request, for `chancery policy explain` and the console.
+// Package explain describes the decision on one request, for `chancery policy explain` and the console. It also reports
+// how far a workload's policies protect it.
 package explain
 
 import (

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/istio"
 )
 
@@ -36,7 +36,7 @@ func (l *linter) statuses() {
 // selectsWaypoint reports whether an object selects the pods of a waypoint, at whose ztunnel it applies.
 func (l *linter) selectsWaypoint(ref policy.Ref) bool {
 	i := slices.IndexFunc(l.Objects, func(o policy.Object) bool { return o.Ref == ref })
-	return i >= 0 && l.Objects[i].Target.Labels[enforcement.OwnProxyLabel] == string(enforcement.Waypoint)
+	return i >= 0 && l.Objects[i].Target.Labels[dataplane.OwnProxyLabel] == string(dataplane.Waypoint)
 }
 
 // hasOwnLint reports whether a status warning is about an unattached Istio object or an inexpressible field.

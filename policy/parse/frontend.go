@@ -1,4 +1,4 @@
-// Package frontend parses policy objects of every supported API group. The commands, the server's sources and the
+// Package parse parses policy objects of every supported API group. The commands, the server's sources and the
 // admission webhook all use it, so they accept the same objects.
 package parse
 

@@ -1,4 +1,4 @@
-// Package scoped gives the workloads of each cluster that cluster's policies, on a server that reads several.
+// Package percluster gives the workloads of each cluster that cluster's policies, on a server that reads several.
 //
 // Each cluster has an attach.Attacher with its own objects and those of the files. One more has the objects of all
 // clusters. It serves the workloads that belong to no watched cluster. Unless the clusters are isolated, it also

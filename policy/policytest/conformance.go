@@ -1,5 +1,3 @@
-// Package conformance locates the public conformance inputs and their expected outputs: in CONFORMANCE_DIR, or else in
-// ../shared/conformance relative to the repository root.
 package policytest
 
 import (
@@ -7,6 +5,9 @@ import (
 	"path/filepath"
 	"testing"
 )
+
+// This file locates the public conformance inputs and their expected outputs: in CONFORMANCE_DIR, or else in
+// ../shared/conformance relative to the repository root.
 
 // ConformanceDir returns a directory of the inputs. Without them the test is skipped, because they are not part of the repository.
 // It fails if CONFORMANCE_DIR is set and lacks them.

@@ -1,4 +1,4 @@
-// Package bundlekeys rotates the bundle key, and records the recovery key.
+// Package bundlekey rotates the bundle key, and records the recovery key.
 //
 // A rotation stores the next key, which signs nothing yet. Each replica then says in its status record whether it can
 // sign with that key. Once all can, the leader activates the key, and adds the old key's statement to the key history

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/health/delivered"
-	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/kube/dataplane"
 )
 
 // absentHolders has the agents without a stream, and the proxies whose certificates have expired. Most have moved to
@@ -37,7 +37,7 @@ func (a *absentHolders) update(key uint64, next func(old *delivered.Holder) *del
 
 // put adds a holder, unless one with a later contact is known, or it is a client that can never be judged.
 func (a *absentHolders) put(h *delivered.Holder) {
-	if h.Agent == nil && (h.Client == enforcement.None || h.Pod == delivered.PodHash{}) {
+	if h.Agent == nil && (h.Client == dataplane.None || h.Pod == delivered.PodHash{}) {
 		return
 	}
 	a.update(h.Key, func(old *delivered.Holder) *delivered.Holder {

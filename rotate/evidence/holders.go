@@ -8,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/health/delivered"
-	"github.com/chancery-project/chancery/policy/enforcement"
+	"github.com/chancery-project/chancery/kube/dataplane"
 )
 
 // This file has what the ledger knows about the SVIDs that workloads were delivered. No gate depends on it.
@@ -77,11 +77,11 @@ const maxClaimed = 20_000
 func clientHolder(h *delivered.Holder, c *Client, x leaf) *delivered.Holder {
 	lease := delivered.Lease{Issuer: x.issuer, Overdue: overdue(x.at, x.until), Expires: x.until}
 	*h = delivered.Holder{
-		Key: c.nameKey(), Client: enforcement.OfClient(c.API, c.Caller, c.Identity), Cluster: c.Cluster, At: x.at,
+		Key: c.nameKey(), Client: dataplane.OfClient(c.API, c.Caller, c.Identity), Cluster: c.Cluster, At: x.at,
 		Workloads: delivered.Workloads{Leases: append(h.Leases[:0], lease)},
 	}
 	copy(h.Pod[:], c.Pod)
-	if h.Client == enforcement.Ztunnel {
+	if h.Client == dataplane.Ztunnel {
 		h.Identity = c.Identity
 	}
 	return h

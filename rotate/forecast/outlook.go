@@ -1,5 +1,5 @@
-// Package outlook says what a rotation waits for and when it should end, for the commands and the console. It joins the
-// waits of one server's gates with the consumers of all replicas, and then goes through the remaining phases.
+// Package forecast says what a rotation waits for and when it should end, for the commands and the console. It joins
+// the waits of one server's gates with the consumers of all replicas, and then goes through the remaining phases.
 package forecast
 
 import (

@@ -1,4 +1,4 @@
-// Package stages is the state machine of CA rotations and trust domain migrations. Its phases, gates and admin commands
+// Package phases is the state machine of CA rotations and trust domain migrations. Its phases, gates and admin commands
 // are pure functions of the authority document, the evidence and the time. Package rotate/controller performs the side
 // effects, and stores each step as one compare-and-swap, so a crash cannot leave half a step.
 //

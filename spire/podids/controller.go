@@ -1,7 +1,3 @@
-// Package podids gives pods the registrations that a cluster's ClusterSPIFFEID objects describe.
-//
-// Nothing is stored. Each list for a node agent, and each request for an SVID, renders the pod's IDs anew from the
-// watched objects, so all refusals apply at the time of signing.
 package podids
 
 import (

@@ -1,7 +1,10 @@
-// Package podid renders the identities of pods from SPIRE's ClusterSPIFFEID objects.
+// Package podids gives pods the registrations that a cluster's ClusterSPIFFEID objects describe.
 //
-// It first derives what SPIRE would serve, and then marks what Chancery refuses. So a refusal never gives a pod an ID
-// that SPIRE would not, such as that of a fallback object.
+// Nothing is stored. Each list for a node agent, and each request for an SVID, renders the pod's IDs anew from the
+// watched objects, so all refusals apply at the time of signing.
+//
+// The Renderer first derives what SPIRE would serve, and then marks what Chancery refuses. So a refusal never gives a
+// pod an ID that SPIRE would not, such as that of a fallback object.
 //
 // # What a pod gets
 //

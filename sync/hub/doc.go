@@ -1,5 +1,5 @@
-// Package agents implements the server side of the Sync stream. It tracks the connected agents, what each was sent and
-// has acknowledged, and what each reports serving.
+// Package hub implements the server side of the Sync stream. It tracks the connected agents, what each was sent and has
+// acknowledged, and what each reports serving.
 //
 // Roots, CRLs and federated bundles go to all agents, as one versioned update. A stream gets the newest update and
 // skips older ones, so a slow agent delays no other. Versions start at the process's start time, so that they grow

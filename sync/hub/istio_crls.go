@@ -3,6 +3,7 @@ package hub
 import (
 	"time"
 
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
@@ -34,10 +35,10 @@ func (h *Hub) istioNotEnforcing(ids []string, now time.Time) (lines []string) {
 			if _, known := setups[c.Cluster]; !known {
 				setups[c.Cluster] = enforcement.CRLs(h.IstioCRLs(c.Cluster))
 			}
-			e := enforcement.OfClient(c.API, c.Caller, c.Identity)
+			e := dataplane.OfClient(c.API, c.Caller, c.Identity)
 			was := byID[c.Identity]
 			blind := enforcement.Revocation.On(e, setups[c.Cluster]).Outcome != enforcement.Enforced
-			byID[c.Identity] = holders{true, was.blind || blind, was.sidecar || e == enforcement.Istio}
+			byID[c.Identity] = holders{true, was.blind || blind, was.sidecar || e == dataplane.Istio}
 		}
 	}
 	var blind, sidecars []string

@@ -1,4 +1,4 @@
-// Package meshsync decides which of the mesh's resources each agent is sent over its Sync stream, and encodes them.
+// Package meshtable decides which of the mesh's resources each agent is sent over its Sync stream, and encodes them.
 //
 // The resources are in a table: destinations, pods, the zones of nodes and the settings. An agent either gets the whole
 // table, or subscribes to topics (see mesh.Topic) and gets only the resources that those select. A subscription by

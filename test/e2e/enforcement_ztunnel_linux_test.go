@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/proxy"
 	"golang.org/x/sys/unix"
 
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -189,7 +190,7 @@ func TestZtunnelClosesOpenConnections(t *testing.T) {
 // awaitCell waits until a command reports the table's outcome for ztunnel, which must agree with what happened.
 func (g *guardedPod) awaitCell(t *testing.T, row *enforcement.Restriction, command string, refused bool) {
 	t.Helper()
-	v := row.Judge(enforcement.Ztunnel, enforcement.ServesZtunnel|enforcement.FailsClosed, true)
+	v := row.Judge(dataplane.Ztunnel, enforcement.ServesZtunnel|enforcement.FailsClosed, true)
 	if v.Holds() != refused {
 		t.Errorf("%s: ztunnel refuses the connection: %t; the table says %s", row.Name, refused, v.Outcome)
 	}

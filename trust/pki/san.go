@@ -1,4 +1,3 @@
-// Package san extracts the single URI SAN of a certificate byte for byte, without interpreting it.
 package pki
 
 import (

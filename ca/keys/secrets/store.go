@@ -1,5 +1,5 @@
-// Package kube stores keys in Kubernetes Secrets: one immutable Secret per key, named by the key ID and sealed with the
-// server's sealing key.
+// Package secrets stores keys in Kubernetes Secrets: one immutable Secret per key, named by the key ID and sealed with
+// the server's sealing key.
 //
 // Recovering a key takes both the Secret and the sealing key on the server's disk. Write access to the Secrets allows
 // deleting keys, but not substituting them.

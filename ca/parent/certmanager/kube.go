@@ -1,4 +1,5 @@
-// Package kube has issuers signed through cert-manager: it creates a CertificateRequest, waits for it and deletes it.
+// Package certmanager has issuers signed through cert-manager: it creates a CertificateRequest, waits for it and
+// deletes it.
 //
 // A denied or failed request is deleted, so that the next attempt creates a new one. A pending request is left in
 // place until it is abandoned; it is named after its key, so the next attempt finds it. The package never approves

@@ -1,4 +1,4 @@
-// Package stores validates the config group `state` and opens the store that it names. Only Create makes a new store,
+// Package backends validates the config group `state` and opens the store that it names. Only Create makes a new store,
 // so a starting server never replaces a missing one.
 package backends
 

@@ -1,5 +1,6 @@
-// Package kube stores the authority document in Kubernetes, for several servers to share: one Secret for the document,
-// one for all replica status records, one for each shard of rows, and one Lease, under fixed names in one namespace.
+// Package kubestore stores the authority document in Kubernetes, for several servers to share: one Secret for the
+// document, one for all replica status records, one for each shard of rows, and one Lease, under fixed names in one
+// namespace.
 //
 // As with any store, write access allows at most a rollback or deletion. Every write is a merge patch, which preserves
 // labels, annotations and fields set by others. A resourceVersion in the patch makes it a compare-and-swap.

@@ -1,5 +1,5 @@
-// Package admin provides the -c and --admin flags, which select a running server, and calls its admin API. The root
-// command fills in the flags from CHANCERY_ADMIN, CHANCERY_CONFIG or the dev server if neither is given.
+// Package adminflags provides the -c and --admin flags, which select a running server, and calls its admin API. The
+// root command fills in the flags from CHANCERY_ADMIN, CHANCERY_CONFIG or the dev server if neither is given.
 package adminflags
 
 import (

@@ -1,4 +1,3 @@
-// Package online has the flags of the commands that call a server and print its answer.
 package adminflags
 
 import (

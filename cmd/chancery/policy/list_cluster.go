@@ -1,5 +1,3 @@
-// Package kube lists a cluster's policies, pods and Services once, for `chancery policy`. A kind whose CRD is not
-// installed has no objects, which is not an error.
 package policy
 
 import (
@@ -22,6 +20,9 @@ import (
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/parse"
 )
+
+// This file lists a cluster's policies, pods and Services once. A kind whose CRD is not installed has no objects, which
+// is not an error.
 
 // Bounds on what is read.
 const (

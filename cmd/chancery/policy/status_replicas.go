@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
@@ -156,7 +157,7 @@ func joinShares(all []*opinion) (shares enforcement.Shares) {
 		}
 	}
 	for key, j := range best {
-		shares.Add(j.Verdict, enforcement.One(key[1]))
+		shares.Add(j.Verdict, dataplane.One(key[1]))
 	}
 	return shares
 }

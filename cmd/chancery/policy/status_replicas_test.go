@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/enforcement"
 )
@@ -30,15 +31,15 @@ func replicaWith(t *testing.T, connected ...string) *statusResponse {
 	o.Attached = 4
 	for i, pod := range []string{"web-1", "web-2", "web-3", "own"} {
 		here := strings.Contains(strings.Join(connected, " "), pod)
-		enforcer := enforcement.Injected
+		enforcer := dataplane.Injected
 		if pod == "own" && !here {
-			enforcer = enforcement.None
+			enforcer = dataplane.None
 		}
 		v := enforcement.Authorization.Judge(enforcer, 0, here)
 		if v.Gap() {
 			o.Warnings = append(o.Warnings, policy.Problem{Message: v.Warning()})
 		}
-		o.Enforcement.Add(v, enforcement.One("shop/"+pod))
+		o.Enforcement.Add(v, dataplane.One("shop/"+pod))
 		o.Cohorts = append(o.Cohorts, enforcement.CohortVerdict{Verdict: v, Cohort: i})
 		o.cohorts.All = append(o.cohorts.All,
 			&chanceryv1.WorkloadCohorts_Cohort{Workloads: []string{"shop/" + pod}, Connected: here, Confirmed: here})

@@ -1,4 +1,4 @@
-// Package access implements `chancery whoami` and `chancery admin-cert`.
+// Package whoami implements `chancery whoami` and `chancery admin-cert`.
 package whoami
 
 import (

@@ -1,4 +1,4 @@
-// Package jwttest creates keys, key sets and tokens, valid and forged, for the tests of csr/satoken and csr/podauth.
+// Package tokentest creates keys, key sets and tokens, valid and forged, for the tests of csr/satoken and csr/podauth.
 package tokentest
 
 import (

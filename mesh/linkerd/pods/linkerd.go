@@ -1,8 +1,8 @@
 package pods
 
 import (
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/enforcement"
 )
 
 // Inherit sets how a cluster's pods appear to their Linkerd proxies. It does not affect what agents get.
@@ -31,7 +31,7 @@ func (x *Index) Meshed(cluster string) bool {
 // The caller of the remaining methods holds mu.
 
 func (x *Index) hasLinkerd(w *policy.Workload) bool {
-	return enforcement.OfPod(w.Labels, nil) == enforcement.Linkerd || x.watchers[keyOf(w)] != nil
+	return dataplane.OfPod(w.Labels, nil) == dataplane.Linkerd || x.watchers[keyOf(w)] != nil
 }
 
 // asEnforced returns a pod as the proxy that it has sees it.

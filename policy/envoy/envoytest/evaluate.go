@@ -1,4 +1,4 @@
-// Package evaluate predicts what Envoy does with a connection or request from its configuration alone: filter chains,
+// Package envoytest predicts what Envoy does with a connection or request from its configuration alone: filter chains,
 // TLS, path normalization, jwt_authn, RBAC with shadow rules, and ext_authz. It is written from Envoy's documentation
 // and the observed behavior of Envoy 1.40, so that tests can check the compiler and Decide against code that shares
 // nothing with either.

@@ -1,5 +1,5 @@
-// Package mesh parses the parts of Istio's mesh config that affect policies: the root namespace, the trust domain and
-// its aliases, path normalization, mesh mTLS, and external authorizers.
+// Package meshconfig parses the parts of Istio's mesh config that affect policies: the root namespace, the trust domain
+// and its aliases, path normalization, mesh mTLS, and external authorizers.
 //
 // Other fields are reported and ignored. An unusable authorizer is kept and marked invalid, so that requests which need
 // it are denied.

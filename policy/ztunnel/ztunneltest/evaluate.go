@@ -1,4 +1,4 @@
-// Package evaluate decides connections as ztunnel does, from its configuration, for tests and comparisons. It is
+// Package ztunneltest decides connections as ztunnel does, from its configuration, for tests and comparisons. It is
 // written from ztunnel's behavior and shares no code with the compiler or Decide, so that a bug in either shows.
 package ztunneltest
 

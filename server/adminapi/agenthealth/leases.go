@@ -11,8 +11,8 @@ import (
 	"github.com/chancery-project/chancery/health/delivered"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/podwatch"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -163,7 +163,7 @@ func (t tally) idOf(x delivered.Lease) string { return "spiffe://" + t.config.Do
 
 // checkChoices returns why a pod's own annotations keep it from getting an SVID. p may be nil.
 func (t tally) checkChoices(p *podwatch.Pod) error {
-	if p == nil || t.holder.Client == enforcement.Linkerd || t.holder.Client == enforcement.Ztunnel {
+	if p == nil || t.holder.Client == dataplane.Linkerd || t.holder.Client == dataplane.Ztunnel {
 		return nil
 	}
 	return checkChoices(p.Choices, t.config.Profile.CheckChoice)
@@ -206,7 +206,7 @@ func (t tally) example(x delivered.Lease, p *podwatch.Pod, what, cause string) *
 		} else if p == nil {
 			restart = name
 		}
-	case h.Client == enforcement.Ztunnel:
+	case h.Client == dataplane.Ztunnel:
 		restart = "the ztunnel pod on " + node
 	}
 	if h.Agent != nil && !h.Connected {

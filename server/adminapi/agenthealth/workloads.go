@@ -13,8 +13,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health/delivered"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/kube/podwatch"
-	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -80,7 +80,7 @@ func (w *Workloads) OfPod(cluster, node, name string, hash delivered.PodHash) *a
 		case h.Cluster != cluster:
 			return false
 		case h.Agent == nil:
-			return h.Client == enforcement.Ztunnel || (h.Pod == hash && hash != delivered.PodHash{})
+			return h.Client == dataplane.Ztunnel || (h.Pod == hash && hash != delivered.PodHash{})
 		case h.Agent.NodeAgent:
 			return h.Agent.Node == node
 		}
@@ -182,7 +182,7 @@ func (v *pass) isGone(h *delivered.Holder) bool {
 	switch {
 	case p == nil || o != nil:
 		return p == nil
-	case h.Client == enforcement.Ztunnel:
+	case h.Client == dataplane.Ztunnel:
 		return len(v.ambientPods(h, p.Node)) == 0
 	}
 	return !renewsByItself(h, p) && v.hasExpired(h.Leases[0])
@@ -193,7 +193,7 @@ func (v *pass) hasExpired(x delivered.Lease) bool { return v.now.Unix() >= int64
 // renewsByItself reports whether a client is a pod's proxy. Istio's gateways renew only on demand, and any other
 // program may have called just once.
 func renewsByItself(h *delivered.Holder, p *podwatch.Pod) bool {
-	return h.Client == enforcement.Linkerd || (h.Client == enforcement.Istio && p.Sidecar)
+	return h.Client == dataplane.Linkerd || (h.Client == dataplane.Istio && p.Sidecar)
 }
 
 // ambientPods returns the pods for which a ztunnel on a node needs its certificate.
@@ -223,7 +223,7 @@ func (t tally) addClient() {
 	switch {
 	case p == nil && pods.PodIndex != nil && !pods.synced:
 		t.add(h.Leases[0], nil, 1)
-	case p != nil && h.Client == enforcement.Ztunnel:
+	case p != nil && h.Client == dataplane.Ztunnel:
 		for _, ambient := range t.ambientPods(h, p.Node) {
 			if t.includes(ambient.Hash) {
 				t.add(h.Leases[0], ambient, 1)

@@ -1,9 +1,3 @@
-// Package relay lets any replica answer for all. It passes an admin's read-only call to another replica's issuance
-// port, with the caller's name, role and scopes.
-//
-// Both sides require a server's certificate that the current bundle key has endorsed. The called replica runs the RPC
-// itself or refuses it, so a call makes one hop. Each call has its own connection. The only call that is no admin's
-// is the one for the metric of workloads.
 package remote
 
 import (
@@ -41,6 +35,13 @@ import (
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
 )
+
+// This file lets any replica answer for all. It passes an admin's read-only call to another replica's issuance port,
+// with the caller's name, role and scopes.
+//
+// Both sides require a server's certificate that the current bundle key has endorsed. The called replica runs the RPC
+// itself or refuses it, so a call makes one hop. Each call has its own connection. The only call that is no admin's is
+// the one for the metric of workloads.
 
 // callerHeader has the access.Caller, as JSON.
 const callerHeader = "chancery-caller-bin"

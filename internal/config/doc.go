@@ -1,0 +1,2 @@
+// Package config decodes config files strictly, and checks the paths and addresses in them.
+package config

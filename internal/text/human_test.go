@@ -13,7 +13,7 @@ func TestFormats(t *testing.T) {
 		"1 entry is": Phrase(1, "entry is", "entries are"), "2 entries are": Phrase(2, "entry is", "entries are"),
 		"0 B": Bytes(0), "1023 B": Bytes(1023), "4.9 KiB": Bytes(5000), "1 MiB": Bytes(1<<20 - 1),
 		"71.8 GiB": Bytes(uint64(73498 << 20)),
-		"0 s":      Duration(time.Millisecond), "1 min 1 s": Duration(61 * time.Second), "7 d": Duration(7 * oneDay),
+		"0 s":      Duration(time.Millisecond), "1 min 1 s": Duration(61 * time.Second), "7 d": Duration(7 * day),
 		"1 h": Duration(time.Hour + time.Second), "1 h 30 min": Duration(90 * time.Minute),
 	} {
 		if got != want {

@@ -38,8 +38,7 @@ type Env struct {
 	Document func() *document.Document // the newest one
 	Domain   trust.Domain
 	Aliases  []trust.Domain // trustDomainAliases
-	Foreign  []trust.Domain // federated trust domains in the config
-	// Federated replaces Foreign, for a config that can be reloaded. It is optional.
+	// Federated returns the federated trust domains in the config. It is optional.
 	Federated func() []trust.Domain
 	ActorOf   access.ActorFunc
 	Note      access.NoteFunc

@@ -85,8 +85,9 @@ func newWorldOf(t *testing.T, c *Config, all []clusters.Config, keys ...string) 
 		t.Fatal(err)
 	}
 	w.Controller, err = p.Open(Env{
-		Document: w.doc.Load, Domain: domain(t, "td"), Aliases: []trust.Domain{domain(t, "alias")}, Foreign: []trust.Domain{domain(t, "foreign")},
-		KeysFile: keys[0], GoodFile: keys[0] + ".good", Pods: func() []policy.Workload {
+		Document: w.doc.Load, Domain: domain(t, "td"), Aliases: []trust.Domain{domain(t, "alias")},
+		Federated: func() []trust.Domain { return []trust.Domain{domain(t, "foreign")} },
+		KeysFile:  keys[0], GoodFile: keys[0] + ".good", Pods: func() []policy.Workload {
 			return []policy.Workload{{Namespace: "shop", Name: "web-1", Labels: map[string]string{"app": "web"}}, {Namespace: "shop", Name: "cart-1", ServiceAccount: "cart"}}
 		},
 		Drives: func() bool { return true }, Own: func() *trust.Identity { return nil },

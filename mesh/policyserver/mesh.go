@@ -167,7 +167,7 @@ func LocalDomains(doc *document.Document, configured trust.Domain, aliases []tru
 // federated returns the configured and imported federated trust domains, sorted.
 func (d *Controller) federated() (all []string) {
 	all = slices.Collect(maps.Keys(d.env.Document().Foreign))
-	configured := d.env.Foreign
+	var configured []trust.Domain
 	if d.env.Federated != nil {
 		configured = d.env.Federated()
 	}

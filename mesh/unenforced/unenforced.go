@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/mesh/destinationrule"
 	"github.com/chancery-project/chancery/mesh/kuma"
 	"github.com/chancery-project/chancery/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/manifests"
 	"github.com/chancery-project/chancery/policy/parse"
@@ -107,7 +108,7 @@ func Misspelled(kinds []*registry.Kind, d yamldoc.Document) *registry.Kind {
 
 // resembled returns the enforced kind that a document names with a typo.
 func resembled(d yamldoc.Document) (group, kind string, ok bool) {
-	kinds := collect.Map(parse.Kinds(), func(k linkerd.Kind) [2]string { return [2]string{k.Group, k.Kind} })
+	kinds := collect.Map(parse.Kinds(), func(k policy.APIKind) [2]string { return [2]string{k.Group, k.Kind} })
 	for _, k := range MeshKinds() {
 		kinds = append(kinds, [2]string{k.Group, k.Kind})
 	}

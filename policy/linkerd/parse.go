@@ -33,23 +33,20 @@ const (
 	KindGRPCRoute           = "GRPCRoute"
 )
 
-// Kind describes a kind of object in the Kubernetes API.
-type Kind struct {
-	Group, Kind, Resource string
-	// Versions are in order of preference.
-	Versions []string
-}
-
 // Kinds are the kinds that this package reads.
-var Kinds = []Kind{
-	{Group, KindServer, "servers", []string{"v1beta3", "v1beta2", "v1beta1", "v1alpha1"}},
-	{Group, KindAuthorization, "authorizationpolicies", []string{"v1alpha1"}},
-	{Group, KindMeshTLS, "meshtlsauthentications", []string{"v1alpha1"}},
-	{Group, KindNetwork, "networkauthentications", []string{"v1alpha1"}},
-	{Group, KindServerAuthorization, "serverauthorizations", []string{"v1beta1", "v1alpha1"}},
-	{Group, KindHTTPRoute, "httproutes", []string{"v1beta3", "v1beta2", "v1beta1", "v1alpha1"}},
-	{GatewayGroup, KindHTTPRoute, "httproutes", []string{"v1", "v1beta1", "v1alpha2"}},
-	{GatewayGroup, KindGRPCRoute, "grpcroutes", []string{"v1", "v1alpha2"}},
+var Kinds = []policy.APIKind{
+	{Group: Group, Kind: KindServer, Resource: "servers",
+		Versions: []string{"v1beta3", "v1beta2", "v1beta1", "v1alpha1"}},
+	{Group: Group, Kind: KindAuthorization, Resource: "authorizationpolicies", Versions: []string{"v1alpha1"}},
+	{Group: Group, Kind: KindMeshTLS, Resource: "meshtlsauthentications", Versions: []string{"v1alpha1"}},
+	{Group: Group, Kind: KindNetwork, Resource: "networkauthentications", Versions: []string{"v1alpha1"}},
+	{Group: Group, Kind: KindServerAuthorization, Resource: "serverauthorizations",
+		Versions: []string{"v1beta1", "v1alpha1"}},
+	{Group: Group, Kind: KindHTTPRoute, Resource: "httproutes",
+		Versions: []string{"v1beta3", "v1beta2", "v1beta1", "v1alpha1"}},
+	{Group: GatewayGroup, Kind: KindHTTPRoute, Resource: "httproutes",
+		Versions: []string{"v1", "v1beta1", "v1alpha2"}},
+	{Group: GatewayGroup, Kind: KindGRPCRoute, Resource: "grpcroutes", Versions: []string{"v1", "v1alpha2"}},
 }
 
 // otherKinds are Linkerd's kinds that do not authorize inbound traffic.
@@ -192,7 +189,7 @@ func (p *parser) decode(field string, data []byte, into any) bool {
 func (p *parser) head(namespace string) {
 	group, version, _ := strings.Cut(p.APIVersion, "/")
 	ref := policy.Ref{Group: Group, Kind: p.Kind, Namespace: namespace, Name: p.Metadata.Name}
-	var meant *Kind
+	var meant *policy.APIKind
 	var names []string
 	for i, k := range Kinds {
 		if strings.EqualFold(k.Kind, p.Kind) && (meant == nil || k.Group == group) {

@@ -17,7 +17,7 @@ import (
 
 // Frontend reads one policy language.
 type Frontend interface {
-	Kinds() []linkerd.Kind
+	Kinds() []policy.APIKind
 	// Claims reports whether a document is meant to be in the language, even if it is invalid.
 	Claims(yamldoc.Document) bool
 	// Parse parses a claimed document. Its errors are in the object.
@@ -38,7 +38,7 @@ type Parser struct {
 }
 
 // Kinds returns all kinds of policy objects.
-func Kinds() (all []linkerd.Kind) {
+func Kinds() (all []policy.APIKind) {
 	for _, f := range slices.Backward(frontends) {
 		all = append(all, f.Kinds()...)
 	}
@@ -94,9 +94,9 @@ func (p Parser) ParseYAML(data []byte, source string) (objects []policy.Object, 
 
 type istioFrontend struct{}
 
-func (istioFrontend) Kinds() []linkerd.Kind {
+func (istioFrontend) Kinds() []policy.APIKind {
 	versions := []string{"v1", "v1beta1"}
-	return []linkerd.Kind{
+	return []policy.APIKind{
 		{Group: istio.Group, Kind: istio.KindAuthorization, Resource: "authorizationpolicies", Versions: versions},
 		{Group: istio.Group, Kind: istio.KindPeer, Resource: "peerauthentications", Versions: versions},
 		{Group: istio.Group, Kind: istio.KindRequest, Resource: "requestauthentications", Versions: versions},
@@ -111,7 +111,7 @@ func (istioFrontend) Parse(p Parser, data []byte, source string) policy.Object {
 
 type linkerdFrontend struct{}
 
-func (linkerdFrontend) Kinds() []linkerd.Kind { return linkerd.Kinds }
+func (linkerdFrontend) Kinds() []policy.APIKind { return linkerd.Kinds }
 
 func (linkerdFrontend) Claims(d yamldoc.Document) bool { return linkerd.Claims(d) }
 

@@ -213,8 +213,11 @@ type Client struct {
 	// FixedRoots is set for a Linkerd proxy, which reads its roots only at start.
 	FixedRoots bool `json:",omitempty"`
 
-	Caller, Place, Remote string // for display; Place is CLUSTER/NODE
-	PodName               string `json:",omitempty"` // for display
+	// These are for display.
+	Caller  string
+	Place   string `json:"Place"` // CLUSTER/NODE
+	Remote  string
+	PodName string `json:",omitempty"`
 
 	// API is the one that it called, and CallerPod the NAMESPACE/NAME of its token's pod. Both may be empty.
 	API, CallerPod string `json:",omitempty"`

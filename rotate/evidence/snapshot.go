@@ -41,18 +41,18 @@ type savedEntry struct {
 	Answered, Proof, Sure          int64
 	Keep                           uint32
 	Given                          []savedLeaf
-	Said                           []savedReport
-	Client                         *Client `json:",omitempty"`
-	Holder                         *Client `json:",omitempty"` // only if it is not Client
-	Latest                         *Leaf   `json:",omitempty"`
-	Identity                       string  `json:",omitempty"`
-	Origin                         Origin  `json:",omitzero"`
-	Recovered, StandIn             bool    `json:",omitempty"`
+	Said                           []savedReport `json:"Said"`
+	Client                         *Client       `json:",omitempty"`
+	Holder                         *Client       `json:",omitempty"` // only if it is not Client
+	Latest                         *Leaf         `json:",omitempty"`
+	Identity                       string        `json:",omitempty"`
+	Origin                         Origin        `json:",omitzero"`
+	Recovered, StandIn             bool          `json:",omitempty"`
 }
 
 type savedReport struct {
 	Began, At int64
-	Ends      uint32
+	Ends      uint32 `json:"Ends"`
 	Low       uint64
 	Details   []detail `json:",omitempty"`
 	Omitted   int      `json:",omitempty"`
@@ -60,10 +60,11 @@ type savedReport struct {
 	Held      []savedLeaf
 
 	// Kin and Keys are always written as true. A stored report without them is from an agent that is not supported.
-	Kin, Keys bool
+	Kin  bool `json:"Kin"`
+	Keys bool
 	// Blind is only read. It marks an agent without a table, whose certificates last for up to Life seconds after At.
-	Blind bool   `json:",omitempty"`
-	Life  uint32 `json:",omitempty"`
+	Blind bool   `json:"Blind,omitempty"`
+	Life  uint32 `json:"Life,omitempty"`
 }
 
 type savedLeaf struct {

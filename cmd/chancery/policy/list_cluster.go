@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/mesh/kuma"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/mesh/unenforced"
-	"github.com/chancery-project/chancery/policy/linkerd"
+	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/parse"
 )
 
@@ -47,7 +47,7 @@ type ClusterObjects struct {
 	RuleNotes []string
 }
 
-var serviceKinds = []linkerd.Kind{
+var serviceKinds = []policy.APIKind{
 	{Kind: "Service", Resource: "services", Versions: []string{"v1"}},
 	{Kind: "Namespace", Resource: "namespaces", Versions: []string{"v1"}},
 	{Group: "networking.istio.io", Kind: "ServiceEntry", Resource: "serviceentries",
@@ -105,7 +105,7 @@ func (r *clusterReader) cluster(ctx context.Context) (out *ClusterObjects, err e
 		out.Services = append(out.Services, objects...)
 	}
 	for _, k := range []*registry.Kind{kuma.ExternalServices, kuma.TrafficPermissions, kuma.MeshTrafficPermissions} {
-		objects, err := r.kind(ctx, linkerd.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource,
+		objects, err := r.kind(ctx, policy.APIKind{Group: k.Group, Kind: k.Kind, Resource: k.Resource,
 			Versions: k.Versions})
 		if errors.Is(err, errForbidden) {
 			out.KumaNotes = append(out.KumaNotes, "the kubeconfig's user may not list "+k.Resource+"."+k.Group+
@@ -116,11 +116,11 @@ func (r *clusterReader) cluster(ctx context.Context) (out *ClusterObjects, err e
 		out.Kuma = append(out.Kuma, objects...)
 	}
 	rule := destinationrule.Kind
-	kinds := []linkerd.Kind{{Group: rule.Group, Kind: rule.Kind, Resource: rule.Resource, Versions: rule.Versions}}
+	kinds := []policy.APIKind{{Group: rule.Group, Kind: rule.Kind, Resource: rule.Resource, Versions: rule.Versions}}
 	for _, k := range unenforced.Kinds {
 		if k.Resource != "" {
 			kinds = append(kinds,
-				linkerd.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: []string{k.Version}})
+				policy.APIKind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: []string{k.Version}})
 		}
 	}
 	for _, k := range kinds {
@@ -138,7 +138,7 @@ func (r *clusterReader) cluster(ctx context.Context) (out *ClusterObjects, err e
 
 // kind lists a kind in the first version that is served, if any. It asks discovery, which every user may read, because
 // a list is forbidden without permission even if the kind does not exist.
-func (r *clusterReader) kind(ctx context.Context, k linkerd.Kind) ([][]byte, error) {
+func (r *clusterReader) kind(ctx context.Context, k policy.APIKind) ([][]byte, error) {
 	for _, version := range k.Versions {
 		prefix := "/api/"
 		if k.Group != "" {

@@ -195,7 +195,7 @@ func (c *cluster) statuses() (map[string]policy.Status, error) {
 	out, failed := c.run("policy", "status", "-o", "json") // exits with 1 for invalid objects
 	var list struct {
 		Policies []policy.Status
-		Trouble  []string
+		Trouble  []string `json:"trouble"`
 	}
 	if err := json.Unmarshal([]byte(out), &list); err != nil || len(list.Trouble) > 0 {
 		return nil, fmt.Errorf("%v: %s", cmp.Or(failed, err), out)

@@ -41,7 +41,7 @@ func (s *Settings) addADS(
 		cluster = cmp.Or(s.Machine.MeshCluster, cluster)
 	}
 	server := ads.New(ads.Config{
-		Table: table.Follow, Topics: &table.topics, Cluster: cluster, Logger: logger, Metrics: reg, Beside: beside,
+		Table: table.Subscribe, Topics: &table.topics, Cluster: cluster, Logger: logger, Metrics: reg, Beside: beside,
 		GuardWaypoint: s.guardWaypoint,
 		Attest: func(ctx context.Context) (*ads.Workload, error) {
 			peer, ok := socket.PeerOf(ctx)
@@ -85,7 +85,7 @@ func (r *Rules) workload(source sds.Source) *ads.Workload {
 	return &ads.Workload{
 		Name: r.Table.Status().Workload.Name, Policies: r.enforced.Watch, Close: ecds.Closer(r.enforced),
 		Client: func() (mesh.Client, <-chan struct{}) {
-			_, changed := r.Table.Asked()
+			_, changed := r.Table.Subscriptions()
 			w := r.Table.Status().Workload
 			return mesh.Client{Namespace: w.Namespace, ServiceAccount: w.ServiceAccount, Labels: w.Labels}, changed
 		},

@@ -78,7 +78,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	logger.Info("agent is serving",
 		"socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil,
 		"machine_mode", s.Machine != nil)
-	defer process.SayStopping(ctx, logger)()
+	defer process.LogStopping(ctx, logger)()
 	g, ctx := errgroup.WithContext(ctx)
 	go s.reportFindings(ctx, a) // not waited for, because a disk may hang
 	g.Go(func() error { return a.serve(ctx, l) })

@@ -59,8 +59,8 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 		Client: client.Config{
 			Servers: s.Addresses(), Domain: s.domain, Cluster: s.Cluster, ID: s.id, TTL: s.ttl,
 			Roots: c.Roots, RootsAt: "serverRoots, " + s.ServerRoots, Token: c.Token,
-			Metrics: a.clientMetrics, Anchor: pinned, Naming: named, Mesh: destinations,
-			Foreign: client.OpenFederation(client.FederationConfig{
+			Metrics: a.clientMetrics, PinnedTrust: pinned, Naming: named, Mesh: destinations,
+			Federation: client.OpenFederation(client.FederationConfig{
 				File: s.Bundle + suffixFederation, Anchor: pinned, Logger: logger,
 			}),
 		},
@@ -137,8 +137,8 @@ func (s *Settings) newMode(c IdentityConfig, reg prometheus.Registerer) (mode, e
 }
 
 // open loads the state that persists across restarts.
-func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *client.Anchor, error) {
-	kept, err := client.OpenAnchor(client.AnchorConfig{
+func (s *Settings) open(logger *slog.Logger) (*consumers.Table, *client.PinnedTrust, error) {
+	kept, err := client.OpenPinnedTrust(client.PinnedTrustConfig{
 		File: s.Bundle, Domain: s.domain, Logger: logger, RootsFile: s.ServerRoots,
 	})
 	if err != nil {

@@ -93,7 +93,7 @@ func openCache(s *Settings, source cacheSource, logger *slog.Logger) (_ *svidCac
 		}
 	}
 	file := func(path string) *client.CacheFile {
-		return &client.CacheFile{Path: path, Logger: logger, Useless: "ignoring " + what, Lost: "cannot write " + what}
+		return &client.CacheFile{Path: path, Logger: logger, ReadFailed: "ignoring " + what, Lost: "cannot write " + what}
 	}
 	c.file = file(path)
 	c.full = file(path + ".crls")

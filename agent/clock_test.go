@@ -28,7 +28,7 @@ func TestSVIDFromTheFutureIsNeitherReadyNorRestored(t *testing.T) {
 		Chain:  []*x509.Certificate{leaf.Cert},
 		Bundle: pkitest.Must(trust.NewBundle(id.Domain(), 1, []*x509.Certificate{root.Cert})),
 	}
-	k := &IdentityManager{Keeper: rotate.NewKeeper(rotate.KeeperConfig{ID: id, Logger: slog.New(slog.DiscardHandler)})}
+	k := &IdentityManager{Rotator: rotate.NewRotator(rotate.RotatorConfig{ID: id, Logger: slog.New(slog.DiscardHandler)})}
 	if err := k.Restore(cached, leaf.Key, time.Now()); err != nil || ready(k) != nil {
 		t.Fatalf("restoring: %v; readiness: %v", err, ready(k))
 	}

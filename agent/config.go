@@ -166,7 +166,7 @@ type Settings struct {
 	file   string
 	id     trust.ID // zero outside sidecar mode
 	domain trust.Domain
-	podUID func(socket.Peer) (string, error) // [attest.Attestor.PodUID], unless a test replaces it; for node mode
+	podUID func(socket.Peer) (string, error) // [Attestor.PodUID], unless a test replaces it; for node mode
 	ttl    time.Duration                     // 0 = the server's default
 	naming map[string][]trust.ID             // by NAMESPACE/NAME
 	rules  *policy.Workload                  // the workload whose policies are served; nil if none are

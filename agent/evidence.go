@@ -55,7 +55,7 @@ func (k *IdentityManager) apply(b *trust.Bundle) error {
 		k.since = time.Now()
 	}
 	k.renewEarly(id, unfitSpread)
-	pinned := k.anchor != nil && k.anchor.Pinned()
+	pinned := k.pinned != nil && k.pinned.Pinned()
 	canWait := time.Since(k.since) < unfitTime && k.works(id)
 	if !pinned || canWait {
 		return err

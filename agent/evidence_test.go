@@ -107,11 +107,11 @@ func (w *world) Pinned() bool { return w.pinned }
 func startWorld(t *testing.T, by authority) *world {
 	t.Helper()
 	w := &world{by: by, bundle: bundleOf(1, by)}
-	w.IdentityManager = &IdentityManager{logger: slog.New(slog.DiscardHandler), Keeper: rotate.NewKeeper(rotate.KeeperConfig{ID: web, Logger: slog.New(slog.DiscardHandler), Issue: w.issue})}
-	w.anchor = w
+	w.IdentityManager = &IdentityManager{logger: slog.New(slog.DiscardHandler), Rotator: rotate.NewRotator(rotate.RotatorConfig{ID: web, Logger: slog.New(slog.DiscardHandler), Issue: w.issue})}
+	w.IdentityManager.pinned = w
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
-	go func() { done <- w.Keeper.Run(ctx) }()
+	go func() { done <- w.Rotator.Run(ctx) }()
 	t.Cleanup(func() { cancel(); <-done })
 	synctest.Wait()
 	if err := w.apply(bundleOf(1, by)); err != nil {
@@ -294,7 +294,7 @@ func TestD1WhatIsReported(t *testing.T) {
 			t.Errorf("an agent without consumers says %v", s)
 		}
 		end := id.NotAfter().Add(time.Hour)
-		stream := table.JoinFor(consumers.Process{UID: 1, PID: 2, Start: 3}, "", "sds_delta")
+		stream := table.Join(consumers.Process{UID: 1, PID: 2, Start: 3}, "", "sds_delta")
 		if err := stream.Hand(t.Context(), []consumers.SVID{{Name: "default", Version: "v", Issuer: other.root.SubjectKeyId, Serial: "1", NotAfter: end}}); err != nil {
 			t.Fatal(err)
 		}

@@ -53,10 +53,10 @@ type fleet struct {
 
 // member is one agent of the fleet.
 type member struct {
-	id    trust.ID
-	token string
-	own   *trust.Identity // nil for a new pod
-	ends  time.Time       // expiry of own
+	id     trust.ID
+	token  string
+	own    *trust.Identity // nil for a new pod
+	expiry time.Time       // expiry of own
 
 	attempts  int
 	refusals  int       // attempts that the server answered with a refusal
@@ -285,7 +285,7 @@ func (f *fleet) members(n int) (all []*member, begin time.Time) {
 				all[i] = m
 				if i%newPods > 0 {
 					m.own = f.identity(m.id, time.Until(begin)+3*time.Second+time.Duration(float64(lives)*share))
-					m.ends = m.own.NotAfter()
+					m.expiry = m.own.NotAfter()
 				}
 			})
 		}
@@ -351,7 +351,7 @@ func (f *fleet) run(ctx context.Context, m *member, count *atomic.Int64) error {
 		}
 		left := time.Duration(0)
 		if m.own != nil {
-			left = time.Until(m.ends)
+			left = time.Until(m.expiry)
 		}
 		select {
 		case <-ctx.Done():
@@ -448,7 +448,7 @@ func (f *fleet) judgeWork(all []*member) {
 // times: first come, first served, and the optimal order, earliest expiry first across all nodes.
 func (f *fleet) judgeOrder(all []*member) {
 	lost := func(m *member, served time.Time) bool {
-		return m.own != nil && m.ends.After(m.first) && served.After(m.ends)
+		return m.own != nil && m.expiry.After(m.first) && served.After(m.expiry)
 	}
 	var moments []time.Time
 	really := 0
@@ -471,8 +471,8 @@ func (f *fleet) judgeOrder(all []*member) {
 	next := 0
 	for _, at := range moments {
 		for ; next < len(coming) && !coming[next].first.After(at); next++ {
-			if m := coming[next]; m.own != nil && m.ends.After(m.first) {
-				i, _ := slices.BinarySearchFunc(waiting, m, func(a, b *member) int { return a.ends.Compare(b.ends) })
+			if m := coming[next]; m.own != nil && m.expiry.After(m.first) {
+				i, _ := slices.BinarySearchFunc(waiting, m, func(a, b *member) int { return a.expiry.Compare(b.expiry) })
 				waiting = slices.Insert(waiting, i, m)
 			}
 		}

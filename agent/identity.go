@@ -22,14 +22,14 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// IdentityManager manages one identity. Its rotate.Keeper decides when to renew the SVID, and its requester asks a
+// IdentityManager manages one identity. Its rotate.Rotator decides when to renew the SVID, and its requester asks a
 // server for the new one.
 type IdentityManager struct {
-	*rotate.Keeper
+	*rotate.Rotator
 	config    IdentityConfig
 	requester *requester
 	logger    *slog.Logger
-	anchor    trustAnchor     // nil if there is none
+	pinned    pinnedTrust     // nil if there is none
 	jwt       *jwtsvid.Source // nil: no JWT-SVIDs
 	programs  *programs       // nil if they are not watched
 
@@ -46,8 +46,8 @@ type IdentityManager struct {
 	since         time.Time         // when those roots first arrived
 }
 
-// trustAnchor is a *client.Anchor.
-type trustAnchor interface{ Pinned() bool }
+// pinnedTrust is a *client.PinnedTrust.
+type pinnedTrust interface{ Pinned() bool }
 
 // renewalObserver learns the result of each request for an SVID.
 type renewalObserver interface{ afterRenewal(error) }
@@ -94,13 +94,13 @@ func NewIdentityManager(c IdentityConfig) *IdentityManager {
 // init builds the manager in place, because a client may refer to it. It serves JWT-SVIDs until ctx is canceled.
 func (k *IdentityManager) init(ctx context.Context, c IdentityConfig, r *requester) {
 	*k = IdentityManager{
-		Keeper: rotate.NewKeeper(rotate.KeeperConfig{
+		Rotator: rotate.NewRotator(rotate.RotatorConfig{
 			ID: r.id, Logger: c.Logger, KeyType: r.firstKeyType(), Issue: k.issue, Observe: k.afterRenewal,
 		}),
 		config: c, requester: r, logger: c.Logger, programs: c.programs,
 	}
-	if c.Client.Anchor != nil {
-		k.anchor = c.Client.Anchor
+	if c.Client.PinnedTrust != nil {
+		k.pinned = c.Client.PinnedTrust
 	}
 	if c.jwt != nil {
 		id := jwtsvid.Identity{ID: r.id, PodUID: r.podUID, Registration: r.registration}
@@ -121,7 +121,7 @@ func (k *IdentityManager) identity() *trust.Identity {
 	return id
 }
 
-// issue requests the next SVID. The rotate.Keeper calls it when a renewal is due.
+// issue requests the next SVID. The rotate.Rotator calls it when a renewal is due.
 func (k *IdentityManager) issue(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
 	return k.requester.issue(ctx, key, k.identity())
 }
@@ -141,10 +141,10 @@ func (k *IdentityManager) afterRenewal(err error) {
 func (k *IdentityManager) reconnected() { k.Retry(2 * time.Second) }
 
 // Run keeps the SVID, roots and CRLs up to date until ctx is canceled. It is for a manager with its own client.
-// A pool's members share one Sync stream, and run only their rotate.Keeper.
+// A pool's members share one Sync stream, and run only their rotate.Rotator.
 func (k *IdentityManager) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return k.Keeper.Run(ctx) })
+	g.Go(func() error { return k.Rotator.Run(ctx) })
 	g.Go(func() error { return k.requester.client.Sync(ctx, k.syncConfig()) })
 	if k.config.Table != nil {
 		g.Go(func() error { return k.config.Table.Run(ctx) })

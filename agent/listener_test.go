@@ -49,7 +49,7 @@ func newProbedProgram(t *testing.T) *probedProgram {
 	p.auth = tls.RequireAndVerifyClientCert
 	p.id = p.svid(p.old, "/web", nil)
 	p.id.Bundle = must(trust.NewBundle(domainOf("td"), 1, []*x509.Certificate{p.old.Cert}))
-	k := &IdentityManager{Keeper: rotate.NewKeeper(rotate.KeeperConfig{}), logger: slog.New(slog.DiscardHandler)}
+	k := &IdentityManager{Rotator: rotate.NewRotator(rotate.RotatorConfig{}), logger: slog.New(slog.DiscardHandler)}
 	socket := must(net.Listen("tcp", "127.0.0.1:0"))
 	p.l = &listener{trials: p, listenerKey: listenerKey{
 		manager: k, protocol: tlsprobe.TLS, address: netip.MustParseAddrPort(socket.Addr().String()), onHost: true,

@@ -171,7 +171,7 @@ func TestMachineRefusesBinaryExecutedAfterConnecting(t *testing.T) {
 		t.Errorf("before exec: %s", got)
 	}
 	must(conn.Write([]byte{0}))
-	process.Eventually(t, process.Patience, "the child executes sleep", func() error {
+	process.Eventually(t, process.Timeout, "the child executes sleep", func() error {
 		if exe, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", child.PID())); exe != sleep {
 			return errors.New(exe)
 		}

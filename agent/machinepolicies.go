@@ -189,7 +189,7 @@ func (p *machinePolicies) denyIfRemoved(r *machineRules) {
 func (p *machinePolicies) take(r *machineRules, set *chanceryv1.PolicySet) {
 	before := r.Table.Status()
 	r.Table.SetWorkload(withLabelsOf(set.GetSet(), before.Workload))
-	asked, _ := r.Table.Asked()
+	asked, _ := r.Table.Subscriptions()
 	set.Key = asked[0].GetKey()
 	r.Table.Take([]*chanceryv1.PolicySet{set})
 	if why := policy.WhyNotInMesh(r.Table.Status().Set); why != "" && why != policy.WhyNotInMesh(before.Set) {
@@ -208,13 +208,13 @@ func (p *machinePolicies) Take(sets []*chanceryv1.PolicySet) {
 	}
 }
 
-func (p *machinePolicies) Asked() (all []*chanceryv1.PolicyWorkload, changed <-chan struct{}) {
+func (p *machinePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, changed <-chan struct{}) {
 	changed = p.changed.Next()
 	p.mu.Lock()
 	lists := p.lists
 	p.mu.Unlock()
 	for _, r := range p.all() {
-		asked, _ := r.Table.Asked()
+		asked, _ := r.Table.Subscriptions()
 		w := asked[0]
 		w.Key = fmt.Sprint(r.path, "+", lists)
 		w.PodUid = mesh.MachinePodUID

@@ -37,7 +37,7 @@ func TestAProxyOnAMachineKeepsTheIdentityOfItsPolicies(t *testing.T) {
 	}
 	list("a", "b")
 	r := must(m.policies.subscribe(proxy, m.current().all[0]))
-	asked, _ := m.policies.Asked()
+	asked, _ := m.policies.Subscriptions()
 	allow := must((&policy.Set{Generation: 5, Peer: policy.PeerModes{Mode: policy.Strict}, Workload: policy.Workload{
 		Namespace: "shop", ServiceAccount: "a", Labels: map[string]string{"app": "x"},
 	}}).Encode())

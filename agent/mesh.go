@@ -22,7 +22,7 @@ type meshTable struct {
 	table  mesh.Table
 	topics meshTopics
 	once   sync.Once
-	wanted chan struct{} // closed by Follow
+	wanted chan struct{} // closed by Subscribe
 
 	mu       sync.Mutex // guards the rest
 	session  meshSession
@@ -52,8 +52,8 @@ func (t *meshTable) begin(reset bool) {
 	t.broken = nil
 }
 
-// Follow returns the table, and subscribes to it.
-func (t *meshTable) Follow() *mesh.Table {
+// Subscribe returns the table, and subscribes to it.
+func (t *meshTable) Subscribe() *mesh.Table {
 	t.once.Do(func() { close(t.wanted) })
 	return &t.table
 }

@@ -103,7 +103,7 @@ func (w *meshWorld) connect(replica int, whole bool) {
 		first.MeshInterest = nil
 	}
 	l.requests <- first
-	go w.replicas[replica].ServeCaller(&hub.Caller{ID: "agent", Origin: hub.Origin{Cluster: "east", Node: "a"}}, l)
+	go w.replicas[replica].Serve(&hub.Caller{ID: "agent", Origin: hub.Origin{Cluster: "east", Node: "a"}}, l)
 	go func() {
 		for l.ctx.Err() == nil {
 			interest, changed := w.agent.NextInterest()
@@ -184,7 +184,7 @@ func meshService(n int, pods ...int) map[string]*mesh.Resource {
 
 func TestAgentReceivesOnlyWhatItsProxiesUse(t *testing.T) {
 	inMeshWorld(t, func(t *testing.T, w *meshWorld) {
-		w.agent.topics.Hold(serviceTopic(1))
+		w.agent.topics.Subscribe(serviceTopic(1))
 		w.connect(0, false)
 		if w.settle(); w.has(serviceTopic(1).Key()) || w.has(mesh.PartialKey) {
 			t.Error("a server that has not read the mesh has answered")
@@ -209,10 +209,10 @@ func TestAgentReceivesOnlyWhatItsProxiesUse(t *testing.T) {
 			t.Errorf("a replaced pod cost %d bytes", n)
 		}
 
-		w.agent.topics.Hold(mesh.AddressTopic(meshIP(1, 20)))
-		w.agent.topics.Hold(mesh.EndpointTopic("shop", meshIP(1, 30)))
-		w.agent.topics.Hold(mesh.EndpointTopic("bank", meshIP(1, 21)))
-		w.agent.topics.Hold(serviceTopic(4))
+		w.agent.topics.Subscribe(mesh.AddressTopic(meshIP(1, 20)))
+		w.agent.topics.Subscribe(mesh.EndpointTopic("shop", meshIP(1, 30)))
+		w.agent.topics.Subscribe(mesh.EndpointTopic("bank", meshIP(1, 21)))
+		w.agent.topics.Subscribe(serviceTopic(4))
 		w.expect("with more topics", "pod:10.1.0.20 shop/1 shop/3")
 		w.put(meshService(4))
 		w.put(meshService(3, 31))
@@ -245,10 +245,10 @@ func TestAgentWithTooManyTopicsReceivesEverything(t *testing.T) {
 		w.put(meshService(1, 10))
 		w.connect(0, false)
 		for n := range mesh.MaxTopics {
-			w.agent.topics.Hold(mesh.AddressTopic(meshIP(7, n)))
+			w.agent.topics.Subscribe(mesh.AddressTopic(meshIP(7, n)))
 		}
 		w.expect("at the limit", "")
-		w.agent.topics.Hold(serviceTopic(9))
+		w.agent.topics.Subscribe(serviceTopic(9))
 		for range 2 {
 			if w.expect("beyond the limit", "pod:10.1.0.10 shop/1"); w.has(mesh.PartialKey) {
 				t.Error("the table counts as partial")
@@ -280,7 +280,7 @@ func TestMeshSubscriptionConverges(t *testing.T) {
 					serviceTopic(n), mesh.AddressTopic(meshIP(1, n)), mesh.EndpointTopic("shop", meshIP(1, n/7)),
 				}[action%3]
 				if held[topic] = !held[topic]; held[topic] {
-					w.agent.topics.Hold(topic)
+					w.agent.topics.Subscribe(topic)
 				} else {
 					w.agent.topics.Release(topic, "shop")
 					w.agent.topics.expire(time.Now().Add(time.Duration(step+2) * keepAddress))
@@ -336,7 +336,7 @@ func TestMeshSubscriptionConverges(t *testing.T) {
 func TestIdleTopicsOfOneNamespaceDisplaceNoOthers(t *testing.T) {
 	var m meshTopics
 	use := func(t mesh.Topic, namespace string) {
-		m.Hold(t)
+		m.Subscribe(t)
 		m.Release(t, namespace)
 	}
 	use(serviceTopic(1), "bank")

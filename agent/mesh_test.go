@@ -12,7 +12,7 @@ import (
 
 func TestMeshUpdatesApplyWhenComplete(t *testing.T) {
 	received := newMeshTable(slog.New(slog.DiscardHandler))
-	table := received.Follow()
+	table := received.Subscribe()
 	version := uint64(0)
 	// Each word is a marker, or a key with its value.
 	take := func(changes, want string) {

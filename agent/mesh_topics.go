@@ -37,8 +37,8 @@ type topicUse struct {
 	since     time.Time
 }
 
-// Hold implements ads.Topics.
-func (m *meshTopics) Hold(t mesh.Topic) {
+// Subscribe implements ads.Topics.
+func (m *meshTopics) Subscribe(t mesh.Topic) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.topics == nil {

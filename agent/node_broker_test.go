@@ -87,7 +87,7 @@ func (s *nodeSite) checkBroker(agent, web, remote *corev1.Pod) (checkEvidence fu
 	refused("the agent's pod", subscribe(pod(agent, nil)), codes.PermissionDenied)
 	var deleted brokerpb.API_SubscribeToX509SVIDClient
 	for _, p := range []*corev1.Pod{held, brief} {
-		process.Eventually(s, process.Patience, "the broker has the SVID of "+p.Name, func() (err error) {
+		process.Eventually(s, process.Timeout, "the broker has the SVID of "+p.Name, func() (err error) {
 			deleted = subscribe(pod(p, nil))
 			_, err = deleted.Recv()
 			return err
@@ -99,7 +99,7 @@ func (s *nodeSite) checkBroker(agent, web, remote *corev1.Pod) (checkEvidence fu
 	refused("a deleted pod", deleted, codes.NotFound)
 	refused("a pod of another node", elsewhere, codes.NotFound)
 	return func() {
-		process.Eventually(s, process.Patience, "the gate names what a disconnected broker holds", func() error {
+		process.Eventually(s, process.Timeout, "the gate names what a disconnected broker holds", func() error {
 			if out := s.admin("rotate", "status"); !strings.Contains(out, "pod default/held, broker pid") {
 				return errors.New(out)
 			}

@@ -33,7 +33,7 @@ func (s *nodeSite) output(command string) string {
 // says waits until a command's output has all the parts.
 func (s *nodeSite) says(command string, parts ...string) {
 	s.Helper()
-	process.Eventually(s, process.Patience, command+" says "+strings.Join(parts, " and "), func() error {
+	process.Eventually(s, process.Timeout, command+" says "+strings.Join(parts, " and "), func() error {
 		out := s.output(command)
 		if slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(out, part) }) {
 			return errors.New(out)
@@ -121,7 +121,7 @@ func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
 	s.says("why default/web", "waits for listener", refuses)
 	reload()
 	s.says("rotate status", "now   reissue", "still serves a certificate of the old issuer")
-	process.Eventually(t, process.Patience, "the rotation finishes", func() error {
+	process.Eventually(t, process.Timeout, "the rotation finishes", func() error {
 		reload()
 		if out := s.admin("rotate", "status"); !strings.Contains(out, "`chancery rotate rollback` returns to root") {
 			return errors.New(out)

@@ -39,7 +39,7 @@ const spiffeIDs = "/apis/spire.spiffe.io/v1alpha1/clusterspiffeids/"
 // apply creates or changes an object, given in YAML.
 func (s *nodeSite) apply(path, object string) {
 	s.Helper()
-	process.Eventually(s, process.Patience, "applied "+path, func() error {
+	process.Eventually(s, process.Timeout, "applied "+path, func() error {
 		return s.api.Client.RESTClient().Patch(types.ApplyPatchType).AbsPath(path).Param("fieldManager", "test").
 			Body([]byte(object)).Do(s.Context()).Error()
 	})
@@ -71,7 +71,7 @@ func describeSVIDs(all []*x509svid.SVID) string {
 // awaitSVIDs waits until a pod's SVIDs are as describeSVIDs would write them.
 func (s *nodeSite) awaitSVIDs(p *corev1.Pod, want string) (all []*x509svid.SVID) {
 	s.Helper()
-	process.Eventually(s, process.Patience, p.Name+" has "+want, func() (err error) {
+	process.Eventually(s, process.Timeout, p.Name+" has "+want, func() (err error) {
 		if all, err = s.svids(p); err == nil && describeSVIDs(all) != want {
 			err = errors.New(describeSVIDs(all))
 		}
@@ -82,7 +82,7 @@ func (s *nodeSite) awaitSVIDs(p *corev1.Pod, want string) (all []*x509svid.SVID)
 
 func (s *nodeSite) awaitText(want string, read func() ([]byte, error)) {
 	s.Helper()
-	process.Eventually(s, process.Patience, want, func() error {
+	process.Eventually(s, process.Timeout, want, func() error {
 		if got, err := read(); !strings.Contains(string(got), want) {
 			return fmt.Errorf("got %s, %v", got, err)
 		}
@@ -141,7 +141,7 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 	t.Log("the first answer has the rendered ID first, and proxies keep the account's")
 	const account = "/ns/default/sa/web()[]"
 	var first []*x509svid.SVID
-	process.Eventually(t, process.Patience, "an answer", func() (err error) { first, err = s.svids(web); return err })
+	process.Eventually(t, process.Timeout, "an answer", func() (err error) { first, err = s.svids(web); return err })
 	if got := describeSVIDs(first); got != "/app/shop(web)[] "+account || time.Until(first[0].Certificates[0].NotAfter) > 10*time.Minute {
 		t.Fatalf("got %s until %s", got, first[0].Certificates[0].NotAfter)
 	}

@@ -85,7 +85,7 @@ func (s *nodeSite) admin(args ...string) string {
 
 func (s *nodeSite) startServer() {
 	s.server = process.StartChancery(s, s.binary, "server", s.dir+"/server.yaml")
-	s.server.WaitHTTP(s, process.Patience, "http://"+s.metrics+"/readyz")
+	s.server.WaitHTTP(s, process.Timeout, "http://"+s.metrics+"/readyz")
 }
 
 func (s *nodeSite) startAgent(mode string) (stop func()) {
@@ -118,7 +118,7 @@ func (s *nodeSite) fetch(p *corev1.Pod) (*x509svid.SVID, error) {
 
 func (s *nodeSite) svid(p *corev1.Pod) (svid *x509svid.SVID) {
 	s.Helper()
-	process.Eventually(s, process.Patience, p.Name+" has an SVID", func() (err error) {
+	process.Eventually(s, process.Timeout, p.Name+" has an SVID", func() (err error) {
 		svid, err = s.fetch(p)
 		return err
 	})
@@ -134,7 +134,7 @@ func (s *nodeSite) refused(p *corev1.Pod, reason string) {
 	if reason == reasonNoPodList {
 		want = codes.Unavailable
 	}
-	process.Eventually(s, process.Patience, p.Name+" is refused", func() error {
+	process.Eventually(s, process.Timeout, p.Name+" is refused", func() error {
 		if _, err := s.fetch(p); status.Code(err) != want || !strings.Contains(err.Error(), reason) {
 			return fmt.Errorf("got %v", err)
 		}
@@ -241,7 +241,7 @@ func TestNode(t *testing.T) {
 
 	t.Log("a rotation names the pod that it waits for")
 	s.admin("rotate", "start", "--root")
-	process.Eventually(t, process.Patience, "the gate names the pod", func() error {
+	process.Eventually(t, process.Timeout, "the gate names the pod", func() error {
 		if out := s.admin("rotate", "status"); !strings.Contains(out, "pod default/web-1") {
 			return errors.New(out)
 		}
@@ -254,7 +254,7 @@ func TestNode(t *testing.T) {
 	sidecarMode := fmt.Sprintf("identity: %q", idOfPod(agent))
 	stop = s.startAgent(sidecarMode)
 	s.svid(agent)
-	process.Eventually(t, process.Patience, "the cache exists", func() error {
+	process.Eventually(t, process.Timeout, "the cache exists", func() error {
 		_, err := os.Stat(s.dir + "/s/a.sock.bundle.cache")
 		return err
 	})
@@ -272,7 +272,7 @@ type claimedPolicies struct {
 
 func (c *claimedPolicies) Leave()      {}
 func (c *claimedPolicies) Older() bool { return false }
-func (c *claimedPolicies) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
+func (c *claimedPolicies) Subscriptions() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 	return c.asked, nil
 }
 func (c *claimedPolicies) Take(sets []*chanceryv1.PolicySet) {

@@ -17,7 +17,7 @@ func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
 	logger := slog.New(slog.DiscardHandler)
 	p.node.config.Logger = logger
 	asked := func(uid string) *chanceryv1.PolicyWorkload {
-		all, _ := p.Asked()
+		all, _ := p.Subscriptions()
 		for _, w := range all {
 			if w.GetPodUid() == uid {
 				return w
@@ -70,7 +70,7 @@ func TestPodsBeyondTheLimitDoNotCostTheOthersTheirStream(t *testing.T) {
 		p.pods[uid] = &podRules{Rules: NewRules("", w, slog.New(slog.DiscardHandler)), pod: &pod{uid: uid}, order: uint64(i)}
 	}
 	asksForNewest := func() bool {
-		all, _ := p.Asked()
+		all, _ := p.Subscriptions()
 		if err := hub.CheckWorkloads(all); err != nil || len(all) != maxNodePods {
 			t.Fatalf("%d subscriptions: %v", len(all), err)
 		}

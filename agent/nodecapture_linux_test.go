@@ -60,7 +60,7 @@ func TestOnlyInjectedPodsReachTheInstaller(t *testing.T) {
 		})
 		return errors.Join(reason, err)
 	}
-	process.Eventually(t, process.Patience, "an injected pod is captured", func() error { return request("injected") })
+	process.Eventually(t, process.Timeout, "an injected pod is captured", func() error { return request("injected") })
 	for uid, want := range map[string]string{"": "not in a pod", "plain": "lacks the label", "privileged": "lacks"} {
 		if err := request(uid); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("pod %q: got %v, want %q", uid, err, want)

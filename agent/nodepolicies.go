@@ -136,7 +136,7 @@ func (p *nodePolicies) ForgetRevisions() {
 	}
 }
 
-func (p *nodePolicies) Asked() (all []*chanceryv1.PolicyWorkload, changed <-chan struct{}) {
+func (p *nodePolicies) Subscriptions() (all []*chanceryv1.PolicyWorkload, changed <-chan struct{}) {
 	changed = p.changed.Next()
 	p.mu.Lock()
 	listed := p.listed
@@ -151,7 +151,7 @@ func (p *nodePolicies) Asked() (all []*chanceryv1.PolicyWorkload, changed <-chan
 		pods = pods[:maxNodePods]
 	}
 	for _, r := range pods {
-		asked, _ := r.Table.Asked()
+		asked, _ := r.Table.Subscriptions()
 		attempt, refused := p.budget.state(r.pod.uid)
 		for _, w := range asked {
 			w.Key = fmt.Sprintf("%s+%d/%s", r.pod.uid, attempt, w.GetKey())

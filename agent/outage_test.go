@@ -78,7 +78,7 @@ func TestAPIServerOutage(t *testing.T) {
 		s.write("token", token)
 		stops[s] = s.startAgent(modes[s])
 		s.svid(served[s])
-		process.Eventually(t, process.Patience, "a JWT key is active", func() error { return s.signJWT("before") })
+		process.Eventually(t, process.Timeout, "a JWT key is active", func() error { return s.signJWT("before") })
 	}
 	restart := func(caches ...string) {
 		for _, stop := range stops {
@@ -143,7 +143,7 @@ func TestAPIServerOutage(t *testing.T) {
 
 	t.Log("renewals go on after the outage, before the kubelet has refreshed the tokens")
 	api.RestartAPIServer(t)
-	process.Eventually(t, process.Patience, "the watch is back", func() error {
+	process.Eventually(t, process.Timeout, "the watch is back", func() error {
 		return metric(`chancery_server_cluster_ready{cluster="k"} 1`)
 	})
 	renewed(time.Now())

@@ -62,7 +62,7 @@ func (p *pool) start(ctx context.Context, c memberConfig) *poolMember {
 		m.Adopt(p.bundle) // cannot fail: the bundle is verified and there is no SVID yet
 		c.cached.restore(m.IdentityManager, p.bundle)
 	}
-	p.workers.Go(func() { m.Keeper.Run(m.ctx) })
+	p.workers.Go(func() { m.Rotator.Run(m.ctx) })
 	return m
 }
 

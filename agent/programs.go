@@ -331,7 +331,7 @@ func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedPr
 	return all
 }
 
-// recordHandshake implements rbac.Config.Handshake. p may be nil.
+// recordHandshake implements ecds.Config.Handshake. p may be nil.
 func (p *programs) recordHandshake(peer socket.Peer, h handshakes.Handshake) {
 	if p != nil {
 		p.handshakes.Record(peer.PodUID, h)

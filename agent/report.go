@@ -118,11 +118,11 @@ func (k *IdentityManager) describe(name string) *adminv1.AgentIdentity {
 }
 
 func (r *Rules) describe() *adminv1.AgentPolicies {
-	asked, _ := r.Table.Asked()
+	asked, _ := r.Table.Subscriptions()
 	s := r.Table.Status()
 	w := asked[0]
 	out := &adminv1.AgentPolicies{
-		Known: s.Set != nil, Confirmed: s.Said, Proxies: w.GetConsumers(), Acknowledged: w.GetAcknowledged(),
+		Known: s.Set != nil, Confirmed: s.FromCurrentServer, Proxies: w.GetConsumers(), Acknowledged: w.GetAcknowledged(),
 	}
 	if s.Set != nil {
 		out.Generation = s.Set.Generation

@@ -36,7 +36,7 @@ func TestRevokedPodLearnsNothingNew(t *testing.T) {
 		var revoked atomic.Bool
 		k := &IdentityManager{logger: slog.New(slog.DiscardHandler)}
 		k.config.Client.Naming = client.OpenNaming(client.NamingConfig{})
-		k.Keeper = rotate.NewKeeper(rotate.KeeperConfig{ID: id, Logger: k.logger, Observe: k.observe,
+		k.Rotator = rotate.NewRotator(rotate.RotatorConfig{ID: id, Logger: k.logger, Observe: k.observe,
 			Issue: func(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
 				if revoked.Load() {
 					return rotate.Issued{}, fmt.Errorf("server: %w", &client.Refused{Reason: csr.ReasonRevoked})
@@ -47,9 +47,9 @@ func TestRevokedPodLearnsNothingNew(t *testing.T) {
 				return rotate.Issued{Chain: chain, Bundle: issuer.Bundle()}, nil
 			}})
 		ctx, cancel := context.WithCancel(t.Context())
-		go k.Keeper.Run(ctx)
+		go k.Rotator.Run(ctx)
 		source := newViews(k, viewsConfig{}).current
-		must(0, k.config.Client.Naming.Hold("bank/db"))
+		must(0, k.config.Client.Naming.Subscribe("bank/db"))
 		var ids []string
 		for _, step := range []struct {
 			revoked bool

@@ -53,7 +53,7 @@ func (r *Rules) state() (client.PolicyState, <-chan struct{}) {
 func (r *Rules) announce(ctx context.Context, known func(), to *notify.Signal) {
 	defer known()
 	for ctx.Err() == nil {
-		_, changed := r.Table.Asked()
+		_, changed := r.Table.Subscriptions()
 		if r.Ready() == nil {
 			known()
 		}
@@ -66,7 +66,7 @@ func (r *Rules) announce(ctx context.Context, known func(), to *notify.Signal) {
 type RulesConfig struct {
 	// Of returns the policies that a peer enforces. An error refuses the peer.
 	Of      func(socket.Peer) (*Rules, error)
-	Tell    bool // ext_authz denials name the policy
+	Explain bool // ext_authz denials name the policy
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 
@@ -75,7 +75,7 @@ type RulesConfig struct {
 
 // rulesConfig returns what all modes share. The mode adds Of.
 func (s *Settings) rulesConfig(c IdentityConfig, reg prometheus.Registerer) RulesConfig {
-	return RulesConfig{Tell: s.DenialsNamePolicies, Logger: c.Logger, Metrics: reg, programs: c.programs}
+	return RulesConfig{Explain: s.DenialsNamePolicies, Logger: c.Logger, Metrics: reg, programs: c.programs}
 }
 
 // RuleServices returns the ECDS and ext_authz services.
@@ -102,7 +102,7 @@ func RuleServices(c RulesConfig) ([]sds.Service, error) {
 			}
 			return w.Effective(), nil
 		},
-		Tell: c.Tell, Logger: c.Logger, Metrics: c.Metrics,
+		Explain: c.Explain, Logger: c.Logger, Metrics: c.Metrics,
 	})
 	return []sds.Service{filters, checks}, nil
 }
@@ -124,7 +124,7 @@ func (r *Rules) String() string {
 	switch {
 	case s.Set == nil:
 		b.WriteString("no policies received: all traffic is denied\n")
-	case s.Said:
+	case s.FromCurrentServer:
 		fmt.Fprintf(&b, "policies from the server, generation %d, mTLS %s\n", s.Set.Generation, s.Set.Peer.Mode)
 	default:
 		fmt.Fprintf(&b, "cached policies, mTLS %s; not currently confirmed by a server\n", s.Set.Peer.Mode)
@@ -166,7 +166,7 @@ func RuleCollectors(all func() []*Rules) []prometheus.Collector {
 		gauge("unknown", "Workloads for which no policies have been received; all their traffic is denied.",
 			func(s client.PolicyStatus) int { return is(s.Set == nil) }),
 		gauge("unconfirmed", "Workloads that use cached policies that the connected server has not confirmed.",
-			func(s client.PolicyStatus) int { return is(s.Set != nil && !s.Said) }),
+			func(s client.PolicyStatus) int { return is(s.Set != nil && !s.FromCurrentServer) }),
 		gauge("refused",
 			"Workloads whose latest policy update the agent rejected; the previous policies remain in effect.",
 			func(s client.PolicyStatus) int { return is(s.Refused != nil) }),

@@ -39,7 +39,7 @@ func take(t *testing.T, r *Rules, generation uint64, names ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	asked, _ := r.Table.Asked()
+	asked, _ := r.Table.Subscriptions()
 	r.Table.Take([]*chanceryv1.PolicySet{{Key: asked[0].GetKey(), Generation: generation, Set: data}})
 }
 
@@ -83,7 +83,7 @@ func TestWhatIsShown(t *testing.T) {
 	if err := r.Ready(); err != nil || shown(t, r, "unknown")+shown(t, r, "unconfirmed")+shown(t, r, "refused") != 0 {
 		t.Errorf("then it is %v, with %v", err, r)
 	}
-	asked, _ := r.Table.Asked()
+	asked, _ := r.Table.Subscriptions()
 	r.Table.Take([]*chanceryv1.PolicySet{{Key: asked[0].GetKey(), Generation: 8, Set: []byte("{}")}})
 	has("after what cannot be read", "generation 7", "refused, generation 8")
 	if shown(t, r, "refused") != 1 || r.Ready() != nil {

@@ -102,7 +102,7 @@ func tokenFinding(ctx context.Context, file string, now time.Time) *ownFinding {
 	if claims.Expires <= 0 || now.Before(expiry.Add(-notice)) {
 		return nil
 	}
-	f := newFinding(syncwire.TokenEnding, "the token in "+file+" is no longer refreshed")
+	f := newFinding(syncwire.TokenExpiring, "the token in "+file+" is no longer refreshed")
 	f.Hurts = timestamppb.New(expiry)
 	return f
 }

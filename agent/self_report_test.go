@@ -43,12 +43,12 @@ func TestOnlyATokenThatIsOverdueIsAFinding(t *testing.T) {
 	} {
 		expect(lasting(lifetime), lifetime*8/10+100*time.Second, "") // a kubelet's ordinary refresh
 		expect(lasting(lifetime), from-time.Second, "")
-		expect(lasting(lifetime), from, syncwire.TokenEnding)
-		expect(lasting(lifetime), 2*lifetime, syncwire.TokenEnding)
+		expect(lasting(lifetime), from, syncwire.TokenExpiring)
+		expect(lasting(lifetime), 2*lifetime, syncwire.TokenExpiring)
 	}
 	expect(with(`{"iat":1000000000}`), 1000*time.Hour, "")
 	expect(with(`{"exp":1000000060}`), 59*time.Second, "")
-	expect(with(`{"exp":1000000060}`), time.Minute, syncwire.TokenEnding)
+	expect(with(`{"exp":1000000060}`), time.Minute, syncwire.TokenExpiring)
 	expect("", 0, syncwire.TokenUnusable)
 	expect("c2VjcmV0", 0, syncwire.TokenUnusable)
 }

@@ -20,7 +20,7 @@ import (
 // reports waits until the output of a command matches all patterns, and it exits with a code.
 func (s *nodeSite) reports(command string, code int, patterns ...string) {
 	s.Helper()
-	process.Eventually(s, process.Patience, fmt.Sprintf("%s reports %q", command, patterns), func() error {
+	process.Eventually(s, process.Timeout, fmt.Sprintf("%s reports %q", command, patterns), func() error {
 		cmd := exec.Command(s.binary, command, "-c", s.dir+"/server.yaml")
 		out, _ := cmd.CombinedOutput()
 		matches := cmd.ProcessState.ExitCode() == code
@@ -37,7 +37,7 @@ func (s *nodeSite) reports(command string, code int, patterns ...string) {
 // probed waits until a probe has a status and a body that matches a pattern.
 func (s *nodeSite) probed(url string, status int, pattern string) {
 	s.Helper()
-	process.Eventually(s, process.Patience, fmt.Sprintf("%s is %d %q", url, status, pattern), func() error {
+	process.Eventually(s, process.Timeout, fmt.Sprintf("%s is %d %q", url, status, pattern), func() error {
 		resp, err := http.Get(url)
 		if err != nil {
 			return err

@@ -24,7 +24,7 @@ type viewsConfig struct {
 func newViews(k *IdentityManager, c viewsConfig) *views {
 	v := &views{
 		viewsConfig: c, manager: k, logged: map[string]string{},
-		view: &sds.View{Naming: c.naming, Asks: k.config.Client.Naming != nil, Pod: c.pod},
+		view: &sds.View{Naming: c.naming, LoadsNaming: k.config.Client.Naming != nil, Pod: c.pod},
 	}
 	if k.jwt != nil {
 		v.view.JWTKeys = k.jwt
@@ -73,11 +73,11 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 	var in inputs
 	var renewed <-chan struct{}
 	in.id, renewed = k.Current() // under the lock, so that generations follow the order of identities
-	if k.config.Client.Foreign == nil && k.config.Client.Naming == nil && v.registrations == nil {
+	if k.config.Client.Federation == nil && k.config.Client.Naming == nil && v.registrations == nil {
 		return v.build(in), renewed
 	}
-	if k.config.Client.Foreign != nil {
-		in.federated, in.synced, in.federatedChanged = k.config.Client.Foreign.Current()
+	if k.config.Client.Federation != nil {
+		in.federated, in.synced, in.federatedChanged = k.config.Client.Federation.Current()
 	}
 	if k.revoked() {
 		in.known = v.of.known // a revoked identity learns nothing new about services
@@ -117,7 +117,7 @@ func (v *views) build(in inputs) *sds.View {
 		return v.view
 	}
 	next := &sds.View{
-		Naming: v.naming, Asks: v.view.Asks, Pod: v.view.Pod, JWTKeys: v.view.JWTKeys,
+		Naming: v.naming, LoadsNaming: v.view.LoadsNaming, Pod: v.view.Pod, JWTKeys: v.view.JWTKeys,
 		Generation: v.view.Generation + 1, Synced: in.synced,
 	}
 	if len(in.known) > 0 && len(v.naming) == 0 {
@@ -168,18 +168,18 @@ type services struct {
 	config map[string][]trust.ID
 }
 
-// Hold implements sds.Services.
-func (s services) Hold(service string) error {
+// Subscribe implements sds.Services.
+func (s services) Subscribe(service string) error {
 	if _, own := s.config[service]; own {
 		return nil
 	}
-	return s.table.Hold(service)
+	return s.table.Subscribe(service)
 }
 
-// Drop implements sds.Services.
-func (s services) Drop(service string) {
+// Unsubscribe implements sds.Services.
+func (s services) Unsubscribe(service string) {
 	if _, own := s.config[service]; !own {
-		s.table.Drop(service)
+		s.table.Unsubscribe(service)
 	}
 }
 

@@ -44,7 +44,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	other := rootOf(t, log, "other.test")
 	_, key, err := ed25519.GenerateKey(nil)
 	must(key, err)
-	kept := must(client.OpenAnchor(client.AnchorConfig{Domain: domainOf("own.test")}))
+	kept := must(client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: domainOf("own.test")}))
 	signed := trust.SignBundle(key, must(proto.Marshal(&chanceryv1.Bundle{TrustDomain: "own.test", Generation: 1, Roots: [][]byte{own.Raw}})))
 	must(kept.Take(nil, &chanceryv1.SignedBundle{Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}))
 	var said bytes.Buffer
@@ -52,9 +52,9 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	k := &IdentityManager{
 		logger: slog.New(slog.NewTextHandler(&said, nil)),
 		config: IdentityConfig{Client: client.Config{
-			Foreign: client.OpenFederation(client.FederationConfig{Anchor: kept}), Naming: client.OpenNaming(client.NamingConfig{}),
+			Federation: client.OpenFederation(client.FederationConfig{Anchor: kept}), Naming: client.OpenNaming(client.NamingConfig{}),
 		}},
-		Keeper: rotate.NewKeeper(rotate.KeeperConfig{ID: must(trust.ParseID("spiffe://own.test/web")), Logger: slog.New(slog.DiscardHandler)}),
+		Rotator: rotate.NewRotator(rotate.RotatorConfig{ID: must(trust.ParseID("spiffe://own.test/web")), Logger: slog.New(slog.DiscardHandler)}),
 	}
 	source := newViews(k, viewsConfig{naming: config}).current
 	text := func(v *sds.View) string {
@@ -69,7 +69,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	}
 	want := func(what, want string) {
 		t.Helper()
-		if v, _ := source(); text(v) != want || !v.Asks {
+		if v, _ := source(); text(v) != want || !v.LoadsNaming {
 			t.Errorf("%s: the view is %q; want %q", what, text(v), want)
 		}
 	}
@@ -87,7 +87,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 			m.Bundles = append(m.Bundles, &chanceryv1.ForeignBundle{TrustDomain: d, Sequence: 1, Roots: [][]byte{other.Raw}})
 		}
 		x := trust.SignFederation(key, must(proto.Marshal(m)))
-		if err := k.config.Client.Foreign.Take(&chanceryv1.SignedFederation{Federation: x.Federation, Signature: x.Signature, Key: x.Key}); err != nil {
+		if err := k.config.Client.Federation.Take(&chanceryv1.SignedFederation{Federation: x.Federation, Signature: x.Signature, Key: x.Key}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -102,12 +102,12 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 
 	s := services{k.config.Client.Naming, config}
 	for _, name := range []string{"foo/api", "foo/fixed"} {
-		if err := s.Hold(name); err != nil {
+		if err := s.Subscribe(name); err != nil {
 			t.Fatal(err)
 		}
-		defer s.Drop(name)
+		defer s.Unsubscribe(name)
 	}
-	if asked, _ := k.config.Client.Naming.Asked(); len(asked) != 1 || asked[0] != "foo/api" {
+	if asked, _ := k.config.Client.Naming.Subscriptions(); len(asked) != 1 || asked[0] != "foo/api" {
 		t.Errorf("the server is asked for %v", asked)
 	}
 	_, changed = source()
@@ -115,10 +115,10 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	woken("who serves a service", changed)
 	want("with naming", "foo/api=2 foo/fixed=1")
 
-	v := &views{manager: k, naming: config, view: &sds.View{Asks: true}, logged: map[string]string{}}
+	v := &views{manager: k, naming: config, view: &sds.View{LoadsNaming: true}, logged: map[string]string{}}
 	line := must(must(trust.NewBundle(domainOf("own.test"), 2, []*x509.Certificate{own})).WithMigrationBundles(must(trust.NewBundle(domainOf("next.test"), 2, []*x509.Certificate{next}))))
 	federation(2, "foreign.test", "next.test")
-	bundles, _, federated := k.config.Client.Foreign.Current()
+	bundles, _, federated := k.config.Client.Federation.Current()
 	known, named := k.config.Client.Naming.Known()
 	id := &trust.Identity{ID: must(trust.ParseID("spiffe://own.test/web")), Bundle: line}
 	in := inputs{id: id, federated: bundles, known: known, federatedChanged: federated, named: named}

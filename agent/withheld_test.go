@@ -63,7 +63,7 @@ func TestD23WithheldCRLsAreTold(t *testing.T) {
 		return plain.WithCRLs(crls)
 	}
 	k := &IdentityManager{config: IdentityConfig{NotEnforcing: func() []string { return []string{"a proxy"} }}}
-	k.Keeper = rotate.NewKeeper(rotate.KeeperConfig{ID: id, Logger: slog.New(slog.DiscardHandler), Issue: func(_ context.Context, key crypto.Signer) (rotate.Issued, error) {
+	k.Rotator = rotate.NewRotator(rotate.RotatorConfig{ID: id, Logger: slog.New(slog.DiscardHandler), Issue: func(_ context.Context, key crypto.Signer) (rotate.Issued, error) {
 		x := &x509.Certificate{
 			SerialNumber: big.NewInt(2), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
 			URIs: []*url.URL{{Scheme: "spiffe", Host: "td", Path: "/ns/foo/sa/web"}}, KeyUsage: x509.KeyUsageDigitalSignature,
@@ -78,7 +78,7 @@ func TestD23WithheldCRLsAreTold(t *testing.T) {
 	_, first := k.Current()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
-	go func() { done <- k.Keeper.Run(ctx) }()
+	go func() { done <- k.Rotator.Run(ctx) }()
 	defer func() {
 		cancel()
 		must(<-done)

@@ -49,7 +49,7 @@ func (b *Batch) Prepare() ([]*Token, error) {
 // that record is lost, readers count the certificate as issued, which is safe.
 func (t *Token) Abandon(reason, detail string) {
 	if !t.used.Swap(true) {
-		_ = t.issuer.log.Note(audit.Record{
+		_ = t.issuer.log.AppendAsync(audit.Record{
 			Event: audit.Failed, Serial: t.intent.Serial, SPIFFEID: t.intent.SPIFFEID, Reason: reason, Detail: detail,
 		})
 	}

@@ -82,8 +82,8 @@ func (d *Draft) use() error {
 	switch {
 	case d.used.Swap(true):
 		return errors.New("the draft was already used")
-	case time.Since(d.made) > tokenLife:
-		return fmt.Errorf("the draft is older than %s", tokenLife)
+	case time.Since(d.made) > tokenLifetime:
+		return fmt.Errorf("the draft is older than %s", tokenLifetime)
 	case d.issuer.log == nil:
 		return fmt.Errorf("%w: the issuer has no audit log", ErrNotReady)
 	}

@@ -45,8 +45,8 @@ const (
 	MaxLogID = 1<<31 - 1
 )
 
-// tokenLife bounds the time between Prepare and Issue; what was validated then should still hold.
-const tokenLife = time.Minute
+// tokenLifetime bounds the time between Prepare and Issue; what was validated then should still hold.
+const tokenLifetime = time.Minute
 
 // Issuer signs certificates of one trust domain with one key. It is immutable; a rotation makes a new one.
 type Issuer struct {
@@ -247,8 +247,8 @@ func (i *Issuer) redeem(t *Token) ([]byte, error) {
 		return nil, errors.New("the token belongs to another issuer")
 	case t.used.Swap(true):
 		return nil, errors.New("the token was already used")
-	case time.Since(t.made) > tokenLife:
-		return nil, fmt.Errorf("the token is older than %s", tokenLife)
+	case time.Since(t.made) > tokenLifetime:
+		return nil, fmt.Errorf("the token is older than %s", tokenLifetime)
 	}
 	result := audit.Record{Event: audit.Issued, Serial: t.intent.Serial, SPIFFEID: t.intent.SPIFFEID}
 	if t.crl {
@@ -266,14 +266,14 @@ func (i *Issuer) redeem(t *Token) ([]byte, error) {
 			what = t.intent.Detail
 		}
 		// ErrNotReady sends the caller to another replica, which may still reach the key.
-		return nil, errors.Join(fmt.Errorf("%w: signing %s: %w", ErrNotReady, what, err), i.log.Note(result))
+		return nil, errors.Join(fmt.Errorf("%w: signing %s: %w", ErrNotReady, what, err), i.log.AppendAsync(result))
 	}
 	sum := sha256.Sum256(der)
 	result.CertHash = hex.EncodeToString(sum[:])
 	if !t.crl {
 		result.Certificate = der
 	}
-	if err := i.log.Note(result); err != nil {
+	if err := i.log.AppendAsync(result); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotReady, err)
 	}
 	return der, nil
@@ -335,14 +335,14 @@ func (i *Issuer) subject(c *lint.Contents, p *Profile, r *Request, spki []byte, 
 		Contents: c, Now: now, CA: p.ca, MaxTTL: p.maxTTL, IssuerName: i.name, IssuerSKI: i.ski,
 		IssuerAlgorithm: i.algorithm.ID,
 		IssuerNotAfter:  i.notAfter, IssuerPathLen: i.pathLen,
-		AskedID: r.ID.String(), AskedSPKI: spki, AskedDNS: len(r.DNSNames), AskedIPs: len(r.IPs),
-		AskedFirstDNS: r.DNSIdentity, AskedDNSNames: r.DNSNames, AskedCommonName: i.commonName(p, r),
+		RequestedID: r.ID.String(), RequestedSPKI: spki, RequestedDNS: len(r.DNSNames), RequestedIPs: len(r.IPs),
+		RequestedFirstDNS: r.DNSIdentity, RequestedDNSNames: r.DNSNames, RequestedCommonName: i.commonName(p, r),
 	}
 	if r.DNSIdentity != "" {
-		s.AskedDNS++
+		s.RequestedDNS++
 	}
 	if r.CA != nil {
-		s.AskedID = r.CA.Domain.URI()
+		s.RequestedID = r.CA.Domain.URI()
 		s.Existing = r.CA.Existing
 	}
 	return s

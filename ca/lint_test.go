@@ -46,9 +46,9 @@ var violations = []broken{
 		return replace(b, []byte{0x2b, 6, 1, 5, 5, 7, 3, 2}, []byte{0x2b, 6, 1, 5, 5, 7, 3, 3})
 	}},
 	{lint: "what_was_asked", template: func(t *tbs.Template) { t.Subject = tbs.Name("added") }},
-	{lint: "what_was_asked", held: func(l *lint.Subject) { l.AskedFirstDNS = "lost" }},
-	{lint: "what_was_asked", held: func(l *lint.Subject) { l.AskedCommonName = "lost" }},
-	{lint: "what_was_asked", held: func(l *lint.Subject) { l.AskedDNSNames = []string{"lost"} }},
+	{lint: "what_was_asked", held: func(l *lint.Subject) { l.RequestedFirstDNS = "lost" }},
+	{lint: "what_was_asked", held: func(l *lint.Subject) { l.RequestedCommonName = "lost" }},
+	{lint: "what_was_asked", held: func(l *lint.Subject) { l.RequestedDNSNames = []string{"lost"} }},
 	{lint: "mldsa_key", ca: true, key: MLDSA65, template: func(t *tbs.Template) { t.KeyUsage |= x509.KeyUsageKeyAgreement }},
 	{lint: "mldsa_key", ca: true, key: MLDSA87, template: func(t *tbs.Template) { t.SPKI[16]-- }}, // labeled ML-DSA-65
 	{lint: "mldsa_key", template: func(t *tbs.Template) { // NULL parameters

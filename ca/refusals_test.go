@@ -42,7 +42,7 @@ func issuerUnder(t *testing.T, root, issuer *pkitest.CA) IssuerConfig {
 }
 
 func TestInvariant1AStaleDecisionIsNotSigned(t *testing.T) {
-	for age, want := range map[time.Duration]string{tokenLife - time.Second: "", tokenLife + time.Second: "older"} {
+	for age, want := range map[time.Duration]string{tokenLifetime - time.Second: "", tokenLifetime + time.Second: "older"} {
 		synctest.Test(t, func(t *testing.T) {
 			i, _, _ := newIssuer(t, CreateConfig{})
 			p := profile(t, ProfileConfig{})

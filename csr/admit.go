@@ -17,7 +17,7 @@ func (s *Service) admit(ctx context.Context, c caller) *Denial {
 }
 
 func (s *Service) admissionRequest(c caller) admission.Request {
-	return admission.Request{Node: c.nodeKey(), Identity: s.canonical(c.ID).String(), Ends: c.svidEnds}
+	return admission.Request{Node: c.nodeKey(), Identity: s.canonical(c.ID).String(), Expiry: c.svidExpiry}
 }
 
 // notAdmitted maps the errors of package admission.
@@ -40,7 +40,7 @@ func notAdmitted(err error) *Denial {
 // canonical returns an identity in the CA's current trust domain. During a migration, the same path in either domain is
 // one identity.
 func (s *Service) canonical(id trust.ID) trust.ID {
-	if td := s.present(); id.Domain() != td && !id.IsZero() {
+	if td := s.currentDomain(); id.Domain() != td && !id.IsZero() {
 		return id.WithDomain(td)
 	}
 	return id

@@ -100,8 +100,8 @@ type caller struct {
 	shown       *x509.Certificate     // the certificate that the caller authenticated with; nil for a token
 	paths       [][]*x509.Certificate // its verified chains; nil for a token
 	// from the request or the client certificate; unverified, and used only for admission
-	svidEnds time.Time
-	forPod   string // UID of the pod that a refused request named; unverified
+	svidExpiry time.Time
+	forPod     string // UID of the pod that a refused request named; unverified
 }
 
 // authenticate identifies the caller. A token takes precedence, because it renews the attestation. If the token is
@@ -199,7 +199,7 @@ func (s *Service) tokenCaller(who Caller, name string, cred callCredentials) (ca
 	var err error
 	who.Cluster = name
 	who.Method = MethodToken
-	who.ID, err = trust.WorkloadID(s.present(), who.Namespace, who.ServiceAccount)
+	who.ID, err = trust.WorkloadID(s.currentDomain(), who.Namespace, who.ServiceAccount)
 	if err != nil {
 		return caller{}, unauthenticated(ReasonTokenMalformed,
 			"namespace and service account do not form a valid SPIFFE ID: %v", err)
@@ -211,7 +211,7 @@ func (s *Service) tokenCaller(who Caller, name string, cred callCredentials) (ca
 		return c, hasOwnCA(name, only)
 	}
 	if len(cred.certs) > 0 {
-		c.svidEnds = cred.certs[0].NotAfter
+		c.svidExpiry = cred.certs[0].NotAfter
 	}
 	c.attestation = ca.Attestation{Cluster: name, Node: who.Node, Time: who.AttestedAt}
 	if who.PodUID != "" {
@@ -280,11 +280,11 @@ func (s *Service) byCertificate(ctx context.Context, cred callCredentials) (call
 		return caller{}, asDenial(err)
 	}
 	return caller{
-		remote: cred.remote, attestation: *att, shown: cred.certs[0], paths: paths, svidEnds: cred.certs[0].NotAfter,
+		remote: cred.remote, attestation: *att, shown: cred.certs[0], paths: paths, svidExpiry: cred.certs[0].NotAfter,
 		Caller: Caller{
 			ID: id, Method: MethodMTLS, Cluster: att.Cluster, Namespace: namespace, ServiceAccount: account,
 			Node: att.Node, CredentialID: fmt.Sprintf("serial=%x", cred.certs[0].SerialNumber.Bytes()),
-			AttestedAt: att.Time, Ends: cred.certs[0].NotAfter,
+			AttestedAt: att.Time, Expiry: cred.certs[0].NotAfter,
 		},
 	}, nil
 }

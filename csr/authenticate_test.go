@@ -98,8 +98,8 @@ func TestD18ClusterComesFromTheHeader(t *testing.T) {
 	}
 }
 
-// ended makes a certificate expired.
-func ended(c *x509.Certificate) {
+// expired makes a certificate expired.
+func expired(c *x509.Certificate) {
 	c.NotBefore = time.Now().Add(-2 * time.Hour)
 	c.NotAfter = time.Now().Add(-time.Second)
 }
@@ -115,7 +115,7 @@ func TestD16RenewalByCertificate(t *testing.T) {
 	}
 	good := w.svid(webURI, fresh("Kubernetes"))
 	issuer := w.made.IssuerKey
-	expired := w.resign(good, issuer, ended)
+	expired := w.resign(good, issuer, expired)
 	foreign := newWorld(t).svid(webURI, fresh("Kubernetes"))
 	otherDomain := w.resign(good, issuer, func(c *x509.Certificate) {
 		c.URIs[0].Host = "other.test"

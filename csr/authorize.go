@@ -81,7 +81,7 @@ func (s *Service) addKeyAndNames(call *IssuerCall, c caller, r certRequest, o *o
 		o.request.PublicKey = l.csr.PublicKey
 		return checkPossession(l.csr)
 	}
-	key, d := parseCSR(r.csr, o.id, func(name string) bool { return call.Says(name, o.id, s.aliases) })
+	key, d := parseCSR(r.csr, o.id, func(name string) bool { return call.Denotes(name, o.id, s.aliases) })
 	if d != nil {
 		return d
 	}

@@ -19,7 +19,7 @@ const maxSigners = 8
 // batchItem is one request of a batch. It ends with a certificate or a denial.
 type batchItem struct {
 	request certRequest
-	ends    time.Time // as in caller.svidEnds
+	expiry  time.Time // as in caller.svidExpiry
 
 	order  order
 	token  *ca.Token // permits one signature; it is not the caller's token
@@ -42,7 +42,7 @@ type batch struct {
 
 // issueOne runs a batch of one, for the APIs whose calls have a single request.
 func (s *Service) issueOne(ctx context.Context, call *IssuerCall, c caller, r certRequest) *batchItem {
-	item := &batchItem{request: r, ends: c.svidEnds}
+	item := &batchItem{request: r, expiry: c.svidExpiry}
 	b := &batch{Service: s, call: call, caller: c, items: []*batchItem{item}}
 	b.run(ctx)
 	return item
@@ -80,11 +80,11 @@ func (b *batch) admit(ctx context.Context) bool {
 			continue
 		}
 		r := b.admissionRequest(b.caller)
-		r.Ends = x.ends
+		r.Expiry = x.expiry
 		if refused, scope := b.admission.Allow(r, b.reissue); refused != nil {
 			x.denial = busy(refused.RetryAfter, refused.Detail)
 			x.limit = scope
-		} else if first == nil || r.Ends.Before(first.Ends) {
+		} else if first == nil || r.Expiry.Before(first.Expiry) {
 			first = &r
 		}
 	}

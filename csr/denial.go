@@ -57,7 +57,7 @@ func (s *Service) denied(c caller, asked string, d *Denial) {
 		return
 	}
 	who := c.requester()
-	err := s.log.Note(audit.Record{
+	err := s.log.AppendAsync(audit.Record{
 		Event: audit.Denied, SPIFFEID: shorten(asked), Reason: d.Reason, Detail: shorten(d.Detail), Requester: who,
 	})
 	if err != nil {

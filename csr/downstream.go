@@ -34,10 +34,10 @@ type DownstreamGrant struct {
 
 // DownstreamConfig lists the downstream CAs and the root that signs for them.
 type DownstreamConfig struct {
-	Domain  trust.Domain
-	Present func() trust.Domain          // the current trust domain after migrations; nil means Domain
-	Grants  map[trust.ID]DownstreamGrant // identities in Domain
-	Sign    func(context.Context, crypto.PublicKey, ca.IssuerTerms, audit.Requester) ([]*x509.Certificate, error)
+	Domain        trust.Domain
+	CurrentDomain func() trust.Domain          // the current trust domain after migrations; nil means Domain
+	Grants        map[trust.ID]DownstreamGrant // identities in Domain
+	Sign          func(context.Context, crypto.PublicKey, ca.IssuerTerms, audit.Requester) ([]*x509.Certificate, error)
 	// Under returns the trust domain of the root that a request names, and Sign for that root. Without it, the name is
 	// ignored. Both may return a *Denial.
 	Under func(rootID string) (trust.Domain, IssuerSigner, error)
@@ -110,8 +110,8 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 	}
 	td := c.Domain
 	sign := c.Sign
-	if c.Present != nil {
-		td = c.Present()
+	if c.CurrentDomain != nil {
+		td = c.CurrentDomain()
 	}
 	if root := r.GetRoot(); root != "" && c.Under != nil {
 		var err error

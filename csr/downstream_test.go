@@ -190,10 +190,10 @@ func TestD20ListedCallersGetWhatTheirGrantSays(t *testing.T) {
 	w := issuersNewWorld(t)
 	key := must(ca.GenerateKey(ca.P256))
 	for _, c := range []struct {
-		who     trust.ID
-		asked   time.Duration
-		life    time.Duration
-		pathLen int
+		who      trust.ID
+		asked    time.Duration
+		lifetime time.Duration
+		pathLen  int
 	}{
 		{east, 0, 24 * time.Hour, 0}, {east, 2 * time.Hour, 2 * time.Hour, 0}, {east, 1000 * time.Hour, 24 * time.Hour, 0},
 		{east, -time.Hour, 24 * time.Hour, 0}, {east, time.Nanosecond, ca.MinTTL, 0}, {deep, 5 * time.Hour, time.Hour, 2},
@@ -206,8 +206,8 @@ func TestD20ListedCallersGetWhatTheirGrantSays(t *testing.T) {
 		if _, err := parent.Check(issuersTd, key.Public(), chain, w.roots, time.Now()); err != nil {
 			t.Error(err)
 		}
-		if life := chain[0].NotAfter.Sub(begun); life > c.life+time.Minute || life < c.life-2*time.Second || chain[0].MaxPathLen != c.pathLen {
-			t.Errorf("%s, %s: lives %s, path length %d", c.who, c.asked, life, chain[0].MaxPathLen)
+		if lifetime := chain[0].NotAfter.Sub(begun); lifetime > c.lifetime+time.Minute || lifetime < c.lifetime-2*time.Second || chain[0].MaxPathLen != c.pathLen {
+			t.Errorf("%s, %s: lives %s, path length %d", c.who, c.asked, lifetime, chain[0].MaxPathLen)
 		}
 	}
 	log := string(must(os.ReadFile(w.logPath)))

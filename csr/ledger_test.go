@@ -29,13 +29,13 @@ import (
 
 // knows returns a ledger, the replica status store that it writes to (backed by SQLite), and an option that makes a
 // world use the ledger.
-func knows(t *testing.T) (*evidence.Ledger, *statusrecord.Board, func(*world, *csr.Config)) {
+func knows(t *testing.T) (*evidence.Ledger, *statusrecord.Store, func(*world, *csr.Config)) {
 	t.Helper()
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
-	b.Own(func(n *statusrecord.Note) { n.LogID = ca.MinLogID + 1 })
-	l := evidence.New(evidence.Config{Board: b, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL})
+	b.Own(func(n *statusrecord.Record) { n.LogID = ca.MinLogID + 1 })
+	l := evidence.New(evidence.Config{StatusRecords: b, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = b.Run(ctx) })
@@ -147,10 +147,10 @@ func TestD2NothingIsSignedAfterTheLastNote(t *testing.T) {
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	defer st.Close()
 	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
-	l := evidence.New(evidence.Config{Board: b, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL})
+	l := evidence.New(evidence.Config{StatusRecords: b, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL})
 	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub.New(hub.Config{Ledger: l}) })
 	ctx, cancel := context.WithCancel(t.Context())
-	b.Own(func(n *statusrecord.Note) { n.LogID = ca.MinLogID + 1 })
+	b.Own(func(n *statusrecord.Record) { n.LogID = ca.MinLogID + 1 })
 	done := make(chan error)
 	go func() { done <- b.Run(ctx) }()
 	must(w.istio(bearer(token(claims{})), ask("")))
@@ -162,7 +162,7 @@ func TestD2NothingIsSignedAfterTheLastNote(t *testing.T) {
 	if _, reason, _ := refusal(err); reason != csr.ReasonNotReady {
 		t.Errorf("after the last note: %v", err)
 	}
-	if ahead := b.All()[0].Evidence.Ahead; ahead.After(time.Now().Add(ca.DefaultTTL + time.Second)) {
+	if ahead := b.All()[0].Evidence.MaxNotAfter; ahead.After(time.Now().Add(ca.DefaultTTL + time.Second)) {
 		t.Errorf("announced is %s", ahead)
 	}
 }
@@ -173,9 +173,9 @@ func TestD2NobodyToldNoLongLife(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
-	l := evidence.New(evidence.Config{Board: b, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL})
+	l := evidence.New(evidence.Config{StatusRecords: b, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL})
 	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub.New(hub.Config{Ledger: l}) })
-	b.Own(func(n *statusrecord.Note) { n.LogID = ca.MinLogID + 1 })
+	b.Own(func(n *statusrecord.Record) { n.LogID = ca.MinLogID + 1 })
 	if err := b.Write(t.Context()); err != nil {
 		t.Fatal(err)
 	}

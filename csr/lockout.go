@@ -68,7 +68,7 @@ func (s *Service) isNodeAgent(c caller) bool {
 func (c caller) client(identity string, exact bool) evidence.Client {
 	return evidence.Client{
 		Cluster: c.Cluster, Pod: c.attestation.PodHash, Identity: identity, Exact: exact, Renews: true,
-		Caller: c.ID.String(), Place: c.nodeKey(), Remote: c.remote, Machine: c.Machine, MachineUID: c.MachineUID,
+		Caller: c.ID.String(), Location: c.nodeKey(), Remote: c.remote, Machine: c.Machine, MachineUID: c.MachineUID,
 	}
 }
 

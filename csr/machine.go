@@ -35,7 +35,7 @@ const (
 // Machines verifies the tokens of enrolled machines. Both methods are safe for concurrent use and return errors of type
 // *Denial.
 type Machines interface {
-	// Authenticate verifies a token. It sets the ID, Machine, MachineUID and Ends of the result.
+	// Authenticate verifies a token. It sets the ID, Machine, MachineUID and Expiry of the result.
 	Authenticate(ctx context.Context, token string) (Caller, error)
 
 	// Enrolled checks that an authenticated machine is still enrolled. It does not block.
@@ -61,7 +61,7 @@ func (s *Service) byMachine(ctx context.Context, cred callCredentials) (caller, 
 		attestation: ca.Attestation{Cluster: MachineCluster, Node: who.Machine, Time: who.AttestedAt},
 	}
 	if len(cred.certs) > 0 {
-		c.svidEnds = cred.certs[0].NotAfter
+		c.svidExpiry = cred.certs[0].NotAfter
 	}
 	return c, nil
 }

@@ -29,7 +29,7 @@ func markOf(ctx context.Context) *chanceryv1.DocumentMark {
 
 // takeRedirectedMark reads the mark of a call that is turned away before authentication.
 func (s *Service) takeRedirectedMark(ctx context.Context) {
-	s.agents.TakeMark(ctx, markOf(ctx), func() bool {
+	s.agents.ObserveHighWaterMark(ctx, markOf(ctx), func() bool {
 		ctx, cancel := context.WithTimeout(ctx, markTime)
 		defer cancel()
 		_, d := s.authenticate(ctx)

@@ -27,8 +27,8 @@ func TestMarksReachACutOffReplica(t *testing.T) {
 			c.Clusters[name] = config
 		}
 		c.Agents = hub.New(hub.Config{
-			Mark: func() *chanceryv1.DocumentMark { return &chanceryv1.DocumentMark{Version: 5} },
-			Seen: func(_ context.Context, m *chanceryv1.DocumentMark) { seen.Store(m.GetVersion()) },
+			HighWaterMark: func() *chanceryv1.DocumentMark { return &chanceryv1.DocumentMark{Version: 5} },
+			Seen:          func(_ context.Context, m *chanceryv1.DocumentMark) { seen.Store(m.GetVersion()) },
 		})
 	})
 	issue := func(c call) error {

@@ -61,7 +61,7 @@ func (s *Service) enter() (*IssuerCall, *Denial) {
 // authenticateUnrevoked authenticates the caller and denies revoked identities.
 func (s *Service) authenticateUnrevoked(ctx context.Context) (caller, *Denial) {
 	c, d := s.authenticate(ctx)
-	s.agents.TakeMark(ctx, markOf(ctx), func() bool { return d == nil })
+	s.agents.ObserveHighWaterMark(ctx, markOf(ctx), func() bool { return d == nil })
 	if d == nil && s.revocations().Identity(c.ID.String()) {
 		d = revoked(c.ID)
 	}

@@ -30,9 +30,9 @@ var newDomain = must(trust.ParseDomain("new.example"))
 // moving is a world whose CA is backed by a real store and is migrating from cluster.local to new.example.
 type moving struct {
 	*world
-	keeper  *authority.Manager
-	ledger  *evidence.Ledger
-	revoked *revocation.Set
+	authority *authority.Manager
+	ledger    *evidence.Ledger
+	revoked   *revocation.Set
 }
 
 func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
@@ -47,14 +47,14 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 		Profiles: []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{}))},
 	}
 	must(authority.Init(t.Context(), c, "test"))
-	m := &moving{keeper: must(authority.Open(t.Context(), c)), ledger: evidence.New(evidence.Config{Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL, Line: td})}
-	if !m.keeper.TakeLease(t.Context()) {
+	m := &moving{authority: must(authority.Open(t.Context(), c)), ledger: evidence.New(evidence.Config{Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL, Lineage: td})}
+	if !m.authority.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}
 	m.world = newWorld(t, withPods, func(w *world, c *csr.Config) {
 		c.Issuer = nil
-		c.Issuers = m.keeper.Issuers
-		c.Present = m.keeper.Present
+		c.Issuers = m.authority.Issuers
+		c.CurrentDomain = m.authority.CurrentDomain
 		c.Aliases = []trust.Domain{must(trust.ParseDomain("legacy.example"))}
 		c.Agents = hub.New(hub.Config{Ledger: m.ledger})
 		c.Revocations = func() *revocation.Set { return m.revoked }
@@ -70,7 +70,7 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 			Migration: &document.Migration{From: "cluster.local", To: "new.example"},
 		}
 	})
-	if err := m.keeper.MakeSuccessors(t.Context(), "m"); err != nil {
+	if err := m.authority.MakeSuccessors(t.Context(), "m"); err != nil {
 		t.Fatal(err)
 	}
 	m.phase(document.PhaseDistribute)
@@ -79,7 +79,7 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 
 func (m *moving) change(f func(d *document.Document, s *document.DomainState)) {
 	m.t.Helper()
-	err := m.keeper.Change(m.t.Context(), func(next *document.Document) error { f(next, next.State(td)); return nil })
+	err := m.authority.Change(m.t.Context(), func(next *document.Document) error { f(next, next.State(td)); return nil })
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -101,7 +101,7 @@ func (m *moving) phase(p document.Phase, namespaces ...string) {
 // it.
 func (m *moving) read(chain []*x509.Certificate) *trust.Identity {
 	m.t.Helper()
-	b := must(m.keeper.Document().Bundle(td))
+	b := must(m.authority.Document().Bundle(td))
 	id, _, err := trust.Verify(chain, trust.Only(b), time.Now())
 	if err != nil {
 		m.t.Fatal(err)
@@ -166,7 +166,7 @@ func (m *moving) istioHas(c call, asked, want string) {
 		m.t.Errorf("%q: got %s, want %s", asked, got, want)
 	}
 	roots := must(trust.ParseCertificates([]byte(all[len(all)-1])))
-	b := must(m.keeper.Document().Bundle(td))
+	b := must(m.authority.Document().Bundle(td))
 	if !slices.EqualFunc(roots, b.All(), (*x509.Certificate).Equal) {
 		m.t.Errorf("%q: the answer has %d roots, the authority %d", asked, len(roots), len(b.All()))
 	}

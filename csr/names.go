@@ -99,7 +99,7 @@ func (s *Service) nameOmitted(c caller, o *order, d *Denial) {
 	}
 	detail := shorten(d.Detail) + "; the SVID is issued without it"
 	// If the log fails, so does the certificate's intent.
-	_ = s.log.Note(audit.Record{
+	_ = s.log.AppendAsync(audit.Record{
 		Event: audit.Denied, SPIFFEID: o.id.String(), Reason: d.Reason, Detail: detail, Requester: c.requester(),
 	})
 	s.logger.Info("a pod's DNS name was refused", "reason", d.Reason, "detail", detail, "spiffe_id", o.id.String())
@@ -117,7 +117,7 @@ func (s *Service) podNamesOf(c caller) hub.PodNames {
 	return p
 }
 
-// callerPods implements agents.PodNames for a caller's own pod and, if it is a node agent, for those of its node.
+// callerPods implements hub.PodNames for a caller's own pod and, if it is a node agent, for those of its node.
 type callerPods struct {
 	names   Names
 	cluster string

@@ -50,7 +50,7 @@ func (s *Service) sync(g grpc.ServerStream) error {
 		return err
 	}
 	defer call.release()
-	if err = s.agents.ServeCaller(&call.agent, call.stream); errors.Is(err, hub.ErrBusy) {
+	if err = s.agents.Serve(&call.agent, call.stream); errors.Is(err, hub.ErrBusy) {
 		return call.refuseBusy(err)
 	}
 	return err
@@ -64,7 +64,7 @@ type syncCall struct {
 	refuseBusy func(error) error
 }
 
-// openSync is apart from sync because its frame is large; see agents.Hub.ServeCaller.
+// openSync is apart from sync because its frame is large; see hub.Hub.Serve.
 func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 	if err := s.redirect(g.Context()); err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 	access := &syncAccess{s, c}
 	call := &syncCall{
 		agent: hub.Caller{
-			ID: c.ID.String(), Remote: c.remote, Place: c.location(), Pod: string(c.attestation.PodHash), Ends: c.Ends,
+			ID: c.ID.String(), Remote: c.remote, Location: c.location(), Pod: string(c.attestation.PodHash), Expiry: c.Expiry,
 			MaxAge: s.streamAge(c), Machine: s.machineOf(c), Access: access, PodNames: s.podNamesOf(c),
 			Origin: hub.Origin(c.origin(s.isNodeAgent(c))),
 			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
@@ -146,18 +146,18 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 func (s *Service) runBatch(ctx context.Context, call *IssuerCall, c caller, r *chanceryv1.IssueRequest) *batch {
 	b := &batch{Service: s, call: call, caller: c}
 	for _, one := range r.GetRequests() {
-		x := &batchItem{ends: c.svidEnds, request: certRequest{
+		x := &batchItem{expiry: c.svidExpiry, request: certRequest{
 			csr: one.GetCsr(), identity: one.GetSpiffeId(), api: apiNative, agent: r.GetAgent(), pod: one.GetPodUid(),
 			registration: one.GetRegistration(), keyTypes: one.GetKeyTypes(), trial: one.GetTrial(),
 			replaces: one.GetReplacesIssuer(),
 		}}
 		if t := one.GetReplacesUntil(); t != nil { // the connection may present an older SVID, or none
-			x.ends = t.AsTime()
+			x.expiry = t.AsTime()
 		}
 		x.request.lifetime, x.denial = lifetimeOf(one.GetLifetime())
 		b.items = append(b.items, x)
 	}
-	if slices.ContainsFunc(b.items, func(x *batchItem) bool { return !x.ends.IsZero() }) {
+	if slices.ContainsFunc(b.items, func(x *batchItem) bool { return !x.expiry.IsZero() }) {
 		reissue := s.agents.BeginReissue(c.ID.String(), c.location())
 		b.reissue = reissue != nil
 		defer func() { reissue.Done(b.progress()) }()

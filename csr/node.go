@@ -48,7 +48,7 @@ func (s *Service) podIdentity(
 	})
 }
 
-// callerNode implements agents.Node for one caller.
+// callerNode implements hub.Node for one caller.
 type callerNode struct {
 	cluster Cluster
 	caller  Caller

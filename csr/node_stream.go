@@ -88,7 +88,7 @@ func (s *Service) watchCaller(ctx context.Context, c caller) error {
 			if d := s.notRevoked(c.ID, nil); d != nil {
 				return d.status(d.message(c))
 			}
-			if !c.Ends.IsZero() && now.After(c.Ends) {
+			if !c.Expiry.IsZero() && now.After(c.Expiry) {
 				return status.Error(codes.Unavailable, "the token has expired; reconnect with a new one")
 			}
 		}

@@ -65,6 +65,6 @@ func (c *RefusalCounts) Add(log *audit.Log, reason, from string) {
 		detail := text.Count(c.byReason[reason], "more refusal") + " in the last " + unit + ", the first from " + from
 		delete(c.byReason, reason)
 		// If this fails, the metrics still have them.
-		log.Note(audit.Record{Event: audit.Denied, Reason: reason, Detail: detail})
+		log.AppendAsync(audit.Record{Event: audit.Denied, Reason: reason, Detail: detail})
 	})
 }

@@ -93,7 +93,7 @@ func (m callerMachine) Registrations() (*chanceryv1.MachineRegistrations, <-chan
 	return m.source.Of(m.name, m.uid)
 }
 
-// Advanced implements agents.Advancing.
+// Advanced implements hub.Advancing.
 func (m callerMachine) Advanced() <-chan struct{} {
 	if source, ok := m.source.(hub.Advancing); ok {
 		return source.Advanced()

@@ -21,7 +21,7 @@ import (
 type Config struct {
 	Domain trust.Domain
 	// the current trust domain of token callers, which a migration changes; nil means Domain
-	Present func() trust.Domain
+	CurrentDomain func() trust.Domain
 	// Issuers returns the active issuers; an error means not ready. Issuer is the alternative for a single trust
 	// domain. Set exactly one of them. The server passes [authority.Manager.Issuers].
 	Issuers   func() (*authority.Pair, error)
@@ -48,7 +48,7 @@ type Config struct {
 	// Endorse returns the bundle key's endorsement of the server's certificate, for clients that ask for it. Optional.
 	Endorse func(*x509.Certificate) []byte
 	// MaxConnectionAge is the age, within 10%, at which a caller is asked to reconnect. Sync streams close earlier. 0
-	// means agents.DefaultMaxAge.
+	// means hub.DefaultMaxAge.
 	MaxConnectionAge time.Duration
 	// DrainDelay is how long a stopping server keeps serving while it reports not ready, so that load balancers can
 	// notice.
@@ -71,20 +71,20 @@ type Config struct {
 
 // Service answers certificate requests. Its methods are safe for concurrent use.
 type Service struct {
-	present   func() trust.Domain
-	issuers   func() (*authority.Pair, error)
-	aliases   []trust.Domain
-	profile   *ca.Profile
-	clusters  map[string]ClusterConfig
-	machines  Machines // may be nil
-	admission *admission.Admission
-	log       *audit.Log
-	sampler   *ca.Sampler
-	logger    *slog.Logger
-	metrics   *Metrics
-	denials   RefusalRate // limits audit records of denials of authenticated callers
-	anonymous RefusalRate // limits those of unauthenticated callers
-	unlogged  RefusalCounts
+	currentDomain func() trust.Domain
+	issuers       func() (*authority.Pair, error)
+	aliases       []trust.Domain
+	profile       *ca.Profile
+	clusters      map[string]ClusterConfig
+	machines      Machines // may be nil
+	admission     *admission.Admission
+	log           *audit.Log
+	sampler       *ca.Sampler
+	logger        *slog.Logger
+	metrics       *Metrics
+	denials       RefusalRate // limits audit records of denials of authenticated callers
+	anonymous     RefusalRate // limits those of unauthenticated callers
+	unlogged      RefusalCounts
 	// Machines that are not enrolled keep asking. They have a slower rate and summary, and so hide no other caller.
 	unenrolled       RefusalRate
 	unenrolledCounts RefusalCounts
@@ -116,8 +116,8 @@ func NewService(c Config) (*Service, error) {
 	if len(c.Clusters) == 0 && c.Machines == nil {
 		return nil, errors.New("no clusters configured: no caller could authenticate")
 	}
-	if c.Present == nil {
-		c.Present = func() trust.Domain { return c.Domain }
+	if c.CurrentDomain == nil {
+		c.CurrentDomain = func() trust.Domain { return c.Domain }
 	}
 	if c.Issuers == nil {
 		c.Issuers = singleIssuer(c.Issuer)
@@ -142,7 +142,7 @@ func NewService(c Config) (*Service, error) {
 		revocations: c.Revocations, agents: c.Agents, ledger: c.Agents.Ledger(), checkpoints: c.Checkpoints,
 		bundles: c.Bundles, tainted: c.Tainted, machines: c.Machines, observer: c.Observer, names: c.Names,
 		ownIssuer: c.OwnIssuer, endorse: c.Endorse, derivesNames: c.DerivesNames,
-		present: c.Present, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters,
+		currentDomain: c.CurrentDomain, issuers: c.Issuers, aliases: c.Aliases, profile: c.Profile, clusters: c.Clusters,
 		admission: admission.New(c.Admission),
 		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
 		denials: NewRefusalRate(time.Second, 1000), faults: NewRefusalRate(time.Second, 1000),

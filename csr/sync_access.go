@@ -18,7 +18,7 @@ type machineContacts interface {
 	Seen(name, uid string)
 }
 
-// syncAccess implements agents.Access for the caller of a Sync stream.
+// syncAccess implements hub.Access for the caller of a Sync stream.
 type syncAccess struct {
 	service *Service
 	caller  caller

@@ -29,7 +29,7 @@ func (s *Service) List() []*adminv1.DownstreamCluster {
 	for i := range state.Downstream {
 		all = append(all, s.describe(doc, &state.Downstream[i]))
 	}
-	for _, b := range state.Below {
+	for _, b := range state.DownstreamIssuers {
 		if !now.Before(b.Until) || state.Get(document.KindRoot, b.Root) == nil {
 			continue
 		}
@@ -68,7 +68,7 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 		SharesJwtKeys: state.SharesJWTKeys(x), IssuerLifetime: issuerLifetime(x),
 	}
 	namespace, account, _ := strings.Cut(x.Account, "/")
-	if id, err := trust.WorkloadID(doc.Present(s.env.Domain), namespace, account); err == nil {
+	if id, err := trust.WorkloadID(doc.CurrentDomain(s.env.Domain), namespace, account); err == nil {
 		out.Identity = id.String()
 	} else if x.Join != nil {
 		out.Identity = joinedID(doc, s.env.Domain, x.Cluster).String()
@@ -108,7 +108,7 @@ func (s *Service) Admin(f *Follower) adminv1.DownstreamServer {
 func (s adminService) ListDownstream(
 	ctx context.Context, _ *adminv1.ListDownstreamRequest,
 ) (*adminv1.ListDownstreamResponse, error) {
-	if err := access.Noted(ctx, access.ActorOf, s.env.Note, "downstream list"); err != nil {
+	if err := access.RecordedRead(ctx, access.ActorOf, s.env.RecordRead, "downstream list"); err != nil {
 		return nil, err
 	}
 	a := s.env.Authority
@@ -142,7 +142,7 @@ func (s *Service) Forget(ctx context.Context, actor, name string) (*adminv1.Down
 	var ifStolen advice.Remedy
 	forget := func(state *document.DomainState, x *document.DownstreamServer) error {
 		if x == nil {
-			state.Below = slices.DeleteFunc(state.Below, func(b document.DownstreamIssuers) bool { return b.To == name })
+			state.DownstreamIssuers = slices.DeleteFunc(state.DownstreamIssuers, func(b document.DownstreamIssuers) bool { return b.To == name })
 		} else if x.Forgotten.IsZero() {
 			x.Forgotten = now
 		}
@@ -214,7 +214,7 @@ func (s *Service) change(
 // commit tries a change, audits it and stores it.
 func (s *Service) commit(ctx context.Context, actor, detail string, apply func(*document.Document) error) error {
 	a := s.env.Authority
-	a.Follow(ctx) // validate against the newest document
+	a.Refresh(ctx) // validate against the newest document
 	if err := apply(a.Document().Clone()); err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
@@ -235,7 +235,7 @@ func find(s *document.DomainState, name string) (*document.DownstreamServer, err
 		}
 	}
 	switch {
-	case slices.ContainsFunc(s.Below, func(b document.DownstreamIssuers) bool { return b.To == name }):
+	case slices.ContainsFunc(s.DownstreamIssuers, func(b document.DownstreamIssuers) bool { return b.To == name }):
 		return nil, nil
 	case name == "":
 		return nil, errors.New("the name of the downstream server is empty")

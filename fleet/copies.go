@@ -18,8 +18,8 @@ import (
 // has the cluster's side.
 
 const (
-	// linkLife is how long a stream counts after its last report.
-	linkLife = 3 * heartbeat
+	// linkLifetime is how long a stream counts after its last report.
+	linkLifetime = 3 * heartbeat
 	// outrankedAfter is how long a CA has to raise its CRL number above the parent's, before that is a finding.
 	outrankedAfter = 10 * time.Second
 
@@ -69,7 +69,7 @@ func (p *peer) submit(l *link, now time.Time) {
 func (p *peer) twins(now time.Time) []*link {
 	for i, earlier := range p.links {
 		for _, later := range p.links[i+1:] {
-			bothLive := now.Sub(earlier.last) < linkLife && now.Sub(later.last) < linkLife
+			bothLive := now.Sub(earlier.last) < linkLifetime && now.Sub(later.last) < linkLifetime
 			if bothLive && earlier.last.After(later.first) {
 				return []*link{earlier, later}
 			}
@@ -130,7 +130,7 @@ func (p *peer) outranked(x *document.DownstreamServer, now time.Time) bool {
 	}
 	l := p.links[0]
 	hadTime := l.received.report.Applied >= x.Changed && now.Sub(l.first) >= outrankedAfter
-	live := now.Sub(l.last) < linkLife
+	live := now.Sub(l.last) < linkLifetime
 	return live && hadTime && slices.ContainsFunc(l.received.crls, func(c document.IssuerCRL) bool {
 		have := crlOf(x.CRLs, c.Issuer)
 		return have != nil && have.Supersedes(c)

@@ -28,8 +28,8 @@ func federatedOf(d *document.Document, s *document.DomainState) (all []federated
 	if s.Fleet.Federation != document.Shared {
 		return nil
 	}
-	for _, name := range slices.Sorted(maps.Keys(d.Foreign)) {
-		all = append(all, federatedBundle{name, d.Foreign[name].Bundle})
+	for _, name := range slices.Sorted(maps.Keys(d.Federated)) {
+		all = append(all, federatedBundle{name, d.Federated[name].Bundle})
 	}
 	return all
 }

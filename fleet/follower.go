@@ -144,7 +144,7 @@ func (f *Follower) lead(ctx context.Context) {
 	var w writer
 	for ctx.Err() == nil && a.IsLeader() {
 		next := a.NextDocument()
-		statuses := f.config.Board.Changed()
+		statuses := f.config.StatusRecords.Changed()
 		f.apply(ctx, &w, time.Now())
 		f.report(ctx, time.Now())
 		select {
@@ -325,7 +325,7 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	r.FollowsKeys = true // without it, a 0.8.0 parent holds back a rotation of its bundle key
 	r.JWTKeys = jwtkeys.Reported(c.Authority.Document().Of(c.Domain))
 	if failure != nil {
-		r.Trouble = failure.Error()
+		r.Failure = failure.Error()
 	}
 	every := heartbeat
 	if was := &last.report; r.Signing != was.Signing || !r.IssuerExpiry.Equal(was.IssuerExpiry) ||

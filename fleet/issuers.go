@@ -39,7 +39,7 @@ func Services(
 		of[id.WithDomain(td)] = g
 	}
 	s := issuerSigner{td, a}
-	c := csr.DownstreamConfig{Domain: td, Present: a.Present, Grants: of, Sign: s.sign, Under: s.under, Joined: followed}
+	c := csr.DownstreamConfig{Domain: td, CurrentDomain: a.CurrentDomain, Grants: of, Sign: s.sign, Under: s.under, Joined: followed}
 	return []*grpc.ServiceDesc{csr.DownstreamService(service, c), csr.FollowService(service, c, followed.Follow)}, nil
 }
 
@@ -69,7 +69,7 @@ func (s issuerSigner) under(id string) (trust.Domain, csr.IssuerSigner, error) {
 	) ([]*x509.Certificate, error) {
 		return s.signUnder(ctx, id, pub, terms, who)
 	}
-	return root.DomainOf(doc.Present(s.domain)), sign, nil
+	return root.DomainOf(doc.CurrentDomain(s.domain)), sign, nil
 }
 
 // signingRoot returns the root with an ID, or the active one for "", if it may sign for a downstream server. A server
@@ -111,7 +111,7 @@ func (s issuerSigner) signUnder(
 	if err != nil { // such as an outage of the key store, which another replica may still reach
 		return nil, fmt.Errorf("%w: %w", ca.ErrNotReady, err)
 	}
-	if err := pki.CheckRoom(above.Path(), 1+terms.PathLen, above.Domain().String()); err != nil {
+	if err := pki.CheckPathLength(above.Path(), 1+terms.PathLen, above.Domain().String()); err != nil {
 		return nil, cannotSign(fmt.Errorf("the parent cannot sign an issuer with path length %d: %w", terms.PathLen, err))
 	}
 	terms.TTL = IssuerLifetime(doc.Of(s.domain), who, terms.TTL)
@@ -131,7 +131,7 @@ func (s issuerSigner) signUnder(
 		changed, recorded := RecordIssuer(state, who, cert, follows, time.Now())
 		if !recorded {
 			given := document.DownstreamIssuers{To: who.SPIFFEID, Root: root.ID, Until: cert.NotAfter}
-			state.Below, changed = document.RecordDownstream(state.Below, given, time.Now())
+			state.DownstreamIssuers, changed = document.RecordDownstream(state.DownstreamIssuers, given, time.Now())
 		}
 		if !changed {
 			return replica.ErrUnchanged

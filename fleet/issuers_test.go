@@ -54,7 +54,7 @@ func TestIssuersBelowAreNotedBeforeTheyAreGiven(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return must(document.Decode(data, version, c.Sealer)).Domains[td.String()].Below
+		return must(document.Decode(data, version, c.Sealer)).Domains[td.String()].DownstreamIssuers
 	}
 	chain, err := s.sign(t.Context(), pub, ca.IssuerTerms{TTL: 100 * time.Hour}, who)
 	if err != nil {

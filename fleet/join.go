@@ -64,7 +64,7 @@ func (s *Service) Add(
 	join := &document.DownstreamJoin{
 		Token: sum[:], Created: now, Expires: now.Add(ttl).Truncate(time.Second), MaxLifetime: lifetime,
 	}
-	a.Follow(ctx) // for the newest terms
+	a.Refresh(ctx) // for the newest terms
 	was := a.Document().Of(s.env.Domain).DownstreamOf(q.GetName(), document.JoinedAccount)
 	if was != nil && was.Join != nil && q.GetKeepIssuerLifetime() {
 		join.MaxLifetime = was.Join.MaxLifetime
@@ -118,7 +118,7 @@ func joinTerms(d *document.Document, td trust.Domain) (*adminv1.AddDownstreamRes
 		return nil, err
 	}
 	return &adminv1.AddDownstreamResponse{
-		TrustDomain: root.DomainOf(d.Present(td)).String(), Root: cert.Raw,
+		TrustDomain: root.DomainOf(d.CurrentDomain(td)).String(), Root: cert.Raw,
 		Pin: trust.KeyFingerprint(d.Of(td).BundleKey.Public),
 	}, nil
 }
@@ -149,7 +149,7 @@ func permitJoin(d *document.Document, td trust.Domain, name string, join *docume
 }
 
 func joinedID(d *document.Document, td trust.Domain, cluster string) trust.ID {
-	return trust.SystemID(d.Present(td), "downstream/"+cluster)
+	return trust.SystemID(d.CurrentDomain(td), "downstream/"+cluster)
 }
 
 func unauthenticated(reason, format string, args ...any) error {

@@ -30,7 +30,7 @@ func TestAClusterLagsAMinuteAfterAChange(t *testing.T) {
 		"an unlisted root in a rotation": {document.DomainState{
 			Rotation: &document.Rotation{Kind: document.KindRoot, Version: 5, Since: then},
 		}, "old", "signed under root old", "signed under root old"},
-		"a missed rotation": {document.DomainState{Past: past(document.ReasonAsked)}, "old",
+		"a missed rotation": {document.DomainState{Past: past(document.ReasonRequested)}, "old",
 			"signed under root old", "signed under root old"},
 		"a stolen root": {document.DomainState{Past: past(document.ReasonCompromised)}, "old",
 			"still trusted the compromised root old", "still trusted the compromised root old"},

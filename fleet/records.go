@@ -185,7 +185,7 @@ func sameJSON(a, b any) bool {
 // addRecord adds a server that has started to follow. It takes over the issuers that it got before.
 func addRecord(s *document.DomainState, k key, identity string) *document.DownstreamServer {
 	x := document.DownstreamServer{Cluster: k.cluster, Account: k.account}
-	s.Below = slices.DeleteFunc(s.Below, func(b document.DownstreamIssuers) bool {
+	s.DownstreamIssuers = slices.DeleteFunc(s.DownstreamIssuers, func(b document.DownstreamIssuers) bool {
 		same := document.IdentityPath(b.To) == document.IdentityPath(identity)
 		if same {
 			x.Until = clock.Later(x.Until, b.Until)

@@ -31,19 +31,19 @@ import (
 
 // Env holds the parts of a server that both sides need.
 type Env struct {
-	Domain       trust.Domain
-	Authority    *authority.Manager
-	Board        *statusrecord.Board
-	Distribution distribute.Hierarchy
-	JWT          *jwtkeys.Controller
-	Machines     *MachineIDs
-	Log          *audit.Log
-	Note         access.NoteFunc
-	Logger       *slog.Logger
+	Domain        trust.Domain
+	Authority     *authority.Manager
+	StatusRecords *statusrecord.Store
+	Distribution  distribute.Hierarchy
+	JWT           *jwtkeys.Controller
+	Machines      *MachineIDs
+	Log           *audit.Log
+	RecordRead    access.RecordReadFunc
+	Logger        *slog.Logger
 	// Global names this CA's clusters that exchange global Services.
 	Global []string
 	Advice advice.Setup
-	// CheckSigner is staged.Manager.CheckSignsIssuers.
+	// CheckSigner is controller.Manager.CheckSignsIssuers.
 	CheckSigner func(ctx context.Context, ask bool) error
 }
 
@@ -121,7 +121,7 @@ func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerSt
 	var base *responses // of the next delta
 	for {
 		document := s.env.Authority.NextDocument()
-		statuses := s.env.Board.Changed()
+		statuses := s.env.StatusRecords.Changed()
 		if err := s.checkServes(k, c.CredentialID); err != nil {
 			return err
 		}

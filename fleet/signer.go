@@ -18,7 +18,7 @@ func (s *Service) CheckSigner() error { return s.env.CheckSigner(context.Backgro
 
 // checkAdmits refuses a command that would admit a cluster which then gets no issuer.
 func (s *Service) checkAdmits(ctx context.Context) error {
-	s.env.Authority.Follow(ctx) // validate against the newest document
+	s.env.Authority.Refresh(ctx) // validate against the newest document
 	if err := s.env.CheckSigner(ctx, true); err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}

@@ -59,7 +59,7 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 	if err != nil {
 		return nil, err
 	}
-	in := inputs{doc: s.env.Authority.Document(), own: s.env.Board.Mine().Acknowledged}
+	in := inputs{doc: s.env.Authority.Document(), own: s.env.StatusRecords.Mine().Acknowledged}
 	revision := in.doc.Of(s.env.Domain).Revision()
 	in.crls = s.env.Distribution.Shared()
 	in.own = min(in.own, revision) // the CRLs are at least as new
@@ -68,7 +68,7 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 	}
 	in.lowest = in.own
 	in.loading = s.env.Distribution.LoadingCRLs()
-	for _, n := range s.env.Board.Others() {
+	for _, n := range s.env.StatusRecords.Others() {
 		if slices.ContainsFunc(in.doc.Live(), func(l document.LogState) bool { return l.Replica == n.Replica }) {
 			in.lowest = min(in.lowest, n.Acknowledged)
 		}

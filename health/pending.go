@@ -33,8 +33,8 @@ func Pending(s *State) (all []string) {
 	if c := s.CRLs; c != nil && c.Error != "" {
 		add("crl.stale", "", "updating the CRLs failed, and is being retried: %s", c.Error)
 	}
-	if r := s.Rotation; r != nil && r.Trouble != "" {
-		add("rotation.failing", "", "a step of %s failed, and is being retried: %s", r.Name(), r.Trouble)
+	if r := s.Rotation; r != nil && r.Failure != "" {
+		add("rotation.failing", "", "a step of %s failed, and is being retried: %s", r.Name(), r.Failure)
 	}
 	for _, f := range s.Federation {
 		switch subject := "trust domain " + f.TrustDomain; {

@@ -43,7 +43,7 @@ func TestNoFailureIsSilent(t *testing.T) {
 		{"CRL failing", func(s *State) {
 			s.CRLs = &CRLs{Error: "no key", Failing: new(s.Time.Add(-time.Hour))}
 		}, "critical crl.stale", ""},
-		{"rotation", func(s *State) { s.Rotation = &Rotation{Since: s.Time, Trouble: "no key"} }, "", "no key"},
+		{"rotation", func(s *State) { s.Rotation = &Rotation{Since: s.Time, Failure: "no key"} }, "", "no key"},
 		{"federation retried", func(s *State) {
 			s.Federation = []Federated{{TrustDomain: "b", Since: &s.Time, LastSuccess: &s.Time, Error: "refused"}}
 		}, "", "refused"},

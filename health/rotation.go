@@ -27,7 +27,7 @@ type Rotation struct {
 	// PausedBecause is the failure for which the server has paused it.
 	PausedBecause string     `json:"pausedBecause,omitempty"`
 	Back          bool       `json:"rolledBack"`
-	Trouble       string     `json:"trouble,omitempty"` // the leader's last error
+	Failure       string     `json:"trouble,omitempty"` // the leader's last error
 	Gates         []Gate     `json:"gates"`             // of the current phase; empty if read from files
 	Overrides     []Override `json:"overrides"`
 }
@@ -109,8 +109,8 @@ func (s *State) judgeRotation() (all []Finding) {
 		all = append(all, Found("rotation.waiting", Warning, subject, "has been in phase %s for %s%s", r.Phase,
 			Span(since), r.waitsFor()))
 	}
-	if r.Trouble != "" && since > failingAfter {
-		all = append(all, Found("rotation.failing", Warning, subject, "is failing in phase %s: %s", r.Phase, r.Trouble))
+	if r.Failure != "" && since > failingAfter {
+		all = append(all, Found("rotation.failing", Warning, subject, "is failing in phase %s: %s", r.Phase, r.Failure))
 	}
 	for _, o := range r.Overrides {
 		if skip, is := wait.SkipOf(o.Gate); is {

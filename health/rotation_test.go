@@ -48,9 +48,9 @@ func TestRotations(t *testing.T) {
 			r.Reason = string(document.ReasonCompromised)
 			r.Paused = new(s.Time.Add(-61 * time.Minute))
 		}, []string{"warning rotation.paused"}},
-		{"failing briefly", func(_ *State, r *Rotation) { r.Trouble = "no key" }, nil},
+		{"failing briefly", func(_ *State, r *Rotation) { r.Failure = "no key" }, nil},
 		{"failing", func(s *State, r *Rotation) {
-			r.Trouble = "no key"
+			r.Failure = "no key"
 			r.Since = s.Time.Add(-3 * time.Minute)
 		}, []string{"warning rotation.failing"}},
 		{"overridden", func(s *State, r *Rotation) {
@@ -81,7 +81,7 @@ func TestRotationOfADocument(t *testing.T) {
 	}
 	at := time.Now()
 	r := RotationOf(&document.DomainState{Rotation: &document.Rotation{
-		ID: "a", Kind: document.KindRoot, Reason: document.ReasonAsked, Phase: document.PhaseReissue, Started: at, Since: at, Paused: &at, PausedBy: "unix:eve", Back: true,
+		ID: "a", Kind: document.KindRoot, Reason: document.ReasonRequested, Phase: document.PhaseReissue, Started: at, Since: at, Paused: &at, PausedBy: "unix:eve", Back: true,
 		Overrides: []document.Override{{Gate: "readers", Phase: document.PhaseDistribute, Because: "x", Actor: "y", Time: at}},
 	}})
 	if r.Kind != "root" || r.Phase != "reissue" || r.PausedBy != "unix:eve" || !r.Back || r.Overrides[0].Because != "x" || r.Gates == nil {

@@ -82,12 +82,12 @@ type Log struct {
 // Store is the state of the store and of the replicas that share it.
 type Store struct {
 	Kind      string     `json:"kind"`  // "sqlite", "postgres" or "kubernetes"
-	Place     string     `json:"place"` // where the store is, for messages
+	Location  string     `json:"place"` // where the store is, for messages
 	Replica   string     `json:"replica"`
 	Confirmed *time.Time `json:"confirmed,omitempty"` // when it last confirmed that the document is current
 	Error     string     `json:"error,omitempty"`     // of the last call
 	Changed   *time.Time `json:"changed,omitempty"`   // when this server loaded or wrote the current version
-	Driver    string     `json:"driver,omitempty"`    // the leader
+	Leader    string     `json:"driver,omitempty"`    // the leader
 	Replicas  []Replica  `json:"replicas"`
 	Imported  *time.Time `json:"imported,omitempty"` // when the document was last restored from an export
 	By        string     `json:"importedBy,omitempty"`
@@ -102,13 +102,13 @@ type Replica struct {
 	LogID        uint32     `json:"logId"`
 	LogKey       string     `json:"logKey,omitempty"`
 	Own          bool       `json:"own"`
-	Drives       bool       `json:"drives"`         // it is the leader
+	IsLeader     bool       `json:"drives"`         // it is the leader
 	Seen         *time.Time `json:"seen,omitempty"` // by its own clock
 	Acknowledged uint64     `json:"acknowledged"`   // the document version that it uses; 0 if unknown
 	DeclaredDead *time.Time `json:"declaredDead,omitempty"`
 	LogSize      *int64     `json:"logEntries,omitempty"`     // as last reported
 	Format       uint32     `json:"documentFormat,omitempty"` // the highest that it reads
-	Trouble      string     `json:"trouble,omitempty"`        // why its status record is invalid
+	Failure      string     `json:"trouble,omitempty"`        // why its status record is invalid
 }
 
 // Kinds of certificates.
@@ -233,7 +233,7 @@ type CRLs struct {
 	Stale        []string   `json:"stale,omitempty"` // what they lack
 	Error        string     `json:"error,omitempty"` // why the last update failed
 	Failing      *time.Time `json:"failingSince,omitempty"`
-	Ends         *time.Time `json:"ends,omitempty"` // the earliest next update
+	NextUpdate   *time.Time `json:"ends,omitempty"` // the earliest next update
 	Due          *time.Time `json:"due,omitempty"`  // the same, of the CRLs that their issuer outlives
 	Revocations  uint64     `json:"revocations"`
 	Certificates uint64     `json:"certificates"` // revoked and not yet expired

@@ -42,7 +42,7 @@ func (s *State) judgeConfirmation(st *Store) (Finding, bool) {
 	if st.Confirmed != nil {
 		since = s.Time.Sub(*st.Confirmed)
 	}
-	subject := "store " + st.Place
+	subject := "store " + st.Location
 	if since <= lateStore && st.Error == "" {
 		return Finding{}, false
 	}
@@ -74,8 +74,8 @@ func (s *State) renewalDue() bool {
 
 func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 	subject := "replica " + r.Name
-	if r.Trouble != "" {
-		all = append(all, Found("replica.refused", Warning, subject, "has an invalid status record: %s", r.Trouble))
+	if r.Failure != "" {
+		all = append(all, Found("replica.refused", Warning, subject, "has an invalid status record: %s", r.Failure))
 	}
 	if r.DeclaredDead != nil {
 		return all

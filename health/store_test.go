@@ -53,7 +53,7 @@ func TestStores(t *testing.T) {
 			st.Changed = ago(s, time.Second)
 		}, nil},
 		{"a replica that is ahead", func(_ *State, st *Store) { st.Replicas[1].Acknowledged = 6 }, nil},
-		{"a replica of another key", func(_ *State, st *Store) { st.Replicas[1].Trouble = "it was changed" }, []string{"warning replica.refused"}},
+		{"a replica of another key", func(_ *State, st *Store) { st.Replicas[1].Failure = "it was changed" }, []string{"warning replica.refused"}},
 		{"a replica whose clock is ahead", func(s *State, st *Store) { st.Replicas[1].Seen = ago(s, -2*time.Minute) }, []string{"warning clock.behind"}},
 		{"this replica has no status record", func(_ *State, st *Store) {
 			st.Replicas[0].Seen = nil
@@ -62,8 +62,8 @@ func TestStores(t *testing.T) {
 	} {
 		s := caWith(t, RenewedByServer)
 		s.Document.Version = 5
-		s.Store = &Store{Kind: "postgres", Place: "db", Replica: "a", Confirmed: ago(s, 9*time.Second), Changed: ago(s, time.Hour), Driver: "a", Replicas: []Replica{
-			{Name: "a", Own: true, Drives: true}, {Name: "b", Seen: ago(s, time.Second), Acknowledged: 5},
+		s.Store = &Store{Kind: "postgres", Location: "db", Replica: "a", Confirmed: ago(s, 9*time.Second), Changed: ago(s, time.Hour), Leader: "a", Replicas: []Replica{
+			{Name: "a", Own: true, IsLeader: true}, {Name: "b", Seen: ago(s, time.Second), Acknowledged: 5},
 		}}
 		c.change(s, s.Store)
 		var got []string

@@ -39,7 +39,7 @@ func (r *Registry) describe(name string, m *document.Machine) *adminv1.EnrolledM
 func (s Service) ListMachines(
 	ctx context.Context, q *adminv1.ListMachinesRequest,
 ) (resp *adminv1.ListMachinesResponse, err error) {
-	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "machine list"); err != nil {
+	if err := access.RecordedRead(ctx, s.env.ActorOf, s.env.RecordRead, "machine list"); err != nil {
 		return nil, err
 	}
 	resp = new(adminv1.ListMachinesResponse)
@@ -108,7 +108,7 @@ func (s Service) AllowMachine(
 
 // GetCAPin implements chancery.v1.Machines.
 func (s Service) GetCAPin(ctx context.Context, _ *adminv1.GetCAPinRequest) (*adminv1.GetCAPinResponse, error) {
-	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "machine ca-pin"); err != nil {
+	if err := access.RecordedRead(ctx, s.env.ActorOf, s.env.RecordRead, "machine ca-pin"); err != nil {
 		return nil, err
 	}
 	key, err := s.bundleKey()

@@ -34,7 +34,7 @@ func (r *Registry) Authenticate(ctx context.Context, token string) (csr.Caller, 
 	r.returned(c.Name, m)
 	id, err := r.id(m.Path)
 	// Ends is not the token's expiry: a stream need not reconnect for a new token, because eviction closes it.
-	return csr.Caller{ID: id, Machine: c.Name, MachineUID: c.UID, Ends: m.Expires}, err
+	return csr.Caller{ID: id, Machine: c.Name, MachineUID: c.UID, Expiry: m.Expires}, err
 }
 
 // verify returns the claims of a token that is signed by the key of the enrollment that it names.

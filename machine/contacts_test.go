@@ -52,9 +52,9 @@ func newIdleFleet(tb testing.TB, st store.Store, size int) *idleFleet {
 	}
 	f.check(st.Create(ctx, doc.Version, pkitest.Must(doc.Encode(sealer))))
 	for _, name := range names {
-		hold := pkitest.Must(replica.Open(ctx, replica.Config{Name: name, Domain: td, Store: st, Sealer: sealer}))
+		own := pkitest.Must(replica.Open(ctx, replica.Config{Name: name, Domain: td, Store: st, Sealer: sealer}))
 		f.replicas = append(f.replicas, pkitest.Must(Open(nil, Env{
-			Replica: hold, Rows: pkitest.Must(rows.Open(ctx, rows.Config{Replica: hold, Store: st})),
+			Replica: own, Rows: pkitest.Must(rows.Open(ctx, rows.Config{Replica: own, Store: st})),
 			Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
 		})))
 	}

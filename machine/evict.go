@@ -124,11 +124,11 @@ func (r *Registry) waitForReplicas(ctx context.Context, version uint64) (behind 
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	for {
-		changed := r.env.Board.Changed()
+		changed := r.env.StatusRecords.Changed()
 		behind = nil
 		for _, l := range r.document().Live() {
-			if l.Replica != r.env.Replica.Replica() && !slices.ContainsFunc(r.env.Board.Others(),
-				func(n statusrecord.Note) bool { return n.Replica == l.Replica && n.Acknowledged >= version }) {
+			if l.Replica != r.env.Replica.ReplicaName() && !slices.ContainsFunc(r.env.StatusRecords.Others(),
+				func(n statusrecord.Record) bool { return n.Replica == l.Replica && n.Acknowledged >= version }) {
 				behind = append(behind, l.Replica)
 			}
 		}

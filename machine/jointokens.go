@@ -121,7 +121,7 @@ func (s Service) CreateJoinToken(
 	}
 	d := s.document()
 	td := s.env.Replica.Domain()
-	content.TrustDomain = d.Present(td).String()
+	content.TrustDomain = d.CurrentDomain(td).String()
 	content.Generation = d.Of(td).Generation
 	content.Pin, _ = hex.DecodeString(trust.KeyFingerprint(key))
 	content.ServersEndorsed = true
@@ -192,7 +192,7 @@ func (r *Registry) tokenInfo(id string, t *document.JoinToken) *adminv1.JoinToke
 func (s Service) ListJoinTokens(
 	ctx context.Context, q *adminv1.ListJoinTokensRequest,
 ) (*adminv1.ListJoinTokensResponse, error) {
-	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "join-token list"); err != nil {
+	if err := access.RecordedRead(ctx, s.env.ActorOf, s.env.RecordRead, "join-token list"); err != nil {
 		return nil, err
 	}
 	page, next, err := rows.JoinTokens.Page(s.env.Rows.For(ctx), q.GetPageToken(), int(q.GetPageSize()))

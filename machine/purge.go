@@ -36,7 +36,7 @@ const (
 	// machines reconnect, and replicas store their contacts.
 	settleRounds = 10
 	// maxSilence is how far the time of a replica's status record may be from the leader's.
-	maxSilence = 3 * statusrecord.Beat
+	maxSilence = 3 * statusrecord.HeartbeatInterval
 )
 
 // round returns the interval of the background work.
@@ -146,9 +146,9 @@ func (r *Registry) checkReplicas(now time.Time) error {
 	if _, outage := r.env.Replica.Fresh(); outage != nil {
 		return outage
 	}
-	notes := r.env.Board.Others()
+	records := r.env.StatusRecords.Others()
 	for _, l := range r.document().Live() {
-		if l.Replica != r.env.Replica.Replica() && !slices.ContainsFunc(notes, func(n statusrecord.Note) bool {
+		if l.Replica != r.env.Replica.ReplicaName() && !slices.ContainsFunc(records, func(n statusrecord.Record) bool {
 			return n.Replica == l.Replica && now.Sub(n.Seen).Abs() <= maxSilence
 		}) {
 			return fmt.Errorf("replica %s is silent, or its clock differs; if it is gone for good, run "+

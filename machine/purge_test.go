@@ -48,7 +48,7 @@ func newFleet(t *testing.T, purgeAfter time.Duration, names ...string) fleet {
 
 func (f fleet) change(change func(*document.Document)) {
 	f.elsewhere(f.t, change)
-	f.env.Replica.Follow(f.t.Context())
+	f.env.Replica.Refresh(f.t.Context())
 }
 
 // run runs the server for a time, while the named machines have open streams.
@@ -152,8 +152,8 @@ func TestNoPurgeWithoutEveryReplicaOrTheAuditLog(t *testing.T) {
 		other := statusrecord.Open(statusrecord.Config{
 			Store: f.store, Sealer: f.sealer, Domain: f.env.Replica.Domain(), Replica: "other", Logger: f.env.Logger,
 		})
-		other.Own(func(n *statusrecord.Note) { n.Acknowledged = 1 })
-		if err := errors.Join(other.Read(t.Context()), other.Write(t.Context()), f.env.Board.Read(t.Context()),
+		other.Own(func(n *statusrecord.Record) { n.Acknowledged = 1 })
+		if err := errors.Join(other.Read(t.Context()), other.Write(t.Context()), f.env.StatusRecords.Read(t.Context()),
 			f.checkReplicas(time.Now())); err != nil {
 			t.Fatal(err)
 		}

@@ -39,18 +39,18 @@ const (
 
 // Env holds what a Registry needs from the server.
 type Env struct {
-	Replica *replica.Hold
-	Rows    *rows.Table
-	Board   *statusrecord.Board
-	Profile *ca.Profile
-	Sealer  proof.MACKey         // derives the secrets of TPM challenges
-	Address func() string        // the default for Config.Servers
-	Revoked func(id string) bool // reports whether an identity is revoked
-	Log     *audit.Log
-	ActorOf access.ActorFunc
-	Note    access.NoteFunc
-	Logger  *slog.Logger
-	Metrics prometheus.Registerer
+	Replica       *replica.Replica
+	Rows          *rows.Table
+	StatusRecords *statusrecord.Store
+	Profile       *ca.Profile
+	Sealer        proof.MACKey         // derives the secrets of TPM challenges
+	Address       func() string        // the default for Config.Servers
+	Revoked       func(id string) bool // reports whether an identity is revoked
+	Log           *audit.Log
+	ActorOf       access.ActorFunc
+	RecordRead    access.RecordReadFunc
+	Logger        *slog.Logger
+	Metrics       prometheus.Registerer
 
 	ContactsFile string // keeps the contacts across a restart; optional
 }
@@ -93,7 +93,7 @@ func Open(c *Config, env Env) (*Registry, error) {
 		env: env, methods: methods, servers: c.Servers, purgeAfter: purgeAfter,
 		contacts: contacts{overdue: make(chan struct{}, 1), last: map[enrollment]time.Time{}},
 		unknown:  unknown{last: map[string]time.Time{}},
-		writes:   rate.NewLimiter(writeRate, writeBurst), reload: reloader{load: env.Replica.Follow},
+		writes:   rate.NewLimiter(writeRate, writeBurst), reload: reloader{load: env.Replica.Refresh},
 	}
 	r.contacts.load(env.ContactsFile)
 	for name, err := range r.BrokenMethods() {
@@ -123,7 +123,7 @@ func (r *Registry) document() *document.Document { return r.env.Rows.Document() 
 
 // id returns the ID with a path in the current trust domain.
 func (r *Registry) id(path string) (trust.ID, error) {
-	return trust.ParseID(r.document().Present(r.env.Replica.Domain()).URI() + path)
+	return trust.ParseID(r.document().CurrentDomain(r.env.Replica.Domain()).URI() + path)
 }
 
 // bundleKey returns the public key that machines pin.

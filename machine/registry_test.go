@@ -48,7 +48,7 @@ type smallStore struct{ store.Store }
 
 const smallRoom = 512 << 10
 
-func (smallStore) DocumentRoom() int { return smallRoom }
+func (smallStore) DocumentLimit() int { return smallRoom }
 
 func put[V any](m *map[string]V, key string, v V) {
 	if *m == nil {
@@ -72,14 +72,14 @@ func newFixture(t *testing.T) fixture {
 	); err != nil {
 		t.Fatal(err)
 	}
-	hold := pkitest.Must(replica.Open(t.Context(), replica.Config{Name: "server", Domain: td, Store: st, Sealer: sealer}))
+	own := pkitest.Must(replica.Open(t.Context(), replica.Config{Name: "server", Domain: td, Store: st, Sealer: sealer}))
 	return fixture{pkitest.Must(Open(nil, Env{
-		Replica: hold, Rows: pkitest.Must(rows.Open(t.Context(), rows.Config{
-			Replica: hold, Store: smallStore{st},
+		Replica: own, Rows: pkitest.Must(rows.Open(t.Context(), rows.Config{
+			Replica: own, Store: smallStore{st},
 		})),
-		Board:   statusrecord.Open(statusrecord.Config{Store: st, Sealer: sealer, Domain: td, Replica: "server", Logger: logger}),
-		Profile: pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{})),
-		Note:    func(string, string) {}, Address: func() string { return "ca.example.org:8443" }, Log: log, Logger: logger,
+		StatusRecords: statusrecord.Open(statusrecord.Config{Store: st, Sealer: sealer, Domain: td, Replica: "server", Logger: logger}),
+		Profile:       pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{})),
+		RecordRead:    func(string, string) {}, Address: func() string { return "ca.example.org:8443" }, Log: log, Logger: logger,
 		ActorOf: func(context.Context) (string, error) { return "admin", nil }, Metrics: prometheus.NewRegistry(),
 	})), st, sealer, filepath.Join(dir, "audit.jsonl")}
 }
@@ -148,7 +148,7 @@ func TestListsHavePages(t *testing.T) {
 			put(&d.Evictions, "x"+name, new(document.Eviction))
 		}
 	})
-	f.env.Replica.Follow(t.Context())
+	f.env.Replica.Refresh(t.Context())
 	for size, want := range map[uint32]string{0: "a b c xa xb xc |", 2: "a b | c | xa xb | xc |", 3: "a b c | xa xb xc |"} {
 		var got []string
 		for q := (&adminv1.ListMachinesRequest{PageSize: size}); len(got) == 0 || q.PageToken != ""; {
@@ -227,7 +227,7 @@ func TestCallersShareLoadsOfTheStore(t *testing.T) {
 
 func TestInvalidConfig(t *testing.T) {
 	const x509 = "x509: {roots: r.pem}"
-	hold := newFixture(t).env.Replica
+	own := newFixture(t).env.Replica
 	for text, want := range map[string]string{
 		"servers: [ca.example.org]": "machines.servers: invalid server address",
 		"methods: [{name: a}]":      "methods[0]: set exactly one of oidc",
@@ -255,7 +255,7 @@ func TestInvalidConfig(t *testing.T) {
 			err = c.Check()
 		}
 		if err == nil { // an invalid file stops only its method
-			env := Env{Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), Replica: hold}
+			env := Env{Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), Replica: own}
 			err = pkitest.Must(Open(&c, env)).BrokenMethods()["a"]
 		}
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -17,7 +17,7 @@ func TestSurveyCountsFromTheState(t *testing.T) {
 		began := time.Now()
 		change := func(change func(*document.Document)) {
 			f.elsewhere(t, change)
-			f.env.Replica.Follow(t.Context())
+			f.env.Replica.Refresh(t.Context())
 		}
 		expect := func(want string) {
 			t.Helper()

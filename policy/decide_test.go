@@ -251,7 +251,7 @@ func TestStrangersInZtunnel(t *testing.T) {
 	} {
 		s := set(authz(policy.Deny, "p", from(on(policy.FieldTrustDomain, c.pattern))))
 		q := request(t)
-		s.Mesh.Foreign = []string{"foreign.evil"}
+		s.Mesh.Federated = []string{"foreign.evil"}
 		q.Capability = c.capability
 		q.Peer.ID = id(t, c.id)
 		if d := effective(t, s).Decide(q); (d.Outcome == policy.Denied) != c.fits {
@@ -309,7 +309,7 @@ func TestAliases(t *testing.T) {
 	}
 	s := set()
 	s.Mesh.TrustDomains = []string{"a", "b"}
-	s.Mesh.Foreign = []string{"b"}
+	s.Mesh.Federated = []string{"b"}
 	if _, err := policy.NewEffective(s); err == nil || !strings.Contains(err.Error(), "federated") {
 		t.Errorf("an alias that is federated, too: %v (D24)", err)
 	}

@@ -114,7 +114,7 @@ func (m *Mesh) aliases() (trust.Aliases, error) {
 	if err != nil {
 		return trust.Aliases{}, fmt.Errorf("mesh.trustDomains: %w", err)
 	}
-	federated, err := parseDomains("foreign", m.Foreign)
+	federated, err := parseDomains("foreign", m.Federated)
 	if err != nil {
 		return trust.Aliases{}, err
 	}

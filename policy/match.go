@@ -29,9 +29,9 @@ type Facts struct {
 	workload           bool // the enforcer reads workload identities only (ztunnel)
 	// odd is set if the ID can match in more ways than by its namespace and account.
 	odd bool
-	// stranger is set if the enforcer is ztunnel and the trust domain is neither local nor federated. ztunnel matches a
+	// untrustedDomain is set if the enforcer is ztunnel and the trust domain is neither local nor federated. ztunnel matches a
 	// trust domain suffix against a list of the known domains.
-	stranger bool
+	untrustedDomain bool
 }
 
 const scheme = "spiffe://"
@@ -40,7 +40,7 @@ const scheme = "spiffe://"
 type RuleScope struct {
 	Paths PathNormalization
 	// Domains are the trust domains that peers can belong to.
-	Domains, Foreign []string
+	Domains, Federated []string
 	// NoIdentity hides the peer's ID, even if the query has one.
 	NoIdentity bool
 }
@@ -65,7 +65,7 @@ func (f *Facts) Read(q *Query, w RuleScope) bool {
 		var ok bool
 		f.namespace, f.account, ok = id.Workload()
 		f.odd = !f.workload && (!ok || f.namespace == "ns")
-		f.stranger = f.workload && !slices.Contains(w.Domains, f.domain) && !slices.Contains(w.Foreign, f.domain)
+		f.untrustedDomain = f.workload && !slices.Contains(w.Domains, f.domain) && !slices.Contains(w.Federated, f.domain)
 	}
 	if q.Request == nil {
 		return true
@@ -224,7 +224,7 @@ func (c *condition) fits(s *valueSet, f *Facts) bool {
 		return f.isAccount(s)
 	case FieldTrustDomain:
 		named := f.domain != "" && s.text(f.domain)
-		return named && (!f.stranger || s.butSuffix(f.domain))
+		return named && (!f.untrustedDomain || s.butSuffix(f.domain))
 	case FieldSourceIP:
 		return s.address(f.source)
 	case FieldRemoteIP:

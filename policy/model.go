@@ -154,7 +154,7 @@ type Mesh struct {
 	RootNamespace string `json:"rootNamespace"`
 	// TrustDomains are the trust domains treated as local, the current one first. Foreign are the federated ones.
 	TrustDomains []string `json:"trustDomains"`
-	Foreign      []string `json:"foreign,omitempty"`
+	Federated    []string `json:"foreign,omitempty"`
 	// Lineage lists those of TrustDomains that are the CA's own names in migrations, rather than configured aliases.
 	// Package attach applies it to the policies of a set, with Follow. Encode omits it.
 	Lineage []string `json:"lineage,omitempty"`

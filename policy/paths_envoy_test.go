@@ -70,7 +70,7 @@ func TestEnvoyNormalizesTheSame(t *testing.T) {
 	compared := 0
 	refused := 0
 	for how, address := range addresses {
-		p.WaitFor(t, process.Patience, "listener "+string(how), func() error {
+		p.WaitFor(t, process.Timeout, "listener "+string(how), func() error {
 			c, err := net.Dial("tcp", address)
 			if err == nil {
 				c.Close()

@@ -93,7 +93,7 @@ type dropper struct {
 
 // rule returns what is left of a rule, or false if it can never match.
 func (d *dropper) rule(r Rule, index int) (Rule, bool) {
-	blind := d.blind(r)
+	blind := d.invisible(r)
 	if len(blind) == 0 {
 		return r, true
 	}
@@ -121,8 +121,8 @@ func (d *dropper) rule(r Rule, index int) (Rule, bool) {
 	return out, true
 }
 
-// blind returns the rule's matches that the enforcer cannot see.
-func (d *dropper) blind(r Rule) []Match {
+// invisible returns the rule's matches that the enforcer cannot see.
+func (d *dropper) invisible(r Rule) []Match {
 	return collect.Filter(r.AllMatches(), func(m Match) bool { return !d.capability.Sees(m.Field) })
 }
 

@@ -26,7 +26,7 @@ func whole(t testing.TB) *policy.Set {
 	s.Workload.Labels = map[string]string{"app": "api"}
 	s.Workload.Gateway = &policy.Gateway{Name: "g", Class: "c", Waypoint: true, Services: []policy.TargetRef{{Kind: "Service", Name: "api"}}}
 	s.Mesh.Providers = map[string]policy.Provider{"ext": {Type: "http", Service: "x", Port: 80, Timeout: time.Second, IncludeAdditionalHeaders: map[string]string{"a": "b"}}}
-	s.Mesh.Foreign = []string{"other.example.com"}
+	s.Mesh.Federated = []string{"other.example.com"}
 	ref := policy.Ref{Kind: "PeerAuthentication", Namespace: "shop", Name: "mtls"}
 	s.Peer = policy.PeerModes{Mode: policy.Strict, From: &ref, Ports: map[uint16]policy.Mode{8080: policy.Disable}, PortsFrom: &ref}
 	s.Requests = []*policy.RequestAuthentication{{Ref: policy.Ref{Kind: "RequestAuthentication", Namespace: "shop", Name: "jwt"},

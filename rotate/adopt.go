@@ -41,14 +41,14 @@ func (v version) before(o version) bool {
 // rejects every leaf whose issuer has no current one. The SVID is renewed at once. Until then, the issuer's last CRL
 // is served with the others, or none if it has no current one. A revoked SVID stays in use until the server issues a
 // replacement.
-func (k *Keeper) Adopt(b *trust.Bundle) error { return k.adopt(b, false) }
+func (k *Rotator) Adopt(b *trust.Bundle) error { return k.adopt(b, false) }
 
 // Enforce is like Adopt, but also accepts roots against which the current SVID does not verify, as after the removal of
 // a tainted root (decision D6). The caller must have verified that the CA, and not only a server, vouches for them.
 // Up-to-date peers reject the SVID anyway, so it must not keep this workload on the old roots.
-func (k *Keeper) Enforce(b *trust.Bundle) error { return k.adopt(b, true) }
+func (k *Rotator) Enforce(b *trust.Bundle) error { return k.adopt(b, true) }
 
-func (k *Keeper) adopt(b *trust.Bundle, enforce bool) error {
+func (k *Rotator) adopt(b *trust.Bundle, enforce bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if b.Of(k.config.ID.Domain()) == nil { // after a migration, the ID's domain is no longer the primary one
@@ -75,14 +75,14 @@ func (k *Keeper) adopt(b *trust.Bundle, enforce bool) error {
 }
 
 // take makes a bundle the adopted one. The caller holds mu.
-func (k *Keeper) take(b *trust.Bundle) {
+func (k *Rotator) take(b *trust.Bundle) {
 	k.adopted = b
 	k.rootsVersion = versionOf(b)
 	k.refused = nil
 }
 
 // refusedFor returns the update that Adopt has refused, if it can be installed with a new SVID. The caller holds mu.
-func (k *Keeper) refusedFor(next *trust.Identity) *trust.Bundle {
+func (k *Rotator) refusedFor(next *trust.Identity) *trust.Bundle {
 	b := k.refused
 	if b == nil || versionOf(b).before(k.rootsVersion) {
 		return nil
@@ -94,17 +94,17 @@ func (k *Keeper) refusedFor(next *trust.Identity) *trust.Bundle {
 }
 
 // hasValidSVID reports whether there is an SVID within its validity period. The caller holds mu.
-func (k *Keeper) hasValidSVID() bool {
+func (k *Rotator) hasValidSVID() bool {
 	return k.current != nil && pki.Current(k.current.Leaf(), time.Now())
 }
 
-func (k *Keeper) olderError(b *trust.Bundle) error {
+func (k *Rotator) olderError(b *trust.Bundle) error {
 	return trust.NewOlder(fmt.Sprintf("the bundle has generation %d, but generation %d is already in use",
 		b.Generation(), k.rootsVersion.generation))
 }
 
 // Withheld returns why the adopted CRLs are not served, or "" if they are served or there are none.
-func (k *Keeper) Withheld() string {
+func (k *Rotator) Withheld() string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.withheld
@@ -116,7 +116,7 @@ func (k *Keeper) Withheld() string {
 //
 // Roots from a response are served under the last adopted generation, or 0 if there is none. A generation stands for
 // roots and CRLs together, and a response has no CRLs (decision D22).
-func (k *Keeper) bundleFor(next *trust.Identity) (*trust.Bundle, error) {
+func (k *Rotator) bundleFor(next *trust.Identity) (*trust.Bundle, error) {
 	from := versionOf(next.Bundle)
 	if k.adopted != nil && !k.rootsVersion.before(from) {
 		_, err := next.WithBundle(k.adopted, time.Now())
@@ -142,7 +142,7 @@ const crlWait = 5 * time.Second
 
 // awaitCRL waits while serving a new SVID would take away CRLs that list something. After an outage, the first renewal
 // can overtake the CRLs of an issuer that has appeared meanwhile.
-func (k *Keeper) awaitCRL(ctx context.Context, next *trust.Identity) {
+func (k *Rotator) awaitCRL(ctx context.Context, next *trust.Identity) {
 	wouldLose := func() bool {
 		k.mu.Lock()
 		defer k.mu.Unlock()
@@ -161,7 +161,7 @@ func (k *Keeper) awaitCRL(ctx context.Context, next *trust.Identity) {
 }
 
 // recheckCRLs stops serving CRLs that have expired.
-func (k *Keeper) recheckCRLs() {
+func (k *Rotator) recheckCRLs() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.current != nil && k.adopted != nil && k.adopted.CRLs() != nil {
@@ -171,7 +171,7 @@ func (k *Keeper) recheckCRLs() {
 
 // swap serves an SVID with a bundle, without its CRLs if they do not cover the SVID, and returns the result. It
 // notifies readers only if something changed. The caller holds mu.
-func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
+func (k *Rotator) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 	crls := b.CRLs()
 	reason := ""
 	covered := crls == nil || crls.Covers(id.Leaf(), time.Now()) == nil
@@ -203,7 +203,7 @@ func (k *Keeper) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 
 // withLastCRL completes a bundle's CRLs with the last served one of an SVID's issuer, which a restore may have lost.
 // If they still do not cover the SVID, it removes all of them, and says why. The caller holds mu.
-func (k *Keeper) withLastCRL(leaf *x509.Certificate, b *trust.Bundle) (_ *trust.Bundle, withheld string) {
+func (k *Rotator) withLastCRL(leaf *x509.Certificate, b *trust.Bundle) (_ *trust.Bundle, withheld string) {
 	crls := b.CRLs()
 	if k.current != nil {
 		crls = crls.KeepingIssuerOf(leaf, k.current.Bundle.CRLs())
@@ -215,7 +215,7 @@ func (k *Keeper) withLastCRL(leaf *x509.Certificate, b *trust.Bundle) (_ *trust.
 }
 
 // signalIfRevoked wakes Run if the SVID is on a CRL, once for each SVID. The caller holds mu.
-func (k *Keeper) signalIfRevoked(id *trust.Identity, crls *trust.CRLs) {
+func (k *Rotator) signalIfRevoked(id *trust.Identity, crls *trust.CRLs) {
 	err := crls.Check(id.Leaf())
 	if err == nil || k.revokedLeaf == id.Leaf() {
 		return

@@ -19,7 +19,7 @@ import (
 
 // bundle returns a bundle with a CRL from each of the issuers, which must be roots. The first CRL lists the revoked
 // serials.
-func (a *authority) bundle(generation uint64, life time.Duration, issuers []*authority, revoked ...int64) *trust.Bundle {
+func (a *authority) bundle(generation uint64, lifetime time.Duration, issuers []*authority, revoked ...int64) *trust.Bundle {
 	a.t.Helper()
 	td, err := trust.ParseDomain("td")
 	if err != nil {
@@ -37,7 +37,7 @@ func (a *authority) bundle(generation uint64, life time.Duration, issuers []*aut
 	}
 	var ders [][]byte
 	for n, i := range issuers {
-		l := &x509.RevocationList{Number: big.NewInt(time.Now().Unix()), ThisUpdate: time.Now(), NextUpdate: time.Now().Add(life)}
+		l := &x509.RevocationList{Number: big.NewInt(time.Now().Unix()), ThisUpdate: time.Now(), NextUpdate: time.Now().Add(lifetime)}
 		for _, serial := range revoked {
 			if n == 0 {
 				l.RevokedCertificateEntries = append(l.RevokedCertificateEntries, x509.RevocationListEntry{SerialNumber: big.NewInt(serial), RevocationTime: time.Now()})
@@ -56,7 +56,7 @@ func (a *authority) bundle(generation uint64, life time.Duration, issuers []*aut
 	return b.WithCRLs(crls)
 }
 
-func adopt(t *testing.T, k *Keeper, b *trust.Bundle) {
+func adopt(t *testing.T, k *Rotator, b *trust.Bundle) {
 	t.Helper()
 	if err := k.Adopt(b); err != nil {
 		t.Fatal(err)
@@ -64,7 +64,7 @@ func adopt(t *testing.T, k *Keeper, b *trust.Bundle) {
 }
 
 // wantCRLs checks how many CRLs are served, and the reason for withholding them.
-func wantCRLs(t *testing.T, k *Keeper, n int, withheld string) {
+func wantCRLs(t *testing.T, k *Rotator, n int, withheld string) {
 	t.Helper()
 	id, _ := k.Current()
 	if got := len(id.Bundle.CRLs().DER()); got != n {
@@ -80,7 +80,7 @@ func TestD22IncompleteOrExpiredCRLsAreWithheld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 10*time.Hour)
 		other := newAuthority(t, time.Hour)
-		k := startKeeper(t, a, nil)
+		k := startRotator(t, a, nil)
 		wantCRLs(t, k, 0, "")
 		adopt(t, k, a.bundle(2, time.Hour, []*authority{other}))
 		wantCRLs(t, k, 0, "no CRL for the SVID's issuer")
@@ -109,7 +109,7 @@ func TestAdoptedBundlesAreKeptOverRenewals(t *testing.T) {
 		a := newAuthority(t, time.Hour) // responds with generation 1 and its own root
 		other := newAuthority(t, time.Hour)
 		a.set(errors.New("not yet"), false)
-		k := startKeeper(t, a, nil)
+		k := startRotator(t, a, nil)
 		adopt(t, k, a.bundle(3, 24*time.Hour, []*authority{a, other})) // before there is an SVID
 		a.set(nil, false)
 		time.Sleep(time.Minute)
@@ -147,7 +147,7 @@ func TestD22ResponseDoesNotAdvanceTheGeneration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
 		other := newAuthority(t, time.Hour)
-		k := startKeeper(t, a, nil)
+		k := startRotator(t, a, nil)
 		if id, _ := k.Current(); id.Bundle.Generation() != 0 {
 			t.Errorf("before anything was adopted generation %d is shown", id.Bundle.Generation())
 		}
@@ -183,7 +183,7 @@ func TestD4ResponsesOfAStaleServerAreRejected(t *testing.T) {
 			defer mu.Unlock()
 			sleeps = is
 		}
-		k := NewKeeper(KeeperConfig{
+		k := NewRotator(RotatorConfig{
 			ID: old.id(), Logger: slog.New(slog.DiscardHandler), Observe: func(err error) {
 				mu.Lock()
 				defer mu.Unlock()
@@ -230,7 +230,7 @@ func TestD6EnforcedRootsAreServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
 		other := newAuthority(t, time.Hour)
-		k := startKeeper(t, a, nil)
+		k := startRotator(t, a, nil)
 		before, changed := k.Current()
 		b := other.bundle(9, 48*time.Hour, []*authority{other})
 		if _, unfit := errors.AsType[*Unfit](k.Adopt(b)); !unfit {
@@ -250,7 +250,7 @@ func TestD6EnforcedRootsAreServed(t *testing.T) {
 func TestInvariant7AdoptRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
-		k := startKeeper(t, a, nil)
+		k := startRotator(t, a, nil)
 		before, _ := k.Current()
 		other := newAuthority(t, time.Hour)
 		if err := k.Adopt(other.bundle(9, time.Hour, []*authority{other})); err == nil || !strings.Contains(err.Error(), "does not verify against the new roots") {
@@ -277,7 +277,7 @@ func TestInvariant7AdoptRefuses(t *testing.T) {
 func TestD6RevokedSVIDIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 24*time.Hour)
-		k := startKeeper(t, a, nil)
+		k := startRotator(t, a, nil)
 		first, changed := k.Current() // serial 2
 		a.set(errors.New("the identity is revoked"), false)
 		adopt(t, k, a.bundle(2, 48*time.Hour, []*authority{a}, 2))
@@ -327,7 +327,7 @@ func TestANewIssuersSVIDWaitsForItsCRL(t *testing.T) {
 			a := newAuthority(t, time.Hour)
 			old := &authority{t: t, key: a.key, root: a.root}
 			next := newAuthority(t, time.Hour)
-			k := startKeeper(t, a, nil)
+			k := startRotator(t, a, nil)
 			adopt(t, k, old.bundle(2, 24*time.Hour, []*authority{old}, c.revoked...))
 			a.respondWith(old.bundle(3, 24*time.Hour, []*authority{old, next}).WithCRLs(nil))
 			a.mu.Lock()
@@ -356,7 +356,7 @@ func TestANewIssuersSVIDWaitsForItsCRL(t *testing.T) {
 func TestARefusedUpdateIsInstalledWithTheNextSVID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
-		k := startKeeper(t, a, nil)
+		k := startRotator(t, a, nil)
 		adopt(t, k, a.bundle(2, 24*time.Hour, []*authority{a}, 99))
 		next := newAuthority(t, time.Hour)
 		update := next.bundle(4, 24*time.Hour, []*authority{next}, 99)

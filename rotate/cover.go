@@ -27,7 +27,7 @@ type coverRenewal struct {
 
 // scheduleCover schedules one renewal of each SVID that is not covered, and cancels it once the SVID is. The caller
 // holds mu.
-func (k *Keeper) scheduleCover(leaf *x509.Certificate, covered bool) {
+func (k *Rotator) scheduleCover(leaf *x509.Certificate, covered bool) {
 	switch {
 	case covered:
 		k.cover = coverRenewal{}
@@ -39,14 +39,14 @@ func (k *Keeper) scheduleCover(leaf *x509.Certificate, covered bool) {
 }
 
 // untilCover returns the time until the scheduled renewal, if there is one.
-func (k *Keeper) untilCover() (_ time.Duration, scheduled bool) {
+func (k *Rotator) untilCover() (_ time.Duration, scheduled bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return time.Until(k.cover.at), !k.cover.at.IsZero()
 }
 
 // beginCover lets the attempt that begins stand for the scheduled renewal. If it fails, the usual backoff applies.
-func (k *Keeper) beginCover() {
+func (k *Rotator) beginCover() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.cover.at = time.Time{}

@@ -12,7 +12,7 @@ func TestUncoveredSVIDIsRenewedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 48*time.Hour)
 		other := newAuthority(t, time.Hour)
-		k := startKeeper(t, a, nil)
+		k := startRotator(t, a, nil)
 		expect := func(when string, least, most int) {
 			t.Helper()
 			synctest.Wait()

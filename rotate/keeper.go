@@ -53,8 +53,8 @@ type Issued struct {
 	Bundle *trust.Bundle
 }
 
-// KeeperConfig configures a Keeper.
-type KeeperConfig struct {
+// RotatorConfig configures a Rotator.
+type RotatorConfig struct {
 	ID trust.ID
 	// Issue requests a certificate for the key. Its context has a deadline. An error with a method RetryAfter()
 	// time.Duration postpones the next attempt by that long, but for less if that exceeds a minute or the SVID is close
@@ -70,10 +70,10 @@ type KeeperConfig struct {
 	KeyType ca.KeyType
 }
 
-// Keeper holds an SVID and renews it, each time with a new key. It renews at a random point around half of the
+// Rotator holds an SVID and renews it, each time with a new key. It renews at a random point around half of the
 // lifetime, so that agents do not renew in step.
-type Keeper struct {
-	config KeeperConfig
+type Rotator struct {
+	config RotatorConfig
 
 	revoked   chan struct{}      // signaled when the current SVID is found on a CRL
 	uncovered chan struct{}      // signaled when cover is scheduled
@@ -97,9 +97,9 @@ type Keeper struct {
 	renewsAt     time.Time // see RenewsAt
 }
 
-// NewKeeper returns a keeper without an SVID. Run fetches the first.
-func NewKeeper(c KeeperConfig) *Keeper {
-	return &Keeper{
+// NewRotator returns a keeper without an SVID. Run fetches the first.
+func NewRotator(c RotatorConfig) *Rotator {
+	return &Rotator{
 		config: c, revoked: make(chan struct{}, 1), keyType: cmp.Or(c.KeyType, ca.P256),
 		renewSoon: make(chan time.Duration, 1), retry: make(chan time.Duration, 1), uncovered: make(chan struct{}, 1),
 	}
@@ -108,7 +108,7 @@ func NewKeeper(c KeeperConfig) *Keeper {
 // Renew makes Run renew at a random time within the given duration, unless it would do so sooner anyway. Call it when
 // the SVID should be replaced, or when a failed attempt may now succeed because the issuer has changed. If several
 // calls are pending, the first applies. It does not block.
-func (k *Keeper) Renew(within time.Duration) {
+func (k *Rotator) Renew(within time.Duration) {
 	select {
 	case k.renewSoon <- within:
 	default:
@@ -118,7 +118,7 @@ func (k *Keeper) Renew(within time.Duration) {
 // Replace is Renew for an SVID that must not stay in use, such as one of a compromised issuer. Until it is replaced,
 // the keeper pauses for at most two seconds after a transient refusal, whatever the server asks for. Such an error has
 // a method Transient that returns true.
-func (k *Keeper) Replace(within time.Duration) {
+func (k *Rotator) Replace(within time.Duration) {
 	k.mu.Lock()
 	if k.current != nil {
 		k.replaceLeaf = k.current.Leaf()
@@ -134,7 +134,7 @@ type transient interface {
 }
 
 // limitPause shortens the pause after an error as Replace promises.
-func (k *Keeper) limitPause(err error, wait time.Duration) time.Duration {
+func (k *Rotator) limitPause(err error, wait time.Duration) time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if t, ok := errors.AsType[transient](err); !ok || !t.Transient() || k.current == nil ||
@@ -146,7 +146,7 @@ func (k *Keeper) limitPause(err error, wait time.Duration) time.Duration {
 
 // Retry is like Renew, but has no effect unless the last attempt, or the one in progress, fails.
 // It does not shorten a delay that a server asked for.
-func (k *Keeper) Retry(within time.Duration) {
+func (k *Rotator) Retry(within time.Duration) {
 	select {
 	case k.retry <- within:
 	default:
@@ -155,7 +155,7 @@ func (k *Keeper) Retry(within time.Duration) {
 
 // Restore serves an SVID from an earlier run if it is unexpired, not revoked and verifies against the bundle. It must
 // be called before Run, which then renews the SVID at its usual time.
-func (k *Keeper) Restore(got Issued, key crypto.Signer, received time.Time) error {
+func (k *Rotator) Restore(got Issued, key crypto.Signer, received time.Time) error {
 	id, err := trust.NewIdentity(k.config.ID, got.Chain, key, got.Bundle, time.Now())
 	if err != nil {
 		return err
@@ -174,14 +174,14 @@ func (k *Keeper) Restore(got Issued, key crypto.Signer, received time.Time) erro
 
 // Current returns the identity, or nil before the first, and a channel that is closed when it changes. It never blocks.
 // The identity may be outside its validity period if renewal has failed, which callers must check.
-func (k *Keeper) Current() (*trust.Identity, <-chan struct{}) {
+func (k *Rotator) Current() (*trust.Identity, <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.current, k.changed.Next()
 }
 
 // Run fetches and renews the SVID until ctx is canceled.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Rotator) Run(ctx context.Context) error {
 	var tries Tries
 	k.synced = true
 	if restored, _ := k.Current(); restored != nil {
@@ -224,7 +224,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 // renew requests a certificate for a new key, verifies the whole response, and swaps it in atomically (invariants 6,
 // 7).
-func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
+func (k *Rotator) renew(ctx context.Context) (*trust.Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	got, key, err := k.issue(ctx)
@@ -257,18 +257,18 @@ func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
 }
 
 // schedule chooses when an SVID is renewed. mu is held.
-func (k *Keeper) schedule(id *trust.Identity) {
+func (k *Rotator) schedule(id *trust.Identity) {
 	k.renewsAt = renewAt(id.ReceivedAt, id.NotAfter(), k.synced, random.Float64())
 }
 
 // RenewsAt returns when the current SVID is due for renewal, or zero if Run has scheduled none yet.
-func (k *Keeper) RenewsAt() time.Time {
+func (k *Rotator) RenewsAt() time.Time {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.renewsAt
 }
 
-func (k *Keeper) logFailure(err error, wait time.Duration) {
+func (k *Rotator) logFailure(err error, wait time.Duration) {
 	args := []any{
 		"spiffe_id", k.config.ID.String(), "reason", err.Error(), "retry_in", wait.Round(time.Millisecond).String(),
 	}
@@ -297,7 +297,7 @@ func renewAt(received, notAfter time.Time, synced bool, draw float64) time.Time 
 }
 
 // remaining returns the SVID's remaining lifetime, or 0 if there is no SVID or it is revoked.
-func (k *Keeper) remaining() time.Duration {
+func (k *Rotator) remaining() time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.current == nil || k.revokedLeaf == k.current.Leaf() {
@@ -355,7 +355,7 @@ func pause(busy retryAfterError, backoff, left time.Duration) time.Duration {
 // sleep waits for the duration least, and then for as long as the wall clock is between from and until. Renew, Retry, a
 // revocation or withheld CRLs end it at a random earlier time. It reports whether it ended early, or because the clock
 // was set back, either of which can affect many agents at once. Meanwhile it withdraws CRLs that are not current.
-func (k *Keeper) sleep(ctx context.Context, least time.Duration, from, until time.Time) (hurried bool) {
+func (k *Rotator) sleep(ctx context.Context, least time.Duration, from, until time.Time) (hurried bool) {
 	rested := time.Now().Add(least) // this and sooner are on the monotonic clock, which does not jump
 	var sooner time.Time
 	for {

@@ -116,13 +116,13 @@ func (a *authority) times() []time.Time {
 	return slices.Clone(a.issued)
 }
 
-func startKeeper(t *testing.T, a *authority, observe func(error)) *Keeper {
+func startRotator(t *testing.T, a *authority, observe func(error)) *Rotator {
 	t.Helper()
 	id, err := trust.ParseID("spiffe://td/ns/foo/sa/web")
 	if err != nil {
 		t.Fatal(err)
 	}
-	k := NewKeeper(KeeperConfig{ID: id, Issue: a.issue, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), Observe: observe})
+	k := NewRotator(RotatorConfig{ID: id, Issue: a.issue, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), Observe: observe})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { defer close(done); k.Run(ctx) }()
@@ -135,7 +135,7 @@ func TestKeeperRenewsAtHalfLifeWithNewKeys(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
-		startKeeper(t, a, nil)
+		startRotator(t, a, nil)
 		time.Sleep(30 * 24 * time.Hour)
 		times := a.times()
 		if n := len(times); n < 1300 || n > 1600 { // 720 h at half an hour each
@@ -166,7 +166,7 @@ func TestKeeperRenewsAtHalfLifeWithNewKeys(t *testing.T) {
 func TestD20HalfLifeCountsFromReceipt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 20*time.Second)
-		startKeeper(t, a, nil)
+		startRotator(t, a, nil)
 		time.Sleep(10 * time.Minute)
 		times := a.times()
 		for i := 1; i < len(times); i++ {
@@ -187,7 +187,7 @@ func TestInvariant7WorkingIdentityStays(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a := newAuthority(t, time.Hour)
 				failures := 0
-				k := startKeeper(t, a, func(err error) {
+				k := startRotator(t, a, func(err error) {
 					if err != nil {
 						failures++
 					}
@@ -222,7 +222,7 @@ func TestKeeperHonorsRetryAfter(t *testing.T) {
 		a := newAuthority(t, time.Hour)
 		a.set(askedToWait{20 * time.Second}, false)
 		tries := 0
-		startKeeper(t, a, func(error) { tries++ })
+		startRotator(t, a, func(error) { tries++ })
 		time.Sleep(19 * time.Second)
 		synctest.Wait()
 		if tries != 1 {
@@ -239,7 +239,7 @@ func TestKeeperRetriesMoreOftenNearExpiry(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a := newAuthority(t, time.Hour)
 				var tries []time.Time
-				k := startKeeper(t, a, func(error) { tries = append(tries, time.Now()) })
+				k := startRotator(t, a, func(error) { tries = append(tries, time.Now()) })
 				id, _ := k.Current()
 				a.set(fail, false)
 				time.Sleep(time.Until(id.NotAfter()))
@@ -273,15 +273,15 @@ func TestRenewalsSpread(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	const agents, lives, parts = 20_000, 4, 50
 	var begin time.Time
-	life := time.Hour
+	lifetime := time.Hour
 	counts := make([]int, lives*parts)
 	for range agents {
 		at := begin
 		together := true
 		for {
-			at = renewAt(at, at.Add(life), together, random.Float64())
+			at = renewAt(at, at.Add(lifetime), together, random.Float64())
 			together = false
-			i := int(at.Sub(begin) * parts / life)
+			i := int(at.Sub(begin) * parts / lifetime)
 			if i >= len(counts) {
 				break
 			}
@@ -304,10 +304,10 @@ func TestRenewalsSpread(t *testing.T) {
 
 func TestRetryDuringASuccessfulAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		working := startKeeper(t, newAuthority(t, time.Hour), nil).config
+		working := startRotator(t, newAuthority(t, time.Hour), nil).config
 		var attempts atomic.Int32
-		var k *Keeper
-		k = NewKeeper(KeeperConfig{ID: working.ID, Logger: working.Logger, Issue: func(ctx context.Context, key crypto.Signer) (Issued, error) {
+		var k *Rotator
+		k = NewRotator(RotatorConfig{ID: working.ID, Logger: working.Logger, Issue: func(ctx context.Context, key crypto.Signer) (Issued, error) {
 			if attempts.Add(1) == 1 {
 				return Issued{}, errors.New("unreachable")
 			}

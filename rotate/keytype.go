@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 )
 
-// KeyTypes returns the types of key that a Keeper generates when Issue asks for one.
+// KeyTypes returns the types of key that a Rotator generates when Issue asks for one.
 func KeyTypes() []string {
 	return []string{
 		string(ca.P256), string(ca.MLDSA65), string(ca.MLDSA87), string(ca.P384), string(ca.RSA), string(ca.Ed25519),
@@ -27,7 +27,7 @@ type keyTypeError interface {
 const maxKeyChanges = 2
 
 // issue requests a certificate for a new key of the type that the issuer wants.
-func (k *Keeper) issue(ctx context.Context) (Issued, crypto.Signer, error) {
+func (k *Rotator) issue(ctx context.Context) (Issued, crypto.Signer, error) {
 	for changes := 0; ; changes++ {
 		key, err := ca.GenerateKey(k.keyType)
 		if err != nil {

@@ -19,7 +19,7 @@ func (w wants) KeyType() string { return string(w) }
 func TestKeeperGeneratesTheKeyTypeThatTheIssuerWants(t *testing.T) {
 	a := newAuthority(t, time.Hour)
 	var sent, wanted []ca.KeyType // wanted has the type for each request; the last one repeats
-	config := KeeperConfig{ID: a.id(), Logger: slog.New(slog.DiscardHandler)}
+	config := RotatorConfig{ID: a.id(), Logger: slog.New(slog.DiscardHandler)}
 	config.Issue = func(ctx context.Context, key crypto.Signer) (Issued, error) {
 		have, _ := ca.TypeOf(key.Public())
 		want := wanted[min(len(sent), len(wanted)-1)]
@@ -29,7 +29,7 @@ func TestKeeperGeneratesTheKeyTypeThatTheIssuerWants(t *testing.T) {
 		return a.issue(ctx, key)
 	}
 	type types = []ca.KeyType
-	k := NewKeeper(config)
+	k := NewRotator(config)
 	renew := func(issuer, requests types, ok bool) {
 		t.Helper()
 		sent = nil
@@ -46,7 +46,7 @@ func TestKeeperGeneratesTheKeyTypeThatTheIssuerWants(t *testing.T) {
 	renew(types{ca.MLDSA87}, types{ca.MLDSA65, ca.MLDSA87}, true)
 
 	id, _ := k.Current()
-	k = NewKeeper(config)
+	k = NewRotator(config)
 	if err := k.Restore(Issued{Chain: id.Chain, Bundle: id.Bundle}, id.Key, time.Now()); err != nil {
 		t.Fatal(err)
 	}

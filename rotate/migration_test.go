@@ -57,7 +57,7 @@ func TestD10KeeperFollowsAMigration(t *testing.T) {
 		var by atomic.Pointer[authority]
 		by.Store(old)
 		var failed atomic.Pointer[error]
-		k := NewKeeper(KeeperConfig{
+		k := NewRotator(RotatorConfig{
 			ID: old.id(), Logger: slog.New(slog.DiscardHandler), Observe: func(err error) { failed.Store(&err) },
 			Issue: func(ctx context.Context, key crypto.Signer) (Issued, error) { return by.Load().issue(ctx, key) },
 		})

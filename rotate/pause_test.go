@@ -79,7 +79,7 @@ func TestRenewShortensTheWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
 		a.set(errors.New("no issuer"), false)
-		k := startKeeper(t, a, nil)
+		k := startRotator(t, a, nil)
 		time.Sleep(10 * time.Minute) // the backoff is a minute by now
 		a.set(nil, false)
 		k.Renew(0)

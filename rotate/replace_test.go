@@ -16,17 +16,17 @@ func (r refused) Transient() bool { return r.transient }
 func TestOnlyAnSVIDThatMustGoIsRetriedEveryTwoSeconds(t *testing.T) {
 	for _, tc := range []struct {
 		name      string
-		ask       func(*Keeper, time.Duration)
+		ask       func(*Rotator, time.Duration)
 		transient bool
 		hurried   bool
 	}{
-		{"busy", (*Keeper).Replace, true, true},
-		{"denied", (*Keeper).Replace, false, false},
-		{"ordinary renewal", (*Keeper).Renew, true, false},
+		{"busy", (*Rotator).Replace, true, true},
+		{"denied", (*Rotator).Replace, false, false},
+		{"ordinary renewal", (*Rotator).Renew, true, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			a := newAuthority(t, 24*time.Hour)
-			k := startKeeper(t, a, nil)
+			k := startRotator(t, a, nil)
 			synctest.Wait()
 			a.set(refused{askedToWait{time.Hour}, tc.transient}, false)
 			tc.ask(k, 0)

@@ -389,7 +389,7 @@ type holder struct {
 	holds map[string]int
 }
 
-func (h *holder) Hold(service string) error {
+func (h *holder) Subscribe(service string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if service == "foo/full" {
@@ -399,7 +399,7 @@ func (h *holder) Hold(service string) error {
 	return nil
 }
 
-func (h *holder) Drop(service string) {
+func (h *holder) Unsubscribe(service string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.holds[service]--
@@ -432,7 +432,7 @@ func (h *holder) wait(t *testing.T, want string) {
 func TestD25AServiceIsAskedFor(t *testing.T) {
 	ca := newCA(t, "own.test")
 	web := ca.identity("/web")
-	base := View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{ca.bundle()}, Asks: true}
+	base := View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{ca.bundle()}, LoadsNaming: true}
 	box := newBox(&base)
 	h := &holder{holds: map[string]int{}}
 	a := start(t, Config{Attest: box.attest, Services: h})

@@ -20,7 +20,7 @@ func (s *Server) join(sub *subscription) *consumers.Stream {
 	if table == nil {
 		return nil
 	}
-	stream := table.JoinFor(consumers.ProcessOf(sub.peer), sub.peer.For, sub.api)
+	stream := table.Join(consumers.ProcessOf(sub.peer), sub.peer.For, sub.api)
 	if sub.pod != nil {
 		stream.SetPod(sub.pod.Name, sub.peer.PodUID)
 	}

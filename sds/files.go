@@ -105,9 +105,9 @@ func (w *FileWatcher) announce() {
 	w.changed.Notify()
 }
 
-// Hold reads a ref and watches it until Drop has been called as often as Hold. Files that are not there yet are
+// Subscribe reads a ref and watches it until Unsubscribe has been called as often as Subscribe. Files that are not there yet are
 // waited for. A ref outside the allowed directories is refused.
-func (w *FileWatcher) Hold(r FileRef) error {
+func (w *FileWatcher) Subscribe(r FileRef) error {
 	for _, p := range r.paths() {
 		if _, _, err := w.allow(p); err != nil {
 			return err
@@ -131,8 +131,8 @@ func (w *FileWatcher) Hold(r FileRef) error {
 	return nil
 }
 
-// Drop undoes one successful Hold.
-func (w *FileWatcher) Drop(r FileRef) {
+// Unsubscribe undoes one successful Subscribe.
+func (w *FileWatcher) Unsubscribe(r FileRef) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if held := w.watched[r]; held != nil {

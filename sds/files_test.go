@@ -50,8 +50,8 @@ func TestWatch(t *testing.T) {
 		defer cancel()
 		go w.Run(ctx)
 
-		must(t, w.Hold(ref))
-		must(t, w.Hold(ref))
+		must(t, w.Subscribe(ref))
+		must(t, w.Subscribe(ref))
 		if w.Content(ref) != nil {
 			t.Fatal("content of files that are not there")
 		}
@@ -102,11 +102,11 @@ func TestWatch(t *testing.T) {
 		if strings.Contains(log.String(), "PRIVATE") {
 			t.Error("the log has key material")
 		}
-		w.Drop(ref)
+		w.Unsubscribe(ref)
 		if w.Content(ref) == nil {
 			t.Error("dropped while still held once")
 		}
-		w.Drop(ref)
+		w.Unsubscribe(ref)
 		if w.Content(ref) != nil {
 			t.Error("still there after the last drop")
 		}
@@ -140,17 +140,17 @@ func TestOutsideIsRefused(t *testing.T) {
 		dir + "/" + "absent/later.pem": false,
 	} {
 		ref := FileRef{Certificates: path}
-		err := w.Hold(ref)
+		err := w.Subscribe(ref)
 		if got := w.Content(ref) != nil; got != served {
 			t.Errorf("%s: served %v, want %v (%v)", path, got, served, err)
 		}
 	}
-	if err := w.Hold(FileRef{dir + "/ca.pem", outside + "/key.pem"}); err == nil {
+	if err := w.Subscribe(FileRef{dir + "/ca.pem", outside + "/key.pem"}); err == nil {
 		t.Error("a key outside was accepted")
 	}
 	none, err := NewFileWatcher(FileWatcherConfig{Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
-	if err := none.Hold(FileRef{Certificates: dir + "/ca.pem"}); err == nil {
+	if err := none.Subscribe(FileRef{Certificates: dir + "/ca.pem"}); err == nil {
 		t.Error("a file was accepted where no directory is allowed")
 	}
 	if _, err := NewFileWatcher(FileWatcherConfig{Dirs: []string{""}}); err == nil {
@@ -164,12 +164,12 @@ func TestBoundOfWatchedFiles(t *testing.T) {
 	must(t, err)
 	ref := func(i int) FileRef { return FileRef{Certificates: filepath.Join(dir, strconv.Itoa(i))} }
 	for i := range maxFileRefs {
-		must(t, w.Hold(ref(i)))
+		must(t, w.Subscribe(ref(i)))
 	}
-	must(t, w.Hold(ref(0))) // one that is held already
-	if err := w.Hold(ref(maxFileRefs)); err == nil || !strings.Contains(err.Error(), "limit of 1000 watched file sets") {
+	must(t, w.Subscribe(ref(0))) // one that is held already
+	if err := w.Subscribe(ref(maxFileRefs)); err == nil || !strings.Contains(err.Error(), "limit of 1000 watched file sets") {
 		t.Errorf("one more: %v", err)
 	}
-	w.Drop(ref(1))
-	must(t, w.Hold(ref(maxFileRefs)))
+	w.Unsubscribe(ref(1))
+	must(t, w.Subscribe(ref(maxFileRefs)))
 }

@@ -62,15 +62,15 @@ func (s *podShares) add(share podShare, name string, n int) bool {
 	return true
 }
 
-// hold starts watching what a name refers to, within the peer's share. If it returns true, drop must be called later.
-func (s *Server) hold(p socket.Peer, name string) bool {
+// subscribe starts watching what a name refers to, within the peer's share. If it returns true, drop must be called later.
+func (s *Server) subscribe(p socket.Peer, name string) bool {
 	share := shareOf(p, name)
 	if !s.shares.add(share, name, 1) {
 		s.logger(p).Warn("a pod subscribes to too many services or files; the resource stays pending",
 			"pod_uid", p.PodUID, "resource", text.Clip(name, maxLoggedName), "limit", share.limit)
 		return false
 	}
-	if !s.watches.Hold(name) {
+	if !s.watches.Subscribe(name) {
 		s.shares.add(share, name, -1)
 		return false
 	}
@@ -78,6 +78,6 @@ func (s *Server) hold(p socket.Peer, name string) bool {
 }
 
 func (s *Server) drop(p socket.Peer, name string) {
-	s.watches.Drop(name)
+	s.watches.Unsubscribe(name)
 	s.shares.add(shareOf(p, name), name, -1)
 }

@@ -10,8 +10,8 @@ import (
 
 type anyServices struct{}
 
-func (anyServices) Hold(string) error { return nil }
-func (anyServices) Drop(string)       {}
+func (anyServices) Subscribe(string) error { return nil }
+func (anyServices) Unsubscribe(string)     {}
 
 func TestAPodCannotTakeAllSubscriptions(t *testing.T) {
 	s, err := NewServer(Config{Services: anyServices{}, Attest: func(context.Context, socket.Peer) (Source, error) { return nil, nil }})

@@ -229,7 +229,7 @@ func (v *View) servedBy(ids []trust.ID) (p serviceIDs) {
 // binds roots to trust domains, with matchers.
 func serviceAnswer(v *View, service string) Answer {
 	ids, known := v.Naming[service]
-	if _, is := IsService(PrefixService + service); !known && v.Asks && is {
+	if _, is := IsService(PrefixService + service); !known && v.LoadsNaming && is {
 		return Answer{Standing: AnswerPending}
 	}
 	if !known {

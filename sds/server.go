@@ -44,7 +44,7 @@ type Config struct {
 	// is not recorded.
 	Consumers func(socket.Peer) *consumers.Table
 
-	// Services is notified of subscriptions to service: names; see View.Asks. Optional.
+	// Services is notified of subscriptions to service: names; see View.LoadsNaming. Optional.
 	Services Services
 
 	// Pods attributes connections to pods, in node mode. Optional.

@@ -100,7 +100,7 @@ func (s *Server) newSubscription(api string, p socket.Peer, pod *Pod) *subscript
 }
 
 func (sub *subscription) OnSubscribe(name string) *entry {
-	return &entry{held: sub.pod.Allows(name) && sub.server.hold(sub.peer, name)}
+	return &entry{held: sub.pod.Allows(name) && sub.server.subscribe(sub.peer, name)}
 }
 
 func (sub *subscription) OnUnsubscribe(name string, e *entry) {

@@ -32,9 +32,9 @@ type View struct {
 	// Naming maps a service, "NS/NAME", to the identities that may serve it. An empty list allows none.
 	Naming map[string][]trust.ID
 
-	// Asks is set if services missing from Naming are being looked up, so that their names are pending instead of
+	// LoadsNaming is set if services missing from Naming are being looked up, so that their names are pending instead of
 	// unknown.
-	Asks bool
+	LoadsNaming bool
 
 	// Generation grows with each change of the view.
 	Generation uint64

@@ -11,8 +11,8 @@ import (
 
 // Services is notified of the services that clients subscribe to.
 type Services interface {
-	Hold(service string) error
-	Drop(service string) // undoes a successful Hold
+	Subscribe(service string) error
+	Unsubscribe(service string) // undoes a successful Subscribe
 }
 
 // Subscriptions watches the files and services that subscribed names refer to.
@@ -22,15 +22,15 @@ type Subscriptions struct {
 	Logger   *slog.Logger
 }
 
-// Hold starts watching the files or service that a name refers to. If it returns true, Drop must be called later.
-func (h *Subscriptions) Hold(name string) bool {
+// Subscribe starts watching the files or service that a name refers to. If it returns true, Unsubscribe must be called later.
+func (h *Subscriptions) Subscribe(name string) bool {
 	var err error
 	what := "cannot watch the files of a requested resource"
 	if ref, ok := ParseFileRef(name); ok {
-		err = h.Files.Hold(ref)
+		err = h.Files.Subscribe(ref)
 	} else if service, ok := IsService(name); ok && h.Services != nil {
 		what = "cannot subscribe to the service's identities; the resource stays pending"
-		err = h.Services.Hold(service)
+		err = h.Services.Subscribe(service)
 	} else {
 		return false
 	}
@@ -40,12 +40,12 @@ func (h *Subscriptions) Hold(name string) bool {
 	return err == nil
 }
 
-// Drop undoes a successful Hold.
-func (h *Subscriptions) Drop(name string) {
+// Unsubscribe undoes a successful Subscribe.
+func (h *Subscriptions) Unsubscribe(name string) {
 	if ref, ok := ParseFileRef(name); ok {
-		h.Files.Drop(ref)
+		h.Files.Unsubscribe(ref)
 	} else if service, ok := IsService(name); ok {
-		h.Services.Drop(service)
+		h.Services.Unsubscribe(service)
 	}
 }
 

@@ -53,7 +53,7 @@ func (s *Server) newReport() *adminapi.Reporter {
 		Ready: s.ready, WasReady: s.wasReady.Load, Authority: s.authority, Health: s.health,
 		Own: s.own, Recent: s.requests.Recent(), Log: s.log, AuditLog: c.AuditLog, Issuance: s.issuance,
 		IssuanceLog: c.IssuanceLog, Crls: s.distributor.Status, Store: s.replicas.Status, Rotation: s.rotations.Current,
-		Notes: s.notes, Federation: s.federation.Report, BundleKey: s.distributor.BundleKey,
+		Reads: s.reads, Federation: s.federation.Report, BundleKey: s.distributor.BundleKey,
 		Policies: s.policies.Status,
 		Checks: []health.Check{
 			s.signer.Problems, s.publisher.Problems, s.policies.Problems, s.naming.Problems, s.mesh.Problems,
@@ -77,7 +77,7 @@ func (s *Server) newReport() *adminapi.Reporter {
 	return adminapi.NewReporter(r)
 }
 
-// watchTasks returns the check of what the components so far pass to tasks.ReportTask.
+// watchTasks returns the check of what the components so far pass to health.ReportTask.
 func (s *core) watchTasks() health.Check {
 	all := new(health.Tasks)
 	for i, c := range s.components {

@@ -35,7 +35,7 @@ func (s remoteServer) issueOver(conn grpc.ClientConnInterface) *tls.Certificate 
 // finishRotation polls over a connection until no rotation is in progress.
 func (s remoteServer) finishRotation(conn grpc.ClientConnInterface) {
 	s.t.Helper()
-	process.Eventually(s.t, process.Patience, "the rotation finishes", func() error {
+	process.Eventually(s.t, process.Timeout, "the rotation finishes", func() error {
 		status := must(chanceryv1.NewAdminClient(conn).GetRotation(s.t.Context(), new(chanceryv1.GetRotationRequest)))
 		if r := status.GetRotation(); r != nil {
 			return fmt.Errorf("%v", r)

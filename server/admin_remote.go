@@ -70,7 +70,7 @@ func (s *core) openAccess(d *distribute.Distributor) (*adminAccess, error) {
 	})
 	a.service, err = remote.NewService(remote.ServiceConfig{
 		SVIDs: svids, Profile: c.Profile, Workloads: c.profile, IssuerFor: s.authority.IssuerFor, Ledger: d.Consumers(),
-		Replica: c.stateStore.Replica(), Log: s.log, ActorOf: access.ActorOf, State: s.authority.Hold,
+		Replica: c.stateStore.Replica(), Log: s.log, ActorOf: access.ActorOf, State: s.authority.Replica,
 	})
 	return a, err
 }
@@ -114,5 +114,5 @@ func (s *core) outdatedNotice() string {
 		return ""
 	}
 	return fmt.Sprintf("The answers of replica %s may be outdated: the store last confirmed its state at %s.",
-		s.authority.Replica(), text.Time(confirmed))
+		s.authority.ReplicaName(), text.Time(confirmed))
 }

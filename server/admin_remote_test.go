@@ -62,7 +62,7 @@ func startRemote(t *testing.T, more string) remoteServer {
 
 func (s remoteServer) await(what string, done func() bool) {
 	s.t.Helper()
-	process.Eventually(s.t, process.Patience, what, func() error {
+	process.Eventually(s.t, process.Timeout, what, func() error {
 		if !done() {
 			return errors.New("not yet")
 		}
@@ -173,7 +173,7 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 		for i := range state.Authorities {
 			state.Authorities[i].CRL = nil
 		}
-		return string(must(json.Marshal([]any{doc.Domains, doc.Foreign, len(doc.Live())})))
+		return string(must(json.Marshal([]any{doc.Domains, doc.Federated, len(doc.Live())})))
 	}
 	for _, c := range []struct {
 		name    string
@@ -344,7 +344,7 @@ func TestAdminDrivesAMigration(t *testing.T) {
 	admin := chanceryv1.NewAdminClient(conn)
 	must(admin.StartRotation(ctx, &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new.example"}))
 	var last *chanceryv1.RotationStatus
-	process.Eventually(t, process.Patience, "the migration finishes", func() error {
+	process.Eventually(t, process.Timeout, "the migration finishes", func() error {
 		if last = must(admin.GetRotation(ctx, new(chanceryv1.GetRotationRequest))); last.GetRotation() != nil {
 			return fmt.Errorf("%v", last.GetRotation())
 		}

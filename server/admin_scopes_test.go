@@ -147,7 +147,7 @@ func (w *teamWorld) rest() string {
 	for i := range state.Authorities {
 		state.Authorities[i].CRL = nil
 	}
-	return string(must(json.Marshal([]any{doc.Format, doc.Domains, doc.Foreign, len(doc.Live())})))
+	return string(must(json.Marshal([]any{doc.Format, doc.Domains, doc.Federated, len(doc.Live())})))
 }
 
 func (w *teamWorld) revocations() []document.Revocation {
@@ -315,7 +315,7 @@ func TestViewerWithAScopeReadsAllAndChangesItsOwn(t *testing.T) {
 func TestOneScopeCannotUseUpTheRevocations(t *testing.T) {
 	t.Parallel()
 	s := startRemote(t, teamScopes)
-	must(0, s.authority.Hold.Change(t.Context(), func(next *document.Document) error {
+	must(0, s.authority.Replica.Change(t.Context(), func(next *document.Document) error {
 		for i := range 500 {
 			id := document.Predicate{SPIFFEID: fmt.Sprint(local, "/team/", i)}
 			must(next.Revoke(s.settings.domain, document.Revocation{Predicate: id, Time: time.Now()}, time.Now()))

@@ -117,7 +117,7 @@ func startTeams(t *testing.T) *teamWorld {
 		w.inspection.IssuedToAgent(csr.AgentCertificate{Caller: caller, ID: id, Leaf: leaf})
 		w.inspection.Refused(csr.RefusedRequest{Caller: caller, Requested: id.String(), Denial: new(csr.Denial)})
 		w.distributor.Consumers().ToClient(evidence.Client{
-			Cluster: csr.MachineCluster, Place: csr.MachineCluster + "/" + c[1], Identity: id.String(), API: "native",
+			Cluster: csr.MachineCluster, Location: csr.MachineCluster + "/" + c[1], Identity: id.String(), API: "native",
 		}, leaf)
 	}
 	for _, p := range []*chanceryv1.Predicate{

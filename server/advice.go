@@ -28,7 +28,7 @@ func AdviceSetupOf(s *Sources) advice.Setup {
 func (s *Server) theftProblems() (all []*health.Result) {
 	doc := s.authority.Document()
 	ca := advice.CA{Setup: s.settings.AdviceSetup(), State: doc.Of(s.settings.domain)}
-	for _, p := range ca.Problems(doc.Foreign, time.Now()) {
+	for _, p := range ca.Problems(doc.Federated, time.Now()) {
 		all = append(all, &health.Result{
 			Id: p.ID, Subject: p.Subject, Text: p.Text, Remedy: p.Remedy, Critical: p.Critical, Unknown: p.Unknown,
 		})

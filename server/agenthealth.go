@@ -31,7 +31,7 @@ func (s *Server) openAgentHealth(d *distribute.Distributor, clusters map[string]
 	f := agenthealth.New(agenthealth.Config{
 		Workloads: s.workloads,
 		Agents:    d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
-		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL,
+		Domain: s.authority.CurrentDomain, DefaultTTL: s.settings.profile.DefaultTTL,
 		Sampled: d.Agents().AgentsWithoutSVIDs, Scan: d.Agents().Scan, Machines: s.machines.Survey,
 		SeenFile: s.settings.stateStore.Beside("agents-seen"),
 		Recorded: func() []evidence.AbsentAgent { return d.RecordedAgents() },

@@ -90,7 +90,7 @@ func (s *core) backupProblems() []*health.Result {
 	if last.IsZero() && len(times) > 0 {
 		last = times[len(times)-1]
 	}
-	for _, n := range s.board.Others() {
+	for _, n := range s.statusRecords.Others() {
 		last = clock.Later(last, time.Unix(factsOf(&n).Backup, 0))
 	}
 	if never := last.Unix() <= 0; never || time.Since(last) <= max(least, pause+pause/2) {

@@ -48,8 +48,8 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		}
 		route.Set(f)
 		time.Sleep(time.Minute)
-		version, _, mac := b.authority.Mark()
-		b.distributor.Agents().TakeMark(t.Context(), &chanceryv1.DocumentMark{Version: version + 100, Mac: mac},
+		version, _, mac := b.authority.HighWaterMark()
+		b.distributor.Agents().ObserveHighWaterMark(t.Context(), &chanceryv1.DocumentMark{Version: version + 100, Mac: mac},
 			func() bool { return true })
 		time.Sleep(time.Minute)
 		m.Check(bIssues()) // neither the outage nor a forged mark stops it

@@ -18,10 +18,10 @@ import (
 
 func (s *core) openBundleKeys(d *distribute.Distributor) *bundlekey.Controller {
 	c := bundlekey.New(bundlekey.Env{
-		Authority: s.authority, Board: s.board, Consumers: d.Consumers(), Sealer: s.sealer,
+		Authority: s.authority, StatusRecords: s.statusRecords, Consumers: d.Consumers(), Sealer: s.sealer,
 		Keys: s.keys.Store(), InStore: !s.keys.SealsNewKeys(),
 		Joins: s.settings.parent.Followed().Joins, RecoveryKeys: d.Agents().RecoveryKeys,
-		Log: s.log, Note: s.notes.Note, Logger: s.logger,
+		Log: s.log, RecordRead: s.reads.Record, Logger: s.logger,
 	})
 	s.add(c)
 	return c
@@ -33,7 +33,7 @@ func (s *Settings) MarkPredatesRecovery(r *document.Recovered, sealer *keys.Seal
 	text, _ := r.FormerKeys(sealer)
 	former, err := keys.ParseSealer(text, "")
 	if err == nil {
-		_, err = replica.ReadMark(s.stateStore.Mark(), s.domain, former)
+		_, err = replica.ReadHighWaterMark(s.stateStore.MarkFile(), s.domain, former)
 	}
 	return err == nil
 }
@@ -60,7 +60,7 @@ func (s *core) afterRecovery(r *document.Recovered) (*keys.Sealer, error) {
 	if c.MarkPredatesRecovery(r, s.sealer) {
 		in := func(name string) string { return filepath.Join(c.State.Dir, name) }
 		// The mark goes last, so that the next start finishes after a crash.
-		for _, path := range []string{in("consumers.sealed"), in("consumers.journal"), c.SavedKeys(), c.stateStore.Mark()} {
+		for _, path := range []string{in("consumers.sealed"), in("consumers.journal"), c.SavedKeys(), c.stateStore.MarkFile()} {
 			if err := durable.RemoveFile(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return nil, err
 			}

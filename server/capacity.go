@@ -13,11 +13,11 @@ func (s *Server) declareLimits() {
 	declare := func(name string, limit int64, used func(*document.Document) int) {
 		limits.DeclareCapacity(s.registry, name, func() (int64, int64) { return int64(used(s.authority.Document())), limit })
 	}
-	declare("replicas", store.MaxNotes, func(d *document.Document) int { return len(d.Live()) })
+	declare("replicas", store.MaxStatusRecords, func(d *document.Document) int { return len(d.Live()) })
 	declare("replicas", document.MaxReplicas, func(d *document.Document) int { return len(d.Logs) })
-	declare("federated_domains", document.MaxDomains, func(d *document.Document) int { return len(d.Foreign) })
+	declare("federated_domains", document.MaxDomains, func(d *document.Document) int { return len(d.Federated) })
 	declare("federated_bytes", document.MaxFederatedBytes, func(d *document.Document) (n int) {
-		for _, f := range d.Foreign {
+		for _, f := range d.Federated {
 			n += len(f.Bundle)
 		}
 		return n

@@ -83,7 +83,7 @@ func (s *Settings) check(ctx context.Context, c *config.Check, running *core) er
 	c.Host("auditLog", func() error { return s.explainAuditLog(config.CanAppend(s.AuditLog)) })
 	s.checkState(ctx, c, running)
 	c.Host("state.dir", func() error {
-		return cmp.Or(config.CanReplace(s.stateStore.Mark()), config.CanServeSocket(s.AdminSocket()))
+		return cmp.Or(config.CanReplace(s.stateStore.MarkFile()), config.CanServeSocket(s.AdminSocket()))
 	})
 	if s.AddrFile != "" {
 		c.Host("addrFile", func() error { return config.CanReplace(s.AddrFile) })

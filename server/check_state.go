@@ -154,10 +154,10 @@ func (k *stateCheck) checkLog() error {
 
 func (k *stateCheck) checkReplica(ctx context.Context) error {
 	c := replica.Config{Name: k.State.Replica, Domain: k.domain, Sealer: k.sealer, Issuance: k.log}
-	_, missing := os.Stat(k.stateStore.Mark())
+	_, missing := os.Stat(k.stateStore.MarkFile())
 	// A running server's own mark follows its document, and a start removes one from before a recovery.
 	if missing != nil || (k.running == nil && !k.MarkPredatesRecovery(k.doc.Of(k.domain).Recovered, k.sealer)) {
-		c.Mark = k.stateStore.Mark()
+		c.MarkFile = k.stateStore.MarkFile()
 	}
 	err := c.Check(k.doc, k.data)
 	if before := k.version; err != nil && (k.read(ctx) != nil || k.version != before) {
@@ -188,7 +188,7 @@ func (k *stateCheck) checkKey(ctx context.Context, issuer *document.Authority) e
 		err = held.Check(opened.Issuer)
 	}
 	cert, _ := issuer.X509()
-	isValid := cert != nil && !time.Now().Before(cert.NotBefore) && !issuer.Ended(time.Now())
+	isValid := cert != nil && !time.Now().Before(cert.NotBefore) && !issuer.Expired(time.Now())
 	if !isValid || k.Issuer != nil { // the server then starts, and may get another issuer
 		return config.Inconclusive(err)
 	}
@@ -208,5 +208,5 @@ func (k *stateCheck) checkPlugged(issuer *document.Authority) error {
 	case !k.Issuer.mayHold(issuer):
 		return config.Inconclusive(fmt.Errorf("%s lacks the key of the active issuer, %s", p.Dir, issuer.ID))
 	}
-	return config.Inconclusive(p.Check(k.doc.Present(k.domain), k.Profiles()))
+	return config.Inconclusive(p.Check(k.doc.CurrentDomain(k.domain), k.Profiles()))
 }

@@ -26,8 +26,8 @@ type timedStore interface {
 func (s *core) openClock(ctx context.Context) {
 	s.authority.UseClock(s.clock)
 	s.readStoreClock(ctx)
-	if s.board.Read(ctx) == nil { // the board logs a failure, and retries
-		if former, _ := s.board.Former(); former != nil {
+	if s.statusRecords.Read(ctx) == nil { // the board logs a failure, and retries
+		if former, _ := s.statusRecords.Former(); former != nil {
 			s.clock.Resume(former.Seen)
 		}
 	}
@@ -76,7 +76,7 @@ func (s *core) watchClock(ctx context.Context) error {
 
 // clockProblems names the clocks that are in the minority.
 func (s *core) clockProblems() (all []*health.Result) {
-	own := "clock of replica " + s.authority.Replica()
+	own := "clock of replica " + s.authority.ReplicaName()
 	if err := s.clock.MayLead(); errors.Is(err, clock.ErrWrong) {
 		return []*health.Result{{
 			Id: "clock.wrong", Critical: true, Subject: own, Text: "stops it from issuing and leading: " + err.Error(),

@@ -408,7 +408,7 @@ func TestCompromiseDuringAJump(t *testing.T) {
 			stolen := m.firstRoots[0]
 			m.Replicas[0].Clock.Set(jump)
 			m.Within(recoveryTime, m.readyAt(0))
-			m.Check(m.rotateAt(0, controller.Asked{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
+			m.Check(m.rotateAt(0, controller.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
 			time.Sleep(2 * time.Minute)
 			if slices.Equal(m.ids(document.KindRoot), m.firstRoots) {
 				t.Fatal("no root was created")

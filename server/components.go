@@ -38,7 +38,7 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 	pods := clusters.PodWatches(all)
 	src.naming, err = s.settings.naming.Open(namingserver.Env{
 		Document: s.authority.Document, Domain: s.settings.domain, Aliases: s.settings.aliases,
-		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry, PodWatch: pods,
+		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry, PodWatch: pods,
 		NextDocument: s.authority.NextDocument,
 	})
 	if err != nil {
@@ -56,10 +56,10 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 func (s *core) openDistribution(src feeds, all []*clusters.Cluster, clusterNames []string) *distribute.Distributor {
 	c := s.settings
 	d := distribute.Open(distribute.Config{
-		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
+		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, StatusRecords: s.statusRecords,
 		Keys: s.keys.Store(), Log: s.log, Clusters: clusterNames,
-		ActorOf: access.ActorOf, NamingIn: src.naming.Source(), Policies: src.policies.Follow(),
-		Own: s.certificate.Serial, MeshIn: src.mesh.ResourcesIn(),
+		ActorOf: access.ActorOf, Naming: src.naming.Source(), Policies: src.policies.Subscribe(),
+		Own: s.certificate.Serial, ClusterMesh: src.mesh.ClusterResources(),
 		Leaf: s.certificate.Leaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
 		Mesh:          src.mesh.Resources(),
@@ -87,14 +87,14 @@ func (s *Server) openRotation(
 			"see docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root")
 	}
 	m := controller.New(controller.Config{
-		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed,
+		Domain: c.domain, Authority: s.authority, StatusRecords: s.statusRecords.All, Changed: s.statusRecords.Changed,
 		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(), MigrationFloor: migrationFloor,
 		Unpublished: publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Profile: c.profile,
 		RootMaxAge: c.rotation.RootMaxAge, Holders: c.linkerd.WatchRoots(byName), MigrationBreaks: s.migrationBreaks,
-		Former:  func(from trust.Domain) []controller.Use { return former(from, d, src) },
-		Blind:   func() []string { return d.Agents().NotEnforcing(time.Now()) },
-		Refuses: func(to trust.Domain) error { return adminapi.RefusesMigration(c.aliases, s.federated())(to) },
-		Log:     s.log, Logger: s.logger,
+		Former:      func(from trust.Domain) []controller.Use { return former(from, d, src) },
+		IgnoresCRLs: func() []string { return d.Agents().NotEnforcing(time.Now()) },
+		Refuses:     func(to trust.Domain) error { return adminapi.RefusesMigration(c.aliases, s.federated())(to) },
+		Log:         s.log, Logger: s.logger,
 		Metrics: s.registry, ReissueTime: d.ReissueTime,
 		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers, DerivesNames: s.derivesNames,
 		UnconfirmedFiles: d.Consumers().HasUnconfirmedFiles,
@@ -119,8 +119,8 @@ func (s *core) openFederation(
 	c := s.settings
 	f, err := federation.Open(federation.Config{
 		Wrap: jwt.WithDiscovery, Followed: followed.Fetches, Endorse: d.Endorse,
-		Place: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
-		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
+		Settings: c.federation, Domain: c.domain, Aliases: c.aliases, Authority: s.authority, Log: s.log, Own: s.own,
+		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry,
 	})
 	if err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func (s *core) openFederation(
 
 func (s *core) openReplicas() *adminapi.Replicas {
 	r := adminapi.OpenReplicas(adminapi.ReplicasConfig{
-		Place: s.settings.stateStore, Authority: s.authority, Board: s.board, Log: s.log, ActorOf: access.ActorOf,
+		Settings: s.settings.stateStore, Authority: s.authority, StatusRecords: s.statusRecords, Log: s.log, ActorOf: access.ActorOf,
 		Metrics: s.registry,
 	})
 	s.add(r)

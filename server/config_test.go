@@ -46,7 +46,7 @@ func TestDocumentedDefaults(t *testing.T) {
 		{"state.sealingKey", s.State.SealingKey, "/etc/chancery/state/state.key"},
 		{"state.replica", s.State.Replica, "server"},
 		{"state.dir", s.State.Dir, "/etc/chancery/state"},
-		{"state.mark", s.stateStore.Mark(), "/etc/chancery/state/state.mark"},
+		{"state.mark", s.stateStore.MarkFile(), "/etc/chancery/state/state.mark"},
 		{"roots.pem", s.RootsFile(), "/etc/chancery/state/roots.pem"},
 		{"admin.sock", s.AdminSocket(), "/etc/chancery/state/admin.sock"},
 		{"auditLog", s.AuditLog, "/etc/chancery/audit.jsonl"},

@@ -32,27 +32,27 @@ import (
 // Each open method of core creates one component and adds it to components. It gets the other components that it needs
 // as arguments, so the compiler checks the order in which Open calls them.
 type core struct {
-	settings    *Settings                // as at the start
-	reloaded    atomic.Pointer[Settings] // see current
-	mirror      *process.LossyWriter     // of the audit log; nil without auditStdout
-	logger      *slog.Logger
-	registry    *prometheus.Registry
-	log         *audit.Log
-	notes       *access.Notes
-	issuance    *issuelog.Log // nil without one
-	logs        *retention.Manager
-	store       store.Store
-	clock       *clock.Monitor
-	sealer      *keys.Sealer
-	keys        *sources.KeyStores
-	health      *keys.Health
-	authority   *authority.Manager
-	board       *statusrecord.Board // replica status records
-	rows        *rows.Table         // machines, join tokens and registrations
-	formats     *FormatController
-	parent      *sources.Renewer // nil without one
-	parentErr   error            // why the parent's client could not be created at the start
-	certificate *servercert.Manager
+	settings      *Settings                // as at the start
+	reloaded      atomic.Pointer[Settings] // see current
+	mirror        *process.LossyWriter     // of the audit log; nil without auditStdout
+	logger        *slog.Logger
+	registry      *prometheus.Registry
+	log           *audit.Log
+	reads         *access.ReadLog
+	issuance      *issuelog.Log // nil without one
+	logs          *retention.Manager
+	store         store.Store
+	clock         *clock.Monitor
+	sealer        *keys.Sealer
+	keys          *sources.KeyStores
+	health        *keys.Health
+	authority     *authority.Manager
+	statusRecords *statusrecord.Store // replica status records
+	rows          *rows.Table         // machines, join tokens and registrations
+	formats       *FormatController
+	parent        *sources.Renewer // nil without one
+	parentErr     error            // why the parent's client could not be created at the start
+	certificate   *servercert.Manager
 
 	components []component
 }
@@ -79,17 +79,19 @@ func (s *core) open(ctx context.Context) error {
 		s.registry.MustRegister(IssuanceLogEntries(s.issuance))
 		s.add(s.issuance)
 	}
-	s.formats = &FormatController{Replica: s.authority.Hold, Logger: s.logger, Configured: s.settings.State.Format}
+	s.formats = &FormatController{Replica: s.authority.Replica, Logger: s.logger, Configured: s.settings.State.Format}
 	s.add(s.formats)
-	s.notes = access.NewNotes(s.log)
+	s.reads = access.NewReadLog(s.log)
 	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})
 	s.certificate = s.newCertificate()
-	s.add(s.authority, s.logs, s.board, s.rows, s.parent, s.health, s.rootsFile(),
+	s.add(s.authority, s.logs, s.statusRecords, s.rows, s.parent, s.health, s.rootsFile(),
 		componentFunc(s.watchStore), componentFunc(s.renewOwn))
 	return nil
 }
 
-func (s *core) watchStore(ctx context.Context) error { return s.authority.Watch(ctx, s.board.Wake) }
+func (s *core) watchStore(ctx context.Context) error {
+	return s.authority.Watch(ctx, s.statusRecords.Wake)
+}
 
 func (s *core) newCertificate() *servercert.Manager {
 	c := s.settings
@@ -152,7 +154,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	s.keys = sources.OpenKeyStores(ctx, c.keys, c.previousKeys, opener, s.logger)
 	s.authority, err = authority.Open(ctx, authority.Config{
 		Domain: c.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger,
-		Replica: c.stateStore.Replica(), Mark: c.stateStore.Mark(), Plugged: c.plugged(), Keys: s.keys.Store(),
+		Replica: c.stateStore.Replica(), MarkFile: c.stateStore.MarkFile(), Plugged: c.plugged(), Keys: s.keys.Store(),
 		KeyType: c.keys.Type(), SVIDKeyType: c.keys.SVIDKeyType(),
 		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
 		Parented: c.parent != nil, Idle: true, SavedKeys: c.SavedKeys(), CrossSign: c.Rotation.CrossSign,
@@ -166,12 +168,12 @@ func (s *core) openState(ctx context.Context) (err error) {
 		return err
 	}
 	s.keys.ShareQuota(func() int { return len(s.authority.Document().Live()) })
-	s.board = statusrecord.Open(statusrecord.Config{
+	s.statusRecords = statusrecord.Open(statusrecord.Config{
 		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(),
 		Clock: s.clock, Logger: s.logger,
 	})
 	if doc := s.authority.Document(); doc.Of(c.domain).Recovered != nil {
-		if err := s.board.KeepRevoked(ctx, opener, doc); err != nil {
+		if err := s.statusRecords.KeepRevoked(ctx, opener, doc); err != nil {
 			return fmt.Errorf("keeping the revoked certificates from before the recovery: %w", err)
 		}
 	}
@@ -181,7 +183,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	}
 	s.parent, s.parentErr = sources.OpenParents(c.parent, c.previousParent, sources.ParentEnv{
 		Domain: c.domain, Authority: s.authority, Log: s.log, Logger: s.logger, Metrics: s.registry,
-		MinLife: c.profile.DefaultTTL(),
+		MinLifetime: c.profile.DefaultTTL(),
 	}, s.sealer, s.keys.Store())
 	if s.authority.InUse() == nil { // a server that can sign tries again with each request
 		return s.parentErr
@@ -205,7 +207,7 @@ func (s *core) prepareDisk(ctx context.Context) (*keys.Sealer, error) {
 		return nil, c.configError(err)
 	}
 	c.InLine(doc)
-	if now := doc.Present(c.domain).String(); now != c.TrustDomain {
+	if now := doc.CurrentDomain(c.domain).String(); now != c.TrustDomain {
 		s.logger.Warn(
 			"trustDomain in the config is not the authority's current trust domain because of a migration; the "+
 				"config still works", "trustDomain", c.TrustDomain, "present", now)

@@ -215,7 +215,7 @@ func TestALongLeafKeepsTheOldRootOfASharedKey(t *testing.T) {
 }
 
 func (m *testCA) compromise(root controller.NewRoot) error {
-	return m.rotateAt(1, controller.Asked{
+	return m.rotateAt(1, controller.Request{
 		Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: root,
 	})
 }
@@ -306,7 +306,7 @@ func TestImportOfTheIssuerKeyUnderANewRoot(t *testing.T) {
 		if a.Import(t.Context(), "test", chain) == nil {
 			t.Fatal("the import needs no rotation")
 		}
-		m.Check(m.rotateAt(0, controller.Asked{
+		m.Check(m.rotateAt(0, controller.Request{
 			Kind: document.KindRoot, Reason: document.ReasonNow, NewRoot: controller.NewRoot{Certificate: next.Cert},
 		}))
 		m.Check(a.Import(t.Context(), "test", chain))

@@ -128,8 +128,8 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 		log.Reset()
 		server = opened(t, named(name), &log)
 		a = server.authority
-		if server.settings.domain.String() != "cluster.local" || a.Present() != to {
-			t.Errorf("by %s: the line is %s and is %s now", name, server.settings.domain, a.Present())
+		if server.settings.domain.String() != "cluster.local" || a.CurrentDomain() != to {
+			t.Errorf("by %s: the line is %s and is %s now", name, server.settings.domain, a.CurrentDomain())
 		}
 		own("spiffe://new.example/chancery/server", 1)
 		if warns := strings.Contains(log.String(), "trustDomain in the config is not the authority's current trust domain"); warns != (name == "cluster.local") {

@@ -30,7 +30,7 @@ func TestOnlyAServerThatRanHasEarlierConsumers(t *testing.T) {
 		m.startReplicas()
 		m.startPods()
 		for i, s := range m.servers {
-			mark := must(replica.ReadMark(s.settings.stateStore.Mark(), s.settings.domain, s.sealer))
+			mark := must(replica.ReadHighWaterMark(s.settings.stateStore.MarkFile(), s.settings.domain, s.sealer))
 			if mark.Version == 0 || !s.authority.First() {
 				t.Errorf("replica %d has a mark of version %d; it is the first: %t", i, mark.Version, s.authority.First())
 			}

@@ -17,8 +17,8 @@ func (s *Server) openFleet(d *distribute.Distributor, rotation *controller.Manag
 	c := s.settings
 	parent := s.settings.parent.Followed()
 	env := fleet.Env{
-		Domain: c.domain, Authority: s.authority, Board: s.board, Distribution: d.Hierarchy(), Log: s.log,
-		Note: s.notes.Note, Logger: s.logger, JWT: s.jwt, CheckSigner: rotation.CheckSignsIssuers,
+		Domain: c.domain, Authority: s.authority, StatusRecords: s.statusRecords, Distribution: d.Hierarchy(), Log: s.log,
+		RecordRead: s.reads.Record, Logger: s.logger, JWT: s.jwt, CheckSigner: rotation.CheckSignsIssuers,
 		Machines: fleet.WatchMachines(s.rows), Global: c.mesh.GlobalNames(), Advice: c.AdviceSetup(),
 	}
 	follower := fleet.FollowerConfig{

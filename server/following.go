@@ -9,7 +9,7 @@ import (
 func (s *core) openFollowing(d *distribute.Distributor) *follow.Controller {
 	c := follow.New(follow.Env{
 		Authority: s.authority, Agents: d.Agents(), Log: s.log,
-		ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger,
+		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger,
 	})
 	s.add(c)
 	return c

@@ -24,7 +24,7 @@ const formatCheckInterval = 2 * time.Second
 
 // FormatController raises the stored format.
 type FormatController struct {
-	Replica *replica.Hold
+	Replica *replica.Replica
 	Logger  *slog.Logger
 	// Configured is state.format, or 0.
 	Configured int

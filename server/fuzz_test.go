@@ -42,7 +42,7 @@ func FuzzConfig(f *testing.F) {
 		}
 		names := map[string]bool{}
 		for i, c := range s.Clusters {
-			if names[c.Name] || (c.Kubeconfig != "" && c.InCluster) { // kube.NewWriter checks the rest
+			if names[c.Name] || (c.Kubeconfig != "" && c.InCluster) { // publish.NewWriter checks the rest
 				t.Errorf("%q: cluster %d was accepted as %+v", text, i, c)
 			}
 			names[c.Name] = true

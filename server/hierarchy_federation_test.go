@@ -134,7 +134,7 @@ func TestAFleetWithoutStoredChoicesInheritsOnlyWhenAskedAndNeverAnAlias(t *testi
 		parent.inheritFederation(true)
 		east.Within(5*time.Second, east.trustsPeer("partner.example", root),
 			east.reports("federation.uninherited", "old.example", "trustDomainAliases"))
-		if east.document().Foreign["old.example"] != nil {
+		if east.document().Federated["old.example"] != nil {
 			t.Error("an alias has become a federated trust domain")
 		}
 	})

@@ -49,7 +49,7 @@ func TestNoClusterStretchesTheDeadline(t *testing.T) {
 				}
 				time.Sleep(20 * time.Second) // the agents and streams move to the first replicas
 				defer parent.Always(allAccept(all...))()
-				parent.rotate(controller.Asked{Reason: document.ReasonCompromised, Deadline: c.deadline})
+				parent.rotate(controller.Request{Reason: document.ReasonCompromised, Deadline: c.deadline})
 				parent.Within(c.gone, distrust(old, all...))
 				parent.Within(2*time.Minute, settled(all...))
 				checkNoOverrides(t, west)

@@ -61,7 +61,7 @@ func (s *testCA) importIntermediate(from *world.Source, pathLen int) error {
 }
 
 // useSource adds a source to the config, and returns the request for a rotation to its root.
-func (s *testCA) useSource(to *world.Source) controller.Asked {
+func (s *testCA) useSource(to *world.Source) controller.Request {
 	s.Source, s.Previous = to, s.Source
 	s.supply(to)
 	s.roll()
@@ -329,7 +329,7 @@ func TestAFleetReturnsToAReadmittedRoot(t *testing.T) {
 		root := parent.activeRoot()
 		defer parent.Always(allAccept(parent, east))()
 		expiry := east.issuerExpiry()
-		parent.Check(parent.rotateAt(0, controller.Asked{
+		parent.Check(parent.rotateAt(0, controller.Request{
 			Kind: document.KindIssuer, Reason: document.ReasonCompromised, NewRoot: controller.NewRoot{Name: controller.Generate},
 		}))
 		parent.Within(2*hierarchyTTL, distrust(root, parent, east), settled(parent, east))
@@ -349,7 +349,7 @@ func TestAnUndoNeedsRoomForTheClustersAddedSince(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		parent := startParentFrom(w, w.NewSource("offline", "company"))
 		old := parent.activeRoot()
-		parent.rotate(controller.Asked{Reason: document.ReasonNow, NewRoot: controller.NewRoot{Name: controller.Generate}})
+		parent.rotate(controller.Request{Reason: document.ReasonNow, NewRoot: controller.NewRoot{Name: controller.Generate}})
 		parent.Within(3*hierarchyTTL, distrust(old, parent), settled(parent))
 		parent.add("east", false)
 		checkRefusal(t, parent.changeAt(0, controller.Change{What: "undo"}), "ask for one with path length 1")
@@ -364,7 +364,7 @@ func TestARotationWaitsForAnIntermediateWithRoom(t *testing.T) {
 		old := parent.activeRoot()
 		root := pkitest.New(t, "new", nil)
 		defer parent.Always(allAccept(parent, east))()
-		parent.rotate(controller.Asked{Reason: document.ReasonNow, NewRoot: controller.NewRoot{Certificate: root.Cert}})
+		parent.rotate(controller.Request{Reason: document.ReasonNow, NewRoot: controller.NewRoot{Certificate: root.Cert}})
 		parent.supply(issuerUnder(w, root, "narrow", withPathLen(0)))
 		parent.Within(time.Minute, func() error {
 			return someLine(parent.waiting(), "the new intermediate", "CN=narrow", "path length 1")

@@ -131,7 +131,7 @@ func (s *testCA) killLeader() {
 	s.Within(time.Minute, s.readyAt(i))
 }
 
-func (s *testCA) rotate(q controller.Asked) {
+func (s *testCA) rotate(q controller.Request) {
 	s.T.Helper()
 	q.Kind = document.KindRoot
 	s.Check(s.rotateAt(0, q))

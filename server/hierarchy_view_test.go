@@ -133,7 +133,7 @@ func TestAClusterUnderAnUnlistedRootIsNotHealthyAndObeysTheDeadline(t *testing.T
 			},
 		}
 		parent.Within(15*time.Second, unhealthy...)
-		parent.rotate(controller.Asked{Reason: document.ReasonCompromised, Deadline: 20 * time.Second})
+		parent.rotate(controller.Request{Reason: document.ReasonCompromised, Deadline: 20 * time.Second})
 		parent.Throughout(time.Now().Add(15*time.Second), unhealthy...)
 		parent.Within(45*time.Second, distrust(old, east))
 		parent.Within(time.Minute, settled(parent, east), east.isCurrent)

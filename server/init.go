@@ -62,7 +62,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	if err := s.CheckIssuers(s.domain); err != nil {
 		return s.configError(err)
 	}
-	if err := replica.CheckUnseen(s.stateStore.Mark(), s.domain, s.State.SealingKey); err != nil {
+	if err := replica.CheckUnseen(s.stateStore.MarkFile(), s.domain, s.State.SealingKey); err != nil {
 		return fmt.Errorf("cannot create the authorities: %w", err)
 	}
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
@@ -97,7 +97,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	}
 	config := authority.Config{
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler),
-		Replica: s.stateStore.Replica(), Mark: s.stateStore.Mark(),
+		Replica: s.stateStore.Replica(), MarkFile: s.stateStore.MarkFile(),
 		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
 		IssuerTTL: s.lifetimes.Issuer, Roots: roots, SVIDKeyType: s.keys.SVIDKeyType(),
 		Profiles: s.Profiles(), DerivedNames: true, CrossSign: new(true),

@@ -25,6 +25,6 @@ func TestServerFollowsTheRemovalOfJWTKeys(t *testing.T) {
 		b, err := srv.Bundle()
 		crls := srv.distributor.Istio().CRLs().Bundle
 		return err == nil && b.Generation() == 6 && crls != nil && crls.Generation() == 6 &&
-			srv.board.Mine().Acknowledged == srv.authority.Document().Version && srv.ready() == nil
+			srv.statusRecords.Mine().Acknowledged == srv.authority.Document().Version && srv.ready() == nil
 	})
 }

@@ -45,8 +45,8 @@ func (s *core) openMesh(names *namingserver.Controller, pods podwatch.Shared) (m
 	m.policies, err = c.policies.Open(policyserver.Env{
 		Linkerd: linkerdSettings, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
 		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Federated: s.federated,
-		ActorOf: access.ActorOf, Note: s.notes.Note, NextDocument: s.authority.NextDocument,
-		Pods: names.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.IsLeader,
+		ActorOf: access.ActorOf, RecordRead: s.reads.Record, NextDocument: s.authority.NextDocument,
+		Pods: names.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), IsLeader: s.authority.IsLeader,
 		Own: s.own, Logger: s.logger, Metrics: s.registry,
 	})
 	if err != nil {
@@ -93,7 +93,7 @@ func (s *core) connectAgents(src feeds, hub *hub.Hub) {
 	})
 	hub.SetMachineEntries(src.mesh.MachineEntries())
 	limits.DeclareCapacity(s.registry, "policy_subscription_bytes", hub.PolicyUsage)
-	src.policies.ReportedBy(hub.Policies, hub.PolicyProblems)
+	src.policies.SetReports(hub.Policies, hub.PolicyProblems)
 }
 
 // former returns the remaining uses of a trust domain that a migration is leaving.
@@ -121,7 +121,7 @@ func (s *Server) openPeers() *peers.Exchange {
 // ztunnelServices returns the gRPC services that configure ztunnel, if there are any.
 func (s *Server) ztunnelServices(service *csr.Service) []*grpc.ServiceDesc {
 	return s.mesh.ServeZtunnel(control.ZtunnelEnv{
-		Service: service, Policies: s.policies.Follow(), Linkerd: s.settings.Linkerd != nil, Domain: s.settings.domain,
+		Service: service, Policies: s.policies.Subscribe(), Linkerd: s.settings.Linkerd != nil, Domain: s.settings.domain,
 		Authority: s.authority,
 	})
 }
@@ -133,7 +133,7 @@ func (s *core) openLinkerd(service *csr.Service, controller *policyserver.Contro
 	if e == nil {
 		return nil, err
 	}
-	controller.ServeLinkerdRechecked(e.Server, func(ctx context.Context) (string, string, error) {
+	controller.ServeLinkerd(e.Server, func(ctx context.Context) (string, string, error) {
 		p, err := e.Server.PolicyPeer(ctx)
 		return p.Namespace, p.ServiceAccount, err
 	}, e.Server.Recheck)

@@ -97,7 +97,7 @@ func (s *Settings) withAuthority(
 	}
 	c := authority.Config{
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.stateStore.Replica(),
-		Mark: s.stateStore.Mark(), Plugged: s.Issuer.plugged(), IssuanceLog: listed,
+		MarkFile: s.stateStore.MarkFile(), Plugged: s.Issuer.plugged(), IssuanceLog: listed,
 		Profiles: s.Profiles(), Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
 		IssuerTTL: s.lifetimes.Issuer,
 	}

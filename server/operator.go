@@ -27,7 +27,7 @@ type Examination struct {
 	SPIRE    *adminv1.FollowedStatus
 	Scraped  time.Time // when the metrics were last read
 	Routine  bool      // the checks are repeated for the metrics, so they skip the many files of the issuance log
-	// CrossHarm is not empty while SVIDs carry a cross-certificate; see staged.Manager.CrossHarm.
+	// CrossHarm is not empty while SVIDs carry a cross-certificate; see controller.Manager.CrossHarm.
 	CrossHarm string
 }
 
@@ -41,7 +41,7 @@ func (s *Settings) SetDoctor(d Doctor) { s.doctor = d }
 func (s *Server) withOperator(service adminapi.Service) adminapi.Service {
 	c := s.settings
 	service.More[&adminv1.Operator_ServiceDesc] = operator.New(operator.Config{
-		ActorOf: access.ActorOf, Note: s.notes.Note, Admin: service, Describe: s.describe, Diagnose: s.diagnose,
+		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Admin: service, Describe: s.describe, Diagnose: s.diagnose,
 		SealingKey: c.State.SealingKey, AuditLog: c.AuditLog, LogDir: c.IssuanceLog, LogKey: s.logKey(),
 		ChangeFormat: s.formats.Change, Inspection: s.inspection, MaxTTL: c.MaxTTL(), Exported: c.RecordBackup,
 		Reload: s.reloadAs,

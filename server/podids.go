@@ -15,7 +15,7 @@ func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Contro
 	c := s.settings
 	ids := podids.New(podids.Env{
 		Domain: c.domain, Federated: s.federated, Rows: s.rows, Profile: c.profile, Names: s.names,
-		IsAdmin: s.access.svids.Listed, Leader: s.authority.IsLeader, ActorOf: access.ActorOf, Note: s.notes.Note,
+		IsAdmin: s.access.svids.Listed, Leader: s.authority.IsLeader, ActorOf: access.ActorOf, RecordRead: s.reads.Record,
 		TokenTTL: c.jwt.TokenTTL, Issuer: s.authority.Issuer, Logger: s.logger,
 	})
 	for i, cluster := range s.clusters {

@@ -15,8 +15,8 @@ func (s *core) openPublishing(d *distribute.Distributor, all []*clusters.Cluster
 	}
 	s.settings.publishing.SetCA(s.authority.Document, admins)
 	p, err := s.settings.publishing.Open(publish.Env{
-		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
-		Drives: s.authority.IsLeader, Pin: d.ServerPin, Logger: s.logger, Metrics: s.registry,
+		Bundle:   func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
+		IsLeader: s.authority.IsLeader, Pin: d.ServerPin, Logger: s.logger, Metrics: s.registry,
 		LinkerdNamespace: s.settings.linkerd.Mesh.ControlNamespace, PodWatch: clusters.PodWatches(all),
 		Issuer: s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: d.Consumers(),
 		Istio: d.Istio(),

@@ -47,7 +47,7 @@ func WatchReadiness(ctx context.Context, c ReadinessConfig) {
 	why := reasons{next: time.Now().Add(reasonInterval)}
 	for {
 		for _, k := range c.Clusters {
-			k.Note(c.Logger)
+			k.LogHealth(c.Logger)
 		}
 		err := c.Ready()
 		c.Set(err == nil)

@@ -11,7 +11,7 @@ import (
 func (s *core) openRegistrations(names registrations.Names, d *distribute.Distributor) *registrations.Registry {
 	r := registrations.New(registrations.Config{
 		Rows: s.rows, Domain: s.authority.Domain(), Profile: s.settings.profile, Log: s.log,
-		ActorOf: access.ActorOf, Note: s.notes.Note,
+		ActorOf: access.ActorOf, RecordRead: s.reads.Record,
 		TeamOf: func(r *document.Registration) (string, bool) { return s.scopes().TeamOf(r) },
 		Names:  names, Issuer: s.authority.Issuer, JWTTTL: s.settings.jwt.TokenTTL(),
 		Revoked: func(id string) bool { return d.Revoked().Identity(id) },

@@ -139,8 +139,8 @@ func TestRelayVerifiesTheCalledReplica(t *testing.T) {
 			m.Replicas[1].Server():     "replica main-1 answers at its address",
 			other.Replicas[0].Server(): "cannot ask replica main-2",
 		} {
-			m.servers[2].board.SetAddresses(strings.Fields(addresses))
-			time.Sleep(2 * statusrecord.Beat)
+			m.servers[2].statusRecords.SetAddresses(strings.Fields(addresses))
+			time.Sleep(2 * statusrecord.HeartbeatInterval)
 			m.Replicas[0].Do(func() {
 				told := ""
 				ctx := notice.With(t.Context(), "", func(text string) { told += text })

@@ -143,10 +143,10 @@ func differences(prefix string, before, after map[string]any) (paths []string) {
 
 // Reload applies the reloadable keys of the config file to a running server: all of them, or none.
 func (s *Server) Reload() error {
-	actor := "server " + s.authority.Replica()
+	actor := "server " + s.authority.ReplicaName()
 	_, err := s.reloadAs(actor)
 	if err != nil { // the record omits err, which may quote a secret in the wrong place
-		_ = s.log.Note(audit.Record{ // the log reports its own errors
+		_ = s.log.AppendAsync(audit.Record{ // the log reports its own errors
 			Event: audit.Admin, Actor: actor, Action: "ReloadConfig", Outcome: audit.OutcomeFailed,
 			Detail: "error: the config was refused",
 		})
@@ -170,7 +170,7 @@ func (s *Server) reloadAs(actor string) (*adminv1.ConfigReload, error) {
 		return nil, err
 	}
 	return &adminv1.ConfigReload{
-		Replica: s.authority.Replica(), ConfigFile: s.settings.file,
+		Replica: s.authority.ReplicaName(), ConfigFile: s.settings.file,
 		Applied: change.reload, NeedRestart: change.restart, Unchecked: change.unchecked,
 	}, nil
 }
@@ -213,7 +213,7 @@ func (s *Server) apply(change configChange, actor string) error {
 // use makes the server work with reloaded settings.
 func (s *Server) use(next *Settings, keys string) {
 	s.reloaded.Store(next)
-	s.board.SetConfig(next.sharedDigests())
+	s.statusRecords.SetConfig(next.sharedDigests())
 	s.settings.profile.SetDefaultTTL(next.profile.DefaultTTL())
 	s.authority.SetLifetimes(next.lifetimes.Root, next.lifetimes.Issuer)
 	s.access.svids.Warn(s.logger)

@@ -129,10 +129,10 @@ func TestReloadAddsAndRemovesAPeer(t *testing.T) {
 	entry := "federation: [" + fetches("east.example", address, "bundleKey: '"+east.bundleOf("east.example").Pin+"'") + "]"
 	c.edit("", entry)
 	must(0, c.Reload())
-	c.await("the bundle is fetched", func() bool { return len(c.authority.Document().Foreign) == 1 })
+	c.await("the bundle is fetched", func() bool { return len(c.authority.Document().Federated) == 1 })
 	c.edit(entry, "")
 	must(0, c.Reload())
-	c.await("the bundle is dropped", func() bool { return len(c.authority.Document().Foreign) == 0 })
+	c.await("the bundle is dropped", func() bool { return len(c.authority.Document().Federated) == 0 })
 }
 
 func TestReloadAppliesLifetimes(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 func (s *core) reseal(ctx context.Context) (remaining []string, err error) {
 	c := s.settings
 	return ResealState(ctx, ResealEnv{
-		KeyFile: c.State.SealingKey, Sealer: s.sealer, Authority: s.authority, Board: s.board,
+		KeyFile: c.State.SealingKey, Sealer: s.sealer, Authority: s.authority, StatusRecords: s.statusRecords,
 		KeyStores: []*sources.KeySettings{c.keys, c.previousKeys}, Logger: s.logger,
 	})
 }

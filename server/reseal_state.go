@@ -20,12 +20,12 @@ import (
 
 // ResealEnv holds the parts of a server that ResealState needs.
 type ResealEnv struct {
-	KeyFile   string       // the sealing key file
-	Sealer    *keys.Sealer // from that file, as it was at the server's start
-	Authority *authority.Manager
-	Board     *statusrecord.Board
-	KeyStores []*sources.KeySettings // any of them may be nil
-	Logger    *slog.Logger
+	KeyFile       string       // the sealing key file
+	Sealer        *keys.Sealer // from that file, as it was at the server's start
+	Authority     *authority.Manager
+	StatusRecords *statusrecord.Store
+	KeyStores     []*sources.KeySettings // any of them may be nil
+	Logger        *slog.Logger
 }
 
 // ResealState seals the state again with the first key of the sealing key file. It returns the references of the keys that
@@ -40,7 +40,7 @@ func ResealState(ctx context.Context, e ResealEnv) (remaining []string, err erro
 			e.KeyFile)
 	}
 	live := collect.Map(e.Authority.Document().Live(), func(l document.LogState) string { return l.Replica })
-	if err := e.Board.Reseal(ctx, live); err != nil {
+	if err := e.StatusRecords.Reseal(ctx, live); err != nil {
 		return nil, err
 	}
 	if err := e.Authority.Change(ctx, func(d *document.Document) error { return d.Reseal(e.Sealer) }); err != nil {
@@ -63,7 +63,7 @@ func (e ResealEnv) awaitReplicas(ctx context.Context, names []string) error {
 		if !clock.Await(ctx, tick) {
 			return fmt.Errorf("replicas %v have not adopted the resealed state; keep the old key and try again", names)
 		}
-		for _, n := range e.Board.All() {
+		for _, n := range e.StatusRecords.All() {
 			names = slices.DeleteFunc(names, func(name string) bool {
 				return name == n.Replica &&
 					n.Acknowledged >= version

@@ -9,7 +9,7 @@ import (
 
 func (s *core) openRows(ctx context.Context) (err error) {
 	s.rows, err = rows.Open(ctx, rows.Config{
-		Replica: s.authority.Hold, Store: s.store, Logger: s.logger,
+		Replica: s.authority.Replica, Store: s.store, Logger: s.logger,
 	})
 	if err != nil {
 		return err

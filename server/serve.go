@@ -33,7 +33,7 @@ func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
 	tuneRuntime()
 	process.DeclareMemory(s.registry)
 	go process.BoundGarbage(ctx)
-	defer process.SayStopping(ctx, logger)()
+	defer process.LogStopping(ctx, logger)()
 	go process.NotifyWhenReady(ctx, func() error {
 		if s.wasReady.Load() {
 			return nil

@@ -155,8 +155,8 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 		s.podIDs.Names(f)
 	})
 	s.rotations = adminapi.OpenRotations(adminapi.RotationsConfig{
-		Manager: rotation, ActorOf: access.ActorOf, Note: s.notes.Note, Elsewhere: s.otherCANotes,
-	}, adminapi.ReplicaState{Board: s.board, ExternalRoot: s.hasExternalRoot})
+		Manager: rotation, ActorOf: access.ActorOf, RecordRead: s.reads.Record, Elsewhere: s.otherCANotes,
+	}, adminapi.ReplicaState{StatusRecords: s.statusRecords, ExternalRoot: s.hasExternalRoot})
 	jwt := s.openJWT(d)
 	followed := s.openFollowing(d)
 	s.feeds = src
@@ -201,7 +201,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 	sampler := s.openSampler()
 	s.requests = csr.NewMetrics(s.registry)
 	service, err := csr.NewService(csr.Config{
-		Domain: c.domain, Present: s.authority.Present, Issuers: s.authority.Issuers, Aliases: c.aliases,
+		Domain: c.domain, CurrentDomain: s.authority.CurrentDomain, Issuers: s.authority.Issuers, Aliases: c.aliases,
 		Profile: c.profile, Clusters: byName, Admission: c.admission,
 		Log: s.log, Sampler: sampler, Logger: s.logger, Metrics: s.requests,
 		Revocations: d.Revoked, Agents: d.Agents(), Checkpoints: d.Checkpoints,
@@ -237,7 +237,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 // assembleAdmin opens the admin API, and returns the service by which other replicas reach it.
 func (s *Server) assembleAdmin() *grpc.ServiceDesc {
 	s.relay = &remote.Relay{
-		Authority: s.authority, Board: s.board, Own: s.own, Endorse: s.distributor.Endorse,
+		Authority: s.authority, StatusRecords: s.statusRecords, Own: s.own, Endorse: s.distributor.Endorse,
 		Revocations: s.distributor.Revoked, Fleet: s.agentHealth,
 	}
 	s.report = s.newReport()
@@ -283,8 +283,8 @@ func (s *Server) ready() error {
 	if err != nil {
 		return err
 	}
-	for _, err := range []error{s.health.Err(s.authority.KeyName()), s.authority.Whole(),
-		s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.board.Err()} {
+	for _, err := range []error{s.health.Err(s.authority.KeyName()), s.authority.SecondIssuerErr(),
+		s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.statusRecords.Err()} {
 		if err != nil {
 			return err
 		}
@@ -314,8 +314,8 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 		return nil, nil, s.settings.configError(err)
 	}
 	if s.settings.stateStore.Shared() {
-		s.board.SetAddresses(remote.RelayAddresses(s.listener.Addr().(*net.TCPAddr)))
-		s.board.SetConfig(s.settings.sharedDigests())
+		s.statusRecords.SetAddresses(remote.RelayAddresses(s.listener.Addr().(*net.TCPAddr)))
+		s.statusRecords.SetConfig(s.settings.sharedDigests())
 	}
 	s.metrics, err = process.Listen("metrics", s.settings.Metrics)
 	if err != nil {

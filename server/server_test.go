@@ -69,7 +69,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 	for name, more := range map[string]func(t *testing.T, s *Settings){
 		"store lost":                 func(*testing.T, *Settings) {},
 		"store and sealing key lost": func(t *testing.T, s *Settings) { os.Remove(s.State.SealingKey) },
-		"mark damaged":               func(t *testing.T, s *Settings) { os.WriteFile(s.stateStore.Mark(), []byte("{}"), 0o600) },
+		"mark damaged":               func(t *testing.T, s *Settings) { os.WriteFile(s.stateStore.MarkFile(), []byte("{}"), 0o600) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := configIn(t, t.TempDir(), "issuanceLog: log\n")
@@ -87,7 +87,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 				os.Remove(s.State.SQLite + file)
 			}
 			more(t, s)
-			mark, err := os.ReadFile(s.stateStore.Mark())
+			mark, err := os.ReadFile(s.stateStore.MarkFile())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -96,7 +96,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 					t.Errorf("%s: %v", what, err)
 				}
 			}
-			if now, err := os.ReadFile(s.stateStore.Mark()); err != nil || !bytes.Equal(now, mark) {
+			if now, err := os.ReadFile(s.stateStore.MarkFile()); err != nil || !bytes.Equal(now, mark) {
 				t.Errorf("the mark is %s, %v", now, err)
 			}
 			if now, err := os.ReadFile(s.RootsFile()); err != nil || !bytes.Equal(now, roots) {
@@ -105,7 +105,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 			if _, err := os.Stat(s.State.SealingKey); name == "store and sealing key lost" && err == nil {
 				t.Error("a sealing key was made")
 			}
-			if err := os.Rename(s.stateStore.Mark(), s.stateStore.Mark()+".old"); err != nil { // the operator deliberately starts over
+			if err := os.Rename(s.stateStore.MarkFile(), s.stateStore.MarkFile()+".old"); err != nil { // the operator deliberately starts over
 				t.Fatal(err)
 			}
 			if err := Init(t.Context(), s, t.Output()); err != nil {

@@ -130,7 +130,7 @@ func (s *Settings) configError(err error) error { return fmt.Errorf("config %s: 
 
 // explainStore adds a remedy to an error from opening the state.
 func (s *Settings) explainStore(err error) error {
-	if seen := replica.CheckUnseen(s.stateStore.Mark(), s.domain, s.State.SealingKey); seen != nil &&
+	if seen := replica.CheckUnseen(s.stateStore.MarkFile(), s.domain, s.State.SealingKey); seen != nil &&
 		errors.Is(err, store.ErrMissing) {
 		return fmt.Errorf("%w: %w. If you have only changed the store in the config, run `chancery state move --from "+
 			"OLD-FILE` instead", err, seen)
@@ -142,7 +142,7 @@ func (s *Settings) explainStore(err error) error {
 // and MACs are keyed by that name.
 func (s *Settings) InLine(doc *document.Document) {
 	if doc != nil {
-		s.domain, _ = doc.Line(s.domain)
+		s.domain, _ = doc.LineageKey(s.domain)
 	}
 }
 
@@ -152,8 +152,8 @@ func (s *Settings) RootsFile() string { return s.stateStore.Beside("roots.pem") 
 // AdminSocket is the path of the admin socket, in the state directory.
 func (s *Settings) AdminSocket() string { return s.stateStore.AdminSocket() }
 
-// Place returns the settings of the state store.
-func (s *Settings) Place() *backends.Settings { return s.stateStore }
+// Store returns the settings of the state store.
+func (s *Settings) Store() *backends.Settings { return s.stateStore }
 
 func (s *Settings) parse() (err error) {
 	s.domain, err = trust.ParseDomain(s.TrustDomain)
@@ -290,7 +290,7 @@ func (s *Settings) checkFiles() error {
 		{Field: "state.sqlite", Path: s.State.SQLite}, {
 			Field: "state.sealingKey", Path: s.State.SealingKey,
 		}, {Field: "auditLog", Path: s.AuditLog},
-		{Field: "the high-water mark file", Path: s.stateStore.Mark()},
+		{Field: "the high-water mark file", Path: s.stateStore.MarkFile()},
 		{Field: "issuanceLog", Path: s.IssuanceLog}, {Field: "addrFile", Path: s.AddrFile},
 		{Field: "keys.dir", Path: s.Keys.Dir}, {Field: "the record of server names", Path: s.serverNamesFile()},
 		{Field: "the roots file for agents", Path: s.RootsFile()}, {Field: "the admin socket", Path: s.AdminSocket()},

@@ -48,7 +48,7 @@ type replicaFacts struct {
 	Rules   string `json:"r"` // see ruleDigest; empty if the record has no facts
 }
 
-func factsOf(n *statusrecord.Note) (f replicaFacts) {
+func factsOf(n *statusrecord.Record) (f replicaFacts) {
 	_ = json.Unmarshal([]byte(n.Facts()), &f)
 	return f
 }
@@ -74,7 +74,7 @@ func (s *core) compareConfigs() health.Check {
 
 // Run keeps the published facts current.
 func (c *sharedConfig) Run(ctx context.Context) error {
-	for range clock.Ticks(ctx, statusrecord.Beat/6) {
+	for range clock.Ticks(ctx, statusrecord.HeartbeatInterval/6) {
 		c.publish()
 	}
 	return nil
@@ -84,7 +84,7 @@ func (c *sharedConfig) publish() {
 	_, facts := c.own()
 	facts.Backup = c.settings.LastBackup("").Unix()
 	data, _ := json.Marshal(facts) // numbers and a string always encode
-	c.board.SetFacts(string(data))
+	c.statusRecords.SetFacts(string(data))
 }
 
 func (c *sharedConfig) own() (rules map[string]any, _ replicaFacts) {
@@ -108,8 +108,8 @@ func (c *sharedConfig) problems() []*health.Result {
 	rules, facts := c.own()
 	changed := facts.Changed
 	var cases, otherRules []string
-	for _, n := range c.board.Others() {
-		if n.Stopped() || time.Since(n.Seen) >= 2*statusrecord.Beat {
+	for _, n := range c.statusRecords.Others() {
+		if n.Stopped() || time.Since(n.Seen) >= 2*statusrecord.HeartbeatInterval {
 			continue
 		}
 		at := " at replica " + n.Replica
@@ -132,5 +132,5 @@ func (c *sharedConfig) problems() []*health.Result {
 	} else {
 		cases = append(cases, otherRules...)
 	}
-	return append(pending, health.Bad("config.differs", "replica "+c.board.Replica(), "has other settings", cases...)...)
+	return append(pending, health.Bad("config.differs", "replica "+c.statusRecords.Replica(), "has other settings", cases...)...)
 }

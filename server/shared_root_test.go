@@ -116,11 +116,11 @@ func directoryAttributes(description string) []byte {
 // agentOf is an agent with a token and a copy of the roots.
 type agentOf struct {
 	client.Config
-	files client.AnchorConfig
+	files client.PinnedTrustConfig
 	log   *strings.Builder
 }
 
-func (a *agentOf) restart() { a.Anchor = must(client.OpenAnchor(a.files)) }
+func (a *agentOf) restart() { a.PinnedTrust = must(client.OpenPinnedTrust(a.files)) }
 
 // agent returns a new agent, with or without the pin file.
 func (s *sharedRoot) agent(withPin bool) *agentOf {
@@ -133,7 +133,7 @@ func (s *sharedRoot) agent(withPin bool) *agentOf {
 		Domain: s.settings.domain, ID: must(trust.ParseID(workloadID)), Roots: client.RootsFile(roots),
 		Token: func(context.Context) (string, error) { return "secret", nil },
 	}}
-	a.files = client.AnchorConfig{
+	a.files = client.PinnedTrustConfig{
 		File: roots + ".bundle", Domain: a.Domain, RootsFile: roots, Logger: slog.New(slog.NewTextHandler(a.log, nil)),
 	}
 	a.restart()
@@ -236,7 +236,7 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 		},
 	}
 	pinned := s.agent(false)
-	must(pinned.Anchor.Take(nil, current))
+	must(pinned.PinnedTrust.Take(nil, current))
 	tryJoin := func(o join.Options, server string) error {
 		o.StateDir = t.TempDir()
 		o.Servers = []string{server}
@@ -297,12 +297,12 @@ func TestOnlyANewerBundleEndsTheRequirementOfEndorsements(t *testing.T) {
 		t.Log(s.issue(c, other.addr))
 		return other.calls.Load() > 0
 	}
-	must(c.Anchor.Take(nil, s.unendorsedBundle(0)))
+	must(c.PinnedTrust.Take(nil, s.unendorsedBundle(0)))
 	if s.wantTrusted(c); !reaches(s.unendorsedBundle(0)) {
 		t.Error("the agent refuses a server whose bundle requires no endorsement")
 	}
-	must(c.Anchor.Take(nil, must(s.distributor.Bundles().Newest())))
-	must(c.Anchor.Take(nil, s.unendorsedBundle(0))) // from a replica that is behind
+	must(c.PinnedTrust.Take(nil, must(s.distributor.Bundles().Newest())))
+	must(c.PinnedTrust.Take(nil, s.unendorsedBundle(0))) // from a replica that is behind
 	if c.restart(); reaches(s.unendorsedBundle(0)) {
 		t.Error("a replayed bundle ends the requirement")
 	}

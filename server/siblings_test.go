@@ -187,11 +187,11 @@ func TestANewIssuerWaitsForEveryReplicaOfASibling(t *testing.T) {
 
 func TestALostSiblingNeverLiftsRevocations(t *testing.T) {
 	simulatesSiblings(t)
-	start := func(w *world.World, life time.Duration) (east, west *testCA, enforced func() error) {
+	start := func(w *world.World, lifetime time.Duration) (east, west *testCA, enforced func() error) {
 		root := pkitest.New(w.T, "root", nil)
 		issuer := issuerUnder(w, root, "east")
 		east, west = startSiblings(w, issuer,
-			issuerUnder(w, root, "west", func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(life) }))
+			issuerUnder(w, root, "west", func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(lifetime) }))
 		east.declare(west.entry())
 		west.stopReplicas()
 		west.stopPods()
@@ -236,7 +236,7 @@ func TestALostSiblingIsPassedOrForgotten(t *testing.T) {
 	for name, pass := range map[string]func(*testCA){
 		"removed from the config": func(m *testCA) { m.declare() },
 		"by a deadline": func(m *testCA) {
-			m.Check(m.rotateAt(0, controller.Asked{
+			m.Check(m.rotateAt(0, controller.Request{
 				Kind: document.KindRoot, Reason: document.ReasonCompromised, Deadline: time.Second,
 				NewRoot: controller.NewRoot{Certificate: m.Source.Root.Cert},
 			}))

@@ -316,7 +316,7 @@ func TestTaintedKeyIsNotCertifiedAgain(t *testing.T) {
 		next := newSource(w, "files", "new")
 		m := startFrom(w, old)
 		defer m.Always(m.podsWork)()
-		m.Check(m.rotateAt(0, controller.Asked{
+		m.Check(m.rotateAt(0, controller.Request{
 			Kind: document.KindIssuer, Reason: document.ReasonCompromised, NewRoot: controller.NewRoot{Certificate: next.Root.Cert},
 		}))
 		reused := issuerUnder(w, next.Root, "another name", func(s *pkitest.Spec) {

@@ -64,7 +64,7 @@ func (parsed *Sources) CheckKeys(doc *document.Document, td trust.Domain, now ti
 	active, _ := doc.Active(td, document.KindIssuer) // under an external root there may be none yet
 	for _, x := range []*document.Authority{active, state.Second()} {
 		switch {
-		case x == nil || x.Ended(now):
+		case x == nil || x.Expired(now):
 		case lacks(x.KeyRef):
 			return fmt.Errorf("issuer %s signs with the key %q, and no store in the new values has it; keep that "+
 				"store as server.config.previous.keys until a rotation has replaced root %s", x.ID, x.KeyRef, x.RootID())
@@ -112,7 +112,7 @@ func (c *IssuerConfig) mayHold(x *document.Authority) bool {
 // HasSavedKey reports whether a server with these settings would start with the saved key of the active issuer.
 func (s *Settings) HasSavedKey(doc *document.Document) bool {
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
-	line, _ := doc.Line(s.domain)
+	line, _ := doc.LineageKey(s.domain)
 	c := authority.Config{Domain: line, Sealer: sealer, Plugged: s.plugged(), SavedKeys: s.SavedKeys()}
 	return err == nil && c.HasSavedKey(doc)
 }

@@ -21,7 +21,7 @@ func TestRootThatRulesOutTheDomainIsRefused(t *testing.T) {
 		m := startFrom(w, newSource(w, "sealed", "old"))
 		root := pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.PermittedURIDomains = []string{"corp.example"} })
 		r := m.servers[0].rotation
-		q := controller.Asked{Kind: document.KindRoot, Reason: document.ReasonAsked, NewRoot: controller.NewRoot{Certificate: root.Cert}}
+		q := controller.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: controller.NewRoot{Certificate: root.Cert}}
 		_, err := r.Plan(q)
 		checkRefusal(t, err, "not of cluster.local")
 		checkRefusal(t, m.rotateAt(0, q), "not of cluster.local")
@@ -41,7 +41,7 @@ func TestCompromiseAwaitsItsIssuer(t *testing.T) {
 		m := startFrom(w, old)
 		s := m.servers[0]
 		ctx := t.Context()
-		m.Check(m.rotateAt(0, controller.Asked{
+		m.Check(m.rotateAt(0, controller.Request{
 			Kind: document.KindRoot, Reason: document.ReasonCompromised, Deadline: time.Minute,
 			NewRoot: controller.NewRoot{Certificate: next.Root.Cert},
 		}))
@@ -69,7 +69,7 @@ func TestRenewalDuringACompromiseKeepsTheTaint(t *testing.T) {
 		s := m.servers[0]
 		ctx := t.Context()
 		stolen := s.authority.InUse().Certificate()
-		m.Check(m.rotateAt(0, controller.Asked{
+		m.Check(m.rotateAt(0, controller.Request{
 			Kind: document.KindIssuer, Reason: document.ReasonCompromised,
 			NewRoot: controller.NewRoot{Certificate: next.Root.Cert},
 		}))

@@ -126,7 +126,7 @@ func (p *sourcePair) start() {
 	case p.to.Root != nil:
 		with = pki.Fingerprint(p.to.Root.Cert)
 	}
-	q := controller.Asked{Kind: document.KindRoot, Reason: document.ReasonAsked, NewRoot: must(controller.ParseNewRoot(with))}
+	q := controller.Request{Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: must(controller.ParseNewRoot(with))}
 	replace := fmt.Sprintf("root: %q, with: %q", p.oldRoot, with)
 	switch p.reason {
 	case "compromise":
@@ -203,8 +203,8 @@ func (p *sourcePair) finish() {
 		t.Errorf("the workload is %s", id)
 	}
 	if p.reason == "compromise" && p.from.Root != nil {
-		err := p.rotateAt(0, controller.Asked{
-			Kind: document.KindRoot, Reason: document.ReasonAsked, NewRoot: controller.NewRoot{Certificate: p.from.Root.Cert},
+		err := p.rotateAt(0, controller.Request{
+			Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: controller.NewRoot{Certificate: p.from.Root.Cert},
 		})
 		if err == nil || !strings.Contains(err.Error(), "compromised") {
 			t.Errorf("returning to the stolen root: %v", err)

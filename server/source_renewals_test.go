@@ -99,10 +99,10 @@ func TestTwinIsNoNewKey(t *testing.T) {
 		source := newSource(w, "offline", "company")
 		m := startFrom(w, source)
 		twin := controller.NewRoot{Certificate: pkitest.New(t, "root", nil, pkitest.Twin(source.Root)).Cert}
-		checkRefusal(t, m.rotateAt(0, controller.Asked{Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: twin}),
+		checkRefusal(t, m.rotateAt(0, controller.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: twin}),
 			"compromised key")
-		checkRefusal(t, m.rotateAt(0, controller.Asked{
-			Kind: document.KindRoot, Reason: document.ReasonAsked, NewRoot: twin,
+		checkRefusal(t, m.rotateAt(0, controller.Request{
+			Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: twin,
 			Migrate: &phases.Target{Domain: must(trust.ParseDomain("b.example")), Share: 100},
 		}), "needs its own key")
 	})
@@ -163,7 +163,7 @@ func TestForcedIssuerUnderAParent(t *testing.T) {
 		defer w.Always(m.podsWork)()
 		old := m.activeIssuer()
 		source.Set(world.Refusing)
-		m.Check(m.rotateAt(1, controller.Asked{Kind: document.KindIssuer, Reason: document.ReasonNow}))
+		m.Check(m.rotateAt(1, controller.Request{Kind: document.KindIssuer, Reason: document.ReasonNow}))
 		m.Within(time.Minute, m.waitsFor("the parent CA has not signed the new issuer yet"))
 		source.Set(world.Working)
 		m.Within(6*time.Minute, m.inPhase(""), m.eachSVID(func(v *world.X509View) error {
@@ -216,7 +216,7 @@ func TestReadmit(t *testing.T) {
 				}
 				stolen := m.svid().Chain[1]
 				readmit := controller.Change{What: "readmit", Root: m.activeRoot(), Because: "a test"}
-				m.Check(m.rotateAt(0, controller.Asked{
+				m.Check(m.rotateAt(0, controller.Request{
 					Kind: c.stolen, Reason: document.ReasonCompromised, NewRoot: controller.NewRoot{Name: controller.Generate},
 				}))
 				m.Within(5*time.Minute, m.inPhase(""))
@@ -259,7 +259,7 @@ func TestAStolenRootKeyDoesNotReturnWithAnotherIdentifier(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		root := pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.SubjectKeyId = []byte("arbitrary") })
 		m := startFrom(w, issuerUnder(w, root, "middle"))
-		m.Check(m.rotateAt(0, controller.Asked{
+		m.Check(m.rotateAt(0, controller.Request{
 			Kind: document.KindRoot, Reason: document.ReasonCompromised, NewRoot: controller.NewRoot{Name: controller.Generate},
 		}))
 		m.Within(5*time.Minute, m.inPhase(""))

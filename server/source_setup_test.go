@@ -98,8 +98,8 @@ func (m *testCA) restart() {
 }
 
 func (m *testCA) rotateTo(with string) error {
-	return m.rotateAt(1, controller.Asked{
-		Kind: document.KindRoot, Reason: document.ReasonAsked, NewRoot: must(controller.ParseNewRoot(with)),
+	return m.rotateAt(1, controller.Request{
+		Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: must(controller.ParseNewRoot(with)),
 	})
 }
 

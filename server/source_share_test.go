@@ -39,8 +39,8 @@ func TestAShareWithAnExternalRoot(t *testing.T) {
 				m.supply(to)
 				m.roll()
 				change := func(c controller.Change) { m.Check(m.changeAt(1, c)) }
-				m.Check(m.rotateAt(1, controller.Asked{
-					Kind: document.KindRoot, Reason: document.ReasonAsked, NewRoot: with,
+				m.Check(m.rotateAt(1, controller.Request{
+					Kind: document.KindRoot, Reason: document.ReasonRequested, NewRoot: with,
 					Partial: &document.Portion{Namespaces: []string{"canary"}},
 				}))
 				if to.Kind == "offline" {

@@ -98,7 +98,7 @@ func (s *Settings) Direct(ctx context.Context, f func(*Stored, *audit.Log) error
 
 // OpenAuditLog opens the audit log. For a new server it also turns on log retention.
 func (s *Settings) OpenAuditLog() (*audit.Log, error) {
-	if err := retention.MarkIfNew(s.AuditLog, s.stateStore.Mark()); err != nil {
+	if err := retention.MarkIfNew(s.AuditLog, s.stateStore.MarkFile()); err != nil {
 		return nil, err
 	}
 	log, err := audit.Open(s.AuditLog)

@@ -129,7 +129,7 @@ func TestStoppedBackupsAreAFinding(t *testing.T) {
 		moved := m.settings(1).backupRecord()
 		w.Check(os.WriteFile(moved, nil, 0o600))
 		w.Check(os.Chtimes(moved, time.Now(), time.Now()))
-		time.Sleep(2 * statusrecord.Beat)
+		time.Sleep(2 * statusrecord.HeartbeatInterval)
 		m.hasOnly(id, "")
 	})
 }
@@ -170,7 +170,7 @@ func TestAnUnansweringReplicaIsAFindingOnceItMissesAHeartbeat(t *testing.T) {
 			return findings, told
 		}
 		ip := m.Replicas[2].Addr.String()
-		m.servers[2].board.SetAddresses([]string{ip + ":1", ip + ":2"}) // as behind NAT
+		m.servers[2].statusRecords.SetAddresses([]string{ip + ":1", ip + ":2"}) // as behind NAT
 		for range 20 {
 			time.Sleep(7 * time.Second)
 			if findings, _ := survey(); strings.Contains(findings, "replica.") {

@@ -213,12 +213,12 @@ func (m *testCA) issue(ttl time.Duration) (*x509.Certificate, error) {
 	return chain[0], nil
 }
 
-func rotationOf(kind document.AuthorityKind) controller.Asked {
-	return controller.Asked{Kind: kind, Reason: document.ReasonAsked}
+func rotationOf(kind document.AuthorityKind) controller.Request {
+	return controller.Request{Kind: kind, Reason: document.ReasonRequested}
 }
 
 // rotateAt asks a replica to start a rotation.
-func (m *testCA) rotateAt(i int, q controller.Asked) error {
+func (m *testCA) rotateAt(i int, q controller.Request) error {
 	return m.on(i, func() error { return m.servers[i].rotation.Start(m.T.Context(), "test", q) })
 }
 

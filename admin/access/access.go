@@ -18,11 +18,11 @@ import (
 // ActorFunc returns the name of the caller, or a gRPC error if the caller is not an admin.
 type ActorFunc = func(context.Context) (string, error)
 
-// NoteFunc records a read in the audit log without waiting for the write, and not on every call.
-type NoteFunc = func(actor, detail string)
+// RecordReadFunc records a read in the audit log without waiting for the write, and not on every call.
+type RecordReadFunc = func(actor, detail string)
 
 // Record writes an admin action to the audit log. If it fails, the call must return the error without acting. An RPC
-// that viewers may call uses Audited or Noted instead.
+// that viewers may call uses Audited or RecordedRead instead.
 func Record(ctx context.Context, log *audit.Log, actor, detail string) error {
 	if err := log.Announce(ctx, audit.Record{Actor: actor, Detail: detail}); err != nil {
 		return status.Error(codes.Unavailable, err.Error())
@@ -40,13 +40,13 @@ func Audited(ctx context.Context, actorOf ActorFunc, log *audit.Log, detail stri
 	return Record(ctx, log, actor, detail)
 }
 
-// Noted admits a read that monitoring repeats. Unlike Audited, it works while the audit log is unwritable.
-func Noted(ctx context.Context, actorOf ActorFunc, note NoteFunc, detail string) error {
+// RecordedRead admits a read that monitoring repeats. Unlike Audited, it works while the audit log is unwritable.
+func RecordedRead(ctx context.Context, actorOf ActorFunc, recordRead RecordReadFunc, detail string) error {
 	actor, err := actorOf(ctx)
 	if err != nil {
 		return err
 	}
-	note(actor, detail)
+	recordRead(actor, detail)
 	return nil
 }
 

@@ -36,7 +36,7 @@ func (g *Guard) perform(ctx context.Context, method string, message *any, do fun
 	err := do(audit.WithRequest(ctx, request))
 	if announced := conclude(request, err); !announced && err != nil && request.Describe().Outcome == audit.OutcomePending {
 		caller, _ := CallerOf(ctx)
-		_ = g.log.Note(audit.Record{ // the log reports its own errors
+		_ = g.log.AppendAsync(audit.Record{ // the log reports its own errors
 			Event: audit.Admin, Actor: caller.Name, Action: path.Base(method), Outcome: audit.OutcomeFailed,
 			Detail: "error: " + status.Code(err).String(),
 		})

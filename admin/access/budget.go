@@ -18,7 +18,7 @@ const (
 
 func newReadBudget(log *audit.Log) *limits.Rate[string] {
 	return limits.NewWindowRate(readWindow, readsPerWindow, func(viewer string, omitted int) {
-		_ = log.Note(audit.Record{Event: audit.Admin, Actor: viewer,
+		_ = log.AppendAsync(audit.Record{Event: audit.Admin, Actor: viewer,
 			Detail: text.Count(omitted, "more read") + " in the last " + text.Duration(readWindow)})
 	})
 }

@@ -33,7 +33,7 @@ func newRefusalLog(log *audit.Log, metrics prometheus.Registerer) *refusalLog {
 	total.WithLabelValues(ReasonNoRole)
 	metrics.MustRegister(total)
 	report := func(reason string, omitted int) {
-		_ = log.Note(audit.Record{Event: audit.Denied, Reason: reason,
+		_ = log.AppendAsync(audit.Record{Event: audit.Denied, Reason: reason,
 			Detail: fmt.Sprintf("%d more refused admin calls in the last %s", omitted, refusalWindow)})
 	}
 	return &refusalLog{log, total, limits.NewWindowRate(refusalWindow, refusalsPerWindow, report)}
@@ -52,5 +52,5 @@ func (l *refusalLog) record(r *Refusal, method string, from net.Addr) {
 	if from != nil && from.Network() != "unix" {
 		record.Requester.Remote = from.String()
 	}
-	_ = l.log.Note(record)
+	_ = l.log.AppendAsync(record)
 }

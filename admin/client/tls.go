@@ -165,7 +165,7 @@ func connect(ctx context.Context, server string, o Options, c *credential, from 
 	raw := tls.Client(tcp, &tls.Config{
 		ServerName:           name,
 		MinVersion:           tls.VersionTLS13,
-		NextProtos:           endorsement.Ask("h2", text.Clip(ALPNDomain+want.Domain().String(), 255)),
+		NextProtos:           endorsement.RequestProtocols("h2", text.Clip(ALPNDomain+want.Domain().String(), 255)),
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil },
 		InsecureSkipVerify:   true, // of the host name; VerifyConnection checks the chain and the SPIFFE ID
 		VerifyConnection: func(s tls.ConnectionState) error {

@@ -81,7 +81,7 @@ func (c *cluster) session(user, group, signer string) access.Peer {
 		},
 	}
 	requests := kubernetes.NewForConfigOrDie(config).CertificatesV1().CertificateSigningRequests()
-	process.Eventually(c, process.Patience, "RBAC has the binding", func() error {
+	process.Eventually(c, process.Timeout, "RBAC has the binding", func() error {
 		_, err := requests.Create(c.Context(), request, metav1.CreateOptions{})
 		return err
 	})
@@ -151,7 +151,7 @@ func TestAuthenticator(t *testing.T) {
 	c.must(nil, c.api.Client.RbacV1().ClusterRoleBindings().Delete(t.Context(), "viewers", metav1.DeleteOptions{}))
 	c.must(nil, c.api.Client.CertificatesV1().CertificateSigningRequests().Delete(t.Context(),
 		sessionNumber(c.sessions), metav1.DeleteOptions{}))
-	process.Eventually(t, process.Patience, "RBAC has lost the binding", func() error {
+	process.Eventually(t, process.Timeout, "RBAC has lost the binding", func() error {
 		user := certificatesv1.CertificateSigningRequestSpec{Username: "victor", Groups: []string{"viewers"}}
 		if allowed, err := c.auth.reviewer.allowed(t.Context(), user, roles.VerbView); allowed || err != nil {
 			return fmt.Errorf("allowed: %t, %v", allowed, err)

@@ -169,7 +169,7 @@ func call(ctx context.Context, conn *client.Conn) string {
 
 func (f *fixture) expect(address string, parts ...string) {
 	f.t.Helper()
-	process.Eventually(f.t, process.Patience, "the answer is as expected", func() error { // RBAC learns by a watch
+	process.Eventually(f.t, process.Timeout, "the answer is as expected", func() error { // RBAC learns by a watch
 		conn, err := client.Dial(f.t.Context(), address)
 		got := fmt.Sprint(err)
 		if err == nil {
@@ -302,7 +302,7 @@ func testPods(t *testing.T, f *fixture) {
 	}
 
 	f.rotate()
-	process.Eventually(t, process.Patience, "the connection returns under the new root", func() error {
+	process.Eventually(t, process.Timeout, "the connection returns under the new root", func() error {
 		if got := call(t.Context(), conns[0]); got != "chancery-0 kubernetes:alice <nil>" {
 			return errors.New(got)
 		}

@@ -138,7 +138,7 @@ func (in *Installation) assessPeers(answers []*Answer) {
 	for _, name := range slices.Sorted(maps.Keys(latest)) {
 		if f := latest[name]; f.LastTry != nil && f.Error == "" {
 			answering++
-		} else if f.LastTry == nil && f.Since != nil { // checkup.Pending has the other cases
+		} else if f.LastTry == nil && f.Since != nil { // health.Pending has the other cases
 			in.unknown("whether the endpoint of %s answers: no replica that was asked has tried it yet", name)
 		}
 	}

@@ -61,7 +61,7 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*health.State, error) {
 	if c := r.GetCrls(); c != nil {
 		s.CRLs = &health.CRLs{
 			Off: c.GetOff(), Stale: c.GetStale(), Error: c.GetError(), Failing: TimeOf(c.GetFailing()),
-			Ends: TimeOf(c.GetEnds()), Due: TimeOf(c.GetDue()), Revocations: c.GetRevocations(),
+			NextUpdate: TimeOf(c.GetEnds()), Due: TimeOf(c.GetDue()), Revocations: c.GetRevocations(),
 			Certificates: c.GetCertificates(), Agents: c.GetAgents(), Acknowledged: c.GetAcknowledged(),
 			Published: TimeOf(c.GetPublished()),
 		}
@@ -126,7 +126,7 @@ func rotationOf(r *chanceryv1.Rotation) *health.Rotation {
 		ID: r.GetId(), Kind: r.GetKind(), Reason: r.GetReason(), FromDomain: r.GetFromDomain(),
 		ToDomain: r.GetToDomain(), Started: r.GetStarted().AsTime(), Phase: r.GetPhase(), Since: r.GetSince().AsTime(),
 		Latest: TimeOf(r.GetLatest()), TrustedUntil: TimeOf(r.GetTrustedUntil()),
-		Paused: TimeOf(r.GetPaused()), PausedBy: r.GetPausedBy(), Back: r.GetBack(), Trouble: r.GetTrouble(),
+		Paused: TimeOf(r.GetPaused()), PausedBy: r.GetPausedBy(), Back: r.GetBack(), Failure: r.GetTrouble(),
 		PausedBecause: r.GetPausedBecause(),
 		Gates:         []health.Gate{}, Overrides: []health.Override{},
 	}
@@ -166,9 +166,9 @@ func documentOf(r *chanceryv1.GetStatusResponse) *health.Document {
 
 func storeOf(r *chanceryv1.GetStatusResponse_Store) *health.Store {
 	s := &health.Store{
-		Kind: r.GetKind(), Place: r.GetPlace(), Replica: r.GetReplica(), Confirmed: TimeOf(r.GetConfirmed()),
+		Kind: r.GetKind(), Location: r.GetPlace(), Replica: r.GetReplica(), Confirmed: TimeOf(r.GetConfirmed()),
 		Error: r.GetError(), Changed: TimeOf(r.GetChanged()),
-		Driver: r.GetDriver(), Imported: TimeOf(r.GetImported()), By: r.GetImportedBy(), Replicas: []health.Replica{},
+		Leader: r.GetDriver(), Imported: TimeOf(r.GetImported()), By: r.GetImportedBy(), Replicas: []health.Replica{},
 	}
 	for _, one := range r.GetReplicas() {
 		s.Replicas = append(s.Replicas, ReplicaOf(one))
@@ -179,10 +179,10 @@ func storeOf(r *chanceryv1.GetStatusResponse_Store) *health.Store {
 // ReplicaOf converts a replica in a server's response.
 func ReplicaOf(r *chanceryv1.Replica) health.Replica {
 	one := health.Replica{
-		Name: r.GetName(), LogID: r.GetLogId(), LogKey: r.GetLogKey(), Own: r.GetOwn(), Drives: r.GetDrives(),
+		Name: r.GetName(), LogID: r.GetLogId(), LogKey: r.GetLogKey(), Own: r.GetOwn(), IsLeader: r.GetDrives(),
 		Seen:         TimeOf(r.GetSeen()),
 		Acknowledged: r.GetAcknowledged(), DeclaredDead: TimeOf(r.GetDeclaredDead()), Format: r.GetFormat(),
-		Trouble: r.GetTrouble(),
+		Failure: r.GetTrouble(),
 	}
 	if n := r.GetLogSize(); n >= 0 {
 		one.LogSize = &n

@@ -19,7 +19,7 @@ import (
 type Examiner func(context.Context, *client.Conn, *health.State) ([]health.Finding, error)
 
 // Survey asks every replica that an admin address reaches, and reports on the whole installation. It fails if none
-// answers. examine may be nil, and then checkup.Judge is used.
+// answers. examine may be nil, and then health.Judge is used.
 func Survey(ctx context.Context, address string, examine Examiner) (*Report, error) {
 	conns, failures := dialAll(ctx, address)
 	type reply struct {
@@ -89,7 +89,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 }
 
 // missedHeartbeat is the age of a status record that a running replica would have replaced, and another would have read.
-const missedHeartbeat = statusrecord.Beat + 15*time.Second
+const missedHeartbeat = statusrecord.HeartbeatInterval + 15*time.Second
 
 // silentReplicas reports those that have not answered through another replica, and have missed a heartbeat. With a
 // current heartbeat, the cause may be only a firewall between the servers.

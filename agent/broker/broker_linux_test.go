@@ -156,7 +156,7 @@ func TestRefusalsAreLoggedAndCounted(t *testing.T) {
 		ReasonNoHeader, ReasonUnauthenticated, ReasonNotListed, ReasonNotAttested, ReasonInvalidReference,
 		ReasonNotFound, ReasonNotEntitled, ReasonInvalidRequest,
 	} {
-		process.Eventually(t, process.Patience, reason+" is recorded", func() error {
+		process.Eventually(t, process.Timeout, reason+" is recorded", func() error {
 			log := string(must(os.ReadFile(w.logFile)))
 			n := testutil.ToFloat64(w.server.refusals.WithLabelValues(reason))
 			if n == 0 || !strings.Contains(log, fmt.Sprintf("pid=%d reason=%s ", os.Getpid(), reason)) {
@@ -335,7 +335,7 @@ func TestStreamsEndWithTheirWorkloadOnly(t *testing.T) {
 	}
 	peer := must(socket.PeerOfProcess(int32(p.Pid)))
 	p.Kill() // it stays a zombie
-	process.Eventually(t, process.Patience, "the process exits", func() error {
+	process.Eventually(t, process.Timeout, "the process exits", func() error {
 		if peer.Running() {
 			return errors.New("it runs")
 		}
@@ -370,7 +370,7 @@ func TestEvidenceCoversEachWorkloadOfABroker(t *testing.T) {
 		must(stream.Recv())
 	}
 	disconnect()
-	process.Eventually(t, process.Patience, "the streams close", func() error {
+	process.Eventually(t, process.Timeout, "the streams close", func() error {
 		if n := len(w.table.DisconnectedPods()); n != 70 {
 			return fmt.Errorf("%d have", n)
 		}

@@ -56,7 +56,7 @@ func (m *Memory) count(v Volume, n int64) {
 }
 
 func (m *Memory) room() int64 {
-	return volumes.CRLRoom(m.limit(), int(m.volumes.Load()), int(m.withCRLs.Load()))
+	return volumes.CRLLimit(m.limit(), int(m.volumes.Load()), int(m.withCRLs.Load()))
 }
 
 // Suits reports whether the CRLs are still the version to write. A longer one needs room to spare, so that a pod that

@@ -75,8 +75,8 @@ type bundlesFile struct {
 func OpenBundles(file string, pinned func() ed25519.PublicKey, logger *slog.Logger) *Bundles {
 	b := &Bundles{pinned: pinned, file: client.CacheFile{
 		Path: file, Logger: logger,
-		Useless: "cannot load the stored JWT bundles; no JWT-SVID is valid until a server sends them",
-		Lost:    "cannot save the JWT bundles; after a restart, no JWT-SVID is valid until a server sends them",
+		ReadFailed: "cannot load the stored JWT bundles; no JWT-SVID is valid until a server sends them",
+		Lost:       "cannot save the JWT bundles; after a restart, no JWT-SVID is valid until a server sends them",
 	}}
 	b.current.Store(&keySets{replaced: make(chan struct{})})
 	b.file.Read(maxFile, func(data []byte) error {

@@ -5,7 +5,7 @@ const Baseline = "0.8.0"
 
 // The announcements that every agent sends, although no code here reads them. A server of release Baseline does: without
 // them, it shortens the agent's CRLs, closes its ports and holds rotations for it. SyncUpdate.journals is the like for
-// a server. A client also offers both pseudo-protocols of endorsement.Ask.
+// a server. A client also offers both pseudo-protocols of endorsement.RequestProtocols.
 const (
 	// Reads is the value of SyncRequest.reads, apart from ReadsPodNames.
 	Reads = readsMigrationBundles | readsPorts | readsJWT | readsQueries | readsFollowed | readsKeyHistory | readsMeshTLS

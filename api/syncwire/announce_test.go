@@ -18,7 +18,7 @@ func TestAnnouncementsNeverChange(t *testing.T) {
 		{syncwire.MarkHeader, "chancery-document-mark-bin"},
 		{syncwire.PreferSyncedHeader, "chancery-prefer-synced"},
 		{chanceryv1.ALPNFollowsBundle, "chancery-bundle"},
-		{strings.Join(endorsement.Ask("h2"), " "), "h2 chancery-endorsement chancery-key-history"},
+		{strings.Join(endorsement.RequestProtocols("h2"), " "), "h2 chancery-endorsement chancery-key-history"},
 	} {
 		if c.got != c.want {
 			t.Errorf("got %v; want %v", c.got, c.want)

@@ -4,7 +4,7 @@ import "google.golang.org/protobuf/types/known/timestamppb"
 
 // The values of AgentFinding.id. Each is also an ID in the catalogue of health.
 const (
-	TokenEnding        = "token.ending"
+	TokenExpiring      = "token.ending"
 	TokenUnusable      = "token.unusable"
 	RootsUnusable      = "roots.unusable"
 	EnrollmentUnusable = "enrollment.unusable"
@@ -12,7 +12,7 @@ const (
 )
 
 // AgentFindings lists them.
-var AgentFindings = []string{TokenEnding, TokenUnusable, RootsUnusable, EnrollmentUnusable, KeyExposed}
+var AgentFindings = []string{TokenExpiring, TokenUnusable, RootsUnusable, EnrollmentUnusable, KeyExposed}
 
 // MaxFindingText limits AgentFinding.text, in bytes.
 const MaxFindingText = 200

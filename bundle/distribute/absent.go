@@ -20,7 +20,7 @@ import (
 // activated meanwhile, here or in another cluster (invariant 4).
 
 const (
-	// absentMark is the word of board.Evidence.SiblingCRLs that says so.
+	// absentMark is the word of statusrecord.Evidence.SiblingCRLs that says so.
 	absentMark = "absent"
 	// acknowledgeTime is how long a connected agent may take to acknowledge a new issuer's CRL, without delaying it.
 	acknowledgeTime = 2 * time.Second
@@ -124,11 +124,11 @@ func (d Distributor) agentLacksCRL() bool {
 		return false
 	}
 	live := d.config.Authority.Document().Live()
-	marked := func(n statusrecord.Note) bool {
+	marked := func(n statusrecord.Record) bool {
 		return strings.HasPrefix(n.Evidence.SiblingCRLs, absentMark) &&
 			slices.ContainsFunc(live, func(l document.LogState) bool { return l.Replica == n.Replica })
 	}
-	return d.recordDelivery() || (d.config.Board != nil && slices.ContainsFunc(d.config.Board.Others(), marked))
+	return d.recordDelivery() || (d.config.StatusRecords != nil && slices.ContainsFunc(d.config.StatusRecords.Others(), marked))
 }
 
 // distributesRoot reports whether the gates of a root rotation wait for the agents. An admin can override those.

@@ -171,7 +171,7 @@ func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
 	for _, t := range []struct {
 		at time.Time
 		to **timestamppb.Timestamp
-	}{{s.Failing, &out.Failing}, {s.Ends, &out.Ends}, {s.Due, &out.Due}, {d.hub.Published(), &out.Published}} {
+	}{{s.Failing, &out.Failing}, {s.NextUpdate, &out.Ends}, {s.Due, &out.Due}, {d.hub.Published(), &out.Published}} {
 		if !t.at.IsZero() {
 			*t.to = timestamppb.New(clock.Rebase(t.at))
 		}

@@ -25,12 +25,12 @@ type BundlesConfig struct {
 }
 
 // BundleSource provides the current document's bundle, its signer and the tainted authorities. Every request needs
-// them, so they are computed once per document. All methods but Mind are safe for concurrent use.
+// them, so they are computed once per document. All methods but Reconcile are safe for concurrent use.
 type BundleSource struct {
 	config   BundlesConfig
 	snapshot atomic.Pointer[snapshot]
 	endorsed atomic.Pointer[endorsed]
-	logged   string // last logged reason for having no key; used by Mind
+	logged   string // last logged reason for having no key; used by Reconcile
 }
 
 // snapshot holds what is derived from one document.
@@ -147,8 +147,8 @@ func (s *BundleSource) Tainted(cert *x509.Certificate) bool {
 	return s.of().tainted[string(cert.RawSubjectPublicKeyInfo)]
 }
 
-// Mind opens the key again after its store has failed, and logs why bundles are unsigned. Call it periodically.
-func (s *BundleSource) Mind() {
+// Reconcile opens the key again after its store has failed, and logs why bundles are unsigned. Call it periodically.
+func (s *BundleSource) Reconcile() {
 	s.reopen()
 	err := s.of().noKey
 	if err == nil {

@@ -127,7 +127,7 @@ func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 	}
 	version := a.Document().Version
 	for range 3 {
-		a.source.Mind()
+		a.source.Reconcile()
 	}
 	if _, err := a.source.Signer(); err == nil || !strings.Contains(err.Error(), "unsealing bundle key") {
 		t.Errorf("got %v", err)
@@ -164,10 +164,10 @@ func TestD4TaintOfTwoKeepers(t *testing.T) {
 	if err := a.Change(t.Context(), taint); err != nil {
 		t.Fatal(err)
 	}
-	if b.Follow(t.Context()); errors.Join(signs(b)...) != nil {
+	if b.Refresh(t.Context()); errors.Join(signs(b)...) != nil {
 		t.Error("it cannot know yet, and signs nothing")
 	}
-	if err := b.CheckMark(a.Mark()); err != nil {
+	if err := b.CheckHighWaterMark(a.HighWaterMark()); err != nil {
 		t.Fatal(err)
 	}
 	for i, err := range signs(b) {
@@ -181,11 +181,11 @@ func TestD4TaintOfTwoKeepers(t *testing.T) {
 	if _, err := b.source.Bundle(); err != nil {
 		t.Errorf("the bundle, which was signed before: %v", err)
 	}
-	if b.Follow(t.Context()); !errors.Is(b.Err(), replica.ErrTainted) {
+	if b.Refresh(t.Context()); !errors.Is(b.Err(), replica.ErrTainted) {
 		t.Errorf("not ready for another reason: %v", b.Err())
 	}
 	w.store.off.Store(false)
-	b.Follow(t.Context())
+	b.Refresh(t.Context())
 	if err := errors.Join(signs(b)...); err != nil || b.Err() != nil {
 		t.Errorf("once it has the document: %v, %v", err, b.Err())
 	}

@@ -25,19 +25,19 @@ func (d Distributor) Consumers() *evidence.Ledger { return d.ledger }
 // consumers returns the ledger's config.
 func (d *Distributor) consumers() evidence.Config {
 	c := evidence.Config{
-		Board: d.config.Board, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL, Logger: d.config.Logger,
-		Served: !d.config.Authority.First(), Line: d.config.Authority.Domain(), File: d.config.ConsumersFile,
+		StatusRecords: d.config.StatusRecords, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL, Logger: d.config.Logger,
+		Served: !d.config.Authority.First(), Lineage: d.config.Authority.Domain(), File: d.config.ConsumersFile,
 		Sealer: d.config.Sealer, AwaitDelivered: d.config.AwaitDelivered, Clock: d.config.Authority.Clock(),
 	}
-	if r := d.config.Authority.Document().Of(c.Line).Recovered; r != nil {
+	if r := d.config.Authority.Document().Of(c.Lineage).Recovered; r != nil {
 		c.Recovered = r.Time
 	}
 	if c.File != "" {
 		c.Journal = filepath.Join(filepath.Dir(c.File), "consumers.journal")
 	}
 	if p := d.config.Profile; p != nil {
-		c.Life = p.DefaultTTL()
-		c.MaxLife = p.MaxTTL()
+		c.Lifetime = p.DefaultTTL()
+		c.MaxLifetime = p.MaxTTL()
 	}
 	if d.config.Leaf != nil {
 		c.Own = func() (string, time.Time) {

@@ -29,7 +29,7 @@ type syncing struct {
 }
 
 func (s syncing) Sync(g grpc.BidiStreamingServer[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]) error {
-	return s.hub.ServeCaller(&hub.Caller{ID: "spiffe://cluster.local/ns/foo/sa/web", Remote: "192.0.2.1:1", Place: "node"}, g)
+	return s.hub.Serve(&hub.Caller{ID: "spiffe://cluster.local/ns/foo/sa/web", Remote: "192.0.2.1:1", Location: "node"}, g)
 }
 
 // agent opens a stream to a server.
@@ -53,7 +53,7 @@ func agent(t *testing.T, s *server) chanceryv1.Issuance_SyncClient {
 // rotate puts a rotation into the document, as the leader would.
 func rotate(t *testing.T, s *server, phase document.Phase, reason document.Reason) (issuer string) {
 	t.Helper()
-	err := s.keeper.Change(t.Context(), func(d *document.Document) error {
+	err := s.authority.Change(t.Context(), func(d *document.Document) error {
 		state := d.Domains[td.String()]
 		active, err := d.Active(td, document.KindIssuer)
 		if err != nil {
@@ -82,12 +82,12 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })
 	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
-	note := func(what string, ok func(statusrecord.Note) bool) statusrecord.Note {
+	record := func(what string, ok func(statusrecord.Record) bool) statusrecord.Record {
 		t.Helper()
 		for deadline := time.Now().Add(patience.Limit); ; time.Sleep(5 * time.Millisecond) {
-			all := a.config.Board.All()
+			all := a.config.StatusRecords.All()
 			for _, n := range all { // must be true of every record written
-				if doc := a.keeper.Document(); n.Acknowledged == doc.Version && !n.Evidence.Goal.Equal(doc.Domains[td.String()].Goal()) {
+				if doc := a.authority.Document(); n.Acknowledged == doc.Version && !n.Evidence.Goal.Equal(doc.Domains[td.String()].Goal()) {
 					t.Fatalf("version %d is acknowledged with evidence for %+v", n.Acknowledged, n.Evidence.Goal)
 				}
 				if ok(n) {
@@ -102,12 +102,12 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 	id := []byte("sixteen bytes ID")
 	consumer := evidence.Agent("spiffe://cluster.local/ns/foo/sa/web", id)
 	a.Consumers().ToAgent("spiffe://cluster.local/ns/foo/sa/web", id, evidence.Leaf{Issuer: "aa", NotAfter: time.Now().Add(time.Hour)})
-	note("the first note", func(n statusrecord.Note) bool { return n.Acknowledged > 0 })
-	rotate(t, a, document.PhaseDistribute, document.ReasonAsked)
-	version := a.keeper.Document().Version
-	generation := a.keeper.Document().Domains[td.String()].Generation
-	n := note("the phase is acknowledged", func(n statusrecord.Note) bool { return n.Acknowledged >= version })
-	if n.Evidence.Goal.Generation != generation || len(n.Evidence.Behind) != 1 || n.Evidence.Behind[0].Consumer != consumer || n.Evidence.Ahead.Before(time.Now().Add(time.Hour)) {
+	record("the first note", func(n statusrecord.Record) bool { return n.Acknowledged > 0 })
+	rotate(t, a, document.PhaseDistribute, document.ReasonRequested)
+	version := a.authority.Document().Version
+	generation := a.authority.Document().Domains[td.String()].Generation
+	n := record("the phase is acknowledged", func(n statusrecord.Record) bool { return n.Acknowledged >= version })
+	if n.Evidence.Goal.Generation != generation || len(n.Evidence.Behind) != 1 || n.Evidence.Behind[0].Consumer != consumer || n.Evidence.MaxNotAfter.Before(time.Now().Add(time.Hour)) {
 		t.Errorf("acknowledged with %+v", n.Evidence)
 	}
 	s := agent(t, a)
@@ -127,7 +127,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 	if err := s.Send(&chanceryv1.SyncRequest{Release: "devel", Consumers: m}); err != nil {
 		t.Fatal(err)
 	}
-	note("the agent has it", func(n statusrecord.Note) bool {
+	record("the agent has it", func(n statusrecord.Record) bool {
 		return n.Evidence.Goal.Generation == generation && len(n.Evidence.Behind) == 0
 	})
 }
@@ -149,7 +149,7 @@ func TestD6AgentsHearWhichIssuersToLeave(t *testing.T) {
 		return u
 	}
 	next()
-	rotate(t, a, document.PhaseReissue, document.ReasonAsked)
+	rotate(t, a, document.PhaseReissue, document.ReasonRequested)
 	issuer := rotate(t, a, document.PhaseReissue, document.ReasonCompromised)
 	for {
 		r := next().GetReissue()
@@ -162,7 +162,7 @@ func TestD6AgentsHearWhichIssuersToLeave(t *testing.T) {
 		}
 		break
 	}
-	if err := a.keeper.Change(t.Context(), func(d *document.Document) error { d.Domains[td.String()].Rotation = nil; return nil }); err != nil {
+	if err := a.authority.Change(t.Context(), func(d *document.Document) error { d.Domains[td.String()].Rotation = nil; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	for next().GetReissue() != nil {

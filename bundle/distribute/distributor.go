@@ -55,7 +55,7 @@ type Config struct {
 	Sealer         *keys.Sealer        // opens the bundle key
 	Keys           keys.Store          // or holds it; nil without one
 	Issuance       *issuelog.Log       // nil without one
-	Board          *statusrecord.Board // replica status records
+	StatusRecords  *statusrecord.Store // replica status records
 	Log            *audit.Log
 	ReissueRate    int                      // most SVIDs per second; 0 for the default
 	Nodes          []string                 // the Kubernetes nodes on which this replica has run
@@ -67,11 +67,11 @@ type Config struct {
 	Leaf           func() *x509.Certificate // the server's own certificate; nil if it has none. May be nil
 	Profile        *ca.Profile              // workload profile; nil for the default lifetimes
 	ActorOf        access.ActorFunc
-	// NamingIn returns the identities that may serve a service, for the agents of a cluster; nil disables it.
-	NamingIn func(cluster, service string) ([]string, trust.NamingStanding)
+	// Naming returns the identities that may serve a service, for the agents of a cluster; nil disables it.
+	Naming func(cluster, service string) ([]string, trust.NamingStanding)
 	// Mesh holds the encoded destinations; nil disables them.
-	Mesh   *notify.Table[[]byte]
-	MeshIn func(cluster string, machine bool) *notify.Table[[]byte] // optional
+	Mesh        *notify.Table[[]byte]
+	ClusterMesh func(cluster string, machine bool) *notify.Table[[]byte] // optional
 	// Policies subscribes agents to a workload's policies; the zero value disables it.
 	Policies hub.PolicySource
 	// Siblings are the other CAs under the same roots. Their last good CRLs are kept in SiblingsDir.
@@ -138,12 +138,12 @@ func Open(c Config) *Distributor {
 	})
 	d.ledger = evidence.New(d.consumers())
 	d.hub = hub.New(hub.Config{
-		Checkpoints: d.Checkpoints, Mark: d.mark, Seen: d.seen, Policies: c.Policies,
-		NamingIn: c.NamingIn, Mesh: c.Mesh, MeshIn: c.MeshIn,
+		Checkpoints: d.Checkpoints, HighWaterMark: d.mark, Seen: d.seen, Policies: c.Policies,
+		Naming: c.Naming, Mesh: c.Mesh, ClusterMesh: c.ClusterMesh,
 		Logger: c.Logger, Ledger: d.ledger, Metrics: c.Metrics,
 	})
 	d.manager = revocation.New(revocation.Config{
-		Domain: c.Domain, Authority: c.Authority, Issuance: c.Issuance, Board: c.Board, Logger: c.Logger,
+		Domain: c.Domain, Authority: c.Authority, Issuance: c.Issuance, StatusRecords: c.StatusRecords, Logger: c.Logger,
 		Metrics: c.Metrics, Publish: d.publish,
 		Acknowledge: d.acknowledge,
 	})
@@ -191,8 +191,8 @@ func (d Distributor) Checkpoints() []string {
 		return nil
 	}
 	all := []string{d.config.Issuance.Checkpoint()}
-	if d.config.Board != nil {
-		for _, n := range d.config.Board.Others() {
+	if d.config.StatusRecords != nil {
+		for _, n := range d.config.StatusRecords.Others() {
 			if n.Checkpoint != "" && len(all) < maxLogs {
 				all = append(all, n.Checkpoint)
 			}
@@ -203,13 +203,13 @@ func (d Distributor) Checkpoints() []string {
 
 // mark returns the high-water mark, which agents present to any server so that it can detect a rollback.
 func (d *Distributor) mark() *chanceryv1.DocumentMark {
-	version, tainted, mac := d.config.Authority.Mark()
+	version, tainted, mac := d.config.Authority.HighWaterMark()
 	return &chanceryv1.DocumentMark{Version: version, Tainted: tainted, Mac: mac}
 }
 
 // seen checks a high-water mark from an agent.
 func (d *Distributor) seen(_ context.Context, m *chanceryv1.DocumentMark) {
-	if err := d.config.Authority.CheckMark(m.GetVersion(), m.GetTainted(), m.GetMac()); err != nil {
+	if err := d.config.Authority.CheckHighWaterMark(m.GetVersion(), m.GetTainted(), m.GetMac()); err != nil {
 		d.badMarkLog.Do(func() { // an agent can send any number of these
 			d.config.Logger.Warn("agent sent an invalid high-water mark", "reason", err.Error())
 		})
@@ -231,7 +231,7 @@ func (d Distributor) Run(ctx context.Context) error {
 	g.Go(func() error { return d.ledger.Run(ctx) })
 	g.Go(func() error {
 		return eachSecond(ctx, func() {
-			d.source.Mind()
+			d.source.Reconcile()
 			d.resend()
 			d.recordDelivery()
 		})

@@ -31,9 +31,9 @@ var td = must(trust.ParseDomain("cluster.local"))
 // server is one replica's distributor and its dependencies.
 type server struct {
 	*Distributor
-	keeper *authority.Manager
-	log    *issuelog.Log
-	stop   func()
+	authority *authority.Manager
+	log       *issuelog.Log
+	stop      func()
 }
 
 // start opens a replica's real parts on a store, and runs them.
@@ -53,10 +53,10 @@ func start(t *testing.T, dir string, st *store.SQLite, sealer *keys.Sealer, name
 	if _, _, err := st.Load(t.Context()); err != nil {
 		must(authority.Init(t.Context(), c, "test"))
 	}
-	s := &server{keeper: must(authority.Open(t.Context(), c)), log: issuance}
+	s := &server{authority: must(authority.Open(t.Context(), c)), log: issuance}
 	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: sealer, Domain: td, Replica: name, Logger: logger})
 	config := Config{
-		Domain: td, Authority: s.keeper, Sealer: sealer, Issuance: issuance, Board: b, Log: log, Logger: logger, Own: func() string { return "" }, Clusters: []string{"east"},
+		Domain: td, Authority: s.authority, Sealer: sealer, Issuance: issuance, StatusRecords: b, Log: log, Logger: logger, Own: func() string { return "" }, Clusters: []string{"east"},
 		ActorOf: func(context.Context) (string, error) { return "unix:test", nil },
 	}
 	for _, edit := range edits {
@@ -65,8 +65,8 @@ func start(t *testing.T, dir string, st *store.SQLite, sealer *keys.Sealer, name
 	s.Distributor = Open(config)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	for _, f := range []func(context.Context) error{s.keeper.Run, b.Run, s.Distributor.Run, func(ctx context.Context) error {
-		return st.Watch(ctx, func() { s.keeper.Wake(); b.Wake() })
+	for _, f := range []func(context.Context) error{s.authority.Run, b.Run, s.Distributor.Run, func(ctx context.Context) error {
+		return st.Watch(ctx, func() { s.authority.Wake(); b.Wake() })
 	}} {
 		wg.Go(func() {
 			if err := f(ctx); err != nil {
@@ -88,10 +88,10 @@ func start(t *testing.T, dir string, st *store.SQLite, sealer *keys.Sealer, name
 // acknowledged it, and otherwise names the missing replicas. It also checks that responses name the replicas whose
 // certificates they do not cover, and that agents get the checkpoints of all logs.
 func TestD4DeskAnnouncesToAllReplicas(t *testing.T) {
-	synctest.Test(t, testD4DeskAnnouncesToAllReplicas)
+	synctest.Test(t, testD4DistributorAnnouncesToAllReplicas)
 }
 
-func testD4DeskAnnouncesToAllReplicas(t *testing.T) {
+func testD4DistributorAnnouncesToAllReplicas(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })
@@ -136,7 +136,7 @@ func testD4DeskAnnouncesToAllReplicas(t *testing.T) {
 	if err := a.announce(ctx); err == nil || !strings.Contains(err.Error(), "replica b") || strings.Contains(err.Error(), "this replica") {
 		t.Errorf("b is down: %v", err)
 	}
-	if err := a.keeper.Forget(t.Context(), "unix:test", "b"); err != nil {
+	if err := a.authority.Forget(t.Context(), "unix:test", "b"); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.announce(t.Context()); err != nil {
@@ -181,8 +181,8 @@ func TestMarksThatAreNone(t *testing.T) {
 	for i := range uint64(1000) {
 		a.seen(t.Context(), &chanceryv1.DocumentMark{Version: 1<<60 + i, Mac: make([]byte, 32)})
 	}
-	if n := lines.Load(); n != 1 || a.keeper.Err() != nil {
-		t.Errorf("%d lines, and %v", n, a.keeper.Err())
+	if n := lines.Load(); n != 1 || a.authority.Err() != nil {
+		t.Errorf("%d lines, and %v", n, a.authority.Err())
 	}
 }
 

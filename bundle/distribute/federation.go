@@ -51,13 +51,13 @@ func (d Distributor) signFederation(f *federation) (*chanceryv1.SignedFederation
 	}
 	doc := d.config.Authority.Document()
 	if f.doc != doc {
-		if f.doc == nil || !maps.EqualFunc(doc.Foreign, f.from,
+		if f.doc == nil || !maps.EqualFunc(doc.Federated, f.from,
 			func(a, b *document.FederatedDomain) bool { return bytes.Equal(a.Bundle, b.Bundle) }) {
 			f.bundles, err = federatedBundles(doc)
 			if err != nil {
 				return nil, err
 			}
-			f.from = doc.Foreign
+			f.from = doc.Federated
 		}
 		f.doc = doc
 	}
@@ -69,12 +69,12 @@ func (d Distributor) signFederation(f *federation) (*chanceryv1.SignedFederation
 // federatedBundles parses the document's federated bundles.
 func federatedBundles(doc *document.Document) ([]*trust.Bundle, error) {
 	var out []*trust.Bundle
-	for _, name := range slices.Sorted(maps.Keys(doc.Foreign)) {
+	for _, name := range slices.Sorted(maps.Keys(doc.Federated)) {
 		td, err := trust.ParseDomain(name)
 		if err != nil {
 			return nil, err
 		}
-		parsed, err := spiffebundle.Parse(td, doc.Foreign[name].Bundle)
+		parsed, err := spiffebundle.Parse(td, doc.Federated[name].Bundle)
 		if err != nil {
 			return nil, err
 		}

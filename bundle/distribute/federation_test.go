@@ -26,7 +26,7 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 	t.Cleanup(func() { st.Close() })
 	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
 	stream := a.connect(t)
-	key := a.keeper.Document().State(td).BundleKey.Public
+	key := a.authority.Document().State(td).BundleKey.Public
 	root := must(a.source.Bundle()).Roots()[0] // any CA certificate will do
 	set := func(all map[string]uint64) {
 		t.Helper()
@@ -38,7 +38,7 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 			}
 			next[name] = &document.FederatedDomain{Bundle: must(b.Marshal()), Since: time.Now().UTC().Truncate(time.Second), Actor: "test"}
 		}
-		if err := a.keeper.Change(t.Context(), func(d *document.Document) error { d.Foreign = next; return nil }); err != nil {
+		if err := a.authority.Change(t.Context(), func(d *document.Document) error { d.Federated = next; return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -58,7 +58,7 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 			if err := proto.Unmarshal(m.GetFederation(), f); err != nil {
 				t.Fatal(err)
 			}
-			if u.GetBundle() == nil || f.GetTrustDomain() != td.String() || f.GetVersion() < last || f.GetVersion() > a.keeper.Document().Version {
+			if u.GetBundle() == nil || f.GetTrustDomain() != td.String() || f.GetVersion() < last || f.GetVersion() > a.authority.Document().Version {
 				t.Fatalf("after version %d it is %v", last, u)
 			}
 			last = f.GetVersion()
@@ -77,8 +77,8 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 	set(map[string]uint64{"b.test": 8})
 	update("b.test/8/1")
 	before := last
-	if err := a.keeper.Change(t.Context(), func(d *document.Document) error {
-		d.Foreign["c.test"] = &document.FederatedDomain{Bundle: []byte("{}")}
+	if err := a.authority.Change(t.Context(), func(d *document.Document) error {
+		d.Federated["c.test"] = &document.FederatedDomain{Bundle: []byte("{}")}
 		return nil
 	}); err != nil {
 		t.Fatal(err)

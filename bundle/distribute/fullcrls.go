@@ -89,10 +89,10 @@ func massWarnings(entries uint64) []string {
 func (d Distributor) volumeWarnings(entries uint64) []string {
 	const bytesPerEntry, maxPods = 53, 250 // with a reason
 	size := int64(min(entries, revocation.MaxEntries) * bytesPerEntry)
-	if len(d.config.Clusters) == 0 || size <= volumes.CRLRoom(volumes.DefaultMemory, maxPods, maxPods) {
+	if len(d.config.Clusters) == 0 || size <= volumes.CRLLimit(volumes.DefaultMemory, maxPods, maxPods) {
 		return nil
 	}
-	fit := sort.Search(maxPods, func(n int) bool { return size > volumes.CRLRoom(volumes.DefaultMemory, n+1, n+1) })
+	fit := sort.Search(maxPods, func(n int) bool { return size > volumes.CRLLimit(volumes.DefaultMemory, n+1, n+1) })
 	return []string{fmt.Sprintf("with %d certificates revoked, the CSI driver's default memory limit has room for "+
 		"crl.pem in about %d volumes. On a node with more, crl.pem lists only some of those certificates, and "+
 		"`chancery status` reports crl.shortened", entries, fit)}

@@ -236,8 +236,8 @@ func (d Distributor) downstreamGaps() (out []string) {
 		case x.Applied() < revision:
 			out = append(out, fmt.Sprintf("cluster %s has not confirmed the newest revocations and CRLs, and last "+
 				"reported at %s", name, text.Time(x.Contact)))
-		case x.Refused != "" || x.Report.Unenforced != "" || x.Report.Trouble != "":
-			why := cmp.Or(x.Refused, x.Report.Unenforced, x.Report.Trouble)
+		case x.Refused != "" || x.Report.Unenforced != "" || x.Report.Failure != "":
+			why := cmp.Or(x.Refused, x.Report.Unenforced, x.Report.Failure)
 			out = append(out, fmt.Sprintf("cluster %s: %s", name, why))
 		}
 	}

@@ -16,7 +16,7 @@ func (h Hierarchy) CheckHasSiblings() error {
 		return errors.New("its CRLs are not signed yet")
 	}
 	selection := d.selection()
-	notes := d.config.Board.All()
+	records := d.config.StatusRecords.All()
 	for _, l := range selection.Lost {
 		if !l.Expired {
 			return fmt.Errorf("sibling %s has no usable CRLs: %s", l.Name, l.Why)
@@ -26,8 +26,8 @@ func (h Hierarchy) CheckHasSiblings() error {
 		return nil
 	}
 	for _, l := range d.config.Authority.Document().Live() {
-		has := func(n statusrecord.Note) bool { return n.Replica == l.Replica && n.Evidence.SiblingCRLs != "" }
-		if !slices.ContainsFunc(notes, has) {
+		has := func(n statusrecord.Record) bool { return n.Replica == l.Replica && n.Evidence.SiblingCRLs != "" }
+		if !slices.ContainsFunc(records, has) {
 			return fmt.Errorf("replica %s has not distributed the CRLs of siblings; it needs the same `siblings`", l.Replica)
 		}
 	}

@@ -38,7 +38,7 @@ func (d Distributor) restarts(revoked func(evidence.Holding) bool) (lines []stri
 		e := enforcerOf(h.Client)
 		name := c.CallerPod
 		if e == dataplane.Ztunnel {
-			name += " on node " + c.Place
+			name += " on node " + c.Location
 		} else if len(d.config.Clusters) > 1 {
 			name += " in cluster " + c.Cluster
 		}
@@ -67,7 +67,7 @@ func (d Distributor) restartWarnings(p document.Predicate) []string {
 		case p.SPIFFEID != "":
 			return document.IdentityPath(p.SPIFFEID) == document.IdentityPath(h.Client.Identity)
 		}
-		matchesNode := p.Node == "" || h.Client.Place == p.Cluster+"/"+p.Node
+		matchesNode := p.Node == "" || h.Client.Location == p.Cluster+"/"+p.Node
 		matchesTime := p.IssuedBefore == nil || h.Issued.Before(*p.IssuedBefore)
 		return matchesNode && matchesTime
 	})

@@ -34,7 +34,7 @@ func (d Distributor) topology(now time.Time) (t siblings.Topology) {
 		a := &state.Authorities[i]
 		t.ExternalRoot = t.ExternalRoot || (a.Kind == document.KindRoot && !a.HasKey())
 	}
-	for _, b := range state.Below {
+	for _, b := range state.DownstreamIssuers {
 		if now.Before(b.Until) && state.Get(document.KindRoot, b.Root) != nil && !slices.Contains(t.Downstream, b.To) {
 			t.Downstream = append(t.Downstream, b.To)
 		}

@@ -35,7 +35,7 @@ func (s Siblings) Exchange(as siblings.Caller, rotation func() document.Report) 
 	d.service.Bundle = d.source.Bundle
 	d.service.Report = func() siblings.Report {
 		doc := d.config.Authority.Document()
-		r := d.selection().Complete(rotation(), doc.Live(), d.config.Board.All())
+		r := d.selection().Complete(rotation(), doc.Live(), d.config.StatusRecords.All())
 		r.Pin = d.ServerPin()
 		r.Idle = siblings.IdleRoots(doc.Of(d.config.Domain), d.config.Profile.MaxTTL(), time.Now())
 		return r

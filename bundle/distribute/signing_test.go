@@ -29,7 +29,7 @@ func (s *server) connect(t *testing.T) chanceryv1.Issuance_SyncClient {
 	g.RegisterService(&grpc.ServiceDesc{ServiceName: chanceryv1.Issuance_ServiceDesc.ServiceName, HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{{
 		StreamName: "Sync", ServerStreams: true, ClientStreams: true,
 		Handler: func(_ any, stream grpc.ServerStream) error {
-			return s.Agents().ServeCaller(&hub.Caller{ID: "spiffe://cluster.local/ns/foo/sa/web"}, stream)
+			return s.Agents().Serve(&hub.Caller{ID: "spiffe://cluster.local/ns/foo/sa/web"}, stream)
 		},
 	}}}, nil)
 	l := bufconn.Listen(64 << 10)
@@ -88,11 +88,11 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 	}
 	change := func(f func(*document.Document)) {
 		t.Helper()
-		if err := a.keeper.Change(t.Context(), func(next *document.Document) error { f(next); return nil }); err != nil {
+		if err := a.authority.Change(t.Context(), func(next *document.Document) error { f(next); return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
-	pinned := a.keeper.Document().State(td).BundleKey.Public
+	pinned := a.authority.Document().State(td).BundleKey.Public
 	update("the key that init made", func(u *chanceryv1.SyncUpdate, _ *chanceryv1.Bundle) bool {
 		return bytes.Equal(u.GetSignedBundle().GetKey(), pinned) && u.GetDocumentMark().GetTainted() == 0
 	})
@@ -100,7 +100,7 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 		now := time.Now().UTC()
 		must(next.Active(td, document.KindRoot)).Tainted = &now
 	})
-	tainted := a.keeper.Document().Version
+	tainted := a.authority.Document().Version
 	change(func(next *document.Document) { next.State(td).Generation++ })
 	update("another generation", func(u *chanceryv1.SyncUpdate, b *chanceryv1.Bundle) bool {
 		return b.GetGeneration() == 2 && bytes.Equal(u.GetSignedBundle().GetKey(), pinned) && u.GetDocumentMark().GetTainted() == tainted

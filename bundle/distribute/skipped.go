@@ -27,7 +27,7 @@ type acknowledgedPhase struct {
 	rotation string // its ID; empty for none
 	phase    document.Phase
 	since    time.Time
-	added    verifiers.Features // see stages.Added
+	added    verifiers.Features // see phases.Added
 }
 
 // auditSkipped names the consumers that a rotation has just proceeded without, by an override or its deadline. Only
@@ -63,8 +63,8 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 				was.rotation, was.phase, strings.Join(chunk, "; "))
 			d.config.Logger.Warn("the rotation proceeded without these consumers",
 				"rotation", was.rotation, "phase", string(was.phase), "consumers", chunk)
-			d.config.Log.Note(audit.Record{
-				Event: audit.Admin, Actor: "server " + d.config.Authority.Replica(), Detail: detail,
+			d.config.Log.AppendAsync(audit.Record{
+				Event: audit.Admin, Actor: "server " + d.config.Authority.ReplicaName(), Detail: detail,
 			})
 		}
 	}

@@ -17,16 +17,16 @@ type lag struct {
 
 // lagging returns the other live replicas whose status records do not show that they have applied every revocation.
 func (d Distributor) lagging() (out []lag) {
-	if d.config.Board == nil {
+	if d.config.StatusRecords == nil {
 		return nil
 	}
 	doc := d.config.Authority.Document()
-	notes := d.config.Board.Others()
+	records := d.config.StatusRecords.Others()
 	all := doc.Revocations(d.config.Domain)
 	for _, l := range doc.Live() {
 		var applied uint64
-		for i := range notes {
-			if n := &notes[i]; n.LogID == l.ID {
+		for i := range records {
+			if n := &records[i]; n.LogID == l.ID {
 				applied = max(applied, n.Resolved, n.Acknowledged)
 			}
 		}
@@ -45,8 +45,8 @@ func (d Distributor) unconfirmed() []string {
 
 // awaitReplicas waits until every live replica has confirmed the revocations, or ctx is canceled.
 func (d Distributor) awaitReplicas(ctx context.Context) {
-	for d.config.Board != nil {
-		changed := d.config.Board.Changed()
+	for d.config.StatusRecords != nil {
+		changed := d.config.StatusRecords.Changed()
 		if len(d.lagging()) == 0 {
 			return
 		}

@@ -42,7 +42,7 @@ func (d *Controller) ListTrust(
 	if err != nil {
 		return nil, err
 	}
-	d.config.Note(actor, "trust list")
+	d.config.RecordRead(actor, "trust list")
 	all, err := d.domains(td)
 	if err != nil {
 		return nil, err
@@ -120,7 +120,7 @@ func (d *Controller) ImportTrust(
 		if err := d.refuseOurs(next, td); err != nil {
 			return err
 		}
-		next.Foreign, resp.Changed, err = document.StoreFederated(next.Foreign, b, actor, q.GetOlder(),
+		next.Federated, resp.Changed, err = document.StoreFederated(next.Federated, b, actor, q.GetOlder(),
 			time.Now())
 		if err == nil && !resp.Changed {
 			err = replica.ErrUnchanged
@@ -145,10 +145,10 @@ func (d *Controller) forgetFor(
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"the config federates with %s (%s), so its bundle would be fetched again; remove it from `federation` "+
 				"on every server and restart them", td, r.URL)
-	case d.config.Authority.Document().Foreign[td.String()].Inherited():
+	case d.config.Authority.Document().Federated[td.String()].Inherited():
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"the bundle of %s comes from the parent, which would send it again; run the command there", td)
-	case d.config.Authority.Document().Foreign[td.String()] == nil:
+	case d.config.Authority.Document().Federated[td.String()] == nil:
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"no bundle is stored for federated trust domain %s; `chancery trust list` shows the stored ones", td)
 	}
@@ -283,10 +283,10 @@ func (d *Controller) Report() (
 		}
 		all = append(all, one)
 	}
-	if d.config.Place.endpoint == nil {
+	if d.config.Settings.endpoint == nil {
 		return all, nil
 	}
-	e = &chanceryv1.GetStatusResponse_BundleEndpoint{Listen: d.config.Place.endpoint.Listen}
+	e = &chanceryv1.GetStatusResponse_BundleEndpoint{Listen: d.config.Settings.endpoint.Listen}
 	if d.listener != nil {
 		e.Listen = d.listener.Addr().String()
 	}

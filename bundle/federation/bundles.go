@@ -43,16 +43,16 @@ func (d *Controller) known() *known {
 		k.own = was.own
 	}
 	if k.ownErr == nil {
-		k.served, k.ownErr = jwtkeys.SPIFFEBundles(doc, d.config.Domain, d.config.Place.hint)
+		k.served, k.ownErr = jwtkeys.SPIFFEBundles(doc, d.config.Domain, d.config.Settings.hint)
 	}
 	k.endpoint = k.served
 	if k.ownErr == nil && doc.Of(d.config.Domain).Followed != nil {
-		k.endpoint, k.ownErr = jwtkeys.WorkloadBundles(doc, d.config.Domain, d.config.Place.hint)
+		k.endpoint, k.ownErr = jwtkeys.WorkloadBundles(doc, d.config.Domain, d.config.Settings.hint)
 	}
 	if k.ownErr == nil {
 		k.endpoint = withWithdrawn(k.endpoint, doc.Names(d.config.Domain))
 	}
-	for name, stored := range doc.Foreign {
+	for name, stored := range doc.Federated {
 		td, err := trust.ParseDomain(name)
 		if err != nil {
 			d.config.Logger.Error("the authority document has an invalid federated trust domain name",
@@ -131,9 +131,9 @@ func (r *configuredRelationship) readBootstrap() (*spiffebundle.Bundle, error) {
 // refuseOurs rejects a trust domain that cannot be federated: a current, former or future local one, or an alias.
 func (d *Controller) refuseOurs(doc *document.Document, td trust.Domain) error {
 	trial := *doc // a withdrawn trust domain is local only until it is federated
-	trial.Foreign = document.FederatedDomains{td.String(): {}}
-	switch key, ok := trial.Line(td); {
-	case ok && td == doc.Present(key):
+	trial.Federated = document.FederatedDomains{td.String(): {}}
+	switch key, ok := trial.LineageKey(td); {
+	case ok && td == doc.CurrentDomain(key):
 		return fmt.Errorf("trust domain %s is the local trust domain and cannot be federated", td)
 	case ok:
 		return fmt.Errorf("trust domain %s belongs to this CA through a migration and cannot be federated", td)

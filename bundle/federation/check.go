@@ -16,7 +16,7 @@ func (p *Settings) Check(doc *document.Document, aliases []trust.Domain) error {
 		}
 	}
 	for i, a := range aliases {
-		if stored := doc.Foreign[a.String()]; stored.Inherited() {
+		if stored := doc.Federated[a.String()]; stored.Inherited() {
 			return fmt.Errorf("trustDomainAliases[%d]: the parent federates with %s, and a federated trust domain "+
 				"cannot also be an alias; remove the alias, or end that federation at the parent first", i, a)
 		} else if stored != nil {

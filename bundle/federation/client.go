@@ -235,7 +235,7 @@ func (c *Client) endorsedBy(pin string) *tls.Config {
 		verify = func(cs tls.ConnectionState) error { return endorsement.Verify(endorsement.ServerOf(cs), pin) }
 	}
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: endorsement.Ask("http/1.1"),
+		MinVersion: tls.VersionTLS13, NextProtos: endorsement.RequestProtocols("http/1.1"),
 		InsecureSkipVerify: true, // replaced by VerifyConnection
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if err := verify(cs); err != nil {

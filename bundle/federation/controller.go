@@ -34,19 +34,19 @@ import (
 
 // Config configures a Controller.
 type Config struct {
-	Place     *Settings      // the parsed groups `federation` and `bundleEndpoint`
-	Domain    trust.Domain   // the server's
-	Aliases   []trust.Domain // trustDomainAliases
-	Authority *authority.Manager
-	Log       *audit.Log
-	Own       func() *trust.Identity // the server's own certificate; nil if it has none
-	Endorse   endorsement.Func       // of that certificate; optional
-	ActorOf   access.ActorFunc
-	Note      access.NoteFunc
-	Wrap      func(http.Handler) http.Handler // adds paths to the bundle endpoint; optional
-	Followed  func() []Status                 // the fetches of SPIRE's bundle, for the metrics; optional
-	Logger    *slog.Logger
-	Metrics   prometheus.Registerer // nil: none
+	Settings   *Settings      // the parsed groups `federation` and `bundleEndpoint`
+	Domain     trust.Domain   // the server's
+	Aliases    []trust.Domain // trustDomainAliases
+	Authority  *authority.Manager
+	Log        *audit.Log
+	Own        func() *trust.Identity // the server's own certificate; nil if it has none
+	Endorse    endorsement.Func       // of that certificate; optional
+	ActorOf    access.ActorFunc
+	RecordRead access.RecordReadFunc
+	Wrap       func(http.Handler) http.Handler // adds paths to the bundle endpoint; optional
+	Followed   func() []Status                 // the fetches of SPIRE's bundle, for the metrics; optional
+	Logger     *slog.Logger
+	Metrics    prometheus.Registerer // nil: none
 }
 
 // Controller fetches federated bundles and serves the bundle endpoint.
@@ -76,15 +76,15 @@ const (
 // Open creates a Controller. It fails if a required file is unusable.
 func Open(c Config) (*Controller, error) {
 	d := &Controller{config: c, inherited: make(chan struct{}, 1)}
-	peers, err := d.NewPeers(c.Place)
+	peers, err := d.NewPeers(c.Settings)
 	if err != nil {
 		return nil, err
 	}
 	d.peers.Store(peers)
-	if err := c.Place.Check(c.Authority.Document(), c.Aliases); err != nil {
+	if err := c.Settings.Check(c.Authority.Document(), c.Aliases); err != nil {
 		return nil, err
 	}
-	if e := c.Place.endpoint; e != nil && e.Certificate != "" {
+	if e := c.Settings.endpoint; e != nil && e.Certificate != "" {
 		d.pair = &keyPair{certificate: e.Certificate, key: e.Key, logger: c.Logger}
 		if err := d.pair.read(); err != nil {
 			d.pair.failed.Store(&err)
@@ -116,7 +116,7 @@ func (r *configuredRelationship) pool() (*x509.CertPool, error) {
 // Listen opens the address of the bundle endpoint, if there is one, so that one in use is an error before anything
 // runs.
 func (d *Controller) Listen() (err error) {
-	if e := d.config.Place.endpoint; e != nil {
+	if e := d.config.Settings.endpoint; e != nil {
 		d.listener, err = process.Listen("bundleEndpoint.listen", e.Listen)
 	}
 	return err
@@ -148,7 +148,7 @@ func (d *Controller) Run(ctx context.Context) error {
 			g.Go(func() error { d.pair.run(ctx); return nil })
 		}
 		var h http.Handler = endpoint.New(endpoint.Config{
-			Bundles: d.bundles, RefreshHint: d.config.Place.hint, Logger: d.config.Logger,
+			Bundles: d.bundles, RefreshHint: d.config.Settings.hint, Logger: d.config.Logger,
 		})
 		if d.config.Wrap != nil {
 			h = d.config.Wrap(h)
@@ -205,14 +205,14 @@ func (d *Controller) take(
 	if err != nil {
 		return false, err
 	}
-	v, err := document.CheckFederated(a.Document().Foreign, b)
+	v, err := document.CheckFederated(a.Document().Federated, b)
 	if repinned, _ := d.checkPin(a.Document(), configured, b); repinned && errors.Is(err, document.ErrOlderBundle) {
 		err = nil
 	}
 	if err == nil {
 		err = d.refuseOurs(a.Document(), r.Domain)
 	}
-	if err != nil || (!v.Change && !a.Document().Foreign[r.Domain.String()].Inherited()) {
+	if err != nil || (!v.Change && !a.Document().Federated[r.Domain.String()].Inherited()) {
 		return false, err
 	}
 	change := a.Change
@@ -224,7 +224,7 @@ func (d *Controller) take(
 	}
 	detail := fmt.Sprintf("federation: %s, from %s", describe(b), r.URL)
 	if err := d.config.Log.Append(audit.Record{
-		Event: audit.Admin, Actor: "server " + a.Replica(), Detail: detail,
+		Event: audit.Admin, Actor: "server " + a.ReplicaName(), Detail: detail,
 	}); err != nil {
 		return false, err
 	}
@@ -237,7 +237,7 @@ func (d *Controller) take(
 		if err != nil {
 			return err
 		}
-		next.Foreign, changed, err = document.StoreFederated(next.Foreign, b, r.URL, repinned,
+		next.Federated, changed, err = document.StoreFederated(next.Federated, b, r.URL, repinned,
 			time.Now())
 		if err == nil && !changed {
 			err = replica.ErrUnchanged
@@ -311,7 +311,7 @@ func (d *Controller) drop(
 		if f := d.known().byDomain[td]; f == nil || !f.stored.Fetched() || d.peers.Load().relation[td] != nil {
 			continue
 		}
-		err := d.forget(ctx, td, "server "+d.config.Authority.Replica(),
+		err := d.forget(ctx, td, "server "+d.config.Authority.ReplicaName(),
 			"federation: forget "+td.String()+", with which the config does not federate any more",
 			change, (*document.FederatedDomain).Fetched)
 		if err != nil {
@@ -335,10 +335,10 @@ func (d *Controller) forget(
 		return err
 	}
 	return change(ctx, func(next *document.Document) error {
-		if f := next.Foreign[td.String()]; f == nil || !wanted(f) {
+		if f := next.Federated[td.String()]; f == nil || !wanted(f) {
 			return replica.ErrUnchanged
 		}
-		next.Foreign, _ = document.ForgetFederated(next.Foreign, td)
+		next.Federated, _ = document.ForgetFederated(next.Federated, td)
 		return nil
 	})
 }

@@ -150,8 +150,8 @@ func (w *world) server(name string, all []RelationshipConfig, aliases ...trust.D
 	w.t.Cleanup(func() { s.log.Close() })
 	s.k = must(authority.Open(w.t.Context(), c))
 	s.Controller, s.err = Open(Config{
-		Place: must(Parse(all, nil, own, nil)), Domain: own, Aliases: aliases, Authority: s.k, Log: c.Log, Own: func() *trust.Identity { return nil },
-		ActorOf: func(context.Context) (string, error) { return "unix:test", nil }, Note: func(string, string) {}, Logger: slog.New(slog.DiscardHandler), Metrics: s.reg,
+		Settings: must(Parse(all, nil, own, nil)), Domain: own, Aliases: aliases, Authority: s.k, Log: c.Log, Own: func() *trust.Identity { return nil },
+		ActorOf: func(context.Context) (string, error) { return "unix:test", nil }, RecordRead: func(string, string) {}, Logger: slog.New(slog.DiscardHandler), Metrics: s.reg,
 	})
 	return s
 }
@@ -203,7 +203,7 @@ func TestDriverPolls(t *testing.T) {
 	if a.lines(t, `"actor":"server a","detail":"federation: bundle of b.example, sequence 7, roots 1, from `+w.web) != 1 {
 		t.Error("that is not in the audit log")
 	}
-	b.k.Follow(t.Context())
+	b.k.Refresh(t.Context())
 	if b.stored() == nil {
 		t.Fatal("b lacks it")
 	}
@@ -228,7 +228,7 @@ func TestDriverPolls(t *testing.T) {
 	}
 	w.show(9, second)
 	b.Unknown(partner) // within a minute of the last fetch, so it does not fetch immediately
-	a.k.Follow(t.Context())
+	a.k.Refresh(t.Context())
 	if a.stored().Sequence != 8 {
 		t.Errorf("a has %d", a.stored().Sequence)
 	}
@@ -397,7 +397,7 @@ func TestBootstrap(t *testing.T) {
 	if _, err := plain.ImportTrust(t.Context(), &chanceryv1.ImportTrustRequest{TrustDomain: "b.example", Forget: true}); err != nil {
 		t.Fatal(err)
 	}
-	other.k.Follow(t.Context())
+	other.k.Refresh(t.Context())
 	if _, err := other.verifier(other.peers.Load().relation[partner], partner); err == nil || !strings.Contains(err.Error(), "bootstrap "+file+": SPIFFE bundle of b.example") {
 		t.Errorf("a broken bootstrap: %v", err)
 	}
@@ -416,7 +416,7 @@ func TestRelationshipThatLeft(t *testing.T) {
 		w := newWorld(t)
 		a := w.server("a", nil)
 		must(0, a.k.Change(t.Context(), func(next *document.Document) error {
-			next.Foreign = map[string]*document.FederatedDomain{
+			next.Federated = map[string]*document.FederatedDomain{
 				"b.example": {Bundle: w.json(), Actor: "https://b.example/"}, "c.example": {Bundle: w.json(), Actor: "unix:root"},
 			}
 			return nil
@@ -424,7 +424,7 @@ func TestRelationshipThatLeft(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- a.Run(ctx) }()
-		names := func() int { return len(a.k.Document().Foreign) }
+		names := func() int { return len(a.k.Document().Federated) }
 		drive := func(d time.Duration) {
 			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Second) {
 				a.k.TakeLease(t.Context())
@@ -444,7 +444,7 @@ func TestRelationshipThatLeft(t *testing.T) {
 			t.Error("dropped though it does not drive for long")
 		}
 		drive(2 * time.Minute)
-		if names() != 1 || a.k.Document().Foreign["c.example"] == nil {
+		if names() != 1 || a.k.Document().Federated["c.example"] == nil {
 			t.Errorf("%d are there", names())
 		}
 		if a.lines(t, "federation: forget b.example, with which the config does not federate any more") != 1 {
@@ -571,8 +571,8 @@ func TestEndpointOfAServer(t *testing.T) {
 	must(0, errors.Join(os.WriteFile(filepath.Join(dir, "c.pem"), trust.EncodeCertificates(cert), 0o600), os.WriteFile(filepath.Join(dir, "k.pem"), must(trust.EncodeKey(key)), 0o600)))
 	a := w.server("a", nil)
 	d := must(Open(Config{
-		Place:  must(Parse(nil, &EndpointConfig{Listen: "127.0.0.1:0", Profile: "https_web", Certificate: filepath.Join(dir, "c.pem"), Key: filepath.Join(dir, "k.pem")}, own, nil)),
-		Domain: own, Authority: a.k, Log: a.log, Own: func() *trust.Identity { return nil }, Logger: slog.New(slog.DiscardHandler),
+		Settings: must(Parse(nil, &EndpointConfig{Listen: "127.0.0.1:0", Profile: "https_web", Certificate: filepath.Join(dir, "c.pem"), Key: filepath.Join(dir, "k.pem")}, own, nil)),
+		Domain:   own, Authority: a.k, Log: a.log, Own: func() *trust.Identity { return nil }, Logger: slog.New(slog.DiscardHandler),
 	}))
 	must(0, d.Listen())
 	t.Cleanup(d.Close)
@@ -593,7 +593,7 @@ func TestEndpointOfAServer(t *testing.T) {
 		t.Errorf("%v", e)
 	}
 	svid := must(Open(Config{
-		Place: must(Parse(nil, &EndpointConfig{Listen: "127.0.0.1:0", Profile: "https_spiffe"}, own, nil)), Domain: own, Authority: a.k, Log: a.log,
+		Settings: must(Parse(nil, &EndpointConfig{Listen: "127.0.0.1:0", Profile: "https_spiffe"}, own, nil)), Domain: own, Authority: a.k, Log: a.log,
 		Own: func() *trust.Identity { return nil }, Logger: slog.New(slog.DiscardHandler),
 	}))
 	must(0, svid.Listen())

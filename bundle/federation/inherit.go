@@ -75,13 +75,13 @@ func (d *Controller) toInherit(doc *document.Document) (bundles map[string][]byt
 		td, err := trust.ParseDomain(name)
 		return err == nil && d.peers.Load().relation[td] != nil
 	}
-	for _, name := range slices.Sorted(maps.Keys(doc.Foreign)) { // first, because that makes room
-		if doc.Foreign[name].Inherited() && bundles[name] == nil && !configured(name) {
+	for _, name := range slices.Sorted(maps.Keys(doc.Federated)) { // first, because that makes room
+		if doc.Federated[name].Inherited() && bundles[name] == nil && !configured(name) {
 			differing = append(differing, name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(bundles)) {
-		have := doc.Foreign[name]
+		have := doc.Federated[name]
 		if outdated := have == nil || (have.Inherited() && !bytes.Equal(have.Bundle, bundles[name])); outdated &&
 			!configured(name) {
 			differing = append(differing, name)
@@ -126,17 +126,17 @@ func (d *Controller) inheritOne(ctx context.Context, name string, data []byte) e
 		return err
 	}
 	apply := func(next *document.Document) error {
-		if have := next.Foreign[name]; have != nil && !have.Inherited() {
+		if have := next.Federated[name]; have != nil && !have.Inherited() {
 			return replica.ErrUnchanged
 		}
 		if err := d.refuseOurs(next, td); err != nil {
 			return err
 		}
-		all, changed, err := document.StoreFederated(next.Foreign, b, document.ActorParent, true, time.Now())
+		all, changed, err := document.StoreFederated(next.Federated, b, document.ActorParent, true, time.Now())
 		if err == nil && !changed { // the same content in another encoding
 			return replica.ErrUnchanged
 		}
-		next.Foreign = all
+		next.Federated = all
 		return err
 	}
 	if err := apply(a.Document().Clone()); errors.Is(err, replica.ErrUnchanged) {
@@ -188,13 +188,13 @@ func (d *Controller) inheritanceProblems() (all []*chanceryv1.GetStatusResponse_
 // not inherited and that may need an import, and whether this cluster has a bundle endpoint.
 func (d *Controller) OwnPeers() (names []string, endpoint bool) {
 	k := d.known()
-	e := d.config.Place.endpoint
+	e := d.config.Settings.endpoint
 	followed := []string{k.document.ServerPin(d.config.Domain)}
 	if p := k.document.Of(d.config.Domain).Parent; p != nil {
 		followed = append(followed, p.Pin, p.Keys.Pin)
 	}
 	return slices.DeleteFunc(d.unpinned(k, followed...), func(name string) bool {
-		stored := k.document.Foreign[name]
+		stored := k.document.Federated[name]
 		return stored != nil && stored.Inherited()
 	}), e != nil
 }

@@ -23,7 +23,7 @@ func TestAnInheritedBundleLastsOnlyWhileSomethingRefreshesIt(t *testing.T) {
 			}
 			if err := s.k.Change(t.Context(), func(next *document.Document) (err error) {
 				b := must(spiffebundle.Parse(partner, w.json()))
-				next.Foreign, _, err = document.StoreFederated(nil, b, document.ActorParent, false, time.Now())
+				next.Federated, _, err = document.StoreFederated(nil, b, document.ActorParent, false, time.Now())
 				return err
 			}); err != nil {
 				t.Fatal(err)
@@ -33,7 +33,7 @@ func TestAnInheritedBundleLastsOnlyWhileSomethingRefreshesIt(t *testing.T) {
 			}
 			s.run(t)
 			patience.Until(t, "the bundle is no longer the parent's", func() bool {
-				return !s.k.Document().Foreign[partner.String()].Inherited()
+				return !s.k.Document().Federated[partner.String()].Inherited()
 			})
 			if has := s.stored() != nil; has != configured {
 				t.Errorf("the server has the bundle: %t", has)

@@ -98,7 +98,7 @@ func (d *Controller) underPin(r *configuredRelationship, b *spiffebundle.Bundle)
 // the fetched one. Its sequence then does not count: it is another CA's, or a thief may have raised it.
 func (d *Controller) checkPin(doc *document.Document, r *configuredRelationship, b *spiffebundle.Bundle) (repinned bool, _ error) {
 	k := d.verifiedBy(b.Domain)
-	stored, err := document.ReadFederatedBundle(doc.Foreign, b.Domain)
+	stored, err := document.ReadFederatedBundle(doc.Federated, b.Domain)
 	if err != nil || stored == nil {
 		return false, err
 	}
@@ -134,7 +134,7 @@ func (d *Controller) advertise(k *known) {
 func (d *Controller) RotationNotes(urgent bool) []string {
 	const remedy = "give each the output of `chancery trust export` for `chancery trust import`"
 	k := d.known()
-	e := d.config.Place.endpoint
+	e := d.config.Settings.endpoint
 	switch {
 	case e == nil && len(k.byDomain)+len(d.peers.Load().relation) > 0:
 		return []string{fmt.Sprintf("this CA has no bundleEndpoint, so federated peers that trust it need an import: "+
@@ -148,7 +148,7 @@ func (d *Controller) RotationNotes(urgent bool) []string {
 	}
 	notes := []string{fmt.Sprintf("readers of the bundle endpoint that pin this CA's bundle key drop the old root at "+
 		"their first fetch after retire, within %s. Any other reader, such as SPIRE, keeps "+
-		"trusting it if it misses distribute, until it imports the new bundle", text.Duration(d.config.Place.hint))}
+		"trusting it if it misses distribute, until it imports the new bundle", text.Duration(d.config.Settings.hint))}
 	if peers := d.unpinned(k, pin); len(peers) > 0 {
 		notes = append(notes, fmt.Sprintf("federated peers that are not known to pin the bundle key need an import "+
 			"if a deadline ends distribute before their next fetch: %s. After retire, "+remedy, strings.Join(peers, ", ")))

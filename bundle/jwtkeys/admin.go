@@ -41,7 +41,7 @@ type service struct {
 func (c *Controller) Admin() adminv1.JWTKeysServer { return service{Controller: c} }
 
 func (s service) ListJWTKeys(ctx context.Context, q *adminv1.ListJWTKeysRequest) (*adminv1.JWTKeyList, error) {
-	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "status"); err != nil {
+	if err := access.RecordedRead(ctx, s.env.ActorOf, s.env.RecordRead, "status"); err != nil {
 		return nil, err
 	}
 	if id := q.GetAwaitTaint(); id != "" {
@@ -131,11 +131,11 @@ func (c *Controller) awaitTaint(ctx context.Context, id string, version uint64) 
 	for {
 		sent := c.published.Load().version >= version
 		list := c.list()
-		notes := c.env.Replicas.Others()
+		records := c.env.Replicas.Others()
 		for _, l := range c.env.Authority.Document().Live() {
 			has := sent
-			if l.Replica != c.env.Authority.Replica() {
-				has = slices.ContainsFunc(notes, func(n statusrecord.Note) bool {
+			if l.Replica != c.env.Authority.ReplicaName() {
+				has = slices.ContainsFunc(records, func(n statusrecord.Record) bool {
 					return n.Replica == l.Replica && n.Acknowledged >= version
 				})
 			}

@@ -169,7 +169,7 @@ func (c *Controller) publish(doc *document.Document) error {
 // federatedKeys returns the JWT keys of the federated bundles, parsing only those that changed.
 func (c *Controller) federatedKeys(doc *document.Document, was map[string]federatedKeys) map[string]federatedKeys {
 	all := map[string]federatedKeys{}
-	for name, f := range doc.Foreign {
+	for name, f := range doc.Federated {
 		if have, ok := was[name]; ok && bytes.Equal(have.stored, f.Bundle) {
 			all[name] = have
 			continue

@@ -86,7 +86,7 @@ func TestBundlesFollowMigrationAndFederation(t *testing.T) {
 			strings.Replace(jwk, ours[0], "good", 1),
 			strings.NewReplacer(ours[0], "wit", "jwt-svid", "wit-svid").Replace(jwk))))
 		a.change(t, func(d *document.Document) {
-			d.Foreign, _, _ = document.StoreFederated(nil, theirs, "admin", false, time.Now())
+			d.Federated, _, _ = document.StoreFederated(nil, theirs, "admin", false, time.Now())
 		})
 		expect("with a federated domain", map[string][]string{"new.example": ours, "peer.example": {"good"}})
 	})

@@ -23,7 +23,7 @@ func (c *Controller) confirm(ctx context.Context, doc *document.Document) error 
 		return nil
 	}
 	state := c.stateOf(doc)
-	self := c.env.Authority.Replica()
+	self := c.env.Authority.ReplicaName()
 	delivered := ""
 	var err error
 	if k := state.JWTKeyIn(document.JWTPrepared); k != nil && !slices.Contains(k.Replicas, self) && c.agentsHave(k) {
@@ -62,7 +62,7 @@ func (c *Controller) agentsHave(k *document.JWTKey) bool {
 
 // confirmKeys adds this replica's confirmations and token lifetime to a state, and reports whether that changed it.
 func (c *Controller) confirmKeys(s *document.DomainState, delivered string) (changed bool) {
-	self := c.env.Authority.Replica()
+	self := c.env.Authority.ReplicaName()
 	now := time.Now().UTC()
 	for i := range s.JWTKeys {
 		k := &s.JWTKeys[i]

@@ -24,9 +24,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Authority is a replica's copy of the authority document; see replica.Hold.
+// Authority is a replica's copy of the authority document; see replica.Replica.
 type Authority interface {
-	Replica() string
+	ReplicaName() string
 	Domain() trust.Domain
 	Document() *document.Document
 	NextDocument() <-chan struct{}
@@ -36,15 +36,15 @@ type Authority interface {
 	ChangeAsLeader(context.Context, func(*document.Document) error) error
 }
 
-// Agents delivers JWT bundles; see agents.Hub.
+// Agents delivers JWT bundles; see hub.Hub.
 type Agents interface {
 	PublishJWT(hub.JWTUpdate) error
 	JWTBehind(version uint64) int
 }
 
-// Replicas holds the status records of the replicas; see board.Board.
+// Replicas holds the status records of the replicas; see statusrecord.Store.
 type Replicas interface {
-	Others() []statusrecord.Note
+	Others() []statusrecord.Record
 }
 
 // Env holds the parts of the server that a Controller uses.
@@ -60,7 +60,7 @@ type Env struct {
 	Cluster      string        // this cluster's name at the parent; empty if it is the only one
 	Log          *audit.Log
 	ActorOf      access.ActorFunc
-	Note         access.NoteFunc
+	RecordRead   access.RecordReadFunc
 	Logger       *slog.Logger
 	Metrics      prometheus.Registerer // nil for none
 }
@@ -134,7 +134,7 @@ func (c *Controller) loop(ctx context.Context) {
 		wait := pollEvery
 		s := c.state()
 		prepared := s.JWTKeyIn(document.JWTPrepared)
-		unconfirmedHere := prepared != nil && !slices.Contains(prepared.Replicas, c.env.Authority.Replica())
+		unconfirmedHere := prepared != nil && !slices.Contains(prepared.Replicas, c.env.Authority.ReplicaName())
 		lacksActiveKey := c.settings != nil && s.JWTKeyIn(document.JWTActive) == nil
 		if unconfirmedHere || lacksActiveKey {
 			wait = pollUrgent

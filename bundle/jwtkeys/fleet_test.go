@@ -37,7 +37,7 @@ type fleet struct {
 
 // member is a replica. It stands in for the lease, the agents and the status records.
 type member struct {
-	*replica.Hold
+	*replica.Replica
 	c      *Controller
 	leader bool
 	down   bool // it runs no pass, and does not follow the store
@@ -53,7 +53,7 @@ func (m *member) ChangeAsLeader(ctx context.Context, f func(*document.Document) 
 
 func (m *member) PublishJWT(u hub.JWTUpdate) error { m.sent = u; return nil }
 func (m *member) JWTBehind(uint64) int             { return m.behind }
-func (m *member) Others() []statusrecord.Note      { return nil }
+func (m *member) Others() []statusrecord.Record    { return nil }
 
 func newFleet(t *testing.T) *fleet {
 	dir := t.TempDir()
@@ -75,7 +75,7 @@ func newFleet(t *testing.T) *fleet {
 
 // add opens a replica. The one named a is the leader.
 func (f *fleet) add(name string, config *Config) *member {
-	m := &member{leader: name == "a", Hold: must(replica.Open(f.t.Context(), replica.Config{
+	m := &member{leader: name == "a", Replica: must(replica.Open(f.t.Context(), replica.Config{
 		Name: name, Domain: td, Store: f.store, Sealer: f.sealer,
 	}))}
 	f.restart(m, config)
@@ -89,7 +89,7 @@ func (f *fleet) restart(m *member, config *Config) {
 	m.c = must(Parse(config)).Open(Env{
 		Authority: m, Agents: m, Replicas: m, Sealer: f.sealer, Log: f.log, Logger: slog.New(slog.DiscardHandler),
 		BundleSigner: func() (*trust.BundleSigner, error) { return signer, nil },
-		ActorOf:      func(context.Context) (string, error) { return "admin", nil }, Note: func(_, _ string) {},
+		ActorOf:      func(context.Context) (string, error) { return "admin", nil }, RecordRead: func(_, _ string) {},
 	})
 }
 
@@ -99,7 +99,7 @@ func (f *fleet) after(d time.Duration) {
 	for range 6 {
 		for _, m := range f.members {
 			if !m.down {
-				m.Follow(f.t.Context())
+				m.Refresh(f.t.Context())
 				m.c.report(m.c.reconcile(f.t.Context()))
 			}
 		}

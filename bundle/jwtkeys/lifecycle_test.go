@@ -92,7 +92,7 @@ func TestAKeyOutlivesItsTokens(t *testing.T) {
 		}
 		f.restart(b, &Config{TTL: "1m"})
 		a.rotate(t)
-		b.Follow(t.Context())
+		b.Refresh(t.Context())
 		if err := b.c.reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -161,7 +161,7 @@ func TestTaint(t *testing.T) {
 		if !slices.Contains(list.GetReplicasBehind(), "b") || a.signsWith() != errNoKey.Error() {
 			t.Errorf("the response is %v, and a signs with %s", list, a.signsWith())
 		}
-		if err := b.CheckMark(a.Mark()); err != nil { // as an agent that moves from a to b
+		if err := b.CheckHighWaterMark(a.HighWaterMark()); err != nil { // as an agent that moves from a to b
 			t.Fatal(err)
 		}
 		if _, err := b.c.Active(); !errors.Is(err, replica.ErrTainted) {

@@ -75,7 +75,7 @@ func (s *CRLSource) Current() *IstioCRLs {
 	return s.last.IstioCRLs
 }
 
-// Loading implements distribution.Sidecars. Only the leader knows whether the ConfigMaps were written.
+// Loading implements distribute.Sidecars. Only the leader knows whether the ConfigMaps were written.
 func (s *CRLSource) Loading() bool {
 	leads := s.leads()
 	s.mu.Lock()
@@ -90,7 +90,7 @@ func (s *CRLSource) Loading() bool {
 	return time.Since(s.changed) < s.propagation
 }
 
-// Unenforced implements distribution.Sidecars.
+// Unenforced implements distribute.Sidecars.
 func (s *CRLSource) Unenforced() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

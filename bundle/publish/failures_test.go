@@ -54,7 +54,7 @@ func TestBeta(t *testing.T) {
 	w := newWorld(t, s, []*x509.Certificate{one}, func(_ *world, c *WriterConfig) { c.ConfigMaps = nil })
 	has := func(roots string) {
 		t.Helper()
-		process.Eventually(t, process.Patience, "it is published", func() error {
+		process.Eventually(t, process.Timeout, "it is published", func() error {
 			var b *certificatesv1beta1.ClusterTrustBundle
 			b, err := s.Client.CertificatesV1beta1().ClusterTrustBundles().Get(t.Context(), BundleName(w.signer, Live), metav1.GetOptions{})
 			if err == nil && b.Spec.TrustBundle != roots {
@@ -95,5 +95,5 @@ func TestAPIServerAway(t *testing.T) {
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one, two))
 	w.trusts(Live, pemOf(one, two))
 	w.published()
-	process.Eventually(t, process.Patience, "there is no trouble", w.publisher.Err)
+	process.Eventually(t, process.Timeout, "there is no trouble", w.publisher.Err)
 }

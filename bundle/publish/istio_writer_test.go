@@ -105,7 +105,7 @@ func newIstioWorld(t *testing.T, root *signingRoot, before func(*istioWorld)) *i
 
 func (x *istioWorld) await(what string, cond func() error) {
 	x.t.Helper()
-	process.Eventually(x.t, process.Patience, what, cond)
+	process.Eventually(x.t, process.Timeout, what, cond)
 }
 
 // certificate waits until the Secret holds a valid key pair other than old.

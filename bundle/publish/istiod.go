@@ -39,7 +39,7 @@ func (p *Settings) openIstio(e Env, crls *CRLSource) *Istio {
 	d := &istiod{env: e, config: p.istio, profile: ca.IstiodProfile(lifetime), name: "istiod", crls: crls}
 	sum := sha256.Sum256([]byte(p.cluster.Name + "/" + p.istio.Namespace))
 	d.id = sum[:evidence.AgentID]
-	d.stream = e.Ledger.OpenStream(d.name, "namespace "+p.istio.Namespace)
+	d.stream = e.Ledger.Open(d.name, "namespace "+p.istio.Namespace)
 	return &Istio{
 		Namespace: p.istio.Namespace, ZtunnelNamespace: p.istio.ZtunnelNamespace, DNSNames: p.istio.DNSNames,
 		Lifetime: lifetime, Propagation: p.floor, Issuer: d.issuer, Issue: d.issue, CRLs: crls.Current,
@@ -103,7 +103,7 @@ func (d *istiod) report(p *IstioProgress) {
 			m.Held = append(m.Held, &chanceryv1.HeldIssuer{Issuer: id, Until: timestamppb.New(until)})
 		}
 	}
-	if err := d.stream.Say(m); err != nil {
+	if err := d.stream.Report(m); err != nil {
 		d.env.Logger.Error("cannot record istiod as a consumer", "reason", err.Error())
 	}
 }

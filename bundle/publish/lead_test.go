@@ -68,7 +68,7 @@ func TestEditsDuringTheLead(t *testing.T) {
 		must(w.Client.CertificatesV1().ClusterTrustBundles().Patch(t.Context(), BundleName(w.signer, version), types.MergePatchType, data, metav1.PatchOptions{FieldManager: "kubectl-edit"}))
 	}
 	edit(Canary, map[string]any{"metadata": map[string]any{"annotations": map[string]any{SinceAnnotation: "some time ago"}}})
-	process.Eventually(t, process.Patience, "it is said anew since when the canary has its roots", func() error {
+	process.Eventually(t, process.Timeout, "it is said anew since when the canary has its roots", func() error {
 		_, err := time.Parse(time.RFC3339, w.trusts(Canary, pemOf(one)).Annotations[SinceAnnotation])
 		return err
 	})

@@ -65,7 +65,7 @@ func TestDeletedBeforeTheWriteIsAnswered(t *testing.T) {
 			if err := remove(t.Context(), late.name, metav1.DeleteOptions{}); err != nil {
 				t.Fatal(err)
 			}
-			process.Eventually(t, process.Patience, "the watch has told that it is gone", func() error {
+			process.Eventually(t, process.Timeout, "the watch has told that it is gone", func() error {
 				if len(w.publisher.Unpublished()) == 0 {
 					return errors.New("all counts as published")
 				}

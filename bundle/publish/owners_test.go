@@ -68,10 +68,10 @@ func TestFormerManagers(t *testing.T) {
 	}
 	pin.Store("")
 	w.has(ns, w.names[1], key, "")
-	process.Eventually(t, process.Patience, "nothing fails", w.publisher.Err)
+	process.Eventually(t, process.Timeout, "nothing fails", w.publisher.Err)
 
 	w = w.renamed("chancery-d", time.Hour, newRoot("last"))
-	process.Eventually(t, process.Patience, "the live bundle is taken over, and waits for the canary", func() error {
+	process.Eventually(t, process.Timeout, "the live bundle is taken over, and waits for the canary", func() error {
 		isNew := func(e metav1.ManagedFieldsEntry) bool { return e.Manager == "chancery-d" }
 		if !slices.ContainsFunc(w.trusts(Live, pemOf(root)).ManagedFields, isNew) {
 			return errAgain

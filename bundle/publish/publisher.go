@@ -26,7 +26,7 @@ import (
 type Env struct {
 	Bundle   func() (*trust.Bundle, error) // of the newest document
 	Pin      func() string                 // the CA pin
-	Drives   func() bool
+	IsLeader func() bool
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
 	PodWatch podwatch.Shared // optional
@@ -60,7 +60,7 @@ func (p *Settings) Open(e Env) (*Publisher, error) {
 		return nil, nil
 	}
 	c := WriterConfig{
-		Bundle: e.Bundle, Drives: e.Drives, Manager: p.manager, Force: p.force,
+		Bundle: e.Bundle, IsLeader: e.IsLeader, Manager: p.manager, Force: p.force,
 		Signer: p.signer, Lead: p.lead, Pin: e.Pin,
 		Namespaces: p.selector, Required: p.neededByIstio, Hint: p.hint, Logger: e.Logger, Metrics: e.Metrics,
 	}
@@ -80,7 +80,7 @@ func (p *Settings) Open(e Env) (*Publisher, error) {
 	}
 	var crls *CRLSource
 	if p.istio != nil {
-		crls = NewCRLSource(*p.istio, e.Istio.CRLs, e.Drives, p.floor)
+		crls = NewCRLSource(*p.istio, e.Istio.CRLs, e.IsLeader, p.floor)
 		e.Istio.WaitFor(crls)
 		c.Istio = p.openIstio(e, crls)
 	}

@@ -75,7 +75,7 @@ func (w *world) denyReservedNamespaces() {
 // reserve returns once the namespace refuses ConfigMaps.
 func (w *world) reserve(ns string) {
 	w.addLabel(ns, "reserved")
-	process.Eventually(w.t, process.Patience, ns+" refuses ConfigMaps", func() error {
+	process.Eventually(w.t, process.Timeout, ns+" refuses ConfigMaps", func() error {
 		_, err := w.Client.CoreV1().ConfigMaps(ns).Create(w.t.Context(),
 			&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "probe"}}, metav1.CreateOptions{DryRun: []string{"All"}})
 		if err == nil || !strings.Contains(err.Error(), "ValidatingAdmissionPolicy") {

@@ -153,7 +153,7 @@ func newWorld(t testing.TB, s *apiserver.Server, roots []*x509.Certificate, opti
 	w.set(1, roots...)
 	w.isLeader.Store(true)
 	c := WriterConfig{
-		Bundle: func() (*trust.Bundle, error) { return w.bundle.Load(), nil }, Drives: w.isLeader.Load, Manager: "chancery-cluster.local", Signer: w.signer, Lead: 0,
+		Bundle: func() (*trust.Bundle, error) { return w.bundle.Load(), nil }, IsLeader: w.isLeader.Load, Manager: "chancery-cluster.local", Signer: w.signer, Lead: 0,
 		ConfigMaps: map[string][]Key{
 			w.names[0]: {{"root-cert.pem", func(c Contents) string { return c.Roots }}},
 			w.names[1]: {{"roots.pem", func(c Contents) string { return c.Roots }}, {"bundle.json", func(c Contents) string { return c.Bundle }}},
@@ -200,7 +200,7 @@ func (w *world) configMap(ns, name string) (*corev1.ConfigMap, error) {
 func (w *world) has(ns, name, key, value string) *corev1.ConfigMap {
 	w.t.Helper()
 	var c *corev1.ConfigMap
-	process.Eventually(w.t, process.Patience, ns+"/"+name+" has what it should", func() (err error) {
+	process.Eventually(w.t, process.Timeout, ns+"/"+name+" has what it should", func() (err error) {
 		if c, err = w.configMap(ns, name); err != nil {
 			return err
 		}
@@ -215,7 +215,7 @@ func (w *world) has(ns, name, key, value string) *corev1.ConfigMap {
 func (w *world) trusts(version, roots string) *certificatesv1.ClusterTrustBundle {
 	w.t.Helper()
 	var b *certificatesv1.ClusterTrustBundle
-	process.Eventually(w.t, process.Patience, version+" has its roots", func() (err error) {
+	process.Eventually(w.t, process.Timeout, version+" has its roots", func() (err error) {
 		if b, err = w.Client.CertificatesV1().ClusterTrustBundles().Get(w.t.Context(), BundleName(w.signer, version), metav1.GetOptions{}); err != nil {
 			return err
 		}
@@ -230,7 +230,7 @@ func (w *world) trusts(version, roots string) *certificatesv1.ClusterTrustBundle
 // published waits until nothing is unpublished.
 func (w *world) published() {
 	w.t.Helper()
-	process.Eventually(w.t, process.Patience, "all is published", func() error {
+	process.Eventually(w.t, process.Timeout, "all is published", func() error {
 		if left := w.publisher.Unpublished(); len(left) > 0 {
 			return errors.New(strings.Join(left, "; "))
 		}
@@ -240,7 +240,7 @@ func (w *world) published() {
 
 func (w *world) troubled(words ...string) {
 	w.t.Helper()
-	process.Eventually(w.t, process.Patience, "the trouble is told", func() error {
+	process.Eventually(w.t, process.Timeout, "the trouble is told", func() error {
 		err := w.publisher.Err()
 		for _, x := range words {
 			if err == nil || !strings.Contains(err.Error(), x) {

@@ -40,8 +40,8 @@ type WriterConfig struct {
 	Bundle func() (*trust.Bundle, error)
 	// Pin returns the CA pin, or "". It is called every second. Optional.
 	Pin func() string
-	// Drives reports whether this replica is the leader. It is called every second.
-	Drives func() bool
+	// IsLeader reports whether this replica is the leader. It is called every second.
+	IsLeader func() bool
 	// Manager is our field manager.
 	Manager string
 	// Force takes keys that another manager owned first.
@@ -123,7 +123,7 @@ func NewWriter(c WriterConfig) (*Writer, error) {
 func (p *Writer) Run(ctx context.Context) error {
 	defer p.config.HTTP.CloseIdleConnections()
 	for ctx.Err() == nil {
-		if !p.config.Drives() {
+		if !p.config.IsLeader() {
 			clock.Sleep(ctx, time.Second)
 			continue
 		}
@@ -160,7 +160,7 @@ func (p *Writer) lead(ctx context.Context) {
 		g.Go(func() { x.secret.run(ctx) })
 	}
 	p.set(b, m)
-	for ctx.Err() == nil && p.config.Drives() {
+	for ctx.Err() == nil && p.config.IsLeader() {
 		changed := p.look()
 		meshChanged := x != nil && x.look()
 		if meshChanged || (changed && m != nil) {
@@ -215,7 +215,7 @@ func (p *Writer) look() bool {
 // another manager are excluded, but not essential ones, nor the live ClusterTrustBundle, which pods select by this CA's
 // signer name. It is empty unless this replica is the leader.
 func (p *Writer) Unpublished() []string {
-	if !p.config.Drives() {
+	if !p.config.IsLeader() {
 		return nil
 	}
 	want := p.want.Load()
@@ -238,7 +238,7 @@ func (p *Writer) Unpublished() []string {
 
 // Err returns why roots cannot be published. It is nil if they can, or if this replica is not the leader.
 func (p *Writer) Err() error {
-	if !p.config.Drives() {
+	if !p.config.IsLeader() {
 		return nil
 	}
 	var errs []error

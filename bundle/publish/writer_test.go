@@ -36,7 +36,7 @@ func TestPublish(t *testing.T) {
 		t.Errorf("the canary is of %s with labels %v", b.Spec.SignerName, b.Labels)
 	}
 	w.published()
-	process.Eventually(t, process.Patience, "there is no trouble", w.publisher.Err)
+	process.Eventually(t, process.Timeout, "there is no trouble", w.publisher.Err)
 	if _, err := w.configMap(out, w.names[0]); err == nil {
 		t.Error("a namespace that is not selected has one")
 	}
@@ -117,7 +117,7 @@ func TestCanaryThenLive(t *testing.T) {
 	}
 	since := must(time.Parse(time.RFC3339, canary.Annotations[SinceAnnotation]))
 	w.isLeader.Store(false)
-	process.Eventually(t, process.Patience, "it lets go", func() error {
+	process.Eventually(t, process.Timeout, "it lets go", func() error {
 		if b, _ := w.publisher.parts(); b != nil {
 			return errAgain
 		}

@@ -112,7 +112,7 @@ func accepts(own *document.DomainState, root string, issuer *document.Authority)
 	}
 }
 
-// Gate implements stages.Evidence.Siblings.
+// Gate implements phases.Evidence.Siblings.
 func (s *Set) Gate(own *document.DomainState, now time.Time) (g phases.Gate, responding bool) {
 	r := own.Rotation
 	next := own.Successor()

@@ -160,8 +160,8 @@ func TestTheNewestIssuersFitInAStatusRecord(t *testing.T) {
 	newest := *w.east.cert
 	newest.NotBefore = time.Now()
 	s.issuers = append(s.issuers, &newest)
-	notes := []statusrecord.Note{{Replica: "a", Evidence: statusrecord.Evidence{SiblingCRLs: s.Evidence()}}, {Replica: "b"}}
-	got := s.Complete(document.Report{}, []document.LogState{{Replica: "a"}, {Replica: "b"}}, notes).CRLs[pki.ID(&newest)]
+	records := []statusrecord.Record{{Replica: "a", Evidence: statusrecord.Evidence{SiblingCRLs: s.Evidence()}}, {Replica: "b"}}
+	got := s.Complete(document.Report{}, []document.LogState{{Replica: "a"}, {Replica: "b"}}, records).CRLs[pki.ID(&newest)]
 	if len(s.Evidence()) > statusrecord.MaxWhy || len(got) != 1 || got[0] != "b" {
 		t.Errorf("%d bytes; the CRL is missing at %q", len(s.Evidence()), got)
 	}

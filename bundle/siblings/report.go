@@ -58,13 +58,13 @@ func (r Report) redacted() Report {
 }
 
 // Complete adds to a report what only siblings need.
-func (s *Selection) Complete(r document.Report, live []document.LogState, notes []statusrecord.Note) Report {
+func (s *Selection) Complete(r document.Report, live []document.LogState, records []statusrecord.Record) Report {
 	out := Report{Report: r.Bounded(), Shared: s.Roots, CRLs: map[string][]string{}}
 	out.Partial = slices.ContainsFunc(s.Lost, func(l Lost) bool { return !l.Expired })
 	for _, c := range s.issuers {
 		var lagging []string
 		for _, l := range live {
-			if !slices.ContainsFunc(notes, func(n statusrecord.Note) bool {
+			if !slices.ContainsFunc(records, func(n statusrecord.Record) bool {
 				return n.Replica == l.Replica && slices.Contains(strings.Fields(n.Evidence.SiblingCRLs), shortID(c))
 			}) {
 				lagging = append(lagging, l.Replica)
@@ -81,7 +81,7 @@ func shortID(issuer *x509.Certificate) string {
 	return hex.EncodeToString(sum[:3])
 }
 
-// Evidence returns the value of board.Evidence.SiblingCRLs. If not all issuers fit, it has the newest, since only those
+// Evidence returns the value of statusrecord.Evidence.SiblingCRLs. If not all issuers fit, it has the newest, since only those
 // wait to sign.
 func (s *Selection) Evidence() string {
 	var ids []string

@@ -31,7 +31,7 @@ const (
 func (c CA) Problems(peers document.FederatedDomains, now time.Time) (all []Problem) {
 	var tainted []string
 	for _, a := range c.State.Authorities {
-		if a.Tainted != nil && !a.Ended(now) {
+		if a.Tainted != nil && !a.Expired(now) {
 			tainted = append(tainted, string(a.Kind)+" "+a.ID)
 		}
 	}

@@ -67,8 +67,8 @@ const (
 	// While callers overlap, the spacing is busyFactor times the duration of a commit, up to busySpacing. A sync costs
 	// as much CPU as a certificate, so one every millisecond would take a fifth of two cores.
 	busyFactor, busySpacing = 4, 3 * time.Millisecond
-	// noteDelay is how long a record from Note may wait to share a commit.
-	noteDelay = 5 * time.Millisecond
+	// asyncDelay is how long a record from AppendAsync may wait to share a commit.
+	asyncDelay = 5 * time.Millisecond
 	// hangs is how long a commit may take before the log counts as failed.
 	hangs = 5 * time.Second
 )
@@ -100,7 +100,7 @@ func (l *Log) Mirror(write func([]Record) error) { l.mirror = write }
 // before the first record.
 func (l *Log) CopyTo(w io.Writer) { l.copy = w }
 
-// Restrict makes Append and Note fail for the records that reject returns an error for. Nil accepts all again.
+// Restrict makes Append and AppendAsync fail for the records that reject returns an error for. Nil accepts all again.
 func (l *Log) Restrict(reject func(Record) error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -124,9 +124,9 @@ func (l *Log) AppendAll(records []Record) error {
 	return b.err
 }
 
-// Note queues a record for the next commit and does not wait. A crash of the process before that commit loses it, so
+// AppendAsync queues a record for the next commit and does not wait. A crash of the process before that commit loses it, so
 // it is for results only, whose intent is durable.
-func (l *Log) Note(r Record) error {
+func (l *Log) AppendAsync(r Record) error {
 	_, err := l.add([]Record{r}, false)
 	return err
 }
@@ -213,7 +213,7 @@ func (b *batch) recycle() {
 
 // await returns when a batch should be committed, which is at once if a caller waits for it.
 func (l *Log) await(b *batch) {
-	timer := time.NewTimer(noteDelay)
+	timer := time.NewTimer(asyncDelay)
 	defer timer.Stop()
 	select {
 	case <-b.urgent:
@@ -372,7 +372,7 @@ func (l *Log) Reopen() {
 	}
 }
 
-// Close commits pending records and closes the file; later calls of Append and Note fail. It returns the error of the
+// Close commits pending records and closes the file; later calls of Append and AppendAsync fail. It returns the error of the
 // last commit, which may have had no waiter.
 func (l *Log) Close() error {
 	l.mu.Lock()

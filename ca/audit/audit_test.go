@@ -113,7 +113,7 @@ func TestAppendIsInTheFileWhenItReturns(t *testing.T) {
 func TestNoteIsWrittenWithoutAnAppend(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.jsonl")
 	l := open(t, path)
-	if err := l.Note(Record{Event: Issued}); err != nil {
+	if err := l.AppendAsync(Record{Event: Issued}); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Close(); err != nil {
@@ -250,7 +250,7 @@ func TestBoundOfWhatWaits(t *testing.T) {
 	const perMiB = 1 << 20 / maxDetail
 	n := 0
 	for ; n < 100*perMiB; n++ {
-		if err := l.Note(Record{Event: Denied, Detail: detail}); err != nil {
+		if err := l.AppendAsync(Record{Event: Denied, Detail: detail}); err != nil {
 			if !strings.Contains(err.Error(), "write queue is full") {
 				t.Error(err)
 			}
@@ -273,7 +273,7 @@ func TestCertificatesCountTowardsWhatWaits(t *testing.T) {
 		return nil
 	})
 	l.io.Lock() // simulates a hung write
-	for cert := make([]byte, 8<<10); l.Note(Record{Event: Issued, Certificate: cert}) == nil; {
+	for cert := make([]byte, 8<<10); l.AppendAsync(Record{Event: Issued, Certificate: cert}) == nil; {
 	}
 	l.io.Unlock()
 	l.Close()

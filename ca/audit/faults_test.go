@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/testenv"
 )
 
-// work appends five records, with a Note and a Reopen in between. It calls told for each successful Append.
+// work appends five records, with a AppendAsync and a Reopen in between. It calls told for each successful Append.
 func work(l *audit.Log, told func(detail string)) {
 	n := 0
 	add := func() {
@@ -29,7 +29,7 @@ func work(l *audit.Log, told func(detail string)) {
 	}
 	add()
 	add()
-	_ = l.Note(audit.Record{Event: audit.Issued, Detail: "noted"}) // never confirmed
+	_ = l.AppendAsync(audit.Record{Event: audit.Issued, Detail: "noted"}) // never confirmed
 	add()
 	l.Reopen()
 	add()
@@ -160,7 +160,7 @@ func TestCloseTellsWhatWasNotWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	d.FailAt(d.Steps(), durabletest.Full)
-	if err := l.Note(audit.Record{Event: audit.Issued}); err != nil {
+	if err := l.AppendAsync(audit.Record{Event: audit.Issued}); err != nil {
 		t.Fatal(err)
 	}
 	if r := testenv.Rand(t); r.IntN(2) == 0 { // the record may be queued for a batch, being written, or already failed

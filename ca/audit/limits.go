@@ -10,7 +10,7 @@ import (
 )
 
 // Limits of a record's fields, in bytes. Each is above any valid value. Even if every byte needs a JSON escape, a line
-// stays below auditline.MaxLine.
+// stays below MaxLine.
 const (
 	maxField     = 512
 	maxIdentity  = 2048 // as for a SPIFFE ID

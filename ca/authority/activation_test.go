@@ -17,7 +17,7 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	first := k.issuer.Load()
 	begin := first.Chain()[0].NotBefore
 	const day = 24 * time.Hour
@@ -50,7 +50,7 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 	if again := k.Document().Prepared(c.Domain).ID; again != prepared {
 		t.Error("another one was prepared")
 	}
-	k = driving(t, c) // a restart in between
+	k = openAsLeader(t, c) // a restart in between
 	first = k.issuer.Load()
 	if k.due(k.Document().Prepared(c.Domain), first.Certificate(), time.Now().Add(23*time.Hour)) || !k.due(k.Document().Prepared(c.Domain), first.Certificate(), time.Now().Add(25*time.Hour)) {
 		t.Error("it should sign a day after it was prepared, which is the longest life of a leaf")
@@ -113,7 +113,7 @@ func TestIssuerRetiredByAnOlderVersion(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	if err := k.renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -54,18 +54,18 @@ func setup(t *testing.T, dir string) Config {
 	return Config{Domain: td, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), Profiles: []*ca.Profile{p, ca.ServerProfile()}}
 }
 
-// driving is open for a server that drives changes.
-func driving(t *testing.T, c Config) *Manager {
+// openAsLeader is open for a server that drives changes.
+func openAsLeader(t *testing.T, c Config) *Manager {
 	t.Helper()
 	k := open(t, c)
-	drive(t, k)
+	lead(t, k)
 	return k
 }
 
-func drive(t *testing.T, k *Manager) {
+func lead(t *testing.T, k *Manager) {
 	t.Helper()
 	if !k.TakeLease(t.Context()) {
-		t.Fatalf("replica %s does not drive", k.Replica())
+		t.Fatalf("replica %s does not drive", k.ReplicaName())
 	}
 }
 
@@ -167,7 +167,7 @@ func TestIssuerIsRenewedUnderItsRoot(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	before, err := k.Issuer()
 	if err != nil {
 		t.Fatal(err)
@@ -204,7 +204,7 @@ func TestIssuerThatFailsItsCheckIsNotStored(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	before := k.issuer.Load()
 	bad, err := ca.NewProfile("bad", ca.ProfileConfig{IDPaths: []string{"/" + strings.Repeat("x", trust.MaxIDLen-len("spiffe://td/"))}})
 	if err != nil {
@@ -261,7 +261,7 @@ func TestD7PluggedInIssuer(t *testing.T) {
 			t.Error("a plugged-in key was copied into the document")
 		}
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	first := k.issuer.Load()
 
 	// A new issuer under the same root is taken: prepared, so that its CRL can go out first, and then active.

@@ -37,14 +37,14 @@ func expectUnusable(t *testing.T, k *Manager, reason string) {
 func TestPreparedIssuerFromTheFutureIsDropped(t *testing.T) {
 	withClock(t, func(t *testing.T, c Config, wall *clocktest.Clock) {
 		pkitest.Must(Init(t.Context(), c, "test"))
-		k := driving(t, c)
+		k := openAsLeader(t, c)
 		first := pkitest.Must(k.Issuer()).SKI()
 		wall.Set(4 * 24 * time.Hour)
-		if k.Mind(t.Context()); k.Document().Prepared(c.Domain) == nil {
+		if k.Reconcile(t.Context()); k.Document().Prepared(c.Domain) == nil {
 			t.Fatal("no issuer was prepared")
 		}
 		wall.Set(0)
-		if k.Mind(t.Context()); k.Document().Prepared(c.Domain) != nil || pkitest.Must(k.Issuer()).SKI() != first {
+		if k.Reconcile(t.Context()); k.Document().Prepared(c.Domain) != nil || pkitest.Must(k.Issuer()).SKI() != first {
 			t.Errorf("the authorities are %+v", k.stateOf(k.Document()).Authorities)
 		}
 	})
@@ -93,8 +93,8 @@ func TestImportedIssuerFromTheFutureCanBeReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 		wall.Set(0)
-		k := driving(t, c)
-		k.Mind(t.Context())
+		k := openAsLeader(t, c)
+		k.Reconcile(t.Context())
 		expectUnusable(t, k, "in the future")
 		if err := k.Import(t.Context(), "test", sign(pkitest.Must(k.Request(t.Context(), "test", "", false)))); err != nil {
 			t.Fatal(err)
@@ -109,7 +109,7 @@ func TestSecondIssuerFromTheFutureIsReplaced(t *testing.T) {
 		for _, restart := range []bool{false, true} {
 			withClock(t, func(t *testing.T, c Config, wall *clocktest.Clock) {
 				pkitest.Must(Init(t.Context(), c, "test"))
-				k := driving(t, c)
+				k := openAsLeader(t, c)
 				migrate(t, k)
 				postdated := func() bool {
 					return slices.ContainsFunc(k.stateOf(k.Document()).Authorities, func(a document.Authority) bool {
@@ -117,17 +117,17 @@ func TestSecondIssuerFromTheFutureIsReplaced(t *testing.T) {
 					})
 				}
 				wall.Set(ahead)
-				k.Mind(t.Context())
-				k.Mind(t.Context())
+				k.Reconcile(t.Context())
+				k.Reconcile(t.Context())
 				if wall.Set(0); !postdated() {
 					t.Fatalf("%s ahead, no second issuer was created", ahead)
 				}
 				if restart {
-					k = driving(t, c)
+					k = openAsLeader(t, c)
 				}
-				k.Mind(t.Context())
-				if k.Mind(t.Context()); postdated() || k.Whole() != nil {
-					t.Errorf("%s ahead, restart %t: an issuer is still postdated; %v", ahead, restart, k.Whole())
+				k.Reconcile(t.Context())
+				if k.Reconcile(t.Context()); postdated() || k.SecondIssuerErr() != nil {
+					t.Errorf("%s ahead, restart %t: an issuer is still postdated; %v", ahead, restart, k.SecondIssuerErr())
 				}
 				for _, namespace := range []string{"moved", "stays"} {
 					_, chain := give(t, k, parseID(t, "spiffe://cluster.local/ns/"+namespace+"/sa/web"))

@@ -83,7 +83,7 @@ func (a *Manager) crossSignFailed(r *document.Rotation, err error) error {
 	}
 	a.config.Logger.Warn("rotating without a cross-certificate", "rotation", r.ID, "reason", err.Error())
 	detail := fmt.Sprintf("rotation %s proceeds with --force, although %v", r.ID, err)
-	return a.config.Log.Note(audit.Record{Event: audit.Admin, Actor: r.Actor, Detail: detail})
+	return a.config.Log.AppendAsync(audit.Record{Event: audit.Admin, Actor: r.Actor, Detail: detail})
 }
 
 // crossSign certifies a generated root. If the result is never stored, neither is that root's key.

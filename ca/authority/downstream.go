@@ -84,7 +84,7 @@ func (a *Manager) checkFitsClusters(
 	if err != nil {
 		return err
 	}
-	err = pki.CheckRoom(append(slices.Clip(path), cert), 1, x.DomainOf(doc.Present(a.config.Domain)).String())
+	err = pki.CheckPathLength(append(slices.Clip(path), cert), 1, x.DomainOf(doc.CurrentDomain(a.config.Domain)).String())
 	if err != nil {
 		return fmt.Errorf("the issuer could not sign the issuers of the downstream clusters: %w", err)
 	}
@@ -93,8 +93,8 @@ func (a *Manager) checkFitsClusters(
 
 // runsOut reports whether an issuer is invalid, or in the last quarter of its lifetime.
 func runsOut(x *document.Authority, now time.Time) bool {
-	begin, life, err := x.Life()
-	return err != nil || outsideValidity(x, now) || now.Sub(begin) > life/4*3
+	begin, lifetime, err := x.Lifetime()
+	return err != nil || outsideValidity(x, now) || now.Sub(begin) > lifetime/4*3
 }
 
 // checkKeepsSigning holds back a prepared issuer that cannot sign those of the clusters, while the active one can.

@@ -12,7 +12,7 @@ import (
 
 // outsideValidity reports whether an authority has expired or is not yet valid. Both are handled alike.
 func outsideValidity(x *document.Authority, now time.Time) bool {
-	return x.Ended(now) || x.Postdated(now)
+	return x.Expired(now) || x.Postdated(now)
 }
 
 // issuerInvalid reports whether the document's active issuer is missing, expired or not yet valid.
@@ -36,6 +36,6 @@ func IssuerHalfExpired(doc *document.Document, td trust.Domain, now time.Time) b
 	if err != nil {
 		return false
 	}
-	begin, life, err := x.Life()
-	return err == nil && now.Sub(begin) > life/2
+	begin, lifetime, err := x.Lifetime()
+	return err == nil && now.Sub(begin) > lifetime/2
 }

@@ -20,9 +20,9 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// whole checks the state after a fault. The stored document must be the confirmed version (least) or its direct
+// checkConsistent checks the state after a fault. The stored document must be the confirmed version (least) or its direct
 // successor, a server must start and issue from it, and the audit log must record the active issuer.
-func whole(t *testing.T, name, dir string, c Config, least uint64, before []byte) {
+func checkConsistent(t *testing.T, name, dir string, c Config, least uint64, before []byte) {
 	t.Helper()
 	data, version, err := c.Store.Load(t.Context())
 	if err != nil {
@@ -142,7 +142,7 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 				t.Fatal(err)
 			}
 			if what == "renewal" {
-				k = driving(t, c)
+				k = openAsLeader(t, c)
 			} else if err := change.do(t, k); err != nil {
 				// import a first issuer, so that the fault has state to damage
 				t.Fatal(err)
@@ -159,17 +159,17 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 				left := d.Copy()
 				c = quick(t, left)
 				change.prepare(t, &c)
-				whole(t, name, left, c, confirmed, before)
+				checkConsistent(t, name, left, c, confirmed, before)
 				return steps
 			}
-			whole(t, name, dir, c, confirmed, before)
+			checkConsistent(t, name, dir, c, confirmed, before)
 			if err != nil { // a retry succeeds, whether or not the failed change was stored
 				if err := change.do(t, k); err != nil {
 					t.Errorf("%s: the next try: %v", name, err)
 				}
 			}
 			issue(t, k)
-			whole(t, name, dir, c, k.Document().Version, stored(t, k))
+			checkConsistent(t, name, dir, c, k.Document().Version, stored(t, k))
 			return steps
 		}
 		total := one(t, -1, "")
@@ -210,7 +210,7 @@ func TestRenewalWithKeyFilesAfterACrash(t *testing.T) {
 		if _, err := Init(t.Context(), c, "test"); err != nil {
 			t.Fatal(err)
 		}
-		k := driving(t, c)
+		k := openAsLeader(t, c)
 		before := stored(t, k)
 		d := durabletest.Watch(t, dir)
 		d.FailAt(n, durabletest.Crash)
@@ -221,7 +221,7 @@ func TestRenewalWithKeyFilesAfterACrash(t *testing.T) {
 			least = 3
 			before = stored(t, k)
 		}
-		whole(t, d.Failed(), left, withFiles(t, left), least, before)
+		checkConsistent(t, d.Failed(), left, withFiles(t, left), least, before)
 		return d.Steps()
 	}
 	total := one(t, -1)

@@ -141,7 +141,7 @@ func (h *Issuers) Successors(
 			return nil, nil, made, err
 		}
 	}
-	of := d.Present(c.Domain)
+	of := d.CurrentDomain(c.Domain)
 	what := "rotation "
 	if r.Migration != nil {
 		if of, err = trust.ParseDomain(r.Migration.To); err != nil {

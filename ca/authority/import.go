@@ -96,7 +96,7 @@ func (a *Manager) prepareImport(
 		return "", err
 	}
 	cert := chain[0]
-	a.warnWeak(a.Present(), append(between, cert)...)
+	a.warnWeak(a.CurrentDomain(), append(between, cert)...)
 	detail := fmt.Sprintf("authority import: issuer %x until %s", pki.KeyID(cert), text.Time(cert.NotAfter))
 	if err := c.Log.Announce(ctx, audit.Record{Actor: actor, Detail: detail}); err != nil {
 		return "", err
@@ -178,7 +178,7 @@ func checkNotGivenUp(state *document.DomainState, root string) error {
 	if r == nil || r.Reason != document.ReasonCompromised || r.FromRoot != root || state.Predecessor() == nil {
 		return nil
 	}
-	if begin, life, err := state.Predecessor().Life(); err != nil || time.Since(begin) > life/3 {
+	if begin, lifetime, err := state.Predecessor().Lifetime(); err != nil || time.Since(begin) > lifetime/3 {
 		return nil
 	}
 	return fmt.Errorf("the issuer is under root %s, which rotation %s removes as compromised; have the new root %s "+

@@ -59,7 +59,7 @@ func TestFailedRenewalLeavesNoKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	store.down = root.KeyRef
-	if err := driving(t, c).renew(t.Context()); !errors.Is(err, ca.ErrNotReady) {
+	if err := openAsLeader(t, c).renew(t.Context()); !errors.Is(err, ca.ErrNotReady) {
 		t.Fatalf("renewing without the root key: %v", err)
 	}
 	if store.count != 2 {
@@ -97,7 +97,7 @@ func TestAKeyStoreThatHangsHoldsUpNoChange(t *testing.T) {
 		if _, err := Init(t.Context(), c, "test"); err != nil {
 			t.Fatal(err)
 		}
-		k := driving(t, c)
+		k := openAsLeader(t, c)
 		if err := k.renew(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -105,7 +105,7 @@ func TestAKeyStoreThatHangsHoldsUpNoChange(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*deleteWait)
 		defer cancel()
 		err := k.Change(ctx, func(next *document.Document) error {
-			next.DropEndedIssuers(c.Domain, time.Now().Add(2*ca.DefaultIssuerTTL))
+			next.DropExpiredIssuers(c.Domain, time.Now().Add(2*ca.DefaultIssuerTTL))
 			next.State(c.Domain).Generation++
 			return nil
 		})
@@ -113,7 +113,7 @@ func TestAKeyStoreThatHangsHoldsUpNoChange(t *testing.T) {
 			t.Fatalf("the change returned %v, the issuer %v, and the deadline %v", err, unusable, ctx.Err())
 		}
 		store.hangs = false
-		if k.Mind(t.Context()); len(store.deleted) != 1 {
+		if k.Reconcile(t.Context()); len(store.deleted) != 1 {
 			t.Errorf("deleted %v; want the key of the first issuer", store.deleted)
 		}
 	})

@@ -94,8 +94,8 @@ func (a *Manager) KeyName() string {
 	return ""
 }
 
-// KeyPlace describes where new keys are stored.
-func (a *Manager) KeyPlace() string {
+// KeyLocation describes where new keys are stored.
+func (a *Manager) KeyLocation() string {
 	if sealsNewKeys(a.config.Keys) {
 		return "sealed individually in the authority document"
 	}

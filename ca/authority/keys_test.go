@@ -83,7 +83,7 @@ func TestKeysLieWhereTheyShould(t *testing.T) {
 				t.Fatal(err)
 			}
 			issue(t, open(t, c))
-			k := driving(t, c)
+			k := openAsLeader(t, c)
 			if err := k.renew(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -129,7 +129,7 @@ func TestKeyStoreThatIsSetLater(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Keys = keys.NewMemory()
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	if err := k.renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +158,7 @@ func TestKeysOfEndedIssuersAreDeleted(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	first, err := k.Document().Active(c.Domain, document.KindIssuer)
 	if err != nil {
 		t.Fatal(err)
@@ -170,7 +170,7 @@ func TestKeysOfEndedIssuersAreDeleted(t *testing.T) {
 		t.Errorf("deleted %v while its certificate lives", store.deleted)
 	}
 	err = k.Change(t.Context(), func(next *document.Document) error {
-		next.DropEndedIssuers(c.Domain, time.Now().Add(2*ca.DefaultIssuerTTL))
+		next.DropExpiredIssuers(c.Domain, time.Now().Add(2*ca.DefaultIssuerTTL))
 		return nil
 	})
 	if err != nil {
@@ -213,7 +213,7 @@ func TestSlowTokenBlocksNobody(t *testing.T) {
 			if _, err := Init(t.Context(), c, "test"); err != nil {
 				t.Fatal(err)
 			}
-			all = append(all, driving(t, c))
+			all = append(all, openAsLeader(t, c))
 		}
 		began := time.Now()
 		done := make(chan time.Duration, 2)
@@ -438,7 +438,7 @@ func TestOfflineIssuerPastHalfOfItsLifeIsLogged(t *testing.T) {
 	}
 	var log bytes.Buffer
 	c.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	log.Reset()
 	k.reconcileIssuer(t.Context(), time.Now())
 	if log.Len() > 0 {

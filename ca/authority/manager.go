@@ -39,7 +39,7 @@ type Config struct {
 	Log       *audit.Log
 	Logger    *slog.Logger
 	Replica   string        // name of this server among those that share the store; "server" if empty
-	Mark      string        // high-water mark file, which detects rollbacks; empty for none
+	MarkFile  string        // high-water mark file, which detects rollbacks; empty for none
 	Profiles  []*ca.Profile // each issuer is checked against them before use
 	Plugged   *Plugged      // issuer files, if any; see sources.go for when they are used
 	SavedKeys string        // file in which the server saves the keys from Plugged for its next start; empty for none
@@ -87,16 +87,16 @@ func (c Config) Own(d *document.Document) *document.LogState {
 
 // Manager manages the CA. It holds the issuer that the newest authority document marks active.
 type Manager struct {
-	*replica.Hold // the replica's copy of the document
-	config        Config
-	issuer        atomic.Pointer[ca.Issuer]
-	inUse         atomic.Pointer[KeyedIssuer] // the same issuer, with its key
-	pair          atomic.Pointer[Pair]        // the same issuer, with a migration's second issuer
-	noIssuer      atomic.Pointer[error]       // why there is no issuer
-	failed        atomic.Pointer[error]       // error of the last reconcile, if any
-	newest        atomic.Pointer[plugged.Set] // plugged-in files that passed all checks
-	filesErr      atomic.Pointer[error]       // why the plugged-in files were last rejected
-	changedTTLs   atomic.Pointer[lifetimes]   // see SetLifetimes
+	*replica.Replica // the replica's copy of the document
+	config           Config
+	issuer           atomic.Pointer[ca.Issuer]
+	inUse            atomic.Pointer[KeyedIssuer] // the same issuer, with its key
+	pair             atomic.Pointer[Pair]        // the same issuer, with a migration's second issuer
+	noIssuer         atomic.Pointer[error]       // why there is no issuer
+	failed           atomic.Pointer[error]       // error of the last reconcile, if any
+	newest           atomic.Pointer[plugged.Set] // plugged-in files that passed all checks
+	filesErr         atomic.Pointer[error]       // why the plugged-in files were last rejected
+	changedTTLs      atomic.Pointer[lifetimes]   // see SetLifetimes
 
 	warned  time.Time // time of the last warning; owned by reconcileLoop
 	running time.Time // when reconcileLoop started; owned by it
@@ -136,8 +136,8 @@ func Init(ctx context.Context, c Config, actor string) (*document.Document, erro
 	if err := doc.Register(c.name(), doc.Logs[0]); err != nil {
 		return nil, err
 	}
-	if c.Mark != "" { // before the document lists this server: from then on a missing mark is an error
-		if err := replica.WriteMark(c.Mark, c.Domain, c.Sealer, replica.Mark{}); err != nil {
+	if c.MarkFile != "" { // before the document lists this server: from then on a missing mark is an error
+		if err := replica.WriteHighWaterMark(c.MarkFile, c.Domain, c.Sealer, replica.Mark{}); err != nil {
 			return nil, err
 		}
 	}
@@ -218,7 +218,7 @@ func (a *Manager) openActive(ctx context.Context, rejected error) error {
 	case !issuer.HasKey() && rejected != nil:
 		return rejected
 	case !issuer.HasKey(): // another replica may store the key, or a rotation replaces it
-	case issuer.Ended(now) && a.offline() && !c.Parented && c.Plugged == nil && a.stateOf(doc).Rotation == nil:
+	case issuer.Expired(now) && a.offline() && !c.Parented && c.Plugged == nil && a.stateOf(doc).Rotation == nil:
 		return fmt.Errorf("%w: %w", err, ErrOffline)
 	case !outsideValidity(issuer, now): // otherwise its root may be valid, or the clock may be corrected
 		return err
@@ -233,14 +233,14 @@ func load(ctx context.Context, c Config) (*Manager, error) {
 		config: c, announce: func(context.Context) error { return nil }, wake: make(chan struct{}, 1), used: func() {},
 	}
 	var err error
-	a.Hold, err = replica.Open(ctx, replica.Config{
-		Name: c.name(), Domain: c.Domain, Store: c.Store, Sealer: c.Sealer, Logger: c.Logger, Log: c.Log, Mark: c.Mark,
+	a.Replica, err = replica.Open(ctx, replica.Config{
+		Name: c.name(), Domain: c.Domain, Store: c.Store, Sealer: c.Sealer, Logger: c.Logger, Log: c.Log, MarkFile: c.MarkFile,
 		Issuance: c.IssuanceLog, MaxTTL: MaxTTL(c.Profiles), Idle: c.Idle,
 	})
 	if err != nil {
 		return nil, err
 	}
-	a.config.Domain = a.Hold.Domain()
+	a.config.Domain = a.Replica.Domain()
 	a.held = a.newIssuers()
 	a.OnTake(a.take)
 	a.OnWrite(a.dropKeys)
@@ -381,7 +381,7 @@ func (a *Manager) Run(ctx context.Context) error {
 		}
 		wg.Go(func() { w.Run(ctx) })
 	}
-	return a.Hold.Run(ctx)
+	return a.Replica.Run(ctx)
 }
 
 // reconcileEvery is the longest time between reconciles. It is shortened for short-lived issuers.
@@ -390,7 +390,7 @@ const reconcileEvery = time.Minute
 func (a *Manager) reconcileLoop(ctx context.Context) {
 	a.running = time.Now()
 	for {
-		a.Mind(ctx)
+		a.Reconcile(ctx)
 		wait := reconcileEvery
 		if i := a.issuer.Load(); i != nil {
 			cert := i.Certificate()
@@ -409,9 +409,9 @@ func (a *Manager) reconcileLoop(ctx context.Context) {
 	}
 }
 
-// Mind runs one pass of the leader's work. Other replicas only keep the keys that a rotation needs. Run calls it
+// Reconcile runs one pass of the leader's work. Other replicas only keep the keys that a rotation needs. Run calls it
 // periodically.
-func (a *Manager) Mind(ctx context.Context) {
+func (a *Manager) Reconcile(ctx context.Context) {
 	defer a.saveKeys()
 	if err := a.KeepSigningKeys(ctx); err != nil && ctx.Err() == nil {
 		a.config.Logger.Error("cannot store a key that the rotation needs; retrying", "reason", err.Error())
@@ -499,7 +499,7 @@ func (a *Manager) checkCanLead() error {
 		_, err := a.Issuer()
 		return err
 	}
-	if err := a.Whole(); err != nil {
+	if err := a.SecondIssuerErr(); err != nil {
 		return err
 	}
 	if failed := a.failed.Load(); failed != nil {

@@ -71,11 +71,11 @@ func (a *Manager) IssuerFor(id trust.ID) (*ca.Issuer, trust.ID, error) {
 	return p.For(id)
 }
 
-// Present returns the CA's current trust domain.
-func (a *Manager) Present() trust.Domain { return a.Document().Present(a.config.Domain) }
+// CurrentDomain returns the CA's current trust domain.
+func (a *Manager) CurrentDomain() trust.Domain { return a.Document().CurrentDomain(a.config.Domain) }
 
-// Whole returns an error if a migration's second issuer is unusable.
-func (a *Manager) Whole() error {
+// SecondIssuerErr returns an error if a migration's second issuer is unusable.
+func (a *Manager) SecondIssuerErr() error {
 	if p := a.pair.Load(); p != nil {
 		return p.Lacks
 	}
@@ -94,7 +94,7 @@ func checkMigration(d *document.Document, td, to trust.Domain, now time.Time) er
 		return err
 	}
 	var names []string
-	for _, x := range document.DownstreamUnder(d.State(td).Below, root.ID, now) {
+	for _, x := range document.DownstreamUnder(d.State(td).DownstreamIssuers, root.ID, now) {
 		names = append(names, fmt.Sprintf("%s until %s", x.To, text.Time(x.Until)))
 	}
 	if len(names) > 0 {
@@ -144,7 +144,7 @@ func (a *Manager) reconcileSecond(ctx context.Context, now time.Time) {
 	}
 	err := ReconcileSecond(ctx, SecondConfig{
 		Domain: c.Domain, Sealer: c.Sealer, TTL: a.lifetimes().issuer, Held: a.held,
-		Drive: a.ChangeAsLeader, Drop: a.deleteUnusedKeys,
+		Lead: a.ChangeAsLeader, Drop: a.deleteUnusedKeys,
 		Ready: func(next *document.Authority, using *x509.Certificate) (bool, error) {
 			if !next.Wanted && !a.due(next, using, now) {
 				return false, nil

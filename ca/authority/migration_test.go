@@ -109,11 +109,11 @@ func verifies(b *trust.Bundle, chain []*x509.Certificate) bool {
 // domain.
 func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	c := setup(t, t.TempDir())
-	c.Mark = filepath.Join(t.TempDir(), "state.mark")
+	c.MarkFile = filepath.Join(t.TempDir(), "state.mark")
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	from := c.Domain
 	to := parse(t, "new.example")
 	web := parseID(t, "spiffe://cluster.local/ns/stays/sa/web")
@@ -192,7 +192,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	check(web, to)
 	check(moved, to)
 	denied(web, "request "+web.WithDomain(to).String())
-	if i, err := k.Issuer(); err != nil || i.Domain() != to || i.Bundle().Domain() != from || k.Present() != from || k.SecondKey() != "" {
+	if i, err := k.Issuer(); err != nil || i.Domain() != to || i.Bundle().Domain() != from || k.CurrentDomain() != from || k.SecondKey() != "" {
 		t.Errorf("%v, %v", i, err)
 	}
 	k.reconcileIssuer(t.Context(), k.issuer.Load().Certificate().NotBefore.Add(4*24*time.Hour)) // as without a migration
@@ -207,7 +207,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	})
 	check(web, to)
 	denied(web, "no longer issued, or not yet; request "+web.WithDomain(to).String())
-	if b := k.issuer.Load().Bundle(); b.Domain() != to || len(b.Roots()) != 1 || len(b.MigrationBundles()) != 1 || len(b.MigrationBundles()[0].Roots()) != 0 || k.Present() != to {
+	if b := k.issuer.Load().Bundle(); b.Domain() != to || len(b.Roots()) != 1 || len(b.MigrationBundles()) != 1 || len(b.MigrationBundles()[0].Roots()) != 0 || k.CurrentDomain() != to {
 		t.Errorf("in the end the bundle is of %s, with %d roots and kin %v", b.Domain(), len(b.Roots()), b.MigrationBundles())
 	}
 	// A restart works with either name in the config, because both share one high-water mark.
@@ -233,7 +233,7 @@ func TestSecondIssuerIsRenewed(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	migrate(t, k)
 	announced := 0
 	failure := errors.New("the CRL is not out")
@@ -275,15 +275,15 @@ func TestSecondIssuerIsRenewed(t *testing.T) {
 }
 
 // TestMigrationGoesOnWhereASecondIssuerCannotBeOpened checks that if the new trust domain's issuer key is unavailable,
-// the old domain still issues and Whole reports the failure.
+// the old domain still issues and SecondIssuerErr reports the failure.
 func TestMigrationGoesOnWhereASecondIssuerCannotBeOpened(t *testing.T) {
 	c := setup(t, t.TempDir())
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	migrate(t, k)
-	if err := k.Whole(); err != nil {
+	if err := k.SecondIssuerErr(); err != nil {
 		t.Fatal(err)
 	}
 	change(t, k, func(_ *document.Document, s *document.DomainState) {
@@ -292,7 +292,7 @@ func TestMigrationGoesOnWhereASecondIssuerCannotBeOpened(t *testing.T) {
 		x.KeyRef = "token:gone"
 	})
 	k = open(t, c)
-	if err := k.Whole(); err == nil || !strings.Contains(err.Error(), "trust domain new.example") {
+	if err := k.SecondIssuerErr(); err == nil || !strings.Contains(err.Error(), "trust domain new.example") {
 		t.Errorf("%v", err)
 	}
 	if as, _ := give(t, k, parseID(t, "spiffe://cluster.local/ns/stays/sa/web")); as.Domain() != c.Domain {
@@ -323,19 +323,19 @@ func TestD4UnconfirmedReplicaBoundsBothDomains(t *testing.T) {
 		if _, err := Init(t.Context(), c, "test"); err != nil {
 			t.Fatal(err)
 		}
-		k := driving(t, c)
+		k := openAsLeader(t, c)
 		migrate(t, k)
 		r.down.Store(true)
 		time.Sleep(40 * time.Minute)
-		k.Follow(t.Context())
+		k.Refresh(t.Context())
 		left := time.Until(k.stateOf(k.Document()).Rotation.NotBefore)
 		_, old := give(t, k, parseID(t, "spiffe://cluster.local/ns/stays/sa/web"))
 		_, moved := give(t, k, parseID(t, "spiffe://cluster.local/ns/moved/sa/web"))
-		if life := time.Until(old[0].NotAfter); life > left {
-			t.Errorf("%s in the old trust domain, whose root may leave in %s", life, left)
+		if lifetime := time.Until(old[0].NotAfter); lifetime > left {
+			t.Errorf("%s in the old trust domain, whose root may leave in %s", lifetime, left)
 		}
-		if life := time.Until(moved[0].NotAfter); life > left {
-			t.Errorf("%s in the new trust domain, whose root may leave in %s after a rollback", life, left)
+		if lifetime := time.Until(moved[0].NotAfter); lifetime > left {
+			t.Errorf("%s in the new trust domain, whose root may leave in %s after a rollback", lifetime, left)
 		}
 		time.Sleep(left)
 		if _, _, err := k.IssuerFor(parseID(t, "spiffe://cluster.local/ns/moved/sa/web")); !errors.Is(err, ca.ErrNotReady) {
@@ -361,9 +361,9 @@ func TestWhatCannotMigrate(t *testing.T) {
 	offline := doc.Clone()
 	offline.State(c.Domain).Authorities[0].Key = nil
 	over := doc.Clone()
-	over.State(c.Domain).Below = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: now.Add(time.Hour)}}
+	over.State(c.Domain).DownstreamIssuers = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: now.Add(time.Hour)}}
 	ended := doc.Clone()
-	ended.State(c.Domain).Below = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: now.Add(-time.Hour)}}
+	ended.State(c.Domain).DownstreamIssuers = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: now.Add(-time.Hour)}}
 	for name, tc := range map[string]struct {
 		doc  *document.Document
 		to   string

@@ -52,8 +52,8 @@ func byRenewal(x, y ExternalRoot) int {
 		if a == nil {
 			return time.Time{}
 		}
-		begin, life, _ := a.Life()
-		return begin.Add(life / 2)
+		begin, lifetime, _ := a.Lifetime()
+		return begin.Add(lifetime / 2)
 	}
 	return middle(x.Issuer).Compare(middle(y.Issuer))
 }

@@ -19,10 +19,10 @@ type Pair struct {
 	Second KeyedIssuer // its Issuer is nil if there is none
 	Lacks  error       // why a required second issuer is missing
 
-	line  trust.Domain
-	state *document.DomainState
-	held  *ca.Issuer                                // see Held
-	trial func(context.Context) (*ca.Issuer, error) // see Trial
+	lineage trust.Domain
+	state   *document.DomainState
+	held    *ca.Issuer                                // see Held
+	trial   func(context.Context) (*ca.Issuer, error) // see Trial
 }
 
 // Held returns the predecessor while failures hold a rotation, and otherwise nil. It then signs for every identity that
@@ -74,8 +74,8 @@ func (h *Issuers) addRotation(ctx context.Context, d *document.Document, p *Pair
 // Pair opens the second issuer of a document, if any. If was, the previous pair, has the same one, it is not checked
 // again.
 func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIssuer, was *Pair) *Pair {
-	line, _ := d.Line(h.config.Domain)
-	p := &Pair{First: first, line: line, state: d.State(line)}
+	line, _ := d.LineageKey(h.config.Domain)
+	p := &Pair{First: first, lineage: line, state: d.State(line)}
 	h.addRotation(ctx, d, p)
 	x := p.state.Second()
 	if x == nil {
@@ -106,7 +106,7 @@ func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIss
 
 // SinglePair returns a pair with only one issuer.
 func SinglePair(i *ca.Issuer) *Pair {
-	return &Pair{First: KeyedIssuer{Issuer: i}, line: i.Domain(), state: new(document.DomainState)}
+	return &Pair{First: KeyedIssuer{Issuer: i}, lineage: i.Domain(), state: new(document.DomainState)}
 }
 
 // With returns a copy of p with other issuers, or p itself if they are unchanged.
@@ -130,7 +130,7 @@ func (p *Pair) Has(td trust.Domain) bool {
 // the issuer for it.
 func (p *Pair) For(id trust.ID) (*ca.Issuer, trust.ID, error) {
 	as := id
-	if of := p.state.DomainFor(p.line, id); of != id.Domain() {
+	if of := p.state.DomainFor(p.lineage, id); of != id.Domain() {
 		as = id.WithDomain(of)
 	}
 	i, err := p.As(as)
@@ -141,7 +141,7 @@ func (p *Pair) For(id trust.ID) (*ca.Issuer, trust.ID, error) {
 // requested name or nothing. During a migration the source domain is allowed until it stops issuing, and the target
 // domain once it starts.
 func (p *Pair) Allows(id trust.ID) error {
-	now := p.state.DomainFor(p.line, id)
+	now := p.state.DomainFor(p.lineage, id)
 	r := p.state.Rotation
 	migrates := func(td string) bool { return r.Migration != nil && (td == r.Migration.From || td == r.Migration.To) }
 	switch {

@@ -182,7 +182,7 @@ func TestParentedTakesUpAPreparedIssuer(t *testing.T) {
 		if _, err := k.Issuer(); err == nil {
 			t.Fatal("an issuer that has ended is in use")
 		}
-		drive(t, k)
+		lead(t, k)
 		k.reconcileIssuer(t.Context(), time.Now())
 		issue(t, k)
 	})
@@ -196,7 +196,7 @@ func TestIssuerUnderASecondPinnedRoot(t *testing.T) {
 	c.Roots = []*x509.Certificate{firstCert, secondCert}
 	c.Parented = true
 	must(Init(t.Context(), c, "test"))
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	ask := func(root *ca.Issuer) []*x509.Certificate {
 		return []*x509.Certificate{answer(t, root, must(k.Request(t.Context(), "test", "", false)), time.Hour)}
 	}

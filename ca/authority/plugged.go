@@ -67,7 +67,7 @@ func (a *Manager) openPrevious() error {
 	if x == nil {
 		return nil
 	}
-	issuer, err := InitConfig{Domain: x.DomainOf(doc.Present(c.Domain)), Log: c.Log}.
+	issuer, err := InitConfig{Domain: x.DomainOf(doc.CurrentDomain(c.Domain)), Log: c.Log}.
 		IssuerOf(withPathInUse(set, doc, c.Domain), 1, a.LogID())
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (a *Manager) TakeFiles(ctx context.Context, set *plugged.Set) error {
 	if err := a.acceptFiles(set); err != nil {
 		return err
 	}
-	a.Follow(ctx) // the files may have the key that the document needs
+	a.Refresh(ctx) // the files may have the key that the document needs
 	a.wakeReconcile()
 	return nil
 }

@@ -42,7 +42,7 @@ func beside(t *testing.T, c Config, name string) Config {
 	t.Cleanup(func() { log.Close() })
 	c.Replica = name
 	c.Log = log
-	c.Mark = filepath.Join(t.TempDir(), "state.mark")
+	c.MarkFile = filepath.Join(t.TempDir(), "state.mark")
 	return c
 }
 
@@ -94,12 +94,12 @@ func (r *recorded) Replace(ctx context.Context, old, next uint64, data []byte) e
 	return err
 }
 
-func (r *recorded) Hold(ctx context.Context, holder string, life time.Duration) (bool, string, error) {
+func (r *recorded) Acquire(ctx context.Context, holder string, lifetime time.Duration) (bool, string, error) {
 	r.calls.Add(1)
 	if r.down.Load() {
 		return false, "", errDown
 	}
-	return r.Store.Hold(ctx, holder, life)
+	return r.Store.Acquire(ctx, holder, lifetime)
 }
 
 // history decodes every stored version, and fails the test unless each has the hash of its predecessor.
@@ -173,7 +173,7 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 		"request": {config: offline, do: func(k *Manager) error { request(k); return nil }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested != nil }},
 		"import":  {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.Import(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
 		"request by driver": {config: offline, do: func(k *Manager) error {
-			_, err := k.RequestOfParent(t.Context(), who, ExternalRoot{Domain: k.Present()})
+			_, err := k.RequestOfParent(t.Context(), who, ExternalRoot{Domain: k.CurrentDomain()})
 			return err
 		}, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested != nil }},
 		"import by driver": {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.ImportAsLeader(t.Context(), who, chain) }, done: func(d *document.Document) bool { return d.State(id.Domain()).Requested == nil }},
@@ -190,7 +190,7 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 			a := open(t, c)
 			b := open(t, beside(t, c, "b"))
 			open(t, beside(t, c, "c"))
-			drive(t, a)
+			lead(t, a)
 			if tc.before != nil {
 				tc.before(a)
 			}
@@ -212,7 +212,7 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 			if !kept || !tc.done(d) {
 				t.Errorf("something is lost: the other's is there %v, ours %v", kept, tc.done(d))
 			}
-			b.Follow(t.Context())
+			b.Refresh(t.Context())
 			if b.Document().Version != d.Version || !strings.HasPrefix(d.By, "a ") {
 				t.Errorf("versions %d and %d, by %q", d.Version, b.Document().Version, d.By)
 			}
@@ -228,7 +228,7 @@ func TestActivatedTwice(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	a := driving(t, c)
+	a := openAsLeader(t, c)
 	b := open(t, beside(t, c, "b"))
 	if err := a.prepare(t.Context()); err != nil {
 		t.Fatal(err)
@@ -286,13 +286,13 @@ func TestFollowerSwapsIssuersWithoutAGap(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	a := driving(t, c)
+	a := openAsLeader(t, c)
 	b := open(t, beside(t, c, "b"))
 	go c.Store.Watch(t.Context(), b.Wake)
 	done := make(chan struct{})
 	var running sync.WaitGroup
 	ctx, cancel := context.WithCancel(t.Context())
-	running.Go(func() { b.Hold.Run(ctx) })
+	running.Go(func() { b.Replica.Run(ctx) })
 	var issuing atomic.Value // the issuer with which b last began a certificate
 	running.Go(func() {
 		for {
@@ -335,7 +335,7 @@ func TestActiveIssuerThatCannotBeOpened(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	a := driving(t, c)
+	a := openAsLeader(t, c)
 	other := beside(t, c, "b")
 	locked := &lockable{Memory: shared}
 	other.Keys = locked
@@ -345,7 +345,7 @@ func TestActiveIssuerThatCannotBeOpened(t *testing.T) {
 	if err := a.renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	b.Follow(t.Context())
+	b.Refresh(t.Context())
 	if _, err := b.Issuer(); err == nil || !strings.Contains(err.Error(), "the token is locked") || b.InUse() != nil {
 		t.Errorf("it may sign with something: %v", err)
 	}
@@ -354,7 +354,7 @@ func TestActiveIssuerThatCannotBeOpened(t *testing.T) {
 	}
 	issue(t, a)
 	locked.shut.Store(false)
-	b.Follow(t.Context())
+	b.Refresh(t.Context())
 	issue(t, b)
 	if b.issuer.Load().SKI() != a.issuer.Load().SKI() {
 		t.Error("another issuer is in use")
@@ -371,11 +371,11 @@ func TestDriverThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	a := driving(t, c)
+	a := openAsLeader(t, c)
 	other := beside(t, c, "b")
 	other.Keys = shared
 	b := open(t, other)
-	a.Follow(t.Context())
+	a.Refresh(t.Context())
 	if a.reconcileIssuer(t.Context(), time.Now()); !a.TakeLease(t.Context()) {
 		t.Fatal("one that is well gives the lease up")
 	}
@@ -388,7 +388,7 @@ func TestDriverThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 	if a.TakeLease(t.Context()) {
 		t.Error("it keeps the lease")
 	}
-	drive(t, b)
+	lead(t, b)
 	if b.reconcileIssuer(t.Context(), later); b.Document().Prepared(c.Domain) == nil {
 		t.Error("the other one prepares nothing")
 	}
@@ -401,7 +401,7 @@ func TestIssuersThatAreGoneAreNotHeld(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	a := driving(t, c)
+	a := openAsLeader(t, c)
 	for range 3 {
 		if err := a.renew(t.Context()); err != nil {
 			t.Fatal(err)
@@ -504,13 +504,13 @@ func TestNoStoreCallOnTheIssuingPath(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	issue(t, k)
 	before := r.calls.Load()
 	for range 200 {
 		issue(t, k)
 		_, _ = k.Fresh()
-		_, _, _ = k.Mark()
+		_, _, _ = k.HighWaterMark()
 		if k.Err() != nil || k.Document() == nil || !k.IsLeader() {
 			t.Fatal("not well")
 		}
@@ -547,8 +547,8 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	a := ks[0]
 	b := ks[1]
 	issue(t, b)
-	drive(t, a)
-	a.Announce(func(ctx context.Context) error { b.Follow(ctx); return b.HoldsPrepared(ctx) })
+	lead(t, a)
+	a.Announce(func(ctx context.Context) error { b.Refresh(ctx); return b.HoldsPrepared(ctx) })
 	root, err := ca.NewIssuer(ca.IssuerConfig{Domain: c.Domain, Key: made.RootKey, Chain: []*x509.Certificate{made.Root}, Bundle: a.issuer.Load().Bundle(), LogID: ca.MinLogID, Log: c.Log})
 	if err != nil {
 		t.Fatal(err)
@@ -575,9 +575,9 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	expect := func(when, active string, prepared bool) {
 		t.Helper()
 		for _, k := range ks {
-			k.Follow(t.Context())
+			k.Refresh(t.Context())
 			if i, err := k.Issuer(); err != nil || i.SKI() != active || (k.Document().Prepared(c.Domain) != nil) != prepared {
-				t.Errorf("%s, %s: %v, %v", when, k.Replica(), err, k.Document().Prepared(c.Domain))
+				t.Errorf("%s, %s: %v, %v", when, k.ReplicaName(), err, k.Document().Prepared(c.Domain))
 			} else {
 				issue(t, k)
 			}
@@ -587,7 +587,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	// The follower's files change first: it loads the new issuer, but the document does not change.
 	version := a.Document().Version
 	change(b, &next)
-	b.Mind(t.Context())
+	b.Reconcile(t.Context())
 	expect("changed at who does not drive", first, false)
 	if a.Document().Version != version {
 		t.Error("who does not drive changed the document")
@@ -596,7 +596,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	// The leader's files change first: the issuer is prepared, but not activated until the follower has it.
 	b.held.LetGo(func(id string) bool { return id != second })
 	change(a, &next)
-	a.Mind(t.Context())
+	a.Reconcile(t.Context())
 	expect("prepared", first, true)
 	if err := b.HoldsPrepared(t.Context()); err == nil || !strings.Contains(err.Error(), "lack its key") {
 		t.Errorf("it holds what its files do not have: %v", err)
@@ -605,7 +605,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 		t.Errorf("for a CRL it can be tried again: %+v, %v", all, err)
 	}
 	change(b, &next)
-	a.Mind(t.Context())
+	a.Reconcile(t.Context())
 	expect("when both hold it", second, false)
 
 	// A replica that starts with the old files is not ready, and does not reactivate the old issuer.
@@ -617,9 +617,9 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	if err := c.Store.GiveUp(t.Context(), "a"); err != nil {
 		t.Fatal(err)
 	}
-	drive(t, old)
+	lead(t, old)
 	version = old.Document().Version
-	old.Mind(t.Context())
+	old.Reconcile(t.Context())
 	if old.Document().Version != version {
 		t.Error("former files brought the former issuer back")
 	}
@@ -646,10 +646,10 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 			if _, err := Init(t.Context(), c, "test"); err != nil {
 				t.Fatal(err)
 			}
-			a := driving(t, c)
+			a := openAsLeader(t, c)
 			if !alone {
 				open(t, beside(t, c, "b"))
-				a.Follow(t.Context())
+				a.Refresh(t.Context())
 			}
 			ask := func() []*x509.Certificate {
 				der, err := a.Request(t.Context(), "test", "", false)
@@ -718,10 +718,10 @@ func TestForget(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	a := driving(t, c)
+	a := openAsLeader(t, c)
 	lost := beside(t, c, "b")
 	open(t, lost)
-	if err := c.Store.PutNote(t.Context(), "b", []byte("note")); err != nil {
+	if err := c.Store.PutStatusRecord(t.Context(), "b", []byte("note")); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.Forget(t.Context(), "unix:root", "a"); err == nil || !strings.Contains(err.Error(), "is this server") {
@@ -741,7 +741,7 @@ func TestForget(t *testing.T) {
 		t.Error("it was dropped while certificates of it may live")
 	}
 	a.DropDead(t.Context(), time.Now().Add(91*24*time.Hour))
-	notes, err := c.Store.Notes(t.Context())
+	notes, err := c.Store.StatusRecords(t.Context())
 	if err != nil || len(notes) != 0 || len(a.Document().Logs) != 1 {
 		t.Errorf("notes %v, replicas %+v, %v", notes, a.Document().Logs, err)
 	}
@@ -750,12 +750,12 @@ func TestForget(t *testing.T) {
 	}
 	// With no server running, a replica that lost its high-water mark can be forgotten under its own name, and then
 	// starts.
-	if err := os.Remove(c.Mark); c.Mark != "" && err != nil {
+	if err := os.Remove(c.MarkFile); c.MarkFile != "" && err != nil {
 		t.Fatal(err)
 	}
 	lone := beside(t, c, "b")
 	open(t, lone)
-	if err := os.Remove(lone.Mark); err != nil {
+	if err := os.Remove(lone.MarkFile); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Open(t.Context(), lone); err == nil {
@@ -772,24 +772,24 @@ func TestForget(t *testing.T) {
 func TestD9MarkOfInit(t *testing.T) {
 	dir := t.TempDir()
 	c := quick(t, dir)
-	c.Mark = filepath.Join(dir, "state.mark")
-	if err := replica.WriteMark(c.Mark, c.Domain, c.Sealer, replica.Mark{Version: 77, Hash: "ab"}); err != nil {
+	c.MarkFile = filepath.Join(dir, "state.mark")
+	if err := replica.WriteHighWaterMark(c.MarkFile, c.Domain, c.Sealer, replica.Mark{Version: 77, Hash: "ab"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	if m, err := replica.ReadMark(c.Mark, c.Domain, c.Sealer); err != nil || m.Version != 0 {
+	if m, err := replica.ReadHighWaterMark(c.MarkFile, c.Domain, c.Sealer); err != nil || m.Version != 0 {
 		t.Errorf("%+v, %v", m, err)
 	}
 	open(t, c)
-	if m, err := replica.ReadMark(c.Mark, c.Domain, c.Sealer); err != nil || m.Version != 1 {
+	if m, err := replica.ReadHighWaterMark(c.MarkFile, c.Domain, c.Sealer); err != nil || m.Version != 1 {
 		t.Errorf("%+v, %v", m, err)
 	}
 	if _, err := Init(t.Context(), c, "test"); !errors.Is(err, store.ErrConflict) {
 		t.Error(err)
 	}
-	if m, err := replica.ReadMark(c.Mark, c.Domain, c.Sealer); err != nil || m.Version != 1 {
+	if m, err := replica.ReadHighWaterMark(c.MarkFile, c.Domain, c.Sealer); err != nil || m.Version != 1 {
 		t.Errorf("an init that made nothing changed the mark: %+v, %v", m, err)
 	}
 }
@@ -830,13 +830,13 @@ func interleave(t *testing.T, rng *rand.Rand) {
 			case 9: // the answer to the next change is lost
 				r.lose.Store(true)
 			case 0, 1:
-				k.Follow(t.Context())
+				k.Refresh(t.Context())
 			case 2, 3:
 				k.TakeLease(t.Context())
 			case 4: // a pause, during which the document and the lease may become stale
 				time.Sleep(time.Duration(rng.IntN(20)) * time.Second)
 			case 5: // killed, and started again
-				name := k.Replica()
+				name := k.ReplicaName()
 				ks[name] = open(t, configs[name])
 			case 6: // reconcile at a random point in the issuer's lifetime
 				clock = time.Now().Add(time.Duration(rng.IntN(7*24)) * time.Hour)
@@ -887,13 +887,13 @@ func interleave(t *testing.T, rng *rand.Rand) {
 		}
 		term := uint64(0)
 		for _, d := range history {
-			if d.Driver == nil {
+			if d.Leader == nil {
 				continue
 			}
-			if d.Driver.Term < term {
-				t.Errorf("version %d goes back to term %d", d.Version, d.Driver.Term)
+			if d.Leader.Term < term {
+				t.Errorf("version %d goes back to term %d", d.Version, d.Leader.Term)
 			}
-			term = d.Driver.Term
+			term = d.Leader.Term
 		}
 		if len(history) < 10 || term < 2 {
 			t.Logf("little happened: %d versions, %d terms, %d issuers", len(history), term, len(issuers))

@@ -77,7 +77,7 @@ func TestD7Judge(t *testing.T) {
 		t.Fatal(err)
 	}
 	asked := doc(list(one, two), document.PhaseDistribute)
-	asked.State(td).Rotation.Reason = document.ReasonAsked
+	asked.State(td).Rotation.Reason = document.ReasonRequested
 	for name, c := range map[string]struct {
 		doc  *document.Document
 		set  *plugged.Set

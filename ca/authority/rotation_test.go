@@ -23,7 +23,7 @@ func rotating(t *testing.T, k *Manager, kind document.AuthorityKind) {
 			return err
 		}
 		r := &document.Rotation{
-			ID: "0123456789abcdef", Kind: kind, Reason: document.ReasonAsked, Actor: "test", FromIssuer: from.ID, Phase: document.PhasePrepare,
+			ID: "0123456789abcdef", Kind: kind, Reason: document.ReasonRequested, Actor: "test", FromIssuer: from.ID, Phase: document.PhasePrepare,
 			Started: time.Now(), Since: time.Now(), Version: next.Version, NotBefore: time.Now().Add(time.Hour),
 		}
 		if kind == document.KindRoot {
@@ -46,13 +46,13 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 		if _, err := Init(t.Context(), c, "test"); err != nil {
 			t.Fatal(err)
 		}
-		k := driving(t, c)
+		k := openAsLeader(t, c)
 		rotating(t, k, document.KindRoot)
 		last := k.Document().Domains["cluster.local"].Rotation.NotBefore
 		begun := time.Now()
 		life := func(want time.Duration) {
 			t.Helper()
-			k.Follow(t.Context())
+			k.Refresh(t.Context())
 			cert := issue(t, k)
 			if got := time.Until(cert.NotAfter); got > want || got < want-2*time.Second {
 				t.Errorf("after %s a leaf lives for %s, want %s", time.Since(begun), got, want)
@@ -138,7 +138,7 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 				if _, err := Init(t.Context(), c, "test"); err != nil {
 					t.Fatal(err)
 				}
-				k := driving(t, c)
+				k := openAsLeader(t, c)
 				old := k.Document()
 				rotating(t, k, kind)
 				if err := k.MakeSuccessors(t.Context(), "of another"); err != nil || k.Document().Version != old.Version+1 {
@@ -215,7 +215,7 @@ func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 			if _, err := Init(t.Context(), c, "test"); err != nil {
 				t.Fatal(err)
 			}
-			k := driving(t, c)
+			k := openAsLeader(t, c)
 			rotating(t, k, kind)
 			d := durabletest.Watch(t, dir)
 			d.FailAt(n, mode)
@@ -229,9 +229,9 @@ func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 				dir = d.Copy()
 				c = quick(t, dir)
 			}
-			whole(t, name, dir, c, confirmed, before)
+			checkConsistent(t, name, dir, c, confirmed, before)
 			if d.Dead() {
-				k = driving(t, c)
+				k = openAsLeader(t, c)
 			}
 			if err := k.MakeSuccessors(t.Context(), "0123456789abcdef"); err != nil {
 				t.Errorf("%s: the next try: %v", name, err)
@@ -263,7 +263,7 @@ func TestIssuerIsRenewedWhileItsRootRotates(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	k.Staged()
 	begin := k.issuer.Load().Certificate().NotBefore
 	const day = 24 * time.Hour
@@ -366,7 +366,7 @@ func TestAPreparedIssuerDoesNotUndoARootRotation(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	k := driving(t, c)
+	k := openAsLeader(t, c)
 	rotating(t, k, document.KindRoot)
 	if err := errors.Join(k.MakeSuccessors(t.Context(), "0123456789abcdef"), k.prepare(t.Context())); err != nil {
 		t.Fatal(err)

@@ -47,7 +47,7 @@ func (c Config) worthSaving(doc *document.Document) (all []*document.Authority) 
 	now := time.Now()
 	for i := range state.Authorities {
 		x := &state.Authorities[i]
-		if x.Kind != document.KindIssuer || x.State == document.StateRetiring || x.HasKey() || x.Ended(now) {
+		if x.Kind != document.KindIssuer || x.State == document.StateRetiring || x.HasKey() || x.Expired(now) {
 			continue
 		}
 		root := state.Get(document.KindRoot, x.RootID())

@@ -23,7 +23,7 @@ type SecondConfig struct {
 	Sealer *keys.Sealer
 	TTL    time.Duration // of issuers
 	Held   *Issuers
-	Drive  func(context.Context, func(next *document.Document) error) error
+	Lead   func(context.Context, func(next *document.Document) error) error
 	// Ready reports whether a prepared issuer may be activated: its CRL is distributed, or time has run out.
 	Ready func(next *document.Authority, using *x509.Certificate) (bool, error)
 	Drop  func(context.Context, ...document.Key) // deletes keys that no document names
@@ -43,7 +43,7 @@ func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document
 		return err
 	}
 	if next != nil && outsideValidity(next, now) {
-		return c.Drive(ctx, func(d *document.Document) error {
+		return c.Lead(ctx, func(d *document.Document) error {
 			s := d.State(c.Domain)
 			if s.NextSecond() == nil || s.NextSecond().ID != next.ID {
 				return replica.ErrUnchanged
@@ -56,8 +56,8 @@ func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document
 		return nil
 	}
 	if next == nil {
-		begin, life, err := x.Life()
-		if err != nil || (now.Sub(begin) <= life/2 && !x.Postdated(now)) {
+		begin, lifetime, err := x.Lifetime()
+		if err != nil || (now.Sub(begin) <= lifetime/2 && !x.Postdated(now)) {
 			return err
 		}
 		return c.prepare(ctx, doc, x.ID)
@@ -67,7 +67,7 @@ func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document
 			return err
 		}
 	}
-	return c.Drive(ctx, func(d *document.Document) error {
+	return c.Lead(ctx, func(d *document.Document) error {
 		s := d.State(c.Domain)
 		if s.Second() == nil || s.Second().ID != x.ID || s.NextSecond() == nil || s.NextSecond().ID != next.ID {
 			return replica.ErrUnchanged // another replica was faster, or the phase is over
@@ -89,7 +89,7 @@ func (c *SecondConfig) prepare(ctx context.Context, doc *document.Document, usin
 		return fmt.Errorf("creating the next issuer under root %s: %w", r.ToRoot, err)
 	}
 	tried := false
-	err = c.Drive(ctx, func(d *document.Document) error {
+	err = c.Lead(ctx, func(d *document.Document) error {
 		s := d.State(c.Domain)
 		if s.Second() == nil || s.Second().ID != using || s.NextSecond() != nil {
 			return replica.ErrUnchanged

@@ -35,7 +35,7 @@ type ExternalRoot struct {
 func (a *Manager) ExternalRoots() (all []ExternalRoot) {
 	doc := a.Document()
 	state := a.stateOf(doc)
-	present := doc.Present(a.config.Domain)
+	current := doc.CurrentDomain(a.config.Domain)
 	add := func(root, issuer *document.Authority, successor, unused bool) {
 		cert, err := root.X509()
 		if err != nil || root.HasKey() || a.filesUnder(root.ID) != nil {
@@ -47,7 +47,7 @@ func (a *Manager) ExternalRoots() (all []ExternalRoot) {
 			}
 			issuer = nil
 		}
-		all = append(all, ExternalRoot{cert, root.DomainOf(present), issuer, successor, unused})
+		all = append(all, ExternalRoot{cert, root.DomainOf(current), issuer, successor, unused})
 	}
 	if root := pendingRoot(state); root != nil {
 		issuer := state.NextSecond()

@@ -41,7 +41,7 @@ func adoptExisting(t *testing.T, chain cas, roots ...*pkitest.CA) *existing {
 	if _, err := Init(t.Context(), e.c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	e.Manager = driving(t, e.c)
+	e.Manager = openAsLeader(t, e.c)
 	return e
 }
 
@@ -56,7 +56,7 @@ func (e *existing) write(chain cas, roots ...*pkitest.CA) {
 func (e *existing) change(chain cas, roots ...*pkitest.CA) error {
 	e.write(chain, roots...)
 	err := e.TakeFiles(e.t.Context(), pkitest.Must(plugged.Read(e.c.Plugged.Dir, plugged.CACerts)))
-	e.Mind(e.t.Context())
+	e.Reconcile(e.t.Context())
 	return err
 }
 
@@ -183,8 +183,8 @@ func TestOlderDocumentsWithPluggedInFiles(t *testing.T) {
 			if err := e.c.Store.Create(t.Context(), 1, pkitest.Must(doc.Encode(e.c.Sealer))); err != nil {
 				t.Fatal(err)
 			}
-			e.Manager = driving(t, e.c)
-			e.Mind(t.Context())
+			e.Manager = openAsLeader(t, e.c)
+			e.Reconcile(t.Context())
 			e.expect(c.sent, c.after...)
 			if err := e.FilesError(); err != nil {
 				t.Error(err)

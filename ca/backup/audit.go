@@ -153,10 +153,10 @@ func (h history) add(r *audit.Record) {
 	if f := deleteDetail.FindStringSubmatch(r.Detail); f != nil {
 		h.deleted(f[1])
 	}
-	if f := importDetail.FindStringSubmatch(r.Detail); f != nil && h.d.Foreign[f[1]] == nil {
+	if f := importDetail.FindStringSubmatch(r.Detail); f != nil && h.d.Federated[f[1]] == nil {
 		h.set("bundle "+f[1], true, lostBundle+importAgain, f[1])
 	} else if f != nil { // Since is truncated, and set just after the record
-		h.set("bundle "+f[1], h.d.Foreign[f[1]].Since.Add(time.Second).Before(r.Time), lostBundleUpdate, f[1])
+		h.set("bundle "+f[1], h.d.Federated[f[1]].Since.Add(time.Second).Before(r.Time), lostBundleUpdate, f[1])
 	}
 	if f := migrateDetail.FindStringSubmatch(r.Detail); f != nil {
 		h.migrated(f[1], &document.Migration{From: f[2], To: f[3]}, r.Time)
@@ -176,10 +176,10 @@ func (h history) migrated(id string, m *document.Migration, at time.Time) {
 		return
 	}
 	s.Past = append(s.Past, document.PastRotation{Ended: at, Outcome: "aborted", Rotation: document.Rotation{
-		ID: document.Hash([]byte(id))[:16], Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "restore",
+		ID: document.Hash([]byte(id))[:16], Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "restore",
 		Phase: document.PhasePrepare, Started: at, Since: at, Migration: m,
 	}})
-	h.set("migration to "+m.To, true, lostMigration, m.To, h.d.Present(from))
+	h.set("migration to "+m.To, true, lostMigration, m.To, h.d.CurrentDomain(from))
 }
 
 func (h history) deleted(id string) {

@@ -44,9 +44,9 @@ func takeCompromised(p *pair) {
 	p.s.Revocations = own.Revocations
 	p.s.BundleKey = own.BundleKey
 	p.s.KeyHistory = own.KeyHistory
-	if key, err := trust.ParseDomain(p.name); err == nil && p.d.Of(own.Present(key)) == nil {
+	if key, err := trust.ParseDomain(p.name); err == nil && p.d.Of(own.CurrentDomain(key)) == nil {
 		p.err = fmt.Errorf("%s, and that state has no root for trust domain %s; restore a later backup",
-			uses, own.Present(key))
+			uses, own.CurrentDomain(key))
 		return
 	}
 	reverse := pair{
@@ -117,7 +117,7 @@ func keepLastCRLs(p *pair) {
 func loseAuthorities(p *pair) {
 	tainted := p.s.EverTainted()
 	for _, a := range p.theirs.Authorities {
-		if p.s.Get(a.Kind, a.ID) != nil || a.Ended(p.now) || tainted[taintKey(a)] != nil {
+		if p.s.Get(a.Kind, a.ID) != nil || a.Expired(p.now) || tainted[taintKey(a)] != nil {
 			continue
 		}
 		kind := OfAdmin
@@ -222,5 +222,5 @@ func issuingDomain(key trust.Domain, s *document.DomainState) string {
 	if r := s.Rotation; r != nil && r.Migration != nil && r.HasSigned() {
 		return r.Migration.To
 	}
-	return s.Present(key).String()
+	return s.CurrentDomain(key).String()
 }

@@ -22,7 +22,7 @@ func importing(d *document.Document, sequence uint64, at time.Time) *document.Do
 	d = after(d, "x")
 	b := &spiffebundle.Bundle{Domain: pkitest.Must(trust.ParseDomain(partner)), Sequence: sequence, HasSequence: true}
 	var err error
-	d.Foreign, _, err = document.StoreFederated(d.Foreign, b, "admin", true, at)
+	d.Federated, _, err = document.StoreFederated(d.Federated, b, "admin", true, at)
 	if err != nil {
 		panic(err)
 	}
@@ -35,12 +35,12 @@ func TestRestoreKeepsTheNewerFederatedBundle(t *testing.T) {
 	for _, sequence := range []uint64{6, 4} { // an admin can accept a lower one
 		stored := importing(backup, sequence, now)
 		next, kept, lost := replace(backup, State{Document: stored})
-		if !bytes.Equal(next.Foreign[partner].Bundle, stored.Foreign[partner].Bundle) ||
+		if !bytes.Equal(next.Federated[partner].Bundle, stored.Federated[partner].Bundle) ||
 			!strings.Contains(fmt.Sprint(kept), partner) || len(lost) > 0 {
-			t.Errorf("sequence %d: bundle %s, kept %q, lost %q", sequence, next.Foreign[partner].Bundle, kept, lost)
+			t.Errorf("sequence %d: bundle %s, kept %q, lost %q", sequence, next.Federated[partner].Bundle, kept, lost)
 		}
 		if next, kept, _ := replace(stored, State{Document: backup}); len(kept) > 0 {
-			t.Errorf("a later backup gets bundle %s", next.Foreign[partner].Bundle)
+			t.Errorf("a later backup gets bundle %s", next.Federated[partner].Bundle)
 		}
 	}
 

@@ -11,23 +11,23 @@ import (
 
 // This file has the rules for downstream CAs.
 
-// keepBelow keeps the issuers of the downstream CAs that do not follow this one, so that a rotation waits for them.
-func keepBelow(p *pair) {
+// keepDownstreamIssuers keeps the issuers of the downstream CAs that do not follow this one, so that a rotation waits for them.
+func keepDownstreamIssuers(p *pair) {
 	if !p.related || p.relation.Precedes() { // an admin has forgotten those that the backup lacks
 		return
 	}
-	for _, o := range p.theirs.Below {
+	for _, o := range p.theirs.DownstreamIssuers {
 		same := func(b document.DownstreamIssuers) bool { return b.To == o.To && b.Root == o.Root }
-		if i := slices.IndexFunc(p.s.Below, same); i >= 0 {
-			p.s.Below[i].Until = clock.Later(p.s.Below[i].Until, o.Until)
+		if i := slices.IndexFunc(p.s.DownstreamIssuers, same); i >= 0 {
+			p.s.DownstreamIssuers[i].Until = clock.Later(p.s.DownstreamIssuers[i].Until, o.Until)
 		} else if p.now.Before(o.Until) {
-			p.s.Below = append(p.s.Below, o)
+			p.s.DownstreamIssuers = append(p.s.DownstreamIssuers, o)
 			p.keep("the issuer of downstream CA %s, valid until %s", o.To, text.Time(o.Until))
 		}
 	}
 }
 
-// keepFollowers is like keepBelow for the servers that follow. keepJoins adds the clusters that an admin has added.
+// keepFollowers is like keepDownstreamIssuers for the servers that follow. keepJoins adds the clusters that an admin has added.
 func keepFollowers(p *pair) {
 	if !p.related || p.relation.Precedes() {
 		return

@@ -17,7 +17,7 @@ import (
 // This file reads state exports in the forms in which people store them, and compresses them.
 
 // maxSize is that of the largest export. It leaves room for UTF-16 up to half of that.
-const maxSize = document.MaxRowsExportSize
+const maxSize = document.MaxAnyExportSize
 
 // ReadExport reads at most the size of the largest export.
 func ReadExport(r io.Reader) ([]byte, error) {

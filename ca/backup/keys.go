@@ -34,7 +34,7 @@ func replaceBundleKey(t *stolenState) {
 	} else {
 		t.s.KeyHistory = nil // nothing in it leads to the new key
 	}
-	t.s.BundleKey, t.err = document.SealBundleKey(key, t.line, t.sealer)
+	t.s.BundleKey, t.err = document.SealBundleKey(key, t.lineage, t.sealer)
 }
 
 func listBundleKey(t *stolenState) {

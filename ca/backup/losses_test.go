@@ -85,13 +85,13 @@ func TestRestoreOfMachines(t *testing.T) {
 	}
 	export.JoinTokens = map[string]*document.JoinToken{"unused": {}, "used": {Used: now}}
 	export.Registrations = map[string]*document.Registration{"a": {Path: "/a"}, "b": {Path: "/b"}}
-	present := after(export, "x")
-	present.Machines = map[string]*document.Machine{"same": {UID: "1"}, "reinstalled": {UID: "6"}, "new": {UID: "7"}}
-	present.Evictions = map[string]*document.Eviction{"blocked": {Time: now}}
-	present.UsedTokens = map[string]time.Time{"oidc": now}
-	present.Registrations = map[string]*document.Registration{"b": {Path: "/b"}, "c": {Path: "/c"}}
+	current := after(export, "x")
+	current.Machines = map[string]*document.Machine{"same": {UID: "1"}, "reinstalled": {UID: "6"}, "new": {UID: "7"}}
+	current.Evictions = map[string]*document.Eviction{"blocked": {Time: now}}
+	current.UsedTokens = map[string]time.Time{"oidc": now}
+	current.Registrations = map[string]*document.Registration{"b": {Path: "/b"}, "c": {Path: "/c"}}
 
-	next, kept, lost := replace(export, State{Document: present})
+	next, kept, lost := replace(export, State{Document: current})
 	if want := []string{
 		"the enrollment of machine new: enroll it again",
 		"the enrollment of machine reinstalled: enroll it again",
@@ -112,8 +112,8 @@ func TestRestoreOfMachines(t *testing.T) {
 		t.Errorf("join tokens: %v", next.JoinTokens)
 	}
 
-	present.ClearInline()
-	if next, _, _ := replace(export, State{Document: present, Partial: true}); len(next.Machines) != 5 {
+	current.ClearInline()
+	if next, _, _ := replace(export, State{Document: current, Partial: true}); len(next.Machines) != 5 {
 		t.Errorf("damaged rows evicted machines: %v", next.Machines)
 	}
 }

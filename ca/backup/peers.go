@@ -20,15 +20,15 @@ func keepFederated(p *pair) {
 	if p.relation.Precedes() {
 		return
 	}
-	for _, name := range differing(p.d.Foreign, p.other.Foreign, sameBundle) {
-		theirs := p.other.Foreign[name]
+	for _, name := range differing(p.d.Federated, p.other.Federated, sameBundle) {
+		theirs := p.other.Federated[name]
 		td, _ := trust.ParseDomain(name) // checked when the document was decoded
-		b, err := document.ReadFederatedBundle(p.other.Foreign, td)
-		if err != nil || theirs.Since.Before(p.d.Foreign[name].Since) {
+		b, err := document.ReadFederatedBundle(p.other.Federated, td)
+		if err != nil || theirs.Since.Before(p.d.Federated[name].Since) {
 			continue
 		}
-		if all, _, err := document.StoreFederated(p.d.Foreign, b, theirs.Actor, true, theirs.Since); err == nil {
-			p.d.Foreign = all
+		if all, _, err := document.StoreFederated(p.d.Federated, b, theirs.Actor, true, theirs.Since); err == nil {
+			p.d.Federated = all
 			p.keep("the newer bundle of trust domain %s, from %s", name, text.Time(theirs.Since))
 		}
 	}
@@ -37,8 +37,8 @@ func keepFederated(p *pair) {
 func sameBundle(a, b *document.FederatedDomain) bool { return bytes.Equal(a.Bundle, b.Bundle) }
 
 func loseFederated(p *pair) {
-	has := p.other.Foreign
-	next := p.d.Foreign
+	has := p.other.Federated
+	next := p.d.Federated
 	for _, name := range onlyIn(has, next) {
 		p.missing(OfAdmin, importAgain, lostBundle, name)
 	}
@@ -53,7 +53,7 @@ func loseFederated(p *pair) {
 }
 
 func listFederated(t *stolenState) {
-	for name, f := range t.d.Foreign {
+	for name, f := range t.d.Federated {
 		t.changed(f.Since, "the bundle of federated trust domain %s changed", name)
 	}
 }

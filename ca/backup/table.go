@@ -47,7 +47,7 @@ const (
 // trust domain's state, so it precedes the other rules that change that state.
 func table() []rule {
 	return []rule{
-		{of: ofDocument, fields: "Version Previous Before By Driver Imported", reset: "a new epoch begins"},
+		{of: ofDocument, fields: "Version Previous Before By Leader Imported", reset: "a new epoch begins"},
 		{of: ofDomain, fields: "Generation CRL CRLNumber TaintedAt", reset: "they move to the new epoch"},
 		{of: ofDocument, fields: "Format Rows", dropped: "the backup and the store decide", stays: onlyRefuses},
 		{of: ofDocument, fields: "DerivedNames CrossSigns", dropped: "only a new CA sets them", stays: onlyRefuses},
@@ -74,7 +74,7 @@ func table() []rule {
 		{of: ofDomain, fields: "AdminCertificates", lose: loseAdminCertificates,
 			end: func(t *stolenState) { t.s.AdminCertificates = nil }, list: listAdminCertificates},
 		{of: ofDomain, fields: "Followed", lose: loseFollowed, list: listFollowed},
-		{of: ofDocument, fields: "Foreign", keep: keepFederated, lose: loseFederated, list: listFederated},
+		{of: ofDocument, fields: "Federated", keep: keepFederated, lose: loseFederated, list: listFederated},
 
 		// Machines, registrations and revocations.
 		{of: ofDomain, fields: "Revocations", keep: keepRevocations, lose: loseRestorations, lacks: lacksRevocation,
@@ -91,7 +91,7 @@ func table() []rule {
 		{of: ofDocument, fields: "Logs", keep: keepReplicas, end: retireReplicas},
 
 		// Downstream CAs. The second and third rule add the records that the later ones change.
-		{of: ofDomain, fields: "Below", keep: keepBelow, stays: "gates wait for them"},
+		{of: ofDomain, fields: "DownstreamIssuers", keep: keepDownstreamIssuers, stays: "gates wait for them"},
 		{of: ofCluster, fields: "Cluster Account Until", keep: keepFollowers, stays: "gates wait for them"},
 		{of: ofCluster, fields: "Join", keep: keepJoins, settle: expireClusterTokens, list: listJoins,
 			end: func(t *stolenState) { expireClusterTokens(t.d, nil, t.By.Time) }},

@@ -40,7 +40,7 @@ type stolenState struct {
 	*Theft
 	d           *document.Document
 	s           *document.DomainState
-	line        trust.Domain
+	lineage     trust.Domain
 	old, sealer *keys.Sealer // with the stolen sealing keys, and with the new one
 	err         error
 	changes     []string
@@ -71,7 +71,7 @@ var ErrTicketUsed = errors.New("this ticket was already used; for another theft,
 // Recover returns the state that replaces one with all entries inline, as the first version of an epoch above seen.
 // It is sealed with t.SealingKey alone. The root and the issuer are tainted, and sign until a rotation replaces them.
 func Recover(stolen *document.Document, seen uint64, t Theft) (*document.Document, *TheftReport, error) {
-	line, ok := stolen.Line(t.Domain)
+	line, ok := stolen.LineageKey(t.Domain)
 	if !ok {
 		return nil, nil, stolen.CheckDomain(t.Domain)
 	}
@@ -87,7 +87,7 @@ func Recover(stolen *document.Document, seen uint64, t Theft) (*document.Documen
 		return nil, nil, errors.New("the new sealing key is one of the stolen ones")
 	}
 	d := stolen.Clone()
-	state := &stolenState{Theft: &t, d: d, s: d.Of(line), line: line, old: old, sealer: sealer}
+	state := &stolenState{Theft: &t, d: d, s: d.Of(line), lineage: line, old: old, sealer: sealer}
 	for _, r := range table() {
 		if r.end == nil {
 			continue

@@ -131,13 +131,13 @@ func (a *Authority) OpenKey(
 }
 
 // DomainOf returns the authority's trust domain, given the lineage's current one.
-func (a *Authority) DomainOf(present trust.Domain) trust.Domain {
-	return domainOr(a.Domain, present)
+func (a *Authority) DomainOf(current trust.Domain) trust.Domain {
+	return domainOr(a.Domain, current)
 }
 
-// Life returns when an authority became usable, and its lifetime from then on. It excludes the backdate, which could
+// Lifetime returns when an authority became usable, and its lifetime from then on. It excludes the backdate, which could
 // use up half of a short lifetime.
-func (a *Authority) Life() (begin time.Time, life time.Duration, _ error) {
+func (a *Authority) Lifetime() (begin time.Time, lifetime time.Duration, _ error) {
 	cert, err := a.X509()
 	if err != nil {
 		return time.Time{}, 0, err
@@ -148,8 +148,8 @@ func (a *Authority) Life() (begin time.Time, life time.Duration, _ error) {
 	return begin, cert.NotAfter.Sub(begin), nil
 }
 
-// Ended reports whether the authority's certificate or an intermediate has expired. It does not check an issuer's root.
-func (a *Authority) Ended(now time.Time) bool {
+// Expired reports whether the authority's certificate or an intermediate has expired. It does not check an issuer's root.
+func (a *Authority) Expired(now time.Time) bool {
 	chain, err := a.Path()
 	return err == nil && slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return now.After(c.NotAfter) })
 }

@@ -145,9 +145,9 @@ func (d *Document) Clone() *Document {
 	for i := range n.Logs {
 		n.Logs[i].DeclaredDead = clone(n.Logs[i].DeclaredDead)
 	}
-	n.Driver = clone(d.Driver)
+	n.Leader = clone(d.Leader)
 	n.Imported = clone(d.Imported)
-	n.Foreign = cloneMap(d.Foreign, clone)
+	n.Federated = cloneMap(d.Federated, clone)
 	n.unshareEnrollment()
 	n.Registrations = cloneMap(d.Registrations, (*Registration).clone)
 	n.Rows = d.Rows.clone()
@@ -167,7 +167,7 @@ func (s *DomainState) clone() *DomainState {
 	}
 	n := *s
 	n.Authorities = cloneAuthorities(s.Authorities)
-	n.Below = slices.Clone(s.Below)
+	n.DownstreamIssuers = slices.Clone(s.DownstreamIssuers)
 	n.Undo = s.Undo.clone()
 	n.CrossSigned = slices.Clone(s.CrossSigned)
 	n.Revocations = slices.Clone(s.Revocations)

@@ -31,10 +31,10 @@ type Document struct {
 	Before []string `json:"before,omitempty"`
 	// By names the replica and process that wrote this version, so that no two write the same bytes.
 	By       string  `json:"by,omitempty"`
-	Driver   *Leader `json:"driver,omitempty"`   // the leader; nil before the first term
+	Leader   *Leader `json:"driver,omitempty"`   // the leader; nil before the first term
 	Imported *Import `json:"imported,omitempty"` // the last restore
-	// Foreign holds the bundles of federated trust domains, by name.
-	Foreign map[string]*FederatedDomain `json:"foreign,omitempty"`
+	// Federated holds the bundles of federated trust domains, by name.
+	Federated map[string]*FederatedDomain `json:"foreign,omitempty"`
 	// Machines holds the machines outside Kubernetes, and JoinTokens the tokens that they enroll with.
 	Machines      map[string]*Machine      `json:"machines,omitempty"`      // by name
 	JoinTokens    map[string]*JoinToken    `json:"joinTokens,omitempty"`    // by ID
@@ -74,12 +74,12 @@ type DomainState struct {
 	Rotation    *Rotation        `json:"rotation,omitempty"`  // in progress, or nil
 	Past        []PastRotation   `json:"past,omitempty"`      // finished rotations, newest first
 	BundleKey   *BundleKey       `json:"bundleKey,omitempty"` // signs bundles for agents
-	// TaintedAt is the version that last tainted an authority; see NoteTaints.
-	TaintedAt uint64              `json:"taintedAt,omitempty"`
-	Below     []DownstreamIssuers `json:"below,omitempty"`  // issuers of downstream CAs
-	Domain    string              `json:"domain,omitempty"` // current trust domain; empty if it is still the first
-	Former    []string            `json:"former,omitempty"` // former trust domains, in order
-	JWTKeys   []JWTKey            `json:"jwtKeys,omitempty"`
+	// TaintedAt is the version that last tainted an authority; see RecordTaints.
+	TaintedAt         uint64              `json:"taintedAt,omitempty"`
+	DownstreamIssuers []DownstreamIssuers `json:"below,omitempty"`  // issuers of downstream CAs
+	Domain            string              `json:"domain,omitempty"` // current trust domain; empty if it is still the first
+	Former            []string            `json:"former,omitempty"` // former trust domains, in order
+	JWTKeys           []JWTKey            `json:"jwtKeys,omitempty"`
 	// JWTChanges counts the changes of the published JWT keys; see Sequence.
 	JWTChanges uint64 `json:"jwtChanges,omitempty"`
 	// Followed is the bundle of a SPIRE deployment in this trust domain, or nil.
@@ -143,7 +143,7 @@ func (d *Document) add(
 	cert *x509.Certificate, chain ...*x509.Certificate,
 ) error {
 	state := d.State(td)
-	td, _ = d.Line(td)
+	td, _ = d.LineageKey(td)
 	if kind == KindRoot {
 		state.Generation++
 	}
@@ -276,7 +276,7 @@ func Decode(data []byte, version uint64, s *keys.Sealer) (*Document, error) {
 			return nil, fmt.Errorf("authority document has null for trust domain %.80q", name)
 		}
 	}
-	for name, f := range d.Foreign {
+	for name, f := range d.Federated {
 		if f == nil {
 			return nil, fmt.Errorf("authority document has null for federated trust domain %.80q", name)
 		}

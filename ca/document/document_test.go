@@ -158,15 +158,15 @@ func TestD22RetiredIssuersKeepTheirKeyForTheirCRL(t *testing.T) {
 	if err != nil || !trust.SameKey(signer.Public(), next.IssuerKey.Public()) {
 		t.Errorf("the promoted issuer's key: %v", err)
 	}
-	d.DropEndedIssuers(td, time.Now().Add(ca.LeafTTLLimit-time.Hour))
+	d.DropExpiredIssuers(td, time.Now().Add(ca.LeafTTLLimit-time.Hour))
 	if got := fmt.Sprint(states()); got != "[root active false issuer retiring true issuer active true]" {
 		t.Error(got)
 	}
-	d.DropEndedIssuers(td, time.Now().Add(ca.LeafTTLLimit+time.Hour))
+	d.DropExpiredIssuers(td, time.Now().Add(ca.LeafTTLLimit+time.Hour))
 	if got := fmt.Sprint(states()); got != "[root active false issuer retiring false issuer active true]" {
 		t.Error(got)
 	}
-	d.DropEndedIssuers(td, time.Now().Add(366*24*time.Hour))
+	d.DropExpiredIssuers(td, time.Now().Add(366*24*time.Hour))
 	if got := fmt.Sprint(states()); got != "[root active false issuer active true]" {
 		t.Error(got)
 	}

@@ -12,7 +12,7 @@ import (
 // CheckDomain returns an error, with the remedy, if the CA does not have and never had the configured trust domain.
 // Call it before writing anything that is bound to that name.
 func (d *Document) CheckDomain(configured trust.Domain) error {
-	if _, ok := d.Line(configured); ok || len(d.Domains) == 0 {
+	if _, ok := d.LineageKey(configured); ok || len(d.Domains) == 0 {
 		return nil
 	}
 	var have []string

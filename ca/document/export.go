@@ -26,8 +26,8 @@ const (
 	rowsExportFormat   = 2 // Export.Entries has them
 )
 
-// MaxRowsExportSize limits an export of any format, in bytes.
-const MaxRowsExportSize = 64 << 20
+// MaxAnyExportSize limits an export of any format, in bytes.
+const MaxAnyExportSize = 64 << 20
 
 // Export is the content of an export file.
 type Export struct {
@@ -113,16 +113,16 @@ func makeExport(
 	if err != nil {
 		return nil, nil, fmt.Errorf("encoding the export: %w", err)
 	}
-	if len(out) >= MaxRowsExportSize {
-		return nil, nil, fmt.Errorf("the export would have %d bytes; the limit is %d", len(out), MaxRowsExportSize)
+	if len(out) >= MaxAnyExportSize {
+		return nil, nil, fmt.Errorf("the export would have %d bytes; the limit is %d", len(out), MaxAnyExportSize)
 	}
 	return append(out, '\n'), e, nil
 }
 
 // OpenExport reads and authenticates an export, and the document in it, which has all entries inline.
 func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
-	if len(data) > MaxRowsExportSize {
-		return nil, nil, fmt.Errorf("it is larger than %d bytes, the limit for an export", MaxRowsExportSize)
+	if len(data) > MaxAnyExportSize {
+		return nil, nil, fmt.Errorf("it is larger than %d bytes, the limit for an export", MaxAnyExportSize)
 	}
 	var f exportFile
 	if err := strictjson.Unmarshal(data, &f); err != nil {
@@ -171,7 +171,7 @@ func OpenExport(data []byte, s *keys.Sealer) (*Export, *Document, error) {
 
 // CheckDomain returns an error unless td belongs to a lineage of the exported document.
 func (e *Export) CheckDomain(d *Document, td trust.Domain) error {
-	if _, ok := d.Line(td); ok {
+	if _, ok := d.LineageKey(td); ok {
 		return nil
 	}
 	return fmt.Errorf("it belongs to trust domain %s, but the config is for %s", strings.Join(e.TrustDomains, ", "), td)

@@ -24,7 +24,7 @@ func TestD6RestoringForgetsNoTaint(t *testing.T) {
 	started := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	s.Past = []PastRotation{
 		{Rotation: Rotation{Reason: ReasonCompromised, FromRoot: "r1", FromIssuer: "i1", ToRoot: "r2", Started: started}},
-		{Rotation: Rotation{Reason: ReasonAsked, FromRoot: "r0"}},
+		{Rotation: Rotation{Reason: ReasonRequested, FromRoot: "r0"}},
 	}
 	if !must(MakeBundleKey(now, backupTd, sealer)) {
 		t.Fatal("not made")

@@ -92,7 +92,7 @@ func TestD9ExportIsAuthenticated(t *testing.T) {
 		"a newer format":       {enclose(`{"kind":"chancery state export","format":3,"more":1}`), "format 3; this binary supports up to 2: use a newer one"},
 		"an unknown field":     {enclose(`{"kind":"chancery state export","format":1,"more":1}`), "unknown field"},
 		"no document":          {enclose(`{"kind":"chancery state export","format":1}`), "the exported document"},
-		"too much":             {make([]byte, MaxRowsExportSize+1), "larger than"},
+		"too much":             {make([]byte, MaxAnyExportSize+1), "larger than"},
 	} {
 		if _, _, err := OpenExport(c.data, s); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v; want %q", name, err, c.want)

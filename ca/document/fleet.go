@@ -47,7 +47,7 @@ func (f Fleet) Refuses(pin string) bool { return slices.Contains(strings.Fields(
 
 // BeginFleet makes sharing the default if this CA is about to get its first cluster. It keeps an admin's choices.
 func (d *Document) BeginFleet(s *DomainState) {
-	if len(s.Downstream)+len(s.Below) == 0 {
+	if len(s.Downstream)+len(s.DownstreamIssuers) == 0 {
 		s.Fleet.JWTKeys = cmp.Or(s.Fleet.JWTKeys, Shared)
 		s.Fleet.Federation = cmp.Or(s.Fleet.Federation, Shared)
 	}

@@ -56,7 +56,8 @@ func eachField(v reflect.Value, path string, visit func(path string)) {
 	visit(path)
 }
 
-// The previous release rejects unknown fields, so a new one would lock it out unnoticed. Never change the list.
+// The previous release rejects unknown fields, so a new one would lock it out unnoticed. Change the list only
+// for the Go name of a field that keeps its key.
 func TestTheStoredFieldsAreThoseOfFormat14(t *testing.T) {
 	want := strings.Fields(string(must(os.ReadFile("testdata/format14-fields.txt"))))
 	eachField(reflect.ValueOf(new(Document)).Elem(), "Document", func(path string) {

@@ -91,7 +91,7 @@ func use(t *testing.T, d *Document, td trust.Domain, sealer *keys.Sealer) {
 		}
 	}
 	_ = d.State(td).PublicBundleKey()
-	d.NoteTaints(New())
+	d.RecordTaints(New())
 	_ = d.TaintedAt(td)
 	_ = d.Prepared(td)
 	for _, r := range d.Revocations(td) {

@@ -64,7 +64,7 @@ func (d *Document) CheckIntermediate(td trust.Domain, x *Authority) error {
 	if err != nil {
 		return err
 	}
-	return pki.CheckRoom(path, 1, x.DomainOf(d.Present(td)).String())
+	return pki.CheckPathLength(path, 1, x.DomainOf(d.CurrentDomain(td)).String())
 }
 
 // ClusterSigner returns what signs the issuers of clusters under a root: that root, or the intermediate.

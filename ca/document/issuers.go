@@ -37,19 +37,19 @@ func (d *Document) retire(td trust.Domain) error {
 	switch {
 	case old.Postdated(now) && old.Created.After(now):
 		retired = old.Created
-	case old.Ended(now) && old.Created.Before(now):
+	case old.Expired(now) && old.Created.Before(now):
 		expiredBy = old.Created
 	}
 	old.State = StateRetiring
 	old.Retired = &retired
-	d.DropEndedIssuers(td, expiredBy)
+	d.DropExpiredIssuers(td, expiredBy)
 	d.DropPrepared(td)
 	return nil
 }
 
-// DropEndedIssuers keeps the document small. It removes retired issuers that have expired, and the keys of those whose
+// DropExpiredIssuers keeps the document small. It removes retired issuers that have expired, and the keys of those whose
 // leaves must have expired under any profile.
-func (d *Document) DropEndedIssuers(td trust.Domain, now time.Time) {
+func (d *Document) DropExpiredIssuers(td trust.Domain, now time.Time) {
 	state := d.State(td)
 	kept := state.Authorities[:0]
 	for _, a := range state.Authorities {
@@ -72,7 +72,7 @@ func (d *Document) DropEndedIssuers(td trust.Domain, now time.Time) {
 // for days, or the leader's clock is ahead.
 func (s *DomainState) Lapsed(since time.Time) bool {
 	return slices.ContainsFunc(s.Authorities, func(a Authority) bool {
-		return a.Kind == KindIssuer && a.Retired != nil && !a.Retired.Before(since) && a.Ended(*a.Retired)
+		return a.Kind == KindIssuer && a.Retired != nil && !a.Retired.Before(since) && a.Expired(*a.Retired)
 	})
 }
 

@@ -21,8 +21,8 @@ import (
 // MaxFederated limits the federated trust domains that a decoded document may have.
 const MaxFederated = 128
 
-// Line returns the key of the lineage that contains a trust domain.
-func (d *Document) Line(td trust.Domain) (key trust.Domain, ok bool) {
+// LineageKey returns the key of the lineage that contains a trust domain.
+func (d *Document) LineageKey(td trust.Domain) (key trust.Domain, ok bool) {
 	if d.Domains[td.String()] != nil {
 		return td, true
 	}
@@ -40,7 +40,7 @@ func (d *Document) Line(td trust.Domain) (key trust.Domain, ok bool) {
 	return key, err == nil
 }
 
-// keyOf is like Line, but ignores withdrawn trust domains.
+// keyOf is like LineageKey, but ignores withdrawn trust domains.
 func (d *Document) keyOf(name string) (key string, ok bool) {
 	for key, s := range d.Domains {
 		if s != nil && slices.Contains(s.names(key), name) {
@@ -52,7 +52,7 @@ func (d *Document) keyOf(name string) (key string, ok bool) {
 
 // Of returns the state of the lineage that contains a trust domain, or nil. Callers must not change it.
 func (d *Document) Of(td trust.Domain) *DomainState {
-	key, _ := d.Line(td)
+	key, _ := d.LineageKey(td)
 	return d.Domains[key.String()]
 }
 
@@ -75,7 +75,7 @@ func (s *DomainState) names(key string) []string {
 
 // Names returns the trust domains of a lineage, the current one first and the withdrawn ones last.
 func (d *Document) Names(td trust.Domain) []trust.Domain {
-	key, ok := d.Line(td)
+	key, ok := d.LineageKey(td)
 	if !ok {
 		return []trust.Domain{td}
 	}
@@ -88,8 +88,8 @@ func (d *Document) Names(td trust.Domain) []trust.Domain {
 	return all
 }
 
-// Present returns the current trust domain of the lineage with this key.
-func (s *DomainState) Present(key trust.Domain) trust.Domain {
+// CurrentDomain returns the current trust domain of the lineage with this key.
+func (s *DomainState) CurrentDomain(key trust.Domain) trust.Domain {
 	return domainOr(s.Domain, key)
 }
 
@@ -101,26 +101,26 @@ func domainOr(name string, otherwise trust.Domain) trust.Domain {
 	return otherwise
 }
 
-// Present returns the current trust domain of td's lineage, or td if the document does not have it.
-func (d *Document) Present(td trust.Domain) trust.Domain {
-	key, ok := d.Line(td)
+// CurrentDomain returns the current trust domain of td's lineage, or td if the document does not have it.
+func (d *Document) CurrentDomain(td trust.Domain) trust.Domain {
+	key, ok := d.LineageKey(td)
 	if !ok {
 		return td
 	}
-	return d.Domains[key.String()].Present(key)
+	return d.Domains[key.String()].CurrentDomain(key)
 }
 
 // DomainFor returns the trust domain in which an identity now gets its certificates. key is the lineage's key.
 func (s *DomainState) DomainFor(key trust.Domain, id trust.ID) trust.Domain {
 	r := s.Rotation
-	present := s.Present(key)
+	current := s.CurrentDomain(key)
 	if r == nil || r.Migration == nil || !r.Gives(id) {
-		return present
+		return current
 	}
 	if to, err := trust.ParseDomain(r.Migration.To); err == nil {
 		return to
 	}
-	return present
+	return current
 }
 
 // Gives reports whether an identity gets its certificates from the successor of a migration or a partial rotation: none
@@ -185,7 +185,7 @@ func (d *Document) PromoteSecond(td trust.Domain, now time.Time) (*Authority, er
 
 // Become changes the lineage's current trust domain, and adds the previous one to Former.
 func (s *DomainState) Become(key, to trust.Domain) {
-	was := s.Present(key)
+	was := s.CurrentDomain(key)
 	if was == to {
 		return
 	}
@@ -203,17 +203,17 @@ func (s *DomainState) Become(key, to trust.Domain) {
 
 // CheckMigration returns an error if td's lineage cannot migrate to a trust domain.
 func (d *Document) CheckMigration(td, to trust.Domain) error {
-	key, ok := d.Line(td)
+	key, ok := d.LineageKey(td)
 	if !ok {
 		return d.errNoDomain(td)
 	}
 	s := d.Domains[key.String()]
 	switch {
-	case s.Present(key) == to:
+	case s.CurrentDomain(key) == to:
 		return fmt.Errorf("trust domain %s is already the current one", to)
 	case s.Followed != nil:
 		return errors.New("SPIRE's bundle is followed in this trust domain; finish with `chancery spire drop` first")
-	case d.Foreign[to.String()] != nil:
+	case d.Federated[to.String()] != nil:
 		return fmt.Errorf("trust domain %s is federated; remove the federation first", to)
 	case len(s.Former) >= MaxFormerDomains && !slices.Contains(s.Former, to.String()):
 		return fmt.Errorf("this authority already has %d former trust domains, which is the limit", len(s.Former))
@@ -243,14 +243,14 @@ func (d *Document) checkLineages() error {
 			taken[name] = key
 		}
 	}
-	if len(d.Foreign) > MaxFederated {
-		return fmt.Errorf("it has bundles of %d federated trust domains; the limit is %d", len(d.Foreign), MaxFederated)
+	if len(d.Federated) > MaxFederated {
+		return fmt.Errorf("it has bundles of %d federated trust domains; the limit is %d", len(d.Federated), MaxFederated)
 	}
-	for _, name := range slices.Sorted(maps.Keys(d.Foreign)) {
+	for _, name := range slices.Sorted(maps.Keys(d.Federated)) {
 		if _, err := trust.ParseDomain(name); err != nil {
 			return fmt.Errorf("federated trust domain: %w", err)
 		}
-		if d.Foreign[name] == nil {
+		if d.Federated[name] == nil {
 			return fmt.Errorf("it has null for federated trust domain %s", name)
 		}
 		if of, is := taken[name]; is {
@@ -288,12 +288,12 @@ func (s *DomainState) checkLineage() error {
 // Bundle returns the trusted roots of the current trust domain. Its migration bundles are those of a migration's other
 // domain and of former domains, which have no roots. A tainted root stays trusted until its leaves have been replaced.
 func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
-	key, ok := d.Line(td)
+	key, ok := d.LineageKey(td)
 	if !ok {
 		return nil, d.errNoDomain(td)
 	}
 	state := d.Domains[key.String()]
-	present := state.Present(key)
+	current := state.CurrentDomain(key)
 	roots := map[trust.Domain][]*x509.Certificate{}
 	for _, name := range state.Former {
 		if x, err := trust.ParseDomain(name); err == nil {
@@ -309,13 +309,13 @@ func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
 		if err != nil {
 			return nil, err
 		}
-		of := a.DomainOf(present)
+		of := a.DomainOf(current)
 		roots[of] = append(roots[of], cert)
 	}
-	if len(roots[present]) == 0 { // an empty bundle would tell every consumer to trust nothing
-		return nil, fmt.Errorf("the authority document has no root for trust domain %s", present)
+	if len(roots[current]) == 0 { // an empty bundle would tell every consumer to trust nothing
+		return nil, fmt.Errorf("the authority document has no root for trust domain %s", current)
 	}
-	own, err := trust.NewBundle(present, state.Generation, roots[present])
+	own, err := trust.NewBundle(current, state.Generation, roots[current])
 	if err == nil {
 		own, err = state.withFollowed(own)
 	}
@@ -324,7 +324,7 @@ func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
 	}
 	var migrationBundles []*trust.Bundle
 	for of, theirs := range roots {
-		if of == present {
+		if of == current {
 			continue
 		}
 		b, err := trust.NewBundle(of, state.Generation, theirs)

@@ -68,7 +68,7 @@ func TestD10AMigrationHasTwoRootsThatAreNotShared(t *testing.T) {
 	}
 	check(td, "new.example/1", 1)
 	s := d.State(to)
-	if s != d.State(td) || len(d.Domains) != 1 || d.Present(to) != td || s.Second() == nil || s.Second().Domain != "new.example" {
+	if s != d.State(td) || len(d.Domains) != 1 || d.CurrentDomain(to) != td || s.Second() == nil || s.Second().Domain != "new.example" {
 		t.Fatalf("%+v", s)
 	}
 	b := must(d.Bundle(td))
@@ -105,7 +105,7 @@ func TestD10AMigrationHasTwoRootsThatAreNotShared(t *testing.T) {
 		t.Errorf("it cannot go back: %v", err)
 	}
 	again.State(td).Become(td, td)
-	if s := again.State(td); s.Present(td) != td || !slices.Equal(s.Former, []string{"new.example"}) {
+	if s := again.State(td); s.CurrentDomain(td) != td || !slices.Equal(s.Former, []string{"new.example"}) {
 		t.Errorf("%s, %v", s.Domain, s.Former)
 	}
 }
@@ -225,10 +225,10 @@ func TestOddLinesAreRefused(t *testing.T) {
 		`namespace "a/b"`:                        func(_ *Document, s *DomainState) { s.Rotation.Migration.Namespaces = []string{"a/b"} },
 		"not one of this CA's trust domains":     func(_ *Document, s *DomainState) { s.Authorities[0].Domain = "stranger.example" },
 		"belongs to two authorities":             func(d *Document, _ *DomainState) { d.Domains["new.example"] = &DomainState{} },
-		"cannot both be federated and belong to": func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"new.example": {}} },
-		"null for federated":                     func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"partner": nil} },
-		"federated trust domain":                 func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"Partner": {}} },
-		"129 federated trust domains":            func(d *Document, _ *DomainState) { d.Foreign = strangers(MaxFederated + 1) },
+		"cannot both be federated and belong to": func(d *Document, _ *DomainState) { d.Federated = map[string]*FederatedDomain{"new.example": {}} },
+		"null for federated":                     func(d *Document, _ *DomainState) { d.Federated = map[string]*FederatedDomain{"partner": nil} },
+		"federated trust domain":                 func(d *Document, _ *DomainState) { d.Federated = map[string]*FederatedDomain{"Partner": {}} },
+		"129 federated trust domains":            func(d *Document, _ *DomainState) { d.Federated = strangers(MaxFederated + 1) },
 		"the migration's source trust domain": func(_ *Document, s *DomainState) {
 			s.Past = []PastRotation{{Rotation: Rotation{Migration: &Migration{}}}}
 		},

@@ -19,6 +19,6 @@ func (d *Document) ServerPin(td trust.Domain) string {
 // downstream server has an unexpired issuer.
 func (s *DomainState) MayShareRoot(now time.Time) bool {
 	return slices.ContainsFunc(s.Authorities, func(a Authority) bool { return a.Kind == KindRoot && !a.HasKey() }) ||
-		slices.ContainsFunc(s.Below, func(x DownstreamIssuers) bool { return now.Before(x.Until) }) ||
+		slices.ContainsFunc(s.DownstreamIssuers, func(x DownstreamIssuers) bool { return now.Before(x.Until) }) ||
 		slices.ContainsFunc(s.Downstream, func(x DownstreamServer) bool { return now.Before(x.Until) })
 }

@@ -26,18 +26,18 @@ type Theft struct {
 	IssuerKey string `json:"issuerKey,omitempty"`
 }
 
-// NoteTheft records that the key of a kind is stolen under the old root of r. A repeated declaration adds to the record.
-func (d *Document) NoteTheft(td trust.Domain, r *Rotation, stolen AuthorityKind) {
+// RecordTheft records that the key of a kind is stolen under the old root of r. A repeated declaration adds to the record.
+func (d *Document) RecordTheft(td trust.Domain, r *Rotation, stolen AuthorityKind) {
 	s := d.Of(td)
 	root := s.Get(KindRoot, r.FromRoot)
 	if root == nil || root.HasKey() || s.Parent != nil {
 		return
 	}
-	s.noteTheft(r, root, stolen == KindRoot)
+	s.recordTheft(r, root, stolen == KindRoot)
 }
 
-// noteTheft adds root and its issuers in s to the Theft of r.
-func (s *DomainState) noteTheft(r *Rotation, root *Authority, rootStolen bool) {
+// recordTheft adds root and its issuers in s to the Theft of r.
+func (s *DomainState) recordTheft(r *Rotation, root *Authority, rootStolen bool) {
 	t := *cmp.Or(r.Theft, new(Theft))
 	t.Root = t.Root || rootStolen
 	for i := range s.Authorities {

@@ -26,7 +26,7 @@ type LogState struct {
 	Until  time.Time `json:"until,omitzero"`
 }
 
-// MaxReplicas limits the listed replicas, including those declared dead. At most store.MaxNotes may be live.
+// MaxReplicas limits the listed replicas, including those declared dead. At most store.MaxStatusRecords may be live.
 const MaxReplicas = 1024
 
 // NewLogID returns a random log ID.
@@ -64,7 +64,7 @@ func LiveReplicas(logs []LogState) []LogState {
 // RegisterReplica adds a replica, or revives and renames its entry. have is its issuance log. Without a log only
 // have.ID is used, as the replica's previous log ID, or zero for none.
 func RegisterReplica(logs []LogState, name string, have LogState) ([]LogState, error) {
-	if err := store.CheckNote(name, nil); err != nil {
+	if err := store.CheckStatusRecord(name, nil); err != nil {
 		return logs, err
 	}
 	own := OwnReplica(logs, name, have.Key)
@@ -91,7 +91,7 @@ func RegisterReplica(logs []LogState, name string, have LogState) ([]LogState, e
 }
 
 func newEntry(logs []LogState, have LogState) (LogState, error) {
-	if n := len(LiveReplicas(logs)); n >= store.MaxNotes || len(logs) >= MaxReplicas {
+	if n := len(LiveReplicas(logs)); n >= store.MaxStatusRecords || len(logs) >= MaxReplicas {
 		return LogState{}, fmt.Errorf(
 			"too many replicas: the document lists %d live ones and %d forgotten ones whose certificates may not "+
 				"have expired; run `chancery replica forget NAME` for those that are gone", n, len(logs)-n)

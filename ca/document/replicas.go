@@ -52,7 +52,7 @@ func (d *Document) Reissue(seen uint64) (*Document, error) {
 	}
 	n.Version = epoch << epochBits
 	n.By = ""
-	n.Driver = nil
+	n.Leader = nil
 	n.Previous = ""
 	n.Before = nil
 	for _, state := range n.Domains {

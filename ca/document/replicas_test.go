@@ -67,13 +67,13 @@ func TestD9ReissueIsAboveAllThatWasSeen(t *testing.T) {
 	d.Version = 57
 	d.State(td).CRLNumber = 900
 	d.State(td).Generation = 3
-	d.Driver = &Leader{"a", 4}
+	d.Leader = &Leader{"a", 4}
 	var seen, sequenceText, generation uint64
 	for i := range 3 {
 		n := must(d.Reissue(seen)) // the same backup each time
 		s := n.State(td)
-		if n.Version <= max(seen, d.Version) || s.LastCRL().Number <= max(sequenceText, 900) || s.Generation <= max(generation, 3) || n.Driver != nil || n.Previous != "" {
-			t.Errorf("restored %d times: version %d, CRL number %d, generation %d, %+v", i+1, n.Version, s.LastCRL().Number, s.Generation, n.Driver)
+		if n.Version <= max(seen, d.Version) || s.LastCRL().Number <= max(sequenceText, 900) || s.Generation <= max(generation, 3) || n.Leader != nil || n.Previous != "" {
+			t.Errorf("restored %d times: version %d, CRL number %d, generation %d, %+v", i+1, n.Version, s.LastCRL().Number, s.Generation, n.Leader)
 		}
 		if n.Version>>32 != uint64(i+1) || n.Version&(1<<32-1) != 0 {
 			t.Errorf("version %x is not the first of epoch %d", n.Version, i+1)

@@ -23,8 +23,8 @@ type Report struct {
 	Lagging []string `json:"lagging,omitempty"`
 	// LoadingCRLs is set while its Istio sidecars or absent agents may lack the CRL of an issuer that it has applied.
 	LoadingCRLs bool `json:"loadingCRLs,omitempty"`
-	// Trouble is why it cannot follow its parent's roots, and Unenforced why its revocations may be incomplete.
-	Trouble    string `json:"trouble,omitempty"`
+	// Failure is why it cannot follow its parent's roots, and Unenforced why its revocations may be incomplete.
+	Failure    string `json:"trouble,omitempty"`
 	Unenforced string `json:"unenforced,omitempty"`
 	// FollowsKeys is set if it follows a rotation of the parent's bundle key.
 	FollowsKeys bool `json:"followsKeys,omitempty"`
@@ -76,7 +76,7 @@ func (r Report) Bounded() Report {
 	}
 	r.Roots = firstLines(r.Roots, maxReportedRoots, maxReportedName)
 	r.Lagging = firstLines(r.Lagging, maxReportedLines, maxReportedName)
-	r.Trouble = printable(r.Trouble, maxReportedText)
+	r.Failure = printable(r.Failure, maxReportedText)
 	r.Unenforced = printable(r.Unenforced, maxReportedText)
 	if p := r.Progress; p != nil {
 		r.Progress = &Progress{

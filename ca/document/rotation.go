@@ -33,7 +33,7 @@ type Reason string
 
 // Reasons.
 const (
-	ReasonAsked Reason = "asked" // by an admin
+	ReasonRequested Reason = "asked" // by an admin
 	// ReasonNow is an admin's request to replace certificates without waiting for their renewal.
 	ReasonNow         Reason = "now"
 	ReasonPolicy      Reason = "policy"      // the issuer is at half of its lifetime, or the root at its configured age

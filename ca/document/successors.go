@@ -160,11 +160,11 @@ func (s *DomainState) needsNewSuccessor(now time.Time) bool {
 	if x == nil {
 		return true
 	}
-	begin, life, err := x.Life()
+	begin, lifetime, err := x.Lifetime()
 	if err != nil || x.State != StatePrepared {
 		return false
 	}
-	tooOld := now.Sub(begin) > life/4*3
+	tooOld := now.Sub(begin) > lifetime/4*3
 	return tooOld || x.Postdated(now)
 }
 

@@ -14,10 +14,10 @@ func (s *DomainState) PublicBundleKey() []byte {
 	return s.BundleKey.Public
 }
 
-// NoteTaints sets TaintedAt if the document taints an authority or a JWT key that before did not. A tainted authority
+// RecordTaints sets TaintedAt if the document taints an authority or a JWT key that before did not. A tainted authority
 // also taints all JWT keys, and the fleet's keys follow from the change. It runs on every change, so that no caller can
 // omit it.
-func (d *Document) NoteTaints(before *Document) {
+func (d *Document) RecordTaints(before *Document) {
 	for name, state := range d.Domains {
 		var was map[string]*time.Time
 		if old := before.Domains[name]; old != nil {
@@ -38,7 +38,7 @@ func (d *Document) NoteTaints(before *Document) {
 		if old := before.Domains[name]; state.taintsJWTKey(old) || state.givesUpAuthority(old) {
 			state.TaintedAt = d.Version
 		}
-		state.noteSharedJWTKeys(before.Domains[name], d.Version)
+		state.recordSharedJWTKeys(before.Domains[name], d.Version)
 	}
 }
 

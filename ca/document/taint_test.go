@@ -16,7 +16,7 @@ func TestD4TaintIsNoted(t *testing.T) {
 		t.Helper()
 		n := must(d.Next([]byte("stored")))
 		change(n.State(td))
-		n.NoteTaints(d)
+		n.RecordTaints(d)
 		d = n
 		return n
 	}

@@ -58,16 +58,16 @@ func (s *DomainState) Reinstate(now time.Time) {
 	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return a.RootID() == u.Root })
 	renewable := slices.ContainsFunc(u.Authorities, func(a Authority) bool { return a.Kind == KindRoot && a.HasKey() })
 	for _, a := range u.Authorities {
-		begin, life, err := a.Life()
-		young := now.Sub(begin) < life/2
-		bestAvailable := !renewable && now.Sub(begin) < life/4*3
+		begin, lifetime, err := a.Lifetime()
+		young := now.Sub(begin) < lifetime/2
+		bestAvailable := !renewable && now.Sub(begin) < lifetime/4*3
 		lasts := err == nil && (young || bestAvailable)
 		switch {
 		case a.Kind == KindRoot:
 			a.State = StatePrepared
 			a.Retired = nil
 			r.ToRoot = a.ID
-		case a.Ended(now), a.ID == r.FromIssuer: // a key that both roots certify needs a new certificate
+		case a.Expired(now), a.ID == r.FromIssuer: // a key that both roots certify needs a new certificate
 			continue
 		case a.ID == u.Issuer && a.HasKey() && lasts:
 			a.State = StatePrepared // Retired stays, so that DropIssuer knows that it has signed
@@ -107,7 +107,7 @@ func (s *DomainState) endUndoAsStolen() {
 		}
 	}
 	if root := kept.Get(KindRoot, u.Root); root != nil && s.Get(KindRoot, u.Root) == nil {
-		kept.noteTheft(&p.Rotation, root, root.HasKey())
+		kept.recordTheft(&p.Rotation, root, root.HasKey())
 	}
 }
 

@@ -27,7 +27,7 @@ func (d *Document) withdrawn(key string) (all []string) {
 	s := d.Domains[key]
 	for i := range s.Past {
 		name := s.Past[i].abandoned()
-		if _, local := d.keyOf(name); name != "" && !local && d.Foreign[name] == nil && !slices.Contains(all, name) {
+		if _, local := d.keyOf(name); name != "" && !local && d.Federated[name] == nil && !slices.Contains(all, name) {
 			all = append(all, name)
 		}
 	}
@@ -40,7 +40,7 @@ func (d *Document) keepDomains(key string, replaced *DomainState) {
 	for _, name := range replaced.names(key) {
 		_, local := d.keyOf(name)
 		hasRoom := len(s.Former) < MaxFormerDomains-1 // a migration in progress needs the last place
-		if !local && d.Foreign[name] == nil && hasRoom && replaced.hasIssuedIn(name) {
+		if !local && d.Federated[name] == nil && hasRoom && replaced.hasIssuedIn(name) {
 			s.Former = append(s.Former, name)
 		}
 	}

@@ -294,7 +294,7 @@ func TestMirrorOfTheAuditLog(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				if err := a.Note(issued); err != nil {
+				if err := a.AppendAsync(issued); err != nil {
 					t.Error(err)
 				}
 				mu.Lock()

@@ -38,7 +38,7 @@ type Sealer struct {
 // durable, because losing the key would lose every document sealed with it.
 func CreateSealer(path string) (*Sealer, error) {
 	text := NewSealingKey()
-	if err := durable.Place(path, []byte(text+"\n"), 0o600); err != nil {
+	if err := durable.CreateNew(path, []byte(text+"\n"), 0o600); err != nil {
 		return nil, fmt.Errorf("writing sealing key %s: %w", path, err)
 	}
 	return ParseSealer(text, "")

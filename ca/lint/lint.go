@@ -43,13 +43,13 @@ type Subject struct {
 	IssuerPathLen         int       // below 0: no bound
 
 	// As asked for.
-	AskedID            string            // the URI: of a workload, or of the trust domain
-	AskedSPKI          []byte            // DER, the public key
-	AskedDNS, AskedIPs int               // how many
-	AskedFirstDNS      string            // the DNS identity, which must be the first SAN; empty for none
-	AskedDNSNames      []string          // the other DNS names; nil checks only their number
-	AskedCommonName    string            // of a leaf, which has no other subject; empty for none
-	Existing           *x509.Certificate // that this one is a cross-certificate of; nil for others
+	RequestedID                string            // the URI: of a workload, or of the trust domain
+	RequestedSPKI              []byte            // DER, the public key
+	RequestedDNS, RequestedIPs int               // how many
+	RequestedFirstDNS          string            // the DNS identity, which must be the first SAN; empty for none
+	RequestedDNSNames          []string          // the other DNS names; nil checks only their number
+	RequestedCommonName        string            // of a leaf, which has no other subject; empty for none
+	Existing                   *x509.Certificate // that this one is a cross-certificate of; nil for others
 }
 
 // Lints holds every MUST on the contents of a certificate in X509-SVID sections 2 to 4, the rules of RFC 5280 that
@@ -75,9 +75,9 @@ var Lints = []Lint{
 		return nil
 	}},
 	{"signing_id_without_path", "X509-SVID 3.2", func(s *Subject) error {
-		if s.CA && len(s.URIs) == 1 && s.URIs[0] != s.AskedID {
+		if s.CA && len(s.URIs) == 1 && s.URIs[0] != s.RequestedID {
 			return fmt.Errorf("the SPIFFE ID %s of a signing certificate must be only its trust domain, %s",
-				s.URIs[0], s.AskedID)
+				s.URIs[0], s.RequestedID)
 		}
 		return nil
 	}},
@@ -213,21 +213,21 @@ var Lints = []Lint{
 		return nil
 	}},
 	{"what_was_asked", "matches the request", func(s *Subject) error {
-		if len(s.URIs) == 1 && s.URIs[0] != s.AskedID {
-			return fmt.Errorf("the ID is %s; requested %s", s.URIs[0], s.AskedID)
+		if len(s.URIs) == 1 && s.URIs[0] != s.RequestedID {
+			return fmt.Errorf("the ID is %s; requested %s", s.URIs[0], s.RequestedID)
 		}
-		if !bytes.Equal(s.SPKI, s.AskedSPKI) {
+		if !bytes.Equal(s.SPKI, s.RequestedSPKI) {
 			return errors.New("the public key is not the requested one")
 		}
-		if s.FirstDNS != s.AskedFirstDNS {
-			return fmt.Errorf("the DNS identity is %q; requested %q", s.FirstDNS, s.AskedFirstDNS)
+		if s.FirstDNS != s.RequestedFirstDNS {
+			return fmt.Errorf("the DNS identity is %q; requested %q", s.FirstDNS, s.RequestedFirstDNS)
 		}
-		otherDNSNames := s.AskedDNSNames != nil && !slices.Equal(s.DNSNames, s.AskedDNSNames)
-		if s.DNS != s.AskedDNS || s.IPs != s.AskedIPs || s.OtherNames != 0 || otherDNSNames {
+		otherDNSNames := s.RequestedDNSNames != nil && !slices.Equal(s.DNSNames, s.RequestedDNSNames)
+		if s.DNS != s.RequestedDNS || s.IPs != s.RequestedIPs || s.OtherNames != 0 || otherDNSNames {
 			return errors.New("names were added or lost")
 		}
-		if !s.CA && !hasOnlyCommonName(s.Subject, s.AskedCommonName) {
-			return fmt.Errorf("the subject is not the requested common name %q", s.AskedCommonName)
+		if !s.CA && !hasOnlyCommonName(s.Subject, s.RequestedCommonName) {
+			return fmt.Errorf("the subject is not the requested common name %q", s.RequestedCommonName)
 		}
 		return nil
 	}},

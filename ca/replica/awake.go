@@ -23,24 +23,24 @@ const (
 var ErrWoken = errors.New("this server was suspended and has not checked the store for changes yet")
 
 // keepPulse records that the process is running, until ctx is canceled.
-func (h *Hold) keepPulse(ctx context.Context) {
+func (h *Replica) keepPulse(ctx context.Context) {
 	clock.Repeat(ctx, pulseEvery, func() { h.pulse(time.Now()) })
 }
 
-func (h *Hold) pulse(now time.Time) {
+func (h *Replica) pulse(now time.Time) {
 	at := now.UnixNano()
-	if last := h.beat.Load(); last != 0 && at-last > int64(doze) {
+	if last := h.lastRun.Load(); last != 0 && at-last > int64(doze) {
 		h.woke.Store(at) // before beat, so that awake cannot succeed in between
 		h.config.Logger.Warn("this process was suspended; signing is paused until it has checked the store",
 			"since", time.Unix(0, last).UTC())
 		h.Wake()
 	}
-	h.beat.Store(at)
+	h.lastRun.Store(at)
 }
 
-// asked clears a suspension once the store has been queried after it, whatever the result, or once the clock
+// clearSuspension clears a suspension once the store has been queried after it, whatever the result, or once the clock
 // was set back to before it.
-func (h *Hold) asked(begun time.Time) {
+func (h *Replica) clearSuspension(begun time.Time) {
 	if woke := h.woke.Load(); woke != 0 && (begun.UnixNano() >= woke || time.Now().UnixNano() < woke) {
 		h.woke.CompareAndSwap(woke, 0)
 	}
@@ -48,11 +48,11 @@ func (h *Hold) asked(begun time.Time) {
 
 // awake returns an error if this process's clock is wrong, or it may have been suspended since it last checked the
 // store. It uses the wall clock, because the monotonic clock may have stopped too.
-func (h *Hold) awake(now time.Time) error {
+func (h *Replica) awake(now time.Time) error {
 	if err := h.Clock().MaySign(); err != nil {
 		return err
 	}
-	last := h.beat.Load()
+	last := h.lastRun.Load()
 	if last == 0 || (h.woke.Load() == 0 && now.UnixNano()-last <= int64(doze)) {
 		return nil
 	}
@@ -60,7 +60,7 @@ func (h *Hold) awake(now time.Time) error {
 }
 
 // UseClock makes the replica neither lead nor sign while the monitor objects. Call it before Run.
-func (h *Hold) UseClock(m *clock.Monitor) { h.clock = m }
+func (h *Replica) UseClock(m *clock.Monitor) { h.clock = m }
 
 // Clock returns the monitor of UseClock, or nil, which trusts the clock.
-func (h *Hold) Clock() *clock.Monitor { return h.clock }
+func (h *Replica) Clock() *clock.Monitor { return h.clock }

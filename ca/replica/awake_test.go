@@ -17,7 +17,7 @@ func TestD4WokenReplicaAsksFirst(t *testing.T) {
 	b := w.open(w.config("b"))
 	sleep := func() (woken time.Time) {
 		t.Helper()
-		a.beat.Store(time.Now().Add(-doze - time.Second).UnixNano())
+		a.lastRun.Store(time.Now().Add(-doze - time.Second).UnixNano())
 		if err := a.MaySign(); !errors.Is(err, ErrWoken) {
 			t.Errorf("before anybody has noticed: %v", err)
 		}
@@ -41,7 +41,7 @@ func TestD4WokenReplicaAsksFirst(t *testing.T) {
 	if err := a.MaySign(); !errors.Is(err, ErrWoken) || time.Since(a.fresh.Load().confirmed) < time.Second {
 		t.Errorf("an answer of before has come: %v; confirmed at %s", err, a.fresh.Load().confirmed)
 	}
-	a.Follow(t.Context())
+	a.Refresh(t.Context())
 	if err := a.MaySign(); err != nil || a.Document().Version != b.Document().Version {
 		t.Errorf("it has asked: %v; version %d of %d", err, a.Document().Version, b.Document().Version)
 	}
@@ -49,7 +49,7 @@ func TestD4WokenReplicaAsksFirst(t *testing.T) {
 	f := &faulty{Store: s.Store}
 	a.config.Store = f
 	f.set(func() { f.load = errors.New("the store is away") })
-	a.Follow(t.Context())
+	a.Refresh(t.Context())
 	if err := a.MaySign(); err != nil {
 		t.Errorf("the store is away: %v", err)
 	}

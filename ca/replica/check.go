@@ -11,7 +11,7 @@ import (
 // name. It writes nothing. Domain must be the name of the document's lineage.
 func (c Config) Check(doc *document.Document, data []byte) error {
 	c.Logger = slog.New(slog.DiscardHandler)
-	if err := (&Hold{config: c}).checkMark(doc, data); err != nil {
+	if err := (&Replica{config: c}).checkMark(doc, data); err != nil {
 		return err
 	}
 	_, err := document.RegisterReplica(slices.Clone(doc.Logs), c.Name, c.Issuance)

@@ -16,7 +16,7 @@ import (
 type Follower func(ctx context.Context, d *document.Document) (adopt func(), err error)
 
 // Attach sets the follower, and gives it the newest document. Call it once, before Run.
-func (h *Hold) Attach(ctx context.Context, f Follower) error {
+func (h *Replica) Attach(ctx context.Context, f Follower) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func (h *Hold) Attach(ctx context.Context, f Follower) error {
 }
 
 // Confirm returns nil once this replica has every version that was stored before the call.
-func (h *Hold) Confirm(ctx context.Context) error {
+func (h *Replica) Confirm(ctx context.Context) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (h *Hold) Confirm(ctx context.Context) error {
 }
 
 // prepare calls the follower, if there is one.
-func (h *Hold) prepare(ctx context.Context, d *document.Document) (adopt func(), err error) {
+func (h *Replica) prepare(ctx context.Context, d *document.Document) (adopt func(), err error) {
 	if h.follower == nil {
 		return func() {}, nil
 	}
@@ -57,7 +57,7 @@ func (h *Hold) prepare(ctx context.Context, d *document.Document) (adopt func(),
 var errOutpaced = errors.New("the state changed during every attempt to read it")
 
 // reload adopts the stored document if it is newer. Caller holds the lock or has exclusive access.
-func (h *Hold) reload(ctx context.Context) error {
+func (h *Replica) reload(ctx context.Context) error {
 	var mismatch error // of the follower's state with the version tried
 	var tried uint64
 	for n := 0; ; n++ {

@@ -15,7 +15,7 @@ import (
 // Forget writes the actor to the audit log and declares another replica dead, so that no one waits for it. Its
 // certificates stay valid, and its entry is removed once they have expired. If it returns earlier with its log, it is
 // revived.
-func (h *Hold) Forget(ctx context.Context, actor, name string) error {
+func (h *Replica) Forget(ctx context.Context, actor, name string) error {
 	if name == h.config.Name {
 		return fmt.Errorf("replica %s is this server, which is running", name)
 	}
@@ -25,7 +25,7 @@ func (h *Hold) Forget(ctx context.Context, actor, name string) error {
 	return h.Change(ctx, func(next *document.Document) error { return forget(next, name) })
 }
 
-// Forget is like Hold.Forget, for use without a running server. It can forget any replica.
+// Forget is like Replica.Forget, for use without a running server. It can forget any replica.
 func Forget(ctx context.Context, st store.Store, s *keys.Sealer, log *audit.Log, actor, name string) error {
 	if err := noteForget(ctx, log, actor, name); err != nil {
 		return err
@@ -48,7 +48,7 @@ func forget(next *document.Document, name string) error {
 
 // DropDead removes dead replicas and their status records once their certificates have expired. Only the leader calls
 // it.
-func (h *Hold) DropDead(ctx context.Context, now time.Time) {
+func (h *Replica) DropDead(ctx context.Context, now time.Time) {
 	doc := h.Document()
 	if probe := (&document.Document{Logs: doc.Logs}); len(probe.DropDead(now)) == 0 &&
 		len(probe.Logs) == len(doc.Logs) {
@@ -61,7 +61,7 @@ func (h *Hold) DropDead(ctx context.Context, now time.Time) {
 	})
 	for _, name := range gone {
 		if err == nil {
-			err = h.config.Store.DropNote(ctx, name)
+			err = h.config.Store.DeleteStatusRecord(ctx, name)
 		}
 	}
 	if err != nil {

@@ -61,7 +61,7 @@ func (g *formatGate) pass(ctx context.Context, before, next *document.Document) 
 }
 
 // migrate stores the document if the store has it in an earlier format. Caller holds the lock or has exclusive access.
-func (h *Hold) migrate(ctx context.Context) error {
+func (h *Replica) migrate(ctx context.Context) error {
 	from := h.Document().MigratedFrom
 	if from == 0 {
 		return nil
@@ -92,7 +92,7 @@ func (c Config) refuseOld(ctx context.Context, d *document.Document) error {
 }
 
 // CheckReplicas returns an error unless every other live replica has reported that it reads a format.
-func (h *Hold) CheckReplicas(ctx context.Context, format int) error {
+func (h *Replica) CheckReplicas(ctx context.Context, format int) error {
 	return h.config.checkReplicas(ctx, h.Document(), format)
 }
 
@@ -113,11 +113,11 @@ func (c Config) checkReplicas(ctx context.Context, d *document.Document, format 
 
 // statusOfOthers reads the status record of each other live replica from the store. That of a replica without one has
 // only its name.
-func (c Config) statusOfOthers(ctx context.Context, d *document.Document) (others []statusrecord.Note, err error) {
+func (c Config) statusOfOthers(ctx context.Context, d *document.Document) (others []statusrecord.Record, err error) {
 	own := d.Own(c.Name, c.Issuance.Key) // a host that was renamed has an entry with another name
 	for _, l := range d.Live() {
 		if l.Replica != c.Name && (own == nil || l.ID != own.ID) {
-			others = append(others, statusrecord.Note{Replica: l.Replica})
+			others = append(others, statusrecord.Record{Replica: l.Replica})
 		}
 	}
 	if len(others) == 0 {
@@ -132,7 +132,7 @@ func (c Config) statusOfOthers(ctx context.Context, d *document.Document) (other
 			return nil, fmt.Errorf("checking which formats the replicas read: %w", err)
 		}
 		for _, n := range records.Others() {
-			if i := slices.IndexFunc(others, func(o statusrecord.Note) bool { return o.Replica == n.Replica }); i >= 0 {
+			if i := slices.IndexFunc(others, func(o statusrecord.Record) bool { return o.Replica == n.Replica }); i >= 0 {
 				others[i] = n
 			}
 		}

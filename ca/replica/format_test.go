@@ -39,11 +39,11 @@ func (w *world) audited(name string) (Config, func() string) {
 }
 
 // report writes the status record of a replica that reads formats up to the given one.
-func (w *world) report(name string, format int) *statusrecord.Board {
+func (w *world) report(name string, format int) *statusrecord.Store {
 	b := statusrecord.Open(statusrecord.Config{
 		Store: w.store, Sealer: w.sealer, Domain: td, Replica: name, Logger: slog.New(slog.DiscardHandler),
 	})
-	b.Own(func(n *statusrecord.Note) { n.Format = format })
+	b.Own(func(n *statusrecord.Record) { n.Format = format })
 	must(0, b.Write(w.t.Context()))
 	return b
 }
@@ -112,7 +112,9 @@ func (readOnly) Replace(context.Context, uint64, uint64, []byte) error { return 
 
 type withoutRecords struct{ store.Store }
 
-func (withoutRecords) Notes(context.Context) (map[string][]byte, error) { return nil, errRefused }
+func (withoutRecords) StatusRecords(context.Context) (map[string][]byte, error) {
+	return nil, errRefused
+}
 
 func TestAFailedMigrationChangesNothing(t *testing.T) {
 	const failed = "migrating the state from format 13 to 14: "
@@ -153,13 +155,13 @@ func TestOnlyARunningOldReplicaPreventsTheStart(t *testing.T) {
 		"running": {func(w *world, _ *Config) { w.report("b", 13) }, true},
 		"between heartbeats": {func(w *world, _ *Config) {
 			w.report("b", 4)
-			time.Sleep(statusrecord.Beat)
+			time.Sleep(statusrecord.HeartbeatInterval)
 		}, true},
 		"the previous release": {func(w *world, _ *Config) { w.report("b", 14) }, false},
 		"no record":            {func(*world, *Config) {}, false},
 		"crashed": {func(w *world, _ *Config) {
 			w.report("b", 13)
-			time.Sleep(2 * statusrecord.Beat)
+			time.Sleep(2 * statusrecord.HeartbeatInterval)
 		}, false},
 		"stopped": {func(w *world, _ *Config) {
 			ctx, cancel := context.WithCancel(w.t.Context())
@@ -221,9 +223,9 @@ func TestAMigratedStateOpensWithoutTheStatusRecords(t *testing.T) {
 
 // A 0.8.0 replica stores a lower format for `state downgrade`, and a 0.8.0 command for an import.
 func TestARunningReplicaMigratesALoweredFormatAgain(t *testing.T) {
-	for name, next := range map[string]func(*Hold){
-		"following": func(h *Hold) { h.Follow(t.Context()) },
-		"changing":  func(h *Hold) { must(0, h.Change(t.Context(), count)) },
+	for name, next := range map[string]func(*Replica){
+		"following": func(h *Replica) { h.Refresh(t.Context()) },
+		"changing":  func(h *Replica) { must(0, h.Change(t.Context(), count)) },
 	} {
 		w := newWorld(t)
 		c, log := w.audited("a")
@@ -263,7 +265,7 @@ func TestAnUpgradeWaitsForEveryReplicaAndIsAudited(t *testing.T) {
 	c, log := w.audited("a")
 	a := w.open(c)
 	w.open(w.config("b"))
-	a.Follow(t.Context())
+	a.Refresh(t.Context())
 	upgrade := func() error {
 		return a.Change(notice.With(t.Context(), "alice", nil), func(d *document.Document) error {
 			d.Format = 15

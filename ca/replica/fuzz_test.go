@@ -17,7 +17,7 @@ func FuzzMark(f *testing.F) {
 	sealer := must(keys.CreateSealer(filepath.Join(dir, "key")))
 	path := filepath.Join(dir, "state.mark")
 	want := Mark{Version: 1<<32 + 7, Hash: "abcdef"}
-	if err := WriteMark(path, td, sealer, want); err != nil {
+	if err := WriteHighWaterMark(path, td, sealer, want); err != nil {
 		f.Fatal(err)
 	}
 	good := must(os.ReadFile(path))
@@ -29,7 +29,7 @@ func FuzzMark(f *testing.F) {
 		if err := os.WriteFile(path, data, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if m, err := ReadMark(path, td, sealer); err == nil && m != want {
+		if m, err := ReadHighWaterMark(path, td, sealer); err == nil && m != want {
 			t.Errorf("%q was read as %+v", data, m)
 		}
 	})
@@ -39,8 +39,8 @@ func FuzzMark(f *testing.F) {
 // only if its tainted version is newer than the document.
 func FuzzCarriedMark(f *testing.F) {
 	sealer := must(keys.CreateSealer(filepath.Join(f.TempDir(), "key")))
-	newHold := func() *Hold {
-		h := &Hold{config: Config{Domain: td, Sealer: sealer, Logger: slog.New(slog.DiscardHandler)}, wake: make(chan struct{}, 1)}
+	newHold := func() *Replica {
+		h := &Replica{config: Config{Domain: td, Sealer: sealer, Logger: slog.New(slog.DiscardHandler)}, wake: make(chan struct{}, 1)}
 		doc := document.New()
 		doc.Version = 5
 		h.snapshot.Store(doc)
@@ -56,7 +56,7 @@ func FuzzCarriedMark(f *testing.F) {
 	f.Add(uint64(0), uint64(0), []byte{})
 	f.Fuzz(func(t *testing.T, version, tainted uint64, mac []byte) {
 		h := newHold()
-		taken := h.CheckMark(version, tainted, mac) == nil
+		taken := h.CheckHighWaterMark(version, tainted, mac) == nil
 		if want := bytes.Equal(mac, made[[2]uint64{version, tainted}]) && len(mac) > 0; taken != want {
 			t.Fatalf("version %d, tainted %d, %x: taken %v", version, tainted, mac, taken)
 		}

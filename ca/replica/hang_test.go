@@ -41,11 +41,11 @@ func (s *hung) Replace(ctx context.Context, old, next uint64, data []byte) error
 	return s.Store.Replace(ctx, old, next, data)
 }
 
-func (s *hung) Hold(ctx context.Context, holder string, life time.Duration) (bool, string, error) {
+func (s *hung) Acquire(ctx context.Context, holder string, lifetime time.Duration) (bool, string, error) {
 	if err := s.wait(ctx); err != nil {
 		return false, "", err
 	}
-	return s.Store.Hold(ctx, holder, life)
+	return s.Store.Acquire(ctx, holder, lifetime)
 }
 
 func (s *hung) GiveUp(ctx context.Context, holder string) error {
@@ -87,7 +87,7 @@ func TestStoreThatHangs(t *testing.T) {
 			h.Document()
 			h.Fresh()
 			h.IsLeader()
-			h.Mark()
+			h.HighWaterMark()
 			if err := h.Err(); err != nil {
 				t.Errorf("a store that hangs is no reason not to serve: %v", err)
 			}
@@ -134,12 +134,12 @@ func TestRolledBackStaysSo(t *testing.T) {
 	}
 	good := f.Store
 	f.set(func() { f.Store = &older{good, old, version} })
-	if h.Follow(t.Context()); !errors.Is(h.Err(), ErrRolledBack) {
+	if h.Refresh(t.Context()); !errors.Is(h.Err(), ErrRolledBack) {
 		t.Fatalf("got %v", h.Err())
 	}
 	down := errors.New("the store is down")
 	f.set(func() { f.load = down })
-	h.Follow(t.Context())
+	h.Refresh(t.Context())
 	if _, why := h.Fresh(); !errors.Is(why, down) || !errors.Is(h.Err(), ErrRolledBack) {
 		t.Errorf("the store: %v; may it serve: %v", why, h.Err())
 	}
@@ -147,7 +147,7 @@ func TestRolledBackStaysSo(t *testing.T) {
 		f.load = nil
 		f.Store = good
 	})
-	if h.Follow(t.Context()); h.Err() != nil {
+	if h.Refresh(t.Context()); h.Err() != nil {
 		t.Errorf("the store has the right one again: %v", h.Err())
 	}
 }

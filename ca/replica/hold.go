@@ -54,7 +54,7 @@ var (
 	ErrSuperseded = errors.New("a recovery or a restore has replaced the state with one that this server cannot open")
 )
 
-// Config configures a Hold.
+// Config configures a Replica.
 type Config struct {
 	Name     string // of this replica
 	Domain   trust.Domain
@@ -62,33 +62,33 @@ type Config struct {
 	Sealer   *keys.Sealer
 	Logger   *slog.Logger
 	Log      *audit.Log        // for Forget and changes of the format
-	Mark     string            // high-water mark file; empty for none
+	MarkFile string            // high-water mark file; empty for none
 	Issuance document.LogState // its issuance log; zero without one
 	MaxTTL   time.Duration     // the longest lifetime that it signs; see document.LogState.SetMaxTTL
-	// Idle promises that the process signs no SVID before it calls Hold.Serve. A command or a failed start then does
-	// not count as the replica's first process; see Hold.First.
+	// Idle promises that the process signs no SVID before it calls Replica.Serve. A command or a failed start then does
+	// not count as the replica's first process; see Replica.First.
 	Idle bool
 }
 
-// Hold is a replica's copy of the document, with write access to it.
-type Hold struct {
-	config   Config
-	by       string // name and a random process ID, so that no two processes write the same bytes
-	snapshot atomic.Pointer[document.Document]
-	fresh    atomic.Pointer[freshness]
-	told     atomic.Pointer[told]
-	stamp    atomic.Pointer[stamp] // see Mark
-	lease    atomic.Pointer[lease]
-	holder   atomic.Value // see LeaseHolder
-	logID    atomic.Uint32
-	size     atomic.Int64  // of data
-	beat     atomic.Int64  // when this process last ran, in Unix nanoseconds
-	woke     atomic.Int64  // when it resumed, until it checks the store; otherwise 0. See awake
-	changed  chan struct{} // see Changed
-	wake     chan struct{} // see Wake
-	reported chan struct{} // the store has reported a change of the document; see Watch
-	elected  chan struct{} // see Elected
-	adopted  notify.Signal // see NextDocument
+// Replica is a replica's copy of the document, with write access to it.
+type Replica struct {
+	config           Config
+	by               string // name and a random process ID, so that no two processes write the same bytes
+	snapshot         atomic.Pointer[document.Document]
+	fresh            atomic.Pointer[freshness]
+	reportedVersions atomic.Pointer[reportedVersions]
+	stamp            atomic.Pointer[stamp] // see Mark
+	lease            atomic.Pointer[lease]
+	holder           atomic.Value // see LeaseHolder
+	logID            atomic.Uint32
+	size             atomic.Int64  // of data
+	lastRun          atomic.Int64  // when this process last ran, in Unix nanoseconds
+	woke             atomic.Int64  // when it resumed, until it checks the store; otherwise 0. See awake
+	changed          chan struct{} // see Changed
+	wake             chan struct{} // see Wake
+	reported         chan struct{} // the store has reported a change of the document; see Watch
+	elected          chan struct{} // see Elected
+	adopted          notify.Signal // see NextDocument
 
 	clock *clock.Monitor // see UseClock
 	unfit func() error   // see SetLeaderCheck
@@ -119,9 +119,9 @@ type freshness struct {
 
 // Open loads the document, checks it against the high-water mark, stores its migration and registers this replica if
 // necessary. It fails with ErrOldReplica beside a replica that cannot read a migrated document.
-func Open(ctx context.Context, c Config) (*Hold, error) {
+func Open(ctx context.Context, c Config) (*Replica, error) {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
-	h := &Hold{
+	h := &Replica{
 		config: c, by: fmt.Sprintf("%s %08x", c.Name, uint32(random.Uint64())), changed: make(chan struct{}, 1),
 		wake: make(chan struct{}, 1), elected: make(chan struct{}, 1), lock: make(chan struct{}, 1),
 		reported: make(chan struct{}, 1),
@@ -139,7 +139,7 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	if err := doc.CheckDomain(c.Domain); err != nil {
 		return nil, err
 	}
-	h.config.Domain, _ = doc.Line(c.Domain) // MACs are bound to the lineage's first name
+	h.config.Domain, _ = doc.LineageKey(c.Domain) // MACs are bound to the lineage's first name
 	if err := h.checkMark(doc, data); err != nil {
 		return nil, err
 	}
@@ -171,26 +171,26 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 
 // OnTake sets a function that is called, under the change lock, with each newly adopted document, and with the current
 // one after each poll. Call it before Run.
-func (h *Hold) OnTake(f func(context.Context, *document.Document)) { h.take = f }
+func (h *Replica) OnTake(f func(context.Context, *document.Document)) { h.take = f }
 
 // OnWrite sets a function that is called after each change by this replica. Call it before Run.
-func (h *Hold) OnWrite(f func(ctx context.Context, before, after *document.Document)) { h.wrote = f }
+func (h *Replica) OnWrite(f func(ctx context.Context, before, after *document.Document)) { h.wrote = f }
 
 // First reports whether the high-water mark shows that no earlier process of this replica has served, so that it has
 // signed nothing before. It is false without a mark.
-func (h *Hold) First() bool { return h.first }
+func (h *Replica) First() bool { return h.first }
 
-// Replica returns this replica's name.
-func (h *Hold) Replica() string { return h.config.Name }
+// ReplicaName returns this replica's name.
+func (h *Replica) ReplicaName() string { return h.config.Name }
 
 // LogID returns the log ID, which is the prefix of this replica's serials.
-func (h *Hold) LogID() uint32 { return h.logID.Load() }
+func (h *Replica) LogID() uint32 { return h.logID.Load() }
 
 // Document returns the document in use. Callers must not change it.
-func (h *Hold) Document() *document.Document { return h.snapshot.Load() }
+func (h *Replica) Document() *document.Document { return h.snapshot.Load() }
 
 // Size returns the document's size in the store and its limit, in bytes. It does not call the store.
-func (h *Hold) Size() (used, limit int64) {
+func (h *Replica) Size() (used, limit int64) {
 	if packing, ok := h.config.Store.(interface{ PackedSize() (used, limit int64) }); ok {
 		if used, limit = packing.PackedSize(); used*store.MaxDocument > h.size.Load()*limit {
 			return used, limit
@@ -200,25 +200,25 @@ func (h *Hold) Size() (used, limit int64) {
 }
 
 // Domain returns the key of the configured trust domain's lineage.
-func (h *Hold) Domain() trust.Domain { return h.config.Domain }
+func (h *Replica) Domain() trust.Domain { return h.config.Domain }
 
 // Changed is signaled after each change of the document, except those by ChangeQuietly.
-func (h *Hold) Changed() <-chan struct{} { return h.changed }
+func (h *Replica) Changed() <-chan struct{} { return h.changed }
 
 // NextDocument returns a channel that is closed when a newer document is in use. Unlike Changed, it serves any number
 // of waiters. Call it before Document.
-func (h *Hold) NextDocument() <-chan struct{} { return h.adopted.Next() }
+func (h *Replica) NextDocument() <-chan struct{} { return h.adopted.Next() }
 
 // Fresh returns when the store last confirmed the current document, and the error of the last attempt. While that
 // fails, issuing continues and changes are blocked.
-func (h *Hold) Fresh() (confirmed time.Time, why error) {
+func (h *Replica) Fresh() (confirmed time.Time, why error) {
 	f := h.fresh.Load()
 	return f.confirmed, f.why
 }
 
 // Err returns an error if this replica must not serve: its document may be older than one that others have seen, or
 // another server uses its log. A store outage is not such an error; see Fresh.
-func (h *Hold) Err() error {
+func (h *Replica) Err() error {
 	if back := h.fresh.Load().back; back != nil {
 		return back
 	}
@@ -233,7 +233,7 @@ func (h *Hold) Err() error {
 
 // Ours returns an error if the document lists this replica's log under another name. Two servers then have copies of
 // the log, and their serials are indistinguishable.
-func (h *Hold) Ours(d *document.Document) error {
+func (h *Replica) Ours(d *document.Document) error {
 	own := d.Own(h.config.Name, h.config.Issuance.Key)
 	if own != nil && own.Replica != h.config.Name && own.Replica != "" {
 		return fmt.Errorf(
@@ -244,7 +244,7 @@ func (h *Hold) Ours(d *document.Document) error {
 }
 
 // register ensures that the document lists this replica as live, under its name and with its longest lifetime.
-func (h *Hold) register(ctx context.Context) error {
+func (h *Replica) register(ctx context.Context) error {
 	doc := h.snapshot.Load()
 	c := h.config
 	own := doc.Own(c.Name, c.Issuance.Key)
@@ -279,7 +279,7 @@ func (h *Hold) register(ctx context.Context) error {
 
 // Change applies f to a copy of the newest document and stores it as the next version. After a conflict f runs again on
 // the newer document, so it must have no other effects. It takes the change lock.
-func (h *Hold) Change(ctx context.Context, f func(next *document.Document) error) error {
+func (h *Replica) Change(ctx context.Context, f func(next *document.Document) error) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
 	}
@@ -288,7 +288,7 @@ func (h *Hold) Change(ctx context.Context, f func(next *document.Document) error
 }
 
 // ChangeQuietly is Change for bookkeeping. It does not signal Changed, and ErrUnchanged succeeds without the store.
-func (h *Hold) ChangeQuietly(ctx context.Context, f func(next *document.Document) error) error {
+func (h *Replica) ChangeQuietly(ctx context.Context, f func(next *document.Document) error) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
 	}
@@ -297,7 +297,7 @@ func (h *Hold) ChangeQuietly(ctx context.Context, f func(next *document.Document
 }
 
 // acquire takes the change lock, unless ctx is canceled first.
-func (h *Hold) acquire(ctx context.Context) error {
+func (h *Replica) acquire(ctx context.Context) error {
 	select {
 	case h.lock <- struct{}{}:
 		return nil
@@ -306,10 +306,10 @@ func (h *Hold) acquire(ctx context.Context) error {
 	}
 }
 
-func (h *Hold) release() { <-h.lock }
+func (h *Replica) release() { <-h.lock }
 
 // change is Change for a caller that holds the lock or has exclusive access.
-func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Document) error) error {
+func (h *Replica) change(ctx context.Context, quiet bool, f func(next *document.Document) error) error {
 	retry := backoff.Backoff{Initial: firstPause / 2, Max: maxPause / 2, Jitter: 1} // uniform between 0 and the pause
 	gate := formatGate{config: h.config, atStart: !h.opened}
 	for n := 1; ; n++ {
@@ -320,7 +320,7 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 		}
 		next.By = h.by
 		if err = f(next); err == nil {
-			next.NoteTaints(before)
+			next.RecordTaints(before)
 			err = gate.pass(ctx, before, next)
 		}
 		if err != nil {
@@ -354,7 +354,7 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 	}
 }
 
-// Change is like Hold.Change without a Hold. It checks no high-water mark and registers no replica. It never raises the
+// Change is like Replica.Change without a Replica. It checks no high-water mark and registers no replica. It never raises the
 // stored format, because it cannot write an audit record.
 func Change(ctx context.Context, st store.Store, s *keys.Sealer, f func(next *document.Document) error) error {
 	return Config{Store: st, Sealer: s}.change(ctx, f)
@@ -383,7 +383,7 @@ func (c Config) change(ctx context.Context, f func(next *document.Document) erro
 		} else if err != nil {
 			return err
 		}
-		next.NoteTaints(doc)
+		next.RecordTaints(doc)
 		next.By = ""
 		if from := doc.StoredFormat(); next.Format > from && c.Log == nil {
 			return fmt.Errorf("raising the state's format from %d to %d needs an audit log", from, next.Format)
@@ -416,7 +416,7 @@ func lasting(parent context.Context, long time.Duration) (context.Context, conte
 // write stores next as the following version. It outlasts a canceled ctx, because the outcome would otherwise be
 // unknown. After an error it reloads the document to find out whether the write happened. Caller holds the lock or has
 // exclusive access.
-func (h *Hold) write(ctx context.Context, next *document.Document, quiet bool) error {
+func (h *Replica) write(ctx context.Context, next *document.Document, quiet bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -457,7 +457,7 @@ func (h *Hold) write(ctx context.Context, next *document.Document, quiet bool) e
 type hidden struct{ error }
 
 // adopt makes a document the current one. Caller holds the lock or has exclusive access.
-func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, quiet bool) {
+func (h *Replica) adopt(ctx context.Context, next *document.Document, data []byte, quiet bool) {
 	if from := h.snapshot.Load().StoredFormat(); from != next.StoredFormat() {
 		h.config.Logger.Info("the state's format changed", "from", from, "to", next.StoredFormat())
 	}
@@ -481,7 +481,7 @@ func (h *Hold) adopt(ctx context.Context, next *document.Document, data []byte, 
 
 // newer decodes the stored document, or returns nil if it is the current one. It rejects one that does not descend from
 // the current one.
-func (h *Hold) newer(data []byte, version uint64) (*document.Document, error) {
+func (h *Replica) newer(data []byte, version uint64) (*document.Document, error) {
 	have := h.snapshot.Load()
 	switch {
 	case version < have.Version:
@@ -505,7 +505,7 @@ func (h *Hold) newer(data []byte, version uint64) (*document.Document, error) {
 }
 
 // CheckStored returns an error unless the stored document is the current one or descends from it.
-func (h *Hold) CheckStored(ctx context.Context, data []byte, version uint64) error {
+func (h *Replica) CheckStored(ctx context.Context, data []byte, version uint64) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
 	}
@@ -524,8 +524,8 @@ func rolledBack(format string, args ...any) error {
 
 // confirm records the result of a store call that started at begun. A brief outage is a warning, because it needs no
 // action. A long outage or a rejected document is an error.
-func (h *Hold) confirm(begun time.Time, err error, answered bool) {
-	defer h.asked(begun) // last, so that signing resumes with the new state
+func (h *Replica) confirm(begun time.Time, err error, answered bool) {
+	defer h.clearSuspension(begun) // last, so that signing resumes with the new state
 	was := h.fresh.Load()
 	now := &freshness{confirmed: was.confirmed, why: err, back: was.back, loud: was.loud && err != nil}
 	level := slog.LevelWarn

@@ -50,10 +50,10 @@ func newWorld(t testing.TB) *world {
 
 // config returns the config of a replica without an issuance log.
 func (w *world) config(name string) Config {
-	return Config{Name: name, Domain: td, Store: w.store, Sealer: w.sealer, Mark: filepath.Join(w.dir, name+".mark"), Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))}
+	return Config{Name: name, Domain: td, Store: w.store, Sealer: w.sealer, MarkFile: filepath.Join(w.dir, name+".mark"), Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))}
 }
 
-func (w *world) open(c Config) *Hold {
+func (w *world) open(c Config) *Replica {
 	w.t.Helper()
 	h, err := Open(w.t.Context(), c)
 	if err != nil {
@@ -122,10 +122,10 @@ func TestNothingIsLostWhenSeveralChange(t *testing.T) {
 	const replicas, each = 4, 15
 	var wg sync.WaitGroup
 	for i := range replicas {
-		hold := w.open(w.config(fmt.Sprintf("r%d", i)))
+		own := w.open(w.config(fmt.Sprintf("r%d", i)))
 		wg.Go(func() {
 			for range each {
-				if err := hold.Change(t.Context(), count); err != nil {
+				if err := own.Change(t.Context(), count); err != nil {
 					t.Error(err)
 				}
 			}
@@ -282,7 +282,7 @@ func TestSameChangeUnderOneName(t *testing.T) {
 	w := newWorld(t)
 	before := w.open(w.config("a"))
 	after := w.open(w.config("a"))
-	for _, h := range []*Hold{before, after} {
+	for _, h := range []*Replica{before, after} {
 		if err := h.Change(t.Context(), count); err != nil {
 			t.Fatal(err)
 		}
@@ -334,7 +334,7 @@ func TestFollowsWhatOthersChange(t *testing.T) {
 	})
 }
 
-func drain(h *Hold) {
+func drain(h *Replica) {
 	select {
 	case <-h.Changed():
 	default:

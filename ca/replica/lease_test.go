@@ -27,10 +27,10 @@ func TestPausedDriverThatWakesWritesNothing(t *testing.T) {
 				if err := a.ChangeAsLeader(t.Context(), count); err != nil {
 					t.Fatal(err)
 				}
-				time.Sleep(leaseLife + time.Second) // a is paused
+				time.Sleep(leaseDuration + time.Second) // a is paused
 				if clockStood {
 					l := *a.lease.Load()
-					l.until = time.Now().Add(leaseLife)
+					l.until = time.Now().Add(leaseDuration)
 					a.lease.Store(&l)
 				}
 				if !b.TakeLease(t.Context()) {
@@ -48,8 +48,8 @@ func TestPausedDriverThatWakesWritesNothing(t *testing.T) {
 						t.Errorf("the paused one wrote: %v", err)
 					}
 				}
-				if after, _ := w.stored(); after.Version != before.Version || a.IsLeader() || *after.Driver != (document.Leader{Replica: "b", Term: 2}) {
-					t.Errorf("version %d became %d, driver %+v; a believes that it drives: %v", before.Version, after.Version, after.Driver, a.IsLeader())
+				if after, _ := w.stored(); after.Version != before.Version || a.IsLeader() || *after.Leader != (document.Leader{Replica: "b", Term: 2}) {
+					t.Errorf("version %d became %d, driver %+v; a believes that it drives: %v", before.Version, after.Version, after.Leader, a.IsLeader())
 				}
 				if clockStood && a.Document().Version != before.Version {
 					t.Error("it did not learn by the conflict")
@@ -69,16 +69,16 @@ func TestPausedBeforeItsTerm(t *testing.T) {
 		w := newWorld(t)
 		a := w.open(w.config("a"))
 		b := w.open(w.config("b"))
-		until := time.Now().Add(leaseLife)
-		time.Sleep(leaseLife + time.Second)
+		until := time.Now().Add(leaseDuration)
+		time.Sleep(leaseDuration + time.Second)
 		if !b.TakeLease(t.Context()) {
 			t.Fatal("nobody drives")
 		}
 		if err := a.beginTerm(t.Context(), until); !errors.Is(err, ErrNotLeader) {
 			t.Errorf("got %v", err)
 		}
-		if doc, _ := w.stored(); doc.Driver.Replica != "b" || !b.IsLeader() {
-			t.Errorf("driver %+v", doc.Driver)
+		if doc, _ := w.stored(); doc.Leader.Replica != "b" || !b.IsLeader() {
+			t.Errorf("driver %+v", doc.Leader)
 		}
 	})
 }
@@ -88,7 +88,7 @@ func TestPausedBeforeItsTerm(t *testing.T) {
 func TestLeaseGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		holds := map[string]*Hold{}
+		holds := map[string]*Replica{}
 		stop := map[string]context.CancelFunc{}
 		for _, name := range []string{"a", "b", "c"} {
 			h := w.open(w.config(name))
@@ -98,11 +98,11 @@ func TestLeaseGoesOn(t *testing.T) {
 			go h.Run(ctx)
 			time.Sleep(100 * time.Millisecond)
 		}
-		driver := func() (one *Hold) {
+		driver := func() (one *Replica) {
 			t.Helper()
 			for _, h := range holds {
 				if h.IsLeader() && one != nil {
-					t.Fatalf("%s and %s drive", h.Replica(), one.Replica())
+					t.Fatalf("%s and %s drive", h.ReplicaName(), one.ReplicaName())
 				} else if h.IsLeader() {
 					one = h
 				}
@@ -113,8 +113,8 @@ func TestLeaseGoesOn(t *testing.T) {
 			return one
 		}
 		first := driver()
-		if first.Replica() != "a" {
-			t.Errorf("%s drives", first.Replica())
+		if first.ReplicaName() != "a" {
+			t.Errorf("%s drives", first.ReplicaName())
 		}
 		select {
 		case <-first.Elected():
@@ -130,16 +130,16 @@ func TestLeaseGoesOn(t *testing.T) {
 		stop["a"]() // a clean stop releases the lease
 		time.Sleep(leaseEvery * 12 / 10)
 		second := driver()
-		if second == first || second.Document().Driver.Term != 2 {
-			t.Errorf("%s drives, in term %d", second.Replica(), second.Document().Driver.Term)
+		if second == first || second.Document().Leader.Term != 2 {
+			t.Errorf("%s drives, in term %d", second.ReplicaName(), second.Document().Leader.Term)
 		}
 		// The second leader crashes without releasing the lease.
 		second.lease.Store(nil)
-		stop[second.Replica()]()
-		delete(holds, second.Replica())
-		time.Sleep(leaseLife + leaseEvery*12/10)
-		if third := driver(); third == second || third.Document().Driver.Term != 3 {
-			t.Errorf("%s drives, in term %d", third.Replica(), third.Document().Driver.Term)
+		stop[second.ReplicaName()]()
+		delete(holds, second.ReplicaName())
+		time.Sleep(leaseDuration + leaseEvery*12/10)
+		if third := driver(); third == second || third.Document().Leader.Term != 3 {
+			t.Errorf("%s drives, in term %d", third.ReplicaName(), third.Document().Leader.Term)
 		}
 	})
 }
@@ -173,14 +173,14 @@ func TestTwoUnderOneNameDoNotTakeTurns(t *testing.T) {
 		after := w.open(w.config("a"))
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
-		for _, h := range []*Hold{before, after} {
+		for _, h := range []*Replica{before, after} {
 			wg.Go(func() { h.Run(ctx) })
 			time.Sleep(time.Second)
 		}
 		time.Sleep(10 * time.Minute)
 		doc, _ := w.stored()
-		if doc.Driver.Term > 6 {
-			t.Errorf("in ten minutes they took %d terms", doc.Driver.Term)
+		if doc.Leader.Term > 6 {
+			t.Errorf("in ten minutes they took %d terms", doc.Leader.Term)
 		}
 		if before.IsLeader() && after.IsLeader() {
 			t.Error("both drive")
@@ -273,7 +273,7 @@ func TestReplicaThatCannotChangeTheDocumentHoldsNoLease(t *testing.T) {
 				defer wg.Wait()
 				defer cancel()
 				wg.Go(func() { a.Run(ctx) })
-				time.Sleep(leaseLife + 2*leaseEvery)
+				time.Sleep(leaseDuration + 2*leaseEvery)
 				if !b.TakeLease(ctx) {
 					t.Fatal("the faulty replica keeps the lease")
 				}

@@ -42,11 +42,11 @@ func (m *markFile) text() []byte {
 	return fmt.Appendf(nil, "chancery mark file v1\n%s\n%d\n%s\n", m.TrustDomain, m.Version, m.Hash)
 }
 
-// ReadMark reads a mark. It returns fs.ErrNotExist if there is none.
+// ReadHighWaterMark reads a mark. It returns fs.ErrNotExist if there is none.
 //
 // The mark of a document may name another trust domain, because its hash identifies the CA. A start with a wrong
 // trustDomain may have left such a mark.
-func ReadMark(path string, td trust.Domain, s *keys.Sealer) (Mark, error) {
+func ReadHighWaterMark(path string, td trust.Domain, s *keys.Sealer) (Mark, error) {
 	m, err := readMark(path, td, s)
 	if err != nil {
 		return Mark{}, err
@@ -88,7 +88,7 @@ func CheckUnseen(path string, td trust.Domain, sealingKey string) error {
 	s, err := keys.LoadSealer(sealingKey)
 	var m Mark
 	if err == nil {
-		m, err = ReadMark(path, td, s)
+		m, err = ReadHighWaterMark(path, td, s)
 	}
 	if err == nil && m.Version == 0 {
 		return nil
@@ -103,8 +103,8 @@ func CheckUnseen(path string, td trust.Domain, sealingKey string) error {
 			"root that no client trusts yet, move %s away", seen, path)
 }
 
-// WriteMark writes a mark atomically. A server and `state import` may do so at the same time.
-func WriteMark(path string, td trust.Domain, s *keys.Sealer, m Mark) error {
+// WriteHighWaterMark writes a mark atomically. A server and `state import` may do so at the same time.
+func WriteHighWaterMark(path string, td trust.Domain, s *keys.Sealer, m Mark) error {
 	f := markFile{Format: 1, TrustDomain: td.String(), Version: m.Version, Hash: m.Hash}
 	f.MAC = s.MAC(f.text())
 	data, err := json.Marshal(f)
@@ -118,18 +118,18 @@ func WriteMark(path string, td trust.Domain, s *keys.Sealer, m Mark) error {
 }
 
 // checkMark checks the document loaded at startup against the mark.
-func (h *Hold) checkMark(d *document.Document, data []byte) error {
+func (h *Replica) checkMark(d *document.Document, data []byte) error {
 	c := h.config
-	if c.Mark == "" {
+	if c.MarkFile == "" {
 		return nil
 	}
-	m, err := readMark(c.Mark, c.Domain, c.Sealer)
+	m, err := readMark(c.MarkFile, c.Domain, c.Sealer)
 	misnamed := err == nil && m.TrustDomain != c.Domain.String()
 	hasMarked := func() bool {
 		return d.Follows(m.Version, m.Hash) || (d.Version == m.Version && document.Hash(data) == m.Hash)
 	}
 	if misnamed && !hasMarked() {
-		err = m.otherDomain(c.Mark, c.Domain)
+		err = m.otherDomain(c.MarkFile, c.Domain)
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -145,11 +145,11 @@ func (h *Hold) checkMark(d *document.Document, data []byte) error {
 	const has = "the store has %s, but this replica has seen version %d, according to %s"
 	switch {
 	case d.Version < m.Version:
-		return rolledBack(has, fmt.Sprintf("version %d", d.Version), m.Version, c.Mark)
+		return rolledBack(has, fmt.Sprintf("version %d", d.Version), m.Version, c.MarkFile)
 	case d.Version == m.Version && document.Hash(data) != m.Hash:
-		return rolledBack(has, fmt.Sprintf("a different version %d", d.Version), m.Version, c.Mark)
+		return rolledBack(has, fmt.Sprintf("a different version %d", d.Version), m.Version, c.MarkFile)
 	case m.Version > 0 && d.Version > m.Version && !d.Follows(m.Version, m.Hash):
-		return rolledBack(has, fmt.Sprintf("a version %d from a different history", d.Version), m.Version, c.Mark)
+		return rolledBack(has, fmt.Sprintf("a version %d from a different history", d.Version), m.Version, c.MarkFile)
 	}
 	if !misnamed { // otherwise putMark corrects the name
 		h.marked = m.Version
@@ -159,7 +159,7 @@ func (h *Hold) checkMark(d *document.Document, data []byte) error {
 }
 
 // mayLackMark returns an error if there should be a mark: once the document lists a replica, it has seen that document.
-func (h *Hold) mayLackMark(d *document.Document) error {
+func (h *Replica) mayLackMark(d *document.Document) error {
 	c := h.config
 	own := d.Own(c.Name, c.Issuance.Key)
 	switch {
@@ -170,25 +170,25 @@ func (h *Hold) mayLackMark(d *document.Document) error {
 		return nil
 	case own.Replica == "":
 		c.Logger.Info("creating the high-water mark; older versions of the authority document are rejected from now on",
-			"mark", c.Mark, "version", d.Version)
+			"mark", c.MarkFile, "version", d.Version)
 		return nil
 	}
 	return fmt.Errorf(
 		"the high-water mark %s is missing for this replica, %s: a rollback of the authority document would "+
 			"go undetected. Restore it; if it is lost, run `chancery replica forget %s` so that this replica "+
-			"registers again", c.Mark, own.Replica, own.Replica)
+			"registers again", c.MarkFile, own.Replica, own.Replica)
 }
 
 // putMark writes the mark for the current document. Caller holds the lock or has exclusive access.
-func (h *Hold) putMark() error {
+func (h *Replica) putMark() error {
 	d := h.snapshot.Load()
-	if h.config.Mark == "" || h.marked == d.Version {
+	if h.config.MarkFile == "" || h.marked == d.Version {
 		return nil
 	}
 	if h.unused {
-		return WriteMark(h.config.Mark, h.config.Domain, h.config.Sealer, Mark{})
+		return WriteHighWaterMark(h.config.MarkFile, h.config.Domain, h.config.Sealer, Mark{})
 	}
-	if err := WriteMark(h.config.Mark, h.config.Domain, h.config.Sealer,
+	if err := WriteHighWaterMark(h.config.MarkFile, h.config.Domain, h.config.Sealer,
 		Mark{d.Version, document.Hash(h.data)}); err != nil {
 		return err
 	}
@@ -198,7 +198,7 @@ func (h *Hold) putMark() error {
 
 // Serve records in the mark that this replica may sign SVIDs from now on. A process with Config.Idle must not sign any
 // before Serve has succeeded.
-func (h *Hold) Serve(ctx context.Context) error {
+func (h *Replica) Serve(ctx context.Context) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
 	}
@@ -207,8 +207,8 @@ func (h *Hold) Serve(ctx context.Context) error {
 	return h.putMark()
 }
 
-// told holds the newest document versions that agents have reported.
-type told struct {
+// reportedVersions holds the newest document versions that agents have reported.
+type reportedVersions struct {
 	version uint64
 	tainted uint64    // version that tainted an authority
 	since   time.Time // since when this replica is behind without progress
@@ -219,16 +219,16 @@ type told struct {
 const behindFor = 30 * time.Second
 
 // markText returns the input of a mark's MAC. It has one form without a taint and one with; both are in use.
-func (h *Hold) markText(version, tainted uint64) []byte {
+func (h *Replica) markText(version, tainted uint64) []byte {
 	if tainted == 0 {
 		return fmt.Appendf(nil, "chancery document mark v1\n%s\n%d\n", h.config.Domain, version)
 	}
 	return fmt.Appendf(nil, "chancery document mark v2\n%s\n%d\n%d\n", h.config.Domain, version, tainted)
 }
 
-// Mark returns the authenticated mark of the current document, which agents present to their next server. tainted is
+// HighWaterMark returns the authenticated mark of the current document, which agents present to their next server. tainted is
 // the version that last tainted an authority, or 0.
-func (h *Hold) Mark() (version, tainted uint64, mac []byte) {
+func (h *Replica) HighWaterMark() (version, tainted uint64, mac []byte) {
 	d := h.Document()
 	m := h.stamp.Load()
 	if m == nil || m.of != d { // cached, because every message to an agent includes it
@@ -247,27 +247,27 @@ type stamp struct {
 	mac              []byte
 }
 
-// CheckMark processes a mark from an agent, and returns an error if it is not authentic. A newer version triggers a
+// CheckHighWaterMark processes a mark from an agent, and returns an error if it is not authentic. A newer version triggers a
 // reload; see MaySign.
-func (h *Hold) CheckMark(version, tainted uint64, mac []byte) error {
+func (h *Replica) CheckHighWaterMark(version, tainted uint64, mac []byte) error {
 	if !h.config.Sealer.CheckMAC(h.markText(version, tainted), mac) {
 		return fmt.Errorf("the high-water mark for document version %d was not created with this sealing key", version)
 	}
 	for {
 		have := h.Document().Version
-		old := h.told.Load()
-		was := told{}
+		old := h.reportedVersions.Load()
+		was := reportedVersions{}
 		if old != nil {
 			was = *old
 		}
 		if version <= max(have, was.version) && tainted <= max(have, was.tainted) {
 			return nil
 		}
-		now := &told{max(version, was.version), max(tainted, was.tainted), time.Now()}
+		now := &reportedVersions{max(version, was.version), max(tainted, was.tainted), time.Now()}
 		if was.version > have {
 			now.since = was.since
 		}
-		if !h.told.CompareAndSwap(old, now) {
+		if !h.reportedVersions.CompareAndSwap(old, now) {
 			continue
 		}
 		if tainted > max(have, was.tainted) {
@@ -286,11 +286,11 @@ var ErrTainted = errors.New("an authority was tainted, and this server does not 
 // MaySign returns an error while this replica lacks a document version with a reported taint, because its own issuer
 // may be the tainted one, and while it cannot load any other version that an agent has seen, which may have revoked
 // the caller. It also fails after a suspension, until the store has been checked.
-func (h *Hold) MaySign() error {
+func (h *Replica) MaySign() error {
 	if err := h.awake(time.Now()); err != nil {
 		return err
 	}
-	t := h.told.Load()
+	t := h.reportedVersions.Load()
 	if t == nil {
 		return nil
 	}
@@ -304,15 +304,15 @@ func (h *Hold) MaySign() error {
 }
 
 // caughtUp gives a replica that makes progress more time to load the rest.
-func (h *Hold) caughtUp() {
-	if was := h.told.Load(); was != nil && was.version > h.Document().Version {
-		h.told.CompareAndSwap(was, &told{was.version, was.tainted, time.Now()})
+func (h *Replica) caughtUp() {
+	if was := h.reportedVersions.Load(); was != nil && was.version > h.Document().Version {
+		h.reportedVersions.CompareAndSwap(was, &reportedVersions{was.version, was.tainted, time.Now()})
 	}
 }
 
 // behind returns an error if an agent has seen a version that this replica cannot load.
-func (h *Hold) behind(now time.Time) error {
-	t := h.told.Load()
+func (h *Replica) behind(now time.Time) error {
+	t := h.reportedVersions.Load()
 	have := h.Document().Version
 	if t == nil || t.version <= have {
 		return nil

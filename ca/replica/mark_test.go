@@ -73,7 +73,7 @@ func TestD9OlderDocumentIsRefused(t *testing.T) {
 		"one that was tampered with": {[]byte(strings.Replace(string(forkedData), `"by":"b"`, `"by":"c"`, 1)), forked.Version, "was modified"},
 	} {
 		st.to(c.data, c.version)
-		h.Follow(t.Context())
+		h.Refresh(t.Context())
 		if _, why := h.Fresh(); why == nil || !strings.Contains(why.Error(), c.want) {
 			t.Errorf("%s, while it runs: %v", name, why)
 		}
@@ -86,7 +86,7 @@ func TestD9OlderDocumentIsRefused(t *testing.T) {
 			t.Errorf("%s, at a start: %v", name, err)
 		}
 		st.to(nil, 0)
-		h.Follow(t.Context())
+		h.Refresh(t.Context())
 		if _, why := h.Fresh(); why != nil || h.Err() != nil {
 			t.Errorf("after %s the right one: %v, %v", name, why, h.Err())
 		}
@@ -97,7 +97,7 @@ func TestD9OlderDocumentIsRefused(t *testing.T) {
 	if err := w.store.Replace(t.Context(), last.Version, again.Version, must(again.Encode(w.sealer))); err != nil {
 		t.Fatal(err)
 	}
-	h.Follow(t.Context())
+	h.Refresh(t.Context())
 	if _, why := h.Fresh(); why != nil || h.Document().Version != 1<<32 {
 		t.Errorf("imported: %v, version %d", why, h.Document().Version)
 	}
@@ -124,7 +124,7 @@ func TestD9WhoIsBehindDoesNotDrive(t *testing.T) {
 		t.Fatal(err)
 	}
 	st.to(old, a.Document().Version-1)
-	a.Follow(t.Context())
+	a.Refresh(t.Context())
 	if a.TakeLease(t.Context()) || a.IsLeader() {
 		t.Error("it drives on")
 	}
@@ -140,7 +140,7 @@ func TestD2FirstStart(t *testing.T) {
 	w := newWorld(t)
 	init := w.config("a")
 	new := w.config("b")
-	if err := WriteMark(init.Mark, td, w.sealer, Mark{}); err != nil {
+	if err := WriteHighWaterMark(init.MarkFile, td, w.sealer, Mark{}); err != nil {
 		t.Fatal(err)
 	}
 	new.Issuance = document.LogState{ID: 20000000, Key: "log of b"}
@@ -158,7 +158,7 @@ func TestD2FirstStart(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(new.Mark); err != nil {
+	if err := os.Remove(new.MarkFile); err != nil {
 		t.Fatal(err)
 	}
 	if h := w.open(new); h.First() {
@@ -176,18 +176,18 @@ func TestD9MissingMark(t *testing.T) {
 	b.Issuance = document.LogState{ID: 20000000, Key: "log of b"}
 	w.open(b)
 	for _, c := range []Config{a, b} {
-		m, err := ReadMark(c.Mark, td, w.sealer)
+		m, err := ReadHighWaterMark(c.MarkFile, td, w.sealer)
 		if err != nil || m.Version < 1 || m.Hash == "" {
 			t.Fatalf("%+v, %v", m, err)
 		}
-		if info, err := os.Stat(c.Mark); err != nil || info.Mode().Perm() != 0o600 {
+		if info, err := os.Stat(c.MarkFile); err != nil || info.Mode().Perm() != 0o600 {
 			t.Errorf("%v, %v", info.Mode(), err)
 		}
-		if err := os.Remove(c.Mark); err != nil {
+		if err := os.Remove(c.MarkFile); err != nil {
 			t.Fatal(err)
 		}
 		want := "chancery replica forget " + c.Name
-		if _, err := Open(t.Context(), c); err == nil || !strings.Contains(err.Error(), c.Mark+" is missing") || !strings.Contains(err.Error(), want) {
+		if _, err := Open(t.Context(), c); err == nil || !strings.Contains(err.Error(), c.MarkFile+" is missing") || !strings.Contains(err.Error(), want) {
 			t.Errorf("a mark that is missing: %v", err)
 		}
 		if err := Change(t.Context(), w.store, w.sealer, func(next *document.Document) error {
@@ -200,7 +200,7 @@ func TestD9MissingMark(t *testing.T) {
 		if own := h.Document().Own(c.Name, c.Issuance.Key); own.DeclaredDead != nil || own.Key != c.Issuance.Key {
 			t.Errorf("%+v", own)
 		}
-		if _, err := ReadMark(c.Mark, td, w.sealer); err != nil {
+		if _, err := ReadHighWaterMark(c.MarkFile, td, w.sealer); err != nil {
 			t.Error(err)
 		}
 	}
@@ -212,39 +212,39 @@ func TestD9DamagedMark(t *testing.T) {
 	w := newWorld(t)
 	c := w.config("a")
 	h := w.open(c)
-	good := must(os.ReadFile(c.Mark))
+	good := must(os.ReadFile(c.MarkFile))
 	other := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
 	for name, damage := range map[string]struct {
 		write func() error
 		want  string
 	}{
-		"empty": {func() error { return os.WriteFile(c.Mark, nil, 0o600) }, "it is corrupt"},
-		"torn":  {func() error { return os.WriteFile(c.Mark, good[:len(good)/2], 0o600) }, "it is corrupt"},
-		"zeros": {func() error { return os.WriteFile(c.Mark, make([]byte, len(good)), 0o600) }, "it is corrupt"},
+		"empty": {func() error { return os.WriteFile(c.MarkFile, nil, 0o600) }, "it is corrupt"},
+		"torn":  {func() error { return os.WriteFile(c.MarkFile, good[:len(good)/2], 0o600) }, "it is corrupt"},
+		"zeros": {func() error { return os.WriteFile(c.MarkFile, make([]byte, len(good)), 0o600) }, "it is corrupt"},
 		"a lower version": {func() error {
-			return os.WriteFile(c.Mark, []byte(strings.Replace(string(good), `"version":2`, `"version":1`, 1)), 0o600)
+			return os.WriteFile(c.MarkFile, []byte(strings.Replace(string(good), `"version":2`, `"version":1`, 1)), 0o600)
 		}, "was modified"},
-		"another sealing key": {func() error { return WriteMark(c.Mark, td, other, Mark{1, "ab"}) }, "not written with this sealing key"},
+		"another sealing key": {func() error { return WriteHighWaterMark(c.MarkFile, td, other, Mark{1, "ab"}) }, "not written with this sealing key"},
 		"another trust domain": {func() error {
-			return WriteMark(c.Mark, must(trust.ParseDomain("other.example")), w.sealer, Mark{1, "ab"})
+			return WriteHighWaterMark(c.MarkFile, must(trust.ParseDomain("other.example")), w.sealer, Mark{1, "ab"})
 		}, "it belongs to trust domain"},
-		"one more":               {func() error { return os.WriteFile(c.Mark, append(good[:len(good):len(good)], good...), 0o600) }, "more than one JSON value"},
-		"a field of tomorrow":    {func() error { return os.WriteFile(c.Mark, []byte(`{"format":1,"more":1}`), 0o600) }, "unknown field"},
-		"a format of tomorrow":   {func() error { return os.WriteFile(c.Mark, []byte(`{"format":2}`), 0o600) }, "use a newer one"},
-		"more than is ever kept": {func() error { return os.WriteFile(c.Mark, []byte(strings.Repeat(" ", maxMarkFile)+"{}"), 0o600) }, "is larger than"},
-		"a folder":               {func() error { return os.Mkdir(c.Mark, 0o700) }, "is a directory"},
+		"one more":               {func() error { return os.WriteFile(c.MarkFile, append(good[:len(good):len(good)], good...), 0o600) }, "more than one JSON value"},
+		"a field of tomorrow":    {func() error { return os.WriteFile(c.MarkFile, []byte(`{"format":1,"more":1}`), 0o600) }, "unknown field"},
+		"a format of tomorrow":   {func() error { return os.WriteFile(c.MarkFile, []byte(`{"format":2}`), 0o600) }, "use a newer one"},
+		"more than is ever kept": {func() error { return os.WriteFile(c.MarkFile, []byte(strings.Repeat(" ", maxMarkFile)+"{}"), 0o600) }, "is larger than"},
+		"a folder":               {func() error { return os.Mkdir(c.MarkFile, 0o700) }, "is a directory"},
 	} {
-		if err := os.Remove(c.Mark); err != nil {
+		if err := os.Remove(c.MarkFile); err != nil {
 			t.Fatal(err)
 		}
 		if err := damage.write(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Open(t.Context(), c); err == nil || !strings.Contains(err.Error(), damage.want) || !strings.Contains(err.Error(), c.Mark) || !strings.Contains(err.Error(), "replica forget a") {
+		if _, err := Open(t.Context(), c); err == nil || !strings.Contains(err.Error(), damage.want) || !strings.Contains(err.Error(), c.MarkFile) || !strings.Contains(err.Error(), "replica forget a") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := errors.Join(os.Remove(c.Mark), os.WriteFile(c.Mark, good, 0o600)); err != nil {
+	if err := errors.Join(os.Remove(c.MarkFile), os.WriteFile(c.MarkFile, good, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if w.open(c).Document().Version != h.Document().Version {
@@ -259,7 +259,7 @@ func TestD9MarkAfterAFault(t *testing.T) {
 		w := newWorld(t)
 		dir := t.TempDir() // separate from the store's directory, so that faults affect only the mark
 		c := w.config("a")
-		c.Mark = filepath.Join(dir, "state.mark")
+		c.MarkFile = filepath.Join(dir, "state.mark")
 		d := durabletest.Watch(t, dir)
 		h := w.open(c)
 		begun := d.Steps()
@@ -270,19 +270,19 @@ func TestD9MarkAfterAFault(t *testing.T) {
 		steps := d.Steps() - begun
 		left := c
 		if d.Dead() {
-			left.Mark = filepath.Join(d.Copy(), "state.mark")
+			left.MarkFile = filepath.Join(d.Copy(), "state.mark")
 		}
-		m, err := ReadMark(left.Mark, td, w.sealer)
+		m, err := ReadHighWaterMark(left.MarkFile, td, w.sealer)
 		if err != nil || (m.Version != h.Document().Version && m.Version != h.Document().Version-1) {
 			t.Fatalf("%s: mark %+v, %v", d.Failed(), m, err)
 		}
 		again := w.open(left)
-		if m, err := ReadMark(left.Mark, td, w.sealer); err != nil || m.Version != again.Document().Version {
+		if m, err := ReadHighWaterMark(left.MarkFile, td, w.sealer); err != nil || m.Version != again.Document().Version {
 			t.Errorf("%s: after a start %+v, %v", d.Failed(), m, err)
 		}
 		if !d.Dead() {
-			h.Follow(t.Context())
-			if m, err := ReadMark(c.Mark, td, w.sealer); err != nil || m.Version != h.Document().Version {
+			h.Refresh(t.Context())
+			if m, err := ReadHighWaterMark(c.MarkFile, td, w.sealer); err != nil || m.Version != h.Document().Version {
 				t.Errorf("%s: tried again %+v, %v", d.Failed(), m, err)
 			}
 		}
@@ -305,7 +305,7 @@ func TestD9MarkAfterACrash(t *testing.T) {
 	w := newWorld(t)
 	dir := t.TempDir()
 	c := w.config("a")
-	c.Mark = filepath.Join(dir, "state.mark")
+	c.MarkFile = filepath.Join(dir, "state.mark")
 	d := durabletest.Watch(t, dir)
 	h := w.open(c)
 	d.Mark("registered")
@@ -318,7 +318,7 @@ func TestD9MarkAfterACrash(t *testing.T) {
 	n := 0
 	d.Crashes(1, func(_ bool, l *durabletest.Left) {
 		n++
-		m, err := ReadMark(filepath.Join(l.Dir, "state.mark"), td, w.sealer)
+		m, err := ReadHighWaterMark(filepath.Join(l.Dir, "state.mark"), td, w.sealer)
 		if errors.Is(err, fs.ErrNotExist) && len(l.Marks) == 0 {
 			return
 		}
@@ -330,7 +330,7 @@ func TestD9MarkAfterACrash(t *testing.T) {
 			t.Errorf("%s: the mark has version %d, and %d was seen", l, m.Version, seen)
 		}
 		left := c
-		left.Mark = filepath.Join(l.Dir, "state.mark")
+		left.MarkFile = filepath.Join(l.Dir, "state.mark")
 		w.open(left)
 	})
 	if n < 10 {
@@ -357,19 +357,19 @@ func TestD9AgentsKnowBetter(t *testing.T) {
 		if err := a.Change(t.Context(), count); err != nil {
 			t.Fatal(err)
 		}
-		version, _, mac := a.Mark()
+		version, _, mac := a.HighWaterMark()
 		for name, bad := range map[string]struct {
 			version uint64
 			mac     []byte
 		}{"another version": {version + 1, mac}, "no code": {version, nil}, "cut off": {version, mac[:31]}} {
-			if err := b.CheckMark(bad.version, 0, bad.mac); err == nil {
+			if err := b.CheckHighWaterMark(bad.version, 0, bad.mac); err == nil {
 				t.Errorf("%s was taken", name)
 			}
 		}
 		if synctest.Wait(); b.Document().Version == version {
 			t.Fatal("a bad mark has an effect")
 		}
-		if err := b.CheckMark(version, 0, mac); err != nil {
+		if err := b.CheckHighWaterMark(version, 0, mac); err != nil {
 			t.Fatal(err)
 		}
 		if synctest.Wait(); b.Document().Version != version || b.Err() != nil {
@@ -378,10 +378,10 @@ func TestD9AgentsKnowBetter(t *testing.T) {
 		// Simulate a rollback: an agent has seen a version that the store does not have.
 		_, old := w.stored()
 		ahead := must(must(document.Decode(old, version, w.sealer)).Next(old))
-		agent := &Hold{config: a.config}
+		agent := &Replica{config: a.config}
 		agent.snapshot.Store(ahead)
-		version, _, mac = agent.Mark()
-		if err := b.CheckMark(version, 0, mac); err != nil {
+		version, _, mac = agent.HighWaterMark()
+		if err := b.CheckHighWaterMark(version, 0, mac); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(behindFor - time.Second)
@@ -402,7 +402,7 @@ func TestD9AgentsKnowBetter(t *testing.T) {
 		if err := b.Err(); err != nil {
 			t.Errorf("once the store has that version: %v", err)
 		}
-		if err := b.CheckMark(a.Mark()); err != nil || b.Err() != nil {
+		if err := b.CheckHighWaterMark(a.HighWaterMark()); err != nil || b.Err() != nil {
 			t.Errorf("%v, %v", err, b.Err())
 		}
 	})
@@ -414,20 +414,20 @@ func TestD9NoCodePassesForAnother(t *testing.T) {
 	w := newWorld(t)
 	a := w.open(w.config("a"))
 	doc, data := w.stored()
-	version, _, carried := a.Mark()
+	version, _, carried := a.HighWaterMark()
 	var envelope struct {
 		MAC []byte `json:"mac"`
 	}
 	if err := json.Unmarshal(data, &envelope); err != nil {
 		t.Fatal(err)
 	}
-	path := w.config("a").Mark
+	path := w.config("a").MarkFile
 	var file markFile
 	if err := json.Unmarshal(must(os.ReadFile(path)), &file); err != nil || file.Version != version || version != doc.Version {
 		t.Fatal(file.Version, version, err)
 	}
 	for name, mac := range map[string][]byte{"the document's": envelope.MAC, "the file's": file.MAC} {
-		if a.CheckMark(version, 0, mac) == nil {
+		if a.CheckHighWaterMark(version, 0, mac) == nil {
 			t.Errorf("an agent's mark with %s code is taken", name)
 		}
 	}
@@ -436,13 +436,13 @@ func TestD9NoCodePassesForAnother(t *testing.T) {
 		if err := os.WriteFile(path, must(json.Marshal(file)), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := ReadMark(path, td, w.sealer); err == nil {
+		if _, err := ReadHighWaterMark(path, td, w.sealer); err == nil {
 			t.Errorf("a mark in a file with %s code is taken", name)
 		}
 	}
-	other := &Hold{config: w.config("b")} // Open would refuse it
+	other := &Replica{config: w.config("b")} // Open would refuse it
 	other.config.Domain = must(trust.ParseDomain("other.example"))
-	if other.CheckMark(version, 0, carried) == nil {
+	if other.CheckHighWaterMark(version, 0, carried) == nil {
 		t.Error("an agent's mark of another trust domain is taken")
 	}
 }
@@ -464,7 +464,7 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 		a := w.open(w.config("a"))
 		w.store = st
 		b := w.open(w.config("b"))
-		version, tainted, before := a.Mark()
+		version, tainted, before := a.HighWaterMark()
 		early := version
 		if tainted != 0 || !bytes.Equal(before, a.config.Sealer.MAC(fmt.Appendf(nil, "chancery document mark v1\n%s\n%d\n", td, version))) {
 			t.Errorf("a mark without a taint is not what servers before this one read: %d", tainted)
@@ -478,7 +478,7 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 		if err := a.Change(t.Context(), count); err != nil {
 			t.Fatal(err)
 		}
-		version, tainted, mac := a.Mark()
+		version, tainted, mac := a.HighWaterMark()
 		if tainted != version-1 || tainted != a.Document().TaintedAt(td) {
 			t.Fatalf("tainted %d, version %d", tainted, version)
 		}
@@ -489,14 +489,14 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 			"the taint is taken away": {version, 0, mac}, "another taint": {version, tainted + 1, mac}, "another version": {version + 1, tainted, mac},
 			"one is added": {oldVersion + 1, oldVersion + 1, before}, "no code": {version, tainted, nil},
 		} {
-			if err := b.CheckMark(bad.version, bad.tainted, bad.mac); err == nil || b.MaySign() != nil {
+			if err := b.CheckHighWaterMark(bad.version, bad.tainted, bad.mac); err == nil || b.MaySign() != nil {
 				t.Errorf("%s: taken", name)
 			}
 		}
-		if err := a.CheckMark(version, tainted, mac); err != nil || a.MaySign() != nil {
+		if err := a.CheckHighWaterMark(version, tainted, mac); err != nil || a.MaySign() != nil {
 			t.Errorf("who has the document: %v, %v", err, a.MaySign())
 		}
-		if err := b.CheckMark(version, tainted, mac); err != nil {
+		if err := b.CheckHighWaterMark(version, tainted, mac); err != nil {
 			t.Fatal(err)
 		}
 		want := fmt.Sprintf("an agent reports a taint in version %d of the authority document, and this server has version %d", tainted, oldVersion)
@@ -509,33 +509,33 @@ func TestD4TaintStopsWhoLacksTheDocument(t *testing.T) {
 			t.Error("it drives changes")
 		}
 		// Neither an older mark nor the passage of time lifts the block.
-		if err := b.CheckMark(early, 0, before); err != nil {
+		if err := b.CheckHighWaterMark(early, 0, before); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Hour)
-		if b.Follow(t.Context()); b.MaySign() == nil {
+		if b.Refresh(t.Context()); b.MaySign() == nil {
 			t.Error("it is over after some time")
 		}
 		st.to(nil, 0)
-		if b.Follow(t.Context()); b.MaySign() != nil || b.Err() != nil || b.Document().Version != version {
+		if b.Refresh(t.Context()); b.MaySign() != nil || b.Err() != nil || b.Document().Version != version {
 			t.Errorf("once it has the document: %v, %v", b.MaySign(), b.Err())
 		}
-		if _, same, again := b.Mark(); same != tainted || !bytes.Equal(again, mac) {
+		if _, same, again := b.HighWaterMark(); same != tainted || !bytes.Equal(again, mac) {
 			t.Error("two servers with one document do not say the same of it")
 		}
 		// A new taint takes effect even if a higher version without a taint was reported first.
 		if err := a.Change(t.Context(), taint); err != nil {
 			t.Fatal(err)
 		}
-		version, tainted, mac = a.Mark()
+		version, tainted, mac = a.HighWaterMark()
 		far := version + 10
-		if err := errors.Join(b.CheckMark(far, 0, b.config.Sealer.MAC(b.markText(far, 0))), b.CheckMark(version, tainted, mac)); err != nil {
+		if err := errors.Join(b.CheckHighWaterMark(far, 0, b.config.Sealer.MAC(b.markText(far, 0))), b.CheckHighWaterMark(version, tainted, mac)); err != nil {
 			t.Fatal(err)
 		}
 		if !errors.Is(b.MaySign(), ErrTainted) {
 			t.Error("a taint is passed over, since an older server told of a later version")
 		}
-		if b.Follow(t.Context()); b.MaySign() != nil {
+		if b.Refresh(t.Context()); b.MaySign() != nil {
 			t.Errorf("got %v", b.MaySign())
 		}
 	})

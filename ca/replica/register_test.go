@@ -23,7 +23,7 @@ func (w *world) logged(name string, id uint32, key string) Config {
 func TestD13ReplicasRegister(t *testing.T) {
 	w := newWorld(t)
 	const n = 8
-	holds := make([]*Hold, n)
+	holds := make([]*Replica, n)
 	var wg sync.WaitGroup
 	for i := range n {
 		c := w.config(fmt.Sprintf("r%d", i))
@@ -41,7 +41,7 @@ func TestD13ReplicasRegister(t *testing.T) {
 	doc, _ := w.stored()
 	ids := map[uint32]bool{}
 	for i, h := range holds {
-		own := doc.Own(h.Replica(), h.config.Issuance.Key)
+		own := doc.Own(h.ReplicaName(), h.config.Issuance.Key)
 		if own == nil || own.Replica != fmt.Sprintf("r%d", i) || own.ID != h.LogID() || own.Key != h.config.Issuance.Key || ids[own.ID] {
 			t.Errorf("replica %d: %+v, log ID %d", i, own, h.LogID())
 		}
@@ -90,13 +90,13 @@ func TestHostWithAnotherName(t *testing.T) {
 	w.open(w.config("plain"))
 	a := w.open(w.logged("a", 30000001, "log a"))
 	renamed := w.logged("b", 30000001, "log a")
-	renamed.Mark = a.config.Mark
+	renamed.MarkFile = a.config.MarkFile
 	b := w.open(renamed)
 	doc, _ := w.stored()
 	if len(doc.Logs) != 2 || doc.Own("b", "").ID != a.LogID() || b.LogID() != a.LogID() || b.Err() != nil {
 		t.Errorf("%+v, %v", doc.Logs, b.Err())
 	}
-	a.Follow(t.Context())
+	a.Refresh(t.Context())
 	if err := a.Err(); err == nil || !strings.Contains(err.Error(), "a copy of the issuance log") {
 		t.Errorf("got %v", err)
 	}
@@ -127,22 +127,22 @@ func TestForgottenReplica(t *testing.T) {
 		}
 	}
 	forget()
-	b.Follow(t.Context())
+	b.Refresh(t.Context())
 	if own := b.Document().Own("b", "log b"); own.DeclaredDead != nil || len(b.Document().Live()) != 2 {
 		t.Errorf("it runs, and is dead: %+v", own)
 	}
-	a.Follow(t.Context())
+	a.Refresh(t.Context())
 	forget()
 	if again := w.open(b.config); again.LogID() != b.LogID() || len(again.Document().Live()) != 2 {
 		t.Errorf("started again: log ID %d, %+v", again.LogID(), again.Document().Logs)
 	}
-	a.Follow(t.Context())
+	a.Refresh(t.Context())
 	forget()
 	fresh := w.open(w.logged("b", 30000002, "log c"))
 	if doc := fresh.Document(); len(doc.Logs) != 3 || len(doc.Live()) != 2 || fresh.LogID() != 30000002 {
 		t.Errorf("with another log: %+v", doc.Logs)
 	}
-	a.Follow(t.Context())
+	a.Refresh(t.Context())
 	var gone []string
 	for _, after := range []time.Duration{89 * 24 * time.Hour, 91 * 24 * time.Hour} {
 		if err := a.Change(t.Context(), func(next *document.Document) error {

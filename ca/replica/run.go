@@ -16,8 +16,8 @@ import (
 // its name and a new term into it, and every leader-only change checks both in the version that it replaces.
 
 const (
-	leaseLife  = 15 * time.Second
-	leaseEvery = 5 * time.Second
+	leaseDuration = 15 * time.Second
+	leaseEvery    = 5 * time.Second
 	// standBack is how long a replica that cannot lead leaves the lease to others. twinRest is how long it yields to
 	// another process with its name.
 	standBack = time.Minute
@@ -31,19 +31,19 @@ type lease struct {
 }
 
 // Run watches the store and competes for the lease until ctx is canceled. It then releases the lease.
-func (h *Hold) Run(ctx context.Context) error {
+func (h *Replica) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { h.keepLease(ctx) })
 	wg.Go(func() { h.keepPulse(ctx) })
 	for h.awaitChange(ctx) {
-		h.Follow(ctx)
+		h.Refresh(ctx)
 	}
 	wg.Wait()
 	return nil
 }
 
 // awaitChange waits until the store may have another document. It returns false if ctx is canceled.
-func (h *Hold) awaitChange(ctx context.Context) bool {
+func (h *Replica) awaitChange(ctx context.Context) bool {
 	timer := time.NewTimer(about(pollEvery))
 	defer timer.Stop()
 	for {
@@ -63,7 +63,7 @@ func (h *Hold) awaitChange(ctx context.Context) bool {
 
 // hasOwnChange reports whether the last change that the store reported is this replica's write of the document in use.
 // It takes the change lock, because the report may overtake the write's response.
-func (h *Hold) hasOwnChange(ctx context.Context) bool {
+func (h *Replica) hasOwnChange(ctx context.Context) bool {
 	if h.acquire(ctx) != nil {
 		return false
 	}
@@ -74,7 +74,7 @@ func (h *Hold) hasOwnChange(ctx context.Context) bool {
 
 // Watch makes Run follow the store's changes, and calls notes after each change of the status records. notes must not
 // block. It returns like store.Store.Watch.
-func (h *Hold) Watch(ctx context.Context, notes func()) error {
+func (h *Replica) Watch(ctx context.Context, notes func()) error {
 	if w, ok := h.config.Store.(store.Watcher); ok {
 		return w.WatchEach(ctx, func() { notify.Wake(h.reported) }, notes)
 	}
@@ -88,10 +88,10 @@ func (h *Hold) Watch(ctx context.Context, notes func()) error {
 func about(d time.Duration) time.Duration { return backoff.Jitter(d, 0.1) }
 
 // Wake makes Run check the store soon.
-func (h *Hold) Wake() { notify.Wake(h.wake) }
+func (h *Replica) Wake() { notify.Wake(h.wake) }
 
-// Follow checks the store once and adopts a newer document. Fresh and Err report failures.
-func (h *Hold) Follow(ctx context.Context) {
+// Refresh checks the store once and adopts a newer document. Fresh and Err report failures.
+func (h *Replica) Refresh(ctx context.Context) {
 	if h.acquire(ctx) != nil {
 		return
 	}
@@ -116,18 +116,18 @@ func (h *Hold) Follow(ctx context.Context) {
 }
 
 // Elected is signaled when this replica becomes the leader.
-func (h *Hold) Elected() <-chan struct{} { return h.elected }
+func (h *Replica) Elected() <-chan struct{} { return h.elected }
 
 // IsLeader reports whether this replica is the leader. ChangeAsLeader checks that again for each change.
-func (h *Hold) IsLeader() bool { return h.checkLeader(h.Document()) == nil }
+func (h *Replica) IsLeader() bool { return h.checkLeader(h.Document()) == nil }
 
-func (h *Hold) checkLeader(d *document.Document) error {
+func (h *Replica) checkLeader(d *document.Document) error {
 	l := h.lease.Load()
 	switch {
-	case d.Driver == nil || l == nil || l.term == 0:
+	case d.Leader == nil || l == nil || l.term == 0:
 		return ErrNotLeader
-	case *d.Driver != document.Leader{Replica: h.config.Name, Term: l.term}:
-		return fmt.Errorf("%w: the leader is %s", ErrNotLeader, d.Driver.Replica)
+	case *d.Leader != document.Leader{Replica: h.config.Name, Term: l.term}:
+		return fmt.Errorf("%w: the leader is %s", ErrNotLeader, d.Leader.Replica)
 	case !time.Now().Before(l.until):
 		return ErrNotLeader
 	}
@@ -139,7 +139,7 @@ func (h *Hold) checkLeader(d *document.Document) error {
 
 // ChangeAsLeader is like Change, for changes that only the leader may make. It returns ErrNotLeader unless this replica has the
 // lease and the document names it as leader.
-func (h *Hold) ChangeAsLeader(ctx context.Context, f func(next *document.Document) error) error {
+func (h *Replica) ChangeAsLeader(ctx context.Context, f func(next *document.Document) error) error {
 	return h.Change(ctx, func(next *document.Document) error {
 		if err := h.checkLeader(next); err != nil {
 			return err
@@ -148,7 +148,7 @@ func (h *Hold) ChangeAsLeader(ctx context.Context, f func(next *document.Documen
 	})
 }
 
-func (h *Hold) keepLease(ctx context.Context) {
+func (h *Replica) keepLease(ctx context.Context) {
 	for {
 		h.TakeLease(ctx)
 		timer := time.NewTimer(about(leaseEvery))
@@ -164,11 +164,11 @@ func (h *Hold) keepLease(ctx context.Context) {
 
 // SetLeaderCheck sets a function that returns an error if this replica cannot act as leader, for example because a key does
 // not open. It then leaves the lease to other replicas for a while, if there are any. Call it before Run.
-func (h *Hold) SetLeaderCheck(unfit func() error) { h.unfit = unfit }
+func (h *Replica) SetLeaderCheck(unfit func() error) { h.unfit = unfit }
 
 // TakeLease tries once to acquire or renew the lease, and reports whether this replica is the leader. Run calls it
 // periodically.
-func (h *Hold) TakeLease(ctx context.Context) bool {
+func (h *Replica) TakeLease(ctx context.Context) bool {
 	var by string
 	defer func() { h.holder.Store(by) }()
 	if h.Err() != nil || h.clock.MayLead() != nil || h.outOfTouch(ctx) { // it could change nothing, and others may
@@ -181,7 +181,7 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 	timed, cancel := context.WithTimeout(ctx, leaseEvery)
 	defer cancel()
 	begun := time.Now()
-	held, by, err := h.config.Store.Hold(timed, h.config.Name, leaseLife)
+	held, by, err := h.config.Store.Acquire(timed, h.config.Name, leaseDuration)
 	if held {
 		by = h.config.Name
 	}
@@ -197,8 +197,8 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 		}
 		return false
 	}
-	now := &lease{until: begun.Add(leaseLife)}
-	if d := h.Document().Driver; d != nil && d.Replica == h.config.Name && h.term != 0 && d.Term >= h.term {
+	now := &lease{until: begun.Add(leaseDuration)}
+	if d := h.Document().Leader; d != nil && d.Replica == h.config.Name && h.term != 0 && d.Term >= h.term {
 		if d.Term > h.term {
 			h.leaveToTwin()
 			return false
@@ -222,13 +222,13 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 }
 
 // LeaseHolder returns the replica that had the lease at the last call of TakeLease, or "" if that call did not tell.
-func (h *Hold) LeaseHolder() string {
+func (h *Replica) LeaseHolder() string {
 	name, _ := h.holder.Load().(string)
 	return name
 }
 
 // mayTry reports whether this replica should compete for the lease now.
-func (h *Hold) mayTry(ctx context.Context) bool {
+func (h *Replica) mayTry(ctx context.Context) bool {
 	if time.Now().Before(h.rest) {
 		return false
 	}
@@ -246,9 +246,9 @@ func (h *Hold) mayTry(ctx context.Context) bool {
 
 // outOfTouch reports whether this replica has been unable to load the stored document for longer than a lease lasts.
 // The store may still grant it the lease, for example after a recovery has replaced the sealing key.
-func (h *Hold) outOfTouch(ctx context.Context) bool {
+func (h *Replica) outOfTouch(ctx context.Context) bool {
 	confirmed, why := h.Fresh()
-	if why == nil || time.Since(confirmed) < leaseLife {
+	if why == nil || time.Since(confirmed) < leaseDuration {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaseEvery)
@@ -258,7 +258,7 @@ func (h *Hold) outOfTouch(ctx context.Context) bool {
 
 // leaveToTwin yields to another process that leads under this replica's name, such as one started while this one was
 // paused. Otherwise they would take terms from each other. The lease is not released, because they share it.
-func (h *Hold) leaveToTwin() {
+func (h *Replica) leaveToTwin() {
 	h.lease.Store(nil)
 	h.term = 0
 	h.rest = time.Now().Add(twinRest)
@@ -268,17 +268,17 @@ func (h *Hold) leaveToTwin() {
 }
 
 // beginTerm writes this replica into the document as leader, if it still has the lease.
-func (h *Hold) beginTerm(ctx context.Context, until time.Time) error {
+func (h *Replica) beginTerm(ctx context.Context, until time.Time) error {
 	var term uint64
 	err := h.Change(ctx, func(next *document.Document) error {
 		if !time.Now().Before(until) {
 			return ErrNotLeader
 		}
 		term = 1
-		if next.Driver != nil {
-			term = next.Driver.Term + 1
+		if next.Leader != nil {
+			term = next.Leader.Term + 1
 		}
-		next.Driver = &document.Leader{Replica: h.config.Name, Term: term}
+		next.Leader = &document.Leader{Replica: h.config.Name, Term: term}
 		return nil
 	})
 	if err != nil {
@@ -292,7 +292,7 @@ func (h *Hold) beginTerm(ctx context.Context, until time.Time) error {
 }
 
 // giveUp releases the lease, so that another replica can lead at once.
-func (h *Hold) giveUp(ctx context.Context) {
+func (h *Replica) giveUp(ctx context.Context) {
 	if h.lease.Swap(nil) == nil {
 		return
 	}

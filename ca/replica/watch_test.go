@@ -50,7 +50,7 @@ func TestOnlyAnotherReplicasDocumentIsLoaded(t *testing.T) {
 		st.loads.Store(0)
 		notes.Store(0)
 		expect("its own change", h.Change(ctx, count), 0, 0)
-		expect("a status record", st.PutNote(ctx, "b", []byte("x")), 0, 1)
+		expect("a status record", st.PutStatusRecord(ctx, "b", []byte("x")), 0, 1)
 		expect("another replica's change", other.Change(ctx, count), 1, 0)
 		if h.Document().Version != other.Document().Version {
 			t.Error("the other replica's change was not adopted")

@@ -52,7 +52,7 @@ func (m *Manager) issueBatch(n, batch int) time.Time {
 	}
 	must(0, errors.Join(m.env.Issuance.Write(records), m.env.Issuance.Sequence()))
 	for _, r := range records[:len(records)-1] {
-		must(0, m.env.Audit.Note(r))
+		must(0, m.env.Audit.AppendAsync(r))
 	}
 	must(0, m.env.Audit.Append(records[len(records)-1])) // waits for the others
 	return now

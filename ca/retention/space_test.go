@@ -35,7 +35,7 @@ func (m *Manager) step(t *testing.T, n int, lifetime time.Duration) (*chanceryv1
 	must(0, m.env.Issuance.Write(records))
 	must(0, m.env.Issuance.Sequence())
 	for _, r := range records[1:] {
-		must(0, m.env.Audit.Note(r))
+		must(0, m.env.Audit.AppendAsync(r))
 	}
 	must(0, m.env.Audit.Append(records[0]))
 	m.maintain(t.Context(), now)

@@ -22,14 +22,14 @@ func TestClockThatIsAhead(t *testing.T) {
 		t.Fatal(err)
 	}
 	ahead := func() {
-		a.keeper.Follow(t.Context())
-		doc := a.keeper.Document()
+		a.authority.Refresh(t.Context())
+		doc := a.authority.Document()
 		at := time.Now().Add(365 * 24 * time.Hour).UTC().Truncate(time.Second)
 		c := document.CRL{Time: at, Until: at.Add(crlLifetime), Content: (&Manager{}).emptyAt(at)}
-		if err := a.keeper.TakeCRL(t.Context(), doc, c); err != nil {
+		if err := a.authority.TakeCRL(t.Context(), doc, c); err != nil {
 			t.Fatal(err)
 		}
-		b.keeper.Follow(t.Context())
+		b.authority.Refresh(t.Context())
 	}
 	good := func() uint64 {
 		t.Helper()
@@ -55,11 +55,11 @@ func TestClockThatIsAhead(t *testing.T) {
 		t.Errorf("number %d follows %d, and one that was taken with a wrong clock", n, before)
 	}
 	ahead()
-	version := b.keeper.Document().Version
+	version := b.authority.Document().Version
 	if err := b.manager.Refresh(t.Context()); err == nil || !strings.Contains(err.Error(), "clock") {
 		t.Errorf("a clock that is wrong again: %v", err)
 	}
-	if good(); b.keeper.Document().Version != version {
+	if good(); b.authority.Document().Version != version {
 		t.Error("it takes a number each time that the other one does")
 	}
 	b.manager.numbers.corrected = time.Now().Add(-correctEvery - time.Second)

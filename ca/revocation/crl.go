@@ -45,13 +45,13 @@ const (
 
 // signed is the last CRL of an issuer.
 type signed struct {
-	der    []byte
-	full   []byte    // the same with the entries beyond MaxEntries; nil if the issuer has none
-	small  []byte    // the same with only its part of smallEntries; nil if that is all
-	tiny   []byte    // likewise for tinyEntries
-	number uint64    // of the document's CRLs
-	ends   time.Time // nextUpdate
-	final  bool      // it expires with its issuer, so no later CRL can last longer
+	der        []byte
+	full       []byte    // the same with the entries beyond MaxEntries; nil if the issuer has none
+	small      []byte    // the same with only its part of smallEntries; nil if that is all
+	tiny       []byte    // likewise for tinyEntries
+	number     uint64    // of the document's CRLs
+	nextUpdate time.Time // nextUpdate
+	final      bool      // it expires with its issuer, so no later CRL can last longer
 }
 
 // round is one pass over the CRLs of all issuers.
@@ -163,13 +163,13 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 		}
 	}
 	err = fmt.Errorf("signing the CRL of issuer %s: %w", s.ID, err)
-	if !ok || !r.now.Before(have.ends) {
+	if !ok || !r.now.Before(have.nextUpdate) {
 		r.missing = append(r.missing, err)
 		return
 	}
 	use(have)
 	r.failed = append(r.failed, fmt.Errorf("%w; its last CRL stays in effect until %s",
-		err, text.Time(have.ends)))
+		err, text.Time(have.nextUpdate)))
 }
 
 // storable returns the form of a CRL that the document has room for. Workloads choose how many certificates they have,
@@ -196,7 +196,7 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 	has := collect.Set(crl.RevokedCertificateEntries, serialOf)
 	lacks = collect.Count(entries, func(e entry) bool { return !has[e.serial] })
 	final := slices.ContainsFunc(s.Chain, func(c *x509.Certificate) bool { return !crl.NextUpdate.Before(c.NotAfter) })
-	return signed{der: s.CRL, number: crl.Number.Uint64(), ends: crl.NextUpdate, final: final}, lacks, true
+	return signed{der: s.CRL, number: crl.Number.Uint64(), nextUpdate: crl.NextUpdate, final: final}, lacks, true
 }
 
 // sign signs an issuer's CRL for the current listing, through the same steps as a certificate. All inputs come from the
@@ -258,5 +258,5 @@ func signCRL(ctx context.Context, issuer *ca.Issuer, r ca.CRLRequest) (signed, e
 	}
 	der, err := issuer.IssueCRL(ctx, token)
 	final := !r.NextUpdate.Before(issuer.NotAfter())
-	return signed{der: der, number: r.Number.Uint64(), ends: r.NextUpdate, final: final}, err
+	return signed{der: der, number: r.Number.Uint64(), nextUpdate: r.NextUpdate, final: final}, err
 }

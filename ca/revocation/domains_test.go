@@ -14,13 +14,13 @@ import (
 // identity in one trust domain revokes its certificates in both. Peers reject only those, also after the migration.
 func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 	w := start(t, t.TempDir(), true)
-	if !w.keeper.TakeLease(t.Context()) {
+	if !w.authority.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}
 	to := must(trust.ParseDomain("new.example"))
 	change := func(f func(s *document.DomainState)) {
 		t.Helper()
-		if err := w.keeper.Change(t.Context(), func(next *document.Document) error { f(next.State(td)); return nil }); err != nil {
+		if err := w.authority.Change(t.Context(), func(next *document.Document) error { f(next.State(td)); return nil }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -30,14 +30,14 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 			Started: time.Now(), Since: time.Now(), Migration: &document.Migration{From: "cluster.local", To: "new.example"},
 		}
 	})
-	if err := w.keeper.MakeSuccessors(t.Context(), "m"); err != nil {
+	if err := w.authority.MakeSuccessors(t.Context(), "m"); err != nil {
 		t.Fatal(err)
 	}
 	change(func(s *document.DomainState) { s.Rotation.Phase = document.PhaseIssue })
 	chains := map[*x509.Certificate][]*x509.Certificate{}
 	issue := func(id string) *x509.Certificate {
 		t.Helper()
-		p := must(w.keeper.Issuers())
+		p := must(w.authority.Issuers())
 		i := must(p.As(must(trust.ParseID(id))))
 		token := must(i.Prepare(w.profile, ca.Request{ID: must(trust.ParseID(id)), PublicKey: newKey().Public()}))
 		leaf := must(x509.ParseCertificate(must(i.Issue(t.Context(), token)).DER))
@@ -90,7 +90,7 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 		s.EndRotation("done", time.Now())
 	})
 	check("in the end", []*x509.Certificate{newWeb}, []*x509.Certificate{newDB})
-	if err := w.keeper.Restore(t.Context(), "unix:test", must(trust.ParseID(web)), time.Now()); err != nil {
+	if err := w.authority.Restore(t.Context(), "unix:test", must(trust.ParseID(web)), time.Now()); err != nil {
 		t.Error(err)
 	}
 	w.refresh()

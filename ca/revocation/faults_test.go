@@ -18,7 +18,7 @@ import (
 
 // retire activates a second issuer. The first is retired, but still signs its CRL.
 func (w *world) retire() (_ *world, first, second string) {
-	first = must(w.keeper.Issuer()).SKI()
+	first = must(w.authority.Issuer()).SKI()
 	cert, key := w.nextIssuer()
 	w = w.prepare(cert, key)
 	second = fmt.Sprintf("%x", cert.SubjectKeyId)
@@ -42,9 +42,9 @@ func TestD22KeyThatDoesNotOpenTakesNoCRLBack(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "signing the CRL of issuer "+first) || len(w.published) > 0 {
 		t.Fatalf("%v; published %d times", err, len(w.published))
 	}
-	version := w.keeper.Document().Version
-	if err := w.manager.Refresh(t.Context()); err == nil || w.keeper.Document().Version != version {
-		t.Errorf("another try with nothing new to sign: %v, document %d -> %d", err, version, w.keeper.Document().Version)
+	version := w.authority.Document().Version
+	if err := w.manager.Refresh(t.Context()); err == nil || w.authority.Document().Version != version {
+		t.Errorf("another try with nothing new to sign: %v, document %d -> %d", err, version, w.authority.Document().Version)
 	}
 	w.manager.without = time.Now().Add(-missingCRLTimeout)
 	if err := w.manager.Refresh(t.Context()); err == nil || len(w.last().CRLs) > 0 {
@@ -64,7 +64,7 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 	w, first, second := start(t, t.TempDir(), true).retire()
 	w.refresh()
 	bad := w.issue(web, "n1")
-	signers := must(w.keeper.CRLSigners(t.Context()))
+	signers := must(w.authority.CRLSigners(t.Context()))
 	for i := range signers {
 		if signers[i].ID == first {
 			signers[i].Issuer = nil
@@ -107,7 +107,7 @@ func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 		w.manager.mu.Lock()
 		defer w.manager.mu.Unlock()
 		out := map[string]bool{}
-		for _, e := range w.manager.listingOf(w.keeper.Document(), document.CRL{Time: bad.NotAfter.Add(ago)}).entries {
+		for _, e := range w.manager.listingOf(w.authority.Document(), document.CRL{Time: bad.NotAfter.Add(ago)}).entries {
 			out[e.serial] = true
 		}
 		return out
@@ -122,7 +122,7 @@ func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 	}
 	// Expiry alone does not trigger a new CRL.
 	n := len(w.published)
-	version := w.keeper.Document().Version
+	version := w.authority.Document().Version
 	w.manager.at.Time = bad.NotAfter.Add(2 * expiryGrace)
 	w.manager.prune(w.manager.at.Time)
 	if len(w.manager.found) != 0 {
@@ -131,8 +131,8 @@ func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 	w = w.restart()
 	w.manager.due = time.Time{}
 	w.refresh()
-	if w.keeper.Document().Version != version || !w.listed()[serial(bad)] {
-		t.Errorf("published %d times, document %d -> %d; listed %v", n, version, w.keeper.Document().Version, w.listed()[serial(bad)])
+	if w.authority.Document().Version != version || !w.listed()[serial(bad)] {
+		t.Errorf("published %d times, document %d -> %d; listed %v", n, version, w.authority.Document().Version, w.listed()[serial(bad)])
 	}
 	w.revoke(document.Predicate{Serial: serial(other)})
 	if have := w.listed(); !have[serial(bad)] || !have[serial(other)] {
@@ -204,9 +204,9 @@ func TestD16UnresolvedPredicateIsNoLicence(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
 	w.refresh()
-	must(w.keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: time.Now(), Actor: "unix:test"}))
+	must(w.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: time.Now(), Actor: "unix:test"}))
 	w.manager.mu.Lock()
-	w.manager.loadDocument(w.keeper.Document())
+	w.manager.loadDocument(w.authority.Document())
 	w.manager.mu.Unlock()
 	if revoked, sure := w.manager.Set().Serial(bad.SerialNumber); revoked || sure {
 		t.Errorf("revoked %v, sure %v; want neither while the log is not read", revoked, sure)
@@ -227,7 +227,7 @@ func TestD22OneKeyUnderTwoNames(t *testing.T) {
 	w.refresh()
 	root := must(trust.ParseCertificates(must(os.ReadFile(filepath.Join(dir, "cacerts/root-cert.pem")))))[0]
 	rootKey := must(trust.ParseKey(must(os.ReadFile(filepath.Join(dir, "root-key.pem")))))
-	x := *must(w.keeper.Issuer()).Chain()[0]
+	x := *must(w.authority.Issuer()).Chain()[0]
 	x.SerialNumber = big.NewInt(77)
 	x.RawSubject = nil
 	x.Subject.CommonName = "the same key under another name"
@@ -236,8 +236,8 @@ func TestD22OneKeyUnderTwoNames(t *testing.T) {
 		writePEM(t, filepath.Join(dir, "cacerts", name), trust.EncodeCertificates(must(x509.ParseCertificate(der))))
 	}
 	w = w.restart(with)
-	if w.keeper.TakeLease(t.Context()) {
-		w.keeper.Mind(t.Context())
+	if w.authority.TakeLease(t.Context()) {
+		w.authority.Reconcile(t.Context())
 	}
 	for range 3 {
 		w.manager.due = time.Time{}

@@ -56,7 +56,7 @@ func fewer(entries []entry, n int) []entry {
 	for i, e := range entries {
 		list[i] = Certificate{Serial: e.serial, Revocation: e.revocation}
 	}
-	for _, c := range inTurns(list)[:n] {
+	for _, c := range inFairOrder(list)[:n] {
 		keep[c.Serial] = true
 	}
 	return slices.DeleteFunc(slices.Clone(entries), func(e entry) bool { return !keep[e.serial] })
@@ -78,7 +78,7 @@ func (m *Manager) listingOf(doc *document.Document, c document.CRL) *listing {
 	switch {
 	case len(list) <= m.maxEntries: // all fit, so the order does not matter
 	case slices.ContainsFunc(list, ofAnotherRevocation):
-		list = inTurns(list)
+		list = inFairOrder(list)
 	default:
 		slices.SortFunc(list, func(a, b Certificate) int { return cmp.Compare(a.Serial, b.Serial) })
 	}

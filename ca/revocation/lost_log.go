@@ -19,8 +19,8 @@ func (m *Manager) mayBeValid(doc *document.Document, l *document.LogState) (unti
 		return "", true
 	}
 	last := m.config.Authority.LastExpiry(doc, l)
-	if n := m.peers.statusOf(l); n != nil && !last.IsZero() && n.Evidence.Ahead.After(last) {
-		last = n.Evidence.Ahead
+	if n := m.peers.statusOf(l); n != nil && !last.IsZero() && n.Evidence.MaxNotAfter.After(last) {
+		last = n.Evidence.MaxNotAfter
 	}
 	return "; its certificates may be valid until " + text.Time(last) + ", or until their root is replaced",
 		time.Now().Before(last)

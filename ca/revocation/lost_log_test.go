@@ -29,8 +29,8 @@ func TestALostLogMattersUntilItsCertificatesExpire(t *testing.T) {
 					f.profile = must(ca.NewProfile("workload", ca.ProfileConfig{MaxTTL: ttl.String()}))
 					f.open("b").end()
 				}
-				a.keeper.Follow(t.Context())
-				if err := a.keeper.Forget(t.Context(), "test", "b"); err != nil {
+				a.authority.Refresh(t.Context())
+				if err := a.authority.Forget(t.Context(), "test", "b"); err != nil {
 					t.Fatal(err)
 				}
 				must(a.revoke(document.Predicate{SPIFFEID: web}))

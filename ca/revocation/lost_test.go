@@ -31,7 +31,7 @@ func TestD2WhatANoteSaidIsWaitedFor(t *testing.T) {
 	f.settled("all are up", b1)
 	f.replicas["b"].end()
 	f.replicas["a"].end()
-	if err := f.shop.DropNote(t.Context(), "b"); err != nil {
+	if err := f.shop.DeleteStatusRecord(t.Context(), "b"); err != nil {
 		t.Fatal(err)
 	}
 	a := f.open("a")
@@ -68,7 +68,7 @@ func TestD2WhatALostLogHadStaysRevoked(t *testing.T) {
 	must(a.revoke(document.Predicate{SPIFFEID: web}))
 	f.settled("all are up", b1)
 	f.replicas["b"].end()
-	if err := a.keeper.Change(t.Context(), func(d *document.Document) error { _, err := d.Forget("b", time.Now()); return err }); err != nil {
+	if err := a.authority.Change(t.Context(), func(d *document.Document) error { _, err := d.Forget("b", time.Now()); return err }); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.RemoveAll(filepath.Join(f.dir, "b.log")); err != nil {
@@ -108,14 +108,14 @@ func testD13AllAtOnce(t *testing.T) {
 			var wg sync.WaitGroup
 			for _, r := range f.replicas {
 				wg.Go(func() {
-					r.keeper.Follow(t.Context())
+					r.authority.Refresh(t.Context())
 					if err := r.manager.Refresh(t.Context()); err != nil && !awaited(err) {
 						t.Errorf("%s: %v", r.name, err)
 					}
-					if err := r.board.Read(t.Context()); err != nil {
+					if err := r.statusRecords.Read(t.Context()); err != nil {
 						t.Error(err)
 					}
-					_ = r.board.Write(t.Context())
+					_ = r.statusRecords.Write(t.Context())
 				})
 			}
 			wg.Wait()
@@ -127,14 +127,14 @@ func testD13AllAtOnce(t *testing.T) {
 	refresh()
 	f.settled("start")
 	began := f.shop.writes.Load()
-	must(f.replicas["a"].keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "x"}))
+	must(f.replicas["a"].authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "x"}))
 	refresh()
 	f.settled("revoked", certs...)
 	if n := f.shop.writes.Load() - began; n > 3 {
 		t.Errorf("a revocation made %d versions", n)
 	}
 	began = f.shop.writes.Load()
-	if err := f.replicas["a"].keeper.Change(t.Context(), func(d *document.Document) error {
+	if err := f.replicas["a"].authority.Change(t.Context(), func(d *document.Document) error {
 		c := *d.State(td).CRL
 		c.Time = c.Time.Add(-crlLifetime / 2)
 		c.Until = c.Until.Add(-crlLifetime / 2)
@@ -175,13 +175,15 @@ func testD13PluggedInIssuerThatOneReplicaLacks(t *testing.T) {
 	}
 	a := f.open("a")
 	a.run()
-	wait(t, "a drives", a.keeper.IsLeader)
+	wait(t, "a drives", a.authority.IsLeader)
 	b := f.open("b")
 	b.run()
 	f.settled("start")
 	replug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
-	wait(t, "the driver prepares it", func() bool { return a.keeper.Document().Prepared(td) != nil || b.keeper.Document().Prepared(td) != nil })
-	version := max(a.keeper.Document().Version, b.keeper.Document().Version)
+	wait(t, "the driver prepares it", func() bool {
+		return a.authority.Document().Prepared(td) != nil || b.authority.Document().Prepared(td) != nil
+	})
+	version := max(a.authority.Document().Version, b.authority.Document().Version)
 	for _, r := range f.replicas {
 		wait(t, r.name+" has the CRL of the next issuer", func() bool { l := r.last.Load(); return l != nil && len(l.CRLs) == 2 })
 	}
@@ -205,14 +207,14 @@ func TestD16CertificateOfALogThatIsBehind(t *testing.T) {
 	f := newFleet(t, "a", "b")
 	a := f.replicas["a"]
 	b := f.replicas["b"]
-	i := must(b.keeper.Issuer())
+	i := must(b.authority.Issuer())
 	token := must(i.Prepare(b.profile, ca.Request{
 		ID: must(trust.ParseID(web)), PublicKey: newKey().Public(), Attestation: &ca.Attestation{Cluster: "east", Node: "n1", Time: time.Now()},
 	}))
 	cert := must(x509.ParseCertificate(must(i.Issue(t.Context(), token)).DER))
 	own := a.issue(web, "n1")
 	for _, r := range []*replica{b, a} {
-		r.keeper.Follow(t.Context())
+		r.authority.Refresh(t.Context())
 		if err := r.manager.Refresh(t.Context()); err != nil && !awaited(err) {
 			t.Fatal(err)
 		}
@@ -226,11 +228,11 @@ func TestD16CertificateOfALogThatIsBehind(t *testing.T) {
 	check("nothing", false)
 	now := time.Now()
 	for _, p := range []document.Predicate{{Cluster: "west", Node: "n1"}, {SPIFFEID: db}} {
-		must(a.keeper.Revoke(t.Context(), document.Revocation{Predicate: p, Time: now, Actor: "x"}))
+		must(a.authority.Revoke(t.Context(), document.Revocation{Predicate: p, Time: now, Actor: "x"}))
 		_ = a.manager.Refresh(t.Context())
 		check(p.String(), false)
 	}
-	must(a.keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: now, Actor: "x"}))
+	must(a.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Cluster: "east", Node: "n1"}, Time: now, Actor: "x"}))
 	_ = a.manager.Refresh(t.Context())
 	check("its node", true)
 	if revoked, sure := (*Set)(nil).Certificate(own); revoked || !sure {

@@ -25,13 +25,13 @@ import (
 
 // Config configures a Manager.
 type Config struct {
-	Domain    trust.Domain
-	Authority *authority.Manager
-	Issuance  *issuelog.Log       // nil without one
-	Board     *statusrecord.Board // replica status store; nil for a single server
-	Logger    *slog.Logger
-	Metrics   prometheus.Registerer
-	Publish   func(*Lists) // called serially with each new state; should not block
+	Domain        trust.Domain
+	Authority     *authority.Manager
+	Issuance      *issuelog.Log       // nil without one
+	StatusRecords *statusrecord.Store // replica status store; nil for a single server
+	Logger        *slog.Logger
+	Metrics       prometheus.Registerer
+	Publish       func(*Lists) // called serially with each new state; should not block
 	// Acknowledge records in this replica's status record that it uses a document, along with any related evidence. If
 	// it is nil, only the version is recorded.
 	Acknowledge func(context.Context, *document.Document) error
@@ -102,7 +102,7 @@ type State struct {
 	Blocked     error     // why the document is not acknowledged to other replicas, apart from Err
 	Off         []string  // why there are no CRLs; empty if there are
 	Stale       []string  // issuers whose CRL cannot be updated, and what it lacks
-	Ends        time.Time // earliest nextUpdate of the CRLs
+	NextUpdate  time.Time // earliest nextUpdate of the CRLs
 	Due         time.Time // the same, of those that their issuer outlives and that must therefore be renewed
 	Err         error     // error of the last refresh
 	Failing     time.Time // since when refreshes fail; zero after a success
@@ -257,8 +257,8 @@ func (m *Manager) storeSet(resolved bool) {
 	for serial := range m.found {
 		s.serials[serial] = true
 	}
-	for i := range m.peers.notes {
-		for _, r := range m.peers.notes[i].Revoked {
+	for i := range m.peers.records {
+		for _, r := range m.peers.records[i].Revoked {
 			s.serials[r.Serial] = true
 		}
 	}
@@ -377,12 +377,12 @@ func (m *Manager) refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	life := crlLifetime
+	lifetime := crlLifetime
 	for _, s := range signers {
-		life = max(life, 2*s.MaxTTL) // so that half of a CRL's lifetime outlasts every leaf
+		lifetime = max(lifetime, 2*s.MaxTTL) // so that half of a CRL's lifetime outlasts every leaf
 	}
 	m.noteRecertified(signers)
-	late := m.syncListing(ctx, now, life)
+	late := m.syncListing(ctx, now, lifetime)
 	if m.at == nil {
 		return late
 	}
@@ -481,17 +481,17 @@ func (m *Manager) describe(err error) {
 	s.Limit = m.maxFull
 	if m.own.shared != nil {
 		s.Shared = m.own.shared.Bytes
-		s.SharedMax = m.config.Board.Room()
+		s.SharedMax = m.config.StatusRecords.Limit()
 		if m.own.full {
 			s.Shared = s.SharedMax
 		}
 	}
 	for _, l := range m.last {
-		if s.Ends.IsZero() || l.ends.Before(s.Ends) {
-			s.Ends = l.ends
+		if s.NextUpdate.IsZero() || l.nextUpdate.Before(s.NextUpdate) {
+			s.NextUpdate = l.nextUpdate
 		}
-		if !l.final && (s.Due.IsZero() || l.ends.Before(s.Due)) {
-			s.Due = l.ends
+		if !l.final && (s.Due.IsZero() || l.nextUpdate.Before(s.Due)) {
+			s.Due = l.nextUpdate
 		}
 	}
 	if doc.Domains[m.config.Domain.String()] != nil {

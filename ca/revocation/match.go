@@ -15,7 +15,7 @@ type Predicates struct {
 	All     []document.Revocation // in the order of the document
 	ByID    map[string]int
 	Serials map[string]int // of those by serial
-	line    []trust.Domain
+	lineage []trust.Domain
 	ids     map[string][]int // by path
 	nodes   map[[2]string][]int
 	names   map[string]bool // of the nodes
@@ -25,7 +25,7 @@ type Predicates struct {
 // NewPredicates indexes the revocations of a trust domain lineage. An identity is revoked in all of its domains.
 func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
 	p := &Predicates{
-		line: line, All: all, ByID: map[string]int{}, Serials: map[string]int{}, ids: map[string][]int{},
+		lineage: line, All: all, ByID: map[string]int{}, Serials: map[string]int{}, ids: map[string][]int{},
 		nodes: map[[2]string][]int{}, names: map[string]bool{},
 	}
 	for i, r := range all {
@@ -49,7 +49,7 @@ func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
 }
 
 // Of reports whether the index was built for this lineage.
-func (p *Predicates) Of(line []trust.Domain) bool { return slices.Equal(p.line, line) }
+func (p *Predicates) Of(line []trust.Domain) bool { return slices.Equal(p.lineage, line) }
 
 // NeedLog reports whether any revocation needs the issuance log to find its certificates.
 func (p *Predicates) NeedLog() bool { return len(p.All) > len(p.Serials) }
@@ -67,7 +67,7 @@ func (p *Predicates) match(e *audit.Record, covers func(*document.Revocation) bo
 	}
 	id, err := trust.ParseID(e.SPIFFEID)
 	// a signing certificate, or the server's own
-	if err != nil || id.Reserved() || !slices.Contains(p.line, id.Domain()) {
+	if err != nil || id.Reserved() || !slices.Contains(p.lineage, id.Domain()) {
 		return -1
 	}
 	var byAccount []int

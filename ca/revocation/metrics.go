@@ -33,7 +33,7 @@ func (m *Manager) register(r prometheus.Registerer) {
 		return float64(n)
 	})
 	gauge("chancery_ca_crl_seconds_left", "Seconds until the earliest next update of a CRL; 0 if there is no CRL.",
-		func(s *State) float64 { return secondsUntil(s.Ends) })
+		func(s *State) float64 { return secondsUntil(s.NextUpdate) })
 	gauge("chancery_ca_crl_renewable_seconds_left",
 		"Seconds until the earliest next update of a CRL that does not expire with its issuer; 0 if there is none.",
 		func(s *State) float64 { return secondsUntil(s.Due) })

@@ -43,7 +43,7 @@ func TestANodesCutoffStaysOutOfTheFutureIfSerialsCoverTheRest(t *testing.T) {
 	const id = "spiffe://cluster.local/ns/shop/sa/web"
 	for later, backdated := range map[int]bool{2: true, 101: false} {
 		w := start(t, t.TempDir(), true)
-		w.keeper.UseClock(clock.NewMonitor())
+		w.authority.UseClock(clock.NewMonitor())
 		revoked := []*x509.Certificate{w.issue(id, "a")}
 		ahead := clocktest.New(t)
 		ahead.Set(20 * time.Minute)
@@ -55,7 +55,7 @@ func TestANodesCutoffStaysOutOfTheFutureIfSerialsCoverTheRest(t *testing.T) {
 				t.Errorf("%d of %d are revoked", r.Count, len(revoked))
 			}
 		})
-		cutoff := w.keeper.Document().Revocations(td)
+		cutoff := w.authority.Document().Revocations(td)
 		if inFuture := clock.Future(cutoff[len(cutoff)-1].Cutoff(), time.Now()); inFuture == backdated {
 			t.Errorf("with %d later certificates, the cutoff is in the future: %t", later, inFuture)
 		}

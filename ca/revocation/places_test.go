@@ -83,7 +83,7 @@ func TestARestoreKeepsTheCutoffs(t *testing.T) {
 	w.refresh()
 	spared := []*x509.Certificate{w.issue(web, "a")}
 
-	restored := must(w.keeper.Document().ReissueBy(0, document.Import{Actor: "test", Time: time.Now()}))
+	restored := must(w.authority.Document().ReissueBy(0, document.Import{Actor: "test", Time: time.Now()}))
 	data := must(restored.Encode(w.config.Sealer))
 	w.close()
 	for _, file := range must(filepath.Glob(filepath.Join(w.dir, "state.db*"))) {

@@ -9,7 +9,7 @@ func (m *Manager) noteRecertified(signers []authority.CRLSigner) {
 		s := &signers[i]
 		have, ok := m.last[keyOf(s)]
 		if ok && s.Issuer != nil && m.at != nil && have.number == m.at.Number && have.final &&
-			have.ends.Before(m.at.request(s.Issuer).NextUpdate) {
+			have.nextUpdate.Before(m.at.request(s.Issuer).NextUpdate) {
 			m.numbers.cutShort = have.number
 		}
 	}

@@ -36,7 +36,7 @@ func (f *fleet) recoverOn(name string, logID uint32) *replica {
 	must(0, os.Rename(dir, dir+".before-"+time.Now().Format("150405")))
 	f.ids = map[string]uint32{name: logID}
 	r := f.open(name)
-	must(0, r.board.KeepRevoked(ctx, former, next))
+	must(0, r.statusRecords.KeepRevoked(ctx, former, next))
 	return r
 }
 
@@ -82,8 +82,8 @@ func TestAServerDoesNotWaitForTheRecordOfAForgottenReplica(t *testing.T) {
 		f := newFleet(t, "a", "gone")
 		f.replicas["gone"].end()
 		a := f.replicas["a"]
-		a.keeper.Follow(t.Context())
-		must(0, a.keeper.Forget(t.Context(), "test", "gone"))
+		a.authority.Refresh(t.Context())
+		must(0, a.authority.Forget(t.Context(), "test", "gone"))
 		must(a.revoke(document.Predicate{SPIFFEID: web}))
 		unlisted := a.issue(web, "n1") // it was being signed meanwhile
 		a.end()

@@ -23,32 +23,32 @@ type replicaState struct {
 
 // peerRecords is this replica's copy of the other replicas' status records.
 type peerRecords struct {
-	notes   []statusrecord.Note
+	records []statusrecord.Record
 	changed <-chan struct{}   // the board's channel when notes was last loaded
 	demands map[uint32]demand // the cached result of Manager.demands; nil to rebuild
 	listed  uint64            // version of the document whose replicas the board knows
 }
 
 // load copies the records if the board has changed. It reports whether they differ in anything that affects the CRLs.
-func (p *peerRecords) load(b *statusrecord.Board) (differ bool) {
+func (p *peerRecords) load(b *statusrecord.Store) (differ bool) {
 	changed := b.Changed()
 	if changed == p.changed {
 		return false
 	}
-	before := p.notes
+	before := p.records
 	p.changed = changed
-	p.notes = b.Others()
-	return !slices.EqualFunc(before, p.notes, func(a, b statusrecord.Note) bool {
+	p.records = b.Others()
+	return !slices.EqualFunc(before, p.records, func(a, b statusrecord.Record) bool {
 		return a.LogID == b.LogID && a.Resolved == b.Resolved && a.Omitted == b.Omitted &&
 			slices.Equal(a.Revoked, b.Revoked)
 	})
 }
 
 // statusOf returns a replica's latest status record, or nil. It matches by log ID, because names change.
-func (p *peerRecords) statusOf(l *document.LogState) *statusrecord.Note {
-	var best *statusrecord.Note
-	for i := range p.notes {
-		switch n := &p.notes[i]; {
+func (p *peerRecords) statusOf(l *document.LogState) *statusrecord.Record {
+	var best *statusrecord.Record
+	for i := range p.records {
+		switch n := &p.records[i]; {
 		case n.LogID != l.ID:
 		case best == nil || n.Replica == l.Replica:
 			best = n

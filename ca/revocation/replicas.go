@@ -32,7 +32,7 @@ const (
 	// number.
 	gather = 2 * time.Second
 	// liveWindow is how recently a replica must have been seen to be waited for.
-	liveWindow = 5 * statusrecord.Beat / 2
+	liveWindow = 5 * statusrecord.HeartbeatInterval / 2
 	// maxAttempts limits the attempts to allocate a number while other replicas change the document.
 	maxAttempts = 10
 	// maxSkew is the tolerated clock skew between replicas. Within it, the times of CRL numbers never decrease.
@@ -43,7 +43,7 @@ const (
 
 // loadStatus loads the status records of other replicas. Caller holds mu.
 func (m *Manager) loadStatus() {
-	if b := m.config.Board; b != nil && m.peers.load(b) {
+	if b := m.config.StatusRecords; b != nil && m.peers.load(b) {
 		m.all = nil
 		m.peers.demands = nil
 		m.dirty = true
@@ -65,12 +65,12 @@ func (m *Manager) others(doc *document.Document) []*document.LogState {
 
 // publishStatus puts the search results into this replica's status record. Caller holds mu.
 func (m *Manager) publishStatus(doc *document.Document) {
-	b := m.config.Board
+	b := m.config.StatusRecords
 	if b == nil {
 		return
 	}
 	told := m.sharedRevoked(doc)
-	b.Own(func(n *statusrecord.Note) {
+	b.Own(func(n *statusrecord.Record) {
 		n.LogID = m.config.Authority.LogID()
 		n.Share(*told)
 		if m.covered.current {
@@ -110,15 +110,15 @@ func (m *Manager) union(doc *document.Document) map[string]Certificate {
 			}
 		}
 	}
-	if m.config.Board == nil {
+	if m.config.StatusRecords == nil {
 		for _, c := range m.found {
 			add(c)
 		}
 	} else {
 		told(m.sharedRevoked(doc).Revoked)
 		for _, l := range m.others(doc) {
-			for i := range m.peers.notes {
-				if n := &m.peers.notes[i]; n.LogID == l.ID && n == m.peers.statusOf(l) {
+			for i := range m.peers.records {
+				if n := &m.peers.records[i]; n.LogID == l.ID && n == m.peers.statusOf(l) {
 					told(n.Revoked)
 				}
 			}
@@ -143,7 +143,7 @@ func before(a, b *Certificate) bool {
 
 // syncListing sets m.at to the document's latest CRL number, and first allocates a new one if the content is out of
 // date. After an error the previous listing stays in effect. Caller holds mu.
-func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Duration) error {
+func (m *Manager) syncListing(ctx context.Context, now time.Time, lifetime time.Duration) error {
 	m.numbers.waiting = false
 	for range maxAttempts {
 		doc := m.config.Authority.Document()
@@ -162,7 +162,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 				last.Time.Format(time.RFC3339))
 		}
 		current := func() bool {
-			return !ahead && m.adoptListing(doc, last) && !due(last, now, life) && !m.at.refillable(now) &&
+			return !ahead && m.adoptListing(doc, last) && !due(last, now, lifetime) && !m.at.refillable(now) &&
 				last.Number != m.numbers.cutShort
 		}
 		if current() {
@@ -178,7 +178,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 		if !ahead && last.Time.After(next.Time) && last.Time.Before(next.Time.Add(maxSkew)) {
 			next.Time = last.Time
 		}
-		next.Until = next.Time.Add(life)
+		next.Until = next.Time.Add(lifetime)
 		next.Content = m.listingOf(doc, next).sum
 		if err := m.config.Authority.TakeCRL(ctx, doc, next); errors.Is(err, authority.ErrMoved) {
 			continue
@@ -237,9 +237,9 @@ func (m *Manager) prune(at time.Time) {
 
 // due reports whether unchanged CRLs must be signed again: at half of their lifetime, or if it is too short for the
 // current leaf lifetimes.
-func due(last document.CRL, now time.Time, life time.Duration) bool {
+func due(last document.CRL, now time.Time, lifetime time.Duration) bool {
 	whole := last.Until.Sub(last.Time)
-	return !now.Before(last.Time.Add(whole/2)) || whole < life
+	return !now.Before(last.Time.Add(whole/2)) || whole < lifetime
 }
 
 // prepareAllocation runs before a CRL number is allocated. It gives other replicas time to report, writes this
@@ -247,7 +247,7 @@ func due(last document.CRL, now time.Time, life time.Duration) bool {
 func (m *Manager) prepareAllocation(
 	ctx context.Context, doc *document.Document, last document.CRL, now time.Time,
 ) error {
-	b := m.config.Board
+	b := m.config.StatusRecords
 	if b == nil {
 		return nil
 	}
@@ -287,7 +287,7 @@ func recordWait(doc *document.Document, l *document.LogState) time.Duration {
 	case l.DeclaredDead == nil:
 		return missingCRLTimeout
 	case len(doc.Live()) > 1:
-		return statusrecord.Beat / 2
+		return statusrecord.HeartbeatInterval / 2
 	}
 	return 0
 }
@@ -335,8 +335,8 @@ func (m *Manager) missingLogs(doc *document.Document) (out []string) {
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	need := max(doc.Domains[m.config.Domain.String()].NeedsResolved(), 1)
 	var rejections map[string]string
-	if m.config.Board != nil {
-		rejections = m.config.Board.Rejections()
+	if m.config.StatusRecords != nil {
+		rejections = m.config.StatusRecords.Rejections()
 	}
 	for _, l := range m.others(doc) {
 		n := m.peers.statusOf(l)
@@ -380,7 +380,7 @@ func (m *Manager) unseen() (out []string) {
 // acknowledge reports to other replicas that this one has published the CRLs of all issuers in a document, and can open
 // its prepared issuers. Caller holds mu.
 func (m *Manager) acknowledge(ctx context.Context, doc *document.Document) {
-	b := m.config.Board
+	b := m.config.StatusRecords
 	if b == nil || m.ack.version >= doc.Version {
 		return
 	}
@@ -412,7 +412,7 @@ func (m *Manager) acknowledge(ctx context.Context, doc *document.Document) {
 	}
 	m.ack.version = doc.Version
 	if m.config.Acknowledge == nil {
-		b.Own(func(n *statusrecord.Note) { n.Acknowledged = doc.Version })
+		b.Own(func(n *statusrecord.Record) { n.Acknowledged = doc.Version })
 	}
 }
 
@@ -434,7 +434,7 @@ func (m *Manager) checkIssuerCurrent(doc *document.Document) error {
 // published the CRLs of all issuers to its agents, and can open the prepared issuer. If ctx is canceled first, the
 // error names the replicas that have not.
 func (m *Manager) Acknowledged(ctx context.Context, version uint64) error {
-	b := m.config.Board
+	b := m.config.StatusRecords
 	if b == nil {
 		return nil
 	}

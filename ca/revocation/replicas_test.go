@@ -59,25 +59,25 @@ func (s *shop) Replace(ctx context.Context, old, next uint64, data []byte) error
 	return err
 }
 
-func (s *shop) PutNote(ctx context.Context, replica string, data []byte) error {
+func (s *shop) PutStatusRecord(ctx context.Context, replica string, data []byte) error {
 	if s.down.Load() {
 		return errDown
 	}
-	return s.SQLite.PutNote(ctx, replica, data)
+	return s.SQLite.PutStatusRecord(ctx, replica, data)
 }
 
-func (s *shop) Notes(ctx context.Context) (map[string][]byte, error) {
+func (s *shop) StatusRecords(ctx context.Context) (map[string][]byte, error) {
 	if s.down.Load() {
 		return nil, errDown
 	}
-	return s.SQLite.Notes(ctx)
+	return s.SQLite.StatusRecords(ctx)
 }
 
-func (s *shop) Hold(ctx context.Context, holder string, life time.Duration) (bool, string, error) {
+func (s *shop) Acquire(ctx context.Context, holder string, lifetime time.Duration) (bool, string, error) {
 	if s.down.Load() {
 		return false, "", errDown
 	}
-	return s.SQLite.Hold(ctx, holder, life)
+	return s.SQLite.Acquire(ctx, holder, lifetime)
 }
 
 // fleet is a set of replicas that share one store.
@@ -100,16 +100,16 @@ type fleet struct {
 // replica holds the real components of one server.
 type replica struct {
 	*fleet
-	name     string
-	log      *audit.Log
-	issuance *issuelog.Log
-	keeper   *authority.Manager
-	board    *statusrecord.Board
-	manager  *Manager
-	last     atomic.Pointer[Lists]
-	running  bool
-	stop     context.CancelFunc
-	wg       sync.WaitGroup
+	name          string
+	log           *audit.Log
+	issuance      *issuelog.Log
+	authority     *authority.Manager
+	statusRecords *statusrecord.Store
+	manager       *Manager
+	last          atomic.Pointer[Lists]
+	running       bool
+	stop          context.CancelFunc
+	wg            sync.WaitGroup
 }
 
 func newFleet(t *testing.T, names ...string) *fleet {
@@ -162,17 +162,17 @@ func (f *fleet) open(name string) *replica {
 	if _, _, err := f.shop.Load(f.t.Context()); err != nil {
 		must(authority.Init(f.t.Context(), c, "test"))
 	}
-	r.keeper = must(authority.Open(f.t.Context(), c))
-	r.board = statusrecord.Open(statusrecord.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: name, Logger: logger})
-	r.manager = New(Config{Domain: td, Authority: r.keeper, Issuance: r.issuance, Board: r.board, Logger: logger, Publish: r.publish})
+	r.authority = must(authority.Open(f.t.Context(), c))
+	r.statusRecords = statusrecord.Open(statusrecord.Config{Store: f.shop, Sealer: f.sealer, Domain: td, Replica: name, Logger: logger})
+	r.manager = New(Config{Domain: td, Authority: r.authority, Issuance: r.issuance, StatusRecords: r.statusRecords, Logger: logger, Publish: r.publish})
 	r.manager.numbers.gather = f.gather
-	r.keeper.Announce(func(ctx context.Context) error { // as a server does
+	r.authority.Announce(func(ctx context.Context) error { // as a server does
 		if err := r.manager.Refresh(ctx); err != nil {
 			return err
 		}
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		return r.manager.Acknowledged(ctx, r.keeper.Document().Version)
+		return r.manager.Acknowledged(ctx, r.authority.Document().Version)
 	})
 	f.replicas[name] = r
 	return r
@@ -205,8 +205,8 @@ func (r *replica) run() {
 	ctx, cancel := context.WithCancel(context.Background())
 	r.stop = cancel
 	r.running = true
-	for _, f := range []func(context.Context) error{r.keeper.Run, r.board.Run, r.manager.Run, func(ctx context.Context) error {
-		return r.shop.Watch(ctx, func() { r.keeper.Wake(); r.board.Wake() })
+	for _, f := range []func(context.Context) error{r.authority.Run, r.statusRecords.Run, r.manager.Run, func(ctx context.Context) error {
+		return r.shop.Watch(ctx, func() { r.authority.Wake(); r.statusRecords.Wake() })
 	}} {
 		r.wg.Go(func() {
 			if err := f(ctx); err != nil {
@@ -240,7 +240,7 @@ func (f *fleet) run() {
 // issue gives a certificate to a workload on a node.
 func (r *replica) issue(id, node string) *x509.Certificate {
 	r.t.Helper()
-	i := must(r.keeper.Issuer())
+	i := must(r.authority.Issuer())
 	token := must(i.Prepare(r.profile, ca.Request{
 		ID: must(trust.ParseID(id)), PublicKey: newKey().Public(), Requester: audit.Requester{Method: "token", Cluster: "east", Node: node},
 	}))
@@ -414,7 +414,7 @@ func TestD13ReplicaThatIsDown(t *testing.T) {
 	for _, x := range f.replicas {
 		wait(t, "nothing is missing at "+x.name, func() bool { return len(x.manager.State().MissingLogs) == 0 })
 	}
-	if err := a.keeper.Change(t.Context(), func(d *document.Document) error { _, err := d.Forget("c", time.Now()); return err }); err != nil {
+	if err := a.authority.Change(t.Context(), func(d *document.Document) error { _, err := d.Forget("c", time.Now()); return err }); err != nil {
 		t.Fatal(err)
 	}
 	f.replicas["c"].end()
@@ -466,20 +466,20 @@ func testD4AnIssuerWaitsForAllReplicas(t *testing.T) {
 	f.replicas["c"].end()
 	prepare := func() uint64 {
 		t.Helper()
-		doc := a.keeper.Document()
+		doc := a.authority.Document()
 		root := must(doc.Active(td, document.KindRoot))
 		signer := must(ca.NewIssuer(ca.IssuerConfig{
 			Domain: td, Key: must(root.OpenKey(t.Context(), td, f.sealer, nil)), Chain: []*x509.Certificate{must(root.X509())}, Bundle: must(doc.Bundle(td)),
-			LogID: a.keeper.LogID(), Log: a.log,
+			LogID: a.authority.LogID(), Log: a.log,
 		}))
 		cert, key, err := signer.NewIssuer(t.Context(), ca.DefaultIssuerTTL, audit.Requester{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := a.keeper.Change(t.Context(), func(d *document.Document) error { return d.Prepare(td, document.Key{Signer: key}, f.sealer, cert) }); err != nil {
+		if err := a.authority.Change(t.Context(), func(d *document.Document) error { return d.Prepare(td, document.Key{Signer: key}, f.sealer, cert) }); err != nil {
 			t.Fatal(err)
 		}
-		return a.keeper.Document().Version
+		return a.authority.Document().Version
 	}
 	version := prepare()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
@@ -500,7 +500,7 @@ func testD4AnIssuerWaitsForAllReplicas(t *testing.T) {
 		t.Errorf("c acknowledged with %d CRLs", n)
 	}
 	f.replicas["c"].end()
-	if err := a.keeper.Change(t.Context(), func(d *document.Document) error { _, err := d.Forget("c", time.Now()); return err }); err != nil {
+	if err := a.authority.Change(t.Context(), func(d *document.Document) error { _, err := d.Forget("c", time.Now()); return err }); err != nil {
 		t.Fatal(err)
 	}
 	version = prepare()
@@ -578,11 +578,11 @@ func (o *order) step() error {
 		_, err := r.revoke(document.Predicate{SPIFFEID: id})
 		return err
 	case 3:
-		r.keeper.Follow(ctx)
+		r.authority.Refresh(ctx)
 	case 4:
-		return r.board.Read(ctx)
+		return r.statusRecords.Read(ctx)
 	case 5:
-		return r.board.Write(ctx)
+		return r.statusRecords.Write(ctx)
 	case 6:
 		if o.random.IntN(3) == 0 {
 			r.end()
@@ -604,9 +604,9 @@ func (o *order) all(rounds int) {
 	for range rounds {
 		for _, n := range o.names {
 			r := o.replicas[n]
-			r.keeper.Follow(o.t.Context())
+			r.authority.Refresh(o.t.Context())
 			r.manager.due = time.Time{}
-			if err := errors.Join(r.board.Write(o.t.Context()), r.board.Read(o.t.Context()), r.manager.Refresh(o.t.Context())); err != nil && !awaited(err) {
+			if err := errors.Join(r.statusRecords.Write(o.t.Context()), r.statusRecords.Read(o.t.Context()), r.manager.Refresh(o.t.Context())); err != nil && !awaited(err) {
 				o.t.Fatal(err)
 			}
 		}
@@ -652,14 +652,14 @@ func anyOrder(t *testing.T, random *rand.Rand) {
 // A refresh loads any version that appears while it runs, but publishes and acknowledges the one that it began with.
 func TestVersionThatAppearsDuringARefreshIsNotSkipped(t *testing.T) {
 	a := newFleet(t, "a").replicas["a"]
-	before := a.keeper.Document().Version
+	before := a.authority.Document().Version
 	for range 2 { // the first stores a CRL number
 		if err := a.manager.Refresh(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got := a.board.Mine().Acknowledged
-	want := a.keeper.Document().Version
+	got := a.statusRecords.Mine().Acknowledged
+	want := a.authority.Document().Version
 	if got != want || want == before {
 		t.Errorf("acknowledged version %d; the document went from %d to %d", got, before, want)
 	}

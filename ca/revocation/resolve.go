@@ -94,7 +94,7 @@ func (m *Manager) searchUncovered(ctx context.Context, keep func(Certificate)) (
 		_ = m.sequence() // the log reports its own failure, and the entries are found once it recovers
 	}
 	if covered.entries > 0 && covered.revocations < len(all.All) {
-		added := NewPredicates(all.line, all.All[covered.revocations:])
+		added := NewPredicates(all.lineage, all.All[covered.revocations:])
 		keepNew := func(index int64, c Certificate) error {
 			if index >= covered.entries || c.Revocation < covered.revocations {
 				return nil

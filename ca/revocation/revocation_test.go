@@ -44,7 +44,7 @@ type world struct {
 	config    authority.Config
 	log       *audit.Log
 	issuance  *issuelog.Log
-	keeper    *authority.Manager
+	authority *authority.Manager
 	manager   *Manager
 	published []*Lists
 	profile   *ca.Profile
@@ -84,9 +84,9 @@ func start(t *testing.T, dir string, withLog bool, changes ...func(*authority.Co
 	if _, _, err := st.Load(t.Context()); err != nil {
 		must(authority.Init(t.Context(), w.config, "test"))
 	}
-	w.keeper = must(authority.Open(t.Context(), w.config))
+	w.authority = must(authority.Open(t.Context(), w.config))
 	w.manager = New(Config{
-		Domain: td, Authority: w.keeper, Issuance: w.issuance, Logger: w.config.Logger, Publish: func(l *Lists) { w.published = append(w.published, l) },
+		Domain: td, Authority: w.authority, Issuance: w.issuance, Logger: w.config.Logger, Publish: func(l *Lists) { w.published = append(w.published, l) },
 	})
 	closed := false
 	w.close = func() {
@@ -115,7 +115,7 @@ func newKey() crypto.Signer { return pkitest.NewKey() }
 // issue gives a certificate to a workload on a node.
 func (w *world) issue(id, node string) *x509.Certificate {
 	w.t.Helper()
-	i := must(w.keeper.Issuer())
+	i := must(w.authority.Issuer())
 	token := must(i.Prepare(w.profile, ca.Request{
 		ID: must(trust.ParseID(id)), PublicKey: newKey().Public(), Requester: audit.Requester{Method: "token", Cluster: "east", Node: node},
 	}))
@@ -236,8 +236,8 @@ func TestD13PredicatesAreResolvedAgainstTheLog(t *testing.T) {
 			}
 			p := tc.predicate(all[0], between)
 			dry := must(w.manager.Revoke(t.Context(), document.Revocation{Predicate: p, Time: time.Now(), Actor: "unix:test"}, true))
-			if int(dry.Count) != len(revoked) || dry.Revocation != "" || len(w.keeper.Document().Revocations(td)) > 0 {
-				t.Errorf("the dry run says %+v, and the document has %d revocations", dry, len(w.keeper.Document().Revocations(td)))
+			if int(dry.Count) != len(revoked) || dry.Revocation != "" || len(w.authority.Document().Revocations(td)) > 0 {
+				t.Errorf("the dry run says %+v, and the document has %d revocations", dry, len(w.authority.Document().Revocations(td)))
 			}
 			if r := w.revoke(p); int(r.Count) != len(revoked) || r.Revocation == "" || r.Delayed != nil {
 				t.Errorf("got %+v", r)
@@ -259,8 +259,8 @@ func TestKilledBetweenDocumentAndCRL(t *testing.T) {
 	bad := w.issue(web, "n1")
 	good := w.issue(db, "n1")
 	w.refresh()
-	number := w.crls()[must(w.keeper.Issuer()).SKI()].Number
-	must(w.keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
+	number := w.crls()[must(w.authority.Issuer()).SKI()].Number
+	must(w.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
 
 	w = w.restart()
 	if !w.manager.Set().Identity(web) || w.manager.Set().Identity(db) {
@@ -271,18 +271,18 @@ func TestKilledBetweenDocumentAndCRL(t *testing.T) {
 	}
 	w.refresh()
 	w.expect("after the restart", []*x509.Certificate{bad}, []*x509.Certificate{good})
-	next := w.crls()[must(w.keeper.Issuer()).SKI()].Number
+	next := w.crls()[must(w.authority.Issuer()).SKI()].Number
 	if next.Cmp(number) <= 0 {
 		t.Errorf("CRL number %v follows %v", next, number)
 	}
 	// A number that was taken and not used, as by a crash while signing, is not used again.
-	if err := w.keeper.TakeCRL(t.Context(), w.keeper.Document(), document.CRL{Time: time.Now(), Until: time.Now().Add(crlLifetime), Content: "never signed"}); err != nil {
+	if err := w.authority.TakeCRL(t.Context(), w.authority.Document(), document.CRL{Time: time.Now(), Until: time.Now().Add(crlLifetime), Content: "never signed"}); err != nil {
 		t.Fatal(err)
 	}
-	taken := w.keeper.Document().State(td).CRL.Number
+	taken := w.authority.Document().State(td).CRL.Number
 	w = w.restart()
 	w.refresh()
-	if last := w.crls()[must(w.keeper.Issuer()).SKI()].Number; last.Cmp(new(big.Int).SetUint64(taken)) <= 0 {
+	if last := w.crls()[must(w.authority.Issuer()).SKI()].Number; last.Cmp(new(big.Int).SetUint64(taken)) <= 0 {
 		t.Errorf("CRL number %v follows %d", last, taken)
 	}
 }
@@ -333,7 +333,7 @@ func TestRestore(t *testing.T) {
 // revoked. A prepared issuer's CRL is published before it signs, and a retired issuer still updates its own.
 func TestD22OneCRLOfEachIssuer(t *testing.T) {
 	w := start(t, t.TempDir(), true)
-	first := must(w.keeper.Issuer())
+	first := must(w.authority.Issuer())
 	w.refresh()
 	crl := w.crls()[first.SKI()]
 	if len(w.last().CRLs) != 1 || crl == nil {
@@ -359,7 +359,7 @@ func TestD22OneCRLOfEachIssuer(t *testing.T) {
 	w = w.prepare(cert, key)
 	second := fmt.Sprintf("%x", cert.SubjectKeyId)
 	w.refresh()
-	if must(w.keeper.Issuer()).SKI() != first.SKI() || w.crls()[second] == nil || w.crls()[first.SKI()] == nil {
+	if must(w.authority.Issuer()).SKI() != first.SKI() || w.crls()[second] == nil || w.crls()[first.SKI()] == nil {
 		t.Fatal("a prepared issuer should have its CRL out while the other signs")
 	}
 	w = w.restart() // while it is prepared
@@ -385,11 +385,11 @@ func TestD22OneCRLOfEachIssuer(t *testing.T) {
 // nextIssuer signs an issuer with the root's key.
 func (w *world) nextIssuer() (*x509.Certificate, crypto.Signer) {
 	w.t.Helper()
-	doc := w.keeper.Document()
+	doc := w.authority.Document()
 	root := must(doc.Active(td, document.KindRoot))
 	key := must(root.OpenKey(w.t.Context(), td, w.config.Sealer, nil))
 	signer := must(ca.NewIssuer(ca.IssuerConfig{
-		Domain: td, Key: key, Chain: []*x509.Certificate{must(root.X509())}, Bundle: must(doc.Bundle(td)), LogID: w.keeper.LogID(), Log: w.log,
+		Domain: td, Key: key, Chain: []*x509.Certificate{must(root.X509())}, Bundle: must(doc.Bundle(td)), LogID: w.authority.LogID(), Log: w.log,
 	}))
 	cert, k, err := signer.NewIssuer(w.t.Context(), ca.DefaultIssuerTTL, audit.Requester{})
 	if err != nil {
@@ -431,20 +431,20 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	w.refresh()
 	n := len(w.published)
-	version := w.keeper.Document().Version
+	version := w.authority.Document().Version
 	for range 3 {
 		w.manager.due = time.Time{} // forces a full refresh
 		w.refresh()
 	}
-	if len(w.published) != n || w.keeper.Document().Version != version {
-		t.Errorf("unchanged CRLs were published %d times more, the document went from version %d to %d", len(w.published)-n, version, w.keeper.Document().Version)
+	if len(w.published) != n || w.authority.Document().Version != version {
+		t.Errorf("unchanged CRLs were published %d times more, the document went from version %d to %d", len(w.published)-n, version, w.authority.Document().Version)
 	}
-	id := must(w.keeper.Issuer()).SKI()
+	id := must(w.authority.Issuer()).SKI()
 	before := w.crls()[id]
 	w = w.restart() // a restart signs the same content again
 	w.refresh()
-	if after := w.crls()[id]; !bytes.Equal(after.RawTBSRevocationList, before.RawTBSRevocationList) || w.keeper.Document().Version != version {
-		t.Errorf("a restart made CRL %v of %v; the document went from version %d to %d", after.Number, before.Number, version, w.keeper.Document().Version)
+	if after := w.crls()[id]; !bytes.Equal(after.RawTBSRevocationList, before.RawTBSRevocationList) || w.authority.Document().Version != version {
+		t.Errorf("a restart made CRL %v of %v; the document went from version %d to %d", after.Number, before.Number, version, w.authority.Document().Version)
 	}
 	w = w.change(func(d *document.Document) error {
 		c := d.State(td).CRL
@@ -456,7 +456,7 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 	if after := w.crls()[id]; after.Number.Cmp(before.Number) <= 0 || after.NextUpdate.Before(before.NextUpdate) {
 		t.Errorf("past half of its life CRL %v was not signed anew: %v, until %s", before.Number, after.Number, after.NextUpdate)
 	}
-	last := w.keeper.Document().State(td).LastCRL()
+	last := w.authority.Document().State(td).LastCRL()
 	if due(last, time.Now(), crlLifetime) || !due(last, time.Now(), crlLifetime+time.Second) {
 		t.Error("a CRL that is too short for today's leaves should be signed anew, and no other")
 	}
@@ -472,7 +472,7 @@ func TestNumbersGoOnWithoutTheLastContent(t *testing.T) {
 			t.Errorf("number %v follows 41", crl.Number)
 		}
 	}
-	if state := w.keeper.Document().State(td); state.CRLNumber != 0 || state.CRL.Number != 42 || len(l.CRLs) != 1 {
+	if state := w.authority.Document().State(td); state.CRLNumber != 0 || state.CRL.Number != 42 || len(l.CRLs) != 1 {
 		t.Errorf("the document has %+v", state.CRL)
 	}
 }
@@ -517,10 +517,10 @@ func TestSerialThatNoLogHas(t *testing.T) {
 	if !w.listed()["abcd"] {
 		t.Error("it is on no CRL")
 	}
-	if r := w.revoke(document.Predicate{Serial: "abcd"}); len(w.keeper.Document().Revocations(td)) != 1 || r.Revocation != w.keeper.Document().Revocations(td)[0].ID {
-		t.Errorf("revoked twice: %+v, %d in the document", r, len(w.keeper.Document().Revocations(td)))
+	if r := w.revoke(document.Predicate{Serial: "abcd"}); len(w.authority.Document().Revocations(td)) != 1 || r.Revocation != w.authority.Document().Revocations(td)[0].ID {
+		t.Errorf("revoked twice: %+v, %d in the document", r, len(w.authority.Document().Revocations(td)))
 	}
-	issuer := must(w.keeper.Issuer()).Chain()[0]
+	issuer := must(w.authority.Issuer()).Chain()[0]
 	_, err := w.manager.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{Serial: serial(issuer)}, Time: time.Now(), Actor: "a"}, false)
 	if err == nil || !strings.Contains(err.Error(), "signing certificate") {
 		t.Errorf("revoking the issuer's serial: %v", err)
@@ -567,16 +567,16 @@ func TestD22PluggedInIssuerIsChanged(t *testing.T) {
 	dir := t.TempDir()
 	with := plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
 	w := start(t, dir, true, with)
-	first := must(w.keeper.Issuer())
+	first := must(w.authority.Issuer())
 	gone := w.issue(web, "n1")
 	live := w.issue(db, "n1")
 	w.revoke(document.Predicate{Serial: serial(gone)})
 	replug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
 	w = w.restart(with)
-	if w.keeper.TakeLease(t.Context()) {
-		w.keeper.Mind(t.Context())
+	if w.authority.TakeLease(t.Context()) {
+		w.authority.Reconcile(t.Context())
 	}
-	if must(w.keeper.Issuer()).SKI() == first.SKI() {
+	if must(w.authority.Issuer()).SKI() == first.SKI() {
 		t.Fatal("the issuer was not changed")
 	}
 	w.refresh()
@@ -650,14 +650,14 @@ func TestStoreThatFails(t *testing.T) {
 	if _, err := w.manager.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "a"}, false); err == nil {
 		t.Error("revoked without a line in the audit log")
 	}
-	if len(w.keeper.Document().Revocations(td)) > 0 || w.manager.Set().Identity(web) {
+	if len(w.authority.Document().Revocations(td)) > 0 || w.manager.Set().Identity(web) {
 		t.Error("it came into effect")
 	}
 	w = w.restart()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- w.manager.Run(ctx) }()
-	must(w.keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
+	must(w.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
 	patience.Until(t, "the certificate is revoked in the background", func() bool {
 		revoked, _ := w.manager.Set().Serial(cert.SerialNumber)
 		return revoked

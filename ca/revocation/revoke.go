@@ -49,11 +49,11 @@ func (m *Manager) Revoke(ctx context.Context, r document.Revocation, dryRun bool
 	result := new(Result)
 	switch {
 	case r.Serial != "":
-		ends, err := m.preview(ctx, r, result)
+		expiry, err := m.preview(ctx, r, result)
 		if err != nil {
 			return nil, err
 		}
-		r.Until = &ends
+		r.Until = &expiry
 	case r.SPIFFEID == "":
 		r.Until = new(r.Time.Add(ca.LeafTTLLimit))
 	}
@@ -130,9 +130,9 @@ func (m *Manager) dryRun(ctx context.Context, r document.Revocation) (*Result, e
 }
 
 // preview adds the certificates that a revocation matches now to a result, and returns their latest expiry.
-func (m *Manager) preview(ctx context.Context, r document.Revocation, out *Result) (ends time.Time, err error) {
+func (m *Manager) preview(ctx context.Context, r document.Revocation, out *Result) (expiry time.Time, err error) {
 	if err := m.sequence(); err != nil {
-		return ends, err
+		return expiry, err
 	}
 	now := time.Now()
 	p := NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []document.Revocation{r})
@@ -149,18 +149,18 @@ func (m *Manager) preview(ctx context.Context, r document.Revocation, out *Resul
 		if out.Count <= maxListed {
 			out.Certificates = append(out.Certificates, c)
 		}
-		ends = clock.Later(ends, c.NotAfter)
+		expiry = clock.Later(expiry, c.NotAfter)
 		return nil
 	})
 	if err != nil || r.Serial == "" || out.Count > 0 {
-		return ends, err
+		return expiry, err
 	}
 	// it may have been signed without being logged: list it until all issuers expire
 	signers, err := m.config.Authority.CRLSigners(ctx)
 	for _, s := range signers {
-		ends = clock.Later(ends, s.NotAfter)
+		expiry = clock.Later(expiry, s.NotAfter)
 	}
-	return ends, err
+	return expiry, err
 }
 
 // awaitReplicas calls Refresh until the live replicas have reported their matches, or the wait times out.
@@ -190,7 +190,7 @@ func (m *Manager) count(r *Result) {
 		return
 	}
 	now := time.Now()
-	p := NewPredicates(m.predicates.line, m.predicates.All[i:i+1])
+	p := NewPredicates(m.predicates.lineage, m.predicates.All[i:i+1])
 	var all []Certificate
 	var count uint64
 	add := func(c Certificate) {

@@ -18,9 +18,9 @@ import (
 // megabytes to every agent.
 const refillEvery = 10 * time.Minute
 
-// inTurns returns the certificates in an order of which every prefix is a fair selection: one of each revocation and
+// inFairOrder returns the certificates in an order of which every prefix is a fair selection: one of each revocation and
 // identity in each round, and of each those that expire last first. It reorders its argument.
-func inTurns(all []Certificate) []Certificate {
+func inFairOrder(all []Certificate) []Certificate {
 	slices.SortFunc(all, func(a, b Certificate) int {
 		if c := cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.SPIFFEID, b.SPIFFEID),
 			b.NotAfter.Compare(a.NotAfter)); c != 0 {
@@ -53,7 +53,7 @@ func (m *Manager) bound() {
 	if len(m.found) <= 2*m.maxFull {
 		return
 	}
-	rest := inTurns(slices.Collect(maps.Values(m.found)))[m.maxFull:]
+	rest := inFairOrder(slices.Collect(maps.Values(m.found)))[m.maxFull:]
 	for i := range rest {
 		delete(m.found, rest[i].Serial)
 	}
@@ -128,7 +128,7 @@ func (m *Manager) sharedRevoked(doc *document.Document) *statusrecord.Shared {
 				Serial: c.Serial, NotAfter: c.NotAfter, Revocation: m.predicates.All[c.Revocation].ID, Issuer: c.Issuer,
 			}
 		}
-		return m.config.Board.Pack(all, key)
+		return m.config.StatusRecords.Pack(all, key)
 	}
 	now := time.Now()
 	list := slices.Collect(maps.Values(m.found))
@@ -139,7 +139,7 @@ func (m *Manager) sharedRevoked(doc *document.Document) *statusrecord.Shared {
 	m.own.unshared = nil
 	m.own.full = false
 	if len(shared.Revoked) < len(list) {
-		list = inTurns(slices.DeleteFunc(list, func(c Certificate) bool { return c.gone(now) }))
+		list = inFairOrder(slices.DeleteFunc(list, func(c Certificate) bool { return c.gone(now) }))
 		n := min(len(list), quota)
 		for shared = pack(list[:n]); shared.Omitted > 0; shared = pack(list[:n]) { // Pack omits arbitrary ones
 			n = len(shared.Revoked) * 99 / 100

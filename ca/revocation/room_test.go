@@ -47,7 +47,7 @@ func (f *fleet) converge() {
 		s := fmt.Sprint(f.shop.writes.Load())
 		for _, name := range []string{"a", "b", "c"} {
 			if r := f.replicas[name]; r != nil {
-				n := r.board.Mine()
+				n := r.statusRecords.Mine()
 				s += fmt.Sprint(" ", n.Resolved, len(n.Revoked), n.Omitted)
 			}
 		}
@@ -57,8 +57,8 @@ func (f *fleet) converge() {
 		before := state()
 		ctx := f.t.Context()
 		for _, r := range f.replicas {
-			r.keeper.Follow(ctx)
-			must(0, errors.Join(r.board.Read(ctx), r.manager.Refresh(ctx), r.board.Write(ctx)))
+			r.authority.Refresh(ctx)
+			must(0, errors.Join(r.statusRecords.Read(ctx), r.manager.Refresh(ctx), r.statusRecords.Write(ctx)))
 		}
 		if state() == before {
 			return
@@ -219,25 +219,25 @@ func TestFloodOnAReplicaThatIsDown(t *testing.T) {
 // narrowShop has small status records.
 type narrowShop struct{ *shop }
 
-func (narrowShop) NoteRoom() int { return 16 << 10 }
+func (narrowShop) StatusRecordLimit() int { return 16 << 10 }
 
 func TestStatusRecordIsSharedInTurns(t *testing.T) {
 	f := smallFleet(t, MaxEntries, MaxFullEntries, "a")
 	a := f.replicas["a"]
-	a.board = statusrecord.Open(statusrecord.Config{Store: narrowShop{f.shop}, Sealer: f.sealer, Domain: td, Replica: "a", Logger: a.manager.config.Logger})
-	a.manager.config.Board = a.board
+	a.statusRecords = statusrecord.Open(statusrecord.Config{Store: narrowShop{f.shop}, Sealer: f.sealer, Domain: td, Replica: "a", Logger: a.manager.config.Logger})
+	a.manager.config.StatusRecords = a.statusRecords
 	a.log.UseSerialKey([32]byte{1}) // these serials cannot be packed
 	a.seedFor(flooder, 1500, day)
 	var others []string
 	for i := range 8 { // revocation IDs are random, and a record is sorted by them
 		id := fmt.Sprint(web, i)
 		others = append(others, a.seedFor(id, 3, time.Hour)...)
-		must(a.keeper.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now()}))
+		must(a.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now()}))
 	}
 	a.mustRevoke(document.Predicate{SPIFFEID: flooder})
 	s := a.manager.State()
 	if short, _ := a.onCRLs(); lacking(short, others) > 0 || len(s.MissingLogs) != 1 || !strings.Contains(s.MissingLogs[0], flooder) ||
-		s.Shared != s.SharedMax || len(short)+int(a.board.Mine().Omitted) != 1524 {
+		s.Shared != s.SharedMax || len(short)+int(a.statusRecords.Mine().Omitted) != 1524 {
 		t.Errorf("%d entries lack %d of others; reported: %q", len(short), lacking(short, others), s.MissingLogs)
 	}
 }
@@ -247,7 +247,7 @@ func TestGapCloses(t *testing.T) {
 	for name, end := range map[string]func(*replica){
 		"expiry": func(*replica) { time.Sleep(time.Hour + expiryGrace + refillEvery) },
 		"new root": func(r *replica) {
-			must(0, r.keeper.Change(r.t.Context(), func(d *document.Document) error {
+			must(0, r.authority.Change(r.t.Context(), func(d *document.Document) error {
 				state := d.State(td)
 				state.Past = []document.PastRotation{{
 					Rotation: document.Rotation{Kind: document.KindRoot, Phase: document.PhaseRetire}, Ended: time.Now().Add(time.Second),
@@ -289,7 +289,7 @@ func TestTheContentOfANumberIsFixed(t *testing.T) {
 		slices.Sort(serials)
 		h := sha256.New()
 		now := time.Now().UTC().Truncate(time.Second)
-		issuer := must(a.keeper.Issuer()).SKI()
+		issuer := must(a.authority.Issuer()).SKI()
 		fmt.Fprintln(h, "chancery CRL content 2")
 		for _, s := range serials[:20] {
 			fmt.Fprintln(h, s, issuer, 1, now.Unix())
@@ -298,14 +298,14 @@ func TestTheContentOfANumberIsFixed(t *testing.T) {
 			fmt.Fprintln(h, s, issuer, 0, now.Unix())
 		}
 		take := func(content string) (adopted bool) {
-			must(0, a.keeper.TakeCRL(t.Context(), a.keeper.Document(),
+			must(0, a.authority.TakeCRL(t.Context(), a.authority.Document(),
 				document.CRL{Time: now, Until: now.Add(crlLifetime), Content: content}))
-			version := a.keeper.Document().Version
+			version := a.authority.Document().Version
 			f.converge()
 			if short, _ := a.onCRLs(); lacking(short, serials[:20]) > 0 {
 				t.Error("the CRL lacks some of the lowest serials")
 			}
-			return a.keeper.Document().Version == version
+			return a.authority.Document().Version == version
 		}
 		if !take(hex.EncodeToString(h.Sum(nil))) {
 			t.Error("another replica's number was not adopted")

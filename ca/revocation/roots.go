@@ -53,10 +53,10 @@ func (m *Manager) rootCRLs(
 			continue
 		}
 		r := m.roots[a.ID]
-		if r.ends.After(m.at.Until) && r.number != m.at.Number { // it may be dated in the future
+		if r.nextUpdate.After(m.at.Until) && r.number != m.at.Number { // it may be dated in the future
 			r.signed = signed{}
 		}
-		due := r.number != m.at.Number && r.ends.Before(cert.NotAfter) && r.ends.Sub(now) < m.at.Until.Sub(m.at.Time)/2
+		due := r.number != m.at.Number && r.nextUpdate.Before(cert.NotAfter) && r.nextUpdate.Sub(now) < m.at.Until.Sub(m.at.Time)/2
 		if due && r.attempt == nil && now.Sub(r.failed) >= reviewEvery {
 			r.attempt = m.signRoot(ctx, doc, a.ID)
 			r.slow = r.slow || !r.attempt.wait(ctx, m.rootWait)
@@ -64,7 +64,7 @@ func (m *Manager) rootCRLs(
 		if r.attempt != nil {
 			r = m.collect(r, a.ID, now)
 		}
-		if next[a.ID] = r; now.Before(r.ends) {
+		if next[a.ID] = r; now.Before(r.nextUpdate) {
 			lists = append(lists, r.der)
 		}
 	}

@@ -36,7 +36,7 @@ func TestRootCRL(t *testing.T) {
 	store := &lockableKeys{Store: keys.NewMemory()}
 	inStore := func(c *authority.Config) { c.Keys = store }
 	w := start(t, t.TempDir(), true, inStore)
-	root := must(w.keeper.Document().Active(td, document.KindRoot))
+	root := must(w.authority.Document().Active(td, document.KindRoot))
 	first := w.refresh()
 	if len(first.RootCRLs) != 1 || len(first.CRLs) != 1 {
 		t.Fatalf("%d CRLs of roots and %d of issuers", len(first.RootCRLs), len(first.CRLs))
@@ -56,7 +56,7 @@ func TestRootCRL(t *testing.T) {
 		t.Error("a revocation used the root's key")
 	}
 	later := func(d time.Duration) [][]byte {
-		return w.manager.rootCRLs(t.Context(), w.keeper.Document(), nil, time.Now().Add(d))
+		return w.manager.rootCRLs(t.Context(), w.authority.Document(), nil, time.Now().Add(d))
 	}
 	store.locked = root.KeyRef
 	if lists := later(crlLifetime * 2 / 3); len(lists) != 1 || !bytes.Equal(lists[0], crl.Raw) {
@@ -96,7 +96,7 @@ func (s *hangingKeys) Open(ctx context.Context, ref string) (crypto.Signer, erro
 func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
 	store := &hangingKeys{Store: keys.NewMemory(), release: make(chan struct{})}
 	w := start(t, t.TempDir(), true, func(c *authority.Config) { c.Keys = store })
-	root := must(w.keeper.Document().Active(td, document.KindRoot))
+	root := must(w.authority.Document().Active(td, document.KindRoot))
 	store.hanging = root.KeyRef
 	if !process.Full() {
 		w.manager.rootWait = time.Millisecond
@@ -107,7 +107,7 @@ func TestHangingRootKeyDoesNotBlockRevocations(t *testing.T) {
 		t.Fatalf("%d CRLs of roots and %d of issuers", len(first.RootCRLs), len(first.CRLs))
 	}
 	review := func() [][]byte {
-		return w.manager.rootCRLs(t.Context(), w.keeper.Document(), nil, time.Now().Add(2*reviewEvery))
+		return w.manager.rootCRLs(t.Context(), w.authority.Document(), nil, time.Now().Add(2*reviewEvery))
 	}
 	leaf := w.issue(web, "a")
 	w.revoke(document.Predicate{Serial: serial(leaf)})

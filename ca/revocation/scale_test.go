@@ -19,12 +19,12 @@ func (r *replica) seed(n int) { r.seedFor(web, n, time.Hour) }
 
 // seedFor is seed for an identity on the node n1, and returns the serials.
 func (r *replica) seedFor(id string, n int, lifetime time.Duration) []string {
-	return r.seedUnder(must(r.keeper.Issuer()).SKI(), id, n, lifetime)
+	return r.seedUnder(must(r.authority.Issuer()).SKI(), id, n, lifetime)
 }
 
 func (r *replica) seedUnder(issuer, id string, n int, lifetime time.Duration) (all []string) {
 	expiry := time.Now().Add(lifetime)
-	serial := append(binary.BigEndian.AppendUint32(nil, r.keeper.LogID()), make([]byte, 16)...)
+	serial := append(binary.BigEndian.AppendUint32(nil, r.authority.LogID()), make([]byte, 16)...)
 	for ; n > 0; n -= 1000 {
 		var records []audit.Record
 		for range min(n, 1000) {
@@ -69,20 +69,20 @@ func TestD13FleetWideRevocation(t *testing.T) {
 	last := a.issue(db, "n1")
 	refresh := func(replicas ...*replica) {
 		for _, r := range replicas {
-			r.keeper.Follow(t.Context())
-			must(0, r.board.Read(t.Context()))
+			r.authority.Refresh(t.Context())
+			must(0, r.statusRecords.Read(t.Context()))
 			must(0, r.manager.Refresh(t.Context()))
-			must(0, r.board.Write(t.Context()))
+			must(0, r.statusRecords.Write(t.Context()))
 		}
 	}
 	refresh(b, a)
 	for _, id := range []string{web, db} {
-		must(a.keeper.Revoke(t.Context(), document.Revocation{
+		must(a.authority.Revoke(t.Context(), document.Revocation{
 			Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now(), Actor: "x", Reason: 1,
 		}))
 	}
 	refresh(a, b, a, b)
-	if raw := must(f.shop.Notes(t.Context()))["a"]; len(raw) > 64<<10 {
+	if raw := must(f.shop.StatusRecords(t.Context()))["a"]; len(raw) > 64<<10 {
 		t.Errorf("the status record has %d bytes", len(raw))
 	}
 	ours := a.agentCRLs()
@@ -104,7 +104,7 @@ func TestD13FleetWideRevocation(t *testing.T) {
 	a.end()
 	a = f.open("a")
 	must(0, a.manager.Refresh(t.Context()))
-	if a.board.Mine().Omitted > 0 {
+	if a.statusRecords.Mine().Omitted > 0 {
 		t.Error("after a restart, the status record omits revoked certificates")
 	}
 	f.open("c")

@@ -55,7 +55,7 @@ func TestAFloodDoesNotFillTheDocument(t *testing.T) {
 	if short, _ := a.onCRLs(); lacking(short, flood, others) > 0 {
 		t.Errorf("the CRLs lack %d certificates", lacking(short, flood, others))
 	}
-	kept := serialsOn([][]byte{must(a.keeper.Document().Active(td, document.KindIssuer)).CRL})
+	kept := serialsOn([][]byte{must(a.authority.Document().Active(td, document.KindIssuer)).CRL})
 	if len(kept) != a.manager.maxSmall || lacking(kept, others) > 0 {
 		t.Errorf("the stored CRL has %d entries, and lacks %d of the other identity", len(kept), lacking(kept, others))
 	}

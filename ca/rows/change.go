@@ -21,7 +21,7 @@ const (
 	maxRow = 128 << 10
 	// The document holds this many entries or pending changes before they move to the store's rows.
 	fewRows, fewBytes = 32, 16 << 10
-	// changeRooms is the size of the largest change, as a multiple of store.DocumentRoom.
+	// changeRooms is the size of the largest change, as a multiple of store.DocumentLimit.
 	changeRooms = 2
 )
 
@@ -153,12 +153,12 @@ func (t *Table) commit(ctx context.Context, tx *Tx) error {
 	switch {
 	case len(changes) == 0:
 		return replica.ErrUnchanged
-	case written > changeRooms*t.room:
+	case written > changeRooms*t.limit:
 		return fmt.Errorf("%w: it has %d KiB, and the limit for one change in this store is %d KiB; split it",
-			ErrTooLarge, written>>10, changeRooms*t.room>>10)
+			ErrTooLarge, written>>10, changeRooms*t.limit>>10)
 	case grows && size > MaxBytes/100*tx.Share:
 		return fmt.Errorf("%w: they take %d of %d MiB; remove unused ones", ErrFull, t.state.size>>20, MaxBytes>>20)
-	case grows && backlog(next) > t.room:
+	case grows && backlog(next) > t.limit:
 		return fmt.Errorf("%d KiB of earlier changes have not been written to the store's rows; try again, and see "+
 			"the leader's log if this lasts", backlog(next)>>10)
 	case next.Rows != nil:
@@ -176,9 +176,9 @@ func (t *Table) commit(ctx context.Context, tx *Tx) error {
 	if why == nil {
 		return move(next)
 	}
-	if grows && size > t.room/100*tx.Share {
+	if grows && size > t.limit/100*tx.Share {
 		return fmt.Errorf("%w: they take %d of the %d KiB that the authority document has for them, and cannot "+
-			"move to rows: %v", ErrFull, t.state.size>>10, t.room>>10, why)
+			"move to rows: %v", ErrFull, t.state.size>>10, t.limit>>10, why)
 	}
 	return nil
 }

@@ -99,21 +99,21 @@ func crashAt(n int, crashed *bool) func(string) error {
 // member is a replica. It follows the store only when it is told to.
 type member struct {
 	*Table
-	t     *testing.T
-	hold  *replica.Hold
-	store *hooked
+	t       *testing.T
+	replica *replica.Replica
+	store   *hooked
 }
 
 func (c *cluster) try(name string) (member, error) {
 	st := &hooked{SQLite: c.store}
-	hold, err := replica.Open(c.Context(), replica.Config{
-		Name: name, Domain: must(trust.ParseDomain("td")), Store: st, Sealer: c.sealer, Mark: filepath.Join(c.dir, name),
+	own, err := replica.Open(c.Context(), replica.Config{
+		Name: name, Domain: must(trust.ParseDomain("td")), Store: st, Sealer: c.sealer, MarkFile: filepath.Join(c.dir, name),
 	})
 	if err != nil {
 		return member{}, err
 	}
-	table, err := Open(c.Context(), Config{Replica: hold, Store: st})
-	return member{table, c.T, hold, st}, err
+	table, err := Open(c.Context(), Config{Replica: own, Store: st})
+	return member{table, c.T, own, st}, err
 }
 
 func (c *cluster) open(name string) member {

@@ -94,15 +94,15 @@ func (s *Stored) Export(sealer *keys.Sealer, replica string, now time.Time) (out
 // Export creates an export of the version in use, from memory.
 func (t *Table) Export(s *keys.Sealer, source document.ExportSource, now time.Time) ([]byte, error) {
 	d, shards := t.snapshot()
-	out, _, err := document.MakeExportWithRows(d, allRows(shards), s, t.config.Replica.Replica(), source, now)
+	out, _, err := document.MakeExportWithRows(d, allRows(shards), s, t.config.Replica.ReplicaName(), source, now)
 	return out, err
 }
 
 // Stage prepares a restore of next, whose entries are inline, over present, the stored document or nil. It returns the
 // document to store by compare-and-swap. Entries stay inline if they fit, which needs no rows in the store.
 // Otherwise Stage writes them to shards that present does not use, which leaves the stored state intact.
-func Stage(ctx context.Context, st store.Document, next, present *document.Document) (*document.Document, error) {
-	parts, numbers, err := plan(st, next, present)
+func Stage(ctx context.Context, st store.Document, next, current *document.Document) (*document.Document, error) {
+	parts, numbers, err := plan(st, next, current)
 	if parts == nil {
 		return next, err
 	}
@@ -115,9 +115,9 @@ func Stage(ctx context.Context, st store.Document, next, present *document.Docum
 		return nil, err
 	}
 	switch _, version, err := st.Load(ctx); {
-	case err != nil && (present != nil || !errors.Is(err, store.ErrMissing)):
+	case err != nil && (current != nil || !errors.Is(err, store.ErrMissing)):
 		return nil, err
-	case err == nil && (present == nil || version != present.Version):
+	case err == nil && (current == nil || version != current.Version):
 		return nil, store.ErrConflict
 	}
 	staged := *next
@@ -135,13 +135,13 @@ func Stage(ctx context.Context, st store.Document, next, present *document.Docum
 }
 
 // CheckStage returns the error with which Stage would refuse a restore for lack of room. It does not call the store.
-func CheckStage(st store.Document, next, present *document.Document) error {
-	_, _, err := plan(st, next, present)
+func CheckStage(st store.Document, next, current *document.Document) error {
+	_, _, err := plan(st, next, current)
 	return err
 }
 
 // plan splits the entries of next into parts, and returns a free shard for each. It returns none if they fit inline.
-func plan(st store.Document, next, present *document.Document) (parts [][]store.Row, numbers []int, err error) {
+func plan(st store.Document, next, current *document.Document) (parts [][]store.Row, numbers []int, err error) {
 	all, err := next.InlineRows()
 	if err != nil {
 		return nil, nil, err
@@ -158,11 +158,11 @@ func plan(st store.Document, next, present *document.Document) (parts [][]store.
 		size += r.Size()
 		total += r.Size()
 	}
-	if total <= store.DocumentRoom(st) {
+	if total <= store.DocumentLimit(st) {
 		return nil, nil, nil
 	}
 	for number := range store.MaxShards {
-		if present == nil || present.Rows == nil || present.Rows.Shards[number].Digest == nil {
+		if current == nil || current.Rows == nil || current.Rows.Shards[number].Digest == nil {
 			numbers = append(numbers, number)
 		}
 	}

@@ -130,17 +130,17 @@ func TestDamagedRowsAreDetectedAndRepaired(t *testing.T) {
 			}))
 			_, starting := c.try("b")
 			_, exporting := Load(t.Context(), c.store, c.sealer)
-			behind.hold.Follow(t.Context())
-			for _, err := range []error{starting, exporting, behind.hold.Err()} {
+			behind.replica.Refresh(t.Context())
+			for _, err := range []error{starting, exporting, behind.replica.Err()} {
 				if !errors.Is(err, replica.ErrRolledBack) || !strings.Contains(err.Error(), "shard 0") {
 					t.Errorf("got %v", err)
 				}
 			}
 			a.checkNext(t.Context(), -1)
 			c.open("b").expect(want)
-			behind.hold.Follow(t.Context())
+			behind.replica.Refresh(t.Context())
 			behind.expect(want)
-			check(t, behind.hold.Err())
+			check(t, behind.replica.Err())
 		})
 	}
 }
@@ -205,7 +205,7 @@ func TestReaderFollowsAFlushThatOvertakesIt(t *testing.T) {
 		}
 		return nil
 	}
-	check(t, b.hold.Confirm(t.Context()))
+	check(t, b.replica.Confirm(t.Context()))
 	b.expect(want)
 	if len(want) != 37 {
 		t.Errorf("the reader was overtaken %d times", 40-len(want))
@@ -274,7 +274,7 @@ func TestRandomChangesAgreeWithAModel(t *testing.T) {
 				t.Fatalf("round %d: the group has %v, want %v", round, names, group)
 			}
 		}
-		check(t, all[i].hold.Confirm(t.Context()))
+		check(t, all[i].replica.Confirm(t.Context()))
 		check(t, all[i].change(func(tx *Tx) {
 			for name, m := range writes {
 				if Machines.Delete(tx, name); m != nil {
@@ -303,7 +303,7 @@ func TestLeaderKeepsTheDocumentSmall(t *testing.T) {
 		c := newCluster(t, want)
 		a := c.open("a")
 		b := c.open("b")
-		if !a.hold.TakeLease(t.Context()) {
+		if !a.replica.TakeLease(t.Context()) {
 			t.Fatal("no lease")
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -312,20 +312,20 @@ func TestLeaderKeepsTheDocumentSmall(t *testing.T) {
 		defer cancel()
 		wg.Go(func() { a.Run(ctx) })
 		synctest.Wait()
-		check(t, b.hold.Confirm(ctx))
+		check(t, b.replica.Confirm(ctx))
 		b.store.hook = func(step string) error { return errors.New("a follower that keeps up reads no shard") }
 		for i := range 2 * fewRows {
 			name := fmt.Sprint("new", i)
 			want[name] = &document.Machine{UID: name}
 			a.put(map[string]*document.Machine{name: want[name]})
 			synctest.Wait()
-			if size, _ := a.hold.Size(); size > 10<<10 {
+			if size, _ := a.replica.Size(); size > 10<<10 {
 				t.Fatalf("the document has %d bytes", size)
 			}
 			if i == fewRows { // it has missed this change, which was flushed at once
 				b.store.hook = nil
 			}
-			check(t, b.hold.Confirm(ctx))
+			check(t, b.replica.Confirm(ctx))
 		}
 		b.expect(want)
 		c.store.Close()

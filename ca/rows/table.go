@@ -16,7 +16,7 @@ import (
 
 // Config configures a Table.
 type Config struct {
-	Replica *replica.Hold
+	Replica *replica.Replica
 	Store   store.Document // the replica's
 	Logger  *slog.Logger
 }
@@ -34,7 +34,7 @@ type View interface {
 // Table is a replica's copy of the entries. It is safe for concurrent use.
 type Table struct {
 	config Config
-	room   int    // see store.DocumentRoom
+	limit  int    // see store.DocumentLimit
 	loader loader // guarded by the replica's change lock
 
 	mu       sync.RWMutex // guards the rest; state changes only under the change lock too
@@ -56,7 +56,7 @@ type state struct {
 func Open(ctx context.Context, c Config) (*Table, error) {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	t := &Table{
-		config: c, room: store.DocumentRoom(c.Store), loader: loader{store.RowsOf(c.Store), map[int]shard{}},
+		config: c, limit: store.DocumentLimit(c.Store), loader: loader{store.RowsOf(c.Store), map[int]shard{}},
 		state: state{byKey: map[string]*row{}, byTag: map[Tag][]*row{}, counts: map[string]int{}},
 	}
 	if err := c.Replica.Attach(ctx, t.prepare); err != nil {
@@ -225,13 +225,13 @@ func (t *Table) Usage() (used, limit int64) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if t.state.doc.Rows == nil {
-		return int64(t.state.size), int64(t.room)
+		return int64(t.state.size), int64(t.limit)
 	}
 	return int64(t.state.size), MaxBytes
 }
 
 // Backlog returns the size of the pending changes, and the size above which no entries can be added, in bytes.
-func (t *Table) Backlog() (used, limit int64) { return int64(backlog(t.Document())), int64(t.room) }
+func (t *Table) Backlog() (used, limit int64) { return int64(backlog(t.Document())), int64(t.limit) }
 
 func backlog(d *document.Document) (size int) {
 	if d.Rows != nil {

@@ -28,8 +28,8 @@ import (
 )
 
 const (
-	// Beat is the heartbeat interval: how often an unchanged note is rewritten to show that its replica is alive.
-	Beat = time.Minute
+	// HeartbeatInterval is the heartbeat interval: how often an unchanged note is rewritten to show that its replica is alive.
+	HeartbeatInterval = time.Minute
 	// writeEvery is the minimum time between writes.
 	writeEvery = time.Second
 	// writeBurst is how many writes may come sooner while a compromised key is replaced. It is enough for all phases.
@@ -46,12 +46,12 @@ const (
 	// storeTime bounds one call of the store.
 	storeTime = 10 * time.Second
 	// twinTime is how long a second process under this replica's name is remembered after it wrote last.
-	twinTime = 3 * Beat
+	twinTime = 3 * HeartbeatInterval
 )
 
-// Config configures a Board.
+// Config configures a Store.
 type Config struct {
-	Store   store.Notes
+	Store   store.StatusRecords
 	Sealer  *keys.Sealer
 	Domain  trust.Domain
 	Replica string
@@ -59,70 +59,70 @@ type Config struct {
 	Clock   *clock.Monitor // is told the times in other replicas' notes; may be nil
 }
 
-// Board writes this replica's note and reads those of the others. All methods are safe for concurrent use.
-type Board struct {
+// Store writes this replica's note and reads those of the others. All methods are safe for concurrent use.
+type Store struct {
 	config    Config
 	started   time.Time
 	wake      chan struct{} // wakes Run
 	calls     notify.Mutex  // held over reads and writes, so that none is overtaken by a later one
 	announced atomic.Int64  // see Announced
 
-	mu      sync.Mutex        // guards all below
-	own     Note              // what this replica's note should contain
-	ready   bool              // Own was called
-	stored  *Note             // the last note written; nil if the store no longer has it
-	written Note              // the last note written, as trimmed to fit
-	raw     []byte            // its bytes
-	wrote   time.Time         // when it was written
-	paced   time.Time         // when a write of a burst may follow; see writeBurst
-	news    bool              // Wake was called
-	others  map[string]*other // by replica
-	list    []Note            // of others
-	listed  func(string) bool // see Keep; nil: not known yet
-	changed notify.Guarded    // see Changed
-	read    time.Time         // when all notes were read last; zero: never
-	asked   time.Time         // when that read began
-	failing [2]error          // why the last write and the last read failed
-	since   time.Time         // when the first of these failed
-	loud    bool              // the failure was logged as an error
-	beat    time.Duration     // the current heartbeat interval
-	former  *Note             // the previous process's note; see Former
-	looked  bool              // former was loaded
-	hurry   bool              // the next write need not wait for evidenceEvery
-	last    func()            // see Last
-	stopped string            // for Evidence.stopped
-	address string            // for Evidence.addresses
-	digests string            // for Evidence.config
-	facts   string            // for Evidence.facts
-	twin    time.Time         // when another process's note was found in place of ours; zero: never
-	twinSum [sha256.Size]byte // of that note
+	mu        sync.Mutex        // guards all below
+	own       Record            // what this replica's note should contain
+	ready     bool              // Own was called
+	stored    *Record           // the last note written; nil if the store no longer has it
+	written   Record            // the last note written, as trimmed to fit
+	raw       []byte            // its bytes
+	wrote     time.Time         // when it was written
+	paced     time.Time         // when a write of a burst may follow; see writeBurst
+	news      bool              // Wake was called
+	others    map[string]*other // by replica
+	list      []Record          // of others
+	listed    func(string) bool // see Keep; nil: not known yet
+	changed   notify.Guarded    // see Changed
+	read      time.Time         // when all notes were read last; zero: never
+	readAt    time.Time         // when that read began
+	failing   [2]error          // why the last write and the last read failed
+	since     time.Time         // when the first of these failed
+	loud      bool              // the failure was logged as an error
+	heartbeat time.Duration     // the current heartbeat interval
+	former    *Record           // the previous process's note; see Former
+	looked    bool              // former was loaded
+	hurry     bool              // the next write need not wait for evidenceEvery
+	last      func()            // see Last
+	stopped   string            // for Evidence.stopped
+	address   string            // for Evidence.addresses
+	digests   string            // for Evidence.config
+	facts     string            // for Evidence.facts
+	twin      time.Time         // when another process's note was found in place of ours; zero: never
+	twinSum   [sha256.Size]byte // of that note
 }
 
 // other is what is known of another replica's note.
 type other struct {
 	sum       [sha256.Size]byte // of the stored bytes; zero if the note is missing
-	note      *Note             // the last good one; nil: none yet
+	record    *Record           // the last good one; nil: none yet
 	raw       []byte            // its stored bytes
 	rejection string            // why the stored note is rejected, if it is
 }
 
-// Open returns a Board. It does not access the store.
-func Open(c Config) *Board {
+// Open returns a Store. It does not access the store.
+func Open(c Config) *Store {
 	var b [8]byte
 	rand.Read(b[:])
-	return &Board{
+	return &Store{
 		config: c, started: time.Now(), wake: make(chan struct{}, 1), others: map[string]*other{},
-		own: Note{Replica: c.Replica, Instance: binary.BigEndian.Uint64(b[:]), Format: document.NewestFormat},
+		own: Record{Replica: c.Replica, Instance: binary.BigEndian.Uint64(b[:]), Format: document.NewestFormat},
 	}
 }
 
 // Replica returns this replica's name.
-func (b *Board) Replica() string { return b.config.Replica }
+func (b *Store) Replica() string { return b.config.Replica }
 
 // Own changes this replica's note, which is written soon. Nothing is written before the first call, because the
 // previous process's note knows more until then. change must not retain the note or later modify what it puts there.
-// The Board sets Instance, Sequence and Seen.
-func (b *Board) Own(change func(*Note)) {
+// The Store sets Instance, Sequence and Seen.
+func (b *Store) Own(change func(*Record)) {
 	b.mu.Lock()
 	before := b.own
 	change(&b.own)
@@ -130,7 +130,7 @@ func (b *Board) Own(change func(*Note)) {
 	b.own.Instance = before.Instance
 	b.own.Sequence = before.Sequence
 	b.own.Seen = before.Seen
-	same := b.own.says(&before) && b.ready
+	same := b.own.sameContent(&before) && b.ready
 	b.ready = true
 	b.mu.Unlock()
 	if !same {
@@ -138,12 +138,12 @@ func (b *Board) Own(change func(*Note)) {
 	}
 }
 
-// Vouch changes the evidence in this replica's note. It is not written before the first call of Own.
-func (b *Board) Vouch(change func(*Evidence)) {
+// SetEvidence changes the evidence in this replica's note. It is not written before the first call of Own.
+func (b *Store) SetEvidence(change func(*Evidence)) {
 	b.mu.Lock()
 	before := b.own.Evidence
 	change(&b.own.Evidence)
-	same := b.own.Evidence.says(&before)
+	same := b.own.Evidence.equal(&before)
 	b.mu.Unlock()
 	if !same {
 		notify.Wake(b.wake)
@@ -151,33 +151,33 @@ func (b *Board) Vouch(change func(*Evidence)) {
 }
 
 // Hurry writes changed evidence without waiting for evidenceEvery.
-func (b *Board) Hurry() {
+func (b *Store) Hurry() {
 	b.mu.Lock()
 	b.hurry = true
 	b.mu.Unlock()
 	notify.Wake(b.wake)
 }
 
-// Announced returns the stored Evidence.Ahead in Unix seconds, or 0 before the first write. It is cheap enough to call
+// Announced returns the stored Evidence.MaxNotAfter in Unix seconds, or 0 before the first write. It is cheap enough to call
 // for every certificate.
-func (b *Board) Announced() int64 { return b.announced.Load() }
+func (b *Store) Announced() int64 { return b.announced.Load() }
 
 // Former returns the note of this replica's previous process, or nil. known is false until the store has been read.
-func (b *Board) Former() (n *Note, known bool) {
+func (b *Store) Former() (n *Record, known bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.former, b.looked
 }
 
 // Last sets a function that is called before Run's final write.
-func (b *Board) Last(f func()) {
+func (b *Store) Last(f func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.last = f
 }
 
 // All returns Others, including dead replicas, plus this replica's last written note, if any.
-func (b *Board) All() []Note {
+func (b *Store) All() []Record {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	out := slices.Clone(b.list)
@@ -188,7 +188,7 @@ func (b *Board) All() []Note {
 }
 
 // Mine returns this replica's note, including unwritten changes.
-func (b *Board) Mine() Note {
+func (b *Store) Mine() Record {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.own
@@ -196,7 +196,7 @@ func (b *Board) Mine() Note {
 
 // Others returns the last valid note of each other replica, sorted by name. Notes that are missing from the store stay
 // until Keep drops them. Callers must not change them.
-func (b *Board) Others() []Note {
+func (b *Store) Others() []Record {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.list
@@ -204,14 +204,14 @@ func (b *Board) Others() []Note {
 
 // Changed returns a channel that is closed when Others, Trouble or Err next change, or this replica has written an
 // acknowledgment or evidence that gates read from All. Call it before those.
-func (b *Board) Changed() <-chan struct{} {
+func (b *Store) Changed() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.changed.Next()
 }
 
 // Wake makes Run read the notes soon. It does not block: it is for store.Watch.
-func (b *Board) Wake() {
+func (b *Store) Wake() {
 	b.mu.Lock()
 	b.news = true
 	b.mu.Unlock()
@@ -219,7 +219,7 @@ func (b *Board) Wake() {
 }
 
 // Err returns an error if another live process writes under this replica's name. The replica must not serve then.
-func (b *Board) Err() error {
+func (b *Store) Err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.twin.IsZero() || time.Since(b.twin) > twinTime {
@@ -231,14 +231,14 @@ func (b *Board) Err() error {
 }
 
 // Fresh returns when the notes were last read, or zero, and the errors of the last write and read.
-func (b *Board) Fresh() (read time.Time, why error) {
+func (b *Store) Fresh() (read time.Time, why error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.read, errors.Join(b.failing[:]...)
 }
 
 // Rejections returns, by replica, why its stored note is rejected. Its previous note stays in effect.
-func (b *Board) Rejections() map[string]string {
+func (b *Store) Rejections() map[string]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	out := map[string]string{}
@@ -252,37 +252,37 @@ func (b *Board) Rejections() map[string]string {
 
 // Keep sets which replicas the document lists. Missing notes of unlisted replicas are forgotten. Those of listed
 // replicas are restored, because a replica that starts now would not otherwise learn their content.
-func (b *Board) Keep(listed func(note string) bool) {
+func (b *Store) Keep(listed func(note string) bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.listed = listed
 	known := len(b.others)
 	maps.DeleteFunc(b.others, func(name string, o *other) bool {
-		return !listed(name) && (o.note == nil || o.sum == [sha256.Size]byte{})
+		return !listed(name) && (o.record == nil || o.sum == [sha256.Size]byte{})
 	})
 	if len(b.others) != known {
-		b.tell()
+		b.publish()
 	}
 }
 
 // mend restores missing notes and deletes obsolete ones.
-func (b *Board) mend(ctx context.Context) error {
+func (b *Store) mend(ctx context.Context) error {
 	lost := map[string][]byte{}
 	var over []string
 	earliest := b.config.Clock.Earliest(time.Now())
 	b.mu.Lock()
 	for name, o := range b.others {
-		if n := o.note; n != nil && b.listed != nil && !b.listed(name) && name != b.config.Replica &&
+		if n := o.record; n != nil && b.listed != nil && !b.listed(name) && name != b.config.Replica &&
 			earliest.Sub(n.Seen) > ca.LeafTTLLimit+time.Hour {
 			over = append(over, name) // the name is unused, and all of its certificates have expired
 		}
-		if o.note != nil && o.sum == [sha256.Size]byte{} && b.listed != nil && b.listed(name) {
+		if o.record != nil && o.sum == [sha256.Size]byte{} && b.listed != nil && b.listed(name) {
 			lost[name] = o.raw
 		}
 	}
 	b.mu.Unlock()
 	for _, name := range over {
-		if err := b.config.Store.DropNote(ctx, name); err != nil {
+		if err := b.config.Store.DeleteStatusRecord(ctx, name); err != nil {
 			return err
 		}
 	}
@@ -295,10 +295,10 @@ func (b *Board) mend(ctx context.Context) error {
 	return nil
 }
 
-func (b *Board) put(ctx context.Context, name string, data []byte) error {
+func (b *Store) put(ctx context.Context, name string, data []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
-	return b.config.Store.PutNote(ctx, name, data)
+	return b.config.Store.PutStatusRecord(ctx, name, data)
 }
 
 // HeirName returns the name under which a replica's last note is kept after its log was replaced.
@@ -307,8 +307,8 @@ func HeirName(replica string, logID uint32) string {
 	return replica[:min(len(replica), store.MaxName-len(id))] + id
 }
 
-// remember loads the previous process's note, once. Its evidence applies until Vouch replaces it. Caller holds mu.
-func (b *Board) remember(raw []byte) {
+// remember loads the previous process's note, once. Its evidence applies until SetEvidence replaces it. Caller holds mu.
+func (b *Store) remember(raw []byte) {
 	if b.looked {
 		return
 	}
@@ -318,15 +318,15 @@ func (b *Board) remember(raw []byte) {
 		return
 	}
 	b.former = n
-	if none := (Evidence{}); b.own.Evidence.says(&none) {
+	if none := (Evidence{}); b.own.Evidence.equal(&none) {
 		b.own.Evidence = n.Evidence
 	}
 }
 
 // bequeath preserves the note under this replica's name if it is about a previous log, so that its certificates stay
 // revoked.
-func (b *Board) bequeath(ctx context.Context, logID uint32) error {
-	all, err := b.config.Store.Notes(ctx)
+func (b *Store) bequeath(ctx context.Context, logID uint32) error {
+	all, err := b.config.Store.StatusRecords(ctx)
 	if err != nil {
 		return err
 	}
@@ -349,11 +349,11 @@ func (b *Board) bequeath(ctx context.Context, logID uint32) error {
 	return b.put(ctx, old.Replica, data)
 }
 
-// tell rebuilds the list and signals Changed. Caller holds mu.
-func (b *Board) tell() {
+// publish rebuilds the list and signals Changed. Caller holds mu.
+func (b *Store) publish() {
 	b.list = nil
 	for _, name := range slices.Sorted(maps.Keys(b.others)) {
-		if n := b.others[name].note; n != nil {
+		if n := b.others[name].record; n != nil {
 			b.list = append(b.list, *n)
 		}
 	}
@@ -361,7 +361,7 @@ func (b *Board) tell() {
 }
 
 // Read reads the notes now. On success they are at least as new as the call.
-func (b *Board) Read(ctx context.Context) error {
+func (b *Store) Read(ctx context.Context) error {
 	b.calls.Lock()
 	defer b.calls.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
@@ -370,7 +370,7 @@ func (b *Board) Read(ctx context.Context) error {
 	b.news = false // what comes from here on may not be in the answer
 	b.mu.Unlock()
 	asked := time.Now()
-	all, err := b.config.Store.Notes(ctx)
+	all, err := b.config.Store.StatusRecords(ctx)
 	if err == nil {
 		b.take(all, asked)
 	}
@@ -379,20 +379,20 @@ func (b *Board) Read(ctx context.Context) error {
 }
 
 // take processes the notes that the store was asked for at the given time.
-func (b *Board) take(all map[string][]byte, asked time.Time) {
+func (b *Store) take(all map[string][]byte, asked time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
 	// A note that has changed since a read a moment ago shows what its writer's clock says now. The start of that
 	// read counts, because this process may have been paused before it saw the answer.
-	prompt := now.Sub(b.asked) <= 2*readEvery && !clock.Jumped(b.asked, now)
+	prompt := now.Sub(b.readAt) <= 2*readEvery && !clock.Jumped(b.readAt, now)
 	b.read = now
-	b.asked = asked
+	b.readAt = asked
 	b.remember(all[b.config.Replica])
 	anew := false
 	for name, raw := range all {
 		if name == b.config.Replica {
-			anew = b.look(raw) || anew
+			anew = b.checkOwn(raw) || anew
 			continue
 		}
 		o := b.others[name]
@@ -402,9 +402,9 @@ func (b *Board) take(all map[string][]byte, asked time.Time) {
 		}
 		if sum := sha256.Sum256(raw); sum != o.sum {
 			o.sum = sum
-			before := o.note
+			before := o.record
 			b.adopt(name, o, raw)
-			b.witness(before, o.note, prompt)
+			b.witness(before, o.record, prompt)
 			anew = true
 		}
 	}
@@ -415,7 +415,7 @@ func (b *Board) take(all map[string][]byte, asked time.Time) {
 		if _, there := all[name]; there {
 			continue
 		}
-		if o.note == nil {
+		if o.record == nil {
 			delete(b.others, name)
 		}
 		if o.sum != [sha256.Size]byte{} {
@@ -425,12 +425,12 @@ func (b *Board) take(all map[string][]byte, asked time.Time) {
 		}
 	}
 	if anew {
-		b.tell()
+		b.publish()
 	}
 }
 
 // witness passes the time in a replica's new note to the clock monitor.
-func (b *Board) witness(before, n *Note, prompt bool) {
+func (b *Store) witness(before, n *Record, prompt bool) {
 	if n == nil {
 		return
 	}
@@ -445,14 +445,14 @@ func (b *Board) witness(before, n *Note, prompt bool) {
 }
 
 // adopt accepts another replica's note if it is valid and not older than the known one. Caller holds mu.
-func (b *Board) adopt(name string, o *other, raw []byte) {
-	n, err := decodeAfter(o.note, raw, b.config.Sealer, b.config.Domain, name)
-	if err == nil && o.note != nil && n.Instance == o.note.Instance && n.Sequence < o.note.Sequence {
+func (b *Store) adopt(name string, o *other, raw []byte) {
+	n, err := decodeAfter(o.record, raw, b.config.Sealer, b.config.Domain, name)
+	if err == nil && o.record != nil && n.Instance == o.record.Instance && n.Sequence < o.record.Sequence {
 		err = errors.New("it is older than one read earlier: it was rolled back")
 	}
 	before := o.rejection
 	if err == nil {
-		o.note = n
+		o.record = n
 		o.raw = raw
 		o.rejection = ""
 		return
@@ -463,9 +463,9 @@ func (b *Board) adopt(name string, o *other, raw []byte) {
 	}
 }
 
-// look checks the stored note under this replica's name. A newer one from another process means that two share the
+// checkOwn checks the stored note under this replica's name. A newer one from another process means that two share the
 // name; an older one is from the previous run. It reports whether Err changes. Caller holds mu.
-func (b *Board) look(raw []byte) bool {
+func (b *Store) checkOwn(raw []byte) bool {
 	if b.stored == nil || bytes.Equal(raw, b.raw) {
 		return false
 	}
@@ -492,13 +492,13 @@ func (b *Board) look(raw []byte) bool {
 }
 
 // Write writes this replica's note now, unless the store is up to date.
-func (b *Board) Write(ctx context.Context) error { return b.write(ctx, false) }
+func (b *Store) Write(ctx context.Context) error { return b.write(ctx, false) }
 
-func (b *Board) write(ctx context.Context, beat bool) error {
+func (b *Store) write(ctx context.Context, beat bool) error {
 	b.calls.Lock()
 	defer b.calls.Unlock()
 	b.mu.Lock()
-	unchanged := b.stored != nil && b.own.says(b.stored)
+	unchanged := b.stored != nil && b.own.sameContent(b.stored)
 	if !b.ready || (unchanged && !beat) {
 		b.mu.Unlock()
 		return nil
@@ -536,11 +536,11 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 		b.stored = &n
 		b.written = *shown
 		b.wrote = time.Now()
-		b.beat = Beat - random.N(Beat/10)
+		b.heartbeat = HeartbeatInterval - random.N(HeartbeatInterval/10)
 		b.raw = data
 		unused := min(max(b.wrote.Sub(b.paced), 0), writeBurst*writeEvery)
 		b.paced = b.wrote.Add(writeEvery - unused)
-		b.announced.Store(int64(seconds(n.Evidence.Ahead)))
+		b.announced.Store(int64(seconds(n.Evidence.MaxNotAfter)))
 		b.mu.Unlock()
 	}
 	b.result(ctx, 0, err)
@@ -548,8 +548,8 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 }
 
 // encode returns a note's bytes and the note that they hold, with the evidence trimmed to fit.
-func (b *Board) encode(n *Note) (data []byte, shown *Note, err error) {
-	most := store.NoteRoom(b.config.Store)
+func (b *Store) encode(n *Record) (data []byte, shown *Record, err error) {
+	most := store.StatusRecordLimit(b.config.Store)
 	if data, err = n.encode(b.config.Sealer, b.config.Domain); err != nil || len(data) <= most {
 		return data, n, err
 	}
@@ -568,7 +568,7 @@ func (b *Board) encode(n *Note) (data []byte, shown *Note, err error) {
 const downAfter = 5 * time.Minute
 
 // result records the outcome of a write (0) or a read (1). It ignores canceled calls.
-func (b *Board) result(ctx context.Context, which int, err error) {
+func (b *Store) result(ctx context.Context, which int, err error) {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return
 	}
@@ -592,7 +592,7 @@ func (b *Board) result(ctx context.Context, which int, err error) {
 }
 
 // Run writes this replica's note and reads the others until ctx is canceled, and then writes a last time.
-func (b *Board) Run(ctx context.Context) error {
+func (b *Store) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	retry := backoff.Backoff{Initial: writeEvery, Max: maxBackoff}
@@ -646,7 +646,7 @@ func (b *Board) Run(ctx context.Context) error {
 
 // pressing reports whether the rotation of a compromised key waits for the next write, because a phase has begun or a
 // gate may pass. Other rotations keep to writeEvery, which leaves an admin time to follow them. Caller holds mu.
-func (b *Board) pressing() bool {
+func (b *Store) pressing() bool {
 	goal := b.own.Evidence.Goal
 	if !goal.Compromised || b.stored == nil {
 		return false
@@ -655,7 +655,7 @@ func (b *Board) pressing() bool {
 }
 
 // due returns when to write and when to read next.
-func (b *Board) due(now time.Time) (write, read time.Time) {
+func (b *Store) due(now time.Time) (write, read time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
@@ -673,7 +673,7 @@ func (b *Board) due(now time.Time) (write, read time.Time) {
 	case b.own.Checkpoint != b.stored.Checkpoint && len(b.list) > 0 && len(b.own.Revoked) < 1000:
 		write = b.wrote.Add(checkpointEvery)
 	default:
-		write = b.wrote.Add(b.beat)
+		write = b.wrote.Add(b.heartbeat)
 	}
 	if read = b.read.Add(readEvery); b.read.IsZero() {
 		read = now

@@ -27,20 +27,20 @@ type shop struct {
 
 var errDown = errors.New("the store is out of reach")
 
-func (s *shop) PutNote(ctx context.Context, replica string, data []byte) error {
+func (s *shop) PutStatusRecord(ctx context.Context, replica string, data []byte) error {
 	s.puts.Add(1)
 	if s.down.Load() {
 		return errDown
 	}
-	return s.SQLite.PutNote(ctx, replica, data)
+	return s.SQLite.PutStatusRecord(ctx, replica, data)
 }
 
-func (s *shop) Notes(ctx context.Context) (map[string][]byte, error) {
+func (s *shop) StatusRecords(ctx context.Context) (map[string][]byte, error) {
 	s.reads.Add(1)
 	if s.down.Load() {
 		return nil, errDown
 	}
-	return s.SQLite.Notes(ctx)
+	return s.SQLite.StatusRecords(ctx)
 }
 
 // yard is a test fixture: one store shared by several boards.
@@ -68,9 +68,9 @@ func inYard(t *testing.T, f func(y *yard)) {
 	})
 }
 
-func (y *yard) open(name string) *Board {
+func (y *yard) open(name string) *Store {
 	b := Open(Config{Store: y.shop, Sealer: y.sealer, Domain: td, Replica: name, Logger: slog.New(slog.NewTextHandler(y.t.Output(), nil))})
-	b.Own(func(*Note) {})
+	b.Own(func(*Record) {})
 	return b
 }
 
@@ -79,7 +79,7 @@ func (y *yard) open(name string) *Board {
 func TestD2NothingIsUnsaidByAStart(t *testing.T) {
 	inYard(t, func(y *yard) {
 		first := y.open("a")
-		first.Own(func(n *Note) { n.Revoked = many(3, 1) })
+		first.Own(func(n *Record) { n.Revoked = many(3, 1) })
 		y.run(first)()
 		second := Open(first.config)
 		b := y.open("b")
@@ -88,7 +88,7 @@ func TestD2NothingIsUnsaidByAStart(t *testing.T) {
 		if sleep(5 * time.Minute); second.Write(y.ctx) != nil || len(b.Others()) != 1 || len(b.Others()[0].Revoked) != 3 || len(second.Others()) != 1 {
 			t.Errorf("after the start others have %+v", b.Others())
 		}
-		second.Own(func(n *Note) { n.Resolved = 3 })
+		second.Own(func(n *Record) { n.Resolved = 3 })
 		if sleep(2 * time.Second); len(b.Others()[0].Revoked) != 0 || b.Others()[0].Resolved != 3 {
 			t.Errorf("once it knows, others have %+v", b.Others())
 		}
@@ -96,7 +96,7 @@ func TestD2NothingIsUnsaidByAStart(t *testing.T) {
 }
 
 // run starts a board and a store watch that wakes it, as a server does. The returned function stops both.
-func (y *yard) run(b *Board) (stop func()) {
+func (y *yard) run(b *Store) (stop func()) {
 	ctx, cancel := context.WithCancel(y.ctx)
 	var one sync.WaitGroup
 	for _, f := range []func(context.Context) error{b.Run, func(ctx context.Context) error { return y.shop.Watch(ctx, b.Wake) }} {
@@ -118,13 +118,13 @@ func sleep(d time.Duration) { time.Sleep(d); synctest.Wait() }
 // and signals Changed.
 func TestD13NotesReachAll(t *testing.T) {
 	inYard(t, func(y *yard) {
-		boards := []*Board{y.open("a"), y.open("b"), y.open("c")}
+		boards := []*Store{y.open("a"), y.open("b"), y.open("c")}
 		for _, b := range boards {
 			y.run(b)
 		}
 		sleep(2 * time.Second)
 		changed := boards[2].Changed()
-		boards[0].Own(func(n *Note) {
+		boards[0].Own(func(n *Record) {
 			n.LogID = 5
 			n.Resolved = 8
 			n.Acknowledged = 9
@@ -154,7 +154,7 @@ func TestD13NotesReachAll(t *testing.T) {
 // narrow is a store that limits status records to 64 KiB.
 type narrow struct{ *shop }
 
-func (narrow) NoteRoom() int { return 64 << 10 }
+func (narrow) StatusRecordLimit() int { return 64 << 10 }
 
 // TestNoteFitsANarrowStore checks that Fit omits and counts the revoked certificates that exceed the store's record
 // size limit, and that the rest are written.
@@ -174,13 +174,13 @@ func TestNoteFitsANarrowStore(t *testing.T) {
 		if len(fit) < 2500 || len(fit)+omitted != 5000 {
 			t.Fatalf("%d fit into a note of 64 KiB, %d do not", len(fit), omitted)
 		}
-		a.Own(func(note *Note) {
-			note.Checkpoint = strings.Repeat("x", MaxCheckpoint)
-			note.Revoked = fit
-			note.Omitted = uint64(omitted)
+		a.Own(func(record *Record) {
+			record.Checkpoint = strings.Repeat("x", MaxCheckpoint)
+			record.Revoked = fit
+			record.Omitted = uint64(omitted)
 		})
 		sleep(2 * time.Second)
-		if lies := must(y.shop.SQLite.Notes(y.ctx))["a"]; len(lies) > 64<<10 || len(lies) < 58<<10 {
+		if lies := must(y.shop.SQLite.StatusRecords(y.ctx))["a"]; len(lies) > 64<<10 || len(lies) < 58<<10 {
 			t.Errorf("the note has %d bytes", len(lies))
 		}
 		if all := b.Others(); len(all) != 1 || len(all[0].Revoked) != len(fit) || all[0].Omitted != uint64(omitted) {
@@ -210,9 +210,9 @@ func TestWritesAreFew(t *testing.T) {
 				t.Errorf("%s: %d writes; want %d to %d", what, n, least, most)
 			}
 		}
-		count("revocations", 10*time.Second, 9, 11, func(i int) { a.Own(func(n *Note) { n.Resolved = uint64(i + 1) }) })
+		count("revocations", 10*time.Second, 9, 11, func(i int) { a.Own(func(n *Record) { n.Resolved = uint64(i + 1) }) })
 		sleep(time.Minute)
-		count("checkpoints", 100*time.Second, 9, 11, func(i int) { a.Own(func(n *Note) { n.Checkpoint = strings.Repeat("x", i) }) })
+		count("checkpoints", 100*time.Second, 9, 11, func(i int) { a.Own(func(n *Record) { n.Checkpoint = strings.Repeat("x", i) }) })
 		sleep(time.Minute)
 		count("nothing", 10*time.Minute, 9, 12, func(int) {})
 		reads := y.shop.reads.Load()
@@ -233,7 +233,7 @@ func TestStoreOutOfReach(t *testing.T) {
 		y.run(b)
 		sleep(2 * time.Second)
 		y.shop.down.Store(true)
-		a.Own(func(n *Note) { n.Resolved = 77 })
+		a.Own(func(n *Record) { n.Resolved = 77 })
 		before := y.shop.puts.Load() + y.shop.reads.Load()
 		for range 600 {
 			a.Wake() // constant wake-ups must not defeat the backoff
@@ -278,14 +278,14 @@ func TestTwinIsFound(t *testing.T) {
 		}
 		third := y.open("a")
 		stop = y.run(third)
-		sleep(2 * Beat)
-		for name, b := range map[string]*Board{"second": second, "third": third} {
+		sleep(2 * HeartbeatInterval)
+		for name, b := range map[string]*Store{"second": second, "third": third} {
 			if err := b.Err(); err == nil || !strings.Contains(err.Error(), "replica a") || !strings.Contains(err.Error(), "state.replica") {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
 		stop()
-		sleep(twinTime + Beat)
+		sleep(twinTime + HeartbeatInterval)
 		if err := second.Err(); err != nil {
 			t.Errorf("the twin is gone: %v", err)
 		}
@@ -300,10 +300,10 @@ func TestD2NotesOutliveTheirReplica(t *testing.T) {
 		b := y.open("b")
 		stop := y.run(a)
 		y.run(b)
-		a.Own(func(n *Note) { n.Revoked = many(3, 1) })
+		a.Own(func(n *Record) { n.Revoked = many(3, 1) })
 		sleep(2 * time.Second)
-		old := must(y.shop.SQLite.Notes(y.ctx))["a"]
-		a.Own(func(n *Note) {
+		old := must(y.shop.SQLite.StatusRecords(y.ctx))["a"]
+		a.Own(func(n *Record) {
 			n.Revoked = many(5, 1)
 			n.Checkpoint = "last words"
 		})
@@ -320,22 +320,22 @@ func TestD2NotesOutliveTheirReplica(t *testing.T) {
 			}
 		}
 		knows("the replica ended", "")
-		good := must(y.shop.SQLite.Notes(y.ctx))["a"]
+		good := must(y.shop.SQLite.StatusRecords(y.ctx))["a"]
 		for _, c := range []struct {
 			what, rejection string
 			data            []byte
-		}{{"put back", "older", old}, {"spoilt", "modified", append([]byte{1}, good...)}, {"another's", "modified", must(y.shop.SQLite.Notes(y.ctx))["b"]}, {"good again", "", good}} {
-			if err := y.shop.SQLite.PutNote(y.ctx, "a", c.data); err != nil {
+		}{{"put back", "older", old}, {"spoilt", "modified", append([]byte{1}, good...)}, {"another's", "modified", must(y.shop.SQLite.StatusRecords(y.ctx))["b"]}, {"good again", "", good}} {
+			if err := y.shop.SQLite.PutStatusRecord(y.ctx, "a", c.data); err != nil {
 				t.Fatal(err)
 			}
 			knows(c.what, c.rejection)
 		}
-		if err := y.shop.DropNote(y.ctx, "a"); err != nil {
+		if err := y.shop.DeleteStatusRecord(y.ctx, "a"); err != nil {
 			t.Fatal(err)
 		}
 		knows("taken away", "missing")
 		again := y.open("a") // the next run of the same replica
-		again.Own(func(n *Note) { n.Resolved = 4 })
+		again.Own(func(n *Record) { n.Resolved = 4 })
 		stop = y.run(again)
 		sleep(2 * time.Second)
 		if all := b.Others(); len(all) != 1 || all[0].Resolved != 4 || len(b.Rejections()) > 0 {
@@ -346,7 +346,7 @@ func TestD2NotesOutliveTheirReplica(t *testing.T) {
 		if all := b.Others(); len(all) != 1 {
 			t.Error("its note lies in the store, and it does not know it")
 		}
-		if err := y.shop.DropNote(y.ctx, "a"); err != nil {
+		if err := y.shop.DeleteStatusRecord(y.ctx, "a"); err != nil {
 			t.Fatal(err)
 		}
 		sleep(2 * time.Second)
@@ -364,7 +364,7 @@ func TestStrangersNotes(t *testing.T) {
 		b := y.open("b")
 		y.run(b)
 		for _, name := range []string{"x", "y"} {
-			if err := y.shop.SQLite.PutNote(y.ctx, name, []byte("rubbish")); err != nil {
+			if err := y.shop.SQLite.PutStatusRecord(y.ctx, name, []byte("rubbish")); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -373,7 +373,7 @@ func TestStrangersNotes(t *testing.T) {
 			t.Errorf("%v, %v", b.Others(), b.Rejections())
 		}
 		for _, name := range []string{"x", "y"} {
-			if err := y.shop.DropNote(y.ctx, name); err != nil {
+			if err := y.shop.DeleteStatusRecord(y.ctx, name); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -390,23 +390,23 @@ func TestD2NotesThatAreLostArePutBack(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")
 		b := y.open("b")
-		a.Own(func(n *Note) { n.Revoked = many(3, 1) })
+		a.Own(func(n *Record) { n.Revoked = many(3, 1) })
 		stop := y.run(a)
 		y.run(b)
 		b.Keep(func(name string) bool { return name == "a" || name == "b" })
 		sleep(2 * time.Second)
 		lose := func(what, name string) {
 			t.Helper()
-			before := must(y.shop.Notes(y.ctx))[name]
+			before := must(y.shop.StatusRecords(y.ctx))[name]
 			for _, spoil := range []func() error{
-				func() error { return y.shop.DropNote(y.ctx, name) },
-				func() error { return y.shop.PutNote(y.ctx, name, before[:len(before)-1]) },
+				func() error { return y.shop.DeleteStatusRecord(y.ctx, name) },
+				func() error { return y.shop.PutStatusRecord(y.ctx, name, before[:len(before)-1]) },
 			} {
 				if err := spoil(); err != nil {
 					t.Fatal(err)
 				}
 				sleep(5 * time.Second)
-				now := must(y.shop.Notes(y.ctx))[name]
+				now := must(y.shop.StatusRecords(y.ctx))[name]
 				if n, err := decode(now, y.sealer, td, name); err != nil || len(n.Revoked) != 3 {
 					t.Errorf("%s: %v, %+v", what, err, n)
 				}
@@ -430,7 +430,7 @@ func TestD2NotesThatAreLostArePutBack(t *testing.T) {
 func TestD2AnotherLogUnderTheSameName(t *testing.T) {
 	inYard(t, func(y *yard) {
 		first := y.open("a")
-		first.Own(func(n *Note) {
+		first.Own(func(n *Record) {
 			n.LogID = 20_000_000
 			n.Revoked = many(3, 1)
 		})
@@ -439,7 +439,7 @@ func TestD2AnotherLogUnderTheSameName(t *testing.T) {
 		stop()
 		second := y.open("a")
 		b := y.open("b")
-		second.Own(func(n *Note) { n.LogID = 20_000_001 })
+		second.Own(func(n *Record) { n.LogID = 20_000_001 })
 		y.run(second)
 		y.run(b)
 		sleep(2 * time.Second)
@@ -447,16 +447,16 @@ func TestD2AnotherLogUnderTheSameName(t *testing.T) {
 		if len(all) != 2 || all[0].LogID != 20_000_001 || len(all[0].Revoked) != 0 || all[1].Replica != HeirName("a", 20_000_000) || all[1].LogID != 20_000_000 || len(all[1].Revoked) != 3 {
 			t.Errorf("got %+v", all)
 		}
-		old := Note{Replica: "a.20000002", LogID: 20_000_002, Seen: time.Now().Add(-ca.LeafTTLLimit - 2*time.Hour), Revoked: many(1, 1)}
-		former := Note{Replica: "former", LogID: 20_000_001, Seen: old.Seen} // replica a's record from before a rename
-		for _, n := range []Note{old, former} {
-			if err := y.shop.PutNote(y.ctx, n.Replica, must(n.encode(y.sealer, td))); err != nil {
+		old := Record{Replica: "a.20000002", LogID: 20_000_002, Seen: time.Now().Add(-ca.LeafTTLLimit - 2*time.Hour), Revoked: many(1, 1)}
+		former := Record{Replica: "former", LogID: 20_000_001, Seen: old.Seen} // replica a's record from before a rename
+		for _, n := range []Record{old, former} {
+			if err := y.shop.PutStatusRecord(y.ctx, n.Replica, must(n.encode(y.sealer, td))); err != nil {
 				t.Fatal(err)
 			}
 		}
 		b.Keep(func(name string) bool { return name == "a" || name == "b" })
 		sleep(time.Minute)
-		if have := must(y.shop.Notes(y.ctx)); len(have) != 3 || have[old.Replica] != nil || have["former"] != nil {
+		if have := must(y.shop.StatusRecords(y.ctx)); len(have) != 3 || have[old.Replica] != nil || have["former"] != nil {
 			t.Errorf("%d notes; those of which all has ended should go, and no others", len(have))
 		}
 		if n := len(HeirName(strings.Repeat("x", store.MaxName), 20_000_000)); n != store.MaxName {
@@ -470,7 +470,7 @@ func TestOnlyTheLastNoteOfAProcessSaysStopped(t *testing.T) {
 		reader := y.open("reader")
 		expect := func(when string, want bool) {
 			t.Helper()
-			sleep(2 * Beat)
+			sleep(2 * HeartbeatInterval)
 			if err := reader.Read(y.ctx); err != nil {
 				t.Fatal(err)
 			}

@@ -16,7 +16,7 @@ func TestOnlyACompromiseWritesInABurst(t *testing.T) {
 			before := y.shop.puts.Load()
 			changed := a.Changed()
 			for i := range uint64(1000) {
-				a.Own(func(n *Note) {
+				a.Own(func(n *Record) {
 					n.Acknowledged = i + 1
 					n.Evidence.Goal = document.Goal{Generation: i + 1, Compromised: compromised}
 				})

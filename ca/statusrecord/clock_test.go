@@ -16,8 +16,8 @@ type pausing struct {
 	pause func()
 }
 
-func (s *pausing) Notes(ctx context.Context) (map[string][]byte, error) {
-	all, err := s.shop.Notes(ctx)
+func (s *pausing) StatusRecords(ctx context.Context) (map[string][]byte, error) {
+	all, err := s.shop.StatusRecords(ctx)
 	if pause := s.pause; pause != nil {
 		s.pause = nil
 		pause()
@@ -76,7 +76,7 @@ func TestAJumpTakesNoVoteFromAReplicaThatHasJustWritten(t *testing.T) {
 						other.Set(c.other)
 					}
 					beat()
-					for range Beat/readEvery + 1 { // a heartbeat may be read late
+					for range HeartbeatInterval/readEvery + 1 { // a heartbeat may be read late
 						read()
 						time.Sleep(readEvery)
 						own.Do(func() {

@@ -31,9 +31,9 @@ type Evidence struct {
 	// Settled lists, in order, consumers that other replicas report as behind and that have since reached the goal
 	// here.
 	Settled []uint64
-	// Ahead is an upper bound, announced in advance, on the NotAfter of every certificate that this process signs. Once
+	// MaxNotAfter is an upper bound, announced in advance, on the NotAfter of every certificate that this process signs. Once
 	// the process is gone, it blocks any goal other than Goal until that time.
-	Ahead time.Time
+	MaxNotAfter time.Time
 	// Lost is until when unknown consumers may be behind: those of a previous process of this replica, or those that
 	// did not fit in the sets. It also applies while the replica is alive. It is zero if the sets are complete.
 	Lost  time.Time
@@ -59,10 +59,10 @@ type Evidence struct {
 	Files string
 
 	unread    string  // like Stale, for RootUse.Unread
-	stopped   string  // not empty in the last record of a process; the Board sets it in what it writes
-	addresses string  // see Board.SetAddresses
-	config    string  // see Board.SetConfig
-	facts     string  // see Board.SetFacts
+	stopped   string  // not empty in the last record of a process; the Store sets it in what it writes
+	addresses string  // see Store.SetAddresses
+	config    string  // see Store.SetConfig
+	facts     string  // see Store.SetFacts
 	unknown   []field // that this binary does not know
 }
 
@@ -111,18 +111,18 @@ const (
 // Stragglers returns until when consumers outside the sets may be behind, or zero, once the process that wrote the
 // evidence is gone. For a live replica only Lost applies, and only to its own Goal.
 func (e *Evidence) Stragglers(goal document.Goal) time.Time {
-	if e.Goal.Equal(goal) || e.Lost.After(e.Ahead) {
+	if e.Goal.Equal(goal) || e.Lost.After(e.MaxNotAfter) {
 		return e.Lost
 	}
-	return e.Ahead
+	return e.MaxNotAfter
 }
 
-// says reports whether e and o are equal.
-func (e *Evidence) says(o *Evidence) bool {
-	return e.Ahead.Equal(o.Ahead) && e.Total == o.Total && e.sameLaggards(o)
+// equal reports whether e and o are equal.
+func (e *Evidence) equal(o *Evidence) bool {
+	return e.MaxNotAfter.Equal(o.MaxNotAfter) && e.Total == o.Total && e.sameLaggards(o)
 }
 
-// sameLaggards compares whom gates wait for, and why. Changes of Ahead are written separately.
+// sameLaggards compares whom gates wait for, and why. Changes of MaxNotAfter are written separately.
 func (e *Evidence) sameLaggards(o *Evidence) bool {
 	return e.Goal.Equal(o.Goal) && e.Lost.Equal(o.Lost) && slices.Equal(e.Settled, o.Settled) &&
 		slices.Equal(e.Sample, o.Sample) && e.SameVerifiers(o) && e.SiblingCRLs == o.SiblingCRLs &&
@@ -132,9 +132,9 @@ func (e *Evidence) sameLaggards(o *Evidence) bool {
 			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
 }
 
-// EvidenceRoom returns how many consumers fit into Behind and into Settled, beside this replica's revoked certificates.
-func (b *Board) EvidenceRoom() (behind, settled int) {
-	half := max(0, b.Room()-b.Mine().sharedBytes-MaxSample*(12+MaxName+MaxWhy)) / 2
+// EvidenceLimit returns how many consumers fit into Behind and into Settled, beside this replica's revoked certificates.
+func (b *Store) EvidenceLimit() (behind, settled int) {
+	half := max(0, b.Limit()-b.Mine().sharedBytes-MaxSample*(12+MaxName+MaxWhy)) / 2
 	return min(MaxBehind, half/14), min(MaxBehind, half/8)
 }
 
@@ -194,7 +194,7 @@ func (e *Evidence) append(b []byte) ([]byte, error) {
 		raw, _ := unhex(id)
 		b = append(append(b, byte(len(raw))), raw...)
 	}
-	for _, x := range []uint64{seconds(e.Ahead), seconds(e.Lost), e.Total, uint64(len(e.Behind))} {
+	for _, x := range []uint64{seconds(e.MaxNotAfter), seconds(e.Lost), e.Total, uint64(len(e.Behind))} {
 		b = binary.AppendUvarint(b, x)
 	}
 	if len(e.Behind) > 0 {
@@ -245,7 +245,7 @@ func (e *Evidence) check() error {
 			return fmt.Errorf("consumer expiry %s is out of range", x.Until)
 		}
 	}
-	for _, t := range []time.Time{e.Ahead, e.Lost} {
+	for _, t := range []time.Time{e.MaxNotAfter, e.Lost} {
 		if !t.IsZero() && (t.Unix() <= 0 || t.Unix() > maxTime) {
 			return fmt.Errorf("announced certificate expiry %s is out of range", t)
 		}
@@ -283,11 +283,11 @@ func seconds(t time.Time) uint64 {
 	if t.IsZero() {
 		return 0
 	}
-	return uint64(whole(t).Unix())
+	return uint64(roundUp(t).Unix())
 }
 
-// whole rounds a time up to a second.
-func whole(t time.Time) time.Time {
+// roundUp rounds a time up to a second.
+func roundUp(t time.Time) time.Time {
 	return t.Add(time.Second - 1).Truncate(time.Second).UTC()
 }
 
@@ -312,7 +312,7 @@ func (r *reader) evidence(named bool) (e Evidence) {
 		}
 		e.Goal.Leave = append(e.Goal.Leave, id)
 	}
-	e.Ahead = r.moment()
+	e.MaxNotAfter = r.moment()
 	e.Lost = r.moment()
 	e.Total = r.number(math.MaxUint64)
 	e.Behind = r.behind()

@@ -12,7 +12,7 @@ import (
 // evidence into a size limit, extending Lost to cover the consumers that it drops.
 func TestD2TenThousandConsumersInANote(t *testing.T) {
 	s := newSealer(t)
-	n := Note{Replica: "a", Seen: time.Now()}
+	n := Record{Replica: "a", Seen: time.Now()}
 	empty := len(must(n.encode(s, td)))
 	n.Evidence.Behind = behindOf(10_000)
 	size := len(must(n.encode(s, td))) - empty
@@ -59,13 +59,13 @@ func TestD2EvidenceOutlivesItsProcess(t *testing.T) {
 		b := y.open("b")
 		y.run(b)
 		ahead := time.Now().Add(time.Hour).Truncate(time.Second).UTC()
-		said := Evidence{Goal: document.Goal{Generation: 4}, Behind: behindOf(3), Ahead: ahead}
+		said := Evidence{Goal: document.Goal{Generation: 4}, Behind: behindOf(3), MaxNotAfter: ahead}
 		stop := y.run(first)
 		sleep(time.Second)
 		if n, known := first.Former(); n != nil || !known || first.Announced() != 0 || len(first.All()) != 1 {
 			t.Errorf("at first: %v, %v, %d, %v", n, known, first.Announced(), first.All())
 		}
-		first.Own(func(n *Note) {
+		first.Own(func(n *Record) {
 			n.Acknowledged = 7
 			n.Evidence = said
 		})
@@ -74,10 +74,10 @@ func TestD2EvidenceOutlivesItsProcess(t *testing.T) {
 			t.Errorf("announced is %d, and all are %+v", first.Announced(), all)
 		}
 		ahead = ahead.Add(-time.Minute)
-		first.Last(func() { first.Own(func(n *Note) { n.Evidence.Ahead = ahead }) })
+		first.Last(func() { first.Own(func(n *Record) { n.Evidence.MaxNotAfter = ahead }) })
 		stop()
 		sleep(time.Second)
-		if e := b.Others()[0].Evidence; !e.Ahead.Equal(ahead) || !e.Stragglers(said.Goal).IsZero() || !e.Stragglers(document.Goal{Generation: 5}).Equal(ahead) {
+		if e := b.Others()[0].Evidence; !e.MaxNotAfter.Equal(ahead) || !e.Stragglers(said.Goal).IsZero() || !e.Stragglers(document.Goal{Generation: 5}).Equal(ahead) {
 			t.Errorf("once it has ended: %+v", e)
 		}
 		second := Open(first.config)
@@ -86,9 +86,9 @@ func TestD2EvidenceOutlivesItsProcess(t *testing.T) {
 		if n, known := second.Former(); !known || n == nil || len(n.Evidence.Behind) != 3 {
 			t.Errorf("the second process finds %+v", n)
 		}
-		second.Own(func(n *Note) { n.LogID = 5 }) // knows nothing of consumers yet
+		second.Own(func(n *Record) { n.LogID = 5 }) // knows nothing of consumers yet
 		sleep(2 * time.Second)
-		if n := b.Others()[0]; n.Acknowledged != 0 || len(n.Evidence.Behind) != 3 || !n.Evidence.Ahead.Equal(ahead) || !n.Evidence.Goal.Equal(said.Goal) {
+		if n := b.Others()[0]; n.Acknowledged != 0 || len(n.Evidence.Behind) != 3 || !n.Evidence.MaxNotAfter.Equal(ahead) || !n.Evidence.Goal.Equal(said.Goal) {
 			t.Errorf("the second process says %+v", n)
 		}
 		stop()
@@ -96,14 +96,14 @@ func TestD2EvidenceOutlivesItsProcess(t *testing.T) {
 		if err := third.Write(y.ctx); err != nil {
 			t.Fatal(err)
 		}
-		if n, known := third.Former(); !known || n == nil || !third.Mine().Evidence.Ahead.Equal(ahead) {
+		if n, known := third.Former(); !known || n == nil || !third.Mine().Evidence.MaxNotAfter.Equal(ahead) {
 			t.Errorf("the third process finds %v and says %+v", n, third.Mine())
 		}
 	})
 }
 
 // TestEvidenceIsWrittenSeldom checks that changed evidence is written about every 10 s, unless Hurry is called. A
-// change of Ahead alone triggers no write.
+// change of MaxNotAfter alone triggers no write.
 func TestEvidenceIsWrittenSeldom(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")
@@ -112,9 +112,9 @@ func TestEvidenceIsWrittenSeldom(t *testing.T) {
 		before := y.shop.puts.Load()
 		all := behindOf(600)
 		for i := range 600 {
-			a.Own(func(n *Note) {
+			a.Own(func(n *Record) {
 				n.Evidence.Behind = all[:600-i]
-				n.Evidence.Ahead = time.Now().Add(time.Hour)
+				n.Evidence.MaxNotAfter = time.Now().Add(time.Hour)
 			})
 			sleep(100 * time.Millisecond)
 		}
@@ -123,7 +123,7 @@ func TestEvidenceIsWrittenSeldom(t *testing.T) {
 		}
 		sleep(20 * time.Second)
 		before = y.shop.puts.Load()
-		a.Own(func(n *Note) { n.Evidence.Ahead = time.Now().Add(3 * time.Hour) })
+		a.Own(func(n *Record) { n.Evidence.MaxNotAfter = time.Now().Add(3 * time.Hour) })
 		if sleep(2 * time.Second); y.shop.puts.Load() != before {
 			t.Error("what is announced was written by itself")
 		}
@@ -140,7 +140,7 @@ func TestNewReasonDoesNotWaitForTheHeartbeat(t *testing.T) {
 		y.run(a)
 		behind := behindOf(1)
 		for _, why := range []string{"has not acknowledged the roots", "rejected the roots", "disconnected"} {
-			a.Own(func(n *Note) {
+			a.Own(func(n *Record) {
 				n.Evidence.Behind = behind
 				n.Evidence.Sample = []Laggard{{Consumer: behind[0].Consumer, Why: why}}
 			})
@@ -160,14 +160,14 @@ func TestEvidenceFitsANarrowStore(t *testing.T) {
 		a.config.Store = narrow{y.shop}
 		y.run(a)
 		fit, _ := a.Fit(many(2000, 3))
-		a.Own(func(n *Note) {
+		a.Own(func(n *Record) {
 			n.Revoked = fit
 			n.Evidence.Behind = behindOf(10_000)
 			n.Evidence.Settled = settledOf(10_000)
 		})
 		sleep(2 * time.Second)
 		n := a.All()[0]
-		if len(n.Revoked) != 2000 || len(n.Evidence.Behind) < 1000 || n.Evidence.Lost.IsZero() || len(must(y.shop.SQLite.Notes(y.ctx))["a"]) > 64<<10 {
+		if len(n.Revoked) != 2000 || len(n.Evidence.Behind) < 1000 || n.Evidence.Lost.IsZero() || len(must(y.shop.SQLite.StatusRecords(y.ctx))["a"]) > 64<<10 {
 			t.Errorf("%d revoked, %d behind, until %s", len(n.Revoked), len(n.Evidence.Behind), n.Evidence.Lost)
 		}
 	})

@@ -11,8 +11,8 @@ import (
 )
 
 // crowded returns a note with every field, every program and a full sample.
-func crowded() Note {
-	n := Note{Replica: "a", Seen: time.UnixMilli(1).UTC()}
+func crowded() Record {
+	n := Record{Replica: "a", Seen: time.UnixMilli(1).UTC()}
 	e := &n.Evidence
 	for _, f := range e.textFields() {
 		*f.value = strings.Repeat("x", MaxWhy)
@@ -54,10 +54,10 @@ func TestTheReasonOverrulesTheSentence(t *testing.T) {
 func TestAReplicaRunsUntilItStopsOrFallsSilent(t *testing.T) {
 	inYard(t, func(y *yard) {
 		b := y.open("a")
-		b.Own(func(*Note) {})
-		stored := func() *Note { return must(decode(must(y.shop.Notes(y.ctx))["a"], y.sealer, td, "a")) }
+		b.Own(func(*Record) {})
+		stored := func() *Record { return must(decode(must(y.shop.StatusRecords(y.ctx))["a"], y.sealer, td, "a")) }
 		must(0, b.Write(y.ctx))
-		for age, want := range map[time.Duration]time.Duration{0: quiet, Beat: quiet - Beat, quiet: 0, -time.Hour: 0} {
+		for age, want := range map[time.Duration]time.Duration{0: quiet, HeartbeatInterval: quiet - HeartbeatInterval, quiet: 0, -time.Hour: 0} {
 			if n := stored(); n.RunsFor(n.Seen.Add(age)) != want {
 				y.t.Errorf("at the age %v: %v, want %v", age, n.RunsFor(n.Seen.Add(age)), want)
 			}

@@ -41,7 +41,7 @@ func TestVersion2IsReadWholeAndWrittenAsVersion4(t *testing.T) {
 
 func TestVersion3HasAPackedList(t *testing.T) {
 	s := newSealer(t)
-	n := Note{Replica: "a", Seen: sample().Seen}
+	n := Record{Replica: "a", Seen: sample().Seen}
 	start := len(must(n.encode(s, td))) - macBytes - 3 // of the count of fields, the packing's flag and the plain list
 	n.Share(pack(issued(100, 1), serialKey, 1<<20))
 	data := must(n.encode(s, td))

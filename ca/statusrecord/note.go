@@ -19,7 +19,7 @@ import (
 
 // Limits on a note.
 const (
-	// MaxRevoked limits the revoked certificates. That many from one log fit in store.MaxNote bytes; some stores hold
+	// MaxRevoked limits the revoked certificates. That many from one log fit in store.MaxStatusRecord bytes; some stores hold
 	// less.
 	MaxRevoked = 50_000
 	// MaxCheckpoint is the largest checkpoint that agents read, in bytes.
@@ -30,8 +30,8 @@ const (
 	revBytes  = 8  // of a revocation's ID
 )
 
-// Note is a replica's status record.
-type Note struct {
+// Record is a replica's status record.
+type Record struct {
 	Replica  string    // the name that it is stored under
 	Instance uint64    // random for each process
 	Sequence uint64    // counts what that process wrote
@@ -54,14 +54,14 @@ type Note struct {
 }
 
 // Stopped reports whether the replica wrote this note as it shut down.
-func (n *Note) Stopped() bool { return n.Evidence.stopped != "" }
+func (n *Record) Stopped() bool { return n.Evidence.stopped != "" }
 
 // quiet is how long a replica must be unseen to count as stopped: the heartbeat interval plus a margin.
-const quiet = Beat + 30*time.Second
+const quiet = HeartbeatInterval + 30*time.Second
 
 // RunsFor returns how much longer the replica counts as running if it writes no other note, or 0 if it does not. A note
 // from the far future has an unknown age, like one from a slow clock, and does not count.
-func (n *Note) RunsFor(now time.Time) time.Duration {
+func (n *Record) RunsFor(now time.Time) time.Duration {
 	age := now.Sub(n.Seen)
 	if n.Stopped() || age.Abs() >= quiet {
 		return 0
@@ -83,13 +83,13 @@ func compare(a, b Revoked) int {
 		cmp.Compare(a.Serial, b.Serial))
 }
 
-// says reports whether two notes are equal, apart from when they were written.
-func (n *Note) says(o *Note) bool {
-	return n.Checkpoint == o.Checkpoint && n.means(o) && n.Evidence.says(&o.Evidence)
+// sameContent reports whether two notes are equal, apart from when they were written.
+func (n *Record) sameContent(o *Record) bool {
+	return n.Checkpoint == o.Checkpoint && n.means(o) && n.Evidence.equal(&o.Evidence)
 }
 
 // means is like says, but ignores what changes every second on a busy server: the checkpoint and the consumer sets.
-func (n *Note) means(o *Note) bool {
+func (n *Record) means(o *Record) bool {
 	sameHeader := n.Format == o.Format && n.LogID == o.LogID && n.Acknowledged == o.Acknowledged
 	sameSearch := n.Resolved == o.Resolved && n.Omitted == o.Omitted
 	samePacking := (n.packing() == nil) == (o.packing() == nil)
@@ -123,7 +123,7 @@ func unhex(s string) ([]byte, bool) {
 // encode returns a note's stored form: the version, the fields in order, and the MAC. Numbers are uvarints.
 // Certificates are grouped by revocation and issuer, and a serial omits the prefix that it shares with the previous
 // one, so that each takes about 20 bytes.
-func (n *Note) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
+func (n *Record) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
 	plain := n.Revoked
 	packed := n.packing()
 	if packed != nil {
@@ -170,8 +170,8 @@ func (n *Note) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
 
 // Fit sorts and deduplicates certificates, and returns those that fit in a note in this store and the number that do
 // not. Of duplicates it keeps the first.
-func (b *Board) Fit(all []Revoked) (fit []Revoked, omitted int) {
-	return fitInto(all, store.NoteRoom(b.config.Store))
+func (b *Store) Fit(all []Revoked) (fit []Revoked, omitted int) {
+	return fitInto(all, store.StatusRecordLimit(b.config.Store))
 }
 
 func fitInto(all []Revoked, room int) (fit []Revoked, omitted int) {
@@ -182,16 +182,16 @@ func fitInto(all []Revoked, room int) (fit []Revoked, omitted int) {
 	}
 	for {
 		b, err := appendRevoked(nil, fit, base(fit))
-		if err != nil || len(b) <= room-restOfNote {
+		if err != nil || len(b) <= room-restOfRecord {
 			return fit, omitted
 		}
-		keep := len(fit) * (room - restOfNote) / len(b) * 99 / 100
+		keep := len(fit) * (room - restOfRecord) / len(b) * 99 / 100
 		fit, omitted = fit[:keep], omitted+len(fit)-keep
 	}
 }
 
-// restOfNote is an upper bound on the rest of a note whose evidence lists no consumers.
-const restOfNote = MaxCheckpoint + 512 + MaxLeave*(1+maxIssuer)
+// restOfRecord is an upper bound on the rest of a note whose evidence lists no consumers.
+const restOfRecord = MaxCheckpoint + 512 + MaxLeave*(1+maxIssuer)
 
 // base returns the earliest expiry. The others are stored as offsets from it.
 func base(all []Revoked) int64 {
@@ -270,14 +270,14 @@ func shared(a, b []byte) int {
 }
 
 // decode authenticates and decodes a replica's note. It rejects non-canonical encodings.
-func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Note, error) {
+func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Record, error) {
 	return decodeAfter(nil, data, s, td, replica)
 }
 
 // decodeAfter is decode for a replica's next note. It shares an unchanged packed list with the previous one, if any.
-func decodeAfter(previous *Note, data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Note, error) {
-	if len(data) > store.MaxNote || len(data) < 1+macBytes {
-		return nil, fmt.Errorf("it has %d bytes; expected %d to %d", len(data), 1+macBytes, store.MaxNote)
+func decodeAfter(previous *Record, data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Record, error) {
+	if len(data) > store.MaxStatusRecord || len(data) < 1+macBytes {
+		return nil, fmt.Errorf("it has %d bytes; expected %d to %d", len(data), 1+macBytes, store.MaxStatusRecord)
 	}
 	body := data[:len(data)-macBytes]
 	have := data[len(data)-macBytes:]
@@ -290,7 +290,7 @@ func decodeAfter(previous *Note, data []byte, s *keys.Sealer, td trust.Domain, r
 			migrate.PlainVersion, version)
 	}
 	r := &reader{rest: body[1:]}
-	n := &Note{
+	n := &Record{
 		Replica: replica, Instance: binary.BigEndian.Uint64(r.take(8)), LogID: binary.BigEndian.Uint32(r.take(4)),
 	}
 	n.Sequence = r.number(math.MaxUint64)

@@ -47,8 +47,8 @@ func many(n, revocations int) []Revoked {
 	return out
 }
 
-func sample() Note {
-	return Note{
+func sample() Record {
+	return Record{
 		Replica: "a", Instance: 1 << 63, Sequence: 7, Seen: time.UnixMilli(1_800_000_000_123).UTC(), Format: 2, LogID: 0x01020304, Checkpoint: "origin\n3\nroot\n",
 		Acknowledged: 1<<32 | 9, Resolved: 1<<32 | 8, Omitted: 3, Revoked: []Revoked{
 			{Serial: "01", NotAfter: time.Unix(1_800_000_000, 0).UTC(), Revocation: "00000000000000aa"},
@@ -57,7 +57,7 @@ func sample() Note {
 			{Serial: "0102030405060708090a0c", NotAfter: time.Unix(1_800_000_003, 0).UTC(), Revocation: "00000000000000ab", Issuer: "cc"},
 		},
 		Evidence: Evidence{
-			Goal: document.Goal{Generation: 1<<32 | 4, Leave: []string{"00", "aa", "aabb"}}, Ahead: time.Unix(1_800_000_500, 0).UTC(), Lost: time.Unix(1_800_000_400, 0).UTC(),
+			Goal: document.Goal{Generation: 1<<32 | 4, Leave: []string{"00", "aa", "aabb"}}, MaxNotAfter: time.Unix(1_800_000_500, 0).UTC(), Lost: time.Unix(1_800_000_400, 0).UTC(),
 			Total: 12, Settled: []uint64{0, 3, 1<<64 - 1}, Behind: []Behind{
 				{0, time.Unix(1_800_000_009, 0).UTC(), true}, {1, time.Unix(1_800_000_008, 0).UTC(), false}, {1 << 63, time.Unix(1_800_003_600, 0).UTC(), false},
 			},
@@ -89,7 +89,7 @@ func settledOf(n int) (all []uint64) {
 // Every field of a status record survives a round trip. It cannot be read as another replica's, or with another key.
 func TestNoteSurvives(t *testing.T) {
 	s := newSealer(t)
-	for name, n := range map[string]Note{"all": sample(), "nothing": {Replica: "a", Seen: time.UnixMilli(0).UTC()}, "many": {Replica: "a", Seen: time.UnixMilli(1).UTC(), Revoked: many(1000, 3)}} {
+	for name, n := range map[string]Record{"all": sample(), "nothing": {Replica: "a", Seen: time.UnixMilli(0).UTC()}, "many": {Replica: "a", Seen: time.UnixMilli(1).UTC(), Revoked: many(1000, 3)}} {
 		data := must(n.encode(s, td))
 		got := must(decode(data, s, td, "a"))
 		if !reflect.DeepEqual(*got, n) {
@@ -117,15 +117,15 @@ func TestNoteSurvives(t *testing.T) {
 	}
 }
 
-func errOf(_ *Note, err error) error { return err }
+func errOf(_ *Record, err error) error { return err }
 
 // One replica's status record has room for as many certificates as all CRLs can list.
 func TestNoteHasRoomForALog(t *testing.T) {
-	n := Note{Replica: "a", Seen: time.Now(), Checkpoint: strings.Repeat("x", MaxCheckpoint), Revoked: many(MaxRevoked, 100)}
+	n := Record{Replica: "a", Seen: time.Now(), Checkpoint: strings.Repeat("x", MaxCheckpoint), Revoked: many(MaxRevoked, 100)}
 	data := must(n.encode(newSealer(t), td))
 	t.Logf("%d certificates: %d bytes", len(n.Revoked), len(data))
-	if len(data) > store.MaxNote {
-		t.Errorf("%d certificates need %d bytes; a note has %d", len(n.Revoked), len(data), store.MaxNote)
+	if len(data) > store.MaxStatusRecord {
+		t.Errorf("%d certificates need %d bytes; a note has %d", len(n.Revoked), len(data), store.MaxStatusRecord)
 	}
 }
 
@@ -141,17 +141,17 @@ func TestNoteThatIsTooSmall(t *testing.T) {
 		all     []Revoked
 		omitted bool
 	}{"nothing": {nil, false}, "a log": {many(MaxRevoked, 5), false}, "one more": {many(MaxRevoked+1, 5), true}, "long": {wide, true}} {
-		fit, omitted := fitInto(slices.Clone(c.all), store.MaxNote)
+		fit, omitted := fitInto(slices.Clone(c.all), store.MaxStatusRecord)
 		if (omitted > 0) != c.omitted || len(fit)+omitted > len(c.all) {
 			t.Errorf("%s: %d fit and %d do not, of %d", name, len(fit), omitted, len(c.all))
 		}
-		n := Note{Replica: "a", Seen: time.Now(), Checkpoint: strings.Repeat("x", MaxCheckpoint), Revoked: fit}
-		if data := must(n.encode(s, td)); len(data) > store.MaxNote || (c.omitted && name == "long" && len(data) < store.MaxNote*9/10) {
+		n := Record{Replica: "a", Seen: time.Now(), Checkpoint: strings.Repeat("x", MaxCheckpoint), Revoked: fit}
+		if data := must(n.encode(s, td)); len(data) > store.MaxStatusRecord || (c.omitted && name == "long" && len(data) < store.MaxStatusRecord*9/10) {
 			t.Errorf("%s: %d bytes", name, len(data))
 		}
 	}
 	twice := append(many(10, 1), many(10, 1)...)
-	if fit, omitted := fitInto(twice, store.MaxNote); len(fit) != 10 || omitted != 0 {
+	if fit, omitted := fitInto(twice, store.MaxStatusRecord); len(fit) != 10 || omitted != 0 {
 		t.Errorf("doubles: %d fit, %d do not", len(fit), omitted)
 	}
 }
@@ -159,33 +159,33 @@ func TestNoteThatIsTooSmall(t *testing.T) {
 // TestNoteRefusesToSay checks that encode rejects malformed, unsorted and oversized status records.
 func TestNoteRefusesToSay(t *testing.T) {
 	s := newSealer(t)
-	for name, change := range map[string]func(*Note){
-		"order":              func(n *Note) { slices.Reverse(n.Revoked) },
-		"twice":              func(n *Note) { n.Revoked[1] = n.Revoked[0] },
-		"serial":             func(n *Note) { n.Revoked[3].Serial = strings.Repeat("7f", 21) },
-		"no serial":          func(n *Note) { n.Revoked[0].Serial = "" },
-		"upper case":         func(n *Note) { n.Revoked[3].Serial = "0A" },
-		"issuer":             func(n *Note) { n.Revoked[3].Issuer = "z" },
-		"revocation":         func(n *Note) { n.Revoked[0].Revocation = "" },
-		"time":               func(n *Note) { n.Revoked[0].NotAfter = time.Unix(-1, 0) },
-		"checkpoint":         func(n *Note) { n.Checkpoint = strings.Repeat("x", MaxCheckpoint+1) },
-		"many":               func(n *Note) { n.Revoked = many(MaxRevoked+1, 1) },
-		"consumers in order": func(n *Note) { slices.Reverse(n.Evidence.Behind) },
-		"a consumer twice":   func(n *Note) { n.Evidence.Behind[1].Consumer = n.Evidence.Behind[0].Consumer },
-		"a consumer without": func(n *Note) { n.Evidence.Behind[1].Until = time.Time{} },
-		"settled in order":   func(n *Note) { slices.Reverse(n.Evidence.Settled) },
-		"settled twice":      func(n *Note) { n.Evidence.Settled[1] = 0 },
-		"sample in order":    func(n *Note) { slices.Reverse(n.Evidence.Sample) },
-		"long name":          func(n *Note) { n.Evidence.Sample[0].Name = strings.Repeat("x", MaxName+1) },
-		"long words":         func(n *Note) { n.Evidence.Sample[0].Why = strings.Repeat("x", MaxWhy+1) },
-		"no text":            func(n *Note) { n.Evidence.Sample[0].Why = "\xff" },
-		"goal in order":      func(n *Note) { slices.Reverse(n.Evidence.Goal.Leave) },
-		"goal":               func(n *Note) { n.Evidence.Goal.Leave[2] = "AB" },
-		"long goal":          func(n *Note) { n.Evidence.Goal.Leave[2] = strings.Repeat("ab", maxIssuer+1) },
-		"announced":          func(n *Note) { n.Evidence.Ahead = time.Unix(-5, 0) },
-		"many behind":        func(n *Note) { n.Evidence.Behind = behindOf(MaxBehind + 1) },
-		"many settled":       func(n *Note) { n.Evidence.Settled = settledOf(MaxBehind + 1) },
-		"many words":         func(n *Note) { n.Evidence.Sample = make([]Laggard, MaxSample+1) },
+	for name, change := range map[string]func(*Record){
+		"order":              func(n *Record) { slices.Reverse(n.Revoked) },
+		"twice":              func(n *Record) { n.Revoked[1] = n.Revoked[0] },
+		"serial":             func(n *Record) { n.Revoked[3].Serial = strings.Repeat("7f", 21) },
+		"no serial":          func(n *Record) { n.Revoked[0].Serial = "" },
+		"upper case":         func(n *Record) { n.Revoked[3].Serial = "0A" },
+		"issuer":             func(n *Record) { n.Revoked[3].Issuer = "z" },
+		"revocation":         func(n *Record) { n.Revoked[0].Revocation = "" },
+		"time":               func(n *Record) { n.Revoked[0].NotAfter = time.Unix(-1, 0) },
+		"checkpoint":         func(n *Record) { n.Checkpoint = strings.Repeat("x", MaxCheckpoint+1) },
+		"many":               func(n *Record) { n.Revoked = many(MaxRevoked+1, 1) },
+		"consumers in order": func(n *Record) { slices.Reverse(n.Evidence.Behind) },
+		"a consumer twice":   func(n *Record) { n.Evidence.Behind[1].Consumer = n.Evidence.Behind[0].Consumer },
+		"a consumer without": func(n *Record) { n.Evidence.Behind[1].Until = time.Time{} },
+		"settled in order":   func(n *Record) { slices.Reverse(n.Evidence.Settled) },
+		"settled twice":      func(n *Record) { n.Evidence.Settled[1] = 0 },
+		"sample in order":    func(n *Record) { slices.Reverse(n.Evidence.Sample) },
+		"long name":          func(n *Record) { n.Evidence.Sample[0].Name = strings.Repeat("x", MaxName+1) },
+		"long words":         func(n *Record) { n.Evidence.Sample[0].Why = strings.Repeat("x", MaxWhy+1) },
+		"no text":            func(n *Record) { n.Evidence.Sample[0].Why = "\xff" },
+		"goal in order":      func(n *Record) { slices.Reverse(n.Evidence.Goal.Leave) },
+		"goal":               func(n *Record) { n.Evidence.Goal.Leave[2] = "AB" },
+		"long goal":          func(n *Record) { n.Evidence.Goal.Leave[2] = strings.Repeat("ab", maxIssuer+1) },
+		"announced":          func(n *Record) { n.Evidence.MaxNotAfter = time.Unix(-5, 0) },
+		"many behind":        func(n *Record) { n.Evidence.Behind = behindOf(MaxBehind + 1) },
+		"many settled":       func(n *Record) { n.Evidence.Settled = settledOf(MaxBehind + 1) },
+		"many words":         func(n *Record) { n.Evidence.Sample = make([]Laggard, MaxSample+1) },
 	} {
 		n := sample()
 		if change(&n); errOfEncode(n.encode(s, td)) == nil {
@@ -211,7 +211,7 @@ func TestNotesOfUnknownVersionsAreRejected(t *testing.T) {
 // key.
 func FuzzNote(f *testing.F) {
 	s := newSealer(f)
-	for _, n := range []Note{sample(), {Replica: "a", Seen: time.UnixMilli(0)}, {Replica: "a", Seen: time.UnixMilli(5), Revoked: many(20, 3), Evidence: Evidence{Behind: behindOf(5), Settled: settledOf(3)}}} {
+	for _, n := range []Record{sample(), {Replica: "a", Seen: time.UnixMilli(0)}, {Replica: "a", Seen: time.UnixMilli(5), Revoked: many(20, 3), Evidence: Evidence{Behind: behindOf(5), Settled: settledOf(3)}}} {
 		data := must(n.encode(s, td))
 		f.Add(data[:len(data)-macBytes])
 		n.Evidence.Verifiers = []VerifierCount{{Verifier: "envoy/1.40", Count: 2, Names: []string{"a"}}}
@@ -231,7 +231,7 @@ func FuzzNote(f *testing.F) {
 		}
 		again, err := n.encode(s, td)
 		if body[0] != version {
-			if err != nil || !must(decode(again, s, td, "a")).says(n) {
+			if err != nil || !must(decode(again, s, td, "a")).sameContent(n) {
 				t.Fatalf("%x was read as %+v (%v)", data, n, err)
 			}
 			return

@@ -33,12 +33,12 @@ const (
 type Shared struct {
 	Revoked []Revoked
 	Omitted int // how many more did not fit
-	Bytes   int // of Revoked in a note; see Board.Room
+	Bytes   int // of Revoked in a note; see Store.Limit
 	packed  *packing
 }
 
 // Share sets a note's revoked certificates.
-func (n *Note) Share(s Shared) {
+func (n *Record) Share(s Shared) {
 	n.Revoked = s.Revoked
 	n.Omitted = uint64(s.Omitted)
 	n.packed = s.packed
@@ -55,7 +55,7 @@ type packing struct {
 }
 
 // packing returns nil unless the note's list is packed.
-func (n *Note) packing() *packing {
+func (n *Record) packing() *packing {
 	if n.packed != nil && identical(n.packed.all, n.Revoked) {
 		return n.packed
 	}
@@ -64,15 +64,15 @@ func (n *Note) packing() *packing {
 
 func identical(a, b []Revoked) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
-// Room returns the bytes that a note in this store has for revoked certificates and consumers together.
-func (b *Board) Room() int { return store.NoteRoom(b.config.Store) - restOfNote }
+// Limit returns the bytes that a note in this store has for revoked certificates and consumers together.
+func (b *Store) Limit() int { return store.StatusRecordLimit(b.config.Store) - restOfRecord }
 
 // Pack is like Fit. If the list is long and key is not nil, it stores the serials that were generated with that key in
 // about a byte each.
-func (b *Board) Pack(all []Revoked, key *[32]byte) Shared {
+func (b *Store) Pack(all []Revoked, key *[32]byte) Shared {
 	slices.SortStableFunc(all, compare)
 	all = slices.CompactFunc(all, func(a, b Revoked) bool { return compare(a, b) == 0 })
-	room := b.Room()
+	room := b.Limit()
 	const plainBytes = 20
 	if key != nil && len(all) > min(MaxRevoked, room/2/plainBytes) { // half of the room stays for consumers
 		if s := pack(all, *key, room); s.packed != nil {
@@ -125,7 +125,7 @@ func pack(all []Revoked, key serials.Key, room int) Shared {
 			break
 		}
 	}
-	p.plain, _ = fitInto(p.plain, room-len(p.data)+restOfNote)
+	p.plain, _ = fitInto(p.plain, room-len(p.data)+restOfRecord)
 	p.plain = p.plain[:min(len(p.plain), MaxPacked-len(found))]
 	p.all = all
 	if len(found)+len(p.plain) < len(all) {
@@ -195,7 +195,7 @@ func (r *reader) packed(s *keys.Sealer, known *packing) (*packing, error) {
 	if known != nil && known.sum == p.sum {
 		return known, nil
 	}
-	p.data = bytes.Clone(r.take(int(r.number(store.MaxNote))))
+	p.data = bytes.Clone(r.take(int(r.number(store.MaxStatusRecord))))
 	p.plain = r.revoked()
 	if r.bad {
 		return nil, errMalformed

@@ -38,19 +38,19 @@ func TestPackedListFitsKubernetes(t *testing.T) {
 	room := 20 << 10
 	if process.Full() {
 		n = 201_000
-		room = 256<<10 - restOfNote
+		room = 256<<10 - restOfRecord
 	}
 	sealer := newSealer(t)
 	for _, every := range []int{1, 3} {
 		all := append(issued(n, every), many(50, 2)...) // also random serials
 		slices.SortFunc(all, compare)
 		shared := pack(slices.Clone(all), serialKey, room)
-		note := sample()
-		note.Share(shared)
-		data := must(note.encode(sealer, td))
+		record := sample()
+		record.Share(shared)
+		data := must(record.encode(sealer, td))
 		t.Logf("one in %d revoked: %d bytes for %d", every, len(data), len(all))
-		got := must(decode(data, sealer, td, note.Replica))
-		if shared.Omitted != 0 || shared.Bytes > room || len(data) > room+restOfNote || !slices.Equal(got.Revoked, all) {
+		got := must(decode(data, sealer, td, record.Replica))
+		if shared.Omitted != 0 || shared.Bytes > room || len(data) > room+restOfRecord || !slices.Equal(got.Revoked, all) {
 			t.Fatalf("%d omitted, %d read from %d bytes", shared.Omitted, len(got.Revoked), len(data))
 		}
 		if bytes.Contains(data, serialKey[:]) {
@@ -67,11 +67,11 @@ func TestPackedListFitsKubernetes(t *testing.T) {
 func TestPackedListCountsWhatDoesNotFit(t *testing.T) {
 	all := append(issued(6000, 50), many(100, 1)...)
 	sealer := newSealer(t)
-	note := sample()
+	record := sample()
 	slices.SortFunc(all, compare)
 	shared := pack(slices.Clone(all), serialKey, 4<<10)
-	note.Share(shared)
-	got := must(decode(must(note.encode(sealer, td)), sealer, td, note.Replica))
+	record.Share(shared)
+	got := must(decode(must(record.encode(sealer, td)), sealer, td, record.Replica))
 	if shared.Bytes > 4<<10 || len(got.Revoked) < 1000 || len(got.Revoked)+int(got.Omitted) != len(all) ||
 		!slices.Equal(got.Revoked, shared.Revoked) {
 		t.Errorf("%d bytes hold %d of %d; %d are omitted", shared.Bytes, len(got.Revoked), len(all), got.Omitted)

@@ -13,9 +13,9 @@ import (
 //
 // The thief may have written such a note, so only its revoked certificates are taken, and only once. Its log does not
 // count as searched.
-func (b *Board) KeepRevoked(ctx context.Context, former *keys.Sealer, d *document.Document) error {
+func (b *Store) KeepRevoked(ctx context.Context, former *keys.Sealer, d *document.Document) error {
 	c := b.config
-	all, err := c.Store.Notes(ctx)
+	all, err := c.Store.StatusRecords(ctx)
 	if err != nil {
 		return err
 	}
@@ -30,7 +30,7 @@ func (b *Board) KeepRevoked(ctx context.Context, former *keys.Sealer, d *documen
 			if err != nil || n.LogID != l.ID || len(n.Revoked) == 0 {
 				continue
 			}
-			kept := Note{Replica: heir, Seen: r.Time, Format: n.Format, LogID: l.ID}
+			kept := Record{Replica: heir, Seen: r.Time, Format: n.Format, LogID: l.ID}
 			kept.Share(Shared{Revoked: n.Revoked, packed: n.packed})
 			data, err := kept.encode(c.Sealer, c.Domain)
 			if err == nil {

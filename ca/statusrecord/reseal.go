@@ -8,7 +8,7 @@ import (
 
 // Reseal prepares the notes for the removal of all sealing keys but the primary one. It rewrites the notes of replicas
 // that are not in live, and fails if a live replica still uses another key.
-func (b *Board) Reseal(ctx context.Context, live []string) error {
+func (b *Store) Reseal(ctx context.Context, live []string) error {
 	b.mu.Lock()
 	ready := b.ready
 	b.mu.Unlock()
@@ -18,7 +18,7 @@ func (b *Board) Reseal(ctx context.Context, live []string) error {
 	if err := b.Write(ctx); err != nil {
 		return err
 	}
-	all, err := b.config.Store.Notes(ctx)
+	all, err := b.config.Store.StatusRecords(ctx)
 	if err != nil {
 		return err
 	}

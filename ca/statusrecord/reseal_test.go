@@ -12,7 +12,7 @@ func TestResealAsksToWaitForTheFirstNote(t *testing.T) {
 		if err := b.Reseal(y.ctx, []string{"a"}); err == nil || !strings.Contains(err.Error(), "try again shortly") {
 			y.t.Errorf("before the first note: %v", err)
 		}
-		b.Own(func(*Note) {})
+		b.Own(func(*Record) {})
 		if err := b.Reseal(y.ctx, []string{"a"}); err != nil {
 			y.t.Error(err)
 		}

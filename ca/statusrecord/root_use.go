@@ -13,7 +13,7 @@ import (
 
 const (
 	maxTallyNames = 3
-	maxTallyAge   = 3 * Beat // an older record no longer describes its replica's consumers
+	maxTallyAge   = 3 * HeartbeatInterval // an older record no longer describes its replica's consumers
 )
 
 // Tally counts consumers, and names the first of them.
@@ -86,21 +86,21 @@ func (u *RootUse) Suspected() bool { return u.MayBeStale || u.mayBeUnread || u.u
 func (e *Evidence) SetUnread(t Tally) { e.unread = t.Record() }
 
 // RootUseOf sums the status records of the live replicas. It needs no rotation.
-func RootUseOf(live []document.LogState, notes []Note, now time.Time) (u RootUse) {
+func RootUseOf(live []document.LogState, records []Record, now time.Time) (u RootUse) {
 	for at, l := range live {
 		if slices.ContainsFunc(live[:at], func(o document.LogState) bool { return o.Replica == l.Replica }) {
 			continue
 		}
-		var note Note
-		if i := slices.IndexFunc(notes, func(n Note) bool { return n.Replica == l.Replica }); i >= 0 {
-			note = notes[i]
+		var record Record
+		if i := slices.IndexFunc(records, func(n Record) bool { return n.Replica == l.Replica }); i >= 0 {
+			record = records[i]
 		}
-		u.Stale.addRecord(note.Evidence.Stale)
-		u.MayBeStale = u.MayBeStale || note.Evidence.Stale != ""
-		u.unread.addRecord(note.Evidence.unread)
-		u.mayBeUnread = u.mayBeUnread || note.Evidence.unread != ""
-		u.Unverified.addRecord(cmp.Or(note.Evidence.Unverified, note.Evidence.Stale, note.Evidence.unread))
-		if note.Evidence.Unverified == "" || now.Sub(note.Seen) > maxTallyAge || now.Before(note.Evidence.Lost) {
+		u.Stale.addRecord(record.Evidence.Stale)
+		u.MayBeStale = u.MayBeStale || record.Evidence.Stale != ""
+		u.unread.addRecord(record.Evidence.unread)
+		u.mayBeUnread = u.mayBeUnread || record.Evidence.unread != ""
+		u.Unverified.addRecord(cmp.Or(record.Evidence.Unverified, record.Evidence.Stale, record.Evidence.unread))
+		if record.Evidence.Unverified == "" || now.Sub(record.Seen) > maxTallyAge || now.Before(record.Evidence.Lost) {
 			u.Unknown = append(u.Unknown, l.Replica)
 		}
 	}

@@ -3,7 +3,7 @@ package statusrecord
 import "strings"
 
 // SetAddresses publishes where other replicas may reach this one, as far as the list fits. Call it before Run.
-func (b *Board) SetAddresses(all []string) {
+func (b *Store) SetAddresses(all []string) {
 	for len(strings.Join(all, " ")) > MaxWhy {
 		all = all[:len(all)-1]
 	}
@@ -13,10 +13,10 @@ func (b *Board) SetAddresses(all []string) {
 }
 
 // Addresses returns those that the replica has published.
-func (n *Note) Addresses() []string { return strings.Fields(n.Evidence.addresses) }
+func (n *Record) Addresses() []string { return strings.Fields(n.Evidence.addresses) }
 
 // SetConfig publishes digests of the settings that all replicas should share. None may contain a space.
-func (b *Board) SetConfig(digests []string) {
+func (b *Store) SetConfig(digests []string) {
 	b.mu.Lock()
 	b.digests = strings.Join(digests, " ")
 	b.mu.Unlock()
@@ -24,10 +24,10 @@ func (b *Board) SetConfig(digests []string) {
 }
 
 // Config returns those digests, if the replica has published them.
-func (n *Note) Config() []string { return strings.Fields(n.Evidence.config) }
+func (n *Record) Config() []string { return strings.Fields(n.Evidence.config) }
 
 // SetFacts publishes text for the findings of other replicas. Text above MaxWhy bytes is ignored.
-func (b *Board) SetFacts(text string) {
+func (b *Store) SetFacts(text string) {
 	b.mu.Lock()
 	changed := text != b.facts && len(text) <= MaxWhy
 	if changed {
@@ -40,4 +40,4 @@ func (b *Board) SetFacts(text string) {
 }
 
 // Facts returns that text, if the replica has published it.
-func (n *Note) Facts() string { return n.Evidence.facts }
+func (n *Record) Facts() string { return n.Evidence.facts }

@@ -70,16 +70,16 @@ func copyStill(ctx context.Context, from, to string) error {
 	return ErrChanging
 }
 
-// look is the file metadata that reveals a change.
-type look struct {
+// fileState is the file metadata that reveals a change.
+type fileState struct {
 	size int64
 	time time.Time
 }
 
-func looks(path string) (all [2]look) {
+func looks(path string) (all [2]fileState) {
 	for i, p := range []string{path, path + "-wal"} {
 		if info, err := os.Stat(p); err == nil {
-			all[i] = look{info.Size(), info.ModTime()}
+			all[i] = fileState{info.Size(), info.ModTime()}
 		}
 	}
 	return all

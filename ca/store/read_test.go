@@ -11,19 +11,19 @@ import (
 )
 
 // listing returns the names, sizes and modes of the files in a directory.
-func listing(t *testing.T, dir string) map[string]look {
+func listing(t *testing.T, dir string) map[string]fileState {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := map[string]look{}
+	all := map[string]fileState{}
 	for _, e := range entries {
 		info, err := e.Info()
 		if err != nil {
 			t.Fatal(err)
 		}
-		all[e.Name()+" "+info.Mode().String()] = look{info.Size(), info.ModTime()}
+		all[e.Name()+" "+info.Mode().String()] = fileState{info.Size(), info.ModTime()}
 	}
 	return all
 }

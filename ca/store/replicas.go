@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-const noteSchema = `
+const recordSchema = `
 CREATE TABLE IF NOT EXISTS note (replica TEXT PRIMARY KEY, data BLOB NOT NULL)`
 
 // lease is the embedded store's lease. It is kept in memory: no other process can hold it, and storing it would cost a
@@ -17,9 +17,9 @@ type lease struct {
 	until  time.Time
 }
 
-// Hold implements Lease, by this machine's clock.
-func (s *SQLite) Hold(ctx context.Context, holder string, life time.Duration) (held bool, by string, err error) {
-	if err = CheckLease(holder, life); err == nil {
+// Acquire implements Lease, by this machine's clock.
+func (s *SQLite) Acquire(ctx context.Context, holder string, lifetime time.Duration) (held bool, by string, err error) {
+	if err = CheckLease(holder, lifetime); err == nil {
 		err = s.usable(ctx)
 	}
 	if err != nil {
@@ -28,7 +28,7 @@ func (s *SQLite) Hold(ctx context.Context, holder string, life time.Duration) (h
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if now := time.Now(); s.lease.holder == holder || !now.Before(s.lease.until) {
-		s.lease = lease{holder, now.Add(life)}
+		s.lease = lease{holder, now.Add(lifetime)}
 	}
 	return s.lease.holder == holder, s.lease.holder, nil
 }
@@ -56,20 +56,20 @@ func (s *SQLite) usable(ctx context.Context) error {
 	}
 }
 
-// PutNote implements Notes.
-func (s *SQLite) PutNote(ctx context.Context, replica string, data []byte) error {
-	if err := CheckNote(replica, data); err != nil {
+// PutStatusRecord implements StatusRecords.
+func (s *SQLite) PutStatusRecord(ctx context.Context, replica string, data []byte) error {
+	if err := CheckStatusRecord(replica, data); err != nil {
 		return fmt.Errorf("writing a replica status record to %s: %w", s.path, err)
 	}
 	const statement = `INSERT INTO note (replica, data) SELECT ?1, ?2 WHERE (SELECT count(*) FROM note WHERE replica != ?1) < ?3
 		ON CONFLICT (replica) DO UPDATE SET data = excluded.data`
-	res, err := s.db.ExecContext(ctx, statement, replica, blob(data), MaxNotes)
+	res, err := s.db.ExecContext(ctx, statement, replica, blob(data), MaxStatusRecords)
 	var n int64
 	if err == nil {
 		n, err = res.RowsAffected()
 	}
 	if err == nil && n == 0 {
-		err = ErrTooManyNotes
+		err = ErrTooManyStatusRecords
 	}
 	if err != nil {
 		return fmt.Errorf("writing the status record of replica %s to %s: %w", replica, s.path, s.why(ctx, err))
@@ -78,17 +78,17 @@ func (s *SQLite) PutNote(ctx context.Context, replica string, data []byte) error
 	return nil
 }
 
-// Notes implements Notes.
-func (s *SQLite) Notes(ctx context.Context) (map[string][]byte, error) {
-	all, err := s.notes(ctx)
+// StatusRecords implements StatusRecords.
+func (s *SQLite) StatusRecords(ctx context.Context) (map[string][]byte, error) {
+	all, err := s.records(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("reading replica status records from %s: %w", s.path, s.why(ctx, err))
 	}
 	return all, nil
 }
 
-func (s *SQLite) notes(ctx context.Context) (map[string][]byte, error) {
-	rows, err := s.db.QueryContext(ctx, `SELECT replica, iif(length(data) <= ?, data, NULL), length(data) FROM note LIMIT ?`, MaxNote, MaxNotes+1)
+func (s *SQLite) records(ctx context.Context) (map[string][]byte, error) {
+	rows, err := s.db.QueryContext(ctx, `SELECT replica, iif(length(data) <= ?, data, NULL), length(data) FROM note LIMIT ?`, MaxStatusRecord, MaxStatusRecords+1)
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +101,7 @@ func (s *SQLite) notes(ctx context.Context) (map[string][]byte, error) {
 		if err := rows.Scan(&name, &data, &size); err != nil {
 			return nil, err
 		}
-		if err := CheckReadNote(name, size, len(all)); err != nil {
+		if err := CheckStoredStatusRecord(name, size, len(all)); err != nil {
 			return nil, err
 		}
 		all[name] = data
@@ -109,8 +109,8 @@ func (s *SQLite) notes(ctx context.Context) (map[string][]byte, error) {
 	return all, rows.Err()
 }
 
-// DropNote implements Notes.
-func (s *SQLite) DropNote(ctx context.Context, replica string) error {
+// DeleteStatusRecord implements StatusRecords.
+func (s *SQLite) DeleteStatusRecord(ctx context.Context, replica string) error {
 	if _, err := s.db.ExecContext(ctx, `DELETE FROM note WHERE replica = ?`, replica); err != nil {
 		return fmt.Errorf("deleting the status record of replica %s from %s: %w", replica, s.path, s.why(ctx, err))
 	}
@@ -124,13 +124,13 @@ func (s *SQLite) Watch(ctx context.Context, changed func()) error {
 }
 
 // WatchEach implements Watcher.
-func (s *SQLite) WatchEach(ctx context.Context, document, notes func()) error {
+func (s *SQLite) WatchEach(ctx context.Context, document, records func()) error {
 	return s.watch(ctx, func(newDocument, newNotes bool) {
 		if newDocument {
 			document()
 		}
 		if newNotes {
-			notes()
+			records()
 		}
 	})
 }
@@ -142,17 +142,17 @@ func (s *SQLite) OwnChange() uint64 {
 	return s.version
 }
 
-func (s *SQLite) watch(ctx context.Context, changed func(document, notes bool)) error {
+func (s *SQLite) watch(ctx context.Context, changed func(document, records bool)) error {
 	var version, noted uint64
 	for first := true; ; first = false {
 		s.mu.Lock()
 		next := s.changed.Next()
 		document := first || version != s.version
-		notes := first || noted != s.noted
+		records := first || noted != s.recordChanges
 		version = s.version
-		noted = s.noted
+		noted = s.recordChanges
 		s.mu.Unlock()
-		changed(document, notes)
+		changed(document, records)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -167,7 +167,7 @@ func (s *SQLite) watch(ctx context.Context, changed func(document, notes bool)) 
 func (s *SQLite) news() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.noted++
+	s.recordChanges++
 	s.changed.Notify()
 }
 
@@ -187,10 +187,10 @@ func (s *SQLite) why(ctx context.Context, err error) error {
 	return err
 }
 
-// ErrTooManyNotes means that MaxNotes other replicas already have status records.
-var ErrTooManyNotes = fmt.Errorf(
+// ErrTooManyStatusRecords means that MaxStatusRecords other replicas already have status records.
+var ErrTooManyStatusRecords = fmt.Errorf(
 	"too many replicas: %d others already have status records; remove those that no longer exist with "+
-		"`chancery replica forget NAME`", MaxNotes)
+		"`chancery replica forget NAME`", MaxStatusRecords)
 
 // CheckDocument validates a document's size and version. old is the previous version, or 0 for the first.
 func CheckDocument(old, next uint64, data []byte) error {
@@ -204,43 +204,43 @@ func CheckDocument(old, next uint64, data []byte) error {
 	return nil
 }
 
-// CheckReadNote validates a stored status record before its bytes are read, given how many were read before it.
-func CheckReadNote(replica string, size int64, before int) error {
-	if before >= MaxNotes {
-		return fmt.Errorf("more than %d replica status records", MaxNotes)
+// CheckStoredStatusRecord validates a stored status record before its bytes are read, given how many were read before it.
+func CheckStoredStatusRecord(replica string, size int64, before int) error {
+	if before >= MaxStatusRecords {
+		return fmt.Errorf("more than %d replica status records", MaxStatusRecords)
 	}
-	if size > MaxNote {
-		return fmt.Errorf("status record of replica %.300q is too large: %d bytes (limit %d)", replica, size, MaxNote)
+	if size > MaxStatusRecord {
+		return fmt.Errorf("status record of replica %.300q is too large: %d bytes (limit %d)", replica, size, MaxStatusRecord)
 	}
 	return nil
 }
 
-// NoteRoom returns the size limit of one status record in a store: MaxNote, unless its engine has a lower one.
-func NoteRoom(s Notes) int {
-	if less, ok := s.(interface{ NoteRoom() int }); ok {
-		return less.NoteRoom()
+// StatusRecordLimit returns the size limit of one status record in a store: MaxStatusRecord, unless its engine has a lower one.
+func StatusRecordLimit(s StatusRecords) int {
+	if less, ok := s.(interface{ StatusRecordLimit() int }); ok {
+		return less.StatusRecordLimit()
 	}
-	return MaxNote
+	return MaxStatusRecord
 }
 
-// CheckNote validates a status record before it is written.
-func CheckNote(replica string, data []byte) error {
+// CheckStatusRecord validates a status record before it is written.
+func CheckStatusRecord(replica string, data []byte) error {
 	if err := CheckName(replica); err != nil {
 		return fmt.Errorf("replica name: %w", err)
 	}
-	if len(data) > MaxNote {
-		return fmt.Errorf("status record of replica %s is too large: %d bytes (limit %d)", replica, len(data), MaxNote)
+	if len(data) > MaxStatusRecord {
+		return fmt.Errorf("status record of replica %s is too large: %d bytes (limit %d)", replica, len(data), MaxStatusRecord)
 	}
 	return nil
 }
 
 // CheckLease validates a lease's holder and duration.
-func CheckLease(holder string, life time.Duration) error {
+func CheckLease(holder string, lifetime time.Duration) error {
 	if err := CheckName(holder); err != nil {
 		return fmt.Errorf("lease holder: %w", err)
 	}
-	if life < time.Second || life > time.Minute {
-		return fmt.Errorf("lease duration %s is out of range (1s to 1m)", life)
+	if lifetime < time.Second || lifetime > time.Minute {
+		return fmt.Errorf("lease duration %s is out of range (1s to 1m)", lifetime)
 	}
 	return nil
 }

@@ -70,10 +70,10 @@ func RowsOf(s Document) Rows {
 	return noRows{}
 }
 
-// DocumentRoom returns how many bytes of entries a document can hold in a store, beside rotations and revocations.
-func DocumentRoom(s Document) int {
-	if less, ok := s.(interface{ DocumentRoom() int }); ok {
-		return less.DocumentRoom()
+// DocumentLimit returns how many bytes of entries a document can hold in a store, beside rotations and revocations.
+func DocumentLimit(s Document) int {
+	if less, ok := s.(interface{ DocumentLimit() int }); ok {
+		return less.DocumentLimit()
 	}
 	return 4608 << 10
 }

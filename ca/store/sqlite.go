@@ -26,11 +26,11 @@ type SQLite struct {
 	lock *os.File
 	file os.FileInfo // of the database, as opened
 
-	mu      sync.Mutex     // guards the next four
-	changed notify.Guarded // notified at the next change
-	version uint64         // of the last document that this handle wrote
-	noted   uint64         // counts the changes of status records
-	lease   lease
+	mu            sync.Mutex     // guards the next four
+	changed       notify.Guarded // notified at the next change
+	version       uint64         // of the last document that this handle wrote
+	recordChanges uint64         // counts the changes of status records
+	lease         lease
 
 	closing sync.Once
 	closed  chan struct{} // closed by Close
@@ -75,7 +75,7 @@ func openSQLite(ctx context.Context, path string) (*SQLite, error) {
 	}
 	db.SetMaxOpenConns(1)
 	s := &SQLite{db: db, path: path, lock: lock, file: file, closed: make(chan struct{})}
-	const schema = `CREATE TABLE IF NOT EXISTS document (id INTEGER PRIMARY KEY CHECK (id = 1), version INTEGER NOT NULL, data BLOB NOT NULL);` + noteSchema + rowSchema
+	const schema = `CREATE TABLE IF NOT EXISTS document (id INTEGER PRIMARY KEY CHECK (id = 1), version INTEGER NOT NULL, data BLOB NOT NULL);` + recordSchema + rowSchema
 	if err = checkOpened(ctx, db, file); err == nil {
 		_, err = db.ExecContext(ctx, `PRAGMA journal_mode = WAL;`+schema) // the file keeps the mode
 	}

@@ -121,7 +121,7 @@ func TestLeaseWritesNothing(t *testing.T) {
 	s := create(t, path)
 	before := looks(path)
 	for range 3 {
-		if held, _, err := s.Hold(t.Context(), "a", time.Minute); !held || err != nil {
+		if held, _, err := s.Acquire(t.Context(), "a", time.Minute); !held || err != nil {
 			t.Fatal(held, err)
 		}
 	}

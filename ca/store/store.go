@@ -26,11 +26,11 @@ var (
 
 // Size and count limits of a store. An engine with lower limits (Kubernetes) documents them in its package.
 const (
-	MaxDocument = 16 << 20
-	MaxVersion  = 1 << 62
-	MaxNote     = 1 << 20 // of one replica
-	MaxNotes    = 256
-	MaxName     = 253 // of a replica or lease holder: a lower-case DNS name
+	MaxDocument      = 16 << 20
+	MaxVersion       = 1 << 62
+	MaxStatusRecord  = 1 << 20 // of one replica
+	MaxStatusRecords = 256
+	MaxName          = 253 // of a replica or lease holder: a lower-case DNS name
 )
 
 // Store holds one document. All methods are safe for concurrent use, across processes if the store is shared, and
@@ -44,7 +44,7 @@ const (
 type Store interface {
 	Document
 	Lease
-	Notes
+	StatusRecords
 	// Watch calls changed after any process changes the document or the status records, and whenever a change may have
 	// been missed, including once at the start. Changes may be coalesced, and calls never overlap. Watch retries
 	// failures, and returns nil when ctx is canceled or ErrClosed after Close.
@@ -56,7 +56,7 @@ type Store interface {
 type Watcher interface {
 	// WatchEach is like Watch, but calls document or notes for what may have changed. They must not block, and their
 	// calls may overlap.
-	WatchEach(ctx context.Context, document, notes func()) error
+	WatchEach(ctx context.Context, document, records func()) error
 	// OwnChange returns the document's version if this handle made the last change that was reported to document, and
 	// otherwise 0. The result may also be 0 until the call that makes the change has returned.
 	OwnChange() uint64
@@ -76,20 +76,20 @@ type Document interface {
 // Lease elects the leader. It prevents duplicate work, but does not stop a paused former leader from writing;
 // compare-and-swap does that.
 type Lease interface {
-	// Hold acquires or renews the lease for holder, for 1 s to 1 min from now. The lease is free if it was never held,
+	// Acquire acquires or renews the lease for holder, for 1 s to 1 min from now. The lease is free if it was never held,
 	// was released or has expired. held reports whether holder now has it; if not, by is the current holder.
-	Hold(ctx context.Context, holder string, life time.Duration) (held bool, by string, err error)
+	Acquire(ctx context.Context, holder string, lifetime time.Duration) (held bool, by string, err error)
 	// GiveUp releases the lease immediately. It does nothing unless holder has it.
 	GiveUp(ctx context.Context, holder string) error
 }
 
-// Notes stores replica status records: one value per replica, which only that replica writes.
-type Notes interface {
-	// PutNote stores a replica's status record of at most MaxNote bytes. It fails if MaxNotes other replicas have one.
-	PutNote(ctx context.Context, replica string, data []byte) error
-	// Notes returns all status records by replica. It never returns a subset: records that exceed the limits of PutNote
+// StatusRecords stores replica status records: one value per replica, which only that replica writes.
+type StatusRecords interface {
+	// PutStatusRecord stores a replica's status record of at most MaxStatusRecord bytes. It fails if MaxStatusRecords other replicas have one.
+	PutStatusRecord(ctx context.Context, replica string, data []byte) error
+	// StatusRecords returns all status records by replica. It never returns a subset: records that exceed the limits of PutStatusRecord
 	// are an error.
-	Notes(ctx context.Context) (map[string][]byte, error)
-	// DropNote deletes a status record, if it exists.
-	DropNote(ctx context.Context, replica string) error
+	StatusRecords(ctx context.Context) (map[string][]byte, error)
+	// DeleteStatusRecord deletes a status record, if it exists.
+	DeleteStatusRecord(ctx context.Context, replica string) error
 }

@@ -62,8 +62,8 @@ func TestEditedTrustDomainChangesNothingAndCanBeUndone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mark, err := replica.ReadMark(s.path("state.mark"), right, sealer)
-	if err := errors.Join(err, replica.WriteMark(s.path("state.mark"), wrong, sealer, mark)); err != nil {
+	mark, err := replica.ReadHighWaterMark(s.path("state.mark"), right, sealer)
+	if err := errors.Join(err, replica.WriteHighWaterMark(s.path("state.mark"), wrong, sealer, mark)); err != nil {
 		t.Fatal(err)
 	}
 	if out, _ := s.try("chancery doctor --offline -c server.yaml"); strings.Contains(out, "mark.unusable") {

@@ -25,7 +25,7 @@ import (
 // await repeats a command until its output matches.
 func (l laptop) await(line, pattern string) {
 	l.t.Helper()
-	process.Eventually(l.t, process.Patience, line, func() error {
+	process.Eventually(l.t, process.Timeout, line, func() error {
 		if o := l.run(line); !regexp.MustCompile("(?m)" + pattern).MatchString(o.stdout + o.stderr) {
 			return fmt.Errorf("want %q, got %+v", pattern, o)
 		}

@@ -672,11 +672,11 @@ func lookTest(t *testing.T, blocks []string) {
 }
 
 // shortRoot returns a short-lived root and a function that signs CSRs under it.
-func shortRoot(t *testing.T, life time.Duration) (root string, sign func(csr string) string, end time.Time) {
+func shortRoot(t *testing.T, lifetime time.Duration) (root string, sign func(csr string) string, end time.Time) {
 	t.Helper()
 	key := tokentest.Keys()["p384"]
 	now := time.Now()
-	end = now.Add(life).Truncate(time.Second)
+	end = now.Add(lifetime).Truncate(time.Second)
 	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Minute), NotAfter: end, IsCA: true, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign, SubjectKeyId: []byte{1, 2, 3, 4}}
 	template.Subject.CommonName = "short root"

@@ -64,7 +64,7 @@ func TestScopedAdmin(t *testing.T) {
 		}
 		sam := user("sam", "shoppers")
 		await := func(l laptop, want string) {
-			process.Eventually(t, process.Patience, "RBAC has the bindings", func() error {
+			process.Eventually(t, process.Timeout, "RBAC has the bindings", func() error {
 				if o := l.run("whoami"); !strings.Contains(o.stdout+o.stderr, want) {
 					return fmt.Errorf("%+v", o)
 				}

@@ -53,7 +53,7 @@ func TestScripts(t *testing.T) {
 }
 
 // patience is the timeout of the script commands that poll. It allows for a busy machine.
-const patience = process.Patience
+const patience = process.Timeout
 
 // until runs a program again and again until it succeeds, or with ! until it fails; its output is that of the last run.
 func until(ts *testscript.TestScript, neg bool, args []string) {

@@ -53,7 +53,7 @@ type Config struct {
 type Request struct {
 	Node     string // empty if not known
 	Identity string
-	Ends     time.Time // unverified expiry of the caller's SVID, or zero
+	Expiry   time.Time // unverified expiry of the caller's SVID, or zero
 }
 
 // node returns the key of the caller's node. A caller without a known node counts as its own node.
@@ -133,7 +133,7 @@ func (a *Admission) Enter(ctx context.Context, r Request) error {
 	}
 	r.Node = r.node()
 	now := time.Now()
-	due := due(r.Ends, now)
+	due := due(r.Expiry, now)
 	if a.queued >= a.config.MaxQueue {
 		last := a.waiting.GivesWay(r.Node, due)
 		if last == nil {
@@ -159,9 +159,9 @@ func (a *Admission) full() *Busy {
 }
 
 // due returns the due time of a request that arrives now.
-func due(ends, now time.Time) time.Time {
-	if now.Before(ends) {
-		return ends
+func due(expiry, now time.Time) time.Time {
+	if now.Before(expiry) {
+		return expiry
 	}
 	return now.Add(dueWithoutSVID)
 }

@@ -438,14 +438,14 @@ func randomCallers(t *testing.T, seed uint64) {
 	}
 }
 
-// addEnding queues a caller whose SVID has the given remaining lifetime; 0 means no SVID.
-func (r *arrivals) addEnding(node, identity, name string, left time.Duration) {
-	var ends time.Time
+// addExpiring queues a caller whose SVID has the given remaining lifetime; 0 means no SVID.
+func (r *arrivals) addExpiring(node, identity, name string, left time.Duration) {
+	var expiry time.Time
 	if left != 0 {
-		ends = time.Now().Add(left)
+		expiry = time.Now().Add(left)
 	}
 	go func() {
-		if err := r.a.Acquire(r.t.Context(), Request{Node: node, Identity: identity, Ends: ends}); err != nil {
+		if err := r.a.Acquire(r.t.Context(), Request{Node: node, Identity: identity, Expiry: expiry}); err != nil {
 			r.t.Errorf("%s: %v", name, err)
 			return
 		}
@@ -469,11 +469,11 @@ func TestD19WhatEndsFirstComesFirst(t *testing.T) {
 		}{
 			{"hour", time.Hour}, {"new", 0}, {"soon", 10 * time.Second}, {"ended", -time.Minute}, {"minute", time.Minute}, {"now", time.Second}, {"new2", 0},
 		} {
-			r.addEnding(fmt.Sprint("node-", i), "x", c.name, c.left)
+			r.addExpiring(fmt.Sprint("node-", i), "x", c.name, c.left)
 		}
-		time.Sleep(30 * time.Second)                        // waiting does not move a caller's due time
-		r.addEnding("node-8", "x", "later", 29*time.Second) // 59 s after the first
-		r.addEnding("node-9", "x", "new3", 0)               // due 45 s after the first
+		time.Sleep(30 * time.Second)                          // waiting does not move a caller's due time
+		r.addExpiring("node-8", "x", "later", 29*time.Second) // 59 s after the first
+		r.addExpiring("node-9", "x", "new3", 0)               // due 45 s after the first
 		got := strings.Join(r.drain(9), " ")
 		want := "now soon new ended new2 new3 later minute hour"
 		if got != want {
@@ -519,7 +519,7 @@ func TestD19NobodyWithoutACertificateStarvesOthers(t *testing.T) {
 				synctest.Wait()
 				served := make(chan struct{})
 				go func() {
-					if err := a.Acquire(t.Context(), Request{Node: "quiet", Identity: "web", Ends: time.Now().Add(time.Hour)}); err != nil {
+					if err := a.Acquire(t.Context(), Request{Node: "quiet", Identity: "web", Expiry: time.Now().Add(time.Hour)}); err != nil {
 						t.Error(err)
 					}
 					before = count

@@ -35,7 +35,7 @@ func (a *Admission) Allow(r Request, canWait bool) (*Busy, Scope) {
 }
 
 // Urgent reports whether the caller has no SVID, or is about to have none.
-func (r Request) Urgent() bool { return time.Until(r.Ends) <= dueWithoutSVID }
+func (r Request) Urgent() bool { return time.Until(r.Expiry) <= dueWithoutSVID }
 
 // TryEnter takes a slot if one is free. On success, the caller must call Release once.
 func (a *Admission) TryEnter() bool {

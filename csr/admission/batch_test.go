@@ -14,11 +14,11 @@ func TestReissueLeavesHalfOfEachBurstToNewPods(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			a := New(c)
-			for _, ends := range []time.Time{time.Now().Add(time.Hour), {}} {
+			for _, expiry := range []time.Time{time.Now().Add(time.Hour), {}} {
 				for n := range 6 {
-					refused, scope := a.Allow(Request{Node: "n", Identity: "i", Ends: ends}, true)
+					refused, scope := a.Allow(Request{Node: "n", Identity: "i", Expiry: expiry}, true)
 					if (refused != nil) != (n == 5) || (refused != nil && scope != want) {
-						t.Errorf("%+v, request %d with expiry %s: %v in scope %d", c, n, ends, refused, scope)
+						t.Errorf("%+v, request %d with expiry %s: %v in scope %d", c, n, expiry, refused, scope)
 					}
 				}
 			}
@@ -33,9 +33,9 @@ func TestABatchYieldsToNewPodsButNotToRenewals(t *testing.T) {
 			t.Fatal("there is not exactly one slot")
 		}
 		var order []string
-		queue := func(name string, ends time.Time) {
+		queue := func(name string, expiry time.Time) {
 			go func() {
-				if err := a.Acquire(t.Context(), Request{Node: name, Ends: ends}); err != nil {
+				if err := a.Acquire(t.Context(), Request{Node: name, Expiry: expiry}); err != nil {
 					t.Error(err)
 					return
 				}

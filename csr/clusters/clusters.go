@@ -38,7 +38,7 @@ type Cluster struct {
 	Pods   *podwatch.Watch
 	seen   atomic.Bool // was ready once
 	opened time.Time
-	lost   bool // logged as unavailable; owned by the caller of Note
+	lost   bool // logged as unavailable; owned by the caller of LogHealth
 }
 
 // Open makes the clusters. It changes nothing outside the process.
@@ -102,7 +102,7 @@ func (cs *Clusters) authConfig(i int, logger *slog.Logger, reg prometheus.Regist
 		NodeAgents: c.NodeAgents, MaxOutage: cs.outages[i],
 		AllowUnboundTokens: c.AllowUnboundTokens, Logger: logger, Metrics: reg,
 		Discovery: c.Discovery, DiscoveryCAFile: c.DiscoveryCAFile, CheckAccounts: true,
-		AdditionalIssuers: c.AdditionalIssuers, ForeignIssuers: cs.issuers(), AwaitJWKSFile: cs.survives,
+		AdditionalIssuers: c.AdditionalIssuers, OtherIssuers: cs.issuers(), AwaitJWKSFile: cs.survives,
 	}
 }
 
@@ -190,8 +190,8 @@ func (c *Cluster) Blocks() error {
 	return err
 }
 
-// Note logs when a ready cluster fails, and when it recovers.
-func (c *Cluster) Note(logger *slog.Logger) {
+// LogHealth logs when a ready cluster fails, and when it recovers.
+func (c *Cluster) LogHealth(logger *slog.Logger) {
 	err := c.Ready()
 	switch lost := err != nil && c.seen.Load(); {
 	case lost && !c.lost:

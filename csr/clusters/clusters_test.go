@@ -49,18 +49,18 @@ func TestLostClusterDoesNotStopTheServer(t *testing.T) {
 	c := &Cluster{Name: "east", Ready: func() error { return state }}
 
 	state = errors.New("pods: not listed yet")
-	c.Note(logger)
+	c.LogHealth(logger)
 	if c.Blocks() == nil || log.Len() > 0 {
 		t.Error("a cluster that was never ready counts as ready, or as lost:", log.String())
 	}
 	state = nil
-	c.Note(logger)
+	c.LogHealth(logger)
 	if err := c.Blocks(); err != nil {
 		t.Error(err)
 	}
 	state = errors.New("pods: the watch is broken")
 	for range 3 {
-		c.Note(logger)
+		c.LogHealth(logger)
 	}
 	if err := c.Blocks(); err != nil {
 		t.Errorf("a cluster that is lost stops the server: %v", err)
@@ -69,8 +69,8 @@ func TestLostClusterDoesNotStopTheServer(t *testing.T) {
 		t.Errorf("a lost cluster is logged %d times: %s", n, log.String())
 	}
 	state = nil
-	c.Note(logger)
-	c.Note(logger)
+	c.LogHealth(logger)
+	c.LogHealth(logger)
 	if n := strings.Count(log.String(), "cluster recovered"); n != 1 {
 		t.Errorf("its return is logged %d times", n)
 	}

@@ -48,11 +48,11 @@ type Cluster struct {
 
 // Guard implements csr.Names.
 type Guard struct {
-	settings   Settings
-	own        reserved
-	historyErr error
-	clusters   []*cluster
-	blind      string // a cluster without API server access, if any
+	settings         Settings
+	own              reserved
+	historyErr       error
+	clusters         []*cluster
+	withoutAPIServer string // a cluster without API server access, if any
 
 	needed  chan struct{} // closed to start the watches
 	need    func()
@@ -79,7 +79,7 @@ func (s Settings) Open(env Env) (*Guard, error) {
 	}
 	for _, c := range env.Clusters {
 		if c.Pods == nil {
-			g.blind = c.Name
+			g.withoutAPIServer = c.Name
 			continue
 		}
 		watched := newCluster(c, s.services, g.changed.Notify, env.Logger.With("cluster", c.Name))
@@ -88,7 +88,7 @@ func (s Settings) Open(env Env) (*Guard, error) {
 		}
 		g.clusters = append(g.clusters, watched)
 	}
-	if err := s.CheckClusters(g.blind == "" && len(g.clusters) > 0); err != nil {
+	if err := s.CheckClusters(g.withoutAPIServer == "" && len(g.clusters) > 0); err != nil {
 		return nil, err
 	}
 	return g, nil
@@ -178,8 +178,8 @@ func (g *Guard) refuses(name string) *csr.Denial {
 		return deny(csr.ReasonNameReserved, "covers a name that is reserved for "+owner)
 	case owner != "":
 		return deny(csr.ReasonNameReserved, "is reserved for "+owner)
-	case g.blind != "" && isServiceName(name):
-		return deny(csr.ReasonNameReserved, "may name a webhook in cluster "+g.blind+", which the server cannot read")
+	case g.withoutAPIServer != "" && isServiceName(name):
+		return deny(csr.ReasonNameReserved, "may name a webhook in cluster "+g.withoutAPIServer+", which the server cannot read")
 	case g.settings.denies(name):
 		return deny(csr.ReasonNameReserved, "is reserved by dnsNames.deny in the server's config")
 	case !g.settings.allows(name):

@@ -112,7 +112,7 @@ func (c *cluster) followPods() *podwatch.Follower {
 			c.changed()
 		}
 	}
-	return c.Pods.Follow("DNS names", podwatch.Needs{Labels: true}, podwatch.Handler{
+	return c.Pods.Subscribe("DNS names", podwatch.Needs{Labels: true}, podwatch.Handler{
 		Put: put, Drop: func(p *podwatch.Pod) { c.named.Delete(p.UID) },
 		Replace: func(all []*podwatch.Pod) {
 			c.named.Clear()

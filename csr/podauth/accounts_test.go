@@ -56,7 +56,7 @@ func testVM(t *testing.T, api *apiserver.Server) {
 	watching, stop := context.WithCancel(ctx)
 	stopped := make(chan struct{})
 	go func() { defer close(stopped); c.accounts.watch.Run(watching) }()
-	process.Eventually(t, process.Patience, "accounts are listed", c.accounts.watch.Err)
+	process.Eventually(t, process.Timeout, "accounts are listed", c.accounts.watch.Err)
 	alive := func(c *Cluster, code codes.Code, reason string) {
 		t.Helper()
 		tokentest.WantDenial(t, c.AccountAlive(ctx, "default", "vm", uid), code, reason)

@@ -292,7 +292,7 @@ func (s *apiServer) cut() {
 	}
 }
 
-// testPod is the pod that jwttest.Claims() is bound to.
+// testPod is the pod that tokentest.Claims() is bound to.
 func testPod(changes ...func(*corev1.Pod)) *corev1.Pod {
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "foo", Name: "web-0", UID: "uid-0"},

@@ -60,14 +60,14 @@ func (m Mode) String() string {
 type Config struct {
 	// Name is the cluster's name, as callers send it in the clusterid header.
 	Name string
-	// Issuer and Audiences are those of [jwt.Config].
+	// Issuer and Audiences are those of [satoken.Config].
 	Issuer    string
 	Audiences []string
 	// AdditionalIssuers are accepted besides Issuer. With Discovery each has its own keys; otherwise they share the
 	// cluster's.
 	AdditionalIssuers []string
-	// ForeignIssuers are the issuers of other clusters, whose tokens are never sent to this cluster's API server.
-	ForeignIssuers []string
+	// OtherIssuers are the issuers of other clusters, whose tokens are never sent to this cluster's API server.
+	OtherIssuers []string
 	// JWKSFile holds the cluster's public keys, a JSON Web Key Set. It is read again every 2 s; a bad one leaves the
 	// last good keys in force. Empty: the keys come from Client. Trusted: who can change it can be anybody in the
 	// cluster.
@@ -212,7 +212,7 @@ func build(cfg Config) (*Cluster, error) {
 
 // tokensConfig says where the keys come from and who is asked about a token.
 func (c *Cluster) tokensConfig(cfg Config) satoken.Config {
-	out := satoken.Config{Issuer: cfg.Issuer, Audiences: cfg.Audiences, Logger: c.log, Foreign: cfg.ForeignIssuers}
+	out := satoken.Config{Issuer: cfg.Issuer, Audiences: cfg.Audiences, Logger: c.log, OtherIssuers: cfg.OtherIssuers}
 	for _, name := range cfg.AdditionalIssuers {
 		issuer := satoken.Issuer{Name: name}
 		if cfg.Discovery {
@@ -233,7 +233,7 @@ func (c *Cluster) tokensConfig(cfg Config) satoken.Config {
 		out.Keys = c.client.keySet
 	}
 	if c.mode != Never {
-		out.Ask = c.reviewer(c.audiences)
+		out.Review = c.reviewer(c.audiences)
 	}
 	return out
 }

@@ -1,8 +1,8 @@
 // Package podauth authenticates callers against a Kubernetes cluster. A [Cluster] implements [csr.Cluster]: it verifies
 // tokens with that cluster's keys only, and watches its pods, so that a typical request needs no API call.
 //
-//	client, err := kube.NewClient("kubeconfig.yaml")
-//	cluster, err := kube.NewWriter(kube.ControllerConfig{
+//	client, err := NewClient("kubeconfig.yaml")
+//	cluster, err := publish.NewWriter(signer.ControllerConfig{
 //		Name:      "Kubernetes",
 //		Issuer:    "https://kubernetes.default.svc",
 //		Audiences: []string{"istio-ca"},

@@ -17,7 +17,7 @@ func TestFollowersOfThePodWatchCannotStopIssuance(t *testing.T) {
 		s := newAPIServer(t)
 		c := newCluster(t, Config{Client: s.client(t)})
 		follow := func(do func()) *podwatch.Follower {
-			f := c.PodWatch().Follow("the mesh", podwatch.Needs{Mesh: true}, podwatch.Handler{
+			f := c.PodWatch().Subscribe("the mesh", podwatch.Needs{Mesh: true}, podwatch.Handler{
 				Put: func(*podwatch.Pod) { do() }, Drop: func(*podwatch.Pod) { do() },
 				Replace: func([]*podwatch.Pod) { do() },
 			})

@@ -39,7 +39,7 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 	terminated := make(chan []byte, 10)
 	c.OnTerminated(func(pod []byte, _ bool) { terminated <- pod })
 	go c.Run(ctx)
-	process.Eventually(t, process.Patience, "ready", func() error { return errors.Join(c.Ready(), c.watches[0].Err(), c.watches[1].Err()) })
+	process.Eventually(t, process.Timeout, "ready", func() error { return errors.Join(c.Ready(), c.watches[0].Err(), c.watches[1].Err()) })
 
 	pods := api.Client.CoreV1().Pods("default")
 	finish := func(name string, phase corev1.PodPhase, state corev1.ContainerState) []byte {

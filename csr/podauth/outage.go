@@ -53,17 +53,17 @@ func (c *Cluster) verify(ctx context.Context, tokens *satoken.Verifier, token st
 		return tokens.Verify(ctx, token, now)
 	}
 	caller, err := tokens.VerifySince(ctx, token, began, now)
-	if err != nil || now.Before(caller.Ends) {
+	if err != nil || now.Before(caller.Expiry) {
 		return caller, err
 	}
 	if caller.PodUID == "" {
-		return csr.Caller{}, satoken.Expired(caller.Ends)
+		return csr.Caller{}, satoken.Expired(caller.Expiry)
 	}
 	if p, _ := c.pods.named(podName{caller.Namespace, caller.PodName}, caller.PodUID, now); p == nil || p.Node == "" {
-		return csr.Caller{}, satoken.Expired(caller.Ends)
+		return csr.Caller{}, satoken.Expired(caller.Expiry)
 	}
 	caller.TokenExpired = true
-	caller.Ends = now.Add(min(expiredLease, began.Add(c.pods.maxOutage).Sub(now)))
+	caller.Expiry = now.Add(min(expiredLease, began.Add(c.pods.maxOutage).Sub(now)))
 	return caller, nil
 }
 

@@ -178,9 +178,9 @@ func TestD18KnownPodsAreServedForADay(t *testing.T) {
 					if time.Since(began) != at {
 						w.Errorf("after %s: known pods waited for the API server", at)
 					}
-					if caller.TokenExpired != (at >= time.Hour) || !caller.Ends.After(time.Now()) ||
-						caller.Ends.After(began.Add(limit)) {
-						w.Errorf("after %s: expired %t, counts until %s", at, caller.TokenExpired, caller.Ends)
+					if caller.TokenExpired != (at >= time.Hour) || !caller.Expiry.After(time.Now()) ||
+						caller.Expiry.After(began.Add(limit)) {
+						w.Errorf("after %s: expired %t, counts until %s", at, caller.TokenExpired, caller.Expiry)
 					}
 					if cutOff := at > maxBroken; w.c.CutOff() != cutOff || (w.c.Ready() != nil) != cutOff {
 						w.Errorf("after %s: cut off %t, ready %v", at, w.c.CutOff(), w.c.Ready())

@@ -27,7 +27,7 @@ const reviewPause = 30 * time.Second
 
 var errReviewHung = errors.New("the API server is unreachable, and a recent request timed out")
 
-// reviewer returns the jwt.Config.Ask function for some audiences.
+// reviewer returns the satoken.Config.Review function for some audiences.
 func (c *Cluster) reviewer(audiences []string) func(context.Context, string) (satoken.Answer, error) {
 	return func(ctx context.Context, token string) (satoken.Answer, error) {
 		return c.review(ctx, token, audiences)

@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/csr/satoken/tokentest"
 )
 
-// approve returns an API server's TokenReview status for jwttest.Claims().
+// approve returns an API server's TokenReview status for tokentest.Claims().
 func approve(authn.TokenReviewSpec) authn.TokenReviewStatus {
 	return authn.TokenReviewStatus{
 		Authenticated: true,
@@ -129,11 +129,11 @@ func TestD18AlwaysAsksEachTime(t *testing.T) {
 			got, err := w.c.Authenticate(w.Context(), token)
 			tokentest.WantDenial(w, err, 0, "")
 			w.reviews(i + 1)
-			if got.Ends.Before(time.Now()) {
-				w.Errorf("the token is said to end at %s", got.Ends)
+			if got.Expiry.Before(time.Now()) {
+				w.Errorf("the token is said to end at %s", got.Expiry)
 			}
 			got.AttestedAt = time.Time{}
-			got.Ends = time.Time{}
+			got.Expiry = time.Time{}
 			want := csr.Caller{Namespace: "foo", ServiceAccount: "web", PodName: "web-0", PodUID: "uid-0", Node: "node-1", CredentialID: "JTI=1"}
 			if got != want {
 				w.Errorf("got %+v, want %+v", got, want)

@@ -53,7 +53,7 @@ func (v *Verifier) keysFor(p *parsedToken) *keyring {
 // sent, since it is a bearer credential. Neither is one whose issuer is an accepted audience, which makes it a pod's
 // default token.
 func (v *Verifier) mayReview(issuer string) bool {
-	return v.ask != nil && !slices.Contains(v.otherIssuers, issuer) && !slices.Contains(v.audiences, issuer)
+	return v.requestReview != nil && !slices.Contains(v.otherIssuers, issuer) && !slices.Contains(v.audiences, issuer)
 }
 
 func (v *Verifier) wrongIssuer(issuer string) error {

@@ -13,13 +13,13 @@ import (
 
 func TestSeveralIssuers(t *testing.T) {
 	cfg := Config{
-		Keys:       opener(tokentest.File(t, tokentest.KeySet(t, "p256"))),
-		Additional: []Issuer{{Name: "shared"}, {Name: "own", Keys: opener(tokentest.File(t, tokentest.KeySet(t, "p384")))}},
-		Foreign:    []string{"shared", "other cluster"},
+		Keys:         opener(tokentest.File(t, tokentest.KeySet(t, "p256"))),
+		Additional:   []Issuer{{Name: "shared"}, {Name: "own", Keys: opener(tokentest.File(t, tokentest.KeySet(t, "p384")))}},
+		OtherIssuers: []string{"shared", "other cluster"},
 	}
 	offline := newVerifier(t, cfg)
 	asked := 0
-	cfg.Ask = func(context.Context, string) (Answer, error) {
+	cfg.Review = func(context.Context, string) (Answer, error) {
 		asked++
 		return Answer{}, refuse(csr.ReasonTokenReview, "refused")
 	}
@@ -49,7 +49,7 @@ func TestSeveralIssuers(t *testing.T) {
 		})
 	}
 	for _, name := range []string{"", tokentest.Issuer, tokentest.Audience} {
-		bad := Config{Issuer: tokentest.Issuer, Audiences: []string{tokentest.Audience}, Ask: cfg.Ask}
+		bad := Config{Issuer: tokentest.Issuer, Audiences: []string{tokentest.Audience}, Review: cfg.Review}
 		bad.Additional = []Issuer{{Name: name}}
 		if _, err := New(bad); err == nil {
 			t.Errorf("additional issuer %q was accepted", name)

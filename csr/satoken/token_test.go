@@ -28,10 +28,10 @@ func TestVerifyAlgorithms(t *testing.T) {
 			t.Errorf("%s: %v", alg, err)
 			continue
 		}
-		if got.Ends.Before(time.Now()) {
-			t.Errorf("%s: the token is said to end at %s", alg, got.Ends)
+		if got.Expiry.Before(time.Now()) {
+			t.Errorf("%s: the token is said to end at %s", alg, got.Expiry)
 		}
-		got.Ends = time.Time{}
+		got.Expiry = time.Time{}
 		want := csr.Caller{
 			ServiceAccountUID: "sa-uid",
 			Namespace:         "foo", ServiceAccount: "web", PodName: "web-0", PodUID: "uid-0", Node: "node-1",
@@ -289,7 +289,7 @@ func TestOnlyAServiceAccountsUserNameIsOne(t *testing.T) {
 }
 
 func TestAMalformedTokenIsNotSentForReview(t *testing.T) {
-	v := newVerifier(t, Config{Ask: func(context.Context, string) (Answer, error) {
+	v := newVerifier(t, Config{Review: func(context.Context, string) (Answer, error) {
 		t.Error("the API server was asked")
 		return Answer{}, nil
 	}})

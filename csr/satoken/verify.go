@@ -25,28 +25,28 @@ const (
 	leeway = 30 * time.Second
 )
 
-// Config defines which tokens are accepted and how they are verified. It needs Keys, Ask or both.
+// Config defines which tokens are accepted and how they are verified. It needs Keys, Review or both.
 type Config struct {
 	// Issuer is the exact "iss" of the tokens, such as https://kubernetes.default.svc.
 	Issuer string
 	// Additional lists the cluster's other issuers.
 	Additional []Issuer
-	// Foreign lists the issuers of other clusters. Ask is not called for their tokens, unless this cluster lists the
+	// OtherIssuers lists the issuers of other clusters. Ask is not called for their tokens, unless this cluster lists the
 	// issuer too.
-	Foreign []string
+	OtherIssuers []string
 	// Audiences lists the accepted audiences; a token needs one of them. It must not include the issuer, which is the
 	// API server's audience: every pod's default token would be accepted.
 	Audiences []string
 	// Keys opens the issuer's JSON Web Key Set. The verifier bounds its size. If Keys is nil, nothing is cached and
-	// every token goes to Ask. Write access to the key set allows impersonating any workload.
+	// every token goes to Review. Write access to the key set allows impersonating any workload.
 	Keys func(context.Context) (io.ReadCloser, error)
 	// Poll is the interval at which Run reloads Keys, minus up to 20% of jitter so that replicas do not reload in step.
 	// It is required with Keys.
 	Poll time.Duration
-	// Ask requests a TokenReview for a token that matches no key, or whose issuer is not listed. It is never called for
+	// Review requests a TokenReview for a token that matches no key, or whose issuer is not listed. It is never called for
 	// a bad signature, audience or time. Its errors are returned unchanged. If it is nil, such tokens are refused. It
 	// is trusted like Keys.
-	Ask func(ctx context.Context, token string) (Answer, error)
+	Review func(ctx context.Context, token string) (Answer, error)
 	// Logger receives the results of loading keys. May be nil.
 	Logger *slog.Logger
 }
@@ -60,13 +60,13 @@ type Answer struct {
 // Verifier verifies the tokens of one cluster. It is safe for concurrent use. Until Run is called, keys are loaded on
 // demand.
 type Verifier struct {
-	issuers      []string
-	otherIssuers []string
-	ownKeys      map[string]*keyring // of additional issuers that do not share keys
-	audiences    []string
-	keys         *keyring // nil without Config.Keys
-	ask          func(context.Context, string) (Answer, error)
-	cache        *tokenCache
+	issuers       []string
+	otherIssuers  []string
+	ownKeys       map[string]*keyring // of additional issuers that do not share keys
+	audiences     []string
+	keys          *keyring // nil without Config.Keys
+	requestReview func(context.Context, string) (Answer, error)
+	cache         *tokenCache
 
 	scope string // separates the cache entries of verifiers that share the cache
 
@@ -79,8 +79,8 @@ func New(cfg Config) (*Verifier, error) {
 		return nil, err
 	}
 	v := &Verifier{
-		issuers: []string{cfg.Issuer}, otherIssuers: slices.Clone(cfg.Foreign), ownKeys: map[string]*keyring{},
-		audiences: slices.Clone(cfg.Audiences), ask: cfg.Ask, cache: newTokenCache(maxCacheEntries),
+		issuers: []string{cfg.Issuer}, otherIssuers: slices.Clone(cfg.OtherIssuers), ownKeys: map[string]*keyring{},
+		audiences: slices.Clone(cfg.Audiences), requestReview: cfg.Review, cache: newTokenCache(maxCacheEntries),
 		hits: new(atomic.Uint64), misses: new(atomic.Uint64),
 	}
 	if cfg.Keys != nil {
@@ -99,13 +99,13 @@ func New(cfg Config) (*Verifier, error) {
 }
 
 // For returns a verifier that accepts only tokens for another audience. It shares the keys, cache and Run of v, and
-// calls ask where v would call Config.Ask.
+// calls ask where v would call Config.Review.
 func (v *Verifier) For(audience string, ask func(ctx context.Context, token string) (Answer, error)) *Verifier {
 	other := *v
 	other.audiences = []string{audience}
 	other.scope = audience + " "
-	if v.ask != nil {
-		other.ask = ask
+	if v.requestReview != nil {
+		other.requestReview = ask
 	}
 	return &other
 }
@@ -123,7 +123,7 @@ func (cfg *Config) check() error {
 		return fmt.Errorf(
 			"audiences has the issuer %q, which is the API server's own audience: every pod's default token would "+
 				"be accepted; use a dedicated audience, such as istio-ca", cfg.Issuer)
-	case cfg.Keys == nil && cfg.Ask == nil:
+	case cfg.Keys == nil && cfg.Review == nil:
 		return errors.New("neither keys nor TokenReview is configured; one is required to verify tokens")
 	case cfg.Keys != nil && cfg.Poll < time.Second:
 		return errors.New("poll must be at least 1s")
@@ -182,7 +182,7 @@ func (v *Verifier) Stats() Stats {
 }
 
 // Verify returns the caller that a token identifies, without ID, Method, Cluster and AttestedAt. Errors are of type
-// *csr.Denial, provided that Ask's are, and never quote the token.
+// *csr.Denial, provided that Review's are, and never quote the token.
 func (v *Verifier) Verify(ctx context.Context, token string, now time.Time) (csr.Caller, error) {
 	return v.VerifySince(ctx, token, now, now)
 }
@@ -198,7 +198,7 @@ func (v *Verifier) VerifySince(ctx context.Context, token string, since, now tim
 		return csr.Caller{}, err
 	}
 	caller := t.caller
-	caller.Ends = t.expires
+	caller.Expiry = t.expires
 	return caller, nil
 }
 
@@ -253,7 +253,7 @@ func (v *Verifier) lookup(ctx context.Context, token string, since, now time.Tim
 func (v *Verifier) verify(ctx context.Context, p *parsedToken, since, now time.Time) (*verifiedToken, error) {
 	k, err := v.findKey(ctx, p)
 	if err != nil {
-		if v.ask != nil {
+		if v.requestReview != nil {
 			return v.review(ctx, p, since, now)
 		}
 		return nil, err
@@ -292,7 +292,7 @@ func (v *Verifier) review(ctx context.Context, p *parsedToken, since, now time.T
 	if err := v.checkAudienceAndTimes(t, since, now); err != nil {
 		return nil, err
 	}
-	answer, err := v.ask(ctx, p.token)
+	answer, err := v.requestReview(ctx, p.token)
 	if err != nil {
 		return nil, err
 	}

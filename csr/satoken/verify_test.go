@@ -62,7 +62,7 @@ func TestNewRefuses(t *testing.T) {
 		"keys of another issuer only": {func(c *Config) {
 			c.Additional = []Issuer{{Name: "other", Keys: c.Keys}}
 			c.Keys = nil
-			c.Ask = func(context.Context, string) (Answer, error) { return Answer{}, nil }
+			c.Review = func(context.Context, string) (Answer, error) { return Answer{}, nil }
 		}, "the main issuer has none"},
 		"poll": {func(c *Config) { c.Poll = 0 }, "poll must be"},
 	} {
@@ -76,7 +76,7 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// TestD18Ask checks when Ask is called and how its answer is cached. Package csr/podauth tests which tokens are reviewed.
+// TestD18Ask checks when Review is called and how its answer is cached. Package csr/podauth tests which tokens are reviewed.
 func TestD18Ask(t *testing.T) {
 	answer := Answer{Caller: csr.Caller{Namespace: "bar", ServiceAccount: "db"}, Audiences: []string{tokentest.Audience}}
 	for name, tc := range map[string]struct {
@@ -86,7 +86,7 @@ func TestD18Ask(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var asked []string
-				cfg := Config{Ask: func(_ context.Context, token string) (Answer, error) {
+				cfg := Config{Review: func(_ context.Context, token string) (Answer, error) {
 					asked = append(asked, token)
 					return answer, nil
 				}}
@@ -97,10 +97,10 @@ func TestD18Ask(t *testing.T) {
 				token := tokentest.Sign(t, "ed", "ed", jose.EdDSA, tokentest.Claims())
 				for range 2 {
 					got, err := verify(t, v, token)
-					if got.Ends.Before(time.Now()) {
-						t.Errorf("the token is said to end at %s", got.Ends)
+					if got.Expiry.Before(time.Now()) {
+						t.Errorf("the token is said to end at %s", got.Expiry)
 					}
-					got.Ends = time.Time{}                  // taken from the token
+					got.Expiry = time.Time{}                // taken from the token
 					if err != nil || got != answer.Caller { // taken from the review, not the token
 						t.Errorf("got %+v and %v", got, err)
 					}

@@ -53,7 +53,7 @@ type RequesterConfig struct {
 type Settings struct {
 	cluster    clusters.Config
 	pods       string // signer name; empty for none
-	life       time.Duration
+	lifetime   time.Duration
 	named      string
 	requesters map[string]*ca.Profile
 	root       bool
@@ -62,7 +62,7 @@ type Settings struct {
 // The API rejects a NotBefore five minutes or more in the past, by its own clock.
 const maxBackdate = 3 * time.Minute
 
-const leastLife = time.Hour
+const minLifetime = time.Hour
 
 var signerForm = text.NewPattern(`^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?/[a-zA-Z0-9]([-a-zA-Z0-9._:]{0,200}[a-zA-Z0-9])?$`)
 
@@ -116,18 +116,18 @@ func (p *Settings) parsePods(c PodsConfig, profile *ca.Profile) (err error) {
 		return err
 	}
 	p.pods = c.SignerName
-	p.life, err = config.Duration(field+".lifetime", c.Lifetime)
+	p.lifetime, err = config.Duration(field+".lifetime", c.Lifetime)
 	if err != nil {
 		return err
 	}
-	p.life = cmp.Or(p.life, min(24*time.Hour, profile.MaxTTL()))
+	p.lifetime = cmp.Or(p.lifetime, min(24*time.Hour, profile.MaxTTL()))
 	switch {
-	case profile.MaxTTL() < leastLife:
+	case profile.MaxTTL() < minLifetime:
 		return fmt.Errorf("%s: profile.maxTTL is %s, but the API rejects pod certificates with a lifetime below %s",
-			field, text.FlagValue(profile.MaxTTL()), text.FlagValue(leastLife))
-	case p.life < leastLife || p.life > profile.MaxTTL():
+			field, text.FlagValue(profile.MaxTTL()), text.FlagValue(minLifetime))
+	case p.lifetime < minLifetime || p.lifetime > profile.MaxTTL():
 		return fmt.Errorf("%s.lifetime: %s must be between %s (the API's minimum) and %s (profile.maxTTL)",
-			field, text.FlagValue(p.life), text.FlagValue(leastLife), text.FlagValue(profile.MaxTTL()))
+			field, text.FlagValue(p.lifetime), text.FlagValue(minLifetime), text.FlagValue(profile.MaxTTL()))
 	case profile.Backdate() > maxBackdate:
 		return fmt.Errorf(
 			"%s: profile.backdate is %s; it must be at most %s, because the API rejects certificates backdated by "+

@@ -69,8 +69,8 @@ func TestParse(t *testing.T) {
 		if err == nil && (p == nil) != (tc.in == nil) {
 			t.Errorf("%s: plan %+v", name, p)
 		}
-		if err == nil && p != nil && (p.cluster.Name != "one" || (p.pods != "" && p.life != 24*time.Hour)) {
-			t.Errorf("%s: cluster %s, life %s", name, p.cluster.Name, p.life)
+		if err == nil && p != nil && (p.cluster.Name != "one" || (p.pods != "" && p.lifetime != 24*time.Hour)) {
+			t.Errorf("%s: cluster %s, life %s", name, p.cluster.Name, p.lifetime)
 		}
 	}
 }

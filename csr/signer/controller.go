@@ -41,10 +41,10 @@ type ControllerConfig struct {
 	// PodSigner and NamedSigner are the signer names for PodCertificateRequests and CertificateSigningRequests. An
 	// empty name disables that kind.
 	PodSigner, NamedSigner string
-	// Drives reports whether this replica is the leader. It is polled every second.
-	Drives  func() bool
-	Logger  *slog.Logger
-	Metrics prometheus.Registerer
+	// IsLeader reports whether this replica is the leader. It is polled every second.
+	IsLeader func() bool
+	Logger   *slog.Logger
+	Metrics  prometheus.Registerer
 }
 
 // Controller signs the certificate requests of one cluster.
@@ -85,7 +85,7 @@ func NewController(c ControllerConfig, signer *Signer) (*Controller, error) {
 func (c *Controller) Run(ctx context.Context) error {
 	defer c.http.CloseIdleConnections()
 	for {
-		if !waitUntil(ctx, c.config.Drives) {
+		if !waitUntil(ctx, c.config.IsLeader) {
 			return nil
 		}
 		c.config.Logger.Info("this replica is signing Kubernetes certificate requests")
@@ -115,14 +115,14 @@ func (c *Controller) runAsLeader(ctx context.Context) {
 	for _, l := range c.queues {
 		g.Go(func() error { l.run(ctx); return nil })
 	}
-	waitUntil(ctx, func() bool { return !c.config.Drives() })
+	waitUntil(ctx, func() bool { return !c.config.IsLeader() })
 	cancel()
 	_ = g.Wait() // the goroutines return no errors
 }
 
 // Failures returns the errors that block signing, by signer name. It is nil if this replica is not the leader.
 func (c *Controller) Failures() map[string]error {
-	if !c.config.Drives() {
+	if !c.config.IsLeader() {
 		return nil
 	}
 	out := map[string]error{}

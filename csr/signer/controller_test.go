@@ -60,7 +60,7 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 			if tc.asks {
 				asked = w.request(w.pod("web-1"), stub(newKey()))
 			}
-			process.Eventually(t, process.Patience, "what lacks is named", func() error {
+			process.Eventually(t, process.Timeout, "what lacks is named", func() error {
 				for _, l := range w.controller.queues {
 					l.mu.Lock()
 					errs := []error{}
@@ -96,13 +96,13 @@ func TestOnlyTheLeaderSigns(t *testing.T) {
 	t.Parallel()
 	var polls atomic.Int64
 	w := newWorld(t, func(w *world, c *ControllerConfig, _ *SignerConfig) {
-		c.Drives = func() bool { polls.Add(1); return w.leader.Load() }
+		c.IsLeader = func() bool { polls.Add(1); return w.leader.Load() }
 	})
 	w.resign()
 	p := w.pod("web-1")
 	asked := w.request(p, stub(newKey()))
 	before := polls.Load()
-	process.Eventually(t, process.Patience, "it has acted on two more checks of its leadership", func() error {
+	process.Eventually(t, process.Timeout, "it has acted on two more checks of its leadership", func() error {
 		if n := polls.Load() - before; n < 3 {
 			return fmt.Errorf("it has begun %d", n)
 		}
@@ -131,7 +131,7 @@ func TestSignedAndNotWritten(t *testing.T) {
 		c.Kubeconfig = account(w.t, w.Server, w.namespace, role)
 	})
 	asked := w.request(w.pod("web-1"), stub(newKey()))
-	process.Eventually(t, process.Patience, "it is signed", func() error {
+	process.Eventually(t, process.Timeout, "it is signed", func() error {
 		if w.auditLines("issued", "") == 0 {
 			return errors.New("not yet")
 		}
@@ -157,10 +157,10 @@ func TestSignedAndNotWritten(t *testing.T) {
 func (w *world) resign() {
 	w.t.Helper()
 	for _, l := range w.controller.queues { // a watch that has not started yet would look stopped
-		process.Eventually(w.t, process.Patience, "it follows requests", l.watch.Err)
+		process.Eventually(w.t, process.Timeout, "it follows requests", l.watch.Err)
 	}
 	w.leader.Store(false)
-	process.Eventually(w.t, process.Patience, "it lets go", func() error {
+	process.Eventually(w.t, process.Timeout, "it lets go", func() error {
 		for _, l := range w.controller.queues {
 			if l.watch.Err() == nil {
 				return errors.New("it follows requests")
@@ -177,8 +177,8 @@ func TestD3PodCertificatesCountUntilTheyExpire(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})
-	b.Own(func(n *statusrecord.Note) { n.LogID = ca.MinLogID + 1 })
-	l := evidence.New(evidence.Config{Board: b, Life: ca.DefaultTTL, MaxLife: ca.DefaultMaxTTL})
+	b.Own(func(n *statusrecord.Record) { n.LogID = ca.MinLogID + 1 })
+	l := evidence.New(evidence.Config{StatusRecords: b, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = b.Run(ctx) })
@@ -206,7 +206,7 @@ func TestD3PodCertificatesCountUntilTheyExpire(t *testing.T) {
 			}
 		}
 	}
-	if ahead := b.Mine().Evidence.Ahead; ahead.Before(time.Now().Add(time.Hour - 5*time.Minute)) {
+	if ahead := b.Mine().Evidence.MaxNotAfter; ahead.Before(time.Now().Add(time.Hour - 5*time.Minute)) {
 		t.Errorf("announced is %s only", ahead)
 	}
 }
@@ -223,7 +223,7 @@ func TestBurstOfANode(t *testing.T) {
 		asked = append(asked, w.request(p, stub(newKey())))
 	}
 	w.leader.Store(true)
-	process.Eventually(t, process.Patience, "some are met", func() error {
+	process.Eventually(t, process.Timeout, "some are met", func() error {
 		if w.auditLines("issued", "") < 10 {
 			return errors.New("not yet")
 		}

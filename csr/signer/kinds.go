@@ -40,14 +40,14 @@ func (podRequests) read(o runtime.Object) *request {
 
 func (k podRequests) decide(ctx context.Context, o runtime.Object) (*Signed, *Refusal) {
 	p := o.(*certificatesv1.PodCertificateRequest)
-	life := 24 * time.Hour // the API's default
+	lifetime := 24 * time.Hour // the API's default
 	if s := p.Spec.MaxExpirationSeconds; s != nil {
-		life = time.Duration(*s) * time.Second
+		lifetime = time.Duration(*s) * time.Second
 	}
 	return k.signer.Pod(ctx, Pod{
 		Namespace: p.Namespace, Name: p.Spec.PodName, UID: string(p.Spec.PodUID),
 		ServiceAccount: p.Spec.ServiceAccountName, Node: string(p.Spec.NodeName),
-		Request: p.Spec.StubPKCS10Request, MaxLife: life, Annotations: p.Spec.UnverifiedUserAnnotations, Object: p.Name,
+		Request: p.Spec.StubPKCS10Request, MaxLifetime: lifetime, Annotations: p.Spec.UnverifiedUserAnnotations, Object: p.Name,
 	})
 }
 

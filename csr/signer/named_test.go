@@ -54,18 +54,18 @@ func (w *world) asIstiod(user string) istioClient {
 // istioUsages are what istiod asks for.
 var istioUsages = []certificatesv1.KeyUsage{"digital signature", "key encipherment", "server auth", "client auth"}
 
-func (c istioClient) submit(request []byte, life time.Duration, usages ...certificatesv1.KeyUsage) *certificatesv1.CertificateSigningRequest {
+func (c istioClient) submit(request []byte, lifetime time.Duration, usages ...certificatesv1.KeyUsage) *certificatesv1.CertificateSigningRequest {
 	c.w.t.Helper()
 	o := &certificatesv1.CertificateSigningRequest{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "csr-workload-"},
 		Spec:       certificatesv1.CertificateSigningRequestSpec{Request: request, Usages: usages, SignerName: c.w.namedSigner},
 	}
-	if life > 0 {
-		seconds := int32(life / time.Second)
+	if lifetime > 0 {
+		seconds := int32(lifetime / time.Second)
 		o.Spec.ExpirationSeconds = &seconds
 	}
 	var out *certificatesv1.CertificateSigningRequest
-	process.Eventually(c.w.t, process.Patience, "the right to create counts", func() (err error) {
+	process.Eventually(c.w.t, process.Timeout, "the right to create counts", func() (err error) {
 		out, err = c.client.CertificatesV1().CertificateSigningRequests().Create(c.w.t.Context(), o, metav1.CreateOptions{})
 		return err
 	})
@@ -105,9 +105,9 @@ func (c istioClient) read(o *certificatesv1.CertificateSigningRequest) ([]byte, 
 }
 
 // sign submits, approves, reads and deletes a request.
-func (c istioClient) sign(request []byte, life time.Duration, usages ...certificatesv1.KeyUsage) ([]byte, error) {
+func (c istioClient) sign(request []byte, lifetime time.Duration, usages ...certificatesv1.KeyUsage) ([]byte, error) {
 	c.w.t.Helper()
-	o := c.submit(request, life, usages...)
+	o := c.submit(request, lifetime, usages...)
 	c.approve(o)
 	chain, err := c.read(o)
 	if err := c.client.CertificatesV1().CertificateSigningRequests().Delete(c.w.t.Context(), o.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
@@ -204,7 +204,7 @@ func TestSigningRequestWaits(t *testing.T) {
 	good := w.issuer.Swap(nil)
 	o := istio.submit(istioRequest(newKey(), id), 0, istioUsages...)
 	istio.approve(o)
-	process.Eventually(t, process.Patience, "it is tried again", func() error {
+	process.Eventually(t, process.Timeout, "it is tried again", func() error {
 		if w.auditLines("denied", "NOT_READY") < 3 {
 			return errors.New("not yet")
 		}

@@ -23,7 +23,7 @@ const maxCSR = 16 << 10
 type Pod struct {
 	Namespace, Name, UID, ServiceAccount, Node string
 	Request                                    []byte        // PKCS #10, DER
-	MaxLife                                    time.Duration // maximum of NotAfter - NotBefore
+	MaxLifetime                                time.Duration // maximum of NotAfter - NotBefore
 	Annotations                                map[string]string
 	Object                                     string // name of the request, for the audit log
 }
@@ -55,9 +55,9 @@ func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, 
 	if r != nil {
 		return nil, r
 	}
-	if p.MaxLife < minPodLifetime {
+	if p.MaxLifetime < minPodLifetime {
 		return nil, permanent(ReasonRequest, "maxExpirationSeconds is %.0f; it must be at least %.0f",
-			p.MaxLife.Seconds(), minPodLifetime.Seconds())
+			p.MaxLifetime.Seconds(), minPodLifetime.Seconds())
 	}
 	hash := csr.PodHash(s.config.Cluster, p.UID)
 	// The API server checked the pod on admission, but the pod may have been deleted since.
@@ -68,7 +68,7 @@ func (s *Signer) pod(ctx context.Context, p Pod, who audit.Requester) (*Signed, 
 		return nil, transient(csr.ReasonInternal, "%v", err)
 	}
 	return s.sign(ctx, issueRequest{
-		id: id, key: key, minLifetime: minPodLifetime, maxLifetime: min(s.config.PodLife, p.MaxLife), requester: who,
+		id: id, key: key, minLifetime: minPodLifetime, maxLifetime: min(s.config.PodLifetime, p.MaxLifetime), requester: who,
 		node:        s.config.Cluster + "/" + p.Node,
 		attestation: &ca.Attestation{Cluster: s.config.Cluster, PodHash: hash, Node: p.Node, Time: time.Now()},
 	})

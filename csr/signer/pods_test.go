@@ -34,8 +34,8 @@ func TestD20PodCertificate(t *testing.T) {
 		if want := fmt.Sprintf("spiffe://cluster.local/ns/%s/sa/web", w.namespace); len(leaf.URIs) != 1 || leaf.URIs[0].String() != want {
 			t.Errorf("the certificate is of %v, want %s", leaf.URIs, want)
 		}
-		if life, want := leaf.NotAfter.Sub(leaf.NotBefore), min(time.Duration(most)*time.Second, 24*time.Hour); life != want {
-			t.Errorf("asked for %d s at most: it lives for %s, want %s", most, life, want)
+		if lifetime, want := leaf.NotAfter.Sub(leaf.NotBefore), min(time.Duration(most)*time.Second, 24*time.Hour); lifetime != want {
+			t.Errorf("asked for %d s at most: it lives for %s, want %s", most, lifetime, want)
 		}
 		att, err := ca.AttestationOf(leaf)
 		if err != nil || att == nil || att.Cluster != "Kubernetes" || att.Node != node || string(att.PodHash) != string(csr.PodHash("Kubernetes", string(p.UID))) {
@@ -77,7 +77,7 @@ func TestPodCertificateDenied(t *testing.T) {
 		if c := got.Status.Conditions[0]; c.Reason != tc.reason || got.Status.CertificateChain != "" {
 			t.Errorf("%s: %s: %s", name, c.Reason, c.Message)
 		}
-		process.Eventually(t, process.Patience, name+": the audit log says so", func() error {
+		process.Eventually(t, process.Timeout, name+": the audit log says so", func() error {
 			// Refusals are audited asynchronously.
 			if n := w.auditLines("denied", tc.reason); n != 1 {
 				return fmt.Errorf("%d lines", n)
@@ -101,7 +101,7 @@ func TestTransientErrorsLeaveRequestsPending(t *testing.T) {
 		before := w.auditLines("denied", "NOT_READY")
 		w.issuer.Store(bad)
 		asked := w.request(p, stub(newKey()))
-		process.Eventually(t, process.Patience, name+": it is tried again", func() error {
+		process.Eventually(t, process.Timeout, name+": it is tried again", func() error {
 			if n := w.auditLines("denied", "NOT_READY"); n < before+3 {
 				return fmt.Errorf("%d refusals", n-before)
 			}
@@ -123,7 +123,7 @@ func TestRevokedIdentityWaits(t *testing.T) {
 	p := w.pod("web-1")
 	set.Store(revocation.NewSet([]string{"spiffe://cluster.local/ns/" + w.namespace + "/sa/web"}, nil, true))
 	asked := w.request(p, stub(newKey()))
-	process.Eventually(t, process.Patience, "it is refused again and again", func() error {
+	process.Eventually(t, process.Timeout, "it is refused again and again", func() error {
 		if n := w.auditLines("denied", "IDENTITY_REVOKED"); n < 3 {
 			return fmt.Errorf("%d refusals", n)
 		}
@@ -148,14 +148,14 @@ func TestPodThatIsGone(t *testing.T) {
 	if err := w.Client.CoreV1().Pods(w.namespace).Delete(t.Context(), p.Name, metav1.DeleteOptions{GracePeriodSeconds: &now}); err != nil {
 		t.Fatal(err)
 	}
-	process.Eventually(t, process.Patience, "the watch of pods has told", func() error {
+	process.Eventually(t, process.Timeout, "the watch of pods has told", func() error {
 		if config.Alive(t.Context(), p.Namespace, p.Spec.ServiceAccountName, p.Spec.NodeName, csr.PodHash(config.Cluster, string(p.UID))) == nil {
 			return fmt.Errorf("it lives")
 		}
 		return nil
 	})
 	w.leader.Store(true)
-	process.Eventually(t, process.Patience, "it is refused", func() error {
+	process.Eventually(t, process.Timeout, "it is refused", func() error {
 		if w.auditLines("denied", "POD_GONE") == 0 {
 			return fmt.Errorf("not yet")
 		}

@@ -32,7 +32,7 @@ type Env struct {
 	Logger      *slog.Logger
 	Metrics     prometheus.Registerer
 
-	DerivesNames func() bool // see signers.SignerConfig
+	DerivesNames func() bool // see SignerConfig
 }
 
 // Service signs Kubernetes certificate requests. A nil Service does nothing.
@@ -45,12 +45,12 @@ func (p *Settings) Open(e Env) (*Service, error) {
 	}
 	signer := NewSigner(SignerConfig{
 		Domain: e.Domain, IssuerFor: e.Authority.IssuerFor, IssuerOf: e.issuerOf, Profile: e.Profile,
-		Cluster: p.cluster.Name, Alive: e.Clusters[p.cluster.Name].Cluster.Alive, PodLife: p.life,
+		Cluster: p.cluster.Name, Alive: e.Clusters[p.cluster.Name].Cluster.Alive, PodLifetime: p.lifetime,
 		Requesters: p.requesters, Root: p.root, Log: e.Log, Sampler: e.Sampler, Ledger: e.Agents.Ledger(),
 		Issued: e.Agents.Issued, Revocations: e.Revocations, Logger: e.Logger, DerivesNames: e.DerivesNames,
 	})
 	c, err := NewController(ControllerConfig{
-		Kubeconfig: p.cluster.Kubeconfig, PodSigner: p.pods, NamedSigner: p.named, Drives: e.Authority.IsLeader,
+		Kubeconfig: p.cluster.Kubeconfig, PodSigner: p.pods, NamedSigner: p.named, IsLeader: e.Authority.IsLeader,
 		Logger: e.Logger, Metrics: e.Metrics,
 	}, signer)
 	if err != nil {

@@ -39,8 +39,8 @@ type SignerConfig struct {
 	// Cluster names the cluster of the requests. Alive checks that a pod is live there, as in csr.Cluster.
 	Cluster string
 	Alive   func(ctx context.Context, namespace, account, node string, hash []byte) error
-	// PodLife is the lifetime of pod certificates, including backdating, unless the request asks for less.
-	PodLife time.Duration
+	// PodLifetime is the lifetime of pod certificates, including backdating, unless the request asks for less.
+	PodLifetime time.Duration
 	// Requesters holds the ID paths that each user may request with a CertificateSigningRequest.
 	Requesters map[string]*ca.Profile
 	// Root appends the root to chains of CertificateSigningRequests.
@@ -186,7 +186,7 @@ func (s *Signer) recordIssued(o issueRequest, id trust.ID, cert *ca.Certificate,
 	}
 	name := id.String()
 	s.config.Ledger.ToClient(evidence.Client{
-		Cluster: s.config.Cluster, Identity: name, Caller: name, Place: o.node, Remote: o.requester.CredentialID,
+		Cluster: s.config.Cluster, Identity: name, Caller: name, Location: o.node, Remote: o.requester.CredentialID,
 	}, shared.Leaf(cert))
 }
 
@@ -204,13 +204,13 @@ func (s *Signer) draft(i *ca.Issuer, o issueRequest, id trust.ID) (*ca.Draft, er
 		if err != nil {
 			return nil, err
 		}
-		switch life := d.Certificate().NotAfter.Sub(d.Certificate().NotBefore); {
-		case life <= o.maxLifetime && life >= o.minLifetime:
+		switch lifetime := d.Certificate().NotAfter.Sub(d.Certificate().NotBefore); {
+		case lifetime <= o.maxLifetime && lifetime >= o.minLifetime:
 			return d, nil
-		case life < o.minLifetime && !d.Certificate().NotAfter.Before(i.NotAfter()):
+		case lifetime < o.minLifetime && !d.Certificate().NotAfter.Before(i.NotAfter()):
 			return nil, tooShort(i, o.minLifetime)
 		default: // too long by the backdating, or too short because a new issuer limits backdating
-			r.TTL += o.maxLifetime - life
+			r.TTL += o.maxLifetime - lifetime
 		}
 	}
 	return nil, fmt.Errorf("%w: no lifetime between %s and %s is allowed by profile %s",
@@ -269,7 +269,7 @@ func (s *Signer) auditRefusal(r *Refusal, requested string, who audit.Requester)
 		return
 	}
 	detail := text.Shorten(r.Detail, 500)
-	err := s.config.Log.Note(audit.Record{
+	err := s.config.Log.AppendAsync(audit.Record{
 		Event: audit.Denied, SPIFFEID: requested, Reason: r.Reason, Detail: detail, Requester: who,
 	})
 	if err != nil {

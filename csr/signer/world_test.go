@@ -154,14 +154,14 @@ func newWorld(t testing.TB, options ...option) *world {
 	w.issuer.Store(w.newIssuer())
 	w.leader.Store(true)
 	w.profile = must(ca.NewProfile("workload", ca.ProfileConfig{}))
-	w.ledger = evidence.New(evidence.Config{Life: w.profile.DefaultTTL(), MaxLife: w.profile.MaxTTL()})
+	w.ledger = evidence.New(evidence.Config{Lifetime: w.profile.DefaultTTL(), MaxLifetime: w.profile.MaxTTL()})
 	logger := slog.New(slog.NewTextHandler(t.Output(), nil))
 	cluster := must(podauth.New(podauth.Config{
 		Name: "Kubernetes", Issuer: s.Issuer, Audiences: []string{"istio-ca"}, Client: must(podauth.NewClient(w.kubeconfig)), Logger: logger, Metrics: prometheus.NewRegistry(),
 	}))
-	c := ControllerConfig{Kubeconfig: w.kubeconfig, PodSigner: w.podSigner, NamedSigner: w.namedSigner, Drives: w.leader.Load, Logger: logger, Metrics: prometheus.NewRegistry()}
+	c := ControllerConfig{Kubeconfig: w.kubeconfig, PodSigner: w.podSigner, NamedSigner: w.namedSigner, IsLeader: w.leader.Load, Logger: logger, Metrics: prometheus.NewRegistry()}
 	sc := SignerConfig{
-		Domain: td, Profile: w.profile, Cluster: "Kubernetes", Alive: cluster.Alive, PodLife: 24 * time.Hour, Log: w.log, Sampler: &ca.Sampler{}, Ledger: w.ledger, Logger: logger,
+		Domain: td, Profile: w.profile, Cluster: "Kubernetes", Alive: cluster.Alive, PodLifetime: 24 * time.Hour, Log: w.log, Sampler: &ca.Sampler{}, Ledger: w.ledger, Logger: logger,
 		IssuerFor: func(id trust.ID) (*ca.Issuer, trust.ID, error) {
 			if i := w.issuer.Load(); i != nil {
 				return i, id, nil
@@ -253,7 +253,7 @@ func (w *world) request(p *corev1.Pod, request []byte, change ...func(*certifica
 	}
 	kubelet := w.as("system:node:"+node, "system:nodes").CertificatesV1().PodCertificateRequests(w.namespace)
 	var out *certificatesv1.PodCertificateRequest
-	process.Eventually(w.t, process.Patience, "the API server admits the request", func() (err error) { // its informers may lag
+	process.Eventually(w.t, process.Timeout, "the API server admits the request", func() (err error) { // its informers may lag
 		out, err = kubelet.Create(ctx, pcr, metav1.CreateOptions{})
 		return err
 	})
@@ -269,7 +269,7 @@ func (w *world) get(p *certificatesv1.PodCertificateRequest) *certificatesv1.Pod
 // settled waits for a condition.
 func (w *world) settled(p *certificatesv1.PodCertificateRequest, condition string) (out *certificatesv1.PodCertificateRequest) {
 	w.t.Helper()
-	process.Eventually(w.t, process.Patience, "the request is "+condition, func() error {
+	process.Eventually(w.t, process.Timeout, "the request is "+condition, func() error {
 		out = w.get(p)
 		if len(out.Status.Conditions) == 0 {
 			return errors.New("it has no condition")

@@ -139,7 +139,7 @@ func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) e
 }
 
 func checkDomain(doc *document.Document, td trust.Domain, what string) error {
-	if _, ok := doc.Line(td); ok {
+	if _, ok := doc.LineageKey(td); ok {
 		return nil
 	}
 	return fmt.Errorf("%s is for trust domain %s, not %s; correct trustDomain. To move the CA to the new name "+

@@ -137,7 +137,7 @@ func (m *model) rotate(d *document.Document, s *document.DomainState) string {
 	case r == nil || m.IntN(8) == 0:
 		reason := document.ReasonCompromised
 		if r == nil && m.IntN(2) == 0 {
-			reason = document.ReasonAsked
+			reason = document.ReasonRequested
 		}
 		if err := phases.Start(d, td, phases.Request{
 			Kind: document.KindRoot, Reason: reason, Actor: "test", ID: m.name("rotation"),
@@ -385,7 +385,7 @@ func (m *model) run(steps int) error {
 // explore runs the model with many seeds, and returns the first violation with the steps that led to it.
 func explore(t *testing.T, s subject, seeds uint64, seen map[string]int) (violation error) {
 	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))) // recovery.VersionAt counts from 2026
+		time.Sleep(time.Until(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC))) // backup.VersionAt counts from 2026
 		sealer := must(keys.ParseSealer(keys.NewSealingKey(), ""))
 		for seed := range seeds {
 			m := &model{

@@ -52,7 +52,7 @@ func (r *release) may(request string) bool {
 
 func (r *release) awaitPermissions(requests ...string) {
 	for _, request := range requests {
-		process.Eventually(r, process.Patience, "the Job may "+request, func() error {
+		process.Eventually(r, process.Timeout, "the Job may "+request, func() error {
 			if !r.may(request) {
 				return errors.New("it may not")
 			}
@@ -109,7 +109,7 @@ func TestRenderedChart(t *testing.T) {
 	}
 
 	t.Log("kubectl does not delete the CA")
-	process.Eventually(t, process.Patience, "the admission policy is in effect", func() error {
+	process.Eventually(t, process.Timeout, "the admission policy is in effect", func() error {
 		if core.Namespaces().Delete(t.Context(), "chancery", metav1.DeleteOptions{DryRun: []string{"All"}}) == nil {
 			return errors.New("the namespace with the sealing key can be deleted")
 		}

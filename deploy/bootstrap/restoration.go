@@ -42,11 +42,11 @@ type restoration struct {
 
 // write stores the backup, or the existing state, as the start of a new epoch, and describes the result.
 func (r restoration) write(ctx context.Context, st store.Store) (report string, err error) {
-	var present *document.Document
+	var current *document.Document
 	var existing backup.State
 	stored, err := rows.Load(ctx, st, r.sealer)
 	if stored != nil {
-		present = stored.Document
+		current = stored.Document
 		existing = backup.State{Name: "the stored state", Partial: err != nil}
 		existing.Document, err = stored.Inline()
 	}
@@ -55,7 +55,7 @@ func (r restoration) write(ctx context.Context, st store.Store) (report string, 
 	case errors.Is(err, store.ErrMissing):
 	case err != nil:
 		return "", fmt.Errorf("cannot open the existing CA: %w; %s", err, remedy)
-	case backup.Compare(present, r.backup) == backup.Unrelated:
+	case backup.Compare(current, r.backup) == backup.Unrelated:
 		return "", fmt.Errorf("the existing CA is not the one in the backup; %s", remedy)
 	}
 	now := time.Now().UTC().Truncate(time.Second)
@@ -70,17 +70,17 @@ func (r restoration) write(ctx context.Context, st store.Store) (report string, 
 			next.Logs[i].DeclaredDead = &now
 		}
 	}
-	if next, err = rows.Stage(ctx, st, next, present); err != nil {
+	if next, err = rows.Stage(ctx, st, next, current); err != nil {
 		return "", err
 	}
 	data, err := next.Encode(r.sealer)
 	if err != nil {
 		return "", err
 	}
-	if present == nil {
+	if current == nil {
 		err = st.Create(ctx, next.Version, data)
 	} else {
-		err = st.Replace(ctx, present.Version, next.Version, data)
+		err = st.Replace(ctx, current.Version, next.Version, data)
 	}
 	return strings.Join(lines, "\n") + "\n", err
 }

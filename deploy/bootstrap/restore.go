@@ -184,7 +184,7 @@ func auditRestore(ctx context.Context, s *server.Settings) error {
 	if by == nil || (by.Actor != restoreActor && by.Actor != recoverActor) {
 		return nil
 	}
-	if m, err := replica.ReadMark(s.Place().Mark(), s.Domain(), st.Sealer); err == nil &&
+	if m, err := replica.ReadHighWaterMark(s.Store().MarkFile(), s.Domain(), st.Sealer); err == nil &&
 		m.Version>>32 >= st.Document.Version>>32 {
 		return nil
 	}

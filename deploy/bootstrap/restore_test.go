@@ -79,7 +79,7 @@ func newRelease(t *testing.T, api *apiserver.Server, name, key string) *release 
 		"chancery-prepare": {name, names.RestoreSecret}, "chancery-backup": {r.c.BackupNamespace, names.LatestBackup},
 	} {
 		k := must(connect(r.as(account).State))
-		process.Eventually(t, process.Patience, account+" has its permissions", func() error {
+		process.Eventually(t, process.Timeout, account+" has its permissions", func() error {
 			_, err := k.get(t.Context(), "secrets", object[0], object[1], nil)
 			return err
 		})
@@ -171,7 +171,7 @@ func (r *release) start(name string) {
 	defer log.Close()
 	defer audit.Close()
 	_, err = replica.Open(r.Context(), replica.Config{
-		Name: name, Domain: s.Domain(), Store: st.Store, Sealer: st.Sealer, Mark: s.Place().Mark(), Issuance: listed,
+		Name: name, Domain: s.Domain(), Store: st.Store, Sealer: st.Sealer, MarkFile: s.Store().MarkFile(), Issuance: listed,
 	})
 	r.check(err)
 }
@@ -283,7 +283,7 @@ func TestBackupAndRestore(t *testing.T) {
 	r.loseState()
 	r.check(os.RemoveAll(filepath.Join(r.dir, "chancery-0")))
 	r.check(os.Rename(filepath.Join(r.dir, "saved"), filepath.Join(r.dir, "chancery-0")))
-	r.check(replica.WriteMark(r.settings("chancery-0").Place().Mark(), r.c.Domain, r.sealer,
+	r.check(replica.WriteHighWaterMark(r.settings("chancery-0").Store().MarkFile(), r.c.Domain, r.sealer,
 		replica.Mark{Version: backup.VersionAt(time.Now().Add(-time.Minute)) + 1<<32 + 9, Hash: "00"}))
 	r.check(r.restore(second))
 	r.start("chancery-0")

@@ -21,7 +21,7 @@ func checkSources(ctx context.Context, c Config, doc *document.Document) error {
 	if c.Sources == nil {
 		return nil
 	}
-	td, _ := doc.Line(c.Domain)
+	td, _ := doc.LineageKey(c.Domain)
 	lacking := c.Sources.CheckKeys(doc, td, time.Now())
 	if lacking == nil {
 		return nil

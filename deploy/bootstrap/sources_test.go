@@ -35,7 +35,7 @@ func TestChangedSources(t *testing.T) {
 	st := must(kubestore.Open(t.Context(), r.c.State, nil))
 	defer st.Close()
 	r.check(checkSources(t.Context(), c, doc))
-	if held, _, err := st.Hold(t.Context(), names.FirstServer, time.Minute); !held {
+	if held, _, err := st.Acquire(t.Context(), names.FirstServer, time.Minute); !held {
 		t.Fatalf("the lease is not free: %v", err)
 	}
 	r.fails(checkSources(t.Context(), c, doc), "would stop the servers")

@@ -16,8 +16,8 @@ type clusters struct {
 	own map[string]bool
 }
 
-// Foreign reports whether the parent lacks a root that a cluster has.
-func (c *clusters) Foreign(root string) bool { return !c.own[root] }
+// HasUnknownRoot reports whether the parent lacks a root that a cluster has.
+func (c *clusters) HasUnknownRoot(root string) bool { return !c.own[root] }
 
 // Style returns the class of a state's badge.
 func (c *clusters) Style(state string) string {

@@ -156,7 +156,7 @@ func askState(ctx context.Context, c *client.Conn) (*health.State, *adminv1.JWTK
 
 func (f *fleet) add(r *replica) {
 	at := len(f.Replicas)
-	if r.State.Store.Driver == r.Name {
+	if r.State.Store.Leader == r.Name {
 		at = 0
 	}
 	if f.Replica(r.Name) == nil { // two addresses may reach one replica

@@ -185,7 +185,7 @@ func (r *fakeReplica) ExportPolicies(
 	pods := r.pods
 	if req.GetQuery().GetWantCoverage() {
 		var parser parse.Parser
-		a := attach.NewWith(parser.Resolver(), policy.Mesh{TrustDomains: []string{"example.org"}})
+		a := attach.NewResolving(parser.Resolver(), policy.Mesh{TrustDomains: []string{"example.org"}})
 		for _, data := range r.objects {
 			a.Put("", parser.ParseJSON(data, ""))
 		}

@@ -150,14 +150,14 @@ func (c *callee) findCallers(e *policy.Effective, own trust.Domain, accounts []a
 		add(reaches[i], floors[i], a.source)
 	}
 	for _, id := range witness.Peers(own, nil, e.Set()) {
-		if s, ok := stranger(id, e, accounts); ok && len(c.Callers)+c.More <= maxListed {
+		if s, ok := unknownIdentity(id, e, accounts); ok && len(c.Callers)+c.More <= maxListed {
 			add(t.reach(id), floor, func() source { return s })
 		}
 	}
 }
 
-// stranger describes an identity that a policy names, unless a known workload has it or it is only an example of them.
-func stranger(id trust.ID, e *policy.Effective, accounts []account) (s source, ok bool) {
+// unknownIdentity describes an identity that a policy names, unless a known workload has it or it is only an example of them.
+func unknownIdentity(id trust.ID, e *policy.Effective, accounts []account) (s source, ok bool) {
 	domain, path, _ := strings.Cut(strings.TrimPrefix(id.String(), "spiffe://"), "/")
 	local := slices.ContainsFunc(e.Aliases().All(), func(d trust.Domain) bool { return d.String() == domain })
 	switch example := strings.Contains(path, probeLabel); {

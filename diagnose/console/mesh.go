@@ -157,7 +157,7 @@ func (p *exportParser) parseObjects(parser parse.Parser, e *export) (objects []p
 }
 
 func (m *mesh) attacher() *attach.Attacher {
-	a := attach.NewWith(m.parser.Resolver(), m.settings)
+	a := attach.NewResolving(m.parser.Resolver(), m.settings)
 	a.Replace("", m.objects)
 	return a
 }

@@ -60,7 +60,7 @@ func TestTimelineShowsOnlyPlannedRenewals(t *testing.T) {
 		{health.RenewedByImport, nil, 7, "JWT key 1, CRL 3.5, issuer -, root -"},
 		{health.RenewedByFiles, nil, 7, "JWT key 1, CRL 3.5, issuer -, root -"},
 	} {
-		line := newTimeline(&health.State{Time: now, RenewedBy: c.renewedBy, CRLs: &health.CRLs{Ends: new(now.Add(c.crl * day))},
+		line := newTimeline(&health.State{Time: now, RenewedBy: c.renewedBy, CRLs: &health.CRLs{NextUpdate: new(now.Add(c.crl * day))},
 			Certs: []health.Certificate{cert("root", 3650), cert("issuer", 30), cert("server", 1)}}, keys, c.rootMaxAge)
 		var got []string
 		for _, m := range line.Rows {

@@ -57,8 +57,8 @@ func newTimeline(s *health.State, keys []*adminv1.JWTKeyInfo, rootMaxAge *int64)
 			t.Rows = append(t.Rows, m)
 		}
 	}
-	if c := s.CRLs; c != nil && c.Ends != nil {
-		t.Rows = append(t.Rows, crlMilestone(s, *c.Ends))
+	if c := s.CRLs; c != nil && c.NextUpdate != nil {
+		t.Rows = append(t.Rows, crlMilestone(s, *c.NextUpdate))
 	}
 	for _, m := range t.Rows {
 		t.span = max(t.span, m.End().Sub(t.now))

@@ -188,10 +188,10 @@ func (e *agentExam) checkServer(ctx context.Context) {
 		return
 	}
 	// Like the agent, also trust its cached bundle, which may have newer roots or a migration's other trust domain.
-	cache := client.AnchorConfig{
+	cache := client.PinnedTrustConfig{
 		File: e.agent.Bundle, Domain: e.agent.Domain(), RootsFile: e.agent.ServerRoots, ReadOnly: true,
 	}
-	pinned, _ := client.OpenAnchor(cache) // it ignores a file that it cannot load
+	pinned, _ := client.OpenPinnedTrust(cache) // it ignores a file that it cannot load
 	e.cached = pinned.Bundle()
 	unreachable := map[string]string{} // by address, why
 	all := e.agent.Addresses()
@@ -213,7 +213,7 @@ func (e *agentExam) checkServer(ctx context.Context) {
 
 // tryServer connects to one server. It returns why the server is unreachable, and adds findings for other problems.
 func (e *agentExam) tryServer(
-	ctx context.Context, addr string, bundle *trust.Bundle, pinned *client.Anchor,
+	ctx context.Context, addr string, bundle *trust.Bundle, pinned *client.PinnedTrust,
 ) (unreachable string) {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
@@ -234,7 +234,7 @@ func (e *agentExam) tryServer(
 		}
 		return client.VerifyServer(cs.PeerCertificates, bundle)
 	}
-	config.NextProtos = endorsement.Ask("h2")
+	config.NextProtos = endorsement.RequestProtocols("h2")
 	session := tls.Client(conn, config)
 	if err = session.HandshakeContext(ctx); err == nil {
 		err = pinned.VerifyEndorsement(session.ConnectionState())

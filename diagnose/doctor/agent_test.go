@@ -64,8 +64,8 @@ func TestToken(t *testing.T) {
 func TestSVID(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	for _, c := range []struct {
-		life, left time.Duration
-		want       []string
+		lifetime, left time.Duration
+		want           []string
 	}{
 		{time.Hour, 30 * time.Minute, []string{}},
 		{time.Hour, 24 * time.Minute, []string{}}, // the latest renewal time
@@ -76,8 +76,8 @@ func TestSVID(t *testing.T) {
 		{20 * time.Second, 6 * time.Second, []string{"warning svid.ending"}},
 	} {
 		end := now.Add(c.left)
-		if got := ids(judgeSVID("spiffe://a/b", end.Add(-c.life-min(time.Minute, c.life/10)), end, now)); !slices.Equal(got, c.want) {
-			t.Errorf("%s of %s left: %v, want %v", c.left, c.life, got, c.want)
+		if got := ids(judgeSVID("spiffe://a/b", end.Add(-c.lifetime-min(time.Minute, c.lifetime/10)), end, now)); !slices.Equal(got, c.want) {
+			t.Errorf("%s of %s left: %v, want %v", c.left, c.lifetime, got, c.want)
 		}
 	}
 }

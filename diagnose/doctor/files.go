@@ -36,7 +36,7 @@ func (e *exam) serverFiles() []file {
 	c := e.settings.Config
 	all := []file{
 		{what: "config", path: e.config, maxMode: 0o644, required: true},
-		{what: "high-water mark", path: e.settings.Place().Mark(), maxMode: 0o600, own: true},
+		{what: "high-water mark", path: e.settings.Store().MarkFile(), maxMode: 0o600, own: true},
 		{what: "sealing key", path: c.State.SealingKey, maxMode: 0o600, secret: true, own: true},
 		{what: "audit log", path: c.AuditLog, maxMode: 0o640, own: true}, // a log shipper may read it through the group
 		{what: "roots", path: e.settings.RootsFile(), maxMode: 0o644},

@@ -81,7 +81,7 @@ socket: socket/agent.sock
 	signed := trust.SignBundle(key, data)
 	domain, err := trust.ParseDomain("cluster.local")
 	p.must(err)
-	kept, err := client.OpenAnchor(client.AnchorConfig{File: p.path("socket/agent.sock.bundle"), Domain: domain})
+	kept, err := client.OpenPinnedTrust(client.PinnedTrustConfig{File: p.path("socket/agent.sock.bundle"), Domain: domain})
 	p.must(err)
 	if _, err := kept.Take(nil, &chanceryv1.SignedBundle{Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}); err != nil {
 		t.Fatal(err)

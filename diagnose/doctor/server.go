@@ -279,7 +279,7 @@ func (e *exam) listedLog(public string) (key string, registered bool) {
 	}
 	for _, mine := range []func(health.Log) bool{
 		func(l health.Log) bool { return public != "" && l.Key == public },
-		func(l health.Log) bool { return l.Replica == e.settings.Place().Replica() && !l.Dead },
+		func(l health.Log) bool { return l.Replica == e.settings.Store().Replica() && !l.Dead },
 		func(l health.Log) bool { return l.Replica == "" && !l.Dead },
 	} {
 		if i := slices.IndexFunc(e.state.Document.Logs, mine); i >= 0 {
@@ -291,7 +291,7 @@ func (e *exam) listedLog(public string) (key string, registered bool) {
 
 // checkMark compares the stored document with this server's high-water mark, to detect a rollback.
 func (e *exam) checkMark(context.Context) {
-	path := e.settings.Place().Mark()
+	path := e.settings.Store().MarkFile()
 	if e.running() {
 		return
 	}
@@ -305,7 +305,7 @@ func (e *exam) checkMark(context.Context) {
 		e.unchecked(subject, err)
 		return
 	}
-	m, err := replica.ReadMark(path, e.settings.Domain(), sealer)
+	m, err := replica.ReadHighWaterMark(path, e.settings.Domain(), sealer)
 	_, registered := e.listedLog("")
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -313,7 +313,7 @@ func (e *exam) checkMark(context.Context) {
 	case errors.Is(err, fs.ErrNotExist):
 		if registered && e.state.Document.Logs[0].Replica != "" { // an unnamed entry has no mark
 			e.found("mark.unusable", health.Critical, subject,
-				"is missing, and the authority document lists this server, %s", e.settings.Place().Replica())
+				"is missing, and the authority document lists this server, %s", e.settings.Store().Replica())
 		}
 	case err != nil && e.settings.MarkPredatesRecovery(e.recovered, sealer):
 	case err != nil:
@@ -339,7 +339,7 @@ func (e *exam) checkLocations(context.Context) {
 	}
 	for _, p := range []struct{ what, path string }{
 		{"state", c.State.SQLite}, {"audit log", c.AuditLog}, {"issuance log", c.IssuanceLog},
-		{"key directory", c.Keys.Dir}, {"high-water mark", e.settings.Place().Mark()},
+		{"key directory", c.Keys.Dir}, {"high-water mark", e.settings.Store().MarkFile()},
 	} {
 		if p.path == "" {
 			continue
@@ -374,7 +374,7 @@ const maxClockSkew = 5 * time.Minute
 // checkClock reports timestamps in the future. Package checkup reports certificates that are not yet valid.
 func (e *exam) checkClock(context.Context) {
 	c := e.settings.Config
-	for _, path := range []string{c.State.SQLite, c.State.SQLite + "-wal", e.settings.Place().Mark(), c.AuditLog,
+	for _, path := range []string{c.State.SQLite, c.State.SQLite + "-wal", e.settings.Store().MarkFile(), c.AuditLog,
 		filepath.Join(c.IssuanceLog, issuelog.CheckpointFile)} {
 		if t := modTime(path); t != nil && t.Sub(e.now) > maxClockSkew {
 			e.found("clock.behind", health.Warning, "clock", "is at %s, and %s was written at %s", text.Time(e.now), path,

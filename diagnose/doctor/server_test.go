@@ -512,12 +512,12 @@ func TestD9MarkOfTheState(t *testing.T) {
 		want   []string
 	}{
 		{"healthy", func(serverDir, *server.Settings) {}, []string{}},
-		{"missing", func(p serverDir, s *server.Settings) { p.must(os.Remove(s.Place().Mark())) }, []string{"critical mark.unusable"}},
-		{"damaged", func(p serverDir, s *server.Settings) { p.must(os.WriteFile(s.Place().Mark(), []byte("x"), 0o600)) }, []string{"critical mark.unusable"}},
+		{"missing", func(p serverDir, s *server.Settings) { p.must(os.Remove(s.Store().MarkFile())) }, []string{"critical mark.unusable"}},
+		{"damaged", func(p serverDir, s *server.Settings) { p.must(os.WriteFile(s.Store().MarkFile(), []byte("x"), 0o600)) }, []string{"critical mark.unusable"}},
 		{"ahead of the state", func(p serverDir, s *server.Settings) {
 			sealer, err := keys.LoadSealer(s.State.SealingKey)
 			p.must(err)
-			p.must(replica.WriteMark(s.Place().Mark(), s.Domain(), sealer, replica.Mark{Version: 1 << 32, Hash: "00"}))
+			p.must(replica.WriteHighWaterMark(s.Store().MarkFile(), s.Domain(), sealer, replica.Mark{Version: 1 << 32, Hash: "00"}))
 		}, []string{"critical state.rolled-back"}},
 	} {
 		p := newServerDir(t, serverConfig)

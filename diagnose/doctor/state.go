@@ -58,7 +58,7 @@ func (e *exam) readState(ctx context.Context) {
 		}
 	}
 	e.state = &health.State{
-		Time: e.now.UTC(), TrustDomain: doc.Present(td).String(), Document: &inv.Document, RenewedBy: inv.RenewedBy,
+		Time: e.now.UTC(), TrustDomain: doc.CurrentDomain(td).String(), Document: &inv.Document, RenewedBy: inv.RenewedBy,
 		MaxTTL: e.settings.MaxTTL().Seconds(),
 		Certs:  inv.Certs, Clusters: []health.Cluster{}, Keys: e.keys(ctx, doc, td, sealer, inv.Stores),
 		Rotation: health.RotationOf(doc.Of(td)),
@@ -68,12 +68,12 @@ func (e *exam) readState(ctx context.Context) {
 	}
 }
 
-func (e *exam) stateName() string { return "state " + e.settings.Place().String() }
+func (e *exam) stateName() string { return "state " + e.settings.Store().String() }
 
 // document reads and authenticates the document. On failure it adds a finding and returns nil.
 func (e *exam) document(ctx context.Context) (*document.Document, *keys.Sealer) {
 	c := e.settings.Config.State
-	data, version, err := e.settings.Place().Read(ctx)
+	data, version, err := e.settings.Store().Read(ctx)
 	switch {
 	case errors.Is(err, store.ErrMissing):
 		e.found("state.missing", health.Critical, e.stateName(), "has no authority document")
@@ -81,7 +81,7 @@ func (e *exam) document(ctx context.Context) (*document.Document, *keys.Sealer) 
 	case errors.Is(err, fs.ErrPermission) || errors.Is(err, store.ErrChanging) || ctx.Err() != nil:
 		e.unchecked(e.stateName(), err)
 		return nil, nil
-	case err != nil && e.settings.Place().Shared():
+	case err != nil && e.settings.Store().Shared():
 		e.found("state.unreachable", health.Critical, e.stateName(), "cannot be read: %v", err)
 		return nil, nil
 	case err != nil:
@@ -110,7 +110,7 @@ func (e *exam) document(ctx context.Context) (*document.Document, *keys.Sealer) 
 
 // rows authenticates the stored machines and registrations, without which no server starts.
 func (e *exam) rows(ctx context.Context, sealer *keys.Sealer) {
-	err := e.settings.Place().Reading(ctx, func(st store.Document) error {
+	err := e.settings.Store().WithStore(ctx, func(st store.Document) error {
 		_, err := rows.Load(ctx, st, sealer)
 		return err
 	})
@@ -170,7 +170,7 @@ func (e *exam) plugged(doc *document.Document, td trust.Domain) []*x509.Certific
 	if e.settings.HasSavedKey(doc) {
 		severity = health.Warning
 	}
-	dir, set := e.readPlugged(severity, doc.Present(td))
+	dir, set := e.readPlugged(severity, doc.CurrentDomain(td))
 	if set == nil {
 		return nil
 	}

@@ -17,8 +17,8 @@ import (
 const Store = "the store"
 
 const (
-	// witnessLife is how long a reading counts. Replicas write their status records at least once a minute.
-	witnessLife = 2 * time.Minute
+	// witnessLifetime is how long a reading counts. Replicas write their status records at least once a minute.
+	witnessLifetime = 2 * time.Minute
 	// heartbeatAge is the highest age of a live replica's status record.
 	heartbeatAge = 70 * time.Second
 	// maxJumpWait and maxGapWait limit how long an unconfirmed clock delays irreversible work: after a jump, and after
@@ -121,7 +121,7 @@ func (m *Monitor) Tick() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
-	maps.DeleteFunc(m.witnesses, func(_ string, r reading) bool { return now.Sub(r.at) > witnessLife })
+	maps.DeleteFunc(m.witnesses, func(_ string, r reading) bool { return now.Sub(r.at) > witnessLifetime })
 	jump := m.own.lead(now).Abs()
 	confirmed := m.count(now).confirmed()
 	if m.noticed.IsZero() {
@@ -162,7 +162,7 @@ func (m *Monitor) count(now time.Time) vote {
 	var others []time.Duration
 	for name, r := range m.witnesses {
 		switch lead := r.lead(now); {
-		case now.Sub(r.at) > witnessLife:
+		case now.Sub(r.at) > witnessLifetime:
 		case lead.Abs() <= Tolerance:
 			v.ours++
 		default:
@@ -228,7 +228,7 @@ func (m *Monitor) Dissenters() []Dissenter {
 
 func (m *Monitor) dissenters(now time.Time) (all []Dissenter) {
 	for _, name := range slices.Sorted(maps.Keys(m.witnesses)) {
-		if r := m.witnesses[name]; now.Sub(r.at) <= witnessLife && r.lead(now).Abs() > Tolerance {
+		if r := m.witnesses[name]; now.Sub(r.at) <= witnessLifetime && r.lead(now).Abs() > Tolerance {
 			all = append(all, Dissenter{name, -r.lead(now)})
 		}
 	}

@@ -63,7 +63,7 @@ func TestVote(t *testing.T) {
 				if now := time.Now(); now.Sub(m.Earliest(now)) != c.doubt {
 					t.Errorf("the doubt is %+v; want %s", m.Doubt(), c.doubt)
 				}
-				if time.Sleep(witnessLife); m.MayLead() != nil {
+				if time.Sleep(witnessLifetime); m.MayLead() != nil {
 					t.Errorf("silent witnesses still vote: %v", m.MayLead())
 				}
 			})

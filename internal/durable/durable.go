@@ -264,8 +264,8 @@ func replaceVia(tmp, path string, data []byte, mode os.FileMode) error {
 	return SyncDirectory(filepath.Dir(path))
 }
 
-// Place creates a file atomically. It never replaces an existing one.
-func Place(path string, data []byte, mode os.FileMode) error {
+// CreateNew creates a file atomically. It never replaces an existing one.
+func CreateNew(path string, data []byte, mode os.FileMode) error {
 	tmp := path + ".new-" + rand.Text() // another process may do the same
 	err := WriteNew(tmp, data, mode)
 	if err == nil {

@@ -69,7 +69,7 @@ func TestReplaceIsTheOldOneOrTheNewOne(t *testing.T) {
 }
 
 func TestPlaceIsWholeAndReplacesNothing(t *testing.T) {
-	eachFault(t, func(dir string) error { return durable.Place(filepath.Join(dir, "g"), []byte("new one"), 0o600) },
+	eachFault(t, func(dir string) error { return durable.CreateNew(filepath.Join(dir, "g"), []byte("new one"), 0o600) },
 		func(t *testing.T, name, dir string, ended bool, err error) {
 			switch got := content(t, filepath.Join(dir, "g")); {
 			case got != "" && got != "new one":
@@ -77,7 +77,7 @@ func TestPlaceIsWholeAndReplacesNothing(t *testing.T) {
 			case got == "" && ended && err == nil:
 				t.Errorf("%s: it says that it is done", name)
 			}
-			if err := durable.Place(filepath.Join(dir, "f"), []byte("new"), 0o600); !errors.Is(err, fs.ErrExist) || content(t, filepath.Join(dir, "f")) != "old" {
+			if err := durable.CreateNew(filepath.Join(dir, "f"), []byte("new"), 0o600); !errors.Is(err, fs.ErrExist) || content(t, filepath.Join(dir, "f")) != "old" {
 				t.Errorf("%s: over a file that is there: %v", name, err)
 			}
 		})

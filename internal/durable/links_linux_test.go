@@ -26,7 +26,7 @@ func TestRootFollowsNoLinkOfAnotherUser(t *testing.T) {
 	}
 	_, open := durable.OpenFile("home/log", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	for i, err := range []error{
-		open, durable.Replace("home/dir/file", nil, 0o644), durable.Place("home/dir/new", nil, 0o644),
+		open, durable.Replace("home/dir/file", nil, 0o644), durable.CreateNew("home/dir/new", nil, 0o644),
 		durable.MakeDirs("home/dir"), durable.MakeDirs("home/dir/a/b"), durable.RemoveFile("home/dir/file"),
 		durable.RemoveTree("home/dir/file"), durable.RenameFile("home/state", "home/dir/file"),
 		durable.RenameFree("home/dir/file", "home/new"), durable.LinkFile("home/dir/file", "home/new"),

@@ -11,8 +11,8 @@ import (
 const (
 	// maxQueuedLog fits the memory limit of a sidecar.
 	maxQueuedLog = 1 << 20
-	// logPatience is how long a line waits for a reader that has kept up so far.
-	logPatience = 10 * time.Millisecond
+	// logTimeout is how long a line waits for a reader that has kept up so far.
+	logTimeout = 10 * time.Millisecond
 )
 
 // logs are the outputs of this process.
@@ -32,7 +32,7 @@ func NewLog(out io.Writer) Log {
 // Write waits briefly unless the reader is behind, so that a crash does not lose the lines that explain it.
 func (l Log) Write(lines []byte) (int, error) {
 	if l.await(0) {
-		defer l.await(logPatience)
+		defer l.await(logTimeout)
 	}
 	return l.LossyWriter.Write(lines)
 }

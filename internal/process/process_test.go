@@ -85,8 +85,8 @@ func TestSayStopping(t *testing.T) {
 	var log bytes.Buffer
 	logger := slog.New(slog.NewTextHandler(&log, nil))
 	ctx, cancel := context.WithCancelCause(t.Context())
-	SayStopping(ctx, logger)()
-	end := SayStopping(ctx, logger)
+	LogStopping(ctx, logger)()
+	end := LogStopping(ctx, logger)
 	cancel(errors.New("terminated signal received"))
 	end()
 	if n := strings.Count(log.String(), `msg=stopping reason="terminated signal received"`); n != 1 {

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// SayStopping logs when ctx is canceled, which distinguishes a graceful shutdown from a kill. Call the returned
+// LogStopping logs when ctx is canceled, which distinguishes a graceful shutdown from a kill. Call the returned
 // function before exiting: it waits until the line is logged.
-func SayStopping(ctx context.Context, logger *slog.Logger) (end func()) {
+func LogStopping(ctx context.Context, logger *slog.Logger) (end func()) {
 	said := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		logger.Info("stopping", "reason", context.Cause(ctx).Error())

@@ -12,14 +12,14 @@ import (
 // MaxFiles limits the number of files, and of directories, in a directory tree.
 const MaxFiles = 10_000
 
-// FilesAnd returns path itself if it is not a directory, or else the files below it, sorted by name: those with the
+// Files returns path itself if it is not a directory, or else the files below it, sorted by name: those with the
 // extension .yaml, .yml or .json, and those with the given base names.
 //
 // It follows symlinks and skips hidden names, so each file of a ConfigMap volume is listed once. A broken symlink with
 // one of these extensions is listed, so that reading it fails. Anything else that may have held objects is an error, so
 // that they are not treated as deleted: an unreadable directory, any other broken symlink, or a pipe or device with one
 // of these extensions.
-func FilesAnd(path string, names ...string) ([]string, error) {
+func Files(path string, names ...string) ([]string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, err
@@ -36,24 +36,24 @@ func FilesAnd(path string, names ...string) ([]string, error) {
 
 // listing is what was found so far below top.
 type listing struct {
-	top     string
-	also    []string
-	files   []string
-	folders int
+	top         string
+	also        []string
+	files       []string
+	directories int
 }
 
 // add lists a directory. within holds it and its ancestors, to detect symlink loops.
-func (l *listing) add(folder string, within []fs.FileInfo) error {
-	entries, err := os.ReadDir(folder)
+func (l *listing) add(dir string, within []fs.FileInfo) error {
+	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
 	}
-	l.folders++
+	l.directories++
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), ".") {
 			continue
 		}
-		name := filepath.Join(folder, e.Name())
+		name := filepath.Join(dir, e.Name())
 		counts := slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name))) ||
 			slices.Contains(l.also, e.Name())
 		switch info, err := os.Stat(name); {
@@ -74,7 +74,7 @@ func (l *listing) add(folder string, within []fs.FileInfo) error {
 				return err
 			}
 		}
-		if max(len(l.files), l.folders) > MaxFiles {
+		if max(len(l.files), l.directories) > MaxFiles {
 			return fmt.Errorf("%s has more than %d files or directories; put several objects into one file",
 				l.top, MaxFiles)
 		}

@@ -29,11 +29,11 @@ func TestFiles(t *testing.T) {
 		"current":     "current/b.json current/shop/c.yaml",
 		"p/notes.txt": "p/notes.txt",
 	} {
-		if got, err := FilesAnd(path); err != nil || strings.Join(got, " ") != want {
+		if got, err := Files(path); err != nil || strings.Join(got, " ") != want {
 			t.Errorf("%s: got %v, %v; want %s", path, got, err, want)
 		}
 	}
-	if _, err := FilesAnd("q"); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := Files("q"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("what is not there: %v", err)
 	}
 }
@@ -50,7 +50,7 @@ func TestFilesPassesOverNothingUnknown(t *testing.T) {
 		if err := create(); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := FilesAnd("."); err == nil || !strings.Contains(err.Error(), want) {
+		if got, err := Files("."); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, %v; want %s", got, err, want)
 		}
 	}

@@ -45,8 +45,8 @@ type Follower struct {
 	since  time.Time // of fault
 }
 
-// Follow returns a Follower. The name says in messages what the pods are for. Call it before the watch runs.
-func (w *Watch) Follow(name string, needs Needs, h Handler) *Follower {
+// Subscribe returns a Follower. The name says in messages what the pods are for. Call it before the watch runs.
+func (w *Watch) Subscribe(name string, needs Needs, h Handler) *Follower {
 	w.Need(needs)
 	return &Follower{watch: w, name: name, handler: h, wake: make(chan struct{}, 1)}
 }

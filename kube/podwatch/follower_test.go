@@ -29,7 +29,7 @@ func TestStalledFollowerCatchesUp(t *testing.T) {
 		w := New(Config{})
 		names := map[string]bool{}
 		release := make(chan struct{})
-		f := w.Follow("the mesh", Needs{}, mirror(names, func() { <-release }))
+		f := w.Subscribe("the mesh", Needs{}, mirror(names, func() { <-release }))
 		go f.Run(t.Context())
 		if synctest.Wait(); f.Synced() {
 			t.Error("synced before the first list")
@@ -65,7 +65,7 @@ func TestFaultyFollowerStartsOver(t *testing.T) {
 		names := map[string]bool{}
 		from := time.Now().Add(time.Second)
 		until := time.Now().Add(time.Hour)
-		f := w.Follow("the mesh", Needs{}, mirror(names, func() {
+		f := w.Subscribe("the mesh", Needs{}, mirror(names, func() {
 			if now := time.Now(); !now.Before(from) && now.Before(until) {
 				panic("a bug")
 			}

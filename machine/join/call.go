@@ -146,7 +146,7 @@ func (j *joiner) parseBundle(e *enrollment) error {
 func dial(server string, config *tls.Config) (*grpc.ClientConn, error) {
 	config.MinVersion = tls.VersionTLS13
 	config.InsecureSkipVerify = true
-	config.NextProtos = endorsement.Ask("h2", chanceryv1.ALPNFollowsBundle)
+	config.NextProtos = endorsement.RequestProtocols("h2", chanceryv1.ALPNFollowsBundle)
 	return grpc.NewClient("passthrough:///"+server, grpc.WithTransportCredentials(credentials.NewTLS(config)),
 		grpc.WithContextDialer(network.NewDialer().To(server)))
 }

@@ -217,7 +217,7 @@ func pendingKey(dir string) (ed25519.PrivateKey, error) {
 	path := filepath.Join(dir, pendingFile)
 	seed := make([]byte, ed25519.SeedSize)
 	rand.Read(seed)
-	err := durable.Place(path, seed, 0o600)
+	err := durable.CreateNew(path, seed, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		seed, err = strictjson.Read(path, ed25519.SeedSize)
 	}
@@ -298,9 +298,9 @@ func (e *enrollment) pin(file string) error {
 	if err := remove(file); err != nil {
 		return err
 	}
-	anchor, err := client.OpenAnchor(client.AnchorConfig{File: file, Domain: e.bundle.Domain()})
+	pinnedState, err := client.OpenPinnedTrust(client.PinnedTrustConfig{File: file, Domain: e.bundle.Domain()})
 	if err == nil {
-		_, err = anchor.Take(nil, e.signed)
+		_, err = pinnedState.Take(nil, e.signed)
 	}
 	if err == nil {
 		_, err = os.Stat(file) // an anchor only logs a failed write

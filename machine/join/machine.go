@@ -134,5 +134,5 @@ func (m *Machine) Token(context.Context) (_ string, err error) {
 // RootsFile is the path of the roots at the time of enrollment, for client.RootsFile.
 func (m *Machine) RootsFile() string { return filepath.Join(m.dir, rootsFile) }
 
-// BundleFile is the path of the pinned bundle key and the newest bundle, for client.OpenAnchor.
+// BundleFile is the path of the pinned bundle key and the newest bundle, for client.OpenPinnedTrust.
 func (m *Machine) BundleFile() string { return filepath.Join(m.dir, bundleFile) }

@@ -61,7 +61,7 @@ func (g *Registry) CreateRegistration(
 func (g *Registry) ListRegistrations(
 	ctx context.Context, q *adminv1.ListRegistrationsRequest,
 ) (*adminv1.ListRegistrationsResponse, error) {
-	if err := access.Noted(ctx, g.config.ActorOf, g.config.Note, "registration list"); err != nil {
+	if err := access.RecordedRead(ctx, g.config.ActorOf, g.config.RecordRead, "registration list"); err != nil {
 		return nil, err
 	}
 	var targets []rows.Tag
@@ -140,7 +140,7 @@ func (g *Registry) describer() func(id string, r *document.Registration) *adminv
 	t := g.config.Rows
 	now := time.Now()
 	inGroup := map[string]int{}
-	domain := t.Document().Present(g.config.Domain)
+	domain := t.Document().CurrentDomain(g.config.Domain)
 	return func(id string, r *document.Registration) *adminv1.RegistrationInfo {
 		machines, counted := inGroup[r.Group]
 		if r.Group == "" {

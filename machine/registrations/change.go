@@ -118,7 +118,7 @@ func (g *Registry) transact(
 		return nil, g.failed(actor, command, err)
 	}
 	if dryRun {
-		g.config.Note(actor, command+", dry run")
+		g.config.RecordRead(actor, command+", dry run")
 		return changes, nil
 	}
 	if err := g.audit(ctx, actor, command, changes); err != nil {
@@ -146,7 +146,7 @@ func (g *Registry) transact(
 func (g *Registry) audit(ctx context.Context, actor, command string, changes []change) error {
 	const perSync = 500
 	for i, c := range changes {
-		write := g.config.Log.Note
+		write := g.config.Log.AppendAsync
 		if i%perSync == perSync-1 {
 			write = g.config.Log.Append
 		}

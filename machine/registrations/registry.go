@@ -21,12 +21,12 @@ import (
 
 // Config configures a Registry.
 type Config struct {
-	Rows    *rows.Table
-	Domain  trust.Domain // the key of the lineage
-	Profile *ca.Profile  // of workloads
-	Log     *audit.Log
-	ActorOf access.ActorFunc
-	Note    access.NoteFunc
+	Rows       *rows.Table
+	Domain     trust.Domain // the key of the lineage
+	Profile    *ca.Profile  // of workloads
+	Log        *audit.Log
+	ActorOf    access.ActorFunc
+	RecordRead access.RecordReadFunc
 
 	Names  Names
 	Issuer func() (*ca.Issuer, error) // the active one, for its name constraints
@@ -73,7 +73,7 @@ type listed struct {
 // New returns a registry.
 func New(c Config) *Registry {
 	g := &Registry{
-		config: c, domain: c.Rows.Document().Present(c.Domain), waiting: map[string]*waiter{},
+		config: c, domain: c.Rows.Document().CurrentDomain(c.Domain), waiting: map[string]*waiter{},
 		byTag: map[rows.Tag]map[*waiter]bool{}, groups: map[rows.Tag][]listed{},
 	}
 	c.Rows.OnChange(g.notify)
@@ -98,7 +98,7 @@ func (g *Registry) notify(d *document.Document, changes []rows.Changed) {
 	defer g.advanced.Notify()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if domain := d.Present(g.config.Domain); domain != g.domain {
+	if domain := d.CurrentDomain(g.config.Domain); domain != g.domain {
 		g.domain = domain
 		clear(g.groups)
 		for _, w := range g.waiting {
@@ -207,6 +207,6 @@ func (g *Registry) Identity(machine, uid, registration string) (trust.ID, bool) 
 		}
 		path = r.Path
 	}
-	id, err := trust.ParseID(t.Document().Present(g.config.Domain).URI() + path)
+	id, err := trust.ParseID(t.Document().CurrentDomain(g.config.Domain).URI() + path)
 	return id, err == nil && !id.Reserved()
 }

@@ -31,28 +31,28 @@ type request = adminv1.CreateRegistrationRequest
 // fixture is a registry on a real store, with the machines a and b in the group web, and c in none.
 type fixture struct {
 	*Registry
-	t       *testing.T
-	replica replica.Config
-	logPath string
-	hold    *replica.Hold
+	t             *testing.T
+	replicaConfig replica.Config
+	logPath       string
+	replica       *replica.Replica
 }
 
 func newFixture(t *testing.T) *fixture {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })
-	f := &fixture{t: t, logPath: filepath.Join(dir, "audit.jsonl"), replica: replica.Config{
+	f := &fixture{t: t, logPath: filepath.Join(dir, "audit.jsonl"), replicaConfig: replica.Config{
 		Name: "one", Domain: must(trust.ParseDomain("td")), Store: st,
 		Sealer: must(keys.CreateSealer(filepath.Join(dir, "key"))),
 	}}
 	doc := document.New()
-	doc.State(f.replica.Domain)
-	if err := st.Create(t.Context(), doc.Version, must(doc.Encode(f.replica.Sealer))); err != nil {
+	doc.State(f.replicaConfig.Domain)
+	if err := st.Create(t.Context(), doc.Version, must(doc.Encode(f.replicaConfig.Sealer))); err != nil {
 		t.Fatal(err)
 	}
 	log := must(audit.Open(f.logPath))
 	t.Cleanup(func() { log.Close() })
-	f.hold, f.Registry = f.open("one")
+	f.replica, f.Registry = f.open("one")
 	f.config.Log = log
 	f.change(func(tx *rows.Tx) {
 		for name, m := range map[string]*document.Machine{
@@ -65,15 +65,15 @@ func newFixture(t *testing.T) *fixture {
 	return f
 }
 
-func (f *fixture) open(name string) (*replica.Hold, *Registry) {
-	c := f.replica
+func (f *fixture) open(name string) (*replica.Replica, *Registry) {
+	c := f.replicaConfig
 	c.Name = name
-	hold := must(replica.Open(f.t.Context(), c))
-	return hold, New(Config{
+	own := must(replica.Open(f.t.Context(), c))
+	return own, New(Config{
 		Rows: must(rows.Open(f.t.Context(), rows.Config{
-			Replica: hold, Store: c.Store,
+			Replica: own, Store: c.Store,
 		})),
-		Domain: c.Domain, Note: func(string, string) {}, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
+		Domain: c.Domain, RecordRead: func(string, string) {}, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		ActorOf: func(context.Context) (string, error) { return "alice", nil },
 		Names:   reservedCA{}, Issuer: func() (*ca.Issuer, error) { return nil, ca.ErrNotReady },
 	})
@@ -86,8 +86,8 @@ func (f *fixture) change(do func(*rows.Tx)) {
 }
 
 func (f *fixture) migrate(domain string) {
-	if err := f.hold.Change(f.t.Context(), func(d *document.Document) error {
-		d.State(f.replica.Domain).Domain = domain
+	if err := f.replica.Change(f.t.Context(), func(d *document.Document) error {
+		d.State(f.replicaConfig.Domain).Domain = domain
 		return nil
 	}); err != nil {
 		f.t.Fatal(err)
@@ -185,14 +185,14 @@ func TestRegistrationsFollowTheNameAndTheTrustDomain(t *testing.T) {
 
 func TestAnotherReplicaSeesARegistration(t *testing.T) {
 	f := newFixture(t)
-	hold, registry := f.open("two")
+	own, registry := f.open("two")
 	other := &fixture{t: t, Registry: registry}
 	_, changed := other.Of("c", "1")
 	f.create("/db", "c", "")
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
-	go func() { done <- hold.Run(ctx) }()
-	hold.Wake()
+	go func() { done <- own.Run(ctx) }()
+	own.Wake()
 	<-changed
 	other.expect("c", "1", "td/db td/machine/c")
 	cancel()
@@ -203,11 +203,11 @@ func TestCreatingTwiceChangesNothing(t *testing.T) {
 	f := newFixture(t)
 	first := must(f.CreateRegistration(t.Context(),
 		&request{SpiffeId: "/a", Machine: "a", Selectors: []string{"uid:1", "gid:2"}}))
-	version := f.hold.Document().Version
+	version := f.replica.Document().Version
 	again := &request{SpiffeId: "spiffe://td/a", Machine: "a", Selectors: []string{"gid:02", "uid:1"}}
 	second := must(f.CreateRegistration(t.Context(), again))
 	if first.GetExisted() || !second.GetExisted() || first.Registration.String() != second.Registration.String() ||
-		f.hold.Document().Version != version {
+		f.replica.Document().Version != version {
 		t.Errorf("got %v, then %v", first, second)
 	}
 	again.Hint = "other"
@@ -249,9 +249,9 @@ func TestRefusalsStoreNothing(t *testing.T) {
 		f := newFixture(t)
 		q := &request{SpiffeId: "/a", Machine: "a", Selectors: []string{"uid:1"}}
 		spoil(f, q)
-		version := f.hold.Document().Version
+		version := f.replica.Document().Version
 		_, err := f.CreateRegistration(t.Context(), q)
-		if wantError(t, err, want); f.hold.Document().Version != version {
+		if wantError(t, err, want); f.replica.Document().Version != version {
 			t.Errorf("%s: the document changed", want)
 		}
 	}

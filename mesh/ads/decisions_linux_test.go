@@ -168,7 +168,7 @@ func streamService() *mesh.Destination {
 // expectLine waits for a line of the proxy's access log whose fields contain the given texts.
 func (p *pod) expectLine(fieldsAndTexts ...string) {
 	p.t.Helper()
-	p.envoy.WaitFor(p.t, process.Patience, fmt.Sprint("a line with ", fieldsAndTexts), func() error {
+	p.envoy.WaitFor(p.t, process.Timeout, fmt.Sprint("a line with ", fieldsAndTexts), func() error {
 		for line := range strings.Lines(p.envoy.Log()) {
 			var fields map[string]any
 			found := json.Unmarshal([]byte(line), &fields) == nil

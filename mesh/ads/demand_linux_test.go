@@ -95,7 +95,7 @@ func TestDestinationsLoadOnDemand(t *testing.T) {
 			answer.Body.Close()
 		}
 		c.first("http://10.96.0.2/", "[]") // Envoy 1.36 logs no cluster for a request whose body has waited for one
-		c.envoy.WaitLog(t, process.Patience, `"destination":"shop/mirror:80"`)
+		c.envoy.WaitLog(t, process.Timeout, `"destination":"shop/mirror:80"`)
 		// Rotation waits for the ACKs of these subscriptions, so they must be those of the new clusters too.
 		if n := secrets(); n != subscribed || n == 0 {
 			t.Errorf("%d secrets, and %d before the first connection", n, subscribed)

@@ -174,7 +174,7 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 			greeted.Close()
 			wg.Wait()
 		}
-		w.web.envoy.WaitLog(t, process.Patience, httpguard.Message)
-		c.envoy.WaitLog(t, process.Patience, httpguard.Message)
+		w.web.envoy.WaitLog(t, process.Timeout, httpguard.Message)
+		c.envoy.WaitLog(t, process.Timeout, httpguard.Message)
 	})
 }

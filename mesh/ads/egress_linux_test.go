@@ -38,7 +38,7 @@ func TestTheEgressAppliesAPermissionToAPooledConnection(t *testing.T) {
 			conn := tls.Client(w.connect(nil, egressPort), config)
 			responses := bufio.NewReader(conn)
 			return func() string {
-				conn.SetDeadline(time.Now().Add(process.Patience))
+				conn.SetDeadline(time.Now().Add(process.Timeout))
 				io.WriteString(conn, request("/", "a", "X-Chancery-Cluster: egress|at-240.0.0.1"))
 				r := pkitest.Must(http.ReadResponse(responses, nil))
 				io.Copy(io.Discard, r.Body)

@@ -358,7 +358,7 @@ func TestPoliciesAndAccessLogs(t *testing.T) {
 		c.expectGet(captured, "http://10.96.0.1:81/", "403")
 		c.expectGet(uncaptured, "http://"+webIP+":8080/", "403")
 
-		w.web.envoy.WaitFor(t, process.Patience, "a denial that simulate reads", func() error {
+		w.web.envoy.WaitFor(t, process.Timeout, "a denial that simulate reads", func() error {
 			for line := range strings.Lines(w.web.envoy.Log()) {
 				r, err := replay.Parse([]byte(line))
 				if err == nil && r.Then == replay.Refused && r.Workload == "shop/web" && r.Port == httpPort &&
@@ -369,8 +369,8 @@ func TestPoliciesAndAccessLogs(t *testing.T) {
 			}
 			return errors.New("not logged")
 		})
-		c.envoy.WaitLog(t, process.Patience, `"server_principal":"`+id("web"))
-		c.envoy.WaitLog(t, process.Patience, `"client_principal":"`+id("client"))
+		c.envoy.WaitLog(t, process.Timeout, `"server_principal":"`+id("web"))
+		c.envoy.WaitLog(t, process.Timeout, `"client_principal":"`+id("client"))
 		for line := range strings.Lines(c.envoy.Log()) {
 			if _, err := replay.Parse([]byte(line)); err == nil {
 				t.Errorf("simulate would replay an outbound entry: %s", line)

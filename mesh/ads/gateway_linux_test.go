@@ -191,7 +191,7 @@ func (e *edge) checkRenewal() {
 
 	next := issue(e.ca, "a")
 	e.mount("a", next, renewed)
-	e.web.envoy.WaitLog(t, process.Patience, "KEY_VALUES_MISMATCH")
+	e.web.envoy.WaitLog(t, process.Timeout, "KEY_VALUES_MISMATCH")
 	if got := serves(e.browser("a.example"), renewed.Leaf()); got != "plain true" {
 		t.Errorf("after a renewal with the wrong key, a new connection gives %s", got)
 	}

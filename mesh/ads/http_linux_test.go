@@ -253,6 +253,6 @@ func TestHTTPPassesAsSent(t *testing.T) {
 				}
 			}
 		}
-		w.web.envoy.WaitLog(t, process.Patience, httpguard.TunnelMessage)
+		w.web.envoy.WaitLog(t, process.Timeout, httpguard.TunnelMessage)
 	})
 }

@@ -164,7 +164,7 @@ func (p *pod) awaitReady() {
 // expect waits until a call gives a result.
 func (p *pod) expect(what, want string, call func() string) {
 	p.t.Helper()
-	p.envoy.WaitFor(p.t, process.Patience, what, func() error {
+	p.envoy.WaitFor(p.t, process.Timeout, what, func() error {
 		if got := call(); got != want {
 			return fmt.Errorf("got %q, want %q; %s", got, want, p.Server)
 		}

@@ -41,7 +41,7 @@ func (p *pod) startRealServers() {
 		}, args...)})
 	}
 	for name, port := range realServers {
-		process.Eventually(p.t, process.Patience, name, func() error {
+		process.Eventually(p.t, process.Timeout, name, func() error {
 			conn, err := p.dial(captured, fmt.Sprint("127.0.0.1:", port))
 			if err == nil {
 				conn.Close()

@@ -350,7 +350,7 @@ func (s *stream) read() (u notify.Update[*entry], changed inputs) {
 	if s.waitsFor != "" {
 		return u, changed
 	}
-	s.holdTopics(is)
+	s.subscribeTopics(is)
 	c := &s.server.catalog
 	c.mu.RLock() // so that the changes are those of the state that is checked
 	defer c.mu.RUnlock()

@@ -204,7 +204,7 @@ func TestPrometheusScrapesAStrictProxy(t *testing.T) {
 		"--web.listen-address", "127.0.0.1:9090", "--scrape.discovery-reload-interval", "100ms",
 	}})
 	query := `sum by (peer) (envoy_chancery_inbound_denials_total{reason="policy",namespace="shop",pod="web-0"}) == 1`
-	scraper.WaitFor(t, process.Patience, "Prometheus has the denial", func() error {
+	scraper.WaitFor(t, process.Timeout, "Prometheus has the denial", func() error {
 		got := c.get(captured, "http://127.0.0.1:9090/api/v1/query?query="+url.QueryEscape(query))
 		if !strings.Contains(got, id("client")) {
 			return fmt.Errorf("the query gives %s", got)

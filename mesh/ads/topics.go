@@ -12,14 +12,14 @@ import (
 // Topics subscribes to the parts of the mesh that proxies use. Hold starts a subscription, and exactly one Release
 // ends it.
 type Topics interface {
-	Hold(mesh.Topic)
+	Subscribe(mesh.Topic)
 	// Release also names the namespace of the proxy.
 	Release(t mesh.Topic, namespace string)
 }
 
 type noTopics struct{}
 
-func (noTopics) Hold(mesh.Topic)            {}
+func (noTopics) Subscribe(mesh.Topic)       {}
 func (noTopics) Release(mesh.Topic, string) {}
 
 // coverage records which parts of the mesh the catalog has: whether the table is partial, which topics a server has
@@ -81,15 +81,15 @@ func (p *Proxy) topics(client mesh.Client, policies *policy.Effective) []mesh.To
 	return all
 }
 
-// holdTopics subscribes to the topics of the proxy's own resources and of its new dial targets.
-func (s *stream) holdTopics(is state) {
+// subscribeTopics subscribes to the topics of the proxy's own resources and of its new dial targets.
+func (s *stream) subscribeTopics(is state) {
 	t := &s.topics
 	topics := s.server.cfg.Topics
 	if t.policies != is.policies || t.namespace != is.client.Namespace || t.account != is.client.ServiceAccount {
 		next := ownTopics{s.own.proxy.topics(is.client, is.policies), is.client.Namespace, is.client.ServiceAccount,
 			is.policies}
 		for _, topic := range next.held {
-			topics.Hold(topic)
+			topics.Subscribe(topic)
 		}
 		for _, topic := range t.held {
 			topics.Release(topic, t.namespace)
@@ -102,7 +102,7 @@ func (s *stream) holdTopics(is state) {
 	for _, target := range s.demand.unbuilt {
 		if !target.subscribed {
 			target.subscribed = true
-			topics.Hold(mesh.AddressTopic(target.address.Addr()))
+			topics.Subscribe(mesh.AddressTopic(target.address.Addr()))
 		}
 	}
 }

@@ -19,7 +19,7 @@ type manualTopics struct {
 	asked sync.Map // by address
 }
 
-func (m *manualTopics) Hold(t mesh.Topic) {
+func (m *manualTopics) Subscribe(t mesh.Topic) {
 	if ip, ok := t.Address(); ok {
 		m.asked.Store(ip.String(), true)
 	} else {

@@ -16,7 +16,7 @@ import (
 
 type countedTopics map[mesh.Topic]int
 
-func (c countedTopics) Hold(t mesh.Topic) { c[t]++ }
+func (c countedTopics) Subscribe(t mesh.Topic) { c[t]++ }
 
 func (c countedTopics) Release(t mesh.Topic, _ string) {
 	if c[t]--; c[t] == 0 {

@@ -17,7 +17,7 @@ func TestOnlyZtunnelReachesAGuardedWaypoint(t *testing.T) {
 	pod := newNamespace(t)
 	pod.serve("waypoint", mesh.WaypointPort, 8080)
 	dial := func(address string, mark int) error {
-		dialer := net.Dialer{Timeout: process.Patience, Control: func(_, _ string, c syscall.RawConn) error {
+		dialer := net.Dialer{Timeout: process.Timeout, Control: func(_, _ string, c syscall.RawConn) error {
 			return c.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, mark) })
 		}}
 		return pod.try(func() error {
@@ -45,7 +45,7 @@ func TestOnlyZtunnelReachesAGuardedWaypoint(t *testing.T) {
 	defer envoy.Close()
 	d.startInstaller()
 	for range 2 { // as after a restart of the agent
-		process.Eventually(t, process.Patience, "the rule is installed", func() error {
+		process.Eventually(t, process.Timeout, "the rule is installed", func() error {
 			return GuardWaypoint(t.Context(), envoy, d.installer)
 		})
 	}

@@ -39,8 +39,8 @@ const (
 type Traffic struct {
 	adminv1.UnimplementedTrafficServer
 	Controller *Controller
-	// Follow subscribes to a workload's policies as its agent would. It is nil if policies are not configured.
-	Follow func(policy.Workload) hub.PolicySubscription
+	// Subscribe subscribes to a workload's policies as its agent would. It is nil if policies are not configured.
+	Subscribe func(policy.Workload) hub.PolicySubscription
 	// Notices returns the policies that a pod's proxy does not enforce as written. Optional.
 	Notices func(cluster, namespace, pod string) []enforcement.Notice
 }
@@ -385,10 +385,10 @@ func (t Traffic) group(ctx context.Context, f *callpath.Facts, usable []mesh.End
 }
 
 func (t Traffic) policiesOf(ctx context.Context, p party) *policy.Set {
-	if t.Follow == nil || p.Proxy == callpath.None {
+	if t.Subscribe == nil || p.Proxy == callpath.None {
 		return nil
 	}
-	s := t.Follow(policy.Workload{
+	s := t.Subscribe(policy.Workload{
 		Cluster: cmp.Or(p.Cluster, t.Controller.cluster), Namespace: p.Namespace, Name: p.Name,
 		ServiceAccount: p.Account, Labels: p.labels, Gateway: p.gateway,
 	})

@@ -127,8 +127,8 @@ func (m *fileMesh) diagnoseCall(from, to string) why.CallReport {
 	if err != nil {
 		m.Fatal(err)
 	}
-	follow := func(w policy.Workload) hub.PolicySubscription { return m.policies.Follow(w) }
-	resp, err := Traffic{Controller: m.Controller, Follow: follow}.DescribeCall(m.Context(), q)
+	follow := func(w policy.Workload) hub.PolicySubscription { return m.policies.Subscribe(w) }
+	resp, err := Traffic{Controller: m.Controller, Subscribe: follow}.DescribeCall(m.Context(), q)
 	if err != nil {
 		return why.CallReport{Summary: err.Error()}
 	}

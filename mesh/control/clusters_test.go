@@ -32,7 +32,7 @@ func TestRegistryFollowsAnAPIServer(t *testing.T) {
 	}
 	expect := func(cluster, want string) {
 		t.Helper()
-		process.Eventually(t, process.Patience, want, func() error {
+		process.Eventually(t, process.Timeout, want, func() error {
 			if got := describe(c, mesh.Client{Cluster: cluster}); got != want {
 				return fmt.Errorf("got %q (%v)", got, c.failures(0))
 			}

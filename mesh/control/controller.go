@@ -188,7 +188,7 @@ func (c *Controller) Run(ctx context.Context) error {
 		g.Go(func() error { return cluster.Run(ctx) })
 	}
 	if c.files != nil {
-		g.Go(func() error { return c.files.Follow(ctx, c.filesChanged) })
+		g.Go(func() error { return c.files.Watch(ctx, c.filesChanged) })
 	}
 	g.Go(func() error { return c.injection.Run(ctx) })
 	defer time.AfterFunc(time.Until(c.waitUntil), c.stopWaiting).Stop()

@@ -176,8 +176,8 @@ func TestCallsToOtherClustersAreExplained(t *testing.T) {
 			west.Update(global.Exports{"shop/cart": exportAt("other", "10.2.0.1:8080")}, true)
 			m.write(x.objects)
 			ends := &adminv1.DescribeCallRequest{PodNamespace: "shop", Pod: x.from, ServiceNamespace: "shop", Service: "cart"}
-			traffic := Traffic{Controller: m.Controller, Follow: func(w policy.Workload) hub.PolicySubscription {
-				return m.policies.Follow(w)
+			traffic := Traffic{Controller: m.Controller, Subscribe: func(w policy.Workload) hub.PolicySubscription {
+				return m.policies.Subscribe(w)
 			}}
 			var facts callpath.Facts
 			if err := json.Unmarshal(pkitest.Must(traffic.DescribeCall(t.Context(), ends)).Facts, &facts); err != nil {

@@ -24,8 +24,8 @@ var maxRefusals = quota.Cost{Count: 500, Bytes: 1 << 20}
 
 const lookupBytes = 100
 
-// maxTold limits the findings and notes of one rule.
-const maxTold = 50
+// maxReported limits the findings and notes of one rule.
+const maxReported = 50
 
 // target is a host as its clients dial it.
 type target struct {
@@ -42,10 +42,10 @@ type target struct {
 
 type refuser struct {
 	*outsideBuilder
-	budget quota.Quota[scope]
-	full   map[scope]bool
-	said   map[finding]bool
-	told   map[*registry.Object]int
+	budget      quota.Quota[scope]
+	full        map[scope]bool
+	reported    map[finding]bool
+	reportCount map[*registry.Object]int
 }
 
 // refusePlaintext follows the opening of all entries.
@@ -175,9 +175,9 @@ func (r *refuser) refuse(by *registry.Object, t target) {
 			cause = fmt.Sprintf("on port %d, proxies recognize %s by its addresses", p.Number, t.host)
 		}
 		for _, o := range used {
-			if r.told[o] < maxTold && requires(ruleOf(o)) {
-				r.told[o]++
-				r.tell(o, t.quiet || opened != nil, cause, effect)
+			if r.reportCount[o] < maxReported && requires(ruleOf(o)) {
+				r.reportCount[o]++
+				r.report(o, t.quiet || opened != nil, cause, effect)
 			}
 		}
 	}
@@ -233,19 +233,19 @@ func (r *refuser) afford(by *registry.Object, s scope, cost quota.Cost) bool {
 	return fits
 }
 
-// tell gives a rule a finding or a note.
-func (r *refuser) tell(rule *registry.Object, quiet bool, cause, effect string) {
+// report gives a rule a finding or a note.
+func (r *refuser) report(rule *registry.Object, quiet bool, cause, effect string) {
 	f := findingOf(rule, cause, effect)
 	f.closed = true
 	r.rules[rule.Key] = true
 	switch {
-	case r.said[f]:
+	case r.reported[f]:
 	case quiet:
 		r.notes = append(r.notes, f)
 	default:
 		r.found = append(r.found, f)
 	}
-	r.said[f] = true
+	r.reported[f] = true
 }
 
 // hostWithTLS returns the first host of the current entry for which its own namespace or the root namespace requires

@@ -54,8 +54,8 @@ func (c *Controller) viewOf(cluster string) *Controller {
 
 func (c *Controller) published() bool { return c.table.Has(mesh.SettingsKey) }
 
-// ResourcesIn is agents.Config.MeshIn. It is nil unless there are several clusters.
-func (c *Controller) ResourcesIn() func(cluster string, machine bool) *notify.Table[[]byte] {
+// ClusterResources is hub.Config.ClusterMesh. It is nil unless there are several clusters.
+func (c *Controller) ClusterResources() func(cluster string, machine bool) *notify.Table[[]byte] {
 	if c == nil || len(c.views) == 0 {
 		return nil
 	}
@@ -72,7 +72,7 @@ func (c *Controller) ResourcesIn() func(cluster string, machine bool) *notify.Ta
 	}
 }
 
-// entryInAnyView implements agents.MachineEntries. Until all clusters have synced, a missing entry is unknown.
+// entryInAnyView implements hub.MachineEntries. Until all clusters have synced, a missing entry is unknown.
 func (c *Controller) entryInAnyView(machine, namespace, account string) (*hub.MachineEntry, <-chan struct{}) {
 	entry, changed := c.entries.ofMachine(machine, namespace, account)
 	if entry != nil || time.Now().Before(c.waitUntil) {

@@ -43,13 +43,13 @@ func TestInvariant13NoClusterChangesAnothersDestinations(t *testing.T) {
 	}
 	expect := func(cluster, want string) []byte {
 		t.Helper()
-		process.Eventually(t, process.Patience, want, func() error {
+		process.Eventually(t, process.Timeout, want, func() error {
 			if got := describe(c.viewOf(cluster), mesh.Client{Cluster: cluster}); got != want {
 				return fmt.Errorf("%s has %q", cluster, got)
 			}
 			return nil
 		})
-		data, _ := c.ResourcesIn()(cluster, false).Get("shop/cart")
+		data, _ := c.ClusterResources()(cluster, false).Get("shop/cart")
 		return data
 	}
 	const own = "80/http 10.1.0.1:8080 10.1.0.2:8080,mtls,unready"
@@ -65,7 +65,7 @@ func TestInvariant13NoClusterChangesAnothersDestinations(t *testing.T) {
 `)
 	expect("east", "80/tcpDISABLE 81/tcpDISABLE")
 	set("west", cartService+cartPod+"{apiVersion: v1, kind: Service, metadata: {name: other}, spec: {clusterIP: 10.96.0.8}}")
-	process.Eventually(t, process.Patience, "west's view has caught up", func() error {
+	process.Eventually(t, process.Timeout, "west's view has caught up", func() error {
 		if !c.viewOf("west").table.Has("shop/other") {
 			return errors.New("it lacks the new Service")
 		}

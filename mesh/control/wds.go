@@ -81,8 +81,8 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) []*grpc.ServiceDesc {
 	for _, cluster := range c.settings.config.Clusters {
 		config.Networks[cluster.Name] = cluster.Network
 	}
-	if env.Policies.Follow != nil {
-		config.Follow = func(w policy.Workload) wds.Subscription { return env.Policies.Follow(w) }
+	if env.Policies.Subscribe != nil {
+		config.Subscribe = func(w policy.Workload) wds.Subscription { return env.Policies.Subscribe(w) }
 	}
 	c.scopes = scopes
 	c.wds = wds.New(config)

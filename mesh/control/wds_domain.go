@@ -16,5 +16,5 @@ func ztunnelDomain(doc *document.Document, td trust.Domain) string {
 	if migrates && (r.Phase != document.PhaseIssue || r.Migration.Share >= phases.All) {
 		return r.Migration.To // after a rollback, the original domain
 	}
-	return doc.Present(td).String()
+	return doc.CurrentDomain(td).String()
 }

@@ -45,7 +45,7 @@ func (s *Server) deny(v verdict, isHTTP bool) *authv3.CheckResponse {
 		return answer
 	}
 	body := "access denied"
-	if s.cfg.Tell && v.result != resultRefused {
+	if s.cfg.Explain && v.result != resultRefused {
 		if body += ": " + v.why; v.policy != nil {
 			body += " (" + v.policy.String() + ")"
 		}

@@ -74,7 +74,7 @@ func TestDeniesWhatItCannotRead(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	cfg := a.config()
 	cfg.Metrics = reg
-	cfg.Tell = true
+	cfg.Explain = true
 	client := dialed(t, cfg)
 	good := func() *authv3.CheckRequest { return checkOf(clientIDs[0], "GET", "/", nil) }
 	if r := ask(t, client, good()); r.GetStatus().GetCode() != int32(codes.OK) || r.GetOkResponse() == nil {
@@ -117,14 +117,14 @@ func TestDeniesWhatItCannotRead(t *testing.T) {
 	}
 }
 
-// TestTells checks that the body of a denial gives the reason only if Config.Tell is set, and never contains the token.
+// TestTells checks that the body of a denial gives the reason only if Config.WrapCallback is set, and never contains the token.
 func TestTells(t *testing.T) {
 	s := newSigner(t)
 	tokens := tokensOf(t, s)
 	for _, tell := range []bool{false, true} {
 		a := &agent{}
 		cfg := a.config()
-		cfg.Tell = tell
+		cfg.Explain = tell
 		client := dialed(t, cfg)
 		a.use(t, sets(s.keys(t))["paths"])
 		d := ask(t, client, checkOf(clientIDs[0], "GET", "/admin/x", nil)).GetDeniedResponse()

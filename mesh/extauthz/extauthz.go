@@ -41,8 +41,8 @@ type Config struct {
 	// refuses the peer. It is called for each check, so it must be fast and return the same pointer until the policies
 	// change.
 	Policies func(context.Context, socket.Peer) (*policy.Effective, error)
-	// Tell adds the reason and the denying policy to the response body, which is otherwise just "access denied".
-	Tell    bool
+	// Explain adds the reason and the denying policy to the response body, which is otherwise just "access denied".
+	Explain bool
 	Now     func() time.Time      // nil: time.Now
 	Logger  *slog.Logger          // nil: nothing is logged
 	Metrics prometheus.Registerer // nil: metrics are not exported
@@ -85,7 +85,7 @@ const (
 type verdict struct {
 	result string
 	status int    // HTTP status code
-	why    string // for the log, and for the body if Config.Tell is set
+	why    string // for the log, and for the body if Config.WrapCallback is set
 	policy *policy.Ref
 	tokens jwt.Outcome
 }
@@ -127,7 +127,7 @@ func (s *Server) Check(ctx context.Context, req *authv3.CheckRequest) (*authv3.C
 	return s.deny(v, isHTTP), nil
 }
 
-func (s *Server) judge(ctx context.Context, q asked) verdict {
+func (s *Server) judge(ctx context.Context, q checkQuery) verdict {
 	p, ok := socket.PeerOf(ctx)
 	if !ok {
 		return refused(resultRefused, "connection has no peer credentials")

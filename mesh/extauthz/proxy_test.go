@@ -181,7 +181,7 @@ func startNode(t *testing.T, cfg extauthz.Config, kinds []*kind) *node {
 	}
 	p := process.StartEnvoy(t, envoy, dir+"/envoy.json", "--service-node", "n", "--service-cluster", "c")
 	for _, k := range kinds {
-		p.WaitFor(t, process.Patience, "listens", func() error {
+		p.WaitFor(t, process.Timeout, "listens", func() error {
 			c, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", k.listen))
 			if err != nil {
 				return err

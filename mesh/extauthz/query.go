@@ -19,29 +19,29 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// asked is a policy query built from a check request.
-type asked struct {
+// checkQuery is a policy query built from a check request.
+type checkQuery struct {
 	policy.Query
 	provider bool                // the agent is called as a CUSTOM provider
 	service  string              // the waypoint's Service, from the proxy's configuration and never from the request
 	joined   bool                // repeated headers were joined with commas
 	came     map[string][]string // the headers as received
-	blind    blind
+	missing  missing
 }
 
-// blind is a set of attributes that the proxy did not send, so it is unknown whether the request had them.
-type blind uint8
+// missing is a set of attributes that the proxy did not send, so it is unknown whether the request had them.
+type missing uint8
 
 const (
-	blindRemote blind = 1 << iota
-	blindSNI
-	blindMetadata
-	blindHeaders
+	missingRemote missing = 1 << iota
+	missingSNI
+	missingMetadata
+	missingHeaders
 )
 
-var blindFields = map[policy.Field]blind{
-	policy.FieldRemoteIP: blindRemote, policy.FieldSNI: blindSNI, policy.FieldMetadata: blindMetadata,
-	policy.FieldHeader: blindHeaders,
+var missingFields = map[policy.Field]missing{
+	policy.FieldRemoteIP: missingRemote, policy.FieldSNI: missingSNI, policy.FieldMetadata: missingMetadata,
+	policy.FieldHeader: missingHeaders,
 }
 
 func httpOf(req *authv3.CheckRequest) *authv3.AttributeContext_HttpRequest {
@@ -49,9 +49,9 @@ func httpOf(req *authv3.CheckRequest) *authv3.AttributeContext_HttpRequest {
 }
 
 // query parses a check request.
-func query(ctx context.Context, req *authv3.CheckRequest) (asked, error) {
+func query(ctx context.Context, req *authv3.CheckRequest) (checkQuery, error) {
 	a := req.GetAttributes()
-	q := asked{Query: policy.Query{Capability: policy.TCP}}
+	q := checkQuery{Query: policy.Query{Capability: policy.TCP}}
 	peer, err := peerOf(a)
 	if err != nil {
 		return q, err
@@ -70,17 +70,17 @@ func query(ctx context.Context, req *authv3.CheckRequest) (asked, error) {
 		q.came = q.Request.Headers
 		q.joined = len(h.GetHeaderMap().GetHeaders()) == 0
 		if !q.Peer.Remote.IsValid() {
-			q.blind |= blindRemote // behind other proxies, only the proxy can determine the client's address
+			q.missing |= missingRemote // behind other proxies, only the proxy can determine the client's address
 		}
 	}
 	if a.GetTlsSession() == nil {
-		q.blind |= blindSNI
+		q.missing |= missingSNI
 	}
 	return q, nil
 }
 
 // read parses the gRPC metadata.
-func (q *asked) read(ctx context.Context) error {
+func (q *checkQuery) read(ctx context.Context) error {
 	provider, err := metadataOf(ctx, MetadataProvider)
 	if err != nil {
 		return err

@@ -70,20 +70,20 @@ func (c *cache) entry(key process, d *policy.Effective, now time.Time) *prepared
 type ready struct {
 	set    *policy.Set
 	tokens *jwt.Verifier
-	uses   blind    // attributes that rules use
+	uses   missing  // attributes that rules use
 	meta   []string // filters whose metadata rules use
 	names  []string // headers that rules use, in lower case
 
 	mu       sync.Mutex // guards deciders
-	deciders map[blind]*policy.Effective
+	deciders map[missing]*policy.Effective
 }
 
 func newReady(d *policy.Effective) (*ready, error) {
-	r := &ready{set: d.Set(), tokens: jwt.New(d.Set().Requests), deciders: map[blind]*policy.Effective{}}
+	r := &ready{set: d.Set(), tokens: jwt.New(d.Set().Requests), deciders: map[missing]*policy.Effective{}}
 	for _, a := range r.set.Authorizations {
 		for _, rule := range a.Rules {
 			for _, m := range rule.AllMatches() {
-				r.uses |= blindFields[m.Field]
+				r.uses |= missingFields[m.Field]
 				if m.Field == policy.FieldMetadata && len(m.Key) > 0 {
 					r.meta = append(r.meta, m.Key[0])
 				}
@@ -127,21 +127,21 @@ func (r *ready) others() []*policy.Authorization {
 
 // decider returns the policies to apply when the proxy did not send some attributes. Access is never widened: an ALLOW
 // rule that needs a missing attribute never matches, and other rules drop only that condition, so they match more.
-func (r *ready) decider(q *asked) (*policy.Effective, error) {
-	b := q.blind
+func (r *ready) decider(q *checkQuery) (*policy.Effective, error) {
+	b := q.missing
 	// A proxy sends only the metadata that its configuration lists, so missing metadata may be unset or just not sent.
 	if slices.ContainsFunc(r.meta, func(filter string) bool { return q.Peer.Metadata[filter] == nil }) {
-		b |= blindMetadata
+		b |= missingMetadata
 	}
 	// Rules match each occurrence of a header, and a value with a comma may have been two.
 	if q.joined && slices.ContainsFunc(r.names, func(name string) bool {
 		return slices.ContainsFunc(q.came[name], func(v string) bool { return strings.Contains(v, ",") })
 	}) {
-		b |= blindHeaders
+		b |= missingHeaders
 	}
 	b &= r.uses
-	if w := &r.set.Workload; b&blindRemote != 0 && gateway.TrustsNone(w.Labels, w.IsIngress()) {
-		b &^= blindRemote
+	if w := &r.set.Workload; b&missingRemote != 0 && gateway.TrustsNone(w.Labels, w.IsIngress()) {
+		b &^= missingRemote
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,8 +161,8 @@ func (r *ready) decider(q *asked) (*policy.Effective, error) {
 	return d, nil
 }
 
-func without(a *policy.Authorization, b blind) *policy.Authorization {
-	hidden := func(m policy.Match) bool { return blindFields[m.Field]&b != 0 }
+func without(a *policy.Authorization, b missing) *policy.Authorization {
+	hidden := func(m policy.Match) bool { return missingFields[m.Field]&b != 0 }
 	c := *a
 	c.Rules = nil
 	for _, rule := range a.Rules {

@@ -34,7 +34,7 @@ func (d *Controller) ShowNaming(
 			return nil, status.Error(codes.InvalidArgument, err.Error())
 		}
 	}
-	d.env.Note(actor, "naming show")
+	d.env.RecordRead(actor, "naming show")
 	resp := &chanceryv1.ShowNamingResponse{Trouble: d.failures(0)}
 	if _, standing := d.engine.Naming().Lookup(service); standing == trust.NamingUnread {
 		return nil, status.Error(codes.FailedPrecondition,

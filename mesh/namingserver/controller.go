@@ -31,14 +31,14 @@ import (
 
 // Env holds the parts of a server that a Controller needs.
 type Env struct {
-	Document func() *document.Document // the newest one
-	Domain   trust.Domain
-	Aliases  []trust.Domain // trustDomainAliases
-	ActorOf  access.ActorFunc
-	Note     access.NoteFunc
-	Logger   *slog.Logger
-	Metrics  prometheus.Registerer
-	PodWatch podwatch.Shared // optional
+	Document   func() *document.Document // the newest one
+	Domain     trust.Domain
+	Aliases    []trust.Domain // trustDomainAliases
+	ActorOf    access.ActorFunc
+	RecordRead access.RecordReadFunc
+	Logger     *slog.Logger
+	Metrics    prometheus.Registerer
+	PodWatch   podwatch.Shared // optional
 	// NextDocument returns a channel that is closed when Document changes. Without it, a change takes up to a second.
 	NextDocument func() <-chan struct{}
 }
@@ -303,7 +303,7 @@ func (d *Controller) Former(from trust.Domain) (uses []controller.Use) {
 	return uses
 }
 
-// Pods returns up to frontend.MaxExportedPods watched pods. Those with equal labels share one map.
+// Pods returns up to parse.MaxExportedPods watched pods. Those with equal labels share one map.
 func (d *Controller) Pods() (all []policy.Workload) {
 	if d == nil {
 		return nil
@@ -406,7 +406,7 @@ func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
 	if !d.Synced() {
 		return []string{"secure naming cannot be checked, because its clusters have not synced"}
 	}
-	own := d.env.Document().Present(d.env.Domain)
+	own := d.env.Document().CurrentDomain(d.env.Domain)
 	for _, service := range d.engine.Naming().Services() {
 		ids := d.engine.Naming().Allowed(service)
 		count := len(ids)

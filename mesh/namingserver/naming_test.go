@@ -82,7 +82,7 @@ func openController(t *testing.T, doc *atomic.Pointer[document.Document], aliase
 		t.Fatal(err)
 	}
 	env := Env{
-		Document: doc.Load, Domain: domain(t, "td"), Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), Note: func(string, string) {},
+		Document: doc.Load, Domain: domain(t, "td"), Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), RecordRead: func(string, string) {},
 		ActorOf: func(ctx context.Context) (string, error) {
 			if ctx.Value(who{}) == nil {
 				return "", status.Error(codes.PermissionDenied, "who are you?")
@@ -278,7 +278,7 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	d, err := p.Open(Env{
 		Document: func() *document.Document { return doc }, Domain: domain(t, "td"), Logger: slog.New(slog.DiscardHandler), Metrics: reg,
-		Note: func(string, string) {}, ActorOf: func(context.Context) (string, error) { return "root", nil },
+		RecordRead: func(string, string) {}, ActorOf: func(context.Context) (string, error) { return "root", nil },
 	})
 	if err != nil {
 		t.Fatal(err)

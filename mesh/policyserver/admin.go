@@ -28,7 +28,7 @@ func (d *Controller) admit(ctx context.Context, what string) error {
 	if d == nil {
 		return status.Error(codes.FailedPrecondition, "policies are not enabled: the server's config has no `policy`")
 	}
-	return access.Noted(ctx, d.env.ActorOf, d.env.Note, what)
+	return access.RecordedRead(ctx, d.env.ActorOf, d.env.RecordRead, what)
 }
 
 // ListPolicies implements chancery.v1.Admin.

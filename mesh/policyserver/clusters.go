@@ -63,7 +63,7 @@ func (d *Controller) openClusters() error {
 			Parse: func(data []byte, source string) (policy.Object, bool) { return parseKnown(d.parse, data, source) },
 			Put:   func(o watch.Read) { d.intake.Put(r.source, ReadObjects(o)) },
 			Drop:  func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
-			Tell: d.revisions.Tell(c.name), Changed: r.changed,
+			WrapCallback: d.revisions.OnChange(c.name), Changed: r.changed,
 		})
 		if err != nil {
 			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
@@ -71,7 +71,7 @@ func (d *Controller) openClusters() error {
 		r.dropUnwatched()
 		d.watchIgnored(c.name, view)
 		d.readers = append(d.readers, r)
-		d.revisions.Follow(c.name, r.Failing)
+		d.revisions.AddCluster(c.name, r.Failing)
 	}
 	return nil
 }

@@ -122,7 +122,7 @@ func (d *Controller) rollouts(reports []hub.PolicyReport) func(source string) ma
 			source = sourceFiles
 		}
 		if bySource[source] == nil {
-			bySource[source] = rolloutWith(slices.DeleteFunc(slices.Clone(reports), func(r hub.PolicyReport) bool {
+			bySource[source] = rolloutOf(slices.DeleteFunc(slices.Clone(reports), func(r hub.PolicyReport) bool {
 				return !d.views.Owns(r.Workload.Cluster, source)
 			}), required)
 		}

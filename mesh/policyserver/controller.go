@@ -39,16 +39,16 @@ type Env struct {
 	Domain   trust.Domain
 	Aliases  []trust.Domain // trustDomainAliases
 	// Federated returns the federated trust domains in the config. It is optional.
-	Federated func() []trust.Domain
-	ActorOf   access.ActorFunc
-	Note      access.NoteFunc
-	Pods      func() []policy.Workload // known pods, besides subscribed workloads
-	KeysFile  string                   // JWKS cache
-	GoodFile  string                   // last valid version of each object
-	Drives    func() bool              // whether this server is the leader
-	Own       func() *trust.Identity
-	Logger    *slog.Logger
-	Metrics   prometheus.Registerer
+	Federated  func() []trust.Domain
+	ActorOf    access.ActorFunc
+	RecordRead access.RecordReadFunc
+	Pods       func() []policy.Workload // known pods, besides subscribed workloads
+	KeysFile   string                   // JWKS cache
+	GoodFile   string                   // last valid version of each object
+	IsLeader   func() bool              // whether this server is the leader
+	Own        func() *trust.Identity
+	Logger     *slog.Logger
+	Metrics    prometheus.Registerer
 	// Linkerd is nil without the group `linkerd`. Linkerd's objects are then read only from files, with the defaults.
 	Linkerd *linkerd.Settings
 	// Proxies is the cluster of the Linkerd proxies; zero if none are served.
@@ -79,7 +79,7 @@ type Controller struct {
 	services   *kube.Watch              // nil unless Linkerd proxies are served
 	texts      map[string][]ReadObjects // by path; owned by followFiles
 	readers    []*reader
-	revisions  Readings
+	revisions  ResourceVersions
 	reports    func() []hub.PolicyReport
 	problems   func() []hub.PolicyReport // only the reports of a problem
 	hook       *webhook.Server           // may be nil
@@ -155,12 +155,12 @@ func (d *Controller) istioOptions() istio.Options {
 	return istio.Options{DefaultNamespace: d.parse.DefaultNamespace, RootNamespace: d.parse.RootNamespace}
 }
 
-// Follow returns the source from which agents get a workload's policies. It is zero if policies are not configured.
-func (d *Controller) Follow() hub.PolicySource {
+// Subscribe returns the source from which agents get a workload's policies. It is zero if policies are not configured.
+func (d *Controller) Subscribe() hub.PolicySource {
 	if d == nil {
 		return hub.PolicySource{}
 	}
-	return hub.PolicySource{Follow: d.checkingWaypoints(d.follow), At: d.revisions.At}
+	return hub.PolicySource{Subscribe: d.checkingWaypoints(d.follow), At: d.revisions.At}
 }
 
 // Views returns the policies of each cluster, or nil if policies are not configured.
@@ -171,9 +171,9 @@ func (d *Controller) Views() *percluster.Views {
 	return d.views
 }
 
-// ReportedBy sets the sources of the agents' policy reports: of all, and a cheaper one for health checks, which need
+// SetReports sets the sources of the agents' policy reports: of all, and a cheaper one for health checks, which need
 // only the reports of a problem. Call it before Run.
-func (d *Controller) ReportedBy(all, problems func() []hub.PolicyReport) {
+func (d *Controller) SetReports(all, problems func() []hub.PolicyReport) {
 	if d != nil {
 		d.reports = all
 		d.problems = problems
@@ -232,7 +232,7 @@ const failureGrace = time.Minute
 func (d *Controller) failures(long time.Duration) (all []string) {
 	if d.files != nil {
 		all = append(all, d.files.Failures(long)...)
-		if len(all) == 0 && !d.files.Whole() {
+		if len(all) == 0 && !d.files.Synced() {
 			all = append(all, "files: not synced yet")
 		}
 	}
@@ -259,9 +259,9 @@ func (d *Controller) failures(long time.Duration) (all []string) {
 	all = append(all, closed[:min(len(closed), maxNamed)]...)
 	var untold []string
 	for _, r := range d.problems() {
-		if r.Trouble != "" {
+		if r.Failure != "" {
 			untold = append(untold, fmt.Sprintf("workload %s of %s keeps its previous policies: %s",
-				r.Workload, r.Agent, r.Trouble))
+				r.Workload, r.Agent, r.Failure))
 		}
 	}
 	slices.Sort(untold)

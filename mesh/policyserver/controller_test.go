@@ -90,8 +90,8 @@ func newWorldOf(t *testing.T, c *Config, all []clusters.Config, keys ...string) 
 		KeysFile:  keys[0], GoodFile: keys[0] + ".good", Pods: func() []policy.Workload {
 			return []policy.Workload{{Namespace: "shop", Name: "web-1", Labels: map[string]string{"app": "web"}}, {Namespace: "shop", Name: "cart-1", ServiceAccount: "cart"}}
 		},
-		Drives: func() bool { return true }, Own: func() *trust.Identity { return nil },
-		Logger: slog.New(slog.DiscardHandler), Metrics: w.reg, Note: func(string, string) {},
+		IsLeader: func() bool { return true }, Own: func() *trust.Identity { return nil },
+		Logger: slog.New(slog.DiscardHandler), Metrics: w.reg, RecordRead: func(string, string) {},
 		ActorOf: func(ctx context.Context) (string, error) {
 			if ctx.Value(who{}) == nil {
 				return "", status.Error(codes.PermissionDenied, "who are you?")
@@ -102,7 +102,7 @@ func newWorldOf(t *testing.T, c *Config, all []clusters.Config, keys ...string) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.sub = w.Follow().Follow(policy.Workload{Namespace: "shop", ServiceAccount: "web", Name: "web-1", Labels: map[string]string{"app": "web"}})
+	w.sub = w.Subscribe().Subscribe(policy.Workload{Namespace: "shop", ServiceAccount: "web", Name: "web-1", Labels: map[string]string{"app": "web"}})
 	return w
 }
 
@@ -170,7 +170,7 @@ func TestFilesBecomeSets(t *testing.T) {
 	w.run()
 	first := w.until("the first set", func(s *policy.Set) bool { return s != nil })
 	if len(first.Authorizations) != 1 || first.Peer.Mode != policy.Strict || !first.Mesh.SeveralProviders || first.Mesh.RootNamespace != "istio-system" ||
-		!slices.Equal(first.Mesh.TrustDomains, []string{"td", "alias"}) || !slices.Equal(first.Mesh.Foreign, []string{"foreign"}) || first.Mesh.Paths != policy.PathBase {
+		!slices.Equal(first.Mesh.TrustDomains, []string{"td", "alias"}) || !slices.Equal(first.Mesh.Federated, []string{"foreign"}) || first.Mesh.Paths != policy.PathBase {
 		t.Errorf("%+v", first)
 	}
 	w.write("b.yaml", authorization("shop", "not", "DENY", "td/ns/evil/*"))
@@ -340,7 +340,7 @@ func TestStrangersAreNotAnswered(t *testing.T) {
 	if _, err := (*Controller)(nil).ListPolicies(admin, &chanceryv1.ListPoliciesRequest{}); status.Code(err) != codes.FailedPrecondition {
 		t.Error(err)
 	}
-	if (*Controller)(nil).Status() != nil || (*Controller)(nil).Follow().Follow != nil || (*Controller)(nil).Former(domain(t, "td")) != nil {
+	if (*Controller)(nil).Status() != nil || (*Controller)(nil).Subscribe().Subscribe != nil || (*Controller)(nil).Former(domain(t, "td")) != nil {
 		t.Error("a server without policies says something of them")
 	}
 }
@@ -357,7 +357,7 @@ func TestReached(t *testing.T) {
 			{Agent: "a", Set: set, Acknowledged: set.Generation, Consumers: 1},
 			{Agent: "b", Workload: pod, Set: set, Rejections: []*chanceryv1.PolicyRejection{{Resource: "chancery.http.deny", Why: "no such filter"}}},
 			{Agent: "c"},
-			{Agent: "d", Workload: pod, Trouble: "4000000 bytes of policies count for it"},
+			{Agent: "d", Workload: pod, Failure: "4000000 bytes of policies count for it"},
 		}
 	})
 	all, resp := w.list()
@@ -439,11 +439,11 @@ func TestMeshConfig(t *testing.T) {
 	w.until("another way with paths", func(s *policy.Set) bool { return s.Mesh.Paths == policy.PathNone })
 	// A manually federated trust domain stops being an alias, even if Istio's mesh config lists it as one.
 	next := *w.doc.Load()
-	next.Foreign = map[string]*document.FederatedDomain{"old": {}}
+	next.Federated = map[string]*document.FederatedDomain{"old": {}}
 	w.doc.Store(&next)
 	set = w.until("a domain that was an alias is foreign", func(s *policy.Set) bool { return slices.Equal(s.Mesh.TrustDomains, []string{"td", "alias"}) })
-	if !slices.Equal(set.Mesh.Foreign, []string{"foreign", "old"}) {
-		t.Errorf("foreign are %q", set.Mesh.Foreign)
+	if !slices.Equal(set.Mesh.Federated, []string{"foreign", "old"}) {
+		t.Errorf("foreign are %q", set.Mesh.Federated)
 	}
 	for _, bad := range []string{strings.Replace(text, "root\n", "other\n", 1), "{{"} {
 		write(bad)
@@ -485,7 +485,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	w := newWorld(t, &Config{}, nil)
 	w.env.Proxies.Name = "east"
 	w.env.Linkerd = new(linkerd.Defaults())
-	w.ServeLinkerdRechecked(grpc.NewServer(), nil, nil)
+	w.ServeLinkerd(grpc.NewServer(), nil, nil)
 	data, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
@@ -574,4 +574,4 @@ func TestHalfWrittenMesh(t *testing.T) {
 }
 
 // reportedBy sets one source for all reports and for those of problems.
-func (w *world) reportedBy(reports func() []hub.PolicyReport) { w.ReportedBy(reports, reports) }
+func (w *world) reportedBy(reports func() []hub.PolicyReport) { w.SetReports(reports, reports) }

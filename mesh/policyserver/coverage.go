@@ -122,7 +122,7 @@ func (d *Controller) survey() *survey {
 	for _, r := range d.reports() {
 		if r.Consumers > 0 && r.Set != nil {
 			name := podName{r.Workload.Cluster, r.Workload.Namespace, r.Workload.Name}
-			s.envoys[name] = s.envoys[name] || (r.Acknowledged >= r.Set.Generation && r.Trouble == "")
+			s.envoys[name] = s.envoys[name] || (r.Acknowledged >= r.Set.Generation && r.Failure == "")
 			if !d.watches(name) {
 				unwatched[name] = r
 			}

@@ -37,8 +37,8 @@ type FilesConfig struct {
 // Watcher reports new, changed and removed files. It polls, which also sees Kubernetes' symlink swaps. An unreadable or
 // rejected file does not count as removed: its last contents stay in effect, and Trouble reports it.
 type Watcher struct {
-	config FilesConfig
-	look   sync.Mutex // held while files are read and reported
+	config  FilesConfig
+	polling sync.Mutex // held while files are read and reported
 
 	mu       sync.Mutex // guards what follows
 	files    map[string]*file
@@ -95,12 +95,12 @@ func NewWatcher(c FilesConfig) *Watcher {
 
 // Run polls every second until ctx is canceled.
 func (w *Watcher) Run(ctx context.Context) error {
-	clock.Repeat(ctx, pollEvery, func() { w.Look() })
+	clock.Repeat(ctx, pollEvery, func() { w.Poll() })
 	return nil
 }
 
-// Whole reports whether every file has been loaded once.
-func (w *Watcher) Whole() bool {
+// Synced reports whether every file has been loaded once.
+func (w *Watcher) Synced() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.synced
@@ -118,10 +118,10 @@ func (w *Watcher) Failures(long time.Duration) (all []string) {
 	return all
 }
 
-// Look polls once, and reports whether it passed on any change.
-func (w *Watcher) Look() (told bool) {
-	w.look.Lock()
-	defer w.look.Unlock()
+// Poll polls once, and reports whether it passed on any change.
+func (w *Watcher) Poll() (told bool) {
+	w.polling.Lock()
+	defer w.polling.Unlock()
 	sources, bad := w.list()
 	var bytes int64
 	for name, f := range w.files {

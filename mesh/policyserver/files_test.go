@@ -53,7 +53,7 @@ func (p *place) write(name, data string) {
 
 func (p *place) look(told bool, failure string, want ...string) {
 	p.t.Helper()
-	if got := p.w.Look(); got != told {
+	if got := p.w.Poll(); got != told {
 		p.t.Errorf("told %t, want %t", got, told)
 	}
 	var have []string
@@ -78,12 +78,12 @@ func TestFollowsFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.look(true, p.file, "a.yaml=1")
-	if p.w.Whole() {
+	if p.w.Synced() {
 		t.Error("whole, though a file that the config names is not there")
 	}
 	p.write(p.file, "x")
 	p.look(true, "", "a.yaml=1", "one=x")
-	if !p.w.Whole() {
+	if !p.w.Synced() {
 		t.Error("not whole")
 	}
 	p.look(false, "", "a.yaml=1", "one=x")
@@ -199,7 +199,7 @@ func TestSaysWhatCounts(t *testing.T) {
 	p.w.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	said := func(want string) {
 		t.Helper()
-		p.w.Look()
+		p.w.Poll()
 		if got := log.String(); strings.Count(got, "cannot load policy file") != 1 || !strings.Contains(got, want) {
 			t.Errorf("want %q once, got %s", want, got)
 		}
@@ -209,7 +209,7 @@ func TestSaysWhatCounts(t *testing.T) {
 	p.write("a.yaml", "bad")
 	said("at startup; no policy file takes effect until it is fixed or removed")
 	p.write("a.yaml", "fine")
-	p.w.Look()
+	p.w.Poll()
 	log.Reset()
 	p.write("a.yaml", "bad again")
 	said("its last good version stays in effect")
@@ -239,7 +239,7 @@ func TestKustomizeDirectory(t *testing.T) {
 	p.write(base+"/b.yaml", object("b"))
 	p.write(base+"/kustomization.yaml", "resources: [b.yaml]")
 	p.look(true, "", built("a"), built("b"), "one=x")
-	p.w.Look()
+	p.w.Poll()
 	p.look(false, "", built("a"), built("b"), "one=x")
 	p.write(base+"/b.yaml", object("b2"))
 	p.look(true, "", built("a"), built("b2"), "one=x")

@@ -138,10 +138,10 @@ func (d *Controller) meshNow() policy.Mesh {
 	if lineage := LocalDomains(doc, d.env.Domain, nil); len(lineage) > 1 {
 		next.Lineage = lineage
 	}
-	next.Foreign = d.federated()
+	next.Federated = d.federated()
 	for _, o := range m.file.TrustDomains {
 		// a federated trust domain is never an alias
-		if !slices.Contains(next.TrustDomains, o) && !slices.Contains(next.Foreign, o) {
+		if !slices.Contains(next.TrustDomains, o) && !slices.Contains(next.Federated, o) {
 			next.TrustDomains = append(next.TrustDomains, o)
 		}
 	}
@@ -151,7 +151,7 @@ func (d *Controller) meshNow() policy.Mesh {
 // LocalDomains returns the current trust domain, followed by its aliases: former and future names, and the configured
 // ones.
 func LocalDomains(doc *document.Document, configured trust.Domain, aliases []trust.Domain) (names []string) {
-	all := []trust.Domain{doc.Present(configured), configured}
+	all := []trust.Domain{doc.CurrentDomain(configured), configured}
 	if b, err := doc.Bundle(configured); err == nil {
 		all = append(all, b.Domain())
 		for _, k := range b.MigrationBundles() {
@@ -166,7 +166,7 @@ func LocalDomains(doc *document.Document, configured trust.Domain, aliases []tru
 
 // federated returns the configured and imported federated trust domains, sorted.
 func (d *Controller) federated() (all []string) {
-	all = slices.Collect(maps.Keys(d.env.Document().Foreign))
+	all = slices.Collect(maps.Keys(d.env.Document().Federated))
 	var configured []trust.Domain
 	if d.env.Federated != nil {
 		configured = d.env.Federated()

@@ -60,12 +60,12 @@ func (d *Controller) follow(w policy.Workload) subscription {
 	if d.pods == nil {
 		return d.views.Share(w)
 	}
-	return d.pods.Follow(d.views, w)
+	return d.pods.Subscribe(d.views, w)
 }
 
-// ServeLinkerdRechecked registers InboundServerPolicies, if policies are configured. The functions are those of
+// ServeLinkerd registers InboundServerPolicies, if policies are configured. The functions are those of
 // inbound.Service.
-func (d *Controller) ServeLinkerdRechecked(
+func (d *Controller) ServeLinkerd(
 	r grpc.ServiceRegistrar, caller func(context.Context) (namespace, account string, err error),
 	recheck func(context.Context) func() error,
 ) {

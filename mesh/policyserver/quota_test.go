@@ -44,7 +44,7 @@ func TestQuotaCountsObjectsPerNamespace(t *testing.T) {
 	in := newIntake(percluster.Of(a), fetch.New(fetch.Config{}))
 	in.limit(defaultRoot, slog.New(slog.DiscardHandler))
 	closed := func(namespace string) bool {
-		set, _, _ := a.Follow(policy.Workload{Namespace: namespace}).Set()
+		set, _, _ := a.Subscribe(policy.Workload{Namespace: namespace}).Set()
 		return isClosed(set)
 	}
 	read := func(namespace string, i, values int) ReadObjects {
@@ -100,8 +100,8 @@ func TestClosureDoesNotDependOnOrder(t *testing.T) {
 		in.limit(defaultRoot, slog.New(slog.DiscardHandler))
 		in.quotas.used.Limit.Count = limit
 		in.quotas.wanted.Limit.Count = limit
-		tenant := a.Follow(policy.Workload{Namespace: "tenant"})
-		bank := a.Follow(policy.Workload{Namespace: "bank"})
+		tenant := a.Subscribe(policy.Workload{Namespace: "tenant"})
+		bank := a.Subscribe(policy.Workload{Namespace: "bank"})
 		untouched, _, _ := bank.Set()
 		live := map[policy.Ref]ReadObjects{}
 		for step := range 60 {
@@ -165,7 +165,7 @@ func TestClustersNamespaceDefaultsAndQuota(t *testing.T) {
 	var err error
 	w.Controller, err = w.settings.Open(env)
 	c.must(err)
-	w.sub = w.views.All().Follow(policy.Workload{Namespace: "shop"})
+	w.sub = w.views.All().Subscribe(policy.Workload{Namespace: "shop"})
 	troubled := func(text string) bool { return strings.Contains(strings.Join(w.failures(0), "\n"), text) }
 	shop := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name: "shop", Annotations: map[string]string{"config.linkerd.io/default-inbound-policy": "deny"},

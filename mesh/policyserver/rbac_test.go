@@ -124,7 +124,7 @@ func TestRights(t *testing.T) {
 		_, err = authzs.Create(t.Context(), o, metav1.CreateOptions{})
 		return "", err == nil
 	})
-	sub := w.Follow().Follow(policy.Workload{Namespace: "default", Name: "web-1"})
+	sub := w.Subscribe().Subscribe(policy.Workload{Namespace: "default", Name: "web-1"})
 	until("the policy is told", func() (string, bool) {
 		set, _, _ := sub.Set()
 		return "", set != nil && len(set.Authorizations) == 1

@@ -21,8 +21,8 @@ type Rollout struct {
 	Rejections           []*chanceryv1.PolicyRejection
 }
 
-// rolloutWith aggregates the agents' reports by object. It counts the objects that a policy requires along with it.
-func rolloutWith(reports []hub.PolicyReport, required map[policy.Ref][]policy.Ref) map[policy.Ref]*Rollout {
+// rolloutOf aggregates the agents' reports by object. It counts the objects that a policy requires along with it.
+func rolloutOf(reports []hub.PolicyReport, required map[policy.Ref][]policy.Ref) map[policy.Ref]*Rollout {
 	all := map[policy.Ref]*Rollout{}
 	for _, r := range reports {
 		if r.Set == nil {

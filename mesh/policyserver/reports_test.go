@@ -17,8 +17,8 @@ func TestOlderIsNoRejection(t *testing.T) {
 	set := &policy.Set{Generation: 3, Authorizations: []*policy.Authorization{{Ref: ref}}}
 	word := []*chanceryv1.PolicyRejection{{Resource: "chancery.http.deny", Why: "no"}}
 	newer := []*chanceryv1.PolicyReading{{Cluster: "east", Kind: "AuthorizationPolicy", Revision: 300}}
-	read := func(failing bool) []hub.Reading {
-		return []hub.Reading{{Cluster: "east", Kind: "AuthorizationPolicy", Revision: 100, Failing: failing}}
+	read := func(failing bool) []hub.ResourceVersion {
+		return []hub.ResourceVersion{{Cluster: "east", Kind: "AuthorizationPolicy", Revision: 100, Failing: failing}}
 	}
 	all := []hub.PolicyReport{
 		{Agent: "x", Workload: policy.Workload{Namespace: "shop", Name: "c"}, Set: set, Acknowledged: 3, Consumers: 1, Rejections: word},
@@ -36,7 +36,7 @@ func TestOlderIsNoRejection(t *testing.T) {
 	if n, some := Rejected(all); n != 1 || !slices.Equal(some, []string{"shop/c of x: chancery.http.deny: no"}) {
 		t.Errorf("rejected are %d: %s", n, strings.Join(some, "\n"))
 	}
-	if r := rolloutWith(all, nil)[ref]; r.Agents != 3 || r.Acknowledged != 1 || len(r.Rejections) != 1 {
+	if r := rolloutOf(all, nil)[ref]; r.Agents != 3 || r.Acknowledged != 1 || len(r.Rejections) != 1 {
 		t.Errorf("of the object it is said %+v", r)
 	}
 }
@@ -46,7 +46,7 @@ func TestRolloutOfPortPolicies(t *testing.T) {
 	route := &policy.Route{Ref: ref("HTTPRoute"), Grants: []*policy.Grant{{Ref: ref("AuthorizationPolicy")}}}
 	set := &policy.Set{Generation: 2, Ports: []policy.PortPolicy{{Ref: ref("Server"), Routes: []*policy.Route{route}}}}
 	reports := []hub.PolicyReport{{Set: set, Acknowledged: 2}, {Set: set}}
-	all := rolloutWith(reports, map[policy.Ref][]policy.Ref{ref("AuthorizationPolicy"): {ref("NetworkAuthentication")}})
+	all := rolloutOf(reports, map[policy.Ref][]policy.Ref{ref("AuthorizationPolicy"): {ref("NetworkAuthentication")}})
 	for _, kind := range []string{"Server", "HTTPRoute", "AuthorizationPolicy", "NetworkAuthentication"} {
 		if r := all[ref(kind)]; r == nil || r.Agents != 2 || r.Acknowledged != 1 {
 			t.Errorf("%s: %+v", kind, r)

@@ -11,37 +11,37 @@ import (
 	"github.com/chancery-project/chancery/sync/hub"
 )
 
-// Readings tracks the last resourceVersion applied for each cluster and Ref.GroupKind, by which agents recognize stale
-// updates. Non-numeric versions are ignored. The zero value is ready for use. After the calls to Follow, its methods
+// ResourceVersions tracks the last resourceVersion applied for each cluster and Ref.GroupKind, by which agents recognize stale
+// updates. Non-numeric versions are ignored. The zero value is ready for use. After the calls to AddCluster, its methods
 // are safe for concurrent use.
-type Readings struct {
+type ResourceVersions struct {
 	failing map[string]func() []string // by cluster: kinds whose watch is failing
 	names   []string                   // in the order of the config
 
 	mu sync.RWMutex                 // guards the rest; makes a change and its version visible together
 	of map[string]map[string]uint64 // by cluster, then by kind
 
-	last lastReadings
+	last lastVersions
 }
 
-// lastReadings lets subscribers share one slice while it is unchanged.
-type lastReadings struct {
+// lastVersions lets subscribers share one slice while it is unchanged.
+type lastVersions struct {
 	mu  sync.Mutex // guards all
-	all []hub.Reading
+	all []hub.ResourceVersion
 }
 
-// Follow adds a cluster. failing returns the kinds whose watch is failing.
-func (b *Readings) Follow(cluster string, failing func() []string) {
-	if len(b.names) == hub.MaxReadings/hub.PolicyKinds {
+// AddCluster adds a cluster. failing returns the kinds whose watch is failing.
+func (b *ResourceVersions) AddCluster(cluster string, failing func() []string) {
+	if len(b.names) == hub.MaxResourceVersions/hub.PolicyKinds {
 		return // further clusters' policies apply, but agents do not compare their versions
 	}
 	b.failing = collect.Put(b.failing, cluster, failing)
 	b.names = append(b.names, cluster)
 }
 
-// Tell returns the callback for a cluster's changes. It runs tell and records version atomically; all marks a full
+// OnChange returns the callback for a cluster's changes. It runs tell and records version atomically; all marks a full
 // list.
-func (b *Readings) Tell(cluster string) func(kind, version string, all bool, tell func()) {
+func (b *ResourceVersions) OnChange(cluster string) func(kind, version string, all bool, tell func()) {
 	return func(kind, version string, all bool, tell func()) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -51,7 +51,7 @@ func (b *Readings) Tell(cluster string) func(kind, version string, all bool, tel
 }
 
 // note records a version. Only a full list may lower it, as after restoring an API server. The caller holds mu.
-func (b *Readings) note(cluster, kind, version string, all bool) {
+func (b *ResourceVersions) note(cluster, kind, version string, all bool) {
 	n, err := strconv.ParseUint(version, 10, 64)
 	switch {
 	case err != nil || n == 0:
@@ -68,31 +68,31 @@ func (b *Readings) note(cluster, kind, version string, all bool) {
 }
 
 // At calls look while changes are blocked, and returns the sorted versions at that point. The result is read-only.
-func (b *Readings) At(look func()) []hub.Reading {
+func (b *ResourceVersions) At(look func()) []hub.ResourceVersion {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	look()
-	var all []hub.Reading
+	var all []hub.ResourceVersion
 	for _, name := range b.names {
 		if len(b.of[name]) == 0 {
 			continue
 		}
 		failing := b.failing[name]()
 		for kind, n := range b.of[name] {
-			all = append(all, hub.Reading{
+			all = append(all, hub.ResourceVersion{
 				Cluster: name, Kind: kind, Revision: n, Failing: slices.Contains(failing, kind),
 			})
 		}
 	}
-	slices.SortFunc(all, func(x, y hub.Reading) int {
+	slices.SortFunc(all, func(x, y hub.ResourceVersion) int {
 		return cmp.Or(cmp.Compare(x.Cluster, y.Cluster), cmp.Compare(x.Kind, y.Kind))
 	})
 	return b.last.shared(withinLimit(all))
 }
 
 // withinLimit drops readings beyond what agents accept. Those of Istio's kinds always fit, and have no group.
-func withinLimit(all []hub.Reading) []hub.Reading {
-	for i := len(all) - 1; len(all) > hub.MaxReadings && i >= 0; i-- {
+func withinLimit(all []hub.ResourceVersion) []hub.ResourceVersion {
+	for i := len(all) - 1; len(all) > hub.MaxResourceVersions && i >= 0; i-- {
 		if strings.Contains(all[i].Kind, ".") {
 			all = slices.Delete(all, i, i+1)
 		}
@@ -100,7 +100,7 @@ func withinLimit(all []hub.Reading) []hub.Reading {
 	return all
 }
 
-func (l *lastReadings) shared(all []hub.Reading) []hub.Reading {
+func (l *lastVersions) shared(all []hub.ResourceVersion) []hub.ResourceVersion {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !slices.Equal(l.all, all) {

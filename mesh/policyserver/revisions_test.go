@@ -12,14 +12,14 @@ import (
 
 func nothing() {}
 
-// TestRevisions checks that Readings keeps the highest resource version per cluster and kind, except that a relist can
+// TestRevisions checks that ResourceVersions keeps the highest resource version per cluster and kind, except that a relist can
 // lower it. An invalid version is ignored in a watch event, and clears the entry in a relist.
 func TestRevisions(t *testing.T) {
-	var b Readings
+	var b ResourceVersions
 	failing := []string{"K"}
-	b.Follow("west", func() []string { return nil })
-	b.Follow("east", func() []string { return failing })
-	wants := func(want ...hub.Reading) {
+	b.AddCluster("west", func() []string { return nil })
+	b.AddCluster("east", func() []string { return failing })
+	wants := func(want ...hub.ResourceVersion) {
 		t.Helper()
 		looked := false
 		if got := b.At(func() { looked = true }); !slices.Equal(got, want) || !looked {
@@ -27,20 +27,20 @@ func TestRevisions(t *testing.T) {
 		}
 	}
 	wants()
-	east := b.Tell("east")
-	west := b.Tell("west")
+	east := b.OnChange("east")
+	west := b.OnChange("west")
 	told := false
 	east("K", "100", true, func() { told = true })
 	if !told {
 		t.Error("nothing is told")
 	}
 	west("L", "7", false, nothing)
-	wants(hub.Reading{Cluster: "east", Kind: "K", Revision: 100, Failing: true}, hub.Reading{Cluster: "west", Kind: "L", Revision: 7})
+	wants(hub.ResourceVersion{Cluster: "east", Kind: "K", Revision: 100, Failing: true}, hub.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
 	failing = nil
 	east("K", "99", false, nothing)
 	east("K", "", false, nothing)
 	east("K", "x", false, nothing)
-	wants(hub.Reading{Cluster: "east", Kind: "K", Revision: 100}, hub.Reading{Cluster: "west", Kind: "L", Revision: 7})
+	wants(hub.ResourceVersion{Cluster: "east", Kind: "K", Revision: 100}, hub.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
 	first := b.At(nothing)
 	second := b.At(nothing)
 	if &first[0] != &second[0] {
@@ -48,19 +48,19 @@ func TestRevisions(t *testing.T) {
 	}
 	east("K", "18446744073709551615", false, nothing)
 	east("K", "50", true, nothing) // the API server was restored from a backup
-	wants(hub.Reading{Cluster: "east", Kind: "K", Revision: 50}, hub.Reading{Cluster: "west", Kind: "L", Revision: 7})
+	wants(hub.ResourceVersion{Cluster: "east", Kind: "K", Revision: 50}, hub.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
 	for _, none := range []string{"", "x", "-1", "0", "18446744073709551616"} {
 		east("K", "50", true, nothing)
 		east("K", none, true, nothing)
-		wants(hub.Reading{Cluster: "west", Kind: "L", Revision: 7})
+		wants(hub.ResourceVersion{Cluster: "west", Kind: "L", Revision: 7})
 	}
 }
 
 // TestNobodySeesHalf checks that a concurrent reader sees a change and its resource version atomically.
 func TestNobodySeesHalf(t *testing.T) {
-	var b Readings
-	b.Follow("east", func() []string { return nil })
-	tell := b.Tell("east")
+	var b ResourceVersions
+	b.AddCluster("east", func() []string { return nil })
+	tell := b.OnChange("east")
 	n := uint64(0)
 	const most = 1000
 	go func() {
@@ -85,19 +85,19 @@ func TestNobodySeesHalf(t *testing.T) {
 
 // With more clusters than agents can compare, no resource versions are sent.
 func TestMostClusters(t *testing.T) {
-	var b Readings
+	var b ResourceVersions
 	for i := range 200 {
 		name := fmt.Sprint("c", i)
-		b.Follow(name, func() []string { return nil })
+		b.AddCluster(name, func() []string { return nil })
 		for k := range hub.PolicyKinds {
-			b.Tell(name)(fmt.Sprint("k", k), "1", true, nothing)
+			b.OnChange(name)(fmt.Sprint("k", k), "1", true, nothing)
 		}
-		b.Tell(name)("Server.policy.linkerd.io", "1", true, nothing)
+		b.OnChange(name)("Server.policy.linkerd.io", "1", true, nothing)
 	}
-	if slices.ContainsFunc(b.At(nothing), func(r hub.Reading) bool { return r.Kind[0] != 'k' }) {
+	if slices.ContainsFunc(b.At(nothing), func(r hub.ResourceVersion) bool { return r.Kind[0] != 'k' }) {
 		t.Error("Linkerd's kinds displace Istio's")
 	}
-	if n := len(b.At(nothing)); n != hub.MaxReadings {
+	if n := len(b.At(nothing)); n != hub.MaxResourceVersions {
 		t.Errorf("of %d kinds and clusters it is said how far they were read", n)
 	}
 }

@@ -20,7 +20,7 @@ func (d *Controller) denyRevoked() {
 	var principals []policy.Value
 	for _, r := range state.Revocations {
 		if r.SPIFFEID != "" && r.Restored == nil { // trust domain aliases are expanded later
-			principal := doc.Present(d.env.Domain).String() + document.IdentityPath(r.SPIFFEID)
+			principal := doc.CurrentDomain(d.env.Domain).String() + document.IdentityPath(r.SPIFFEID)
 			principals = append(principals, policy.StringValue(principal))
 		}
 	}

@@ -33,7 +33,7 @@ func (d *Controller) followFiles(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		synced := d.files.Whole()
+		synced := d.files.Synced()
 		switch {
 		case ready && told, synced && !ready:
 			d.intake.Replace(sourceFiles, "", d.joined())
@@ -52,12 +52,12 @@ func (d *Controller) followFiles(ctx context.Context) error {
 	}
 }
 
-// Follow polls until ctx is canceled. It calls changed once every file has been loaded, and after each later change
+// Watch polls until ctx is canceled. It calls changed once every file has been loaded, and after each later change
 // has settled.
-func (w *Watcher) Follow(ctx context.Context, changed func()) error {
+func (w *Watcher) Watch(ctx context.Context, changed func()) error {
 	ready := false
 	clock.Repeat(ctx, pollInterval, func() {
-		if told := look(ctx, w); ctx.Err() == nil && ((ready && told) || (!ready && w.Whole())) {
+		if told := look(ctx, w); ctx.Err() == nil && ((ready && told) || (!ready && w.Synced())) {
 			ready = true
 			changed()
 		}
@@ -68,7 +68,7 @@ func (w *Watcher) Follow(ctx context.Context, changed func()) error {
 // look polls until the files stop changing, because a half-written file would lack policies. It reports whether
 // anything changed.
 func look(ctx context.Context, w *Watcher) (told bool) {
-	for n := 0; n < mostSettles && w.Look(); n++ {
+	for n := 0; n < mostSettles && w.Poll(); n++ {
 		told = true
 		if !clock.Sleep(ctx, settle) {
 			return told

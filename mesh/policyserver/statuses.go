@@ -57,7 +57,7 @@ func (r *reader) keepStatuses(
 		case <-urgent:
 			time.Sleep(writeSettle)
 		}
-		if !r.controller.env.Drives() || !ready() {
+		if !r.controller.env.IsLeader() || !ready() {
 			r.note(failed, nil)
 			continue
 		}

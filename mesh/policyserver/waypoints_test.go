@@ -34,7 +34,7 @@ spec:
 			{Kind: "Service", Name: "own"}, {Kind: "Service", Namespace: "bank", Name: "ledger"},
 		}}
 		w.sub.Close()
-		w.sub = w.Follow().Follow(policy.Workload{Namespace: c.namespace, ServiceAccount: c.account, Gateway: gateway})
+		w.sub = w.Subscribe().Subscribe(policy.Workload{Namespace: c.namespace, ServiceAccount: c.account, Gateway: gateway})
 		data, _ := w.until("there is a set", func(s *policy.Set) bool { return s != nil }).Encode()
 		set, err := policy.DecodeSet(data)
 		if err != nil || strings.Contains(string(data), "confidential") != c.reads ||

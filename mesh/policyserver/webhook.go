@@ -77,7 +77,7 @@ func (d *Controller) openHook() error {
 		Name: "policy", Key: "policy.webhook.listen", Address: c.Listen,
 		Path: WebhookPath, Handler: handler, Bundle: bundle,
 		Env: webhook.Env{
-			Own: d.env.Own, Leader: d.env.Drives, Logger: d.env.Logger,
+			Own: d.env.Own, Leader: d.env.IsLeader, Logger: d.env.Logger,
 			Roots: func() (*trust.Bundle, error) { return d.env.Document().Bundle(d.env.Domain) },
 		},
 	}

@@ -27,7 +27,7 @@ func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, lo
 		return nil, err
 	}
 	c := &Cluster{registry: r, name: name}
-	c.pods = pods.Follow("the service registry", podwatch.Needs{Mesh: true}, r.podHandler(name))
+	c.pods = pods.Subscribe("the service registry", podwatch.Needs{Mesh: true}, r.podHandler(name))
 	for _, kind := range r.kinds {
 		if kind.FilesOnly {
 			r.Replace(name, kind, nil) // so that the registry does not wait for a list

@@ -6,7 +6,7 @@ import (
 )
 
 func followPods(c NamingConfig) *podwatch.Follower {
-	return c.Pods.Follow("secure naming", podwatch.Needs{Labels: true}, podwatch.Handler{
+	return c.Pods.Subscribe("secure naming", podwatch.Needs{Labels: true}, podwatch.Handler{
 		Put: func(p *podwatch.Pod) { c.Cluster.Put(NamingPods(p)[0]) },
 		Drop: func(p *podwatch.Pod) {
 			c.Cluster.Drop(naming.Key{Kind: naming.KindPod, Namespace: p.Namespace, Name: p.Name})

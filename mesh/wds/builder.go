@@ -103,7 +103,7 @@ const pollInterval = time.Second
 func (b *builder) run(ctx context.Context) {
 	watch := b.Registry.Watch()
 	b.policies = policies{
-		ctx: ctx, follow: b.Follow, perPod: b.PerPod, logger: b.Logger, wake: func() { watch.Touch() }, batch: &b.batch,
+		ctx: ctx, follow: b.Subscribe, perPod: b.PerPod, logger: b.Logger, wake: func() { watch.Touch() }, batch: &b.batch,
 		cluster: b.cluster, groups: map[string]*group{}, ofPod: map[registry.Key]*group{}, users: map[string]int{},
 	}
 	if !b.awaitPolicies(ctx) {
@@ -136,10 +136,10 @@ func (b *builder) run(ctx context.Context) {
 }
 
 func (b *builder) awaitPolicies(ctx context.Context) bool {
-	if b.Follow == nil {
+	if b.Subscribe == nil {
 		return true
 	}
-	probe := b.Follow(policy.Workload{Cluster: b.cluster, Namespace: "default"})
+	probe := b.Subscribe(policy.Workload{Cluster: b.cluster, Namespace: "default"})
 	defer probe.Close()
 	for {
 		set, _, changed := probe.Set()

@@ -152,7 +152,7 @@ func TestNamespaceQuota(t *testing.T) {
 			text := strings.Repeat(string(rune('a'+i)), 64<<10)
 			big.Values = append(big.Values, policy.Value{Type: policy.Exact, Text: text})
 		}
-		m.config.Follow = func(w policy.Workload) Subscription {
+		m.config.Subscribe = func(w policy.Workload) Subscription {
 			set := &policy.Set{
 				Workload: w, Peer: policy.PeerModes{Mode: policy.Strict},
 				Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase},

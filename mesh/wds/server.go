@@ -36,8 +36,8 @@ type Config struct {
 	GatewayNamespaces []string
 	// SingleCluster limits each view to its own cluster. Scope is then not evaluated.
 	SingleCluster bool
-	// Follow subscribes to a workload's policies. It is nil if there are none.
-	Follow func(policy.Workload) Subscription
+	// Subscribe subscribes to a workload's policies. It is nil if there are none.
+	Subscribe func(policy.Workload) Subscription
 	// PerPod makes each pod subscribe by name, for policies that depend on more than its account and labels.
 	PerPod bool
 	// WaitUntil is when a view stops waiting for other clusters to sync. Zero is never.

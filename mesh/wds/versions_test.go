@@ -20,7 +20,7 @@ import (
 
 func TestDryRunsReachOnlyZtunnelsThatLogThem(t *testing.T) {
 	inMesh(t, "versions", func(m *mesh) {
-		m.config.Follow = func(w policy.Workload) Subscription {
+		m.config.Subscribe = func(w policy.Workload) Subscription {
 			set := &policy.Set{
 				Workload: w, Peer: policy.PeerModes{Mode: policy.Permissive},
 				Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase},

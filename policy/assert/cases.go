@@ -247,7 +247,7 @@ func ParsePeer(own trust.Domain, s string) (trust.ID, error) {
 
 // Problem describes how a decision differs from the expected one, or returns "".
 func (a *Assertion) Problem(d policy.Decision) string {
-	got := Word(d.Outcome)
+	got := OutcomeText(d.Outcome)
 	if got != a.Want {
 		return fmt.Sprintf("wanted %s, got %s", a.Want, got)
 	}
@@ -268,8 +268,8 @@ func (a *Assertion) Problem(d policy.Decision) string {
 	return ""
 }
 
-// Word is how an outcome is written in assertions.
-func Word(o policy.Outcome) string {
+// OutcomeText is how an outcome is written in assertions.
+func OutcomeText(o policy.Outcome) string {
 	if o == policy.NeedsExternal {
 		return "ask"
 	}

@@ -19,24 +19,24 @@ import (
 // Attacher maintains the policy sets. It is safe for concurrent use. One lock covers the sets of all namespaces, so a
 // large update in one namespace delays the updates of the others.
 type Attacher struct {
-	mu         sync.Mutex
-	mesh       policy.Mesh
-	generation uint64
-	waiting    map[string]bool // sources that have not synced yet
-	entries    map[policy.Ref]*entry
-	shelf      shelf // of entries
-	followed   map[string]*node
-	index      *workloadIndex // of followed
-	touched    uint64
-	peers      notify.Signal // see PeersChanged
-	resolver   Resolver      // may be nil
-	limits     *limits       // nil unless Limit was called
+	mu          sync.Mutex
+	mesh        policy.Mesh
+	generation  uint64
+	waiting     map[string]bool // sources that have not synced yet
+	entries     map[policy.Ref]*entry
+	objectIndex objectIndex // of entries
+	followed    map[string]*node
+	index       *workloadIndex // of followed
+	touched     uint64
+	peers       notify.Signal // see PeersChanged
+	resolver    Resolver      // may be nil
+	limits      *limits       // nil unless Limit was called
 }
 
 // New returns an empty Attacher. Sets are nil until every source is ready, so that "not loaded yet" is never mistaken
 // for "no policies".
 func New(mesh policy.Mesh, sources ...string) *Attacher {
-	a := &Attacher{mesh: withDefaults(mesh), waiting: make(map[string]bool), entries: make(map[policy.Ref]*entry), shelf: make(shelf),
+	a := &Attacher{mesh: withDefaults(mesh), waiting: make(map[string]bool), entries: make(map[policy.Ref]*entry), objectIndex: make(objectIndex),
 		followed: make(map[string]*node), index: newWorkloadIndex()}
 	for _, s := range sources {
 		a.waiting[s] = true
@@ -146,10 +146,10 @@ func (a *Attacher) SetMesh(mesh policy.Mesh) {
 	}
 	a.mesh = mesh
 	a.shareMesh()
-	a.shelf = make(shelf) // the root namespace may have changed
+	a.objectIndex = make(objectIndex) // the root namespace may have changed
 	for _, e := range a.entries {
 		if !e.now.resolved() {
-			a.shelf.add(e, filed(e.now.object, mesh.RootNamespace))
+			a.objectIndex.add(e, filed(e.now.object, mesh.RootNamespace))
 			before := e.now
 			e.now.auth = partOf(before.object, &mesh).auth // the trust domains may have changed
 			a.limits.weigh(before, e.now, &mesh)

@@ -184,8 +184,8 @@ func TestRequestsAreUnited(t *testing.T) {
 func TestD26_LastGood(t *testing.T) {
 	bad := []policy.Problem{{Field: "spec.rules[0].from[0].source.principal", Message: "unknown field; it should be principals"}}
 	a := attach.New(mesh)
-	sub := a.Follow(workload("shop", "api", "app", "api"))
-	other := a.Follow(workload("shop", "web", "app", "web"))
+	sub := a.Subscribe(workload("shop", "api", "app", "api"))
+	other := a.Subscribe(workload("shop", "web", "app", "web"))
 	a.Put("x", object("shop", "p", nil, "app", "api"))
 	good, generation, changed := sub.Set()
 	a.Put("x", object("shop", "p", bad, "app", "web"))
@@ -245,7 +245,7 @@ func decide(t *testing.T, s *policy.Set) policy.Decision {
 // can count as synced.
 func TestD26_NothingKnown(t *testing.T) {
 	a := attach.New(mesh, "files", "cluster")
-	sub := a.Follow(workload("shop", "api"))
+	sub := a.Subscribe(workload("shop", "api"))
 	a.Put("cluster", object("shop", "p", nil))
 	a.Replace("files", nil)
 	s, g, changed := sub.Set()
@@ -263,7 +263,7 @@ func TestD26_NothingKnown(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	empty := attach.New(mesh, "files")
-	sub = empty.Follow(workload("shop", "api"))
+	sub = empty.Subscribe(workload("shop", "api"))
 	empty.Replace("files", nil)
 	if s, _, _ := sub.Set(); s == nil || s.Peer.Mode != policy.Permissive {
 		t.Errorf("an empty source is not known: %+v", s)
@@ -273,7 +273,7 @@ func TestD26_NothingKnown(t *testing.T) {
 func TestWarnings(t *testing.T) {
 	a := attach.New(mesh)
 	for _, w := range []policy.Workload{workload("shop", "api", "app", "api", "tier", "x"), workload("shop", "web", "app", "web")} {
-		a.Follow(w)
+		a.Subscribe(w)
 	}
 	http := object("shop", "http", nil)
 	http.Authorization.Rules[0].To = nil
@@ -324,7 +324,7 @@ func TestChangesTouchTheirOwn(t *testing.T) {
 	subs := make(map[string]*attach.Subscription)
 	for i := range 30 {
 		w := workload(fmt.Sprintf("ns%d", i%3), fmt.Sprint(i), "app", fmt.Sprintf("a%d", i%5))
-		subs[w.String()] = a.Follow(w)
+		subs[w.String()] = a.Subscribe(w)
 	}
 	touched := func(change func()) int {
 		before := a.Touched()
@@ -403,7 +403,7 @@ func TestChangesComeToTheSame(t *testing.T) {
 	a := attach.New(mesh)
 	var subs []*attach.Subscription
 	for _, w := range workloads {
-		subs = append(subs, a.Follow(w))
+		subs = append(subs, a.Subscribe(w))
 	}
 	last := make([]uint64, len(subs))
 	for range 3000 {
@@ -461,8 +461,8 @@ func TestTwoOfAName(t *testing.T) {
 func TestFollowers(t *testing.T) {
 	a := attach.New(mesh)
 	w := workload("shop", "api", "app", "api")
-	x := a.Follow(w)
-	y := a.Follow(w)
+	x := a.Subscribe(w)
+	y := a.Subscribe(w)
 	if got := a.Workloads(); len(got) != 1 || got[0].Name != "api" {
 		t.Errorf("followed: %v", got)
 	}
@@ -478,7 +478,7 @@ func TestFollowers(t *testing.T) {
 	if a.Touched() != before || len(a.Workloads()) != 0 {
 		t.Error("nobody follows, and sets are worked out")
 	}
-	z := a.Follow(w)
+	z := a.Subscribe(w)
 	if s, _, _ := z.Set(); names(s) != "shop/p shop/q" {
 		t.Errorf("a late follower has %q", names(s))
 	}
@@ -509,13 +509,13 @@ func TestConcurrent(t *testing.T) {
 		})
 		all.Go(func() {
 			for i := range 100 {
-				s := a.Follow(workload("shop", fmt.Sprint(i%5), "app", fmt.Sprint(i%3)))
+				s := a.Subscribe(workload("shop", fmt.Sprint(i%5), "app", fmt.Sprint(i%3)))
 				s.Set()
 				s.Close()
 			}
 		})
 	}
-	last := a.Follow(workload("shop", "last"))
+	last := a.Subscribe(workload("shop", "last"))
 	all.Wait()
 	if s, _, _ := last.Set(); s == nil || names(s) != "shop/end-s0 shop/end-s1" {
 		t.Errorf("at the end %+v", s)

@@ -16,7 +16,7 @@ func TestChangeIsOneStroke(t *testing.T) {
 	}
 	a := New(policy.Mesh{TrustDomains: []string{"td"}}, "files")
 	a.Replace("files", []policy.Object{denial("old"), denial("stays")})
-	sub := a.Follow(policy.Workload{Namespace: "shop", Name: "web-1"})
+	sub := a.Subscribe(policy.Workload{Namespace: "shop", Name: "web-1"})
 	defer sub.Close()
 	_, before, changed := sub.Set()
 	touched := a.Touched()

@@ -147,10 +147,10 @@ func (a *Attacher) reindex(e *entry) (change, bool) {
 		return change{}, false
 	}
 	if before.object != nil && !before.resolved() {
-		a.shelf.remove(e, filed(before.object, a.mesh.RootNamespace))
+		a.objectIndex.remove(e, filed(before.object, a.mesh.RootNamespace))
 	}
 	if now.object != nil && !now.resolved() {
-		a.shelf.add(e, filed(now.object, a.mesh.RootNamespace))
+		a.objectIndex.add(e, filed(now.object, a.mesh.RootNamespace))
 	}
 	e.now = now
 	a.limits.weigh(before, now, &a.mesh)

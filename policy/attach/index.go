@@ -125,8 +125,8 @@ func scope(ref policy.Ref, root string) indexKey {
 	return indexKey{namespace: ref.Namespace}
 }
 
-// shelf indexes objects, so that a workload finds those that may select it.
-type shelf map[indexKey]map[*entry]bool
+// objectIndex indexes objects, so that a workload finds those that may select it.
+type objectIndex map[indexKey]map[*entry]bool
 
 // refs is the index label of objects that target only gateways. It is not a valid Kubernetes label.
 const refs = "\x00"
@@ -148,16 +148,16 @@ func filed(o *policy.Object, root string) indexKey {
 	return at
 }
 
-func (s shelf) add(e *entry, at indexKey) {
+func (s objectIndex) add(e *entry, at indexKey) {
 	s[at] = collect.Put(s[at], e, true)
 }
 
-func (s shelf) remove(e *entry, at indexKey) {
+func (s objectIndex) remove(e *entry, at indexKey) {
 	collect.DeleteFrom(s, at, e)
 }
 
 // candidates returns the objects that may select a workload, sorted by name.
-func (s shelf) candidates(w *policy.Workload) []*entry {
+func (s objectIndex) candidates(w *policy.Workload) []*entry {
 	var out []*entry
 	visit := func(namespace string, label []byte) {
 		for e := range s[indexKey{namespace, string(label)}] { // the lookup does not copy the label

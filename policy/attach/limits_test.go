@@ -19,7 +19,7 @@ type limited struct {
 }
 
 func newLimited(t *testing.T) limited {
-	a := attach.NewWith(parse.Parser{}.Resolver(), policy.Mesh{TrustDomains: []string{"td"}})
+	a := attach.NewResolving(parse.Parser{}.Resolver(), policy.Mesh{TrustDomains: []string{"td"}})
 	a.Limit()
 	return limited{a, t}
 }
@@ -104,8 +104,8 @@ func TestOversizedSetClosesOnlyItsWorkload(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLimited(t)
-			own := l.Follow(policy.Workload{Namespace: "tenant"})
-			other := l.Follow(policy.Workload{Namespace: "bank"})
+			own := l.Subscribe(policy.Workload{Namespace: "tenant"})
+			other := l.Subscribe(policy.Workload{Namespace: "bank"})
 			before, _, _ := other.Set()
 			objects := write(l)
 			for _, as := range []policy.Capability{policy.HTTP, policy.TCP, policy.Ztunnel, policy.Linkerd} {
@@ -144,7 +144,7 @@ func TestGuestClosesOnlyItsOwnServicesOnAWaypoint(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLimited(t)
-			waypoint := l.Follow(policy.Workload{Namespace: "infra", Gateway: &policy.Gateway{
+			waypoint := l.Subscribe(policy.Workload{Namespace: "infra", Gateway: &policy.Gateway{
 				Name: "w", Waypoint: true, Services: []policy.TargetRef{
 					{Kind: "Service", Namespace: "tenant", Name: "web"}, {Kind: "Service", Namespace: "bank", Name: "web"},
 				},
@@ -165,7 +165,7 @@ func TestSetsOfANamespaceHaveAMemoryBudget(t *testing.T) {
 	l := newLimited(t)
 	pod := &policy.Pod{Annotations: map[string]string{"config.linkerd.io/opaque-ports": "1-4000"}}
 	follow := func(namespace string, i int) *attach.Subscription {
-		return l.Follow(policy.Workload{Namespace: namespace, Name: fmt.Sprint(i), Pod: pod})
+		return l.Subscribe(policy.Workload{Namespace: namespace, Name: fmt.Sprint(i), Pod: pod})
 	}
 	var all []*attach.Subscription
 	for l.Closed() == nil {
@@ -190,8 +190,8 @@ func TestLimitsChangeNoOrdinarySet(t *testing.T) {
 		plain.Put("", l.authorization("shop", fmt.Sprint("p", i), fmt.Sprintf(`"rules":[{"from":[{"source":{"principals":`+
 			`["td/ns/a/sa/%d"]}}],"to":[{"operation":{"methods":["GET"],"paths":["/<a>/\"%[1]d*"]}}]}]`, i)))
 	}
-	got, _, _ := l.Follow(w).Set()
-	if want, _, _ := plain.Follow(w).Set(); !reflect.DeepEqual(got, want) {
+	got, _, _ := l.Subscribe(w).Set()
+	if want, _, _ := plain.Subscribe(w).Set(); !reflect.DeepEqual(got, want) {
 		t.Errorf("the sets differ: %q", l.Closed())
 	}
 	weight := 0
@@ -211,7 +211,7 @@ func TestOverlappingRoutesCompileToABoundedSize(t *testing.T) {
 			`"parentRefs":[{"kind":"Server","name":"s"}],"rules":[{"matches":[{"headers":[{"name":"h%d","value":"%s"}]}]}]`,
 			i, strings.Repeat("a", 2000)))
 	}
-	set, _, _ := l.Follow(policy.Workload{Namespace: "tenant"}).Set()
+	set, _, _ := l.Subscribe(policy.Workload{Namespace: "tenant"}).Set()
 	e, err := policy.NewEffective(set)
 	if err != nil || l.Closed() != nil {
 		t.Fatal(err, l.Closed())

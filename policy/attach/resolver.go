@@ -18,8 +18,8 @@ type Resolver interface {
 	Review(workloads []*policy.Workload) map[policy.Ref]*policy.Status
 }
 
-// NewWith is like New, and resolves objects that have a Spec with r.
-func NewWith(r Resolver, mesh policy.Mesh, sources ...string) *Attacher {
+// NewResolving is like New, and resolves objects that have a Spec with r.
+func NewResolving(r Resolver, mesh policy.Mesh, sources ...string) *Attacher {
 	a := New(mesh, sources...)
 	a.resolver = r
 	a.shareMesh()
@@ -38,11 +38,11 @@ func (a *Attacher) shareMesh() {
 func Sets(
 	r Resolver, mesh policy.Mesh, objects []policy.Object, workloads []policy.Workload,
 ) ([]*policy.Set, []policy.Status) {
-	a := NewWith(r, mesh)
+	a := NewResolving(r, mesh)
 	a.Replace("", objects)
 	out := make([]*policy.Set, len(workloads))
 	for i, w := range workloads {
-		out[i], _, _ = a.Follow(w).Set()
+		out[i], _, _ = a.Subscribe(w).Set()
 	}
 	return out, a.Statuses(nil)
 }

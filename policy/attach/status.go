@@ -194,7 +194,7 @@ func (a *Attacher) elder(p *policy.PeerAuthentication) *policy.Ref {
 		return nil
 	}
 	var peers []*policy.PeerAuthentication
-	for e := range a.shelf[scope(p.Ref, a.mesh.RootNamespace)] {
+	for e := range a.objectIndex[scope(p.Ref, a.mesh.RootNamespace)] {
 		if e.now.peer != nil {
 			peers = append(peers, e.now.peer)
 		}
@@ -211,7 +211,7 @@ func (a *Attacher) peersOf(n *node) (out []*policy.PeerAuthentication) {
 	if n.whole != nil {
 		return n.peers
 	}
-	for _, e := range a.shelf.candidates(&n.workload) {
+	for _, e := range a.objectIndex.candidates(&n.workload) {
 		if e.now.peer != nil && attaches(e.now.object, &n.workload, a.mesh.RootNamespace) {
 			out = append(out, e.now.peer)
 		}

@@ -21,10 +21,10 @@ type Subscription struct {
 	index    int // in node.users; negative once it is closed
 }
 
-// Follow keeps a workload's set up to date until Close.
-func (a *Attacher) Follow(w policy.Workload) *Subscription { return a.subscribe(w, w.Name) }
+// Subscribe keeps a workload's set up to date until Close.
+func (a *Attacher) Subscribe(w policy.Workload) *Subscription { return a.subscribe(w, w.Name) }
 
-// Share is like Follow, but workloads that differ only in their name share one set, which has no name. They still
+// Share is like Subscribe, but workloads that differ only in their name share one set, which has no name. They still
 // count singly in statuses and in Workloads.
 func (a *Attacher) Share(w policy.Workload) *Subscription {
 	name := w.Name

@@ -145,7 +145,7 @@ func baseWeight(s *policy.Set) int {
 	if w.Gateway != nil {
 		target.Refs = w.Gateway.Services
 	}
-	n := 4096 + headWeight(policy.Ref{}, &target) + 22*len(s.Peer.Ports) + texts(m.TrustDomains...) + texts(m.Foreign...)
+	n := 4096 + headWeight(policy.Ref{}, &target) + 22*len(s.Peer.Ports) + texts(m.TrustDomains...) + texts(m.Federated...)
 	for name, p := range m.Providers {
 		n += 400 + texts(name, p.Service, p.PathPrefix, p.Invalid) + texts(p.IncludeRequestHeaders...) +
 			texts(p.HeadersToUpstreamOnAllow...) + texts(p.HeadersToDownstreamOnAllow...) +

@@ -76,7 +76,7 @@ func (a *Attacher) gather(n *node) {
 // fill adds the objects that attach to a workload to its empty set.
 func (a *Attacher) fill(n *node, s *policy.Set) {
 	s.Ports = a.ports(n)
-	for _, e := range a.shelf.candidates(&n.workload) {
+	for _, e := range a.objectIndex.candidates(&n.workload) {
 		if !attaches(e.now.object, &n.workload, a.mesh.RootNamespace) {
 			continue
 		}

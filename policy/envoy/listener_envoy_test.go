@@ -264,7 +264,7 @@ func (w *world) start(t *testing.T, listeners []*listenerv3.Listener, clusters .
 	adminFile := filepath.Join(w.dir, "admin")
 	p := process.StartEnvoy(t, process.Tool(t, "envoy"), w.bootstrap(t, listeners, clusters...),
 		"--admin-address-path", adminFile)
-	p.WaitFor(t, process.Patience, "listeners", func() error {
+	p.WaitFor(t, process.Timeout, "listeners", func() error {
 		admin, err := os.ReadFile(adminFile)
 		if err != nil {
 			return err

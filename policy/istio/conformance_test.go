@@ -103,10 +103,10 @@ func readExpected(t *testing.T, d yamldoc.Document) (want string, object policy.
 func TestConformanceInputs(t *testing.T) {
 	type input struct{ source, spec string }
 	byModel := map[string]input{}
-	for _, folder := range []string{"istio-authz-http", "istio-authz-tcp", "istio-ambient"} {
-		files, _ := filepath.Glob(filepath.Join(policytest.ConformanceDir(t, folder), "*-in.yaml"))
+	for _, dir := range []string{"istio-authz-http", "istio-authz-tcp", "istio-ambient"} {
+		files, _ := filepath.Glob(filepath.Join(policytest.ConformanceDir(t, dir), "*-in.yaml"))
 		if len(files) == 0 {
-			t.Fatalf("no inputs in %s", folder)
+			t.Fatalf("no inputs in %s", dir)
 		}
 		for _, file := range files {
 			data, err := os.ReadFile(file)

@@ -158,7 +158,7 @@ func startProxies(t *testing.T, rules map[string][]policy.JWTRule) *proxies {
 	}
 	e := process.StartEnvoy(t, envoy, file, "--service-node", "n", "--service-cluster", "c")
 	for _, client := range p.clients {
-		e.WaitFor(t, process.Patience, "takes requests", func() error {
+		e.WaitFor(t, process.Timeout, "takes requests", func() error {
 			resp, err := client.Get("http://envoy/")
 			if err != nil {
 				return err

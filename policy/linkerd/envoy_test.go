@@ -186,7 +186,7 @@ func (p *proxy) configure(t *testing.T, e *policy.Effective, q policy.Query) {
 	p.listeners = listeners
 	p.address = p.address.Next()
 	p.write(t, "lds.json", strings.ReplaceAll(listeners, "ADDRESS", p.address.String()))
-	p.process.WaitFor(t, process.Patience, "the new listener", func() error {
+	p.process.WaitFor(t, process.Timeout, "the new listener", func() error {
 		conn, err := p.dial("127.0.0.1", q.Destination.Port())
 		if err == nil {
 			conn.Close()

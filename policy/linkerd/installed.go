@@ -83,8 +83,8 @@ func joinNetworks(all []netip.Prefix) string {
 	return strings.Join(collect.Distinct(collect.Map(all, netip.Prefix.String)), ",")
 }
 
-// NoteInjected records in a pod the default policy and the cluster networks in its proxy's environment.
-func NoteInjected(pod *policy.Pod, defaultPolicy, clusterNetworks string) {
+// RecordInjected records in a pod the default policy and the cluster networks in its proxy's environment.
+func RecordInjected(pod *policy.Pod, defaultPolicy, clusterNetworks string) {
 	for key, value := range (Installed{keyPolicy: defaultPolicy, keyClusterNetworks: clusterNetworks}) {
 		if value != "" {
 			pod.Annotations = collect.Put(pod.Annotations, injected+key, value)

@@ -97,7 +97,7 @@ func TestAnUnknownInstallationRelaxesNothing(t *testing.T) {
 		{"deny", "", opened, "U X", ""},
 	} {
 		w := newWorld(t, nil, linkerd.Config{})
-		linkerd.NoteInjected(w.workload.Pod, c.policy, c.networks)
+		linkerd.RecordInjected(w.workload.Pod, c.policy, c.networks)
 		w.follow()
 		w.expect("U X", "") // as an Envoy in that pod sees it
 		var in linkerd.Installed

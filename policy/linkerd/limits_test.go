@@ -11,7 +11,7 @@ import (
 
 func TestComplexNamespaceClosesOnlyItself(t *testing.T) {
 	w := newWorld(t, nil, linkerd.Config{})
-	other := w.attacher.Follow(policy.Workload{Namespace: "bank"})
+	other := w.attacher.Subscribe(policy.Workload{Namespace: "bank"})
 	defer other.Close()
 	before, _, _ := other.Set()
 	for i := range 110 {

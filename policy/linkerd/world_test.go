@@ -82,7 +82,7 @@ func newWorld(t *testing.T, envoys []*proxy, config linkerd.Config) *world {
 		t.Fatal(err)
 	}
 	w := &world{T: t, envoys: envoys, parser: parse.Parser{DefaultNamespace: "emoji", Linkerd: &settings}}
-	w.attacher = attach.NewWith(w.parser.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}})
+	w.attacher = attach.NewResolving(w.parser.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}})
 	w.workload = policy.Workload{
 		Namespace: "emoji", Name: "web-0", ServiceAccount: "web", Labels: map[string]string{"app": "web"},
 	}
@@ -110,7 +110,7 @@ func (w *world) annotate(key, value string) {
 }
 
 func (w *world) follow() {
-	w.followed = w.attacher.Follow(w.workload)
+	w.followed = w.attacher.Subscribe(w.workload)
 	w.Cleanup(w.followed.Close)
 }
 

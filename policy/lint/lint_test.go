@@ -176,7 +176,7 @@ var cases = []struct {
 // TestLints checks that each lint reports its positive cases with the expected object, field and message, and none of
 // its negative cases.
 func TestLints(t *testing.T) {
-	mesh := policy.Mesh{TrustDomains: []string{"td", "old"}, Foreign: []string{"friend"}, Providers: map[string]policy.Provider{
+	mesh := policy.Mesh{TrustDomains: []string{"td", "old"}, Federated: []string{"friend"}, Providers: map[string]policy.Provider{
 		"good": {Type: "grpc", Service: "a", Port: 1}, "broken": {Invalid: "no port"}}}
 	mesh.TrustDomains = append(mesh.TrustDomains, "first")
 	mesh.Lineage = []string{"td", "first"}

@@ -148,7 +148,7 @@ func (l *linter) neverPrincipal(v policy.Value) string {
 		return ""
 	}
 	domain, _, _ := strings.Cut(text, "/")
-	known := slices.Contains(l.Mesh.TrustDomains, domain) || slices.Contains(l.Mesh.Foreign, domain)
+	known := slices.Contains(l.Mesh.TrustDomains, domain) || slices.Contains(l.Mesh.Federated, domain)
 	standsIn := domain == "cluster.local" && !known && len(l.Mesh.TrustDomains) > 0
 	if standsIn && strings.Count(text, "/") != 4 {
 		return "cluster.local stands for the local trust domain only in identities like " +
@@ -159,7 +159,7 @@ func (l *linter) neverPrincipal(v policy.Value) string {
 
 // strange reports a trust domain that is known to be neither local nor federated.
 func (l *linter) strange(domain string) string {
-	if l.ours(domain) || slices.Contains(l.Mesh.Foreign, domain) || len(l.Mesh.TrustDomains) == 0 {
+	if l.ours(domain) || slices.Contains(l.Mesh.Federated, domain) || len(l.Mesh.TrustDomains) == 0 {
 		return ""
 	}
 	return fmt.Sprintf("%s is not the local trust domain (%s), an alias of it, or a federated domain",

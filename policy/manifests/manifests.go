@@ -51,10 +51,10 @@ type File struct {
 	Data []byte
 }
 
-// List returns the sources that a file or directory stands for: the files of yamldoc.FilesAnd, except that those in
+// List returns the sources that a file or directory stands for: the files of yamldoc.Files, except that those in
 // or below a directory with a kustomization form one source. A kustomization file stands for its directory.
 func List(path string) ([]Source, error) {
-	files, err := yamldoc.FilesAnd(path, kustomizationNames...)
+	files, err := yamldoc.Files(path, kustomizationNames...)
 	if err != nil {
 		return nil, err
 	}

@@ -67,7 +67,7 @@ func New(c Config) *Views {
 			hasPolicies[s.Cluster] = hasPolicies[s.Cluster] || !s.Namespaces
 		}
 	}
-	v := Of(attach.NewWith(c.Resolver(), c.Mesh, names...))
+	v := Of(attach.NewResolving(c.Resolver(), c.Mesh, names...))
 	v.mesh.Store(c.Mesh)
 	if len(hasPolicies) < 2 {
 		return v
@@ -86,7 +86,7 @@ func New(c Config) *Views {
 				names = append(names, s.Name)
 			}
 		}
-		v.own[cluster] = attach.NewWith(c.Resolver(), c.Mesh, names...)
+		v.own[cluster] = attach.NewResolving(c.Resolver(), c.Mesh, names...)
 		for _, name := range append(names, "") {
 			v.feeds[name] = slices.Insert(v.feeds[name], 0, v.own[cluster])
 		}

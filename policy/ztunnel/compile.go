@@ -28,7 +28,7 @@ func Compile(e *policy.Effective) *Config {
 	set := e.Set()
 	policies, problems := e.For(policy.Ztunnel)
 	c := &Config{Problems: slices.Clone(problems)}
-	r := renderer{domains: slices.Concat(set.Mesh.TrustDomains, set.Mesh.Foreign)}
+	r := renderer{domains: slices.Concat(set.Mesh.TrustDomains, set.Mesh.Federated)}
 	for _, p := range policies {
 		switch {
 		case p.Action == policy.Audit:

@@ -78,7 +78,7 @@ func TestDecisions(t *testing.T) {
 			denied:   []string{"other.td/ns/a/sa/a@1.1.1.1:80", a + "@1.1.1.1:81", "@1.1.1.1:80", "cluster.local/ns/x/sa/x@1.1.1.1:80"}},
 		{name: "the end of a trust domain, of those that are known",
 			policies: authz("p", `{action: DENY, rules: [{from: [{source: {trustDomains: ["*.td"]}}]}]}`),
-			mesh:     policy.Mesh{TrustDomains: []string{"cluster.local"}, Foreign: []string{"new.td"}},
+			mesh:     policy.Mesh{TrustDomains: []string{"cluster.local"}, Federated: []string{"new.td"}},
 			allowed:  []string{a + "@1.1.1.1:80", "@1.1.1.1:80"},
 			denied:   []string{b + "@1.1.1.1:80"}},
 		{name: "the end of a trust domain that nobody has allows nobody",

@@ -33,7 +33,7 @@ func (c *Controller) Admin() adminv1.BundleKeysServer { return service{Controlle
 func (s service) GetBundleKeys(
 	ctx context.Context, _ *adminv1.GetBundleKeysRequest,
 ) (*adminv1.BundleKeysStatus, error) {
-	if err := access.Noted(ctx, access.ActorOf, s.env.Note, "bundle-key show"); err != nil {
+	if err := access.RecordedRead(ctx, access.ActorOf, s.env.RecordRead, "bundle-key show"); err != nil {
 		return nil, err
 	}
 	return s.status(), nil

@@ -34,17 +34,17 @@ const (
 
 // Env holds the parts of a server that a Controller needs.
 type Env struct {
-	Authority *authority.Manager
-	Board     *statusrecord.Board
-	Consumers *evidence.Ledger
-	Sealer    *keys.Sealer
-	Keys      keys.Store // nil without one
-	InStore   bool       // new keys go there
-	Joins     bool       // this CA authenticates at a parent with its bundle key
-	// RecoveryKeys is agents.Hub.RecoveryKeys.
+	Authority     *authority.Manager
+	StatusRecords *statusrecord.Store
+	Consumers     *evidence.Ledger
+	Sealer        *keys.Sealer
+	Keys          keys.Store // nil without one
+	InStore       bool       // new keys go there
+	Joins         bool       // this CA authenticates at a parent with its bundle key
+	// RecoveryKeys is hub.Hub.RecoveryKeys.
 	RecoveryKeys func(except []string) map[string][]string
 	Log          *audit.Log
-	Note         access.NoteFunc
+	RecordRead   access.RecordReadFunc
 	Logger       *slog.Logger
 }
 
@@ -104,7 +104,7 @@ func (c *Controller) step(ctx context.Context) bool {
 	return true
 }
 
-// readiness is a replica's answer to a next key, as in board.Evidence.NextBundleKey.
+// readiness is a replica's answer to a next key, as in statusrecord.Evidence.NextBundleKey.
 type readiness struct{ pin, keyError string }
 
 func (r readiness) String() string {
@@ -140,11 +140,11 @@ func (c *Controller) waiting() (lines []string) {
 	if next == nil {
 		return nil
 	}
-	notes := c.env.Board.All()
+	records := c.env.StatusRecords.All()
 	for _, l := range c.env.Authority.Document().Live() {
 		var r readiness
-		if i := slices.IndexFunc(notes, func(n statusrecord.Note) bool { return n.Replica == l.Replica }); i >= 0 {
-			r = parseReadiness(notes[i].Evidence.NextBundleKey)
+		if i := slices.IndexFunc(records, func(n statusrecord.Record) bool { return n.Replica == l.Replica }); i >= 0 {
+			r = parseReadiness(records[i].Evidence.NextBundleKey)
 		}
 		switch {
 		case r.pin != next.Pin():

@@ -144,12 +144,12 @@ func (m *Manager) knownPath(root *x509.Certificate) []*x509.Certificate {
 }
 
 // checkBreaks refuses a planned rotation that is certain to break something, unless the admin insists.
-func (m *Manager) checkBreaks(q Asked, root *x509.Certificate) error {
+func (m *Manager) checkBreaks(q Request, root *x509.Certificate) error {
 	if q.Force || q.Reason == document.ReasonCompromised {
 		return nil
 	}
 	if root != nil && pki.CheckCA(root, time.Now()) != nil {
-		return nil // stages.Start refuses an invalid root
+		return nil // phases.Start refuses an invalid root
 	}
 	if all := append(m.breaks(m.knownPath(root)), m.crossBreaks(q)...); len(all) > 0 {
 		return fmt.Errorf("the new chain would break workloads: %s. Correct that, or start with --force",

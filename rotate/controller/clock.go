@@ -20,7 +20,7 @@ const lapseWait = ca.DefaultIssuerTTL
 // is ahead would be unusable after the correction. An issuer's lapse shows such a jump even after a restart.
 func (m *Manager) rootAgeIsCertain(doc *document.Document, now time.Time) bool {
 	issuer, err := doc.Active(m.config.Domain, document.KindIssuer)
-	return err == nil && !issuer.Ended(now) && !issuer.Postdated(now) &&
+	return err == nil && !issuer.Expired(now) && !issuer.Postdated(now) &&
 		!doc.Of(m.config.Domain).Lapsed(now.Add(-lapseWait)) && m.config.Authority.Clock().Doubt().Ahead == 0
 }
 

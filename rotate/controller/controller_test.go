@@ -39,11 +39,11 @@ func TestRootRotation(t *testing.T) {
 			t.Fatal("something began by itself")
 		}
 		// A replica that is not the leader accepts the command.
-		if err := b.m.Start(t.Context(), "uid 0", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
+		if err := b.m.Start(t.Context(), "uid 0", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		b.audited(t, `"actor":"uid 0"`, "rotate start: rotation", "of the root, reason asked")
-		if err := b.m.Start(t.Context(), "uid 0", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), "in progress") {
+		if err := b.m.Start(t.Context(), "uid 0", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), "in progress") {
 			t.Errorf("a second one: %v", err)
 		}
 
@@ -86,7 +86,7 @@ func TestRootRotation(t *testing.T) {
 		if w.phase() != document.PhaseActivate {
 			t.Fatalf("phase %s", w.phase())
 		}
-		b.k.Follow(t.Context())
+		b.k.Refresh(t.Context())
 		for _, x := range []*server{a, b} {
 			if got := w.issues(x); got != r.ToIssuer {
 				t.Errorf("%s signs with %s", x.name, got)
@@ -111,7 +111,7 @@ func TestRootRotation(t *testing.T) {
 			a.audited(t, append(words, "server a", r.ID)...)
 		}
 		time.Sleep(time.Second)
-		b.k.Follow(t.Context())
+		b.k.Refresh(t.Context())
 		b.m.reconcile(t.Context(), time.Now())
 		for _, x := range []*server{a, b} {
 			if !strings.Contains(x.log.String(), "outcome=done") ||
@@ -142,7 +142,7 @@ func TestLeaderCrashAtEachWrite(t *testing.T) {
 			t.Run(fmt.Sprint(made, " ", n), func(t *testing.T) {
 				bubble(t, func(t *testing.T) {
 					w := newWorld(t, "a b", nil)
-					if err := w.makeLeader("b").m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
+					if err := w.makeLeader("b").m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 						t.Fatal(err)
 					}
 					id := w.state().Rotation.ID
@@ -194,7 +194,7 @@ func TestLeaderCrashAtEachWrite(t *testing.T) {
 func TestLeaseMovesAtEachStep(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		if err := w.all["b"].m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
+		if err := w.all["b"].m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		var seen []document.Phase
@@ -230,12 +230,12 @@ func TestD6Compromise(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				w := newWorld(t, "a b", nil)
 				a := w.makeLeader("a")
-				plan, err := a.m.Plan(Asked{Kind: kind, Reason: document.ReasonCompromised})
+				plan, err := a.m.Plan(Request{Kind: kind, Reason: document.ReasonCompromised})
 				if err != nil || plan.FromRoot == "" || len(plan.Phases) != 5 || !strings.Contains(strings.Join(plan.Notes, "\n"), "tainted immediately") ||
 					(kind == document.KindIssuer) != strings.Contains(strings.Join(plan.Notes, "\n"), "X509_V_FLAG_CRL_CHECK_ALL") || !strings.Contains(strings.Join(plan.Notes, "\n"), "gets a new key") {
 					t.Errorf("plan: %+v, %v", plan, err)
 				}
-				if err := a.m.Start(t.Context(), "test", Asked{Kind: kind, Reason: document.ReasonCompromised}); err != nil {
+				if err := a.m.Start(t.Context(), "test", Request{Kind: kind, Reason: document.ReasonCompromised}); err != nil {
 					t.Fatal(err)
 				}
 				a.audited(t, "rotate start", "reason compromised")
@@ -275,7 +275,7 @@ func TestRollbackInEachPhase(t *testing.T) {
 				bubble(t, func(t *testing.T) {
 					w := newWorld(t, "a b", nil)
 					a := w.makeLeader("a")
-					if err := a.m.Start(t.Context(), "test", Asked{Kind: kind, Reason: document.ReasonAsked}); err != nil {
+					if err := a.m.Start(t.Context(), "test", Request{Kind: kind, Reason: document.ReasonRequested}); err != nil {
 						t.Fatal(err)
 					}
 					r := w.state().Rotation
@@ -326,7 +326,7 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 		if err := b.m.Change(t.Context(), "test", Change{What: "pause"}); err == nil || !strings.Contains(err.Error(), "no rotation") {
 			t.Errorf("without a rotation: %v", err)
 		}
-		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
+		if err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", document.PhaseDistribute)
@@ -356,7 +356,7 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 		if err := a.m.Change(t.Context(), "uid 2", Change{What: "resume"}); err != nil {
 			t.Fatal(err)
 		}
-		delete(w.notes, "b") // as if it had never reported
+		delete(w.records, "b") // as if it had never reported
 		w.acknowledge("a")
 		for range 3 {
 			w.makeLeader("a").m.reconcile(t.Context(), time.Now())
@@ -388,8 +388,8 @@ func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 		b.stalled = false
 		w.acknowledge("b")
 		a.m.reconcile(t.Context(), time.Now())
-		if w.phase() != document.PhaseActivate || !strings.Contains(a.m.Status().Trouble, "audit log") {
-			t.Errorf("it went from version %d to %d, %s: %q", version, a.k.Document().Version, w.phase(), a.m.Status().Trouble)
+		if w.phase() != document.PhaseActivate || !strings.Contains(a.m.Status().Failure, "audit log") {
+			t.Errorf("it went from version %d to %d, %s: %q", version, a.k.Document().Version, w.phase(), a.m.Status().Failure)
 		}
 	})
 }
@@ -398,23 +398,23 @@ func TestAbortDuringTheLeadersPass(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
 		a := w.makeLeader("a")
-		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
+		if err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		w.runUntil("a", document.PhaseDistribute)
 
 		// The leader reads the status records after it has checked that a rotation runs.
-		notes := a.m.config.Notes
-		a.m.config.Notes = func() []statusrecord.Note {
-			a.m.config.Notes = notes
+		records := a.m.config.StatusRecords
+		a.m.config.StatusRecords = func() []statusrecord.Record {
+			a.m.config.StatusRecords = records
 			if err := a.m.Change(t.Context(), "test", Change{What: "abort"}); err != nil {
 				t.Error(err)
 			}
-			return notes()
+			return records()
 		}
 		w.makeLeader("a").m.reconcile(t.Context(), time.Now())
 		r := w.state().Rotation
-		failure := a.m.Status().Trouble
+		failure := a.m.Status().Failure
 		if r != nil || failure != "" {
 			t.Errorf("rotation = %+v, error = %q; want neither", r, failure)
 		}
@@ -441,7 +441,7 @@ func TestD11Policy(t *testing.T) {
 			t.Fatalf("past half of its life: %+v", r)
 		}
 		w.all["a"].audited(t, `"actor":"policy"`, "of the issuer, reason policy")
-		w.all["a"].k.Mind(t.Context())
+		w.all["a"].k.Reconcile(t.Context())
 		if w.all["a"].k.Document().Prepared(td) != nil {
 			t.Error("the authority prepares another one beside it")
 		}
@@ -507,14 +507,14 @@ func TestExpiringIssuerIsAlwaysReplaced(t *testing.T) {
 				w := newWorld(t, "a b", func(c *authority.Config) { c.IssuerTTL = 10 * time.Hour })
 				a := w.makeLeader("a")
 				first := w.issues(a)
-				if err := a.m.Start(t.Context(), "test", Asked{Kind: c.kind, Reason: document.ReasonAsked}); err != nil {
+				if err := a.m.Start(t.Context(), "test", Request{Kind: c.kind, Reason: document.ReasonRequested}); err != nil {
 					t.Fatal(err)
 				}
 				w.runUntil("a", document.PhaseDistribute)
 				c.hold(w, a)
 				for range 12 * 60 { // minutes; two hours beyond the issuer's lifetime
 					w.makeLeader("a").m.reconcile(t.Context(), time.Now())
-					a.k.Mind(t.Context())
+					a.k.Reconcile(t.Context())
 					w.acknowledge("a", "b")
 					w.issues(a)
 					time.Sleep(time.Minute)
@@ -543,7 +543,7 @@ func TestKeyStoreFailureIsReportedAndRetried(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
 		a := w.makeLeader("a")
-		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err != nil {
+		if err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err != nil {
 			t.Fatal(err)
 		}
 		w.keys.fail(fmt.Errorf("the token is gone"))
@@ -559,7 +559,7 @@ func TestKeyStoreFailureIsReportedAndRetried(t *testing.T) {
 				break // it gave up the lease
 			}
 		}
-		if got := a.m.Status().Trouble; !strings.Contains(got, "the token is gone") || w.phase() != document.PhasePrepare {
+		if got := a.m.Status().Failure; !strings.Contains(got, "the token is gone") || w.phase() != document.PhasePrepare {
 			t.Errorf("trouble %q in %s", got, w.phase())
 		}
 		if n := strings.Count(a.log.String(), "rotation step failed"); n != 1 || tries > 12 {
@@ -581,17 +581,17 @@ func TestUnsupportedRotationsNameTheRemedy(t *testing.T) {
 	})
 	a := w.makeLeader("a")
 	for kind, want := range map[document.AuthorityKind]string{document.KindRoot: "`--new-root FILE`", "key": `"root" or "issuer"`} {
-		if err := a.m.Start(t.Context(), "test", Asked{Kind: kind, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), want) {
+		if err := a.m.Start(t.Context(), "test", Request{Kind: kind, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", kind, err)
 		}
-		if _, err := a.m.Plan(Asked{Kind: kind, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := a.m.Plan(Request{Kind: kind, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("plan %s: %v", kind, err)
 		}
 	}
-	if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonPolicy}); err == nil {
+	if err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonPolicy}); err == nil {
 		t.Error("somebody starts what only a policy does")
 	}
-	if a.m.reconcile(t.Context(), time.Now()); a.m.Status().Rotation != nil || a.m.Status().Trouble != "" || bytes.Contains(a.log.Bytes(), []byte("rotation")) {
+	if a.m.reconcile(t.Context(), time.Now()); a.m.Status().Rotation != nil || a.m.Status().Failure != "" || bytes.Contains(a.log.Bytes(), []byte("rotation")) {
 		t.Errorf("%s", a.log)
 	}
 }

@@ -94,7 +94,7 @@ func (m *Manager) serveCross(ctx context.Context, actor string, stop, force bool
 }
 
 // checkCrossSign returns why the root rotation of a request would get no cross-certificate, or nil.
-func (m *Manager) checkCrossSign(doc *document.Document, q Asked) error {
+func (m *Manager) checkCrossSign(doc *document.Document, q Request) error {
 	if q.NewRoot.String() != Generate {
 		return errors.New("it signs only a root that this server generates")
 	}
@@ -102,7 +102,7 @@ func (m *Manager) checkCrossSign(doc *document.Document, q Asked) error {
 }
 
 // crossNotes says whom a root rotation's cross-certificate protects, and who loses the one that is served now.
-func (m *Manager) crossNotes(doc *document.Document, q Asked, now time.Time) (notes []string) {
+func (m *Manager) crossNotes(doc *document.Document, q Request, now time.Time) (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	const unprotected = "a program that keeps the old root will reject its peers"
 	switch err := m.checkCrossSign(doc, q); {
@@ -154,12 +154,12 @@ func (m *Manager) servingNotes(doc *document.Document, now time.Time) []string {
 	}
 }
 
-func (m *Manager) willServeCross(doc *document.Document, q Asked) bool {
+func (m *Manager) willServeCross(doc *document.Document, q Request) bool {
 	return q.replacesRoot() && m.config.Authority.ServesNewCross() && m.checkCrossSign(doc, q) == nil
 }
 
 // StartNotes repeats the plan's warnings if a rotation will serve its cross-certificate. Call it before Start.
-func (m *Manager) StartNotes(q Asked) []string {
+func (m *Manager) StartNotes(q Request) []string {
 	doc := m.config.Authority.Document()
 	if !m.willServeCross(doc, q) {
 		return nil

@@ -58,7 +58,7 @@ func TestInvariant14OnlyAResumeServesTheCrossCertificate(t *testing.T) {
 		w.expectNoHarm()
 
 		must(0, w.change("resume-cross-certificate"))
-		w.rotate(Asked{Kind: document.KindIssuer, Reason: document.ReasonNow}, "") // which Java must not hold
+		w.rotate(Request{Kind: document.KindIssuer, Reason: document.ReasonNow}, "") // which Java must not hold
 		w.expectCross("resumed", first)
 		w.rotate(plannedRoot, "")
 		w.expectCross("the choice was for one certificate", nil)
@@ -93,7 +93,7 @@ func TestAStopReachesTheSVIDsUnderTheLeavingRoot(t *testing.T) {
 			w.rotate(plannedRoot, "")
 			must(0, w.change("resume-cross-certificate"))
 			time.Sleep(2 * time.Hour)
-			w.rotate(Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}, phase)
+			w.rotate(Request{Kind: document.KindRoot, Reason: document.ReasonRequested}, phase)
 			if _, seen := w.a.m.CrossHarm(); !seen {
 				t.Errorf("%s: no finding", phase)
 			}
@@ -177,9 +177,9 @@ func TestAccessTimesOnlyWarn(t *testing.T) {
 		w := newCrossWorld(t)
 		reportUnread := func() {
 			w.reportStale()
-			n := w.notes["c"]
+			n := w.records["c"]
 			n.Evidence.SetUnread(statusrecord.Tally{Count: 1, Names: []string{"billing"}})
-			w.notes["c"] = n
+			w.records["c"] = n
 		}
 		w.rotate(plannedRoot, "")
 		reportUnread()

@@ -20,7 +20,7 @@ const crossWarning = 30 * 24 * time.Hour
 
 // rootUse returns the consumers of all replicas that may lack the newest root. A cluster with such programs counts as one.
 func (m *Manager) rootUse(doc *document.Document, now time.Time) statusrecord.RootUse {
-	use := statusrecord.RootUseOf(doc.Live(), m.config.Notes(), now)
+	use := statusrecord.RootUseOf(doc.Live(), m.config.StatusRecords(), now)
 	s := doc.Of(m.config.Domain)
 	isSuspected := func(f document.ReportedFinding) bool { return f.ID == "program.stale-roots" }
 	isStale := func(f document.ReportedFinding) bool { return isSuspected(f) && f.Subject != syncwire.UnreadSubject }
@@ -81,7 +81,7 @@ func (m *Manager) awaitsDependents(doc *document.Document, now time.Time) bool {
 }
 
 // crossBreaks names the programs that are known to need the cross-certificate which a rotation ends.
-func (m *Manager) crossBreaks(q Asked) []string {
+func (m *Manager) crossBreaks(q Request) []string {
 	doc := m.config.Authority.Document()
 	now := time.Now()
 	if c := m.activeCross(doc, now); !q.replacesRoot() || c == nil || c.Stopped {

@@ -98,7 +98,7 @@ func (m *Manager) strandedPods(doc *document.Document, now time.Time) string {
 }
 
 // restartWaits returns the wait of a root rotation for Linkerd proxies.
-func (m *Manager) restartWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
+func (m *Manager) restartWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
 	s := doc.Of(m.config.Domain)
 	canCross := m.checkCrossSign(doc, q) == nil
 	crosses := m.willServeCross(doc, q)

@@ -78,7 +78,7 @@ func (l *linkerdWorld) expectRestarts() {
 	l.runUntil("a", "")
 }
 
-func (l *linkerdWorld) foreseen(q Asked) string { return fmt.Sprint(l.a.m.Prospect(q).Later) }
+func (l *linkerdWorld) foreseen(q Request) string { return fmt.Sprint(l.a.m.Prospect(q).Later) }
 
 func TestACrossCertificateSparesLinkerdTheRestarts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
@@ -127,7 +127,7 @@ func TestTheNextRotationWaitsForPodsWithTheOldRoot(t *testing.T) {
 			l.rotate(plannedRoot, "")
 			must(0, l.change("commit"))
 			for range between {
-				l.rotate(Asked{Kind: document.KindIssuer, Reason: document.ReasonNow}, "")
+				l.rotate(Request{Kind: document.KindIssuer, Reason: document.ReasonNow}, "")
 			}
 			expectText(t, l.plan(plannedRoot), bothPods)
 			expectText(t, l.foreseen(plannedRoot), bothPods)
@@ -201,7 +201,7 @@ func TestAFindingPrecedesTheExpiryForLinkerd(t *testing.T) {
 
 func TestOtherRotationsKeepLinkerdsRestarts(t *testing.T) {
 	target := &phases.Target{Domain: must(trust.ParseDomain("mesh.example")), Share: phases.All}
-	for name, q := range map[string]Asked{
+	for name, q := range map[string]Request{
 		"compromise": {Kind: document.KindRoot, Reason: document.ReasonCompromised},
 		"migration":  {Kind: document.KindRoot, Reason: document.ReasonNow, Migrate: target},
 	} {
@@ -221,7 +221,7 @@ func TestOtherRotationsKeepLinkerdsRestarts(t *testing.T) {
 		bubble(t, func(t *testing.T) {
 			l := newLinkerdWorld(newCrossWorld(t))
 			l.rotate(plannedRoot, document.PhaseReissue)
-			l.rotate(Asked{Kind: document.KindRoot, Reason: document.ReasonCompromised}, document.PhaseDistribute)
+			l.rotate(Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}, document.PhaseDistribute)
 			l.expectRestarts()
 		})
 	})

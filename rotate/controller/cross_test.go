@@ -15,8 +15,8 @@ import (
 )
 
 var (
-	plannedRoot  = Asked{Kind: document.KindRoot, Reason: document.ReasonNow}
-	stolenIssuer = Asked{Kind: document.KindIssuer, Reason: document.ReasonCompromised}
+	plannedRoot  = Request{Kind: document.KindRoot, Reason: document.ReasonNow}
+	stolenIssuer = Request{Kind: document.KindIssuer, Reason: document.ReasonCompromised}
 )
 
 // crossWorld has three replicas that cross-sign, of which a leads.
@@ -41,7 +41,7 @@ func (w crossWorld) root() *x509.Certificate {
 	return must(must(w.a.k.Document().Active(td, document.KindRoot)).X509())
 }
 
-func (w crossWorld) rotate(q Asked, until document.Phase) {
+func (w crossWorld) rotate(q Request, until document.Phase) {
 	w.t.Helper()
 	must(0, w.a.m.Start(w.t.Context(), "admin", q))
 	w.runUntil("a", until)
@@ -51,13 +51,13 @@ func (w crossWorld) change(what string) error {
 	return w.a.m.Change(w.t.Context(), "admin", Change{What: what})
 }
 
-func (w crossWorld) plan(q Asked) string { return strings.Join(must(w.a.m.Plan(q)).Notes, "\n") }
+func (w crossWorld) plan(q Request) string { return strings.Join(must(w.a.m.Plan(q)).Notes, "\n") }
 
 // expectCross checks that every replica serves exactly one cross-certificate from a root, or none if that is nil.
 func (w crossWorld) expectCross(when string, signer *x509.Certificate) {
 	w.t.Helper()
 	for _, s := range w.all {
-		s.k.Follow(w.t.Context())
+		s.k.Refresh(w.t.Context())
 		chain := must(s.k.Issuer()).Chain()
 		if (signer == nil && len(chain) != 1) || (signer != nil && (len(chain) != 2 || !pki.Leads(chain, signer))) {
 			w.t.Fatalf("%s: %s serves %d certificates, the last from %s", when, s.name, len(chain), chain[len(chain)-1].Issuer)
@@ -68,7 +68,7 @@ func (w crossWorld) expectCross(when string, signer *x509.Certificate) {
 // reportStale makes replica c report these programs, and the others none.
 func (w crossWorld) reportStale(names ...string) {
 	w.acknowledge(w.names()...)
-	for name, n := range w.notes {
+	for name, n := range w.records {
 		var stale statusrecord.Tally
 		if name == "c" {
 			stale.Add(len(names), names...)
@@ -78,7 +78,7 @@ func (w crossWorld) reportStale(names ...string) {
 			n.Evidence.Stale = stale.Record()
 		}
 		n.Evidence.Unverified = stale.Record()
-		w.notes[name] = n
+		w.records[name] = n
 	}
 }
 
@@ -103,7 +103,7 @@ func TestSVIDsCarryOneCrossCertificate(t *testing.T) {
 		w.runUntil("a", "")
 		second := w.root()
 		must(0, w.change("commit"))
-		w.rotate(Asked{Kind: document.KindIssuer, Reason: document.ReasonNow}, "")
+		w.rotate(Request{Kind: document.KindIssuer, Reason: document.ReasonNow}, "")
 		w.expectCross("after a commit and a new issuer", first)
 		must(0, w.change("stop-cross-certificate"))
 		w.expectCross("stopped", nil)
@@ -125,7 +125,7 @@ func TestSVIDsCarryOneCrossCertificate(t *testing.T) {
 func TestThePlanSaysWhyARotationIsNotCrossSigned(t *testing.T) {
 	asIs := func(*authority.Config) {}
 	for why, c := range map[string]struct {
-		q      Asked
+		q      Request
 		change func(*authority.Config)
 	}{
 		"rotation.crossSign: true": {plannedRoot, func(c *authority.Config) { c.CrossSign = nil }},
@@ -154,14 +154,14 @@ func TestALostRootKeyHoldsTheRotationUntilItIsForced(t *testing.T) {
 		must(0, w.keys.Delete(t.Context(), w.state().Get(document.KindRoot, pki.ID(w.root())).KeyRef))
 		w.rotate(plannedRoot, document.PhasePrepare)
 		w.a.m.reconcile(t.Context(), time.Now())
-		expectText(t, w.a.m.Status().Trouble, "cannot cross-sign", "--force")
+		expectText(t, w.a.m.Status().Failure, "cannot cross-sign", "--force")
 		must(0, w.change("rollback"))
-		w.rotate(Asked{Kind: document.KindRoot, Reason: document.ReasonNow, Force: true}, "")
+		w.rotate(Request{Kind: document.KindRoot, Reason: document.ReasonNow, Force: true}, "")
 		w.expectCross("forced", nil)
 		w.a.audited(t, "proceeds with --force", "cannot cross-sign")
 
 		working := w.root()
-		w.rotate(Asked{Kind: document.KindRoot, Reason: document.ReasonNow, Force: true}, "")
+		w.rotate(Request{Kind: document.KindRoot, Reason: document.ReasonNow, Force: true}, "")
 		w.expectCross("forced, with a key that works", working)
 	})
 }
@@ -183,9 +183,9 @@ func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
 		expectText(t, w.plan(plannedRoot), "no longer carry", "billing")
 
 		w.reportStale()
-		absent := w.notes["c"]
+		absent := w.records["c"]
 		absent.Evidence.Stale = statusrecord.Tally{}.Record()
-		w.notes["c"] = absent
+		w.records["c"] = absent
 		if w.a.m.reconcile(t.Context(), time.Now()); w.phase() != "" {
 			t.Fatal("rootMaxAge did not wait for an absent agent's program")
 		}
@@ -205,16 +205,16 @@ func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
 func TestARotationThatCutsOffAKnownProgramIsRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newCrossWorld(t)
-		breaks := func(q Asked) string { return strings.Join(must(w.a.m.Plan(q)).Breaks, "\n") }
+		breaks := func(q Request) string { return strings.Join(must(w.a.m.Plan(q)).Breaks, "\n") }
 		w.rotate(plannedRoot, "")
 		w.reportStale("billing")
 		stale, _, _ := w.a.m.CrossProblems()
 		expectText(t, stale, "billing")
-		for _, q := range []Asked{plannedRoot, migrationRequest(100)} {
+		for _, q := range []Request{plannedRoot, migrationRequest(100)} {
 			expectText(t, breaks(q), "lose the cross-certificate", "billing")
 			expectText(t, fmt.Sprint(w.a.m.Start(t.Context(), "admin", q)), "billing", "--force")
 		}
-		if got := breaks(Asked{Kind: document.KindIssuer, Reason: document.ReasonNow}); got != "" {
+		if got := breaks(Request{Kind: document.KindIssuer, Reason: document.ReasonNow}); got != "" {
 			t.Errorf("an issuer rotation keeps the cross-certificate, but breaks: %s", got)
 		}
 		must(0, w.change("stop-cross-certificate"))
@@ -358,8 +358,8 @@ func TestRollbackReversesAMigration(t *testing.T) {
 			w.rotate(migrationRequest(100), phase)
 			must(0, w.change("rollback"))
 			w.runUntil("a", "")
-			if err := w.change("rollback"); err == nil || w.a.k.Present() != td {
-				t.Fatalf("%s: the domain is %s; a second rollback returns %v", phase, w.a.k.Present(), err)
+			if err := w.change("rollback"); err == nil || w.a.k.CurrentDomain() != td {
+				t.Fatalf("%s: the domain is %s; a second rollback returns %v", phase, w.a.k.CurrentDomain(), err)
 			}
 			w.rotate(migrationRequest(100), "")
 			time.Sleep(24 * time.Hour)

@@ -19,12 +19,12 @@ func TestDownstreamIssuersBlockRootRotation(t *testing.T) {
 		begun := time.Now()
 		end := time.Now().Add(30 * time.Hour)
 		if err := a.k.Change(t.Context(), func(next *document.Document) error {
-			next.State(td).Below = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: end}, {To: "x", Root: root, Until: begun}}
+			next.State(td).DownstreamIssuers = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: end}, {To: "x", Root: root, Until: begun}}
 			return nil
 		}); err != nil {
 			t.Fatal(err)
 		}
-		plan := must(a.m.Plan(Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}))
+		plan := must(a.m.Plan(Request{Kind: document.KindRoot, Reason: document.ReasonRequested}))
 		if notes := strings.Join(plan.Notes, "\n"); !strings.Contains(notes, "downstream server spiffe://cluster.local/ns/chancery/sa/east has an issuer") || strings.Contains(notes, "server x") {
 			t.Errorf("the plan says %s", notes)
 		}
@@ -56,7 +56,7 @@ func TestDownstreamIssuersBlockRootRotation(t *testing.T) {
 
 func (w *world) begin(t *testing.T, name string, kind document.AuthorityKind) {
 	t.Helper()
-	if err := w.makeLeader(name).m.Start(t.Context(), "uid 0", Asked{Kind: kind, Reason: document.ReasonAsked}); err != nil {
+	if err := w.makeLeader(name).m.Start(t.Context(), "uid 0", Request{Kind: kind, Reason: document.ReasonRequested}); err != nil {
 		t.Fatal(err)
 	}
 }

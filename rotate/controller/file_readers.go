@@ -11,7 +11,7 @@ import (
 )
 
 // fileReadersTime returns how long the gate readers will hold reissue, or 0 if it will not appear.
-func (m *Manager) fileReadersTime(doc *document.Document, q Asked, now time.Time) time.Duration {
+func (m *Manager) fileReadersTime(doc *document.Document, q Request, now time.Time) time.Duration {
 	floor := m.floor(q.Reason)
 	if q.Migrate != nil {
 		floor = max(floor, m.config.MigrationFloor)
@@ -24,11 +24,11 @@ func (m *Manager) fileReadersTime(doc *document.Document, q Asked, now time.Time
 }
 
 func (m *Manager) hasUnconfirmedFiles(doc *document.Document, now time.Time) bool {
-	reportsFiles := func(n statusrecord.Note) bool {
+	reportsFiles := func(n statusrecord.Record) bool {
 		live := slices.ContainsFunc(doc.Live(), func(l document.LogState) bool { return l.Replica == n.Replica })
 		return live && n.Evidence.HasFiles(wait.FilesPresent)
 	}
-	if slices.ContainsFunc(m.config.Notes(), reportsFiles) {
+	if slices.ContainsFunc(m.config.StatusRecords(), reportsFiles) {
 		return true
 	}
 	return m.config.UnconfirmedFiles != nil && m.config.UnconfirmedFiles(now)

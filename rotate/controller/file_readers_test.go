@@ -16,8 +16,8 @@ func TestThePlanCountsTheReadersOfFiles(t *testing.T) {
 		a := w.makeLeader("a")
 		w.acknowledge("a", "b")
 		a.m.config.Floor = 10 * time.Minute
-		root := Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}
-		expect := func(when string, q Asked, want bool) {
+		root := Request{Kind: document.KindRoot, Reason: document.ReasonRequested}
+		expect := func(when string, q Request, want bool) {
 			t.Helper()
 			waits := slices.ContainsFunc(a.m.Prospect(q).Later, func(w wait.Wait) bool {
 				return w.Phase == "reissue" && w.Gate == phases.GateReaders && w.Lasts >= 10*time.Minute
@@ -32,12 +32,12 @@ func TestThePlanCountsTheReadersOfFiles(t *testing.T) {
 		a.m.config.UnconfirmedFiles = func(time.Time) bool { return true }
 		expect("with files that no record has yet", root, true)
 		a.m.config.UnconfirmedFiles = nil
-		n := w.notes["b"]
+		n := w.records["b"]
 		n.Evidence.Files = wait.FilesPresent
-		w.notes["b"] = n
+		w.records["b"] = n
 		expect("with files at another replica", root, true)
-		expect("an issuer", Asked{Kind: document.KindIssuer, Reason: document.ReasonAsked}, false)
-		expect("a compromise", Asked{Kind: document.KindRoot, Reason: document.ReasonCompromised}, false)
+		expect("an issuer", Request{Kind: document.KindIssuer, Reason: document.ReasonRequested}, false)
+		expect("a compromise", Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}, false)
 		with := must(a.m.Plan(root)).Phases[3]
 		if with.Least-without.Least != 10*time.Minute || with.Most-without.Most != 10*time.Minute {
 			t.Errorf("reissue is %+v with files, and %+v without", with, without)

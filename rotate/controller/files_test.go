@@ -83,7 +83,7 @@ func (p *pluggedWorld) advance(leader string, minutes int) {
 	p.t.Helper()
 	for range minutes {
 		s := p.makeLeader(leader)
-		s.k.Mind(p.t.Context())
+		s.k.Reconcile(p.t.Context())
 		s.m.reconcile(p.t.Context(), time.Now())
 		p.acknowledge(p.names()...)
 		time.Sleep(time.Minute)
@@ -97,7 +97,7 @@ func (p *pluggedWorld) expect(when string, phase document.Phase, signs *ca.Creat
 	}
 	for _, name := range p.names() {
 		s := p.all[name]
-		s.k.Follow(p.t.Context())
+		s.k.Refresh(p.t.Context())
 		if got := p.issues(s); got != authority.CertificateID(signs.Issuer) {
 			p.t.Errorf("%s: %s signs with %s", when, name, got)
 		}
@@ -127,7 +127,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		b := p.all["b"]
 		p.advance("a", 2)
 		p.expect("at first", "", p.old, 1)
-		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), "name the new root") {
+		if err := a.m.Start(t.Context(), "test", Request{Kind: document.KindRoot, Reason: document.ReasonRequested}); err == nil || !strings.Contains(err.Error(), "name the new root") {
 			t.Errorf("by command: %v", err)
 		}
 
@@ -160,7 +160,7 @@ func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 		// Step 2 while a replica lacks the new root: the key is loaded, but not used.
 		b.stalled = true
 		p.acknowledge("a", "b")
-		delete(p.notes, "b")
+		delete(p.records, "b")
 		p.change("a b", p.new, p.old.Root, p.new.Root)
 		if p.refused["a"] != nil || p.refused["b"] != nil {
 			t.Fatal(p.refused)

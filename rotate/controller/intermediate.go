@@ -50,12 +50,12 @@ func (m *Manager) CheckSignsIssuers(ctx context.Context, ask bool) error {
 		if err != nil {
 			return err
 		}
-		of := root.DomainOf(doc.Present(td))
+		of := root.DomainOf(doc.CurrentDomain(td))
 		if _, unfit := doc.ClusterSigner(td, root); unfit != nil && ask {
 			err = m.probeIntermediate(ctx, cert, of)
 		}
 		if err == nil {
-			err = m.checkRoom(doc, cert, of)
+			err = m.checkPathLength(doc, cert, of)
 		}
 		if err != nil {
 			return fmt.Errorf("this CA cannot sign issuers for other servers under root %q: %w", cert.Subject, err)
@@ -79,10 +79,10 @@ func (m *Manager) probeIntermediate(ctx context.Context, root *x509.Certificate,
 	return nil
 }
 
-// checkRoom judges an external root by what is known of the source of its issuers.
-func (m *Manager) checkRoom(doc *document.Document, root *x509.Certificate, td trust.Domain) error {
+// checkPathLength judges an external root by what is known of the source of its issuers.
+func (m *Manager) checkPathLength(doc *document.Document, root *x509.Certificate, td trust.Domain) error {
 	check := func(path []*x509.Certificate, further int, remedy string) error {
-		if err := pki.CheckRoom(path, further, td.String()); err != nil {
+		if err := pki.CheckPathLength(path, further, td.String()); err != nil {
 			return fmt.Errorf("%w%s", err, remedy)
 		}
 		return nil
@@ -139,7 +139,7 @@ func (m *Manager) checkFollowed(doc *document.Document, root *x509.Certificate, 
 	if !m.hasClusters(doc, root, now) {
 		return nil
 	}
-	err := m.checkRoom(doc, root, td)
+	err := m.checkPathLength(doc, root, td)
 	if errors.Is(err, errUnderChancery) {
 		err = fmt.Errorf("%w. Once each cluster follows that parent, run `chancery downstream forget NAME` here", err)
 	}
@@ -163,5 +163,5 @@ func (m *Manager) checkUndone(doc *document.Document, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	return m.checkFollowed(doc, cert, root.DomainOf(doc.Present(m.config.Domain)), now)
+	return m.checkFollowed(doc, cert, root.DomainOf(doc.CurrentDomain(m.config.Domain)), now)
 }

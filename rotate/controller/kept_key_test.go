@@ -22,11 +22,11 @@ func TestAReplicaKeepsTheOldKeyBeforeItAcknowledges(t *testing.T) {
 			t.Fatalf("phase %q", got)
 		}
 		p.change("b", p.new, p.new.Root)
-		b.k.Follow(t.Context())
+		b.k.Refresh(t.Context())
 		if err := b.k.HoldsPrepared(t.Context()); err == nil || !strings.Contains(err.Error(), "not yet stored the key") {
 			t.Errorf("before the key is stored: %v", err)
 		}
-		b.k.Mind(t.Context())
+		b.k.Reconcile(t.Context())
 		if err := b.k.HoldsPrepared(t.Context()); err != nil || !p.state().Predecessor().HasKey() {
 			t.Errorf("after the key is stored: %v", err)
 		}

@@ -23,23 +23,23 @@ import (
 
 // Config configures a Manager.
 type Config struct {
-	Domain    trust.Domain
-	Authority *authority.Manager
-	Notes     func() []statusrecord.Note // see stages.Evidence
-	Changed   func() <-chan struct{}     // closed when Notes changes; called before Notes
-	Floor     time.Duration              // see stages.Evidence
+	Domain        trust.Domain
+	Authority     *authority.Manager
+	StatusRecords func() []statusrecord.Record // see phases.Evidence
+	Changed       func() <-chan struct{}       // closed when Notes changes; called before Notes
+	Floor         time.Duration                // see phases.Evidence
 	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, unless the old root
 	// is stolen or has a deadline.
 	Propagation time.Duration
 	// MigrationFloor raises Floor in a migration, for the policies and secure naming that must name the new domain first.
 	MigrationFloor time.Duration
-	// Unpublished: see stages.Evidence. It is called every second. May be nil.
+	// Unpublished: see phases.Evidence. It is called every second. May be nil.
 	Unpublished func() []string
-	// LoadingCRLs: see stages.Evidence. May be nil.
+	// LoadingCRLs: see phases.Evidence. May be nil.
 	LoadingCRLs func() bool
-	// Holders: see stages.Evidence. May be nil.
+	// Holders: see phases.Evidence. May be nil.
 	Holders func() ([]phases.Holder, error)
-	// ReissueTime: see stages.Evidence. May be nil.
+	// ReissueTime: see phases.Evidence. May be nil.
 	ReissueTime func() time.Duration
 	LeafTTL     time.Duration // maximum leaf lifetime
 	Typical     time.Duration // typical leaf lifetime, for estimates; zero means LeafTTL
@@ -58,7 +58,7 @@ type Config struct {
 	Siblings Siblings
 	// Parent is the parent CA; nil without one.
 	Parent Parent
-	// Follows is set if that parent decides the rotations of the root; see stages.Follow.
+	// Follows is set if that parent decides the rotations of the root; see phases.Follow.
 	Follows bool
 	// FollowRoots is set if every new root of that parent starts a rotation; see RootToFollow.
 	FollowRoots bool
@@ -72,17 +72,17 @@ type Config struct {
 	Verifiers func(time.Time) []statusrecord.VerifierCount
 	// UnconfirmedFiles is like Verifiers, for wait.FilesPresent. May be nil.
 	UnconfirmedFiles func(time.Time) bool
-	// Webhooks: see stages.Evidence.
+	// Webhooks: see phases.Evidence.
 	Webhooks bool
-	// UndoFor and TokenTTL: see stages.Evidence.
+	// UndoFor and TokenTTL: see phases.Evidence.
 	UndoFor, TokenTTL time.Duration
 	// Names lists the names that workloads get; may be nil.
 	Names NamesInUse
-	// Blind describes consumers that cannot enforce CRLs, for plans; may be nil.
-	Blind   func() []string
-	Log     *audit.Log
-	Logger  *slog.Logger
-	Metrics prometheus.Registerer // may be nil
+	// IgnoresCRLs describes consumers that cannot enforce CRLs, for plans; may be nil.
+	IgnoresCRLs func() []string
+	Log         *audit.Log
+	Logger      *slog.Logger
+	Metrics     prometheus.Registerer // may be nil
 }
 
 // NamesInUse calls a function with the DNS names and the common name of each registration or pod that has any.
@@ -216,7 +216,7 @@ func (m *Manager) lead(ctx context.Context, now time.Time) error {
 // evidence returns the current evidence without Files, which the caller adds.
 func (m *Manager) evidence() phases.Evidence {
 	e := phases.Evidence{
-		Notes: m.config.Notes(), Floor: m.floor(document.ReasonAsked), LeafTTL: m.config.LeafTTL,
+		StatusRecords: m.config.StatusRecords(), Floor: m.floor(document.ReasonRequested), LeafTTL: m.config.LeafTTL,
 		Webhooks: m.config.Webhooks, Holders: m.config.Holders, CannotSign: m.config.Authority.InUse() == nil,
 		Breaks: m.breaks, UndoFor: m.config.UndoFor, TokenTTL: m.config.TokenTTL,
 	}
@@ -277,7 +277,7 @@ func (m *Manager) advance(ctx context.Context, e phases.Evidence, now time.Time)
 	next, actions := phases.Next(doc, td, e, now)
 	for _, act := range actions {
 		if act.Event != "" && !m.audited[act.Event] {
-			if err := m.audit(ctx, "server "+a.Replica(), act.Event); err != nil {
+			if err := m.audit(ctx, "server "+a.ReplicaName(), act.Event); err != nil {
 				return false, fmt.Errorf("writing the rotation step to the audit log: %w", err)
 			}
 			m.audited[act.Event] = true

@@ -23,8 +23,8 @@ type Use struct {
 }
 
 // requestOf reconstructs the request that started a rotation.
-func requestOf(r *document.Rotation) Asked {
-	q := Asked{Kind: r.Kind, Reason: r.Reason, Partial: r.Partial}
+func requestOf(r *document.Rotation) Request {
+	q := Request{Kind: r.Kind, Reason: r.Reason, Partial: r.Partial}
 	if m := r.Migration; m != nil {
 		to, err := trust.ParseDomain(m.To)
 		if err == nil {
@@ -46,7 +46,7 @@ func (m *Manager) checkConfig(to trust.Domain) error {
 func (m *Manager) checkMigration(doc *document.Document, t *phases.Target) error {
 	trial := doc.Clone()
 	err := phases.Start(trial, m.config.Domain, phases.Request{
-		Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "plan", ID: "plan", Migrate: t,
+		Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "plan", ID: "plan", Migrate: t,
 	}, time.Now())
 	if doc.Rotating(m.config.Domain) != nil { // only a note in the plan, which is still useful
 		err = doc.CheckMigration(m.config.Domain, t.Domain)
@@ -140,7 +140,7 @@ func partialPhases(all []PlannedPhase) []PlannedPhase {
 
 // migrationNotes returns what an admin must know or change before a migration.
 func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes []string) {
-	from := doc.Present(m.config.Domain)
+	from := doc.CurrentDomain(m.config.Domain)
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	add("before %s is issued: wherever spiffe://%s/... is matched exactly outside Chancery's policies (Envoy SAN "+
 		"matchers, other meshes' policies, go-spiffe programs), add spiffe://%s/...", to, from, to)
@@ -190,7 +190,7 @@ func (m *Manager) formerDomainUses(doc *document.Document, now time.Time) []Use 
 
 // federationUses returns the federated trust domains, whose admins must be told of a migration.
 func (m *Manager) federationUses(doc *document.Document, from trust.Domain) (all []Use) {
-	for name := range doc.Foreign {
+	for name := range doc.Federated {
 		all = append(all, Use{Kind: "federates", Who: name, Detail: fmt.Sprintf(
 			"if it also trusts %s, it must federate with the new domain before certificates are issued there", from)})
 	}

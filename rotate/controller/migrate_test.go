@@ -15,8 +15,8 @@ import (
 
 var newTD = must(trust.ParseDomain("new.example"))
 
-func migrationRequest(share int, namespaces ...string) Asked {
-	return Asked{Kind: document.KindRoot, Reason: document.ReasonAsked, Migrate: &phases.Target{Domain: newTD, Share: share, Namespaces: namespaces}}
+func migrationRequest(share int, namespaces ...string) Request {
+	return Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Migrate: &phases.Target{Domain: newTD, Share: share, Namespaces: namespaces}}
 }
 
 // TestMigration migrates two servers to a new trust domain and back, and checks the document, the audit log, the status
@@ -59,18 +59,18 @@ func TestMigration(t *testing.T) {
 		}
 		b.audited(t, `"actor":"uid 0"`, "trust migrate issue: migration", "issuing to all identities")
 		w.runUntil("a", document.PhaseReissue)
-		if w.state().Present(td) != td {
+		if w.state().CurrentDomain(td) != td {
 			t.Error("the CA has its new name before the old root is gone")
 		}
 		w.runUntil("a", "")
 		w.checkKeyStore()
 		s = w.state()
-		if s.Present(td) != newTD || fmt.Sprint(s.Former) != "[cluster.local]" || s.Past[0].Outcome != document.OutcomeDone || len(s.Authorities) != 2 || b.m.Status().Domain != newTD {
-			t.Fatalf("%s, formerly %v: %+v", s.Present(td), s.Former, s.Past)
+		if s.CurrentDomain(td) != newTD || fmt.Sprint(s.Former) != "[cluster.local]" || s.Past[0].Outcome != document.OutcomeDone || len(s.Authorities) != 2 || b.m.Status().Domain != newTD {
+			t.Fatalf("%s, formerly %v: %+v", s.CurrentDomain(td), s.Former, s.Past)
 		}
 
 		// Back, with a rollback on the way.
-		home := Asked{Kind: document.KindRoot, Reason: document.ReasonAsked, Migrate: &phases.Target{Domain: td, Share: phases.All}}
+		home := Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Migrate: &phases.Target{Domain: td, Share: phases.All}}
 		for _, outcome := range []string{document.OutcomeRolledBack, document.OutcomeDone} {
 			if err := a.m.Start(t.Context(), "uid 0", home); err != nil {
 				t.Fatal(err)
@@ -85,13 +85,13 @@ func TestMigration(t *testing.T) {
 			if got := w.state().Past[0].Outcome; got != outcome {
 				t.Fatalf("it ended as %s, not %s", got, outcome)
 			}
-			if outcome == document.OutcomeRolledBack && w.state().Present(td) != newTD {
-				t.Errorf("after a rollback the CA is %s", w.state().Present(td))
+			if outcome == document.OutcomeRolledBack && w.state().CurrentDomain(td) != newTD {
+				t.Errorf("after a rollback the CA is %s", w.state().CurrentDomain(td))
 			}
 		}
 		w.checkKeyStore()
-		if s := w.state(); s.Present(td) != td || fmt.Sprint(s.Former) != "[new.example]" || len(s.Authorities) != 2 {
-			t.Errorf("%s, formerly %v", s.Present(td), s.Former)
+		if s := w.state(); s.CurrentDomain(td) != td || fmt.Sprint(s.Former) != "[new.example]" || len(s.Authorities) != 2 {
+			t.Errorf("%s, formerly %v", s.CurrentDomain(td), s.Former)
 		}
 	})
 }
@@ -119,7 +119,7 @@ func TestD24MigrationNeedsAllServers(t *testing.T) {
 		refused("new.example is an alias")
 		a.m.config.Refuses = nil
 		if err := a.k.Change(t.Context(), func(d *document.Document) error {
-			d.Foreign = map[string]*document.FederatedDomain{newTD.String(): {Bundle: []byte("{}"), Since: time.Now(), Actor: "test"}}
+			d.Federated = map[string]*document.FederatedDomain{newTD.String(): {Bundle: []byte("{}"), Since: time.Now(), Actor: "test"}}
 			return nil
 		}); err != nil {
 			t.Fatal(err)

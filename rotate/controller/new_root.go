@@ -94,7 +94,7 @@ type Parent interface {
 }
 
 // replacesRoot reports whether a request replaces the root.
-func (q Asked) replacesRoot() bool {
+func (q Request) replacesRoot() bool {
 	return q.Kind == document.KindRoot || q.Reason == document.ReasonCompromised
 }
 
@@ -102,7 +102,7 @@ func (q Asked) replacesRoot() bool {
 var errNotOffered = errors.New("neither the plugged-in files nor the parent CA offer a root with that fingerprint")
 
 // knownRoot returns the external root that a request names, or nil for a generated one. It does not ask the parent.
-func (m *Manager) knownRoot(q Asked) (*x509.Certificate, error) {
+func (m *Manager) knownRoot(q Request) (*x509.Certificate, error) {
 	switch n := q.NewRoot; {
 	case !q.replacesRoot() && n != (NewRoot{}):
 		return nil, errors.New("a rotation of the issuer keeps the root, so it takes no new root")
@@ -121,10 +121,10 @@ func (m *Manager) knownRoot(q Asked) (*x509.Certificate, error) {
 
 // checkConstraints returns an error if no issuer under a root could pass the chain check, so that the rotation would
 // wait forever. root may be nil.
-func (m *Manager) checkConstraints(q Asked, root *x509.Certificate) error {
+func (m *Manager) checkConstraints(q Request, root *x509.Certificate) error {
 	now := time.Now()
 	if root == nil || pki.CheckCA(root, now) != nil || !pki.SelfSigned(root) {
-		return nil // stages.Start refuses the last two
+		return nil // phases.Start refuses the last two
 	}
 	td := m.newDomain(q.Migrate)
 	alone := []*x509.Certificate{root}
@@ -140,18 +140,18 @@ func (m *Manager) newDomain(migrate *phases.Target) trust.Domain {
 	if migrate != nil {
 		return migrate.Domain
 	} else if active, err := a.Document().Active(m.config.Domain, document.KindRoot); err == nil {
-		return active.DomainOf(a.Present()) // a compromise keeps the domain that a migration has activated
+		return active.DomainOf(a.CurrentDomain()) // a compromise keeps the domain that a migration has activated
 	}
-	return a.Present()
+	return a.CurrentDomain()
 }
 
 // findRoot is like knownRoot, but asks the parent about an unknown fingerprint.
-func (m *Manager) findRoot(ctx context.Context, q Asked) (*x509.Certificate, error) {
+func (m *Manager) findRoot(ctx context.Context, q Request) (*x509.Certificate, error) {
 	root, err := m.knownRoot(q)
 	if !errors.Is(err, errNotOffered) || m.config.Parent == nil {
 		return root, err
 	}
-	td := m.config.Authority.Present()
+	td := m.config.Authority.CurrentDomain()
 	if q.Migrate != nil {
 		td = q.Migrate.Domain
 	}
@@ -186,7 +186,7 @@ func withFingerprint(roots []*x509.Certificate, fingerprint string) *x509.Certif
 }
 
 // errNoNewRoot lists the choices of a server that does not hold its root's key.
-func (m *Manager) errNoNewRoot(q Asked) error {
+func (m *Manager) errNoNewRoot(q Request) error {
 	a := m.config.Authority
 	choices := ""
 	r := a.Document().Rotating(m.config.Domain)

@@ -15,7 +15,7 @@ import (
 func (w *world) expectRoots(canary, shop, servers string) {
 	w.t.Helper()
 	for _, s := range w.all {
-		s.k.Follow(w.t.Context())
+		s.k.Refresh(w.t.Context())
 		for id, want := range map[trust.ID]string{
 			must(trust.WorkloadID(td, "canary", "a")): canary, must(trust.WorkloadID(td, "shop", "a")): shop,
 			trust.SystemID(td, "server"): servers,
@@ -33,7 +33,7 @@ func (w *world) expectRoots(canary, shop, servers string) {
 
 func startPartial(t *testing.T) (w *world, old, next string) {
 	w = newWorld(t, "a b", nil)
-	q := Asked{Kind: document.KindRoot, Reason: document.ReasonAsked, Partial: &document.Portion{Namespaces: []string{"canary"}}}
+	q := Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Partial: &document.Portion{Namespaces: []string{"canary"}}}
 	w.acknowledge("a", "b")
 	if p, err := w.all["b"].m.Plan(q); err != nil || p.Phases[2].Phase != document.PhaseIssue {
 		t.Fatalf("%v: %+v", err, p)
@@ -54,7 +54,7 @@ func TestPartialRotationOutlastsItsIssuersAndRestarts(t *testing.T) {
 		for range 25 { // two and a half lifetimes of an issuer
 			time.Sleep(10 * time.Hour)
 			a := w.makeLeader("a")
-			a.k.Mind(t.Context())
+			a.k.Reconcile(t.Context())
 			a.m.reconcile(t.Context(), time.Now())
 			w.acknowledge("a", "b")
 			w.expectRoots(next, old, old)
@@ -101,7 +101,7 @@ func TestPartialRotationIsRolledBack(t *testing.T) {
 func TestCompromisePreemptsAPartialRotation(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w, old, next := startPartial(t)
-		q := Asked{Kind: document.KindRoot, Reason: document.ReasonCompromised, Partial: &document.Portion{Share: 5}}
+		q := Request{Kind: document.KindRoot, Reason: document.ReasonCompromised, Partial: &document.Portion{Share: 5}}
 		if err := w.all["a"].m.Start(t.Context(), "uid 0", q); err == nil {
 			t.Fatal("a compromised root keeps a share")
 		}

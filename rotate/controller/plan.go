@@ -37,11 +37,11 @@ type PlannedPhase struct {
 const propagationEstimate = 15 * time.Second
 
 // maxSilence is the greatest age of a healthy replica's status record.
-const maxSilence = 5 * statusrecord.Beat / 2
+const maxSilence = 5 * statusrecord.HeartbeatInterval / 2
 
 // Plan describes what a rotation would do and how long each phase may take, without changing anything. It returns an
 // error if the rotation is impossible.
-func (m *Manager) Plan(q Asked) (Plan, error) {
+func (m *Manager) Plan(q Request) (Plan, error) {
 	doc := m.config.Authority.Document()
 	now := time.Now()
 	root, err := m.knownRoot(q) // first, as in Start. It does not ask the parent, which would sign.
@@ -76,14 +76,14 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 }
 
 // planNewRoot checks the root that a request names, and describes it. root is nil if it is generated or not known yet.
-func (m *Manager) planNewRoot(p *Plan, doc *document.Document, q Asked, root *x509.Certificate, now time.Time) error {
+func (m *Manager) planNewRoot(p *Plan, doc *document.Document, q Request, root *x509.Certificate, now time.Time) error {
 	if err := m.checkFollowed(doc, root, m.newDomain(q.Migrate), now); err != nil {
 		return err
 	}
 	p.NewRoot = q.NewRoot.String()
 	switch {
 	case p.NewRoot == Generate:
-		p.Notes = append(p.Notes, fmt.Sprintf("the new root gets a new key (%s)", m.config.Authority.KeyPlace()))
+		p.Notes = append(p.Notes, fmt.Sprintf("the new root gets a new key (%s)", m.config.Authority.KeyLocation()))
 		return nil
 	case root == nil:
 		p.Notes = append(p.Notes, fmt.Sprintf(
@@ -107,13 +107,13 @@ func (m *Manager) planNewRoot(p *Plan, doc *document.Document, q Asked, root *x5
 		return nil
 	}
 	return phases.Start(doc.Clone(), m.config.Domain, phases.Request{
-		Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "plan", ID: "plan", Root: root,
+		Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "plan", ID: "plan", Root: root,
 	}, now)
 }
 
 // outline returns a plan without notes. Notes inspect every agent, which is too expensive for a status that is polled
 // every second.
-func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan, error) {
+func (m *Manager) outline(doc *document.Document, q Request, now time.Time) (Plan, error) {
 	c := m.config
 	kind := q.Kind
 	reason := q.Reason
@@ -138,7 +138,7 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 		p.FromRoot = root.ID
 		p.Phases = m.rootPhases(reason, now)
 		if q.Migrate != nil {
-			p.Phases = m.migrationPhases(p.Phases, doc.Present(c.Domain), q.Migrate)
+			p.Phases = m.migrationPhases(p.Phases, doc.CurrentDomain(c.Domain), q.Migrate)
 		} else if q.Partial != nil {
 			p.Phases = partialPhases(p.Phases)
 		}
@@ -169,8 +169,8 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 // replicas have announced, capped at what the profiles allow.
 func (m *Manager) longestLifetime(now time.Time) time.Duration {
 	lifetime := m.typicalLifetime()
-	for _, n := range m.config.Notes() {
-		lifetime = max(lifetime, n.Evidence.Ahead.Sub(now))
+	for _, n := range m.config.StatusRecords() {
+		lifetime = max(lifetime, n.Evidence.MaxNotAfter.Sub(now))
 		for _, b := range n.Evidence.Behind {
 			lifetime = max(lifetime, b.Until.Sub(now))
 		}
@@ -250,7 +250,7 @@ func (m *Manager) issuerPhases(reason document.Reason, now time.Time) []PlannedP
 const maxNamed = 5
 
 // planNotes returns what an admin should know beforehand, apart from the waits.
-func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (notes []string) {
+func (m *Manager) planNotes(doc *document.Document, q Request, now time.Time) (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	kind := q.Kind
 	reason := q.Reason
@@ -297,8 +297,8 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 		}
 		add("replace any copies of roots.pem (%s) after distribute begins and before %s", copies, deadline)
 	}
-	if m.config.Blind != nil && reason == document.ReasonCompromised {
-		if blind := m.config.Blind(); len(blind) > 0 {
+	if m.config.IgnoresCRLs != nil && reason == document.ReasonCompromised {
+		if blind := m.config.IgnoresCRLs(); len(blind) > 0 {
 			named := strings.Join(blind[:min(len(blind), maxNamed)], "; ")
 			if len(blind) > maxNamed {
 				named += "; and others"
@@ -316,7 +316,7 @@ func (m *Manager) serves(program string) bool {
 	if m.config.Verifiers != nil && slices.ContainsFunc(m.config.Verifiers(time.Now()), runs) {
 		return true
 	}
-	return slices.ContainsFunc(m.config.Notes(), func(n statusrecord.Note) bool {
+	return slices.ContainsFunc(m.config.StatusRecords(), func(n statusrecord.Record) bool {
 		return slices.ContainsFunc(n.Evidence.Verifiers, runs)
 	})
 }

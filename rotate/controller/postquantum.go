@@ -10,7 +10,7 @@ import (
 )
 
 // keyTypeNotes tells how a rotation changes the keys of SVIDs.
-func (m *Manager) keyTypeNotes(doc *document.Document, q Asked) (notes []string) {
+func (m *Manager) keyTypeNotes(doc *document.Document, q Request) (notes []string) {
 	active, err := doc.Active(m.config.Domain, document.KindRoot)
 	if err != nil || !q.replacesRoot() {
 		return nil

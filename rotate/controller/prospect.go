@@ -24,7 +24,7 @@ const (
 )
 
 // Prospect returns what can be foreseen of a rotation that starts now. It has no phases if none can.
-func (m *Manager) Prospect(q Asked) wait.Prospect {
+func (m *Manager) Prospect(q Request) wait.Prospect {
 	doc := m.config.Authority.Document()
 	now := time.Now()
 	p, _ := m.outline(doc, q, now)
@@ -69,7 +69,7 @@ func (f *foreseen) add(phase document.Phase, gate, format string, args ...any) *
 }
 
 // laterWaits returns the waits that follow from the settings, the document and the status records.
-func (m *Manager) laterWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
+func (m *Manager) laterWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
 	f = m.replicaWaits(doc, q, now)
 	floor := m.floor(q.Reason)
 	isPartial := q.Partial != nil && q.Partial.Share < phases.All
@@ -101,17 +101,17 @@ func (m *Manager) laterWaits(doc *document.Document, q Asked, now time.Time) (f 
 }
 
 // replicaWaits returns the waits for replicas that are silent, dead, or have lost track of consumers.
-func (m *Manager) replicaWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
-	e := phases.Evidence{Notes: m.config.Notes(), LeafTTL: m.config.LeafTTL}
+func (m *Manager) replicaWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
+	e := phases.Evidence{StatusRecords: m.config.StatusRecords(), LeafTTL: m.config.LeafTTL}
 	for _, l := range doc.Live() {
 		var silence string
-		switch at := slices.IndexFunc(e.Notes, func(n statusrecord.Note) bool { return n.Replica == l.Replica }); {
+		switch at := slices.IndexFunc(e.StatusRecords, func(n statusrecord.Record) bool { return n.Replica == l.Replica }); {
 		case at < 0:
 			silence = "has never reported"
-		case e.Notes[at].Stopped():
+		case e.StatusRecords[at].Stopped():
 			silence = "is stopped"
-		case now.Sub(e.Notes[at].Seen) > maxSilence:
-			silence = "last reported at " + text.Time(e.Notes[at].Seen)
+		case now.Sub(e.StatusRecords[at].Seen) > maxSilence:
+			silence = "last reported at " + text.Time(e.StatusRecords[at].Seen)
 		default:
 			continue
 		}
@@ -137,7 +137,7 @@ func (m *Manager) replicaWaits(doc *document.Document, q Asked, now time.Time) (
 
 // outsideWaits returns the waits of a root rotation for other CAs and for its admin. One that recurs is given for the
 // last phase that it holds.
-func (m *Manager) outsideWaits(doc *document.Document, q Asked, now time.Time) foreseen {
+func (m *Manager) outsideWaits(doc *document.Document, q Request, now time.Time) foreseen {
 	s := doc.Of(m.config.Domain)
 	f := downstreamWaits(s, now)
 	if s.Followed != nil {
@@ -158,7 +158,7 @@ func (m *Manager) outsideWaits(doc *document.Document, q Asked, now time.Time) f
 		}
 	}
 	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil {
-		for _, x := range document.DownstreamUnder(s.Below, root.ID, now) {
+		for _, x := range document.DownstreamUnder(s.DownstreamIssuers, root.ID, now) {
 			f.add(document.PhaseDistribute, phases.GateIssuers, "downstream server %s has an issuer under this root and "+
 				"pins the root; gate issuers waits until that issuer expires, at %s or later if it is renewed",
 				x.To, text.Time(x.Until))
@@ -168,7 +168,7 @@ func (m *Manager) outsideWaits(doc *document.Document, q Asked, now time.Time) f
 }
 
 // successorWaits returns the waits that depend on the successor. Once that exists, the gates show them.
-func (m *Manager) successorWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
+func (m *Manager) successorWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
 	if q.replacesRoot() && q.NewRoot.String() != Generate {
 		f.add(document.PhaseDistribute, phases.GateSuccessor,
 			"an issuer under the new root has to come from the plugged-in files, the parent CA or an import")

@@ -67,7 +67,7 @@ func (m *Manager) checkRoot(doc *document.Document, p *Replacement) error {
 	if err != nil {
 		return err
 	}
-	// A compromise may also name the predecessor of the rotation in progress; see stages.Start.
+	// A compromise may also name the predecessor of the rotation in progress; see phases.Start.
 	named := []*document.Authority{root}
 	if s := doc.Of(m.config.Domain); s.Rotation != nil && p.Reason == document.ReasonCompromised {
 		named = append(named, s.Get(document.KindRoot, s.Rotation.FromRoot))
@@ -121,7 +121,7 @@ func (m *Manager) startReplacement(ctx context.Context, p *Replacement) error {
 	if err != nil {
 		return err
 	}
-	root, err := m.findRoot(ctx, Asked{Kind: document.KindRoot, Migrate: p.Migrate, NewRoot: with})
+	root, err := m.findRoot(ctx, Request{Kind: document.KindRoot, Migrate: p.Migrate, NewRoot: with})
 	if err == nil {
 		err = m.checkMigrationBreaks(p.Migrate)
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // This file has the rollback of a rotation or migration that has removed its old root. Before that, it is
-// stages.Rollback.
+// phases.Rollback.
 
 // canTurn reports whether a root rotation is in progress that still has its old root. r may be nil.
 func canTurn(r *document.Rotation) bool {
@@ -82,7 +82,7 @@ func (m *Manager) migrateBack(ctx context.Context, actor string, p *document.Pas
 		return errFollows
 	case lateRollback(m.config.Authority.Document().Of(m.config.Domain), reverseID(p.ID)) != nil:
 		return fmt.Errorf("a rollback of migration %s was started before; %s`", p.ID, byHand)
-	case m.config.Authority.Present().String() != p.Migration.To:
+	case m.config.Authority.CurrentDomain().String() != p.Migration.To:
 		return fmt.Errorf("the trust domain has changed again since migration %s; %s`", p.ID, byHand)
 	case !p.Ended.IsZero() && !time.Now().Before(until):
 		return fmt.Errorf("the time to roll back migration %s ended at %s; %s`", p.ID, text.Time(until), byHand)
@@ -98,7 +98,7 @@ func (m *Manager) migrateBack(ctx context.Context, actor string, p *document.Pas
 
 // RollbackNotes says where a rollback of a rotation leads, and whom it may cut off. Call it before Change.
 func (m *Manager) RollbackNotes(ctx context.Context, id string) []string {
-	m.config.Authority.Follow(ctx)
+	m.config.Authority.Refresh(ctx)
 	doc := m.config.Authority.Document()
 	s := doc.Of(m.config.Domain)
 	r := s.Rotation

@@ -10,7 +10,7 @@ import (
 func TestARollbackPromisesOnlyWhatWorks(t *testing.T) {
 	const second, forward = "A second rollback would go forward", "GOES FORWARD AGAIN"
 	for _, c := range []struct {
-		q     Asked
+		q     Request
 		phase document.Phase
 		notes []string // of each rollback
 	}{

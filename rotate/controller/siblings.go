@@ -9,7 +9,7 @@ import (
 
 // Siblings knows about the other CAs under the same roots. Its errors name them.
 type Siblings interface {
-	// Gate: see stages.Evidence.Siblings.
+	// Gate: see phases.Evidence.Siblings.
 	Gate(own *document.DomainState, now time.Time) (_ phases.Gate, responding bool)
 	// CheckRemoval returns an error if they may have certificates under a root.
 	CheckRemoval(own *document.DomainState, root string, now time.Time) error

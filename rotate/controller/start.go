@@ -20,19 +20,19 @@ import (
 
 // This file starts rotations, and applies admin commands to the one in progress.
 
-// Asked is an admin's request for a rotation.
-type Asked struct {
+// Request is an admin's request for a rotation.
+type Request struct {
 	Kind     document.AuthorityKind
 	Reason   document.Reason
 	Migrate  *phases.Target // if set, the target of a migration; Kind must be KindRoot
-	Deadline time.Duration  // see stages.Request
+	Deadline time.Duration  // see phases.Request
 	NewRoot  NewRoot
-	Partial  *document.Portion // see stages.Request
+	Partial  *document.Portion // see phases.Request
 	Force    bool              // start despite Plan.Breaks, and even if the old root cannot cross-sign
 }
 
 // rotation returns as much of the requested rotation as decides what it keeps and signs.
-func (q Asked) rotation() *document.Rotation {
+func (q Request) rotation() *document.Rotation {
 	r := &document.Rotation{Reason: q.Reason}
 	if q.Migrate != nil {
 		r.Migration = new(document.Migration)
@@ -41,11 +41,11 @@ func (q Asked) rotation() *document.Rotation {
 }
 
 // Start starts a rotation at an admin's request. It can be called on any replica.
-func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
-	if q.Reason != document.ReasonAsked && !q.Reason.Urgent() {
+func (m *Manager) Start(ctx context.Context, actor string, q Request) error {
+	if q.Reason != document.ReasonRequested && !q.Reason.Urgent() {
 		return fmt.Errorf("the reason must be %q or empty, not %.40q", document.ReasonCompromised, q.Reason)
 	}
-	m.config.Authority.Follow(ctx) // validate against the newest document
+	m.config.Authority.Refresh(ctx) // validate against the newest document
 	if m.config.Follows && q.replacesRoot() {
 		return errFollows
 	}
@@ -87,7 +87,7 @@ func (m *Manager) checkParentSigns(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 	active := inUse[len(inUse)-1].Certificate
-	if !parent.HasLeft(ctx, a.Present(), active) || m.RootToFollow() != nil {
+	if !parent.HasLeft(ctx, a.CurrentDomain(), active) || m.RootToFollow() != nil {
 		return nil
 	}
 	newRoot := "FILE"
@@ -128,7 +128,7 @@ func (m *Manager) start(
 		}
 		return also(d)
 	}
-	if err := m.checkSupported(Asked{Kind: q.Kind, Reason: q.Reason, Migrate: q.Migrate}); err != nil {
+	if err := m.checkSupported(Request{Kind: q.Kind, Reason: q.Reason, Migrate: q.Migrate}); err != nil {
 		return err
 	}
 	trial := c.Authority.Document().Clone()
@@ -146,10 +146,10 @@ func (m *Manager) start(
 		if err := m.checkConfig(q.Migrate.Domain); err != nil {
 			return err
 		}
-		detail = "trust migrate start: " + phases.Told(trial.Rotating(c.Domain))
+		detail = "trust migrate start: " + phases.Describe(trial.Rotating(c.Domain))
 	}
 	if q.Partial != nil {
-		detail = "rotate start: " + phases.Told(trial.Rotating(c.Domain)) + ", reason " + string(q.Reason)
+		detail = "rotate start: " + phases.Describe(trial.Rotating(c.Domain)) + ", reason " + string(q.Reason)
 	}
 	if q.Root != nil {
 		detail += fmt.Sprintf(", to root %s (%s)", pki.ID(q.Root), pki.Fingerprint(q.Root))
@@ -174,7 +174,7 @@ func newRotationID() string {
 }
 
 // checkSupported returns an error, with the remedy, if this CA cannot make the rotation.
-func (m *Manager) checkSupported(q Asked) error {
+func (m *Manager) checkSupported(q Request) error {
 	switch {
 	case m.config.Follows && q.replacesRoot():
 		return errFollows
@@ -193,10 +193,10 @@ type Change struct {
 	Because  string        // for override, skip, retire and readmit
 	Rotation string        // the rotation's ID; empty for whichever is in progress
 	Deadline time.Duration // for deadline, counted from now
-	// For issue: see stages.Issue.
+	// For issue: see phases.Issue.
 	Share      *int
 	Namespaces []string
-	// For resume: see stages.ResumeDespite.
+	// For resume: see phases.ResumeDespite.
 	IgnoreFailures bool
 	// For readmit: see document.DomainState.Readmit.
 	Root   string
@@ -210,7 +210,7 @@ type Change struct {
 func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	td := m.config.Domain
 	now := time.Now()
-	m.config.Authority.Follow(ctx) // validate against the newest document
+	m.config.Authority.Refresh(ctx) // validate against the newest document
 	doc := m.config.Authority.Document()
 	r := doc.Rotating(td)
 	late := lateRollback(doc.Of(td), c.Rotation)
@@ -245,7 +245,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		case "pause":
 			return phases.Pause(d, td, actor, now)
 		case "resume":
-			return phases.ResumeDespite(d, td, actor, phases.Evidence{Notes: m.config.Notes()}, c.IgnoreFailures, now)
+			return phases.ResumeDespite(d, td, actor, phases.Evidence{StatusRecords: m.config.StatusRecords()}, c.IgnoreFailures, now)
 		case "abort":
 			return phases.Abort(d, td, actor, now)
 		case "rollback":
@@ -321,7 +321,7 @@ func (c Change) auditDetail(before, after *document.Rotation) string {
 		return fmt.Sprintf("rotate deadline: rotation %s proceeds without lagging consumers in %s",
 			c.Rotation, c.Deadline)
 	case "issue":
-		return fmt.Sprintf("%s issue: %s", command, phases.Told(after))
+		return fmt.Sprintf("%s issue: %s", command, phases.Describe(after))
 	}
 	return fmt.Sprintf("%s %s: rotation %s", command, c.What, c.Rotation)
 }
@@ -365,11 +365,11 @@ func (m *Manager) dueByPolicy(doc *document.Document, now time.Time) (document.A
 		return document.KindRoot, fmt.Sprintf("root %s is older than %s", root.ID, text.Duration(c.RootMaxAge))
 	}
 	issuer, err := doc.Active(c.Domain, document.KindIssuer)
-	if err != nil || issuer.Ended(now) { // the authority itself replaces an expired issuer at once
+	if err != nil || issuer.Expired(now) { // the authority itself replaces an expired issuer at once
 		return "", ""
 	}
-	begin, life, err := issuer.Life()
-	if err == nil && now.Sub(begin) > life/2 && !m.inCooldown(doc, document.KindIssuer, now, min(time.Hour, life/8)) {
+	begin, lifetime, err := issuer.Lifetime()
+	if err == nil && now.Sub(begin) > lifetime/2 && !m.inCooldown(doc, document.KindIssuer, now, min(time.Hour, lifetime/8)) {
 		return document.KindIssuer, fmt.Sprintf("issuer %s is past half of its lifetime", issuer.ID)
 	}
 	return "", ""

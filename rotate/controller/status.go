@@ -23,7 +23,7 @@ type Status struct {
 	Phases   []PlannedPhase     // current estimates; nil if unavailable
 	Past     []document.PastRotation
 	Former   []Use        // in a migration, what still uses the old trust domain
-	Trouble  string       // why the last step failed, if this replica is the leader
+	Failure  string       // why the last step failed, if this replica is the leader
 	Version  uint64       // of the document
 	Domain   trust.Domain // the current trust domain
 	// RemovedBy is the latest time at which a deadline removes the compromised root; zero if none will.
@@ -37,7 +37,7 @@ type Status struct {
 func (m *Manager) Status() Status {
 	doc := m.config.Authority.Document()
 	now := time.Now()
-	out := Status{Version: doc.Version, Domain: doc.Present(m.config.Domain)}
+	out := Status{Version: doc.Version, Domain: doc.CurrentDomain(m.config.Domain)}
 	if state := doc.Of(m.config.Domain); state != nil {
 		out.Rotation = state.Rotation
 		out.Past = state.Past
@@ -65,7 +65,7 @@ func (m *Manager) Status() Status {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	out.Trouble = m.lastError
+	out.Failure = m.lastError
 	return out
 }
 
@@ -235,7 +235,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	gaugeValue := map[bool]float64{true: 1}
 	s := c.m.Status()
-	send(failingDesc, gaugeValue[s.Trouble != ""])
+	send(failingDesc, gaugeValue[s.Failure != ""])
 	r := s.Rotation
 	if r == nil {
 		return

@@ -84,7 +84,7 @@ func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
 }
 
 // undoNote says whether a root rotation can be undone afterwards, and what that needs.
-func (m *Manager) undoNote(doc *document.Document, q Asked) string {
+func (m *Manager) undoNote(doc *document.Document, q Request) string {
 	if q.Migrate != nil {
 		return fmt.Sprintf("for %s after the migration, `chancery trust migrate rollback` starts the reverse one, in "+
 			"which the old trust domain gets a new root", text.Duration(m.config.UndoFor))

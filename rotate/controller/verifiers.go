@@ -24,10 +24,10 @@ func (m *Manager) risks(doc *document.Document, needs verifiers.Features, now ti
 		return nil
 	}
 	e := m.evidence()
-	own := slices.IndexFunc(e.Notes, func(n statusrecord.Note) bool { return n.Replica == m.config.Authority.Replica() })
+	own := slices.IndexFunc(e.StatusRecords, func(n statusrecord.Record) bool { return n.Replica == m.config.Authority.ReplicaName() })
 	if own >= 0 && m.config.Verifiers != nil {
-		e.Notes = slices.Clone(e.Notes)
-		e.Notes[own].Evidence.Verifiers = m.config.Verifiers(now)
+		e.StatusRecords = slices.Clone(e.StatusRecords)
+		e.StatusRecords[own].Evidence.Verifiers = m.config.Verifiers(now)
 	}
 	return phases.Doubts(doc, m.config.Domain, e, needs, now)
 }
@@ -43,7 +43,7 @@ func (m *Manager) activeNeeds(doc *document.Document) verifiers.Features {
 
 // plannedNeeds returns the features of the successor that a request would get, as far as they are known beforehand, and
 // those of the predecessor that they replace.
-func (m *Manager) plannedNeeds(doc *document.Document, q Asked) (from, to verifiers.Features) {
+func (m *Manager) plannedNeeds(doc *document.Document, q Request) (from, to verifiers.Features) {
 	from = m.activeNeeds(doc)
 	if !q.replacesRoot() { // the key of a generated issuer follows from its root's
 		return from, from
@@ -66,7 +66,7 @@ func (m *Manager) plannedNeeds(doc *document.Document, q Asked) (from, to verifi
 }
 
 // planAlgorithms says how a rotation changes the algorithms, and who is not known to follow.
-func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Asked, now time.Time) {
+func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Request, now time.Time) {
 	add := func(format string, args ...any) { p.Notes = append(p.Notes, fmt.Sprintf(format, args...)) }
 	from, to := m.plannedNeeds(doc, q)
 	switch {

@@ -36,7 +36,7 @@ func TestPlanNamesAChangeOfAlgorithms(t *testing.T) {
 		} {
 			a.m.config.KeyType = kt
 			var got []string
-			for _, note := range must(a.m.Plan(Asked{Kind: document.KindRoot, Reason: document.ReasonAsked})).Notes {
+			for _, note := range must(a.m.Plan(Request{Kind: document.KindRoot, Reason: document.ReasonRequested})).Notes {
 				aboutGates := strings.HasPrefix(note, "gate verifiers") || strings.HasPrefix(note, "no gate checks")
 				if aboutGates || strings.HasPrefix(note, "the algorithms") {
 					got = append(got, note)
@@ -72,12 +72,12 @@ func TestImportedIssuerWaitsForAConsumerThatRejectsIt(t *testing.T) {
 		next, err := imports(td.String())
 		const why = "ztunnel rejects URI name constraints: pod shop/web"
 		time.Sleep(100 * 24 * time.Hour)
-		w.makeLeader("a").k.Mind(t.Context())
+		w.makeLeader("a").k.Reconcile(t.Context())
 		if !strings.Contains(fmt.Sprint(err), why) || w.issues(a) != first || fmt.Sprint(a.m.Rejected()[next]) != why {
 			t.Errorf("import: %v; reported: %v", err, a.m.Rejected())
 		}
 		a.serves("")
-		if a.k.Mind(t.Context()); w.issues(a) != next || len(a.m.Rejected()) > 0 {
+		if a.k.Reconcile(t.Context()); w.issues(a) != next || len(a.m.Rejected()) > 0 {
 			t.Errorf("it still waits: %v\n%s", a.m.Rejected(), a.log)
 		}
 	})

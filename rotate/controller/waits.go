@@ -22,7 +22,7 @@ func extendPhase(phases []PlannedPhase, phase document.Phase, since, until time.
 
 // lostUntil returns until when consumers count that a replica has lost track of.
 func (m *Manager) lostUntil() (until time.Time) {
-	for _, n := range m.config.Notes() {
+	for _, n := range m.config.StatusRecords() {
 		until = clock.Later(until, n.Evidence.Lost)
 	}
 	return until

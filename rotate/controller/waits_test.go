@@ -42,10 +42,10 @@ func TestEstimatesCoverFixedWaits(t *testing.T) {
 func TestCompromiseAfterALostStoreSaysHowLongItWaits(t *testing.T) {
 	now := time.Now()
 	m := new(Manager)
-	m.config.Notes = func() []statusrecord.Note {
-		return []statusrecord.Note{{Evidence: statusrecord.Evidence{Lost: now.Add(24 * time.Hour)}}}
+	m.config.StatusRecords = func() []statusrecord.Record {
+		return []statusrecord.Record{{Evidence: statusrecord.Evidence{Lost: now.Add(24 * time.Hour)}}}
 	}
-	q := Asked{Kind: document.KindRoot, Reason: document.ReasonCompromised}
+	q := Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}
 	if waits := m.replicaWaits(new(document.Document), q, now); len(waits) != 1 || !strings.Contains(waits[0].Why, "--deadline") {
 		t.Errorf("the plan's waits: %v", waits)
 	}

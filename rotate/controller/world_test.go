@@ -112,15 +112,15 @@ func (f *failingStore) Replace(ctx context.Context, old, next uint64, data []byt
 type world struct {
 	programs []statusrecord.VerifierCount // that every replica reports
 
-	t      *testing.T
-	store  store.Store
-	config authority.Config // common to all servers; see configOf
-	keys   *trackingKeyStore
-	notes  map[string]statusrecord.Note
-	behind []statusrecord.Behind // reported by every server that acknowledges
-	all    map[string]*server
-	age    time.Duration // RootMaxAge
-	leaf   time.Duration // LeafTTL of new servers
+	t       *testing.T
+	store   store.Store
+	config  authority.Config // common to all servers; see configOf
+	keys    *trackingKeyStore
+	records map[string]statusrecord.Record
+	behind  []statusrecord.Behind // reported by every server that acknowledges
+	all     map[string]*server
+	age     time.Duration // RootMaxAge
+	leaf    time.Duration // LeafTTL of new servers
 
 	// held reports whether running servers are denied the status records that end a phase. It may be nil.
 	held func(document.Phase) bool
@@ -142,7 +142,7 @@ func newWorld(t *testing.T, names string, change func(*authority.Config)) *world
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })
-	w := &world{t: t, leaf: leafTTL, store: st, notes: map[string]statusrecord.Note{}, all: map[string]*server{}, keys: &trackingKeyStore{Store: keys.NewMemory(), refs: map[string]bool{}}}
+	w := &world{t: t, leaf: leafTTL, store: st, records: map[string]statusrecord.Record{}, all: map[string]*server{}, keys: &trackingKeyStore{Store: keys.NewMemory(), refs: map[string]bool{}}}
 	w.config = authority.Config{
 		Domain: td, Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "key"))), Keys: w.keys, KeyType: ca.P256,
 		Profiles: []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: []string{"p256"}, MaxTTL: leafTTL.String()}))},
@@ -191,7 +191,7 @@ func (w *world) start(name string, st store.Store) *server {
 	}
 	s.k = k
 	s.m = New(Config{
-		Domain: td, Authority: k, Notes: func() []statusrecord.Note { return slices.Collect(maps.Values(w.notes)) }, Changed: func() <-chan struct{} { return nil },
+		Domain: td, Authority: k, StatusRecords: func() []statusrecord.Record { return slices.Collect(maps.Values(w.records)) }, Changed: func() <-chan struct{} { return nil },
 		LeafTTL: w.leaf, RootMaxAge: w.age, Log: c.Log, Logger: c.Logger, Metrics: s.reg,
 	})
 	w.all[name] = s
@@ -220,15 +220,15 @@ func (w *world) acknowledge(names ...string) {
 	w.t.Helper()
 	for _, name := range names {
 		s := w.all[name]
-		s.k.Follow(w.t.Context())
+		s.k.Refresh(w.t.Context())
 		if s.stalled || s.k.HoldsPrepared(w.t.Context()) != nil {
 			continue
 		}
 		doc := s.k.Document()
-		n := statusrecord.Note{Replica: name, Seen: time.Now(), LogID: s.k.LogID(), Acknowledged: doc.Version}
+		n := statusrecord.Record{Replica: name, Seen: time.Now(), LogID: s.k.LogID(), Acknowledged: doc.Version}
 		n.Evidence = statusrecord.Evidence{Goal: doc.Domains[td.String()].Goal(), Behind: w.behind, Verifiers: w.programs}
 		n.Evidence.Files = wait.FilesNone
-		w.notes[name] = n
+		w.records[name] = n
 	}
 }
 

@@ -62,13 +62,13 @@ func (a *absentHolders) renewed(agent delivered.Holder, x leaf) {
 		if old != nil {
 			agent = *old
 		}
-		noteRenewal(&agent, x)
+		recordRenewal(&agent, x)
 		return &agent
 	})
 }
 
-// noteRenewal records a certificate that an agent has not reported, unless a later one is known.
-func noteRenewal(agent *delivered.Holder, x leaf) {
+// recordRenewal records a certificate that an agent has not reported, unless a later one is known.
+func recordRenewal(agent *delivered.Holder, x leaf) {
 	if x.at >= agent.Renewal.At {
 		agent.Renewal = delivered.Renewal{At: x.at, Overdue: overdue(x.at, x.until)}
 	}
@@ -131,9 +131,9 @@ func (x *report) lastingHolder() *delivered.Holder {
 	return &h
 }
 
-// notePresent records that an agent has reported. It journals the first report of a stream, and the first with
+// recordPresent records that an agent has reported. It journals the first report of a stream, and the first with
 // workloads, in case this process crashes and the agent never returns.
-func (s *Stream) notePresent(x *report) {
+func (s *Stream) recordPresent(x *report) {
 	s.ledger.absent.remove(x.holder().Key)
 	leased := len(x.workloads.Leases) > 0
 	if s.consumer == 0 || (leased && !s.leased) {
@@ -142,12 +142,12 @@ func (s *Stream) notePresent(x *report) {
 	}
 }
 
-// noteAbsent records that the stream of a report has closed. The agent may have delivered the certificates that
+// recordAbsent records that the stream of a report has closed. The agent may have delivered the certificates that
 // it had no time to report.
-func (s *Stream) noteAbsent(x *report, unreported []leaf) {
+func (s *Stream) recordAbsent(x *report, unreported []leaf) {
 	h := x.lastingHolder()
 	for _, g := range unreported {
-		noteRenewal(h, g)
+		recordRenewal(h, g)
 	}
 	s.ledger.absent.put(h)
 	s.ledger.journal.addHolder(h)

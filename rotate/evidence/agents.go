@@ -137,14 +137,14 @@ func (s *Stream) InPod(pod []byte) { s.pod = string(pod) }
 // From records where the agent runs.
 func (s *Stream) From(o Origin) { s.origin = o }
 
-// OpenStream returns the stream of an agent that authenticated as identity.
-func (l *Ledger) OpenStream(identity, remote string) *Stream {
+// Open returns the stream of an agent that authenticated as identity.
+func (l *Ledger) Open(identity, remote string) *Stream {
 	return &Stream{ledger: l, identity: identity, remote: remote, opened: time.Now().UnixNano()}
 }
 
-// Say replaces the agent's report. It must have passed Check. A nil report changes nothing: a caller without a consumer
+// Report replaces the agent's report. It must have passed Check. A nil report changes nothing: a caller without a consumer
 // table requests its certificates without an agent ID, and so counts as a client.
-func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
+func (s *Stream) Report(m *chanceryv1.ConsumersState) error {
 	if m == nil {
 		return nil
 	}
@@ -199,7 +199,7 @@ func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState)
 		l.failing.Store(true)
 	}
 	if !e.standIn {
-		s.notePresent(&x)
+		s.recordPresent(&x)
 	}
 	s.consumer = consumer
 	e.issued = slices.DeleteFunc(e.issued, func(g leaf) bool { return x.covers(g) })
@@ -318,7 +318,7 @@ func (s *Stream) Close() {
 	}
 	newer := slices.ContainsFunc(e.reports, func(o report) bool { return o.stream != nil && o.opened > s.opened })
 	if !e.standIn && !newer {
-		s.noteAbsent(&e.reports[i], e.issued)
+		s.recordAbsent(&e.reports[i], e.issued)
 	}
 	if newer && !e.sharedTable {
 		e.reports = slices.Delete(e.reports, i, i+1)

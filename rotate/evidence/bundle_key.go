@@ -9,7 +9,7 @@ func (l *Ledger) SetNextBundleKey(answer string) {
 	changed := l.nextBundleKey != answer
 	l.nextBundleKey = answer
 	if changed && l.acknowledged { // otherwise Acknowledge writes it
-		l.config.Board.Vouch(func(e *statusrecord.Evidence) { e.NextBundleKey = answer })
-		l.config.Board.Hurry()
+		l.config.StatusRecords.SetEvidence(func(e *statusrecord.Evidence) { e.NextBundleKey = answer })
+		l.config.StatusRecords.Hurry()
 	}
 }

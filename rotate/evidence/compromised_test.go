@@ -44,7 +44,7 @@ func TestCompromisedPhasesOfThreeReplicasWaitForNoTimer(t *testing.T) {
 				r.acknowledge(uint64(5+version), phase.goal)
 				answer(i)
 			}
-			for begun := time.Now(); !consumersGatePasses(all[0].board.All(), phase.goal); {
+			for begun := time.Now(); !consumersGatePasses(all[0].statusRecords.All(), phase.goal); {
 				if time.Since(begun) >= time.Second {
 					t.Fatalf("phase %d still waits after a second", version)
 				}
@@ -63,16 +63,16 @@ func TestCompromisedPhasesOfThreeReplicasWaitForNoTimer(t *testing.T) {
 }
 
 // consumersGatePasses merges three status records as the gate does.
-func consumersGatePasses(notes []statusrecord.Note, goal document.Goal) bool {
+func consumersGatePasses(records []statusrecord.Record, goal document.Goal) bool {
 	var behind, settled statusrecord.Evidence
-	for _, n := range notes {
+	for _, n := range records {
 		if !n.Evidence.Goal.Equal(goal) || !n.Evidence.Lost.IsZero() {
 			return false
 		}
 		behind.Behind = append(behind.Behind, n.Evidence.Behind...)
 		settled.Settled = append(settled.Settled, n.Evidence.Settled...)
 	}
-	return len(notes) == 3 && stillLagging(behind, settled) == 0
+	return len(records) == 3 && stillLagging(behind, settled) == 0
 }
 
 // An agent that keeps falling behind and catching up must not turn each change into a write.

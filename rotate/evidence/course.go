@@ -39,11 +39,11 @@ func renewalsOf(m *chanceryv1.ConsumersState) (all []renewal) {
 
 // renewals returns those that the agent has reported. A snapshot and istiod have none, so theirs are estimated from the
 // default lifetime.
-func (x *report) renewals(life time.Duration) (all []renewal) {
+func (x *report) renewals(lifetime time.Duration) (all []renewal) {
 	if x.remainder != nil {
 		return x.remainder.renewals
 	}
-	half := uint32(life.Seconds() / 2)
+	half := uint32(lifetime.Seconds() / 2)
 	for _, h := range x.held {
 		all = append(all, renewal{h.issuer, h.until - half, h.until - half, half})
 	}
@@ -76,7 +76,7 @@ func (e *entry) withCourse(whole Laggard, a *target) Laggard {
 		c.Ends = wait.ByAgent
 	}
 	for _, x := range e.reports {
-		for _, r := range x.renewals(a.life) {
+		for _, r := range x.renewals(a.lifetime) {
 			if len(a.leave) == 0 || a.isLeaving(r.issuer) {
 				c.Renewals = append(c.Renewals, time.Unix(int64(r.first), 0), time.Unix(int64(r.last), 0))
 				c.Interval = max(c.Interval, time.Duration(r.interval)*time.Second)
@@ -130,7 +130,7 @@ func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard,
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a := target{now: now.UnixMilli(), generation: math.MaxUint64, awaitDelivered: newRoot && l.config.AwaitDelivered}
-	a.life = l.config.Life
+	a.lifetime = l.config.Lifetime
 	lastIn := map[string]Laggard{}
 	a.skips = true
 	a.forecast = true

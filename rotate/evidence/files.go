@@ -39,7 +39,7 @@ func (x *report) files(a *target) (present, old bool) {
 	return present, old && a.oldExpiry(x.held) > 0
 }
 
-// fileUse collects board.Evidence.Files.
+// fileUse collects statusrecord.Evidence.Files.
 type fileUse struct{ present, pending, old bool }
 
 // countFiles adds an entry's files. The caller holds mu and the shard.

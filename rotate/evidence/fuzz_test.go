@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
-// No report causes a panic, and Say accepts every report that passes Check.
+// No report causes a panic, and Report accepts every report that passes Check.
 func FuzzSay(f *testing.F) {
 	for _, m := range []*chanceryv1.ConsumersState{state(1, 1, i1, i2), {Agent: agentID(2)}, {}} {
 		b, err := proto.Marshal(m)
@@ -19,16 +19,16 @@ func FuzzSay(f *testing.F) {
 		}
 		f.Add(b, b)
 	}
-	l := evidence.New(evidence.Config{MaxLife: time.Hour})
+	l := evidence.New(evidence.Config{MaxLifetime: time.Hour})
 	f.Fuzz(func(t *testing.T, one, two []byte) {
-		a := l.OpenStream("spiffe://cluster.local/ns/foo/sa/web", "192.0.2.1:1")
-		b := l.OpenStream("spiffe://cluster.local/ns/foo/sa/web", "")
+		a := l.Open("spiffe://cluster.local/ns/foo/sa/web", "192.0.2.1:1")
+		b := l.Open("spiffe://cluster.local/ns/foo/sa/web", "")
 		for i, data := range [][]byte{one, two, one} {
 			m := new(chanceryv1.ConsumersState)
 			if proto.Unmarshal(data, m) != nil || evidence.Check(m, time.Now()) != nil {
 				continue
 			}
-			if err := []*evidence.Stream{a, b, a}[i].Say(m); err != nil {
+			if err := []*evidence.Stream{a, b, a}[i].Report(m); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -40,7 +40,7 @@ func FuzzSay(f *testing.F) {
 
 // BenchmarkRecordCertificate measures what the ledger adds to each issuance.
 func BenchmarkRecordCertificate(b *testing.B) {
-	l := evidence.New(evidence.Config{MaxLife: time.Hour})
+	l := evidence.New(evidence.Config{MaxLifetime: time.Hour})
 	calls := l.Calls(i1, 1)
 	x := leaf(i1, 1, time.Hour)
 	var pods []evidence.Client

@@ -62,7 +62,7 @@ func TestGivenUpAndRevokedNodesAreReleased(t *testing.T) {
 		connect(2, "revoked").Close()
 		connect(3, "silent").Close()
 		ztunnel := pod(4)
-		ztunnel.Place = "east/gone"
+		ztunnel.Location = "east/gone"
 		r.ToClient(ztunnel, leaf(i1, 1, time.Hour))
 		r.acknowledge(2, trustNewBundle)
 		r.expectOnly("at first", "node east/gone", "revoked", "silent", nameOf(4))
@@ -100,7 +100,7 @@ func TestDirectClientsCountAgainWhenTheirNodeReturns(t *testing.T) {
 		for n, place := range []string{"east/n1", "east/n1", "east", ""} {
 			c := pod(n + 1)
 			c.Pod = hashOf(n + 1)
-			c.Place = place
+			c.Location = place
 			r.ToClient(c, leaf(i1, 1, time.Hour))
 		}
 		r.acknowledge(2, trustNewBundle)
@@ -128,7 +128,7 @@ func TestDirectClientsCountAgainWhenTheirNodeReturns(t *testing.T) {
 func TestAGivenUpNodeReleasesAClientThatThePreviousProcessListed(t *testing.T) {
 	inWorld(t, func(w *world) {
 		c := pod(1)
-		c.Place = "east/n1"
+		c.Location = "east/n1"
 		r := w.start("a")
 		r.ToClient(c, leaf(i1, 1, time.Hour))
 		r.acknowledge(2, trustNewBundle)

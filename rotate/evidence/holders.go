@@ -148,7 +148,7 @@ func (l *Ledger) Unrecorded(now time.Time) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case !l.inherited && l.config.Board != nil, now.Unix() < l.overflowExpiry.Load():
+	case !l.inherited && l.config.StatusRecords != nil, now.Unix() < l.overflowExpiry.Load():
 		return now
 	case now.Before(l.unlisted()):
 		return l.start

@@ -17,7 +17,7 @@ func TestVersionsBetweenRotationsCostNoPassOverConsumers(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if n := r.board.Mine(); n.Acknowledged != 3 || n.Evidence.Total != 1 {
+		if n := r.statusRecords.Mine(); n.Acknowledged != 3 || n.Evidence.Total != 1 {
 			t.Errorf("version %d is acknowledged, with %d consumers counted", n.Acknowledged, n.Evidence.Total)
 		}
 		r.acknowledge(4, trustNewBundle)

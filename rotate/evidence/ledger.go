@@ -38,17 +38,17 @@ const (
 // Config configures a Ledger.
 type Config struct {
 	// Clock returns the earliest time that it can be if the clock is ahead. Optional.
-	Clock interface{ Earliest(now time.Time) time.Time }
-	Board *statusrecord.Board // publishes the evidence; may be nil
-	// Life is the default certificate lifetime, and MaxLife the maximum.
-	Life, MaxLife time.Duration
+	Clock         interface{ Earliest(now time.Time) time.Time }
+	StatusRecords *statusrecord.Store // publishes the evidence; may be nil
+	// Lifetime is the default certificate lifetime, and MaxLifetime the maximum.
+	Lifetime, MaxLifetime time.Duration
 	// Served is set if an earlier process of this replica may have signed certificates without leaving a status record.
 	Served bool
 	// Recovered is when the CA was last recovered from a theft, which discards all status records; zero if never.
 	Recovered time.Time
-	// Line names the CA's trust domain lineage. An identity is the same consumer in each of its domains. It is zero for
+	// Lineage names the CA's trust domain lineage. An identity is the same consumer in each of its domains. It is zero for
 	// a single domain.
-	Line trust.Domain
+	Lineage trust.Domain
 	// Own returns the issuer (as in Leaf) and the expiry of the server's own certificate; the issuer is empty if there
 	// is none. Optional.
 	Own func() (issuer string, notAfter time.Time)
@@ -93,13 +93,13 @@ type Ledger struct {
 	window         window
 	terminated     map[uint64]termination // by podKey
 	inherited      bool                   // previous has been set
-	peerRecords    []statusrecord.Note    // the other replicas' status records, as last read
+	peerRecords    []statusrecord.Record  // the other replicas' status records, as last read
 	changed        <-chan struct{}        // the board's change signal at that time
 	lastScan       time.Time
 	maxNotAfter    time.Time                            // as announced in this replica's status record
 	awaited        int                                  // of the last scan; see scanResult
 	urgentWrites   *rate.Limiter                        // limits status writes that skip the usual delay
-	requestReports func()                               // see Ask
+	requestReports func()                               // see SetReportRequester
 	lastRequest    time.Time                            // when requestReports was last called
 	running        func(Client) (running, known bool)   // see WatchPods
 	excluded       func(identity string, o Origin) bool // see WatchExclusions
@@ -126,13 +126,13 @@ type phase struct {
 
 // previousProcess is the evidence that this replica's previous process left in its status record.
 type previousProcess struct {
-	goal         document.Goal
-	acknowledged uint64
-	behind       []statusrecord.Behind
-	lost, ahead  time.Time // see board.Evidence
-	unlisted     time.Time // when the last certificate expires whose holder has no entry
-	listed       bool      // every consumer of that process has an entry, so behind adds none
-	hadFiles     bool      // see wait.FilesPresent
+	goal              document.Goal
+	acknowledged      uint64
+	behind            []statusrecord.Behind
+	lost, maxNotAfter time.Time // see statusrecord.Evidence
+	unlisted          time.Time // when the last certificate expires whose holder has no entry
+	listed            bool      // every consumer of that process has an entry, so behind adds none
+	hadFiles          bool      // see wait.FilesPresent
 }
 
 type shard struct {
@@ -214,10 +214,10 @@ type Client struct {
 	FixedRoots bool `json:",omitempty"`
 
 	// These are for display.
-	Caller  string
-	Place   string `json:"Place"` // CLUSTER/NODE
-	Remote  string
-	PodName string `json:",omitempty"`
+	Caller   string
+	Location string `json:"Place"` // CLUSTER/NODE
+	Remote   string
+	PodName  string `json:",omitempty"`
 
 	// API is the one that it called, and CallerPod the NAMESPACE/NAME of its token's pod. Both may be empty.
 	API, CallerPod string `json:",omitempty"`
@@ -238,8 +238,8 @@ func (c *Client) name() string {
 	}
 	if c.Machine != "" {
 		name += " on machine " + c.Machine
-	} else if c.Place != "" {
-		name += " on " + c.Place
+	} else if c.Location != "" {
+		name += " on " + c.Location
 	}
 	return name + " at " + c.Remote
 }
@@ -255,14 +255,14 @@ func New(c Config) *Ledger {
 	l.failures.byHost = map[string]failure{}
 	l.failures.byName = map[uint64]failure{}
 	l.limit.Store(maxConsumers)
-	l.maxLifetime.Store(int64(c.Life))
+	l.maxLifetime.Store(int64(c.Lifetime))
 	for i := range l.shards {
 		l.shards[i].all = map[uint64]*entry{}
 	}
-	if c.Board != nil {
+	if c.StatusRecords != nil {
 		l.restore()
 		l.openJournal()
-		c.Board.Last(l.close)
+		c.StatusRecords.Last(l.close)
 	}
 	return l
 }
@@ -281,7 +281,7 @@ func hash(parts ...string) uint64 {
 // canonicalID maps an identity to the lineage's trust domain, so that all replicas give a consumer the same ID
 // throughout a migration.
 func (l *Ledger) canonicalID(identity string) string {
-	of := l.config.Line
+	of := l.config.Lineage
 	if path := document.IdentityPath(identity); !of.IsZero() && path != identity &&
 		strings.TrimPrefix(identity[:len(identity)-len(path)], "spiffe://") != of.String() {
 		return of.URI() + path

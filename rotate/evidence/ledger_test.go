@@ -80,7 +80,7 @@ func TestD3ClientsCountByTheirNextCall(t *testing.T) {
 		for i := 1; i <= 3; i++ {
 			r.ToClient(pod(i), leaf(i1, 1, time.Hour))
 		}
-		node := evidence.Client{Cluster: "east", Pod: []byte("ztunnel"), Identity: nameOf(7), Caller: nameOf(0), Place: "east/n1"}
+		node := evidence.Client{Cluster: "east", Pod: []byte("ztunnel"), Identity: nameOf(7), Caller: nameOf(0), Location: "east/n1"}
 		r.ToClient(node, leaf(i1, 1, time.Hour))
 		node.Identity = nameOf(8)
 		r.ToClient(node, leaf(i1, 1, time.Hour))
@@ -221,7 +221,7 @@ func TestTwoWithOneTable(t *testing.T) {
 		var err error
 		for range 20 {
 			s := r.open(1)
-			if err = s.Say(state(1, 2)); err != nil {
+			if err = s.Report(state(1, 2)); err != nil {
 				break
 			}
 			many = append(many, s)
@@ -229,7 +229,7 @@ func TestTwoWithOneTable(t *testing.T) {
 		if err == nil || len(many) > 10 || !strings.Contains(err.Error(), "its own consumer table") {
 			t.Errorf("%d streams are one agent: %v", len(many), err)
 		}
-		stranger := r.OpenStream(nameOf(2), "") // the same agent ID under another identity
+		stranger := r.Open(nameOf(2), "") // the same agent ID under another identity
 		r.report(stranger, state(1, 0))
 		sleep(12 * time.Second)
 		e := r.expect("another identity is a separate consumer", 1, 0)
@@ -324,11 +324,11 @@ func TestTwentyThousandConsumers(t *testing.T) {
 	before := inUse()
 	b := statusrecord.Open(statusrecord.Config{Replica: "a", Store: must(store.CreateSQLite(t.Context(), filepath.Join(t.TempDir(), "state.db"))), Logger: slog.New(slog.DiscardHandler),
 		Domain: td, Sealer: must(keys.CreateSealer(filepath.Join(t.TempDir(), "k")))})
-	l := evidence.New(evidence.Config{Board: b})
+	l := evidence.New(evidence.Config{StatusRecords: b})
 	streams := make([]*evidence.Stream, 0, n)
 	for i := range n {
-		s := l.OpenStream(nameOf(i), "192.0.2.1:1")
-		if err := s.Say(state(i, 1, i1)); err != nil {
+		s := l.Open(nameOf(i), "192.0.2.1:1")
+		if err := s.Report(state(i, 1, i1)); err != nil {
 			t.Fatal(err)
 		}
 		l.ToAgent(nameOf(i), agentID(i), leaf(i1, 1, time.Hour))
@@ -378,7 +378,7 @@ func TestCallsInProgressWithAnOlderBundleCount(t *testing.T) {
 // counts until it expires. A client whose domain the server chooses holds one at a time.
 func TestD3TwoNamesOfOneIdentity(t *testing.T) {
 	inWorld(t, func(w *world) {
-		r := w.start("a", func(c *evidence.Config) { c.Line = td })
+		r := w.start("a", func(c *evidence.Config) { c.Lineage = td })
 		for i, exact := range []bool{false, true} {
 			c := pod(i + 1)
 			c.Exact = exact

@@ -106,7 +106,7 @@ func (e *entry) locate(whole Laggard) Laggard {
 		whole.Pod = e.holder.CallerPod
 		whole.Machine = e.holder.Machine
 		if whole.Machine == "" {
-			whole.Node = e.holder.Place
+			whole.Node = e.holder.Location
 		}
 	}
 	if !e.origin.NodeAgent {

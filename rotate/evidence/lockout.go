@@ -20,7 +20,7 @@ const (
 	// retryWindow is how long a failed attempt shows that a client is alive. ztunnel retries at least every 3 minutes.
 	retryWindow = 5 * time.Minute
 	// holdMargin is how far ahead a live client is listed as lagging. It outlasts two missed status records.
-	holdMargin = 4 * statusrecord.Beat
+	holdMargin = 4 * statusrecord.HeartbeatInterval
 	// maxFailures bounds each map of failures, which unauthenticated callers can add to.
 	maxFailures = 10_000
 )
@@ -115,7 +115,7 @@ func (fs *failures) expire(now time.Time) (refused []*Client) {
 // heldUntil returns until when a live client counts. It moves in steps, so that the status record does not change every
 // second.
 func (a *target) heldUntil() uint32 {
-	return uint32(time.UnixMilli(a.now).Truncate(statusrecord.Beat).Add(holdMargin).Unix())
+	return uint32(time.UnixMilli(a.now).Truncate(statusrecord.HeartbeatInterval).Add(holdMargin).Unix())
 }
 
 // mustRenew reports whether a client must renew again to reach the goal.

@@ -41,7 +41,7 @@ func ztunnel(domain string) evidence.Client {
 func (r *replica) held(when, who, why string) {
 	r.t.Helper()
 	e := r.expect(when, 1, 0)
-	if !named(e, who, statusrecord.NeedsAction) || !named(e, who, why) || time.Until(e.Behind[0].Until) < 2*statusrecord.Beat {
+	if !named(e, who, statusrecord.NeedsAction) || !named(e, who, why) || time.Until(e.Behind[0].Until) < 2*statusrecord.HeartbeatInterval {
 		r.t.Errorf("%s: want %s held because of %q: %+v", when, who, why, e)
 	}
 }

@@ -23,7 +23,7 @@ func (l *Ledger) leftWithNode(e *entry) bool {
 	case l.nodeGivenUp == nil:
 		return false
 	case c != nil: // such as a ztunnel
-		node, onNode := strings.CutPrefix(c.Place, c.Cluster+"/")
+		node, onNode := strings.CutPrefix(c.Location, c.Cluster+"/")
 		return onNode && c.Machine == "" && l.nodeGivenUp(c.Cluster, node)
 	case o.node() == "":
 		return false

@@ -18,7 +18,7 @@ func (l *Ledger) postdated(e *entry, until uint32, now int64) bool {
 	if int64(until)*1000 > now+(ca.LeafTTLLimit+time.Hour).Milliseconds() {
 		return true
 	}
-	horizon := now + l.config.MaxLife.Milliseconds()
+	horizon := now + l.config.MaxLifetime.Milliseconds()
 	return len(e.issued)+len(e.reports) > 0 &&
 		!slices.ContainsFunc(e.issued, func(x leaf) bool { return x.at <= horizon }) &&
 		!slices.ContainsFunc(e.reports, func(x report) bool { return x.at <= horizon })
@@ -30,7 +30,7 @@ func (l *Ledger) latestExpiry(now time.Time) time.Time {
 	if !clock.Future(l.latestClock, now) {
 		return last
 	}
-	return slices.MinFunc([]time.Time{last, now.Add(l.config.MaxLife).Round(0)}, time.Time.Compare)
+	return slices.MinFunc([]time.Time{last, now.Add(l.config.MaxLifetime).Round(0)}, time.Time.Compare)
 }
 
 // followClock moves the times until which the previous process's consumers count by as much as the clock was set since
@@ -49,25 +49,25 @@ func (l *Ledger) followClock(now time.Time) {
 	p := &l.previous
 	was := &l.asInherited
 	p.lost = move(was.lost)
-	p.ahead = move(was.ahead)
+	p.maxNotAfter = move(was.maxNotAfter)
 	p.unlisted = move(was.unlisted)
 }
 
 // earlierExpiry returns when any certificate has expired that was signed before the start, with today's lifetimes.
 func (l *Ledger) earlierExpiry() time.Time {
-	return l.start.Round(0).Add(l.config.MaxLife + time.Minute)
+	return l.start.Round(0).Add(l.config.MaxLifetime + time.Minute)
 }
 
 // plausible limits a time from the journal, which keeps the dates of a clock that was ahead, by the status record.
 func (l *Ledger) plausible(t time.Time, e *statusrecord.Evidence) time.Time {
-	if limit := clock.Later(l.earlierExpiry(), clock.Later(e.Ahead, e.Lost)); t.After(limit) {
+	if limit := clock.Later(l.earlierExpiry(), clock.Later(e.MaxNotAfter, e.Lost)); t.After(limit) {
 		return limit
 	}
 	return t
 }
 
 // redated returns a status record whose times are moved to the present, if it was written in the future.
-func redated(n *statusrecord.Note, now time.Time) *statusrecord.Note {
+func redated(n *statusrecord.Record, now time.Time) *statusrecord.Record {
 	if !clock.Future(n.Seen, now) {
 		return n
 	}
@@ -81,7 +81,7 @@ func redated(n *statusrecord.Note, now time.Time) *statusrecord.Note {
 	moved := *n
 	e := &moved.Evidence
 	moved.Seen = now
-	e.Ahead = move(e.Ahead)
+	e.MaxNotAfter = move(e.MaxNotAfter)
 	e.Lost = move(e.Lost)
 	e.Behind = slices.Clone(e.Behind)
 	for i := range e.Behind {

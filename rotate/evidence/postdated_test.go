@@ -28,8 +28,8 @@ func TestEvidenceFromTheFutureDelaysNothing(t *testing.T) {
 				sleep(2 * time.Minute)
 				e := r.expect("after the correction", 0, 0)
 				limit := time.Now().Add(25 * time.Hour)
-				if e.Ahead.After(limit) || e.Lost.After(limit) {
-					w.t.Errorf("crash %t: certificates count until %s, and lost ones until %s", crash, e.Ahead, e.Lost)
+				if e.MaxNotAfter.After(limit) || e.Lost.After(limit) {
+					w.t.Errorf("crash %t: certificates count until %s, and lost ones until %s", crash, e.MaxNotAfter, e.Lost)
 				}
 			})
 		})

@@ -207,7 +207,7 @@ func (n *newest) add(all []Failure) {
 	}
 }
 
-// record returns board.Evidence.Failure.
+// record returns statusrecord.Evidence.Failure.
 func (n *newest) record() string {
 	if n.since.IsZero() {
 		return ""

@@ -120,7 +120,7 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 		r.kill()
 
 		r = w.start("a")
-		if e := r.stored(); len(e.Behind) != 2 || e.Ahead.Before(before.Ahead) {
+		if e := r.stored(); len(e.Behind) != 2 || e.MaxNotAfter.Before(before.MaxNotAfter) {
 			t.Errorf("before it has acknowledged, it says %+v", e)
 		}
 		if err := r.Acknowledge(w.t.Context(), 6, 5, trustNewBundle); err != nil { // the phase is the same
@@ -128,7 +128,7 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 		}
 		sleep(2 * time.Second)
 		e := r.expect("for the same goal", 2, 0)
-		if !e.Lost.IsZero() || e.Ahead.Before(before.Ahead) || !named(e, "before this server's last start", "has not reported") {
+		if !e.Lost.IsZero() || e.MaxNotAfter.Before(before.MaxNotAfter) || !named(e, "before this server's last start", "has not reported") {
 			t.Errorf("for the same goal: %+v", e)
 		}
 		r.report(r.open(1), state(1, 2, i1))
@@ -137,18 +137,18 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 		r.expect("one has said it", 1, 0)
 		r.acknowledge(7, leaveOldIssuer)
 		sleep(2 * time.Second)
-		if e = r.expect("for another goal", 2, 0); !e.Lost.Equal(before.Ahead) {
-			t.Errorf("for another goal, lost until %s; want %s", e.Lost, before.Ahead)
+		if e = r.expect("for another goal", 2, 0); !e.Lost.Equal(before.MaxNotAfter) {
+			t.Errorf("for another goal, lost until %s; want %s", e.Lost, before.MaxNotAfter)
 		}
 		r.kill()
 		r = w.start("a")
 		r.acknowledge(7, leaveOldIssuer)
 		sleep(2 * time.Second)
-		if e = r.expect("killed once more", 2, 0); !e.Lost.Equal(before.Ahead) {
-			t.Errorf("killed once more, lost until %s; want %s", e.Lost, before.Ahead)
+		if e = r.expect("killed once more", 2, 0); !e.Lost.Equal(before.MaxNotAfter) {
+			t.Errorf("killed once more, lost until %s; want %s", e.Lost, before.MaxNotAfter)
 		}
 		r.acknowledge(8, document.Goal{})
-		if sleep(12 * time.Second); !r.stored().Lost.After(before.Ahead) {
+		if sleep(12 * time.Second); !r.stored().Lost.After(before.MaxNotAfter) {
 			t.Errorf("with no goal, lost until %s", r.stored().Lost)
 		}
 		sleep(4 * time.Hour)
@@ -193,19 +193,19 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 func TestD2MaximumNotAfterIsAnnounced(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a", func(c *evidence.Config) {
-			c.Life = time.Hour
-			c.MaxLife = 24 * time.Hour
+			c.Lifetime = time.Hour
+			c.MaxLifetime = 24 * time.Hour
 		})
 		sleep(2 * time.Second)
-		reserve := func(life time.Duration) time.Duration {
+		reserve := func(lifetime time.Duration) time.Duration {
 			t.Helper()
 			begun := time.Now()
-			until, err := r.Reserve(w.t.Context(), begun.Add(life))
+			until, err := r.Reserve(w.t.Context(), begun.Add(lifetime))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if away := w.store.down.Load(); until.IsZero() == away || (away && until.Unix() > max(r.board.Announced(), time.Now().Add(time.Hour).Unix())) {
-				t.Errorf("one for %s may end at %s; announced is %s", life, until, r.stored().Ahead)
+			if away := w.store.down.Load(); until.IsZero() == away || (away && until.Unix() > max(r.statusRecords.Announced(), time.Now().Add(time.Hour).Unix())) {
+				t.Errorf("one for %s may end at %s; announced is %s", lifetime, until, r.stored().MaxNotAfter)
 			}
 			return time.Since(begun)
 		}
@@ -223,8 +223,8 @@ func TestD2MaximumNotAfterIsAnnounced(t *testing.T) {
 			sleep(time.Minute)
 		}
 		before := w.store.puts.Load()
-		if d := reserve(5 * time.Hour); d > 1100*time.Millisecond || time.Until(r.stored().Ahead) < 5*time.Hour {
-			t.Errorf("an unusual one waited for %s, and announced is %s", d, r.stored().Ahead)
+		if d := reserve(5 * time.Hour); d > 1100*time.Millisecond || time.Until(r.stored().MaxNotAfter) < 5*time.Hour {
+			t.Errorf("an unusual one waited for %s, and announced is %s", d, r.stored().MaxNotAfter)
 		}
 		for range 60 {
 			if d := reserve(5 * time.Hour); d > 0 {
@@ -346,7 +346,7 @@ func TestAgentsHaveAMomentToReturnAfterARecovery(t *testing.T) {
 		for ago, want := range map[time.Duration]bool{time.Minute: true, 2 * time.Hour: false} {
 			start := time.Now()
 			r := w.start(fmt.Sprint("a", ago), func(c *evidence.Config) {
-				c.MaxLife = time.Hour
+				c.MaxLifetime = time.Hour
 				c.Recovered = start.Add(-ago)
 			})
 			r.acknowledge(9, trustNewBundle)

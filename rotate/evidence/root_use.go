@@ -15,7 +15,7 @@ import (
 // reconnectTime is how long an agent may take to report again, here or to another replica.
 const reconnectTime = time.Minute
 
-// rootUse counts the consumers that may not use the newest roots; see board.RootUse.
+// rootUse counts the consumers that may not use the newest roots; see statusrecord.RootUse.
 type rootUse struct {
 	stale, unread, unverified statusrecord.Tally
 	files                     fileUse
@@ -115,15 +115,15 @@ func (u *rootUse) record(e *statusrecord.Evidence) {
 	}
 }
 
-// RootUse is board.RootUseOf with this replica's current consumers, which may be newer than its status record.
+// RootUse is statusrecord.RootUseOf with this replica's current consumers, which may be newer than its status record.
 func (l *Ledger) RootUse(live []document.LogState, now time.Time) statusrecord.RootUse {
-	b := l.config.Board
+	b := l.config.StatusRecords
 	if b == nil {
 		return statusrecord.RootUseOf(live, nil, now)
 	}
 	var u rootUse
 	l.eachVerifier(now, func(_ uint64, e *entry, v verdict) { l.countRootUse(&u, e, v, &target{}, now) })
-	own := statusrecord.Note{Replica: b.Replica(), Seen: now, Evidence: statusrecord.Evidence{Lost: b.Mine().Evidence.Lost}}
+	own := statusrecord.Record{Replica: b.Replica(), Seen: now, Evidence: statusrecord.Evidence{Lost: b.Mine().Evidence.Lost}}
 	u.record(&own.Evidence)
 	return statusrecord.RootUseOf(live, append(slices.Clip(b.Others()), own), now)
 }

@@ -40,15 +40,15 @@ func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 			t.Helper()
 			for _, r := range all {
 				now := time.Now()
-				for _, u := range []statusrecord.RootUse{r.RootUse(live, now), statusrecord.RootUseOf(live, r.board.All(), now)} {
+				for _, u := range []statusrecord.RootUse{r.RootUse(live, now), statusrecord.RootUseOf(live, r.statusRecords.All(), now)} {
 					got := fmt.Sprint(u.Stale.Count, u.Unverified.Count, u.Unknown)
 					if got != want || (u.Stale.Count > 0 && u.Stale.String() != "program 6, of agent "+nameOf(1)) {
-						t.Errorf("%s, at %s: got %s, %+v; want %s", when, r.board.Replica(), got, u, want)
+						t.Errorf("%s, at %s: got %s, %+v; want %s", when, r.statusRecords.Replica(), got, u, want)
 					}
 				}
 			}
 		}
-		if u := statusrecord.RootUseOf(live, a.board.All(), time.Now()); len(u.Unknown) != 3 {
+		if u := statusrecord.RootUseOf(live, a.statusRecords.All(), time.Now()); len(u.Unknown) != 3 {
 			t.Errorf("from records without counts: %+v", u)
 		}
 		// The last program is beyond those that the ledger keeps by name.

@@ -33,7 +33,7 @@ const (
 	slowScanInterval = 5 * time.Minute
 	// minLeeway and maxLeeway bound leeway. The maximum is two heartbeat intervals, so that one failed heartbeat does
 	// not delay issuance.
-	minLeeway, maxLeeway = 20 * time.Second, 2 * statusrecord.Beat
+	minLeeway, maxLeeway = 20 * time.Second, 2 * statusrecord.HeartbeatInterval
 	// announceTimeout is how long a certificate waits for a later maximum NotAfter to be announced.
 	announceTimeout = 2 * time.Second
 	// announceBackoff is how long no certificate waits after that has timed out.
@@ -44,7 +44,7 @@ const (
 
 // leeway is how far beyond a new certificate's expiry the announced maximum NotAfter lies. After a crash a rotation
 // waits that much longer, so it is small for short lifetimes, at the cost of more status writes.
-func (l *Ledger) leeway() time.Duration { return min(maxLeeway, max(minLeeway, l.config.MaxLife)) }
+func (l *Ledger) leeway() time.Duration { return min(maxLeeway, max(minLeeway, l.config.MaxLifetime)) }
 
 // Calls counts the calls in progress that use one issuer and one bundle generation. Their consumers are not in the
 // ledger yet.
@@ -106,7 +106,7 @@ func (l *Ledger) Reserve(ctx context.Context, notAfter time.Time) (until time.Ti
 	if l.closed.Load() {
 		return until, ErrClosed
 	}
-	b := l.config.Board
+	b := l.config.StatusRecords
 	if b == nil || notAfter.Unix() <= b.Announced() {
 		return until, nil
 	}
@@ -125,7 +125,7 @@ func (l *Ledger) Reserve(ctx context.Context, notAfter time.Time) (until time.Ti
 			l.mu.Unlock()
 			l.config.Logger.Warn(
 				"cannot announce a longer certificate lifetime to other replicas; using the default lifetime",
-				"not_after", notAfter.UTC(), "usual", l.config.Life)
+				"not_after", notAfter.UTC(), "usual", l.config.Lifetime)
 			return l.fallbackExpiry(), nil
 		case <-ticker.C:
 		}
@@ -136,8 +136,8 @@ func (l *Ledger) Reserve(ctx context.Context, notAfter time.Time) (until time.Ti
 // fallbackExpiry returns the latest expiry that needs no announcement: that of the default lifetime, or the announced
 // maximum if that is later.
 func (l *Ledger) fallbackExpiry() time.Time {
-	until := time.Now().Add(l.config.Life)
-	if announced := time.Unix(l.config.Board.Announced(), 0); announced.After(until) {
+	until := time.Now().Add(l.config.Lifetime)
+	if announced := time.Unix(l.config.StatusRecords.Announced(), 0); announced.After(until) {
 		return announced
 	}
 	return until
@@ -151,24 +151,24 @@ func (l *Ledger) announceLater(notAfter time.Time) bool {
 	if !l.announceFailed.IsZero() && now.Sub(l.announceFailed) < announceBackoff {
 		return false
 	}
-	if life := notAfter.Sub(now) + time.Second; life > time.Duration(l.maxLifetime.Load()) {
-		l.maxLifetime.Store(int64(life))
+	if lifetime := notAfter.Sub(now) + time.Second; lifetime > time.Duration(l.maxLifetime.Load()) {
+		l.maxLifetime.Store(int64(lifetime))
 	}
 	if l.inheritOnce() {
 		if l.maxNotAfter.Before(notAfter) {
 			l.maxNotAfter = time.Time{} // force the next step now
 		}
 		ahead := l.nextMaxNotAfter(now)
-		l.config.Board.Vouch(func(e *statusrecord.Evidence) {
-			e.Ahead = clock.Later(e.Ahead, ahead)
+		l.config.StatusRecords.SetEvidence(func(e *statusrecord.Evidence) {
+			e.MaxNotAfter = clock.Later(e.MaxNotAfter, ahead)
 		})
-		l.config.Board.Hurry()
+		l.config.StatusRecords.Hurry()
 	}
 	return true
 }
 
-// Ask sets the function that requests fresh reports from the connected agents.
-func (l *Ledger) Ask(f func()) {
+// SetReportRequester sets the function that requests fresh reports from the connected agents.
+func (l *Ledger) SetReportRequester(f func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.requestReports = f
@@ -180,15 +180,15 @@ func (l *Ledger) SetSiblingCRLs(issuers string) {
 	defer l.mu.Unlock()
 	l.siblingCRLs = issuers
 	if l.acknowledged { // otherwise Acknowledge writes it
-		l.config.Board.Vouch(func(e *statusrecord.Evidence) { e.SiblingCRLs = issuers })
-		l.config.Board.Hurry()
+		l.config.StatusRecords.SetEvidence(func(e *statusrecord.Evidence) { e.SiblingCRLs = issuers })
+		l.config.StatusRecords.Hurry()
 	}
 }
 
 // Acknowledge writes to the replica's status record that it has applied a document version, together with its evidence
 // for the goal. Since is the version that set the goal.
 func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal document.Goal) error {
-	b := l.config.Board
+	b := l.config.StatusRecords
 	if _, known := b.Former(); !known { // the board has not read the store yet
 		if err := b.Read(ctx); err != nil {
 			return err
@@ -204,7 +204,7 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	// Between rotations no gate reads the sets, so an enrollment need not cost a pass over all consumers.
 	idle := l.since == 0 && since == 0 && l.goal.IsZero() && goal.IsZero()
 	if l.acknowledged && idle && now.Sub(l.lastScan) < scanInterval {
-		b.Own(func(n *statusrecord.Note) { n.Acknowledged = version })
+		b.Own(func(n *statusrecord.Record) { n.Acknowledged = version })
 		return nil
 	}
 	if !l.acknowledged || !l.goal.Equal(goal) || l.since != since {
@@ -221,7 +221,7 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	l.failures.enabled.Store(goal.Live)
 	l.readPeers(now)
 	e := l.buildEvidence(now)
-	b.Own(func(n *statusrecord.Note) {
+	b.Own(func(n *statusrecord.Record) {
 		n.Acknowledged = version
 		n.Evidence = e.Evidence
 	})
@@ -234,14 +234,14 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 // inheritOnce loads the previous process's evidence, unless it has already. It returns false until the board has read
 // the store. The caller holds mu.
 func (l *Ledger) inheritOnce() bool {
-	n, known := l.config.Board.Former()
+	n, known := l.config.StatusRecords.Former()
 	if l.inherited || !known {
 		return l.inherited
 	}
 	l.inherited = true
 	l.inherit(n)
 	l.asInherited = l.previous
-	covered := coverage{Instances: []uint64{l.config.Board.Mine().Instance}, Unlisted: l.unlisted()}
+	covered := coverage{Instances: []uint64{l.config.StatusRecords.Mine().Instance}, Unlisted: l.unlisted()}
 	if n != nil { // its record stays in the store until this process writes one
 		covered.Instances = append(covered.Instances, n.Instance)
 	}
@@ -251,11 +251,11 @@ func (l *Ledger) inheritOnce() bool {
 
 // inherit loads the evidence from the previous process's status record n, which is nil if there is none, and determines
 // how long its unknown consumers count. The caller holds mu.
-func (l *Ledger) inherit(n *statusrecord.Note) {
+func (l *Ledger) inherit(n *statusrecord.Record) {
 	if n == nil {
 		if l.config.Served {
-			l.previous.lost = l.start.Add(l.config.MaxLife + time.Minute)
-		} else if l.start.Before(l.config.Recovered.Add(l.config.MaxLife)) {
+			l.previous.lost = l.start.Add(l.config.MaxLifetime + time.Minute)
+		} else if l.start.Before(l.config.Recovered.Add(l.config.MaxLifetime)) {
 			l.previous.lost = l.start.Add(returnTime)
 		}
 		return
@@ -263,7 +263,7 @@ func (l *Ledger) inherit(n *statusrecord.Note) {
 	n = redated(n, l.start)
 	e := &n.Evidence
 	l.previous = previousProcess{
-		goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, ahead: e.Ahead, unlisted: e.Ahead,
+		goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, maxNotAfter: e.MaxNotAfter, unlisted: e.MaxNotAfter,
 		hadFiles: e.HasFiles(wait.FilesPresent),
 	}
 	switch {
@@ -274,13 +274,13 @@ func (l *Ledger) inherit(n *statusrecord.Note) {
 			// Lost also covered consumers that did not fit in the record, but the snapshot has those.
 			l.previous.lost = l.previous.unlisted
 		}
-	case e.Ahead.IsZero(): // it has announced no maximum NotAfter
-		l.previous.lost = l.start.Add(l.config.MaxLife + time.Minute)
+	case e.MaxNotAfter.IsZero(): // it has announced no maximum NotAfter
+		l.previous.lost = l.start.Add(l.config.MaxLifetime + time.Minute)
 	// After a stale record, it may have kept signing while cut off from the store, beyond the announced maximum.
 	case l.start.Sub(n.Seen) > l.leeway():
-		if span := min(e.Ahead.Sub(n.Seen), l.config.MaxLife+l.leeway()); span > 0 {
-			l.previous.ahead = l.start.Add(span)
-			l.previous.unlisted = l.previous.ahead
+		if span := min(e.MaxNotAfter.Sub(n.Seen), l.config.MaxLifetime+l.leeway()); span > 0 {
+			l.previous.maxNotAfter = l.start.Add(span)
+			l.previous.unlisted = l.previous.maxNotAfter
 		}
 	}
 }
@@ -297,7 +297,7 @@ func (l *Ledger) buildEvidence(now time.Time) scanResult {
 	l.lastScan = now
 	l.followClock(now)
 	e := l.scan(now)
-	e.Ahead = l.nextMaxNotAfter(now)
+	e.MaxNotAfter = l.nextMaxNotAfter(now)
 	e.SiblingCRLs = l.siblingCRLs
 	e.NextBundleKey = l.nextBundleKey
 	l.awaited = e.awaited
@@ -305,15 +305,15 @@ func (l *Ledger) buildEvidence(now time.Time) scanResult {
 		l.touch()
 	}
 	if l.requestReports != nil && e.needReports {
-		l.askForReports(now)
+		l.requestFreshReports(now)
 	}
 	return e
 }
 
-// askForReports requests reports from the agents, unless it did so recently. Only a report that is newer than another
+// requestFreshReports requests reports from the agents, unless it did so recently. Only a report that is newer than another
 // replica's listing settles an agent. So while a compromised key is replaced, each replica's first record for a phase
 // allows another request. The caller holds mu.
-func (l *Ledger) askForReports(now time.Time) {
+func (l *Ledger) requestFreshReports(now time.Time) {
 	joined := l.window.lastJoined
 	switch {
 	case l.goal.Compromised && now.Sub(joined) < minRest: // an answer in the listing's millisecond would not count
@@ -344,7 +344,7 @@ func (l *Ledger) rest() time.Duration {
 // status record. The caller holds mu.
 func (l *Ledger) nextMaxNotAfter(now time.Time) time.Time {
 	next := now.Add(time.Duration(l.maxLifetime.Load()) + l.leeway())
-	if clock.Future(l.latestClock, now) && l.maxNotAfter.Sub(now) > l.config.MaxLife+2*l.leeway() {
+	if clock.Future(l.latestClock, now) && l.maxNotAfter.Sub(now) > l.config.MaxLifetime+2*l.leeway() {
 		l.maxNotAfter = time.Time{} // announced by a clock that was ahead
 	}
 	if now.After(l.latestClock) {
@@ -353,7 +353,7 @@ func (l *Ledger) nextMaxNotAfter(now time.Time) time.Time {
 	if last := l.latestExpiry(now); last.After(next) {
 		next = last
 	}
-	next = clock.Later(next, l.previous.ahead) // no other record covers the previous process
+	next = clock.Later(next, l.previous.maxNotAfter) // no other record covers the previous process
 	if next = next.Add(time.Second).Truncate(time.Second).UTC(); next.Sub(l.maxNotAfter) >= scanInterval {
 		l.maxNotAfter = next
 	}
@@ -362,15 +362,15 @@ func (l *Ledger) nextMaxNotAfter(now time.Time) time.Time {
 
 // updateRecord updates this replica's status record if that is due. The caller holds mu.
 func (l *Ledger) updateRecord(now time.Time) {
-	b := l.config.Board
+	b := l.config.StatusRecords
 	if !l.inheritOnce() {
 		return
 	}
 	l.readPeers(now)
 	if !l.acknowledged { // keep the previous process's evidence, and only raise the maximum NotAfter
-		b.Vouch(func(e *statusrecord.Evidence) {
-			if ahead := l.nextMaxNotAfter(now); ahead.After(e.Ahead) {
-				e.Ahead = ahead
+		b.SetEvidence(func(e *statusrecord.Evidence) {
+			if ahead := l.nextMaxNotAfter(now); ahead.After(e.MaxNotAfter) {
+				e.MaxNotAfter = ahead
 			}
 		})
 		if b.Announced() < l.maxNotAfter.Add(-l.leeway()).Unix() { // this process has announced nothing yet
@@ -381,7 +381,7 @@ func (l *Ledger) updateRecord(now time.Time) {
 	// Announce before a certificate has to wait for it.
 	if b.Announced() < now.Add(time.Duration(l.maxLifetime.Load())+l.leeway()/2).Unix() {
 		ahead := l.nextMaxNotAfter(now)
-		b.Vouch(func(e *statusrecord.Evidence) { e.Ahead = ahead })
+		b.SetEvidence(func(e *statusrecord.Evidence) { e.MaxNotAfter = ahead })
 		b.Hurry()
 	}
 	age := now.Sub(l.lastScan)
@@ -394,7 +394,7 @@ func (l *Ledger) updateRecord(now time.Time) {
 		awaited := l.awaited
 		e := l.buildEvidence(now)
 		unblocked := false
-		b.Vouch(func(record *statusrecord.Evidence) {
+		b.SetEvidence(func(record *statusrecord.Evidence) {
 			unblocked = l.mayUnblock(&e, record, awaited)
 			*record = e.Evidence
 		})
@@ -419,7 +419,7 @@ func (l *Ledger) mayUnblock(e *scanResult, record *statusrecord.Evidence, awaite
 
 // Run keeps the replica's status record up to date until ctx is canceled.
 func (l *Ledger) Run(ctx context.Context) error {
-	if l.config.Board == nil {
+	if l.config.StatusRecords == nil {
 		<-ctx.Done()
 		return nil
 	}
@@ -475,15 +475,15 @@ func (l *Ledger) close() {
 	if l.acknowledged {
 		e = l.buildEvidence(now).Evidence
 	} else {
-		e = l.config.Board.Mine().Evidence
+		e = l.config.StatusRecords.Mine().Evidence
 	}
 	if !signing {
-		e.Ahead = time.Unix(max(l.latestExpiry(now).Unix(), now.Unix()), 0).UTC()
-		e.Ahead = clock.Later(e.Ahead, l.previous.ahead)
+		e.MaxNotAfter = time.Unix(max(l.latestExpiry(now).Unix(), now.Unix()), 0).UTC()
+		e.MaxNotAfter = clock.Later(e.MaxNotAfter, l.previous.maxNotAfter)
 		if err := l.save(now); err != nil {
 			l.config.Logger.Warn("cannot save the consumers; after the restart, rotations may wait for longer",
 				"reason", err.Error())
 		}
 	}
-	l.config.Board.Vouch(func(record *statusrecord.Evidence) { *record = e })
+	l.config.StatusRecords.SetEvidence(func(record *statusrecord.Evidence) { *record = e })
 }

@@ -22,7 +22,7 @@ type target struct {
 	leave      []uint64
 	now        int64 // milliseconds
 
-	life time.Duration // see Config.Life
+	lifetime time.Duration // see Config.Lifetime
 
 	from       string // see document.Goal
 	pinnedOnly bool
@@ -41,7 +41,7 @@ func (l *Ledger) targetOf(g document.Goal, now time.Time) target {
 	if g.PinnedOnly {
 		return a
 	}
-	a.life = l.config.Life
+	a.lifetime = l.config.Lifetime
 	a.planned = g.Planned
 	a.live = g.Live
 	a.awaitDelivered = g.Switching && l.config.AwaitDelivered
@@ -354,24 +354,24 @@ func (l *Ledger) addUntracked(out *scanResult, sample *[]statusrecord.Laggard, n
 		return
 	}
 	add := func(name, what, why string, until time.Time) {
-		c := hash(name, l.config.Board.Replica(), what)
+		c := hash(name, l.config.StatusRecords.Replica(), what)
 		out.Behind = append(out.Behind,
 			statusrecord.Behind{Consumer: c, Until: until.Truncate(time.Second).Add(time.Second).UTC()})
 		// Another replica may show the name.
-		name = fmt.Sprintf("replica %.100s, %s", l.config.Board.Replica(),
+		name = fmt.Sprintf("replica %.100s, %s", l.config.StatusRecords.Replica(),
 			strings.Replace(name, "this server's", "its", 1))
 		*sample = append([]statusrecord.Laggard{{Consumer: c, Name: name, Why: why}}, *sample...)
 	}
 	const what = "certificates that are being signed"
 	if !l.awaitEntering() {
-		add(what, "", "a moment ago", now.Add(l.config.MaxLife))
+		add(what, "", "a moment ago", now.Add(l.config.MaxLifetime))
 	}
 	l.calls.Range(func(k, c any) bool {
 		if k := k.(callKey); c.(*Calls).n.Load() > 0 &&
 			(slices.Contains(l.goal.Leave, k.issuer) || k.generation < l.goal.Generation) {
 			add(what, fmt.Sprintf("%s %d", k.issuer, k.generation), fmt.Sprintf(
 				"by issuer %s, with bundle generation %d, a moment ago", k.issuer, k.generation),
-				now.Add(l.config.MaxLife))
+				now.Add(l.config.MaxLifetime))
 		}
 		return true
 	})
@@ -386,7 +386,7 @@ func (l *Ledger) addUntracked(out *scanResult, sample *[]statusrecord.Laggard, n
 // fitToRecord sorts and truncates the evidence for a status record. Lost covers every lagging consumer that is not
 // listed. The caller holds mu.
 func (l *Ledger) fitToRecord(e *statusrecord.Evidence, sample []statusrecord.Laggard, a *target, now time.Time) {
-	behind, settled := l.config.Board.EvidenceRoom()
+	behind, settled := l.config.StatusRecords.EvidenceLimit()
 	e.Behind = l.withoutSettled(e.Behind, behind)
 	slices.SortFunc(e.Behind, func(a, b statusrecord.Behind) int {
 		return cmp.Or(cmp.Compare(a.Consumer, b.Consumer), b.Until.Compare(a.Until))
@@ -446,15 +446,15 @@ func (l *Ledger) inherits() bool {
 // readPeers records which consumers the other replicas list as lagging, and when each was first seen there. Only a
 // confirmation that is newer than that can settle one. The caller holds mu.
 func (l *Ledger) readPeers(now time.Time) {
-	if l.config.Board == nil {
+	if l.config.StatusRecords == nil {
 		return
 	}
-	changed := l.config.Board.Changed()
+	changed := l.config.StatusRecords.Changed()
 	if changed == l.changed {
 		return
 	}
 	l.changed = changed
-	l.peerRecords = l.config.Board.Others()
+	l.peerRecords = l.config.StatusRecords.Others()
 	previous := l.peerLagging
 	l.peerLagging = map[uint64]time.Time{}
 	if l.goal.IsZero() {

@@ -41,7 +41,7 @@ type savedEntry struct {
 	Answered, Proof, Sure          int64
 	Keep                           uint32
 	Given                          []savedLeaf
-	Said                           []savedReport `json:"Said"`
+	Reports                        []savedReport `json:"Said"`
 	Client                         *Client       `json:",omitempty"`
 	Holder                         *Client       `json:",omitempty"` // only if it is not Client
 	Latest                         *Leaf         `json:",omitempty"`
@@ -52,19 +52,19 @@ type savedEntry struct {
 
 type savedReport struct {
 	Began, At int64
-	Ends      uint32 `json:"Ends"`
+	Expiry    uint32 `json:"Ends"`
 	Low       uint64
 	Details   []detail `json:",omitempty"`
 	Omitted   int      `json:",omitempty"`
 	Groups    []group  `json:",omitempty"`
 	Held      []savedLeaf
 
-	// Kin and Keys are always written as true. A stored report without them is from an agent that is not supported.
-	Kin  bool `json:"Kin"`
-	Keys bool
-	// Blind is only read. It marks an agent without a table, whose certificates last for up to Life seconds after At.
-	Blind bool   `json:"Blind,omitempty"`
-	Life  uint32 `json:"Life,omitempty"`
+	// MigrationBundles and Keys are always written as true. A stored report without them is from an agent that is not supported.
+	MigrationBundles bool `json:"Kin"`
+	Keys             bool
+	// WithoutTable is only read. It marks an agent without a table, whose certificates last for up to Lifetime seconds after At.
+	WithoutTable bool   `json:"Blind,omitempty"`
+	Lifetime     uint32 `json:"Life,omitempty"`
 }
 
 type savedLeaf struct {
@@ -96,9 +96,9 @@ func (e *entry) saved(now time.Time) savedEntry {
 			x.details, x.omitted = nil, x.omitted+len(x.details)
 		}
 		x = x.withProgramsHeld()
-		s.Said = append(s.Said, savedReport{
-			Began: x.opened, At: x.at, Ends: x.expiry, Low: x.generation, Held: saveLeaves(x.held),
-			Details: x.details, Omitted: x.omitted, Groups: x.groups, Kin: true, Keys: true,
+		s.Reports = append(s.Reports, savedReport{
+			Began: x.opened, At: x.at, Expiry: x.expiry, Low: x.generation, Held: saveLeaves(x.held),
+			Details: x.details, Omitted: x.omitted, Groups: x.groups, MigrationBundles: true, Keys: true,
 		})
 	}
 	return s
@@ -112,7 +112,7 @@ func (s *savedEntry) load() *entry {
 		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest, identity: s.Identity, origin: s.Origin,
 		recovered: s.Recovered, standIn: s.StandIn,
 	}
-	e.reports = collect.Map(s.Said, savedReport.load)
+	e.reports = collect.Map(s.Reports, savedReport.load)
 	return e
 }
 
@@ -120,16 +120,16 @@ func (s *savedEntry) load() *entry {
 // certificates expire, it may have any roots and a certificate of any issuer.
 func (s savedReport) load() report {
 	x := report{
-		opened: s.Began, at: s.At, expiry: s.Ends, generation: s.Low, held: loadLeaves(s.Held),
+		opened: s.Began, at: s.At, expiry: s.Expiry, generation: s.Low, held: loadLeaves(s.Held),
 		details: s.Details, omitted: s.Omitted, groups: s.Groups,
 	}
 	if x.groups == nil {
 		x.groups = unknownProgram
 	}
-	if s.Blind {
-		x.expiry = uint32(s.At/1000) + s.Life
+	if s.WithoutTable {
+		x.expiry = uint32(s.At/1000) + s.Lifetime
 	}
-	if s.Blind || !s.Kin || !s.Keys {
+	if s.WithoutTable || !s.MigrationBundles || !s.Keys {
 		x.generation = 0
 		x.held = append(x.held, leaf{issuer: 0, until: x.lastExpiry(), at: x.at})
 	}
@@ -142,7 +142,7 @@ func (l *Ledger) save(now time.Time) error {
 		return nil
 	}
 	s := snapshot{
-		Instance: l.config.Board.Mine().Instance, Entries: map[uint64]savedEntry{},
+		Instance: l.config.StatusRecords.Mine().Instance, Entries: map[uint64]savedEntry{},
 		Unlisted: l.unlisted(),
 	}
 	l.failures.mu.Lock()

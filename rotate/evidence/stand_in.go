@@ -28,7 +28,7 @@ func (s *Stream) followStandIn(m *chanceryv1.ConsumersState) error {
 	if err := s.standIn.say(consumer, name, m); err != nil {
 		return err
 	}
-	until := clock.Earlier(m.GetUntil().AsTime(), time.Now().Add(l.config.MaxLife))
+	until := clock.Earlier(m.GetUntil().AsTime(), time.Now().Add(l.config.MaxLifetime))
 	l.record(consumer, Leaf{Issuer: "any", NotAfter: until}, func() string { return name }, func(*entry) {})
 	return nil
 }

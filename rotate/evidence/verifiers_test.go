@@ -68,7 +68,7 @@ func TestCensusOfPrograms(t *testing.T) {
 		const want = "=5 envoy/1.36=2 envoy/1.37=1 istio=1 linkerd=1 ztunnel=1"
 		expectPrograms(t, "at once", a.Verifiers(time.Now()), want)
 		sleep(30 * time.Second)
-		seen := b.board.Others()[0].Evidence
+		seen := b.statusRecords.Others()[0].Evidence
 		expectPrograms(t, "at another replica", seen.Verifiers, want)
 		if names := seen.Verifiers[1].Names; !slices.Equal(names, []string{"pod foo/p1-0, pid 1"}) || seen.Sample != nil {
 			t.Errorf("Envoy 1.36 is named as %q, and the sample is %+v", names, seen.Sample)
@@ -118,7 +118,7 @@ func TestCensusFitsBesideAFullSample(t *testing.T) {
 		}
 		a.acknowledge(2, trustNewBundle)
 		sleep(30 * time.Second)
-		e := b.board.Others()[0].Evidence
+		e := b.statusRecords.Others()[0].Evidence
 		if last := e.Verifiers[len(e.Verifiers)-1]; last.Verifier != "java-spiffe" {
 			t.Errorf("java-spiffe counts as unknown: %+v", e.Verifiers)
 		}

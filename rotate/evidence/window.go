@@ -28,7 +28,7 @@ type window struct {
 }
 
 // observe records that another replica has reported for the current goal.
-func (w *window) observe(n *statusrecord.Note, now time.Time) {
+func (w *window) observe(n *statusrecord.Record, now time.Time) {
 	if w.reporters == nil {
 		w.reporters = map[string]bool{}
 	}

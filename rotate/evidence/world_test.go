@@ -50,22 +50,22 @@ type countingStore struct {
 	maxRecord   int // in bytes; 0 for the default
 }
 
-func (s *countingStore) NoteRoom() int { return cmp.Or(s.maxRecord, store.MaxNote) }
+func (s *countingStore) StatusRecordLimit() int { return cmp.Or(s.maxRecord, store.MaxStatusRecord) }
 
-func (s *countingStore) PutNote(ctx context.Context, replica string, data []byte) error {
+func (s *countingStore) PutStatusRecord(ctx context.Context, replica string, data []byte) error {
 	s.puts.Add(1)
 	if s.down.Load() {
 		return errors.New("the store is unreachable")
 	}
-	return s.SQLite.PutNote(ctx, replica, data)
+	return s.SQLite.PutStatusRecord(ctx, replica, data)
 }
 
-func (s *countingStore) Notes(ctx context.Context) (map[string][]byte, error) {
+func (s *countingStore) StatusRecords(ctx context.Context) (map[string][]byte, error) {
 	s.reads.Add(1)
 	if s.down.Load() {
 		return nil, errors.New("the store is unreachable")
 	}
-	return s.SQLite.Notes(ctx)
+	return s.SQLite.StatusRecords(ctx)
 }
 
 // logRecorder keeps a ledger's log messages.
@@ -127,24 +127,24 @@ func inWorld(t *testing.T, f func(w *world)) {
 // replica is a ledger with its status record.
 type replica struct {
 	*evidence.Ledger
-	t     *testing.T
-	board *statusrecord.Board
-	logs  *logRecorder
-	stop  func() // stops cleanly
-	kill  func() // stops without a final status record
-	asked atomic.Int64
+	t             *testing.T
+	statusRecords *statusrecord.Store
+	logs          *logRecorder
+	stop          func() // stops cleanly
+	kill          func() // stops without a final status record
+	asked         atomic.Int64
 }
 
 func (w *world) start(name string, change ...func(*evidence.Config)) *replica {
 	w.t.Helper()
 	r := &replica{t: w.t, logs: &logRecorder{Handler: slog.DiscardHandler}}
-	r.board = statusrecord.Open(statusrecord.Config{Store: w.store, Sealer: w.sealer, Domain: td, Replica: name, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))})
-	c := evidence.Config{Board: r.board, Life: time.Hour, MaxLife: 24 * time.Hour, Logger: slog.New(r.logs)}
+	r.statusRecords = statusrecord.Open(statusrecord.Config{Store: w.store, Sealer: w.sealer, Domain: td, Replica: name, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil))})
+	c := evidence.Config{StatusRecords: r.statusRecords, Lifetime: time.Hour, MaxLifetime: 24 * time.Hour, Logger: slog.New(r.logs)}
 	for _, f := range change {
 		f(&c)
 	}
 	r.Ledger = evidence.New(c)
-	r.Ask(func() { r.asked.Add(1) })
+	r.SetReportRequester(func() { r.asked.Add(1) })
 	ctx, cancel := context.WithCancel(context.Background())
 	var one sync.WaitGroup
 	run := func(f func(context.Context) error) {
@@ -156,13 +156,13 @@ func (w *world) start(name string, change ...func(*evidence.Config)) *replica {
 			}
 		})
 	}
-	run(r.board.Run)
+	run(r.statusRecords.Run)
 	run(r.Run)
-	run(func(ctx context.Context) error { return w.store.Watch(ctx, r.board.Wake) })
+	run(func(ctx context.Context) error { return w.store.Watch(ctx, r.statusRecords.Wake) })
 	r.stop = sync.OnceFunc(func() { cancel(); one.Wait() })
-	r.kill = func() { r.board.Last(func() {}); r.cutOffStore(w); r.stop(); w.store.down.Store(false) }
+	r.kill = func() { r.statusRecords.Last(func() {}); r.cutOffStore(w); r.stop(); w.store.down.Store(false) }
 	w.stops = append(w.stops, r.stop)
-	r.board.Own(func(n *statusrecord.Note) { n.LogID = 1 << 24 })
+	r.statusRecords.Own(func(n *statusrecord.Record) { n.LogID = 1 << 24 })
 	sleep(2 * time.Second)
 	return r
 }
@@ -184,12 +184,12 @@ func (r *replica) acknowledge(version uint64, goal document.Goal) {
 // stored returns the replica's evidence as it is in the store.
 func (r *replica) stored() statusrecord.Evidence {
 	r.t.Helper()
-	for _, n := range r.board.All() {
-		if n.Replica == r.board.Replica() {
+	for _, n := range r.statusRecords.All() {
+		if n.Replica == r.statusRecords.Replica() {
 			return n.Evidence
 		}
 	}
-	r.t.Fatalf("%s has written nothing", r.board.Replica())
+	r.t.Fatalf("%s has written nothing", r.statusRecords.Replica())
 	return statusrecord.Evidence{}
 }
 
@@ -227,7 +227,7 @@ func unhex(s string) []byte {
 
 // open opens the stream of agent n.
 func (r *replica) open(n int) *evidence.Stream {
-	return r.OpenStream(nameOf(n), fmt.Sprintf("192.0.2.1:%d", n))
+	return r.Open(nameOf(n), fmt.Sprintf("192.0.2.1:%d", n))
 }
 
 func (r *replica) report(s *evidence.Stream, m *chanceryv1.ConsumersState) {
@@ -235,7 +235,7 @@ func (r *replica) report(s *evidence.Stream, m *chanceryv1.ConsumersState) {
 	if err := evidence.Check(m, time.Now()); err != nil {
 		r.t.Fatal(err)
 	}
-	if err := s.Say(m); err != nil {
+	if err := s.Report(m); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -243,8 +243,8 @@ func (r *replica) report(s *evidence.Stream, m *chanceryv1.ConsumersState) {
 var serials atomic.Int64
 
 // leaf returns a certificate that is issued now.
-func leaf(issuer string, generation uint64, life time.Duration) evidence.Leaf {
-	return evidence.Leaf{Issuer: issuer, Generation: generation, Serial: fmt.Sprintf("%040x", serials.Add(1)), NotAfter: time.Now().Add(life).Truncate(time.Second)}
+func leaf(issuer string, generation uint64, lifetime time.Duration) evidence.Leaf {
+	return evidence.Leaf{Issuer: issuer, Generation: generation, Serial: fmt.Sprintf("%040x", serials.Add(1)), NotAfter: time.Now().Add(lifetime).Truncate(time.Second)}
 }
 
 func pod(n int) evidence.Client {

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// patience is how late a client may call before nothing predicts when it does.
-	patience = time.Minute
+	// maxDelay is how late a client may call before nothing predicts when it does.
+	maxDelay = time.Minute
 	// moment is a wait too short to act on. The consumer of an agent may be that late.
 	moment = 15 * time.Second
 
@@ -37,8 +37,8 @@ type Wait struct {
 	others int           // how many more rows it stands for; see Merge
 }
 
-// Outlook is the future of a rotation, if no consumer comes, goes or fails.
-type Outlook struct {
+// Forecast is the future of a rotation, if no consumer comes, goes or fails.
+type Forecast struct {
 	Waits []Wait // by phase
 	// End is when the rotation should finish. Unless Predictable is set, it leaves out some waits.
 	End         time.Time
@@ -53,16 +53,16 @@ func Longest(all []Wait, now time.Time) []Wait {
 }
 
 // OfPlan returns the outlook of a rotation that starts now. hurried is set for one like that of --now.
-func OfPlan(p *chanceryv1.RotationProspect, c Consumers, hurried bool) Outlook {
+func OfPlan(p *chanceryv1.RotationProspect, c Consumers, hurried bool) Forecast {
 	f := newForecast(p, c, p.GetTime().AsTime(), hurried)
 	for _, phase := range p.GetPhases() {
 		f.addLaterPhase(phase)
 	}
-	return f.Outlook
+	return f.Forecast
 }
 
 // OfRotation returns the outlook of a rotation in progress, at the server's time now.
-func OfRotation(r *chanceryv1.Rotation, c Consumers, now time.Time) Outlook {
+func OfRotation(r *chanceryv1.Rotation, c Consumers, now time.Time) Forecast {
 	if r.GetToDomain() != "" && r.GetPhase() == string(document.PhasePrepare) {
 		c.Later = slices.Concat(c.Later, c.OneDomain)
 	}
@@ -88,12 +88,12 @@ func OfRotation(r *chanceryv1.Rotation, c Consumers, now time.Time) Outlook {
 	if r.GetDeadline() != nil && r.GetLatest() != nil {
 		f.End = clock.Earlier(f.End, r.GetLatest().AsTime())
 	}
-	return f.Outlook
+	return f.Forecast
 }
 
-// forecast builds an Outlook, one phase after another. Its End is that of the phases so far.
+// forecast builds a Forecast, one phase after another. Its End is that of the phases so far.
 type forecast struct {
-	Outlook
+	Forecast
 	prospect  *chanceryv1.RotationProspect
 	consumers Consumers
 	now       time.Time
@@ -105,8 +105,8 @@ type forecast struct {
 }
 
 func newForecast(p *chanceryv1.RotationProspect, c Consumers, now time.Time, hurried bool) *forecast {
-	o := Outlook{Waits: []Wait{}, End: now, Predictable: p != nil && c.Foreseen}
-	return &forecast{Outlook: o, prospect: p, consumers: c, now: now, hurried: hurried}
+	o := Forecast{Waits: []Wait{}, End: now, Predictable: p != nil && c.Foreseen}
+	return &forecast{Forecast: o, prospect: p, consumers: c, now: now, hurried: hurried}
 }
 
 func (f *forecast) in(p document.Phase) bool { return f.phase == string(p) }
@@ -179,7 +179,7 @@ func (f *forecast) withRows(all []Wait) []Wait {
 // currentWait returns the wait for a consumer that lags now.
 func (f *forecast) currentWait(l *adminv1.Laggard) Wait {
 	w := rowWait(l)
-	allowed := patience
+	allowed := maxDelay
 	switch l.GetEnds() {
 	case wait.AtOnce:
 		w.Expected = f.now

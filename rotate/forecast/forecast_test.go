@@ -37,7 +37,7 @@ func answer(replica string, lagging, later rows) *adminv1.ListLaggingResponse {
 
 func joined(all ...*adminv1.ListLaggingResponse) Consumers { return Join(all) }
 
-func minutes(o Outlook) int {
+func minutes(o Forecast) int {
 	if !o.Predictable {
 		return -1
 	}

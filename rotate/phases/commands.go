@@ -24,7 +24,7 @@ type Request struct {
 	Actor  string
 	ID     string // 8 random bytes in hex, chosen by the caller
 	// Migrate, if set, puts the successor in another trust domain. Kind must then be KindRoot, and Reason
-	// ReasonAsked or ReasonNow.
+	// ReasonRequested or ReasonNow.
 	Migrate *Target
 	// Partial, if set, makes a root rotation begin with these identities.
 	Partial *document.Portion
@@ -136,7 +136,7 @@ func begin(d *document.Document, td trust.Domain, q Request, now time.Time) (err
 		r.FromRoot = root.ID
 	}
 	if q.Reason == document.ReasonCompromised {
-		d.NoteTheft(td, r, q.Kind)
+		d.RecordTheft(td, r, q.Kind)
 		preempt(d, td, now)
 		giveUpKeys(s, r, q.Kind, now)
 	}
@@ -161,7 +161,7 @@ func begin(d *document.Document, td trust.Domain, q Request, now time.Time) (err
 }
 
 func (q Request) check() error {
-	byAdmin := q.Reason == document.ReasonAsked || q.Reason == document.ReasonNow
+	byAdmin := q.Reason == document.ReasonRequested || q.Reason == document.ReasonNow
 	automatic := q.Reason == document.ReasonPolicy || q.Reason == document.ReasonFiles
 	mayBePartial := q.Kind == document.KindRoot && q.Migrate == nil && q.Reason != document.ReasonCompromised
 	switch {
@@ -311,7 +311,7 @@ func checkPredecessor(s *document.DomainState, now time.Time) error {
 	r := s.Rotation
 	root := s.Get(document.KindRoot, r.FromRoot)
 	issuer := s.Predecessor()
-	gone := func(a *document.Authority) bool { return a == nil || a.Ended(now) }
+	gone := func(a *document.Authority) bool { return a == nil || a.Expired(now) }
 	switch {
 	case gone(issuer) || (r.Kind == document.KindRoot && gone(root)):
 		return fmt.Errorf(

@@ -50,7 +50,7 @@ func preempt(d *document.Document, td trust.Domain, now time.Time) {
 		}
 		return
 	}
-	key, _ := d.Line(td)
+	key, _ := d.LineageKey(td)
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
 		if a.Kind == document.KindIssuer || a.ID == r.FromRoot || a.ID == r.ToRoot {
@@ -60,7 +60,7 @@ func preempt(d *document.Document, td trust.Domain, now time.Time) {
 		case a.State == document.StatePrepared: // a migration's successor signs in this state
 			s.Retire(a.Kind, a.ID, now)
 		case a.State == document.StateActive && a.Kind == document.KindRoot:
-			s.Become(key, a.DomainOf(s.Present(key)))
+			s.Become(key, a.DomainOf(s.CurrentDomain(key)))
 		}
 	}
 	if m := r.Migration; m != nil { // certificates of the other trust domain are still valid

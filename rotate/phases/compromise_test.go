@@ -20,7 +20,7 @@ func advanceUntil(t *testing.T, d *document.Document, phase document.Phase, succ
 		}
 		e := Evidence{LeafTTL: 24 * time.Hour}
 		for _, name := range serverNames {
-			e.Notes = append(e.Notes, statusrecord.Note{Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()}})
+			e.StatusRecords = append(e.StatusRecords, statusrecord.Record{Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()}})
 		}
 		d.Version++
 		next, actions := Next(d, td, e, epoch)
@@ -63,7 +63,7 @@ func TestCompromisePreemptsAnything(t *testing.T) {
 					t.Errorf("issuers %b are in use, but %b are trusted and %v replaced", inUse, accepts(s.doc), s.dom().Hurried())
 				}
 				advanceUntil(t, s.doc, "", nil)
-				if d := s.dom(); len(d.Authorities) != 2 || d.Authorities[0].ID != "R3" || d.Past[1].Outcome != document.OutcomePreempted || d.Present(td).String() != wantDomain {
+				if d := s.dom(); len(d.Authorities) != 2 || d.Authorities[0].ID != "R3" || d.Past[1].Outcome != document.OutcomePreempted || d.CurrentDomain(td).String() != wantDomain {
 					t.Errorf("at the end: %+v", d)
 				}
 			})
@@ -96,7 +96,7 @@ func TestWaitHoldsForASilentReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	advanceUntil(t, s.doc, document.PhaseReissue, addSuccessor)
-	e := Evidence{Notes: []statusrecord.Note{{Replica: "a", Acknowledged: s.doc.Version, Evidence: statusrecord.Evidence{Goal: s.dom().Goal()}}}}
+	e := Evidence{StatusRecords: []statusrecord.Record{{Replica: "a", Acknowledged: s.doc.Version, Evidence: statusrecord.Evidence{Goal: s.dom().Goal()}}}}
 	if g := newView(s.doc, td, e, at(1)).wait(); g.Passed || g.Until.Sub(epoch) < time.Hour {
 		t.Errorf("%+v", g)
 	}
@@ -151,7 +151,7 @@ func TestSecondCompromiseRaisesTheTaintMark(t *testing.T) {
 	advanceUntil(t, s.doc, document.PhaseDistribute, addSuccessor)
 	before := s.doc.Clone()
 	mustDo(s.begin("root compromised"))
-	s.doc.NoteTaints(before)
+	s.doc.RecordTaints(before)
 	if got := s.doc.TaintedAt(td); got != s.doc.Version {
 		t.Errorf("the mark is %d in version %d", got, s.doc.Version)
 	}

@@ -124,7 +124,7 @@ func union(a, b []statusrecord.Behind) []statusrecord.Behind {
 }
 
 // selfReported reports whether a record lists a consumer as lagging based on the consumer's own report.
-func selfReported(n *statusrecord.Note, consumer uint64) bool {
+func selfReported(n *statusrecord.Record, consumer uint64) bool {
 	i, found := slices.BinarySearchFunc(n.Evidence.Behind, consumer,
 		func(b statusrecord.Behind, c uint64) int { return cmp.Compare(b.Consumer, c) })
 	return found && n.Evidence.Behind[i].Here
@@ -135,8 +135,8 @@ func (v *view) isLive(replica string) bool {
 }
 
 // phaseRecords returns the records that cover the phase, one for each live or dead replica in the document.
-func (v *view) phaseRecords() []*statusrecord.Note {
-	var all []*statusrecord.Note
+func (v *view) phaseRecords() []*statusrecord.Record {
+	var all []*statusrecord.Record
 	names := map[string]bool{}
 	for _, l := range v.d.Logs {
 		if n := v.record(l.Replica); !names[l.Replica] && v.coversPhase(n) {
@@ -155,7 +155,7 @@ func (v *view) laggingReasons() map[uint64]statusrecord.Laggard {
 		for _, l := range n.Evidence.Sample {
 			// The consumer's own report overrides what another replica infers.
 			if selfReported(n, l.Consumer) ||
-				!slices.ContainsFunc(records, func(o *statusrecord.Note) bool { return selfReported(o, l.Consumer) }) {
+				!slices.ContainsFunc(records, func(o *statusrecord.Record) bool { return selfReported(o, l.Consumer) }) {
 				why[l.Consumer] = l
 			}
 		}

@@ -31,12 +31,12 @@ func (v *view) boundEarlierLeaves(r *document.Rotation) {
 		case l.DeclaredDead != nil: // it may be cut off, and still sign
 			until = clock.Later(until, r.NotBefore)
 			if n != nil {
-				until = clock.Later(until, n.Evidence.Ahead)
+				until = clock.Later(until, n.Evidence.MaxNotAfter)
 			}
-		case n == nil || n.Acknowledged < v.r.Version || n.Evidence.Ahead.IsZero(): // after an override
+		case n == nil || n.Acknowledged < v.r.Version || n.Evidence.MaxNotAfter.IsZero(): // after an override
 			until = clock.Later(until, clock.Later(r.NotBefore, v.now.Add(v.longestLeaf())))
 		default:
-			until = clock.Later(until, n.Evidence.Ahead)
+			until = clock.Later(until, n.Evidence.MaxNotAfter)
 		}
 	}
 	r.NotBefore = until.UTC()

@@ -32,12 +32,12 @@ func TestAHierarchyHasOneGracePeriod(t *testing.T) {
 				}}
 				e := Evidence{LeafTTL: time.Hour, ReissueTime: reissue}
 				for _, name := range serverNames {
-					e.Notes = append(e.Notes, statusrecord.Note{
+					e.StatusRecords = append(e.StatusRecords, statusrecord.Record{
 						Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()},
 					})
 				}
 				if replicaLags {
-					e.Notes[0].Acknowledged = 0
+					e.StatusRecords[0].Acknowledged = 0
 				}
 				d.Version++
 				next, actions := Next(d, td, e, now)

@@ -14,22 +14,22 @@ import (
 // TestDeadline runs a rotation second by second past a consumer or replica that never catches up.
 func TestDeadline(t *testing.T) {
 	const deadline, reissue = 2 * time.Minute, 10 * time.Second
-	lagging := func(here bool) func(*statusrecord.Note) {
-		return func(n *statusrecord.Note) {
+	lagging := func(here bool) func(*statusrecord.Record) {
+		return func(n *statusrecord.Record) {
 			n.Evidence.Behind = []statusrecord.Behind{{Consumer: 1, Until: epoch.Add(time.Hour), Here: here}}
 			n.Evidence.Sample = []statusrecord.Laggard{{Consumer: 1, Name: "machine vm1", Why: "does not answer"}}
 		}
 	}
 	for name, c := range map[string]struct {
-		fault   func(*statusrecord.Note)
+		fault   func(*statusrecord.Record)
 		removed time.Duration // when the root leaves the bundle
 		named   string
 	}{
-		"healthy":           {func(*statusrecord.Note) {}, 0, ""},
+		"healthy":           {func(*statusrecord.Record) {}, 0, ""},
 		"disconnected":      {lagging(false), deadline + reconnectTime, "machine vm1"},
 		"connected":         {lagging(true), deadline + DeadlineGrace + reissue, "machine vm1"},
-		"unknown consumers": {func(n *statusrecord.Note) { n.Evidence.Lost = epoch.Add(time.Hour) }, deadline + reconnectTime, "lost track"},
-		"replica is stopped": {func(n *statusrecord.Note) { n.Acknowledged = 0 },
+		"unknown consumers": {func(n *statusrecord.Record) { n.Evidence.Lost = epoch.Add(time.Hour) }, deadline + reconnectTime, "lost track"},
+		"replica is stopped": {func(n *statusrecord.Record) { n.Acknowledged = 0 },
 			deadline + 2*DeadlineGrace + reissue, "replica "},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -46,11 +46,11 @@ func TestDeadline(t *testing.T) {
 			for domain(d).Rotation != nil && now.Before(at(10)) {
 				e := Evidence{LeafTTL: time.Hour, ReissueTime: reissue}
 				for _, name := range serverNames {
-					e.Notes = append(e.Notes, statusrecord.Note{
+					e.StatusRecords = append(e.StatusRecords, statusrecord.Record{
 						Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()},
 					})
 				}
-				c.fault(&e.Notes[0])
+				c.fault(&e.StatusRecords[0])
 				phase := domain(d).Rotation.Phase
 				d.Version++
 				next, actions := Next(d, td, e, now)
@@ -137,7 +137,7 @@ func TestAShortDeadlineLetsAgentsReconnect(t *testing.T) {
 	for age := time.Duration(0); age <= 10*time.Second; age += 500 * time.Millisecond {
 		e := Evidence{LeafTTL: time.Hour}
 		for _, name := range serverNames {
-			e.Notes = append(e.Notes, statusrecord.Note{
+			e.StatusRecords = append(e.StatusRecords, statusrecord.Record{
 				Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal(), Behind: disconnected},
 			})
 		}

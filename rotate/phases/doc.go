@@ -41,7 +41,7 @@
 // # Evidence
 //
 // A phase has a goal ([document.Goal]): a bundle generation to trust, or issuers to stop using. Each replica's status
-// record ([board.Note]) has the document version that the replica has applied, the goal that it derived from that,
+// record ([statusrecord.Record]) has the document version that the replica has applied, the goal that it derived from that,
 // the set of its consumers that lag behind the goal, and an upper bound on the NotAfter of its certificates. Package
 // rotate/evidence computes these.
 //

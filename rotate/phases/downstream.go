@@ -40,7 +40,7 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 		}
 		signer, expiry := listedSigner(d, td, a)
 		p.Roots = append(p.Roots, document.ParentRoot{
-			ID: a.ID, Certificate: cert.Raw, Domain: a.DomainOf(d.Present(td)).String(), SVIDKeyType: a.SVIDKeyType,
+			ID: a.ID, Certificate: cert.Raw, Domain: a.DomainOf(d.CurrentDomain(td)).String(), SVIDKeyType: a.SVIDKeyType,
 			Signer: signer, SignerExpiry: expiry,
 		})
 	}
@@ -80,7 +80,7 @@ func (v *view) issuers() Gate {
 	g := Gate{Name: GateIssuers, Waiting: v.unfitIntermediate()}
 	open := len(g.Waiting) > 0
 	for _, root := range v.s.LeavingRoots() {
-		for _, x := range document.DownstreamUnder(v.s.Below, root, v.now.Add(-clockSkew)) {
+		for _, x := range document.DownstreamUnder(v.s.DownstreamIssuers, root, v.now.Add(-clockSkew)) {
 			if v.r.Phase == document.PhaseDistribute || v.r.Phase == document.PhaseReissue {
 				g.Until = clock.Later(g.Until, x.Until.Add(clockSkew))
 				g.Waiting = append(g.Waiting, fmt.Sprintf(

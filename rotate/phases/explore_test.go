@@ -58,8 +58,8 @@ func (w *world) key(s *state, buf []byte) []byte {
 	}
 	for i := range s.srv {
 		v := &s.srv[i]
-		k.bool(v.up, v.paused, v.doc == s.doc, s.board[i] == s.notes[i], s.dead(i), v.doc.Version >= k.base, v.saved)
-		k.bool(s.keys[i].replaced, s.keys[i].forgot, w.prompt && s.notes[i].Acknowledged == v.doc.Version)
+		k.bool(v.up, v.paused, v.doc == s.doc, s.published[i] == s.records[i], s.dead(i), v.doc.Version >= k.base, v.saved)
+		k.bool(s.keys[i].replaced, s.keys[i].forgot, w.prompt && s.records[i].Acknowledged == v.doc.Version)
 		k.minute(v.lost, 0)
 		if s.dead(i) {
 			k.time(*s.doc.Logs[i].DeclaredDead, 3)
@@ -81,9 +81,9 @@ func (w *world) key(s *state, buf []byte) []byte {
 			}
 		}
 		ahead := (i == 1 && w.mayBeDeclaredDead(s)) || w.sharesKey()
-		k.note(s.notes[i], ahead)
-		if s.board[i] != s.notes[i] {
-			k.note(s.board[i], ahead)
+		k.record(s.records[i], ahead)
+		if s.published[i] != s.records[i] {
+			k.record(s.published[i], ahead)
 		}
 	}
 	for x := range s.con {
@@ -141,7 +141,7 @@ func (k *key) document(d *document.Document, stored, times bool) {
 	}
 }
 
-func (k *key) note(n *statusrecord.Note, ahead bool) {
+func (k *key) record(n *statusrecord.Record, ahead bool) {
 	if n == nil {
 		k.byte(255)
 		return
@@ -151,7 +151,7 @@ func (k *key) note(n *statusrecord.Note, ahead bool) {
 	k.byte(byte(len(n.Evidence.Verifiers)), byte(len(n.Evidence.Files)))
 	k.bool(at(k.now).Sub(n.Seen) <= maxCensusAge)
 	if ahead {
-		k.time(n.Evidence.Ahead, 1)
+		k.time(n.Evidence.MaxNotAfter, 1)
 	}
 	if k.bool(n.Evidence.Lost.IsZero()); !n.Evidence.Lost.IsZero() {
 		k.time(n.Evidence.Lost, 0)

@@ -80,7 +80,7 @@ func (v *view) escalate(q Request) error {
 	case r.Migration != nil || r.Back:
 		return fmt.Errorf("%s cannot continue as a rotation for a compromised key; name another new root", describe(r))
 	}
-	v.d.NoteTheft(v.key, r, q.Kind)
+	v.d.RecordTheft(v.key, r, q.Kind)
 	giveUpKeys(s, r, q.Kind, now)
 	r.ID = q.ID
 	r.Reason = q.Reason
@@ -123,8 +123,8 @@ func (v *view) awaitedIssuer() string {
 	return why
 }
 
-// predecessorEnds returns why the predecessor cannot sign until the gates of distribute pass, or "".
-func (v *view) predecessorEnds() string {
+// predecessorExpires returns why the predecessor cannot sign until the gates of distribute pass, or "".
+func (v *view) predecessorExpires() string {
 	from := v.s.Predecessor()
 	to := v.s.Successor()
 	if v.r.Phase != document.PhaseDistribute || from == nil || to == nil || v.lacksSuccessor() {

@@ -59,12 +59,12 @@ func (v *view) mustGoOn() string {
 	case v.s.Parent != nil && v.r.Kind == document.KindRoot && v.s.Parent.Root(v.r.FromRoot) == nil:
 		return "the parent has removed the old root"
 	}
-	return cmp.Or(v.predecessorEnds(), v.expiresSoon(from))
+	return cmp.Or(v.predecessorExpires(), v.expiresSoon(from))
 }
 
 // expiresSoon describes the expiry of an issuer that is too close for it to sign full lifetimes, or returns "".
 func (v *view) expiresSoon(issuer *document.Authority) string {
-	begin, lifetime, err := issuer.Life()
+	begin, lifetime, err := issuer.Lifetime()
 	if expiry := begin.Add(lifetime); err == nil && expiry.Sub(v.now) < min(v.e.LeafTTL, lifetime/6) {
 		return "the active issuer expires at " + text.Time(expiry)
 	}

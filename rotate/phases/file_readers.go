@@ -40,7 +40,7 @@ func (v *view) protectsFiles() bool {
 }
 
 func (v *view) hasFiles(word string) bool {
-	return slices.ContainsFunc(v.phaseRecords(), func(n *statusrecord.Note) bool { return n.Evidence.HasFiles(word) })
+	return slices.ContainsFunc(v.phaseRecords(), func(n *statusrecord.Record) bool { return n.Evidence.HasFiles(word) })
 }
 
 // recordReplacement sets Rotation.Spread once no such files have an old SVID, and reports whether it changed s. The

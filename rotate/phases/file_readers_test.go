@@ -40,13 +40,13 @@ func newReissue(t *testing.T, kind string) *reissue {
 func (r *reissue) step(minute int16, a, b string, lags bool) Gate {
 	e := Evidence{Floor: 10 * time.Minute}
 	for i, files := range []string{a, b} {
-		e.Notes = append(e.Notes, statusrecord.Note{
+		e.StatusRecords = append(e.StatusRecords, statusrecord.Record{
 			Replica: serverNames[i], Acknowledged: r.doc.Version,
 			Evidence: statusrecord.Evidence{Goal: domain(r.doc).Goal(), Files: files},
 		})
 	}
 	if lags {
-		e.Notes[1].Evidence.Behind = []statusrecord.Behind{{Consumer: 1, Until: at(600)}}
+		e.StatusRecords[1].Evidence.Behind = []statusrecord.Behind{{Consumer: 1, Until: at(600)}}
 	}
 	r.doc, _ = Next(r.doc, td, e, at(minute))
 	gates := Gates(r.doc, td, e, at(minute))

@@ -82,7 +82,7 @@ func (f *fleet) settled(s *fleetState) bool {
 		d := domain(m.doc)
 		issuer := signerOf(m.doc)
 		if d.Rotation != nil || m.applied != m.doc || issuer == nil || issuer.Root != root || issuer.Tainted != nil ||
-			s.rootsOf(m.doc) != rootBit(root) || m.doc.Present(td) != parent.Present(td) ||
+			s.rootsOf(m.doc) != rootBit(root) || m.doc.CurrentDomain(td) != parent.CurrentDomain(td) ||
 			slices.ContainsFunc(d.Authorities, func(a document.Authority) bool { return a.RootID() != root }) ||
 			slices.ContainsFunc(s.parent().Former, func(name string) bool { return !slices.Contains(d.Former, name) }) ||
 			(m.agent.issuer != "" && (m.agent.issuer != issuer.ID || m.agent.generation != d.Generation)) {

@@ -245,7 +245,7 @@ func signerOf(d *document.Document) *document.Authority {
 // rootsOf returns the bit set of the roots that a document has, each in the trust domain for which it was created.
 func (s *fleetState) rootsOf(d *document.Document) (bits uint8) {
 	for _, a := range domain(d).Authorities {
-		if a.Kind == document.KindRoot && a.DomainOf(d.Present(td)).String() == s.domains[keyIndex(a.ID)] {
+		if a.Kind == document.KindRoot && a.DomainOf(d.CurrentDomain(td)).String() == s.domains[keyIndex(a.ID)] {
 			bits |= rootBit(a.ID)
 		}
 	}
@@ -281,15 +281,15 @@ func (f *fleet) renew(s *fleetState, i int) bool {
 func (m *member) evidence(now time.Time) Evidence {
 	goal := domain(m.applied).Goal()
 	a := m.agent
-	n := statusrecord.Note{Replica: "a", Acknowledged: m.applied.Version, Seen: now, Evidence: statusrecord.Evidence{Goal: goal}}
+	n := statusrecord.Record{Replica: "a", Acknowledged: m.applied.Version, Seen: now, Evidence: statusrecord.Evidence{Goal: goal}}
 	if a.issuer != "" && !goal.PinnedOnly && (a.generation < goal.Generation || slices.Contains(goal.Leave, a.issuer)) {
 		n.Evidence.Behind = []statusrecord.Behind{{Consumer: 1, Until: now.Add(fleetLeafTTL), Here: true}}
 	}
-	return Evidence{Notes: []statusrecord.Note{n}, LeafTTL: fleetLeafTTL}
+	return Evidence{StatusRecords: []statusrecord.Record{n}, LeafTTL: fleetLeafTTL}
 }
 
-// drive makes one step of a CA's rotation.
-func (f *fleet) drive(s *fleetState, i int) bool {
+// lead makes one step of a CA's rotation.
+func (f *fleet) lead(s *fleetState, i int) bool {
 	m := &s.cas[i]
 	defect := f.rules.downstream
 	if i == 0 {
@@ -330,7 +330,7 @@ func (f *fleet) generate(s *fleetState, r *document.Rotation) bool {
 	if r.Kind == document.KindRoot {
 		n := slices.Index(s.domains[:], "")
 		under = rootID(n)
-		s.domains[n] = s.cas[0].doc.Present(td).String()
+		s.domains[n] = s.cas[0].doc.CurrentDomain(td).String()
 		if root = f.certificate(under, under); r.Migration != nil {
 			s.domains[n] = r.Migration.To
 		}
@@ -541,7 +541,7 @@ func (f *fleet) command(s *fleetState, i int, what string) bool {
 
 func runAt(d *document.Document, what string, position int, now time.Time) error {
 	s := domain(d)
-	q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: fmt.Sprint(position)}
+	q := Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "admin", ID: fmt.Sprint(position)}
 	switch what {
 	case "rollback":
 		return Rollback(d, td, "admin", now)
@@ -612,7 +612,7 @@ func (f *fleet) steps(s *fleetState, do func(cause, string, func(*fleetState) bo
 			server = byParent
 			consumer = byParentAgent
 		}
-		do(server, name+" drives", func(n *fleetState) bool { return f.drive(n, i) })
+		do(server, name+" drives", func(n *fleetState) bool { return f.lead(n, i) })
 		do(consumer, name+"'s agent syncs", func(n *fleetState) bool { return f.sync(n, i) })
 		do(consumer, name+"'s agent renews", func(n *fleetState) bool { return f.renew(n, i) })
 		if m := &s.cas[i]; m.applied != m.doc {

@@ -76,7 +76,7 @@ func Follow(
 	if err := checkParent(p); err != nil {
 		return nil, pki.InvalidParentError{Err: err}
 	}
-	key, _ := d.Line(td)
+	key, _ := d.LineageKey(td)
 	f := &follower{d: d, s: d.State(td), key: key, p: p, now: now}
 	f.before = f.s.Parent
 	f.s.Parent = p
@@ -176,10 +176,10 @@ func (f *follower) adoptFirstRoot() error {
 		return nil
 	}
 	cert, td := certificateOf(want)
-	if have := f.activeRoot(); have.ID == want.ID && f.s.Present(f.key) == td && have.SVIDKeyType == want.SVIDKeyType {
+	if have := f.activeRoot(); have.ID == want.ID && f.s.CurrentDomain(f.key) == td && have.SVIDKeyType == want.SVIDKeyType {
 		return nil
 	}
-	if f.s.Present(f.key) != td {
+	if f.s.CurrentDomain(f.key) != td {
 		if err := f.d.CheckMigration(f.key, td); err != nil {
 			return err
 		}
@@ -298,7 +298,7 @@ func (f *follower) abandon(r *document.Rotation) {
 	}
 	if m := r.Migration; m != nil && r.HasSigned() && r.Phase != document.PhaseRetire {
 		root := f.activeRoot()
-		f.s.Become(f.key, root.DomainOf(f.s.Present(f.key)))
+		f.s.Become(f.key, root.DomainOf(f.s.CurrentDomain(f.key)))
 		f.addFormer(m.From)
 		f.addFormer(m.To)
 	}
@@ -335,7 +335,7 @@ func (f *follower) start(to *document.ParentRoot) error {
 	}
 	if r := f.sameRotation(to.ID); r != nil && f.p.Root(f.activeRoot().ID) != nil {
 		if !r.Reason.Urgent() {
-			q.Reason = document.ReasonAsked
+			q.Reason = document.ReasonRequested
 		}
 		if !slices.ContainsFunc(f.s.Past, func(p document.PastRotation) bool { return p.ID == r.ID }) {
 			q.ID = r.ID
@@ -344,7 +344,7 @@ func (f *follower) start(to *document.ParentRoot) error {
 	if f.activeRoot().Tainted != nil {
 		q.Reason = document.ReasonCompromised
 	}
-	if portion, _ := f.portion(to.ID); td != f.s.Present(f.key) {
+	if portion, _ := f.portion(to.ID); td != f.s.CurrentDomain(f.key) {
 		q.Migrate = &Target{Domain: td, Share: portion.Share, Namespaces: portion.Namespaces}
 	}
 	next := f.d.Clone()
@@ -375,7 +375,7 @@ func (f *follower) keepInStep(r *document.Rotation) error {
 	f.followCompromise(r)
 	theirs := f.sameRotation(r.ToRoot)
 	parentHurries := theirs != nil && theirs.Reason == document.ReasonNow
-	if parentHurries && r.Reason == document.ReasonAsked && !r.Back {
+	if parentHurries && r.Reason == document.ReasonRequested && !r.Back {
 		r.Reason = document.ReasonNow
 		f.event("rotation %s replaces certificates at once, as the parent's does", r.ID)
 	}
@@ -445,7 +445,7 @@ func (f *follower) followPortion(r *document.Rotation) error {
 		return nil
 	}
 	if err == nil {
-		f.event("%s", Told(r))
+		f.event("%s", Describe(r))
 	}
 	return err
 }
@@ -453,8 +453,8 @@ func (f *follower) followPortion(r *document.Rotation) error {
 // addFormer makes the identities of a trust domain equivalent to those of the current one, and reports whether it did.
 func (f *follower) addFormer(name string) bool {
 	td, err := trust.ParseDomain(name)
-	if err != nil || td == f.s.Present(f.key) || slices.Contains(f.s.Former, name) ||
-		len(f.s.Former) >= document.MaxFormerDomains || f.d.Foreign[name] != nil {
+	if err != nil || td == f.s.CurrentDomain(f.key) || slices.Contains(f.s.Former, name) ||
+		len(f.s.Former) >= document.MaxFormerDomains || f.d.Federated[name] != nil {
 		return false
 	}
 	f.s.Former = append(f.s.Former, name)
@@ -493,7 +493,7 @@ func (f *follower) addSpareRoots() {
 	for i := range f.p.Roots {
 		root := &f.p.Roots[i]
 		cert, td := certificateOf(root)
-		current := td == f.s.Present(f.key)
+		current := td == f.s.CurrentDomain(f.key)
 		ownDomain := current || slices.Contains(f.s.Former, root.Domain)
 		if !f.spare(root) || !ownDomain {
 			continue

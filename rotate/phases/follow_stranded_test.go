@@ -20,10 +20,10 @@ func (w *twoCAs) stepWithAbsentConsumer() {
 		return
 	}
 	w.child.Version++
-	note := statusrecord.Note{Replica: "a", Acknowledged: w.child.Version, Evidence: statusrecord.Evidence{
+	record := statusrecord.Record{Replica: "a", Acknowledged: w.child.Version, Evidence: statusrecord.Evidence{
 		Goal: s.Goal(), Behind: []statusrecord.Behind{{Consumer: 1, Until: w.now.Add(24 * time.Hour)}},
 	}}
-	w.child, _ = Next(w.child, w.td, Evidence{Notes: []statusrecord.Note{note}, LeafTTL: time.Minute}, w.now)
+	w.child, _ = Next(w.child, w.td, Evidence{StatusRecords: []statusrecord.Record{record}, LeafTTL: time.Minute}, w.now)
 }
 
 func TestAClusterUnderARetiredRootSwitchesAtOnce(t *testing.T) {
@@ -38,7 +38,7 @@ func TestAClusterUnderARetiredRootSwitchesAtOnce(t *testing.T) {
 	} {
 		w := newTwoCAs(t, sealer)
 		old := ReportOf(w.child, w.td, Evidence{}, w.now).Signing
-		q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "test", ID: "0123456789abcdef"}
+		q := Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "test", ID: "0123456789abcdef"}
 		w.check(Start(w.parent, w.td, q, w.now))
 		for i := 0; w.parent.Rotating(w.td) != nil; i++ {
 			if i < c.followed {

@@ -73,8 +73,8 @@ func (w *twoCAs) step(d *document.Document) {
 		_, err := d.SupplySuccessor(w.td, nil, w.newIssuer(r.ToRoot))
 		w.check(err)
 	default:
-		note := statusrecord.Note{Replica: "a", Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: s.Goal()}}
-		next, actions := Next(d, w.td, Evidence{Notes: []statusrecord.Note{note}, LeafTTL: time.Minute}, w.now)
+		record := statusrecord.Record{Replica: "a", Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: s.Goal()}}
+		next, actions := Next(d, w.td, Evidence{StatusRecords: []statusrecord.Record{record}, LeafTTL: time.Minute}, w.now)
 		if *d = *next; len(actions) > 0 {
 			w.history = append(w.history, fmt.Sprintf("parent %t: %s", d == w.parent, actions[0].Event))
 		}
@@ -110,7 +110,7 @@ func (w *twoCAs) command(random *rand.Rand) {
 	d := w.parent
 	id := fmt.Sprintf("%016x", random.Uint64())
 	d.Version++
-	q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "test", ID: id}
+	q := Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "test", ID: id}
 	share := 50 * random.IntN(3)
 	var err error
 	name := []string{"rotate", "partial", "migrate", "compromise", "rollback", "issue", "retire"}[random.IntN(7)]

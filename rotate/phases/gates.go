@@ -156,10 +156,10 @@ func (v *view) successor() Gate {
 // leaderLag explains a missing successor if the leader has not applied the phase's document, for example because it is
 // down. Otherwise it returns "".
 func (v *view) leaderLag() string {
-	if v.d.Driver == nil {
+	if v.d.Leader == nil {
 		return ""
 	}
-	name := v.d.Driver.Replica
+	name := v.d.Leader.Replica
 	switch n := v.record(name); {
 	case n == nil:
 		return fmt.Sprintf(": the leader, replica %s, has not reported its status", name)
@@ -171,10 +171,10 @@ func (v *view) leaderLag() string {
 }
 
 // record returns a replica's status record, or nil if it has none.
-func (v *view) record(replica string) *statusrecord.Note {
-	for i := range v.e.Notes {
-		if v.e.Notes[i].Replica == replica {
-			return &v.e.Notes[i]
+func (v *view) record(replica string) *statusrecord.Record {
+	for i := range v.e.StatusRecords {
+		if v.e.StatusRecords[i].Replica == replica {
+			return &v.e.StatusRecords[i]
 		}
 	}
 	return nil
@@ -200,7 +200,7 @@ func (v *view) replicas() Gate {
 // coversPhase reports whether a status record is valid evidence for this phase: its replica has applied the phase's
 // document, and computed its sets for the phase's goal. Consumers that it served earlier are then in those sets if they
 // lag, and those that it serves later get what the phase requires. So such a record stays valid however old it is.
-func (v *view) coversPhase(n *statusrecord.Note) bool {
+func (v *view) coversPhase(n *statusrecord.Record) bool {
 	return n != nil && n.Acknowledged >= v.r.Version && n.Evidence.Goal.Equal(v.goal)
 }
 
@@ -320,15 +320,15 @@ func (v *view) stragglersUntil(dead *document.LogState, replaced bool) (until ti
 // announcedLifetime returns how far ahead of its last status record a replica announced its maximum NotAfter. A replica
 // that is cut off from the store keeps signing certificates of that lifetime until it stops, so they can outlive the
 // maximum in the stored record.
-func (v *view) announcedLifetime(n *statusrecord.Note) time.Duration {
-	if n == nil || n.Seen.IsZero() || n.Evidence.Ahead.IsZero() {
+func (v *view) announcedLifetime(n *statusrecord.Record) time.Duration {
+	if n == nil || n.Seen.IsZero() || n.Evidence.MaxNotAfter.IsZero() {
 		return 0
 	}
 	limit := v.e.LeafTTL
 	if limit <= 0 {
 		limit = ca.LeafTTLLimit
 	}
-	return min(n.Evidence.Ahead.Sub(n.Seen), limit)
+	return min(n.Evidence.MaxNotAfter.Sub(n.Seen), limit)
 }
 
 // wait keeps the old root until Rotation.NotBefore if some replica may be cut off from the store. Such a replica signs

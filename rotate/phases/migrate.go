@@ -45,8 +45,8 @@ func commandName(r *document.Rotation) string {
 	return "chancery rotate"
 }
 
-// Told describes a migration or a partial rotation, and the identities that its successor serves, for the audit log.
-func Told(r *document.Rotation) string {
+// Describe describes a migration or a partial rotation, and the identities that its successor serves, for the audit log.
+func Describe(r *document.Rotation) string {
 	if r == nil || (r.Migration == nil && r.Partial == nil) {
 		return "nothing"
 	}
@@ -73,7 +73,7 @@ func newMigration(d *document.Document, td trust.Domain, t Target) (*document.Mi
 	if err := d.CheckMigration(td, t.Domain); err != nil {
 		return nil, err
 	}
-	r := &document.Rotation{Migration: &document.Migration{From: d.Present(td).String(), To: t.Domain.String()}}
+	r := &document.Rotation{Migration: &document.Migration{From: d.CurrentDomain(td).String(), To: t.Domain.String()}}
 	err := widen(r, t.Share, t.Namespaces)
 	return r.Migration, err
 }
@@ -81,7 +81,7 @@ func newMigration(d *document.Document, td trust.Domain, t Target) (*document.Mi
 // keepFormer records the other trust domain of a migration that has signed in both, however it ends.
 func keepFormer(s *document.DomainState, key trust.Domain, m *document.Migration) {
 	for _, name := range []string{m.From, m.To} {
-		if name != s.Present(key).String() && !slices.Contains(s.Former, name) {
+		if name != s.CurrentDomain(key).String() && !slices.Contains(s.Former, name) {
 			s.Former = append(s.Former, name)
 		}
 	}

@@ -20,7 +20,7 @@ func TestD24InvalidMigrationsAreRefused(t *testing.T) {
 	}{
 		{"as it is", func(*document.Document, *Request) {}, ""},
 		{"to where it is", func(_ *document.Document, q *Request) { q.Migrate.Domain = td }, "already the current one"},
-		{"to a federated one", func(d *document.Document, _ *Request) { d.Foreign = map[string]*document.FederatedDomain{"new": {}} }, "federated"},
+		{"to a federated one", func(d *document.Document, _ *Request) { d.Federated = map[string]*document.FederatedDomain{"new": {}} }, "federated"},
 		{"to another authority's", func(d *document.Document, _ *Request) { d.Domains["other"] = &document.DomainState{Domain: "new"} }, "another authority"},
 		{"to nowhere", func(_ *document.Document, q *Request) { q.Migrate.Domain = trust.Domain{} }, "no target trust domain"},
 		{"of an issuer", func(_ *document.Document, q *Request) { q.Kind = document.KindIssuer }, "must be a root rotation"},
@@ -35,7 +35,7 @@ func TestD24InvalidMigrationsAreRefused(t *testing.T) {
 		}, "300 namespaces"},
 	} {
 		d := s.doc.Clone()
-		q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1", Migrate: &Target{Domain: newTD, Share: All}}
+		q := Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "admin", ID: "1", Migrate: &Target{Domain: newTD, Share: All}}
 		c.change(d, &q)
 		err := Start(d, td, q, epoch)
 		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
@@ -55,26 +55,26 @@ func TestMigrationBackToAFormerDomain(t *testing.T) {
 		s = w.healthyMinute(s)
 	}
 	d := s.dom()
-	if s.phase() != document.OutcomeDone || d.Present(td) != newTD || len(d.Former) != 1 || d.Past[0].Migration.To != "new" {
+	if s.phase() != document.OutcomeDone || d.CurrentDomain(td) != newTD || len(d.Former) != 1 || d.Past[0].Migration.To != "new" {
 		t.Fatalf("%s; %+v", s.phase(), d)
 	}
 	for _, a := range d.Authorities {
-		if a.DomainOf(d.Present(td)) != newTD {
-			t.Errorf("%s %s is of %s", a.Kind, a.ID, a.DomainOf(d.Present(td)))
+		if a.DomainOf(d.CurrentDomain(td)) != newTD {
+			t.Errorf("%s %s is of %s", a.Kind, a.ID, a.DomainOf(d.CurrentDomain(td)))
 		}
 	}
-	q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "2", Migrate: &Target{Domain: td, Share: All}}
+	q := Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "admin", ID: "2", Migrate: &Target{Domain: td, Share: All}}
 	back := s.doc.Clone()
 	if err := Start(back, newTD, q, at(s.now)); err != nil { // any domain of the lineage finds the CA
 		t.Fatal(err)
 	}
-	if m := back.Rotating(td).Migration; m.From != "new" || m.To != "td" || Told(back.Rotating(td)) != "migration 2 from new to td, issuing to all identities" {
-		t.Errorf("%+v: %s", m, Told(back.Rotating(td)))
+	if m := back.Rotating(td).Migration; m.From != "new" || m.To != "td" || Describe(back.Rotating(td)) != "migration 2 from new to td, issuing to all identities" {
+		t.Errorf("%+v: %s", m, Describe(back.Rotating(td)))
 	}
 	state := back.Of(td)
 	state.Become(td, td)
-	if state.Present(td) != td || fmt.Sprint(state.Former) != "[new]" {
-		t.Errorf("%s, formerly %v", state.Present(td), state.Former)
+	if state.CurrentDomain(td) != td || fmt.Sprint(state.Former) != "[new]" {
+		t.Errorf("%s, formerly %v", state.CurrentDomain(td), state.Former)
 	}
 }
 

@@ -29,7 +29,7 @@ func (s *state) checkLoaded() string {
 	return ""
 }
 
-func (w *world) countFiles(s *state, i int, n *statusrecord.Note) {
+func (w *world) countFiles(s *state, i int, n *statusrecord.Record) {
 	n.Evidence.Files = wait.FilesNone
 	if !w.polls || !s.srv[i].entries[0][0].known {
 		return
@@ -60,8 +60,8 @@ func pollingWorlds() (small, large []*world) {
 func pollingMutants() []mutant {
 	w := *pollingWorld("", "root")
 	hidePending := func(_ *document.Document, e *Evidence, _ time.Time) {
-		for i := range e.Notes {
-			e.Notes[i].Evidence.Files = wait.FilesPresent
+		for i := range e.StatusRecords {
+			e.StatusRecords[i].Evidence.Files = wait.FilesPresent
 		}
 	}
 	return []mutant{

@@ -192,7 +192,7 @@ func (w *world) checkChange(before, s *state) string {
 	d := s.dom()
 	for i := range d.Authorities {
 		a := &d.Authorities[i]
-		if a.DomainOf(d.Present(td)).String() != certified(a) {
+		if a.DomainOf(d.CurrentDomain(td)).String() != certified(a) {
 			return fmt.Sprintf("%s %s is in the wrong trust domain", a.Kind, a.ID)
 		}
 		if s.stolen(a.ID) && before.dom().Get(a.Kind, a.ID) == nil {

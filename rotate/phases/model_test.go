@@ -48,7 +48,7 @@ func worlds() (small, large []*world) {
 		{name: "an issuer, a crash", start: []string{"issuer"}, consumer: onlyC, faults: 1, kinds: "die sleep"},
 		{name: "an agent, a client", start: root(), consumer: eAndC, home: [numConsumers]uint8{0: 2}},
 		{name: "an agent loses its table", start: root(), consumer: onlyE, home: only2, faults: 1, kinds: "forget"},
-		{name: "a leader that sees stale records, a crash", start: root(), consumer: onlyC, home: only2, faults: 1, kinds: "die", board: true},
+		{name: "a leader that sees stale records, a crash", start: root(), consumer: onlyC, home: only2, faults: 1, kinds: "die", staleRecords: true},
 		{name: "a clean restart, a crash, a deleted pod", start: root(), consumer: onlyC, home: only2, faults: 2, kinds: "stop die delete"},
 		{name: "both servers lag", start: root(), consumer: onlyC, lag: true},
 		{name: "longer leaves", start: root(), consumer: onlyC, life: 2},

@@ -19,9 +19,9 @@ const (
 
 // pauseForFailure takes the leader's step with a failure that begins now. It returns an error unless that pauses.
 func pauseForFailure(d *document.Document, e Evidence, now time.Time) error {
-	e.Notes = slices.Clone(e.Notes)
-	for i := range e.Notes {
-		e.Notes[i].Evidence.Failure = fmt.Sprint(now.Unix(), " a program fails")
+	e.StatusRecords = slices.Clone(e.StatusRecords)
+	for i := range e.StatusRecords {
+		e.StatusRecords[i].Evidence.Failure = fmt.Sprint(now.Unix(), " a program fails")
 	}
 	next, _ := Next(d, td, e, now)
 	if r := domain(next).Rotation; r == nil || r.Paused == nil || domain(d).Rotation.Paused != nil {

@@ -46,7 +46,7 @@ func (w *world) programOf(s *state, x int) string {
 
 // countPrograms completes server i's record, as evidence.Ledger does. It leaves out a lagging consumer that the other
 // server has settled.
-func (w *world) countPrograms(s *state, i int, n *statusrecord.Note) {
+func (w *world) countPrograms(s *state, i int, n *statusrecord.Record) {
 	if !w.hasUnfit() {
 		return
 	}
@@ -54,7 +54,7 @@ func (w *world) countPrograms(s *state, i int, n *statusrecord.Note) {
 	n.Evidence.Verifiers = []statusrecord.VerifierCount{{Verifier: fitProgram, Count: 1}}
 	for x := range s.srv[i].entries {
 		id := hash(x, 0)
-		other := s.notes[1-i]
+		other := s.records[1-i]
 		moved := other != nil && other.Evidence.Goal.Equal(n.Evidence.Goal) && slices.Contains(other.Evidence.Settled, id) &&
 			slices.ContainsFunc(n.Evidence.Behind, func(b statusrecord.Behind) bool { return b.Consumer == id })
 		if s.srv[i].entries[x][0].program == unfitProgram && !moved {
@@ -76,10 +76,10 @@ func verifierMutants() []mutant {
 			v := newView(d, td, *e, epoch)
 			if d.Logs[1].DeclaredDead != nil && v.r.Phase == document.PhaseDistribute && v.coversPhase(v.record("b")) {
 				backdateDeaths(d) // the other gates do not wait for such a replica anyway
-				v.record("b").Evidence.Ahead = time.Time{}
+				v.record("b").Evidence.MaxNotAfter = time.Time{}
 			}
 		}), dies},
-		{"an old count of programs stays evidence", mutateRecords(func(_ *document.Document, n *statusrecord.Note, _, _ bool, now time.Time) {
+		{"an old count of programs stays evidence", mutateRecords(func(_ *document.Document, n *statusrecord.Record, _, _ bool, now time.Time) {
 			n.Seen = now
 		}), world{start: root(), consumer: onlyE, unfit: onlyE}},
 		{"partial: the first identities move before all can verify them", without(document.PhaseDistribute, GateVerifiers), partial},

@@ -68,7 +68,7 @@ func withoutTaints(d *document.Document, f func() error) error {
 		s.Authorities[i].Tainted = nil
 	}
 	if s.Rotation != nil {
-		s.Rotation.Reason = document.ReasonAsked
+		s.Rotation.Reason = document.ReasonRequested
 	}
 	err := f()
 	s.Past = append(s.Past, before.Past...)
@@ -231,7 +231,7 @@ func taintMutants() []mutant {
 			for i := range s.Authorities {
 				s.Authorities[i].Tainted = nil
 			}
-			s.Rotation.Reason = document.ReasonAsked // the reason also records the taint
+			s.Rotation.Reason = document.ReasonRequested // the reason also records the taint
 		}), back},
 		{"late compromise: a rollback ignores the taint", rules{back: func(d *document.Document, now time.Time) error {
 			if !domain(d).Rotation.HasSigned() {
@@ -298,7 +298,7 @@ func fileMutants() []mutant {
 		{"lost key: the gates keep waiting", rules{input: func(_ *document.Document, e *Evidence, _ time.Time) {
 			e.CannotSign = false
 		}}, long},
-		{"lost key: a lagging replica that has it is ignored", mutateRecords(func(_ *document.Document, n *statusrecord.Note, _, _ bool, _ time.Time) {
+		{"lost key: a lagging replica that has it is ignored", mutateRecords(func(_ *document.Document, n *statusrecord.Record, _, _ bool, _ time.Time) {
 			n.Acknowledged = math.MaxUint64
 		}), lags},
 		{"lost key: a replica acknowledges before it has kept the key", rules{acknowledgesFirst: true}, lags},

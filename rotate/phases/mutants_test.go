@@ -49,11 +49,11 @@ func rotations(s *document.DomainState) (all []*document.Rotation) {
 }
 
 // mutateRecords changes each status record before the state machine sees it.
-func mutateRecords(f func(d *document.Document, n *statusrecord.Note, dead, vouches bool, now time.Time)) rules {
+func mutateRecords(f func(d *document.Document, n *statusrecord.Record, dead, vouches bool, now time.Time)) rules {
 	return rules{input: func(d *document.Document, e *Evidence, now time.Time) {
 		v := newView(d, td, *e, now)
-		changed := make([]statusrecord.Note, 0, servers)
-		for _, n := range e.Notes {
+		changed := make([]statusrecord.Record, 0, servers)
+		for _, n := range e.StatusRecords {
 			dead := slices.ContainsFunc(d.Logs, func(l document.LogState) bool { return l.Replica == n.Replica && l.DeclaredDead != nil })
 			vouches := v != nil && v.coversPhase(&n)
 			n.Evidence.Behind = slices.Clone(n.Evidence.Behind)
@@ -61,7 +61,7 @@ func mutateRecords(f func(d *document.Document, n *statusrecord.Note, dead, vouc
 			f(d, &n, dead, vouches, now)
 			changed = append(changed, n)
 		}
-		e.Notes = changed
+		e.StatusRecords = changed
 	}}
 }
 
@@ -107,20 +107,20 @@ func mutants() []mutant {
 				r.Spread = r.Since
 			}
 		}}, reader},
-		{"a silent replica counts as having no lagging consumers (D1)", mutateRecords(func(d *document.Document, n *statusrecord.Note, _, vouches bool, _ time.Time) {
+		{"a silent replica counts as having no lagging consumers (D1)", mutateRecords(func(d *document.Document, n *statusrecord.Record, _, vouches bool, _ time.Time) {
 			if !vouches {
 				n.Acknowledged = math.MaxUint64
 				n.Evidence = statusrecord.Evidence{Goal: domain(d).Goal()}
 			}
 		}), client},
-		{"sets about another phase count (D2)", mutateRecords(func(d *document.Document, n *statusrecord.Note, _, _ bool, _ time.Time) {
+		{"sets about another phase count (D2)", mutateRecords(func(d *document.Document, n *statusrecord.Record, _, _ bool, _ time.Time) {
 			n.Acknowledged = math.MaxUint64
 			n.Evidence.Goal = domain(d).Goal()
 		}), client},
 		{"a dead replica's announced maximum NotAfter is ignored (D2)", rules{input: func(d *document.Document, e *Evidence, now time.Time) {
 			backdateDeaths(d)
-			mutateRecords(func(_ *document.Document, n *statusrecord.Note, _, _ bool, _ time.Time) {
-				n.Evidence.Ahead = time.Time{}
+			mutateRecords(func(_ *document.Document, n *statusrecord.Record, _, _ bool, _ time.Time) {
+				n.Evidence.MaxNotAfter = time.Time{}
 			}).input(d, e, now)
 		}, output: mutateDeadReplicas(nil).output}, dies},
 		{"a replica that signs with a stale document is ignored (D4)", mutateDeadReplicas(func(d *document.Document, _ *Evidence) {
@@ -133,18 +133,18 @@ func mutants() []mutant {
 			mutateDeadReplicas(func(d *document.Document, e *Evidence) {
 				d.Logs = slices.DeleteFunc(d.Logs, func(l document.LogState) bool { return l.DeclaredDead != nil })
 			}), dies},
-		{"a dead replica's lagging consumers are ignored (D2)", mutateRecords(func(_ *document.Document, n *statusrecord.Note, dead, _ bool, _ time.Time) {
+		{"a dead replica's lagging consumers are ignored (D2)", mutateRecords(func(_ *document.Document, n *statusrecord.Record, dead, _ bool, _ time.Time) {
 			if dead {
 				n.Evidence.Behind = nil
 			}
 		}), dies},
-		{"an unknown consumer counts as acknowledged (D1)", mutateRecords(func(_ *document.Document, n *statusrecord.Note, _, _ bool, _ time.Time) {
+		{"an unknown consumer counts as acknowledged (D1)", mutateRecords(func(_ *document.Document, n *statusrecord.Record, _, _ bool, _ time.Time) {
 			n.Evidence.Lost = time.Time{}
 		}), dies},
 		{"a force-deleted pod counts as terminated (D1)", rules{trustsDeletion: true}, world{start: root(), consumer: onlyC, faults: 1, kinds: "delete"}},
 		{"a clean restart forgets its consumers (D1)", rules{emptySnapshot: true}, world{start: root(), consumer: onlyC, faults: 1, kinds: "stop"}},
 		{"a server settles on evidence from an earlier phase (D2)", rules{settles: true}, client},
-		{"a consumer stops counting before its certificate expires (D1)", mutateRecords(func(_ *document.Document, n *statusrecord.Note, _, _ bool, now time.Time) {
+		{"a consumer stops counting before its certificate expires (D1)", mutateRecords(func(_ *document.Document, n *statusrecord.Record, _, _ bool, now time.Time) {
 			n.Evidence.Behind = slices.DeleteFunc(n.Evidence.Behind, func(b statusrecord.Behind) bool { return b.Until.Before(now.Add(90 * time.Second)) })
 		}), client},
 		{"the successor signs as soon as it is made", rules{output: func(_, d *document.Document, now time.Time) {

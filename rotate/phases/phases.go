@@ -13,8 +13,8 @@ import (
 
 // Evidence is the input of the gates, apart from the document and the time.
 type Evidence struct {
-	// Notes holds the newest known status record of each replica, including this one and those declared dead.
-	Notes []statusrecord.Note
+	// StatusRecords holds the newest known status record of each replica, including this one and those declared dead.
+	StatusRecords []statusrecord.Record
 	// Floor is how long readers that cannot acknowledge roots need to fetch them (decision D3); 0 if there are none.
 	Floor time.Duration
 	// Unpublished names the published copies of the roots that the leader has not updated yet. The wait for readers
@@ -157,7 +157,7 @@ func newView(d *document.Document, td trust.Domain, e Evidence, now time.Time) *
 	if s == nil || s.Rotation == nil {
 		return nil
 	}
-	key, _ := d.Line(td)
+	key, _ := d.LineageKey(td)
 	return &view{key, d, s, s.Rotation, e, s.Goal(), now}
 }
 
@@ -210,7 +210,7 @@ func (v *view) restartPhase(s *document.DomainState) bool {
 // be renewed, or has lost its key. Issuing nothing would be worse than issuing leaves that some consumers reject until
 // they have the new root and CRL.
 func (v *view) expiryOverrides(gates []Gate) (overrides []document.Override) {
-	why := v.predecessorEnds()
+	why := v.predecessorExpires()
 	for _, g := range gates {
 		if why != "" && !g.Passed && Risk(v.r.Phase, g.Name) != "" {
 			overrides = append(overrides, document.Override{

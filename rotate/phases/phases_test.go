@@ -25,9 +25,9 @@ func FuzzNext(f *testing.F) {
 	_ = s.begin("root")
 	m := (&world{start: []string{"migrate 50"}, consumer: onlyC}).first()
 	_ = m.begin("migrate 50")
-	f.Add(must(json.Marshal(m.doc)), must(json.Marshal(*m.notes[1])), int64(90))
+	f.Add(must(json.Marshal(m.doc)), must(json.Marshal(*m.records[1])), int64(90))
 	for range 4 {
-		f.Add(must(json.Marshal(s.doc)), must(json.Marshal(*s.notes[1])), int64(90))
+		f.Add(must(json.Marshal(s.doc)), must(json.Marshal(*s.records[1])), int64(90))
 		s = w.healthyMinute(s)
 	}
 	for _, text := range []string{`{}`, `{"domains":{"td":null}}`, `{"domains":{"td":{"rotation":{}}}}`,
@@ -36,11 +36,11 @@ func FuzzNext(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, doc, note []byte, second int64) {
 		d := new(document.Document)
-		n := statusrecord.Note{}
+		n := statusrecord.Record{}
 		if json.Unmarshal(doc, d) != nil || json.Unmarshal(note, &n) != nil || second < -1<<33 || second > 1<<33 {
 			return
 		}
-		checkPurity(t, d, Evidence{Notes: []statusrecord.Note{n}, LeafTTL: time.Minute, Floor: time.Minute}, epoch.Add(time.Duration(second)*time.Second))
+		checkPurity(t, d, Evidence{StatusRecords: []statusrecord.Record{n}, LeafTTL: time.Minute, Floor: time.Minute}, epoch.Add(time.Duration(second)*time.Second))
 	})
 }
 
@@ -74,7 +74,7 @@ func checkPurity(t *testing.T, d *document.Document, e Evidence, now time.Time) 
 			return Start(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonCompromised, Actor: "a", ID: "1"}, now)
 		},
 		func(d *document.Document) error {
-			return Start(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "a", ID: "1", Migrate: &Target{Domain: newTD}}, now)
+			return Start(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "a", ID: "1", Migrate: &Target{Domain: newTD}}, now)
 		},
 		func(d *document.Document) error { return Issue(d, td, "a", new(50), []string{"b"}, now) },
 		func(d *document.Document) error { return Pause(d, td, "a", now) },
@@ -95,7 +95,7 @@ func checkPurity(t *testing.T, d *document.Document, e Evidence, now time.Time) 
 }
 
 func acknowledged(e Evidence) (most uint64) {
-	for _, n := range e.Notes {
+	for _, n := range e.StatusRecords {
 		most = max(most, n.Acknowledged)
 	}
 	return most
@@ -117,7 +117,7 @@ func TestNextInRandomWorlds(t *testing.T) {
 	}
 	for run := range runs {
 		w := &world{start: []string{[]string{"root", "issuer", "root compromised", "migrate 0"}[run%4]}, consumer: [numConsumers]bool{true, true, true}, reader: run%2 == 0, faults: 9, maxCommands: 9,
-			kinds: "die sleep forget", commands: slices.Concat(adminCommands, overrides, []string{"issue e", "issue 100"}), board: run%5 == 0, lag: run%7 == 0}
+			kinds: "die sleep forget", commands: slices.Concat(adminCommands, overrides, []string{"issue e", "issue 100"}), staleRecords: run%5 == 0, lag: run%7 == 0}
 		s := w.first()
 		for range 120 {
 			all := w.steps(&s, "")
@@ -144,7 +144,7 @@ func filesDoc() *document.Document {
 // root is removed only after it has left the files.
 func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	d := filesDoc()
-	if err := Start(d, td, Request{Kind: document.KindIssuer, Reason: document.ReasonAsked, Actor: "admin", ID: "1"}, epoch); err == nil || !strings.Contains(err.Error(), "is kept elsewhere") {
+	if err := Start(d, td, Request{Kind: document.KindIssuer, Reason: document.ReasonRequested, Actor: "admin", ID: "1"}, epoch); err == nil || !strings.Contains(err.Error(), "is kept elsewhere") {
 		t.Fatal(err)
 	}
 	if err := Start(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonFiles, Actor: "files", ID: "1"}, epoch); err != nil {
@@ -170,9 +170,9 @@ func TestD7PluggedFilesGoInSteps(t *testing.T) {
 		}
 	}
 	acknowledge := func() {
-		e.Notes = nil
+		e.StatusRecords = nil
 		for _, n := range serverNames {
-			e.Notes = append(e.Notes, statusrecord.Note{Replica: n, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()}})
+			e.StatusRecords = append(e.StatusRecords, statusrecord.Record{Replica: n, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()}})
 		}
 	}
 	step(document.PhasePrepare, GateSuccessor)
@@ -243,7 +243,7 @@ func TestD2ConnectedConsumerCannotBeSettledElsewhere(t *testing.T) {
 	d.Logs = []document.LogState{{ID: 1 << 24, Replica: "a"}, {ID: 1<<24 + 1, Replica: "b"}}
 	d.State(td).Rotation = &document.Rotation{ID: "r", Kind: document.KindIssuer, Phase: document.PhaseDistribute, Version: 1, Generation: 2}
 	behind := statusrecord.Behind{Consumer: 7, Until: now.Add(time.Hour), Here: true}
-	e := Evidence{Notes: []statusrecord.Note{
+	e := Evidence{StatusRecords: []statusrecord.Record{
 		{Replica: "a", Acknowledged: 1, Evidence: statusrecord.Evidence{Goal: goal, Behind: []statusrecord.Behind{behind}}},
 		{Replica: "b", Acknowledged: 1, Evidence: statusrecord.Evidence{Goal: goal, Settled: []uint64{7}}},
 	}}
@@ -264,16 +264,16 @@ func TestLaggingLeaderIsNamed(t *testing.T) {
 	d := document.New()
 	d.Logs = []document.LogState{{ID: 1 << 24, Replica: "a"}, {ID: 1<<24 + 1, Replica: "b"}}
 	d.State(td).Rotation = &document.Rotation{ID: "r", Kind: document.KindRoot, Phase: document.PhasePrepare, Version: 5}
-	d.Driver = &document.Leader{Replica: "a", Term: 1}
+	d.Leader = &document.Leader{Replica: "a", Term: 1}
 	for _, c := range []struct {
-		notes []statusrecord.Note
-		says  string
+		records []statusrecord.Record
+		says    string
 	}{
-		{[]statusrecord.Note{{Replica: "b", Acknowledged: 5}}, "the new root has not been created yet: the leader, replica a, has not reported its status"},
-		{[]statusrecord.Note{{Replica: "a", Acknowledged: 4}}, "the new root has not been created yet: the leader, replica a, has document version 4; the phase began with 5"},
-		{[]statusrecord.Note{{Replica: "a", Acknowledged: 5}}, "the new root has not been created yet"},
+		{[]statusrecord.Record{{Replica: "b", Acknowledged: 5}}, "the new root has not been created yet: the leader, replica a, has not reported its status"},
+		{[]statusrecord.Record{{Replica: "a", Acknowledged: 4}}, "the new root has not been created yet: the leader, replica a, has document version 4; the phase began with 5"},
+		{[]statusrecord.Record{{Replica: "a", Acknowledged: 5}}, "the new root has not been created yet"},
 	} {
-		g := Gates(d, td, Evidence{Notes: c.notes}, epoch)
+		g := Gates(d, td, Evidence{StatusRecords: c.records}, epoch)
 		if len(g) != 1 || g[0].Passed || !slices.Equal(g[0].Waiting, []string{c.says}) {
 			t.Errorf("%+v, want %q", g, c.says)
 		}

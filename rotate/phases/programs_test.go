@@ -24,7 +24,7 @@ func rotatingIn(t *testing.T, what string, phase document.Phase) *document.Docum
 func complete(d *document.Document) Evidence {
 	e := Evidence{LeafTTL: time.Hour}
 	for _, name := range serverNames {
-		e.Notes = append(e.Notes, statusrecord.Note{
+		e.StatusRecords = append(e.StatusRecords, statusrecord.Record{
 			Replica: name, Acknowledged: d.Version, Evidence: statusrecord.Evidence{Goal: domain(d).Goal()},
 		})
 	}
@@ -33,7 +33,7 @@ func complete(d *document.Document) Evidence {
 
 func failingSince(d *document.Document, since time.Time) Evidence {
 	e := complete(d)
-	e.Notes[0].Evidence.Failure = fmt.Sprint(since.Unix(), " etcd rejects web")
+	e.StatusRecords[0].Evidence.Failure = fmt.Sprint(since.Unix(), " etcd rejects web")
 	return e
 }
 
@@ -145,7 +145,7 @@ func TestGateChain(t *testing.T) {
 	for _, c := range []struct {
 		reason       document.Reason
 		force, waits bool
-	}{{document.ReasonAsked, false, true}, {document.ReasonAsked, true, false}, {document.ReasonCompromised, false, false}} {
+	}{{document.ReasonRequested, false, true}, {document.ReasonRequested, true, false}, {document.ReasonCompromised, false, false}} {
 		d := new(world).first().doc
 		mustDo(Start(d, td, Request{Kind: document.KindRoot, Reason: c.reason, Actor: "admin", ID: "1", Force: c.force},
 			epoch.Add(-time.Minute)))
@@ -175,8 +175,8 @@ func TestOnlyExitedProgramsBoundTheWaitForAConnectedAgent(t *testing.T) {
 	for reason, bounded := range map[wait.Reason]bool{wait.OnlyExited: true, wait.Follows: false} {
 		d := rotatingIn(t, "root", document.PhaseDistribute)
 		e := complete(d)
-		e.Notes[0].Evidence.Behind = []statusrecord.Behind{{Consumer: 1, Until: epoch.Add(time.Hour), Here: true}}
-		e.Notes[0].Evidence.Sample = []statusrecord.Laggard{{Consumer: 1, Name: "agent", Why: "in any words", Reason: reason}}
+		e.StatusRecords[0].Evidence.Behind = []statusrecord.Behind{{Consumer: 1, Until: epoch.Add(time.Hour), Here: true}}
+		e.StatusRecords[0].Evidence.Sample = []statusrecord.Laggard{{Consumer: 1, Name: "agent", Why: "in any words", Reason: reason}}
 		if g := newView(d, td, e, epoch).consumers(); g.Passed || g.Until.IsZero() == bounded {
 			t.Errorf("%v: %+v", reason, g)
 		}

@@ -21,19 +21,19 @@ func TestReasonComesFromTheConnectedReplica(t *testing.T) {
 		ID: "r", Kind: document.KindRoot, Phase: document.PhaseRetire, Version: 5, Since: now, Generation: 2,
 	}}
 	until := now.Add(time.Hour)
-	note := func(name, why string, here bool) statusrecord.Note {
-		return statusrecord.Note{Replica: name, Acknowledged: 5, Evidence: statusrecord.Evidence{
+	record := func(name, why string, here bool) statusrecord.Record {
+		return statusrecord.Record{Replica: name, Acknowledged: 5, Evidence: statusrecord.Evidence{
 			Goal: document.Goal{Generation: 2}, Total: 1, Behind: []statusrecord.Behind{{Consumer: 7, Until: until, Here: here}},
 			Sample: []statusrecord.Laggard{{Consumer: 7, Name: "agent web", Why: why}},
 		}}
 	}
-	guess := note("a", "it was given a certificate", false)
-	own := note("b", "the proxy rejected the roots", true)
-	for _, notes := range [][]statusrecord.Note{
-		{guess, own, note("c", "it was given a certificate", false)},
-		{own, guess, note("c", "it was given a certificate", false)},
+	guess := record("a", "it was given a certificate", false)
+	own := record("b", "the proxy rejected the roots", true)
+	for _, records := range [][]statusrecord.Record{
+		{guess, own, record("c", "it was given a certificate", false)},
+		{own, guess, record("c", "it was given a certificate", false)},
 	} {
-		gates := Gates(d, td, Evidence{Notes: notes, LeafTTL: time.Hour}, now)
+		gates := Gates(d, td, Evidence{StatusRecords: records, LeafTTL: time.Hour}, now)
 		at := slices.IndexFunc(gates, func(g Gate) bool { return g.Name == GateConsumers })
 		if at < 0 || len(gates[at].Waiting) != 1 || !strings.Contains(gates[at].Waiting[0], "the proxy rejected the roots") {
 			t.Errorf("gates %+v; want one consumer, with the words of who is connected to it", gates)

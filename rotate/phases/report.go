@@ -23,7 +23,7 @@ var phaseOrder = []document.Phase{
 
 // ReportOf returns the parts of a CA's report that follow from its document and evidence.
 func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) document.Report {
-	out := document.Report{Domain: d.Present(td).String()}
+	out := document.Report{Domain: d.CurrentDomain(td).String()}
 	s := d.Of(td)
 	if s == nil {
 		return out
@@ -40,7 +40,7 @@ func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) 
 		}
 	}
 	if p := s.Parent; p != nil {
-		out.Lagging = LaggingReplicas(d, e.Notes, p.Stored)
+		out.Lagging = LaggingReplicas(d, e.StatusRecords, p.Stored)
 		if len(out.Lagging) == 0 {
 			out.Applied = p.Revision
 		}
@@ -52,8 +52,8 @@ func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) 
 }
 
 // LaggingReplicas names the live replicas that have not acknowledged a document version.
-func LaggingReplicas(d *document.Document, notes []statusrecord.Note, version uint64) (names []string) {
-	v := &view{d: d, e: Evidence{Notes: notes}}
+func LaggingReplicas(d *document.Document, records []statusrecord.Record, version uint64) (names []string) {
+	v := &view{d: d, e: Evidence{StatusRecords: records}}
 	for _, l := range d.Live() {
 		if n := v.record(l.Replica); n == nil || n.Acknowledged < version {
 			names = append(names, l.Replica)
@@ -88,8 +88,8 @@ func Outstanding(r *document.Report, to string, leaving []string, phase document
 		return []string{"its server: has not reported yet"}
 	}
 	why := ""
-	if r.Trouble != "" {
-		why = "; " + r.Trouble
+	if r.Failure != "" {
+		why = "; " + r.Failure
 	}
 	p := r.Progress
 	switch {

@@ -26,14 +26,14 @@ func largeRotation(t testing.TB) (*document.Document, Evidence, time.Time) {
 	now := epoch.Add(time.Hour)
 	e := Evidence{LeafTTL: time.Hour}
 	for _, l := range s.doc.Live() {
-		n := statusrecord.Note{Replica: l.Replica, Acknowledged: s.doc.Version, Evidence: statusrecord.Evidence{Goal: s.doc.Domains[td.String()].Goal(), Total: 10_000}}
+		n := statusrecord.Record{Replica: l.Replica, Acknowledged: s.doc.Version, Evidence: statusrecord.Evidence{Goal: s.doc.Domains[td.String()].Goal(), Total: 10_000}}
 		for i := range 10_000 {
 			n.Evidence.Behind = append(n.Evidence.Behind, statusrecord.Behind{Consumer: uint64(i), Until: now.Add(time.Hour + time.Duration((i+5000)%10_000)*time.Second)})
 		}
 		for i := range 3 {
 			n.Evidence.Sample = append(n.Evidence.Sample, statusrecord.Laggard{Consumer: uint64(i), Name: fmt.Sprint("agent ", i), Why: "silent"})
 		}
-		e.Notes = append(e.Notes, n)
+		e.StatusRecords = append(e.StatusRecords, n)
 	}
 	return s.doc, e, now
 }
@@ -82,19 +82,19 @@ func TestD2CutOffReplicaSignsBeyondItsAnnouncedExpiry(t *testing.T) {
 	d = d.Clone()
 	dead := now.Add(-10 * time.Minute)
 	d.Logs[0].DeclaredDead = &dead
-	n := &e.Notes[slices.IndexFunc(e.Notes, func(n statusrecord.Note) bool { return n.Replica == d.Logs[0].Replica })]
+	n := &e.StatusRecords[slices.IndexFunc(e.StatusRecords, func(n statusrecord.Record) bool { return n.Replica == d.Logs[0].Replica })]
 	n.Acknowledged = 0
 	n.Seen = now.Add(-30 * time.Hour)
-	for _, life := range []time.Duration{time.Hour, 12 * time.Hour} {
-		n.Evidence.Ahead = n.Seen.Add(life)
+	for _, lifetime := range []time.Duration{time.Hour, 12 * time.Hour} {
+		n.Evidence.MaxNotAfter = n.Seen.Add(lifetime)
 		v := newView(d, td, e, now)
-		v.now = dead.Add(life)
+		v.now = dead.Add(lifetime)
 		if v.stragglers().Name == "" {
-			t.Errorf("with certificates of %s it is not waited for that long", life)
+			t.Errorf("with certificates of %s it is not waited for that long", lifetime)
 		}
-		v.now = dead.Add(life + deadGrace + 2*clockSkew)
+		v.now = dead.Add(lifetime + deadGrace + 2*clockSkew)
 		if v.stragglers().Name != "" {
-			t.Errorf("with certificates of %s: %+v", life, v.stragglers())
+			t.Errorf("with certificates of %s: %+v", lifetime, v.stragglers())
 		}
 	}
 }

@@ -60,7 +60,7 @@ func Undoable(d *document.Document, td trust.Domain, now time.Time) (*document.U
 		return nil, inProgressError(r)
 	}
 	for _, a := range u.Authorities {
-		if a.Kind == document.KindRoot && a.Ended(now) {
+		if a.Kind == document.KindRoot && a.Expired(now) {
 			return nil, fmt.Errorf("the old root %s has expired; start another rotation instead", a.ID)
 		}
 	}

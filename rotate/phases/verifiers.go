@@ -24,7 +24,7 @@ const GateVerifiers = "verifiers"
 
 // maxCensusAge is how long a live replica's count of programs stays evidence. Consumers may move to a replica that no
 // longer writes its record, and their earlier replica counts them only until their certificates from it expire.
-const maxCensusAge = 5 * statusrecord.Beat / 2
+const maxCensusAge = 5 * statusrecord.HeartbeatInterval / 2
 
 // crossStopTime is how long agents get to replace their SVIDs after a stop of the cross-certificate.
 const crossStopTime = time.Minute
@@ -105,7 +105,7 @@ type Doubt struct {
 // Doubts returns the compatibility risks of some certificate features, with the known rejections first.
 func Doubts(d *document.Document, td trust.Domain, e Evidence, needs verifiers.Features, now time.Time) []Doubt {
 	v := (&view{d: d, s: d.Of(td), e: e, now: now}).uncovered()
-	all, _ := v.risks(needs, func(n *statusrecord.Note) bool { return n != nil })
+	all, _ := v.risks(needs, func(n *statusrecord.Record) bool { return n != nil })
 	return all
 }
 
@@ -118,7 +118,7 @@ func (v *view) uncovered() *view {
 }
 
 // risks also returns the number of all consumers. Current reports whether a live replica's record is recent enough.
-func (v *view) risks(needs verifiers.Features, current func(*statusrecord.Note) bool) (all []Doubt, total uint64) {
+func (v *view) risks(needs verifiers.Features, current func(*statusrecord.Record) bool) (all []Doubt, total uint64) {
 	if needs&^verifiers.Universal == 0 {
 		return nil, 0
 	}
@@ -153,12 +153,12 @@ func (v *view) outsideRisks(needs verifiers.Features) (all []Doubt) {
 			"the webhooks, %s; look up its goVersion (`kubectl version -o yaml`) in "+
 			"docs/integrations/verifiers.md", anyGo)})
 	}
-	for _, name := range slices.Sorted(maps.Keys(v.d.Foreign)) {
-		if !v.d.Foreign[name].Inherited() { // otherwise the parent's gate waits for it
+	for _, name := range slices.Sorted(maps.Keys(v.d.Federated)) {
+		if !v.d.Federated[name].Inherited() { // otherwise the parent's gate waits for it
 			all = append(all, Doubt{Text: fmt.Sprintf("federated trust domain %s %s", name, unknown)})
 		}
 	}
-	for _, x := range v.s.Below {
+	for _, x := range v.s.DownstreamIssuers {
 		line := Doubt{Text: fmt.Sprintf("the mesh of downstream server %s %s", x.To, unknown)}
 		if v.now.Before(x.Until) && !slices.Contains(all, line) {
 			all = append(all, line)
@@ -178,7 +178,7 @@ func settingsHint(program verifiers.Verifier, needs verifiers.Features) string {
 
 // census adds up the replicas' counts, and describes the replicas whose consumers are not all counted. The record of a
 // dead replica counts until its certificates have expired.
-func (v *view) census(current func(*statusrecord.Note) bool) (counts []statusrecord.VerifierCount, gaps []Doubt) {
+func (v *view) census(current func(*statusrecord.Record) bool) (counts []statusrecord.VerifierCount, gaps []Doubt) {
 	gap := func(format string, args ...any) { gaps = append(gaps, Doubt{Text: fmt.Sprintf(format, args...)}) }
 	seen := map[string]bool{}
 	for i := range v.d.Logs {
@@ -215,13 +215,13 @@ func (v *view) census(current func(*statusrecord.Note) bool) (counts []statusrec
 }
 
 // mayHaveConsumers reports whether a dead replica's record may describe a consumer that still counts. n may be nil.
-func (v *view) mayHaveConsumers(n *statusrecord.Note) bool {
-	return n != nil && (v.now.Before(n.Evidence.Ahead.Add(clockSkew)) || v.settlesAny(n))
+func (v *view) mayHaveConsumers(n *statusrecord.Record) bool {
+	return n != nil && (v.now.Before(n.Evidence.MaxNotAfter.Add(clockSkew)) || v.settlesAny(n))
 }
 
 // settlesAny reports whether a record vouches for a consumer that another replica has served since, without a report.
-func (v *view) settlesAny(n *statusrecord.Note) bool {
-	return slices.ContainsFunc(v.phaseRecords(), func(o *statusrecord.Note) bool {
+func (v *view) settlesAny(n *statusrecord.Record) bool {
+	return slices.ContainsFunc(v.phaseRecords(), func(o *statusrecord.Record) bool {
 		return slices.ContainsFunc(o.Evidence.Behind, func(b statusrecord.Behind) bool {
 			_, settled := slices.BinarySearch(n.Evidence.Settled, b.Consumer)
 			return settled && v.now.Before(b.Until.Add(clockSkew))

@@ -20,8 +20,8 @@ func rootPEM(t *testing.T, kt ca.KeyType) string {
 // algorithmChange is a rotation whose replicas have acknowledged everything.
 type algorithmChange struct {
 	d        *document.Document
-	programs []string                 // of replica b's consumers
-	edit     func(*statusrecord.Note) // changes replica b's record; may be nil
+	programs []string                   // of replica b's consumers
+	edit     func(*statusrecord.Record) // changes replica b's record; may be nil
 	now      time.Time
 }
 
@@ -39,11 +39,11 @@ func startChange(t *testing.T, what string, from, to ca.KeyType) *algorithmChang
 func (c *algorithmChange) evidence() Evidence {
 	e := Evidence{LeafTTL: time.Hour}
 	for _, name := range serverNames {
-		e.Notes = append(e.Notes, statusrecord.Note{Replica: name, Seen: c.now, Acknowledged: c.d.Version, Evidence: statusrecord.Evidence{
-			Goal: domain(c.d).Goal(), Ahead: at(60), Verifiers: []statusrecord.VerifierCount{{Verifier: "go/1.27", Count: 1}},
+		e.StatusRecords = append(e.StatusRecords, statusrecord.Record{Replica: name, Seen: c.now, Acknowledged: c.d.Version, Evidence: statusrecord.Evidence{
+			Goal: domain(c.d).Goal(), MaxNotAfter: at(60), Verifiers: []statusrecord.VerifierCount{{Verifier: "go/1.27", Count: 1}},
 		}})
 	}
-	b := &e.Notes[1]
+	b := &e.StatusRecords[1]
 	for _, p := range c.programs {
 		b.Evidence.Verifiers = append(b.Evidence.Verifiers, statusrecord.VerifierCount{Verifier: p, Count: 1, Names: []string{"pod a/b"}})
 	}
@@ -97,21 +97,21 @@ func TestVerifiersGateNamesWhoMayNotFollow(t *testing.T) {
 		"distribute: Envoy 1.37 to 1.39 is not known": func(c *algorithmChange) { c.programs = []string{"envoy/1.37"} },
 		"distribute: an unknown program is not known": func(c *algorithmChange) { c.programs = []string{""} },
 		"distribute: replica b does not report the programs": func(c *algorithmChange) {
-			c.edit = func(n *statusrecord.Note) { n.Evidence.Verifiers = nil }
+			c.edit = func(n *statusrecord.Record) { n.Evidence.Verifiers = nil }
 		},
 		"distribute: replica b has not reported": func(c *algorithmChange) {
-			c.edit = func(n *statusrecord.Note) { n.Acknowledged = 0 }
+			c.edit = func(n *statusrecord.Record) { n.Acknowledged = 0 }
 		},
 		"distribute: replica b has not reported its consumers since": func(c *algorithmChange) {
-			c.edit = func(n *statusrecord.Note) { n.Seen = at(-3) }
+			c.edit = func(n *statusrecord.Record) { n.Seen = at(-3) }
 		},
 		"distribute: replica b has lost track": func(c *algorithmChange) {
-			c.edit = func(n *statusrecord.Note) { n.Evidence.Lost = at(5) }
+			c.edit = func(n *statusrecord.Record) { n.Evidence.Lost = at(5) }
 		},
 		"distribute: replica b was declared dead": forget,
 		"distribute: ztunnel rejects":             func(c *algorithmChange) { forget(c); c.programs = []string{"ztunnel"} },
 		"distribute: federated trust domain other.test": func(c *algorithmChange) {
-			c.d.Foreign = map[string]*document.FederatedDomain{"other.test": {}}
+			c.d.Federated = map[string]*document.FederatedDomain{"other.test": {}}
 		},
 		"distribute: the followed SPIRE deployment rejects": func(c *algorithmChange) {
 			domain(c.d).Followed = new(document.Followed)

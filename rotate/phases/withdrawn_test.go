@@ -31,7 +31,7 @@ func TestCancelledMigrationKeepsItsTrustDomain(t *testing.T) {
 				s.dom().Rotation = new(document.Rotation)
 				s.dom().EndRotation(document.OutcomeDone, epoch)
 			}
-			if s.doc.Present(newTD) != td || !slices.Contains(s.doc.Names(td), newTD) {
+			if s.doc.CurrentDomain(newTD) != td || !slices.Contains(s.doc.Names(td), newTD) {
 				t.Errorf("the CA has only %v", s.doc.Names(td))
 			}
 			if got := s.dom().Former; slices.Contains(got, newTD.String()) != c.former {
@@ -40,8 +40,8 @@ func TestCancelledMigrationKeepsItsTrustDomain(t *testing.T) {
 			if s.dom().Sequence() <= sequence {
 				t.Error("the bundle has no new sequence number")
 			}
-			s.doc.Foreign = document.FederatedDomains{newTD.String(): {}}
-			if _, local := s.doc.Line(newTD); local != c.former {
+			s.doc.Federated = document.FederatedDomains{newTD.String(): {}}
+			if _, local := s.doc.LineageKey(newTD); local != c.former {
 				t.Errorf("after federating with the name, it is local: %v", local)
 			}
 		})

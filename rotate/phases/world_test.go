@@ -59,21 +59,21 @@ type rules struct {
 
 // world defines the actors of a model and the events that may happen.
 type world struct {
-	name        string
-	start       []string // the rotations that an admin may start; see begin
-	consumer    [numConsumers]bool
-	home        [numConsumers]uint8 // bit set of the servers that each consumer uses; 0 for both
-	reader      bool
-	polls       bool // the program of agent e reads its files only within the floor; see model_polling_test.go
-	faults      int8 // maximum number of faults, of the listed kinds
-	kinds       string
-	commands    []string
-	maxCommands int8
-	board       bool               // the leader may see stale status records
-	lag         bool               // server a may lag too; otherwise it reads and writes immediately
-	life        int16              // leaf lifetime in minutes; 0 means 1
-	unfit       [numConsumers]bool // agents whose proxies cannot verify the new root until they are upgraded
-	rules       rules
+	name         string
+	start        []string // the rotations that an admin may start; see begin
+	consumer     [numConsumers]bool
+	home         [numConsumers]uint8 // bit set of the servers that each consumer uses; 0 for both
+	reader       bool
+	polls        bool // the program of agent e reads its files only within the floor; see model_polling_test.go
+	faults       int8 // maximum number of faults, of the listed kinds
+	kinds        string
+	commands     []string
+	maxCommands  int8
+	staleRecords bool               // the leader may see stale status records
+	lag          bool               // server a may lag too; otherwise it reads and writes immediately
+	life         int16              // leaf lifetime in minutes; 0 means 1
+	unfit        [numConsumers]bool // agents whose proxies cannot verify the new root until they are upgraded
+	rules        rules
 
 	// source is "parent" or "files" if the old root is external. See model_sources_test.go and model_files_test.go.
 	source         string
@@ -123,8 +123,8 @@ type state struct {
 	now          int16
 	srv          [servers]server
 	con          [numConsumers]consumer
-	notes        [servers]*statusrecord.Note
-	board        [servers]*statusrecord.Note
+	records      [servers]*statusrecord.Record
+	published    [servers]*statusrecord.Record
 	reads        uint8 // bit set of the issuers that the reader accepts
 	age          int8  // minutes since the reader last read
 	faults       int8
@@ -191,9 +191,9 @@ func (w *world) first() state {
 		e.program = w.programOf(&s, x)
 	}
 	for i := range s.srv {
-		w.writeNote(&s, i)
+		w.writeRecord(&s, i)
 	}
-	s.board = s.notes
+	s.published = s.records
 	return s
 }
 
@@ -214,7 +214,7 @@ func accepts(d *document.Document) (bits uint8) {
 	for i := range issuerIDs {
 		s := domain(d)
 		if a := onSide(s, document.KindIssuer, int8(i)); a != nil {
-			if r := s.Get(document.KindRoot, a.Root); r != nil && r.DomainOf(s.Present(td)).String() == certified(a) {
+			if r := s.Get(document.KindRoot, a.Root); r != nil && r.DomainOf(s.CurrentDomain(td)).String() == certified(a) {
 				// A root is valid only for its own domain.
 				bits |= 1 << i
 			}
@@ -257,13 +257,13 @@ func (s *state) live(x int) bool { return s.con[x].until > s.now }
 
 func (s *state) dead(i int) bool { return s.doc.Logs[i].DeclaredDead != nil }
 
-// writeNote writes a server's status record. Its maximum NotAfter is one minute beyond a new leaf's expiry.
-func (w *world) writeNote(s *state, i int) {
+// writeRecord writes a server's status record. Its maximum NotAfter is one minute beyond a new leaf's expiry.
+func (w *world) writeRecord(s *state, i int) {
 	v := &s.srv[i]
 	goal := domain(v.doc).Goal()
-	n := &statusrecord.Note{Replica: serverNames[i], Acknowledged: v.doc.Version}
-	n.Evidence = statusrecord.Evidence{Goal: goal, Ahead: at(s.now + w.leafLifetime() + 1)}
-	other := s.notes[1-i]
+	n := &statusrecord.Record{Replica: serverNames[i], Acknowledged: v.doc.Version}
+	n.Evidence = statusrecord.Evidence{Goal: goal, MaxNotAfter: at(s.now + w.leafLifetime() + 1)}
+	other := s.records[1-i]
 	for x := range v.entries {
 		for life := range v.entries[x] {
 			e := &v.entries[x][life]
@@ -290,7 +290,7 @@ func (w *world) writeNote(s *state, i int) {
 	if v.lost > 0 && v.lost >= s.now && !goal.IsZero() {
 		n.Evidence.Lost = at(v.lost)
 	}
-	s.notes[i] = n
+	s.records[i] = n
 }
 
 func hash(x, life int) uint64 { return uint64(2*x + life + 1) }
@@ -330,7 +330,7 @@ func (s *state) receiveLeaf(x, i int, until int16) bool {
 			e.held = [2]int16{}
 			e.held[c.key] = c.until
 		}
-		other := s.notes[1-i]
+		other := s.records[1-i]
 		e.seen = 0
 		if other != nil && other.Acknowledged >= version(v.doc) && other.Evidence.Goal.Equal(domain(v.doc).Goal()) &&
 			slices.ContainsFunc(other.Evidence.Behind, func(b statusrecord.Behind) bool { return b.Consumer == hash(x, 0) }) {
@@ -369,11 +369,11 @@ func version(d *document.Document) uint64 {
 // dead without knowing it is limited by its announced maximum, or by the rotation's NotBefore (decision D4).
 func (w *world) signs(s *state, i int) int16 {
 	v := &s.srv[i]
-	if !v.up || v.paused || s.notes[i] == nil {
+	if !v.up || v.paused || s.records[i] == nil {
 		return 0
 	}
 	full := s.now + w.leafLifetime()
-	announced := int16(s.notes[i].Evidence.Ahead.Sub(epoch) / time.Minute)
+	announced := int16(s.records[i].Evidence.MaxNotAfter.Sub(epoch) / time.Minute)
 	if !s.dead(i) {
 		if announced < full && i == 1 && w.mayBeDeclaredDead(s) {
 			return 0 // it must announce a later maximum first
@@ -417,9 +417,9 @@ func (w *world) evidence(s *state) Evidence {
 	if slices.Contains(w.commands, "undo") {
 		e.UndoFor = modelUndoFor
 	}
-	for i, n := range s.board {
+	for i, n := range s.published {
 		if n := n; n != nil && s.doc.Logs[i].Replica == n.Replica {
-			e.Notes = append(e.Notes, *n)
+			e.StatusRecords = append(e.StatusRecords, *n)
 		}
 	}
 	w.fileEvidence(s, &e)
@@ -529,8 +529,8 @@ func (w *world) steps(s *state, only string) []step {
 	if r != nil {
 		do("drive", func(n *state) bool { return w.leaderStep(n) == nil })
 	}
-	if w.board {
-		do("board", func(n *state) bool { n.board = n.notes; return s.board != s.notes })
+	if w.staleRecords {
+		do("board", func(n *state) bool { n.published = n.records; return s.published != s.records })
 	}
 	for i := range s.srv {
 		w.serverSteps(s, i, do)
@@ -560,13 +560,13 @@ func (w *world) steps(s *state, only string) []step {
 // Only b lags.
 func (w *world) syncServerA(before, n *state) {
 	v := &n.srv[0]
-	if w.lag || (v.doc == n.doc && v.entries == before.srv[0].entries && n.notes[1] == before.notes[1] && n.now == before.now) {
+	if w.lag || (v.doc == n.doc && v.entries == before.srv[0].entries && n.records[1] == before.records[1] && n.now == before.now) {
 		return
 	}
 	v.doc = n.doc
-	note := n.notes[0]
-	if w.writeNote(n, 0); note != nil && equalNotes(note, n.notes[0]) {
-		n.notes[0] = note
+	record := n.records[0]
+	if w.writeRecord(n, 0); record != nil && equalRecords(record, n.records[0]) {
+		n.records[0] = record
 	}
 	w.publishRecords(n)
 }
@@ -585,7 +585,7 @@ func (w *world) begin(s *state, what string) error {
 	if where, is := strings.CutPrefix(what, "files at "); is {
 		return w.startFromFiles(s, where)
 	}
-	q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1"}
+	q := Request{Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "admin", ID: "1"}
 	what, external := strings.CutSuffix(what, " external")
 	if external {
 		q.Root = modelRoots[newRoot].Certificate
@@ -639,7 +639,7 @@ func (w *world) minute(n *state) bool {
 		}
 	}
 	if w.prompt { // b's heartbeat
-		w.writeNote(n, 1)
+		w.writeRecord(n, 1)
 		w.publishRecords(n)
 	}
 	return true
@@ -711,9 +711,9 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 				if w.mustKeep(s, i) && !w.rules.acknowledgesFirst {
 					return false
 				}
-				w.writeNote(n, i)
+				w.writeRecord(n, i)
 				w.publishRecords(n)
-				return !equalNotes(s.notes[i], n.notes[i])
+				return !equalRecords(s.records[i], n.records[i])
 			})
 		}
 		if w.reader {
@@ -740,7 +740,7 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 	if runs && !s.dead(i) && w.can(s, "stop") {
 		do(name+" stops", func(n *state) bool {
 			n.faults--
-			w.writeNote(n, i)
+			w.writeRecord(n, i)
 			w.publishRecords(n)
 			n.srv[i].up = false
 			n.srv[i].saved = true
@@ -763,13 +763,13 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 
 // publishRecords shows the leader the newest status records, unless the world lets it see stale ones.
 func (w *world) publishRecords(s *state) {
-	if !w.board {
-		s.board = s.notes
+	if !w.staleRecords {
+		s.published = s.records
 	}
 }
 
-func equalNotes(a, b *statusrecord.Note) bool {
-	return a != nil && a.Acknowledged == b.Acknowledged && a.Evidence.Goal.Equal(b.Evidence.Goal) && a.Evidence.Ahead.Equal(b.Evidence.Ahead) && a.Evidence.Lost.Equal(b.Evidence.Lost) &&
+func equalRecords(a, b *statusrecord.Record) bool {
+	return a != nil && a.Acknowledged == b.Acknowledged && a.Evidence.Goal.Equal(b.Evidence.Goal) && a.Evidence.MaxNotAfter.Equal(b.Evidence.MaxNotAfter) && a.Evidence.Lost.Equal(b.Evidence.Lost) &&
 		slices.Equal(a.Evidence.Behind, b.Evidence.Behind) && slices.Equal(a.Evidence.Settled, b.Evidence.Settled) &&
 		a.Evidence.SameVerifiers(&b.Evidence) && a.Evidence.Files == b.Evidence.Files && a.Seen.Equal(b.Seen)
 }
@@ -792,8 +792,8 @@ func (w *world) restart(s *state, i int) bool {
 	if before.saved {
 		s.srv[i].entries = before.entries
 		s.srv[i].lost = before.lost
-	} else if n := s.notes[i]; n != nil {
-		s.srv[i].lost = int16(n.Evidence.Ahead.Sub(epoch) / time.Minute)
+	} else if n := s.records[i]; n != nil {
+		s.srv[i].lost = int16(n.Evidence.MaxNotAfter.Sub(epoch) / time.Minute)
 		// As in evidence.Ledger: after a stale record, the process may have signed until now.
 		if s.srv[i].lost < s.now+w.leafLifetime() {
 			s.srv[i].lost = s.now + w.leafLifetime() + 1
@@ -958,7 +958,7 @@ func wrongDomain(d *document.DomainState, signs *document.Authority) string {
 		return "everybody gets certificates of the new domain, and no admin said so"
 	}
 	first := onSide(d, document.KindRoot, 0)
-	switch present := d.Present(td).String(); {
+	switch present := d.CurrentDomain(td).String(); {
 	case first != nil && present != td.String():
 		return fmt.Sprintf("the CA is called %s, and its old root is still there", present)
 	case first == nil && present != certified(onSide(d, document.KindRoot, 1)):

@@ -37,7 +37,7 @@ func OfCaller(ctx context.Context) (endorsement.Peer, error) {
 func Credentials(own *trust.Identity, verify func(endorsement.Peer) error) grpc.DialOption {
 	return grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*own.TLSCertificate()},
-		NextProtos:         endorsement.Ask("h2", chanceryv1.ALPNFollowsBundle),
+		NextProtos:         endorsement.RequestProtocols("h2", chanceryv1.ALPNFollowsBundle),
 		InsecureSkipVerify: true,
 		VerifyConnection:   func(cs tls.ConnectionState) error { return verify(endorsement.ServerOf(cs)) },
 	}))

@@ -26,24 +26,24 @@ type Config struct {
 
 // Manager holds the server's certificate.
 type Manager struct {
-	config Config
-	keeper *rotate.Keeper
+	config  Config
+	rotator *rotate.Rotator
 }
 
 // New returns a keeper, which has no certificate until it runs.
 func New(c Config) *Manager {
 	k := &Manager{config: c}
-	k.keeper = rotate.NewKeeper(rotate.KeeperConfig{
-		ID: trust.SystemID(c.Authority.Present(), "server"), Issue: k.Issue, Logger: c.Logger,
+	k.rotator = rotate.NewRotator(rotate.RotatorConfig{
+		ID: trust.SystemID(c.Authority.CurrentDomain(), "server"), Issue: k.Issue, Logger: c.Logger,
 	})
 	return k
 }
 
 // Run renews the certificate until ctx is canceled.
-func (k *Manager) Run(ctx context.Context) error { return k.keeper.Run(ctx) }
+func (k *Manager) Run(ctx context.Context) error { return k.rotator.Run(ctx) }
 
 // Renew makes Run replace the certificate now.
-func (k *Manager) Renew() { k.keeper.Renew(0) }
+func (k *Manager) Renew() { k.rotator.Renew(0) }
 
 // Issue issues the server's certificate under the active issuer.
 func (k *Manager) Issue(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
@@ -85,7 +85,7 @@ func (k *Manager) issueBy(ctx context.Context, issuer *ca.Issuer, key crypto.Sig
 
 // Current returns the certificate with its key, or nil before the first one is issued.
 func (k *Manager) Current() *trust.Identity {
-	id, _ := k.keeper.Current()
+	id, _ := k.rotator.Current()
 	return id
 }
 

@@ -8,9 +8,9 @@ import (
 
 // A broker has a row for each workload that it represents, because it keeps separate SVIDs and roots for each.
 
-// JoinFor registers a stream that a process has opened: for itself if workload is empty, and otherwise as its broker.
+// Join registers a stream that a process has opened: for itself if workload is empty, and otherwise as its broker.
 // Call Leave when it closes.
-func (t *Table) JoinFor(p Process, workload, api string) *Stream {
+func (t *Table) Join(p Process, workload, api string) *Stream {
 	return t.joinRow(row{UID: p.UID, PID: p.PID, Start: p.Start, For: text.Clip(workload, maxPod)}, api)
 }
 
@@ -22,7 +22,7 @@ func (t *Table) ReleaseWorkload(broker Process, workload string) {
 	if c := t.live[r.process()]; c != nil && r.For != "" && len(c.streams) == 0 {
 		delete(t.live, r.process())
 		t.dirty = true
-		t.tell()
+		t.signal()
 	}
 }
 

@@ -76,7 +76,7 @@ func (t *Table) settle(c *consumer, now time.Time) {
 	stays := !c.recent.IsZero() && now.Sub(c.recent) > settleTime
 	if c.exited || stays {
 		c.recent = time.Time{}
-		t.tell()
+		t.signal()
 	}
 }
 
@@ -136,7 +136,7 @@ func mergeRuns(all []Detail, apart int, what string, ended func(Detail) bool) []
 			continue
 		}
 		sum := &merged[i]
-		sum.ID = placeKey(map[bool]string{true: exitedAPI, false: severalAPI}[d.Exited], key)
+		sum.ID = pathKey(map[bool]string{true: exitedAPI, false: severalAPI}[d.Exited], key)
 		sum.Recent = sum.Recent && d.Recent
 		sum.count += d.count
 		sum.Name = fmt.Sprintf("%d %s", sum.count, what)

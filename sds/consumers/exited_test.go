@@ -15,9 +15,9 @@ import (
 const noProcess = 1<<22 + 1
 
 // runJob adds a consumer that takes an SVID and leaves.
-func runJob(t *testing.T, table *Table, p Process, generation int, life time.Duration) *Stream {
-	s := table.JoinFor(p, "", "workload_x509_svid")
-	v := svid("default", "v1", life)
+func runJob(t *testing.T, table *Table, p Process, generation int, lifetime time.Duration) *Stream {
+	s := table.Join(p, "", "workload_x509_svid")
+	v := svid("default", "v1", lifetime)
 	v.Path = "/job"
 	hand(t, s) // a view may have none
 	table.mu.Lock()
@@ -84,7 +84,7 @@ func TestAConsumerGetsTimeToAcknowledgeNewRoots(t *testing.T) {
 	roots, _ := revoking(t, issuer)
 	table.SetBundle(roots.WithGeneration(2), nil)
 	for _, generation := range []int{1, 2} {
-		s := table.JoinFor(Process{PID: noProcess + int32(generation)}, "", "sds")
+		s := table.Join(Process{PID: noProcess + int32(generation)}, "", "sds")
 		hand(t, s, svid("default", "v1", time.Hour))
 		s.See(acked("default", "v1", "ROOTCA", generation))
 	}

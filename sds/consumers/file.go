@@ -113,7 +113,7 @@ func (t *Table) load(data []byte) error {
 			return fmt.Errorf("row %d: %w", i, err)
 		}
 		for j := range r.SVIDs {
-			r.SVIDs[j].life = t.now().up + time.Until(r.SVIDs[j].NotAfter)
+			r.SVIDs[j].expiry = t.now().up + time.Until(r.SVIDs[j].NotAfter)
 		}
 		one := &consumer{row: *r, streams: map[*Stream]struct{}{}}
 		switch p := r.process(); {

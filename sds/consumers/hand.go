@@ -45,7 +45,7 @@ func (s *Stream) Hand(ctx context.Context, svids []SVID) (err error) {
 		rand.Read(t.standIn)
 	}
 	t.asked = t.entered
-	t.tell()
+	t.signal()
 	firstTry := last > before // a retry must not keep holding up the stream's roots
 	if firstTry && t.reported && t.await(ctx, last, nil, journalTime) {
 		return nil
@@ -74,7 +74,7 @@ func (t *Table) await(ctx context.Context, number uint64, done <-chan struct{}, 
 // setStored records a successful write. mu is held.
 func (t *Table) setStored(number uint64) {
 	if t.asked > t.stored {
-		t.tell()
+		t.signal()
 	}
 	t.saved = time.Now()
 	t.stored = number

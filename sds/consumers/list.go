@@ -46,7 +46,7 @@ func (t *Table) Consumers(podUID string) (all []Consumer) {
 			Process: Process{c.UID, c.PID, c.Start}, Name: c.name(), API: c.API, Connected: len(c.streams) > 0,
 		}
 		for _, h := range c.SVIDs {
-			if !h.ended(now) {
+			if !h.expired(now) {
 				one.SVIDs = append(one.SVIDs, ServedSVID{h.Serial, h.Issuer, h.NotAfter, h.Acked})
 			}
 		}
@@ -56,7 +56,7 @@ func (t *Table) Consumers(podUID string) (all []Consumer) {
 				one.Generation = x.Generation
 			}
 		}
-		one.Rejections = collect.Map(c.Rejected, func(r rejection) Rejection { return Rejection{r.Name, r.Words} })
+		one.Rejections = collect.Map(c.Rejected, func(r rejection) Rejection { return Rejection{r.Name, r.Message} })
 		if one.Connected || len(one.SVIDs) > 0 {
 			all = append(all, one)
 		}

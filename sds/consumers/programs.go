@@ -27,7 +27,7 @@ func (s *Stream) Feeds(r *delivery.AcknowledgeRequest) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c.reloading = time.Time{}
-	p := program{Identity: pathOf(r.GetSpiffeId()), Unconfirmed: text.Clip(r.GetUnconfirmed(), maxWords)}
+	p := program{Identity: pathOf(r.GetSpiffeId()), Unconfirmed: text.Clip(r.GetUnconfirmed(), maxMessage)}
 	if !slices.ContainsFunc(c.SVIDs, func(h handed) bool { return pathOf(h.Name) == p.Identity }) {
 		return
 	}
@@ -36,7 +36,7 @@ func (s *Stream) Feeds(r *delivery.AcknowledgeRequest) {
 	if c.dir.program != p {
 		c.dir.program = p
 		t.dirty = true
-		t.tell()
+		t.signal()
 	}
 }
 
@@ -64,7 +64,7 @@ func (t *Table) Programs() (declared []Listeners, failing []Failing) {
 		}
 		if len(c.Rejected) > 0 && len(c.streams) > 0 {
 			failing = append(failing, Failing{
-				Name: c.name(), Pod: c.Pod, Message: c.Rejected[0].Words, Writer: c.dir.Path != "",
+				Name: c.name(), Pod: c.Pod, Message: c.Rejected[0].Message, Writer: c.dir.Path != "",
 				Worked: slices.ContainsFunc(c.SVIDs, func(h handed) bool { return h.Acked }),
 			})
 		}
@@ -95,7 +95,7 @@ func (t *Table) SetProbed(probed map[Listeners]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.probed = probed
-	t.tell()
+	t.signal()
 }
 
 // assurance returns what shows that a consumer uses the roots that it was sent. mu is held.
@@ -112,7 +112,7 @@ func (t *Table) assurance(c *consumer) string {
 	case probed && unproven == "":
 		return syncwire.ProvenWithControl
 	case probed: // whoever declared the probe doubts the acknowledgment
-		return syncwire.Delivered + ": " + text.Clip(unproven, maxWords)
+		return syncwire.Delivered + ": " + text.Clip(unproven, maxMessage)
 	case c.usesSDS():
 		return syncwire.AcknowledgedByProxy
 	case c.dir.Identity != "" && c.dir.Unconfirmed == "":

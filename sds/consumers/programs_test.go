@@ -38,7 +38,7 @@ func TestAGuessedProgramDoesNotReplaceADeclaredOne(t *testing.T) {
 
 func TestAProxyAcknowledgesOverSDS(t *testing.T) {
 	table, _ := open(t, t.TempDir())
-	hand(t, table.JoinFor(Process{1000, 0, 1}, "", "sds"), svid("default", "v1", time.Hour))
+	hand(t, table.Join(Process{1000, 0, 1}, "", "sds"), svid("default", "v1", time.Hour))
 	if got := table.State(1).Details[0].Assurance; got != syncwire.AcknowledgedByProxy {
 		t.Errorf("got %q", got)
 	}
@@ -47,7 +47,7 @@ func TestAProxyAcknowledgesOverSDS(t *testing.T) {
 func TestJavaIsKnownAfterARestartBeforeItReconnects(t *testing.T) {
 	for program, want := range map[string]string{"java-spiffe/0.8": "java-spiffe/0.8", "grpc-java": "grpc-java", "go": ""} {
 		table, _ := open(t, t.TempDir())
-		s := table.JoinFor(Process{1000, 0, 1}, "", "workload_x509_svid")
+		s := table.Join(Process{1000, 0, 1}, "", "workload_x509_svid")
 		s.SetVerifier(verifiers.Parse(program))
 		hand(t, s, svid("x509:spiffe://a.example/web", "v1", time.Hour))
 		table, _ = table.again(t)
@@ -60,7 +60,7 @@ func TestJavaIsKnownAfterARestartBeforeItReconnects(t *testing.T) {
 func TestOnlyAConnectedProxyThatNamesItsDomainIsMarked(t *testing.T) {
 	for context, want := range map[string]bool{"ROOTCA": false, "ALL": false, "spiffe://example.org": true} {
 		table, _ := open(t, t.TempDir())
-		s := table.JoinFor(Process{1000, 0, 1}, "", "sds")
+		s := table.Join(Process{1000, 0, 1}, "", "sds")
 		hand(t, s, svid("spiffe://example.org/web", "v1", time.Hour))
 		s.See(acked("spiffe://example.org/web", "v1", context, 1))
 		if d := table.State(1).Details[0]; d.OneDomain != want || d.Narrowed {

@@ -56,7 +56,7 @@ func (t *Table) SetBundle(b *trust.Bundle, served *trust.Identity) {
 	if t.bundle != b {
 		t.allowFor(b)
 		t.bundle = b
-		t.tell()
+		t.signal()
 	}
 }
 
@@ -120,5 +120,5 @@ func (t *Table) ReleasePod(uid string) {
 	maps.DeleteFunc(t.live, func(_ Process, c *consumer) bool { return released(c) })
 	maps.DeleteFunc(t.followers, func(_ string, f follower) bool { return f.PodUID == uid })
 	t.dirty = true
-	t.tell()
+	t.signal()
 }

@@ -37,7 +37,7 @@ func TestOnlyEvidenceReleases(t *testing.T) {
 		"not visible":               {Process{0, 0, 1 << 63}, true, 1},
 	} {
 		table, _ := open(t, t.TempDir())
-		s := table.JoinFor(c.process, "", "sds")
+		s := table.Join(c.process, "", "sds")
 		if s.SetPod("a/b", "uid"); c.inMemory {
 			s.KeysInMemory()
 		}
@@ -85,7 +85,7 @@ func TestEveryEndOfEveryProcess(t *testing.T) {
 				p = Process{0, 0, 1 << 63}
 			}
 			table, _ := open(t, t.TempDir())
-			s := table.JoinFor(p, "", "sds")
+			s := table.Join(p, "", "sds")
 			if k.inMemory {
 				s.KeysInMemory()
 			}
@@ -114,7 +114,7 @@ func TestEveryEndOfEveryProcess(t *testing.T) {
 // TestRevokedSVIDOfAConnectedProcess is not waited for, but the process must still get new roots.
 func TestRevokedSVIDOfAConnectedProcess(t *testing.T) {
 	table, _ := open(t, t.TempDir())
-	s := table.JoinFor(Process{0, 7, 1}, "", "sds")
+	s := table.Join(Process{0, 7, 1}, "", "sds")
 	hand(t, s, svid("default", "v1", time.Hour))
 	s.See(acked("default", "v1", "ROOTCA", 1))
 	table.SetBundle(revoking(t, issuer))

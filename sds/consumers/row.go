@@ -39,8 +39,8 @@ type row struct {
 
 // rejection is a NACK, with the consumer's error message, that no later ACK has superseded.
 type rejection struct {
-	Name  string `json:"name"`
-	Words string `json:"words"`
+	Name    string `json:"name"`
+	Message string `json:"words"`
 
 	stray time.Time // as in trusts
 }
@@ -55,7 +55,7 @@ type handed struct {
 	Acked    bool      `json:"acked,omitempty"`
 
 	number uint64        // see progress; 0 if it was loaded from the file
-	life   time.Duration // its expiry on the table's monotonic clock
+	expiry time.Duration // its expiry on the table's monotonic clock
 
 	lifetime time.Duration // 0 if it was loaded from the file
 }
@@ -93,13 +93,13 @@ type moment struct {
 	up   time.Duration
 }
 
-// ended reports whether an SVID has expired on both clocks, so that a wall clock jump cannot drop it early.
-func (h *handed) ended(now moment) bool { return !now.wall.Before(h.NotAfter) && now.up >= h.life }
+// expired reports whether an SVID has expired on both clocks, so that a wall clock jump cannot drop it early.
+func (h *handed) expired(now moment) bool { return !now.wall.Before(h.NotAfter) && now.up >= h.expiry }
 
 // drop removes expired SVIDs.
 func (r *row) drop(now moment) (changed bool) {
 	n := len(r.SVIDs)
-	r.SVIDs = slices.DeleteFunc(r.SVIDs, func(h handed) bool { return h.ended(now) })
+	r.SVIDs = slices.DeleteFunc(r.SVIDs, func(h handed) bool { return h.expired(now) })
 	return len(r.SVIDs) != n
 }
 
@@ -186,7 +186,7 @@ func (r *row) check() error {
 		}
 	}
 	for _, x := range r.Rejected {
-		if len(x.Name) > maxName || len(x.Words) > maxWords {
+		if len(x.Name) > maxName || len(x.Message) > maxMessage {
 			return errors.New("rejection name or message is too long")
 		}
 	}

@@ -83,7 +83,7 @@ func (t *Table) State(newest uint64) State {
 		s.Until = clock.Later(s.Until, until)
 		d := Detail{
 			Name: c.name(), Pod: c.Pod, Generation: generation, Connected: len(c.streams) > 0, Verifier: c.verifier,
-			ID: placeKey(c.writerKey(), c.For), Workload: c.workload(), Exited: t.hasExited(c), Until: until, count: n,
+			ID: pathKey(c.writerKey(), c.For), Workload: c.workload(), Exited: t.hasExited(c), Until: until, count: n,
 		}
 		d.leftover = !d.Connected && c.dir.Path != "" && !c.dir.Volume
 		d.OneDomain = d.Connected && slices.ContainsFunc(c.Contexts, trusts.namesDomain)
@@ -142,7 +142,7 @@ func (t *Table) inUse(c *consumer, now moment) (issuers map[string]time.Time, un
 	for i := range c.SVIDs {
 		h := &c.SVIDs[i]
 		rejected := t.rejected(c, h)
-		if h.ended(now) || (rejected && len(c.streams) == 0) {
+		if h.expired(now) || (rejected && len(c.streams) == 0) {
 			continue
 		}
 		until = clock.Later(until, h.NotAfter)
@@ -171,7 +171,7 @@ func (c *consumer) why(until time.Time) string {
 	switch {
 	case len(c.Rejected) > 0:
 		r := c.Rejected[0]
-		return text.Clip(fmt.Sprintf("rejected %s: %s", text.Clip(r.Name, maxNode), r.Words), maxWords)
+		return text.Clip(fmt.Sprintf("rejected %s: %s", text.Clip(r.Name, maxNode), r.Message), maxMessage)
 	case len(c.streams) == 0 && c.dir.Path != "":
 		return "no writer is running; if these files are in use, run `chancery svid watch --write DIR` as the same " +
 			"user. Their SVID expires at " + end

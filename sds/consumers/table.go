@@ -36,7 +36,7 @@ const (
 	maxContexts  = 1000  // per consumer
 	maxRejected  = 64    // per consumer
 	maxName      = 4096  // bytes of a resource name
-	maxWords     = 300   // bytes of a NACK message
+	maxMessage   = 300   // bytes of a NACK message
 	maxPod       = 160   // bytes of a pod's namespace and name
 	maxNode      = 100   // bytes of a node ID
 
@@ -216,7 +216,7 @@ func (t *Table) enter(c *consumer, svids []SVID) (last uint64, _ error) {
 		h := handed{
 			Name: v.Name, Version: v.Version, Issuer: hexBytes(v.Issuer), Serial: v.Serial, NotAfter: v.NotAfter.UTC(),
 		}
-		h.life = t.now().up + time.Until(v.NotAfter)
+		h.expiry = t.now().up + time.Until(v.NotAfter)
 		h.lifetime = v.Lifetime
 		if err := h.check(); err != nil {
 			return 0, fmt.Errorf("consumer table: %w", err)
@@ -229,7 +229,7 @@ func (t *Table) enter(c *consumer, svids []SVID) (last uint64, _ error) {
 		h.number = t.entered
 		last = h.number
 		c.SVIDs = append(c.SVIDs, h)
-		t.tell()
+		t.signal()
 	}
 	return last, nil
 }
@@ -265,7 +265,7 @@ func (s *Stream) See(o Observed) {
 		changed = true
 	}
 	for name, words := range o.Rejected {
-		changed = c.reject(name, text.Clip(words, maxWords)) || changed
+		changed = c.reject(name, text.Clip(words, maxMessage)) || changed
 	}
 	for _, name := range o.Taken {
 		n := len(c.Rejected)
@@ -281,7 +281,7 @@ func (s *Stream) See(o Observed) {
 	}
 	if changed {
 		t.dirty = true
-		t.tell()
+		t.signal()
 	}
 }
 
@@ -349,12 +349,12 @@ func (c *consumer) reject(name, words string) (changed bool) {
 		at = slices.IndexFunc(c.Rejected, func(r rejection) bool { return r.Name == name })
 	}
 	if at < 0 {
-		c.Rejected = append(c.Rejected, rejection{Name: name, Words: words})
+		c.Rejected = append(c.Rejected, rejection{Name: name, Message: words})
 		return true
 	}
 	r := &c.Rejected[at]
-	changed = r.Words != words
-	r.Words = words
+	changed = r.Message != words
+	r.Message = words
 	r.stray = time.Time{}
 	return changed
 }
@@ -450,13 +450,13 @@ func (s *Stream) Leave() {
 	if len(c.streams) == 0 && c.wasReplaced() {
 		c.SVIDs = nil
 		t.dirty = true
-		t.tell()
+		t.signal()
 	}
 	if len(c.streams) == 0 && len(c.SVIDs) == 0 {
 		delete(t.live, c.process())
 		return
 	}
-	t.tell()
+	t.signal()
 }
 
 // Run drops expired entries and saves the table periodically, until ctx is canceled.
@@ -530,7 +530,7 @@ func (t *Table) prune(now moment) {
 	}
 	if changed {
 		t.dirty = true
-		t.tell()
+		t.signal()
 	}
 }
 
@@ -541,8 +541,8 @@ func (t *Table) Changed() <-chan struct{} {
 	return t.changed.Next()
 }
 
-// tell signals a change. mu is held.
-func (t *Table) tell() {
+// signal signals a change. mu is held.
+func (t *Table) signal() {
 	t.changed.Notify()
 }
 

@@ -41,8 +41,8 @@ func (t *Table) again(tb *testing.T) (*Table, string) {
 
 var issuer = []byte("an issuer's key ID")
 
-func svid(name, version string, life time.Duration) SVID {
-	return SVID{Name: name, Version: version, Issuer: issuer, Serial: "01", NotAfter: time.Now().Add(life)}
+func svid(name, version string, lifetime time.Duration) SVID {
+	return SVID{Name: name, Version: version, Issuer: issuer, Serial: "01", NotAfter: time.Now().Add(lifetime)}
 }
 
 func hand(t *testing.T, s *Stream, v ...SVID) {
@@ -69,10 +69,10 @@ func TestD1SurvivesARestart(t *testing.T) {
 	}
 	a := Process{1000, 7, 100}
 	b := Process{1000, 8, 100}
-	s := first.JoinFor(a, "", "sds_delta")
+	s := first.Join(a, "", "sds_delta")
 	hand(t, s, svid("default", "v1", time.Hour))
 	s.See(acked("default", "v1", "ROOTCA", 5))
-	hand(t, first.JoinFor(b, "", "sds_delta"), svid("default", "v1", time.Hour))
+	hand(t, first.Join(b, "", "sds_delta"), svid("default", "v1", time.Hour))
 	if info, err := os.Stat(first.file); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info, err)
 	}
@@ -87,9 +87,9 @@ func TestD1SurvivesARestart(t *testing.T) {
 	if s := next.State(5); s.Consumers != 2 || s.Generation != 0 || len(lagging(s, 5)) != 1 || !strings.Contains(lagging(s, 5)[0].Name, "pid 8") {
 		t.Errorf("after a restart it is %+v", s)
 	}
-	s = next.JoinFor(a, "", "sds_delta")
+	s = next.Join(a, "", "sds_delta")
 	hand(t, s, svid("default", "v1", time.Hour))
-	hand(t, next.JoinFor(Process{1000, 7, 101}, "", "sds_delta"), svid("default", "v1", time.Hour))
+	hand(t, next.Join(Process{1000, 7, 101}, "", "sds_delta"), svid("default", "v1", time.Hour))
 	if n := next.State(5).Consumers; n != 3 {
 		t.Errorf("%d consumers; another process with the PID of one is another", n)
 	}
@@ -144,7 +144,7 @@ func TestD1NoSVIDIsServedThatIsNotOnDisk(t *testing.T) {
 			return err
 		}
 		defer table.Close()
-		s := table.JoinFor(p, "", "sds_delta")
+		s := table.Join(p, "", "sds_delta")
 		for i, version := range []string{"v1", "v2", "v3"} {
 			if err := s.Hand(t.Context(), []SVID{svid("default", version, time.Hour)}); err != nil {
 				// Retry, as the disk may have recovered.
@@ -254,7 +254,7 @@ func TestD1KillInTheMiddle(t *testing.T) {
 		}
 		for i := 0; ; i++ {
 			p := Process{1, int32(i), 3}
-			if err := table.JoinFor(p, "", "sds_delta").Hand(context.Background(), []SVID{svid("default", fmt.Sprint("v", i), time.Hour)}); err != nil {
+			if err := table.Join(p, "", "sds_delta").Hand(context.Background(), []SVID{svid("default", fmt.Sprint("v", i), time.Hour)}); err != nil {
 				fmt.Println(err)
 				os.Exit(1)
 			}
@@ -321,7 +321,7 @@ func TestAWriteIsShared(t *testing.T) {
 	const n = 200
 	for i := range n {
 		go func() {
-			errs <- table.JoinFor(Process{1, int32(i), 1}, "", "sds_delta").Hand(context.Background(), []SVID{svid("default", "v", time.Hour)})
+			errs <- table.Join(Process{1, int32(i), 1}, "", "sds_delta").Hand(context.Background(), []SVID{svid("default", "v", time.Hour)})
 		}()
 	}
 	for { // wait until all processes have joined
@@ -365,9 +365,9 @@ func TestD1Ends(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- table.Run(ctx) }()
 		p := Process{1, 2, 3}
-		s := table.JoinFor(p, "", "sds_delta")
-		roots := table.JoinFor(p, "", "sds_delta")
-		other := table.JoinFor(p, "", "sds_delta")
+		s := table.Join(p, "", "sds_delta")
+		roots := table.Join(p, "", "sds_delta")
+		other := table.Join(p, "", "sds_delta")
 		hand(t, s, svid("default", "v1", time.Hour))
 		s.See(acked("default", "v1"))
 		roots.See(Observed{Contexts: map[string]uint64{"ROOTCA": 6}})
@@ -410,7 +410,7 @@ func TestD1Ends(t *testing.T) {
 func TestD1AClockThatIsSetAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table, _ := open(t, t.TempDir())
-		s := table.JoinFor(Process{1, 2, 3}, "", "sds_delta")
+		s := table.Join(Process{1, 2, 3}, "", "sds_delta")
 		hand(t, s, svid("default", "v1", time.Hour))
 		s.See(acked("default", "v1", "ROOTCA", 5))
 		set := func(table *Table, when string) {
@@ -441,7 +441,7 @@ func TestD1ManyThatCameAndWent(t *testing.T) {
 	defer remove()
 	end := time.Now()
 	for i := range maxApart + 10 {
-		s := table.JoinFor(Process{uint32(i % 2), noProcess + int32(i), 1}, "", "workload_x509_svid")
+		s := table.Join(Process{uint32(i % 2), noProcess + int32(i), 1}, "", "workload_x509_svid")
 		v := svid("x", "v", time.Hour+time.Duration(i)*time.Second)
 		end = v.NotAfter
 		hand(t, s, v)
@@ -469,7 +469,7 @@ func TestD1ManyThatCameAndWent(t *testing.T) {
 func TestSVIDsOfOneConsumerAreBounded(t *testing.T) {
 	table, _ := open(t, t.TempDir())
 	defer durabletest.WithoutSyncs(filepath.Dir(table.file))()
-	s := table.JoinFor(Process{1, 2, 3}, "", "sds_delta")
+	s := table.Join(Process{1, 2, 3}, "", "sds_delta")
 	for i := range 3 * maxSVIDs {
 		hand(t, s, svid("default", fmt.Sprint("v", i), time.Hour+time.Duration(i)*time.Second))
 	}
@@ -532,8 +532,8 @@ func FuzzLoad(f *testing.F) {
 func TestD1ARejectionStands(t *testing.T) {
 	first, _ := open(t, t.TempDir())
 	p := Process{1000, 7, 100}
-	s := first.JoinFor(p, "", "sds_delta")
-	roots := first.JoinFor(p, "", "sds_delta")
+	s := first.Join(p, "", "sds_delta")
+	roots := first.Join(p, "", "sds_delta")
 	hand(t, s, svid("default", "v1", time.Hour))
 	roots.See(Observed{Contexts: map[string]uint64{"ROOTCA": 5}, Taken: []string{"ROOTCA"}})
 	no := Observed{SVIDs: map[string]string{"default": ""}, Rejected: map[string]string{"default": "Invalid hash"}}
@@ -552,8 +552,8 @@ func TestD1ARejectionStands(t *testing.T) {
 	}
 	next, _ := first.again(t)
 	is(next, 0, "rejected default: Invalid hash")
-	roots = next.JoinFor(p, "", "sds_delta")
-	s = next.JoinFor(p, "", "sds_delta")
+	roots = next.Join(p, "", "sds_delta")
+	s = next.Join(p, "", "sds_delta")
 	roots.See(Observed{Contexts: map[string]uint64{"ROOTCA": 6}, Taken: []string{"ROOTCA"}})
 	is(next, 0, "rejected default")
 	s.See(Observed{SVIDs: map[string]string{"default": "v1"}, Taken: []string{"default"}})
@@ -563,7 +563,7 @@ func TestD1ARejectionStands(t *testing.T) {
 	s.See(Observed{}) // unsubscribes from the resource
 	is(next, 6, "")
 	for i := range 3 * maxRejected {
-		s.See(Observed{Rejected: map[string]string{fmt.Sprint("service:", i): strings.Repeat("no", maxWords)}, Contexts: map[string]uint64{fmt.Sprint("service:", i): 0}})
+		s.See(Observed{Rejected: map[string]string{fmt.Sprint("service:", i): strings.Repeat("no", maxMessage)}, Contexts: map[string]uint64{fmt.Sprint("service:", i): 0}})
 	}
 	if n := len(next.live[p].Rejected); n > maxRejected+1 {
 		t.Errorf("%d rejections are kept", n)

@@ -11,7 +11,7 @@ func (s *Stream) SetVerifier(v verifiers.Verifier) {
 	if id := v.ID(); id != s.of.verifier && (declared || s.of.verifier == "") {
 		s.of.verifier = id
 		s.table.dirty = s.table.dirty || s.of.storedVerifier() != ""
-		s.table.tell()
+		s.table.signal()
 	}
 }
 

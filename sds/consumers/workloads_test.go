@@ -16,7 +16,7 @@ var running = Process{UID: 1000, PID: int32(os.Getpid()), Start: 1 << 63}
 
 // follow opens a stream that has acknowledged an SVID for ten minutes, and stays until it is a follower.
 func follow(t *testing.T, table *Table, p Process, name string, prepare func(*Stream)) (*Stream, SVID) {
-	s := table.JoinFor(p, "", "test")
+	s := table.Join(p, "", "test")
 	prepare(s)
 	v := svid(name, "v1", 10*time.Minute)
 	v.Path = "/web"
@@ -111,7 +111,7 @@ func TestAFollowerEndsWhenItIsGoneOrBack(t *testing.T) {
 		"its pod ends":      {running, asVolume, func(_ *testing.T, table *Table) { table.ReleasePod("uid") }, nil},
 		"its node reboots":  {running, asVolume, func(_ *testing.T, table *Table) { table.boot = "another" }, nil},
 		"it needs no SVID any more": {running, asIs, func(_ *testing.T, table *Table) {
-			table.JoinFor(running, "", "test").Lacks(nil)
+			table.Join(running, "", "test").Lacks(nil)
 			time.Sleep(2 * minLack)
 		}, nil},
 		"a new driver writes it": {invisible(1), asVolume, func(t *testing.T, table *Table) {
@@ -188,7 +188,7 @@ func TestAWriterIsJudgedByTheSVIDInItsFiles(t *testing.T) {
 func TestAClientThatWaitsForItsFirstSVID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table, _ := open(t, t.TempDir())
-		waiting := table.JoinFor(running, "", "test")
+		waiting := table.Join(running, "", "test")
 		waiting.Lacks([]SVID{{}})
 		expectWorkloads(t, table, "at first")
 		time.Sleep(maxLack)
@@ -201,7 +201,7 @@ func TestAClientThatWaitsForItsFirstSVID(t *testing.T) {
 		expectWorkloads(t, table, "it has given up")
 
 		// The program of this writer has not started yet.
-		writer := table.JoinFor(Process{UID: 1001}, "", "test")
+		writer := table.Join(Process{UID: 1001}, "", "test")
 		v := svid(apiName, "v1", time.Hour)
 		hand(t, writer, v)
 		writer.See(Observed{Rejected: map[string]string{"api": "no pid file"}})

@@ -63,8 +63,8 @@ func (s *Stream) ServesVolume() {
 	s.of.dir.Volume = true
 }
 
-// placeKey returns a hash of a path within a scope, or "" if the scope is unknown.
-func placeKey(scope, path string) string {
+// pathKey returns a hash of a path within a scope, or "" if the scope is unknown.
+func pathKey(scope, path string) string {
 	if scope == "" {
 		return ""
 	}
@@ -89,12 +89,12 @@ func (s *Stream) WritesTo(d delivery.Directory) {
 	defer t.mu.Unlock()
 	dir := s.of.dir
 	dir.Path = shownPath(d.Path)
-	dir.ByInode = placeKey(d.ID, d.Path)
-	dir.ByCgroup = placeKey(string(cgroup), d.Path)
+	dir.ByInode = pathKey(d.ID, d.Path)
+	dir.ByCgroup = pathKey(string(cgroup), d.Path)
 	if s.of.dir != dir {
 		s.of.dir = dir
 		t.dirty = true
-		t.tell()
+		t.signal()
 	}
 }
 
@@ -121,7 +121,7 @@ func (s *Stream) Wrote() {
 	maps.DeleteFunc(t.live, func(_ Process, c *consumer) bool { return release(c) })
 	if t.count() != before {
 		t.dirty = true
-		t.tell()
+		t.signal()
 	}
 }
 

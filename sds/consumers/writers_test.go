@@ -24,7 +24,7 @@ func firstWriter() writer {
 
 func (w writer) start(t *testing.T, table *Table) *Stream {
 	t.Helper()
-	s := table.JoinFor(w.process, "", "workload_x509_svid")
+	s := table.Join(w.process, "", "workload_x509_svid")
 	s.SetPod("ns/"+w.pod, w.pod)
 	s.WritesTo(w.dir)
 	hand(t, s, svid("x509:spiffe://"+w.identity, "v1", time.Hour))

@@ -23,7 +23,7 @@ func DescribeAuthority(d *document.Document) (*chanceryv1.GetAuthoritiesResponse
 	for _, name := range slices.Sorted(maps.Keys(d.Domains)) {
 		state := d.Domains[name]
 		if td, err := trust.ParseDomain(name); err == nil { // the lineage's current name
-			name = state.Present(td).String()
+			name = state.CurrentDomain(td).String()
 		}
 		out := &chanceryv1.DomainAuthorities{
 			TrustDomain: name, Generation: state.Generation, BundleKey: state.PublicBundleKey(),

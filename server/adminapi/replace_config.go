@@ -55,7 +55,7 @@ func (c *ReplaceConfig) Parse() (*controller.Replacement, error) {
 		return nil, nil
 	}
 	p := &controller.Replacement{
-		With: c.With, Reason: document.Reason(cmp.Or(c.Reason, string(document.ReasonAsked))), Paused: c.Paused,
+		With: c.With, Reason: document.Reason(cmp.Or(c.Reason, string(document.ReasonRequested))), Paused: c.Paused,
 		Rollback: c.Rollback,
 	}
 	if err := c.parse(p); err != nil {

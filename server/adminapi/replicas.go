@@ -27,12 +27,12 @@ import (
 
 // ReplicasConfig configures Replicas.
 type ReplicasConfig struct {
-	Place     *backends.Settings // of the state store
-	Authority *authority.Manager
-	Board     *statusrecord.Board
-	Log       *audit.Log
-	ActorOf   access.ActorFunc
-	Metrics   prometheus.Registerer // nil: none
+	Settings      *backends.Settings // of the state store
+	Authority     *authority.Manager
+	StatusRecords *statusrecord.Store
+	Log           *audit.Log
+	ActorOf       access.ActorFunc
+	Metrics       prometheus.Registerer // nil: none
 }
 
 // Replicas reports on the servers that share the store, including this one. It keeps what the document lists apart from
@@ -61,13 +61,13 @@ const versionPollInterval = 5 * time.Second
 // Run tracks when the document changes and whether there is a leader, until ctx is canceled.
 func (d *Replicas) Run(ctx context.Context) error {
 	clock.Repeat(ctx, versionPollInterval, func() {
-		d.note(d.config.Authority.Document().Version)
+		d.record(d.config.Authority.Document().Version)
 		d.Problems()
 	})
 	return nil
 }
 
-func (d *Replicas) note(version uint64) time.Time {
+func (d *Replicas) record(version uint64) time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.version != version {
@@ -120,12 +120,12 @@ func (d *Replicas) List(
 }
 
 func (d *Replicas) list() []*chanceryv1.Replica {
-	return ListReplicas(d.config.Authority.Document(), d.config.Place.Replica(), d.notes(), d.config.Board.Rejections())
+	return ListReplicas(d.config.Authority.Document(), d.config.Settings.Replica(), d.records(), d.config.StatusRecords.Rejections())
 }
 
-// notes returns the status records of all replicas, including this one.
-func (d *Replicas) notes() []statusrecord.Note {
-	return append(slices.Clip(d.config.Board.Others()), d.config.Board.Mine()) // Others returns a shared slice
+// records returns the status records of all replicas, including this one.
+func (d *Replicas) records() []statusrecord.Record {
+	return append(slices.Clip(d.config.StatusRecords.Others()), d.config.StatusRecords.Mine()) // Others returns a shared slice
 }
 
 // Forget handles the ForgetReplica RPC. The authority audits the call.
@@ -148,14 +148,14 @@ func (d *Replicas) Status() *chanceryv1.GetStatusResponse_Store {
 	c := d.config
 	confirmed, why := c.Authority.Fresh()
 	out := &chanceryv1.GetStatusResponse_Store{
-		Kind: c.Place.Kind(), Place: c.Place.String(), Replica: c.Place.Replica(),
-		Changed: optionalTime(d.note(doc.Version)), Confirmed: optionalTime(confirmed), Replicas: d.list(),
+		Kind: c.Settings.Kind(), Place: c.Settings.String(), Replica: c.Settings.Replica(),
+		Changed: optionalTime(d.record(doc.Version)), Confirmed: optionalTime(confirmed), Replicas: d.list(),
 	}
 	if why != nil {
 		out.Error = why.Error()
 	}
-	if doc.Driver != nil {
-		out.Driver = doc.Driver.Replica
+	if doc.Leader != nil {
+		out.Driver = doc.Leader.Replica
 	}
 	if doc.Imported != nil {
 		out.Imported = timestamppb.New(doc.Imported.Time)
@@ -166,7 +166,7 @@ func (d *Replicas) Status() *chanceryv1.GetStatusResponse_Store {
 
 // ListReplicas returns the replicas in a document, sorted by name, with their last status. own names this replica.
 func ListReplicas(
-	doc *document.Document, own string, notes []statusrecord.Note, rejections map[string]string,
+	doc *document.Document, own string, records []statusrecord.Record, rejections map[string]string,
 ) []*chanceryv1.Replica {
 	var all []*chanceryv1.Replica
 	for _, l := range doc.Logs {
@@ -175,11 +175,11 @@ func ListReplicas(
 			r.DeclaredDead = timestamppb.New(*l.DeclaredDead)
 		} else {
 			r.Own = l.Replica == own
-			r.Drives = doc.Driver != nil && doc.Driver.Replica == l.Replica
+			r.Drives = doc.Leader != nil && doc.Leader.Replica == l.Replica
 			r.Trouble = rejections[l.Replica]
 		}
-		for i := range notes { // match by log ID: names change, and a lost log's last record is stored elsewhere
-			if n := &notes[i]; n.LogID == l.ID && (r.Seen == nil || n.Seen.After(r.Seen.AsTime())) {
+		for i := range records { // match by log ID: names change, and a lost log's last record is stored elsewhere
+			if n := &records[i]; n.LogID == l.ID && (r.Seen == nil || n.Seen.After(r.Seen.AsTime())) {
 				addStatus(r, n)
 			}
 		}
@@ -192,7 +192,7 @@ func ListReplicas(
 }
 
 // addStatus copies a replica's status record into r.
-func addStatus(r *chanceryv1.Replica, n *statusrecord.Note) {
+func addStatus(r *chanceryv1.Replica, n *statusrecord.Record) {
 	r.Acknowledged = n.Acknowledged
 	r.Format = uint32(n.Format)
 	r.Seen = rpc.Timestamp(n.Seen)

@@ -39,11 +39,11 @@ func TestList(t *testing.T) {
 	now := time.Now().UTC()
 	dead := now.Add(-time.Hour)
 	doc := document.New()
-	doc.Driver = &document.Leader{Replica: "ca-2", Term: 3}
+	doc.Leader = &document.Leader{Replica: "ca-2", Term: 3}
 	doc.Logs = []document.LogState{
 		{ID: 1<<24 + 2, Replica: "ca-2"}, {ID: 1<<24 + 1, Replica: "ca-1", Key: l.PublicKey()}, {ID: 1<<24 + 3, Replica: "ca-2", DeclaredDead: &dead},
 	}
-	all := ListReplicas(doc, "ca-1", []statusrecord.Note{
+	all := ListReplicas(doc, "ca-1", []statusrecord.Record{
 		{Replica: "ca-1", LogID: 1<<24 + 1, Seen: now, Acknowledged: 9, Format: 2, Checkpoint: l.Checkpoint()},
 		{Replica: "ca-2.16777219", LogID: 1<<24 + 3, Seen: dead, Acknowledged: 4, Checkpoint: "nonsense"},
 		{Replica: "stranger", LogID: 1<<24 + 9, Seen: now},
@@ -78,10 +78,10 @@ func TestStatusFromSeveralAtOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var own *statusrecord.Board
+	var own *statusrecord.Store
 	for i := range 6 { // five other replicas, so that their slice has spare capacity
 		own = statusrecord.Open(statusrecord.Config{Store: st, Sealer: sealer, Domain: td, Replica: fmt.Sprintf("ca-%d", i), Logger: slog.New(slog.DiscardHandler)})
-		own.Own(func(n *statusrecord.Note) { n.LogID = 1<<24 + uint32(i) })
+		own.Own(func(n *statusrecord.Record) { n.LogID = 1<<24 + uint32(i) })
 		if err := own.Write(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -89,12 +89,12 @@ func TestStatusFromSeveralAtOnce(t *testing.T) {
 	if err := own.Read(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	d := OpenReplicas(ReplicasConfig{Board: own})
+	d := OpenReplicas(ReplicasConfig{StatusRecords: own})
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {
 			for range 100 {
-				if all := d.notes(); len(all) != 6 || all[5].LogID != 1<<24+5 {
+				if all := d.records(); len(all) != 6 || all[5].LogID != 1<<24+5 {
 					t.Errorf("%d notes", len(all))
 				}
 			}
@@ -106,7 +106,7 @@ func TestStatusFromSeveralAtOnce(t *testing.T) {
 func TestMissingLeaderNamesTheHolderOfTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, st := partsWithStore(t)
-		d := OpenReplicas(ReplicasConfig{Place: new(backends.Settings), Authority: c.Authority, Board: statusrecord.Open(statusrecord.Config{Store: st})})
+		d := OpenReplicas(ReplicasConfig{Settings: new(backends.Settings), Authority: c.Authority, StatusRecords: statusrecord.Open(statusrecord.Config{Store: st})})
 		after := func(wait time.Duration) []*health.Result {
 			time.Sleep(wait)
 			c.Authority.TakeLease(t.Context())
@@ -115,7 +115,7 @@ func TestMissingLeaderNamesTheHolderOfTheLease(t *testing.T) {
 		if got := d.Problems(); len(got) != 1 || !strings.Contains(got[0].GetText(), `"releasing the lease"`) {
 			t.Errorf("while nobody has the lease: %v", got)
 		}
-		if held, _, err := st.Hold(t.Context(), "stale", time.Minute); !held {
+		if held, _, err := st.Acquire(t.Context(), "stale", time.Minute); !held {
 			t.Fatal(err)
 		}
 		if got := after(time.Second); len(got) != 1 || !got[0].GetUnknown() {

@@ -25,27 +25,27 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// RotationManager carries rotations out; *staged.Manager is one.
+// RotationManager carries rotations out; *controller.Manager is one.
 type RotationManager interface {
-	Plan(controller.Asked) (controller.Plan, error)
-	Start(ctx context.Context, actor string, q controller.Asked) error
+	Plan(controller.Request) (controller.Plan, error)
+	Start(ctx context.Context, actor string, q controller.Request) error
 	Change(ctx context.Context, actor string, c controller.Change) error
 	Status() controller.Status
 }
 
 // RotationsConfig configures Rotations.
 type RotationsConfig struct {
-	Manager RotationManager
-	ActorOf access.ActorFunc
-	Note    access.NoteFunc
+	Manager    RotationManager
+	ActorOf    access.ActorFunc
+	RecordRead access.RecordReadFunc
 	// Elsewhere says what a rotation of the root needs from other CAs. May be nil.
 	Elsewhere func(compromised bool) []string
 }
 
 // ReplicaState is what Rotations needs of its replica. It is apart from RotationsConfig, whose fields are public API.
 type ReplicaState struct {
-	// Board has the status records, from which a plan estimates its waits. May be nil.
-	Board *statusrecord.Board
+	// StatusRecords has the status records, from which a plan estimates its waits. May be nil.
+	StatusRecords *statusrecord.Store
 	// ExternalRoot reports whether the active root's key is held elsewhere. May be nil.
 	ExternalRoot func() bool
 }
@@ -75,7 +75,7 @@ func (d *Rotations) PlanRotation(
 	if what.Migrate != nil {
 		note = "trust migrate plan"
 	}
-	d.config.Note(actor, note)
+	d.config.RecordRead(actor, note)
 	hasOwnRecord := d.awaitOwnRecord(ctx)
 	plan, err := d.config.Manager.Plan(what)
 	if err != nil {
@@ -105,13 +105,13 @@ func (d *Rotations) PlanRotation(
 // awaitOwnRecord waits briefly for this replica's first status record, and returns false if it is still missing. Only
 // that record says which consumers the replica has lost track of, as after a restore.
 func (d *Rotations) awaitOwnRecord(ctx context.Context) bool {
-	b := d.replica.Board
+	b := d.replica.StatusRecords
 	if b == nil {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	own := func(n statusrecord.Note) bool { return n.Replica == b.Replica() && n.Acknowledged > 0 }
+	own := func(n statusrecord.Record) bool { return n.Replica == b.Replica() && n.Acknowledged > 0 }
 	for changed := b.Changed(); !slices.ContainsFunc(b.All(), own); changed = b.Changed() {
 		if !clock.Await(ctx, changed) {
 			return false
@@ -180,7 +180,7 @@ func (d *Rotations) elsewhere(kind document.AuthorityKind, reason document.Reaso
 func (d *Rotations) GetRotation(
 	ctx context.Context, _ *chanceryv1.GetRotationRequest,
 ) (*chanceryv1.RotationStatus, error) {
-	if err := access.Noted(ctx, d.config.ActorOf, d.config.Note, "rotate status"); err != nil {
+	if err := access.RecordedRead(ctx, d.config.ActorOf, d.config.RecordRead, "rotate status"); err != nil {
 		return nil, err
 	}
 	resp := d.Describe()
@@ -248,8 +248,8 @@ func (d *Rotations) ChangeRotation(
 }
 
 // parseRequest validates a request to plan or start a rotation.
-func parseRequest(q *chanceryv1.StartRotationRequest) (what controller.Asked, err error) {
-	what = controller.Asked{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonAsked, Force: q.GetForce()}
+func parseRequest(q *chanceryv1.StartRotationRequest) (what controller.Request, err error) {
+	what = controller.Request{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonRequested, Force: q.GetForce()}
 	if what.Kind != document.KindRoot && what.Kind != document.KindIssuer {
 		return what, status.Errorf(codes.InvalidArgument, "cannot rotate %.40q; use root or issuer", q.GetKind())
 	}

@@ -98,7 +98,7 @@ func (d *Rotations) current(s *controller.Status, now time.Time) *chanceryv1.Rot
 		return nil
 	}
 	out := describe(s.Rotation)
-	out.Trouble = s.Trouble
+	out.Trouble = s.Failure
 	if m, ok := d.config.Manager.(*controller.Manager); ok {
 		out.Prospect = describeProspect(m.Remaining(s))
 	}

@@ -71,15 +71,15 @@ func TestLatestEnd(t *testing.T) {
 // emptyPlans plans a rotation without phases or notes.
 type emptyPlans struct{ RotationManager }
 
-func (emptyPlans) Plan(controller.Asked) (controller.Plan, error) { return controller.Plan{}, nil }
+func (emptyPlans) Plan(controller.Request) (controller.Plan, error) { return controller.Plan{}, nil }
 
 func TestPlanSaysThatTheStatusRecordIsMissing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := OpenRotations(RotationsConfig{
-			Manager: emptyPlans{},
-			ActorOf: func(context.Context) (string, error) { return "admin", nil },
-			Note:    func(string, string) {},
-		}, ReplicaState{Board: statusrecord.Open(statusrecord.Config{Replica: "a"})})
+			Manager:    emptyPlans{},
+			ActorOf:    func(context.Context) (string, error) { return "admin", nil },
+			RecordRead: func(string, string) {},
+		}, ReplicaState{StatusRecords: statusrecord.Open(statusrecord.Config{Replica: "a"})})
 		plan, err := d.PlanRotation(t.Context(), &chanceryv1.StartRotationRequest{Kind: "root"})
 		if err != nil || !strings.Contains(strings.Join(plan.GetNotes(), "\n"), "may wait longer than shown") {
 			t.Errorf("the plan is %v, with the error %v", plan, err)

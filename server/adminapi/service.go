@@ -41,7 +41,7 @@ type Service struct {
 // Register registers chancery.v1.Traffic and the services in More.
 func (s Service) Register(r grpc.ServiceRegistrar) {
 	adminv1.RegisterTrafficServer(r, control.Traffic{
-		Controller: s.Mesh, Follow: s.Policies.Follow().Follow, Notices: s.Policies.Notifier(),
+		Controller: s.Mesh, Subscribe: s.Policies.Subscribe().Subscribe, Notices: s.Policies.Notifier(),
 	})
 	for desc, implementation := range s.More {
 		r.RegisterService(desc, implementation)

@@ -40,7 +40,7 @@ type ReportConfig struct {
 	Own         func() *trust.Identity
 	Recent      *csr.Tally
 	Log         *audit.Log
-	Notes       *access.Notes
+	Reads       *access.ReadLog
 	AuditLog    string // file
 	Issuance    *issuelog.Log
 	IssuanceLog string                              // directory; empty if none
@@ -78,7 +78,7 @@ func NewReporter(c ReportConfig) *Reporter {
 
 // Status returns the server's health. The actor is recorded in the audit log once an hour.
 func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
-	r.config.Notes.Note(actor, "status")
+	r.config.Reads.Record(actor, "status")
 	return r.Health()
 }
 
@@ -89,7 +89,7 @@ func (r *Reporter) Health() (*chanceryv1.GetStatusResponse, error) {
 	resp := health.StatusOf(c.Checks...)
 	resp.Time = timestamppb.New(now)
 	resp.Started = optionalTime(r.started)
-	resp.TrustDomain = c.Authority.Present().String()
+	resp.TrustDomain = c.Authority.CurrentDomain().String()
 	resp.NotReady = errorText(c.Ready())
 	resp.WasReady = c.WasReady()
 	resp.MaxTtl = durationpb.New(c.MaxTTL)

@@ -67,11 +67,11 @@ func partsWithStore(t *testing.T) (ReportConfig, store.Store) {
 	c := authority.Config{Domain: td, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler), Profiles: []*ca.Profile{p}}
 	_, err = authority.Init(t.Context(), c, "test")
 	must(err)
-	keeper, err := authority.Open(t.Context(), c)
+	manager, err := authority.Open(t.Context(), c)
 	must(err)
 	return ReportConfig{
-		Domain: td, MaxTTL: p.MaxTTL(), Ready: func() error { return nil }, WasReady: func() bool { return true }, Authority: keeper, Own: func() *trust.Identity { return nil },
-		Health: keys.NewHealth(keys.HealthConfig{Keys: func() []keys.Watched { return append(keeper.Keys(), gone) }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}),
+		Domain: td, MaxTTL: p.MaxTTL(), Ready: func() error { return nil }, WasReady: func() bool { return true }, Authority: manager, Own: func() *trust.Identity { return nil },
+		Health: keys.NewHealth(keys.HealthConfig{Keys: func() []keys.Watched { return append(manager.Keys(), gone) }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}),
 		Checks: []health.Check{func() []*health.Result {
 			return slices.Concat(
 				health.Bad("signing.failing", "signer", "fails", "no right"),
@@ -79,7 +79,7 @@ func partsWithStore(t *testing.T) (ReportConfig, store.Store) {
 				health.Bad("naming.failing", "naming", "fails", "pods cannot be read"),
 				[]*health.Result{{Id: health.NamingUnread, Unknown: true}})
 		}},
-		Recent: csr.NewTally(), Log: log, Notes: access.NewNotes(log), AuditLog: file, Issuance: issued, IssuanceLog: logDir,
+		Recent: csr.NewTally(), Log: log, Reads: access.NewReadLog(log), AuditLog: file, Issuance: issued, IssuanceLog: logDir,
 	}, st
 }
 

@@ -84,10 +84,10 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 		}
 		return files.New(cfg), nil
 	case "chancery":
-		anchor, err := client.OpenAnchor(client.AnchorConfig{
+		pinnedState, err := client.OpenPinnedTrust(client.PinnedTrustConfig{
 			Domain: e.Domain, Logger: e.Logger, RootsFile: c.Chancery.ServerRoots,
 		})
-		return client.NewParent(p.chanceryClient(e.Domain, anchor)), err
+		return client.NewParent(p.chanceryClient(e.Domain, pinnedState)), err
 	case "certManager":
 		api, err := kube.Config(c.CertManager.Kubeconfig)
 		if err != nil {
@@ -122,10 +122,10 @@ func (p *ParentSettings) webFor(td trust.Domain) (renewal.Parent, error) {
 	return p.config.Vault.open(td, p.lifetime)
 }
 
-func (p *ParentSettings) chanceryClient(td trust.Domain, anchor *client.Anchor) client.Config {
+func (p *ParentSettings) chanceryClient(td trust.Domain, pinnedState *client.PinnedTrust) client.Config {
 	f := p.config.Chancery
 	return client.Config{
 		Servers: []string{f.Server}, Domain: td, Roots: client.RootsFile(f.ServerRoots),
-		Token: client.TokenFile(f.TokenFile), Cluster: f.Cluster, TTL: p.lifetime, Anchor: anchor,
+		Token: client.TokenFile(f.TokenFile), Cluster: f.Cluster, TTL: p.lifetime, PinnedTrust: pinnedState,
 	}
 }

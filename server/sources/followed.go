@@ -81,14 +81,14 @@ func (p followedParent) Sign(ctx context.Context, der []byte) ([]*x509.Certifica
 // they do not, as after a missed rotation, the client fetches those that the pinned key has signed.
 func (p *ParentSettings) openFollowed(e ParentEnv) *client.Parent {
 	// Not the document's trust domain, which the thief of an earlier bundle key may have migrated.
-	td := cmp.Or(p.domain, e.Authority.Present())
-	anchor, _ := client.OpenAnchor(client.AnchorConfig{Domain: td, Pin: p.pin}) // cannot fail without a file
-	c := p.chanceryClient(td, anchor)
+	td := cmp.Or(p.domain, e.Authority.CurrentDomain())
+	pinnedState, _ := client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: td, Pin: p.pin}) // cannot fail without a file
+	c := p.chanceryClient(td, pinnedState)
 	keys := func() endorsement.Trust { // the leader stores what it has learned, for restarts and the other replicas
 		if parent := e.Authority.Document().Of(e.Domain).Parent; parent != nil {
-			anchor.ResumeKeys(parent.Keys)
+			pinnedState.ResumeKeys(parent.Keys)
 		}
-		return anchor.FollowKeys(nil)
+		return pinnedState.FollowKeys(nil)
 	}
 	c.Roots = func() ([]*x509.Certificate, error) {
 		keys() // before each connection

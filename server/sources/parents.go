@@ -23,12 +23,12 @@ import (
 
 // ParentEnv holds the parts of a server that a Renewer needs.
 type ParentEnv struct {
-	Domain    trust.Domain
-	Authority *authority.Manager
-	Log       *audit.Log
-	Logger    *slog.Logger
-	Metrics   prometheus.Registerer
-	MinLife   time.Duration // see renewal.Config
+	Domain      trust.Domain
+	Authority   *authority.Manager
+	Log         *audit.Log
+	Logger      *slog.Logger
+	Metrics     prometheus.Registerer
+	MinLifetime time.Duration // see renewal.Config
 
 	sealer *keys.Sealer
 	keys   keys.Store // nil without one
@@ -56,8 +56,8 @@ func OpenParents(
 	e.keys = store
 	parent := &parentClients{settings: current, env: e}
 	c := renewal.Config{
-		Name: current.kind, Parent: parent, Authority: e.Authority, Domain: e.Domain, Asked: current.lifetime,
-		MinLife: e.MinLife, Logger: e.Logger, Metrics: e.Metrics,
+		Name: current.kind, Parent: parent, Authority: e.Authority, Domain: e.Domain, Requested: current.lifetime,
+		MinLifetime: e.MinLifetime, Logger: e.Logger, Metrics: e.Metrics,
 		Early: current.config.CertManager != nil && !current.config.FollowRoots,
 	}
 	if previous != nil {
@@ -70,7 +70,7 @@ func OpenParents(
 		c.Parent = followedParent{client: followed, stream: stream}
 		return &Renewer{renewal.New(c), nil, followed, stream, vaultCredentials(nil, previous)}, nil
 	}
-	_, err := parent.client(e.Authority.Present())
+	_, err := parent.client(e.Authority.CurrentDomain())
 	r := &Renewer{renewer: renewal.New(c), vaults: vaultCredentials(current, previous)}
 	if previous != nil {
 		r.previous = renewal.New(renewal.Config{
@@ -98,10 +98,10 @@ func (r *Renewer) ForRotations() controller.Parent {
 	return r
 }
 
-// Roots implements staged.Parent.
+// Roots implements controller.Parent.
 func (r *Renewer) Roots() []*x509.Certificate { return r.renewer.Offer().Roots }
 
-// Probe implements staged.Parent.
+// Probe implements controller.Parent.
 func (r *Renewer) Probe(ctx context.Context, td trust.Domain) ([]*x509.Certificate, error) {
 	offer := r.renewer.Probe(ctx, td)
 	return offer.Roots, offer.Err
@@ -134,7 +134,7 @@ func (r *Renewer) Intermediate(
 // IsChancery reports whether the parent is another Chancery.
 func (r *Renewer) IsChancery() bool { return r.renewer.Name() == "chancery" }
 
-// Err implements staged.Parent.
+// Err implements controller.Parent.
 func (r *Renewer) Err() error {
 	if err := r.renewer.Err(); err != nil {
 		return errors.New(renewal.Shorten(err))

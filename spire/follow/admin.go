@@ -24,7 +24,7 @@ type service struct {
 func (c *Controller) Admin() adminv1.SPIREServer { return service{Controller: c} }
 
 func (s service) GetFollowed(ctx context.Context, _ *adminv1.GetFollowedRequest) (*adminv1.FollowedStatus, error) {
-	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "spire status"); err != nil {
+	if err := access.RecordedRead(ctx, s.env.ActorOf, s.env.RecordRead, "spire status"); err != nil {
 		return nil, err
 	}
 	return s.respond(false)

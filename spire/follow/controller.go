@@ -24,9 +24,9 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// Authority is a replica's copy of the authority document; see replica.Hold.
+// Authority is a replica's copy of the authority document; see replica.Replica.
 type Authority interface {
-	Replica() string
+	ReplicaName() string
 	Domain() trust.Domain
 	Document() *document.Document
 	NextDocument() <-chan struct{}
@@ -34,19 +34,19 @@ type Authority interface {
 	Change(context.Context, func(*document.Document) error) error
 }
 
-// Agents describes this server's agents; see agents.Hub.
+// Agents describes this server's agents; see hub.Hub.
 type Agents interface {
 	Counts() (agents, acknowledged int)
 }
 
 // Env holds the parts of the server that a Controller uses.
 type Env struct {
-	Authority Authority
-	Agents    Agents
-	Log       *audit.Log
-	ActorOf   access.ActorFunc
-	Note      access.NoteFunc
-	Logger    *slog.Logger
+	Authority  Authority
+	Agents     Agents
+	Log        *audit.Log
+	ActorOf    access.ActorFunc
+	RecordRead access.RecordReadFunc
+	Logger     *slog.Logger
 }
 
 // Controller follows SPIRE's bundle.
@@ -73,7 +73,7 @@ func (c *Controller) stateOf(doc *document.Document) *document.DomainState {
 func (c *Controller) state() *document.DomainState { return c.stateOf(c.env.Authority.Document()) }
 
 func (c *Controller) domain() trust.Domain {
-	return c.env.Authority.Document().Present(c.env.Authority.Domain())
+	return c.env.Authority.Document().CurrentDomain(c.env.Authority.Domain())
 }
 
 func endpointOf(s *document.DomainState) (e document.FollowedEndpoint) {
@@ -129,7 +129,7 @@ func (c *Controller) poll(ctx context.Context, e document.FollowedEndpoint) (sto
 
 // take stores a polled bundle. A refusal is audited once while it repeats.
 func (c *Controller) take(ctx context.Context, e document.FollowedEndpoint, b *spiffebundle.Bundle) (bool, error) {
-	u := update{bundle: b, actor: "server " + c.env.Authority.Replica(), source: e.URL, polled: &e}
+	u := update{bundle: b, actor: "server " + c.env.Authority.ReplicaName(), source: e.URL, polled: &e}
 	changed, err := c.store(ctx, u)
 	r, is := errors.AsType[*access.Rejection](err)
 	if !is {
@@ -200,7 +200,7 @@ func (c *Controller) apply(next *document.Document, u update) error {
 		return replica.ErrUnchanged
 	case was == nil && u.updateOnly:
 		return errNotFollowing
-	case (s.Rotation != nil && s.Rotation.Migration != nil) || next.Present(c.env.Authority.Domain()) != u.bundle.Domain:
+	case (s.Rotation != nil && s.Rotation.Migration != nil) || next.CurrentDomain(c.env.Authority.Domain()) != u.bundle.Domain:
 		return access.Reject(ReasonMigrating, "a migration to another trust domain is in progress; finish it first")
 	}
 	now := time.Now()

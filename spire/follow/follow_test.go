@@ -41,7 +41,7 @@ type site struct {
 	doc *document.Document
 }
 
-func (s *site) Replica() string               { return "a" }
+func (s *site) ReplicaName() string               { return "a" }
 func (s *site) Domain() trust.Domain          { return td }
 func (s *site) NextDocument() <-chan struct{} { return nil }
 func (s *site) IsLeader() bool                { return true }
@@ -73,7 +73,7 @@ func newSite(t *testing.T) *site {
 	log := pkitest.Must(audit.Open(s.auditFile))
 	t.Cleanup(func() { log.Close() })
 	s.Controller = New(Env{
-		Authority: s, Agents: s, Log: log, Logger: slog.New(slog.DiscardHandler), Note: func(string, string) {},
+		Authority: s, Agents: s, Log: log, Logger: slog.New(slog.DiscardHandler), RecordRead: func(string, string) {},
 		ActorOf: func(context.Context) (string, error) { return "alice", nil },
 	})
 	return s

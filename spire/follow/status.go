@@ -31,7 +31,7 @@ const (
 func (c *Controller) Status(now time.Time) (*adminv1.FollowedStatus, error) {
 	doc := c.env.Authority.Document()
 	s := c.stateOf(doc)
-	td := doc.Present(c.env.Authority.Domain())
+	td := doc.CurrentDomain(c.env.Authority.Domain())
 	st := &adminv1.FollowedStatus{TrustDomain: td.String(), Following: s.Followed != nil}
 	f := s.Followed
 	if f == nil {

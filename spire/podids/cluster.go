@@ -86,7 +86,7 @@ func (k *Cluster) Epoch() (uint64, error) {
 		return 0, err
 	}
 	owners := k.owners.version()
-	domain := k.env.Rows.Document().Present(k.env.Domain)
+	domain := k.env.Rows.Document().CurrentDomain(k.env.Domain)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if names := k.env.Names.Changed(); domain != k.domain || (k.parsed.hasNames && names != k.namesChanged) {
@@ -99,7 +99,7 @@ func (k *Cluster) Epoch() (uint64, error) {
 
 // render returns a pod's results. With the error, they may lack names of Services.
 func (k *Cluster) render(p *podwatch.Pod) ([]Result, error) {
-	return k.renderIn(k.env.Rows.Document().Present(k.env.Domain), p)
+	return k.renderIn(k.env.Rows.Document().CurrentDomain(k.env.Domain), p)
 }
 
 // renderIn is render with a trust domain as the current one.

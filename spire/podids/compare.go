@@ -36,7 +36,7 @@ func (c *Controller) Admin(others adminv1.SPIREServer) adminv1.SPIREServer { ret
 func (s service) ComparePods(
 	ctx context.Context, q *adminv1.ComparePodsRequest,
 ) (*adminv1.ComparePodsResponse, error) {
-	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "spire pods"); err != nil {
+	if err := access.RecordedRead(ctx, s.env.ActorOf, s.env.RecordRead, "spire pods"); err != nil {
 		return nil, err
 	} else if len(s.clusters) == 0 {
 		return nil, status.Error(codes.FailedPrecondition, "the server reads no ClusterSPIFFEIDs; set "+
@@ -120,7 +120,7 @@ func (k *Cluster) compare(p *podwatch.Pod) (changes []string, _ error) {
 			add("loses DNS names of %s (%s): %v", r.ID, cmp.Or(strings.Join(lost, ", "), "its Services'"), omitted)
 		}
 	}
-	own, err := trust.WorkloadID(k.env.Rows.Document().Present(k.env.Domain), p.Namespace, p.Account)
+	own, err := trust.WorkloadID(k.env.Rows.Document().CurrentDomain(k.env.Domain), p.Namespace, p.Account)
 	switch {
 	case err != nil:
 		return []string{"gets no identity: " + err.Error()}, nil
@@ -138,7 +138,7 @@ func (k *Cluster) compare(p *podwatch.Pod) (changes []string, _ error) {
 		add("may get another default ID: that of the oldest ClusterSPIFFEID comes first")
 	}
 	bundles := slices.Clone(k.env.Federated())
-	for name := range k.env.Rows.Document().Foreign { // an imported bundle needs no entry in the config
+	for name := range k.env.Rows.Document().Federated { // an imported bundle needs no entry in the config
 		if td, err := trust.ParseDomain(name); err == nil {
 			bundles = append(bundles, td)
 		}

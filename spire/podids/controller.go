@@ -21,18 +21,18 @@ import (
 
 // Env is what a Controller needs from the server.
 type Env struct {
-	Domain    trust.Domain // the key of the lineage
-	Federated func() []trust.Domain
-	Rows      *rows.Table
-	Profile   *ca.Profile
-	TokenTTL  func() time.Duration // the longest that an object may choose; 0 if JWT-SVIDs are not enabled
-	Issuer    func() (*ca.Issuer, error)
-	Names     *dnsnames.Guard
-	IsAdmin   func(trust.ID) bool
-	Leader    func() bool
-	ActorOf   access.ActorFunc
-	Note      access.NoteFunc
-	Logger    *slog.Logger
+	Domain     trust.Domain // the key of the lineage
+	Federated  func() []trust.Domain
+	Rows       *rows.Table
+	Profile    *ca.Profile
+	TokenTTL   func() time.Duration // the longest that an object may choose; 0 if JWT-SVIDs are not enabled
+	Issuer     func() (*ca.Issuer, error)
+	Names      *dnsnames.Guard
+	IsAdmin    func(trust.ID) bool
+	Leader     func() bool
+	ActorOf    access.ActorFunc
+	RecordRead access.RecordReadFunc
+	Logger     *slog.Logger
 }
 
 // Controller holds the clusters of a server.

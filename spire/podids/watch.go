@@ -72,7 +72,7 @@ func (k *Cluster) connect() {
 	mirror(k, objects, &k.objects, k.parse)
 	k.kind.OnAbsent = func() { objects.Replace(nil) }
 	touch := func(*podwatch.Pod) { k.podChanges.Add(1) }
-	k.follower = k.pods.Follow("ClusterSPIFFEIDs", podwatch.Needs{Labels: true, Details: true}, podwatch.Handler{
+	k.follower = k.pods.Subscribe("ClusterSPIFFEIDs", podwatch.Needs{Labels: true, Details: true}, podwatch.Handler{
 		Put: touch, Drop: touch, Replace: func([]*podwatch.Pod) { touch(nil) },
 	})
 }

@@ -50,8 +50,8 @@ func (l *ActiveConnection) Join(c *Connection) (leave func()) {
 	}
 }
 
-// Ask records the server's reissue request, which may be nil.
-func (l *ActiveConnection) Ask(r *chanceryv1.Reissue) {
+// RequestReissue records the server's reissue request, which may be nil.
+func (l *ActiveConnection) RequestReissue(r *chanceryv1.Reissue) {
 	all := r.GetIssuers()
 	l.mu.Lock()
 	defer l.mu.Unlock()

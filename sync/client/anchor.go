@@ -27,14 +27,14 @@ import (
 )
 
 const (
-	anchorFormat = 1
+	pinnedFormat = 1
 	// maxLeft limits how many removed roots are remembered.
 	maxLeft       = 64
-	maxAnchorFile = 2*trust.MaxSignedBundle + 64<<10
+	maxPinnedFile = 2*trust.MaxSignedBundle + 64<<10
 )
 
-// AnchorConfig configures an Anchor.
-type AnchorConfig struct {
+// PinnedTrustConfig configures an Anchor.
+type PinnedTrustConfig struct {
 	File   string // empty: memory only
 	Domain trust.Domain
 	Logger *slog.Logger // nil: nothing is logged
@@ -47,12 +47,12 @@ type AnchorConfig struct {
 	ReadOnly bool
 }
 
-// Anchor is an agent's pinned trust state: the bundle key pinned at the first contact with a verified server, and the
+// PinnedTrust is an agent's pinned trust state: the bundle key pinned at the first contact with a verified server, and the
 // newest bundle signed by that key. It persists across restarts. From then on, bundles without that signature and older
 // bundles are rejected, so an impostor cannot change the roots. Only the CA's key history, or a new pin in the pin file,
 // changes the key. It is not a trust anchor in the sense of RFC 5280. It is safe for concurrent use.
-type Anchor struct {
-	config   AnchorConfig
+type PinnedTrust struct {
+	config   PinnedTrustConfig
 	unpinned sync.Once // warns of a server that only a shared root identifies
 
 	mu      sync.Mutex        // guards all below
@@ -72,8 +72,8 @@ type Anchor struct {
 	endEra    context.CancelFunc
 }
 
-// anchorFile is the stored format.
-type anchorFile struct {
+// pinnedFile is the stored format.
+type pinnedFile struct {
 	Format int `json:"format"`
 	// The bundle key and the newest bundle that it has signed.
 	Bundle    []byte `json:"bundle"`
@@ -83,11 +83,11 @@ type anchorFile struct {
 	Left [][]byte `json:"left,omitempty"`
 }
 
-// OpenAnchor loads the pinned trust state. An unreadable or invalid file is logged and ignored; the key is then pinned
+// OpenPinnedTrust loads the pinned trust state. An unreadable or invalid file is logged and ignored; the key is then pinned
 // again from the next verified server.
-func OpenAnchor(c AnchorConfig) (*Anchor, error) {
+func OpenPinnedTrust(c PinnedTrustConfig) (*PinnedTrust, error) {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
-	a := &Anchor{config: c}
+	a := &PinnedTrust{config: c}
 	a.era, a.endEra = context.WithCancel(context.Background())
 	err := a.load()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -100,11 +100,11 @@ func OpenAnchor(c AnchorConfig) (*Anchor, error) {
 	return a, nil
 }
 
-func (a *Anchor) load() error {
+func (a *PinnedTrust) load() error {
 	if a.config.File == "" {
 		return nil
 	}
-	data, err := strictjson.Read(a.config.File, maxAnchorFile)
+	data, err := strictjson.Read(a.config.File, maxPinnedFile)
 	if err != nil {
 		return err
 	}
@@ -119,9 +119,9 @@ func (a *Anchor) load() error {
 }
 
 // parse loads a file, strictly.
-func (a *Anchor) parse(data []byte) error {
-	var c anchorFile
-	if err := strictjson.Kept(data, maxAnchorFile, anchorFormat, &c, &c.Format); err != nil {
+func (a *PinnedTrust) parse(data []byte) error {
+	var c pinnedFile
+	if err := strictjson.Kept(data, maxPinnedFile, pinnedFormat, &c, &c.Format); err != nil {
 		return err
 	}
 	if len(c.Left) > maxLeft {
@@ -152,7 +152,7 @@ func (a *Anchor) parse(data []byte) error {
 }
 
 // read parses a signed bundle that was already verified, and reports whether it requires endorsed servers.
-func (a *Anchor) read(s trust.SignedBundle) (_ *trust.Bundle, endorsed bool, _ error) {
+func (a *PinnedTrust) read(s trust.SignedBundle) (_ *trust.Bundle, endorsed bool, _ error) {
 	var b chanceryv1.Bundle
 	if err := proto.Unmarshal(s.Bundle, &b); err != nil {
 		return nil, false, fmt.Errorf("reading signed bundle: %w", err)
@@ -243,7 +243,7 @@ func signedOf(s *chanceryv1.SignedBundle) trust.SignedBundle {
 // Take accepts a bundle from a verified server. A signed bundle must verify with the pinned key; if none is pinned yet,
 // its key is pinned now. An unsigned bundle is accepted only while no key is pinned, and only for the configured trust
 // domain.
-func (a *Anchor) Take(plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle) (*trust.Bundle, error) {
+func (a *PinnedTrust) Take(plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle) (*trust.Bundle, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if signed == nil {
@@ -266,7 +266,7 @@ func (a *Anchor) Take(plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle)
 // TakeAnswer is Take for the bundle that came with an SVID. If that bundle is older than the newest one, the SVID is
 // verified against the newest, so that a server that is slightly behind fails no renewal. If verification fails, the
 // server missed a change of roots, and the error is a *trust.Older.
-func (a *Anchor) TakeAnswer(
+func (a *PinnedTrust) TakeAnswer(
 	chain []*x509.Certificate, plain *chanceryv1.Bundle, signed *chanceryv1.SignedBundle,
 ) (*trust.Bundle, error) {
 	bundle, err := a.Take(plain, signed)
@@ -283,7 +283,7 @@ func (a *Anchor) TakeAnswer(
 }
 
 // Offer accepts a bundle from an unverified peer if the pinned key signed it, and reports whether it is newer.
-func (a *Anchor) Offer(signed *chanceryv1.SignedBundle) (newer bool, err error) {
+func (a *PinnedTrust) Offer(signed *chanceryv1.SignedBundle) (newer bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.key == nil && a.config.Pin == "" {
@@ -294,7 +294,7 @@ func (a *Anchor) Offer(signed *chanceryv1.SignedBundle) (newer bool, err error) 
 }
 
 // take verifies a signed bundle and keeps it if it is newer. The caller holds mu.
-func (a *Anchor) take(m *chanceryv1.SignedBundle) (b *trust.Bundle, newer bool, err error) {
+func (a *PinnedTrust) take(m *chanceryv1.SignedBundle) (b *trust.Bundle, newer bool, err error) {
 	s := signedOf(m)
 	history := m.GetKeyHistory()
 	known := bytes.Equal(history, a.keys.History)
@@ -342,7 +342,7 @@ func (a *Anchor) take(m *chanceryv1.SignedBundle) (b *trust.Bundle, newer bool, 
 
 // order compares a verified bundle with the held one, and gives it its epoch. A key signs only after its predecessor
 // has stopped, so its first bundle is newer than any of theirs. The caller holds mu.
-func (a *Anchor) order(b *trust.Bundle, key []byte) (_ *trust.Bundle, newer bool, _ error) {
+func (a *PinnedTrust) order(b *trust.Bundle, key []byte) (_ *trust.Bundle, newer bool, _ error) {
 	switch held := a.bundle; {
 	case held == nil:
 		return b, true, nil
@@ -360,7 +360,7 @@ func (a *Anchor) order(b *trust.Bundle, key []byte) (_ *trust.Bundle, newer bool
 }
 
 // recordRemoved records the roots that a new bundle removes. The caller holds mu.
-func (a *Anchor) recordRemoved(next *trust.Bundle) {
+func (a *PinnedTrust) recordRemoved(next *trust.Bundle) {
 	in := collect.Set(next.All(), func(r *x509.Certificate) [sha256.Size]byte { return sha256.Sum256(r.Raw) })
 	a.removed = slices.DeleteFunc(a.removed, func(l [sha256.Size]byte) bool { return in[l] })
 	if a.bundle == nil {
@@ -376,7 +376,7 @@ func (a *Anchor) recordRemoved(next *trust.Bundle) {
 
 // save writes unsaved changes. After a failure they stay in effect in memory, and the next bundle retries the write.
 // The caller holds mu.
-func (a *Anchor) save() {
+func (a *PinnedTrust) save() {
 	if a.config.File == "" || a.config.ReadOnly || a.bundle == nil {
 		return
 	}
@@ -395,8 +395,8 @@ func (a *Anchor) save() {
 	}
 }
 
-func (a *Anchor) saveBundle() error {
-	c := anchorFile{Format: anchorFormat, Bundle: a.signed.Bundle, Signature: a.signed.Signature, Key: a.signed.Key}
+func (a *PinnedTrust) saveBundle() error {
+	c := pinnedFile{Format: pinnedFormat, Bundle: a.signed.Bundle, Signature: a.signed.Signature, Key: a.signed.Key}
 	for _, l := range a.removed {
 		c.Left = append(c.Left, l[:])
 	}
@@ -408,7 +408,7 @@ func (a *Anchor) saveBundle() error {
 }
 
 // pinRemedy says what to do if a server has another key. Removing the file would also let a thief in.
-func (a *Anchor) pinRemedy() string {
+func (a *PinnedTrust) pinRemedy() string {
 	if a.config.RootsFile == "" {
 		return a.remedy()
 	}
@@ -417,7 +417,7 @@ func (a *Anchor) pinRemedy() string {
 }
 
 // remedy says what to do if the CA was replaced on purpose.
-func (a *Anchor) remedy() string {
+func (a *PinnedTrust) remedy() string {
 	if a.config.File == "" {
 		return ""
 	}
@@ -426,7 +426,7 @@ func (a *Anchor) remedy() string {
 }
 
 // Pinned reports whether a bundle key is pinned.
-func (a *Anchor) Pinned() bool {
+func (a *PinnedTrust) Pinned() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.key != nil || a.config.Pin != ""
@@ -434,7 +434,7 @@ func (a *Anchor) Pinned() bool {
 
 // Key returns the bundle key that signed the newest bundle; nil if there is none, or if that key was overruled. Callers
 // must not change it.
-func (a *Anchor) Key() ed25519.PublicKey {
+func (a *PinnedTrust) Key() ed25519.PublicKey {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.keys.Overruled {
@@ -444,7 +444,7 @@ func (a *Anchor) Key() ed25519.PublicKey {
 }
 
 // Bundle returns the newest bundle that the pinned key has signed; nil if there is none.
-func (a *Anchor) Bundle() *trust.Bundle {
+func (a *PinnedTrust) Bundle() *trust.Bundle {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.bundle
@@ -452,7 +452,7 @@ func (a *Anchor) Bundle() *trust.Bundle {
 
 // HasLeft reports whether a root was removed from the bundle. Such a root is no longer trusted, even if a file still
 // lists it.
-func (a *Anchor) HasLeft(root *x509.Certificate) bool {
+func (a *PinnedTrust) HasLeft(root *x509.Certificate) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Contains(a.removed, sha256.Sum256(root.Raw))

@@ -40,10 +40,10 @@ type keysFile struct {
 	keyState
 }
 
-func (a *Anchor) keysPath() string { return a.config.File + ".keys" }
+func (a *PinnedTrust) keysPath() string { return a.config.File + ".keys" }
 
 // loadKeys restores the state that belongs to the loaded bundle. A crash may have left it one key ahead.
-func (a *Anchor) loadKeys() error {
+func (a *PinnedTrust) loadKeys() error {
 	data, err := strictjson.Read(a.keysPath(), maxKeysFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -60,7 +60,7 @@ func (a *Anchor) loadKeys() error {
 }
 
 // saveKeys writes the state, or removes its file if the bundle file says as much. The caller holds mu.
-func (a *Anchor) saveKeys() error {
+func (a *PinnedTrust) saveKeys() error {
 	pin := trust.KeyFingerprint(a.key)
 	if a.keys.Pin == pin && !a.keys.Learned() && len(a.keys.History) == 0 {
 		return durable.Bounded(a.keysPath(), func() error {
@@ -75,7 +75,7 @@ func (a *Anchor) saveKeys() error {
 }
 
 // setKeys changes the accepted keys. If the earlier ones are overruled, it ends all calls. The caller holds mu.
-func (a *Anchor) setKeys(next endorsement.Trust, overruled bool) {
+func (a *PinnedTrust) setKeys(next endorsement.Trust, overruled bool) {
 	was := a.keys.Trust
 	logger := a.config.Logger
 	if next == was {
@@ -103,16 +103,18 @@ func (a *Anchor) setKeys(next endorsement.Trust, overruled bool) {
 }
 
 // follow applies a key history, which may come from anyone. The caller holds mu.
-func (a *Anchor) follow(history []byte) {
+func (a *PinnedTrust) follow(history []byte) {
 	next := a.keys.Follow(history)
 	a.setKeys(next, next.Epoch != a.keys.Epoch)
 }
 
 // configure applies the pin of the pin file. The caller holds mu.
-func (a *Anchor) configure(pin string) { a.setKeys(a.keys.Reconfigured(pin, a.keys.History), true) }
+func (a *PinnedTrust) configure(pin string) {
+	a.setKeys(a.keys.Reconfigured(pin, a.keys.History), true)
+}
 
 // checkKey returns an error unless a bundle key is the accepted one, or none is pinned yet. The caller holds mu.
-func (a *Anchor) checkKey(key []byte) error {
+func (a *PinnedTrust) checkKey(key []byte) error {
 	switch got := trust.KeyFingerprint(key); {
 	case a.keys.Pin == "" || got == a.keys.Pin:
 		return nil
@@ -124,7 +126,7 @@ func (a *Anchor) checkKey(key []byte) error {
 }
 
 // FollowKeys applies a key history from any source, and returns the keys that are accepted then.
-func (a *Anchor) FollowKeys(history []byte) endorsement.Trust {
+func (a *PinnedTrust) FollowKeys(history []byte) endorsement.Trust {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.follow(history)
@@ -132,7 +134,7 @@ func (a *Anchor) FollowKeys(history []byte) endorsement.Trust {
 }
 
 // ResumeKeys adopts what was learned under the same configured pin and is stored elsewhere, if that has changed.
-func (a *Anchor) ResumeKeys(stored endorsement.Trust) {
+func (a *PinnedTrust) ResumeKeys(stored endorsement.Trust) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if stored != a.resumed && stored.Origin == a.keys.Origin && stored.Epoch >= a.keys.Epoch {
@@ -142,21 +144,21 @@ func (a *Anchor) ResumeKeys(stored endorsement.Trust) {
 }
 
 // currentEra returns a context that ends when the accepted key is overruled.
-func (a *Anchor) currentEra() context.Context {
+func (a *PinnedTrust) currentEra() context.Context {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.era
 }
 
 // recoveryKey returns the pin of the recovery key, or "" if none is known.
-func (a *Anchor) recoveryKey() string {
+func (a *PinnedTrust) recoveryKey() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.keys.Recovery
 }
 
 // overruled reports whether the held bundle may be a thief's.
-func (a *Anchor) overruled() bool {
+func (a *PinnedTrust) overruled() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.keys.Overruled

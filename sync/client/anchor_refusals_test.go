@@ -23,14 +23,14 @@ import (
 
 func TestAChangedRootsFileIsNotLoaded(t *testing.T) {
 	signed := sign(newKey(), bundle(1, newRoot("one")))
-	for want, change := range map[string]func(*anchorFile){
-		"":                  func(*anchorFile) {},
-		"invalid signature": func(f *anchorFile) { f.Bundle = must(proto.Marshal(bundle(1, newRoot("planted")))) },
-		"invalid root hash": func(f *anchorFile) { f.Left = [][]byte{{1}} },
-		"65 removed roots":  func(f *anchorFile) { f.Left = make([][]byte, maxLeft+1) },
+	for want, change := range map[string]func(*pinnedFile){
+		"":                  func(*pinnedFile) {},
+		"invalid signature": func(f *pinnedFile) { f.Bundle = must(proto.Marshal(bundle(1, newRoot("planted")))) },
+		"invalid root hash": func(f *pinnedFile) { f.Left = [][]byte{{1}} },
+		"65 removed roots":  func(f *pinnedFile) { f.Left = make([][]byte, maxLeft+1) },
 	} {
 		dir := t.TempDir()
-		f := anchorFile{Format: anchorFormat, Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}
+		f := pinnedFile{Format: pinnedFormat, Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}
 		change(&f)
 		must(0, os.WriteFile(filepath.Join(dir, "bundle"), must(json.Marshal(f)), 0o600))
 		if a, log := open(t, dir); (a.Bundle() != nil) != (want == "") || !strings.Contains(log.String(), want) {

@@ -53,10 +53,10 @@ func sign(key ed25519.PrivateKey, b *chanceryv1.Bundle) *chanceryv1.SignedBundle
 	return &chanceryv1.SignedBundle{Bundle: s.Bundle, Signature: s.Signature, Key: s.Key}
 }
 
-func open(t *testing.T, dir string) (*Anchor, *strings.Builder) {
+func open(t *testing.T, dir string) (*PinnedTrust, *strings.Builder) {
 	t.Helper()
 	log := new(strings.Builder)
-	return must(OpenAnchor(AnchorConfig{File: filepath.Join(dir, "bundle"), Domain: td, Logger: slog.New(slog.NewTextHandler(log, nil))})), log
+	return must(OpenPinnedTrust(PinnedTrustConfig{File: filepath.Join(dir, "bundle"), Domain: td, Logger: slog.New(slog.NewTextHandler(log, nil))})), log
 }
 
 // After the first signed bundle, only its key can change the roots, also after a restart.
@@ -227,7 +227,7 @@ func TestD10TheLine(t *testing.T) {
 		return b
 	}
 	file := filepath.Join(t.TempDir(), "bundle")
-	open := func() *Anchor { return must(OpenAnchor(AnchorConfig{File: file, Domain: old})) }
+	open := func() *PinnedTrust { return must(OpenPinnedTrust(PinnedTrustConfig{File: file, Domain: old})) }
 	a := open()
 	first := bundle(1, r1)
 	first.TrustDomain = "old"
@@ -274,12 +274,12 @@ func TestD10TheLine(t *testing.T) {
 // Any file content gives an error, or a bundle that the file's pinned key has signed.
 func FuzzParse(f *testing.F) {
 	dir := f.TempDir()
-	a := must(OpenAnchor(AnchorConfig{File: filepath.Join(dir, "bundle"), Domain: td}))
+	a := must(OpenPinnedTrust(PinnedTrustConfig{File: filepath.Join(dir, "bundle"), Domain: td}))
 	must(a.Take(nil, sign(newKey(), bundle(1, newRoot("one")))))
 	f.Add(must(os.ReadFile(filepath.Join(dir, "bundle"))))
 	f.Add([]byte(`{"format":1}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		a := &Anchor{config: AnchorConfig{Domain: td}}
+		a := &PinnedTrust{config: PinnedTrustConfig{Domain: td}}
 		if a.parse(data) == nil && (a.bundle == nil || a.signed.Verify(a.key) != nil) {
 			t.Errorf("%q is taken", data)
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 // Update verifies an update, by itself and against the last one, which may be nil. It returns the bundle with its CRLs.
-func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.Time) (*trust.Bundle, error) {
+func (a *PinnedTrust) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.Time) (*trust.Bundle, error) {
 	bundle, err := a.Take(u.GetBundle(), u.GetSignedBundle())
 	if err != nil {
 		return nil, err
@@ -151,7 +151,7 @@ func restoredSince(b *trust.Bundle, crls, held *trust.CRLs) bool {
 
 // Introduce pins the key of a signed bundle that includes the configured trust domain, if the sender verifies against
 // that bundle.
-func (a *Anchor) Introduce(signed *chanceryv1.SignedBundle, vouches func(*trust.Bundle) error) error {
+func (a *PinnedTrust) Introduce(signed *chanceryv1.SignedBundle, vouches func(*trust.Bundle) error) error {
 	var plain chanceryv1.Bundle
 	if err := proto.Unmarshal(signed.GetBundle(), &plain); err != nil {
 		return fmt.Errorf("reading signed bundle: %w", err)

@@ -15,8 +15,8 @@ import (
 type CacheFile struct {
 	Path   string // empty: memory only
 	Logger *slog.Logger
-	// Useless is the log message for a failed read, and Lost the one for a failed write.
-	Useless, Lost string
+	// ReadFailed is the log message for a failed read, and Lost the one for a failed write.
+	ReadFailed, Lost string
 
 	mu      sync.Mutex // guards failing
 	failing bool       // the last write failed
@@ -33,7 +33,7 @@ func (f *CacheFile) Read(most int, parse func([]byte) error) {
 		err = parse(data)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		f.Logger.Error(f.Useless, "file", f.Path, "reason", err.Error())
+		f.Logger.Error(f.ReadFailed, "file", f.Path, "reason", err.Error())
 	}
 }
 

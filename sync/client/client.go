@@ -38,25 +38,25 @@ const maxIssueResponse = 2*trust.MaxSignedBundle + maxGathered*(64<<10)
 
 // Config names the servers and the client's credentials.
 type Config struct {
-	Servers  []string                                  // host:port each; resolved for each call
-	Domain   trust.Domain                              // the server's, until a bundle names another
-	Roots    func() ([]*x509.Certificate, error)       // verify the server; called for each connection
-	Token    func(ctx context.Context) (string, error) // called for each request; nil or "" = no token
-	Cluster  string                                    // sent as clusterid; empty = not sent
-	ID       trust.ID                                  // to request
-	TTL      time.Duration                             // to request; 0 = the server's default
-	Current  func() *trust.Identity                    // the client certificate; nil result = none
-	Logger   *slog.Logger                              // nil = nothing is logged
-	Metrics  *Metrics                                  // nil = nothing is counted
-	Anchor   *Anchor                                   // pinned trust state; nil = memory only
-	Foreign  *Federation                               // federated bundles; nil = ignored
-	Naming   *NamingTable                              // secure naming; nil = no subscriptions
-	Policies Policies                                  // policies; nil = no subscriptions
-	Mesh     Mesh                                      // destinations; nil = no subscription
-	JWT      JWTBundles                                // JWT keys; nil = no subscription
-	Agent    []byte                                    // 16-byte ID of the consumer table; nil = none
-	RootsAt  string                                    // names the source of Roots in messages
-	Resolver *net.Resolver                             // resolves Servers; nil = net.DefaultResolver
+	Servers     []string                                  // host:port each; resolved for each call
+	Domain      trust.Domain                              // the server's, until a bundle names another
+	Roots       func() ([]*x509.Certificate, error)       // verify the server; called for each connection
+	Token       func(ctx context.Context) (string, error) // called for each request; nil or "" = no token
+	Cluster     string                                    // sent as clusterid; empty = not sent
+	ID          trust.ID                                  // to request
+	TTL         time.Duration                             // to request; 0 = the server's default
+	Current     func() *trust.Identity                    // the client certificate; nil result = none
+	Logger      *slog.Logger                              // nil = nothing is logged
+	Metrics     *Metrics                                  // nil = nothing is counted
+	PinnedTrust *PinnedTrust                              // pinned trust state; nil = memory only
+	Federation  *Federation                               // federated bundles; nil = ignored
+	Naming      *NamingTable                              // secure naming; nil = no subscriptions
+	Policies    Policies                                  // policies; nil = no subscriptions
+	Mesh        Mesh                                      // destinations; nil = no subscription
+	JWT         JWTBundles                                // JWT keys; nil = no subscription
+	Agent       []byte                                    // 16-byte ID of the consumer table; nil = none
+	RootsAt     string                                    // names the source of Roots in messages
+	Resolver    *net.Resolver                             // resolves Servers; nil = net.DefaultResolver
 
 	// KeyTypes are the types of key that the caller generates when a refusal names one; see Refused.KeyType. If it is
 	// empty, the server certifies the caller's key or refuses it.
@@ -71,7 +71,7 @@ type Config struct {
 // Policies receives the policies of workloads. PolicyTable implements it for one workload.
 type Policies interface {
 	Leave() // the stream has closed; the next server numbers its own generations
-	Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{})
+	Subscriptions() ([]*chanceryv1.PolicyWorkload, <-chan struct{})
 	Take([]*chanceryv1.PolicySet)
 	Older() bool // the server's last set was older than another server's
 }
@@ -103,11 +103,11 @@ func New(c Config) *Client {
 	if c.Metrics == nil {
 		c.Metrics = NewMetrics(nil)
 	}
-	if c.Anchor == nil {
-		c.Anchor, _ = OpenAnchor(AnchorConfig{Domain: c.Domain, Logger: c.Logger}) // cannot fail without a file
+	if c.PinnedTrust == nil {
+		c.PinnedTrust, _ = OpenPinnedTrust(PinnedTrustConfig{Domain: c.Domain, Logger: c.Logger}) // cannot fail without a file
 	}
 	return &Client{
-		config: c, last: c.Anchor.Bundle(), era: c.Anchor.currentEra(), journaled: func(uint64) {},
+		config: c, last: c.PinnedTrust.Bundle(), era: c.PinnedTrust.currentEra(), journaled: func(uint64) {},
 		servers: Servers{Names: c.Servers, Resolver: c.Resolver, known: addressBook{logger: c.Logger}},
 	}
 }
@@ -262,7 +262,7 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 	if err != nil {
 		return nil, nil, fmt.Errorf("reading certificate: %w", err)
 	}
-	bundle, err := c.config.Anchor.TakeAnswer(chain, resp.GetBundle(), resp.GetSignedBundle())
+	bundle, err := c.config.PinnedTrust.TakeAnswer(chain, resp.GetBundle(), resp.GetSignedBundle())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -278,7 +278,7 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 		c.uncovered.Notify()
 	}
 	noOlder := first || (bundle.Epoch() == c.last.Epoch() && bundle.Generation() >= c.last.Generation())
-	if noOlder || !c.config.Anchor.Pinned() {
+	if noOlder || !c.config.PinnedTrust.Pinned() {
 		c.last = bundle.WithCRLs(crls).WithFileCRLs(forFiles)
 	}
 	return chain, bundle, nil

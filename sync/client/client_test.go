@@ -166,11 +166,11 @@ func (w *world) config() client.Config {
 }
 
 // token makes a real token of foo/web.
-func token(jti string, life time.Duration) string {
+func token(jti string, lifetime time.Duration) string {
 	now := time.Now()
 	payload := must(json.Marshal(map[string]any{
 		"iss": "https://k8s.test", "sub": "system:serviceaccount:foo:web", "aud": "chancery", "jti": jti,
-		"iat": now.Add(-time.Hour).Unix(), "exp": now.Add(life).Unix(),
+		"iat": now.Add(-time.Hour).Unix(), "exp": now.Add(lifetime).Unix(),
 		"kubernetes.io": map[string]any{"namespace": "foo", "serviceaccount": map[string]string{"name": "web"}},
 	}))
 	s := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: tokenKey, KeyID: "k"}}, nil))

@@ -40,22 +40,22 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 	config := trust.ClientTLS(trust.SystemID(c.config.Domain, "server"), bundle.Of, func() *trust.Identity {
 		return own
 	})
-	config.NextProtos = endorsement.Ask("h2")
-	if c.config.Anchor.Pinned() {
+	config.NextProtos = endorsement.RequestProtocols("h2")
+	if c.config.PinnedTrust.Pinned() {
 		config.NextProtos = append(config.NextProtos, chanceryv1.ALPNFollowsBundle)
 	}
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
-		anchor := c.config.Anchor
-		refusal := anchor.VerifyEndorsement(cs)
+		pinnedState := c.config.PinnedTrust
+		refusal := pinnedState.VerifyEndorsement(cs)
 		err := VerifyServer(cs.PeerCertificates, bundle)
-		if err == nil || anchor.config.Pin != "" { // a wrong pin also explains an unknown root
+		if err == nil || pinnedState.config.Pin != "" { // a wrong pin also explains an unknown root
 			err = cmp.Or(refusal, err)
 		}
-		if err == nil && anchor.overruled() { // a thief's roots verify nothing
+		if err == nil && pinnedState.overruled() { // a thief's roots verify nothing
 			err = errOverruled
 		}
 		_, notEndorsed := errors.AsType[*unendorsed](err)
-		overruled := err != nil && anchor.overruled()
+		overruled := err != nil && pinnedState.overruled()
 		if notEndorsed || overruled || MayBeTrusted(err, cs.PeerCertificates, bundle) {
 			untrusted.Store(&Untrusted{Cause: err, File: c.config.RootsAt})
 		}
@@ -94,11 +94,11 @@ func (c *Client) serverBundle() (*trust.Bundle, error) {
 	c.mu.Lock()
 	last := c.last
 	c.mu.Unlock()
-	known := c.config.Anchor.Bundle()
+	known := c.config.PinnedTrust.Bundle()
 	if err != nil && last == nil && known == nil {
 		return nil, err
 	}
-	roots = slices.DeleteFunc(slices.Clone(roots), c.config.Anchor.HasLeft) // do not modify the source's slice
+	roots = slices.DeleteFunc(slices.Clone(roots), c.config.PinnedTrust.HasLeft) // do not modify the source's slice
 	var crls *trust.CRLs
 	if last != nil && (known == nil || known.Epoch() == last.Epoch()) {
 		crls = last.CRLs() // reject a server with a revoked certificate
@@ -120,7 +120,7 @@ func (c *Client) serverBundle() (*trust.Bundle, error) {
 // the pinned key. If no key is pinned, the server may be in another of the CA's trust domains; see introduce. Neither a
 // token nor a certificate is sent. A newer bundle may also stop requiring endorsed servers.
 func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
-	pinned := c.config.Anchor.Pinned()
+	pinned := c.config.PinnedTrust.Pinned()
 	u, notEndorsed := errors.AsType[*unendorsed](cause)
 	if notEndorsed && !u.byBundle {
 		return false
@@ -151,7 +151,7 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	}
 	signed, err := c.fetchBundle(ctx, a, nil) // verified by its signature
 	if err == nil {
-		news, err = c.config.Anchor.Offer(signed)
+		news, err = c.config.PinnedTrust.Offer(signed)
 	}
 	if err != nil && notEndorsed { // the caller reports the cause
 		return false
@@ -164,7 +164,7 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	}
 	if news {
 		c.config.Logger.Info("accepted roots signed by the pinned bundle key from a previously unverifiable server",
-			"server", a.String(), "generation", c.config.Anchor.Bundle().Generation())
+			"server", a.String(), "generation", c.config.PinnedTrust.Bundle().Generation())
 	}
 	return news
 }
@@ -176,7 +176,7 @@ func (c *Client) fetchBundle(
 	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, metadata.MD{}), fetchTime)
 	defer cancel()
 	conn, err := c.open(a, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true,
-		NextProtos: endorsement.Ask("h2"), VerifyConnection: verify})
+		NextProtos: endorsement.RequestProtocols("h2"), VerifyConnection: verify})
 	if err != nil {
 		return nil, err
 	}
@@ -197,7 +197,7 @@ func (c *Client) introduce(ctx context.Context, a Address) error {
 	signed, err := c.fetchBundle(ctx, a, func(cs tls.ConnectionState) error {
 		err := VerifyAnyServer(cs.PeerCertificates, roots)
 		if err == nil {
-			err = c.config.Anchor.VerifyEndorsement(cs)
+			err = c.config.PinnedTrust.VerifyEndorsement(cs)
 		}
 		if err == nil {
 			shown.Store(&cs)
@@ -207,7 +207,7 @@ func (c *Client) introduce(ctx context.Context, a Address) error {
 	if err != nil {
 		return err
 	}
-	return c.config.Anchor.Introduce(signed, func(b *trust.Bundle) error {
+	return c.config.PinnedTrust.Introduce(signed, func(b *trust.Bundle) error {
 		return VerifyServer(shown.Load().PeerCertificates, b)
 	})
 }

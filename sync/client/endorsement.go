@@ -23,7 +23,7 @@ func (u *unendorsed) Unwrap() error { return u.cause }
 // may share the root. The connection must have asked for the endorsement, and the caller must verify the chain.
 //
 // A new pin in the pin file overrules every learned key, so it also frees an agent that once pinned an impostor's.
-func (a *Anchor) VerifyEndorsement(cs tls.ConnectionState) (err error) {
+func (a *PinnedTrust) VerifyEndorsement(cs tls.ConnectionState) (err error) {
 	server := endorsement.ServerOf(cs)
 	pin := a.config.Pin
 	roots := a.config.RootsFile

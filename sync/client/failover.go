@@ -97,7 +97,7 @@ func (c *Client) askAll(
 		t := attempt{to: a, last: i == len(all)-1, left: len(all) - i, all: servers}
 		synced := prefer && i < preferring
 		err := c.try(withPreference(ctx, synced), a, own, t, do)
-		c.servers.Note(a, avoids(err))
+		c.servers.Record(a, avoids(err))
 		if err == nil || !shouldFailOver(err) {
 			return explainExpiry(ctx, err)
 		}
@@ -154,7 +154,7 @@ func (c *Client) tryOnce(
 	ctx context.Context, a Address, own *trust.Identity, t attempt,
 	do func(context.Context, *grpc.ClientConn, attempt) error,
 ) (failure error) {
-	era := c.config.Anchor.currentEra()
+	era := c.config.PinnedTrust.currentEra()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(era, cancel)()

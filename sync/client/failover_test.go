@@ -431,7 +431,7 @@ func TestStreamsGrowOld(t *testing.T) { simulate(t, testStreamsGrowOld) }
 
 func testStreamsGrowOld(t *testing.T, w *world) {
 	var joined atomic.Int32
-	hub := hub.New(hub.Config{Mark: func() *chanceryv1.DocumentMark { joined.Add(1); return nil }}) // called for each update
+	hub := hub.New(hub.Config{HighWaterMark: func() *chanceryv1.DocumentMark { joined.Add(1); return nil }}) // called for each update
 	addr, _ := w.serve("127.0.0.1:0", withHub(t, w, hub), func(c *csr.Config) { c.MaxConnectionAge = time.Second })
 	cfg := w.config()
 	cfg.Servers = []string{addr}
@@ -477,7 +477,7 @@ func TestD9AgentsCarryTheHighestMark(t *testing.T) {
 	w := newWorld(t)
 	hub := func(version uint64, seen chan string) *hub.Hub {
 		return hub.New(hub.Config{
-			Mark: func() *chanceryv1.DocumentMark {
+			HighWaterMark: func() *chanceryv1.DocumentMark {
 				return &chanceryv1.DocumentMark{Version: version, Tainted: version - 1, Mac: fmt.Append(nil, "mac of ", version)}
 			},
 			Seen: func(_ context.Context, m *chanceryv1.DocumentMark) {

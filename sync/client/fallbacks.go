@@ -24,7 +24,7 @@ func (w *syncStream) notices() (all []string) {
 		add("it keeps the previous federated bundles", w.federationError)
 	}
 	add("it keeps a service's previous identities", w.Client.config.Naming.firstRefusal())
-	add("a restart would load previous roots", w.Client.config.Anchor.unsaved())
+	add("a restart would load previous roots", w.Client.config.PinnedTrust.unsaved())
 	all = append(all, w.config.notEnforcing()...)
 	return all[:min(len(all), maxNotices)]
 }
@@ -44,7 +44,7 @@ func (t *NamingTable) firstRefusal() string {
 }
 
 // unsaved says which file lacks the newest bundle, or returns "". a may be nil.
-func (a *Anchor) unsaved() string {
+func (a *PinnedTrust) unsaved() string {
 	if a == nil {
 		return ""
 	}

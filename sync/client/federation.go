@@ -25,7 +25,7 @@ const (
 // FederationConfig configures a Federation.
 type FederationConfig struct {
 	File   string       // empty: memory only
-	Anchor *Anchor      // supplies the bundle key and the CA's trust domains
+	Anchor *PinnedTrust // supplies the bundle key and the CA's trust domains
 	Logger *slog.Logger // nil: nothing is logged
 }
 
@@ -65,7 +65,7 @@ func OpenFederation(c FederationConfig) *Federation {
 	d := &Federation{config: c}
 	d.file.CacheFile = CacheFile{
 		Path: c.File, Logger: c.Logger,
-		Useless: "cannot load the cached federated bundles; federated trust domains are not trusted until a server " +
+		ReadFailed: "cannot load the cached federated bundles; federated trust domains are not trusted until a server " +
 			"sends them",
 		Lost: "cannot save the federated bundles; a restart would load the previous ones",
 	}

@@ -19,15 +19,15 @@ import (
 )
 
 // pinned returns an Anchor that has pinned key, for a CA that has migrated from old.test to new.test.
-func pinned(key ed25519.PrivateKey) *Anchor {
-	a := must(OpenAnchor(AnchorConfig{Domain: must(trust.ParseDomain("old.test"))}))
+func pinned(key ed25519.PrivateKey) *PinnedTrust {
+	a := must(OpenPinnedTrust(PinnedTrustConfig{Domain: must(trust.ParseDomain("old.test"))}))
 	b := &chanceryv1.Bundle{TrustDomain: "new.test", Generation: 1, Roots: [][]byte{newRoot("own").Raw}, Kin: []*chanceryv1.DomainRoots{{TrustDomain: "old.test"}}}
 	s := trust.SignBundle(key, must(proto.Marshal(b)))
 	must(a.Take(nil, &chanceryv1.SignedBundle{Bundle: s.Bundle, Signature: s.Signature, Key: s.Key}))
 	return a
 }
 
-func foreignBundle(td string, sequence uint64, roots ...*x509.Certificate) *chanceryv1.ForeignBundle {
+func federatedBundle(td string, sequence uint64, roots ...*x509.Certificate) *chanceryv1.ForeignBundle {
 	b := &chanceryv1.ForeignBundle{TrustDomain: td, Sequence: sequence}
 	for _, r := range roots {
 		b.Roots = append(b.Roots, r.Raw)
@@ -91,36 +91,36 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 		_, older = errors.AsType[*trust.Older](err)
 		return older
 	}
-	take(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
-	take(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
-	take(signFederation(key, "new.test", 3, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // the same bundles at an older version
-	take(signFederation(key, "old.test", 4, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // and from before the migration finished
-	if !refused(signFederation(key, "new.test", 4, foreignBundle("a.test", 1, a)), "version 5 was already seen") {
+	take(signFederation(key, "new.test", 5, federatedBundle("a.test", 1, a), federatedBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
+	take(signFederation(key, "new.test", 5, federatedBundle("a.test", 1, a), federatedBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
+	take(signFederation(key, "new.test", 3, federatedBundle("a.test", 1, a), federatedBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // the same bundles at an older version
+	take(signFederation(key, "old.test", 4, federatedBundle("a.test", 1, a), federatedBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // and from before the migration finished
+	if !refused(signFederation(key, "new.test", 4, federatedBundle("a.test", 1, a)), "version 5 was already seen") {
 		t.Error("a server that is behind is a liar")
 	}
-	if refused(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a)), "two different sets of federated bundles of version 5") {
+	if refused(signFederation(key, "new.test", 5, federatedBundle("a.test", 1, a)), "two different sets of federated bundles of version 5") {
 		t.Error("two words of one version are nothing")
 	}
 	for want, m := range map[string]*chanceryv1.SignedFederation{
-		"the pinned key is":                     signFederation(newKey(), "new.test", 9, foreignBundle("a.test", 2, b)),
+		"the pinned key is":                     signFederation(newKey(), "new.test", 9, federatedBundle("a.test", 2, b)),
 		"not one of this agent's trust domains": signFederation(key, "other.test", 9),
 		"trust domain is empty":                 signFederation(key, "", 9),
-		"a.test follows b.test":                 signFederation(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("a.test", 1, a)),
-		"b.test follows b.test":                 signFederation(key, "new.test", 9, foreignBundle("b.test", 1, b), foreignBundle("b.test", 1, a)),
-		"occurs twice":                          signFederation(key, "new.test", 9, foreignBundle("a.test", 1, a, a)),
-		"has the character 'A'":                 signFederation(key, "new.test", 9, foreignBundle("A.test", 1, a)),
+		"a.test follows b.test":                 signFederation(key, "new.test", 9, federatedBundle("b.test", 1, b), federatedBundle("a.test", 1, a)),
+		"b.test follows b.test":                 signFederation(key, "new.test", 9, federatedBundle("b.test", 1, b), federatedBundle("b.test", 1, a)),
+		"occurs twice":                          signFederation(key, "new.test", 9, federatedBundle("a.test", 1, a, a)),
+		"has the character 'A'":                 signFederation(key, "new.test", 9, federatedBundle("A.test", 1, a)),
 		"roots of a.test: x509":                 signFederation(key, "new.test", 9, &chanceryv1.ForeignBundle{TrustDomain: "a.test", Roots: [][]byte{{1}}}),
 		"101 trust domains; the limit is 100":   signFederation(key, "new.test", 9, make([]*chanceryv1.ForeignBundle, 101)...),
 		"payload is empty":                      {},
 	} {
 		refused(m, want)
 	}
-	take(signFederation(key, "new.test", 6, foreignBundle("a.test", 2, a, b)), "a.test/2/2")
+	take(signFederation(key, "new.test", 6, federatedBundle("a.test", 2, a, b)), "a.test/2/2")
 	d = OpenFederation(c) // the same after a restart
 	if d.text() != "a.test/2/2" {
 		t.Errorf("after a restart known is %q", d.text())
 	}
-	refused(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a)), "version 6 was already seen")
+	refused(signFederation(key, "new.test", 5, federatedBundle("a.test", 1, a)), "version 6 was already seen")
 	take(signFederation(key, "new.test", 7), "") // all federation was removed
 	if d = OpenFederation(c); d.text() != "" {
 		t.Errorf("after a restart known is %q", d.text())
@@ -132,7 +132,7 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 	if d = OpenFederation(c); d.current != nil || !strings.Contains(log.String(), "cannot load the cached") {
 		t.Errorf("what another key has signed counts; the log has %s", &log)
 	}
-	c.Anchor = must(OpenAnchor(AnchorConfig{Domain: must(trust.ParseDomain("old.test"))}))
+	c.Anchor = must(OpenPinnedTrust(PinnedTrustConfig{Domain: must(trust.ParseDomain("old.test"))}))
 	if err := OpenFederation(FederationConfig{Anchor: c.Anchor}).Take(signFederation(key, "new.test", 8)); err == nil || !strings.Contains(err.Error(), "no pinned bundle key") {
 		t.Errorf("without a pinned key: %v", err)
 	}
@@ -144,7 +144,7 @@ func TestForeignFaultsOfTheFile(t *testing.T) {
 	key := newKey()
 	kept := pinned(key)
 	first := signFederation(key, "new.test", 1)
-	second := signFederation(key, "new.test", 2, foreignBundle("a.test", 1, newRoot("a")))
+	second := signFederation(key, "new.test", 2, federatedBundle("a.test", 1, newRoot("a")))
 	in := func(dir string) *Federation {
 		return OpenFederation(FederationConfig{File: filepath.Join(dir, "federation"), Anchor: kept})
 	}
@@ -185,7 +185,7 @@ func FuzzForeignParse(f *testing.F) {
 	kept := pinned(key)
 	dir := f.TempDir()
 	d := OpenFederation(FederationConfig{File: filepath.Join(dir, "federation"), Anchor: kept})
-	if err := d.Take(signFederation(key, "new.test", 1, foreignBundle("a.test", 1, newRoot("a")))); err != nil {
+	if err := d.Take(signFederation(key, "new.test", 1, federatedBundle("a.test", 1, newRoot("a")))); err != nil {
 		f.Fatal(err)
 	}
 	f.Add(must(os.ReadFile(filepath.Join(dir, "federation"))))
@@ -203,7 +203,7 @@ func FuzzForeignParse(f *testing.F) {
 func FuzzFederation(f *testing.F) {
 	key := newKey()
 	kept := pinned(key)
-	f.Add(must(proto.Marshal(&chanceryv1.Federation{TrustDomain: "new.test", Version: 1, Bundles: []*chanceryv1.ForeignBundle{foreignBundle("a.test", 1, newRoot("a"))}})))
+	f.Add(must(proto.Marshal(&chanceryv1.Federation{TrustDomain: "new.test", Version: 1, Bundles: []*chanceryv1.ForeignBundle{federatedBundle("a.test", 1, newRoot("a"))}})))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := trust.SignFederation(key, data)
 		d := OpenFederation(FederationConfig{Anchor: kept})

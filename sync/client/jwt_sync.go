@@ -24,7 +24,7 @@ type JWTBundles interface {
 type jwtResource struct {
 	resourceDefaults
 	table  JWTBundles
-	anchor *Anchor
+	pinned *PinnedTrust
 	logger *slog.Logger
 
 	latest  *chanceryv1.SignedJWTBundles // nil if the server has sent none
@@ -42,12 +42,12 @@ func (r *jwtResource) receive(u *chanceryv1.SyncUpdate) {
 }
 
 func (r *jwtResource) apply() {
-	key := r.anchor.Key()
+	key := r.pinned.Key()
 	mayPassNow := r.err != nil && !bytes.Equal(key, r.key) // they can precede the update that brings their key
 	if !r.pending && !mayPassNow {
 		return
 	}
-	if r.latest != nil && !r.anchor.Pinned() { // no key can verify them yet
+	if r.latest != nil && !r.pinned.Pinned() { // no key can verify them yet
 		return
 	}
 	before := r.err

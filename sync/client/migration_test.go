@@ -31,7 +31,7 @@ func migrated(generation uint64, next *x509.Certificate, old ...*x509.Certificat
 func lineAgent(t *testing.T, w *world, key ed25519.PrivateKey, s *signing) client.Config {
 	c := w.config()
 	c.Servers = []string{s.addr}
-	c.Anchor = must(client.OpenAnchor(client.AnchorConfig{File: pinned(t, w, key), Domain: td}))
+	c.PinnedTrust = must(client.OpenPinnedTrust(client.PinnedTrustConfig{File: pinned(t, w, key), Domain: td}))
 	return c
 }
 
@@ -71,7 +71,7 @@ func TestD15AServerOfTheNextDomain(t *testing.T) {
 			s := server(c.domain, c.by, c.bundle)
 			config.Servers = []string{s.addr}
 			if name == "the old one, over" { // the agent has already learned that the migration finished
-				must(config.Anchor.Offer(s.signed()))
+				must(config.PinnedTrust.Offer(s.signed()))
 			}
 			if c.want != "" {
 				if _, err := issue(t, client.New(config)); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -125,7 +125,7 @@ func TestD15AFirstContactDuringAMigration(t *testing.T) {
 			config.Roots = func() ([]*x509.Certificate, error) {
 				return []*x509.Certificate{before.made.Root, after.made.Root}, nil
 			}
-			config.Anchor = must(client.OpenAnchor(client.AnchorConfig{Domain: td}))
+			config.PinnedTrust = must(client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: td}))
 			if c.want == "" {
 				a := before.startSync(config)
 				st := s.next(t)
@@ -133,7 +133,7 @@ func TestD15AFirstContactDuringAMigration(t *testing.T) {
 				if r := st.push(&chanceryv1.SyncUpdate{Version: 1, SignedBundle: s.signed()}); r.GetAcknowledged() != 1 {
 					t.Errorf("the agent says %v", r)
 				}
-				if b, _ := a.last(); b.Domain() != nextDomain || b.Of(td) == nil || !config.Anchor.Pinned() {
+				if b, _ := a.last(); b.Domain() != nextDomain || b.Of(td) == nil || !config.PinnedTrust.Pinned() {
 					t.Errorf("what counts is %v", b)
 				}
 				return
@@ -141,8 +141,8 @@ func TestD15AFirstContactDuringAMigration(t *testing.T) {
 			if _, err := issue(t, client.New(config)); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%v; want %q", err, c.want)
 			}
-			if tokens, _ := s.shown(); tokens != 0 || config.Anchor.Pinned() {
-				t.Errorf("the server was shown %d tokens; its key is pinned: %v", tokens, config.Anchor.Pinned())
+			if tokens, _ := s.shown(); tokens != 0 || config.PinnedTrust.Pinned() {
+				t.Errorf("the server was shown %d tokens; its key is pinned: %v", tokens, config.PinnedTrust.Pinned())
 			}
 		})
 	}
@@ -155,7 +155,7 @@ func TestD6ForeignDomainsAndNamingOverSync(t *testing.T) {
 	key := bundleKey()
 	s := w.newSigning(key, 1, w.made.Root)
 	c := lineAgent(t, w, key, s)
-	c.Foreign = client.OpenFederation(client.FederationConfig{File: filepath.Join(t.TempDir(), "federation"), Anchor: c.Anchor})
+	c.Federation = client.OpenFederation(client.FederationConfig{File: filepath.Join(t.TempDir(), "federation"), Anchor: c.PinnedTrust})
 	c.Naming = client.OpenNaming(client.NamingConfig{})
 	a := w.startSync(c)
 	st := s.next(t)
@@ -169,7 +169,7 @@ func TestD6ForeignDomainsAndNamingOverSync(t *testing.T) {
 		return &chanceryv1.SignedFederation{Federation: x.Federation, Signature: x.Signature, Key: x.Key}
 	}
 	known := func() uint64 {
-		all, _, _ := c.Foreign.Current()
+		all, _, _ := c.Federation.Current()
 		if len(all) == 0 {
 			return 0
 		}
@@ -193,7 +193,7 @@ func TestD6ForeignDomainsAndNamingOverSync(t *testing.T) {
 		t.Errorf("the log has %s", text)
 	}
 
-	if err := c.Naming.Hold("foo/web"); err != nil {
+	if err := c.Naming.Subscribe("foo/web"); err != nil {
 		t.Fatal(err)
 	}
 	if r := st.request(); strings.Join(r.GetServices(), " ") != "foo/web" || r.GetAcknowledged() != 6 {

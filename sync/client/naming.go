@@ -45,15 +45,15 @@ type NamingTable struct {
 	config NamingConfig
 	file   tableFile
 
-	mu      sync.Mutex // guards all below
-	all     map[string]*subscription
-	leaving int            // how many of them are gone
-	asked   []string       // sorted names; nil if out of date
-	asks    notify.Guarded // asked has changed
-	waiting bool           // a notification of asks is scheduled
-	known   map[string][]trust.ID
-	changed notify.Guarded // known has changed
-	refused map[string]string
+	mu                sync.Mutex // guards all below
+	all               map[string]*subscription
+	leaving           int            // how many of them are gone
+	subscribed        []string       // sorted names; nil if out of date
+	subscribedChanged notify.Guarded // asked has changed
+	waiting           bool           // a notification of asks is scheduled
+	known             map[string][]trust.ID
+	changed           notify.Guarded // known has changed
+	refused           map[string]string
 }
 
 // subscription is the state of one service.
@@ -83,8 +83,8 @@ func OpenNaming(c NamingConfig) *NamingTable {
 	}
 	t.file.CacheFile = CacheFile{
 		Path: c.File, Logger: c.Logger,
-		Useless: "cannot load the cached secure naming data; proxies wait until a server sends it",
-		Lost:    "cannot save the secure naming data; a restart would load the previous data",
+		ReadFailed: "cannot load the cached secure naming data; proxies wait until a server sends it",
+		Lost:       "cannot save the secure naming data; a restart would load the previous data",
 	}
 	t.file.Read(maxNamingFile, t.parse)
 	return t
@@ -143,8 +143,8 @@ func ValidService(name string) bool {
 		strings.IndexFunc(ns+rest, func(r rune) bool { return r <= ' ' || r >= 0x7f || r == '/' }) < 0
 }
 
-// Hold subscribes to a service until the matching Drop.
-func (t *NamingTable) Hold(name string) error {
+// Subscribe subscribes to a service until the matching Unsubscribe.
+func (t *NamingTable) Subscribe(name string) error {
 	if !ValidService(name) {
 		return fmt.Errorf("invalid service name %.80q; expected NAMESPACE/NAME", name)
 	}
@@ -169,8 +169,8 @@ func (t *NamingTable) Hold(name string) error {
 	return nil
 }
 
-// Drop undoes a successful Hold.
-func (t *NamingTable) Drop(name string) {
+// Unsubscribe undoes a successful Subscribe.
+func (t *NamingTable) Unsubscribe(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e := t.all[name]; e != nil {
@@ -227,7 +227,7 @@ func (t *NamingTable) set(known map[string][]trust.ID) {
 
 // ask schedules a request with the changed subscriptions. The caller holds mu.
 func (t *NamingTable) ask() {
-	t.asked = nil
+	t.subscribed = nil
 	if t.waiting {
 		return
 	}
@@ -236,34 +236,34 @@ func (t *NamingTable) ask() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.waiting = false
-		t.asks.Notify()
+		t.subscribedChanged.Notify()
 	})
 }
 
-// Asked returns the subscribed services, sorted, and a channel that is closed when they change. Callers must not modify
+// Subscriptions returns the subscribed services, sorted, and a channel that is closed when they change. Callers must not modify
 // the slice.
-func (t *NamingTable) Asked() ([]string, <-chan struct{}) {
+func (t *NamingTable) Subscriptions() ([]string, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.asked == nil {
-		t.rebuildAsked()
+	if t.subscribed == nil {
+		t.rebuildSubscribed()
 	}
-	return t.asked, t.asks.Next()
+	return t.subscribed, t.subscribedChanged.Next()
 }
 
-// rebuildAsked lists the subscribed services and removes those that are gone. The caller holds mu.
-func (t *NamingTable) rebuildAsked() {
+// rebuildSubscribed lists the subscribed services and removes those that are gone. The caller holds mu.
+func (t *NamingTable) rebuildSubscribed() {
 	var gone []string
-	t.asked = make([]string, 0, len(t.all))
+	t.subscribed = make([]string, 0, len(t.all))
 	for name, e := range t.all {
 		if e.gone {
 			gone = append(gone, name)
 			continue
 		}
 		e.asked = true
-		t.asked = append(t.asked, name)
+		t.subscribed = append(t.subscribed, name)
 	}
-	slices.Sort(t.asked)
+	slices.Sort(t.subscribed)
 	if len(gone) == 0 {
 		return
 	}

@@ -40,7 +40,7 @@ func (t *NamingTable) text() string {
 }
 
 func (t *NamingTable) askedFor() string {
-	asked, _ := t.Asked()
+	asked, _ := t.Subscriptions()
 	return strings.Join(asked, " ")
 }
 
@@ -67,7 +67,7 @@ func (t *NamingTable) take(x *testing.T, want string, all ...*chanceryv1.Service
 func hold(x *testing.T, t *NamingTable, names ...string) {
 	x.Helper()
 	for _, name := range names {
-		if err := t.Hold(name); err != nil {
+		if err := t.Subscribe(name); err != nil {
 			x.Fatal(err)
 		}
 	}
@@ -108,25 +108,25 @@ func TestWhatIsAskedFor(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go n.Run(ctx)
-		_, told := n.Asked()
+		_, told := n.Subscriptions()
 		start := time.Now()
 		hold(t, n, "foo/b", "foo/a", "foo/b")
 		<-told
 		if since := time.Since(start); since > 100*time.Millisecond || n.askedFor() != "foo/a foo/b" {
 			t.Errorf("after %s asked for is %q", since, n.askedFor())
 		}
-		_, told = n.Asked()
+		_, told = n.Subscriptions()
 		hold(t, n, "foo/a") // already subscribed
 		n.Take([]*chanceryv1.ServiceIdentities{said("foo/a", "spiffe://td/a"), said("foo/b", "spiffe://td/b")})
-		n.Drop("foo/a")
-		n.Drop("foo/b")
+		n.Unsubscribe("foo/a")
+		n.Unsubscribe("foo/b")
 		time.Sleep(2 * unsubscribeDelay)
 		select {
 		case <-told:
 			t.Error("something was told")
 		default:
 		}
-		n.Drop("foo/b")
+		n.Unsubscribe("foo/b")
 		time.Sleep(unsubscribeDelay / 2)
 		if n.askedFor() != "foo/a foo/b" || n.text() != "foo/a=spiffe://td/a foo/b=spiffe://td/b" {
 			t.Errorf("for a while asked for is %q, known %q", n.askedFor(), n.text())
@@ -150,8 +150,8 @@ func TestAServiceIsWantedAgain(t *testing.T) {
 		hold(t, n, "foo/a", "foo/b")
 		n.askedFor()
 		n.Take([]*chanceryv1.ServiceIdentities{said("foo/a", "spiffe://td/a"), said("foo/b", "spiffe://td/b")})
-		n.Drop("foo/a")
-		n.Drop("foo/b")
+		n.Unsubscribe("foo/a")
+		n.Unsubscribe("foo/b")
 		time.Sleep(unsubscribeDelay)
 		n.sweep(time.Now())
 		n.sweep(time.Now())
@@ -167,7 +167,7 @@ func TestAServiceIsWantedAgain(t *testing.T) {
 		for i := range 3 * maxServices { // subscriptions that are dropped before any server sees them
 			name := fmt.Sprintf("churn/%d", i)
 			hold(t, n, name)
-			n.Drop(name)
+			n.Unsubscribe(name)
 		}
 		if len(n.all) > maxServices || n.leaving != 0 {
 			t.Errorf("%d services are kept, %d about to go", len(n.all), n.leaving)
@@ -183,18 +183,18 @@ func TestThereIsRoomForSoMany(t *testing.T) {
 			hold(t, n, fmt.Sprintf("foo/%04d", i))
 			time.Sleep(time.Millisecond)
 		}
-		if err := n.Hold("foo/more"); err == nil || !strings.Contains(err.Error(), "limit of 2000 subscribed services") {
+		if err := n.Subscribe("foo/more"); err == nil || !strings.Contains(err.Error(), "limit of 2000 subscribed services") {
 			t.Errorf("one too many: %v", err)
 		}
-		n.Drop("foo/0007")
+		n.Unsubscribe("foo/0007")
 		time.Sleep(time.Second)
-		n.Drop("foo/0003")
+		n.Unsubscribe("foo/0003")
 		hold(t, n, "foo/more") // replaces the service that has been unused for longest
 		if asked := n.askedFor(); strings.Contains(asked, "foo/0007") || !strings.Contains(asked, "foo/0003") || !strings.Contains(asked, "foo/more") {
 			t.Error("the wrong one has given way")
 		}
 		for _, bad := range []string{"", "foo", "/a", "a/", "a/b/c", "a/b c", "a/\x00", "a/" + strings.Repeat("x", maxService)} {
-			if n.Hold(bad) == nil {
+			if n.Subscribe(bad) == nil {
 				t.Errorf("%.30q is asked for", bad)
 			}
 		}

@@ -12,12 +12,12 @@ import (
 
 func TestAnOvertakenUpdateIsAnErrorOnlyIfItLasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		anchor, log := open(t, t.TempDir())
+		pinnedState, log := open(t, t.TempDir())
 		key := newKey()
 		root := newRoot("root")
-		must(anchor.Take(bundle(2, root), sign(key, bundle(2, root)))) // came with an SVID
+		must(pinnedState.Take(bundle(2, root), sign(key, bundle(2, root)))) // came with an SVID
 		w := &syncStream{
-			Client: New(Config{Anchor: anchor, Logger: slog.New(slog.NewTextHandler(log, nil))}),
+			Client: New(Config{PinnedTrust: pinnedState, Logger: slog.New(slog.NewTextHandler(log, nil))}),
 			state:  &chanceryv1.SyncRequest{Acknowledged: 1}, newest: 1,
 		}
 		w.applyTrust(&chanceryv1.SyncUpdate{Version: 2, Bundle: bundle(1, root), SignedBundle: sign(key, bundle(1, root))})

@@ -32,7 +32,7 @@ func NewParent(c Config) *Parent {
 }
 
 // Anchor returns the pinned trust state.
-func (p *Parent) Anchor() *Anchor { return p.client.config.Anchor }
+func (p *Parent) Anchor() *PinnedTrust { return p.client.config.PinnedTrust }
 
 // Sign submits a PKCS #10 request in DER. It returns the unverified chain, the new issuer's certificate first.
 func (p *Parent) Sign(ctx context.Context, csr []byte) ([]*x509.Certificate, error) {

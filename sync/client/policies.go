@@ -62,18 +62,18 @@ type PolicyTable struct {
 	config PolicyConfig
 	file   tableFile
 
-	mu           sync.Mutex // guards all below
-	workload     policy.Workload
-	key          string
-	set          *policy.Set    // in effect; nil for none
-	number       uint64         // from Enforce, for set
-	fromServer   bool           // set came from the current server
-	acknowledged uint64         // that server's generation that all consumers have, or 0
-	refused      *PolicyRefused // the last set, if it was rejected
-	askedChanged notify.Guarded // the result of Asked has changed
-	known        readings       // highest resource versions of the accepted sets
-	grace        gracePeriod    // holds the last set, if it was rejected as older
-	wake         chan struct{}  // signals Run to save
+	mu                sync.Mutex // guards all below
+	workload          policy.Workload
+	key               string
+	set               *policy.Set      // in effect; nil for none
+	number            uint64           // from Enforce, for set
+	fromServer        bool             // set came from the current server
+	acknowledged      uint64           // that server's generation that all consumers have, or 0
+	refused           *PolicyRefused   // the last set, if it was rejected
+	subscribedChanged notify.Guarded   // the result of Subscriptions has changed
+	known             resourceVersions // highest resource versions of the accepted sets
+	grace             gracePeriod      // holds the last set, if it was rejected as older
+	wake              chan struct{}    // signals Run to save
 }
 
 // PolicyRefused is a set that was refused, and why.
@@ -84,9 +84,9 @@ type PolicyRefused struct {
 
 // policiesFile is the stored format.
 type policiesFile struct {
-	Format   int             `json:"format"`
-	Set      json.RawMessage `json:"set"`
-	Readings []reading       `json:"readings,omitempty"` // lower bounds of the set's resource versions
+	Format           int             `json:"format"`
+	Set              json.RawMessage `json:"set"`
+	ResourceVersions []storedVersion `json:"readings,omitempty"` // lower bounds of the set's resource versions
 }
 
 // OpenPolicies loads the cache file and enforces its set. A file that is unreadable or for another workload is logged
@@ -98,8 +98,8 @@ func OpenPolicies(c PolicyConfig) *PolicyTable {
 	t.key = keyOf(c.Workload)
 	t.file.CacheFile = CacheFile{
 		Path: c.File, Logger: c.Logger,
-		Useless: "cannot load the cached policies; all requests are denied until a server sends policies",
-		Lost:    "cannot save the policies; a restart would load the previous ones",
+		ReadFailed: "cannot load the cached policies; all requests are denied until a server sends policies",
+		Lost:       "cannot save the policies; a restart would load the previous ones",
 	}
 	t.file.Read(maxPoliciesFile, t.load)
 	return t
@@ -120,12 +120,12 @@ func (t *PolicyTable) load(data []byte) error {
 }
 
 // parse reads a file, strictly.
-func (t *PolicyTable) parse(data []byte) (*policy.Set, readings, error) {
+func (t *PolicyTable) parse(data []byte) (*policy.Set, resourceVersions, error) {
 	var c policiesFile
 	if err := strictjson.Kept(data, maxPoliciesFile, policiesFormat, &c, &c.Format); err != nil {
 		return nil, nil, err
 	}
-	known, err := fileReadings(c.Readings)
+	known, err := fileVersions(c.ResourceVersions)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -191,11 +191,11 @@ func (t *PolicyTable) forget() {
 	t.acknowledged = 0
 	t.refused = nil
 	t.grace.drop()
-	t.askedChanged.Notify()
+	t.subscribedChanged.Notify()
 }
 
-// Asked returns the subscription with its report, and a channel that is closed when that changes.
-func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
+// Subscriptions returns the subscription with its report, and a channel that is closed when that changes.
+func (t *PolicyTable) Subscriptions() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 	state, _ := t.config.State()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -228,7 +228,7 @@ func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 			Consumer: text.Clip(r.GetConsumer(), maxResource), Why: text.Clip(r.GetWhy(), maxWhy),
 		})
 	}
-	return []*chanceryv1.PolicyWorkload{w}, t.askedChanged.Next()
+	return []*chanceryv1.PolicyWorkload{w}, t.subscribedChanged.Next()
 }
 
 // updateAcknowledged updates and returns the generation that all consumers have. The caller holds mu.
@@ -256,15 +256,15 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	if s.GetKey() != t.key { // for earlier labels
 		return
 	}
-	defer t.askedChanged.Notify()
+	defer t.subscribedChanged.Notify()
 	set, err := t.read(s.GetSet())
 	if err == nil && set.Generation != s.GetGeneration() {
 		err = fmt.Errorf("the policy set has generation %d, but the update declares %d",
 			set.Generation, s.GetGeneration())
 	}
-	var sent readings
+	var sent resourceVersions
 	if err == nil {
-		sent, err = updateReadings(s.GetReadings())
+		sent, err = updateVersions(s.GetReadings())
 	}
 	var overruled *olderError // set if the set is older, but its grace period is over
 	if err == nil {
@@ -331,12 +331,12 @@ func same(a, b *policy.Set) bool {
 
 // PolicyStatus is the table's state, for display.
 type PolicyStatus struct {
-	Workload policy.Workload
-	Set      *policy.Set    // nil: nothing is known
-	Said     bool           // Set came from the current server
-	Refused  *PolicyRefused // nil if the last set was accepted
-	Older    bool           // it was refused as older
-	State    PolicyState
+	Workload          policy.Workload
+	Set               *policy.Set    // nil: nothing is known
+	FromCurrentServer bool           // Set came from the current server
+	Refused           *PolicyRefused // nil if the last set was accepted
+	Older             bool           // it was refused as older
+	State             PolicyState
 }
 
 // Status returns the table's state.
@@ -345,7 +345,7 @@ func (t *PolicyTable) Status() PolicyStatus {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return PolicyStatus{
-		Workload: t.workload, Set: t.set, Said: t.fromServer, Refused: t.refused, Older: t.grace.set != nil,
+		Workload: t.workload, Set: t.set, FromCurrentServer: t.fromServer, Refused: t.refused, Older: t.grace.set != nil,
 		State: state,
 	}
 }
@@ -357,7 +357,7 @@ func (t *PolicyTable) Run(ctx context.Context) error {
 		for changed := (<-chan struct{})(nil); ctx.Err() == nil; pause(ctx, policyReportInterval, changed) {
 			_, changed = t.config.State() // before the report, so that no change is missed
 			t.mu.Lock()
-			t.askedChanged.Notify()
+			t.subscribedChanged.Notify()
 			t.mu.Unlock()
 		}
 	})

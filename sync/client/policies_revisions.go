@@ -12,34 +12,34 @@ import (
 )
 
 const (
-	maxReadings = 300
-	maxCluster  = 253
-	maxKind     = 63
+	maxResourceVersions = 300
+	maxCluster          = 253
+	maxKind             = 63
 )
 
 // revisionKey identifies a watch. Versions are compared per cluster and kind: with a single number, a server whose
 // watch of one kind hangs would look current because of another kind.
 type revisionKey struct{ cluster, kind string }
 
-// readings holds the highest resourceVersion observed by each watch. It is immutable.
-type readings map[revisionKey]uint64
+// resourceVersions holds the highest resourceVersion observed by each watch. It is immutable.
+type resourceVersions map[revisionKey]uint64
 
-// reading is the stored form of one entry of readings.
-type reading struct {
+// storedVersion is the stored form of one entry of readings.
+type storedVersion struct {
 	Cluster  string `json:"cluster"`
 	Kind     string `json:"kind"`
 	Revision uint64 `json:"revision"`
 }
 
 // add validates a reading and adds it. It is only for readings that are still being built.
-func (r readings) add(one reading) error {
+func (r resourceVersions) add(one storedVersion) error {
 	at := revisionKey{one.Cluster, one.Kind}
 	_, duplicate := r[at]
 	validCluster := one.Cluster != "" && len(one.Cluster) <= maxCluster
 	validKind := one.Kind != "" && len(one.Kind) <= maxKind
 	switch {
-	case len(r) >= maxReadings:
-		return fmt.Errorf("more than %d resource versions", maxReadings)
+	case len(r) >= maxResourceVersions:
+		return fmt.Errorf("more than %d resource versions", maxResourceVersions)
 	case !validCluster || !validKind:
 		return fmt.Errorf(
 			"resource version has a cluster name of %d bytes and a kind of %d bytes; expected 1 to %d and 1 to %d",
@@ -51,9 +51,9 @@ func (r readings) add(one reading) error {
 	return nil
 }
 
-// fileReadings validates the readings of a cache file.
-func fileReadings(kept []reading) (readings, error) {
-	all := readings{}
+// fileVersions validates the readings of a cache file.
+func fileVersions(kept []storedVersion) (resourceVersions, error) {
+	all := resourceVersions{}
 	for _, one := range kept {
 		if err := all.add(one); err != nil {
 			return nil, err
@@ -62,11 +62,11 @@ func fileReadings(kept []reading) (readings, error) {
 	return all, nil
 }
 
-// updateReadings validates the readings of a server's update.
-func updateReadings(sent []*chanceryv1.PolicyReading) (readings, error) {
-	all := readings{}
+// updateVersions validates the readings of a server's update.
+func updateVersions(sent []*chanceryv1.PolicyReading) (resourceVersions, error) {
+	all := resourceVersions{}
 	for _, s := range sent {
-		if err := all.add(reading{s.GetCluster(), s.GetKind(), s.GetRevision()}); err != nil {
+		if err := all.add(storedVersion{s.GetCluster(), s.GetKind(), s.GetRevision()}); err != nil {
 			return nil, err
 		}
 	}
@@ -74,11 +74,11 @@ func updateReadings(sent []*chanceryv1.PolicyReading) (readings, error) {
 }
 
 // list returns the readings in their stored form, sorted.
-func (r readings) list() (all []reading) {
+func (r resourceVersions) list() (all []storedVersion) {
 	for at, revision := range r {
-		all = append(all, reading{at.cluster, at.kind, revision})
+		all = append(all, storedVersion{at.cluster, at.kind, revision})
 	}
-	slices.SortFunc(all, func(x, y reading) int {
+	slices.SortFunc(all, func(x, y storedVersion) int {
 		return cmp.Or(strings.Compare(x.Cluster, y.Cluster), strings.Compare(x.Kind, y.Kind))
 	})
 	return all
@@ -86,17 +86,17 @@ func (r readings) list() (all []reading) {
 
 // with returns the readings after a set with the readings sent was accepted. It keeps the higher value of each, unless
 // the set was accepted although it is older.
-func (r readings) with(sent readings, acceptedOlder bool) readings {
+func (r resourceVersions) with(sent resourceVersions, acceptedOlder bool) resourceVersions {
 	next := maps.Clone(r)
 	if next == nil {
-		next = readings{}
+		next = resourceVersions{}
 	}
 	for at, n := range sent {
 		if acceptedOlder || n > next[at] {
 			next[at] = n
 		}
 	}
-	if len(next) > maxReadings { // the others are from clusters that are no longer watched
+	if len(next) > maxResourceVersions { // the others are from clusters that are no longer watched
 		return sent
 	}
 	return next

@@ -43,8 +43,8 @@ func (t *PolicyTable) hear(x *testing.T, s *policy.Set, read ...*chanceryv1.Poli
 	t.Take([]*chanceryv1.PolicySet{{Key: t.asked().GetKey(), Generation: s.Generation, Set: data, Readings: read}})
 }
 
-// told formats the newer resource versions and the rejections that the agent reports to the server.
-func (t *PolicyTable) told() string {
+// describeNewer formats the newer resource versions and the rejections that the agent reports to the server.
+func (t *PolicyTable) describeNewer() string {
 	w := t.asked()
 	var out []string
 	for _, r := range w.GetNewer() {
@@ -70,17 +70,17 @@ func TestOlderSetsAreRefused(t *testing.T) {
 		n.hear(t, setFor(web, 90, "a"), failing("east", 104))
 		eq(t, "after an older word", p.enforced(), "[a deny]")
 	}
-	if told := n.told(); !strings.HasPrefix(told, "east/AuthorizationPolicy/105; ") || !strings.Contains(told, `of cluster "east" up to revision 104, but another server had reached 105`) || !strings.HasSuffix(told, "the server's watch is failing") {
+	if told := n.describeNewer(); !strings.HasPrefix(told, "east/AuthorizationPolicy/105; ") || !strings.Contains(told, `of cluster "east" up to revision 104, but another server had reached 105`) || !strings.HasSuffix(told, "the server's watch is failing") {
 		t.Errorf("the server is told %q", told)
 	}
-	if s := n.Status(); !s.Older || !n.Older() || s.Said || s.Refused.Generation != 90 || n.asked().GetAcknowledged() != 0 {
+	if s := n.Status(); !s.Older || !n.Older() || s.FromCurrentServer || s.Refused.Generation != 90 || n.asked().GetAcknowledged() != 0 {
 		t.Errorf("it is %+v", s)
 	}
 	eq(t, "times that it is logged", strings.Count(log.String(), "rejected policies"), 1)
 
 	n.hear(t, setFor(web, 91, "a", "deny"), at("east", 104))
-	eq(t, "told once it says the same, though of less", n.told(), "")
-	eq(t, "said", n.Status().Said, true)
+	eq(t, "told once it says the same, though of less", n.describeNewer(), "")
+	eq(t, "said", n.Status().FromCurrentServer, true)
 	n.hear(t, setFor(web, 92, "a"), at("east", 104)) // the highest version seen is still 105
 	eq(t, "after an older word once more", p.enforced(), "[a deny]")
 	n.Take([]*chanceryv1.PolicySet{{Key: n.asked().GetKey(), Generation: 93, Set: []byte("{")}})
@@ -102,7 +102,7 @@ func TestOlderIsByClusterAndKind(t *testing.T) {
 	n.hear(t, setFor(web, 1, "a"), at("east", 100), at("west", 50))
 	n.hear(t, setFor(web, 2, "b"), at("east", 101), at("west", 49))
 	eq(t, "one cluster is older", p.enforced(), "[a]")
-	eq(t, "the server is told of that one", strings.SplitN(n.told(), ";", 2)[0], "west/AuthorizationPolicy/50")
+	eq(t, "the server is told of that one", strings.SplitN(n.describeNewer(), ";", 2)[0], "west/AuthorizationPolicy/50")
 	n.hear(t, setFor(web, 3, "b"), at("east", 100), at("north", 1))
 	eq(t, "what both know is as new", p.enforced(), "[b]")
 	n.hear(t, setFor(web, 4, "c"), at("west", 49))
@@ -246,7 +246,7 @@ func TestOlderGrace(t *testing.T) {
 		if text := log.String(); strings.Count(text, "level=ERROR") != 1 || !strings.Contains(text, "accepting older policies") || !strings.Contains(text, "up to revision 100, but another server had reached 300") {
 			t.Errorf("the log is %s", text)
 		}
-		eq(t, "told", n.told(), "")
+		eq(t, "told", n.describeNewer(), "")
 		n.hear(t, setFor(web, 3, "b"), at("east", 101))
 		eq(t, "its revisions count from then on", p.enforced(), "[b]")
 
@@ -362,7 +362,7 @@ func TestOlderOverRestarts(t *testing.T) {
 }
 
 // TestReadingsAreBounded checks that a set with too many, duplicate or malformed resource versions is rejected, and
-// that the agent remembers at most maxReadings versions.
+// that the agent remembers at most maxResourceVersions versions.
 func TestReadingsAreBounded(t *testing.T) {
 	p := newProxies()
 	n := p.open("", web, nil)
@@ -372,9 +372,9 @@ func TestReadingsAreBounded(t *testing.T) {
 		}
 		return all
 	}
-	n.hear(t, setFor(web, 1, "a"), many(0, maxReadings)...)
+	n.hear(t, setFor(web, 1, "a"), many(0, maxResourceVersions)...)
 	for name, wrong := range map[string][]*chanceryv1.PolicyReading{
-		"too many":   many(0, maxReadings+1),
+		"too many":   many(0, maxResourceVersions+1),
 		"twice":      {at("east", 1), at("east", 2)},
 		"no name":    {at("", 1)},
 		"long name":  {at(strings.Repeat("x", maxCluster+1), 1)},
@@ -384,7 +384,7 @@ func TestReadingsAreBounded(t *testing.T) {
 		n.hear(t, setFor(web, 2, "b"), wrong...)
 		eq(t, name, p.enforced(), "[a]")
 	}
-	n.hear(t, setFor(web, 3, "b"), many(maxReadings, maxReadings)...)
+	n.hear(t, setFor(web, 3, "b"), many(maxResourceVersions, maxResourceVersions)...)
 	eq(t, "others", p.enforced(), "[b]")
-	eq(t, "how much is known", len(n.known), maxReadings)
+	eq(t, "how much is known", len(n.known), maxResourceVersions)
 }

@@ -153,7 +153,7 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 			}
 		}
 	}
-	until("it is taken", func(s client.PolicyStatus) bool { return s.Said })
+	until("it is taken", func(s client.PolicyStatus) bool { return s.FromCurrentServer })
 	st.end <- status.Error(codes.Unavailable, "stopping")
 	stale, to := nextOf(t, a, b)
 	if to == at {
@@ -179,5 +179,5 @@ func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 	}
 	mu.Unlock()
 	say(last, policy.Disable)
-	until("it is taken", func(s client.PolicyStatus) bool { return s.Said && s.Set.Peer.Mode == policy.Disable })
+	until("it is taken", func(s client.PolicyStatus) bool { return s.FromCurrentServer && s.Set.Peer.Mode == policy.Disable })
 }

@@ -103,7 +103,7 @@ func (t *PolicyTable) say(x *testing.T, s *policy.Set) {
 }
 
 func (t *PolicyTable) asked() *chanceryv1.PolicyWorkload {
-	all, _ := t.Asked()
+	all, _ := t.Subscriptions()
 	return all[0]
 }
 
@@ -172,7 +172,7 @@ func TestPoliciesD26TheLastWordStands(t *testing.T) {
 	n = p.open(file, renamed, nil)
 	eq(t, "after a restart", p.enforced(), "[c]")
 	eq(t, "acknowledged", n.asked().GetAcknowledged(), 0)
-	if s := n.Status(); s.Said || s.Set.Workload.Name != "web-2" {
+	if s := n.Status(); s.FromCurrentServer || s.Set.Workload.Name != "web-2" {
 		t.Errorf("after a restart it is %+v", s)
 	}
 	for _, w := range []policy.Workload{other, {Namespace: "bar", ServiceAccount: "web", Labels: web.Labels}, {Namespace: "foo", ServiceAccount: "web"}} {
@@ -226,7 +226,7 @@ func TestOtherLabels(t *testing.T) {
 	n.say(t, setFor(web, 5, "a"))
 	other := web
 	other.Labels = map[string]string{"app": "web", "version": "2"}
-	_, changed := n.Asked()
+	_, changed := n.Subscriptions()
 	n.SetWorkload(web)
 	select {
 	case <-changed:
@@ -277,7 +277,7 @@ func TestRun(t *testing.T) {
 
 		told := 0
 		for i := range 100 { // 100 changes in one second
-			_, changed := n.Asked()
+			_, changed := n.Subscriptions()
 			p.say(PolicyState{Taken: uint64(i), Consumers: 1})
 			time.Sleep(10 * time.Millisecond)
 			select {
@@ -289,7 +289,7 @@ func TestRun(t *testing.T) {
 		if told < 3 || told > 6 {
 			t.Errorf("within a second it is told %d times", told)
 		}
-		_, changed := n.Asked()
+		_, changed := n.Subscriptions()
 		p.say(PolicyState{Taken: 1, Consumers: 77})
 		<-changed
 		eq(t, "the last state is told", n.asked().GetConsumers(), 77)

@@ -53,7 +53,7 @@ func resourceTypes(c *Config, s *SyncConfig) (types []resourceType) {
 		types = append(types, meshResource{table: c.Mesh})
 	}
 	if c.JWT != nil {
-		types = append(types, &jwtResource{table: c.JWT, anchor: c.Anchor, logger: c.Logger})
+		types = append(types, &jwtResource{table: c.JWT, pinned: c.PinnedTrust, logger: c.Logger})
 	}
 	if s.Report != nil {
 		types = append(types, &queriesResource{report: s.Report})
@@ -122,7 +122,7 @@ type namingResource struct {
 }
 
 func (r namingResource) subscribe(m *chanceryv1.SyncRequest) (changed <-chan struct{}) {
-	m.Services, changed = r.table.Asked()
+	m.Services, changed = r.table.Subscriptions()
 	return changed
 }
 
@@ -135,7 +135,7 @@ type policyResource struct {
 }
 
 func (r policyResource) subscribe(m *chanceryv1.SyncRequest) (changed <-chan struct{}) {
-	m.Workloads, changed = r.table.Asked()
+	m.Workloads, changed = r.table.Subscriptions()
 	return changed
 }
 

@@ -106,8 +106,8 @@ func (s *Servers) order(all []Address) []Address {
 	return out[:min(len(out), maxTries)]
 }
 
-// Note records whether a server should be tried last for a while.
-func (s *Servers) Note(a Address, bad bool) {
+// Record records whether a server should be tried last for a while.
+func (s *Servers) Record(a Address, bad bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !bad {

@@ -48,10 +48,10 @@ func (c *Client) callOverStream(
 		return true, nil
 	case refused && !retryable(err) && r.Code != codes.Unauthenticated:
 		// the newest SVID may work where the token does not
-		c.servers.Note(s.To, avoids(err))
+		c.servers.Record(s.To, avoids(err))
 		return true, err
 	case retryable(err):
-		c.servers.Note(s.To, true)
+		c.servers.Record(s.To, true)
 	}
 	c.config.Logger.Debug("renewal over the Sync connection failed; opening a new connection",
 		"server", s.To.String(), "reason", err.Error())

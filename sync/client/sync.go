@@ -128,7 +128,7 @@ func (c *Client) OnJournaled(f func(uint64)) { c.journaled = f }
 // Restore verifies an update that SyncConfig.Applied received in an earlier run, and returns its roots and CRLs. It
 // fails if the update is older than the pinned trust state.
 func (c *Client) Restore(u *chanceryv1.SyncUpdate) (*trust.Bundle, error) {
-	if !c.config.Anchor.Pinned() {
+	if !c.config.PinnedTrust.Pinned() {
 		return nil, errors.New("no bundle key is pinned")
 	}
 	bundle, err := c.readUpdate(u, time.Now())
@@ -301,7 +301,7 @@ func (c *Client) runStream(
 // forgetOverruled drops the versions that servers of an overruled key have sent. A thief may have raised them beyond
 // any real one.
 func (c *Client) forgetOverruled(s SyncConfig) {
-	era := c.config.Anchor.currentEra()
+	era := c.config.PinnedTrust.currentEra()
 	c.mu.Lock()
 	ended := c.era != era
 	if ended {
@@ -327,7 +327,7 @@ func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 	if u.GetVersion() == 0 {
 		return
 	}
-	w.active.Ask(u.GetReissue())
+	w.active.RequestReissue(u.GetReissue())
 	w.seeCheckpoints(u.GetCheckpoints(), w.known)
 	w.seeMark(u.GetDocumentMark())
 	w.applyTrust(u)
@@ -336,7 +336,7 @@ func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 
 // applyFederation applies federated bundles. An error in them does not affect roots and CRLs.
 func (w *syncStream) applyFederation(m *chanceryv1.SignedFederation) {
-	f := w.Client.config.Foreign
+	f := w.Client.config.Federation
 	if f == nil || m == nil {
 		return
 	}
@@ -385,7 +385,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	w.state.DocumentMark = w.highest()
 	w.state.NearLimits = w.Client.config.Metrics.nearLimits()
 	next.findings = w.Client.config.Metrics.addSelfReport(w.state)
-	w.state.RecoveryKey = w.Client.config.Anchor.recoveryKey()
+	w.state.RecoveryKey = w.Client.config.PinnedTrust.recoveryKey()
 	if w.config.Consumers != nil {
 		w.state.Consumers, next.consumers = w.config.Consumers()
 	}
@@ -601,7 +601,7 @@ func (w *syncStream) mayCatchUp() bool {
 
 // overtaken reports whether the agent has newer roots than the stream has delivered.
 func (w *syncStream) overtaken() bool {
-	newest := w.Client.config.Anchor.Bundle()
+	newest := w.Client.config.PinnedTrust.Bundle()
 	return w.newest != 0 && newest != nil && newest.Generation() > w.newest
 }
 
@@ -634,7 +634,7 @@ func (w *syncStream) recheckEndorsement() {
 		return
 	}
 	info, _ := p.AuthInfo.(credentials.TLSInfo)
-	err := w.Client.config.Anchor.VerifyEndorsement(info.State)
+	err := w.Client.config.PinnedTrust.VerifyEndorsement(info.State)
 	if _, is := errors.AsType[*unendorsed](err); is {
 		w.distrust(err)
 	}
@@ -666,7 +666,7 @@ func (c *Client) readUpdate(u *chanceryv1.SyncUpdate, now time.Time) (*trust.Bun
 	c.mu.Lock()
 	last := c.last
 	c.mu.Unlock()
-	return c.config.Anchor.Update(u, last, now)
+	return c.config.PinnedTrust.Update(u, last, now)
 }
 
 // servedOf describes the served SVIDs, in a stable order.

@@ -106,11 +106,11 @@ func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 			var version atomic.Uint64
 			text := func() string { return strings.Repeat("a", int(version.Load())) }
 			h := New(Config{
-				NamingIn: func(_, _ string) ([]string, trust.NamingStanding) {
+				Naming: func(_, _ string) ([]string, trust.NamingStanding) {
 					return []string{"spiffe://td/" + text()}, trust.NamingKnown
 				},
 				Mesh:     mesh,
-				Policies: PolicySource{Follow: func(w policy.Workload) PolicySubscription { return source.Follow(w) }},
+				Policies: PolicySource{Subscribe: func(w policy.Workload) PolicySubscription { return source.Subscribe(w) }},
 			})
 			h.SetMachineEntries(func(_, _, _ string) (*MachineEntry, <-chan struct{}) { return new(MachineEntry), nil })
 			source.Ready("files")
@@ -144,7 +144,7 @@ func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 			}
 			ended := make(chan error, 1)
 			a.revoked.Store(true)
-			go func() { ended <- h.ServeCaller(&caller, a) }()
+			go func() { ended <- h.Serve(&caller, a) }()
 			change()
 			a.requests <- request
 			eq(t, "revoked from the start", a.received(), kept)

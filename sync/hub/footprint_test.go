@@ -68,8 +68,8 @@ func growStack(i int) byte {
 	return padding[len(padding)-1-i]
 }
 
-// A server has up to maxAgents streams. The stack of each doubles if ServeCaller's frame outgrows the room that gRPC's
-// frames leave it; see ServeCaller.
+// A server has up to maxAgents streams. The stack of each doubles if Serve's frame outgrows the room that gRPC's
+// frames leave it; see Serve.
 func TestTheFrameOfAWaitingStreamStaysSmall(t *testing.T) {
 	info, _ := debug.ReadBuildInfo()
 	if runtime.GOARCH != "amd64" || slices.ContainsFunc(info.Settings, func(s debug.BuildSetting) bool {
@@ -87,7 +87,7 @@ func TestTheFrameOfAWaitingStreamStaysSmall(t *testing.T) {
 	var transport grpc.ServerStream = link
 	transport.Context()
 	outside := <-pointers
-	if err := New(Config{}).ServeCaller(&Caller{ID: "a"}, transport); err != nil {
+	if err := New(Config{}).Serve(&Caller{ID: "a"}, transport); err != nil {
 		t.Fatal(err)
 	}
 	<-pointers       // from newStream
@@ -107,7 +107,7 @@ func TestAnIdleStreamTakesTwoGoroutines(t *testing.T) {
 		for i := range streams {
 			link := &idleLink{ctx: t.Context()}
 			go func() {
-				if err := h.ServeCaller(&Caller{ID: fmt.Sprint(i), Node: link}, link); errors.Is(err, ErrBusy) {
+				if err := h.Serve(&Caller{ID: fmt.Sprint(i), Node: link}, link); errors.Is(err, ErrBusy) {
 					t.Error(err)
 				}
 			}()

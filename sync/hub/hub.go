@@ -45,23 +45,23 @@ type Config struct {
 	// Checkpoints returns the latest checkpoint of each issuance log. It is called for each message, because an agent
 	// that saw a later checkpoint elsewhere would take an earlier one for a rollback. Optional.
 	Checkpoints func() []string
-	// Mark returns the high-water mark of the server's document. It is also called for each message. Optional.
-	Mark func() *chanceryv1.DocumentMark
-	// Seen is called when an agent presents a high-water mark above Mark's: the server is behind, its store was rolled
+	// HighWaterMark returns the high-water mark of the server's document. It is also called for each message. Optional.
+	HighWaterMark func() *chanceryv1.DocumentMark
+	// Seen is called when an agent presents a high-water mark above HighWaterMark's: the server is behind, its store was rolled
 	// back, or the mark is forged. It verifies the mark and may block, which delays only that stream. ctx is canceled
 	// when the stream closes. Optional.
 	Seen func(ctx context.Context, mark *chanceryv1.DocumentMark)
-	// NamingIn returns the SPIFFE IDs that may serve a service, "NS/NAME", for a cluster's agents. It must not block. See
+	// Naming returns the SPIFFE IDs that may serve a service, "NS/NAME", for a cluster's agents. It must not block. See
 	// NamingChanged. If it is nil, or returns trust.NamingUnread, agents are sent nothing and keep what another server
 	// sent, because replicas get a config change one at a time.
-	NamingIn func(cluster, service string) ([]string, trust.NamingStanding)
+	Naming func(cluster, service string) ([]string, trust.NamingStanding)
 	// Policies supplies the policies of the workloads that agents subscribe to. If it is unset, agents are sent none.
 	Policies PolicySource
 	// Mesh holds the encoded destinations. If it is nil, agents are sent none.
 	Mesh *notify.Table[[]byte]
-	// MeshIn returns the table for a cluster's agents, or for the machines that its WorkloadEntries describe. It may be
+	// ClusterMesh returns the table for a cluster's agents, or for the machines that its WorkloadEntries describe. It may be
 	// Mesh. For a machine it may be nil, and is then requested again. Optional; without it all agents get Mesh.
-	MeshIn func(cluster string, machine bool) *notify.Table[[]byte]
+	ClusterMesh func(cluster string, machine bool) *notify.Table[[]byte]
 	// Ledger receives the agents' reports about their consumers. Optional.
 	Ledger  *evidence.Ledger
 	Logger  *slog.Logger // nil for none
@@ -73,8 +73,8 @@ type Hub struct {
 	config    Config
 	start     time.Time
 	rejected  prometheus.Counter
-	ending    chan struct{} // closed by Close
-	end       sync.Once     // closes ending
+	closing   chan struct{} // closed by Close
+	closeOnce sync.Once     // closes ending
 	naming    naming
 	jwt       jwtType
 	mesh      meshType
@@ -125,7 +125,7 @@ type update struct {
 // stream is one connected agent.
 type stream struct {
 	id, remote         string
-	quotaKey           string // Caller.ID and Caller.Place
+	quotaKey           string // Caller.ID and Caller.Location
 	sent, acknowledged uint64 // versions
 	refused            string // why the agent rejected the last update, if it did
 	served             servedList
@@ -173,36 +173,36 @@ func New(c Config) *Hub {
 	if c.Checkpoints == nil {
 		c.Checkpoints = func() []string { return nil }
 	}
-	if c.Mark == nil {
-		c.Mark = func() *chanceryv1.DocumentMark { return nil }
+	if c.HighWaterMark == nil {
+		c.HighWaterMark = func() *chanceryv1.DocumentMark { return nil }
 	}
 	if c.Ledger == nil {
 		c.Ledger = evidence.New(evidence.Config{})
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	h := &Hub{
-		config: c, start: time.Now(), ending: make(chan struct{}),
+		config: c, start: time.Now(), closing: make(chan struct{}),
 		streams: map[*stream]struct{}{}, issued: map[holder]lastIssued{},
 		slots: quota.NewKeyed(maxAgents, maxKeyAgents), reportBytes: quota.NewKeyed(maxReportBytes, maxKeyReportBytes),
-		policies: NewPolicyRegistry(PolicyConfig{Follow: c.Policies.Follow, At: c.Policies.At, Logger: c.Logger}),
+		policies: NewPolicyRegistry(PolicyConfig{Subscribe: c.Policies.Subscribe, At: c.Policies.At, Logger: c.Logger}),
 	}
 	h.naming = naming{
 		newServiceRegistry((*chanceryv1.SyncRequest).GetServices, h.naming.encodeService, c.Logger),
-		c.NamingIn,
+		c.Naming,
 	}
 	if c.Mesh != nil {
-		h.mesh = meshType{all: c.Mesh, tableOf: c.MeshIn, server: meshtable.Server{Done: h.ending}}
+		h.mesh = meshType{all: c.Mesh, tableOf: c.ClusterMesh, server: meshtable.Server{Done: h.closing}}
 		limits.DeclareCapacity(c.Metrics, "mesh_topics", h.mesh.server.Usage)
 	}
 	if c.Metrics != nil {
 		h.register(c.Metrics)
 	}
-	c.Ledger.Ask(h.requestReports)
+	c.Ledger.SetReportRequester(h.requestReports)
 	return h
 }
 
 // Close closes all streams, so that a stopping server need not wait for agents.
-func (h *Hub) Close() { h.end.Do(func() { close(h.ending) }) }
+func (h *Hub) Close() { h.closeOnce.Do(func() { close(h.closing) }) }
 
 // nextVersion returns a version above all earlier ones. The caller holds mu.
 func (h *Hub) nextVersion() uint64 {
@@ -239,7 +239,7 @@ func (h *Hub) Ledger() *evidence.Ledger { return h.config.Ledger }
 // Policies returns the agents' reports about the policies of their workloads.
 func (h *Hub) Policies() []PolicyReport { return h.policies.Reports() }
 
-// PolicyProblems returns only the reports that have Trouble, Rejections or Newer. Health checks run often, and
+// PolicyProblems returns only the reports that have Failure, Rejections or Newer. Health checks run often, and
 // would otherwise visit every workload.
 func (h *Hub) PolicyProblems() []PolicyReport { return h.policies.problemReports() }
 
@@ -261,7 +261,7 @@ func (h *Hub) requestReports() {
 // updates are large, and spread over the streams. Call it about once a second.
 func (h *Hub) PushCheckpoints(now time.Time) {
 	all := h.config.Checkpoints()
-	mark := h.config.Mark().GetVersion()
+	mark := h.config.HighWaterMark().GetVersion()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	unchanged := slices.Equal(h.checkpoints, all) && h.markVersion == mark

@@ -36,7 +36,7 @@ type server struct {
 
 func (s server) Sync(g grpc.BidiStreamingServer[chanceryv1.SyncRequest, chanceryv1.SyncUpdate]) error {
 	md, _ := metadata.FromIncomingContext(g.Context())
-	return s.hub.ServeCaller(&Caller{ID: strings.Join(md.Get("id"), ""), Remote: "192.0.2.1:1", Place: "node"}, g)
+	return s.hub.Serve(&Caller{ID: strings.Join(md.Get("id"), ""), Remote: "192.0.2.1:1", Location: "node"}, g)
 }
 
 var checkpoint atomic.Pointer[string] // of the log; nil for none

@@ -23,7 +23,7 @@ func (h *Hub) IstioCRLs(cluster string) (ztunnel, sidecars bool) {
 
 // istioNotEnforcing describes those of the Istio API's identities whose proxies may not enforce CRLs.
 func (h *Hub) istioNotEnforcing(ids []string, now time.Time) (lines []string) {
-	type holders struct{ any, blind, sidecar bool }
+	type holders struct{ any, ignoresCRLs, sidecar bool }
 	byID := map[string]holders{}
 	setups := map[string]enforcement.Setup{}
 	if len(ids) > 0 && h.Ledger() != nil {
@@ -38,12 +38,12 @@ func (h *Hub) istioNotEnforcing(ids []string, now time.Time) (lines []string) {
 			e := dataplane.OfClient(c.API, c.Caller, c.Identity)
 			was := byID[c.Identity]
 			blind := enforcement.Revocation.On(e, setups[c.Cluster]).Outcome != enforcement.Enforced
-			byID[c.Identity] = holders{true, was.blind || blind, was.sidecar || e == dataplane.Istio}
+			byID[c.Identity] = holders{true, was.ignoresCRLs || blind, was.sidecar || e == dataplane.Istio}
 		}
 	}
 	var blind, sidecars []string
 	for _, id := range ids {
-		if of := byID[id]; of.blind || !of.any {
+		if of := byID[id]; of.ignoresCRLs || !of.any {
 			blind = append(blind, id)
 		} else if of.sidecar {
 			sidecars = append(sidecars, id)

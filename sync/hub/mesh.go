@@ -21,7 +21,7 @@ const (
 // to package meshsync.
 type meshType struct {
 	all     *meshtable.Table                                    // Config.Mesh
-	tableOf func(cluster string, machine bool) *meshtable.Table // Config.MeshIn
+	tableOf func(cluster string, machine bool) *meshtable.Table // Config.ClusterMesh
 	server  meshtable.Server
 }
 

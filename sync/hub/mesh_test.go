@@ -122,8 +122,8 @@ func TestAMachineGetsTheTableOfItsEntrysCluster(t *testing.T) {
 }
 
 func TestAgentsCompareOnlyTheVersionsOfTheirCluster(t *testing.T) {
-	all := []Reading{{Cluster: "east", Kind: "A", Revision: 1}, {Cluster: "west", Kind: "A", Revision: 2, Failing: true}}
-	for cluster, want := range map[string][]Reading{"east": all[:1], "west": all[1:], "unwatched": all} {
+	all := []ResourceVersion{{Cluster: "east", Kind: "A", Revision: 1}, {Cluster: "west", Kind: "A", Revision: 2, Failing: true}}
+	for cluster, want := range map[string][]ResourceVersion{"east": all[:1], "west": all[1:], "unwatched": all} {
 		eq(t, cluster, fmt.Sprint(ofCluster(all, cluster)), fmt.Sprint(want))
 	}
 }

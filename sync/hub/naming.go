@@ -18,12 +18,12 @@ const (
 // naming is the resource type for secure naming: the identities that may serve each service.
 type naming struct {
 	*serviceRegistry
-	source func(cluster, service string) ([]string, trust.NamingStanding) // Config.NamingIn
+	source func(cluster, service string) ([]string, trust.NamingStanding) // Config.Naming
 }
 
-// NamingChanged reports that Config.NamingIn may return new results for the given services, or for all if none is given.
+// NamingChanged reports that Config.Naming may return new results for the given services, or for all if none is given.
 // Agents are sent no naming data before the first call, so make it once the source is synced. The caller must not hold
-// a lock that Config.NamingIn takes.
+// a lock that Config.Naming takes.
 func (h *Hub) NamingChanged(services ...string) { h.naming.changed(services) }
 
 // encodeService returns nil if the list cannot be sent in full. Agents then keep the list that they have, because a

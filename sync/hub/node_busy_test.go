@@ -64,7 +64,7 @@ func TestAStreamThatIsNeverIdleGetsItsPods(t *testing.T) {
 			}
 		}
 		publish(t, h, crl("0"))
-		if err := h.ServeCaller(&Caller{ID: "a", Node: link}, link); err != nil || lists < messages-1 {
+		if err := h.Serve(&Caller{ID: "a", Node: link}, link); err != nil || lists < messages-1 {
 			t.Errorf("%d of %d messages had pods; error %v", lists, messages, err)
 		}
 	})

@@ -62,7 +62,7 @@ type turn struct {
 	queued  bool                // the stream was added to reissuer.waiting
 	grant   *grant              // nil until its turn
 	reissue *chanceryv1.Reissue // nil until its turn; every later update includes it
-	told    bool                // an update with reissue was sent
+	sent    bool                // an update with reissue was sent
 }
 
 // message says what a stream's next message has, besides any unsent pods.
@@ -104,7 +104,7 @@ func (h *Hub) next(s *stream, now time.Time) (n message, changed <-chan struct{}
 	s.sent = u.version
 	s.schedule.checkpointsAt = time.Time{}
 	n.reissue = s.schedule.reissue
-	s.schedule.told = s.schedule.reissue != nil
+	s.schedule.sent = s.schedule.reissue != nil
 	return n, nil, time.Time{}
 }
 
@@ -116,7 +116,7 @@ func (h *Hub) isDue(s *stream, u *update, now time.Time) (due bool, again time.T
 		s.schedule.checkpointsAt = now.Add(random.N(time.Duration(len(h.streams))*time.Second/checkpointRate + 1))
 	}
 	checkpointsDue := lacksCheckpoints && !now.Before(s.schedule.checkpointsAt)
-	reissueDue := s.schedule.reissue != nil && !s.schedule.told
+	reissueDue := s.schedule.reissue != nil && !s.schedule.sent
 	if lacksContent || checkpointsDue || reissueDue {
 		return true, time.Time{}
 	}

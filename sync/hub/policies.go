@@ -32,20 +32,20 @@ type PolicySubscription interface {
 
 // PolicyConfig configures a PolicyRegistry.
 type PolicyConfig struct {
-	// Follow subscribes to a workload's policies, and must not block. It may be called twice for equal workloads. If it
+	// Subscribe subscribes to a workload's policies, and must not block. It may be called twice for equal workloads. If it
 	// is nil, agents are sent nothing and keep what another server sent. A subscription costs a goroutine unless it has
 	// the method OnChange, like attach.Subscription.
-	Follow func(policy.Workload) PolicySubscription
+	Subscribe func(policy.Workload) PolicySubscription
 	// At calls look while the inputs of the sets cannot change, and returns the resource versions observed at that
 	// moment, or nil if they are unknown. Optional.
-	At     func(look func()) []Reading
+	At     func(look func()) []ResourceVersion
 	Logger *slog.Logger // nil: nothing is logged
 }
 
 // PolicySource is the part of PolicyConfig that supplies policies.
 type PolicySource struct {
-	Follow func(policy.Workload) PolicySubscription
-	At     func(look func()) []Reading
+	Subscribe func(policy.Workload) PolicySubscription
+	At        func(look func()) []ResourceVersion
 }
 
 // PolicyReport is the state of one workload of one connected agent.
@@ -59,11 +59,11 @@ type PolicyReport struct {
 	Acknowledged uint64
 	Consumers    int
 	Rejections   []*chanceryv1.PolicyRejection // must not be changed
-	Trouble      string                        // why the current set cannot be sent, or empty
+	Failure      string                        // why the current set cannot be sent, or empty
 	// Newer holds the resource versions of the agent's policies if it rejected Set as older, and Read those of Set.
 	// Neither may be modified.
 	Newer []*chanceryv1.PolicyReading
-	Read  []Reading
+	Read  []ResourceVersion
 }
 
 // PolicyRegistry is the resource type for policies. It tracks the workloads that each stream subscribes to, the set it
@@ -111,9 +111,9 @@ type policyItem struct {
 	stream       *PolicyStream
 	entry        *workloadEntry
 	subscription PolicySubscription
-	sent         *policy.Set    // the last set sent, or nil
-	read         []Reading      // resource versions of sent
-	problem      *policyProblem // nil if it has none
+	sent         *policy.Set       // the last set sent, or nil
+	read         []ResourceVersion // resource versions of sent
+	problem      *policyProblem    // nil if it has none
 	acknowledged uint64
 	consumers    uint32
 	changed      atomic.Bool // the set may differ from sent
@@ -147,7 +147,7 @@ func (it *policyItem) size() int { return itemOverhead + len(it.key) + len(it.na
 
 // size returns what the agent's report takes of the quota.
 func (p policyProblem) size() int {
-	size := readingsSize(p.newer)
+	size := versionsSize(p.newer)
 	for _, r := range p.rejections {
 		size += 100 + len(r.GetResource()) + len(r.GetConsumer()) + len(r.GetWhy())
 	}
@@ -186,7 +186,7 @@ func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
 	return s.policies
 }
 
-func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) { s.Ask(m.GetWorkloads()) }
+func (s *PolicyStream) subscribe(m *chanceryv1.SyncRequest) { s.Subscribe(m.GetWorkloads()) }
 
 // Close releases the stream's subscriptions.
 func (s *PolicyStream) Close() {
@@ -201,10 +201,10 @@ func (s *PolicyStream) Close() {
 	delete(d.streams, s)
 }
 
-// Ask replaces the stream's subscriptions and reports. They must have passed CheckWorkloads.
-func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
+// Subscribe replaces the stream's subscriptions and reports. They must have passed CheckWorkloads.
+func (s *PolicyStream) Subscribe(workloads []*chanceryv1.PolicyWorkload) {
 	d := s.registry
-	if d.config.Follow == nil {
+	if d.config.Subscribe == nil {
 		return
 	}
 	var registrations *chanceryv1.MachineRegistrations
@@ -338,7 +338,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 	var b syncwire.Batch
 	sets, read := d.current(due)
 	read = ofCluster(read, s.cluster)
-	readings := encodeReadings(read)
+	readings := encodeVersions(read)
 	for i, it := range due {
 		if sets[i] == nil || (sets[i] == it.sent && !it.resend) {
 			continue
@@ -428,7 +428,7 @@ func (it *policyItem) describe() PolicyReport {
 	p := it.failure()
 	return PolicyReport{
 		Agent: it.stream.agent, Remote: it.stream.remote, Workload: it.workload(), Set: it.sent,
-		Trouble: p.failure, Acknowledged: it.acknowledged, Consumers: int(it.consumers),
+		Failure: p.failure, Acknowledged: it.acknowledged, Consumers: int(it.consumers),
 		Rejections: p.rejections, Newer: p.newer, Read: it.read,
 	}
 }

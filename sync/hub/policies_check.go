@@ -82,7 +82,7 @@ func check(w *chanceryv1.PolicyWorkload) error {
 				len(r.GetResource()), len(r.GetConsumer()), len(r.GetWhy()), maxKey, maxKey, maxWhy)
 		}
 	}
-	if err := checkReadings(w.GetNewer()); err != nil {
+	if err := checkVersions(w.GetNewer()); err != nil {
 		return wrong("%v", err)
 	}
 	if _, err := read(w); err != nil {

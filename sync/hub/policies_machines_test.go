@@ -55,7 +55,7 @@ func TestAMachineGetsOnlyWhatItsRegistrationsAndEntriesGrant(t *testing.T) {
 		source.Ready("files")
 		h := New(Config{
 			Mesh:     table,
-			Policies: PolicySource{Follow: func(w policy.Workload) PolicySubscription { return source.Follow(w) }},
+			Policies: PolicySource{Subscribe: func(w policy.Workload) PolicySubscription { return source.Subscribe(w) }},
 		})
 		defer h.Close()
 		var entry atomic.Pointer[MachineEntry]
@@ -112,7 +112,7 @@ func TestAMachinesSubscriptionIsNotTakenForASidecars(t *testing.T) {
 		a := w.open("a")
 		asked := workload("1", "web", "")
 		asked.PodUid = mesh.MachinePodUID
-		a.Ask([]*chanceryv1.PolicyWorkload{asked})
+		a.Subscribe([]*chanceryv1.PolicyWorkload{asked})
 		eq(t, "sent", a.told(), "")
 	})
 }

@@ -14,50 +14,50 @@ import (
 
 // Limits on reported resource versions.
 const (
-	MaxReadings = 300
-	PolicyKinds = 3 // Istio's kinds; MaxReadings covers them in 100 clusters
-	maxKind     = 63
+	MaxResourceVersions = 300
+	PolicyKinds         = 3 // Istio's kinds; MaxResourceVersions covers them in 100 clusters
+	maxKind             = 63
 )
 
 // revisionPoll is how often resource versions are polled while an agent has newer policies than this server.
 const revisionPoll = time.Second
 
-// Reading is the last resourceVersion observed for one policy kind in one cluster.
-type Reading struct {
+// ResourceVersion is the last resourceVersion observed for one policy kind in one cluster.
+type ResourceVersion struct {
 	Cluster, Kind string // Kind is as policy.Ref.GroupKind returns it
 	Revision      uint64
 	Failing       bool // the watch is failing
 }
 
 // SubscribedWorkload returns the reading with the same cluster and kind as n.
-func SubscribedWorkload(all []Reading, n *chanceryv1.PolicyReading) (Reading, bool) {
-	i := slices.IndexFunc(all, func(r Reading) bool { return r.Cluster == n.GetCluster() && r.Kind == n.GetKind() })
+func SubscribedWorkload(all []ResourceVersion, n *chanceryv1.PolicyReading) (ResourceVersion, bool) {
+	i := slices.IndexFunc(all, func(r ResourceVersion) bool { return r.Cluster == n.GetCluster() && r.Kind == n.GetKind() })
 	if i < 0 {
-		return Reading{}, false
+		return ResourceVersion{}, false
 	}
 	return all[i], true
 }
 
 // ofCluster returns the readings of an agent's cluster, or all if there are none. The agent would otherwise refuse its
 // own cluster's changes from a server that has seen less of another cluster, for as long as that one is lost.
-func ofCluster(all []Reading, cluster string) []Reading {
-	first := slices.IndexFunc(all, func(r Reading) bool { return r.Cluster == cluster })
+func ofCluster(all []ResourceVersion, cluster string) []ResourceVersion {
+	first := slices.IndexFunc(all, func(r ResourceVersion) bool { return r.Cluster == cluster })
 	if first < 0 {
 		return all
 	}
-	ofOtherCluster := func(r Reading) bool { return r.Cluster != cluster }
+	ofOtherCluster := func(r ResourceVersion) bool { return r.Cluster != cluster }
 	if !slices.ContainsFunc(all, ofOtherCluster) {
 		return all // streams share it
 	}
 	return slices.DeleteFunc(slices.Clone(all[first:]), ofOtherCluster)
 }
 
-func encodeReadings(all []Reading) []byte {
+func encodeVersions(all []ResourceVersion) []byte {
 	if len(all) == 0 {
 		return nil
 	}
 	s := &chanceryv1.PolicySet{}
-	for _, r := range all[:min(len(all), MaxReadings)] {
+	for _, r := range all[:min(len(all), MaxResourceVersions)] {
 		s.Readings = append(s.Readings, &chanceryv1.PolicyReading{Cluster: r.Cluster, Kind: r.Kind,
 			Revision: r.Revision, Failing: r.Failing})
 	}
@@ -68,9 +68,9 @@ func encodeReadings(all []Reading) []byte {
 	return data
 }
 
-func checkReadings(all []*chanceryv1.PolicyReading) error {
-	if n := len(all); n > MaxReadings {
-		return fmt.Errorf("%d resource versions reported; the limit is %d", n, MaxReadings)
+func checkVersions(all []*chanceryv1.PolicyReading) error {
+	if n := len(all); n > MaxResourceVersions {
+		return fmt.Errorf("%d resource versions reported; the limit is %d", n, MaxResourceVersions)
 	}
 	for _, r := range all {
 		c := len(r.GetCluster())
@@ -84,13 +84,13 @@ func checkReadings(all []*chanceryv1.PolicyReading) error {
 	return nil
 }
 
-func readingsSize(all []*chanceryv1.PolicyReading) int {
+func versionsSize(all []*chanceryv1.PolicyReading) int {
 	return collect.Sum(all, func(r *chanceryv1.PolicyReading) int { return 100 + len(r.GetCluster()) + len(r.GetKind()) })
 }
 
 // current returns the sets of items and the resource versions of the same moment, so that the two are consistent. The
 // caller holds mu.
-func (d *PolicyRegistry) current(items []*policyItem) (sets []*policy.Set, read []Reading) {
+func (d *PolicyRegistry) current(items []*policyItem) (sets []*policy.Set, read []ResourceVersion) {
 	look := func() {
 		for _, it := range items {
 			it.changed.Store(false)
@@ -149,7 +149,7 @@ func (d *PolicyRegistry) resendIfAdvanced() bool {
 // revisionState compares the server's resource version with an agent's.
 type revisionState struct{ known, reaches, failing bool }
 
-func compareRevision(read []Reading, n *chanceryv1.PolicyReading) revisionState {
+func compareRevision(read []ResourceVersion, n *chanceryv1.PolicyReading) revisionState {
 	r, ok := SubscribedWorkload(read, n)
 	if !ok {
 		return revisionState{}

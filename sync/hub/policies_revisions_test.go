@@ -20,10 +20,10 @@ import (
 // revisionSource is a fake policy source that reports the resource version it has observed.
 type revisionSource struct {
 	mu  sync.Mutex // guards all
-	all []Reading
+	all []ResourceVersion
 }
 
-func (b *revisionSource) at(look func()) []Reading {
+func (b *revisionSource) at(look func()) []ResourceVersion {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	look()
@@ -34,7 +34,7 @@ func (b *revisionSource) read(revision uint64, failing bool, change func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change()
-	b.all = []Reading{{"east", "AuthorizationPolicy", revision, failing}}
+	b.all = []ResourceVersion{{"east", "AuthorizationPolicy", revision, failing}}
 }
 
 // said summarizes the policy sets in the agent's next update, with their resource versions.
@@ -63,7 +63,7 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &revisionSource{}
 		attacher := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
-		registry := NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return attacher.Follow(w) }, At: b.at})
+		registry := NewPolicyRegistry(PolicyConfig{Subscribe: func(w policy.Workload) PolicySubscription { return attacher.Subscribe(w) }, At: b.at})
 		attacher.Replace("cluster east", nil)
 		open := func() *agent {
 			a := &agent{t: t}
@@ -81,7 +81,7 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 			if err := CheckWorkloads([]*chanceryv1.PolicyWorkload{w}); err != nil {
 				t.Fatal(err)
 			}
-			a.Ask([]*chanceryv1.PolicyWorkload{w})
+			a.Subscribe([]*chanceryv1.PolicyWorkload{w})
 			synctest.Wait()
 		}
 		knows := &chanceryv1.PolicyReading{Cluster: "east", Kind: "AuthorizationPolicy", Revision: 300}
@@ -135,7 +135,7 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 func TestSetAndReadingAreOfOneMoment(t *testing.T) {
 	b := &revisionSource{}
 	attacher := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
-	registry := NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return attacher.Follow(w) }, At: b.at})
+	registry := NewPolicyRegistry(PolicyConfig{Subscribe: func(w policy.Workload) PolicySubscription { return attacher.Subscribe(w) }, At: b.at})
 	attacher.Replace("cluster east", nil)
 	b.read(0, false, func() {})
 	woken := make(chan struct{}, 1)
@@ -146,7 +146,7 @@ func TestSetAndReadingAreOfOneMoment(t *testing.T) {
 		}
 	})
 	defer s.Close()
-	s.Ask([]*chanceryv1.PolicyWorkload{workload("k", "web", "web-1")})
+	s.Subscribe([]*chanceryv1.PolicyWorkload{workload("k", "web", "web-1")})
 	const most = 300
 	go func() {
 		for i := range most {
@@ -180,7 +180,7 @@ func TestSetAndReadingAreOfOneMoment(t *testing.T) {
 // cluster or kind is empty or too long.
 func TestReadingsAreChecked(t *testing.T) {
 	for name, newer := range map[string][]*chanceryv1.PolicyReading{
-		"too many":     slices.Repeat([]*chanceryv1.PolicyReading{{Cluster: "c", Kind: "k"}}, MaxReadings+1),
+		"too many":     slices.Repeat([]*chanceryv1.PolicyReading{{Cluster: "c", Kind: "k"}}, MaxResourceVersions+1),
 		"no cluster":   {{Kind: "k"}},
 		"no kind":      {{Cluster: "c"}},
 		"long cluster": {{Cluster: strings.Repeat("c", maxName+1), Kind: "k"}},

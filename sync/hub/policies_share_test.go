@@ -20,7 +20,7 @@ func TestOneNamespaceCannotTakeAllSubscriptions(t *testing.T) {
 				all = append(all, workload(fmt.Sprint(i), fmt.Sprint(node, "/", i, large), ""))
 				all[i].Namespace = namespace
 			}
-			s.Ask(all)
+			s.Subscribe(all)
 			return s
 		}
 		var streams []*PolicyStream
@@ -58,7 +58,7 @@ func TestOneServerHoldsThePodsOfAFullCluster(t *testing.T) {
 			}
 			a := w.open(fmt.Sprint(node))
 			a.SetPods(pods)
-			if a.Ask(asked); node == nodes-1 {
+			if a.Subscribe(asked); node == nodes-1 {
 				eq(t, "sets for the last node", len(a.update().GetPolicies()), perNode)
 			}
 		}

@@ -17,7 +17,7 @@ import (
 func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 	h, connect := start(t)
 	a := attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")
-	h.policies = NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return a.Follow(w) }})
+	h.policies = NewPolicyRegistry(PolicyConfig{Subscribe: func(w policy.Workload) PolicySubscription { return a.Subscribe(w) }})
 	a.Ready("files")
 	publish(t, h, crl("1"))
 	one := connect("spiffe://td/ns/foo/sa/web")
@@ -65,14 +65,14 @@ func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 func TestPoliciesAreFollowedInTheAgentsCluster(t *testing.T) {
 	a := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
 	followed := "nothing"
-	registry := NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription {
+	registry := NewPolicyRegistry(PolicyConfig{Subscribe: func(w policy.Workload) PolicySubscription {
 		followed = w.Cluster + " " + w.Name
-		return a.Follow(w)
+		return a.Subscribe(w)
 	}})
 	s := &stream{id: "spiffe://td/ns/foo/sa/db", origin: Origin{Cluster: "west"}}
 	registry.open(s, func() {})
 	defer s.policies.Close()
-	s.policies.Ask([]*chanceryv1.PolicyWorkload{{Key: "k", Namespace: "foo", ServiceAccount: "db", Name: "db-0"}})
+	s.policies.Subscribe([]*chanceryv1.PolicyWorkload{{Key: "k", Namespace: "foo", ServiceAccount: "db", Name: "db-0"}})
 	if followed != "west db-0" {
 		t.Errorf("followed %s", followed)
 	}

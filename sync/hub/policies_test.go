@@ -31,7 +31,7 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, attacher: attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")}
-	w.registry = NewPolicyRegistry(PolicyConfig{Follow: func(x policy.Workload) PolicySubscription { return w.attacher.Share(x) }, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
+	w.registry = NewPolicyRegistry(PolicyConfig{Subscribe: func(x policy.Workload) PolicySubscription { return w.attacher.Share(x) }, Logger: slog.New(slog.NewTextHandler(&w.log, nil))})
 	return w
 }
 
@@ -111,9 +111,9 @@ func TestD26SilenceUntilAllIsRead(t *testing.T) {
 		a := w.open("a")
 		b := w.open("b")
 		none := w.open("none")
-		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "web", "web-1"), workload("2", "api", "")})
-		b.Ask([]*chanceryv1.PolicyWorkload{workload("1", "api", "api-1")})
-		none.Ask(nil)
+		a.Subscribe([]*chanceryv1.PolicyWorkload{workload("1", "web", "web-1"), workload("2", "api", "")})
+		b.Subscribe([]*chanceryv1.PolicyWorkload{workload("1", "api", "api-1")})
+		none.Subscribe(nil)
 		w.attacher.Put("files", deny("foo", "p", "web", "bad"))
 		eq(t, "before all is read", a.told()+b.told(), "")
 		w.attacher.Ready("files")
@@ -130,14 +130,14 @@ func TestD26SilenceUntilAllIsRead(t *testing.T) {
 		eq(t, "b, untouched", b.told(), "")
 		eq(t, "b is woken for nothing", b.news, news)
 		// Replace the workload under an existing key, unsubscribe from one, and add a new one.
-		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "api", "web-1"), workload("3", "web", "")})
+		a.Subscribe([]*chanceryv1.PolicyWorkload{workload("1", "api", "web-1"), workload("3", "web", "")})
 		eq(t, "a, asked anew", a.told(), "1=worse 3=third,worse")
 		eq(t, "followed", len(w.attacher.Workloads()), 3)
 		eq(t, "who asks for nothing is woken", none.news, 0)
 		for _, x := range []*agent{a, b, none} {
 			x.Close()
 		}
-		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "api", "web-1")}) // in flight when the stream closed
+		a.Subscribe([]*chanceryv1.PolicyWorkload{workload("1", "api", "web-1")}) // in flight when the stream closed
 		synctest.Wait()
 		eq(t, "followed after all", len(w.attacher.Workloads()), 0)
 		if d := w.registry; len(d.entries)+len(d.streams)+d.all+d.bytes.Used+len(d.bytes.ByKey) != 0 {
@@ -163,7 +163,7 @@ func TestOwnWorkloadsAlone(t *testing.T) {
 			change(x)
 			others = append(others, x)
 		}
-		a.Ask(append(others[1:], others[0]))
+		a.Subscribe(append(others[1:], others[0]))
 		eq(t, "told", a.told(), "1=")
 		eq(t, "followed", len(w.attacher.Workloads()), 1)
 		if !strings.Contains(w.log.String(), "which is not the agent's identity") {
@@ -171,7 +171,7 @@ func TestOwnWorkloadsAlone(t *testing.T) {
 		}
 		for _, id := range []string{"spiffe://td/other", "no id"} {
 			b := w.registry.Open(id, "", "b", func() { t.Error("there is news") })
-			b.Ask(others[:1])
+			b.Subscribe(others[:1])
 			b.Close()
 		}
 	})
@@ -188,7 +188,7 @@ func TestReports(t *testing.T) {
 		say := workload("1", "web", "web-1")
 		say.Acknowledged = 1 << 40
 		say.Consumers = 3
-		a.Ask([]*chanceryv1.PolicyWorkload{say})
+		a.Subscribe([]*chanceryv1.PolicyWorkload{say})
 		if all := w.registry.Reports(); len(all) != 1 || all[0].Set != nil || all[0].Acknowledged != 0 || all[0].Consumers != 3 || all[0].Workload.Name != "web-1" || all[0].Agent != "spiffe://td/ns/foo/sa/sa" {
 			t.Errorf("before it is told, it is %+v", all)
 		}
@@ -200,7 +200,7 @@ func TestReports(t *testing.T) {
 		say = proto.CloneOf(say)
 		say.Acknowledged = set.Generation
 		say.Rejections = []*chanceryv1.PolicyRejection{{Generation: set.Generation, Resource: "chancery.http.deny", Consumer: "proxy", Why: "no"}}
-		a.Ask([]*chanceryv1.PolicyWorkload{say})
+		a.Subscribe([]*chanceryv1.PolicyWorkload{say})
 		all := w.registry.Reports()
 		if len(all) != 1 || all[0].Set.Generation != set.Generation || all[0].Acknowledged != set.Generation || len(all[0].Rejections) != 1 || all[0].Rejections[0].GetWhy() != "no" {
 			t.Errorf("then it is %+v", all)
@@ -208,18 +208,18 @@ func TestReports(t *testing.T) {
 		eq(t, "problems after a rejection", len(w.registry.problemReports()), 1)
 		say = proto.CloneOf(say)
 		say.Rejections = nil
-		a.Ask([]*chanceryv1.PolicyWorkload{say})
+		a.Subscribe([]*chanceryv1.PolicyWorkload{say})
 		if all := w.registry.Reports(); len(all[0].Rejections) != 0 {
 			t.Errorf("what is taken is still rejected: %+v", all)
 		}
 		eq(t, "problems after an acknowledgment", len(w.registry.problemReports()), 0)
 		say.Rejections = all[0].Rejections
-		a.Ask([]*chanceryv1.PolicyWorkload{say})
-		a.Ask(nil)
+		a.Subscribe([]*chanceryv1.PolicyWorkload{say})
+		a.Subscribe(nil)
 		eq(t, "problems without subscriptions", len(w.registry.problemReports()), 0)
 		// A server without policies sends nothing and tracks no workloads.
 		mute := NewPolicyRegistry(PolicyConfig{}).Open("a", "", "a", func() { t.Error("there is news") })
-		mute.Ask([]*chanceryv1.PolicyWorkload{say})
+		mute.Subscribe([]*chanceryv1.PolicyWorkload{say})
 		eq(t, "parts", len(mute.Parts()), 0)
 		mute.Close()
 	})
@@ -237,11 +237,11 @@ func TestReplicasShareBytes(t *testing.T) {
 		var all []*agent
 		for i := range 50 {
 			a := w.open(fmt.Sprint(i))
-			a.Ask([]*chanceryv1.PolicyWorkload{workload(fmt.Sprint(i), "web", fmt.Sprintf("web-%d", i))})
+			a.Subscribe([]*chanceryv1.PolicyWorkload{workload(fmt.Sprint(i), "web", fmt.Sprintf("web-%d", i))})
 			all = append(all, a)
 		}
 		other := w.open("other")
-		other.Ask([]*chanceryv1.PolicyWorkload{workload("1", "web2", "x")})
+		other.Subscribe([]*chanceryv1.PolicyWorkload{workload("1", "web2", "x")})
 		synctest.Wait()
 		eq(t, "followed", len(w.attacher.Workloads()), 51)
 		bytes := map[*byte]int{}
@@ -293,7 +293,7 @@ func TestPoliciesBounds(t *testing.T) {
 		w.attacher.Ready("files")
 		a := w.open("a")
 		defer a.Close()
-		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "huge", ""), workload("2", "large", "1"), workload("3", "large", "2"), workload("4", "large", "3"), workload("5", "small", "")})
+		a.Subscribe([]*chanceryv1.PolicyWorkload{workload("1", "huge", ""), workload("2", "large", "1"), workload("3", "large", "2"), workload("4", "large", "3"), workload("5", "small", "")})
 		synctest.Wait()
 		messages := 0
 		sets := 0
@@ -315,9 +315,9 @@ func TestPoliciesBounds(t *testing.T) {
 		failure := 0
 		eq(t, "problems", len(w.registry.problemReports()), 1)
 		for _, r := range w.registry.Reports() {
-			if r.Trouble != "" {
+			if r.Failure != "" {
 				failure++
-				if r.Set != nil || !strings.Contains(r.Trouble, "bytes") || r.Workload.Labels["app"] != "huge" {
+				if r.Set != nil || !strings.Contains(r.Failure, "bytes") || r.Workload.Labels["app"] != "huge" {
 					t.Errorf("in trouble is %+v", r)
 				}
 			}
@@ -341,7 +341,7 @@ func TestPoliciesBounds(t *testing.T) {
 				t.Fatal(err)
 			}
 			b := w.open("crowded")
-			b.Ask(all)
+			b.Subscribe(all)
 			return b
 		}
 		time.Sleep(2 * time.Minute) // warnings are rate-limited

@@ -35,10 +35,10 @@ type receiver struct {
 	unknown            []string      // the trust domains with unknown authorities in the last request
 }
 
-// startReceiving handles the agent's requests until the stream closes, at the latest after ServeCaller returns.
+// startReceiving handles the agent's requests until the stream closes, at the latest after Serve returns.
 func (h *Hub) startReceiving(s *stream, g grpc.ServerStream, cancel context.CancelCauseFunc) {
 	r := &receiver{
-		hub: h, stream: s, transport: g, consumers: h.config.Ledger.OpenStream(s.id, s.remote), cancel: cancel,
+		hub: h, stream: s, transport: g, consumers: h.config.Ledger.Open(s.id, s.remote), cancel: cancel,
 		reports: rate.NewLimiter(messageRate, messageBurst), interests: rate.NewLimiter(interestRate, interestBurst),
 	}
 	r.pace = r.reports
@@ -91,7 +91,7 @@ func (r *receiver) receive() error {
 		sub.subscribe(m)
 	}
 	r.unknown = h.forwardUnknown(m.GetUnknownAuthorities(), r.unknown)
-	if err := r.consumers.Say(m.GetConsumers()); err != nil {
+	if err := r.consumers.Report(m.GetConsumers()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
 	if number := m.GetConsumers().GetUnrecorded(); number > r.journaled {
@@ -100,7 +100,7 @@ func (r *receiver) receive() error {
 		h.wake(s)
 	}
 	if mark := m.GetDocumentMark(); h.config.Seen != nil && mark.GetVersion() > r.seenMark &&
-		mark.GetVersion() > h.config.Mark().GetVersion() {
+		mark.GetVersion() > h.config.HighWaterMark().GetVersion() {
 		r.seenMark = mark.GetVersion()
 		h.config.Seen(ctx, mark)
 	}

@@ -59,8 +59,8 @@ func (c Caller) lifetime(now time.Time) time.Duration {
 		age = DefaultMaxAge
 	}
 	lifetime := time.Duration(float64(age) * (0.7 + 0.2*random.Float64()))
-	if !c.Ends.IsZero() {
-		lifetime = min(lifetime, max(0, c.Ends.Sub(now))+leeway+random.N(leeway))
+	if !c.Expiry.IsZero() {
+		lifetime = min(lifetime, max(0, c.Expiry.Sub(now))+leeway+random.N(leeway))
 	}
 	return lifetime
 }

@@ -28,9 +28,9 @@ func TestStreamsEndWithAgeAndCredential(t *testing.T) {
 	}{
 		{"age", Caller{MaxAge: 10 * time.Minute}, 7 * time.Minute, 9 * time.Minute},
 		{"default age", Caller{}, 21 * time.Minute, 27 * time.Minute},
-		{"a credential that lives longer", Caller{Ends: now.Add(time.Hour)}, 21 * time.Minute, 27 * time.Minute},
-		{"a credential", Caller{Ends: now.Add(5 * time.Minute)}, 6 * time.Minute, 7 * time.Minute},
-		{"one that has ended", Caller{Ends: now.Add(-time.Hour)}, time.Minute, 2 * time.Minute},
+		{"a credential that lives longer", Caller{Expiry: now.Add(time.Hour)}, 21 * time.Minute, 27 * time.Minute},
+		{"a credential", Caller{Expiry: now.Add(5 * time.Minute)}, 6 * time.Minute, 7 * time.Minute},
+		{"one that has ended", Caller{Expiry: now.Add(-time.Hour)}, time.Minute, 2 * time.Minute},
 	} {
 		seen := map[time.Duration]bool{}
 		for range 500 {
@@ -83,7 +83,7 @@ func TestD9Marks(t *testing.T) {
 	var mark atomic.Pointer[chanceryv1.DocumentMark]
 	mark.Store(&chanceryv1.DocumentMark{Version: 7, Mac: []byte("seven")})
 	seen := make(chan uint64, 10)
-	h.config.Mark = mark.Load
+	h.config.HighWaterMark = mark.Load
 	h.config.Seen = func(_ context.Context, m *chanceryv1.DocumentMark) { seen <- m.GetVersion() }
 	publish(t, h, crl("1"))
 	h.PushCheckpoints(time.Now())

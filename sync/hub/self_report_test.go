@@ -28,7 +28,7 @@ func TestClaimsAreBoundedAndReplaced(t *testing.T) {
 	findings := []*chanceryv1.AgentFinding{{Id: "key.failed", Text: "forged"}}
 	for range 100 {
 		findings = append(findings, &chanceryv1.AgentFinding{
-			Id: syncwire.TokenEnding, Text: "a\x1b\n\u202e\"`b" + strings.Repeat("x", 1000),
+			Id: syncwire.TokenExpiring, Text: "a\x1b\n\u202e\"`b" + strings.Repeat("x", 1000),
 			Hurts: &timestamppb.Timestamp{Seconds: 1 << 60},
 		})
 	}
@@ -37,7 +37,7 @@ func TestClaimsAreBoundedAndReplaced(t *testing.T) {
 	until(t, "the report", func() bool { return len(h.Agents()) == 1 })
 	a := h.Agents()[0]
 	all := a.Claims(time.Hour)
-	if a.Release != "0.8.0" || len(all) != 1 || all[0].ID != syncwire.TokenEnding || all[0].Hurts != nil {
+	if a.Release != "0.8.0" || len(all) != 1 || all[0].ID != syncwire.TokenExpiring || all[0].Hurts != nil {
 		t.Fatal(a.Release, all)
 	}
 	if got := all[0].Text; !strings.HasPrefix(got, "a   ''bx") || len(got) > syncwire.MaxFindingText {

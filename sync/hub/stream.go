@@ -24,12 +24,12 @@ import (
 
 // Caller is the agent that opened a stream.
 type Caller struct {
-	ID     string // authenticated identity
-	Remote string
-	Place  string // its node, pod or address; with ID, the key of its quotas
-	Pod    string // the bytes of its pod's hash; empty if unknown
-	// Ends is the expiry of the credential that opened the stream, or zero if unknown.
-	Ends time.Time
+	ID       string // authenticated identity
+	Remote   string
+	Location string // its node, pod or address; with ID, the key of its quotas
+	Pod      string // the bytes of its pod's hash; empty if unknown
+	// Expiry is the expiry of the credential that opened the stream, or zero if unknown.
+	Expiry time.Time
 	// MaxAge is the maximum age of the connection; the stream closes somewhat earlier. 0 = DefaultMaxAge.
 	MaxAge time.Duration
 	// Node is used if the caller requests the pods of its node. Optional.
@@ -47,11 +47,11 @@ type Caller struct {
 // ErrBusy means that there are too many streams.
 var ErrBusy = errors.New("too many Sync streams")
 
-// ServeCaller serves one stream until it closes, at the latest shortly after the caller's credential expires.
+// Serve serves one stream until it closes, at the latest shortly after the caller's credential expires.
 //
 // Keep its frame small, and those of its callers. The collector shrinks the stack of a waiting stream to 8 KiB only if
 // its frames, with gRPC's, take less than 3,296 bytes.
-func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
+func (h *Hub) Serve(c *Caller, g grpc.ServerStream) error {
 	s, over := newStream(c)
 	defer s.timer.Stop()
 	defer over.Stop()
@@ -74,7 +74,7 @@ func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
 				return err
 			}
 			return nil
-		case <-h.ending:
+		case <-h.closing:
 			return &moved{"the server is stopping", stopSpread}
 		case <-over.C:
 			return &moved{"the stream reached its maximum age; reconnect", moveSpread}
@@ -89,7 +89,7 @@ func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
 
 // newStream returns a caller's stream, and the timer of its end.
 func newStream(c *Caller) (s *stream, over *time.Timer) {
-	s = &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, quotaKey: c.ID + " " + c.Place}
+	s = &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, quotaKey: c.ID + " " + c.Location}
 	s.origin = c.Origin
 	s.pod = c.Pod
 	s.access = c.Access
@@ -124,7 +124,7 @@ func (h *Hub) encode(s *stream, n message) (*encoded, error) {
 	m := new(encoded)
 	if n.update != nil {
 		own, err := proto.Marshal(&chanceryv1.SyncUpdate{
-			Version: n.update.version, Checkpoints: h.config.Checkpoints(), DocumentMark: h.config.Mark(),
+			Version: n.update.version, Checkpoints: h.config.Checkpoints(), DocumentMark: h.config.HighWaterMark(),
 			Reissue: n.reissue, Journals: true, // see syncwire.Reads
 		})
 		if err != nil {

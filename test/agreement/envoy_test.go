@@ -366,7 +366,7 @@ func (w *world) start(t *testing.T, path string, config *bootstrapv3.Bootstrap) 
 	}
 	p := process.Start(t, process.Config{Name: "envoy", Path: path, Args: []string{"-c", file, "--concurrency", "2", "--use-dynamic-base-id", "-l", "error"}})
 	last := config.StaticResources.Listeners[len(config.StaticResources.Listeners)-1].GetName()
-	p.WaitFor(t, process.Patience, "accepts connections at "+last, func() error {
+	p.WaitFor(t, process.Timeout, "accepts connections at "+last, func() error {
 		c, err := net.Dial("tcp", last)
 		if err == nil {
 			c.Close()

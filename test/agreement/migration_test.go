@@ -82,7 +82,7 @@ func (m *migration) match() policy.Match {
 }
 
 func (m *migration) mesh(lineage ...string) policy.Mesh {
-	return policy.Mesh{TrustDomains: slices.Concat(lineage, m.aliases), Lineage: lineage, Foreign: m.foreign}
+	return policy.Mesh{TrustDomains: slices.Concat(lineage, m.aliases), Lineage: lineage, Federated: m.foreign}
 }
 
 // willBreak reports whether a plan would object to the migration.
@@ -146,7 +146,7 @@ func TestMigrationChangesNoDecision(t *testing.T) {
 		m.compile = i%20 == 0 || process.Full()
 		a := attach.New(m.mesh(m.from))
 		a.Replace("", m.objects)
-		sub := a.Follow(policy.Workload{Namespace: "shop"})
+		sub := a.Subscribe(policy.Workload{Namespace: "shop"})
 		original, _, _ := sub.Set()
 		before := m.outcomes(t, sub)
 		breaks := m.willBreak()

@@ -219,7 +219,7 @@ func (s *Server) connect() error {
 	if err != nil {
 		return fmt.Errorf("making the admin's client: %w", err)
 	}
-	return s.apiserver.Await(process.Patience, "is ready", s.ready)
+	return s.apiserver.Await(process.Timeout, "is ready", s.ready)
 }
 
 func (s *Server) ready() error {
@@ -265,7 +265,7 @@ func (s *Server) RestartAPIServer(t testing.TB) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.apiserver.Await(process.Patience, "is ready again", s.ready); err != nil {
+	if err := s.apiserver.Await(process.Timeout, "is ready again", s.ready); err != nil {
 		t.Fatal(err)
 	}
 }

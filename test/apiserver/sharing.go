@@ -70,7 +70,7 @@ func lease(t testing.TB, c Config) *Server {
 		if s, err = launchInPool(c); err != nil {
 			t.Fatal(err)
 		}
-		s.apiserver.WaitFor(t, process.Patience, "has its initial objects", s.recordInitialState)
+		s.apiserver.WaitFor(t, process.Timeout, "has its initial objects", s.recordInitialState)
 	}
 	t.Cleanup(func() {
 		if err := s.reset(t.Failed()); err != nil {

@@ -31,7 +31,7 @@ func soil(t *testing.T, s *Server) {
 			t.Fatalf("getting %s/%s: %v", o.path, o.name, err)
 		}
 		body := []byte(`{"metadata": {"name": "` + o.name + `", "finalizers": ["example.org/f"]}, ` + o.rest + `}`)
-		process.Eventually(t, process.Patience, o.name+" is created", func() error {
+		process.Eventually(t, process.Timeout, o.name+" is created", func() error {
 			return api.Post().AbsPath(o.path).Body(body).Do(t.Context()).Error()
 		})
 	}

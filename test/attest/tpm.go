@@ -33,7 +33,7 @@ func TPM(t testing.TB) string {
 	process.Start(t, process.Config{Name: "swtpm", Path: tool, Args: []string{
 		"socket", "--tpm2", "--tpmstate", "dir=" + dir, "--server", "type=unixio,path=" + socket,
 		"--flags", "not-need-init,startup-clear",
-	}}).WaitFor(t, process.Patience, "its socket", func() error {
+	}}).WaitFor(t, process.Timeout, "its socket", func() error {
 		conn, err := net.Dial("unix", socket)
 		if err == nil {
 			conn.Close()

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	timeout = process.Patience
+	timeout = process.Timeout
 	// The users that call the agent's socket, if the test runs as root.
 	allowedUID, strangerUID = 60001, 60002
 )

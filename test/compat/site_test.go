@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	timeout = process.Patience
+	timeout = process.Timeout
 
 	c          = " -c server.yaml"
 	showRoots  = "authority show -o pem"

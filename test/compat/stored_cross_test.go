@@ -142,7 +142,7 @@ func (r recorder) staleReader() {
 	r.rotateRoot(c, nil)
 	r.eventually("the status record names the program", func() (string, error) {
 		n, err := east.record()
-		use := statusrecord.RootUseOf([]document.LogState{{Replica: n.Replica}}, []statusrecord.Note{n}, time.Now())
+		use := statusrecord.RootUseOf([]document.LogState{{Replica: n.Replica}}, []statusrecord.Record{n}, time.Now())
 		return use.Unread().String(), err
 	}, "/sa/web")
 	west := r.another("west")

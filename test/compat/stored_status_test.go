@@ -97,7 +97,7 @@ func (s site) evidence() (statusrecord.Evidence, error) {
 }
 
 // record decodes the status record of a SQLite server with this tree's code, as another replica would.
-func (s site) record() (n statusrecord.Note, err error) {
+func (s site) record() (n statusrecord.Record, err error) {
 	sealer, err := keys.LoadSealer(s.path("state.key"))
 	check(s.T, err)
 	domain, err := trust.ParseDomain(parts.TrustDomain)
@@ -109,11 +109,11 @@ func (s site) record() (n statusrecord.Note, err error) {
 		if err := b.Read(s.Context()); err != nil {
 			return err
 		}
-		notes := b.Others()
-		if len(notes) != 1 {
+		records := b.Others()
+		if len(records) != 1 {
 			return fmt.Errorf("no record was accepted: %v", b.Rejections())
 		}
-		n = notes[0]
+		n = records[0]
 		return nil
 	})
 	return n, err

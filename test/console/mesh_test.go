@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-const patience = process.Patience
+const patience = process.Timeout
 
 // markup is put wherever a user's text reaches a page.
 const markup = `<img src=/injected onerror=alert(1)>`

@@ -136,7 +136,7 @@ func (c *certManager) sign(o *unstructured.Unstructured) (map[string]any, error)
 		return nil, err
 	}
 	duration, _, _ := unstructured.NestedString(o.Object, "spec", "duration")
-	life, err := time.ParseDuration(duration)
+	lifetime, err := time.ParseDuration(duration)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func (c *certManager) sign(o *unstructured.Unstructured) (map[string]any, error)
 		return nil, fmt.Errorf("spec is %v", o.Object["spec"])
 	}
 	template := &x509.Certificate{
-		SerialNumber: randomSerial(), RawSubject: csr.RawSubject, URIs: csr.URIs, NotBefore: time.Now(), NotAfter: time.Now().Add(life),
+		SerialNumber: randomSerial(), RawSubject: csr.RawSubject, URIs: csr.URIs, NotBefore: time.Now(), NotAfter: time.Now().Add(lifetime),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	cert, err := sign(template, c.by.cert, csr.PublicKey, c.by.key)

@@ -301,16 +301,16 @@ func TestPoliciesReachEnvoy(t *testing.T) {
 	Tool(t, "envoy")
 	k := SharedKube(t)
 	ns := k.Namespace(t, "ecds")
-	folder := t.TempDir()
+	dir := t.TempDir()
 	file := func(name, text string) {
 		t.Helper()
 		tmp := filepath.Join(t.TempDir(), "tmp")
 		writeFile(t, tmp, strings.ReplaceAll(text, "NS", ns), 0o600)
-		if err := os.Rename(tmp, filepath.Join(folder, name)); err != nil {
+		if err := os.Rename(tmp, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	server := NewServer(t, serverYAML{Clusters: []clusterYAML{k.StaticCluster(t)}, Policy: map[string]any{"files": []string{folder}}})
+	server := NewServer(t, serverYAML{Clusters: []clusterYAML{k.StaticCluster(t)}, Policy: map[string]any{"files": []string{dir}}})
 	server.Start(t)
 	server.WaitReady(t)
 	agent := func(app string, labels any) *Agent {

@@ -195,8 +195,8 @@ func TestRegistrationNamesAndLifetimes(t *testing.T) {
 	a.admin(t, "registration", "update", web, "--dns-name", "Web.example.org", "--common-name", "web",
 		"--ttl", "3h", "--jwt-ttl", "2m")
 	leaf := seen.await(t, "/web", "web")
-	if life := leaf.NotAfter.Sub(leaf.NotBefore); (life - 3*time.Hour - time.Minute).Abs() > time.Second {
-		t.Errorf("the SVID is valid for %s", life)
+	if lifetime := leaf.NotAfter.Sub(leaf.NotBefore); (lifetime - 3*time.Hour - time.Minute).Abs() > time.Second {
+		t.Errorf("the SVID is valid for %s", lifetime)
 	}
 	Eventually(t, patience, "a token lasts two minutes", func() error {
 		token, err := workloadapi.FetchJWTSVID(t.Context(), jwtsvid.Params{Audience: jwtAudience}, socket)

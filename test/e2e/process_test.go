@@ -22,7 +22,7 @@ type (
 
 const (
 	pollEvery = process.PollEvery
-	patience  = process.Patience
+	patience  = process.Timeout
 )
 
 // StartProcess starts a program for one test.

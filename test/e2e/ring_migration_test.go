@@ -156,7 +156,7 @@ func (r *ring) gets() {
 	}
 	td := domain(r.t)
 	only := func(id string, to *ringNode) error {
-		key, _ := d.Line(td)
+		key, _ := d.LineageKey(td)
 		path, err := trust.ParseID(id)
 		if err != nil {
 			return err

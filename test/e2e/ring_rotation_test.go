@@ -46,7 +46,7 @@ type rotationJSON struct {
 	Phase      string         `json:"phase"`
 	Back       bool           `json:"rolledBack"`
 	Outcome    string         `json:"outcome"`
-	Trouble    string         `json:"trouble"`
+	Failure    string         `json:"trouble"`
 	Gates      []gateJSON     `json:"gates"`
 	Overrides  []overrideJSON `json:"overrides"`
 }
@@ -316,7 +316,7 @@ func (r *ring) logGates() {
 	}
 	for _, g := range s.Rotation.Gates {
 		if !g.Passed {
-			r.t.Logf("%s: phase %s, gate %s %d/%d: %.600q %s", r.at(), s.Rotation.Phase, g.Name, g.Have, g.Want, g.Waiting, s.Rotation.Trouble)
+			r.t.Logf("%s: phase %s, gate %s %d/%d: %.600q %s", r.at(), s.Rotation.Phase, g.Name, g.Have, g.Want, g.Waiting, s.Rotation.Failure)
 		}
 	}
 }

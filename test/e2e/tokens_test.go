@@ -21,9 +21,9 @@ import (
 
 // BoundToken asks the API server for a token of the pod's service account, bound to the pod: what a kubelet projects into it.
 // The API server refuses less than 10 minutes.
-func (k *Kube) BoundToken(t testing.TB, p Pod, life time.Duration, audiences ...string) string {
+func (k *Kube) BoundToken(t testing.TB, p Pod, lifetime time.Duration, audiences ...string) string {
 	t.Helper()
-	seconds := int64(life.Seconds())
+	seconds := int64(lifetime.Seconds())
 	token, err := k.RequestToken(t.Context(), p.Namespace, p.ServiceAccount, authenticationv1.TokenRequestSpec{
 		Audiences:         audiences,
 		ExpirationSeconds: &seconds,
@@ -36,9 +36,9 @@ func (k *Kube) BoundToken(t testing.TB, p Pod, life time.Duration, audiences ...
 }
 
 // UnboundToken asks for a token of a service account that is bound to no pod.
-func (k *Kube) UnboundToken(t testing.TB, namespace, serviceAccount string, life time.Duration, audiences ...string) string {
+func (k *Kube) UnboundToken(t testing.TB, namespace, serviceAccount string, lifetime time.Duration, audiences ...string) string {
 	t.Helper()
-	seconds := int64(life.Seconds())
+	seconds := int64(lifetime.Seconds())
 	token, err := k.RequestToken(t.Context(), namespace, serviceAccount,
 		authenticationv1.TokenRequestSpec{Audiences: audiences, ExpirationSeconds: &seconds})
 	if err != nil {

@@ -89,7 +89,7 @@ func watched(file string) error {
 			return second(registry.New(nil).ReadDocuments(file, "default", docs))
 		},
 	})
-	if w.Look(); !w.Whole() {
+	if w.Poll(); !w.Synced() {
 		return errors.New(strings.Join(w.Failures(0), "; "))
 	}
 	return nil
@@ -161,7 +161,7 @@ var readers = []reader{
 		return second(join.Load(filepath.Dir(file)))
 	}},
 	{name: "high-water mark", read: func(file string) error {
-		return second(replica.ReadMark(file, trust.Domain{}, nil))
+		return second(replica.ReadHighWaterMark(file, trust.Domain{}, nil))
 	}},
 	{name: "labels", read: func(file string) error { return second(agent.ReadLabels(file)) }},
 	{name: "token", read: func(file string) error { return second(client.TokenFile(file)(context.Background())) }},

@@ -23,7 +23,7 @@ import (
 )
 
 // patience bounds each wait. It is generous, for busy machines.
-const patience = process.Patience
+const patience = process.Timeout
 
 // mesh is a server that reads every kind, the agents of shop/web and bank/ledger, and the Envoy of shop/web.
 type mesh struct {

@@ -102,13 +102,13 @@ func (w *world) serve(keys string) {
 		w.server.Kill()
 	}
 	w.server = process.StartChancery(w.t, w.bin, "server", w.configure(keys))
-	w.server.WaitHTTP(w.t, process.Patience, "http://"+w.metrics+"/readyz")
+	w.server.WaitHTTP(w.t, process.Timeout, "http://"+w.metrics+"/readyz")
 }
 
 // says waits until the output of an admin command contains a text.
 func (w *world) says(t *testing.T, command, want string) {
 	t.Helper()
-	process.Eventually(t, process.Patience, command, func() error {
+	process.Eventually(t, process.Timeout, command, func() error {
 		out, _ := exec.Command(w.bin, append(strings.Fields(command), "-c",
 			filepath.Join(w.dir, "server.yaml"))...).CombinedOutput()
 		if !strings.Contains(string(out), want) {
@@ -169,7 +169,7 @@ func (p *pod) get(service string) string {
 // gets waits until ten requests in a row give exactly these results.
 func (p *pod) gets(t *testing.T, service string, want ...string) {
 	t.Helper()
-	p.WaitFor(t, process.Patience, service, func() error {
+	p.WaitFor(t, process.Timeout, service, func() error {
 		got := map[string]bool{}
 		wanted := map[string]bool{}
 		for i := range 10 {
@@ -198,7 +198,7 @@ func (p *pod) stat(filter string) (sum int) {
 func (p *pod) counts(t *testing.T, filter string, from *pod, service string) {
 	t.Helper()
 	before := p.stat(filter)
-	p.WaitFor(t, process.Patience, filter, func() error {
+	p.WaitFor(t, process.Timeout, filter, func() error {
 		if got := from.get(service); p.stat(filter) <= before {
 			return fmt.Errorf("it stays at %d after the result %q", before, got)
 		}

@@ -20,7 +20,7 @@ func (s *site) lengthenLifetime() {
 		"; systemctl restart chancery-server")
 	s.setJudgesLifetime(productionLifetime) // so that they renew at once
 	for _, p := range s.judges {
-		process.Eventually(s, process.Patience, p.name+" has the longer lifetime", func() error {
+		process.Eventually(s, process.Timeout, p.name+" has the longer lifetime", func() error {
 			expiry, err := s.servedUntil(p)
 			if err == nil && time.Until(expiry) < productionLifetime-time.Hour {
 				err = fmt.Errorf("its SVID expires at %v", expiry)
@@ -67,7 +67,7 @@ func (s *site) rotateBusyRoot() {
 // awaitOnlyWait waits until one consumer alone keeps a rotation in the phase distribute.
 func (s *site) awaitOnlyWait(who string) {
 	s.Helper()
-	process.Eventually(s, process.Patience, "the rotation waits only for "+who, func() error {
+	process.Eventually(s, process.Timeout, "the rotation waits only for "+who, func() error {
 		screen := s.server().Run("chancery rotate status -o json 2>/dev/null")
 		var status struct {
 			Rotation struct {
@@ -113,7 +113,7 @@ func (s *site) streamJobs() (await func(more int64), stop func()) {
 	})
 	await = func(more int64) {
 		want := finished.Load() + more
-		process.Eventually(s, process.Patience, "more jobs have run", func() error {
+		process.Eventually(s, process.Timeout, "more jobs have run", func() error {
 			if got := finished.Load(); got < want {
 				return fmt.Errorf("%d of %d", got, want)
 			}

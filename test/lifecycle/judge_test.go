@@ -40,7 +40,7 @@ func (s *site) startTraffic() {
 
 func (s *site) resume(links []*link) {
 	for _, l := range links {
-		process.Eventually(s, process.Patience, fmt.Sprint("the first call from ", l, " succeeds"), l.resume)
+		process.Eventually(s, process.Timeout, fmt.Sprint("the first call from ", l, " succeeds"), l.resume)
 	}
 }
 

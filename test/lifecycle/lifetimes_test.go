@@ -20,7 +20,7 @@ func (s *site) setJudgesLifetime(lifetime time.Duration) {
 
 func (s *site) awaitLifetime(lifetime time.Duration) {
 	s.Helper()
-	process.Eventually(s, process.Patience, "the judges have the new lifetime", func() error {
+	process.Eventually(s, process.Timeout, "the judges have the new lifetime", func() error {
 		return s.judgesServe(lifetime)
 	})
 }

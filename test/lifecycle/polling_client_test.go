@@ -63,7 +63,7 @@ func TestPollingClient(t *testing.T) {
 func (s *site) rotateAcrossRestarts() {
 	s.expectNewRoot(func() {
 		s.enter(s.server(), "chancery rotate start --root --now")
-		process.Eventually(s, 2*process.Patience, "the wait for the client has begun", func() error {
+		process.Eventually(s, 2*process.Timeout, "the wait for the client has begun", func() error {
 			screen := s.server().Run("chancery rotate status -o json")
 			if !strings.Contains(screen, "files have until") {
 				return errors.New(screen)

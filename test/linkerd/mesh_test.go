@@ -26,7 +26,7 @@ import (
 )
 
 // timeout bounds each wait. It is generous, for busy machines.
-const timeout = process.Patience
+const timeout = process.Timeout
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-const timeout = process.Patience
+const timeout = process.Timeout
 
 type tree = map[string]any
 

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	timeout = process.Patience
+	timeout = process.Timeout
 	chart   = "../../deploy/helm/chancery"
 )
 

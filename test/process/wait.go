@@ -11,9 +11,9 @@ import (
 	"github.com/chancery-project/chancery/test/patience"
 )
 
-// Patience is the limit of every wait whose deadline is not the subject of its test. Eventually, WaitFor, Await,
+// Timeout is the limit of every wait whose deadline is not the subject of its test. Eventually, WaitFor, Await,
 // WaitLog and WaitHTTP raise a shorter limit to it. Within and Poll do not.
-const Patience = patience.Limit
+const Timeout = patience.Limit
 
 // PollEvery is the shortest pause between two checks of a condition.
 const PollEvery = 20 * time.Millisecond
@@ -31,7 +31,7 @@ func (p *Process) WaitFor(t testing.TB, limit time.Duration, what string, cond f
 
 // Await is WaitFor without a test.
 func (p *Process) Await(limit time.Duration, what string, cond func() error) error {
-	err := poll(max(limit, Patience), backOff, func() (bool, error) {
+	err := poll(max(limit, Timeout), backOff, func() (bool, error) {
 		if exited, err := p.Exited(); exited {
 			return true, fmt.Errorf("it has ended (%v):\n%s", err, p.LogTail(20))
 		}
@@ -66,7 +66,7 @@ func (p *Process) WaitHTTP(t testing.TB, limit time.Duration, url string) {
 // Eventually waits until the condition holds (returns nil), and fails the test at the limit with what it said last.
 func Eventually(t testing.TB, limit time.Duration, what string, cond func() error) {
 	t.Helper()
-	Within(t, max(limit, Patience), what, cond)
+	Within(t, max(limit, Timeout), what, cond)
 }
 
 // Within is Eventually with an exact limit. It is for a deadline that the product promises, or after which the

@@ -20,8 +20,8 @@ func TestWaitsBackOffAndFailAtTheirLimit(t *testing.T) {
 		wait        func(testing.TB, time.Duration, string, func() error)
 		limit, want time.Duration
 	}{
-		"short": {Eventually, time.Second, Patience},
-		"long":  {Eventually, 2 * Patience, 2 * Patience},
+		"short": {Eventually, time.Second, Timeout},
+		"long":  {Eventually, 2 * Timeout, 2 * Timeout},
 		"exact": {Within, 10 * time.Second, 10 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -99,7 +99,7 @@ func TestReleaseSignedImage(t *testing.T) {
 	process.Start(t, process.Config{
 		Name: "registry", Path: process.Tool(t, "registry") + "/bin/crane",
 		Args: []string{"registry", "serve", "--address", address},
-	}).WaitHTTP(t, process.Patience, "http://"+address+"/v2/")
+	}).WaitHTTP(t, process.Timeout, "http://"+address+"/v2/")
 	local := strings.NewReplacer("registry.example", address, "~/", "",
 		"skopeo copy", "skopeo copy --insecure-policy --dest-tls-verify=false")
 	push, sign, _ := strings.Cut(local.Replace(manual.Commands(t, releasesPage, "Sign a release")[1]), "\n")

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	patience = process.Patience
+	patience = process.Timeout
 	alone    = "server.enabled=false,cluster.name=west,remoteServers.addresses={ca.example:8443},"
 	serving  = "cluster.name=east,server.externalService.type=LoadBalancer,server.externalService.names={127.0.0.1}," +
 		"remoteClusters[0].name=west,remoteClusters[0].kubeconfigSecret=west,remoteClusters[0].issuer=" +

@@ -64,8 +64,8 @@ var (
 	rings = []string{"TestRing", "TestRingLeaves", "TestD4PausedReplica", "TestAgentOffDuringRotation",
 		"TestNACKBlocksRotation", "TestD17Migration", "TestUrgentRotations"}
 	// These search in one goroutine, so the race detector would only make them take minutes.
-	passageModel   = []string{"TestPassage"}
-	agreementModel = []string{"TestInvariant9(Agreement|Services|Tokens)"}
+	transitionModel = []string{"TestPassage"}
+	agreementModel  = []string{"TestInvariant9(Agreement|Services|Tokens)"}
 
 	sourceRings = []string{"TestRingSources", "TestRingCompanyRoot"}
 	sourcePairs = []string{"TestEverySourceToEverySource"} // over 300 rotations, which take six minutes of one processor
@@ -149,7 +149,7 @@ var largeHeap = []string{"GOGC=400"}
 // that would compile the Kubernetes clientset.
 var quickTests = step{
 	Packages: core, Short: true, Tags: []string{"noclientset"}, Flags: []string{"-p=4"}, Env: largeHeap,
-	Except: slices.Concat(passageModel, agreementModel, []string{
+	Except: slices.Concat(transitionModel, agreementModel, []string{
 		"TestMutants.*", "TestD2D4Exploration", "TestInvariants4And5AcrossAHierarchy", "Test.*FaultsAtEachStep",
 		"TestD13FleetWideRevocation", "TestD13(Replica|Store)ThatIsDown", "TestD1ManyThatCameAndWent",
 		"TestExpiringIssuerIsAlwaysReplaced", "TestWhenEachKindOfConsumerIsReleased", "TestFilesContract",
@@ -209,7 +209,7 @@ var ciStages = []stage{{
 	Name: "race", Suite: "ci", Tools: []string{"softhsm2"},
 	covers: "the race detector on the concurrent packages and PKCS #11",
 	Steps: []step{
-		{Packages: with(concurrent, except(simulations)...), Except: with(passageModel, slowUnderRace...),
+		{Packages: with(concurrent, except(simulations)...), Except: with(transitionModel, slowUnderRace...),
 			Race: true, Short: true, Tags: []string{"noclientset"}, Flags: []string{"-p=3"}},
 		{Packages: []string{"ca/keys/pkcs11"}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
 	},

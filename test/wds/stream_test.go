@@ -25,7 +25,7 @@ import (
 
 func (w *world) withPolicies() *attach.Attacher {
 	a := attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "test")
-	w.config.Follow = func(workload policy.Workload) wds.Subscription { return a.Follow(workload) }
+	w.config.Subscribe = func(workload policy.Workload) wds.Subscription { return a.Subscribe(workload) }
 	return a
 }
 
@@ -154,7 +154,7 @@ func TestPolicies(t *testing.T) {
 		}
 	})
 	run(t, "derived policies of one name do not replace each other", func(w *world) {
-		w.config.Follow = func(workload policy.Workload) wds.Subscription {
+		w.config.Subscribe = func(workload policy.Workload) wds.Subscription {
 			port := map[string]uint16{"client": 80, "p": 81}[workload.ServiceAccount]
 			return fixed{&policy.Set{
 				Workload: workload,

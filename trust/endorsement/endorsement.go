@@ -18,8 +18,10 @@ const (
 	HistoryALPN = "chancery-key-history"
 )
 
-// Ask returns a client's protocols, followed by those that ask for the endorsement and the history.
-func Ask(protocols ...string) []string { return slices.Concat(protocols, []string{ALPN, HistoryALPN}) }
+// RequestProtocols returns a client's protocols, followed by those that ask for the endorsement and the history.
+func RequestProtocols(protocols ...string) []string {
+	return slices.Concat(protocols, []string{ALPN, HistoryALPN})
+}
 
 // prefix separates this signature from the others by the bundle key. It must never change.
 const prefix = "chancery server v1\n"

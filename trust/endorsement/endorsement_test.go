@@ -11,7 +11,7 @@ func TestAClientGetsOnlyThePartsOfTheStapleThatItAsksFor(t *testing.T) {
 	for want, protocols := range map[string][]string{
 		"":                       {"h2"},
 		"endorsement":            {"h2", ALPN},
-		"\x0bendorsementhistory": Ask("h2"),
+		"\x0bendorsementhistory": RequestProtocols("h2"),
 	} {
 		got := Attach(new(tls.Certificate), &tls.ClientHelloInfo{SupportedProtos: protocols}, endorse).OCSPStaple
 		if string(got) != want {

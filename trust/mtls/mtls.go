@@ -79,11 +79,11 @@ func (e *Endpoint) verify(chain []*x509.Certificate, role x509.ExtKeyUsage) (tru
 	if err := e.config.Authorize(id); err != nil {
 		return trust.ID{}, time.Time{}, err
 	}
-	return id, end(paths), nil
+	return id, latestExpiry(paths), nil
 }
 
-// end returns the latest expiry among the paths, each of which expires with its earliest certificate.
-func end(paths [][]*x509.Certificate) time.Time {
+// latestExpiry returns the latest expiry among the paths, each of which expires with its earliest certificate.
+func latestExpiry(paths [][]*x509.Certificate) time.Time {
 	var last time.Time
 	for _, path := range paths {
 		first := path[0].NotAfter

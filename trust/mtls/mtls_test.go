@@ -307,8 +307,8 @@ func TestEndpointsNeedRules(t *testing.T) {
 	}
 }
 
-// troubles lists the ways in which a peer's certificate can become invalid.
-var troubles = map[string]struct {
+// failures lists the ways in which a peer's certificate can become invalid.
+var failures = map[string]struct {
 	change func(*bundles, *authority, *trust.Identity)
 	want   string
 }{
@@ -321,7 +321,7 @@ var troubles = map[string]struct {
 // A session can be resumed, but not once the server is untrusted. On resumption crypto/tls verifies no certificate, so
 // VerifyConnection must.
 func TestResumptionChecksTheServer(t *testing.T) {
-	for name, failure := range troubles {
+	for name, failure := range failures {
 		for _, dial := range []func(*testing.T, *bufconn.Listener, *party, *tls.Config) (*tls.Conn, error){dial, dialPlain} {
 			resumesAndIsRefused(t, name, failure.want, failure.change, dial)
 		}
@@ -364,7 +364,7 @@ func resumesAndIsRefused(t *testing.T, name, want string, change func(*bundles, 
 // The session ticket of a client that is no longer trusted is rejected. After renewing, the client connects with its
 // new SVID in a full handshake.
 func TestResumptionChecksTheClient(t *testing.T) {
-	for name, failure := range troubles {
+	for name, failure := range failures {
 		synctest.Test(t, func(t *testing.T) {
 			td := newAuthority(t, "td")
 			mine := newAuthority(t, "mine")
@@ -447,7 +447,7 @@ func TestResumptionVerifiesOnTheServer(t *testing.T) {
 
 // Servers and clients both close an open connection when the peer's certificate becomes invalid.
 func TestOpenConnectionsAreClosed(t *testing.T) {
-	for name, failure := range troubles {
+	for name, failure := range failures {
 		for _, side := range []string{"server", "client"} {
 			synctest.Test(t, func(t *testing.T) {
 				td := newAuthority(t, "td")
@@ -665,7 +665,7 @@ func TestEndOfAVerdict(t *testing.T) {
 		"the leaf": {[][]*x509.Certificate{at(1, 5, 9)}, 1}, "the issuer": {[][]*x509.Certificate{at(5, 1, 9)}, 1}, "the root": {[][]*x509.Certificate{at(5, 9, 1)}, 1},
 		"the better path first": {[][]*x509.Certificate{at(5, 3), at(5, 2)}, 3}, "the better path last": {[][]*x509.Certificate{at(5, 2), at(5, 3)}, 3},
 	} {
-		if got := end(tc.paths); got.Unix() != tc.want*3600 {
+		if got := latestExpiry(tc.paths); got.Unix() != tc.want*3600 {
 			t.Errorf("%s: hour %d; want %d", name, got.Unix()/3600, tc.want)
 		}
 	}

@@ -24,7 +24,7 @@ type conn struct {
 	chain  []*x509.Certificate
 	role   x509.ExtKeyUsage
 	bundle *trust.Bundle // that the chain was verified against last; nil before
-	end    time.Time     // of what was verified
+	expiry time.Time     // of what was verified
 	timer  *time.Timer   // for that end
 	closed bool          // by its owner: it is watched no more
 }
@@ -132,7 +132,7 @@ func (c *conn) forget() bool {
 func (e *Endpoint) judge(c *conn) error {
 	e.mu.Lock()
 	last := c.bundle
-	until := c.end
+	until := c.expiry
 	e.mu.Unlock()
 	bundle := e.config.Bundles(c.id.Domain())
 	unexpired := last != nil && !time.Now().After(until)
@@ -146,7 +146,7 @@ func (e *Endpoint) judge(c *conn) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	c.bundle = bundle
-	c.end = until
+	c.expiry = until
 	if c.timer != nil {
 		c.timer.Stop()
 	}

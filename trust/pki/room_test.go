@@ -41,7 +41,7 @@ func TestCheckRoomNamesEachCertificateToAskFor(t *testing.T) {
 		"other subjects":              {path(free, permits("Corp")), 1, []string{"exclude the subject", "O=" + trustDomain}},
 		"no root":                     {path(free, free)[:1], 1, []string{`chain up to the root of "CN=root,O=Test"`}},
 	} {
-		err := pki.CheckRoom(c.path, c.further, trustDomain)
+		err := pki.CheckPathLength(c.path, c.further, trustDomain)
 		if (err == nil) != (c.want == nil) {
 			t.Errorf("%s: %v; want %q", name, err, c.want)
 		}

@@ -94,7 +94,7 @@ func askEnvoy(t *testing.T, envoy string, samples []*sample) {
 	write(t, dir, map[string]string{"envoy.yaml": envoyConfig(t, front, dir, samples)})
 	p := process.StartEnvoy(t, envoy, dir+"/envoy.yaml")
 	defer p.Kill()
-	p.WaitHTTP(t, process.Patience, "http://"+front+"/ready")
+	p.WaitHTTP(t, process.Timeout, "http://"+front+"/ready")
 	for i, s := range samples {
 		for _, role := range []string{"client", "server"} {
 			resp := pkitest.Must(http.Get(fmt.Sprintf("http://%s/%d/%s", front, i, role)))

@@ -115,7 +115,7 @@ func callOpenSSLWithOpenSSL(t *testing.T, openssl string, s *sample) error {
 	args := append([]string{"s_server", "-www", "-Verify", "2", "-accept", address}, opensslFlags(s)...)
 	server := process.Start(t, process.Config{Name: "openssl", Path: openssl, Dir: s.dir, Args: args})
 	defer server.Kill()
-	server.WaitFor(t, process.Patience, "listens", func() error {
+	server.WaitFor(t, process.Timeout, "listens", func() error {
 		conn, err := net.Dial("tcp", address)
 		if err == nil {
 			conn.Close()
@@ -212,7 +212,7 @@ func confirmEnvoy(t *testing.T, envoy string, v Verifier, samples []*sample) {
 	writeFile(t, config, envoyConfig(front, dir, v, loaded))
 	p := process.Start(t, process.Config{Name: "envoy", Path: envoy, Dir: dir, Args: args})
 	defer p.Kill()
-	p.WaitHTTP(t, process.Patience, "http://"+front+"/ready")
+	p.WaitHTTP(t, process.Timeout, "http://"+front+"/ready")
 	for i, s := range loaded {
 		resp := pkitest.Must(http.Get(fmt.Sprintf("http://%s/%d", front, i)))
 		body := pkitest.Must(io.ReadAll(resp.Body))

@@ -34,7 +34,7 @@ plugins {
 	}
 	p := process.Start(t, process.Config{Name: "spire", Path: spire, Dir: dir, Args: []string{"run", "-config", "server.conf"}})
 	defer p.Kill()
-	p.WaitFor(t, process.Patience, "is healthy", func() error { return run(t, "", spire, "healthcheck", "-socketPath", socket) })
+	p.WaitFor(t, process.Timeout, "is healthy", func() error { return run(t, "", spire, "healthcheck", "-socketPath", socket) })
 	td := pkitest.Must(trust.ParseDomain("mesh.test"))
 	verifiers.ConfirmRoots(t, verifiers.Parse(verifiers.SPIRE), func(root *x509.Certificate) error {
 		bundle := spiffebundle.FromTrust(pkitest.Must(trust.NewBundle(td, 1, []*x509.Certificate{root})), time.Hour)

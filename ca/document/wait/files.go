@@ -1,6 +1,6 @@
 package wait
 
-// The words of board.Evidence.Files. They are about files whose use nothing confirms, and a record has at least one.
+// The words of statusrecord.Evidence.Files. They are about files whose use nothing confirms, and a record has at least one.
 // They are stored, and must not be reworded.
 const (
 	FilesNone    = "none"    // no other word applies

@@ -57,7 +57,7 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 		return nil, fmt.Errorf("directory %s: %w", c.Dir, err)
 	}
 	terms := ca.IssuerTerms{TTL: c.TTL}
-	if pki.CheckRoom(signer.Path(), 2, c.Domain.String()) == nil { // otherwise the caller names what the chain lacks
+	if pki.CheckPathLength(signer.Path(), 2, c.Domain.String()) == nil { // otherwise the caller names what the chain lacks
 		terms.PathLen = parent.PathLen(csr)
 	}
 	who := audit.Requester{Method: "issuer renewal by parent files"}

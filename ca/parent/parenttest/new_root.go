@@ -18,16 +18,16 @@ func newRoot(t *testing.T, c Config) {
 	root := NewCA(t, "next root", nil, nil)
 	p.set(issues(root, Lifetime+time.Hour, nil), "")
 	err := r.Renew(t.Context())
-	if bundle, _ := w.Keeper.Document().Bundle(w.Domain); err == nil || len(bundle.Roots()) != 1 {
+	if bundle, _ := w.Authority.Document().Bundle(w.Domain); err == nil || len(bundle.Roots()) != 1 {
 		t.Fatalf("an issuer under another root was taken: %v", err)
 	}
 	if roots := r.Offer().Roots; len(roots) != 1 || !roots[0].Equal(root.Cert) {
 		t.Errorf("the parent offers %d roots", len(roots))
 	}
-	if err := w.Keeper.Change(t.Context(), func(d *document.Document) error {
+	if err := w.Authority.Change(t.Context(), func(d *document.Document) error {
 		d.State(w.Domain).Rotation = &document.Rotation{
-			ID: "test", Kind: document.KindRoot, Reason: document.ReasonAsked, Phase: document.PhaseDistribute,
-			FromRoot: pki.ID(w.Root.Cert), FromIssuer: w.Keeper.InUse().SKI(),
+			ID: "test", Kind: document.KindRoot, Reason: document.ReasonRequested, Phase: document.PhaseDistribute,
+			FromRoot: pki.ID(w.Root.Cert), FromIssuer: w.Authority.InUse().SKI(),
 		}
 		return d.AddSuccessors(w.Domain, nil, &document.Made{Certificate: root.Cert}, nil)
 	}); err != nil {
@@ -36,7 +36,7 @@ func newRoot(t *testing.T, c Config) {
 	if err := r.Renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	state := w.Keeper.Document().Of(w.Domain)
+	state := w.Authority.Document().Of(w.Domain)
 	successor := state.Get(document.KindIssuer, state.Rotation.ToIssuer)
 	var cert *x509.Certificate
 	if successor != nil {

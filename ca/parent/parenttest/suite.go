@@ -59,7 +59,7 @@ func good(t *testing.T, c Config) {
 			t.Error("the leaf is signed by the parent itself")
 		}
 	}
-	in, err := w.Keeper.Issuer()
+	in, err := w.Authority.Issuer()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,10 +74,10 @@ func good(t *testing.T, c Config) {
 	}
 	before := in.SKI()
 	w.Open(t)
-	if w.Keeper == nil {
+	if w.Authority == nil {
 		t.Fatal("not reopened")
 	}
-	if in, err = w.Keeper.Issuer(); err != nil || in.SKI() != before {
+	if in, err = w.Authority.Issuer(); err != nil || in.SKI() != before {
 		t.Errorf("after a restart the issuer is another one: %v", err)
 	}
 }
@@ -134,11 +134,11 @@ func failures(t *testing.T, c Config) {
 	if err := r.Renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	in, err := w.Keeper.Issuer()
+	in, err := w.Authority.Issuer()
 	if err != nil {
 		t.Fatal(err)
 	}
-	roots := w.Keeper.Document().Domains[w.Domain.String()].Generation
+	roots := w.Authority.Document().Domains[w.Domain.String()].Generation
 	for _, tr := range list(t, w, in.NotAfter()) {
 		if tr.sign == nil {
 			tr.sign = issues(w.Above, Lifetime+time.Hour, nil)
@@ -167,19 +167,19 @@ func failures(t *testing.T, c Config) {
 				t.Errorf("%s: the error or the log shows a secret: %v", tr.name, err)
 			}
 		}
-		if now, err := w.Keeper.Issuer(); err != nil || now.SKI() != in.SKI() {
+		if now, err := w.Authority.Issuer(); err != nil || now.SKI() != in.SKI() {
 			t.Fatalf("%s: the issuer in use is another one: %v", tr.name, err)
 		}
 		w.Issue(t)
 	}
-	if w.Keeper.Document().Domains[w.Domain.String()].Generation != roots {
+	if w.Authority.Document().Domains[w.Domain.String()].Generation != roots {
 		t.Error("the roots changed")
 	}
 	p.set(issues(w.Above, Lifetime+2*time.Hour, nil), "")
 	if err := r.Renew(t.Context()); err != nil || r.Err() != nil {
 		t.Errorf("after all of it: %v, %v", err, r.Err())
 	}
-	if now, err := w.Keeper.Issuer(); err != nil || now.SKI() == in.SKI() {
+	if now, err := w.Authority.Issuer(); err != nil || now.SKI() == in.SKI() {
 		t.Errorf("after all of it the issuer is the old one: %v", err)
 	}
 	w.Issue(t)
@@ -202,7 +202,7 @@ func hanging(t *testing.T, c Config) {
 	}
 	for range 5 {
 		w.Issue(t)
-		w.Keeper.Document()
+		w.Authority.Document()
 	}
 	select {
 	case err := <-done:

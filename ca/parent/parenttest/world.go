@@ -66,13 +66,13 @@ func NewCA(t testing.TB, name string, under *CA, change func(*x509.Certificate))
 }
 
 // Template returns that of a CA that may do all that an issuer or its parent should.
-func Template(name string, life time.Duration) *x509.Certificate {
+func Template(name string, lifetime time.Duration) *x509.Certificate {
 	serial := make([]byte, 16)
 	rand.Read(serial)
 	serial[0] = 1
 	return &x509.Certificate{
 		SerialNumber: new(big.Int).SetBytes(serial), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Minute).UTC(),
-		NotAfter: time.Now().Add(life).UTC(), IsCA: true, BasicConstraintsValid: true, MaxPathLen: -1,
+		NotAfter: time.Now().Add(lifetime).UTC(), IsCA: true, BasicConstraintsValid: true, MaxPathLen: -1,
 		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 }
@@ -88,14 +88,14 @@ func (c *CA) Sign(template *x509.Certificate, pub crypto.PublicKey) (*x509.Certi
 
 // World is the authority of a server under a root that is kept elsewhere, and the root with a CA below it.
 type World struct {
-	Domain   trust.Domain
-	Root     *CA // pinned
-	Above    *CA // signs issuers
-	Log      *audit.Log
-	Keeper   *authority.Manager
-	Store    *store.SQLite
-	Registry *prometheus.Registry
-	Logged   *Text // what the server logs
+	Domain    trust.Domain
+	Root      *CA // pinned
+	Above     *CA // signs issuers
+	Log       *audit.Log
+	Authority *authority.Manager
+	Store     *store.SQLite
+	Registry  *prometheus.Registry
+	Logged    *Text // what the server logs
 
 	config  authority.Config
 	profile *ca.Profile
@@ -125,11 +125,11 @@ func (l *Text) String() string {
 // NewWorld makes a world whose server has no issuer yet.
 func NewWorld(t testing.TB) *World {
 	t.Helper()
-	return NewWorldWith(t, nil)
+	return NewWorldWithKeyStore(t, nil)
 }
 
-// NewWorldWith is NewWorld with keys in a store.
-func NewWorldWith(t testing.TB, keyStore keys.Store) *World {
+// NewWorldWithKeyStore is NewWorld with keys in a store.
+func NewWorldWithKeyStore(t testing.TB, keyStore keys.Store) *World {
 	t.Helper()
 	td, err := trust.ParseDomain("cluster.local")
 	if err != nil {
@@ -177,7 +177,7 @@ func (w *World) Open(t testing.TB) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Keeper = k
+	w.Authority = k
 	if !k.TakeLease(t.Context()) {
 		t.Fatal("the server does not drive")
 	}
@@ -200,7 +200,7 @@ func (w *World) Open(t testing.TB) {
 func (w *World) Renewer(p renewal.Parent) *renewal.Renewer {
 	w.Registry = prometheus.NewRegistry()
 	return renewal.New(renewal.Config{
-		Name: "test", Parent: p, Authority: w.Keeper, Domain: w.Domain, Asked: Lifetime, MinLife: time.Hour, Logger: w.config.Logger, Metrics: w.Registry,
+		Name: "test", Parent: p, Authority: w.Authority, Domain: w.Domain, Requested: Lifetime, MinLifetime: time.Hour, Logger: w.config.Logger, Metrics: w.Registry,
 	})
 }
 
@@ -236,7 +236,7 @@ func (w *World) Metric(t testing.TB, name string, labels ...string) float64 {
 // Issue issues one workload's certificate, verifies it as a peer would, and returns it.
 func (w *World) Issue(t testing.TB) *x509.Certificate {
 	t.Helper()
-	issuer, err := w.Keeper.Issuer()
+	issuer, err := w.Authority.Issuer()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -359,9 +359,9 @@ func (p *Peer) set(sign func(*x509.CertificateRequest) ([]*x509.Certificate, err
 }
 
 // issues returns what signs requests by a CA, after the template was changed; the chain is the CA's own.
-func issues(by *CA, life time.Duration, change func(*x509.Certificate)) func(*x509.CertificateRequest) ([]*x509.Certificate, error) {
+func issues(by *CA, lifetime time.Duration, change func(*x509.Certificate)) func(*x509.CertificateRequest) ([]*x509.Certificate, error) {
 	return func(csr *x509.CertificateRequest) ([]*x509.Certificate, error) {
-		template := Template("", life)
+		template := Template("", lifetime)
 		template.RawSubject = csr.RawSubject
 		template.MaxPathLen = 0
 		template.MaxPathLenZero = true

@@ -88,7 +88,7 @@ func (r *Renewer) underOldIntermediate(root authority.ExternalRoot, now time.Tim
 	state := r.config.Authority.Document().Of(r.config.Domain)
 	valid := 0
 	for i := range state.Authorities {
-		if x := &state.Authorities[i]; x.Kind == document.KindIssuer && !x.Ended(now) {
+		if x := &state.Authorities[i]; x.Kind == document.KindIssuer && !x.Expired(now) {
 			valid++
 		}
 	}

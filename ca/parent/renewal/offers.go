@@ -52,7 +52,7 @@ func (r *Renewer) Offer() Offer {
 	return r.offer
 }
 
-func (r *Renewer) noteResponse(chain []*x509.Certificate, request []byte) {
+func (r *Renewer) recordResponse(chain []*x509.Certificate, request []byte) {
 	csr, err := x509.ParseCertificateRequest(request)
 	intermediate := err == nil && parent.PathLen(csr) > 0
 	roots := slices.DeleteFunc(slices.Clone(chain[1:]), func(c *x509.Certificate) bool {
@@ -93,7 +93,7 @@ func (r *Renewer) probe(ctx context.Context, td trust.Domain, intermediate bool)
 		r.abandon(ctx, r.config.Parent, der)
 		return err
 	}
-	r.noteResponse(chain, der)
+	r.recordResponse(chain, der)
 	return nil
 }
 
@@ -109,8 +109,8 @@ type unanswered struct {
 	der    []byte
 }
 
-// noteUnanswered remembers a request for a key in the document, until abandonDiscarded finds that key gone.
-func (r *Renewer) noteUnanswered(p Parent, der []byte) {
+// recordUnanswered remembers a request for a key in the document, until abandonDiscarded finds that key gone.
+func (r *Renewer) recordUnanswered(p Parent, der []byte) {
 	csr, err := x509.ParseCertificateRequest(der)
 	if _, keeps := p.(keeper); !keeps || err != nil {
 		return
@@ -177,7 +177,7 @@ func (r *Renewer) probeIfDue(ctx context.Context) {
 		every = probeRetry
 	}
 	if asked.IsZero() || time.Since(asked) >= every {
-		r.Probe(ctx, a.Present())
+		r.Probe(ctx, a.CurrentDomain())
 	}
 }
 

@@ -39,8 +39,8 @@ const (
 	// checkEvery bounds a sleep: timers stop while a machine is suspended, the wall clock does not. And an admin may have
 	// imported an issuer meanwhile.
 	checkEvery = 10 * time.Second
-	// lookEvery is how often a follower checks whether it has become the leader.
-	lookEvery = time.Second
+	// leaderCheckEvery is how often a follower checks whether it has become the leader.
+	leaderCheckEvery = time.Second
 	// spread is the width of the window in which renewals fall, as a part of the lifetime. The window closes at half of
 	// the lifetime, so that the parent may always be down for the other half.
 	spread = 0.1
@@ -78,12 +78,12 @@ type Config struct {
 	Parent    Parent
 	Authority *authority.Manager // opened with Parented
 	Domain    trust.Domain
-	Asked     time.Duration // requested lifetime; 0 if the parent decides
-	// MinLife is the minimum lifetime of a first issuer, though half of Asked is enough. A successor only has to
+	Requested time.Duration // requested lifetime; 0 if the parent decides
+	// MinLifetime is the minimum lifetime of a first issuer, though half of Requested is enough. A successor only has to
 	// outlive the active issuer, so renewal continues through a parent's last weeks.
-	MinLife time.Duration
-	Logger  *slog.Logger
-	Metrics prometheus.Registerer
+	MinLifetime time.Duration
+	Logger      *slog.Logger
+	Metrics     prometheus.Registerer
 	// Previous is asked for the roots that Parent does not sign under, such as the old root of a rotation; may be nil.
 	Previous     Parent
 	PreviousName string
@@ -108,14 +108,14 @@ type Renewer struct {
 
 // schedule determines when an issuer is renewed.
 type schedule struct {
-	end  time.Time // of its chain
-	draw float64   // from [0, 1)
+	expiry time.Time // of its chain
+	draw   float64   // from [0, 1)
 }
 
 // New returns a renewer and registers its metrics.
 func New(c Config) *Renewer {
-	if c.Asked > 0 {
-		c.MinLife = min(c.MinLife, c.Asked/2)
+	if c.Requested > 0 {
+		c.MinLifetime = min(c.MinLifetime, c.Requested/2)
 	}
 	r := &Renewer{
 		config: c,
@@ -158,7 +158,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 		if !r.config.Authority.IsLeader() { // the leader renews, and this replica's last result is stale
 			r.note(nil)
 			r.up.Reset()
-			clock.Sleep(ctx, lookEvery)
+			clock.Sleep(ctx, leaderCheckEvery)
 			continue
 		}
 		roots := r.rootIDs()
@@ -264,7 +264,7 @@ func (r *Renewer) dueUnder(root authority.ExternalRoot, now time.Time) time.Time
 	defer r.mu.Unlock()
 	s, known := r.schedules[newest.ID]
 	if !known {
-		end, err := r.endOf(newest)
+		end, err := r.expiryOf(newest)
 		if err != nil {
 			return now
 		}
@@ -273,7 +273,7 @@ func (r *Renewer) dueUnder(root authority.ExternalRoot, now time.Time) time.Time
 		}
 		r.schedules[newest.ID] = s
 	}
-	if now.After(s.end) {
+	if now.After(s.expiry) {
 		return now
 	}
 	part := 0.5 - spread*s.draw
@@ -282,12 +282,12 @@ func (r *Renewer) dueUnder(root authority.ExternalRoot, now time.Time) time.Time
 	} else if c := root.Certificate; r.config.Early && now.Sub(c.NotBefore).Seconds() > agingPart*c.NotAfter.Sub(c.NotBefore).Seconds() {
 		part = earlyPart
 	}
-	life := s.end.Sub(newest.Created) // from receipt, not from the backdated NotBefore
-	return newest.Created.Add(time.Duration(float64(life) * part))
+	lifetime := s.expiry.Sub(newest.Created) // from receipt, not from the backdated NotBefore
+	return newest.Created.Add(time.Duration(float64(lifetime) * part))
 }
 
-// endOf returns the earliest expiry in an issuer's chain, root included, or an error if any part has expired.
-func (r *Renewer) endOf(a *document.Authority) (time.Time, error) {
+// expiryOf returns the earliest expiry in an issuer's chain, root included, or an error if any part has expired.
+func (r *Renewer) expiryOf(a *document.Authority) (time.Time, error) {
 	bundle, err := r.config.Authority.Document().Bundle(r.config.Domain)
 	if err != nil {
 		return time.Time{}, err
@@ -296,15 +296,15 @@ func (r *Renewer) endOf(a *document.Authority) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	first, err := firstToEnd(bundle, chain, time.Now())
+	first, err := firstToExpire(bundle, chain, time.Now())
 	if err != nil {
 		return time.Time{}, err
 	}
 	return first.NotAfter, nil
 }
 
-// firstToEnd returns the certificate that expires first on a chain's path to its root, both included.
-func firstToEnd(b *trust.Bundle, chain []*x509.Certificate, now time.Time) (*x509.Certificate, error) {
+// firstToExpire returns the certificate that expires first on a chain's path to its root, both included.
+func firstToExpire(b *trust.Bundle, chain []*x509.Certificate, now time.Time) (*x509.Certificate, error) {
 	path, err := b.PathTo(chain, now)
 	if err != nil {
 		return nil, err
@@ -394,7 +394,7 @@ func (r *Renewer) renewUnder(ctx context.Context, root authority.ExternalRoot) (
 		}
 	}
 	for i, previous := range order {
-		asked, failed := r.ask(ctx, root, previous)
+		asked, failed := r.request(ctx, root, previous)
 		if i == 0 || failed == nil {
 			name = asked
 			err = failed
@@ -406,8 +406,8 @@ func (r *Renewer) renewUnder(ctx context.Context, root authority.ExternalRoot) (
 	return name, err
 }
 
-// ask requests an issuer under a root from one parent, and imports it.
-func (r *Renewer) ask(ctx context.Context, root authority.ExternalRoot, previous bool) (name string, _ error) {
+// request requests an issuer under a root from one parent, and imports it.
+func (r *Renewer) request(ctx context.Context, root authority.ExternalRoot, previous bool) (name string, _ error) {
 	a := r.config.Authority
 	p := r.config.Parent
 	name = r.config.Name
@@ -425,11 +425,11 @@ func (r *Renewer) ask(ctx context.Context, root authority.ExternalRoot, previous
 	}
 	chain, err := sign(ctx, p, der)
 	if err != nil {
-		r.noteUnanswered(p, der)
+		r.recordUnanswered(p, der)
 		return name, fmt.Errorf("parent %s: %w", name, err)
 	}
 	if !previous {
-		r.noteResponse(chain, der)
+		r.recordResponse(chain, der)
 	}
 	// Clocks differ by seconds, and not every parent backdates.
 	if ahead := time.Until(chain[0].NotBefore); ahead > 0 && ahead <= maxAhead {
@@ -474,34 +474,34 @@ func (r *Renewer) worthTaking(root authority.ExternalRoot, chain []*x509.Certifi
 			return err
 		}
 	}
-	first, err := firstToEnd(bundle, chain, now)
+	first, err := firstToExpire(bundle, chain, now)
 	if err != nil || r.chosenByParent(bundle, chain, now) {
 		return nil
 	}
 	end := first.NotAfter.UTC()
 	left := first.NotAfter.Sub(now).Truncate(time.Second)
-	current, err := r.currentEnd(root)
+	current, err := r.currentExpiry(root)
 	switch {
 	case err == nil && !end.After(current) && !r.mustReplace(root, now):
 		return fmt.Errorf(
 			"chain expires at %s (%q) and the active issuer's chain at %s: renewal would not extend the lifetime",
 			text.Time(end), first.Subject, text.Time(current))
-	case err != nil && left < r.config.MinLife:
+	case err != nil && left < r.config.MinLifetime:
 		return fmt.Errorf(
 			"chain expires in %s (%q); it must be valid for at least %s, the lifetime of the certificates it will "+
-				"sign", text.FlagValue(left), first.Subject, text.FlagValue(r.config.MinLife))
-	case left < max(r.config.MinLife, r.config.Asked/2):
+				"sign", text.FlagValue(left), first.Subject, text.FlagValue(r.config.MinLifetime))
+	case left < max(r.config.MinLifetime, r.config.Requested/2):
 		r.config.Logger.Warn("parent CA granted a shorter lifetime than requested",
 			"parent", r.config.Name, "not_after", end,
-			"left", left.String(), "asked", r.config.Asked.String(), "subject", first.Subject.String())
+			"left", left.String(), "asked", r.config.Requested.String(), "subject", first.Subject.String())
 	}
 	return nil
 }
 
-// currentEnd returns the expiry of the issuer that a renewal under a root replaces, or an error if none is usable.
-func (r *Renewer) currentEnd(root authority.ExternalRoot) (time.Time, error) {
+// currentExpiry returns the expiry of the issuer that a renewal under a root replaces, or an error if none is usable.
+func (r *Renewer) currentExpiry(root authority.ExternalRoot) (time.Time, error) {
 	if root.Successor && root.Issuer != nil {
-		return r.endOf(root.Issuer)
+		return r.expiryOf(root.Issuer)
 	} else if root.Issuer == nil {
 		return time.Time{}, errors.New("there is no issuer to outlive")
 	}

@@ -25,8 +25,8 @@ import (
 
 // caller is a fake parent CA that signs locally or fails on demand, and records the time of each call.
 type caller struct {
-	w    *parenttest.World
-	life time.Duration
+	w        *parenttest.World
+	lifetime time.Duration
 
 	mu    sync.Mutex // guards all below
 	fails error
@@ -53,14 +53,14 @@ func (c *caller) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	if err != nil {
 		return nil, err
 	}
-	template := parenttest.Template("", c.life)
+	template := parenttest.Template("", c.lifetime)
 	template.RawSubject = csr.RawSubject
 	template.URIs = []*url.URL{csr.URIs[0]}
 	template.MaxPathLen = 0
 	template.MaxPathLenZero = true
 	if skew > 0 {
 		template.NotBefore = time.Now().Add(skew)
-		template.NotAfter = time.Now().Add(skew + c.life)
+		template.NotAfter = time.Now().Add(skew + c.lifetime)
 	}
 	cert, err := c.w.Above.Sign(template, csr.PublicKey)
 	return []*x509.Certificate{cert, c.w.Above.Cert}, err
@@ -96,7 +96,7 @@ func run(t *testing.T, c *caller) (r *renewal.Renewer, stop func()) {
 // The first issuer is requested immediately, and each later one while at least half of the current lifetime remains.
 func TestD20RenewsAtHalfOfLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime}
+		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(5 * parenttest.Lifetime)
@@ -117,18 +117,18 @@ func TestD20RenewsAtHalfOfLife(t *testing.T) {
 // or an eighth of the remaining lifetime.
 func TestOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime}
+		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
 		r, stop := run(t, c)
 		defer stop()
 		time.Sleep(time.Minute)
-		first, err := c.w.Keeper.Issuer()
+		first, err := c.w.Authority.Issuer()
 		if err != nil {
 			t.Fatal(err)
 		}
 		c.set(func() { c.fails = errors.New("the parent is down") })
 		time.Sleep(parenttest.Lifetime * 9 / 10)
 		c.w.Issue(t)
-		if now, err := c.w.Keeper.Issuer(); err != nil || now.SKI() != first.SKI() {
+		if now, err := c.w.Authority.Issuer(); err != nil || now.SKI() != first.SKI() {
 			t.Errorf("the issuer in use is another one: %v", err)
 		}
 		at := c.times()[1:]
@@ -149,7 +149,7 @@ func TestOutage(t *testing.T) {
 		}
 		c.set(func() { c.fails = nil })
 		time.Sleep(6 * time.Minute)
-		if now, err := c.w.Keeper.Issuer(); err != nil || now.SKI() == first.SKI() || r.Err() != nil {
+		if now, err := c.w.Authority.Issuer(); err != nil || now.SKI() == first.SKI() || r.Err() != nil {
 			t.Errorf("not renewed after the outage: %v, %v", err, r.Err())
 		}
 	})
@@ -159,22 +159,22 @@ func TestOutage(t *testing.T) {
 // an error.
 func TestFaultOfWhoDroveBefore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime, fails: errors.New("the parent is down")}
+		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime, fails: errors.New("the parent is down")}
 		r, stop := run(t, c)
 		defer stop()
 		synctest.Sleep(10 * time.Second) // the lease is renewed at this very instant
 		if r.Err() == nil {
 			t.Fatal("the parent's fault is not told")
 		}
-		if err := c.w.Store.GiveUp(t.Context(), c.w.Keeper.Replica()); err != nil {
+		if err := c.w.Store.GiveUp(t.Context(), c.w.Authority.ReplicaName()); err != nil {
 			t.Fatal(err)
 		}
-		if held, by, err := c.w.Store.Hold(t.Context(), "other", time.Minute); !held || err != nil {
+		if held, by, err := c.w.Store.Acquire(t.Context(), "other", time.Minute); !held || err != nil {
 			t.Fatalf("%s has the lease, %v", by, err)
 		}
 		time.Sleep(45 * time.Second)
-		if c.w.Keeper.IsLeader() || r.Err() != nil {
-			t.Errorf("it drives: %v; its fault: %v", c.w.Keeper.IsLeader(), r.Err())
+		if c.w.Authority.IsLeader() || r.Err() != nil {
+			t.Errorf("it drives: %v; its fault: %v", c.w.Authority.IsLeader(), r.Err())
 		}
 	})
 }
@@ -182,13 +182,13 @@ func TestFaultOfWhoDroveBefore(t *testing.T) {
 // An outage that outlasts the issuer stops issuance, and the parent is then retried frequently.
 func TestOutageBeyondTheIssuersLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime}
+		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(time.Minute)
 		c.set(func() { c.fails = errors.New("the parent is down") })
 		time.Sleep(parenttest.Lifetime + time.Hour)
-		if _, err := c.w.Keeper.Issuer(); err == nil {
+		if _, err := c.w.Authority.Issuer(); err == nil {
 			t.Error("an issuer that has ended is given out")
 		}
 		if !strings.Contains(c.w.Logged.String(), "cannot issue certificates") {
@@ -203,7 +203,7 @@ func TestOutageBeyondTheIssuersLife(t *testing.T) {
 // A call to a hung parent times out after a minute and is retried.
 func TestHangingParentIsAskedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime, hangs: true}
+		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime, hangs: true}
 		r, stop := run(t, c)
 		time.Sleep(5 * time.Minute)
 		if n := len(c.times()); n < 3 || r.Err() == nil {
@@ -226,7 +226,7 @@ func (b busy) RetryAfter() time.Duration { return b.after }
 
 func TestRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime}
+		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(time.Minute)
@@ -244,11 +244,11 @@ func TestRetryAfter(t *testing.T) {
 // If the parent's clock is a few seconds ahead, activation of the issuer is delayed by those seconds.
 func TestParentsClockAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime, skew: 20 * time.Second}
+		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime, skew: 20 * time.Second}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(15 * time.Second)
-		if _, err := c.w.Keeper.Issuer(); err == nil {
+		if _, err := c.w.Authority.Issuer(); err == nil {
 			t.Error("an issuer that has not begun is in use")
 		}
 		time.Sleep(10 * time.Second)
@@ -266,11 +266,11 @@ func TestParentNearItsEnd(t *testing.T) {
 		w := parenttest.NewWorld(t)
 		end := time.Now().Add(30 * time.Hour)
 		w.Above = parenttest.NewCA(t, "above", w.Root, func(c *x509.Certificate) { c.NotAfter = end })
-		c := &caller{w: w, life: parenttest.Lifetime}
+		c := &caller{w: w, lifetime: parenttest.Lifetime}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(28 * time.Hour)
-		in, err := w.Keeper.Issuer()
+		in, err := w.Authority.Issuer()
 		if err != nil || !in.NotAfter().Equal(end.UTC().Truncate(time.Second)) {
 			t.Fatalf("the issuer ends at %v, its parent at %v: %v", in.NotAfter(), end, err)
 		}
@@ -287,7 +287,7 @@ func TestParentNearItsEnd(t *testing.T) {
 // If the parent grants less than half of the requested lifetime, the issuer is accepted and a warning is logged.
 func TestShorterThanAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime / 3}
+		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime / 3}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(2 * parenttest.Lifetime)
@@ -319,7 +319,7 @@ func (c *counting) Delete(ctx context.Context, ref string) error {
 func TestKeysLieInTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &counting{Memory: keys.NewMemory()}
-		c := &caller{w: parenttest.NewWorldWith(t, store), life: parenttest.Lifetime, fails: errors.New("down")}
+		c := &caller{w: parenttest.NewWorldWithKeyStore(t, store), lifetime: parenttest.Lifetime, fails: errors.New("down")}
 		_, stop := run(t, c)
 		time.Sleep(time.Hour)
 		if store.made != 1 {
@@ -329,7 +329,7 @@ func TestKeysLieInTheStore(t *testing.T) {
 		time.Sleep(4 * parenttest.Lifetime)
 		stop()
 		c.w.Issue(t)
-		for _, a := range c.w.Keeper.Document().Domains[c.w.Domain.String()].Authorities {
+		for _, a := range c.w.Authority.Document().Domains[c.w.Domain.String()].Authorities {
 			if len(a.Key) > 0 || (a.Kind == document.KindIssuer && a.KeyRef == "") {
 				t.Errorf("the key of %s %s is not in the store", a.Kind, a.ID)
 			}
@@ -343,19 +343,19 @@ func TestKeysLieInTheStore(t *testing.T) {
 // An issuer that an admin imports manually is treated like one obtained from the parent.
 func TestImportByHand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime, fails: errors.New("down")}
+		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime, fails: errors.New("down")}
 		_, stop := run(t, c)
 		defer stop()
 		time.Sleep(5 * time.Second)
-		der, err := c.w.Keeper.Request(t.Context(), "admin", "", false)
+		der, err := c.w.Authority.Request(t.Context(), "admin", "", false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		chain, err := (&caller{w: c.w, life: parenttest.Lifetime}).Sign(t.Context(), der)
+		chain, err := (&caller{w: c.w, lifetime: parenttest.Lifetime}).Sign(t.Context(), der)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := c.w.Keeper.Import(t.Context(), "admin", chain); err != nil {
+		if err := c.w.Authority.Import(t.Context(), "admin", chain); err != nil {
 			t.Fatal(err)
 		}
 		c.w.Issue(t)
@@ -370,7 +370,7 @@ func TestImportByHand(t *testing.T) {
 // A local failure before the call is not attributed to the parent, and a very long error is truncated for the log.
 func TestOwnFaultsAndLongReasons(t *testing.T) {
 	w := parenttest.NewWorld(t)
-	c := &caller{w: w, life: parenttest.Lifetime, fails: errors.New(strings.Repeat("x", 100_000))}
+	c := &caller{w: w, lifetime: parenttest.Lifetime, fails: errors.New(strings.Repeat("x", 100_000))}
 	r := w.Renewer(c)
 	err := r.Renew(t.Context())
 	if n := len(renewal.Shorten(err)); n > 1100 || w.Metric(t, "chancery_ca_parent_requests_total", "outcome=failed") != 1 {
@@ -417,8 +417,8 @@ func TestDiscardedRequestsAreAbandoned(t *testing.T) {
 		defer cancel()
 		go r.Run(ctx)
 		time.Sleep(5 * time.Minute)
-		r.Probe(ctx, w.Keeper.Present())
-		kept := keyOf(pkitest.Must(w.Keeper.Request(ctx, "admin", "", true)))
+		r.Probe(ctx, w.Authority.CurrentDomain())
+		kept := keyOf(pkitest.Must(w.Authority.Request(ctx, "admin", "", true)))
 		time.Sleep(5 * time.Minute)
 		var keys []any
 		for key := range p.pending.Range {
@@ -433,13 +433,13 @@ func TestDiscardedRequestsAreAbandoned(t *testing.T) {
 // Whenever cert-manager replaces an aging root, the issuer must have six sevenths of its lifetime left.
 func TestEarlyRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &caller{w: parenttest.NewWorld(t), life: parenttest.Lifetime}
-		a := c.w.Keeper
+		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
+		a := c.w.Authority
 		root := a.ExternalRoots()[0].Certificate
 		time.Sleep(root.NotAfter.Sub(root.NotBefore) / 3 * 2)
 		c.w.Above = c.w.Root
 		r := renewal.New(renewal.Config{
-			Name: "test", Parent: c, Authority: a, Domain: a.Present(), Early: true,
+			Name: "test", Parent: c, Authority: a, Domain: a.CurrentDomain(), Early: true,
 			Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
 		})
 		ctx, cancel := context.WithCancel(t.Context())

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	lookEvery   = 10 * time.Second // at the credential's files, and at a Vault that did not answer
+	checkEvery  = 10 * time.Second // at the credential's files, and at a Vault that did not answer
 	renewEvery  = 10 * time.Minute // at the latest, so that a revoked token is noticed
 	callTimeout = 20 * time.Second
 	// A credential is reported in the last tenth of its lifetime, or its last week. Vault Agent replaces its token
@@ -28,7 +28,7 @@ func (p *Parent) Maintain(ctx context.Context, report func(error)) {
 	var l lease
 	for {
 		report(p.maintain(ctx, &l, time.Now()))
-		wait := lookEvery
+		wait := checkEvery
 		if left := time.Until(l.due); left > 0 {
 			wait = min(wait, left)
 		}
@@ -41,7 +41,7 @@ func (p *Parent) Maintain(ctx context.Context, report func(error)) {
 // lease is what Vault has said about a token.
 type lease struct {
 	token   string
-	ends    time.Time     // zero if it never does, or is unknown
+	expiry  time.Time     // zero if it never does, or is unknown
 	full    time.Duration // its lifetime when it was created
 	due     time.Time     // of the next renewal
 	refusal error
@@ -56,7 +56,7 @@ func (p *Parent) maintain(ctx context.Context, l *lease, now time.Time) error {
 	}
 	var ending error
 	if own != nil {
-		ending = endsSoon("the client certificate", own.Leaf.NotAfter, own.Leaf.NotAfter.Sub(own.Leaf.NotBefore), now)
+		ending = expiresSoon("the client certificate", own.Leaf.NotAfter, own.Leaf.NotAfter.Sub(own.Leaf.NotBefore), now)
 	}
 	if p.config.TokenFile == "" {
 		_, err := p.credentials()
@@ -80,7 +80,7 @@ func (p *Parent) maintain(ctx context.Context, l *lease, now time.Time) error {
 		return fmt.Errorf("%s cannot be renewed: it has expired, was revoked, or lacks the policy `default`: %w",
 			what, l.refusal)
 	}
-	return errors.Join(endsSoon(what, l.ends, l.full, now), ending)
+	return errors.Join(expiresSoon(what, l.expiry, l.full, now), ending)
 }
 
 // renew updates a lease. After a failure, it stays due.
@@ -115,7 +115,7 @@ func (p *Parent) renew(ctx context.Context, l *lease, now time.Time) {
 		return
 	}
 	l.refusal = nil
-	l.ends = now.Add(left)
+	l.expiry = now.Add(left)
 	l.full = time.Duration(out.Data.Created) * time.Second
 	if out.Data.Renewable {
 		if p.call(ctx, "v1/auth/token/renew-self", l.token, struct{}{}, &out) != nil {
@@ -123,16 +123,16 @@ func (p *Parent) renew(ctx context.Context, l *lease, now time.Time) {
 		}
 		left = time.Duration(out.Auth.TTL) * time.Second
 	}
-	l.ends = now.Add(left)
+	l.expiry = now.Add(left)
 	l.due = now.Add(min(max(left/3, time.Second), renewEvery))
 }
 
-func endsSoon(what string, ends time.Time, lifetime time.Duration, now time.Time) error {
+func expiresSoon(what string, expiry time.Time, lifetime time.Duration, now time.Time) error {
 	switch {
-	case ends.IsZero() || ends.Sub(now) > min(lifetime/warnDivisor, warnLongest):
+	case expiry.IsZero() || expiry.Sub(now) > min(lifetime/warnDivisor, warnLongest):
 		return nil
-	case now.Before(ends):
-		return fmt.Errorf("%s expires at %s", what, text.Time(ends))
+	case now.Before(expiry):
+		return fmt.Errorf("%s expires at %s", what, text.Time(expiry))
 	}
-	return fmt.Errorf("%s expired at %s", what, text.Time(ends))
+	return fmt.Errorf("%s expired at %s", what, text.Time(expiry))
 }

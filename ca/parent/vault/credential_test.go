@@ -33,20 +33,20 @@ func TestTokenIsRenewedUntilItsLimit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			start := time.Now()
 			now := start
-			ends := start.Add(30 * day)
+			expiry := start.Add(30 * day)
 			down := false
 			s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				switch call := r.Method + " " + r.URL.Path; {
 				case down:
 					w.WriteHeader(http.StatusServiceUnavailable)
-				case r.Header.Get("X-Vault-Token") != token || !now.Before(ends):
+				case r.Header.Get("X-Vault-Token") != token || !now.Before(expiry):
 					w.WriteHeader(http.StatusForbidden)
 				case call == "GET /v1/auth/token/lookup-self":
 					fmt.Fprintf(w, `{"auth": null, "data": {"ttl": %d, "creation_ttl": %d, "renewable": %t}}`,
-						ends.Sub(now)/time.Second, 30*day/time.Second, c.renewable)
+						expiry.Sub(now)/time.Second, 30*day/time.Second, c.renewable)
 				case call == "POST /v1/auth/token/renew-self" && c.renewable:
-					ends = start.Add(min(now.Sub(start)+30*day, c.limit))
-					fmt.Fprintf(w, `{"data": null, "auth": {"lease_duration": %d}}`, ends.Sub(now)/time.Second)
+					expiry = start.Add(min(now.Sub(start)+30*day, c.limit))
+					fmt.Fprintf(w, `{"data": null, "auth": {"lease_duration": %d}}`, expiry.Sub(now)/time.Second)
 				default:
 					t.Error("unexpected", call)
 				}

@@ -71,8 +71,8 @@ func (p *Settings) Another() string {
 // Beside returns the path of a file in this server's state directory.
 func (p *Settings) Beside(name string) string { return filepath.Join(p.config.Dir, name) }
 
-// Mark is the high-water mark file, with the highest document version that this server has seen.
-func (p *Settings) Mark() string { return p.Beside("state.mark") }
+// MarkFile is the high-water mark file, with the highest document version that this server has seen.
+func (p *Settings) MarkFile() string { return p.Beside("state.mark") }
 
 // AdminSocket is the path of the admin socket.
 func (p *Settings) AdminSocket() string { return p.Beside("admin.sock") }
@@ -157,15 +157,15 @@ func withoutPassword(s string) string {
 
 // Read returns the document without locking the store or needing write access to it.
 func (p *Settings) Read(ctx context.Context) (data []byte, version uint64, err error) {
-	err = p.Reading(ctx, func(st store.Document) (err error) {
+	err = p.WithStore(ctx, func(st store.Document) (err error) {
 		data, version, err = st.Load(ctx)
 		return err
 	})
 	return data, version, err
 }
 
-// Reading is like Read, but calls f with the store or a copy of it.
-func (p *Settings) Reading(ctx context.Context, f func(store.Document) error) error {
+// WithStore is like Read, but calls f with the store or a copy of it.
+func (p *Settings) WithStore(ctx context.Context, f func(store.Document) error) error {
 	if !p.Shared() {
 		return store.ReadCopy(ctx, p.config.SQLite, func(st *store.SQLite) error { return f(st) })
 	}

@@ -55,8 +55,8 @@ func TestDefaults(t *testing.T) {
 		if p.Kind() != c.kind || p.String() != c.words || p.Replica() != c.replica || p.Shared() != c.shared || !strings.Contains(p.Another(), c.another) {
 			t.Errorf("%+v: %s, %s, %s, %t", c.config, p.Kind(), p, p.Replica(), p.Shared())
 		}
-		if p.AdminSocket() != c.dir+"/admin.sock" || p.Mark() != c.dir+"/state.mark" || p.Beside("roots.pem") != c.dir+"/roots.pem" {
-			t.Errorf("%+v: %s, %s", c.config, p.AdminSocket(), p.Mark())
+		if p.AdminSocket() != c.dir+"/admin.sock" || p.MarkFile() != c.dir+"/state.mark" || p.Beside("roots.pem") != c.dir+"/roots.pem" {
+			t.Errorf("%+v: %s, %s", c.config, p.AdminSocket(), p.MarkFile())
 		}
 	}
 }
@@ -100,9 +100,9 @@ func TestInvariant11NoStoreIsMadeByOpening(t *testing.T) {
 			return parsed(t, Config{Postgres: &postgres.Config{URL: c.URL(c.Database(t), pgtest.Admin)}, SealingKey: "/k"})
 		},
 	}
-	for name, place := range places {
+	for name, settings := range places {
 		t.Run(name, func(t *testing.T) {
-			p := place(t)
+			p := settings(t)
 			for range 2 {
 				if st, err := p.Open(t.Context(), quiet); !errors.Is(err, store.ErrMissing) || st != nil {
 					t.Fatalf("opened: %v, %v", st, err)

@@ -19,9 +19,9 @@ func TestKubernetes(t *testing.T) {
 	t.Parallel()
 	k := server(t)
 	storetest.Run(t, storetest.Config{
-		Name:        DefaultName,
-		MaxDocument: mostNoise(t),
-		MaxNote:     MaxNote,
+		Name:            DefaultName,
+		MaxDocument:     mostNoise(t),
+		MaxStatusRecord: MaxStatusRecord,
 		New: func(t *testing.T) func(*testing.T) store.Store {
 			c := namespace(t, k)
 			create(t, c)

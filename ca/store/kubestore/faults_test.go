@@ -45,8 +45,8 @@ func startLoad(t *testing.T, c Config, writers int) *load {
 						t.Error(err)
 					}
 				}
-				s.PutNote(ctx, fmt.Sprintf("replica-%d", i), fmt.Append(nil, n))
-				s.Hold(ctx, fmt.Sprintf("replica-%d", i), time.Second)
+				s.PutStatusRecord(ctx, fmt.Sprintf("replica-%d", i), fmt.Append(nil, n))
+				s.Acquire(ctx, fmt.Sprintf("replica-%d", i), time.Second)
 			}
 		})
 	}
@@ -63,7 +63,7 @@ func (l *load) end() {
 func (l *load) goesOn(t *testing.T) {
 	t.Helper()
 	from := l.history.Confirmed()
-	process.Eventually(t, process.Patience, "changes are confirmed", func() error {
+	process.Eventually(t, process.Timeout, "changes are confirmed", func() error {
 		if n := l.history.Confirmed() - from; n < 5 {
 			return fmt.Errorf("%d so far", n)
 		}
@@ -155,7 +155,7 @@ func TestObjectsDeletedByHand(t *testing.T) {
 	c := namespace(t, k)
 	ctx := t.Context()
 	s := create(t, c)
-	if err := errors.Join(s.Create(ctx, 7, []byte("seven")), s.PutNote(ctx, "a", []byte("a"))); err != nil {
+	if err := errors.Join(s.Create(ctx, 7, []byte("seven")), s.PutStatusRecord(ctx, "a", []byte("a"))); err != nil {
 		t.Fatal(err)
 	}
 	secrets := k.Client.CoreV1().Secrets(c.Namespace)
@@ -171,11 +171,11 @@ func TestObjectsDeletedByHand(t *testing.T) {
 		{"Secret " + c.Namespace + "/chancery-state", func() error { return nil },
 			func() error { return s.Replace(ctx, 7, 8, []byte("eight")) }, store.ErrMissing},
 		{"Secret " + c.Namespace + "/chancery-state-notes", func() error { return secrets.Delete(ctx, "chancery-state-notes", metav1.DeleteOptions{}) },
-			func() error { _, err := s.Notes(ctx); return err }, nil},
+			func() error { _, err := s.StatusRecords(ctx); return err }, nil},
 		{"Secret " + c.Namespace + "/chancery-state-notes", func() error { return nil },
-			func() error { return s.PutNote(ctx, "a", []byte("a")) }, nil},
+			func() error { return s.PutStatusRecord(ctx, "a", []byte("a")) }, nil},
 		{"Lease " + c.Namespace + "/chancery-state", func() error { return leases.Delete(ctx, "chancery-state", metav1.DeleteOptions{}) },
-			func() error { _, _, err := s.Hold(ctx, "a", time.Second); return err }, nil},
+			func() error { _, _, err := s.Acquire(ctx, "a", time.Second); return err }, nil},
 	} {
 		if err := o.remove(); err != nil {
 			t.Fatal(err)
@@ -200,7 +200,7 @@ func TestObjectsDeletedByHand(t *testing.T) {
 	if err := s.Replace(ctx, 7, 8, []byte("eight")); !errors.Is(err, store.ErrConflict) {
 		t.Errorf("replacing what was made again: %v", err)
 	}
-	if all, err := s.Notes(ctx); err != nil || len(all) != 0 {
+	if all, err := s.StatusRecords(ctx); err != nil || len(all) != 0 {
 		t.Errorf("notes that were made again: %v, %v", all, err)
 	}
 	if err := again.Create(ctx, 1<<32, []byte("next epoch")); err != nil {
@@ -300,7 +300,7 @@ func TestAnswerLost(t *testing.T) {
 // nothing else.
 func TestPatchKeepsWhatItDoesNotName(t *testing.T) {
 	var patch map[string]any
-	body, err := json.Marshal(notesPatch{Data: map[string]*[]byte{"a": nil}})
+	body, err := json.Marshal(recordsPatch{Data: map[string]*[]byte{"a": nil}})
 	if err == nil {
 		err = json.Unmarshal(body, &patch)
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // The longest lease duration that is honored, whatever the Lease says.
-const maxLife = time.Minute
+const maxLeaseDuration = time.Minute
 
 // record is the part of a Lease that its holder writes. Other changes, such as to labels, are not renewals.
 type record struct {
@@ -44,15 +44,15 @@ type leaseSpec struct {
 	RenewTime            *metav1.MicroTime `json:"renewTime"`
 }
 
-// Hold implements store.Lease. A process that sees a lease for the first time waits for its full duration, because it
+// Acquire implements store.Lease. A process that sees a lease for the first time waits for its full duration, because it
 // cannot know how much has elapsed.
-func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (held bool, by string, err error) {
+func (s *Store) Acquire(ctx context.Context, holder string, lifetime time.Duration) (held bool, by string, err error) {
 	err = s.do(ctx, "acquiring the lease in", s.leaseObject(), func(ctx context.Context) error {
-		if err := store.CheckLease(holder, life); err != nil {
+		if err := store.CheckLease(holder, lifetime); err != nil {
 			return err
 		}
 		for n := 0; ; n++ {
-			by, err = s.hold(ctx, holder, life)
+			by, err = s.acquire(ctx, holder, lifetime)
 			// A conflict may come from another replica, from a label change, or from client-go resending this request,
 			// in which case the lease already names this holder.
 			if !apierrors.IsConflict(err) || !pause(ctx, n) {
@@ -66,8 +66,8 @@ func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (he
 	return by == holder, by, nil
 }
 
-// hold acquires the lease if it is free and returns the resulting holder.
-func (s *Store) hold(ctx context.Context, holder string, life time.Duration) (by string, err error) {
+// acquire acquires the lease if it is free and returns the resulting holder.
+func (s *Store) acquire(ctx context.Context, holder string, lifetime time.Duration) (by string, err error) {
 	lease, err := s.lease(ctx)
 	if err != nil {
 		return "", err
@@ -77,7 +77,7 @@ func (s *Store) hold(ctx context.Context, holder string, life time.Duration) (by
 		return have.holder, nil
 	}
 	now := metav1.NowMicro()
-	next := leaseSpec{holder, int32((life + time.Second - 1) / time.Second), have.changes, &now, &now}
+	next := leaseSpec{holder, int32((lifetime + time.Second - 1) / time.Second), have.changes, &now, &now}
 	if have.holder != holder {
 		next.LeaseTransitions = min(max(have.changes, 0), math.MaxInt32-1) + 1
 	} else if !have.acquired.IsZero() {
@@ -124,11 +124,11 @@ func (s *Store) over(r record) bool {
 	if r != s.seen.record {
 		s.seen = observed{r, now}
 	}
-	return now.Sub(s.seen.since) > r.life()
+	return now.Sub(s.seen.since) > r.duration()
 }
 
-func (r record) life() time.Duration {
-	return min(max(time.Duration(r.seconds)*time.Second, time.Second), maxLife)
+func (r record) duration() time.Duration {
+	return min(max(time.Duration(r.seconds)*time.Second, time.Second), maxLeaseDuration)
 }
 
 func recordOf(lease *coordination.Lease) (r record) {

@@ -10,22 +10,22 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// notesPatch sets a status record, or deletes it if the value is nil (null in RFC 7396).
-type notesPatch struct {
+// recordsPatch sets a status record, or deletes it if the value is nil (null in RFC 7396).
+type recordsPatch struct {
 	Metadata *version           `json:"metadata,omitempty"`
 	Data     map[string]*[]byte `json:"data"`
 }
 
-// PutNote implements store.Notes. Updating a record patches only its own field and cannot conflict. A replica's first
+// PutStatusRecord implements store.StatusRecords. Updating a record patches only its own field and cannot conflict. A replica's first
 // record uses compare-and-swap, to enforce the limit on their number.
-func (s *Store) PutNote(ctx context.Context, replica string, data []byte) error {
+func (s *Store) PutStatusRecord(ctx context.Context, replica string, data []byte) error {
 	return s.do(ctx, fmt.Sprintf("writing the status record of replica %.300q to",
-		replica), s.notesSecret(), func(ctx context.Context) error {
-		if err := checkNote(replica, data); err != nil {
+		replica), s.recordsSecret(), func(ctx context.Context) error {
+		if err := checkRecord(replica, data); err != nil {
 			return err
 		}
 		for n := 0; ; n++ {
-			err := s.putNote(ctx, replica, data)
+			err := s.putRecord(ctx, replica, data)
 			if !apierrors.IsConflict(err) || !pause(ctx, n) {
 				return err
 			}
@@ -33,38 +33,38 @@ func (s *Store) PutNote(ctx context.Context, replica string, data []byte) error 
 	})
 }
 
-// NoteRoom returns the limit for store.NoteRoom.
-func (s *Store) NoteRoom() int { return MaxNote }
+// StatusRecordLimit returns the limit for store.StatusRecordLimit.
+func (s *Store) StatusRecordLimit() int { return MaxStatusRecord }
 
-func checkNote(replica string, data []byte) error {
-	if err := store.CheckNote(replica, data); err != nil {
+func checkRecord(replica string, data []byte) error {
+	if err := store.CheckStatusRecord(replica, data); err != nil {
 		return err
 	}
-	if len(data) > MaxNote {
-		return fmt.Errorf("status record is too large: %d bytes (limit %d in Kubernetes)", len(data), MaxNote)
+	if len(data) > MaxStatusRecord {
+		return fmt.Errorf("status record is too large: %d bytes (limit %d in Kubernetes)", len(data), MaxStatusRecord)
 	}
 	return nil
 }
 
-func (s *Store) putNote(ctx context.Context, replica string, data []byte) error {
-	all, resource, err := s.notes(ctx)
+func (s *Store) putRecord(ctx context.Context, replica string, data []byte) error {
+	all, resource, err := s.records(ctx)
 	if err != nil {
 		return err
 	}
 	if data == nil {
 		data = []byte{} // null would drop it
 	}
-	patch := notesPatch{Data: map[string]*[]byte{replica: &data}}
+	patch := recordsPatch{Data: map[string]*[]byte{replica: &data}}
 	if _, has := all[replica]; !has {
-		if len(all) >= store.MaxNotes {
-			return store.ErrTooManyNotes
+		if len(all) >= store.MaxStatusRecords {
+			return store.ErrTooManyStatusRecords
 		}
 		patch.Metadata = &version{resource}
 	}
 	if err := fits(all, replica, data); err != nil {
 		return err
 	}
-	return s.patch(ctx, s.notesSecret(), patch)
+	return s.patch(ctx, s.recordsSecret(), patch)
 }
 
 // fits checks the Secret's size limit, because the API server's own error names no remedy.
@@ -85,46 +85,46 @@ func fits(all map[string][]byte, replica string, data []byte) error {
 	return nil
 }
 
-// Notes implements store.Notes.
-func (s *Store) Notes(ctx context.Context) (all map[string][]byte, err error) {
-	err = s.do(ctx, "reading replica status records from", s.notesSecret(), func(ctx context.Context) (err error) {
-		all, _, err = s.notes(ctx)
+// StatusRecords implements store.StatusRecords.
+func (s *Store) StatusRecords(ctx context.Context) (all map[string][]byte, err error) {
+	err = s.do(ctx, "reading replica status records from", s.recordsSecret(), func(ctx context.Context) (err error) {
+		all, _, err = s.records(ctx)
 		return err
 	})
 	return all, err
 }
 
-// DropNote implements store.Notes.
-func (s *Store) DropNote(ctx context.Context, replica string) error {
+// DeleteStatusRecord implements store.StatusRecords.
+func (s *Store) DeleteStatusRecord(ctx context.Context, replica string) error {
 	return s.do(ctx, fmt.Sprintf("deleting the status record of replica %.300q from",
-		replica), s.notesSecret(), func(ctx context.Context) error {
-		if err := store.CheckNote(replica, nil); err != nil {
+		replica), s.recordsSecret(), func(ctx context.Context) error {
+		if err := store.CheckStatusRecord(replica, nil); err != nil {
 			return err
 		}
-		return s.patch(ctx, s.notesSecret(), notesPatch{Data: map[string]*[]byte{replica: nil}})
+		return s.patch(ctx, s.recordsSecret(), recordsPatch{Data: map[string]*[]byte{replica: nil}})
 	})
 }
 
-// notes reads the Secret, whose contents are untrusted.
-func (s *Store) notes(ctx context.Context) (all map[string][]byte, resource string, err error) {
+// records reads the Secret, whose contents are untrusted.
+func (s *Store) records(ctx context.Context) (all map[string][]byte, resource string, err error) {
 	secret := &corev1.Secret{}
-	if err := s.get(ctx, s.notesSecret(), secret); err != nil {
+	if err := s.get(ctx, s.recordsSecret(), secret); err != nil {
 		return nil, "", err
 	}
-	all, err = readNotes(secret)
+	all, err = readRecords(secret)
 	return all, secret.ResourceVersion, err
 }
 
-func readNotes(secret *corev1.Secret) (map[string][]byte, error) {
-	if err := checkSecret(secret, notesType); err != nil {
+func readRecords(secret *corev1.Secret) (map[string][]byte, error) {
+	if err := checkSecret(secret, recordsType); err != nil {
 		return nil, err
 	}
-	all := make(map[string][]byte, min(len(secret.Data), store.MaxNotes))
+	all := make(map[string][]byte, min(len(secret.Data), store.MaxStatusRecords))
 	for name, note := range secret.Data {
-		if err := store.CheckReadNote(name, int64(len(note)), len(all)); err != nil {
+		if err := store.CheckStoredStatusRecord(name, int64(len(note)), len(all)); err != nil {
 			return nil, err
 		}
-		if err := store.CheckNote(name, note); err != nil {
+		if err := store.CheckStatusRecord(name, note); err != nil {
 			return nil, fmt.Errorf("field %.300q is not a valid replica status record: %w", name, err)
 		}
 		all[name] = note

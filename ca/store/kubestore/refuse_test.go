@@ -48,7 +48,7 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 	}{
 		"of another type":      {func(x *corev1.Secret) { x.Type = corev1.SecretTypeOpaque }, `type "Opaque"`},
 		"of a later layout":    {func(x *corev1.Secret) { x.Type = "chancery/state-v2" }, `type "chancery/state-v2"`},
-		"notes":                {func(x *corev1.Secret) { x.Type = notesType }, "expected chancery/state-v1"},
+		"notes":                {func(x *corev1.Secret) { x.Type = recordsType }, "expected chancery/state-v1"},
 		"immutable":            {func(x *corev1.Secret) { x.Immutable = &yes }, "immutable"},
 		"empty":                {func(x *corev1.Secret) { x.Data = nil }, "no document found in the Secret"},
 		"with more data":       {func(x *corev1.Secret) { x.Data["colour"] = []byte("red") }, "4 fields"},
@@ -99,7 +99,7 @@ func TestBombIsNotUnpacked(t *testing.T) {
 
 func TestNotesThatAreRefused(t *testing.T) {
 	many := map[string][]byte{}
-	for i := range store.MaxNotes + 1 {
+	for i := range store.MaxStatusRecords + 1 {
 		many[fmt.Sprint("replica-", i)] = nil
 	}
 	for name, tc := range map[string]struct {
@@ -107,11 +107,11 @@ func TestNotesThatAreRefused(t *testing.T) {
 		want   string
 	}{
 		"of another type": {corev1.Secret{Type: documentType}, "expected chancery/notes-v1"},
-		"of no replica":   {corev1.Secret{Type: notesType, Data: map[string][]byte{"README.md": nil}}, `field "README.md"`},
-		"too many":        {corev1.Secret{Type: notesType, Data: many}, "more than 256 replica status records"},
-		"too large":       {corev1.Secret{Type: notesType, Data: map[string][]byte{"a": make([]byte, store.MaxNote+1)}}, "1048577 bytes"},
+		"of no replica":   {corev1.Secret{Type: recordsType, Data: map[string][]byte{"README.md": nil}}, `field "README.md"`},
+		"too many":        {corev1.Secret{Type: recordsType, Data: many}, "more than 256 replica status records"},
+		"too large":       {corev1.Secret{Type: recordsType, Data: map[string][]byte{"a": make([]byte, store.MaxStatusRecord+1)}}, "1048577 bytes"},
 	} {
-		if all, err := readNotes(&tc.secret); err == nil || !strings.Contains(err.Error(), tc.want) || all != nil {
+		if all, err := readRecords(&tc.secret); err == nil || !strings.Contains(err.Error(), tc.want) || all != nil {
 			t.Errorf("%s: %v, want %s", name, err, tc.want)
 		}
 	}
@@ -128,8 +128,8 @@ func leaseOf(holder string, seconds, changes int32, renewed time.Time) record {
 // lifetime written in the object.
 func TestLeaseByObservation(t *testing.T) {
 	for name, tc := range map[string]struct {
-		seconds int32
-		life    time.Duration
+		seconds  int32
+		lifetime time.Duration
 	}{
 		"as written":   {15, 15 * time.Second},
 		"for ever":     {math.MaxInt32, time.Minute},
@@ -147,11 +147,11 @@ func TestLeaseByObservation(t *testing.T) {
 					}
 				}
 				over(false, "seen first")
-				time.Sleep(tc.life)
+				time.Sleep(tc.lifetime)
 				over(false, "at its end")
 				held = leaseOf("other", tc.seconds, 1, held.renewed.Add(time.Second))
 				over(false, "renewed")
-				time.Sleep(tc.life)
+				time.Sleep(tc.lifetime)
 				over(false, "at its end once more")
 				time.Sleep(time.Millisecond)
 				over(true, "after its end")

@@ -80,7 +80,7 @@ func TestRightsThatLack(t *testing.T) {
 		t.Fatal(err)
 	}
 	var s *Store
-	process.Eventually(t, process.Patience, "the right to read counts", func() (err error) {
+	process.Eventually(t, process.Timeout, "the right to read counts", func() (err error) {
 		s, err = Open(ctx, limited, logger(t))
 		return err
 	})
@@ -93,9 +93,9 @@ func TestRightsThatLack(t *testing.T) {
 	}
 	for what, call := range map[string]func() error{
 		"Create":   func() error { return s.Create(ctx, 1, []byte("x")) },
-		"PutNote":  func() error { return s.PutNote(ctx, "a", []byte("x")) },
-		"DropNote": func() error { return s.DropNote(ctx, "a") },
-		"Hold":     func() error { _, _, err := s.Hold(ctx, "a", time.Second); return err },
+		"PutNote":  func() error { return s.PutStatusRecord(ctx, "a", []byte("x")) },
+		"DropNote": func() error { return s.DeleteStatusRecord(ctx, "a") },
+		"Hold":     func() error { _, _, err := s.Acquire(ctx, "a", time.Second); return err },
 	} {
 		if err := call(); err == nil || !strings.Contains(err.Error(), hint) {
 			t.Errorf("%s without the right to patch: %v", what, err)
@@ -109,7 +109,7 @@ func TestRightsThatLack(t *testing.T) {
 	if role, err = roles.Update(ctx, role, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	process.Eventually(t, process.Patience, "the rights for rows count", func() error { return s.PrepareRows(ctx) })
+	process.Eventually(t, process.Timeout, "the rights for rows count", func() error { return s.PrepareRows(ctx) })
 	if stamp, err := s.ShardStamp(ctx, 0); stamp != "" || err != nil {
 		t.Errorf("preparing rows created a Secret: %q, %v", stamp, err)
 	}
@@ -128,12 +128,12 @@ func TestRightsThatLack(t *testing.T) {
 			}
 		}
 	})
-	process.Eventually(t, process.Patience, "the watch fails", func() error { return watched.has(t, "watch failed", 2) })
+	process.Eventually(t, process.Timeout, "the watch fails", func() error { return watched.has(t, "watch failed", 2) })
 	role.Rules[0].Verbs = append(role.Rules[0].Verbs, "watch")
 	if _, err := roles.Update(ctx, role, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	process.Eventually(t, process.Patience, "the watch works", func() error { return watched.has(t, "watch recovered", 2) })
+	process.Eventually(t, process.Timeout, "the watch works", func() error { return watched.has(t, "watch recovered", 2) })
 	if err := watched.has(t, "watch failed", 2); err != nil {
 		t.Errorf("it is said again and again: %v", err)
 	}

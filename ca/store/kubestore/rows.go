@@ -31,8 +31,8 @@ var _ store.Rows = (*Store)(nil)
 
 func shardName(name string, shard int) string { return name + "-rows-" + strconv.Itoa(shard) }
 
-// DocumentRoom returns the limit for store.DocumentRoom. The document must fit in 1 MiB after compression.
-func (s *Store) DocumentRoom() int { return 768 << 10 }
+// DocumentLimit returns the limit for store.DocumentLimit. The document must fit in 1 MiB after compression.
+func (s *Store) DocumentLimit() int { return 768 << 10 }
 
 // onShard is like do, for the Secret of a shard.
 func (s *Store) onShard(ctx context.Context, doing string, shard int, call func(context.Context, object) error) error {

@@ -29,15 +29,15 @@ import (
 // Secret types. They identify the data layout, so that a later layout can be recognized.
 const (
 	documentType = "chancery/state-v1"
-	notesType    = "chancery/notes-v1"
+	recordsType  = "chancery/notes-v1"
 )
 
 const (
 	// DefaultName is the default of Config.Name.
 	DefaultName = "chancery-state"
-	// MaxNote is the size limit of one status record. All records share one Secret of 1 MiB, so four replicas always
+	// MaxStatusRecord is the size limit of one status record. All records share one Secret of 1 MiB, so four replicas always
 	// fit. The document is limited to 1 MiB after gzip.
-	MaxNote = 256 << 10
+	MaxStatusRecord = 256 << 10
 	// callTimeout limits each call.
 	callTimeout = 10 * time.Second
 	// retries is how often client-go resends a request after a closed connection or throttling. With its default of 10,
@@ -99,7 +99,7 @@ type Store struct {
 	client          interface{ CloseIdleConnections() }
 	log             *slog.Logger
 	life            context.Context // until Close
-	end             context.CancelFunc
+	cancel          context.CancelFunc
 
 	packed   atomic.Int64            // see PackedSize
 	written  atomic.Pointer[written] // the last document that this handle wrote
@@ -117,7 +117,7 @@ func Open(ctx context.Context, c Config, log *slog.Logger) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.look(ctx); err != nil {
+	if err := s.checkObjects(ctx); err != nil {
 		s.Close()
 		return nil, fmt.Errorf("opening the state in Kubernetes: %w", err)
 	}
@@ -132,7 +132,7 @@ func Create(ctx context.Context, c Config, log *slog.Logger) (*Store, error) {
 	}
 	err = s.makeMissing(ctx)
 	if err == nil {
-		err = s.look(ctx) // an existing Secret may have another type
+		err = s.checkObjects(ctx) // an existing Secret may have another type
 	}
 	if err != nil {
 		s.Close()
@@ -162,7 +162,7 @@ func connect(c Config, log *slog.Logger) (*Store, error) {
 		namespace: c.Namespace, name: cmp.Or(c.Name, DefaultName), scheme: scheme, client: client,
 		log: cmp.Or(log, slog.New(slog.DiscardHandler)),
 	}
-	s.life, s.end = context.WithCancel(context.Background())
+	s.life, s.cancel = context.WithCancel(context.Background())
 	s.core, err = kube.Group(cfg, client, scheme, corev1.SchemeGroupVersion)
 	if err == nil {
 		s.coord, err = kube.Group(cfg, client, scheme, coordination.SchemeGroupVersion)
@@ -173,12 +173,12 @@ func connect(c Config, log *slog.Logger) (*Store, error) {
 	return s, nil
 }
 
-// look reads each object once, so that a missing one is reported at startup instead of at its first write.
-func (s *Store) look(ctx context.Context) error {
+// checkObjects reads each object once, so that a missing one is reported at startup instead of at its first write.
+func (s *Store) checkObjects(ctx context.Context) error {
 	if _, _, err := s.Load(ctx); err != nil && !errors.Is(err, errEmpty) {
 		return err
 	}
-	if _, err := s.Notes(ctx); err != nil {
+	if _, err := s.StatusRecords(ctx); err != nil {
 		return err
 	}
 	return s.do(ctx, "reading", s.leaseObject(), func(ctx context.Context) error {
@@ -196,7 +196,7 @@ func (s *Store) meta(name string) metav1.ObjectMeta {
 func (s *Store) makeMissing(ctx context.Context) error {
 	return errors.Join(
 		s.makeOne(ctx, s.documentSecret(), &corev1.Secret{ObjectMeta: s.meta(s.name), Type: documentType}),
-		s.makeOne(ctx, s.notesSecret(), &corev1.Secret{ObjectMeta: s.meta(s.notesName()), Type: notesType}),
+		s.makeOne(ctx, s.recordsSecret(), &corev1.Secret{ObjectMeta: s.meta(s.recordsName()), Type: recordsType}),
 		s.makeOne(ctx, s.leaseObject(), &coordination.Lease{ObjectMeta: s.meta(s.name)}),
 	)
 }
@@ -223,7 +223,7 @@ func (s *Store) makeOne(ctx context.Context, o object, body runtime.Object) erro
 
 // Close implements store.Store. It leaves the objects unchanged; a held lease expires by itself.
 func (s *Store) Close() error {
-	s.end()
+	s.cancel()
 	s.client.CloseIdleConnections()
 	return nil
 }
@@ -236,9 +236,9 @@ type object struct {
 }
 
 func (s *Store) documentSecret() object { return object{s.core, "Secret", "secrets", s.name} }
-func (s *Store) notesSecret() object    { return object{s.core, "Secret", "secrets", s.notesName()} }
+func (s *Store) recordsSecret() object  { return object{s.core, "Secret", "secrets", s.recordsName()} }
 func (s *Store) leaseObject() object    { return object{s.coord, "Lease", "leases", s.name} }
-func (s *Store) notesName() string      { return s.name + "-notes" }
+func (s *Store) recordsName() string    { return s.name + "-notes" }
 
 // do runs a call on one object, with a timeout and until Close, and names the object in errors.
 func (s *Store) do(ctx context.Context, doing string, o object, call func(context.Context) error) error {
@@ -295,7 +295,7 @@ func (s *Store) hint(err error) error {
 		return fmt.Errorf(
 			"%w; the service account needs permission to get, watch and patch secrets %s and %s and lease %s in "+
 				"namespace %s, as in deploy/kubernetes/rbac.yaml",
-			err, s.name, s.notesName(), s.name, s.namespace)
+			err, s.name, s.recordsName(), s.name, s.namespace)
 	case apierrors.IsNotFound(err):
 		return fmt.Errorf("%w; create it with `chancery authority init` (the server never creates it)", err)
 	}

@@ -28,7 +28,7 @@ func TestNotesOfManyAtOnce(t *testing.T) {
 		s := open(t, c)
 		wg.Go(func() {
 			for n := range rounds {
-				if err := s.PutNote(t.Context(), fmt.Sprintf("replica-%d", i), fmt.Append(nil, n)); err != nil {
+				if err := s.PutStatusRecord(t.Context(), fmt.Sprintf("replica-%d", i), fmt.Append(nil, n)); err != nil {
 					t.Error(err)
 				}
 			}
@@ -36,7 +36,7 @@ func TestNotesOfManyAtOnce(t *testing.T) {
 	}
 	wg.Wait()
 	s := open(t, c)
-	all, err := s.Notes(t.Context())
+	all, err := s.StatusRecords(t.Context())
 	if err != nil || len(all) != replicas {
 		t.Fatalf("%d notes, %v", len(all), err)
 	}
@@ -45,10 +45,10 @@ func TestNotesOfManyAtOnce(t *testing.T) {
 			t.Errorf("%s: %q", name, note)
 		}
 	}
-	if err := errors.Join(s.DropNote(t.Context(), "replica-0"), s.DropNote(t.Context(), "replica-0"), s.PutNote(t.Context(), "replica-1", nil)); err != nil {
+	if err := errors.Join(s.DeleteStatusRecord(t.Context(), "replica-0"), s.DeleteStatusRecord(t.Context(), "replica-0"), s.PutStatusRecord(t.Context(), "replica-1", nil)); err != nil {
 		t.Error(err)
 	}
-	all, err = s.Notes(t.Context())
+	all, err = s.StatusRecords(t.Context())
 	if _, there := all["replica-1"]; len(all) != replicas-1 || err != nil || !there {
 		t.Errorf("%v, %v", all, err)
 	}
@@ -90,10 +90,10 @@ func TestLabelsOfOthersStay(t *testing.T) {
 		if err := s.Replace(ctx, v+1, v+2, fmt.Append(nil, v)); err != nil {
 			t.Error(err)
 		}
-		if held, _, err := s.Hold(ctx, "a", time.Second); !held || err != nil {
+		if held, _, err := s.Acquire(ctx, "a", time.Second); !held || err != nil {
 			t.Error(held, err)
 		}
-		if err := s.PutNote(ctx, "a", fmt.Append(nil, v)); err != nil {
+		if err := s.PutStatusRecord(ctx, "a", fmt.Append(nil, v)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -137,14 +137,14 @@ func TestSizes(t *testing.T) {
 		t.Errorf("too large: %v", err)
 	}
 	for _, replica := range []string{"a", "b", "c", "d"} {
-		if err := s.PutNote(ctx, replica, noise(MaxNote)); err != nil {
+		if err := s.PutStatusRecord(ctx, replica, noise(MaxStatusRecord)); err != nil {
 			t.Errorf("a note of 256 KiB: %v", err)
 		}
 	}
-	if err := s.PutNote(ctx, "e", []byte("x")); err == nil || !strings.Contains(err.Error(), "chancery replica forget") {
+	if err := s.PutStatusRecord(ctx, "e", []byte("x")); err == nil || !strings.Contains(err.Error(), "chancery replica forget") {
 		t.Errorf("notes that are too large together: %v", err)
 	}
-	if err := s.PutNote(ctx, "b", noise(MaxNote)); err != nil {
+	if err := s.PutStatusRecord(ctx, "b", noise(MaxStatusRecord)); err != nil {
 		t.Errorf("a note of 256 KiB in place of another: %v", err)
 	}
 }

@@ -17,7 +17,7 @@ func TestTimeIsTheAPIServers(t *testing.T) {
 	var now time.Time
 	var err error
 	wall.Do(func() {
-		if _, err = s.Notes(t.Context()); err == nil {
+		if _, err = s.StatusRecords(t.Context()); err == nil {
 			wall.Set(-time.Hour)
 			now, err = s.Time(t.Context())
 		}

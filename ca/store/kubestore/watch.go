@@ -33,7 +33,7 @@ func (s *Store) Watch(ctx context.Context, changed func()) error {
 }
 
 // WatchEach implements store.Watcher.
-func (s *Store) WatchEach(ctx context.Context, document, notes func()) error {
+func (s *Store) WatchEach(ctx context.Context, document, records func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var following sync.WaitGroup
 	defer following.Wait()
@@ -43,9 +43,9 @@ func (s *Store) WatchEach(ctx context.Context, document, notes func()) error {
 		document()
 	}
 	report("")
-	notes()
+	records()
 	following.Go(func() { s.follow(ctx, s.documentSecret(), report) })
-	following.Go(func() { s.follow(ctx, s.notesSecret(), func(string) { notes() }) })
+	following.Go(func() { s.follow(ctx, s.recordsSecret(), func(string) { records() }) })
 	select {
 	case <-s.life.Done():
 		return fmt.Errorf("watching Secret %s/%s: %w", s.namespace, s.name, store.ErrClosed)

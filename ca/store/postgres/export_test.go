@@ -11,8 +11,8 @@ func (s *Store) SetTimes(call, silent time.Duration) {
 	s.keepAlive = silent
 }
 
-// Ask runs a statement on one of the store's connections and returns its result.
-func (s *Store) Ask(ctx context.Context, statement string) (text string, err error) {
+// Query runs a statement on one of the store's connections and returns its result.
+func (s *Store) Query(ctx context.Context, statement string) (text string, err error) {
 	_, err = s.exec(ctx, []any{&text}, statement)
 	return text, err
 }

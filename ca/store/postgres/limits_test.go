@@ -37,21 +37,21 @@ func TestWhatSomebodyElseWrote(t *testing.T) {
 		}
 	}
 	for _, tc := range []struct{ rows, want string }{
-		{fmt.Sprintf("SELECT 'a', convert_to(repeat('x', %d), 'UTF8')", store.MaxNote), ""},
-		{fmt.Sprintf("SELECT 'a', convert_to(repeat('x', %d), 'UTF8')", store.MaxNote+1), `"a" is too large: 1048577 bytes (limit 1048576)`},
-		{fmt.Sprintf("SELECT 'r' || n, 'x' FROM generate_series(1, %d) n", store.MaxNotes), ""},
-		{fmt.Sprintf("SELECT 'r' || n, 'x' FROM generate_series(1, %d) n", store.MaxNotes+1), "more than 256 replica status records"},
+		{fmt.Sprintf("SELECT 'a', convert_to(repeat('x', %d), 'UTF8')", store.MaxStatusRecord), ""},
+		{fmt.Sprintf("SELECT 'a', convert_to(repeat('x', %d), 'UTF8')", store.MaxStatusRecord+1), `"a" is too large: 1048577 bytes (limit 1048576)`},
+		{fmt.Sprintf("SELECT 'r' || n, 'x' FROM generate_series(1, %d) n", store.MaxStatusRecords), ""},
+		{fmt.Sprintf("SELECT 'r' || n, 'x' FROM generate_series(1, %d) n", store.MaxStatusRecords+1), "more than 256 replica status records"},
 		{"SELECT repeat('x', 2000), 'x'", ""}, // an impossible replica name
 	} {
 		c.Exec(t, db, "DELETE FROM chancery.note", "INSERT INTO chancery.note "+tc.rows)
-		all, err := s.Notes(t.Context())
+		all, err := s.StatusRecords(t.Context())
 		if (tc.want == "" && err != nil) || (tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want))) {
 			t.Errorf("%s: %d notes, %v; want %q", tc.rows, len(all), err, tc.want)
 		}
 	}
 	// A lease that is held under an invalid name.
 	c.Exec(t, db, "INSERT INTO chancery.lease VALUES (1, 'X Y', clock_timestamp() + interval '1 minute')")
-	if held, by, err := s.Hold(t.Context(), "a", time.Second); held || by != "X Y" || err != nil {
+	if held, by, err := s.Acquire(t.Context(), "a", time.Second); held || by != "X Y" || err != nil {
 		t.Errorf("held %t by %q, %v", held, by, err)
 	}
 }
@@ -74,7 +74,7 @@ func TestDefaultsOfTheDatabase(t *testing.T) {
 		"synchronous_commit": "on", "default_transaction_isolation": "read committed", "transaction_isolation": "read committed", "statement_timeout": "10s",
 		"lock_timeout": "10s", "idle_in_transaction_session_timeout": "20s", "search_path": "pg_catalog", "application_name": "chancery",
 	} {
-		if got, err := s.Ask(t.Context(), "SHOW "+name); got != want || err != nil {
+		if got, err := s.Query(t.Context(), "SHOW "+name); got != want || err != nil {
 			t.Errorf("%s is %q, %v; want %q", name, got, err, want)
 		}
 	}
@@ -97,7 +97,7 @@ func TestDefaultsOfTheDatabase(t *testing.T) {
 	}
 	// A synchronous_commit setting stricter than "on" is kept.
 	c.Exec(t, "postgres", fmt.Sprintf("ALTER DATABASE %s SET synchronous_commit = remote_apply", db))
-	if got, err := create(t, url).Ask(t.Context(), "SHOW synchronous_commit"); got != "remote_apply" || err != nil {
+	if got, err := create(t, url).Query(t.Context(), "SHOW synchronous_commit"); got != "remote_apply" || err != nil {
 		t.Errorf("synchronous_commit is %q, %v", got, err)
 	}
 }
@@ -170,18 +170,18 @@ func TestLastPlaceForANote(t *testing.T) {
 		all = append(all, create(t, c.URL(db, pgtest.Admin)))
 	}
 	for round := range 5 {
-		c.Exec(t, db, "DELETE FROM chancery.note", fmt.Sprintf("INSERT INTO chancery.note SELECT 'r' || n, 'x' FROM generate_series(1, %d) n", store.MaxNotes-1))
+		c.Exec(t, db, "DELETE FROM chancery.note", fmt.Sprintf("INSERT INTO chancery.note SELECT 'r' || n, 'x' FROM generate_series(1, %d) n", store.MaxStatusRecords-1))
 		var mu sync.Mutex
 		var wg sync.WaitGroup
 		took := 0
 		for i := range 12 {
 			wg.Go(func() {
-				switch err := all[i%4].PutNote(t.Context(), fmt.Sprint("late-", i), nil); {
+				switch err := all[i%4].PutStatusRecord(t.Context(), fmt.Sprint("late-", i), nil); {
 				case err == nil:
 					mu.Lock()
 					took++
 					mu.Unlock()
-				case !errors.Is(err, store.ErrTooManyNotes):
+				case !errors.Is(err, store.ErrTooManyStatusRecords):
 					t.Error(err)
 				}
 			})

@@ -48,7 +48,7 @@ type Store struct {
 
 	closing sync.Once
 	life    context.Context // until Close
-	end     context.CancelFunc
+	cancel  context.CancelFunc
 }
 
 var _ store.Store = (*Store)(nil)
@@ -76,7 +76,7 @@ func open(ctx context.Context, c Config, prepare func(*Store, context.Context) e
 	life, end := context.WithCancel(context.Background())
 	s := &Store{
 		target: t, log: slog.New(slog.DiscardHandler), sql: newStatements(t),
-		callTimeout: callTimeout, keepAlive: keepAlive, life: life, end: end,
+		callTimeout: callTimeout, keepAlive: keepAlive, life: life, cancel: end,
 	}
 	pc, err := t.poolConfig()
 	if err == nil {
@@ -170,7 +170,7 @@ func explain(err error) error {
 // Close cancels all calls and closes the connections. It does not wait for an unresponsive database.
 func (s *Store) Close() error {
 	s.closing.Do(func() {
-		s.end()
+		s.cancel()
 		done := make(chan struct{})
 		go func() {
 			s.pool.Close()
@@ -186,10 +186,10 @@ func (s *Store) Close() error {
 
 // statements holds the store's SQL, with the schema name filled in.
 type statements struct {
-	load, create, replace                                     string
-	hold, giveUp                                              string
-	updateNote, lockNotes, countNotes, insertNote, drop, list string
-	listen, writers, version                                  string
+	load, create, replace                                             string
+	acquire, giveUp                                                   string
+	updateRecord, lockRecords, countRecords, insertRecord, drop, list string
+	listen, writers, version                                          string
 
 	wrote string // begins the payload of this handle's changes of the document; the version follows
 }
@@ -198,11 +198,11 @@ type statements struct {
 func newStatements(t target) statements {
 	in := func(s string) string {
 		return strings.NewReplacer("@schema", pgx.Identifier{t.schema}.Sanitize(), "@channel", t.channel(),
-			"@most", strconv.Itoa(store.MaxNotes), "@document", strconv.Itoa(store.MaxDocument), "@note", strconv.Itoa(store.MaxNote)).Replace(s)
+			"@most", strconv.Itoa(store.MaxStatusRecords), "@document", strconv.Itoa(store.MaxDocument), "@note", strconv.Itoa(store.MaxStatusRecord)).Replace(s)
 	}
 	told := func(change string) string {
 		return in(`WITH changed AS (` + change + ` RETURNING 1)
-			SELECT pg_notify('@channel', '` + notesPayload + `') FROM changed`)
+			SELECT pg_notify('@channel', '` + recordsPayload + `') FROM changed`)
 	}
 	wrote := documentPayload + rand.Text() + " "
 	stored := func(change string) string {
@@ -216,7 +216,7 @@ func newStatements(t target) statements {
 		replace: stored(`UPDATE @schema.document SET version = $1, data = $2 WHERE id = 1 AND version = $3`),
 		// Asking for a held lease writes nothing; "now" is the prior state. The row lock decides between concurrent
 		// takers. A lease that lasts longer than any can be asked for dates from before the clock was set back.
-		hold: in(`WITH now AS (SELECT holder, holder <> $1 AND until > clock_timestamp()
+		acquire: in(`WITH now AS (SELECT holder, holder <> $1 AND until > clock_timestamp()
 				AND until <= clock_timestamp() + interval '61 seconds' AS taken FROM @schema.lease WHERE id = 1),
 			new AS (INSERT INTO @schema.lease AS l (id, holder, until)
 				SELECT 1, $1, clock_timestamp() + $2 * interval '1 millisecond' WHERE NOT EXISTS (SELECT FROM now WHERE taken)
@@ -224,14 +224,14 @@ func newStatements(t target) statements {
 				WHERE l.holder = excluded.holder OR l.until <= clock_timestamp()
 					OR l.until > clock_timestamp() + interval '61 seconds' RETURNING holder)
 			SELECT holder, true, false FROM new UNION ALL SELECT holder, false, taken FROM now WHERE NOT EXISTS (SELECT FROM new)`),
-		giveUp:     in(`DELETE FROM @schema.lease WHERE id = 1 AND holder = $1`),
-		updateNote: told(`UPDATE @schema.note SET data = $2 WHERE replica = $1`),
-		lockNotes:  in(`LOCK TABLE @schema.note IN SHARE ROW EXCLUSIVE MODE`),
-		countNotes: in(`SELECT count(*) FROM @schema.note WHERE replica <> $1`),
-		insertNote: told(`INSERT INTO @schema.note (replica, data) VALUES ($1, $2) ON CONFLICT (replica) DO UPDATE SET data = excluded.data`),
-		drop:       told(`DELETE FROM @schema.note WHERE replica = $1`),
-		list:       in(`SELECT left(replica, 300), octet_length(data), CASE WHEN octet_length(data) <= @note THEN data END FROM @schema.note LIMIT @most + 1`),
-		listen:     in(`LISTEN @channel`),
+		giveUp:       in(`DELETE FROM @schema.lease WHERE id = 1 AND holder = $1`),
+		updateRecord: told(`UPDATE @schema.note SET data = $2 WHERE replica = $1`),
+		lockRecords:  in(`LOCK TABLE @schema.note IN SHARE ROW EXCLUSIVE MODE`),
+		countRecords: in(`SELECT count(*) FROM @schema.note WHERE replica <> $1`),
+		insertRecord: told(`INSERT INTO @schema.note (replica, data) VALUES ($1, $2) ON CONFLICT (replica) DO UPDATE SET data = excluded.data`),
+		drop:         told(`DELETE FROM @schema.note WHERE replica = $1`),
+		list:         in(`SELECT left(replica, 300), octet_length(data), CASE WHEN octet_length(data) <= @note THEN data END FROM @schema.note LIMIT @most + 1`),
+		listen:       in(`LISTEN @channel`),
 		// xmin is the transaction that last wrote a row.
 		writers: in(`SELECT concat((SELECT xmin FROM @schema.document)),
 			concat((SELECT string_agg(xmin::text, ' ' ORDER BY replica) FROM @schema.note))`),

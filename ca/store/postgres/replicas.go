@@ -9,15 +9,15 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// Hold implements store.Lease, by the database's clock.
-func (s *Store) Hold(ctx context.Context, holder string, life time.Duration) (held bool, by string, err error) {
+// Acquire implements store.Lease, by the database's clock.
+func (s *Store) Acquire(ctx context.Context, holder string, lifetime time.Duration) (held bool, by string, err error) {
 	err = s.call(ctx, "acquiring the lease in", func(ctx context.Context) error {
-		if err := store.CheckLease(holder, life); err != nil {
+		if err := store.CheckLease(holder, lifetime); err != nil {
 			return err
 		}
 		for {
 			var taken bool
-			_, err := s.exec(ctx, []any{&by, &held, &taken}, s.sql.hold, holder, life.Milliseconds())
+			_, err := s.exec(ctx, []any{&by, &held, &taken}, s.sql.acquire, holder, lifetime.Milliseconds())
 			if err != nil {
 				return err
 			}
@@ -50,40 +50,40 @@ func (s *Store) GiveUp(ctx context.Context, holder string) error {
 	})
 }
 
-// PutNote implements store.Notes.
-func (s *Store) PutNote(ctx context.Context, replica string, data []byte) error {
+// PutStatusRecord implements store.StatusRecords.
+func (s *Store) PutStatusRecord(ctx context.Context, replica string, data []byte) error {
 	return s.call(ctx, "writing a replica status record to", func(ctx context.Context) error {
-		if err := store.CheckNote(replica, data); err != nil {
+		if err := store.CheckStatusRecord(replica, data); err != nil {
 			return err
 		}
-		n, err := s.exec(ctx, nil, s.sql.updateNote, replica, blob(data))
+		n, err := s.exec(ctx, nil, s.sql.updateRecord, replica, blob(data))
 		if err != nil || n > 0 {
 			return err
 		}
-		return s.newNote(ctx, replica, blob(data))
+		return s.newRecord(ctx, replica, blob(data))
 	})
 }
 
-// newNote inserts a status record. Inserts are serialized to enforce the limit on their number.
-func (s *Store) newNote(ctx context.Context, replica string, data []byte) error {
+// newRecord inserts a status record. Inserts are serialized to enforce the limit on their number.
+func (s *Store) newRecord(ctx context.Context, replica string, data []byte) error {
 	return s.transaction(ctx, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, s.sql.lockNotes); err != nil {
+		if _, err := tx.Exec(ctx, s.sql.lockRecords); err != nil {
 			return err
 		}
 		var others int64
-		if err := tx.QueryRow(ctx, s.sql.countNotes, replica).Scan(&others); err != nil {
+		if err := tx.QueryRow(ctx, s.sql.countRecords, replica).Scan(&others); err != nil {
 			return err
 		}
-		if others >= store.MaxNotes {
-			return store.ErrTooManyNotes
+		if others >= store.MaxStatusRecords {
+			return store.ErrTooManyStatusRecords
 		}
-		_, err := tx.Exec(ctx, s.sql.insertNote, replica, data)
+		_, err := tx.Exec(ctx, s.sql.insertRecord, replica, data)
 		return err
 	})
 }
 
-// Notes implements store.Notes.
-func (s *Store) Notes(ctx context.Context) (all map[string][]byte, err error) {
+// StatusRecords implements store.StatusRecords.
+func (s *Store) StatusRecords(ctx context.Context) (all map[string][]byte, err error) {
 	err = s.call(ctx, "reading replica status records from", func(ctx context.Context) error {
 		all = map[string][]byte{}
 		return s.transaction(ctx, func(tx pgx.Tx) error {
@@ -99,7 +99,7 @@ func (s *Store) Notes(ctx context.Context) (all map[string][]byte, err error) {
 				if err := rows.Scan(&name, &size, &data); err != nil {
 					return err
 				}
-				if err := store.CheckReadNote(name, size, len(all)); err != nil {
+				if err := store.CheckStoredStatusRecord(name, size, len(all)); err != nil {
 					return err
 				}
 				all[name] = data
@@ -113,8 +113,8 @@ func (s *Store) Notes(ctx context.Context) (all map[string][]byte, err error) {
 	return all, nil
 }
 
-// DropNote implements store.Notes.
-func (s *Store) DropNote(ctx context.Context, replica string) error {
+// DeleteStatusRecord implements store.StatusRecords.
+func (s *Store) DeleteStatusRecord(ctx context.Context, replica string) error {
 	return s.call(ctx, "deleting a replica status record from", func(ctx context.Context) error {
 		_, err := s.exec(ctx, nil, s.sql.drop, replica)
 		return err

@@ -96,9 +96,9 @@ func TestRightsOfTheDocs(t *testing.T) {
 			},
 		})
 	})
-	for _, less := range lessRights(rights) {
+	for _, less := range withoutEachPrivilege(rights) {
 		t.Run("without "+less.what, func(t *testing.T) {
-			s, err := postgres.Open(t.Context(), postgres.Config{URL: database(t, less.rights)})
+			s, err := postgres.Open(t.Context(), postgres.Config{URL: database(t, less.privileges)})
 			if err == nil {
 				defer s.Close()
 				_, _, loaded := s.Load(t.Context())
@@ -106,10 +106,10 @@ func TestRightsOfTheDocs(t *testing.T) {
 					loaded = nil
 				}
 				err = errors.Join(loaded, s.Create(t.Context(), 1, []byte("x")), s.Replace(t.Context(), 1, 2, []byte("y")),
-					s.PutNote(t.Context(), "a", nil), s.PutNote(t.Context(), "a", nil), s.DropNote(t.Context(), "a"))
-				_, _, held := s.Hold(t.Context(), "a", 1e9)
-				_, _, again := s.Hold(t.Context(), "a", 1e9)
-				_, listed := s.Notes(t.Context())
+					s.PutStatusRecord(t.Context(), "a", nil), s.PutStatusRecord(t.Context(), "a", nil), s.DeleteStatusRecord(t.Context(), "a"))
+				_, _, held := s.Acquire(t.Context(), "a", 1e9)
+				_, _, again := s.Acquire(t.Context(), "a", 1e9)
+				_, listed := s.StatusRecords(t.Context())
 				err = errors.Join(err, held, again, listed, s.GiveUp(t.Context(), "a"))
 				_, written := s.WriteShard(t.Context(), store.ShardWrite{})
 				if prepared := s.PrepareRows(t.Context()); (prepared == nil) != (written == nil) {
@@ -135,7 +135,7 @@ func TestRightsOfTheDocs(t *testing.T) {
 		}
 		defer s.Close()
 		for _, statement := range []string{"DELETE FROM chancery.document RETURNING ''", "UPDATE chancery.schema_version SET version = 7 RETURNING ''", "DROP TABLE chancery.note"} {
-			if _, err := s.Ask(t.Context(), statement); err == nil || (!strings.Contains(err.Error(), "permission denied") && !strings.Contains(err.Error(), "must be owner")) {
+			if _, err := s.Query(t.Context(), statement); err == nil || (!strings.Contains(err.Error(), "permission denied") && !strings.Contains(err.Error(), "must be owner")) {
 				t.Errorf("%s: %v", statement, err)
 			}
 		}
@@ -144,12 +144,12 @@ func TestRightsOfTheDocs(t *testing.T) {
 
 // less is a list of SQL statements that grants all privileges but one.
 type less struct {
-	what   string
-	rights []string
+	what       string
+	privileges []string
 }
 
-// lessRights returns one variant of rights per privilege, with that privilege revoked.
-func lessRights(rights []string) (all []less) {
+// withoutEachPrivilege returns one variant of rights per privilege, with that privilege revoked.
+func withoutEachPrivilege(rights []string) (all []less) {
 	for i, statement := range rights {
 		statement = statement[strings.Index(statement, "GRANT"):]
 		list, on, _ := strings.Cut(strings.TrimPrefix(statement, "GRANT "), " ON ")
@@ -200,17 +200,17 @@ func TestSchemasAreApart(t *testing.T) {
 		if err := s.Create(t.Context(), 1, []byte(schema)); err != nil {
 			t.Error(err)
 		}
-		if err := s.PutNote(t.Context(), schema, nil); err != nil {
+		if err := s.PutStatusRecord(t.Context(), schema, nil); err != nil {
 			t.Error(err)
 		}
-		if held, by, err := s.Hold(t.Context(), schema, 1e9); !held || err != nil {
+		if held, by, err := s.Acquire(t.Context(), schema, 1e9); !held || err != nil {
 			t.Errorf("held by %q, %v", by, err)
 		}
 		all = append(all, s)
 	}
 	for _, s := range all {
-		if notes, err := s.Notes(t.Context()); err != nil || len(notes) != 1 {
-			t.Errorf("%d notes, %v", len(notes), err)
+		if records, err := s.StatusRecords(t.Context()); err != nil || len(records) != 1 {
+			t.Errorf("%d notes, %v", len(records), err)
 		}
 	}
 }
@@ -243,7 +243,7 @@ func TestConcurrentMigrations(t *testing.T) {
 	restore := postgres.WithMigrations(`ALTER TABLE @schema.document ADD COLUMN more integer NOT NULL DEFAULT 7`, `CREATE TABLE @schema.more (id integer); INSERT INTO @schema.more VALUES (7)`)
 	defer restore()
 	all(func() (*postgres.Store, error) { return postgres.Open(t.Context(), postgres.Config{URL: url}) })
-	if more, err := s.Ask(t.Context(), `SELECT count(*)::text || ' ' || (SELECT more FROM chancery.document) FROM chancery.more`); more != "1 7" || err != nil {
+	if more, err := s.Query(t.Context(), `SELECT count(*)::text || ' ' || (SELECT more FROM chancery.document) FROM chancery.more`); more != "1 7" || err != nil {
 		t.Errorf("%q, %v", more, err)
 	}
 	// The older binary keeps working while it runs, but cannot open the store again.
@@ -306,7 +306,7 @@ func TestWrongPassword(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	if used, err := s.Ask(t.Context(), `SELECT ssl::text FROM pg_catalog.pg_stat_ssl WHERE pid = pg_backend_pid()`); used != "true" || err != nil {
+	if used, err := s.Query(t.Context(), `SELECT ssl::text FROM pg_catalog.pg_stat_ssl WHERE pid = pg_backend_pid()`); used != "true" || err != nil {
 		t.Errorf("TLS: %q, %v", used, err)
 	}
 	// Change the password while the store is open.

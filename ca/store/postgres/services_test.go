@@ -25,12 +25,12 @@ import (
 func roundTrip(t *testing.T, s *postgres.Store) {
 	t.Helper()
 	ctx := t.Context()
-	err := errors.Join(s.Create(ctx, 1, []byte("one")), s.Replace(ctx, 1, 2, []byte("two")), s.PutNote(ctx, "a", []byte("note")))
+	err := errors.Join(s.Create(ctx, 1, []byte("one")), s.Replace(ctx, 1, 2, []byte("two")), s.PutStatusRecord(ctx, "a", []byte("note")))
 	data, _, loadErr := s.Load(ctx)
-	notes, notesErr := s.Notes(ctx)
-	held, _, holdErr := s.Hold(ctx, "a", time.Minute)
-	if err := errors.Join(err, loadErr, notesErr, holdErr); err != nil || string(data) != "two" || string(notes["a"]) != "note" || !held {
-		t.Fatalf("%q, %q, %v: %v", data, notes, held, err)
+	records, notesErr := s.StatusRecords(ctx)
+	held, _, holdErr := s.Acquire(ctx, "a", time.Minute)
+	if err := errors.Join(err, loadErr, notesErr, holdErr); err != nil || string(data) != "two" || string(records["a"]) != "note" || !held {
+		t.Fatalf("%q, %q, %v: %v", data, records, held, err)
 	}
 	if err := s.Replace(ctx, 1, 3, data); !errors.Is(err, store.ErrConflict) {
 		t.Errorf("a stale write: %v", err)
@@ -85,13 +85,13 @@ server_reset_query_always = 1
 			}
 			t.Cleanup(func() { cmd.Wait() })
 			var s *postgres.Store
-			process.Eventually(t, process.Patience, "the store opens", func() (err error) {
+			process.Eventually(t, process.Timeout, "the store opens", func() (err error) {
 				s, err = postgres.Create(t.Context(), postgres.Config{URL: "postgres://" + pgtest.Admin + "@" + addr + "/" + db})
 				return err
 			})
 			defer s.Close()
 			roundTrip(t, s)
-			if got, err := s.Ask(t.Context(), "SHOW synchronous_commit"); got != "on" {
+			if got, err := s.Query(t.Context(), "SHOW synchronous_commit"); got != "on" {
 				t.Errorf("synchronous_commit is %q: %v", got, err)
 			}
 			checkWatch(t, s)
@@ -101,30 +101,30 @@ server_reset_query_always = 1
 
 // checkWatch shows that a watch reports each kind of change.
 func checkWatch(t *testing.T, s *postgres.Store) {
-	var documents, notes atomic.Int32
+	var documents, records atomic.Int32
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	watching.Go(func() { s.WatchEach(ctx, func() { documents.Add(1) }, func() { notes.Add(1) }) })
+	watching.Go(func() { s.WatchEach(ctx, func() { documents.Add(1) }, func() { records.Add(1) }) })
 	await := func(what string, count *atomic.Int32, want int32) {
-		process.Eventually(t, process.Patience, what, func() error {
+		process.Eventually(t, process.Timeout, what, func() error {
 			if got := count.Load(); got != want {
 				return fmt.Errorf("%d reports, want %d", got, want)
 			}
 			return nil
 		})
 	}
-	await("the watch starts", &notes, 1)
+	await("the watch starts", &records, 1)
 	for i := range int32(3) {
 		data, version, err := s.Load(ctx)
 		if err := errors.Join(err, s.Replace(ctx, version, version+1, data)); err != nil {
 			t.Fatal(err)
 		}
 		await("a new document is reported", &documents, 2+i)
-		if err := s.PutNote(ctx, "a", []byte{byte(i)}); err != nil {
+		if err := s.PutStatusRecord(ctx, "a", []byte{byte(i)}); err != nil {
 			t.Fatal(err)
 		}
-		await("a new note is reported", &notes, 2+i)
+		await("a new note is reported", &records, 2+i)
 	}
 }

@@ -16,10 +16,10 @@ func TestTimeAndALeaseFromTheFuture(t *testing.T) {
 		t.Errorf("the database's time is %s, %v; it was %s before the call", now, err, before)
 	}
 	c.Exec(t, db, "INSERT INTO chancery.lease VALUES (1, 'gone', clock_timestamp() + interval '2 hours')")
-	if held, by, err := s.Hold(t.Context(), "a", time.Minute); !held || err != nil {
+	if held, by, err := s.Acquire(t.Context(), "a", time.Minute); !held || err != nil {
 		t.Errorf("a lease from before the clock was set back is held by %q, %v", by, err)
 	}
-	if held, by, err := s.Hold(t.Context(), "b", time.Minute); held || by != "a" || err != nil {
+	if held, by, err := s.Acquire(t.Context(), "b", time.Minute); held || by != "a" || err != nil {
 		t.Errorf("the longest lease is held by %q, %v", by, err)
 	}
 }

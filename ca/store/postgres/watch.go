@@ -32,7 +32,7 @@ const (
 // A notification's payload says what has changed.
 const (
 	documentPayload = "document "
-	notesPayload    = "notes"
+	recordsPayload  = "notes"
 )
 
 // Watch implements store.Store on a dedicated connection. After reconnecting it reports a change, because one may have
@@ -42,9 +42,9 @@ func (s *Store) Watch(ctx context.Context, changed func()) error {
 }
 
 // WatchEach implements store.Watcher.
-func (s *Store) WatchEach(ctx context.Context, document, notes func()) error {
+func (s *Store) WatchEach(ctx context.Context, document, records func()) error {
 	return s.watch(ctx, func(payload string) {
-		if payload != notesPayload {
+		if payload != recordsPayload {
 			var version uint64
 			if text, own := strings.CutPrefix(payload, s.sql.wrote); own {
 				version, _ = strconv.ParseUint(text, 10, 64)
@@ -53,7 +53,7 @@ func (s *Store) WatchEach(ctx context.Context, document, notes func()) error {
 			document()
 		}
 		if !strings.HasPrefix(payload, documentPayload) {
-			notes()
+			records()
 		}
 	})
 }
@@ -165,11 +165,11 @@ func (s *Store) getsNotifications(ctx context.Context, conn *pgx.Conn) (bool, er
 // poll calls changed at once, and whenever the document or a note has been written. It returns only with an error.
 func (s *Store) poll(ctx context.Context, conn *pgx.Conn, changed func(payload string)) error {
 	document := "unknown"
-	notes := "unknown"
+	records := "unknown"
 	for ok := true; ok; ok = clock.Sleep(ctx, pollEvery) {
-		was := [2]string{document, notes}
+		was := [2]string{document, records}
 		err := s.bounded(ctx, func(ctx context.Context) error {
-			return conn.QueryRow(ctx, s.sql.writers).Scan(&document, &notes)
+			return conn.QueryRow(ctx, s.sql.writers).Scan(&document, &records)
 		})
 		if err != nil {
 			return err
@@ -177,8 +177,8 @@ func (s *Store) poll(ctx context.Context, conn *pgx.Conn, changed func(payload s
 		if document != was[0] {
 			changed(documentPayload)
 		}
-		if notes != was[1] {
-			changed(notesPayload)
+		if records != was[1] {
+			changed(recordsPayload)
 		}
 	}
 	return ctx.Err()

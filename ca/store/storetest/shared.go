@@ -14,10 +14,10 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// hasNotes fails the test unless a store has these notes and no others.
-func hasNotes(t *testing.T, s store.Notes, want map[string]string) {
+// hasStatusRecords fails the test unless a store has these notes and no others.
+func hasStatusRecords(t *testing.T, s store.StatusRecords, want map[string]string) {
 	t.Helper()
-	all, err := s.Notes(t.Context())
+	all, err := s.StatusRecords(t.Context())
 	must(t, err)
 	if len(all) != len(want) {
 		t.Fatalf("%d notes; want %d", len(all), len(want))
@@ -29,40 +29,40 @@ func hasNotes(t *testing.T, s store.Notes, want map[string]string) {
 	}
 }
 
-func notes(t *testing.T, c Config) {
+func statusRecords(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	a := all[0]
 	b := all[1]
 	ctx := t.Context()
-	hasNotes(t, a, nil)
-	must(t, a.DropNote(ctx, "a"))
+	hasStatusRecords(t, a, nil)
+	must(t, a.DeleteStatusRecord(ctx, "a"))
 	own := []byte("by a")
-	must(t, a.PutNote(ctx, "a", own))
+	must(t, a.PutStatusRecord(ctx, "a", own))
 	clear(own)
-	hasNotes(t, b, map[string]string{"a": "by a"})
-	must(t, b.PutNote(ctx, "b", []byte("by b \x00\xff\\x")))
-	must(t, a.PutNote(ctx, "a", []byte("again by a")))
+	hasStatusRecords(t, b, map[string]string{"a": "by a"})
+	must(t, b.PutStatusRecord(ctx, "b", []byte("by b \x00\xff\\x")))
+	must(t, a.PutStatusRecord(ctx, "a", []byte("again by a")))
 	want := map[string]string{"a": "again by a", "b": "by b \x00\xff\\x"}
-	hasNotes(t, a, want)
-	hasNotes(t, b, want)
-	got, err := a.Notes(ctx)
+	hasStatusRecords(t, a, want)
+	hasStatusRecords(t, b, want)
+	got, err := a.StatusRecords(ctx)
 	must(t, err)
 	clear(got["a"])
-	hasNotes(t, a, want)
+	hasStatusRecords(t, a, want)
 	// They have nothing to do with the document.
 	_, _, err = a.Load(ctx)
 	refused(t, c, "loading from a store with notes only", err, store.ErrMissing)
 	must(t, a.Create(ctx, 1, []byte("one")))
-	must(t, b.PutNote(ctx, "b", nil))
+	must(t, b.PutStatusRecord(ctx, "b", nil))
 	want["b"] = ""
-	hasNotes(t, a, want)
+	hasStatusRecords(t, a, want)
 	holds(t, a, 1, []byte("one"))
 	for range 2 {
-		must(t, a.DropNote(ctx, "b"))
-		hasNotes(t, b, map[string]string{"a": "again by a"})
+		must(t, a.DeleteStatusRecord(ctx, "b"))
+		hasStatusRecords(t, b, map[string]string{"a": "again by a"})
 	}
-	must(t, a.PutNote(ctx, "b", []byte("back")))
-	hasNotes(t, b, map[string]string{"a": "again by a", "b": "back"})
+	must(t, a.PutStatusRecord(ctx, "b", []byte("back")))
+	hasStatusRecords(t, b, map[string]string{"a": "again by a", "b": "back"})
 }
 
 var (
@@ -70,35 +70,37 @@ var (
 	badNames  = []string{"", "A", "a_b", "-a", "a-", ".a", "a.", "a/b", "../a", "a b", "a\x00", "ä", "%41", strings.Repeat("a", store.MaxName+1)}
 )
 
-func boundsOfNotes(t *testing.T, c Config) {
+func boundsOfStatusRecords(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	s := all[0]
 	ctx := t.Context()
 	want := map[string]string{}
 	for _, name := range goodNames {
-		must(t, s.PutNote(ctx, name, []byte("of "+name)))
+		must(t, s.PutStatusRecord(ctx, name, []byte("of "+name)))
 		want[name] = "of " + name
 	}
 	for _, name := range badNames {
-		refused(t, c, fmt.Sprintf("a note of %q", name), s.PutNote(ctx, name, []byte("x")), nil)
+		refused(t, c, fmt.Sprintf("a note of %q", name), s.PutStatusRecord(ctx, name, []byte("x")), nil)
 	}
-	largest := bytes.Repeat([]byte("\xff\x00ab"), c.MaxNote/4+1)[:c.MaxNote]
-	must(t, s.PutNote(ctx, "a", largest))
+	largest := bytes.Repeat([]byte("\xff\x00ab"), c.MaxStatusRecord/4+1)[:c.MaxStatusRecord]
+	must(t, s.PutStatusRecord(ctx, "a", largest))
 	want["a"] = string(largest)
-	refused(t, c, "too large a note", s.PutNote(ctx, "a", append(largest, 0)), nil)
-	hasNotes(t, all[1], want)
+	refused(t, c, "too large a note", s.PutStatusRecord(ctx, "a", append(largest, 0)), nil)
+	hasStatusRecords(t, all[1], want)
 }
 
-func manyNotes(t *testing.T, c Config) {
+func manyStatusRecords(t *testing.T, c Config) {
 	all := open(t, c, 4)
 	ctx := context.WithoutCancel(t.Context())
 	want := map[string]string{}
-	for i := range store.MaxNotes - 2 {
+	for i := range store.MaxStatusRecords - 2 {
 		want[fmt.Sprint("replica-", i)] = fmt.Sprint("note ", i)
 	}
 	atOnce(len(all), func(w int) {
-		for i := w; i < store.MaxNotes-2; i += len(all) {
-			put := func() error { return all[w].PutNote(ctx, fmt.Sprint("replica-", i), fmt.Append(nil, "note ", i)) }
+		for i := w; i < store.MaxStatusRecords-2; i += len(all) {
+			put := func() error {
+				return all[w].PutStatusRecord(ctx, fmt.Sprint("replica-", i), fmt.Append(nil, "note ", i))
+			}
 			err := put()
 			// On a slow machine, a writer can lose every conflict until its call times out. Replicas retry too.
 			for tries := 0; errors.Is(err, context.DeadlineExceeded) && tries < 5; tries++ {
@@ -109,26 +111,26 @@ func manyNotes(t *testing.T, c Config) {
 			}
 		}
 	})
-	hasNotes(t, all[0], want)
+	hasStatusRecords(t, all[0], want)
 	for _, name := range []string{"last-1", "last-2"} {
-		must(t, all[0].PutNote(ctx, name, []byte(name)))
+		must(t, all[0].PutStatusRecord(ctx, name, []byte(name)))
 		want[name] = name
 	}
-	refused(t, c, "one note too many", all[1].PutNote(ctx, "one-more", []byte("x")), nil)
-	must(t, all[1].PutNote(ctx, "replica-7", []byte("again"))) // one that is there is no more
+	refused(t, c, "one note too many", all[1].PutStatusRecord(ctx, "one-more", []byte("x")), nil)
+	must(t, all[1].PutStatusRecord(ctx, "replica-7", []byte("again"))) // one that is there is no more
 	want["replica-7"] = "again"
-	hasNotes(t, all[2], want)
-	must(t, all[2].DropNote(ctx, "replica-8"))
+	hasStatusRecords(t, all[2], want)
+	must(t, all[2].DeleteStatusRecord(ctx, "replica-8"))
 	delete(want, "replica-8")
-	must(t, all[3].PutNote(ctx, "one-more", []byte("x")))
+	must(t, all[3].PutStatusRecord(ctx, "one-more", []byte("x")))
 	want["one-more"] = "x"
-	hasNotes(t, all[0], want)
+	hasStatusRecords(t, all[0], want)
 }
 
 // holding fails the test unless a call of Hold gives what is wanted.
-func holding(t *testing.T, s store.Lease, holder string, life time.Duration, wantBy string) {
+func holding(t *testing.T, s store.Lease, holder string, lifetime time.Duration, wantBy string) {
 	t.Helper()
-	held, by, err := s.Hold(t.Context(), holder, life)
+	held, by, err := s.Acquire(t.Context(), holder, lifetime)
 	must(t, err)
 	if held != (wantBy == holder) || by != wantBy {
 		t.Fatalf("%s asked and got %t, held by %q; want %q", holder, held, by, wantBy)
@@ -159,34 +161,34 @@ func lease(t *testing.T, c Config) {
 	}
 }
 
-// leaseEnds: a lease that is not kept goes to who asks, no sooner than its time is over; who had it learns that. One that is
+// leaseExpires: a lease that is not kept goes to who asks, no sooner than its time is over; who had it learns that. One that is
 // kept does not.
-func leaseEnds(t *testing.T, c Config) {
+func leaseExpires(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	a := all[0]
 	b := all[1]
-	const life = time.Second
+	const lifetime = time.Second
 	began := time.Now()
 	holding(t, a, "a", time.Minute, "a")
-	holding(t, a, "a", life, "a") // from now on, also if it was to last longer
+	holding(t, a, "a", lifetime, "a") // from now on, also if it was to last longer
 	eventually(t, "b has the lease", func() (bool, error) {
-		held, by, err := b.Hold(t.Context(), "b", time.Minute)
+		held, by, err := b.Acquire(t.Context(), "b", time.Minute)
 		if err == nil && !held && by != "a" {
 			t.Fatalf("it is held by %q", by)
 		}
 		return held, err
 	})
-	if took := time.Since(began); took < life {
+	if took := time.Since(began); took < lifetime {
 		t.Errorf("b took over after %s", took)
 	}
-	holding(t, a, "a", life, "b")
+	holding(t, a, "a", lifetime, "b")
 	must(t, a.GiveUp(t.Context(), "a")) // what he does not have any more
-	holding(t, a, "a", life, "b")
+	holding(t, a, "a", lifetime, "b")
 	must(t, b.GiveUp(t.Context(), "b"))
 
-	holding(t, a, "a", life, "a")
+	holding(t, a, "a", lifetime, "a")
 	holding(t, a, "a", time.Minute, "a")
-	for end := time.Now().Add(life + life/2); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(lifetime + lifetime/2); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		holding(t, b, "b", time.Minute, "a")
 	}
 }
@@ -202,7 +204,7 @@ func leaseContention(t *testing.T, c Config) {
 		told := map[string]bool{}
 		atOnce(askers, func(i int) {
 			name := fmt.Sprint("asker-", i)
-			held, by, err := all[i%len(all)].Hold(ctx, name, time.Minute)
+			held, by, err := all[i%len(all)].Acquire(ctx, name, time.Minute)
 			if err != nil {
 				t.Error(err)
 				return
@@ -224,7 +226,7 @@ func leaseContention(t *testing.T, c Config) {
 			// The next round is about one whose time is over.
 			holding(t, all[0], name, time.Second, name)
 			eventually(t, "the lease is free", func() (bool, error) {
-				held, _, err := all[1].Hold(ctx, "next", time.Second)
+				held, _, err := all[1].Acquire(ctx, "next", time.Second)
 				return held, err
 			})
 			must(t, all[1].GiveUp(ctx, "next"))
@@ -236,12 +238,12 @@ func boundsOfLease(t *testing.T, c Config) {
 	s := open(t, c, 1)[0]
 	ctx := t.Context()
 	for _, name := range badNames {
-		_, _, err := s.Hold(ctx, name, time.Minute)
+		_, _, err := s.Acquire(ctx, name, time.Minute)
 		refused(t, c, fmt.Sprintf("a lease for %q", name), err, nil)
 	}
-	for _, life := range []time.Duration{-time.Minute, 0, time.Millisecond, time.Second - 1, time.Minute + 1, time.Hour, 1<<63 - 1} {
-		_, _, err := s.Hold(ctx, "a", life)
-		refused(t, c, fmt.Sprintf("a lease of %s", life), err, nil)
+	for _, lifetime := range []time.Duration{-time.Minute, 0, time.Millisecond, time.Second - 1, time.Minute + 1, time.Hour, 1<<63 - 1} {
+		_, _, err := s.Acquire(ctx, "a", lifetime)
+		refused(t, c, fmt.Sprintf("a lease of %s", lifetime), err, nil)
 	}
 	holding(t, s, "b", time.Minute, "b") // the lease did not move
 }

@@ -22,8 +22,8 @@ type Config struct {
 	New func(t *testing.T) (open func(t *testing.T) store.Store)
 	// Alone is set for a store that one process holds: one handle at a time is opened.
 	Alone bool
-	// MaxDocument and MaxNote are the most bytes that the engine takes. Default: store.MaxDocument, store.MaxNote.
-	MaxDocument, MaxNote int
+	// MaxDocument and MaxStatusRecord are the most bytes that the engine takes. Default: store.MaxDocument, store.MaxStatusRecord.
+	MaxDocument, MaxStatusRecord int
 	// Name is what each error says: which store it was. A part of it that is the same for all that New makes.
 	Name string
 	// Cut makes an empty store and opens two handles on it; the connections of the first can be cut. Nil where there are none.
@@ -36,15 +36,15 @@ const waitTimeout = 60 * time.Second
 // Run runs the suite.
 func Run(t *testing.T, c Config) {
 	c.MaxDocument = cmp.Or(c.MaxDocument, store.MaxDocument)
-	c.MaxNote = cmp.Or(c.MaxNote, store.MaxNote)
+	c.MaxStatusRecord = cmp.Or(c.MaxStatusRecord, store.MaxStatusRecord)
 	for _, part := range []struct {
 		name string
 		run  func(*testing.T, Config)
 	}{
 		{"document", document}, {"versions", versions}, {"content", content}, {"largest document", largest}, {"reopen", reopen},
 		{"many create", manyCreate}, {"many writers", manyWriters}, {"what is confirmed is seen", confirmed},
-		{"notes", notes}, {"bounds of notes", boundsOfNotes}, {"many notes", manyNotes},
-		{"lease", lease}, {"lease that ends", leaseEnds}, {"lease under contention", leaseContention}, {"bounds of a lease", boundsOfLease},
+		{"notes", statusRecords}, {"bounds of notes", boundsOfStatusRecords}, {"many notes", manyStatusRecords},
+		{"lease", lease}, {"lease that ends", leaseExpires}, {"lease under contention", leaseContention}, {"bounds of a lease", boundsOfLease},
 		{"watch", watch}, {"slow watcher", slowWatcher}, {"ended context", endedContext}, {"closed", closed}, {"close ends what waits", closeEnds},
 		{"cut", cutOff}, {"hang", hang}, {"shards", shards}, {"own changes", ownChanges},
 	} {
@@ -207,8 +207,8 @@ func reopen(t *testing.T, c Config) {
 	ctx := t.Context()
 	first := opener(t)
 	must(t, first.Create(ctx, 3, []byte("three")))
-	must(t, first.PutNote(ctx, "a", []byte("note")))
-	held, _, err := first.Hold(ctx, "a", time.Minute)
+	must(t, first.PutStatusRecord(ctx, "a", []byte("note")))
+	held, _, err := first.Acquire(ctx, "a", time.Minute)
 	must(t, err)
 	if !held {
 		t.Error("a free lease was not given")
@@ -217,14 +217,14 @@ func reopen(t *testing.T, c Config) {
 	again := opener(t)
 	defer again.Close()
 	holds(t, again, 3, []byte("three"))
-	if all, err := again.Notes(ctx); err != nil || len(all) != 1 || string(all["a"]) != "note" {
+	if all, err := again.StatusRecords(ctx); err != nil || len(all) != 1 || string(all["a"]) != "note" {
 		t.Errorf("notes: %q, %v", all, err)
 	}
 	want := "a" // Close does not give it up
 	if c.Alone {
 		want = "b" // who had it had the store
 	}
-	if held, by, err := again.Hold(ctx, "b", time.Minute); held != c.Alone || by != want || err != nil {
+	if held, by, err := again.Acquire(ctx, "b", time.Minute); held != c.Alone || by != want || err != nil {
 		t.Errorf("the lease: %t, by %q, %v; want it by %q", held, by, err, want)
 	}
 }
@@ -247,11 +247,11 @@ func calls(s store.Store) map[string]func(context.Context) error {
 		"Load":     func(ctx context.Context) error { _, _, err := s.Load(ctx); return err },
 		"Create":   func(ctx context.Context) error { return s.Create(ctx, 1, []byte("x")) },
 		"Replace":  func(ctx context.Context) error { return s.Replace(ctx, 1, 2, []byte("x")) },
-		"Hold":     func(ctx context.Context) error { _, _, err := s.Hold(ctx, "x", time.Minute); return err },
+		"Hold":     func(ctx context.Context) error { _, _, err := s.Acquire(ctx, "x", time.Minute); return err },
 		"GiveUp":   func(ctx context.Context) error { return s.GiveUp(ctx, "x") },
-		"PutNote":  func(ctx context.Context) error { return s.PutNote(ctx, "x", []byte("x")) },
-		"Notes":    func(ctx context.Context) error { _, err := s.Notes(ctx); return err },
-		"DropNote": func(ctx context.Context) error { return s.DropNote(ctx, "x") },
+		"PutNote":  func(ctx context.Context) error { return s.PutStatusRecord(ctx, "x", []byte("x")) },
+		"Notes":    func(ctx context.Context) error { _, err := s.StatusRecords(ctx); return err },
+		"DropNote": func(ctx context.Context) error { return s.DeleteStatusRecord(ctx, "x") },
 	}
 }
 

@@ -65,10 +65,10 @@ func (w *watcher) seesVersion(t *testing.T, version uint64) {
 	})
 }
 
-func (w *watcher) seesNote(t *testing.T, replica, text string) {
+func (w *watcher) seesStatusRecord(t *testing.T, replica, text string) {
 	t.Helper()
 	w.sees(t, fmt.Sprintf("note %q of %s", text, replica), func() (bool, error) {
-		all, err := w.s.Notes(t.Context())
+		all, err := w.s.StatusRecords(t.Context())
 		return string(all[replica]) == text, err
 	})
 }
@@ -91,15 +91,15 @@ func watch(t *testing.T, c Config) {
 	must(t, own.Replace(ctx, 2, 3, []byte("three")))
 	w.seesVersion(t, 3)
 	idle.seesVersion(t, 3)
-	must(t, other.PutNote(ctx, "a", []byte("by other")))
-	w.seesNote(t, "a", "by other")
-	must(t, own.PutNote(ctx, "b", []byte("by own")))
-	w.seesNote(t, "b", "by own")
-	must(t, other.PutNote(ctx, "a", []byte("again")))
-	w.seesNote(t, "a", "again")
-	must(t, other.DropNote(ctx, "a"))
-	w.seesNote(t, "a", "")
-	idle.seesNote(t, "b", "by own")
+	must(t, other.PutStatusRecord(ctx, "a", []byte("by other")))
+	w.seesStatusRecord(t, "a", "by other")
+	must(t, own.PutStatusRecord(ctx, "b", []byte("by own")))
+	w.seesStatusRecord(t, "b", "by own")
+	must(t, other.PutStatusRecord(ctx, "a", []byte("again")))
+	w.seesStatusRecord(t, "a", "again")
+	must(t, other.DeleteStatusRecord(ctx, "a"))
+	w.seesStatusRecord(t, "a", "")
+	idle.seesStatusRecord(t, "b", "by own")
 	for v := uint64(3); v < 20; v++ {
 		must(t, all[v%3].Replace(ctx, v, v+1, documentOf(v+1)))
 	}
@@ -134,9 +134,9 @@ func ownChanges(t *testing.T, c Config) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	must(t, own.Create(ctx, 1, documentOf(1)))
-	var documents, notes atomic.Int64
+	var documents, records atomic.Int64
 	done := make(chan error, 1)
-	go func() { done <- w.WatchEach(ctx, func() { documents.Add(1) }, func() { notes.Add(1) }) }()
+	go func() { done <- w.WatchEach(ctx, func() { documents.Add(1) }, func() { records.Add(1) }) }()
 	version := uint64(1)
 	write := func(by store.Store) {
 		must(t, by.Replace(ctx, version, version+1, documentOf(version+1)))
@@ -152,9 +152,9 @@ func ownChanges(t *testing.T, c Config) {
 		return false, nil
 	})
 	eventually(t, "a status record is reported alone", func() (bool, error) {
-		before := [2]int64{documents.Load(), notes.Load()}
-		must(t, other.PutNote(ctx, "a", fmt.Append(nil, before)))
-		eventually(t, "a status record is reported", func() (bool, error) { return notes.Load() > before[1], nil })
+		before := [2]int64{documents.Load(), records.Load()}
+		must(t, other.PutStatusRecord(ctx, "a", fmt.Append(nil, before)))
+		eventually(t, "a status record is reported", func() (bool, error) { return records.Load() > before[1], nil })
 		return documents.Load() == before[0], nil
 	})
 	if before := documents.Load(); !c.Alone {
@@ -227,7 +227,7 @@ func endedContext(t *testing.T, c Config) {
 	}
 	_, _, err := s.Load(t.Context())
 	refused(t, c, "loading after calls that ended before they began", err, store.ErrMissing)
-	hasNotes(t, s, nil)
+	hasStatusRecords(t, s, nil)
 	holding(t, s, "y", time.Minute, "y")
 }
 
@@ -305,7 +305,7 @@ func cutOff(t *testing.T, c Config) {
 		must(t, other.Replace(t.Context(), at+1, at+2, []byte("afterwards")))
 		w.seesVersion(t, at+2)
 		eventually(t, "calls work again", func() (bool, error) {
-			err := s.PutNote(t.Context(), "a", fmt.Append(nil, round))
+			err := s.PutStatusRecord(t.Context(), "a", fmt.Append(nil, round))
 			return err == nil, err
 		})
 	}
@@ -342,7 +342,7 @@ func hang(t *testing.T, c Config) {
 	over.Mend()
 	w.seesVersion(t, 3)
 	eventually(t, "calls work again", func() (bool, error) {
-		err := s.PutNote(t.Context(), "a", []byte("again"))
+		err := s.PutStatusRecord(t.Context(), "a", []byte("again"))
 		return err == nil, err
 	})
 	over.Hang()

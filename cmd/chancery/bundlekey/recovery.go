@@ -117,7 +117,7 @@ func readRecoveryKey(file string) (key ed25519.PrivateKey, _ error) {
 }
 
 func writeSecret(file string, data []byte) error {
-	err := durable.Place(file, data, 0o600)
+	err := durable.CreateNew(file, data, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("%s already exists; choose another file name", file)
 	}

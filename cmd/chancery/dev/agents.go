@@ -28,11 +28,11 @@ type agents struct {
 
 // run serves the agents' socket until ctx is canceled. It prints the banner once the owner has an SVID.
 func (a *agents) run(ctx context.Context) error {
-	socket, err := socket.Listen(a.path(socketName))
+	path, err := socket.Listen(a.path(socketName))
 	if err != nil {
 		return err
 	}
-	defer socket.Close()
+	defer path.Close()
 	g, ctx := errgroup.WithContext(ctx)
 	start := func(uid uint32, connections net.Listener) error {
 		one, err := a.openAgent(uid)
@@ -43,7 +43,7 @@ func (a *agents) run(ctx context.Context) error {
 		g.Go(func() error { a.printSVIDs(ctx, one, uid); return nil })
 		return nil
 	}
-	u := &users{socket: socket, start: start, logger: a.logger, agents: map[uint32]*handoff{}}
+	u := &users{socket: path, start: start, logger: a.logger, agents: map[uint32]*handoff{}}
 	if _, err := u.agentOf(a.owner); err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ func (f *Flags) Given() bool {
 	return f.Token != "" || f.tokenFile != "" || f.method.given() || os.Getenv(TokenEnv) != ""
 }
 
-// Options reads the join token, if there is one, and returns the options for enroll.Join. The caller sets StateDir.
+// Options reads the join token, if there is one, and returns the options for join.Join. The caller sets StateDir.
 func (f *Flags) Options(stdin io.Reader) (o join.Options, err error) {
 	o.Servers = f.Servers
 	switch {

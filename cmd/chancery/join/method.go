@@ -49,7 +49,7 @@ func (m *methodFlags) add(cmd *cobra.Command) {
 
 func (m *methodFlags) given() bool { return *m != methodFlags{} }
 
-// apply sets the options. enroll.Join checks how they combine.
+// apply sets the options. join.Join checks how they combine.
 func (m *methodFlags) apply(o *join.Options) error {
 	o.Method = m.name
 	o.CAPin = m.pin

@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// endorsedTPM implements enroll.TPM.
+// endorsedTPM implements join.TPM.
 type endorsedTPM struct {
 	*tpm.Device
 	chain [][]byte

@@ -115,13 +115,13 @@ func readEvents(ctx context.Context, selected *adminflags.Flags, q *adminv1.List
 	if err != nil {
 		return nil, err
 	}
-	if settings.Place().Shared() {
+	if settings.Store().Shared() {
 		if listed, err := settings.Listed(ctx); err != nil || len(listed) > 1 {
 			found.missing = append(found.missing, errors.New(
 				"the audit logs of other replicas were not read; ask a running server"))
 		}
 	}
-	return found, found.add(settings.Place().Replica(), resp)
+	return found, found.add(settings.Store().Replica(), resp)
 }
 
 func (e *events) add(replica string, resp *adminv1.AuditRecords) error {

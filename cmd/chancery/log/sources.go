@@ -44,7 +44,7 @@ func (s *sources) remote() bool {
 // preferServer replaces a config with the socket of its running server, if other replicas may have logs too.
 func preferServer(ctx context.Context, f *adminflags.Flags) {
 	settings, err := server.Load(f.Config)
-	if err != nil || f.Socket != "" || !settings.Place().Shared() {
+	if err != nil || f.Socket != "" || !settings.Store().Shared() {
 		return
 	}
 	if socket := settings.AdminSocket(); client.Probe(ctx, socket) == nil {

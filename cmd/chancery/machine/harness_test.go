@@ -184,8 +184,8 @@ func (s *testServer) refusesSVID(reason string, m *enroll.Machine, edits ...func
 func (s *testServer) client(m *enroll.Machine, edits ...func(*client.Config)) *client.Client {
 	c := client.Config{
 		Servers: []string{s.addr}, Domain: m.Domain, ID: m.ID, Cluster: m.Cluster, Token: m.Token,
-		Roots:  client.RootsFile(m.RootsFile()),
-		Anchor: pkitest.Must(client.OpenAnchor(client.AnchorConfig{File: m.BundleFile(), Domain: m.Domain})),
+		Roots:       client.RootsFile(m.RootsFile()),
+		PinnedTrust: pkitest.Must(client.OpenPinnedTrust(client.PinnedTrustConfig{File: m.BundleFile(), Domain: m.Domain})),
 	}
 	for _, edit := range edits {
 		edit(&c)

@@ -32,7 +32,7 @@ func TestTheListHasTheReleasesOfConnectedAgents(t *testing.T) {
 	}
 	connect("new", "0.9.1")
 	mustJoin(t, s.run("join-token create --name off --server "+s.addr))
-	process.Eventually(t, process.Patience, "the list has the releases", func() error {
+	process.Eventually(t, process.Timeout, "the list has the releases", func() error {
 		got := map[string]string{}
 		for _, m := range s.machines() {
 			got[m.Name] = m.Release

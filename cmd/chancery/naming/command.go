@@ -91,7 +91,7 @@ type serviceJSON struct {
 	Known      bool           `json:"known"`
 	Identities []identityJSON `json:"identities"`
 	Problems   []string       `json:"problems,omitempty"`
-	Trouble    []string       `json:"trouble,omitempty"`
+	Failure    []string       `json:"trouble,omitempty"`
 }
 
 type identityJSON struct {
@@ -104,7 +104,7 @@ type identityJSON struct {
 type listJSON struct {
 	Services []serviceJSON `json:"services"`
 	Omitted  uint64        `json:"omitted,omitempty"`
-	Trouble  []string      `json:"trouble,omitempty"`
+	Failure  []string      `json:"trouble,omitempty"`
 }
 
 func shape(s *chanceryv1.NamedService, why bool) serviceJSON {
@@ -128,7 +128,7 @@ func shape(s *chanceryv1.NamedService, why bool) serviceJSON {
 
 func show(out io.Writer, format string, why bool, resp *chanceryv1.ShowNamingResponse, now time.Time) error {
 	s := shape(resp.GetServices()[0], why)
-	s.Trouble = resp.GetTrouble()
+	s.Failure = resp.GetTrouble()
 	if err := cli.Print(out, format, s, func(out io.Writer) { printService(out, &s, now) }); err != nil {
 		return err
 	}
@@ -160,13 +160,13 @@ func printService(out io.Writer, s *serviceJSON, now time.Time) {
 	for _, p := range s.Problems {
 		line("problem: %s", p)
 	}
-	for _, t := range s.Trouble {
+	for _, t := range s.Failure {
 		line("error: %s", t)
 	}
 }
 
 func list(out io.Writer, format string, resp *chanceryv1.ShowNamingResponse) error {
-	all := listJSON{Services: []serviceJSON{}, Omitted: resp.GetOmitted(), Trouble: resp.GetTrouble()}
+	all := listJSON{Services: []serviceJSON{}, Omitted: resp.GetOmitted(), Failure: resp.GetTrouble()}
 	for _, s := range resp.GetServices() {
 		all.Services = append(all.Services, shape(s, false))
 	}
@@ -187,7 +187,7 @@ func list(out io.Writer, format string, resp *chanceryv1.ShowNamingResponse) err
 	if all.Omitted > 0 {
 		line("and %s", text.Count(all.Omitted, "more service"))
 	}
-	for _, t := range all.Trouble {
+	for _, t := range all.Failure {
 		line("error: %s", t)
 	}
 	return nil

@@ -30,8 +30,8 @@ func (r *diffJSON) groups() []*group {
 		if c.Service != "" {
 			to += " for Service " + c.Service
 		}
-		head := fmt.Sprintf("%s from %s: %s -> %s, %s (before: %s)", to, c.From, assert.Word(c.Old.Outcome),
-			assert.Word(c.New.Outcome), because(c.New), because(c.Old))
+		head := fmt.Sprintf("%s from %s: %s -> %s, %s (before: %s)", to, c.From, assert.OutcomeText(c.Old.Outcome),
+			assert.OutcomeText(c.New.Outcome), because(c.New), because(c.Old))
 		labels := [2]string{c.Old.Scope.String(), c.New.Scope.String()}
 		key := head + labels[0] + "\n" + labels[1]
 		g := known[key]

@@ -39,7 +39,7 @@ func TestUnlistableServicesAreAnError(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out string
-	process.Eventually(t, process.Patience, "the role applies", func() (err error) {
+	process.Eventually(t, process.Timeout, "the role applies", func() (err error) {
 		out, err = runPolicy("check", "--kubeconfig", kubeconfig, "--allow-incomplete")
 		return err
 	})

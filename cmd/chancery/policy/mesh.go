@@ -30,7 +30,7 @@ func (w *World) meshConfig(file string) error {
 		m.TrustDomains = slices.Clone(w.Mesh.TrustDomains)
 		m.Lineage = w.Mesh.Lineage
 	}
-	m.Foreign = w.Mesh.Foreign
+	m.Federated = w.Mesh.Federated
 	m.Compat = w.Mesh.Compat
 	if w.Mesh.RootNamespace != "" && !bytes.Contains(data, []byte("rootNamespace")) {
 		m.RootNamespace = w.Mesh.RootNamespace // the server's, rather than Istio's default

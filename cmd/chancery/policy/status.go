@@ -77,7 +77,7 @@ func missing(q *chanceryv1.ListPoliciesRequest, all *listJSON) error {
 type listJSON struct {
 	Policies   []policyJSON `json:"policies"`
 	Omitted    uint64       `json:"omitted,omitempty"`
-	Trouble    []string     `json:"trouble,omitempty"`
+	Failure    []string     `json:"trouble,omitempty"`
 	Warnings   []string     `json:"warnings,omitempty"`
 	Generation uint64       `json:"generation"`
 	Unknown    []string     `json:"unknown,omitempty"`
@@ -113,7 +113,7 @@ func showStatus(out io.Writer, format string, all *listJSON) error {
 		return fmt.Errorf("%s invalid", text.Phrase(invalid, "object is", "objects are"))
 	case rejected > 0:
 		return fmt.Errorf("proxies reject %s", text.Count(rejected, "object"))
-	case len(all.Trouble) > 0:
+	case len(all.Failure) > 0:
 		return errors.New("some policy sources cannot be read; their last known policies remain in effect")
 	case unresolved > 0:
 		return fmt.Errorf("%s unresolved references", text.Phrase(unresolved, "object has", "objects have"))
@@ -155,7 +155,7 @@ func printStatus(out io.Writer, all *listJSON) {
 	if all.Omitted > 0 {
 		line("and %d more", all.Omitted)
 	}
-	for _, t := range all.Trouble {
+	for _, t := range all.Failure {
 		line("problem: %s", t)
 	}
 	for _, w := range all.Warnings {

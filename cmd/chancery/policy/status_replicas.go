@@ -56,7 +56,7 @@ type opinion struct {
 func joinStatuses(answers []statusAnswer) (*listJSON, error) {
 	all := &listJSON{
 		Policies: []policyJSON{}, Generation: answers[0].Value.GetGeneration(),
-		Trouble:  client.Lines(answers, (*statusResponse).GetTrouble),
+		Failure:  client.Lines(answers, (*statusResponse).GetTrouble),
 		Warnings: client.Lines(answers, (*statusResponse).GetWarnings),
 	}
 	var order []statusKey

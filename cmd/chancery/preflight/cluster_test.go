@@ -85,7 +85,7 @@ func (c cluster) match(args, check string, status preflight.Status, text string)
 // expect waits, because admission control and discovery follow the API server's objects with a delay.
 func (c cluster) expect(args, check string, status preflight.Status, text string) {
 	c.Helper()
-	process.Eventually(c, process.Patience, "the check has its result", func() error {
+	process.Eventually(c, process.Timeout, "the check has its result", func() error {
 		return c.match(args, check, status, text)
 	})
 }
@@ -104,7 +104,7 @@ func (c cluster) put(path, apiVersion, kind, body string) {
 	if apiVersion == "v1" {
 		prefix = "/api/"
 	}
-	process.Eventually(c, process.Patience, path+" is applied", func() error { // a new CRD is served with a delay
+	process.Eventually(c, process.Timeout, path+" is applied", func() error { // a new CRD is served with a delay
 		return c.api.Client.RESTClient().Patch(types.ApplyPatchType).AbsPath(prefix+apiVersion, path).
 			Param("fieldManager", "test").Param("force", "true").Body(data).Do(c.Context()).Error()
 	})

@@ -85,7 +85,7 @@ type rotationJSON struct {
 	Back          bool            `json:"rolledBack"`
 	Gates         []gateJSON      `json:"gates"`
 	Overrides     []overrideJSON  `json:"overrides"`
-	Trouble       string          `json:"trouble,omitempty"`
+	Failure       string          `json:"trouble,omitempty"`
 	Ended         *time.Time      `json:"ended,omitempty"`
 	Outcome       string          `json:"outcome,omitempty"`
 }
@@ -179,7 +179,7 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 		FromIssuer: x.GetFromIssuer(), ToRoot: x.GetToRoot(), ToIssuer: x.GetToIssuer(),
 		Started: x.GetStarted().AsTime(), Phase: x.GetPhase(), Since: x.GetSince().AsTime(),
 		Latest: timeOf(x.GetLatest()), Paused: timeOf(x.GetPaused()), PausedBy: x.GetPausedBy(), Back: x.GetBack(),
-		Gates: []gateJSON{}, Overrides: []overrideJSON{}, Trouble: x.GetTrouble(), Ended: timeOf(x.GetEnded()),
+		Gates: []gateJSON{}, Overrides: []overrideJSON{}, Failure: x.GetTrouble(), Ended: timeOf(x.GetEnded()),
 		Outcome: x.GetOutcome(), PausedBecause: x.GetPausedBecause(),
 		Deadline: timeOf(x.GetDeadline()), TrustedUntil: timeOf(x.GetTrustedUntil()),
 	}

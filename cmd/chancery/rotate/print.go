@@ -296,8 +296,8 @@ func (y layout) table(s *statusJSON) (l lines) {
 		}
 	}
 	l = append(l, formerUses(s)...)
-	if x.Trouble != "" {
-		l.add("ERROR: %s", x.Trouble)
+	if x.Failure != "" {
+		l.add("ERROR: %s", x.Failure)
 	}
 	for _, o := range x.Overrides {
 		if skip, is := wait.SkipOf(o.Gate); is {

@@ -60,8 +60,8 @@ func progressLine(s *statusJSON) string {
 	if all := forecast.Longest(x.waitsIn(x.Phase, ""), s.Time); len(all) > 0 {
 		words = append(words, fmt.Sprintf("longest wait: %s (%s)", all[0], all[0].Ending(s.Time)))
 	}
-	if x.Trouble != "" {
-		words = append(words, "ERROR: "+text.Shorten(x.Trouble, maxShortError))
+	if x.Failure != "" {
+		words = append(words, "ERROR: "+text.Shorten(x.Failure, maxShortError))
 	}
 	name := title(x)
 	line := strings.ToLower(name[:1]) + name[1:] + ", phase " + phaseLabel(x, x.Phase)

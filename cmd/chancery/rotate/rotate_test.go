@@ -86,7 +86,7 @@ Rotation 0000000000000002 of the issuer, started by policy: done at 2026-11-30T1
 		t.Fatal(err)
 	}
 	x := got.Rotation
-	if got.Version != 17 || x.Latest.Sub(now) != 2*time.Hour || *x.PhaseEstimate != 3600 || x.Gates[1].Want != 5 || !x.Gates[3].Overridden || x.Overrides[0].Actor != "unix:bob" || x.Trouble == "" ||
+	if got.Version != 17 || x.Latest.Sub(now) != 2*time.Hour || *x.PhaseEstimate != 3600 || x.Gates[1].Want != 5 || !x.Gates[3].Overridden || x.Overrides[0].Actor != "unix:bob" || x.Failure == "" ||
 		got.Past[0].Outcome != "done" || x.ToIssuer != "bb02" || len(x.Gates[1].Waiting) != 1 || x.Gates[0].Waiting == nil {
 		t.Errorf("%s", out.String())
 	}

@@ -21,12 +21,12 @@ func TestRecordFromTheFutureBlocksNoImport(t *testing.T) {
 				Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1",
 				Logger: slog.New(slog.DiscardHandler),
 			})
-			b.Own(func(n *statusrecord.Note) { n.LogID = st.Document.Logs[0].ID })
+			b.Own(func(n *statusrecord.Record) { n.LogID = st.Document.Logs[0].ID })
 			if err := b.Write(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		})
-		if err := r.readBoard(t.Context()); (err != nil) != blocks {
+		if err := r.readStatusRecords(t.Context()); (err != nil) != blocks {
 			t.Errorf("with a record from %s ahead: %v", ahead, err)
 		}
 	}

@@ -86,7 +86,7 @@ func take(ctx context.Context, s *server.Settings, actor string) (out []byte, er
 			}
 			stored, err := rows.LoadFor(ctx, st.Store, st.Sealer, st.Data, st.Document)
 			if err == nil {
-				out, err = stored.Export(st.Sealer, s.Place().Replica(), time.Now())
+				out, err = stored.Export(st.Sealer, s.Store().Replica(), time.Now())
 			}
 			return err
 		})
@@ -133,7 +133,7 @@ func export(ctx context.Context, t server.Target, path string, stdout, stderr io
 	}
 	if path == "-" {
 		_, err = stdout.Write(data)
-	} else if err = durable.Place(path, data, 0o600); errors.Is(err, fs.ErrExist) {
+	} else if err = durable.CreateNew(path, data, 0o600); errors.Is(err, fs.ErrExist) {
 		err = fmt.Errorf("%s already exists; choose another file name", path)
 	} else if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("directory %s does not exist", filepath.Dir(path))

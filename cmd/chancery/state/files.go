@@ -13,16 +13,16 @@ import (
 
 // planFiles returns the directories that the import creates, and an error if it could not write one of its files.
 func (r *restoring) planFiles() (missing []string, err error) {
-	place := r.settings.Place()
-	if _, err := os.Stat(r.settings.State.Dir); err != nil && place.Shared() {
+	settings := r.settings.Store()
+	if _, err := os.Stat(r.settings.State.Dir); err != nil && settings.Shared() {
 		// Without that directory, not even a dry run can open a shared store.
 		return nil, fmt.Errorf("state.dir: %w; create that directory", err)
 	}
 	appended := []string{r.settings.AuditLog}
-	if !place.Shared() {
+	if !settings.Shared() {
 		appended = append(appended, r.settings.State.SQLite, r.settings.State.SQLite+".lock")
 	}
-	replaced := []string{place.Mark(), place.Beside("roots.pem")}
+	replaced := []string{settings.MarkFile(), settings.Beside("roots.pem")}
 	for _, path := range slices.Concat(appended, replaced) {
 		info, statErr := os.Stat(path)
 		var problem error

@@ -104,7 +104,7 @@ func (a *options) check(td string) error {
 // restoring is an import in progress, or one side of a move.
 type restoring struct {
 	settings *server.Settings
-	ask      options
+	options  options
 	export   *document.Export
 	from     *document.Document // of the export
 	sealer   *keys.Sealer
@@ -112,18 +112,18 @@ type restoring struct {
 	holder   string             // of the lease
 	data     []byte             // the stored document; nil if the store is empty
 	version  uint64             // of data
-	present  *document.Document // of data
+	current  *document.Document // of data
 	inline   *document.Document // present with all its entries; none if damaged is set
 	running  *document.Document // in the memory of the local server, if the store is empty
 	damaged  error              // why the stored rows cannot be used
-	room     store.Document     // tells the limits of the store; may be closed, or nil
+	limits   store.Document     // tells the limits of the store; may be closed, or nil
 	dirs     []string           // that the import creates
 	blockers []string           // why a dry run's import would be refused
 }
 
 // refuse returns err, except in a dry run, which only reports it: that also checks exports beside a running server.
 func (r *restoring) refuse(err error) error {
-	if err != nil && r.ask.dryRun {
+	if err != nil && r.options.dryRun {
 		r.blockers = append(r.blockers, err.Error())
 		return nil
 	}
@@ -135,7 +135,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	if err := ask.check(s.TrustDomain); err != nil {
 		return err
 	}
-	r := &restoring{settings: s, ask: ask}
+	r := &restoring{settings: s, options: ask}
 	if err := r.read(ctx, path); err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	if err != nil {
 		return err
 	}
-	if err := r.refuse(rows.CheckStage(r.room, next, r.present)); err != nil {
+	if err := r.refuse(rows.CheckStage(r.limits, next, r.current)); err != nil {
 		return err
 	}
 	keyChecks := r.checkKeys(ctx, next)
@@ -201,7 +201,7 @@ func (r *restoring) replaced() []backup.State {
 	if r.running != nil {
 		return []backup.State{{Document: r.running, Name: "the running server"}}
 	}
-	if r.present == nil {
+	if r.current == nil {
 		return nil
 	}
 	return []backup.State{{Document: r.inline, Name: "the stored state", Partial: r.damaged != nil}}
@@ -213,7 +213,7 @@ func (r *restoring) read(ctx context.Context, path string) (err error) {
 	if err != nil {
 		return fmt.Errorf("%w; restoring an export requires the sealing key that it was created with", err)
 	}
-	data, err := readInput(ctx, path, r.ask.stdin)
+	data, err := readInput(ctx, path, r.options.stdin)
 	if err != nil {
 		return fmt.Errorf("reading the export: %w", err)
 	}
@@ -244,49 +244,49 @@ func (r *restoring) openStore(ctx context.Context) error {
 
 // load reads the stored document and its entries.
 func (r *restoring) load(ctx context.Context, st store.Document) error {
-	place := r.settings.Place()
-	r.room = st
+	settings := r.settings.Store()
+	r.limits = st
 	data, version, err := st.Load(ctx)
 	if err != nil {
 		return err
 	}
-	present, err := document.Decode(data, version, r.sealer)
+	current, err := document.Decode(data, version, r.sealer)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s contains data that does not belong to this CA (%w): move it away first, or %s",
-			place, err, place.Another())
-	case present.Of(r.settings.Domain()) == nil:
-		return fmt.Errorf("%s contains the authorities of another trust domain: %s", place, place.Another())
+			settings, err, settings.Another())
+	case current.Of(r.settings.Domain()) == nil:
+		return fmt.Errorf("%s contains the authorities of another trust domain: %s", settings, settings.Another())
 	}
 	var stored *rows.Stored
-	stored, r.damaged = rows.LoadFor(ctx, st, r.sealer, data, present)
+	stored, r.damaged = rows.LoadFor(ctx, st, r.sealer, data, current)
 	if stored == nil {
 		return r.damaged
 	}
 	r.data = stored.Data
 	r.version = stored.Document.Version
-	r.present = stored.Document
+	r.current = stored.Document
 	r.inline, err = stored.Inline()
 	return err
 }
 
 // withStore opens the store and calls f. A dry run takes no lock, so it works beside a running server.
 func (r *restoring) withStore(ctx context.Context, f func(store.Document) error) error {
-	place := r.settings.Place()
+	settings := r.settings.Store()
 	quiet := slog.New(slog.DiscardHandler)
-	if r.ask.dryRun && !place.Shared() {
-		return place.Reading(ctx, f)
+	if r.options.dryRun && !settings.Shared() {
+		return settings.WithStore(ctx, f)
 	}
-	if !r.ask.dryRun {
+	if !r.options.dryRun {
 		for _, dir := range r.dirs {
 			if err := durable.MakeDirs(dir); err != nil {
 				return err
 			}
 		}
 	}
-	st, err := place.Open(ctx, quiet)
-	if errors.Is(err, store.ErrMissing) && !r.ask.dryRun {
-		st, err = place.Create(ctx, quiet)
+	st, err := settings.Open(ctx, quiet)
+	if errors.Is(err, store.ErrMissing) && !r.options.dryRun {
+		st, err = settings.Create(ctx, quiet)
 	}
 	if errors.Is(err, store.ErrLocked) {
 		return fmt.Errorf("%w (a server or another command); stop it first", err)
@@ -306,31 +306,31 @@ const leaseTime = 30 * time.Second
 // checkStopped fails if servers are using the store. Missing one is safe, because writes use compare-and-swap, but that
 // server would keep using the replaced document for a few seconds.
 func (r *restoring) checkStopped(ctx context.Context) error {
-	place := r.settings.Place()
-	if !place.Shared() && !r.ask.dryRun { // the import holds SQLite's lock
+	settings := r.settings.Store()
+	if !settings.Shared() && !r.options.dryRun { // the import holds SQLite's lock
 		return nil
 	}
-	if err := r.askServer(ctx); err != nil || !place.Shared() {
+	if err := r.askServer(ctx); err != nil || !settings.Shared() {
 		return err
 	}
-	if err := r.readBoard(ctx); err != nil || r.ask.dryRun {
+	if err := r.readStatusRecords(ctx); err != nil || r.options.dryRun {
 		return err
 	}
 	b := make([]byte, 6)
 	rand.Read(b)
 	holder := importName + hex.EncodeToString(b)
-	held, by, err := r.store.Hold(ctx, holder, leaseTime)
+	held, by, err := r.store.Acquire(ctx, holder, leaseTime)
 	if err != nil {
 		return err
 	}
 	if !held && strings.HasPrefix(by, importName) {
 		return fmt.Errorf(
 			"another `chancery state import` is running on %s, or was interrupted: check its result, and retry in "+
-				"30 s", place)
+				"30 s", settings)
 	}
-	if !held && !slices.Contains(r.ask.stopped, by) {
+	if !held && !slices.Contains(r.options.stopped, by) {
 		return fmt.Errorf("replica %s holds the lease of %s: stop all servers that use the store, and retry in 30 s",
-			process.Printable(by), place)
+			process.Printable(by), settings)
 	}
 	r.holder = holder
 	return nil
@@ -358,7 +358,7 @@ func (r *restoring) seen() (uint64, error) {
 	if r.version == 0 && marked == 0 { // a new machine
 		marked = backup.VersionFor(r.export.Version, r.export.Time, time.Now())
 	}
-	return max(r.version, r.export.Version, marked, r.ask.above), nil
+	return max(r.version, r.export.Version, marked, r.options.above), nil
 }
 
 // audited runs a change between the audit records of its intent and its outcome.
@@ -385,7 +385,7 @@ func (r *restoring) write(ctx context.Context, next *document.Document) error {
 	// The server does not start without a high-water mark for this document.
 	sum := sha256.Sum256(data)
 	mark := replica.Mark{Version: next.Version, Hash: hex.EncodeToString(sum[:])}
-	if err := replica.WriteMark(r.settings.Place().Mark(), r.settings.Domain(), r.sealer, mark); err != nil {
+	if err := replica.WriteHighWaterMark(r.settings.Store().MarkFile(), r.settings.Domain(), r.sealer, mark); err != nil {
 		return fmt.Errorf("the state was restored as version %d, but writing the high-water mark failed: %w",
 			next.Version, err)
 	}
@@ -394,7 +394,7 @@ func (r *restoring) write(ctx context.Context, next *document.Document) error {
 
 // replace stores a document in the place of the present one, if any, and returns its stored form.
 func (r *restoring) replace(ctx context.Context, next *document.Document, sealer *keys.Sealer) ([]byte, error) {
-	next, err := rows.Stage(ctx, r.store, next, r.present)
+	next, err := rows.Stage(ctx, r.store, next, r.current)
 	if err != nil {
 		return nil, err
 	}

@@ -36,17 +36,17 @@ func moveCommand() *cobra.Command {
 			}
 			old, err := server.Load(from)
 			if err == nil {
-				err = move(cmd.Context(), &restoring{settings: old, ask: ask}, &restoring{settings: to})
+				err = move(cmd.Context(), &restoring{settings: old, options: ask}, &restoring{settings: to})
 			}
 			if err != nil {
 				return fmt.Errorf("state move: %w", err)
 			}
 			if ask.format == "json" {
 				return process.WriteJSON(cmd.OutOrStdout(),
-					map[string]string{"from": old.Place().String(), "to": to.Place().String()})
+					map[string]string{"from": old.Store().String(), "to": to.Store().String()})
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "Moved the state to %s. Give every server the new config, and start them.\n"+
-				"Then delete %s, which still has the sealed keys.\n", to.Place(), old.Place())
+				"Then delete %s, which still has the sealed keys.\n", to.Store(), old.Store())
 			return nil
 		},
 	}
@@ -71,7 +71,7 @@ func move(ctx context.Context, old, to *restoring) error {
 	if err != nil {
 		return err
 	}
-	records, err := old.store.Notes(ctx)
+	records, err := old.store.StatusRecords(ctx)
 	if err != nil {
 		return err
 	}
@@ -80,14 +80,14 @@ func move(ctx context.Context, old, to *restoring) error {
 		return err
 	}
 	for replica, record := range records {
-		if err := to.store.PutNote(ctx, replica, record); err != nil {
+		if err := to.store.PutStatusRecord(ctx, replica, record); err != nil {
 			return err
 		}
 	}
 	to.sealer = old.sealer
 	to.settings.InLine(next)
-	detail := fmt.Sprintf("state move from %s to %s, as version %d in state format %d", old.settings.Place(),
-		to.settings.Place(), next.Version, next.Format)
+	detail := fmt.Sprintf("state move from %s to %s, as version %d in state format %d", old.settings.Store(),
+		to.settings.Store(), next.Version, next.Format)
 	write := func() error { return to.write(ctx, next) }
 	return to.audited(ctx, process.UserName(uint32(os.Getuid())), "MoveState", detail, write)
 }
@@ -110,14 +110,14 @@ func (r *restoring) successor(ctx context.Context) (*document.Document, error) {
 	if err := r.load(ctx, r.store); err != nil || r.damaged != nil {
 		return nil, cmp.Or(err, r.damaged)
 	}
-	mark, err := replica.ReadMark(r.settings.Place().Mark(), r.settings.Domain(), r.sealer)
+	mark, err := replica.ReadHighWaterMark(r.settings.Store().MarkFile(), r.settings.Domain(), r.sealer)
 	if err != nil {
 		return nil, fmt.Errorf("%w; a move needs the disk of a server", err)
 	}
 	next, err := r.inline.Next(r.data)
 	if err == nil && (mark.Version > r.version || !next.Follows(mark.Version, mark.Hash)) {
 		err = fmt.Errorf("%s is older than the state that this server has seen: it was moved already, or rolled back",
-			r.settings.Place())
+			r.settings.Store())
 	}
 	return next, err
 }
@@ -133,6 +133,6 @@ func (r *restoring) openEmpty(ctx context.Context) (err error) {
 		if errors.Is(err, store.ErrMissing) {
 			return nil
 		}
-		return cmp.Or(err, fmt.Errorf("%s already has a state", r.settings.Place()))
+		return cmp.Or(err, fmt.Errorf("%s already has a state", r.settings.Store()))
 	})
 }

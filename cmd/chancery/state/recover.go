@@ -51,7 +51,7 @@ func recoverCommand() *cobra.Command {
 			}
 			err = readTheft(&theft, since, ticket)
 			if err == nil {
-				r := recovering{restoring: &restoring{settings: s, ask: ask}}
+				r := recovering{restoring: &restoring{settings: s, options: ask}}
 				if cmd.Flags().Changed("config") {
 					r.again = " -c " + cli.Quote(file)
 				}
@@ -104,7 +104,7 @@ type recovering struct {
 // old one's place last, so a crash loses nothing.
 func (r recovering) run(ctx context.Context, t backup.Theft, out io.Writer) error {
 	s := r.settings
-	if err := r.ask.check(s.TrustDomain); err != nil {
+	if err := r.options.check(s.TrustDomain); err != nil {
 		return err
 	}
 	keyFile, err := filepath.EvalSymlinks(s.State.SealingKey)
@@ -132,11 +132,11 @@ func (r recovering) run(ctx context.Context, t backup.Theft, out io.Writer) erro
 	if err != nil {
 		return err
 	}
-	if r.ask.dryRun && t.Ticket == nil {
+	if r.options.dryRun && t.Ticket == nil {
 		report.Pin = "" // the real run generates another key
 	}
 	lines := append([]string{"Nothing was changed (--dry-run). The recovery would report:"}, report.Lines()...)
-	if !r.ask.dryRun {
+	if !r.options.dryRun {
 		detail := fmt.Sprintf("state recover from a theft since %s, as version %d with the bundle key %s",
 			text.Time(t.Since), next.Version, next.Of(t.Domain).BundleKey.Pin())
 		write := func() error { return r.writeRecovered(ctx, next, t, keyFile) }
@@ -145,7 +145,7 @@ func (r recovering) run(ctx context.Context, t backup.Theft, out io.Writer) erro
 		}
 		lines[0] = done
 	}
-	return cli.Printf(out, r.ask.format, report, "%s\n", strings.Join(lines, "\n"))
+	return cli.Printf(out, r.options.format, report, "%s\n", strings.Join(lines, "\n"))
 }
 
 // openStolen reads the state, and completes t. It fails while servers use the store, except in a dry run.
@@ -160,18 +160,18 @@ func (r recovering) openStolen(ctx context.Context, t *backup.Theft) (err error)
 		return err
 	}
 	remedy := fmt.Sprintf("to restore an export from before the theft, run `chancery state import BACKUP --as %s "+
-		"--confirm %s%s`, and then repeat this command", cli.Quote(cmp.Or(r.ask.as, "NAME")), s.TrustDomain, r.again)
+		"--confirm %s%s`, and then repeat this command", cli.Quote(cmp.Or(r.options.as, "NAME")), s.TrustDomain, r.again)
 	switch err := r.openStore(ctx); {
 	case err != nil:
 		return err
-	case r.present == nil:
-		return fmt.Errorf("%s has no state; %s", s.Place(), remedy)
+	case r.current == nil:
+		return fmt.Errorf("%s has no state; %s", s.Store(), remedy)
 	case r.damaged != nil:
 		return fmt.Errorf("%w; %s", r.damaged, remedy)
 	}
-	s.InLine(r.present)
+	s.InLine(r.current)
 	now := time.Now().UTC().Truncate(time.Second)
-	actor := fmt.Sprintf("%s (%s)", cmp.Or(r.ask.as, "nobody"), process.UserName(uint32(os.Getuid())))
+	actor := fmt.Sprintf("%s (%s)", cmp.Or(r.options.as, "nobody"), process.UserName(uint32(os.Getuid())))
 	t.Domain = s.Domain()
 	t.By = document.Import{Time: now, Actor: actor, Exported: now}
 	t.Secrets = s.ExternalSecrets()
@@ -205,12 +205,12 @@ func (r *restoring) writeRecovered(ctx context.Context, next *document.Document,
 // place.
 func (r *restoring) finishInterrupted(ctx context.Context, keyFile string) (stored bool, _ error) {
 	pending, err := keys.LoadSealer(pendingKey(keyFile))
-	if errors.Is(err, fs.ErrNotExist) || r.ask.dryRun {
+	if errors.Is(err, fs.ErrNotExist) || r.options.dryRun {
 		return false, nil
 	} else if err != nil {
 		return false, err
 	}
-	err = r.settings.Place().Reading(ctx, func(st store.Document) error {
+	err = r.settings.Store().WithStore(ctx, func(st store.Document) error {
 		data, version, err := st.Load(ctx)
 		if err != nil {
 			return err

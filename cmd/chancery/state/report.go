@@ -49,7 +49,7 @@ func (r *restoring) report(
 	ctx context.Context, next *document.Document, kept []string, keyChecks []keyCheck,
 ) *importReport {
 	report := &importReport{
-		DryRun: r.ask.dryRun, TrustDomains: r.export.TrustDomains, Exported: r.export.Time,
+		DryRun: r.options.dryRun, TrustDomains: r.export.TrustDomains, Exported: r.export.Time,
 		ExportVersion: r.export.Version, Version: next.Version, Keys: keyChecks,
 		Kept: append([]string{}, kept...), Lost: []string{}, Warnings: []string{},
 		Creates: append([]string{}, r.dirs...), Blockers: append([]string{}, r.blockers...),
@@ -79,12 +79,12 @@ func (r *restoring) report(
 	if n := len(r.from.JoinTokens) - len(next.JoinTokens); n > 0 {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("Unused join tokens (%d) are dropped.", n))
 	}
-	if n := len(r.from.Live()); n > 1 && !r.settings.Place().Shared() {
+	if n := len(r.from.Live()); n > 1 && !r.settings.Store().Shared() {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("The export lists %d servers, but this config has "+
 			"state.sqlite, which serves only one. If they share a store such as PostgreSQL, import with their "+
 			"current config instead.", n))
 	}
-	if name := r.settings.Place().Replica(); r.lacksLog(next.Own(name, "")) {
+	if name := r.settings.Store().Replica(); r.lacksLog(next.Own(name, "")) {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("The issuance log %s is missing. Before starting this "+
 			"server, restore it or run `chancery replica forget %s`.", r.settings.IssuanceLog, name))
 	}
@@ -151,10 +151,10 @@ func (r *restoring) printReport(out io.Writer, report *importReport) {
 			say("  key %s: found", k.Key)
 		}
 	}
-	if r.present == nil {
-		say("%s has no document; it gets version %d.", r.settings.Place(), report.Version)
+	if r.current == nil {
+		say("%s has no document; it gets version %d.", r.settings.Store(), report.Version)
 	} else {
-		say("%s has version %d, which is replaced by version %d.", r.settings.Place(), r.version, report.Version)
+		say("%s has version %d, which is replaced by version %d.", r.settings.Store(), r.version, report.Version)
 	}
 	for _, dir := range report.Creates {
 		say("  new directory: %s", dir)

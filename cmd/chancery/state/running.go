@@ -50,9 +50,9 @@ func (r *restoring) readServer(ctx context.Context) error {
 	return nil
 }
 
-// readBoard fails if a replica has recently written its status record, other than to say that it stops. If a wrong
+// readStatusRecords fails if a replica has recently written its status record, other than to say that it stops. If a wrong
 // clock hides that, the lease still shows whether a replica leads.
-func (r *restoring) readBoard(ctx context.Context) error {
+func (r *restoring) readStatusRecords(ctx context.Context) error {
 	b := statusrecord.Open(statusrecord.Config{
 		Store: r.store, Sealer: r.sealer, Domain: r.settings.Domain(), Replica: "state-import",
 		Logger: slog.New(slog.DiscardHandler),
@@ -62,7 +62,7 @@ func (r *restoring) readBoard(ctx context.Context) error {
 	}
 	for _, n := range b.Others() {
 		ofClosedLog := strings.HasSuffix(n.Replica, statusrecord.HeirName("", n.LogID)) // no process writes that record
-		stopped := ofClosedLog || slices.Contains(r.ask.stopped, n.Replica)
+		stopped := ofClosedLog || slices.Contains(r.options.stopped, n.Replica)
 		if left := n.RunsFor(time.Now()); left > 0 && !stopped {
 			return fmt.Errorf(
 				"replica %s wrote to the store %d s ago: stop all servers that use it and retry in %d s, or pass "+
@@ -75,7 +75,7 @@ func (r *restoring) readBoard(ctx context.Context) error {
 
 // marked returns the version in this server's high-water mark, or 0 if it has none.
 func (r *restoring) marked() (uint64, error) {
-	m, err := replica.ReadMark(r.settings.Place().Mark(), r.settings.Domain(), r.sealer)
+	m, err := replica.ReadHighWaterMark(r.settings.Store().MarkFile(), r.settings.Domain(), r.sealer)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	} else if errors.Is(err, fs.ErrPermission) {

@@ -135,12 +135,12 @@ func TestD9ImportAfterAMigration(t *testing.T) {
 		if err := restore(t.Context(), as, exported, options{as: "Alice", confirm: name}, t.Output()); err != nil {
 			t.Fatalf("by %s: %v", name, err)
 		}
-		if m, err := replica.ReadMark(as.Place().Mark(), s.Domain(), st.Sealer); err != nil || m.Version < 1<<32 {
+		if m, err := replica.ReadHighWaterMark(as.Store().MarkFile(), s.Domain(), st.Sealer); err != nil || m.Version < 1<<32 {
 			t.Errorf("by %s: the mark is %+v, %v", name, m, err)
 		}
 		now := stored(t, as)
-		if now.Document.Present(to) != to || as.Domain() != s.Domain() {
-			t.Errorf("by %s: %s is %s", name, as.Domain(), now.Document.Present(to))
+		if now.Document.CurrentDomain(to) != to || as.Domain() != s.Domain() {
+			t.Errorf("by %s: %s is %s", name, as.Domain(), now.Document.CurrentDomain(to))
 		}
 		now.Store.Close()
 	}
@@ -216,7 +216,7 @@ func TestImportRefuses(t *testing.T) {
 			return nil
 		}, "contains data that does not belong to this CA"},
 		{"a damaged mark", func(t *testing.T, s *server.Settings, _ string) *server.Settings {
-			os.WriteFile(s.Place().Mark(), []byte("{}"), 0o600)
+			os.WriteFile(s.Store().MarkFile(), []byte("{}"), 0o600)
 			return nil
 		}, "pass the highest known version as --above"},
 		{"an audit log that cannot be written", func(t *testing.T, s *server.Settings, _ string) *server.Settings {
@@ -229,7 +229,7 @@ func TestImportRefuses(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := replica.WriteMark(s.Place().Mark(), s.Domain(), sealer, replica.Mark{Version: 1<<62 - 1}); err != nil {
+			if err := replica.WriteHighWaterMark(s.Store().MarkFile(), s.Domain(), sealer, replica.Mark{Version: 1<<62 - 1}); err != nil {
 				t.Fatal(err)
 			}
 			return nil
@@ -245,7 +245,7 @@ func TestImportRefuses(t *testing.T) {
 			if err := restore(t.Context(), s, exported, ask, t.Output()); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Fatalf("%v; want %q", err, c.want)
 			}
-			if data, version, err := s.Place().Read(t.Context()); err != nil || version >= 1<<32 {
+			if data, version, err := s.Store().Read(t.Context()); err != nil || version >= 1<<32 {
 				t.Errorf("the store has version %d now, %d bytes, %v", version, len(data), err)
 			}
 		})
@@ -254,7 +254,7 @@ func TestImportRefuses(t *testing.T) {
 
 func TestImportSparesTheMarkThatAServerIsWriting(t *testing.T) {
 	s, exported := made(t)
-	unfinished := s.Place().Mark() + ".new"
+	unfinished := s.Store().MarkFile() + ".new"
 	if err := os.WriteFile(unfinished, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -333,7 +333,7 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m, err := replica.ReadMark(s.Place().Mark(), s.Domain(), sealer); err != nil || m.Version != doc.Version {
+	if m, err := replica.ReadHighWaterMark(s.Store().MarkFile(), s.Domain(), sealer); err != nil || m.Version != doc.Version {
 		t.Errorf("the mark says %+v, %v", m, err)
 	}
 }
@@ -435,7 +435,7 @@ func TestImportFaults(t *testing.T) {
 			s = load(t, dir, config)
 		}
 		d.FailAt(-1, "")
-		if _, version, err := s.Place().Read(t.Context()); err != nil || (version != 1 && version != 1<<32) {
+		if _, version, err := s.Store().Read(t.Context()); err != nil || (version != 1 && version != 1<<32) {
 			t.Errorf("%s: version %d, %v", name, version, err)
 		}
 		if err := restore(t.Context(), s, exported, sure, t.Output()); err != nil {
@@ -479,7 +479,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 	st := stored(t, s)
 	try := func(ask options) error { return restore(t.Context(), s, exported, ask, t.Output()) }
 
-	if held, _, err := st.Store.Hold(t.Context(), "ca-2", time.Minute); err != nil || !held {
+	if held, _, err := st.Store.Acquire(t.Context(), "ca-2", time.Minute); err != nil || !held {
 		t.Fatal(err)
 	}
 	if err := try(sure); err == nil || !strings.Contains(err.Error(), "replica ca-2 holds the lease") {
@@ -489,7 +489,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if held, _, err := st.Store.Hold(t.Context(), importName+"0123456789ab", time.Minute); err != nil || !held {
+	if held, _, err := st.Store.Acquire(t.Context(), importName+"0123456789ab", time.Minute); err != nil || !held {
 		t.Fatal(err)
 	}
 	if err := try(sure); err == nil || !strings.Contains(err.Error(), "another `chancery state import` is running on") || strings.Contains(err.Error(), "stop all servers") {
@@ -500,7 +500,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 	}
 
 	b := statusrecord.Open(statusrecord.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Domain(), Replica: "ca-1", Logger: slog.New(slog.DiscardHandler)})
-	b.Own(func(n *statusrecord.Note) { n.LogID = st.Document.Logs[0].ID })
+	b.Own(func(n *statusrecord.Record) { n.LogID = st.Document.Logs[0].ID })
 	if err := b.Write(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -524,7 +524,7 @@ func TestImportIntoASharedStoreThatIsInUse(t *testing.T) {
 	if data, version, err := st.Store.Load(t.Context()); err != nil || version != 1<<32 {
 		t.Errorf("%d bytes, version %d, %v", len(data), version, err)
 	}
-	if held, by, err := st.Store.Hold(t.Context(), "ca-1", time.Second); err != nil || !held {
+	if held, by, err := st.Store.Acquire(t.Context(), "ca-1", time.Second); err != nil || !held {
 		t.Errorf("the lease was not given up: %s has it, %v", by, err)
 	}
 }

@@ -97,7 +97,7 @@ func (w summary) rotation(now time.Time, r *health.Rotation) {
 			line += fmt.Sprintf(" (%d of %d)", g.Have, g.Want)
 		}
 	}
-	w.row("rotation", "%s%s", line, orError(r.Trouble))
+	w.row("rotation", "%s%s", line, orError(r.Failure))
 }
 
 func (w summary) certificates(s *health.State) {
@@ -155,8 +155,8 @@ func (w summary) keys(s *health.State) {
 
 func (w summary) crls(now time.Time, c *health.CRLs) {
 	next := "none"
-	if c.Ends != nil && len(c.Off) == 0 {
-		next = fmt.Sprintf("next update %s (%s left)", text.Time(*c.Ends), health.Span(c.Ends.Sub(now)))
+	if c.NextUpdate != nil && len(c.Off) == 0 {
+		next = fmt.Sprintf("next update %s (%s left)", text.Time(*c.NextUpdate), health.Span(c.NextUpdate.Sub(now)))
 	}
 	w.row("revocations", "%d, covering %s", c.Revocations, text.Count(c.Certificates, "certificate"))
 	w.row("CRLs", "%s%s", next, orError(c.Error))
@@ -220,7 +220,7 @@ func (w summary) store(now time.Time, st *health.Store) {
 	if st.Confirmed == nil {
 		confirmed = "not confirmed yet"
 	}
-	w.row("store", "%s, %s, %s%s", st.Kind, st.Place, confirmed, orError(st.Error))
+	w.row("store", "%s, %s, %s%s", st.Kind, st.Location, confirmed, orError(st.Error))
 	if st.Imported != nil {
 		w.row("store", "restored from an export %s, by %s", ago(now, st.Imported), st.By)
 	}
@@ -253,14 +253,14 @@ func describeReplica(now time.Time, r *health.Replica) string {
 	if r.Acknowledged > 0 {
 		parts = append(parts, fmt.Sprintf("at version %d", r.Acknowledged))
 	}
-	if r.Drives {
+	if r.IsLeader {
 		parts = append(parts, "leader")
 	}
 	if r.DeclaredDead != nil {
 		parts = append(parts, "declared dead "+ago(now, r.DeclaredDead))
 	}
-	if r.Trouble != "" {
-		parts = append(parts, "UNUSABLE: "+r.Trouble)
+	if r.Failure != "" {
+		parts = append(parts, "UNUSABLE: "+r.Failure)
 	}
 	return strings.Join(parts, ", ")
 }

@@ -161,7 +161,7 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 			t.Errorf("it does not print %q:\n%s", want, out.String())
 		}
 	}
-	if st := s.Store; st.Kind != "postgres" || st.Replica != "ca-1" || st.Driver != "ca-2" || !st.Changed.Equal(now.Add(-time.Hour)) || st.Replicas[0].LogKey != "k" ||
+	if st := s.Store; st.Kind != "postgres" || st.Replica != "ca-1" || st.Leader != "ca-2" || !st.Changed.Equal(now.Add(-time.Hour)) || st.Replicas[0].LogKey != "k" ||
 		st.Replicas[0].Format != 2 || *st.Replicas[0].LogSize != 12 || st.Replicas[1].LogSize != nil {
 		t.Errorf("store: %+v", st)
 	}
@@ -169,7 +169,7 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 		r.Overrides[0] != (health.Override{Gate: "g", Phase: "p", Because: "b", Actor: "x", Time: now}) {
 		t.Errorf("rotation: %+v", r)
 	}
-	if c := s.CRLs; c.Off[0] != "no key" || c.Stale[0] != "lacks 3" || !c.Failing.Equal(now.Add(-time.Hour)) || !c.Ends.Equal(now.Add(time.Hour)) || !c.Published.Equal(now.Add(-2*time.Hour)) {
+	if c := s.CRLs; c.Off[0] != "no key" || c.Stale[0] != "lacks 3" || !c.Failing.Equal(now.Add(-time.Hour)) || !c.NextUpdate.Equal(now.Add(time.Hour)) || !c.Published.Equal(now.Add(-2*time.Hour)) {
 		t.Errorf("CRLs: %+v", c)
 	}
 	out.Reset()

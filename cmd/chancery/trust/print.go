@@ -34,7 +34,7 @@ type domainJSON struct {
 	Since        *time.Time        `json:"since,omitempty"`     // when this bundle came; absent if there is none yet
 	From         string            `json:"from,omitempty"`      // the URL, or the admin, that it came from
 	Relationship *relationshipJSON `json:"relationship,omitempty"`
-	Trouble      string            `json:"trouble,omitempty"` // why the server's bundle cannot be read
+	Failure      string            `json:"trouble,omitempty"` // why the server's bundle cannot be read
 }
 
 type rootJSON struct {
@@ -63,7 +63,7 @@ func domainOf(d *chanceryv1.TrustedDomain) domainJSON {
 	x := domainJSON{TrustDomain: d.GetTrustDomain(), Standing: d.GetStanding(), Roots: []rootJSON{}, Since: timeOf(d.GetSince()), From: d.GetActor()}
 	switch b, err := parse(d.GetTrustDomain(), d.GetBundle()); {
 	case err != nil:
-		x.Trouble = err.Error()
+		x.Failure = err.Error()
 	case b != nil:
 		if b.HasSequence {
 			x.Sequence = &b.Sequence
@@ -153,8 +153,8 @@ func (x *domainJSON) next(now time.Time) string {
 
 func (x *domainJSON) failure() string {
 	switch r := x.Relationship; {
-	case x.Trouble != "":
-		return oneLine(x.Trouble)
+	case x.Failure != "":
+		return oneLine(x.Failure)
 	case r != nil && r.Error != "":
 		return oneLine(r.Error)
 	case x.Since == nil:

@@ -308,7 +308,7 @@ func kindnesses(seed uint64) []kindness {
 
 // inode is a file or a folder.
 type inode struct {
-	folder  bool
+	isDir   bool
 	synced  []byte
 	pending []durable.Step    // of a file, since its last sync
 	names   map[string]*inode // of a folder, by base name
@@ -323,8 +323,8 @@ type change struct {
 	node   *inode
 }
 
-func folder() *inode {
-	return &inode{folder: true, names: map[string]*inode{}, durable: map[string]*inode{}}
+func directory() *inode {
+	return &inode{isDir: true, names: map[string]*inode{}, durable: map[string]*inode{}}
 }
 
 // tree is a disk.
@@ -340,7 +340,7 @@ func (f *tree) at(path string) *inode {
 		return node
 	}
 	for name := range strings.SplitSeq(rel, string(filepath.Separator)) {
-		if node == nil || !node.folder {
+		if node == nil || !node.isDir {
 			return nil
 		}
 		node = node.names[name]
@@ -361,14 +361,14 @@ func (f *tree) change(path string, c change) {
 
 // replay returns the disk after some steps and a crash.
 func (d *Disk) replay(trace []event, k kindness) *tree {
-	f := &tree{d.dir, folder()}
+	f := &tree{d.dir, directory()}
 	for _, path := range slices.Sorted(maps.Keys(d.base)) {
 		if path == d.dir {
 			continue
 		}
 		node := &inode{synced: d.base[path]}
 		if d.base[path] == nil {
-			node = folder()
+			node = directory()
 		}
 		up := f.at(filepath.Dir(path))
 		up.names[filepath.Base(path)] = node
@@ -392,7 +392,7 @@ func (f *tree) do(s durable.Step) {
 			f.change(s.Path, change{add: base, node: &inode{}})
 		}
 	case durable.Mkdir:
-		f.change(s.Path, change{add: base, node: folder()})
+		f.change(s.Path, change{add: base, node: directory()})
 	case durable.Write, durable.Truncate:
 		node.pending = append(node.pending, s)
 	case durable.Sync:
@@ -439,7 +439,7 @@ func (n *inode) content(most int, zeros bool) []byte {
 }
 
 func (n *inode) crash(k kindness) {
-	if !n.folder {
+	if !n.isDir {
 		pending := collect.Sum(n.pending, weight)
 		n.synced = n.content(k.bytes(pending))
 		return
@@ -467,7 +467,7 @@ func (f *tree) sum() [sha256.Size]byte {
 	h := sha256.New()
 	var add func(n *inode, path string)
 	add = func(n *inode, path string) {
-		fmt.Fprintf(h, "%q %v %d ", path, n.folder, len(n.synced))
+		fmt.Fprintf(h, "%q %v %d ", path, n.isDir, len(n.synced))
 		h.Write(n.synced)
 		for _, name := range slices.Sorted(maps.Keys(n.names)) {
 			add(n.names[name], filepath.Join(path, name))
@@ -482,7 +482,7 @@ func (f *tree) write(t testing.TB, to string) {
 	t.Helper()
 	var put func(n *inode, path string) error
 	put = func(n *inode, path string) error {
-		if !n.folder {
+		if !n.isDir {
 			return os.WriteFile(path, n.synced, 0o600)
 		}
 		err := os.MkdirAll(path, 0o700)

@@ -88,7 +88,7 @@ func pod(name, account, app string) *policy.Workload {
 func newService(t *testing.T) (s *Service, load func()) {
 	var parser parse.Parser
 	s = &Service{
-		Policies: percluster.Of(attach.NewWith(parser.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}}, "files")),
+		Policies: percluster.Of(attach.NewResolving(parser.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}}, "files")),
 		Pods:     pods.NewIndex("east", "west"), Cluster: "west", Settings: linkerd.Defaults(),
 		Caller: func(context.Context) (string, string, error) { return "default", "web", nil },
 	}

@@ -32,8 +32,8 @@ type Subscription struct {
 	closed   bool
 }
 
-// Follow keeps a workload's set up to date until Close.
-func (x *Index) Follow(v *percluster.Views, workload policy.Workload) *Subscription {
+// Subscribe keeps a workload's set up to date until Close.
+func (x *Index) Subscribe(v *percluster.Views, workload policy.Workload) *Subscription {
 	s := &Subscription{index: x, views: v, workload: workload}
 	key := keyOf(&workload)
 	x.mu.Lock()

@@ -20,9 +20,9 @@ func annotated(account, defaultPolicy string) *policy.Workload {
 func TestAgentsGetTheirPodsDefaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := NewIndex("c")
-		a := attach.NewWith(parse.Parser{}.Resolver(), policy.Mesh{})
+		a := attach.NewResolving(parse.Parser{}.Resolver(), policy.Mesh{})
 		follow := func(account string) *Subscription {
-			s := x.Follow(percluster.Of(a), policy.Workload{Namespace: "a", Name: "web-0", ServiceAccount: account})
+			s := x.Subscribe(percluster.Of(a), policy.Workload{Namespace: "a", Name: "web-0", ServiceAccount: account})
 			t.Cleanup(s.Close)
 			return s
 		}
@@ -60,13 +60,13 @@ func TestAgentsGetTheirPodsDefaults(t *testing.T) {
 
 func TestPodsWithOneNameInTwoClustersKeepTheirOwnDefaults(t *testing.T) {
 	x := NewIndex("east", "west")
-	a := attach.NewWith(parse.Parser{}.Resolver(), policy.Mesh{})
+	a := attach.NewResolving(parse.Parser{}.Resolver(), policy.Mesh{})
 	defaults := map[string]string{"east": "all-unauthenticated", "west": "deny"}
 	for cluster, name := range defaults {
 		x.Replace(cluster, []*policy.Workload{annotated("web", name)})
 	}
 	for cluster, want := range defaults {
-		s := x.Follow(percluster.Of(a), policy.Workload{Cluster: cluster, Namespace: "a", Name: "web-0", ServiceAccount: "web"})
+		s := x.Subscribe(percluster.Of(a), policy.Workload{Cluster: cluster, Namespace: "a", Name: "web-0", ServiceAccount: "web"})
 		defer s.Close()
 		if set, _, _ := s.Set(); set.Port(80).Ref.Name != want || set.Workload.Cluster != "" {
 			t.Errorf("in %s, the default is %s, for %+v", cluster, set.Port(80).Ref.Name, set.Workload)

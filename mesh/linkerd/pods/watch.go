@@ -20,7 +20,7 @@ type Source struct {
 
 // NewSource returns a Source, which follows the watch in Run. seen is called for each new or changed pod.
 func NewSource(x *Index, cluster string, watch *podwatch.Watch, seen func(*policy.Workload)) *Source {
-	return &Source{cluster, watch.Follow("Linkerd's policies", podwatch.Needs{Ports: true}, podwatch.Handler{
+	return &Source{cluster, watch.Subscribe("Linkerd's policies", podwatch.Needs{Ports: true}, podwatch.Handler{
 		Put: func(p *podwatch.Pod) {
 			if w := workloadOf(p); x.Put(cluster, w) {
 				seen(w)
@@ -49,7 +49,7 @@ func workloadOf(p *podwatch.Pod) *policy.Workload {
 	if err != nil {
 		panic(err) // the API server validates ports. The follower reports it, and the last pods stay in effect
 	}
-	linkerd.NoteInjected(details, p.InboundDefault, p.ClusterNetworks)
+	linkerd.RecordInjected(details, p.InboundDefault, p.ClusterNetworks)
 	return &policy.Workload{
 		Namespace: p.Namespace, Name: p.Name, ServiceAccount: p.Account, Labels: p.Labels,
 		Gateway: policy.GatewayOf(p.Labels), Pod: details,

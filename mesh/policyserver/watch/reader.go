@@ -54,10 +54,10 @@ type Config struct {
 	Put     func(Read)
 	Drop    func(policy.Ref)
 	Replace func(kind string, all []Read)
-	// Tell, if not nil, wraps each call of these. It must call tell, after which the kind is current up to the given
+	// WrapCallback, if not nil, wraps each call of these. It must call tell, after which the kind is current up to the given
 	// resourceVersion (empty if unknown). If all is set, the previous version is void. It is also called when only the
 	// version advanced.
-	Tell func(kind, version string, all bool, tell func())
+	WrapCallback func(kind, version string, all bool, tell func())
 	// Changed, if not nil, is called once Write and WriteRoutes can see a change that may outdate a status.
 	Changed func(kind string)
 
@@ -295,16 +295,16 @@ func (f *feed) version(version string, listed bool) {
 		f.upTo = version
 		return
 	}
-	f.tell(version, false, func() {})
+	f.runCallback(version, false, func() {})
 }
 
-// tell runs a callback through Config.Tell, if that is set.
-func (f *feed) tell(version string, all bool, tell func()) {
-	if f.r.config.Tell == nil {
+// runCallback runs a callback through Config.WrapCallback, if that is set.
+func (f *feed) runCallback(version string, all bool, tell func()) {
+	if f.r.config.WrapCallback == nil {
 		tell()
 		return
 	}
-	f.r.config.Tell(f.kind.Name(), version, all, tell)
+	f.r.config.WrapCallback(f.kind.Name(), version, all, tell)
 }
 
 func (f *feed) put(x runtime.Object) {
@@ -322,7 +322,7 @@ func (f *feed) put(x runtime.Object) {
 	was := f.known[r.Ref]
 	f.mu.Unlock()
 	differs := was == nil || was.digest != e.digest
-	f.tell(o.ResourceVersion, false, func() {
+	f.runCallback(o.ResourceVersion, false, func() {
 		if differs {
 			f.r.config.Put(r)
 		}
@@ -352,7 +352,7 @@ func (f *feed) drop(x runtime.Object) {
 		f.version(o.ResourceVersion, false)
 		return
 	}
-	f.tell(o.ResourceVersion, false, func() { f.r.config.Drop(ref) }) // of the deletion
+	f.runCallback(o.ResourceVersion, false, func() { f.r.config.Drop(ref) }) // of the deletion
 	f.mu.Lock()
 	delete(f.known, ref)
 	f.mu.Unlock()
@@ -376,7 +376,7 @@ func (f *feed) replace(list []runtime.Object) {
 	f.mu.Lock()
 	upTo := f.upTo
 	f.mu.Unlock()
-	f.tell(upTo, true, func() { f.r.config.Replace(f.kind.Name(), all) })
+	f.runCallback(upTo, true, func() { f.r.config.Replace(f.kind.Name(), all) })
 	f.watch.ClearFailure()
 	f.mu.Lock()
 	for ref, e := range next {

@@ -38,7 +38,7 @@ func TestHowFarWasRead(t *testing.T) {
 	t.Parallel()
 	b := open(t, apiserver.Start(t, ""))
 	b.follow(b.rest)
-	b.wait("no definitions are known", func() bool { return b.reader.Whole() && len(b.reader.Absent()) == 3 })
+	b.wait("no definitions are known", func() bool { return b.reader.Synced() && len(b.reader.Absent()) == 3 })
 	if n := b.read(istio.KindAuthorization); n != 0 {
 		t.Errorf("of a kind without a definition %d was read", n)
 	}

@@ -125,7 +125,7 @@ func (b *bench) follow(cfg *rest.Config) {
 			}
 			b.whole[kind]++
 		},
-		Tell: func(kind, version string, all bool, tell func()) {
+		WrapCallback: func(kind, version string, all bool, tell func()) {
 			tell()
 			n, err := strconv.ParseUint(version, 10, 64)
 			b.mu.Lock()
@@ -269,7 +269,7 @@ func TestFollow(t *testing.T) {
 	t.Parallel()
 	b := open(t, apiserver.Start(t, ""))
 	b.follow(b.rest)
-	b.wait("the cluster is known to have no such definitions", func() bool { return b.reader.Whole() && len(b.reader.Absent()) == 3 })
+	b.wait("the cluster is known to have no such definitions", func() bool { return b.reader.Synced() && len(b.reader.Absent()) == 3 })
 	if failure := b.reader.Failures(0); len(failure) > 0 {
 		t.Errorf("no definitions are trouble: %v", failure)
 	}
@@ -313,7 +313,7 @@ func TestFollow(t *testing.T) {
 
 	b.server.APIServer().Kill()
 	b.wait("an API server that is away is told", func() bool { return len(b.reader.Failures(0)) == 3 })
-	if _, there := b.get(istio.KindRequest, "r"); !there || !b.reader.Whole() {
+	if _, there := b.get(istio.KindRequest, "r"); !there || !b.reader.Synced() {
 		t.Error("what was known is not kept")
 	}
 	b.server.RestartAPIServer(t)
@@ -373,7 +373,7 @@ func TestOneServer(t *testing.T) {
 	open(t, s).define()
 	t.Run("Status", func(t *testing.T) { testStatus(t, s) })
 	t.Run("SchemaAgrees", func(t *testing.T) { testSchemaAgrees(t, s) })
-	t.Run("Rights", func(t *testing.T) { testRights(t, s) })
+	t.Run("Rights", func(t *testing.T) { testPermissions(t, s) })
 	t.Run("Webhook", func(t *testing.T) { testWebhook(t, s) })
 }
 
@@ -581,15 +581,15 @@ func TestNoAPIServer(t *testing.T) {
 			b.wait("it is trouble", func() bool { return len(b.reader.Failures(0)) == 3 })
 			b.mu.Lock()
 			defer b.mu.Unlock()
-			if b.reader.Whole() || len(b.whole) > 0 || len(b.reader.Absent()) > 0 {
+			if b.reader.Synced() || len(b.whole) > 0 || len(b.reader.Absent()) > 0 {
 				t.Errorf("it is taken for a cluster without policies: %v", b.whole)
 			}
 		})
 	}
 }
 
-// testRights checks that failures name the permissions that the service account lacks.
-func testRights(t *testing.T, s *apiserver.Server) {
+// testPermissions checks that failures name the permissions that the service account lacks.
+func testPermissions(t *testing.T, s *apiserver.Server) {
 	b := open(t, s)
 	cfg := rest.CopyConfig(b.rest)
 	cfg.Impersonate.UserName = "nobody"
@@ -598,7 +598,7 @@ func testRights(t *testing.T, s *apiserver.Server) {
 		failure := b.reader.Failures(0)
 		return len(failure) == 3 && strings.Contains(failure[0], "cannot read authorizationpolicies from cluster east since ") && strings.Contains(failure[0], "the server's service account needs get, list and watch")
 	})
-	if b.reader.Whole() {
+	if b.reader.Synced() {
 		t.Error("nothing was read, and all is known")
 	}
 }
@@ -696,8 +696,8 @@ func testWebhook(t *testing.T, s *apiserver.Server) {
 	}
 }
 
-// Whole reports whether every kind has synced once.
-func (r *Reader) Whole() bool {
+// Synced reports whether every kind has synced once.
+func (r *Reader) Synced() bool {
 	return !slices.ContainsFunc(r.feeds, func(f *feed) bool {
 		f.mu.Lock()
 		defer f.mu.Unlock()

@@ -75,9 +75,9 @@ func (s *site) call(api, caller string) {
 
 // report opens the stream of an agent, whose one workload has an SVID for an hour.
 func (s *site) report(o evidence.Origin) *evidence.Stream {
-	stream := s.config.Ledger.OpenStream(webID, "")
+	stream := s.config.Ledger.Open(webID, "")
 	stream.From(o)
-	pkitest.Must(0, stream.Say(&chanceryv1.ConsumersState{
+	pkitest.Must(0, stream.Report(&chanceryv1.ConsumersState{
 		Agent: make([]byte, 16), Workloads: &chanceryv1.WorkloadsState{Listed: []*chanceryv1.ReportedWorkload{{
 			PodUid: "uid", Path: "/billing", Issuer: []byte{0xbb},
 			Overdue: time.Now().Unix() + 3000, Expires: time.Now().Unix() + 3600,

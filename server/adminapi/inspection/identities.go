@@ -172,7 +172,7 @@ func (s *Service) podByHash(cluster string, hash []byte) (pod, node string) {
 	return "", ""
 }
 
-func nodeOf(c *evidence.Client) string { return strings.TrimPrefix(c.Place, c.Cluster+"/") }
+func nodeOf(c *evidence.Client) string { return strings.TrimPrefix(c.Location, c.Cluster+"/") }
 
 // apiOf returns the API that a client called. Only the Kubernetes signers name none.
 func apiOf(c *evidence.Client) string { return cmp.Or(c.API, "kubernetes") }

@@ -119,11 +119,11 @@ func TestRefusalsNameOnlyWhatTheCallerMayName(t *testing.T) {
 	}
 }
 
-func issueToClient(s *Service, pod int, serial string, life time.Duration) {
+func issueToClient(s *Service, pod int, serial string, lifetime time.Duration) {
 	id := fmt.Sprint("spiffe://example.org/ns/foo/sa/web-", pod)
 	s.config.Agents.Ledger().ToClient(evidence.Client{
-		Cluster: "east", Pod: hashOf(pod), Identity: id, Caller: id, Place: "east/n1", API: hub.Istio, Renews: true,
-	}, evidence.Leaf{Issuer: "0a0b", Serial: serial, Generation: 1, NotAfter: time.Now().Add(life)})
+		Cluster: "east", Pod: hashOf(pod), Identity: id, Caller: id, Location: "east/n1", API: hub.Istio, Renews: true,
+	}, evidence.Leaf{Issuer: "0a0b", Serial: serial, Generation: 1, NotAfter: time.Now().Add(lifetime)})
 }
 
 func TestListIdentitiesHasTheLastCertificateOfEachClient(t *testing.T) {
@@ -187,7 +187,7 @@ func TestZtunnelIsAClientOnlyOfThePodsThatItServes(t *testing.T) {
 	const ztunnel = "spiffe://example.org/ns/istio-system/sa/ztunnel"
 	w := &subject{cluster: "east", node: "n1", hash: string(hashOf(1)), id: callerOf(t, "web").ID}
 	s.config.Agents.Ledger().ToClient(evidence.Client{
-		Cluster: "east", Pod: hashOf(2), Identity: w.id.String(), Caller: ztunnel, Place: "east/n1", API: hub.Istio,
+		Cluster: "east", Pod: hashOf(2), Identity: w.id.String(), Caller: ztunnel, Location: "east/n1", API: hub.Istio,
 	}, evidence.Leaf{Issuer: "0a0b", Serial: "01", Generation: 1, NotAfter: time.Now().Add(time.Hour)})
 	for account, want := range map[string]int{"istio-system/ztunnel": 1, "chancery/agent": 0} {
 		w.nodeAgents = []string{account}

@@ -173,7 +173,7 @@ func (s *Service) findMachine(
 	return w, nil
 }
 
-func (s *Service) present() trust.Domain { return s.config.Document().Present(s.config.Domain) }
+func (s *Service) present() trust.Domain { return s.config.Document().CurrentDomain(s.config.Domain) }
 
 // learnFrom takes the identity of a pod that the server cannot look up from the credentials that it presented.
 func (w *subject) learnFrom(found []hub.Agent, clients []evidence.Holding) {

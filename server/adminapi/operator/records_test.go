@@ -30,12 +30,12 @@ func fourDays(t *testing.T) string {
 	defer log.Close()
 	for n := range 4 {
 		at := day(n)
-		must(t, log.Note(audit.Record{Time: at, Event: audit.Admin, Actor: "alice", Detail: fmt.Sprint("a", n)}))
+		must(t, log.AppendAsync(audit.Record{Time: at, Event: audit.Admin, Actor: "alice", Detail: fmt.Sprint("a", n)}))
 		for range 600 {
 			at = at.Add(time.Second)
-			must(t, log.Note(audit.Record{Time: at, Event: audit.JWT, Detail: strings.Repeat("x", 1000)}))
+			must(t, log.AppendAsync(audit.Record{Time: at, Event: audit.JWT, Detail: strings.Repeat("x", 1000)}))
 		}
-		must(t, log.Note(audit.Record{Time: at, Event: audit.Denied, Detail: fmt.Sprint("d", n)}))
+		must(t, log.AppendAsync(audit.Record{Time: at, Event: audit.Denied, Detail: fmt.Sprint("d", n)}))
 		must(t, log.Append(audit.Record{Time: at, Event: audit.Admin, Actor: "bob", Detail: fmt.Sprint("b", n)}))
 		if n < 3 {
 			must(t, log.Maintain(36*time.Hour, day(n+1)))

@@ -18,7 +18,7 @@ func (s *Service) ReloadConfig(
 		return nil, err
 	}
 	result, err := s.config.Reload(actor)
-	s.config.Note(actor, "request to reload the config") // in the reopened log
+	s.config.RecordRead(actor, "request to reload the config") // in the reopened log
 	if err != nil {
 		return nil, status.Errorf(codes.FailedPrecondition, "the server has changed nothing: %v", err)
 	}

@@ -21,8 +21,8 @@ import (
 
 // Config configures a Service.
 type Config struct {
-	ActorOf access.ActorFunc
-	Note    access.NoteFunc
+	ActorOf    access.ActorFunc
+	RecordRead access.RecordReadFunc
 	// Admin identifies and audits its callers itself.
 	Admin    chanceryv1.AdminServer
 	Describe func() (*adminv1.ServerDescription, error)
@@ -53,7 +53,7 @@ type Service struct {
 func New(c Config) *Service { return &Service{config: c} }
 
 func (s *Service) admit(ctx context.Context, detail string) error {
-	return access.Noted(ctx, s.config.ActorOf, s.config.Note, detail)
+	return access.RecordedRead(ctx, s.config.ActorOf, s.config.RecordRead, detail)
 }
 
 // read admits a call that reads a log, and runs it in one of the limited slots.

@@ -49,12 +49,12 @@ const callerHeader = "chancery-caller-bin"
 // Relay is both sides of chancery.v1.Relay.
 type Relay struct {
 	adminv1.UnimplementedRelayServer
-	Authority   *authority.Manager
-	Board       *statusrecord.Board
-	Own         func() *trust.Identity // the server's certificate, or nil
-	Endorse     endorsement.Func
-	Revocations func() *revocation.Set
-	Fleet       adminv1.FleetServer // answers the other replicas' SurveyWorkloads
+	Authority     *authority.Manager
+	StatusRecords *statusrecord.Store
+	Own           func() *trust.Identity // the server's certificate, or nil
+	Endorse       endorsement.Func
+	Revocations   func() *revocation.Set
+	Fleet         adminv1.FleetServer // answers the other replicas' SurveyWorkloads
 }
 
 func relayHeader(ctx context.Context, name string) string {
@@ -140,12 +140,12 @@ func (r *Relay) SurveyWorkloads(ctx context.Context, replica string) (*adminv1.W
 // dial returns a connection that uses the first of a replica's addresses at which a replica answers.
 func (r *Relay) dial(replica string, own *trust.Identity) (*adminclient.Conn, error) {
 	published := map[string][]string{}
-	for _, n := range r.Board.All() {
+	for _, n := range r.StatusRecords.All() {
 		published[n.Replica] = n.Addresses()
 	}
 	var state resolver.State
 	for _, address := range published[replica] {
-		if !slices.Contains(published[r.Board.Replica()], address) { // hosts may share one, such as a bridge's
+		if !slices.Contains(published[r.StatusRecords.Replica()], address) { // hosts may share one, such as a bridge's
 			state.Addresses = append(state.Addresses, resolver.Address{Addr: address})
 		}
 	}
@@ -190,7 +190,7 @@ func (r *Relay) Desc(handlers *access.Relayed) *grpc.ServiceDesc {
 		if err == nil {
 			err = json.Unmarshal([]byte(relayHeader(ctx, callerHeader)), &caller)
 		}
-		switch own := r.Board.Replica(); {
+		switch own := r.StatusRecords.Replica(); {
 		case err != nil:
 			return status.Errorf(codes.PermissionDenied, "only a replica of this CA may relay calls: %v", err)
 		case relayHeader(ctx, roles.RelayReplica) != own:

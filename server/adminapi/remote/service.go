@@ -51,7 +51,7 @@ type ServiceConfig struct {
 	Workloads *ca.Profile      // the same, with the current default lifetime
 	IssuerFor func(trust.ID) (*ca.Issuer, trust.ID, error)
 	Ledger    *evidence.Ledger
-	State     *replica.Hold // records the certificates
+	State     *replica.Replica // records the certificates
 	Replica   string
 	Log       *audit.Log
 	ActorOf   access.ActorFunc
@@ -96,7 +96,7 @@ func (s *Service) WhoAmI(ctx context.Context, _ *adminv1.WhoAmIRequest) (*adminv
 }
 
 func (s *Service) present() trust.Domain {
-	return s.config.SVIDs.Document().Present(s.config.SVIDs.Domain)
+	return s.config.SVIDs.Document().CurrentDomain(s.config.SVIDs.Domain)
 }
 
 // IssueAdminCertificate issues a certificate for a listed identity.

@@ -89,7 +89,7 @@ func (s *SVIDs) bundleOf(d trust.Domain) *trust.Bundle {
 		own, _ := doc.Bundle(s.Domain)
 		return own.Of(d)
 	}
-	federated, err := document.ReadFederatedBundle(doc.Foreign, d)
+	federated, err := document.ReadFederatedBundle(doc.Federated, d)
 	if err != nil || federated == nil {
 		return nil
 	}

@@ -48,8 +48,8 @@ func newTeam(t *testing.T, revocations ...document.Revocation) team {
 	doc.State(c.Domain).Revocations = revocations
 	pkitest.Must(0, st.Create(t.Context(), doc.Version, pkitest.Must(doc.Encode(c.Sealer))))
 	set := pkitest.Must(parse(t, "{name: team, idPaths: [/ns/shop, /ns/pay/sa/report], machines: [shop-*]}"))
-	hold := pkitest.Must(replica.Open(t.Context(), c))
-	table := pkitest.Must(rows.Open(t.Context(), rows.Config{Replica: hold, Store: st}))
+	own := pkitest.Must(replica.Open(t.Context(), c))
+	table := pkitest.Must(rows.Open(t.Context(), rows.Config{Replica: own, Store: st}))
 	return team{t, &Enforcer{Set: func() *Set { return set }, Rows: table, Domain: c.Domain}}
 }
 

@@ -56,7 +56,7 @@ func change(ctx context.Context, stdout io.Writer) error {
 	for ns := range namespaces {
 		for i := range inNamespace {
 			w := policy.Workload{Namespace: namespace(ns), Name: fmt.Sprint("pod-", i), Labels: map[string]string{"app": fmt.Sprint("app-", i%applications), "pod": fmt.Sprint(i)}}
-			followed[ns] = append(followed[ns], a.Follow(w))
+			followed[ns] = append(followed[ns], a.Subscribe(w))
 		}
 	}
 	loaded := time.Since(began)

@@ -55,7 +55,7 @@ func linkerdWatch(ctx context.Context, out io.Writer) error {
 		before := liveHeap()
 		s, specs := linkerdMesh(namespaces)
 		for _, w := range s.Pods.Workloads() {
-			defer s.Policies.All().Follow(w).Close()
+			defer s.Policies.All().Subscribe(w).Close()
 		}
 		index := liveHeap() - before
 		took := linkerdFanOut(ctx, s, specs,
@@ -95,7 +95,7 @@ type watched struct {
 }
 
 func linkerdMesh(namespaces int) (*inbound.Service, []watched) {
-	attacher := attach.NewWith(parse.Parser{}.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}})
+	attacher := attach.NewResolving(parse.Parser{}.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}})
 	s := &inbound.Service{
 		Policies: percluster.Of(attacher),
 		Pods:     pods.NewIndex("c"), Cluster: "c", Settings: linkerd.Defaults(),

@@ -240,13 +240,13 @@ func (p *player) agent(ctx context.Context, i int) error {
 		return err
 	}
 	defer table.Close()
-	kept, err := client.OpenAnchor(client.AnchorConfig{Domain: p.domain, Logger: logger})
+	kept, err := client.OpenPinnedTrust(client.PinnedTrustConfig{Domain: p.domain, Logger: logger})
 	if err != nil {
 		return err
 	}
 	k := agent.NewIdentityManager(agent.IdentityConfig{
 		Client: client.Config{
-			Servers: []string{p.share.Server}, Domain: p.domain, ID: id, Cluster: parts.ClusterName, Anchor: kept,
+			Servers: []string{p.share.Server}, Domain: p.domain, ID: id, Cluster: parts.ClusterName, PinnedTrust: kept,
 			Roots: func() ([]*x509.Certificate, error) { return p.roots, nil },
 			Token: func(context.Context) (string, error) { return w.Token, nil },
 		},

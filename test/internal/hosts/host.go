@@ -56,7 +56,7 @@ func (h *Host) PowerOn() {
 		Name: h.Name, Path: "bash", Args: append(args, h.mounts...), Log: h.disk + ".log",
 	})
 	h.check(err)
-	h.console.WaitLog(h.t, process.Patience, "starting systemd")
+	h.console.WaitLog(h.t, process.Timeout, "starting systemd")
 	h.pid = h.outside("pgrep", "-P", strconv.Itoa(h.console.PID()))
 	h.Await("systemctl is-active multi-user.target >/dev/null && echo booted", "booted")
 }
@@ -74,7 +74,7 @@ func (h *Host) PowerOff() {
 	h.check(os.Remove(h.console.LogFile))
 	h.console = nil
 	h.pid = ""
-	process.Eventually(h.t, process.Patience, "the host's processes and cgroups are gone", func() error {
+	process.Eventually(h.t, process.Timeout, "the host's processes and cgroups are gone", func() error {
 		if events, err := os.ReadFile(h.cgroup + "/cgroup.events"); !strings.Contains(string(events), "populated 0") {
 			return errors.Join(errors.New(string(events)), err)
 		}
@@ -84,7 +84,7 @@ func (h *Host) PowerOff() {
 
 // Try runs a script as root in /root, and returns what a terminal would show.
 func (h *Host) Try(script string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), process.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), process.Timeout)
 	defer cancel()
 	// The agent cannot tell the unit of a process outside its cgroup namespace.
 	const enter = `echo $$ >"$0/init.scope/cgroup.procs" &&
@@ -118,7 +118,7 @@ func (h *Host) Expect(script, text string) {
 // Await repeats a script until it succeeds and prints the text.
 func (h *Host) Await(script, text string) {
 	h.t.Helper()
-	h.console.WaitFor(h.t, process.Patience, fmt.Sprintf("prints %q for %s", text, script), func() error {
+	h.console.WaitFor(h.t, process.Timeout, fmt.Sprintf("prints %q for %s", text, script), func() error {
 		out, err := h.Try(script)
 		if err == nil && !strings.Contains(out, text) {
 			err = errors.New(out)

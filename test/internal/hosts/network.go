@@ -41,7 +41,7 @@ func NewNetwork(t *testing.T, tool string, mounts ...string) *Network {
 	n.holder = process.Start(t, process.Config{
 		Name: "network", Path: "unshare", Args: []string{"--mount", "--net", "sh", "-ec", setUp, n.disks},
 	})
-	n.holder.WaitLog(t, process.Patience, "ready")
+	n.holder.WaitLog(t, process.Timeout, "ready")
 	return n
 }
 

@@ -195,9 +195,9 @@ func (c *cluster) statuses() (map[string]policy.Status, error) {
 	out, failed := c.run("policy", "status", "-o", "json") // exits with 1 for invalid objects
 	var list struct {
 		Policies []policy.Status
-		Trouble  []string `json:"trouble"`
+		Failure  []string `json:"trouble"`
 	}
-	if err := json.Unmarshal([]byte(out), &list); err != nil || len(list.Trouble) > 0 {
+	if err := json.Unmarshal([]byte(out), &list); err != nil || len(list.Failure) > 0 {
 		return nil, fmt.Errorf("%v: %s", cmp.Or(failed, err), out)
 	}
 	all := map[string]policy.Status{}
@@ -209,7 +209,7 @@ func (c *cluster) statuses() (map[string]policy.Status, error) {
 
 func eventually(t *testing.T, what string, is func() error) {
 	t.Helper()
-	process.Eventually(t, process.Patience, what, is)
+	process.Eventually(t, process.Timeout, what, is)
 }
 
 func (c *cluster) resource(o object) dynamic.ResourceInterface {

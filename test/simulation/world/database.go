@@ -97,8 +97,8 @@ func (c *connection) Replace(ctx context.Context, old, next uint64, data []byte)
 	return err
 }
 
-func (c *connection) Hold(ctx context.Context, holder string, life time.Duration) (held bool, by string, err error) {
-	err = c.do(ctx, func(s *store.SQLite) (err error) { held, by, err = s.Hold(ctx, holder, life); return })
+func (c *connection) Acquire(ctx context.Context, holder string, lifetime time.Duration) (held bool, by string, err error) {
+	err = c.do(ctx, func(s *store.SQLite) (err error) { held, by, err = s.Acquire(ctx, holder, lifetime); return })
 	return held, by, err
 }
 
@@ -106,17 +106,17 @@ func (c *connection) GiveUp(ctx context.Context, holder string) error {
 	return c.do(ctx, func(s *store.SQLite) error { return s.GiveUp(ctx, holder) })
 }
 
-func (c *connection) PutNote(ctx context.Context, replica string, data []byte) error {
-	return c.do(ctx, func(s *store.SQLite) error { return s.PutNote(ctx, replica, data) })
+func (c *connection) PutStatusRecord(ctx context.Context, replica string, data []byte) error {
+	return c.do(ctx, func(s *store.SQLite) error { return s.PutStatusRecord(ctx, replica, data) })
 }
 
-func (c *connection) Notes(ctx context.Context) (all map[string][]byte, err error) {
-	err = c.do(ctx, func(s *store.SQLite) (err error) { all, err = s.Notes(ctx); return })
+func (c *connection) StatusRecords(ctx context.Context) (all map[string][]byte, err error) {
+	err = c.do(ctx, func(s *store.SQLite) (err error) { all, err = s.StatusRecords(ctx); return })
 	return all, err
 }
 
-func (c *connection) DropNote(ctx context.Context, replica string) error {
-	return c.do(ctx, func(s *store.SQLite) error { return s.DropNote(ctx, replica) })
+func (c *connection) DeleteStatusRecord(ctx context.Context, replica string) error {
+	return c.do(ctx, func(s *store.SQLite) error { return s.DeleteStatusRecord(ctx, replica) })
 }
 
 func (c *connection) PrepareRows(ctx context.Context) error {

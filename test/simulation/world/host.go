@@ -206,10 +206,10 @@ func copyDir(from, to string) error {
 	})
 }
 
-// Resolver implements host.SimulatedHost.
+// Resolver implements network.SimulatedHost.
 func (h *Host) Resolver() *net.Resolver { return h.world.resolver() }
 
-// StandIn implements host.SimulatedHost.
+// StandIn implements network.SimulatedHost.
 func (h *Host) StandIn(name string) any {
 	if open, ok := h.world.standIns.Load(name); ok {
 		return open.(func(*Host) any)(h)

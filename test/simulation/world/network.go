@@ -91,7 +91,7 @@ func (n *sockets) reset(h *Host) {
 
 func (h *Host) alive() bool { return h.killed.Get() == Working }
 
-// Listen implements host.SimulatedHost. The host part of a TCP address is ignored, because each host has one address.
+// Listen implements network.SimulatedHost. The host part of a TCP address is ignored, because each host has one address.
 func (h *Host) Listen(network, address string) (net.Listener, error) {
 	n := &h.world.network
 	n.mu.Lock()
@@ -139,7 +139,7 @@ func (n *sockets) tcpAddr(h *Host, port uint16) net.Addr {
 	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(h.Addr, port))
 }
 
-// Dial implements host.SimulatedHost.
+// Dial implements network.SimulatedHost.
 func (h *Host) Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return h.dial(ctx, network, strings.TrimPrefix(strings.TrimPrefix(address, "unix:"), "//"), uint32(os.Getuid()))
 }

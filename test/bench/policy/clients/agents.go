@@ -45,7 +45,7 @@ func startAgents(path string, clients, policies int) (*agents, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	a.cancel = cancel
 	for i := range clients {
-		a.follows = append(a.follows, a.attacher.Follow(policy.Workload{Namespace: fmt.Sprintf("ns-%d", i%100), Name: fmt.Sprintf("pod-%d", i), ServiceAccount: "app"}))
+		a.follows = append(a.follows, a.attacher.Subscribe(policy.Workload{Namespace: fmt.Sprintf("ns-%d", i%100), Name: fmt.Sprintf("pod-%d", i), ServiceAccount: "app"}))
 		a.workloads = append(a.workloads, ecds.NewWorkload(nil))
 	}
 	for i := range clients {

@@ -5,7 +5,7 @@ import (
 )
 
 // EnableJWT makes the managers of this config serve JWT-SVIDs. file stores the JWT bundles, and may be empty.
-// Client.Anchor and Logger must be set.
+// Client.PinnedTrust and Logger must be set.
 func (c *IdentityConfig) EnableJWT(cache *jwtsvid.Cache, file string) {
 	bundles := jwtsvid.OpenBundles(file, c.Client.PinnedTrust.Key, c.Logger)
 	c.jwt = &jwtsvid.Config{Cache: cache, Bundles: bundles}

@@ -204,7 +204,7 @@ func TestInvariant1TokenIsOneShot(t *testing.T) {
 	}
 }
 
-func TestInvariant3LeafEndsWithItsChainAndProfile(t *testing.T) {
+func TestInvariant3LeafExpiresWithItsChainAndProfile(t *testing.T) {
 	began := time.Now().Truncate(time.Second)
 	short, _, _ := newIssuer(t, CreateConfig{IssuerTTL: 10 * time.Minute, RootTTL: 20 * time.Minute})
 	long, _, _ := newIssuer(t, CreateConfig{})

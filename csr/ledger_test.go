@@ -140,9 +140,9 @@ func TestRevokedIdentityHoldsNoRotation(t *testing.T) {
 	}
 }
 
-// TestD2NothingIsSignedAfterTheLastNote checks that a server refuses to sign after it has written its final status
+// TestD2NothingIsSignedAfterTheLastStatusRecord checks that a server refuses to sign after it has written its final status
 // record, whose maximum NotAfter is at most one default TTL away.
-func TestD2NothingIsSignedAfterTheLastNote(t *testing.T) {
+func TestD2NothingIsSignedAfterTheLastStatusRecord(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	defer st.Close()
@@ -167,9 +167,9 @@ func TestD2NothingIsSignedAfterTheLastNote(t *testing.T) {
 	}
 }
 
-// TestD2NobodyToldNoLongLife checks that a server that cannot reach its store keeps signing, but caps lifetimes at the
+// TestD2NoLongLifetimeUntilItIsAnnounced checks that a server that cannot reach its store keeps signing, but caps lifetimes at the
 // default TTL that it has announced. If it is declared dead, the other replicas wait only that long.
-func TestD2NobodyToldNoLongLife(t *testing.T) {
+func TestD2NoLongLifetimeUntilItIsAnnounced(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	b := statusrecord.Open(statusrecord.Config{Store: st, Sealer: must(keys.CreateSealer(filepath.Join(dir, "k"))), Domain: td, Replica: "a", Logger: slog.New(slog.DiscardHandler)})

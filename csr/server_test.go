@@ -69,7 +69,7 @@ func TestServerListsItsServices(t *testing.T) {
 }
 
 // An unauthenticated caller's message is never read: the response arrives before its first byte.
-func TestStrangersAreAnsweredBeforeTheirMessageIsRead(t *testing.T) {
+func TestUnauthenticatedCallersAreAnsweredBeforeTheirMessageIsRead(t *testing.T) {
 	w := newWorld(t)
 	conn := w.dial(nil)
 	for _, method := range []string{"/istio.v1.auth.IstioCertificateService/CreateCertificate", "/chancery.v1.Issuance/Issue"} {
@@ -224,9 +224,9 @@ func TestAuditSaysWhoAsked(t *testing.T) {
 	}
 }
 
-// TestBoundOfStrangersMessages checks that concurrent unauthenticated calls to gRPC's built-in services are limited,
+// TestBoundOfUnauthenticatedMessages checks that concurrent unauthenticated calls to gRPC's built-in services are limited,
 // and that reaching the limit blocks neither health checks nor Chancery's own methods.
-func TestBoundOfStrangersMessages(t *testing.T) {
+func TestBoundOfUnauthenticatedMessages(t *testing.T) {
 	w := newWorld(t)
 	conn := w.dial(nil)
 	open := func(ctx context.Context) error {

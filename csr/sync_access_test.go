@@ -63,7 +63,7 @@ func TestSyncEndsWithItsCredential(t *testing.T) {
 	}
 }
 
-func TestOnePlaceCannotOpenAllSyncStreams(t *testing.T) {
+func TestOneNodeCannotOpenAllSyncStreams(t *testing.T) {
 	hub := hub.New(hub.Config{})
 	must(0, hub.Publish(new(chanceryv1.SyncUpdate)))
 	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub })

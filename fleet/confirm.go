@@ -58,8 +58,8 @@ func unlisted(stored, sent []document.IssuerCRL) string {
 	return ""
 }
 
-// noteDiscarded adds the issuers that only the earlier of two requests has, and keeps the newest.
-func noteDiscarded(ids []string, earlier, later []document.IssuerCRL) []string {
+// recordDiscarded adds the issuers that only the earlier of two requests has, and keeps the newest.
+func recordDiscarded(ids []string, earlier, later []document.IssuerCRL) []string {
 	for _, c := range earlier {
 		if crlOf(later, c.Issuer) == nil {
 			ids = append(slices.Clip(ids), c.Issuer)

@@ -228,7 +228,7 @@ func (s *Service) receive(ctx context.Context, p *peer, identity string, stream 
 			before := last.crls
 			last.crls, last.refused = verify(lists, bundle, time.Now())
 			if last.refused == "" {
-				last.discarded = noteDiscarded(last.discarded, before, last.crls)
+				last.discarded = recordDiscarded(last.discarded, before, last.crls)
 			}
 		}
 		s.mu.Lock()

@@ -24,7 +24,7 @@ func (r *Registry) Authenticate(ctx context.Context, token string) (csr.Caller, 
 	}
 	if err != nil {
 		if d, ok := errors.AsType[*csr.Denial](err); ok && d.Reason == csr.ReasonMachineUnknown {
-			r.noteUnknown(c)
+			r.recordUnknown(c)
 		}
 		return csr.Caller{}, err
 	}

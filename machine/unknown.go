@@ -29,8 +29,8 @@ type unknown struct {
 	overflow time.Time            // the last call for which there was no room
 }
 
-// noteUnknown records the refusal of an enrollment, if the last restore can explain it.
-func (r *Registry) noteUnknown(c join.Claims) {
+// recordUnknown records the refusal of an enrollment, if the last restore can explain it.
+func (r *Registry) recordUnknown(c join.Claims) {
 	d := r.document()
 	now := time.Now()
 	if d.Imported == nil || now.Sub(d.Imported.Time) > reportUnknownBy || !join.ValidName(c.Name) {

@@ -234,9 +234,9 @@ func TestHTTPProviderOnTCP(t *testing.T) {
 	}
 }
 
-// TestStrangersInZtunnel checks that in ztunnel a suffix pattern matches only known trust domains, because it is
+// TestUntrustedDomainsInZtunnel checks that in ztunnel a suffix pattern matches only known trust domains, because it is
 // expanded into a list of them. Envoy matches the suffix directly.
-func TestStrangersInZtunnel(t *testing.T) {
+func TestUntrustedDomainsInZtunnel(t *testing.T) {
 	for _, c := range []struct {
 		capability policy.Capability
 		pattern    string

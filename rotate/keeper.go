@@ -97,7 +97,7 @@ type Rotator struct {
 	renewsAt     time.Time // see RenewsAt
 }
 
-// NewRotator returns a keeper without an SVID. Run fetches the first.
+// NewRotator returns a rotator without an SVID. Run fetches the first.
 func NewRotator(c RotatorConfig) *Rotator {
 	return &Rotator{
 		config: c, revoked: make(chan struct{}, 1), keyType: cmp.Or(c.KeyType, ca.P256),
@@ -116,7 +116,7 @@ func (k *Rotator) Renew(within time.Duration) {
 }
 
 // Replace is Renew for an SVID that must not stay in use, such as one of a compromised issuer. Until it is replaced,
-// the keeper pauses for at most two seconds after a transient refusal, whatever the server asks for. Such an error has
+// the rotator pauses for at most two seconds after a transient refusal, whatever the server asks for. Such an error has
 // a method Transient that returns true.
 func (k *Rotator) Replace(within time.Duration) {
 	k.mu.Lock()

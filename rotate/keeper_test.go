@@ -131,7 +131,7 @@ func startRotator(t *testing.T, a *authority, observe func(error)) *Rotator {
 	return k
 }
 
-func TestKeeperRenewsAtHalfLifeWithNewKeys(t *testing.T) {
+func TestRotatorRenewsAtHalfLifeWithNewKeys(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
@@ -217,7 +217,7 @@ type askedToWait struct{ d time.Duration }
 func (askedToWait) Error() string               { return "busy" }
 func (a askedToWait) RetryAfter() time.Duration { return a.d }
 
-func TestKeeperHonorsRetryAfter(t *testing.T) {
+func TestRotatorHonorsRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
 		a.set(askedToWait{20 * time.Second}, false)
@@ -232,7 +232,7 @@ func TestKeeperHonorsRetryAfter(t *testing.T) {
 }
 
 // As an SVID nears expiry during an outage, retries become more frequent, even if the server asks for a longer pause.
-func TestKeeperRetriesMoreOftenNearExpiry(t *testing.T) {
+func TestRotatorRetriesMoreOftenNearExpiry(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	for name, fail := range map[string]error{"down": errors.New("down"), "busy": askedToWait{30 * time.Second}} {
 		t.Run(name, func(t *testing.T) {

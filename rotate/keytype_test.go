@@ -16,7 +16,7 @@ type wants ca.KeyType
 func (w wants) Error() string   { return "use " + string(w) }
 func (w wants) KeyType() string { return string(w) }
 
-func TestKeeperGeneratesTheKeyTypeThatTheIssuerWants(t *testing.T) {
+func TestRotatorGeneratesTheKeyTypeThatTheIssuerWants(t *testing.T) {
 	a := newAuthority(t, time.Hour)
 	var sent, wanted []ca.KeyType // wanted has the type for each request; the last one repeats
 	config := RotatorConfig{ID: a.id(), Logger: slog.New(slog.DiscardHandler)}

@@ -47,9 +47,9 @@ func migrationBundle(
 	return b
 }
 
-// During a migration, the bundle has two trust domains, and an SVID may have the same path in either. The keeper
+// During a migration, the bundle has two trust domains, and an SVID may have the same path in either. The rotator
 // follows to the new domain and back, and still rejects unknown domains, other paths and older bundles.
-func TestD10KeeperFollowsAMigration(t *testing.T) {
+func TestD10RotatorFollowsAMigration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := newAuthority(t, time.Hour)
 		next := newAuthority(t, time.Hour)

@@ -83,7 +83,7 @@ func answer(t *testing.T, v *View, name string) string {
 
 // Both domains of a migration belong to one CA. Plain contexts have the roots of both, a domain's context only its own,
 // and a former domain's none. Federated roots appear only under their own names and in ALL (decision D24).
-func TestD24KinAndForeignDomainsInEachContext(t *testing.T) {
+func TestD24MigratingAndFederatedDomainsInEachContext(t *testing.T) {
 	old := newCA(t, "old.test")
 	next := newCA(t, "new.test")
 	gone := former(t, "gone.test")
@@ -140,7 +140,7 @@ func TestD24KinAndForeignDomainsInEachContext(t *testing.T) {
 // A plain validation context cannot bind a root to a trust domain. So a service with local identities gets the local
 // roots, and matchers for those identities only. A service with only federated identities uses Envoy's SPIFFE
 // validator, which checks each against its own domain's roots.
-func TestD24ServicesOfForeignIdentities(t *testing.T) {
+func TestD24ServicesOfFederatedIdentities(t *testing.T) {
 	own := newCA(t, "own.test")
 	one := newCA(t, "one.test")
 	two := newCA(t, "two.test")
@@ -313,7 +313,7 @@ func forged(t *testing.T, by *testCA, text string) *trust.Identity {
 
 // A federated root is valid only for identities of its own trust domain. Anything else that it signs is rejected, both
 // by go-spiffe with the Workload API's bundles and by trust.Verify.
-func TestD24AForeignRootSignsAnOwnIdentity(t *testing.T) {
+func TestD24AFederatedRootSignsAnOwnIdentity(t *testing.T) {
 	old := newCA(t, "old.test")
 	next := newCA(t, "new.test")
 	foreign := newCA(t, "foreign.test")
@@ -353,7 +353,7 @@ func TestD24AForeignRootSignsAnOwnIdentity(t *testing.T) {
 
 // During a migration, the Workload API serves a separate bundle for each trust domain, and none for a former one. The
 // SVID comes with the bundle of its own domain.
-func TestWorkloadAPIWithKin(t *testing.T) {
+func TestWorkloadAPIWithMigrationBundles(t *testing.T) {
 	old := newCA(t, "old.test")
 	next := newCA(t, "new.test")
 	web := old.identity("/web")

@@ -333,7 +333,7 @@ func TestAdminCertificateRequests(t *testing.T) {
 }
 
 // One connection, like that of the console, outlasts the migration that it starts.
-func TestAdminDrivesAMigration(t *testing.T) {
+func TestAdminRunsAMigration(t *testing.T) {
 	t.Parallel()
 	s := startRemote(t, "rotation: {readers: 1s}\n")
 	ctx, dir := s.create(alice)

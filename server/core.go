@@ -49,7 +49,7 @@ type core struct {
 	authority     *authority.Manager
 	statusRecords *statusrecord.Store // replica status records
 	rows          *rows.Table         // machines, join tokens and registrations
-	formats       *FormatController
+	formats       *formatController
 	parent        *sources.Renewer // nil without one
 	parentErr     error            // why the parent's client could not be created at the start
 	certificate   *servercert.Manager
@@ -79,7 +79,7 @@ func (s *core) open(ctx context.Context) error {
 		s.registry.MustRegister(IssuanceLogEntries(s.issuance))
 		s.add(s.issuance)
 	}
-	s.formats = &FormatController{Replica: s.authority.Replica, Logger: s.logger, Configured: s.settings.State.Format}
+	s.formats = &formatController{Replica: s.authority.Replica, Logger: s.logger, Configured: s.settings.State.Format}
 	s.add(s.formats)
 	s.reads = access.NewReadLog(s.log)
 	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})

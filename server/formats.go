@@ -22,8 +22,8 @@ import (
 // formatCheckInterval is how often the leader compares the stored format with the configured one.
 const formatCheckInterval = 2 * time.Second
 
-// FormatController raises the stored format.
-type FormatController struct {
+// formatController raises the stored format.
+type formatController struct {
 	Replica *replica.Replica
 	Logger  *slog.Logger
 	// Configured is state.format, or 0.
@@ -31,7 +31,7 @@ type FormatController struct {
 }
 
 // Run raises the stored format to the configured one once this replica is the leader, and returns when ctx is canceled.
-func (c *FormatController) Run(ctx context.Context) error {
+func (c *formatController) Run(ctx context.Context) error {
 	logged := ""
 	for tick := time.Tick(formatCheckInterval); c.Replica.Document().Format < c.Configured && clock.Await(ctx, tick); {
 		if !c.Replica.IsLeader() {
@@ -48,7 +48,7 @@ func (c *FormatController) Run(ctx context.Context) error {
 }
 
 // Change raises the stored format at an admin's request.
-func (c *FormatController) Change(ctx context.Context, q *adminv1.ChangeFormatRequest) (*adminv1.FormatChange, error) {
+func (c *formatController) Change(ctx context.Context, q *adminv1.ChangeFormatRequest) (*adminv1.FormatChange, error) {
 	if q.GetDowngrade() { // a 0.8.0 command has `state downgrade`
 		return nil, errors.New("this server cannot lower the state's format; a rollback to the previous release " +
 			"needs no command (docs/install/upgrades.md#roll-back)")

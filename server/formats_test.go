@@ -23,7 +23,7 @@ func TestNoRequestChangesTheNewestFormat(t *testing.T) {
 	d := document.New()
 	d.State(td)
 	pkitest.Must(0, st.Create(t.Context(), d.Version, pkitest.Must(d.Encode(sealer))))
-	c := FormatController{
+	c := formatController{
 		Replica: pkitest.Must(replica.Open(t.Context(), replica.Config{Name: "a", Domain: td, Store: st, Sealer: sealer})),
 	}
 	version := c.Replica.Document().Version

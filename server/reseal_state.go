@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/server/sources"
 )
 
-// ResealEnv holds the parts of a server that ResealState needs.
-type ResealEnv struct {
+// resealEnv holds the parts of a server that resealState needs.
+type resealEnv struct {
 	KeyFile       string       // the sealing key file
 	Sealer        *keys.Sealer // from that file, as it was at the server's start
 	Authority     *authority.Manager
@@ -28,9 +28,9 @@ type ResealEnv struct {
 	Logger        *slog.Logger
 }
 
-// ResealState seals the state again with the first key of the sealing key file. It returns the references of the keys that
+// resealState seals the state again with the first key of the sealing key file. It returns the references of the keys that
 // still need another line of that file: keys in Kubernetes Secrets are immutable, and only a rotation replaces them.
-func ResealState(ctx context.Context, e ResealEnv) (remaining []string, err error) {
+func resealState(ctx context.Context, e resealEnv) (remaining []string, err error) {
 	onDisk, err := keys.LoadSealer(e.KeyFile)
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func ResealState(ctx context.Context, e ResealEnv) (remaining []string, err erro
 }
 
 // awaitReplicas waits until the named replicas have adopted the current document, which rewrites their state.mark.
-func (e ResealEnv) awaitReplicas(ctx context.Context, names []string) error {
+func (e resealEnv) awaitReplicas(ctx context.Context, names []string) error {
 	version := e.Authority.Document().Version
 	for tick := time.Tick(100 * time.Millisecond); len(names) > 0; {
 		if !clock.Await(ctx, tick) {
@@ -74,7 +74,7 @@ func (e ResealEnv) awaitReplicas(ctx context.Context, names []string) error {
 }
 
 // staleKeys returns the keys in Kubernetes Secrets that do not open with the first sealing key alone.
-func (e ResealEnv) staleKeys(ctx context.Context) (refs []string, err error) {
+func (e resealEnv) staleKeys(ctx context.Context) (refs []string, err error) {
 	var stores []sources.KeyStore
 	for _, settings := range e.KeyStores {
 		if !settings.InSecrets() {

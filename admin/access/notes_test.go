@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestNotesAreBounded(t *testing.T) {
+func TestRecordedReadsAreBounded(t *testing.T) {
 	n := NewReadLog(nil)
 	for i := range 3 * maxReads {
 		if actor := strconv.Itoa(i); !n.due(actor, "status") || n.due(actor, "status") || len(n.recorded) > maxReads {

@@ -1,4 +1,4 @@
-// Package kubeauth identifies admins by their Kubernetes sessions, as package kubesession describes, and gets roles
+// Package kubeauth identifies admins by their Kubernetes sessions, as package api/roles describes, and gets roles
 // from RBAC.
 //
 // # Roles and sessions

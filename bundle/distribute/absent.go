@@ -38,9 +38,9 @@ type delivery struct {
 	recorded  string     // what the status record has
 }
 
-// noteIssuers starts to wait for the agents if a selection has a new issuer, and notes when it withdraws the CRLs.
+// recordIssuers starts to wait for the agents if a selection has a new issuer, and notes when it withdraws the CRLs.
 // before is nil at the start.
-func (v *delivery) noteIssuers(before, after *siblings.Selection, now time.Time) {
+func (v *delivery) recordIssuers(before, after *siblings.Selection, now time.Time) {
 	isNew := func(der []byte) bool {
 		return !slices.ContainsFunc(before.All.Issuers, func(have []byte) bool { return bytes.Equal(have, der) })
 	}

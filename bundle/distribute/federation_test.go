@@ -17,10 +17,10 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// TestD24AgentsAreToldOfForeignDomains checks that agents receive federated bundles, signed by the bundle key, whenever
+// TestD24AgentsAreSentFederatedDomains checks that agents receive federated bundles, signed by the bundle key, whenever
 // the document adds, changes or removes them. If a bundle cannot be parsed, the error is recorded and there is still a
 // message to send.
-func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
+func TestD24AgentsAreSentFederatedDomains(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })

@@ -56,7 +56,7 @@ func (d Distributor) reselect() bool {
 	s.Gaps = append(s.Gaps, hierarchyGaps(d.state(), now)...)
 	d.sent.selected = next
 	before := d.sent.selection.Swap(s)
-	d.delivery.noteIssuers(before, s, now)
+	d.delivery.recordIssuers(before, s, now)
 	hadCRLs := before != nil && len(before.CRLs) > 0
 	if s.Undeclared && len(s.CRLs) > 0 && !hadCRLs {
 		d.config.Logger.Warn(undeclared)

@@ -14,30 +14,30 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestRelationshipIsWhole checks that NewClient validates a relationship's trust domain, URL, profile and endpoint ID,
+// TestRelationshipIsComplete checks that NewClient validates a relationship's trust domain, URL, profile and endpoint ID,
 // and that errors do not reveal a password in the URL.
-func TestRelationshipIsWhole(t *testing.T) {
+func TestRelationshipIsComplete(t *testing.T) {
 	id := must(trust.ParseID("spiffe://b.example/server"))
 	for _, c := range []struct {
 		r    Relationship
 		want string
 	}{
-		{Relationship{foreignDomain, "https://b.example:8443/bundle?x=y", ProfileWeb, trust.ID{}}, ""},
-		{Relationship{foreignDomain, "https://[::1]/", ProfileSPIFFE, id}, ""},
+		{Relationship{federatedDomain, "https://b.example:8443/bundle?x=y", ProfileWeb, trust.ID{}}, ""},
+		{Relationship{federatedDomain, "https://[::1]/", ProfileSPIFFE, id}, ""},
 		{Relationship{trust.Domain{}, "https://b.example", ProfileWeb, trust.ID{}}, "trustDomain is missing"},
-		{Relationship{foreignDomain, "", ProfileWeb, trust.ID{}}, "url: missing"},
-		{Relationship{foreignDomain, "http://b.example", ProfileWeb, trust.ID{}}, "url: \"http://b.example\" must start with https://"},
-		{Relationship{foreignDomain, "b.example", ProfileWeb, trust.ID{}}, "url: \"b.example\" must start with https://"},
-		{Relationship{foreignDomain, "https://eve:secret@b.example", ProfileWeb, trust.ID{}}, "url: an endpoint URL must not contain user information"},
-		{Relationship{foreignDomain, "https:///bundle", ProfileWeb, trust.ID{}}, "url: \"https:///bundle\" has no host"},
-		{Relationship{foreignDomain, "https://:443/", ProfileWeb, trust.ID{}}, "has no host"},
-		{Relationship{foreignDomain, "https://b.example/#a", ProfileWeb, trust.ID{}}, "has a fragment"},
-		{Relationship{foreignDomain, "https://b.example/" + strings.Repeat("a", maxURL), ProfileWeb, trust.ID{}}, "(limit 2048)"},
-		{Relationship{foreignDomain, "https://b.example/%zz", ProfileWeb, trust.ID{}}, "is invalid; expected a URL"},
-		{Relationship{foreignDomain, "https://b.example", "", trust.ID{}}, "profile is missing"},
-		{Relationship{foreignDomain, "https://b.example", "https", trust.ID{}}, "profile: unknown profile \"https\""},
-		{Relationship{foreignDomain, "https://b.example", ProfileSPIFFE, trust.ID{}}, "endpointID is missing"},
-		{Relationship{foreignDomain, "https://b.example", ProfileWeb, id}, "endpointID: with https_web"},
+		{Relationship{federatedDomain, "", ProfileWeb, trust.ID{}}, "url: missing"},
+		{Relationship{federatedDomain, "http://b.example", ProfileWeb, trust.ID{}}, "url: \"http://b.example\" must start with https://"},
+		{Relationship{federatedDomain, "b.example", ProfileWeb, trust.ID{}}, "url: \"b.example\" must start with https://"},
+		{Relationship{federatedDomain, "https://eve:secret@b.example", ProfileWeb, trust.ID{}}, "url: an endpoint URL must not contain user information"},
+		{Relationship{federatedDomain, "https:///bundle", ProfileWeb, trust.ID{}}, "url: \"https:///bundle\" has no host"},
+		{Relationship{federatedDomain, "https://:443/", ProfileWeb, trust.ID{}}, "has no host"},
+		{Relationship{federatedDomain, "https://b.example/#a", ProfileWeb, trust.ID{}}, "has a fragment"},
+		{Relationship{federatedDomain, "https://b.example/" + strings.Repeat("a", maxURL), ProfileWeb, trust.ID{}}, "(limit 2048)"},
+		{Relationship{federatedDomain, "https://b.example/%zz", ProfileWeb, trust.ID{}}, "is invalid; expected a URL"},
+		{Relationship{federatedDomain, "https://b.example", "", trust.ID{}}, "profile is missing"},
+		{Relationship{federatedDomain, "https://b.example", "https", trust.ID{}}, "profile: unknown profile \"https\""},
+		{Relationship{federatedDomain, "https://b.example", ProfileSPIFFE, trust.ID{}}, "endpointID is missing"},
+		{Relationship{federatedDomain, "https://b.example", ProfileWeb, id}, "endpointID: with https_web"},
 	} {
 		_, err := NewClient(ClientConfig{Relationship: c.r})
 		if (err == nil) != (c.want == "") || (err != nil && (!strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "secret"))) {
@@ -54,7 +54,7 @@ func TestWeb(t *testing.T) {
 	data := bundle(7, good.cert)
 	address := serve(t, good.leaf("127.0.0.1"), write(data))
 	b, err := web(t, address, good.pool).Fetch(t.Context())
-	if err != nil || b.Sequence != 7 || len(b.Roots) != 1 || b.RefreshHint != 2*time.Minute || b.Domain != foreignDomain {
+	if err != nil || b.Sequence != 7 || len(b.Roots) != 1 || b.RefreshHint != 2*time.Minute || b.Domain != federatedDomain {
 		t.Fatalf("%+v, %v", b, err)
 	}
 	for name, c := range map[string]*Client{
@@ -78,7 +78,7 @@ func TestSPIFFE(t *testing.T) {
 	data := bundle(7, b.cert)
 	domainC := must(trust.ParseDomain("c.example"))
 	knows := map[trust.Domain]*trust.Bundle{
-		foreignDomain: must(trust.NewBundle(foreignDomain, 1, []*x509.Certificate{b.cert})), domainC: must(trust.NewBundle(domainC, 1, []*x509.Certificate{c.cert})),
+		federatedDomain: must(trust.NewBundle(federatedDomain, 1, []*x509.Certificate{b.cert})), domainC: must(trust.NewBundle(domainC, 1, []*x509.Certificate{c.cert})),
 	}
 	of := func(td trust.Domain) (*trust.Bundle, error) { return knows[td], nil }
 	none := func(trust.Domain) (*trust.Bundle, error) { return nil, nil }
@@ -318,7 +318,7 @@ func FuzzAnswer(f *testing.F) {
 		c.dial = n.dial
 		for range 2 {
 			b, err := c.Fetch(t.Context())
-			if (b == nil) == (err == nil) || (b != nil && b.Domain != foreignDomain) {
+			if (b == nil) == (err == nil) || (b != nil && b.Domain != federatedDomain) {
 				t.Fatalf("%+v, %v", b, err)
 			}
 			if err == nil && code != 200 && (code < 300 || code > 308 || to == "") {

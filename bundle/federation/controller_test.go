@@ -185,9 +185,9 @@ func (s *server) lines(t *testing.T, text string) int {
 	return strings.Count(string(data), text)
 }
 
-// TestDriverPolls checks that only the leader polls, that other replicas get the bundle it stored, and that any replica
+// TestLeaderPolls checks that only the leader polls, that other replicas get the bundle it stored, and that any replica
 // serves the admin RPCs.
-func TestDriverPolls(t *testing.T) {
+func TestLeaderPolls(t *testing.T) {
 	w := newWorld(t).serve()
 	a := w.server("a", w.federated())
 	b := w.server("b", w.federated())
@@ -321,9 +321,9 @@ func TestImport(t *testing.T) {
 	}
 }
 
-// TestD24OursIsNotForeign checks that the CA's current and former trust domains and their aliases cannot be federated,
+// TestD24OurDomainIsNotFederated checks that the CA's current and former trust domains and their aliases cannot be federated,
 // whether by import, fetch or config.
-func TestD24OursIsNotForeign(t *testing.T) {
+func TestD24OurDomainIsNotFederated(t *testing.T) {
 	w := newWorld(t).serve()
 	alias := must(trust.ParseDomain("alias.example"))
 	a := w.server("a", w.federated(), alias)
@@ -543,9 +543,9 @@ func TestCertificateOfTheEndpoint(t *testing.T) {
 	}
 }
 
-// TestCertificateThatHasEnded checks that an expired endpoint certificate does not prevent startup, and is replaced as
+// TestExpiredCertificate checks that an expired endpoint certificate does not prevent startup, and is replaced as
 // soon as a new one is available.
-func TestCertificateThatHasEnded(t *testing.T) {
+func TestExpiredCertificate(t *testing.T) {
 	dir := t.TempDir()
 	k := &keyPair{certificate: filepath.Join(dir, "c.pem"), key: filepath.Join(dir, "k.pem"), logger: slog.New(slog.DiscardHandler)}
 	for i, lives := range []time.Duration{-time.Minute, time.Hour} {

@@ -76,11 +76,11 @@ func serve(t testing.TB, cert tls.Certificate, h http.Handler) string {
 	return s.URL
 }
 
-var foreignDomain = must(trust.ParseDomain("b.example"))
+var federatedDomain = must(trust.ParseDomain("b.example"))
 
 // bundle returns one of the foreign domain in JSON.
 func bundle(n uint64, roots ...*x509.Certificate) []byte {
-	return must((&spiffebundle.Bundle{Domain: foreignDomain, Roots: roots, Sequence: n, HasSequence: true, RefreshHint: 2 * time.Minute}).Marshal())
+	return must((&spiffebundle.Bundle{Domain: federatedDomain, Roots: roots, Sequence: n, HasSequence: true, RefreshHint: 2 * time.Minute}).Marshal())
 }
 
 // write answers with a bundle.
@@ -93,7 +93,7 @@ func write(data []byte) http.HandlerFunc {
 
 func web(t testing.TB, address string, roots func() (*x509.CertPool, error)) *Client {
 	t.Helper()
-	c, err := NewClient(ClientConfig{Relationship: Relationship{Domain: foreignDomain, URL: address, Profile: ProfileWeb}, Roots: roots})
+	c, err := NewClient(ClientConfig{Relationship: Relationship{Domain: federatedDomain, URL: address, Profile: ProfileWeb}, Roots: roots})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +102,7 @@ func web(t testing.TB, address string, roots func() (*x509.CertPool, error)) *Cl
 
 func svid(t testing.TB, address, id string, bundleOf func(trust.Domain) (*trust.Bundle, error)) *Client {
 	t.Helper()
-	c, err := NewClient(ClientConfig{Relationship: Relationship{Domain: foreignDomain, URL: address, Profile: ProfileSPIFFE, EndpointID: must(trust.ParseID(id))}, Bundle: bundleOf})
+	c, err := NewClient(ClientConfig{Relationship: Relationship{Domain: federatedDomain, URL: address, Profile: ProfileSPIFFE, EndpointID: must(trust.ParseID(id))}, Bundle: bundleOf})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -247,9 +247,9 @@ func TestBundleThatIsNotTaken(t *testing.T) {
 	})
 }
 
-// TestOnlyWhoDrivesPolls checks that only the leader polls, that a new leader starts promptly, and that ErrElsewhere
+// TestOnlyTheLeaderPolls checks that only the leader polls, that a new leader starts promptly, and that ErrElsewhere
 // from the store neither counts as a failure nor speeds up polling.
-func TestOnlyWhoDrivesPolls(t *testing.T) {
+func TestOnlyTheLeaderPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPollerWorld(t, "b.example")
 		td := w.domains[0]

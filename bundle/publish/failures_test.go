@@ -16,9 +16,9 @@ import (
 
 var errAgain = errors.New("not yet")
 
-// TestRightsThatLack checks that each permission in the shipped role is required, and that the error names the missing
+// TestMissingPermissions checks that each permission in the shipped role is required, and that the error names the missing
 // one. The list verb is not tested: this API server streams the initial objects over the watch.
-func TestRightsThatLack(t *testing.T) {
+func TestMissingPermissions(t *testing.T) {
 	t.Parallel()
 	const (
 		maps   = "needs permission to list and watch namespaces, and to list, watch, create and patch configmaps"
@@ -32,7 +32,7 @@ func TestRightsThatLack(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, server(t), []*x509.Certificate{newRoot("one")}, func(w *world, c *WriterConfig) { c.REST, c.HTTP = account(t, w.Server, w.role(without)) })
 			ns := w.namespace(true)
-			w.troubled(want)
+			w.failing(want)
 			if len(w.publisher.Unpublished()) == 0 {
 				t.Error("a rotation would not wait")
 			}
@@ -87,7 +87,7 @@ func TestAPIServerAway(t *testing.T) {
 	w.published()
 	s.APIServer().Kill()
 	w.set(2, one, two)
-	w.troubled("watching")
+	w.failing("watching")
 	if len(w.publisher.Unpublished()) == 0 {
 		t.Error("a rotation would go on")
 	}

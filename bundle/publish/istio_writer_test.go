@@ -213,7 +213,7 @@ func TestIstioConfigMapsWaitForIstiod(t *testing.T) {
 		})
 	})
 	x.certificate(nil)
-	x.troubled("istiod's own CA still runs", "istiod-1")
+	x.failing("istiod's own CA still runs", "istiod-1")
 	x.reports("rotations wait", func(p *IstioProgress) bool {
 		return p.Generation == 0 && strings.Contains(p.Reason, "istiod-1")
 	})
@@ -233,7 +233,7 @@ func TestIstioConfigMapsWaitForIstiod(t *testing.T) {
 		}}}},
 	})
 	x.has(x.system, istioCRLs, istioCRLsKey, "")
-	x.troubled("ztunnel gets no CRLs", "dashboard")
+	x.failing("ztunnel gets no CRLs", "dashboard")
 	removeSidecar()
 	x.has(x.system, istioCRLs, istioCRLsKey, "crls")
 }
@@ -242,7 +242,7 @@ func TestIstioUnderAnotherCAIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	theirs := pemOf(newRoot("istiod"))
 	x := newIstioWorld(t, newSigningRoot("ours"), func(x *istioWorld) { x.istiodWrites(theirs) })
-	x.troubled("proxies would not trust it", "pilot-discovery manages it")
+	x.failing("proxies would not trust it", "pilot-discovery manages it")
 	x.reports("rotations wait", func(p *IstioProgress) bool { return p.Generation == 0 })
 	x.has(x.apps, istioRoots, istioRootsKey, theirs)
 	secrets := must(x.Client.CoreV1().Secrets(x.system).List(t.Context(), metav1.ListOptions{}))

@@ -121,7 +121,7 @@ func TestOnlyEssentialCopiesOfOthersHoldARotation(t *testing.T) {
 	})
 	holds := "/" + w.names[1] + "), which holds the gate readers"
 	passes := "/" + w.names[1] + "), which does not hold"
-	w.troubled(agents+holds, "delete the ConfigMap", excluded+holds, "excludes its namespace", tenant+passes,
+	w.failing(agents+holds, "delete the ConfigMap", excluded+holds, "excludes its namespace", tenant+passes,
 		immutable+passes)
 	for _, ns := range []string{agents, excluded} {
 		if late := strings.Join(w.publisher.Unpublished(), "; "); !strings.Contains(late, ns+"/"+w.names[1]) {

@@ -29,14 +29,14 @@ func TestNamespaceRefusesConfigMaps(t *testing.T) {
 	w.addLabel(reserved, "mesh")
 
 	w.has(open, w.names[0], "root-cert.pem", pemOf(one))
-	w.troubled(reserved+"/", "other namespaces accept it", "namespaceSelector")
+	w.failing(reserved+"/", "other namespaces accept it", "namespaceSelector")
 	w.set(2, one, two)
 	w.has(open, w.names[0], "root-cert.pem", pemOf(one, two))
 	w.published()
 
 	w.reserve(open)
 	w.set(3, two)
-	w.troubled(open + "/")
+	w.failing(open + "/")
 	if left := strings.Join(w.publisher.Unpublished(), "; "); !strings.Contains(left, open+"/") || strings.Contains(left, reserved+"/") {
 		t.Errorf("a rotation waits for %q, want only %s", left, open)
 	}

@@ -238,7 +238,7 @@ func (w *world) published() {
 	})
 }
 
-func (w *world) troubled(words ...string) {
+func (w *world) failing(words ...string) {
 	w.t.Helper()
 	process.Eventually(w.t, process.Timeout, "the trouble is told", func() error {
 		err := w.publisher.Err()

@@ -154,7 +154,7 @@ func TestD24OwnRootsOnly(t *testing.T) {
 	}
 	w.trusts(Live, both)
 	w.bundle.Store(must(trust.NewBundle(td, 3, nil))) // an empty bundle must not replace the published roots
-	w.troubled("has no roots")
+	w.failing("has no roots")
 	w.has(ns, w.names[0], "root-cert.pem", both)
 }
 
@@ -171,7 +171,7 @@ func TestNobodyFights(t *testing.T) {
 	change, _ := json.Marshal(map[string]any{"metadata": map[string]any{"labels": map[string]any{"mesh": w.label}}})
 	must(w.Client.CoreV1().Namespaces().Patch(t.Context(), ns, types.MergePatchType, change, metav1.PatchOptions{}))
 	w.has(ns, w.names[1], "roots.pem", pemOf(one))
-	w.troubled(ns+"/"+w.names[0], "left to another manager", "pilot-discovery manages it")
+	w.failing(ns+"/"+w.names[0], "left to another manager", "pilot-discovery manages it")
 	w.has(ns, w.names[0], "root-cert.pem", "istiod's")
 	w.published() // a rotation does not wait for another manager's ConfigMap
 
@@ -180,7 +180,7 @@ func TestNobodyFights(t *testing.T) {
 		w.has(ns, w.names[1], "roots.pem", pemOf(one))
 	}
 	must(maps.Patch(t.Context(), w.names[1], types.MergePatchType, []byte(`{"data": {"roots.pem": "other"}}`), metav1.PatchOptions{FieldManager: "other-plane"}))
-	w.troubled("other-plane overwrote it 3 times")
+	w.failing("other-plane overwrote it 3 times")
 	w.has(ns, w.names[1], "roots.pem", "other")
 	w.published()
 

@@ -110,7 +110,7 @@ func TestAppendIsInTheFileWhenItReturns(t *testing.T) {
 	}
 }
 
-func TestNoteIsWrittenWithoutAnAppend(t *testing.T) {
+func TestAsyncRecordIsWrittenWithoutAnAppend(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.jsonl")
 	l := open(t, path)
 	if err := l.AppendAsync(Record{Event: Issued}); err != nil {

@@ -365,7 +365,7 @@ func TestRootThatIssuesItself(t *testing.T) {
 }
 
 // An expired root beside the one in use is not adopted, and does not keep a server from starting.
-func TestRootThatEndedBesideTheOneInUse(t *testing.T) {
+func TestExpiredRootBesideTheOneInUse(t *testing.T) {
 	c := setup(t, t.TempDir())
 	dir := t.TempDir()
 	c.Plugged = &Plugged{Dir: dir, Layout: plugged.CACerts}

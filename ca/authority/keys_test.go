@@ -73,7 +73,7 @@ func issue(t *testing.T, k *Manager) *x509.Certificate {
 
 // For each key store, Init creates the keys there, a restart finds them, and a renewal adds one. The document holds
 // either the sealed key or the reference, never both.
-func TestKeysLieWhereTheyShould(t *testing.T) {
+func TestKeysAreStoredWhereTheyShouldBe(t *testing.T) {
 	for name, store := range stores(t) {
 		t.Run(name, func(t *testing.T) {
 			c := setup(t, t.TempDir())
@@ -151,7 +151,7 @@ func (c *counting) Delete(ctx context.Context, ref string) error {
 }
 
 // A key is deleted only after its issuer has expired, because until then it may have to sign a CRL.
-func TestKeysOfEndedIssuersAreDeleted(t *testing.T) {
+func TestKeysOfExpiredIssuersAreDeleted(t *testing.T) {
 	c := setup(t, t.TempDir())
 	store := &counting{Memory: keys.NewMemory()}
 	c.Keys = store
@@ -422,7 +422,7 @@ func TestRootsThatInitRefuses(t *testing.T) {
 }
 
 // An issuer that only an admin can renew causes an hourly log reminder once half of its lifetime has passed.
-func TestOfflineIssuerPastHalfOfItsLifeIsLogged(t *testing.T) {
+func TestOfflineIssuerPastHalfOfItsLifetimeIsLogged(t *testing.T) {
 	root, cert := parentCA(t)
 	c := setup(t, t.TempDir())
 	c.Roots = []*x509.Certificate{cert}

@@ -361,9 +361,9 @@ func TestActiveIssuerThatCannotBeOpened(t *testing.T) {
 	}
 }
 
-// TestDriverThatLostItsKeysLeavesThemToOthers checks that a leader that cannot open the root key releases the lease, so
+// TestLeaderThatLostItsKeysLeavesThemToOthers checks that a leader that cannot open the root key releases the lease, so
 // that another replica can prepare the next issuer.
-func TestDriverThatLostItsKeysLeavesThemToOthers(t *testing.T) {
+func TestLeaderThatLostItsKeysLeavesThemToOthers(t *testing.T) {
 	c := quick(t, t.TempDir())
 	shared := keys.NewMemory()
 	locked := &lockable{Memory: shared}

@@ -18,7 +18,7 @@ import (
 
 var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 
-func foreignDomain(t testing.TB, name string) trust.Domain {
+func federatedDomain(t testing.TB, name string) trust.Domain {
 	t.Helper()
 	td, err := trust.ParseDomain(name)
 	if err != nil {
@@ -40,7 +40,7 @@ func root(t testing.TB, size int) *x509.Certificate {
 
 // numbered returns a bundle with a sequence number, or without one if n is negative.
 func numbered(t testing.TB, n int, roots ...*x509.Certificate) *spiffebundle.Bundle {
-	b := &spiffebundle.Bundle{Domain: foreignDomain(t, "b.example"), Roots: roots}
+	b := &spiffebundle.Bundle{Domain: federatedDomain(t, "b.example"), Roots: roots}
 	if n >= 0 {
 		b.Sequence = uint64(n)
 		b.HasSequence = true
@@ -108,9 +108,9 @@ func TestSequenceNeverGoesBack(t *testing.T) {
 	}
 }
 
-// TestOlderOnAnAdminsWord checks that an admin can force an older bundle to be stored, and that later bundles are
+// TestOlderOnAnAdminsRequest checks that an admin can force an older bundle to be stored, and that later bundles are
 // compared with it.
-func TestOlderOnAnAdminsWord(t *testing.T) {
+func TestOlderOnAnAdminsRequest(t *testing.T) {
 	one := root(t, 1)
 	two := root(t, 1)
 	all, _, err := StoreFederated(nil, numbered(t, 7, one), "https://b.example/", false, now)
@@ -142,7 +142,7 @@ func TestPreviousAreOtherRoots(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	b, err := spiffebundle.Parse(foreignDomain(t, "b.example"), all["b.example"].Previous)
+	b, err := spiffebundle.Parse(federatedDomain(t, "b.example"), all["b.example"].Previous)
 	if err != nil || !b.Same(numbered(t, 0, one)) {
 		t.Errorf("%+v, %v", b, err)
 	}
@@ -167,13 +167,13 @@ func TestForget(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if next, was := ForgetFederated(all, foreignDomain(t, "c.example")); was || len(next) != 1 {
+	if next, was := ForgetFederated(all, federatedDomain(t, "c.example")); was || len(next) != 1 {
 		t.Error("forgets what is not there")
 	}
-	if next, was := ForgetFederated(all, foreignDomain(t, "b.example")); !was || next != nil || len(all) != 1 {
+	if next, was := ForgetFederated(all, federatedDomain(t, "b.example")); !was || next != nil || len(all) != 1 {
 		t.Errorf("%v, %v", next, was)
 	}
-	if b, err := ReadFederatedBundle(nil, foreignDomain(t, "b.example")); b != nil || err != nil {
+	if b, err := ReadFederatedBundle(nil, federatedDomain(t, "b.example")); b != nil || err != nil {
 		t.Errorf("%v, %v", b, err)
 	}
 }
@@ -186,7 +186,7 @@ func TestBounds(t *testing.T) {
 		big = append(big, root(t, 1900)) // about 5.5 kB in JSON: 220 kB in all
 	}
 	of := func(name string, n uint64, roots []*x509.Certificate) *spiffebundle.Bundle {
-		return &spiffebundle.Bundle{Domain: foreignDomain(t, name), Roots: roots, Sequence: n, HasSequence: true}
+		return &spiffebundle.Bundle{Domain: federatedDomain(t, name), Roots: roots, Sequence: n, HasSequence: true}
 	}
 	if _, _, err := StoreFederated(nil, of("b.example", 1, append(big, big[0], root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000), root(t, 5000))), "x", false, now); err == nil || !strings.Contains(err.Error(), "the limit is 262144 per trust domain") {
 		t.Errorf("one large bundle: %v", err)

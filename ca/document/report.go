@@ -49,7 +49,7 @@ type Progress struct {
 	Responding bool `json:"responding,omitempty"`
 }
 
-// ReportedFinding is a finding of package checkup.
+// ReportedFinding is a finding of package health.
 type ReportedFinding struct {
 	ID       string `json:"id"`
 	Critical bool   `json:"critical,omitempty"`

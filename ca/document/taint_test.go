@@ -8,7 +8,7 @@ import (
 )
 
 // A taint is recorded in the version that introduces it, whichever change does so, and in no later one.
-func TestD4TaintIsNoted(t *testing.T) {
+func TestD4TaintIsRecorded(t *testing.T) {
 	d := New()
 	d.State(td).Authorities = []Authority{{ID: "aa", Kind: KindRoot}, {ID: "aa", Kind: KindIssuer}, {ID: "bb", Kind: KindIssuer}}
 	now := time.Now()

@@ -149,9 +149,9 @@ func FuzzJournal(f *testing.F) {
 	})
 }
 
-// FuzzFolder changes a file of a log. A change that a checkpoint covers is detected. If a server still opens the log,
+// FuzzDirectory changes a file of a log. A change that a checkpoint covers is detected. If a server still opens the log,
 // it extends the saved checkpoint, and the result verifies.
-func FuzzFolder(f *testing.F) {
+func FuzzDirectory(f *testing.F) {
 	dir := f.TempDir()
 	c := faultConfig(dir)
 	if _, err := issuelog.Create(c.Dir, origin); err != nil {

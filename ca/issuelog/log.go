@@ -263,7 +263,7 @@ func (l *Log) Sequence() error {
 	defer l.mu.Unlock()
 	l.sequenceFail = err
 	if err == nil && !l.closed {
-		l.progress.note(l.tree.Size, time.Now())
+		l.progress.record(l.tree.Size, time.Now())
 	}
 	return err
 }

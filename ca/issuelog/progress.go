@@ -12,8 +12,8 @@ type Progress struct {
 	Failed     error     // why the last checkpoint could not be made; nil if it was
 }
 
-// note records that a checkpoint covers all entries.
-func (p *Progress) note(size int64, now time.Time) {
+// record records that a checkpoint covers all entries.
+func (p *Progress) record(size int64, now time.Time) {
 	if size != p.Covered {
 		p.Checkpoint = now
 	}

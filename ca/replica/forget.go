@@ -19,7 +19,7 @@ func (h *Replica) Forget(ctx context.Context, actor, name string) error {
 	if name == h.config.Name {
 		return fmt.Errorf("replica %s is this server, which is running", name)
 	}
-	if err := noteForget(ctx, h.config.Log, actor, name); err != nil {
+	if err := auditForget(ctx, h.config.Log, actor, name); err != nil {
 		return err
 	}
 	return h.Change(ctx, func(next *document.Document) error { return forget(next, name) })
@@ -27,14 +27,14 @@ func (h *Replica) Forget(ctx context.Context, actor, name string) error {
 
 // Forget is like Replica.Forget, for use without a running server. It can forget any replica.
 func Forget(ctx context.Context, st store.Store, s *keys.Sealer, log *audit.Log, actor, name string) error {
-	if err := noteForget(ctx, log, actor, name); err != nil {
+	if err := auditForget(ctx, log, actor, name); err != nil {
 		return err
 	}
 	c := Config{Store: st, Sealer: s, Log: log}
 	return c.change(notice.With(ctx, actor, nil), func(next *document.Document) error { return forget(next, name) })
 }
 
-func noteForget(ctx context.Context, log *audit.Log, actor, name string) error {
+func auditForget(ctx context.Context, log *audit.Log, actor, name string) error {
 	return log.Announce(ctx, audit.Record{Actor: actor, Detail: fmt.Sprintf("replica forget %.80q", name)})
 }
 

@@ -14,7 +14,7 @@ import (
 
 // A leader that was paused beyond its lease cannot write once another has taken over, because the document has the new
 // term. That holds even if its clock stood still, so that it believes it has the lease.
-func TestPausedDriverThatWakesWritesNothing(t *testing.T) {
+func TestPausedLeaderThatWakesWritesNothing(t *testing.T) {
 	for name, clockStood := range map[string]bool{"its clock went on": false, "its clock stood still": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -192,7 +192,7 @@ func TestTwoUnderOneNameDoNotTakeTurns(t *testing.T) {
 
 // A leader that cannot do its work releases the lease to replicas that can. If there is none, it takes the lease again
 // in the same term, so that nothing is written.
-func TestDriverThatCannotLeavesItToOthers(t *testing.T) {
+func TestLeaderThatCannotActReleasesTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a := w.open(w.config("a"))
@@ -235,7 +235,7 @@ func TestDriverThatCannotLeavesItToOthers(t *testing.T) {
 }
 
 // A single replica stays the leader despite errors, because no other can take over.
-func TestAloneItDrivesWhateverIsWrong(t *testing.T) {
+func TestALoneReplicaLeadsWhateverIsWrong(t *testing.T) {
 	w := newWorld(t)
 	h := w.open(w.config("a"))
 	h.SetLeaderCheck(func() error { return errors.New("its key cannot be opened") })

@@ -108,9 +108,9 @@ func TestD9OlderDocumentIsRefused(t *testing.T) {
 	}
 }
 
-// TestD9WhoIsBehindDoesNotDrive checks that a leader that detects a store rollback releases the lease, since it cannot
+// TestD9AStaleReplicaDoesNotLead checks that a leader that detects a store rollback releases the lease, since it cannot
 // change the document.
-func TestD9WhoIsBehindDoesNotDrive(t *testing.T) {
+func TestD9AStaleReplicaDoesNotLead(t *testing.T) {
 	w := newWorld(t)
 	st := &rollback{Store: w.store}
 	w.store = st

@@ -96,9 +96,9 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 	}
 }
 
-// TestEndedCertificatesStayOnTheCRL checks that a revoked certificate stays listed for expiryGrace after it expires,
+// TestExpiredCertificatesStayOnTheCRL checks that a revoked certificate stays listed for expiryGrace after it expires,
 // and then until a new CRL is needed anyway. This allows for slow verifier clocks, and follows RFC 5280 section 5.1.2.
-func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
+func TestExpiredCertificatesStayOnTheCRL(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	bad := w.issue(web, "n1")
 	other := w.issue(db, "n1")
@@ -180,9 +180,9 @@ func TestAScanFindsACertificateUntilItsGraceEnds(t *testing.T) {
 	}
 }
 
-// TestFoundAsAnotherEnds checks that a newly found certificate is listed even if another one expires from the list in
+// TestFoundAsAnotherExpires checks that a newly found certificate is listed even if another one expires from the list in
 // the same refresh.
-func TestFoundAsAnotherEnds(t *testing.T) {
+func TestFoundAsAnotherExpires(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	first := w.issue(web, "n1")
 	w.revoke(document.Predicate{SPIFFEID: web})

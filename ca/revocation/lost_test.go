@@ -19,9 +19,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestD2WhatANoteSaidIsWaitedFor checks that a replica that starts while another's status record is missing publishes
+// TestD2WhatAStatusRecordListedIsWaitedFor checks that a replica that starts while another's status record is missing publishes
 // no CRLs until missingCRLTimeout, so that agents keep theirs. It then publishes, and reports the missing log.
-func TestD2WhatANoteSaidIsWaitedFor(t *testing.T) {
+func TestD2WhatAStatusRecordListedIsWaitedFor(t *testing.T) {
 	f := newFleet(t, "a", "b")
 	b1 := f.replicas["b"].issue(web, "n1")
 	a1 := f.replicas["a"].issue(db, "n1")

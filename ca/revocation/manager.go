@@ -381,7 +381,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 	for _, s := range signers {
 		lifetime = max(lifetime, 2*s.MaxTTL) // so that half of a CRL's lifetime outlasts every leaf
 	}
-	m.noteRecertified(signers)
+	m.recordRecertified(signers)
 	late := m.syncListing(ctx, now, lifetime)
 	if m.at == nil {
 		return late

@@ -2,9 +2,9 @@ package revocation
 
 import "github.com/chancery-project/chancery/ca/authority"
 
-// noteRecertified asks for a new CRL number if an issuer's CRL expires with a certificate that a later one of the same
+// recordRecertified asks for a new CRL number if an issuer's CRL expires with a certificate that a later one of the same
 // key has replaced. Verifiers would otherwise reject the issuer's leaves from then on. Caller holds mu.
-func (m *Manager) noteRecertified(signers []authority.CRLSigner) {
+func (m *Manager) recordRecertified(signers []authority.CRLSigner) {
 	for i := range signers {
 		s := &signers[i]
 		have, ok := m.last[keyOf(s)]

@@ -74,7 +74,7 @@ type numbering struct {
 	differs   time.Time     // since when the CRLs are out of date; zero if they are current
 	waiting   bool          // for other replicas to search their logs
 	corrected time.Time     // when this replica last replaced a number that is dated in the future
-	cutShort  uint64        // a CRL number that must be replaced; see noteRecertified
+	cutShort  uint64        // a CRL number that must be replaced; see recordRecertified
 }
 
 // acknowledgment tracks the version of the document that this replica has acknowledged to the others.

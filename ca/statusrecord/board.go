@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	// HeartbeatInterval is the heartbeat interval: how often an unchanged note is rewritten to show that its replica is alive.
+	// HeartbeatInterval is the heartbeat interval: how often an unchanged record is rewritten to show that its replica is alive.
 	HeartbeatInterval = time.Minute
 	// writeEvery is the minimum time between writes.
 	writeEvery = time.Second
@@ -56,10 +56,10 @@ type Config struct {
 	Domain  trust.Domain
 	Replica string
 	Logger  *slog.Logger
-	Clock   *clock.Monitor // is told the times in other replicas' notes; may be nil
+	Clock   *clock.Monitor // is told the times in other replicas' records; may be nil
 }
 
-// Store writes this replica's note and reads those of the others. All methods are safe for concurrent use.
+// Store writes this replica's record and reads those of the others. All methods are safe for concurrent use.
 type Store struct {
 	config    Config
 	started   time.Time
@@ -68,10 +68,10 @@ type Store struct {
 	announced atomic.Int64  // see Announced
 
 	mu        sync.Mutex        // guards all below
-	own       Record            // what this replica's note should contain
+	own       Record            // what this replica's record should contain
 	ready     bool              // Own was called
-	stored    *Record           // the last note written; nil if the store no longer has it
-	written   Record            // the last note written, as trimmed to fit
+	stored    *Record           // the last record written; nil if the store no longer has it
+	written   Record            // the last record written, as trimmed to fit
 	raw       []byte            // its bytes
 	wrote     time.Time         // when it was written
 	paced     time.Time         // when a write of a burst may follow; see writeBurst
@@ -80,13 +80,13 @@ type Store struct {
 	list      []Record          // of others
 	listed    func(string) bool // see Keep; nil: not known yet
 	changed   notify.Guarded    // see Changed
-	read      time.Time         // when all notes were read last; zero: never
+	read      time.Time         // when all records were read last; zero: never
 	readAt    time.Time         // when that read began
 	failing   [2]error          // why the last write and the last read failed
 	since     time.Time         // when the first of these failed
 	loud      bool              // the failure was logged as an error
 	heartbeat time.Duration     // the current heartbeat interval
-	former    *Record           // the previous process's note; see Former
+	former    *Record           // the previous process's record; see Former
 	looked    bool              // former was loaded
 	hurry     bool              // the next write need not wait for evidenceEvery
 	last      func()            // see Last
@@ -94,16 +94,16 @@ type Store struct {
 	address   string            // for Evidence.addresses
 	digests   string            // for Evidence.config
 	facts     string            // for Evidence.facts
-	twin      time.Time         // when another process's note was found in place of ours; zero: never
-	twinSum   [sha256.Size]byte // of that note
+	twin      time.Time         // when another process's record was found in place of ours; zero: never
+	twinSum   [sha256.Size]byte // of that record
 }
 
-// other is what is known of another replica's note.
+// other is what is known of another replica's record.
 type other struct {
-	sum       [sha256.Size]byte // of the stored bytes; zero if the note is missing
+	sum       [sha256.Size]byte // of the stored bytes; zero if the record is missing
 	record    *Record           // the last good one; nil: none yet
 	raw       []byte            // its stored bytes
-	rejection string            // why the stored note is rejected, if it is
+	rejection string            // why the stored record is rejected, if it is
 }
 
 // Open returns a Store. It does not access the store.
@@ -119,8 +119,8 @@ func Open(c Config) *Store {
 // Replica returns this replica's name.
 func (b *Store) Replica() string { return b.config.Replica }
 
-// Own changes this replica's note, which is written soon. Nothing is written before the first call, because the
-// previous process's note knows more until then. change must not retain the note or later modify what it puts there.
+// Own changes this replica's record, which is written soon. Nothing is written before the first call, because the
+// previous process's record knows more until then. change must not retain the record or later modify what it puts there.
 // The Store sets Instance, Sequence and Seen.
 func (b *Store) Own(change func(*Record)) {
 	b.mu.Lock()
@@ -138,7 +138,7 @@ func (b *Store) Own(change func(*Record)) {
 	}
 }
 
-// SetEvidence changes the evidence in this replica's note. It is not written before the first call of Own.
+// SetEvidence changes the evidence in this replica's record. It is not written before the first call of Own.
 func (b *Store) SetEvidence(change func(*Evidence)) {
 	b.mu.Lock()
 	before := b.own.Evidence
@@ -162,7 +162,7 @@ func (b *Store) Hurry() {
 // for every certificate.
 func (b *Store) Announced() int64 { return b.announced.Load() }
 
-// Former returns the note of this replica's previous process, or nil. known is false until the store has been read.
+// Former returns the record of this replica's previous process, or nil. known is false until the store has been read.
 func (b *Store) Former() (n *Record, known bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -176,7 +176,7 @@ func (b *Store) Last(f func()) {
 	b.last = f
 }
 
-// All returns Others, including dead replicas, plus this replica's last written note, if any.
+// All returns Others, including dead replicas, plus this replica's last written record, if any.
 func (b *Store) All() []Record {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -187,14 +187,14 @@ func (b *Store) All() []Record {
 	return append(out, b.written)
 }
 
-// Mine returns this replica's note, including unwritten changes.
+// Mine returns this replica's record, including unwritten changes.
 func (b *Store) Mine() Record {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.own
 }
 
-// Others returns the last valid note of each other replica, sorted by name. Notes that are missing from the store stay
+// Others returns the last valid record of each other replica, sorted by name. Notes that are missing from the store stay
 // until Keep drops them. Callers must not change them.
 func (b *Store) Others() []Record {
 	b.mu.Lock()
@@ -202,7 +202,7 @@ func (b *Store) Others() []Record {
 	return b.list
 }
 
-// Changed returns a channel that is closed when Others, Trouble or Err next change, or this replica has written an
+// Changed returns a channel that is closed when Others, Failure or Err next change, or this replica has written an
 // acknowledgment or evidence that gates read from All. Call it before those.
 func (b *Store) Changed() <-chan struct{} {
 	b.mu.Lock()
@@ -210,7 +210,7 @@ func (b *Store) Changed() <-chan struct{} {
 	return b.changed.Next()
 }
 
-// Wake makes Run read the notes soon. It does not block: it is for store.Watch.
+// Wake makes Run read the records soon. It does not block: it is for store.Watch.
 func (b *Store) Wake() {
 	b.mu.Lock()
 	b.news = true
@@ -230,14 +230,14 @@ func (b *Store) Err() error {
 			"name (`state.replica`) and its own log directory", b.config.Replica, text.Time(b.twin))
 }
 
-// Fresh returns when the notes were last read, or zero, and the errors of the last write and read.
+// Fresh returns when the records were last read, or zero, and the errors of the last write and read.
 func (b *Store) Fresh() (read time.Time, why error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.read, errors.Join(b.failing[:]...)
 }
 
-// Rejections returns, by replica, why its stored note is rejected. Its previous note stays in effect.
+// Rejections returns, by replica, why its stored record is rejected. Its previous record stays in effect.
 func (b *Store) Rejections() map[string]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -250,7 +250,7 @@ func (b *Store) Rejections() map[string]string {
 	return out
 }
 
-// Keep sets which replicas the document lists. Missing notes of unlisted replicas are forgotten. Those of listed
+// Keep sets which replicas the document lists. Missing records of unlisted replicas are forgotten. Those of listed
 // replicas are restored, because a replica that starts now would not otherwise learn their content.
 func (b *Store) Keep(listed func(note string) bool) {
 	b.mu.Lock()
@@ -265,7 +265,7 @@ func (b *Store) Keep(listed func(note string) bool) {
 	}
 }
 
-// mend restores missing notes and deletes obsolete ones.
+// mend restores missing records and deletes obsolete ones.
 func (b *Store) mend(ctx context.Context) error {
 	lost := map[string][]byte{}
 	var over []string
@@ -301,13 +301,13 @@ func (b *Store) put(ctx context.Context, name string, data []byte) error {
 	return b.config.Store.PutStatusRecord(ctx, name, data)
 }
 
-// HeirName returns the name under which a replica's last note is kept after its log was replaced.
+// HeirName returns the name under which a replica's last record is kept after its log was replaced.
 func HeirName(replica string, logID uint32) string {
 	id := fmt.Sprintf(".%d", logID)
 	return replica[:min(len(replica), store.MaxName-len(id))] + id
 }
 
-// remember loads the previous process's note, once. Its evidence applies until SetEvidence replaces it. Caller holds mu.
+// remember loads the previous process's record, once. Its evidence applies until SetEvidence replaces it. Caller holds mu.
 func (b *Store) remember(raw []byte) {
 	if b.looked {
 		return
@@ -323,7 +323,7 @@ func (b *Store) remember(raw []byte) {
 	}
 }
 
-// bequeath preserves the note under this replica's name if it is about a previous log, so that its certificates stay
+// bequeath preserves the record under this replica's name if it is about a previous log, so that its certificates stay
 // revoked.
 func (b *Store) bequeath(ctx context.Context, logID uint32) error {
 	all, err := b.config.Store.StatusRecords(ctx)
@@ -339,7 +339,7 @@ func (b *Store) bequeath(ctx context.Context, logID uint32) error {
 	}
 	old := *former
 	old.Replica = HeirName(b.config.Replica, old.LogID)
-	old.Evidence = Evidence{} // this replica's note carries it on
+	old.Evidence = Evidence{} // this replica's record carries it on
 	data, err := old.encode(b.config.Sealer, b.config.Domain)
 	if err != nil {
 		return err
@@ -360,7 +360,7 @@ func (b *Store) publish() {
 	b.changed.Notify()
 }
 
-// Read reads the notes now. On success they are at least as new as the call.
+// Read reads the records now. On success they are at least as new as the call.
 func (b *Store) Read(ctx context.Context) error {
 	b.calls.Lock()
 	defer b.calls.Unlock()
@@ -378,12 +378,12 @@ func (b *Store) Read(ctx context.Context) error {
 	return err
 }
 
-// take processes the notes that the store was asked for at the given time.
+// take processes the records that the store was asked for at the given time.
 func (b *Store) take(all map[string][]byte, asked time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	// A note that has changed since a read a moment ago shows what its writer's clock says now. The start of that
+	// A record that has changed since a read a moment ago shows what its writer's clock says now. The start of that
 	// read counts, because this process may have been paused before it saw the answer.
 	prompt := now.Sub(b.readAt) <= 2*readEvery && !clock.Jumped(b.readAt, now)
 	b.read = now
@@ -429,7 +429,7 @@ func (b *Store) take(all map[string][]byte, asked time.Time) {
 	}
 }
 
-// witness passes the time in a replica's new note to the clock monitor.
+// witness passes the time in a replica's new record to the clock monitor.
 func (b *Store) witness(before, n *Record, prompt bool) {
 	if n == nil {
 		return
@@ -444,7 +444,7 @@ func (b *Store) witness(before, n *Record, prompt bool) {
 	}
 }
 
-// adopt accepts another replica's note if it is valid and not older than the known one. Caller holds mu.
+// adopt accepts another replica's record if it is valid and not older than the known one. Caller holds mu.
 func (b *Store) adopt(name string, o *other, raw []byte) {
 	n, err := decodeAfter(o.record, raw, b.config.Sealer, b.config.Domain, name)
 	if err == nil && o.record != nil && n.Instance == o.record.Instance && n.Sequence < o.record.Sequence {
@@ -463,7 +463,7 @@ func (b *Store) adopt(name string, o *other, raw []byte) {
 	}
 }
 
-// checkOwn checks the stored note under this replica's name. A newer one from another process means that two share the
+// checkOwn checks the stored record under this replica's name. A newer one from another process means that two share the
 // name; an older one is from the previous run. It reports whether Err changes. Caller holds mu.
 func (b *Store) checkOwn(raw []byte) bool {
 	if b.stored == nil || bytes.Equal(raw, b.raw) {
@@ -491,7 +491,7 @@ func (b *Store) checkOwn(raw []byte) bool {
 	return first
 }
 
-// Write writes this replica's note now, unless the store is up to date.
+// Write writes this replica's record now, unless the store is up to date.
 func (b *Store) Write(ctx context.Context) error { return b.write(ctx, false) }
 
 func (b *Store) write(ctx context.Context, beat bool) error {
@@ -547,7 +547,7 @@ func (b *Store) write(ctx context.Context, beat bool) error {
 	return err
 }
 
-// encode returns a note's bytes and the note that they hold, with the evidence trimmed to fit.
+// encode returns a record's bytes and the record that they hold, with the evidence trimmed to fit.
 func (b *Store) encode(n *Record) (data []byte, shown *Record, err error) {
 	most := store.StatusRecordLimit(b.config.Store)
 	if data, err = n.encode(b.config.Sealer, b.config.Domain); err != nil || len(data) <= most {
@@ -591,7 +591,7 @@ func (b *Store) result(ctx context.Context, which int, err error) {
 	}
 }
 
-// Run writes this replica's note and reads the others until ctx is canceled, and then writes a last time.
+// Run writes this replica's record and reads the others until ctx is canceled, and then writes a last time.
 func (b *Store) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -622,7 +622,7 @@ func (b *Store) Run(ctx context.Context) error {
 			continue
 		}
 		var failed error
-		if !read.After(now) || !write.After(now) { // first, so that a twin's note is seen before it is overwritten
+		if !read.After(now) || !write.After(now) { // first, so that a twin's record is seen before it is overwritten
 			if failed = b.Read(ctx); failed == nil {
 				failed = b.mend(ctx)
 			}
@@ -665,7 +665,7 @@ func (b *Store) due(now time.Time) (write, read time.Time) {
 		write = b.paced
 	case b.stored == nil || !b.own.means(b.stored):
 		write = b.wrote.Add(writeEvery) // long ago, before the first
-	case b.hurry || clock.Jumped(b.wrote, now): // the others compare their clocks with the note's time
+	case b.hurry || clock.Jumped(b.wrote, now): // the others compare their clocks with the record's time
 		write = b.wrote.Add(writeEvery)
 	case !b.own.Evidence.sameLaggards(&b.stored.Evidence):
 		write = b.wrote.Add(evidenceEvery)

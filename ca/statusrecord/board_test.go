@@ -43,7 +43,7 @@ func (s *shop) StatusRecords(ctx context.Context) (map[string][]byte, error) {
 	return s.SQLite.StatusRecords(ctx)
 }
 
-// yard is a test fixture: one store shared by several boards.
+// yard is a test fixture: one store shared by several Stores.
 type yard struct {
 	t      *testing.T
 	shop   *shop
@@ -95,7 +95,7 @@ func TestD2NothingIsUnsaidByAStart(t *testing.T) {
 	})
 }
 
-// run starts a board and a store watch that wakes it, as a server does. The returned function stops both.
+// run starts a Store and a store watch that wakes it, as a server does. The returned function stops both.
 func (y *yard) run(b *Store) (stop func()) {
 	ctx, cancel := context.WithCancel(y.ctx)
 	var one sync.WaitGroup
@@ -114,9 +114,9 @@ func (y *yard) run(b *Store) (stop func()) {
 // sleep advances simulated time and waits until all goroutines are blocked.
 func sleep(d time.Duration) { time.Sleep(d); synctest.Wait() }
 
-// TestD13NotesReachAll checks that a change to one replica's status record reaches the other replicas within a second,
+// TestD13RecordsReachAll checks that a change to one replica's status record reaches the other replicas within a second,
 // and signals Changed.
-func TestD13NotesReachAll(t *testing.T) {
+func TestD13RecordsReachAll(t *testing.T) {
 	inYard(t, func(y *yard) {
 		boards := []*Store{y.open("a"), y.open("b"), y.open("c")}
 		for _, b := range boards {
@@ -129,7 +129,7 @@ func TestD13NotesReachAll(t *testing.T) {
 			n.Resolved = 8
 			n.Acknowledged = 9
 			n.Revoked = many(3, 1)
-			// the board ignores the caller's values for these fields
+			// the Store ignores the caller's values for these fields
 			n.Replica = "z"
 			n.Instance = 1
 		})
@@ -156,9 +156,9 @@ type narrow struct{ *shop }
 
 func (narrow) StatusRecordLimit() int { return 64 << 10 }
 
-// TestNoteFitsANarrowStore checks that Fit omits and counts the revoked certificates that exceed the store's record
+// TestRecordFitsANarrowStore checks that Fit omits and counts the revoked certificates that exceed the store's record
 // size limit, and that the rest are written.
-func TestNoteFitsANarrowStore(t *testing.T) {
+func TestRecordFitsANarrowStore(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")
 		b := y.open("b")
@@ -223,7 +223,7 @@ func TestWritesAreFew(t *testing.T) {
 	})
 }
 
-// TestStoreOutOfReach checks that a board retries at a limited rate during a store outage, keeps its cached records,
+// TestStoreOutOfReach checks that a Store retries at a limited rate during a store outage, keeps its cached records,
 // and writes pending changes once the store is back.
 func TestStoreOutOfReach(t *testing.T) {
 	inYard(t, func(y *yard) {
@@ -292,9 +292,9 @@ func TestTwinIsFound(t *testing.T) {
 	})
 }
 
-// TestD2NotesOutliveTheirReplica checks that other replicas keep a replica's last valid status record after it stops,
+// TestD2RecordsOutliveTheirReplica checks that other replicas keep a replica's last valid status record after it stops,
 // even if the stored record is deleted, corrupted or replaced by an older one.
-func TestD2NotesOutliveTheirReplica(t *testing.T) {
+func TestD2RecordsOutliveTheirReplica(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")
 		b := y.open("b")
@@ -357,9 +357,9 @@ func TestD2NotesOutliveTheirReplica(t *testing.T) {
 	})
 }
 
-// TestStrangersNotes checks that invalid records under unknown names are reported as rejected only while they are in
+// TestUnauthenticatedRecords checks that invalid records under unknown names are reported as rejected only while they are in
 // the store.
-func TestStrangersNotes(t *testing.T) {
+func TestUnauthenticatedRecords(t *testing.T) {
 	inYard(t, func(y *yard) {
 		b := y.open("b")
 		y.run(b)
@@ -384,9 +384,9 @@ func TestStrangersNotes(t *testing.T) {
 	})
 }
 
-// TestD2NotesThatAreLostArePutBack checks that a replica rewrites its own deleted or corrupt status record, and that
+// TestD2LostRecordsAreWrittenAgain checks that a replica rewrites its own deleted or corrupt status record, and that
 // another replica restores the deleted record of one that is stopped but still registered.
-func TestD2NotesThatAreLostArePutBack(t *testing.T) {
+func TestD2LostRecordsAreWrittenAgain(t *testing.T) {
 	inYard(t, func(y *yard) {
 		a := y.open("a")
 		b := y.open("b")
@@ -465,7 +465,7 @@ func TestD2AnotherLogUnderTheSameName(t *testing.T) {
 	})
 }
 
-func TestOnlyTheLastNoteOfAProcessSaysStopped(t *testing.T) {
+func TestOnlyTheLastRecordOfAProcessSaysStopped(t *testing.T) {
 	inYard(t, func(y *yard) {
 		reader := y.open("reader")
 		expect := func(when string, want bool) {

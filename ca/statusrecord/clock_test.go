@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/internal/clock/clocktest"
 )
 
-// pausing is a store whose reader is paused once, after it has got the notes.
+// pausing is a store whose reader is paused once, after it has got the records.
 type pausing struct {
 	*shop
 	pause func()

@@ -8,9 +8,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// TestD2TenThousandConsumersInANote checks that 10,000 lagging consumers encode to about 100 kB, and that trim fits
+// TestD2TenThousandConsumersInARecord checks that 10,000 lagging consumers encode to about 100 kB, and that trim fits
 // evidence into a size limit, extending Lost to cover the consumers that it drops.
-func TestD2TenThousandConsumersInANote(t *testing.T) {
+func TestD2TenThousandConsumersInARecord(t *testing.T) {
 	s := newSealer(t)
 	n := Record{Replica: "a", Seen: time.Now()}
 	empty := len(must(n.encode(s, td)))

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// A note's evidence ends with named fields, in the order of their names. Each is optional, and a reader keeps those
+// A record's evidence ends with named fields, in the order of their names. Each is optional, and a reader keeps those
 // that it does not know. So a field can be added without a new version or document format.
 const (
 	maxFields = 256

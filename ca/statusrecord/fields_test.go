@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document/wait"
 )
 
-// crowded returns a note with every field, every program and a full sample.
+// crowded returns a record with every field, every program and a full sample.
 func crowded() Record {
 	n := Record{Replica: "a", Seen: time.UnixMilli(1).UTC()}
 	e := &n.Evidence

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Limits on a note.
+// Limits on a record.
 const (
 	// MaxRevoked limits the revoked certificates. That many from one log fit in store.MaxStatusRecord bytes; some stores hold
 	// less.
@@ -53,13 +53,13 @@ type Record struct {
 	sharedBytes int      // see Shared.Bytes
 }
 
-// Stopped reports whether the replica wrote this note as it shut down.
+// Stopped reports whether the replica wrote this record as it shut down.
 func (n *Record) Stopped() bool { return n.Evidence.stopped != "" }
 
 // quiet is how long a replica must be unseen to count as stopped: the heartbeat interval plus a margin.
 const quiet = HeartbeatInterval + 30*time.Second
 
-// RunsFor returns how much longer the replica counts as running if it writes no other note, or 0 if it does not. A note
+// RunsFor returns how much longer the replica counts as running if it writes no other record, or 0 if it does not. A record
 // from the far future has an unknown age, like one from a slow clock, and does not count.
 func (n *Record) RunsFor(now time.Time) time.Duration {
 	age := now.Sub(n.Seen)
@@ -77,13 +77,13 @@ type Revoked struct {
 	Issuer     string    // ID of the certificate's issuer; empty: not known
 }
 
-// compare is the order in a note: what differs seldom comes first.
+// compare is the order in a record: what differs seldom comes first.
 func compare(a, b Revoked) int {
 	return cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.Issuer, b.Issuer),
 		cmp.Compare(a.Serial, b.Serial))
 }
 
-// sameContent reports whether two notes are equal, apart from when they were written.
+// sameContent reports whether two records are equal, apart from when they were written.
 func (n *Record) sameContent(o *Record) bool {
 	return n.Checkpoint == o.Checkpoint && n.means(o) && n.Evidence.equal(&o.Evidence)
 }
@@ -104,7 +104,7 @@ const version = 4
 
 const macBytes = 32
 
-// bound returns the input of a note's MAC. The prefix separates it from documents, which are JSON.
+// bound returns the input of a record's MAC. The prefix separates it from documents, which are JSON.
 func bound(td trust.Domain, replica string, body []byte) []byte {
 	b := []byte("chancery note\x00")
 	for _, name := range []string{td.String(), replica} {
@@ -120,7 +120,7 @@ func unhex(s string) ([]byte, bool) {
 	return b, err == nil && hex.EncodeToString(b) == s
 }
 
-// encode returns a note's stored form: the version, the fields in order, and the MAC. Numbers are uvarints.
+// encode returns a record's stored form: the version, the fields in order, and the MAC. Numbers are uvarints.
 // Certificates are grouped by revocation and issuer, and a serial omits the prefix that it shares with the previous
 // one, so that each takes about 20 bytes.
 func (n *Record) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
@@ -168,7 +168,7 @@ func (n *Record) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
 	return append(b, s.MAC(bound(td, n.Replica, b))...), nil
 }
 
-// Fit sorts and deduplicates certificates, and returns those that fit in a note in this store and the number that do
+// Fit sorts and deduplicates certificates, and returns those that fit in a record in this store and the number that do
 // not. Of duplicates it keeps the first.
 func (b *Store) Fit(all []Revoked) (fit []Revoked, omitted int) {
 	return fitInto(all, store.StatusRecordLimit(b.config.Store))
@@ -190,7 +190,7 @@ func fitInto(all []Revoked, room int) (fit []Revoked, omitted int) {
 	}
 }
 
-// restOfRecord is an upper bound on the rest of a note whose evidence lists no consumers.
+// restOfRecord is an upper bound on the rest of a record whose evidence lists no consumers.
 const restOfRecord = MaxCheckpoint + 512 + MaxLeave*(1+maxIssuer)
 
 // base returns the earliest expiry. The others are stored as offsets from it.
@@ -269,12 +269,12 @@ func shared(a, b []byte) int {
 	return n
 }
 
-// decode authenticates and decodes a replica's note. It rejects non-canonical encodings.
+// decode authenticates and decodes a replica's record. It rejects non-canonical encodings.
 func decode(data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Record, error) {
 	return decodeAfter(nil, data, s, td, replica)
 }
 
-// decodeAfter is decode for a replica's next note. It shares an unchanged packed list with the previous one, if any.
+// decodeAfter is decode for a replica's next record. It shares an unchanged packed list with the previous one, if any.
 func decodeAfter(previous *Record, data []byte, s *keys.Sealer, td trust.Domain, replica string) (*Record, error) {
 	if len(data) > store.MaxStatusRecord || len(data) < 1+macBytes {
 		return nil, fmt.Errorf("it has %d bytes; expected %d to %d", len(data), 1+macBytes, store.MaxStatusRecord)
@@ -317,7 +317,7 @@ func decodeAfter(previous *Record, data []byte, s *keys.Sealer, td trust.Domain,
 	return n, nil
 }
 
-// revoked reads the plain list of certificates, which ends a note.
+// revoked reads the plain list of certificates, which ends a record.
 func (r *reader) revoked() (all []Revoked) {
 	base := int64(r.number(maxTime))
 	least := int64(math.MaxInt64)
@@ -334,7 +334,7 @@ func (r *reader) revoked() (all []Revoked) {
 // maxTime is the last second of the year 9999, as certificates have it.
 const maxTime = 253402300799
 
-// reader reads the parts of a note. After invalid input, bad is set and all further values are zero.
+// reader reads the parts of a record. After invalid input, bad is set and all further values are zero.
 type reader struct {
 	rest []byte
 	bad  bool

@@ -87,7 +87,7 @@ func settledOf(n int) (all []uint64) {
 }
 
 // Every field of a status record survives a round trip. It cannot be read as another replica's, or with another key.
-func TestNoteSurvives(t *testing.T) {
+func TestRecordSurvives(t *testing.T) {
 	s := newSealer(t)
 	for name, n := range map[string]Record{"all": sample(), "nothing": {Replica: "a", Seen: time.UnixMilli(0).UTC()}, "many": {Replica: "a", Seen: time.UnixMilli(1).UTC(), Revoked: many(1000, 3)}} {
 		data := must(n.encode(s, td))
@@ -120,7 +120,7 @@ func TestNoteSurvives(t *testing.T) {
 func errOf(_ *Record, err error) error { return err }
 
 // One replica's status record has room for as many certificates as all CRLs can list.
-func TestNoteHasRoomForALog(t *testing.T) {
+func TestRecordHasRoomForALog(t *testing.T) {
 	n := Record{Replica: "a", Seen: time.Now(), Checkpoint: strings.Repeat("x", MaxCheckpoint), Revoked: many(MaxRevoked, 100)}
 	data := must(n.encode(newSealer(t), td))
 	t.Logf("%d certificates: %d bytes", len(n.Revoked), len(data))
@@ -129,9 +129,9 @@ func TestNoteHasRoomForALog(t *testing.T) {
 	}
 }
 
-// TestNoteThatIsTooSmall checks that fitInto counts the certificates that do not fit, drops duplicates, and returns a
+// TestStatusRecordThatIsTooSmall checks that fitInto counts the certificates that do not fit, drops duplicates, and returns a
 // list that encodes within the size limit.
-func TestNoteThatIsTooSmall(t *testing.T) {
+func TestStatusRecordThatIsTooSmall(t *testing.T) {
 	s := newSealer(t)
 	wide := many(MaxRevoked, MaxRevoked) // a revocation for each
 	for i := range wide {
@@ -156,8 +156,8 @@ func TestNoteThatIsTooSmall(t *testing.T) {
 	}
 }
 
-// TestNoteRefusesToSay checks that encode rejects malformed, unsorted and oversized status records.
-func TestNoteRefusesToSay(t *testing.T) {
+// TestInvalidRecordsAreNotWritten checks that encode rejects malformed, unsorted and oversized status records.
+func TestInvalidRecordsAreNotWritten(t *testing.T) {
 	s := newSealer(t)
 	for name, change := range map[string]func(*Record){
 		"order":              func(n *Record) { slices.Reverse(n.Revoked) },
@@ -196,7 +196,7 @@ func TestNoteRefusesToSay(t *testing.T) {
 
 func errOfEncode(_ []byte, err error) error { return err }
 
-func TestNotesOfUnknownVersionsAreRejected(t *testing.T) {
+func TestRecordsOfUnknownVersionsAreRejected(t *testing.T) {
 	s := newSealer(t)
 	for _, v := range []byte{1, version + 1} {
 		body := []byte{v, 1, 2, 3}
@@ -209,7 +209,7 @@ func TestNotesOfUnknownVersionsAreRejected(t *testing.T) {
 
 // No stored data causes a panic. An accepted record has exactly one encoding, and none is accepted without the sealing
 // key.
-func FuzzNote(f *testing.F) {
+func FuzzRecord(f *testing.F) {
 	s := newSealer(f)
 	for _, n := range []Record{sample(), {Replica: "a", Seen: time.UnixMilli(0)}, {Replica: "a", Seen: time.UnixMilli(5), Revoked: many(20, 3), Evidence: Evidence{Behind: behindOf(5), Settled: settledOf(3)}}} {
 		data := must(n.encode(s, td))

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// MaxPacked limits the revoked certificates of a note with a packed list.
+	// MaxPacked limits the revoked certificates of a record with a packed list.
 	MaxPacked = 300_000
 
 	keyContext  = "serial key of a status record"
@@ -29,15 +29,15 @@ const (
 	packedOverhead = 128
 )
 
-// Shared is a list of revoked certificates that fits into a note.
+// Shared is a list of revoked certificates that fits into a record.
 type Shared struct {
 	Revoked []Revoked
 	Omitted int // how many more did not fit
-	Bytes   int // of Revoked in a note; see Store.Limit
+	Bytes   int // of Revoked in a record; see Store.Limit
 	packed  *packing
 }
 
-// Share sets a note's revoked certificates.
+// Share sets a record's revoked certificates.
 func (n *Record) Share(s Shared) {
 	n.Revoked = s.Revoked
 	n.Omitted = uint64(s.Omitted)
@@ -54,7 +54,7 @@ type packing struct {
 	sum   [sha256.Size]byte // of a list that was read: identifies its stored form
 }
 
-// packing returns nil unless the note's list is packed.
+// packing returns nil unless the record's list is packed.
 func (n *Record) packing() *packing {
 	if n.packed != nil && identical(n.packed.all, n.Revoked) {
 		return n.packed
@@ -64,7 +64,7 @@ func (n *Record) packing() *packing {
 
 func identical(a, b []Revoked) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }
 
-// Limit returns the bytes that a note in this store has for revoked certificates and consumers together.
+// Limit returns the bytes that a record in this store has for revoked certificates and consumers together.
 func (b *Store) Limit() int { return store.StatusRecordLimit(b.config.Store) - restOfRecord }
 
 // Pack is like Fit. If the list is long and key is not nil, it stores the serials that were generated with that key in
@@ -80,7 +80,7 @@ func (b *Store) Pack(all []Revoked, key *[32]byte) Shared {
 		}
 	}
 	fit, omitted := b.Fit(all)
-	plain, _ := appendRevoked(nil, fit, base(fit)) // writing the note reports an error
+	plain, _ := appendRevoked(nil, fit, base(fit)) // writing the record reports an error
 	return Shared{Revoked: fit, Omitted: omitted, Bytes: len(plain)}
 }
 
@@ -185,7 +185,7 @@ func (p *packing) append(b []byte, s *keys.Sealer) []byte {
 
 var errMalformed = errors.New("it is malformed")
 
-// packed reads the rest of a note with a packed list. It returns known, which may be nil, if that is the same.
+// packed reads the rest of a record with a packed list. It returns known, which may be nil, if that is the same.
 func (r *reader) packed(s *keys.Sealer, known *packing) (*packing, error) {
 	key, err := s.Open(r.take(int(r.number(packedOverhead))), keyContext)
 	if err != nil || r.bad || len(key) != len(serials.Key{}) {

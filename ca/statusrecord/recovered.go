@@ -9,9 +9,9 @@ import (
 )
 
 // KeepRevoked keeps the certificates on the CRLs that the replicas had found before the recovery from a theft. former
-// has the stolen sealing keys, which their notes need. Call it before the first write.
+// has the stolen sealing keys, which their records need. Call it before the first write.
 //
-// The thief may have written such a note, so only its revoked certificates are taken, and only once. Its log does not
+// The thief may have written such a record, so only its revoked certificates are taken, and only once. Its log does not
 // count as searched.
 func (b *Store) KeepRevoked(ctx context.Context, former *keys.Sealer, d *document.Document) error {
 	c := b.config

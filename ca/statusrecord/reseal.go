@@ -6,13 +6,13 @@ import (
 	"fmt"
 )
 
-// Reseal prepares the notes for the removal of all sealing keys but the primary one. It rewrites the notes of replicas
+// Reseal prepares the records for the removal of all sealing keys but the primary one. It rewrites the records of replicas
 // that are not in live, and fails if a live replica still uses another key.
 func (b *Store) Reseal(ctx context.Context, live []string) error {
 	b.mu.Lock()
 	ready := b.ready
 	b.mu.Unlock()
-	if !ready { // the stored note is still that of the previous process
+	if !ready { // the stored record is still that of the previous process
 		return errors.New("this server has just started and is still reading its logs; try again shortly")
 	}
 	if err := b.Write(ctx); err != nil {

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// A server with a large log searches it for a while before its first note. A restart would only repeat that.
-func TestResealAsksToWaitForTheFirstNote(t *testing.T) {
+// A server with a large log searches it for a while before its first record. A restart would only repeat that.
+func TestResealAsksToWaitForTheFirstRecord(t *testing.T) {
 	inYard(t, func(y *yard) {
 		b := Open(y.open("a").config)
 		if err := b.Reseal(y.ctx, []string{"a"}); err == nil || !strings.Contains(err.Error(), "try again shortly") {

@@ -215,7 +215,7 @@ func (p *program) stop() {
 	p.cmd.Process.Signal(syscall.SIGTERM)
 	select {
 	case <-p.done:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		p.t.Fatalf("it does not end:\n%s", p.out)
 	}
 }
@@ -237,9 +237,9 @@ func (s *site) readiness() string {
 // until waits for a condition.
 func (s *site) until(what string, ok func() bool, now func() string) {
 	s.t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); !ok(); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			s.t.Fatalf("not within %s: %s; it is: %s", patience, what, now())
+			s.t.Fatalf("not within %s: %s; it is: %s", waitTimeout, what, now())
 		}
 	}
 }
@@ -265,7 +265,7 @@ func (s *site) refuses() string {
 	p := s.start("server", "-c", "server.yaml")
 	select {
 	case <-p.done:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		s.t.Fatalf("the server runs:\n%s", p.out)
 	}
 	if p.cmd.ProcessState.Success() {

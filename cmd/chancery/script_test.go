@@ -52,19 +52,19 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// patience is the timeout of the script commands that poll. It allows for a busy machine.
-const patience = process.Timeout
+// waitTimeout is the timeout of the script commands that poll. It allows for a busy machine.
+const waitTimeout = process.Timeout
 
 // until runs a program again and again until it succeeds, or with ! until it fails; its output is that of the last run.
 func until(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) == 0 {
 		ts.Fatalf("usage: [!] until PROGRAM ARGS...")
 	}
-	for deadline := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(100 * time.Millisecond) {
 		if err := ts.Exec(args[0], args[1:]...); (err != nil) == neg {
 			return
 		} else if time.Now().After(deadline) {
-			ts.Fatalf("%s: not within %s: %v", strings.Join(args, " "), patience, err)
+			ts.Fatalf("%s: not within %s: %v", strings.Join(args, " "), waitTimeout, err)
 		}
 	}
 }
@@ -89,13 +89,13 @@ func grepFile(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: grepfile PATTERN FILE")
 	}
 	pattern := regexp.MustCompile("(?m)" + args[0])
-	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(20 * time.Millisecond) {
 		data, err := os.ReadFile(ts.MkAbs(args[1]))
 		if err == nil && pattern.Match(data) {
 			return
 		}
 		if time.Now().After(deadline) {
-			ts.Fatalf("%s has no %q within %s: %v\n%s", args[1], args[0], patience, err, data)
+			ts.Fatalf("%s has no %q within %s: %v\n%s", args[1], args[0], waitTimeout, err, data)
 		}
 	}
 }
@@ -107,7 +107,7 @@ func metric(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	pattern := regexp.MustCompile("(?m)" + args[0])
 	var last string
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 		addrs, err := os.ReadFile(ts.MkAbs(args[1]))
 		if err != nil {
 			continue
@@ -123,7 +123,7 @@ func metric(ts *testscript.TestScript, neg bool, args []string) {
 			return
 		}
 	}
-	ts.Fatalf("no metric %q within %s:\n%s", args[0], patience, last)
+	ts.Fatalf("no metric %q within %s:\n%s", args[0], waitTimeout, last)
 }
 
 // unixSocket opens a socket that accepts connections and never answers, until the script ends. The first connection

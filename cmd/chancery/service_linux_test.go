@@ -63,7 +63,7 @@ func TestEveryServiceSurvivesItsLogReaderAndSIGHUP(t *testing.T) {
 		os.Exit(execute(t.Context(), root, args, nil, os.Stdout, os.Stderr))
 	}
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for name := range services {
 		for _, closed := range []bool{false, true} {

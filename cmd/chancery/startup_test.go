@@ -9,7 +9,7 @@ import (
 )
 
 // Every agent on every node keeps what the packages of this binary allocate during initialization, whether or not it
-// uses them. Large values belong behind sync.OnceValue or package pattern.
+// uses them. Large values belong behind sync.OnceValue or text.Pattern.
 func TestPackagesAllocateLittleAtStartup(t *testing.T) {
 	const limit = 200_000                      // bytes
 	cmd := exec.Command("chancery", "version") // TestMain puts it on the path

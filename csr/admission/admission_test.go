@@ -458,7 +458,7 @@ func (r *arrivals) addExpiring(node, identity, name string, left time.Duration) 
 
 // With each caller on its own node, SVIDs that expire soon are admitted first, then callers with no SVID or an expired
 // one, then the rest.
-func TestD19WhatEndsFirstComesFirst(t *testing.T) {
+func TestD19TheFirstToExpireComesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := New(Config{MaxInFlight: 1, MaxWait: time.Hour})
 		a.acquire(t.Context(), "holder", "holder")

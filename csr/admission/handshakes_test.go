@@ -93,7 +93,7 @@ func TestD19HandshakesAtOnceAreBounded(t *testing.T) {
 }
 
 // A client that sends nothing, or stalls in mid-handshake, occupies no slot.
-func TestD19SilentConnectionsTakeNoPlace(t *testing.T) {
+func TestD19SilentConnectionsTakeNoSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(HandshakeConfig{AtOnce: 1}, time.Millisecond)
 		var silent []net.Conn
@@ -191,7 +191,7 @@ func TestD19BegunBeforeNew(t *testing.T) {
 }
 
 // A failed handshake releases its slot, and clones share the same slots.
-func TestFailedHandshakesGiveTheirPlaceBack(t *testing.T) {
+func TestFailedHandshakesReleaseTheirSlot(t *testing.T) {
 	w := newWorld(HandshakeConfig{AtOnce: 1}, 0)
 	w.TransportCredentials = credentials.NewTLS(nil) // for Clone
 	for range 3 {

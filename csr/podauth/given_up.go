@@ -54,8 +54,8 @@ func (w *podWatch) givenUp(name string, now time.Time) bool {
 
 func isCurrent(lag time.Duration, listed bool) bool { return listed && lag <= maxNodeLag }
 
-// noteCaller records that a node is in use, in case neither watch has shown that yet.
-func (w *podWatch) noteCaller(node string) {
+// recordCaller records that a node is in use, in case neither watch has shown that yet.
+func (w *podWatch) recordCaller(node string) {
 	w.mu.RLock()
 	_, exists := w.nodes[node]
 	n := w.byNode[node]

@@ -202,7 +202,7 @@ func TestNodesMayBeForbidden(t *testing.T) {
 func TestCallersWithoutANodeTakeBoundedMemory(t *testing.T) {
 	w := newPodWatch("Kubernetes", &Client{}, nil)
 	for i := range 2 * maxAwaited {
-		w.noteCaller(fmt.Sprint("node-", i))
+		w.recordCaller(fmt.Sprint("node-", i))
 	}
 	if len(w.awaited) != maxAwaited {
 		t.Errorf("%d names are kept", len(w.awaited))

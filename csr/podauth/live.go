@@ -53,7 +53,7 @@ func (c *Cluster) checkPod(ctx context.Context, caller *csr.Caller, now time.Tim
 		return err
 	}
 	caller.Node = p.Node
-	c.pods.noteCaller(p.Node)
+	c.pods.recordCaller(p.Node)
 	return nil
 }
 
@@ -164,7 +164,7 @@ func (c *Cluster) Alive(ctx context.Context, namespace, account, node string, ha
 	if err := p.check(account, node, now); err != nil {
 		return err
 	}
-	c.pods.noteCaller(p.Node)
+	c.pods.recordCaller(p.Node)
 	return c.accounts.check(ctx, namespace, account, "")
 }
 

@@ -371,7 +371,7 @@ func resolveLinks(path string) string {
 // maxClockSkew is how far in the future a timestamp may be, to allow for network file systems.
 const maxClockSkew = 5 * time.Minute
 
-// checkClock reports timestamps in the future. Package checkup reports certificates that are not yet valid.
+// checkClock reports timestamps in the future. Package health reports certificates that are not yet valid.
 func (e *exam) checkClock(context.Context) {
 	c := e.settings.Config
 	for _, path := range []string{c.State.SQLite, c.State.SQLite + "-wal", e.settings.Store().MarkFile(), c.AuditLog,

@@ -68,7 +68,7 @@ func TestReplaceIsTheOldOneOrTheNewOne(t *testing.T) {
 		})
 }
 
-func TestPlaceIsWholeAndReplacesNothing(t *testing.T) {
+func TestCreateNewIsAtomicAndReplacesNothing(t *testing.T) {
 	eachFault(t, func(dir string) error { return durable.CreateNew(filepath.Join(dir, "g"), []byte("new one"), 0o600) },
 		func(t *testing.T, name, dir string, ended bool, err error) {
 			switch got := content(t, filepath.Join(dir, "g")); {
@@ -83,7 +83,7 @@ func TestPlaceIsWholeAndReplacesNothing(t *testing.T) {
 		})
 }
 
-func TestFoldersAreDurable(t *testing.T) {
+func TestDirectoriesAreDurable(t *testing.T) {
 	eachFault(t, func(dir string) error {
 		if err := durable.MakeDirs(filepath.Join(dir, "a", "b")); err != nil {
 			return err
@@ -150,9 +150,9 @@ func TestModelFindsWhatIsNotSynced(t *testing.T) {
 	}
 }
 
-// TestInjectConcernsItsFolderOnly checks that an injected fault affects only its own directory, and only until it is
+// TestInjectConcernsItsDirectoryOnly checks that an injected fault affects only its own directory, and only until it is
 // removed.
-func TestInjectConcernsItsFolderOnly(t *testing.T) {
+func TestInjectConcernsItsDirectoryOnly(t *testing.T) {
 	dir := t.TempDir()
 	a := filepath.Join(dir, "a")
 	b := filepath.Join(dir, "ab")

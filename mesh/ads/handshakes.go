@@ -19,7 +19,7 @@ import (
 )
 
 // A proxy reports its mutual TLS handshakes to the agent, which pauses a rotation when a peer that worked begins to
-// fail; see package proxytls. Envoy has no log of upstream connections, so their requests stand for them.
+// fail; see package mesh/handshakes. Envoy has no log of upstream connections, so their requests stand for them.
 
 // Conditions on an outbound request or connection, in CEL.
 const (

@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// Topics subscribes to the parts of the mesh that proxies use. Hold starts a subscription, and exactly one Release
+// Topics subscribes to the parts of the mesh that proxies use. Subscribe starts a subscription, and exactly one Release
 // ends it.
 type Topics interface {
 	Subscribe(mesh.Topic)

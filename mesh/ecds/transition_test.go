@@ -159,7 +159,7 @@ func (m *model) admits(q policytest.Query, now time.Time) bool {
 
 // While a proxy moves between two policy sets, one filter at a time in any order, it allows nothing that both deny, and
 // denies nothing that both allow.
-func TestPassage(t *testing.T) {
+func TestTransition(t *testing.T) {
 	now := time.Now()
 	tokens, err := policytest.NewTokens(now)
 	must(t, err)
@@ -240,9 +240,9 @@ func providers(s *policy.Set) bool {
 	return slices.ContainsFunc(s.Authorizations, func(a *policy.Authorization) bool { return a.Action == policy.Custom })
 }
 
-// TestPassageOfDeny checks that when a DENY policy is replaced by an ALLOW policy, or the reverse, the new rule is
+// TestTransitionOfDeny checks that when a DENY policy is replaced by an ALLOW policy, or the reverse, the new rule is
 // added before the old one is removed.
-func TestPassageOfDeny(t *testing.T) {
+func TestTransitionOfDeny(t *testing.T) {
 	set := func(text string) *policy.Set { return setOf(1, text) }
 	m := newModel(t, rand.New(rand.NewPCG(1, 1)), httpChain)
 	m.enforce(set("DENY a"), func() {})
@@ -258,9 +258,9 @@ func TestPassageOfDeny(t *testing.T) {
 	eq(t, "and back", strings.Join(seen, ", "), "1 1, 1 0")
 }
 
-// TestPassageOfRejected checks that a proxy that rejects the new ALLOW filter keeps its old DENY rules until it accepts
+// TestTransitionOfRejected checks that a proxy that rejects the new ALLOW filter keeps its old DENY rules until it accepts
 // a later update, and that its other filter chains are not blocked.
-func TestPassageOfRejected(t *testing.T) {
+func TestTransitionOfRejected(t *testing.T) {
 	for _, chain := range [][]string{httpChain, append(slices.Clone(httpChain), envoy.TCPDeny, envoy.TCPAllow, envoy.HTTPDeny+"@8080", envoy.HTTPAllow+"@8080")} {
 		m := newModel(t, rand.New(rand.NewPCG(1, 1)), chain)
 		rules := func() string {
@@ -311,7 +311,7 @@ func TestPassageOfRejected(t *testing.T) {
 
 // A proxy that never acknowledges still gets the remaining steps, and blocks no other proxy. No state remains after it
 // disconnects.
-func TestPassageEnds(t *testing.T) {
+func TestTransitionEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nothing := func() {}
 		for _, who := range []string{"is mute", "goes"} {
@@ -435,9 +435,9 @@ func TestSameVersionAgain(t *testing.T) {
 	})
 }
 
-// TestPassageWaitsForNames checks that a transition still waits for a filter that the proxy resubscribes to midway,
+// TestTransitionWaitsForNames checks that a transition still waits for a filter that the proxy resubscribes to midway,
 // because the proxy keeps using the old version.
-func TestPassageWaitsForNames(t *testing.T) {
+func TestTransitionWaitsForNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newModel(t, rand.New(rand.NewPCG(1, 1)), httpChain)
 		nothing := func() {}
@@ -459,9 +459,9 @@ func TestPassageWaitsForNames(t *testing.T) {
 	})
 }
 
-// TestPassageOfTokens checks that all requests are temporarily denied when a transition both enables JWT verification
+// TestTransitionOfTokens checks that all requests are temporarily denied when a transition both enables JWT verification
 // and changes rules that read claims.
-func TestPassageOfTokens(t *testing.T) {
+func TestTransitionOfTokens(t *testing.T) {
 	reads := func(generation uint64, action string) *policy.Set {
 		s := setOf(generation, action+" a")
 		s.Authorizations[0].Rules[0].From[0][0].Field = policy.FieldRequestPrincipal

@@ -37,7 +37,7 @@ type failure struct {
 	since time.Time
 }
 
-func (f *failure) note(err error, now time.Time) (news bool) {
+func (f *failure) record(err error, now time.Time) (news bool) {
 	news = (err == nil) != (f.err == nil)
 	if err != nil && f.err == nil {
 		f.since = now

@@ -327,8 +327,8 @@ func TestTwice(t *testing.T) {
 	}
 }
 
-// TestStrangersAreNotAnswered checks that the admin RPCs reject unauthenticated callers.
-func TestStrangersAreNotAnswered(t *testing.T) {
+// TestUnauthenticatedCallersAreNotAnswered checks that the admin RPCs reject unauthenticated callers.
+func TestUnauthenticatedCallersAreNotAnswered(t *testing.T) {
 	w := newWorld(t, &Config{}, nil)
 	if _, err := w.ListPolicies(t.Context(), &chanceryv1.ListPoliciesRequest{}); status.Code(err) != codes.PermissionDenied {
 		t.Error(err)

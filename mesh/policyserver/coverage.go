@@ -139,7 +139,7 @@ func (d *Controller) survey() *survey {
 			if g == nil {
 				g = &members{cohort: c}
 				groups[c] = g
-				s.noteEnvoy(c)
+				s.recordEnvoy(c)
 				if c.enforcer != dataplane.None {
 					s.meshed[[2]string{cluster, p.Namespace}] = true
 				}

@@ -2,7 +2,7 @@
 // serves the admission webhook and the policy admin RPCs.
 //
 // A cluster's agents get nothing until its sources have synced, because a partial set could lack a denial. Package
-// policy decides what an object means, and package scoped which cluster's objects apply.
+// policy decides what an object means, and package policy/percluster which cluster's objects apply.
 //
 // A workload beyond its namespace's quota, and a machine's workload without a WorkloadEntry, gets a denial instead of a
 // set. An agent that kept its previous set would miss new denials.

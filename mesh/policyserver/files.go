@@ -35,7 +35,7 @@ type FilesConfig struct {
 }
 
 // Watcher reports new, changed and removed files. It polls, which also sees Kubernetes' symlink swaps. An unreadable or
-// rejected file does not count as removed: its last contents stay in effect, and Trouble reports it.
+// rejected file does not count as removed: its last contents stay in effect, and Failure reports it.
 type Watcher struct {
 	config  FilesConfig
 	polling sync.Mutex // held while files are read and reported
@@ -139,7 +139,7 @@ func (w *Watcher) Poll() (told bool) {
 		news, err := w.read(sources[name].Source, f, manifests.MaxBytes-bytes+before)
 		bytes += f.size - before
 		told = told || news
-		w.note(name, err)
+		w.record(name, err)
 		synced = synced && f.taken
 		if err != nil && sources[name].Builds() {
 			bad[f.path] = true // a new kustomization replaces the plain files only once it builds
@@ -170,7 +170,7 @@ func (w *Watcher) list() (sources map[string]found, bad map[string]bool) {
 			count, err = manifests.Count(count, path, all)
 		}
 		if err != nil || len(all) != 1 || all[0].Name != path { // reading the file reveals any error
-			w.note(path, err)
+			w.record(path, err)
 		}
 		if err != nil {
 			bad[path] = true
@@ -247,8 +247,8 @@ func printOf(name string) fingerprint {
 	return p
 }
 
-// note records the error of a path, and logs changes.
-func (w *Watcher) note(path string, err error) {
+// record records the error of a path, and logs changes.
+func (w *Watcher) record(path string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	was := w.failures[path]

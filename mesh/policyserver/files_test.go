@@ -131,9 +131,9 @@ func TestLastGood(t *testing.T) {
 	}
 }
 
-// TestTroubleLastsAsLongAsItsCause checks that a failure is reported for as long as its cause persists, also for a file
+// TestFailureLastsAsLongAsItsCause checks that a failure is reported for as long as its cause persists, also for a file
 // that is configured directly, and is cleared when the file returns unchanged.
-func TestTroubleLastsAsLongAsItsCause(t *testing.T) {
+func TestFailureLastsAsLongAsItsCause(t *testing.T) {
 	p := newPlace(t)
 	must := func(errs ...error) {
 		t.Helper()
@@ -162,9 +162,9 @@ func TestTroubleLastsAsLongAsItsCause(t *testing.T) {
 	p.look(false, "not a regular file", all...)
 }
 
-// TestSwappedFolders checks that the watcher detects the symlink swap that updates a ConfigMap volume, even if file
+// TestSwappedDirectories checks that the watcher detects the symlink swap that updates a ConfigMap volume, even if file
 // sizes and modification times stay the same.
-func TestSwappedFolders(t *testing.T) {
+func TestSwappedDirectories(t *testing.T) {
 	p := newPlace(t)
 	p.write(p.file, "x")
 	at := time.Now().Add(-time.Hour)

@@ -103,8 +103,8 @@ func (s *survey) leftToIstio(cluster, namespace string) bool {
 	return s.withIstio[at] && !s.withAgent[at]
 }
 
-// noteEnvoy records a pod's proxy for leftToIstio.
-func (s *survey) noteEnvoy(c cohort) {
+// recordEnvoy records a pod's proxy for leftToIstio.
+func (s *survey) recordEnvoy(c cohort) {
 	for _, at := range [][2]string{{c.cluster, c.Namespace}, {c.cluster, s.mesh.root}} {
 		s.withIstio[at] = s.withIstio[at] || c.enforcer == dataplane.Istio
 		s.withAgent[at] = s.withAgent[at] || c.enforcer.HasAgent()

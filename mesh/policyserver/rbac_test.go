@@ -89,10 +89,10 @@ func (c *testCluster) allow(rules int) {
 	c.must(err)
 }
 
-// TestRights checks three levels of RBAC permissions. With none, no policies are served and the missing permissions are
+// TestPermissions checks three levels of RBAC permissions. With none, no policies are served and the missing permissions are
 // reported. With read access, policies are watched and failed status writes are reported. With the rules of
 // deploy/kubernetes/policy/rbac.yaml, statuses are written.
-func TestRights(t *testing.T) {
+func TestPermissions(t *testing.T) {
 	c := newCluster(t)
 	authzs := c.dynamic.Resource(schema.GroupVersionResource{Group: "security.istio.io", Version: "v1", Resource: "authorizationpolicies"}).Namespace("default")
 	w := newWorldOf(t, &Config{Clusters: []ClusterConfig{{Name: "east"}}}, []clusters.Config{{Name: "east", Kubeconfig: c.kubeconfig}})

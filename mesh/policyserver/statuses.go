@@ -78,7 +78,7 @@ func (r *reader) keepStatuses(
 func (r *reader) note(failed *failure, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if failed.note(err, time.Now()) && err != nil {
+	if failed.record(err, time.Now()) && err != nil {
 		r.controller.env.Logger.Warn("cannot write policy statuses; retrying", "cluster", r.name, "reason", err.Error())
 	}
 }

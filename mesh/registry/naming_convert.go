@@ -47,9 +47,9 @@ func convertForNaming(kind naming.Kind, o any) (naming.Object, error) {
 			Ended: o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed, Labels: naming.LabelsOf(o.Labels),
 		}, nil
 	case *corev1.Service:
-		return NamingService(o), nil
+		return namingService(o), nil
 	case *discoveryv1.EndpointSlice:
-		return NamingSlice(o), nil
+		return namingSlice(o), nil
 	case *customObject:
 		if kind == naming.KindEntry {
 			return entryOf(o), nil
@@ -65,8 +65,8 @@ func pairOf(all []netip.Addr) (pair [2]netip.Addr) {
 	return pair
 }
 
-// NamingService extracts the fields that naming needs from a Service.
-func NamingService(o *corev1.Service) *naming.Service {
+// namingService extracts the fields that naming needs from a Service.
+func namingService(o *corev1.Service) *naming.Service {
 	return &naming.Service{
 		Namespace: o.Namespace, Name: o.Name, External: o.Spec.Type == corev1.ServiceTypeExternalName,
 		Selector: naming.LabelsOf(o.Spec.Selector),
@@ -74,8 +74,8 @@ func NamingService(o *corev1.Service) *naming.Service {
 	}
 }
 
-// NamingSlice extracts the fields that naming needs from an EndpointSlice.
-func NamingSlice(o *discoveryv1.EndpointSlice) *naming.Slice {
+// namingSlice extracts the fields that naming needs from an EndpointSlice.
+func namingSlice(o *discoveryv1.EndpointSlice) *naming.Slice {
 	out := &naming.Slice{Namespace: o.Namespace, Name: o.Name, Service: o.Labels[discoveryv1.LabelServiceName]}
 	for i := range o.Endpoints {
 		target := o.Endpoints[i].TargetRef

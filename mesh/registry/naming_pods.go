@@ -7,16 +7,16 @@ import (
 
 func followPods(c NamingConfig) *podwatch.Follower {
 	return c.Pods.Subscribe("secure naming", podwatch.Needs{Labels: true}, podwatch.Handler{
-		Put: func(p *podwatch.Pod) { c.Cluster.Put(NamingPods(p)[0]) },
+		Put: func(p *podwatch.Pod) { c.Cluster.Put(namingPods(p)[0]) },
 		Drop: func(p *podwatch.Pod) {
 			c.Cluster.Drop(naming.Key{Kind: naming.KindPod, Namespace: p.Namespace, Name: p.Name})
 		},
-		Replace: func(all []*podwatch.Pod) { c.Cluster.Replace(naming.KindPod, NamingPods(all...)) },
+		Replace: func(all []*podwatch.Pod) { c.Cluster.Replace(naming.KindPod, namingPods(all...)) },
 	})
 }
 
-// NamingPods extracts the fields that naming needs from the records of pods.
-func NamingPods(pods ...*podwatch.Pod) []naming.Object {
+// namingPods extracts the fields that naming needs from the records of pods.
+func namingPods(pods ...*podwatch.Pod) []naming.Object {
 	all := make([]naming.Object, len(pods))
 	labels := map[*podwatch.Template]naming.Labels{}
 	for i, p := range pods {

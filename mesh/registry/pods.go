@@ -246,7 +246,7 @@ func (s *podSet) change(name Name, p *podwatch.Pod) {
 	}
 	for _, one := range affected {
 		if now := s.get(Name{one.Namespace, one.Name}); now != nil {
-			to.Put(NamingPods(now)[0])
+			to.Put(namingPods(now)[0])
 		} else {
 			to.Drop(naming.Key{Kind: naming.KindPod, Namespace: one.Namespace, Name: one.Name})
 		}
@@ -278,7 +278,7 @@ func (s *podSet) replace(all []*podwatch.Pod) {
 		s.set(Name{p.Namespace, p.Name}, p)
 	}
 	if to := r.namingOf(s.cluster, Pods); to != nil {
-		to.Replace(naming.KindPod, NamingPods(s.all()...))
+		to.Replace(naming.KindPod, namingPods(s.all()...))
 	}
 }
 

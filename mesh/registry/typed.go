@@ -34,10 +34,10 @@ func decodeTyped(cluster string, kind *Kind, in metav1.Object) *Object {
 	switch in := in.(type) {
 	case *discoveryv1.EndpointSlice:
 		o.Value, o.Errors = sliceOf(o, in)
-		o.named = NamingSlice(in)
+		o.named = namingSlice(in)
 	case *corev1.Service:
 		o.Value, o.Errors = serviceOf(&in.Spec)
-		o.named = NamingService(in)
+		o.named = namingService(in)
 	}
 	return o.finish(nil)
 }

@@ -48,16 +48,16 @@ func WaypointFilters() (*listenerv3.ListenerFilter, []*listenerv3.Filter) {
 	return l.ListenerFilters[0], l.DefaultFilterChain.Filters
 }
 
-// AdaptToWaypoint makes principals test the caller in the header, where they test a certificate or the connection's source.
-func AdaptToWaypoint(all ...*rbacv3.Principal) {
+// adaptToWaypoint makes principals test the caller in the header, where they test a certificate or the connection's source.
+func adaptToWaypoint(all ...*rbacv3.Principal) {
 	for _, p := range all {
 		switch id := p.GetIdentifier().(type) {
 		case *rbacv3.Principal_AndIds:
-			AdaptToWaypoint(id.AndIds.GetIds()...)
+			adaptToWaypoint(id.AndIds.GetIds()...)
 		case *rbacv3.Principal_OrIds:
-			AdaptToWaypoint(id.OrIds.GetIds()...)
+			adaptToWaypoint(id.OrIds.GetIds()...)
 		case *rbacv3.Principal_NotId:
-			AdaptToWaypoint(id.NotId)
+			adaptToWaypoint(id.NotId)
 		case *rbacv3.Principal_Authenticated_:
 			p.Identifier = &rbacv3.Principal_Any{Any: true} // every caller has used TLS
 			if name := id.Authenticated.GetPrincipalName(); name != nil {

@@ -222,7 +222,7 @@ func TestARotationThatCutsOffAKnownProgramIsRefused(t *testing.T) {
 	})
 }
 
-func TestACrossCertificateEndsBeforeItsSigner(t *testing.T) {
+func TestACrossCertificateExpiresBeforeItsSigner(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newCrossWorld(t, func(c *authority.Config) { c.IssuerTTL = c.RootTTL })
 		old := w.root()

@@ -26,7 +26,7 @@ type Config struct {
 	Domain        trust.Domain
 	Authority     *authority.Manager
 	StatusRecords func() []statusrecord.Record // see phases.Evidence
-	Changed       func() <-chan struct{}       // closed when Notes changes; called before Notes
+	Changed       func() <-chan struct{}       // closed when StatusRecords changes; called before StatusRecords
 	Floor         time.Duration                // see phases.Evidence
 	// Propagation is how long roots published in Kubernetes take to reach pods. It raises Floor, unless the old root
 	// is stolen or has a deadline.

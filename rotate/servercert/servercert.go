@@ -30,7 +30,7 @@ type Manager struct {
 	rotator *rotate.Rotator
 }
 
-// New returns a keeper, which has no certificate until it runs.
+// New returns a rotator, which has no certificate until it runs.
 func New(c Config) *Manager {
 	k := &Manager{config: c}
 	k.rotator = rotate.NewRotator(rotate.RotatorConfig{
@@ -57,7 +57,7 @@ func (k *Manager) Issue(ctx context.Context, key crypto.Signer) (rotate.Issued, 
 	return k.issueBy(ctx, issuer, key)
 }
 
-// wrongKeyType makes the keeper of the server's certificate generate a key of this type.
+// wrongKeyType makes the rotator of the server's certificate generate a key of this type.
 type wrongKeyType ca.KeyType
 
 func (t wrongKeyType) Error() string   { return "the issuer needs a key of type " + string(t) }

@@ -20,10 +20,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestLatestEnd checks the estimate of a rotation's latest completion: the deadline of the current phase's gates plus
+// TestLatestExpiry checks the estimate of a rotation's latest completion: the deadline of the current phase's gates plus
 // the maximum durations of the later phases. There is no estimate if an open gate has no deadline or the rotation is
 // paused.
-func TestLatestEnd(t *testing.T) {
+func TestLatestExpiry(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	plan := []controller.PlannedPhase{
 		{Phase: document.PhasePrepare}, {Phase: document.PhaseDistribute, Most: time.Hour}, {Phase: document.PhaseActivate, Most: time.Minute}, {Phase: document.PhaseReissue, Most: time.Hour},

@@ -156,9 +156,9 @@ func TestStatusSaysWhatThePartsSay(t *testing.T) {
 	}
 }
 
-// TestD14StatusIsNotedOnceAnHour checks that status calls are audited at most once an hour per actor, and that status
+// TestD14StatusIsAuditedOnceAnHour checks that status calls are audited at most once an hour per actor, and that status
 // still works, and reports the problem, when the audit log has been moved or cannot be written.
-func TestD14StatusIsNotedOnceAnHour(t *testing.T) {
+func TestD14StatusIsAuditedOnceAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := parts(t)
 		r := NewReporter(c)

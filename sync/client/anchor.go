@@ -33,7 +33,7 @@ const (
 	maxPinnedFile = 2*trust.MaxSignedBundle + 64<<10
 )
 
-// PinnedTrustConfig configures an Anchor.
+// PinnedTrustConfig configures a PinnedTrust.
 type PinnedTrustConfig struct {
 	File   string // empty: memory only
 	Domain trust.Domain

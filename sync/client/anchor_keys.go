@@ -25,7 +25,7 @@ const (
 // errOverruled ends the calls that began under a key which may be a thief's.
 var errOverruled = errors.New("the bundle key was replaced by the recovery key or by a new pin")
 
-// keyState is what an Anchor knows of the CA's keys.
+// keyState is what a PinnedTrust knows of the CA's keys.
 type keyState struct {
 	endorsement.Trust
 	History []byte `json:"history,omitempty"` // from the last accepted bundle

@@ -214,7 +214,7 @@ func TestFaultsOfTheFile(t *testing.T) {
 // After a migration, the bundle that the pinned key has signed may be that of another domain of the same CA, with the
 // agent's own domain as a migration bundle. Each domain's roots verify only its own identities. Only the pinned key can
 // make that change.
-func TestD10TheLine(t *testing.T) {
+func TestD10TheLineage(t *testing.T) {
 	key := newKey()
 	r1 := newRoot("r1")
 	r2 := newRoot("r2")

@@ -94,7 +94,7 @@ type Client struct {
 	idle        *idleConnection          // nil for none
 	checkpoints logs                     // the latest seen
 	mark        *chanceryv1.DocumentMark // the highest seen
-	era         context.Context          // of the last stream; see Anchor.currentEra
+	era         context.Context          // of the last stream; see PinnedTrust.currentEra
 }
 
 // New returns a client.
@@ -252,7 +252,7 @@ func (c *Client) send(
 	return resp, nil
 }
 
-// read returns the result with this index, if the anchor accepts the roots that came with it.
+// read returns the result with this index, if the pinned trust state accepts the roots that came with it.
 func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificate, *trust.Bundle, error) {
 	result := resp.GetResults()[i]
 	if r := result.GetRefusal(); r != nil {

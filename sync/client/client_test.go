@@ -326,7 +326,7 @@ func TestD16RenewalWithoutAGoodToken(t *testing.T) {
 }
 
 // An expired SVID is not presented, so the call fails without a valid token.
-func TestAnSVIDThatHasEndedIsNotShown(t *testing.T) {
+func TestAnExpiredSVIDIsNotShown(t *testing.T) {
 	w := newWorld(t)
 	own := *w.identity(web)
 	leaf := *own.Leaf()

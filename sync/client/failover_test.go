@@ -443,7 +443,7 @@ func testStreamsGrowOld(t *testing.T, w *world) {
 }
 
 // The agent also reconnects without logging after a transport-level GOAWAY, such as load balancers send.
-func TestGoAwayIsNoTrouble(t *testing.T) {
+func TestGoAwayIsNoFailure(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	s := &syncing{streams: make(chan *syncStream)}

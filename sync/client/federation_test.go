@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// pinned returns an Anchor that has pinned key, for a CA that has migrated from old.test to new.test.
+// pinned returns a PinnedTrust that has pinned key, for a CA that has migrated from old.test to new.test.
 func pinned(key ed25519.PrivateKey) *PinnedTrust {
 	a := must(OpenPinnedTrust(PinnedTrustConfig{Domain: must(trust.ParseDomain("old.test"))}))
 	b := &chanceryv1.Bundle{TrustDomain: "new.test", Generation: 1, Roots: [][]byte{newRoot("own").Raw}, Kin: []*chanceryv1.DomainRoots{{TrustDomain: "old.test"}}}
@@ -49,9 +49,9 @@ func (d *Federation) text() string {
 	return strings.Join(out, " ")
 }
 
-// TestD6WhatIsSaidOfForeignDomains checks that federated bundles are accepted only if they are well formed and signed
+// TestD6UpdatesOfFederatedDomains checks that federated bundles are accepted only if they are well formed and signed
 // by the pinned key, that they survive a restart, and that they never revert to an older version.
-func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
+func TestD6UpdatesOfFederatedDomains(t *testing.T) {
 	key := newKey()
 	c := FederationConfig{File: filepath.Join(t.TempDir(), "federation"), Anchor: pinned(key)}
 	d := OpenFederation(c)
@@ -138,9 +138,9 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 	}
 }
 
-// TestForeignFaultsOfTheFile injects a fault at each step of writing the cache file. The file must hold the old or the
+// TestFaultsOfTheFederationFile injects a fault at each step of writing the cache file. The file must hold the old or the
 // new bundles, the new ones must be in effect, and the next update must repair the file.
-func TestForeignFaultsOfTheFile(t *testing.T) {
+func TestFaultsOfTheFederationFile(t *testing.T) {
 	key := newKey()
 	kept := pinned(key)
 	first := signFederation(key, "new.test", 1)
@@ -180,7 +180,7 @@ func TestForeignFaultsOfTheFile(t *testing.T) {
 	}
 }
 
-func FuzzForeignParse(f *testing.F) {
+func FuzzFederationParse(f *testing.F) {
 	key := newKey()
 	kept := pinned(key)
 	dir := f.TempDir()

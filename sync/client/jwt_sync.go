@@ -30,7 +30,7 @@ type jwtResource struct {
 	latest  *chanceryv1.SignedJWTBundles // nil if the server has sent none
 	pending bool                         // latest has not been offered to the table
 	err     error                        // of the last offer
-	key     []byte                       // the anchor's at that time
+	key     []byte                       // the pinned trust state's at that time
 }
 
 func (r *jwtResource) receive(u *chanceryv1.SyncUpdate) {

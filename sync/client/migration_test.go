@@ -150,7 +150,7 @@ func TestD15AFirstContactDuringAMigration(t *testing.T) {
 
 // Federated bundles are accepted only if the pinned key signed them, and do not block root updates. Services are
 // subscribed to on demand, and an update that has only naming needs no acknowledgment.
-func TestD6ForeignDomainsAndNamingOverSync(t *testing.T) {
+func TestD6FederatedDomainsAndNamingOverSync(t *testing.T) {
 	w := newWorld(t)
 	key := bundleKey()
 	s := w.newSigning(key, 1, w.made.Root)

@@ -73,9 +73,9 @@ func hold(x *testing.T, t *NamingTable, names ...string) {
 	}
 }
 
-// TestD26TheLastWordStands checks that a service's last accepted identities stay in effect until a valid update
+// TestD26TheLastUpdateStaysInEffect checks that a service's last accepted identities stay in effect until a valid update
 // replaces them. Empty or invalid updates, and those for services without a subscription, change nothing.
-func TestD26TheLastWordStands(t *testing.T) {
+func TestD26TheLastUpdateStaysInEffect(t *testing.T) {
 	var log strings.Builder
 	n := OpenNaming(NamingConfig{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	hold(t, n, "foo/web", "foo/api")
@@ -203,9 +203,9 @@ func TestThereIsRoomForSoMany(t *testing.T) {
 	})
 }
 
-// TestD26TheLastWordIsKept checks that services' identities are restored from the cache file after a restart and
+// TestD26TheLastUpdateIsKept checks that services' identities are restored from the cache file after a restart and
 // subscribed to again, and that an invalid file is logged and ignored.
-func TestD26TheLastWordIsKept(t *testing.T) {
+func TestD26TheLastUpdateIsKept(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "naming")
 	n := OpenNaming(NamingConfig{File: file})
 	hold(t, n, "foo/web", "foo/none", "foo/silent")

@@ -361,9 +361,9 @@ func TestOlderOverRestarts(t *testing.T) {
 	}
 }
 
-// TestReadingsAreBounded checks that a set with too many, duplicate or malformed resource versions is rejected, and
+// TestResourceVersionsAreBounded checks that a set with too many, duplicate or malformed resource versions is rejected, and
 // that the agent remembers at most maxResourceVersions versions.
-func TestReadingsAreBounded(t *testing.T) {
+func TestResourceVersionsAreBounded(t *testing.T) {
 	p := newProxies()
 	n := p.open("", web, nil)
 	many := func(from, count int) (all []*chanceryv1.PolicyReading) {

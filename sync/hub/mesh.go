@@ -18,7 +18,7 @@ const (
 )
 
 // meshType is the resource type for the mesh's destinations. It chooses the table of each stream, and leaves the rest
-// to package meshsync.
+// to package meshtable.
 type meshType struct {
 	all     *meshtable.Table                                    // Config.Mesh
 	tableOf func(cluster string, machine bool) *meshtable.Table // Config.ClusterMesh

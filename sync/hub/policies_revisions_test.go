@@ -130,9 +130,9 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 	})
 }
 
-// TestSetAndReadingAreOfOneMoment checks that a policy set and its resource version are a consistent snapshot under
+// TestSetAndResourceVersionsAreOfOneMoment checks that a policy set and its resource version are a consistent snapshot under
 // concurrent updates: a set with n policies has version n.
-func TestSetAndReadingAreOfOneMoment(t *testing.T) {
+func TestSetAndResourceVersionsAreOfOneMoment(t *testing.T) {
 	b := &revisionSource{}
 	attacher := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
 	registry := NewPolicyRegistry(PolicyConfig{Subscribe: func(w policy.Workload) PolicySubscription { return attacher.Subscribe(w) }, At: b.at})
@@ -176,9 +176,9 @@ func TestSetAndReadingAreOfOneMoment(t *testing.T) {
 	}
 }
 
-// TestReadingsAreChecked checks that the resource versions an agent reports are rejected if there are too many, or if a
+// TestResourceVersionsAreChecked checks that the resource versions an agent reports are rejected if there are too many, or if a
 // cluster or kind is empty or too long.
-func TestReadingsAreChecked(t *testing.T) {
+func TestResourceVersionsAreChecked(t *testing.T) {
 	for name, newer := range map[string][]*chanceryv1.PolicyReading{
 		"too many":     slices.Repeat([]*chanceryv1.PolicyReading{{Cluster: "c", Kind: "k"}}, MaxResourceVersions+1),
 		"no cluster":   {{Kind: "k"}},

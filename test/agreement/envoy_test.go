@@ -410,7 +410,7 @@ type client struct {
 	r *bufio.Reader
 }
 
-const patience = 20 * time.Second
+const waitTimeout = 20 * time.Second
 
 func (w *world) ask(clients map[string]*client, q policytest.Query) (policy.Outcome, error) {
 	if q.Request == nil {
@@ -470,7 +470,7 @@ func (c *client) send(q policytest.Query) (*http.Response, error) {
 		}
 	}
 	b.WriteString("Content-Length: 0\r\n\r\n")
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		return nil, err
 	}
 	if _, err := c.Write(b.Bytes()); err != nil {
@@ -489,12 +489,12 @@ func (w *world) dial(q policytest.Query) (net.Conn, error) {
 	if w.asZtunnel {
 		return dialAsZtunnel(q)
 	}
-	d := net.Dialer{Timeout: patience, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(q.Peer.Source, 0))}
+	d := net.Dialer{Timeout: waitTimeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(q.Peer.Source, 0))}
 	c, err := d.Dial("tcp", q.Destination.String())
 	if err != nil {
 		return nil, err
 	}
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		return nil, err
 	}
 	if q.Request == nil && q.Peer.Remote.IsValid() {

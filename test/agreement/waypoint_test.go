@@ -94,11 +94,11 @@ func (w *world) waypointListeners(t *testing.T, c policytest.Case) []*listenerv3
 
 // dialAsZtunnel connects from an address that is not the caller's.
 func dialAsZtunnel(q policytest.Query) (net.Conn, error) {
-	d := net.Dialer{Timeout: patience, LocalAddr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort("127.0.0.1:0"))}
+	d := net.Dialer{Timeout: waitTimeout, LocalAddr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort("127.0.0.1:0"))}
 	c, err := d.Dial("tcp", q.Destination.String())
 	if err != nil {
 		return nil, err
 	}
 	_, err = c.Write(process.ZtunnelHeader(q.Peer.Source, q.Destination, q.Peer.ID.String()))
-	return c, errors.Join(err, c.SetDeadline(time.Now().Add(patience)))
+	return c, errors.Join(err, c.SetDeadline(time.Now().Add(waitTimeout)))
 }

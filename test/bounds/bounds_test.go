@@ -132,9 +132,9 @@ func (w *world) discover(ctx context.Context) (all []rpc) {
 	for _, r := range all {
 		most := 2 << 20
 		switch {
-		case r.stranger && (r.method == enroll || strings.HasSuffix(r.method, ".Authorization/Check")):
+		case r.unauthenticated && (r.method == enroll || strings.HasSuffix(r.method, ".Authorization/Check")):
 			most = 1 << 20 // the credential is in the request, or the answer depends on it
-		case r.stranger:
+		case r.unauthenticated:
 			most = 64 << 10
 		case r.method == deltaADS:
 			if most = 8 << 20; r.limit == most {
@@ -278,7 +278,7 @@ func (w *world) stallCalls(ctx context.Context, rpcs []rpc) {
 	subscribe := framed(must(proto.Marshal(&discoveryv3.DeltaDiscoveryRequest{ResourceNamesSubscribe: names})))
 	flood(w.workload(), deltaSecrets, 200, subscribe, true)
 	if testenv.IsRoot() {
-		flood(caller{address: w.path("agent.sock"), uid: strangerUID}, "/grpc.health.v1.Health/Watch", 3000, framed(nil)[:1], true)
+		flood(caller{address: w.path("agent.sock"), uid: unlistedUID}, "/grpc.health.v1.Health/Watch", 3000, framed(nil)[:1], true)
 	}
 	refusals.Wait()
 	if err := w.served(ctx); err != nil {

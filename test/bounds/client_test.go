@@ -21,12 +21,12 @@ import (
 
 // caller is a listener and the credentials that it is called with.
 type caller struct {
-	name, address string
-	token         string
-	certificate   []tls.Certificate
-	uid           int    // on a Unix socket; zero for the test's own
-	from          string // the source address, on loopback
-	stranger      bool   // it has no credential
+	name, address   string
+	token           string
+	certificate     []tls.Certificate
+	uid             int    // on a Unix socket; zero for the test's own
+	from            string // the source address, on loopback
+	unauthenticated bool   // it has no credential
 	// admin callers send only what must be refused, because an RPC would act on anything else.
 	admin bool
 }

@@ -20,7 +20,7 @@ import (
 const (
 	timeout = process.Timeout
 	// The users that call the agent's socket, if the test runs as root.
-	allowedUID, strangerUID = 60001, 60002
+	allowedUID, unlistedUID = 60001, 60002
 )
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
@@ -136,20 +136,20 @@ func (w *world) callers() []caller {
 	viewer := must(tls.LoadX509KeyPair(w.path("victor/svid.pem"), w.path("victor/svid_key.pem")))
 	broker := must(tls.LoadX509KeyPair(w.path("proxy/svid.pem"), w.path("proxy/svid_key.pem")))
 	all := []caller{
-		{name: "listen, anonymous", address: w.addresses["listen"], stranger: true},
+		{name: "listen, anonymous", address: w.addresses["listen"], unauthenticated: true},
 		{name: "listen, token", address: w.addresses["listen"], token: w.token},
-		{name: "linkerd, anonymous", address: w.addresses["linkerd"], stranger: true},
-		{name: "admin, anonymous", address: w.addresses["admin"], stranger: true},
+		{name: "linkerd, anonymous", address: w.addresses["linkerd"], unauthenticated: true},
+		{name: "admin, anonymous", address: w.addresses["admin"], unauthenticated: true},
 		{name: "admin, viewer", address: w.addresses["admin"], certificate: []tls.Certificate{viewer}, from: "127.0.0.3"},
 		{name: "admin socket", address: w.path("admin.sock"), admin: true},
 		{name: "csi", address: w.csiSocket(), admin: true},
 		{name: "broker, listed", address: w.path("broker.sock"), certificate: []tls.Certificate{broker}},
 		{name: "broker, not listed", address: w.path("broker.sock"), certificate: []tls.Certificate{viewer},
-			stranger: true},
+			unauthenticated: true},
 		w.workload(),
 	}
 	if testenv.IsRoot() {
-		all = append(all, caller{name: "agent, stranger", address: w.path("agent.sock"), uid: strangerUID, stranger: true})
+		all = append(all, caller{name: "agent, stranger", address: w.path("agent.sock"), uid: unlistedUID, unauthenticated: true})
 	}
 	return all
 }

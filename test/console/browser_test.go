@@ -72,7 +72,7 @@ func (b *browser) recorded(list *[]string) []string {
 // load performs an action that loads a page, and checks the page's status.
 func (b *browser) load(t *testing.T, status int, action chromedp.Action[chromedp.Void]) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(b.ctx, patience)
+	ctx, cancel := context.WithTimeout(b.ctx, waitTimeout)
 	defer cancel()
 	resp, err := chromedp.RunResponse(ctx, action)
 	must(t, err)
@@ -117,13 +117,13 @@ func (b *browser) shows(t *testing.T, selector string, want ...string) {
 // waitFor waits for text on the current page, without loading it again.
 func (b *browser) waitFor(t *testing.T, selector string, want ...string) {
 	t.Helper()
-	process.Eventually(t, patience, "a live update", func() error { return b.lacks(t, selector, want) })
+	process.Eventually(t, waitTimeout, "a live update", func() error { return b.lacks(t, selector, want) })
 }
 
 // reloadUntil loads a page until it has the text.
 func (b *browser) reloadUntil(t *testing.T, page string, want ...string) {
 	t.Helper()
-	process.Eventually(t, patience, "page "+page, func() error {
+	process.Eventually(t, waitTimeout, "page "+page, func() error {
 		b.open(t, page)
 		return b.lacks(t, "main", want)
 	})

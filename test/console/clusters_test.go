@@ -59,10 +59,10 @@ func startParent(t *testing.T) (parent, east *mesh) {
 	parent.run(t, "authority", "init")
 	parent.startServer(t)
 	parent.ui = parent.start(t, "ui", "ui", "-c", "server.yaml", "--no-browser")
-	parent.ui.WaitLog(t, patience, "/login?token=")
+	parent.ui.WaitLog(t, waitTimeout, "/login?token=")
 
 	var pin []byte
-	process.Eventually(t, patience, "the bundle key", func() (err error) {
+	process.Eventually(t, waitTimeout, "the bundle key", func() (err error) {
 		pin, err = parent.command(t, "machine", "ca-pin", "-c", "server.yaml").Output()
 		return err
 	})
@@ -156,7 +156,7 @@ func (m *mesh) addStandIns(t *testing.T) {
 // prints waits until a command's output has each text, whatever its exit code. White space is collapsed.
 func (m *mesh) prints(t *testing.T, command string, want ...string) (out string) {
 	t.Helper()
-	process.Eventually(t, patience, command, func() error {
+	process.Eventually(t, waitTimeout, command, func() error {
 		data, _ := m.command(t, append(strings.Fields(command), "-c", "server.yaml")...).Output()
 		out = string(data)
 		for _, w := range want {

@@ -45,7 +45,7 @@ func (s *scenario) signIn(t *testing.T) {
 	// As in `chancery ui`, the browser comes from a file, which is another site.
 	s.write(t, "open.html", `<meta http-equiv="refresh" content="0;url=`+first+`">`)
 	must(t, chromedp.Do(s.ctx, chromedp.Navigate("file://"+s.dir+"/open.html")))
-	process.Eventually(t, patience, "the overview", func() error {
+	process.Eventually(t, waitTimeout, "the overview", func() error {
 		title, err := chromedp.Run(s.ctx, chromedp.Title())
 		if err == nil && !strings.HasPrefix(title, "Overview") {
 			err = fmt.Errorf("the title is %q", title)
@@ -229,7 +229,7 @@ func (s *scenario) rotation(t *testing.T) {
 	s.shows(t, "#pause", "Resume")
 	paused := s.text(t, "main")
 	must(t, s.agents[slowPod].Signal(syscall.SIGCONT))
-	process.Eventually(t, patience, "the next phase", func() error {
+	process.Eventually(t, waitTimeout, "the next phase", func() error {
 		if status := s.run(t, "rotate", "status"); strings.Contains(status, "now   distribute") {
 			return fmt.Errorf("still waiting: %s", status)
 		}
@@ -243,7 +243,7 @@ func (s *scenario) rotation(t *testing.T) {
 		t.Errorf("the paused page changed to: %s", got)
 	}
 	s.press(t, " ")
-	process.Eventually(t, patience, "the page to leave the phase", func() error {
+	process.Eventually(t, waitTimeout, "the page to leave the phase", func() error {
 		if got := s.text(t, "[aria-current=step]"); strings.Contains(got, "distribute") {
 			return fmt.Errorf("the phase is %q", got)
 		}
@@ -255,7 +255,7 @@ func (s *scenario) rotation(t *testing.T) {
 func (s *scenario) inventory(t *testing.T) {
 	machine := s.startMachine(t, "db-1")
 	s.reloadUntil(t, "nodes?q=machine", "db-1", "1–1 of 1", "SVIDs")
-	must(t, machine.Stop(t, patience))
+	must(t, machine.Stop(t, waitTimeout))
 	s.reloadUntil(t, "nodes", "db-1 offline", "1 machine is offline", "last seen")
 	s.audit(t, "offline")
 	s.reloadUntil(t, "registrations?q=POSTGRES", "/postgres machine db-1 uid:")
@@ -275,7 +275,7 @@ func (s *scenario) inventory(t *testing.T) {
 
 func (s *scenario) waitForUpdate(t *testing.T) {
 	before := s.text(t, "#as-of")
-	process.Eventually(t, patience, "an update", func() error {
+	process.Eventually(t, waitTimeout, "an update", func() error {
 		if s.text(t, "#as-of") == before {
 			return fmt.Errorf("the page is still %s", before)
 		}
@@ -306,7 +306,7 @@ func (s *scenario) outage(t *testing.T) {
 	s.audit(t, "problems")
 
 	s.open(t, "rotation")
-	must(t, s.server.Stop(t, patience))
+	must(t, s.server.Stop(t, waitTimeout))
 	s.waitFor(t, "main", "critical", "cannot be queried", "Remedy")
 	s.audit(t, "down")
 	if text := s.text(t, "body"); strings.Contains(text, "of the root") || strings.Contains(text, "No problems") {
@@ -315,7 +315,7 @@ func (s *scenario) outage(t *testing.T) {
 	s.startServer(t)
 	s.waitFor(t, "main", "of the root")
 
-	must(t, s.ui.Stop(t, patience))
+	must(t, s.ui.Stop(t, waitTimeout))
 	s.waitFor(t, "main", "The console is not responding")
 	if text := s.text(t, "body"); strings.Contains(text, "of the root") || strings.Contains(text, "problem") {
 		t.Errorf("the page still shows old data: %s", text)

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-const patience = process.Timeout
+const waitTimeout = process.Timeout
 
 // markup is put wherever a user's text reaches a page.
 const markup = `<img src=/injected onerror=alert(1)>`
@@ -83,16 +83,16 @@ func startMesh(t *testing.T) *mesh {
 			fmt.Sprintf("cluster: Kubernetes\nsvidTTL: %s\nlabels: {app: %s}\n", p.ttl, p.account))
 	}
 	for _, p := range pods {
-		process.Eventually(t, patience, "agent "+p.account, func() error { return m.ready(p.account + ".addr") })
+		process.Eventually(t, waitTimeout, "agent "+p.account, func() error { return m.ready(p.account + ".addr") })
 	}
 	m.ui = m.start(t, "ui", "ui", "-c", "server.yaml", "--no-browser")
-	m.ui.WaitLog(t, patience, "/login?token=")
+	m.ui.WaitLog(t, waitTimeout, "/login?token=")
 	return m
 }
 
 func (m *mesh) startServer(t *testing.T) {
 	m.server = m.start(t, "server", "server", "-c", "server.yaml")
-	m.server.WaitFor(t, patience, "readiness", func() error { return m.ready("server.addr") })
+	m.server.WaitFor(t, waitTimeout, "readiness", func() error { return m.ready("server.addr") })
 }
 
 func (m *mesh) startAgent(t *testing.T, namespace, account string, n int, config string) *process.Process {
@@ -118,7 +118,7 @@ func (m *mesh) startMachine(t *testing.T, name string) *process.Process {
 	m.run(t, "registration", "create", "--machine", name, "--id", "/postgres", "--selector", fmt.Sprint("uid:", os.Getuid()))
 	p := m.start(t, name, "agent", "--join-file", name+".token", "--state-dir", name, "--socket", name+".sock",
 		"--metrics", "127.0.0.1:0")
-	p.WaitFor(t, patience, name, func() error {
+	p.WaitFor(t, waitTimeout, name, func() error {
 		return m.command(t, "svid", "fetch", "--socket", m.dir+"/"+name+".sock").Run()
 	})
 	return p

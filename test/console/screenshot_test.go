@@ -69,17 +69,17 @@ func (m *mesh) populate(t *testing.T) (last *process.Process) {
 			pod := template + suffix(5)
 			if i < 2 { // these have restarted, so that more was issued than is in use
 				p := start(d.namespace, d.account, pod, "Kubernetes")
-				p.WaitFor(t, patience, pod, func() error { return m.ready(pod + ".addr") })
-				must(t, p.Stop(t, patience))
+				p.WaitFor(t, waitTimeout, pod, func() error { return m.ready(pod + ".addr") })
+				must(t, p.Stop(t, waitTimeout))
 			}
 			last = start(d.namespace, d.account, pod, "Kubernetes")
-			last.WaitFor(t, patience, pod, func() error { return m.ready(pod + ".addr") })
+			last.WaitFor(t, waitTimeout, pod, func() error { return m.ready(pod + ".addr") })
 		}
 	}
 	m.startMachine(t, "db-1")
 	m.startMachine(t, "db-2")
 	refused := start("shop", "reviews", "reviews-"+suffix(9)+"-"+suffix(5), "staging")
-	refused.WaitLog(t, patience, "CLUSTER_UNKNOWN")
-	must(t, refused.Stop(t, patience))
+	refused.WaitLog(t, waitTimeout, "CLUSTER_UNKNOWN")
+	must(t, refused.Stop(t, waitTimeout))
 	return last
 }

@@ -137,16 +137,16 @@ func TestRemoteAdminWithAnAgentMigrates(t *testing.T) {
 	})
 	s.Start(t)
 	s.WaitReady(t)
-	s.WaitLog(t, patience, "a service account is an admin")
+	s.WaitLog(t, waitTimeout, "a service account is an admin")
 	token := signRS256(t, key, "k", (&Kube{&apiserver.Server{Issuer: issuer}}).Claims(pod, audience))
 	agent := StartAgent(t, s, AgentConfig{Pod: pod, Token: token, TTL: 20 * time.Second})
-	agent.WaitLog(t, patience, "identity renewed")
+	agent.WaitLog(t, waitTimeout, "identity renewed")
 
 	remoteOperator(t, s, "SPIFFE_ENDPOINT_SOCKET=unix://"+s.Dir+"/none").refused("cannot get an SVID", "whoami")
 	job := remoteOperator(t, s, "SPIFFE_ENDPOINT_SOCKET=unix://"+agent.Socket)
 	job.run(pod.SPIFFEID(trustDomain), "whoami")
 	job.run("", "trust", "migrate", "start", "--to", "new.example", "--namespace", "ci")
-	Eventually(t, patience, "the job moves before the server does", func() error {
+	Eventually(t, waitTimeout, "the job moves before the server does", func() error {
 		if out, _ := job.try("whoami"); !strings.Contains(out, pod.SPIFFEID("new.example")) {
 			return errors.New(out)
 		}

@@ -55,7 +55,7 @@ func (w *crlWorld) admitted(passes func(name string) bool) string {
 
 func (w *crlWorld) awaitAdmitted(t *testing.T, when string, e *Envoy, want string) {
 	t.Helper()
-	Eventually(t, patience, fmt.Sprintf("%s, Envoy admits %q", when, want), func() error {
+	Eventually(t, waitTimeout, fmt.Sprintf("%s, Envoy admits %q", when, want), func() error {
 		if got := w.admitted(func(name string) bool {
 			_, err := w.call(t, e.Listen, name, nil)
 			return err == nil
@@ -118,7 +118,7 @@ func TestAdoptedCRLs(t *testing.T) {
 	expect := func(when, status, byOpenSSL, byEnvoy string) {
 		t.Helper()
 		c.says(t, status, "status")
-		Eventually(t, patience, fmt.Sprintf("%s, OpenSSL admits %q", when, byOpenSSL), func() error {
+		Eventually(t, waitTimeout, fmt.Sprintf("%s, OpenSSL admits %q", when, byOpenSSL), func() error {
 			if got := w.admitted(func(name string) bool {
 				chain := w.clients[name].Cert
 				return exec.Command(openssl, "verify", "-crl_check_all", "-CRLfile", dir+"/crl.pem",
@@ -171,7 +171,7 @@ func TestIstioKeepsTheCRLsOfCacerts(t *testing.T) {
 	})
 	m.installChancery("istio.enabled=true", "server.cacertsSecret=cacerts", "server.config.siblings=[]")
 	file := filepath.Join(t.TempDir(), "ca-crl.pem")
-	Eventually(t, patience, "the CRLs of the root and of the issuer are published", func() error {
+	Eventually(t, waitTimeout, "the CRLs of the root and of the issuer are published", func() error {
 		files, err := m.configMapFiles(meshApps, "istio-ca-crl")(t.Context())
 		if text := string(files["ca-crl.pem"]); strings.Count(text, "BEGIN") != 2 {
 			return fmt.Errorf("%q, %v", text, err)
@@ -317,7 +317,7 @@ func TestFederationThroughROOTCA(t *testing.T) {
 			_, err := Request(client.Listen, true)
 			return err
 		}
-		Eventually(t, patience, from.name+" calls "+to.name, func() error { return call(to.inbound) })
+		Eventually(t, waitTimeout, from.name+" calls "+to.name, func() error { return call(to.inbound) })
 		// The impostor accepts the client, so only the client can refuse the call.
 		forged := w.clients[strings.TrimSuffix(from.name, ".test")+"-as-"+strings.TrimSuffix(to.name, ".test")]
 		writeFile(t, forged.Root, certsPEM(from.root), 0o600)

@@ -45,7 +45,7 @@ func (p *netPod) listeningSockets() (inodes []string) {
 // awaitDrained waits until the proxy has the configuration of the running agent, and nothing of an earlier one.
 func (p *netPod) awaitDrained() {
 	p.t.Helper()
-	p.envoy.WaitFor(p.t, patience, "the proxy follows its agent", func() error {
+	p.envoy.WaitFor(p.t, waitTimeout, "the proxy follows its agent", func() error {
 		if page, err := p.agent.get(p.t, "/proxies"); err != nil || !strings.Contains(string(page), "synced") {
 			return fmt.Errorf("/proxies: %s, %v", page, err)
 		}
@@ -98,7 +98,7 @@ func holdHTTP(t *testing.T, from netns, address, host string) (request func(afte
 	responses := bufio.NewReader(conn)
 	request = func(after string) {
 		t.Helper()
-		conn.SetDeadline(time.Now().Add(patience))
+		conn.SetDeadline(time.Now().Add(waitTimeout))
 		fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", host)
 		r, err := http.ReadResponse(responses, nil)
 		if err != nil || r.StatusCode != http.StatusOK || r.Close {
@@ -176,7 +176,7 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 
 	admin("state", "downgrade", "--to", "13")
 	admin("rotate", "start", "--root", "--now", "--namespace", back)
-	Eventually(t, patience, "only the called pod has moved", func() error {
+	Eventually(t, waitTimeout, "only the called pod has moved", func() error {
 		if bytes.Equal(ledger.issuerInUse(), caller.issuerInUse()) {
 			return errors.New("both have the same issuer:\n" + admin("rotate", "status"))
 		}
@@ -185,7 +185,7 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 	check(t, contains(admin("state", "upgrade", "--dry-run"), "has format 13"))
 
 	for _, change := range []agentChange{{"the upgrade", ""}, {"the rollback", released}, {"the second upgrade", ""}} {
-		check(t, s.Stop(t, patience))
+		check(t, s.Stop(t, waitTimeout))
 		s.binary = change.binary
 		s.Start(t)
 		s.WaitReady(t)
@@ -289,7 +289,7 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 			"payments.example.com": paymentsIP + ":80", "eu.storage.example.com": paymentsIP + ":80",
 			"a:5432": paymentsIP + ":5432",
 		} {
-			p.envoy.WaitFor(t, patience, url, func() error {
+			p.envoy.WaitFor(t, waitTimeout, url, func() error {
 				if got := p.getAt(paymentsIP, "http://"+url); got != want {
 					return fmt.Errorf("got %q, want %q", got, want)
 				}
@@ -349,7 +349,7 @@ func TestAnAgentsUpgradeDrainsNoGatewayOrEgress(t *testing.T) {
 		t.Helper()
 		outside.expect(p.envoy, "http://"+p.addr+":8080/a%2Fb", "/a%2Fb")
 		var dump string
-		p.envoy.WaitFor(t, patience, "has the egress's chains", func() error {
+		p.envoy.WaitFor(t, waitTimeout, "has the egress's chains", func() error {
 			dump = p.get("http://127.0.0.1:15000/config_dump?resource=dynamic_listeners&mask=active_state")
 			if n := strings.Count(dump, `"stat_prefix": "egress_`); n < 3 { // the statistics of a's network filter count too
 				return fmt.Errorf("it has %d", n)

@@ -199,7 +199,7 @@ func (w *workloads) serve(t *testing.T, l net.Listener) string {
 
 // handOver plays Istio's CNI node agent: it passes each pod's network namespace to the ztunnel that connects.
 func handOver(t *testing.T, l *net.UnixListener, pods []ambientPod) {
-	check(t, l.SetDeadline(time.Now().Add(patience)))
+	check(t, l.SetDeadline(time.Now().Add(waitTimeout)))
 	c, err := l.AcceptUnix()
 	check(t, err)
 	t.Cleanup(func() { c.Close() })
@@ -287,6 +287,6 @@ func startAmbient(t *testing.T, profile map[string]string, copyRoots bool) *ambi
 	writeFile(t, a.crls, "", 0o600)
 	a.ztunnel = startZtunnel(t, s, node, token, a.pods, "CA_ROOT_CA="+roots, "CRL_PATH="+a.crls,
 		"XDS_ADDRESS=https://127.0.0.1:15012", "XDS_ROOT_CA="+a.serve(t, node.listen(t, "127.0.0.1:15012")))
-	a.ztunnel.WaitFor(t, patience, "carries a request", a.request)
+	a.ztunnel.WaitFor(t, waitTimeout, "carries a request", a.request)
 	return a
 }

@@ -75,7 +75,7 @@ func TestD18APIServerGone(t *testing.T) {
 	blind := NewServer(t, serverYAML{Clusters: []clusterYAML{k.Cluster(kubeconfig)}})
 	blind.Start(t)
 	blindConn := blind.Dial(t)
-	blind.WaitFor(t, patience, "answers", func() error {
+	blind.WaitFor(t, waitTimeout, "answers", func() error {
 		_, err := local(knownToken).Create(t.Context(), blindConn)
 		if reasonOf(err) != "NOT_READY" {
 			return err
@@ -114,8 +114,8 @@ func TestD18TokenReview(t *testing.T) {
 		cluster("forbidden", "always", k.ServerKubeconfig(t)))
 	conn := server.Dial(t)
 	good := k.BoundToken(t, pod, time.Hour, audience)
-	foreign := ForeignToken(t, "", k.Claims(pod, audience))
-	forged := ForeignToken(t, k.KeyID(t), k.Claims(pod, audience))
+	foreign := UntrustedToken(t, "", k.Claims(pod, audience))
+	forged := UntrustedToken(t, k.KeyID(t), k.Claims(pod, audience))
 	other := k.BoundToken(t, pod, time.Hour, "vault")
 	expired := k.SignToken(t, k.Claims(pod, audience).Expired(time.Second))
 

@@ -45,12 +45,12 @@ func TestBrokerOnAMachine(t *testing.T) {
   metrics: %q, broker: {socket: broker.sock, ids: [%q]}}`, metrics, prefix+"/proxy"), 0o600)
 	token := strings.TrimSpace(admin("join-token", "create", "--name", "vm"))
 	StartChancery(t, "agent", dir, "agent", "-c", "agent.yaml", "--join", token).
-		WaitHTTP(t, patience, "http://"+metrics+"/readyz")
+		WaitHTTP(t, waitTimeout, "http://"+metrics+"/readyz")
 
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	address := workloadapi.WithAddr("unix://" + filepath.Join(dir, "agent.sock"))
-	Eventually(t, patience, "the broker has its SVID", func() error {
+	Eventually(t, waitTimeout, "the broker has its SVID", func() error {
 		svid, err := workloadapi.FetchX509SVID(ctx, address)
 		if err != nil {
 			return err
@@ -71,7 +71,7 @@ func TestBrokerOnAMachine(t *testing.T) {
 	check(t, err)
 	ref := &brokerpb.WorkloadReference{Reference: pid}
 	ctx = metadata.AppendToOutgoingContext(ctx, "broker.spiffe.io", "true")
-	Eventually(t, patience, "the broker gets the child's token", func() error {
+	Eventually(t, waitTimeout, "the broker gets the child's token", func() error {
 		tokens, err := api.FetchJWTSVID(ctx, &brokerpb.FetchJWTSVIDRequest{Reference: ref, Audience: []string{"db"}})
 		if err == nil {
 			_, err = workloadapi.ValidateJWTSVID(ctx, tokens.GetSvids()[0].GetSvid(), "db", address)
@@ -92,18 +92,18 @@ func TestBrokerOnAMachine(t *testing.T) {
 	brief, unsubscribe := context.WithCancel(ctx)
 	subscribe(brief)
 	unsubscribe()
-	Eventually(t, patience, "the stream has closed", func() error {
+	Eventually(t, waitTimeout, "the stream has closed", func() error {
 		page, err := process.HTTPGet(http.DefaultClient, "http://"+metrics+"/metrics")
 		check(t, err)
 		return contains(string(page), `chancery_agent_streams{api="workload_x509_svid"} 1`+"\n")
 	})
 	admin("rotate", "start", "--root")
-	Eventually(t, patience, "the rotation waits for what the broker holds", func() error {
+	Eventually(t, waitTimeout, "the rotation waits for what the broker holds", func() error {
 		gates, _, _ := strings.Cut(admin("rotate", "status"), "later activate")
 		return errors.Join(contains(gates, "now   distribute"), contains(gates, fmt.Sprintf("process %d (", child.PID())))
 	})
 	stream := subscribe(ctx)
-	Eventually(t, patience, "it waits no longer", func() error {
+	Eventually(t, waitTimeout, "it waits no longer", func() error {
 		return contains(admin("rotate", "status"), "done  distribute")
 	})
 	child.Kill()

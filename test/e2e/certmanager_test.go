@@ -60,7 +60,7 @@ func startCertManager(t *testing.T, k *Kube, namespace string, by, root *testCA)
 	c := &certManager{t: t, by: by, root: root, requests: client.Resource(schema.GroupVersionResource{
 		Group: "cert-manager.io", Version: "v1", Resource: "certificaterequests"}).Namespace(namespace)}
 	c.set("wait")
-	Eventually(t, patience, "CertificateRequests are served", func() error {
+	Eventually(t, waitTimeout, "CertificateRequests are served", func() error {
 		_, err := c.requests.List(t.Context(), metav1.ListOptions{})
 		return err
 	})
@@ -184,7 +184,7 @@ func TestParentCertManager(t *testing.T) {
 		}
 		return l.Items
 	}
-	server.WaitFor(t, patience, "has made a request", func() error {
+	server.WaitFor(t, waitTimeout, "has made a request", func() error {
 		if n := len(list()); n != 1 {
 			return fmt.Errorf("there are %d", n)
 		}
@@ -192,9 +192,9 @@ func TestParentCertManager(t *testing.T) {
 	})
 	first := list()[0].GetUID()
 	manager.set("deny")
-	server.WaitLog(t, patience, "denied: no issuers today")
+	server.WaitLog(t, waitTimeout, "denied: no issuers today")
 	manager.set("fail")
-	server.WaitLog(t, patience, "failed: the CA's key is gone")
+	server.WaitLog(t, waitTimeout, "failed: the CA's key is gone")
 	manager.set("sign")
 	server.WaitReady(t)
 	if n := manager.seen.Load(); n < 3 {

@@ -18,7 +18,7 @@ import (
 // awaitOutput repeats an admin command until it prints all of the texts, and returns its output.
 func (a *machineAgent) awaitOutput(t *testing.T, command string, texts ...string) (out string) {
 	t.Helper()
-	Eventually(t, patience, command+" shows "+strings.Join(texts, " and "), func() error {
+	Eventually(t, waitTimeout, command+" shows "+strings.Join(texts, " and "), func() error {
 		out = a.admin(t, strings.Fields(command)...)
 		for _, text := range texts {
 			if !strings.Contains(out, text) {
@@ -35,7 +35,7 @@ func (a *machineAgent) awaitOutput(t *testing.T, command string, texts ...string
 func (a *machineAgent) stopWithExportedKey(t *testing.T) {
 	t.Helper()
 	MustRun(t, "svid", "fetch", "--socket", a.socket, "--write", filepath.Join(a.dir, "tls"))
-	if err := a.Stop(t, patience); err != nil {
+	if err := a.Stop(t, waitTimeout); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -84,7 +84,7 @@ func TestCompromiseDeadline(t *testing.T) {
 			if strings.Contains(away.admin(t, "authority", "show", "-o", "pem"), before) {
 				t.Fatal("the stolen root is still trusted")
 			}
-			Eventually(t, patience, "the audit log names the machine", func() error {
+			Eventually(t, waitTimeout, "the audit log names the machine", func() error {
 				data, err := os.ReadFile(filepath.Join(s.Dir, "audit.jsonl"))
 				if err == nil && !strings.Contains(string(data), "left phase distribute without: machine away") {
 					err = errors.New("no such record")
@@ -108,7 +108,7 @@ func TestCompromiseDeadline(t *testing.T) {
 				away.start(t)
 				rotateAgain()
 			}
-			Eventually(t, patience, "the machine has an SVID under the new root only", func() error {
+			Eventually(t, waitTimeout, "the machine has an SVID under the new root only", func() error {
 				got, err := workloadapi.FetchX509Context(t.Context(), workloadapi.WithAddr("unix://"+away.socket))
 				if err != nil {
 					return err

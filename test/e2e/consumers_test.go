@@ -63,7 +63,7 @@ func (a *Agent) gauge(addr, name string) (float64, error) {
 // not all) have acknowledged its bundle generation.
 func (a *Agent) waitEvidence(t *testing.T, addr string, consumers float64, all bool) {
 	t.Helper()
-	a.WaitFor(t, patience, fmt.Sprintf("counts %v consumers, all up to date: %v", consumers, all), func() error {
+	a.WaitFor(t, waitTimeout, fmt.Sprintf("counts %v consumers, all up to date: %v", consumers, all), func() error {
 		var v [3]float64
 		for i, name := range []string{"consumers", "bundle_generation", "acknowledged_generation"} {
 			var err error
@@ -104,9 +104,9 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 	// An Envoy whose own config makes the validation context invalid sends a NACK.
 	bad := StartServerEnvoy(t, EnvoyConfig{Name: "bad", SDSSocket: a.Socket, PeerURI: id, Default: `verify_certificate_hash: ["` + strings.Repeat("zz", 32) + `"]`, Upstream: StartEcho(t)})
 	a.waitEvidence(t, addr, 3, false)
-	a.WaitLog(t, patience, "proxy rejected secrets")
+	a.WaitLog(t, waitTimeout, "proxy rejected secrets")
 	words := "Invalid hex-encoded SHA-256"
-	a.WaitFor(t, patience, "has Envoy's own words in its table", func() error {
+	a.WaitFor(t, waitTimeout, "has Envoy's own words in its table", func() error {
 		for _, r := range a.consumers(t).Rows {
 			if r.Node == "bad" && len(r.Rejected) > 0 && strings.Contains(r.Rejected[0].Words, words) && r.PID == bad.PID() {
 				return nil
@@ -129,7 +129,7 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 	a.Start(t)
 	addr = WaitAddrs(t, a.Process, filepath.Join(a.dir, "addrs"))["metrics"]
 	a.waitEvidence(t, addr, 3, false) // the stopped Envoy is assumed to still hold its SVID
-	a.WaitFor(t, patience, "has the Envoys back in their rows", func() error {
+	a.WaitFor(t, waitTimeout, "has the Envoys back in their rows", func() error {
 		after := a.consumers(t)
 		if after.Agent != before.Agent || len(after.Rows) != 3 {
 			t.Fatalf("the table is of agent %s with %d rows; it was of %s with %d", after.Agent, len(after.Rows), before.Agent, len(before.Rows))

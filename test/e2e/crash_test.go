@@ -21,7 +21,7 @@ func TestKillServerUnderLoad(t *testing.T) {
 	const kills = 5
 	for kill := 1; kill <= kills; kill++ {
 		before, _ := got.soFar()
-		Eventually(t, patience, fmt.Sprintf("certificates are issued before kill %d", kill), func() error {
+		Eventually(t, waitTimeout, fmt.Sprintf("certificates are issued before kill %d", kill), func() error {
 			if serials, err := got.soFar(); len(serials)-len(before) < 200 {
 				return fmt.Errorf("%d since the last start; last error: %w", len(serials)-len(before), err)
 			}

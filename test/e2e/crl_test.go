@@ -238,7 +238,7 @@ func TestD22NewCRLsEndSessions(t *testing.T) {
 				}
 			}
 			serve(w.revoked)
-			server.WaitFor(t, patience, "has the new CRL", func() error {
+			server.WaitFor(t, waitTimeout, "has the new CRL", func() error {
 				if n := server.Stats(t, "ssl_context_update_by_sds")["listener.127.0.0.1_0.server_ssl_socket_factory.ssl_context_update_by_sds"]; n < 2 {
 					return fmt.Errorf("%d contexts so far", n)
 				}

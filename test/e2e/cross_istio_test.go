@@ -45,7 +45,7 @@ func TestIstioAgentsThroughACrossSignedRotation(t *testing.T) {
 
 	old := rootsOf(t, server)[0]
 	MustRun(t, "rotate", "start", "--root", "-c", server.Config)
-	Eventually(t, patience, "the new root has its cross-certificate", func() error {
+	Eventually(t, waitTimeout, "the new root has its cross-certificate", func() error {
 		_, _, err := Run(t, "", "rotate", "cross-certificate", "resume", "-c", server.Config)
 		return err
 	})
@@ -56,7 +56,7 @@ func TestIstioAgentsThroughACrossSignedRotation(t *testing.T) {
 		return contains(MustRun(t, "rotate", "status", "-o", "json", "-c", server.Config), `"outcome": "done"`)
 	})
 	renewed := len(load.Report().ClientSerials) + 1
-	Eventually(t, patience, "a sidecar renews after the rotation", func() error {
+	Eventually(t, waitTimeout, "a sidecar renews after the rotation", func() error {
 		if len(load.Report().ClientSerials) < renewed {
 			return errors.New("it has not")
 		}
@@ -125,7 +125,7 @@ func TestEnvoyNeedsNoCRLOfACrossSigner(t *testing.T) {
 	revoked := s.files("client")
 	s.replaceSVID("client")
 	s.awaitCrossCertificate(old)
-	Eventually(t, patience, "the CRL lists the SVID", func() error { return s.listsAsRevoked(revoked) })
+	Eventually(t, waitTimeout, "the CRL lists the SVID", func() error { return s.listsAsRevoked(revoked) })
 
 	good := s.files("client")
 	dir := t.TempDir()

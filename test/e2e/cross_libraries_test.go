@@ -49,7 +49,7 @@ func TestProgramsWithSPIFFEsLibraries(t *testing.T) {
 	// The control: the cross-certificate breaks Java in both roles, the product says so, and its remedy works.
 	check(t, contains(s.admin(t, "rotate", "cross-certificate", "resume"), warning))
 	s.awaitCrossCertificate(first)
-	Eventually(t, patience, "Java rejects the chain", func() error {
+	Eventually(t, waitTimeout, "Java rejects the chain", func() error {
 		failure := fmt.Sprint(java.call(nil))
 		return errors.Join(contains(failure, "as a server"), contains(failure, "Cert chain cannot be verified"))
 	})

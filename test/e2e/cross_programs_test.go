@@ -100,7 +100,7 @@ func TestProgramsThroughTwoRotationsAndARollback(t *testing.T) {
 	revoked := s.files("client")
 	s.replaceSVID("client")
 	for _, p := range s.programs[:len(withCRLs)] {
-		Eventually(t, patience, p.id+" refuses a revoked SVID", func() error {
+		Eventually(t, waitTimeout, p.id+" refuses a revoked SVID", func() error {
 			return contains(fmt.Sprint(p.call(revoked)), "revoked")
 		})
 		check(t, p.awaitAnswer())
@@ -152,7 +152,7 @@ func TestProgramsThatDoNotReadTheNewRoots(t *testing.T) {
 func (s *crossSite) awaitFinding(id string, want bool) {
 	s.t.Helper()
 	tick := time.Tick(time.Second)
-	Eventually(s.t, patience, fmt.Sprint(id, " is ", want), func() error {
+	Eventually(s.t, waitTimeout, fmt.Sprint(id, " is ", want), func() error {
 		<-tick
 		status, _, err := Run(s.t, "", "status", "-o", "json", "-c", s.server.Config) // a finding changes the exit code
 		if status == "" || strings.Contains(status, id) != want {
@@ -234,7 +234,7 @@ func (s *crossSite) awaitRequests() {
 	}
 	for _, p := range s.programs {
 		want := made(p) + 3
-		Eventually(s.t, patience, p.id+" gets requests", func() error {
+		Eventually(s.t, waitTimeout, p.id+" gets requests", func() error {
 			if n := made(p); n < want {
 				return fmt.Errorf("%d of %d", n, want)
 			}
@@ -248,7 +248,7 @@ func (s *crossSite) changeRoot(args ...string) (root *x509.Certificate) {
 	s.t.Helper()
 	before := pkitest.Must(parseCerts(s.files("client").roots))[0]
 	s.admin(s.t, append([]string{"rotate"}, args...)...)
-	Eventually(s.t, patience, "the client has only another root", func() error {
+	Eventually(s.t, waitTimeout, "the client has only another root", func() error {
 		roots := pkitest.Must(parseCerts(s.files("client").roots))
 		root = roots[0]
 		if len(roots) != 1 || root.Equal(before) {
@@ -288,7 +288,7 @@ func (s *crossSite) awaitIdle() {
 // awaitCrossCertificate waits until the client's SVID has one cross-certificate from a root, or none if that is nil.
 func (s *crossSite) awaitCrossCertificate(signer *x509.Certificate) {
 	s.t.Helper()
-	Eventually(s.t, patience, "the client has the expected chain", func() error {
+	Eventually(s.t, waitTimeout, "the client has the expected chain", func() error {
 		switch chain := s.files("client").pair.Certificate; {
 		case signer == nil && len(chain) == 2:
 			return nil

@@ -67,7 +67,7 @@ func (w *crossWorld) start() {
 	w.server.WaitReady(t)
 	token := signRS256(t, key, "k", (&Kube{&apiserver.Server{Issuer: issuer}}).Claims(w.pod, audience))
 	agent := StartAgent(t, w.server, AgentConfig{Pod: w.pod, Token: token, TTL: 20 * time.Second})
-	agent.WaitLog(t, patience, "identity renewed")
+	agent.WaitLog(t, waitTimeout, "identity renewed")
 	StartChancery(t, "watch", w.dir, "svid", "watch", "--socket", agent.Socket, "--write", "tls",
 		"--format", "combined")
 	own := pkitest.Must(pkitest.Must(newTestCA("envoy")).issueFor(t.TempDir(), "api", nil, w.old.Cert.Subject,
@@ -115,7 +115,7 @@ func (w *crossWorld) verdicts(root *pkitest.CA) (map[string]error, error) {
 // accepted waits until all verifiers accept the chain with the given roots, and reject it with the other.
 func (w *crossWorld) accepted(old, next bool) {
 	w.t.Helper()
-	Eventually(w.t, patience, "the verifiers agree", func() error {
+	Eventually(w.t, waitTimeout, "the verifiers agree", func() error {
 		for root, want := range map[*pkitest.CA]bool{w.old: old, w.next: next} {
 			all, err := w.verdicts(root)
 			for name, verdict := range all {
@@ -133,7 +133,7 @@ func (w *crossWorld) accepted(old, next bool) {
 
 func (w *crossWorld) reaches(text string) {
 	w.t.Helper()
-	Eventually(w.t, patience, "the rotation has "+text, func() error {
+	Eventually(w.t, waitTimeout, "the rotation has "+text, func() error {
 		if out := MustRun(w.t, "rotate", "status", "-o", "json", "-c", w.server.Config); !strings.Contains(out, text) {
 			return errors.New(out)
 		}

@@ -72,7 +72,7 @@ func TestRotationReleasesGivenUpAndRevokedNodes(t *testing.T) {
 	s.awaitPhase(t, "distribute", "Kubernetes/missed", "Kubernetes/silent")
 
 	// One replica sees neither this Node nor its pods go.
-	pkitest.Must(0, servers[1].Stop(t, patience))
+	pkitest.Must(0, servers[1].Stop(t, waitTimeout))
 	pkitest.Must(0, nodes.Delete(ctx, "missed", metav1.DeleteOptions{}))
 	k.DeletePod(t, pods["missed"][0])
 	k.DeletePod(t, pods["missed"][1])

@@ -42,7 +42,7 @@ func TestDevBannerWorksInOrder(t *testing.T) {
 		t.Errorf("the commands should show one root, and then another: %q", roots)
 	}
 	console := lines[len(lines)-1][1] + " --no-browser"
-	StartProcess(t, ProcessConfig{Name: "ui", Path: "sh", Args: []string{"-c", console}}).WaitLog(t, patience, "http://")
+	StartProcess(t, ProcessConfig{Name: "ui", Path: "sh", Args: []string{"-c", console}}).WaitLog(t, waitTimeout, "http://")
 }
 
 func TestDevConfiguresAProxy(t *testing.T) {
@@ -57,7 +57,7 @@ func TestDevConfiguresAProxy(t *testing.T) {
 	proxy := StartProcess(t, ProcessConfig{
 		Name: "envoy", Path: envoy, Args: []string{"-c", bootstrap, "--disable-hot-restart", "--concurrency", "1"},
 	})
-	proxy.WaitHTTP(t, patience, "http://"+admin+"/ready")
+	proxy.WaitHTTP(t, waitTimeout, "http://"+admin+"/ready")
 	certs, err := httpGet(http.DefaultClient, "http://"+admin+"/certs")
 	if err != nil || !bytes.Contains(certs, []byte("spiffe://cluster.local/ns/dev/sa/")) {
 		t.Errorf("Envoy lacks the user's SVID: %v\n%s", err, certs)

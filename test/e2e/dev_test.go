@@ -54,7 +54,7 @@ func startDev(t *testing.T, dir string, args ...string) *Process {
 	t.Helper()
 	args = append([]string{"dev", "--dir", dir, "--listen", "127.0.0.1:0", "--metrics", "127.0.0.1:0"}, args...)
 	p := StartChancery(t, "dev", dir, args...)
-	p.WaitLog(t, patience, "Ready after ")
+	p.WaitLog(t, waitTimeout, "Ready after ")
 	return p
 }
 

@@ -154,7 +154,7 @@ func TestStatusAndDoctor(t *testing.T) {
 	}
 	waitFound(t, "status", server.Config, "critical audit-log.moved")
 	hup()
-	Eventually(t, patience, "a certificate", issue)
+	Eventually(t, waitTimeout, "a certificate", issue)
 	waitFound(t, "status", server.Config)
 
 	// The audit log cannot be written.
@@ -162,7 +162,7 @@ func TestStatusAndDoctor(t *testing.T) {
 		t.Fatal(err)
 	}
 	hup()
-	Eventually(t, patience, "nothing is issued", func() error {
+	Eventually(t, waitTimeout, "nothing is issued", func() error {
 		if issue() == nil {
 			return errors.New("something is")
 		}
@@ -244,9 +244,9 @@ func TestDoctorFindsAFailedKey(t *testing.T) {
 	}
 }
 
-// TestStatusOfAnIssuerThatEnds checks that doctor warns about unusable issuer files, and that status and doctor report
+// TestStatusOfAnExpiringIssuer checks that doctor warns about unusable issuer files, and that status and doctor report
 // an expired issuer as critical.
-func TestStatusOfAnIssuerThatEnds(t *testing.T) {
+func TestStatusOfAnExpiringIssuer(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
 	root := authority(t, "e2e root", p256(t), nil)
@@ -268,7 +268,7 @@ func TestStatusOfAnIssuerThatEnds(t *testing.T) {
 	if h, _ := askHealth(t, "doctor", "-c", server.Config); !slices.Contains(h.ids(), "warning issuer-files.unusable") {
 		t.Errorf("files whose issuer is not under their root: %+v", h.Findings)
 	}
-	Eventually(t, patience, "the end of the issuer is told", func() error {
+	Eventually(t, waitTimeout, "the end of the issuer is told", func() error {
 		h, code := askHealth(t, "status", "-c", server.Config)
 		for _, f := range h.Findings {
 			if f.ID == "certificate.ended" && strings.HasPrefix(f.Subject, "issuer") && f.Severity == "critical" && code == 3 {

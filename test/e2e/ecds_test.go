@@ -183,7 +183,7 @@ func startRuled(t *testing.T, cfg ruled) *Envoy {
 func (e *Envoy) listeners(t *testing.T, names ...string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
-	e.WaitFor(t, patience, "listens", func() error {
+	e.WaitFor(t, waitTimeout, "listens", func() error {
 		if _, err := httpGet(http.DefaultClient, e.Admin+"/ready"); err != nil {
 			return err
 		}
@@ -229,7 +229,7 @@ func statusOf(addr, path string) (int, error) {
 func until(t *testing.T, addr, path string, status int, what string) time.Duration {
 	t.Helper()
 	began := time.Now()
-	Eventually(t, patience, what, func() error {
+	Eventually(t, waitTimeout, what, func() error {
 		if got, err := statusOf(addr, path); err != nil || got != status {
 			return fmt.Errorf("%s gives %d, %v; want %d", path, got, err, status)
 		}
@@ -335,7 +335,7 @@ func TestPoliciesReachEnvoy(t *testing.T) {
 	until(t, checked.Listen, "/admin", 200, "checks let everything through")
 
 	load := StartLoad(t, LoadConfig{Addr: http.Listen, Rate: 100})
-	Eventually(t, patience, "the load runs", func() error {
+	Eventually(t, waitTimeout, "the load runs", func() error {
 		if r := load.Report(); r.KeptOK < 20 {
 			return errors.New(r.String())
 		}
@@ -373,7 +373,7 @@ spec:
   action: DENY
   rules: [{to: [{operation: {ports: ["9000"]}}]}]
 `)
-	Eventually(t, patience, "new connections are refused", func() error {
+	Eventually(t, waitTimeout, "new connections are refused", func() error {
 		if err := dialLine(at["tcp"], api.client(t)); err == nil {
 			return errors.New("one is let through")
 		}
@@ -411,7 +411,7 @@ spec:
 
 	// An Envoy that cannot load a filter rejects it, denies all requests, and is named on the server.
 	wrong := startRuled(t, ruled{EnvoyConfig: EnvoyConfig{Name: "wrong", SDSSocket: web.Socket, Upstream: cfg.Upstream}, Wrong: true})
-	Eventually(t, patience, "the server says that an Envoy has rejected the policies", func() error {
+	Eventually(t, waitTimeout, "the server says that an Envoy has rejected the policies", func() error {
 		out, _, err := Run(t, "", "policy", "status", "-c", server.Config)
 		if err != nil && !strings.Contains(out, "admin") {
 			return fmt.Errorf("%v: %s", err, out)
@@ -505,7 +505,7 @@ spec:
 // denied returns the agent's deny filter as text.
 func (a *Agent) denied(t *testing.T) (text string) {
 	t.Helper()
-	a.WaitFor(t, patience, "serves filters", func() (err error) {
+	a.WaitFor(t, waitTimeout, "serves filters", func() (err error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		text, err = a.filter(ctx, "chancery.http.deny")

@@ -148,7 +148,7 @@ func TestEgressByServiceEntry(t *testing.T) {
 	ledger.serve(80, func(http.ResponseWriter, *http.Request) { t.Error("a wildcard has opened a pod") })
 	await := func(from *netPod, ip, url, want string) {
 		t.Helper()
-		from.envoy.WaitFor(t, patience, url+" at "+ip, func() error {
+		from.envoy.WaitFor(t, waitTimeout, url+" at "+ip, func() error {
 			if got := from.getAt(ip, url); got != want {
 				return fmt.Errorf("got %q, want %q", got, want)
 			}
@@ -234,7 +234,7 @@ func TestEgressToPostgreSQLByName(t *testing.T) {
 	})
 	s.Start(t)
 	s.WaitReady(t)
-	Eventually(t, patience, "the manifests pass the strict check", func() error {
+	Eventually(t, waitTimeout, "the manifests pass the strict check", func() error {
 		if out, stderr, err := Run(t, "", "policy", "check", "--strict", "-c", s.Config, entries); err != nil {
 			return errors.New(out + stderr)
 		}
@@ -259,7 +259,7 @@ func TestEgressToPostgreSQLByName(t *testing.T) {
 		t.Cleanup(func() { c.Close(context.Background()) })
 		return c.QueryRow(t.Context(), "SELECT WHERE inet_server_port() = $1", servers[ip].Port).Scan()
 	}
-	web.envoy.WaitFor(t, patience, "reaches the primary", func() error { return reaches("db.example.com", databaseIP) })
+	web.envoy.WaitFor(t, waitTimeout, "reaches the primary", func() error { return reaches("db.example.com", databaseIP) })
 	// After this, the proxy has a fresh answer without the second address, which is the worst case.
 	if reaches(paymentsIP, paymentsIP) == nil {
 		t.Fatal("an address that the name lacks is open")

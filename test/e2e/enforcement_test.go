@@ -17,7 +17,7 @@ import (
 // awaitOutput waits until a command's output has a text, or no longer has it. Lines may be wrapped anywhere.
 func (s *Server) awaitOutput(t *testing.T, command, text string, present bool) {
 	t.Helper()
-	Eventually(t, patience, fmt.Sprintf("`%s` prints %q: %t", command, text, present), func() error {
+	Eventually(t, waitTimeout, fmt.Sprintf("`%s` prints %q: %t", command, text, present), func() error {
 		out, stderr, _ := Run(t, "", append(strings.Fields(command), "-c", s.Config)...)
 		if out == "" || strings.Contains(strings.Join(strings.Fields(out), " "), text) != present {
 			time.Sleep(200 * time.Millisecond) // each check starts a process

@@ -132,7 +132,7 @@ func connectEcho(from proxy.Dialer, addr string) (net.Conn, error) {
 
 func awaitEcho(t *testing.T, from proxy.Dialer, addr string) (conn net.Conn) {
 	t.Helper()
-	Eventually(t, patience, "a connection to "+addr+" is open", func() (err error) {
+	Eventually(t, waitTimeout, "a connection to "+addr+" is open", func() (err error) {
 		conn, err = connectEcho(from, addr)
 		return err
 	})

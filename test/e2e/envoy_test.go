@@ -132,7 +132,7 @@ func runEnvoy(t testing.TB, name, dir, config string) *Envoy {
 // waitAdmin waits until Envoy has written where its admin interface listens.
 func (e *Envoy) waitAdmin(t testing.TB, file string) {
 	t.Helper()
-	e.WaitFor(t, patience, "opens its admin port", func() error {
+	e.WaitFor(t, waitTimeout, "opens its admin port", func() error {
 		addr, err := os.ReadFile(file)
 		if err != nil {
 			return err
@@ -171,7 +171,7 @@ func writeTemplate(t testing.TB, dir string, bootstrap *template.Template, data 
 // WaitReady waits until Envoy has all that it needs, certificates among it, and serves.
 func (e *Envoy) WaitReady(t testing.TB) {
 	t.Helper()
-	e.WaitFor(t, patience, "is ready and listens", func() error {
+	e.WaitFor(t, waitTimeout, "is ready and listens", func() error {
 		if _, err := httpGet(http.DefaultClient, e.Admin+"/ready"); err != nil {
 			return err
 		}

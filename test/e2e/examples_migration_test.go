@@ -57,7 +57,7 @@ func TestProgramsInExamplesFollowAMigration(t *testing.T) {
 			Args: slices.Concat(e.command[1:], []string{"call", "tls", "127.0.0.1", next.port},
 				bothIDsOfProgram(next.id)),
 		}))
-		clients[i].WaitLog(t, patience, "Hello, "+idOfProgram(e.name))
+		clients[i].WaitLog(t, waitTimeout, "Hello, "+idOfProgram(e.name))
 	}
 	servers = append(servers, startMigratingGoExamples(s))
 	var stops []func()
@@ -70,7 +70,7 @@ func TestProgramsInExamplesFollowAMigration(t *testing.T) {
 		s.awaitEnd("done")
 		for _, client := range clients { // it exits at its first failure
 			seen := len(client.Log())
-			client.WaitFor(t, patience, "is greeted in "+domain, func() error {
+			client.WaitFor(t, waitTimeout, "is greeted in "+domain, func() error {
 				return contains(client.Log()[seen:], "Hello, spiffe://"+domain+"/")
 			})
 		}

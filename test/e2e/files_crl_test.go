@@ -49,7 +49,7 @@ func TestCRLFileWithNginxAndLibpq(t *testing.T) {
 		"--pid-file", "nginx.pid")
 	next := func(old tls.Certificate) tls.Certificate {
 		var p fileProgram
-		watcher.WaitFor(t, patience, "writes another SVID", func() error {
+		watcher.WaitFor(t, waitTimeout, "writes another SVID", func() error {
 			err := p.load(filepath.Join(dir, "tls", "..data"))
 			if crls, _ := os.ReadFile(filepath.Join(dir, "tls", "crl.pem")); err == nil &&
 				(len(crls) == 0 || p.loaded.Load().pair.Leaf.Equal(old.Leaf)) {
@@ -65,7 +65,7 @@ func TestCRLFileWithNginxAndLibpq(t *testing.T) {
 	}
 	expect := func(when string, good, revoked tls.Certificate) {
 		t.Helper()
-		Eventually(t, patience, when, func() error { // nginx reloads asynchronously
+		Eventually(t, waitTimeout, when, func() error { // nginx reloads asynchronously
 			return errors.Join(
 				contains(nginxVerdict(address, good), "SUCCESS"),
 				contains(nginxVerdict(address, revoked), "FAILED:certificate revoked"),
@@ -82,7 +82,7 @@ func TestCRLFileWithNginxAndLibpq(t *testing.T) {
 	expect("under the first root", second, first)
 
 	admin("rotate", "start", "--root")
-	Eventually(t, patience, "the new root's issuer signs", func() error {
+	Eventually(t, waitTimeout, "the new root's issuer signs", func() error {
 		return contains(admin("rotate", "status"), "now   reissue")
 	})
 	expect("with both roots, under the old one", second, first)
@@ -102,7 +102,7 @@ func nginxVerdict(address string, client tls.Certificate) string {
 		InsecureSkipVerify:   true,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &client, nil },
 	}}
-	body, err := httpGet(&http.Client{Transport: transport, Timeout: patience}, "https://"+address)
+	body, err := httpGet(&http.Client{Transport: transport, Timeout: waitTimeout}, "https://"+address)
 	return fmt.Sprint(string(body), err)
 }
 
@@ -147,7 +147,7 @@ func TestFilesGetCRLsThatProxiesDoNot(t *testing.T) {
 	watcher := StartChancery(t, "watch", t.TempDir(), "svid", "watch", "--socket", agent.Socket, "--write", dir)
 	expect := func(when string, revoked, forProxies int) {
 		t.Helper()
-		Eventually(t, patience, when, func() error {
+		Eventually(t, waitTimeout, when, func() error {
 			var p fileProgram
 			data, err := os.ReadFile(filepath.Join(dir, "crl.pem"))
 			block, _ := pem.Decode(data)
@@ -169,5 +169,5 @@ func TestFilesGetCRLsThatProxiesDoNot(t *testing.T) {
 	server.declare(t, "{name: istiod, noCRL: true}")
 	server.says(t, "Revoked", "revoke", "1123456789abcdef0123456789abcdef")
 	expect("another CA has no CRLs", 2, 0)
-	watcher.WaitLog(t, patience, `has no current CRL of "CN=root`)
+	watcher.WaitLog(t, waitTimeout, `has no current CRL of "CN=root`)
 }

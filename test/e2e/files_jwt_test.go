@@ -46,7 +46,7 @@ func TestJWTFilesFollowATaint(t *testing.T) {
 		return key
 	}
 	first := keyOtherThan("")
-	watcher.WaitLog(t, patience, "reloaded")
+	watcher.WaitLog(t, waitTimeout, "reloaded")
 	MustRun(t, "jwt", "taint", first, "-c", filepath.Join(dir, "server.yaml"))
 	keyOtherThan(first)
 	if strings.Contains(watcher.Log(), "eyJ") {

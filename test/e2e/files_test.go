@@ -79,7 +79,7 @@ func (p *fileProgram) load(link string) error {
 
 func (p *fileProgram) waitFor(t *testing.T, what string, is func(*loadedFiles) bool) {
 	t.Helper()
-	p.watcher.WaitFor(t, patience, what, func() error {
+	p.watcher.WaitFor(t, waitTimeout, what, func() error {
 		if l := p.loaded.Load(); l == nil || !is(l) {
 			return errors.New("not loaded")
 		}
@@ -173,7 +173,7 @@ func failedReloadHoldsTheGate(t *testing.T) {
 	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "--share", "0", "-c", config)
 	statusHas := func(texts ...string) {
 		t.Helper()
-		dev.WaitFor(t, patience, fmt.Sprint("a status with ", texts), func() error {
+		dev.WaitFor(t, waitTimeout, fmt.Sprint("a status with ", texts), func() error {
 			status := MustRun(t, "trust", "migrate", "status", "-c", config, "-o", "json")
 			for _, text := range texts {
 				if !strings.Contains(status, text) {
@@ -184,7 +184,7 @@ func failedReloadHoldsTheGate(t *testing.T) {
 		})
 	}
 	statusHas(`"phase": "distribute"`, "the reload failed: pid file")
-	p.watcher.WaitLog(t, patience, "; retrying in ")
+	p.watcher.WaitLog(t, waitTimeout, "; retrying in ")
 	Run(t, "", "trust", "migrate", "pause", "-c", config) // the failure may have paused it already
 	MustRun(t, "trust", "migrate", "resume", "--ignore-failures", "-c", config)
 	statusHas(`"phase": "distribute"`, "the reload failed: pid file")

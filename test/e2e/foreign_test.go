@@ -49,10 +49,10 @@ func bundleOf(t testing.TB, name string, roots ...*testCA) *trust.Bundle {
 	return b
 }
 
-// TestD24ForeignRootsInEnvoy checks what each SDS name makes Envoy 1.40 accept, for a CA with two trust domains that
+// TestD24FederatedRootsInEnvoy checks what each SDS name makes Envoy 1.40 accept, for a CA with two trust domains that
 // federates with two others. A federated SVID is accepted only under the names for its domain. An SVID that a federated
 // root signed for a local identity, or for another federated domain, is rejected under every name.
-func TestD24ForeignRootsInEnvoy(t *testing.T) {
+func TestD24FederatedRootsInEnvoy(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
 	root := map[string]*testCA{}
@@ -156,7 +156,7 @@ func TestD24FederationReachesProxies(t *testing.T) {
 	own.WaitReady(t)
 	wait := func(what string, let bool) {
 		t.Helper()
-		a.WaitFor(t, patience, what, func() error {
+		a.WaitFor(t, waitTimeout, what, func() error {
 			if _, err := w.call(t, all.Listen, "foreign", nil); (err == nil) != let {
 				return fmt.Errorf("a foreign client: %v", err)
 			}
@@ -180,7 +180,7 @@ func TestD24FederationReachesProxies(t *testing.T) {
 	s.Kill()
 	a.Kill()
 	a.Start(t)
-	a.WaitFor(t, patience, "has the foreign roots that it kept", func() error {
+	a.WaitFor(t, waitTimeout, "has the foreign roots that it kept", func() error {
 		data, err := os.ReadFile(a.Socket + ".bundle.federation")
 		if err != nil || !strings.Contains(string(data), `"federation":`) {
 			return fmt.Errorf("kept is %q, %v", data, err)
@@ -213,7 +213,7 @@ func TestD24FederationReachesProxies(t *testing.T) {
 	}
 	before := answers()
 	a.Start(t)
-	a.WaitFor(t, patience, "has the two streams of each proxy", func() error {
+	a.WaitFor(t, waitTimeout, "has the two streams of each proxy", func() error {
 		page, err := a.get(t, "/metrics")
 		if !strings.Contains(string(page), `chancery_agent_streams{api="sds_sotw"} 6`) {
 			return errors.Join(err, errors.New("not yet"))
@@ -222,7 +222,7 @@ func TestD24FederationReachesProxies(t *testing.T) {
 	})
 	s.Start(t)
 	s.WaitReady(t)
-	a.WaitFor(t, patience, "has sent the context again", func() error {
+	a.WaitFor(t, waitTimeout, "has sent the context again", func() error {
 		answered := answers() > before
 		if err := callNamed(); err != nil {
 			t.Fatalf("a foreign client is refused: %v", err)
@@ -238,11 +238,11 @@ func TestD24FederationReachesProxies(t *testing.T) {
 
 	t.Log("Envoy drops a context that was removed while its agent was down")
 	MustRun(t, "trust", "import", "foreign.test", file, "-c", s.Config)
-	a.WaitFor(t, patience, "has passed on the new import", callNamed)
+	a.WaitFor(t, waitTimeout, "has passed on the new import", callNamed)
 	a.Kill()
 	MustRun(t, "trust", "forget", "foreign.test", "-c", s.Config)
 	a.Start(t)
-	a.WaitFor(t, patience, "has withdrawn the context", func() error {
+	a.WaitFor(t, waitTimeout, "has withdrawn the context", func() error {
 		if callNamed() == nil {
 			return errors.New("a foreign client is still accepted")
 		}

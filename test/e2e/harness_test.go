@@ -22,7 +22,7 @@ import (
 
 func TestHarnessProcessEndsWithItsGroup(t *testing.T) {
 	p := StartProcess(t, ProcessConfig{Name: "sh", Path: "/bin/sh", Args: []string{"-c", "sleep 300 & echo child=$!; wait"}})
-	p.WaitLog(t, patience, "child=")
+	p.WaitLog(t, waitTimeout, "child=")
 	p.Kill()
 	if exited, err := p.Exited(); !exited || err == nil {
 		t.Errorf("after Kill: exited %v, %v; want true and the signal", exited, err)
@@ -30,7 +30,7 @@ func TestHarnessProcessEndsWithItsGroup(t *testing.T) {
 	if err := p.Signal(syscall.SIGTERM); !errors.Is(err, os.ErrProcessDone) {
 		t.Errorf("signal to an ended process: %v, want %v", err, os.ErrProcessDone)
 	}
-	Eventually(t, patience, "the group is gone", func() error {
+	Eventually(t, waitTimeout, "the group is gone", func() error {
 		if err := syscall.Kill(-p.PID(), 0); err == nil {
 			return errors.New("a member is left")
 		}
@@ -65,8 +65,8 @@ func TestHarnessKubeTokens(t *testing.T) {
 		{"expired", k.SignToken(t, k.Claims(pod, "istio-ca").Expired(time.Minute)), false},
 		{"other audience", k.SignToken(t, k.Claims(pod, "other")), false},
 		{"tampered", TamperToken(t, good, "system:serviceaccount:kube-system:admin"), false},
-		{"foreign key under the cluster's key id", ForeignToken(t, k.KeyID(t), own), false},
-		{"foreign key", ForeignToken(t, "", own), false},
+		{"foreign key under the cluster's key id", UntrustedToken(t, k.KeyID(t), own), false},
+		{"foreign key", UntrustedToken(t, "", own), false},
 		{"unsigned", UnsignedToken(t, own), false},
 	} {
 		if ok, why := k.review(t, c.token, "istio-ca"); ok != c.ok {
@@ -143,7 +143,7 @@ func TestHarnessEnvoyPair(t *testing.T) {
 
 	good := client("client", "web", api)
 	load := StartLoad(t, LoadConfig{Addr: good.Listen})
-	Eventually(t, patience, "100 requests have passed on kept and on fresh connections", func() error {
+	Eventually(t, waitTimeout, "100 requests have passed on kept and on fresh connections", func() error {
 		if r := load.Report(); r.KeptOK < 100 || r.FreshOK < 50 {
 			return errors.New(r.String())
 		}

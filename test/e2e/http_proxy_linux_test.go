@@ -140,7 +140,7 @@ func (h *proxiedHost) run(args ...string) string {
 
 func (h *proxiedHost) await(args ...string) {
 	h.t.Helper()
-	Eventually(h.t, patience, strings.Join(args, " "), func() error {
+	Eventually(h.t, waitTimeout, strings.Join(args, " "), func() error {
 		_, err := h.try(args)
 		return err
 	})

@@ -140,7 +140,7 @@ func TestIngressGuide(t *testing.T) {
 	} {
 		c.from.expect(web.envoy, c.url, c.want, "Authorization", c.token)
 	}
-	scraper.WaitFor(t, patience, "Prometheus has scraped with its own identity", func() error {
+	scraper.WaitFor(t, waitTimeout, "Prometheus has scraped with its own identity", func() error {
 		got := monitor.get("http://127.0.0.1:9090/api/v1/query?query=scraped")
 		if !strings.Contains(got, `"by":"`+monitor.SPIFFEID(trustDomain)+`"`) {
 			return fmt.Errorf("the query gives %s", got)
@@ -154,7 +154,7 @@ func TestIngressGuide(t *testing.T) {
 
 	// why decides as the gateway did, and a port that the proxy does not terminate is a finding.
 	expectOutput := func(want string, args ...string) (out string) {
-		proxy.WaitFor(t, patience, args[0], func() error {
+		proxy.WaitFor(t, waitTimeout, args[0], func() error {
 			stdout, stderr, _ := Run(t, "", append(args, "-c", s.Config)...)
 			if out = strings.Join(strings.Fields(stdout+stderr), " "); !strings.Contains(out, want) {
 				return fmt.Errorf("%q lacks %q", out, want)

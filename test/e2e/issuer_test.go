@@ -159,13 +159,13 @@ func pluggedIn(t *testing.T, l layout, newKey func(*testing.T) crypto.Signer, de
 	}
 
 	mountSecret(t, dir, l.files(second, between, root))
-	Eventually(t, patience, "the new issuer under the same root is in use", func() error { return issues(second) })
+	Eventually(t, waitTimeout, "the new issuer under the same root is in use", func() error { return issues(second) })
 
 	foreign := authority(t, "foreign root", newKey(t), nil)
 	refused := func(files map[string]string, why string) {
 		t.Helper()
 		mountSecret(t, dir, files)
-		server.WaitLog(t, patience, why)
+		server.WaitLog(t, waitTimeout, why)
 		if err := issues(second); err != nil {
 			t.Errorf("after refused files (%s): %v", why, err)
 		}
@@ -180,7 +180,7 @@ func pluggedIn(t *testing.T, l layout, newKey func(*testing.T) crypto.Signer, de
 	refused(l.files(authority(t, "unrelated issuer", newKey(t), foreign), between, root), "unrelated issuer")
 
 	mountSecret(t, dir, l.files(first, between, root))
-	Eventually(t, patience, "good files are taken up after refused ones", func() error { return issues(first) })
+	Eventually(t, waitTimeout, "good files are taken up after refused ones", func() error { return issues(first) })
 }
 
 // issuesUnder requests a certificate and checks that it verifies, and that the response has the leaf, then one element

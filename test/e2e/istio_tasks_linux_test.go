@@ -233,7 +233,7 @@ extensionProviders:
 		policies, others := task.manifests()
 		write("policies.yaml", fillObjects(policies))
 		write("mesh.yaml", fillObjects(others))
-		api.envoy.WaitFor(t, patience, task.name, func() (err error) {
+		api.envoy.WaitFor(t, waitTimeout, task.name, func() (err error) {
 			for line := range strings.Lines(task.calls) {
 				err = errors.Join(err, call(line))
 			}

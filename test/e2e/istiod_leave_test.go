@@ -70,7 +70,7 @@ func (m *istioMesh) replaceRoot(client *meshPod, domain string, command ...strin
 	began := time.Now()
 	var s rotationStatus
 	m.check(json.Unmarshal([]byte(MustRun(t, append(command, "-c", m.chancery.Config, "-o", "json")...)), &s))
-	Eventually(t, 2*patience, "the rotation is done", func() error {
+	Eventually(t, 2*waitTimeout, "the rotation is done", func() error {
 		out := MustRun(t, "rotate", "status", "-c", m.chancery.Config, "-o", "json")
 		s = rotationStatus{}
 		if m.check(json.Unmarshal([]byte(out), &s)); s.Rotation != nil {
@@ -85,7 +85,7 @@ func (m *istioMesh) replaceRoot(client *meshPod, domain string, command ...strin
 		t.Errorf("the rotation ended as %+v", past)
 	}
 	for _, ns := range []string{istioSystem, meshApps} {
-		Eventually(t, patience, "namespace "+ns+" has only the new root", func() error {
+		Eventually(t, waitTimeout, "namespace "+ns+" has only the new root", func() error {
 			roots, err := parseCerts(m.files(m.configMapFiles(ns, "istio-ca-root-cert"))["root-cert.pem"])
 			if err != nil || len(roots) != 1 || authorityID(roots[0]) != past.ToRoot {
 				return fmt.Errorf("it has %d roots: %v", len(roots), err)

@@ -146,7 +146,7 @@ func (m *istioMesh) rollIstiod() {
 			"--httpAddr=" + ready, "--grpcAddr=", "--monitoringAddr=", "--ctrlz_address=127.0.0.1", "--ctrlz_port=0",
 		},
 	})
-	m.istiod.WaitHTTP(t, patience, "http://"+ready+"/ready")
+	m.istiod.WaitHTTP(t, waitTimeout, "http://"+ready+"/ready")
 }
 
 // chart renders Chancery's chart.
@@ -207,7 +207,7 @@ func (m *istioMesh) installChancery(set ...string) {
 		writeFile(t, m.chancery.Config, readFile(t, m.chancery.Config)+string(more), 0o600)
 	}
 	m.chancery.Start(t)
-	m.chancery.WaitHTTP(t, patience, "http://"+m.chancery.Metrics+"/readyz")
+	m.chancery.WaitHTTP(t, waitTimeout, "http://"+m.chancery.Metrics+"/readyz")
 	m.addresses = map[string]string{}
 	for _, name := range config.ServerNames {
 		m.addresses[name+config.Listen] = m.chancery.Listen
@@ -267,7 +267,7 @@ func (m *istioMesh) client(server *meshPod) *meshPod {
 func (m *istioMesh) flows(p *meshPod) {
 	m.t.Helper()
 	before := p.load.Report().FreshOK
-	Eventually(m.t, patience, p.pod.Name+" makes new connections", func() error {
+	Eventually(m.t, waitTimeout, p.pod.Name+" makes new connections", func() error {
 		r := p.load.Report()
 		if r.Failed > 0 {
 			m.t.Fatalf("%s lost requests: %v", p.pod.Name, r)
@@ -344,7 +344,7 @@ func (m *istioMesh) reachIstiod(p *meshPod) (*x509.Certificate, error) {
 // waitIstiod waits until istiod is reachable with a certificate from Chancery, or with one of its own.
 func (m *istioMesh) waitIstiod(p *meshPod, fromChancery bool) (leaf *x509.Certificate) {
 	m.t.Helper()
-	Eventually(m.t, patience, "istiod is reachable", func() (err error) {
+	Eventually(m.t, waitTimeout, "istiod is reachable", func() (err error) {
 		leaf, err = m.reachIstiod(p)
 		return err
 	})

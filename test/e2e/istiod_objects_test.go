@@ -44,12 +44,12 @@ func TestIstiodCertificateSurvivesRotation(t *testing.T) {
 		}
 		return err
 	}
-	Eventually(t, patience, "istiod has a certificate", verify)
+	Eventually(t, waitTimeout, "istiod has a certificate", verify)
 	first := root
 	m.waitStatus("")
 	MustRun(t, "rotate", "start", "--root", "--now", "-c", m.chancery.Config)
 	named := false
-	Eventually(t, patience, "the rotation is done", func() error {
+	Eventually(t, waitTimeout, "the rotation is done", func() error {
 		time.Sleep(300 * time.Millisecond)
 		m.check(verify())
 		out := MustRun(t, "rotate", "status", "-c", m.chancery.Config, "-o", "json")
@@ -90,7 +90,7 @@ func TestIstioCRLsInEnvoy(t *testing.T) {
 	good, _ := leaf()
 	revoked, serial := leaf()
 	published := func(crls int) (text []byte) {
-		Eventually(t, patience, fmt.Sprintf("%d CRLs are published", crls), func() error {
+		Eventually(t, waitTimeout, fmt.Sprintf("%d CRLs are published", crls), func() error {
 			files, err := m.configMapFiles(meshApps, "istio-ca-crl")(t.Context())
 			if text = files["ca-crl.pem"]; err == nil && strings.Count(string(text), "BEGIN") != crls {
 				err = errors.New(string(text))

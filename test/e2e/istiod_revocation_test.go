@@ -25,7 +25,7 @@ func TestIstiodSidecarsEnforceRevocation(t *testing.T) {
 		files, err := m.configMapFiles(meshApps, "istio-ca-crl")(t.Context())
 		return strings.Count(string(files["ca-crl.pem"]), "BEGIN"), err
 	}
-	Eventually(t, patience, "sidecars have a file without CRLs", func() error {
+	Eventually(t, waitTimeout, "sidecars have a file without CRLs", func() error {
 		n, err := published()
 		if n > 0 {
 			t.Fatalf("%d CRLs are published, and nothing is revoked", n)
@@ -61,7 +61,7 @@ func TestIstiodSidecarsUnderAParent(t *testing.T) {
 				e := StartClientEnvoy(t, EnvoyConfig{Name: account, SDSSocket: a.Socket, MaxRequests: 1,
 					PeerURI: server.pod.SPIFFEID(trustDomain), Upstream: server.Envoy.Listen})
 				e.WaitReady(t)
-				Eventually(t, patience, account+" is accepted", func() error {
+				Eventually(t, waitTimeout, account+" is accepted", func() error {
 					_, err := Request(e.Listen, true)
 					return err
 				})
@@ -131,7 +131,7 @@ func (m *istioMesh) installUnderParent(follows bool) *Server {
 		parent.Start(t)
 		parent.WaitReady(t)
 	}
-	Eventually(t, patience, "the roots are published", func() error { // a kubelet waits for that too
+	Eventually(t, waitTimeout, "the roots are published", func() error { // a kubelet waits for that too
 		_, err := m.configMapFiles(meshApps, "istio-ca-root-cert")(t.Context())
 		return err
 	})
@@ -142,7 +142,7 @@ func (m *istioMesh) installUnderParent(follows bool) *Server {
 func (m *istioMesh) rotate(at *Server, flags ...string) {
 	m.t.Helper()
 	MustRun(m.t, append([]string{"rotate", "start", "-c", at.Config}, flags...)...)
-	Eventually(m.t, 2*patience, "the rotation is done", func() error {
+	Eventually(m.t, 2*waitTimeout, "the rotation is done", func() error {
 		var s rotationStatus
 		out := MustRun(m.t, "rotate", "status", "-c", at.Config, "-o", "json")
 		if m.check(json.Unmarshal([]byte(out), &s)); s.Rotation != nil {

@@ -108,7 +108,7 @@ func (m *istioMesh) newCacerts(name string) (map[string][]byte, *testCA) {
 // waitStatus waits until `chancery status` has a publishing finding with the text, or none if that is empty.
 func (m *istioMesh) waitStatus(text string) {
 	m.t.Helper()
-	Eventually(m.t, patience, fmt.Sprintf("status reports %q", text), func() error {
+	Eventually(m.t, waitTimeout, fmt.Sprintf("status reports %q", text), func() error {
 		out, _, _ := Run(m.t, "", "status", "-c", m.chancery.Config, "-o", "json") // warnings set the exit code
 		if out == "" || strings.Contains(out, "publishing.failing") != (text != "") || !strings.Contains(out, text) {
 			time.Sleep(500 * time.Millisecond) // each check starts a process
@@ -122,7 +122,7 @@ func (m *istioMesh) waitStatus(text string) {
 func (m *istioMesh) cutOver(secret string, set ...string) (server, client *meshPod) {
 	t := m.t
 	m.rollIstiod()
-	Eventually(t, patience, "istiod publishes its root", func() error {
+	Eventually(t, waitTimeout, "istiod publishes its root", func() error {
 		_, err := m.configMapFiles(meshApps, "istio-ca-crl")(t.Context())
 		return err
 	})
@@ -133,7 +133,7 @@ func (m *istioMesh) cutOver(secret string, set ...string) (server, client *meshP
 	t.Log("install Chancery with istiod's CA")
 	m.putSecret("chancery", "cacerts", m.files(m.secretFiles(istioSystem, secret)))
 	m.installChancery(append(set, "istio.enabled=true", "server.cacertsSecret=cacerts")...)
-	Eventually(t, patience, "istiod-tls exists", func() error {
+	Eventually(t, waitTimeout, "istiod-tls exists", func() error {
 		_, err := m.secretFiles(istioSystem, "istiod-tls")(t.Context())
 		return err
 	})
@@ -171,7 +171,7 @@ func (m *istioMesh) cutOver(secret string, set ...string) (server, client *meshP
 // waitRotation waits until the rotation waits for nothing but a gate, or is done if that is empty.
 func (m *istioMesh) waitRotation(gate string) {
 	m.t.Helper()
-	Eventually(m.t, 2*patience, fmt.Sprintf("the rotation reaches %q", gate), func() error {
+	Eventually(m.t, 2*waitTimeout, fmt.Sprintf("the rotation reaches %q", gate), func() error {
 		out := MustRun(m.t, "rotate", "status", "-c", m.chancery.Config, "-o", "json")
 		var s rotationStatus
 		m.check(json.Unmarshal([]byte(out), &s))
@@ -244,14 +244,14 @@ func (m *istioMesh) refuses(server *meshPod, client *Envoy) {
 	resp, err := http.Post(server.Envoy.Admin+"/logging?connection=debug", "", nil) // logs why handshakes fail
 	m.check(err)
 	resp.Body.Close()
-	Eventually(t, patience, "the server's Envoy rejects the revoked certificate", func() error {
+	Eventually(t, waitTimeout, "the server's Envoy rejects the revoked certificate", func() error {
 		if _, err := Request(client.Listen, true); err == nil {
 			time.Sleep(200 * time.Millisecond) // each handshake adds debug lines to the log
 			return errors.New("it is accepted")
 		}
 		return nil
 	})
-	Eventually(t, patience, "the server's Envoy logs revocation as the reason", func() error {
+	Eventually(t, waitTimeout, "the server's Envoy logs revocation as the reason", func() error {
 		if !strings.Contains(server.Log(), "certificate revoked") {
 			_, err := Request(client.Listen, true)
 			time.Sleep(200 * time.Millisecond)

@@ -42,7 +42,7 @@ func joinTokenCluster(t *testing.T, parent *Server, name string) *tokenCluster {
 	}}}, "--root", root)
 	s.Start(t)
 	s.WaitReady(t)
-	Eventually(t, patience, "the first key signs, so that `jwt rotate` adds another", func() error {
+	Eventually(t, waitTimeout, "the first key signs, so that `jwt rotate` adds another", func() error {
 		return contains(MustRun(t, "jwt", "keys", "-c", s.Config), "ES256  active")
 	})
 	return &tokenCluster{joinMachineAgent(t, s, name), map[string]bool{}}
@@ -84,7 +84,7 @@ func TestOpenBaoAcceptsAFleetsTokens(t *testing.T) {
 	east := joinTokenCluster(t, parent, "east")
 	west := joinTokenCluster(t, parent, "west")
 	both := []*tokenCluster{east, west}
-	Eventually(t, patience, "the parent serves a key of each CA", func() error {
+	Eventually(t, waitTimeout, "the parent serves a key of each CA", func() error {
 		if ids := discoveredKeys(t, issuer); len(ids) != 3 {
 			return fmt.Errorf("it serves %q", ids)
 		}
@@ -103,7 +103,7 @@ func TestOpenBaoAcceptsAFleetsTokens(t *testing.T) {
 	logins := 0
 	loginUntil := func(what string, done func() bool, clusters ...*tokenCluster) {
 		t.Helper()
-		Eventually(t, patience, what, func() error {
+		Eventually(t, waitTimeout, what, func() error {
 			for _, c := range clusters {
 				logins++
 				if err := c.login(t, bao); err != nil {

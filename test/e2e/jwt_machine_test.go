@@ -47,7 +47,7 @@ func TestJWTWorkloadsOnAMachine(t *testing.T) {
 
 	denied := func(path string) {
 		t.Helper()
-		Eventually(t, patience, path+" is denied", func() error {
+		Eventually(t, waitTimeout, path+" is denied", func() error {
 			if _, err := fetch(path); status.Code(err) != codes.PermissionDenied {
 				return fmt.Errorf("got %v", err)
 			}

@@ -64,7 +64,7 @@ func startJWTSite(t *testing.T, config any, svidTTL time.Duration) (s *Server, w
 
 func (w *jwtWorkload) connect(t *testing.T) {
 	t.Helper()
-	w.WaitLog(t, patience, "identity renewed") // an SDS fetch would count as a consumer, which migrations wait for
+	w.WaitLog(t, waitTimeout, "identity renewed") // an SDS fetch would count as a consumer, which migrations wait for
 	client, err := workloadapi.New(t.Context(), workloadapi.WithAddr("unix://"+w.Socket))
 	if err != nil {
 		t.Fatal(err)
@@ -262,12 +262,12 @@ func TestJWTWorkloadsWithoutAServer(t *testing.T) {
 
 	db.Kill()
 	db.Start(t) // without an SVID cache, so it has no identity
-	Eventually(t, patience, "the restarted agent validates", func() error {
+	Eventually(t, waitTimeout, "the restarted agent validates", func() error {
 		_, err := workloadapi.ValidateJWTSVID(t.Context(), token.Marshal(), jwtAudience, workloadapi.WithAddr("unix://"+db.Socket))
 		return err
 	})
 	s.Start(t)
-	Eventually(t, patience, "tokens are signed again", func() error {
+	Eventually(t, waitTimeout, "tokens are signed again", func() error {
 		_, err := web.fetch(t.Context(), "uncached")
 		return err
 	})
@@ -293,7 +293,7 @@ func TestJWTWorkloadsAcrossAMigration(t *testing.T) {
 		return nil
 	}
 	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "-c", s.Config)
-	Eventually(t, patience, "tokens are in the new trust domain", exchange)
+	Eventually(t, waitTimeout, "tokens are in the new trust domain", exchange)
 	skipTokens(t, s.Config, func() {
 		if err := errors.Join(db.validate(t.Context(), old)); err != nil {
 			t.Fatalf("the old token is rejected before it has expired: %v", err)
@@ -310,7 +310,7 @@ func TestJWTWorkloadsAcrossAMigration(t *testing.T) {
 // skipTokens waits until a migration is blocked on old JWT-SVIDs, calls meanwhile, and overrides that gate.
 func skipTokens(t *testing.T, config string, meanwhile func()) {
 	t.Helper()
-	Eventually(t, patience, "the migration waits for tokens", func() error {
+	Eventually(t, waitTimeout, "the migration waits for tokens", func() error {
 		return contains(MustRun(t, "trust", "migrate", "status", "-c", config, "-o", "json"), `"name": "tokens"`)
 	})
 	meanwhile()

@@ -40,7 +40,7 @@ func startJWTServer(t *testing.T, config map[string]any) *jwtServer {
 	return runJWTServer(t, NewServer(t, withStaticCluster(t, serverYAML{JWT: config, IssuanceLog: "log"})))
 }
 
-// withStaticCluster makes a server accept the tokens of package jwttest.
+// withStaticCluster makes a server accept the tokens of package tokentest.
 func withStaticCluster(t *testing.T, config serverYAML) serverYAML {
 	config.Clusters = []clusterYAML{{
 		Name: "static", Issuer: tokentest.Issuer, Audiences: []string{tokentest.Audience},
@@ -125,7 +125,7 @@ func TestOIDCDiscoveryAcrossARotation(t *testing.T) {
 	})
 	var published []string
 	last := first
-	Eventually(t, patience, "the new key signs", func() error {
+	Eventually(t, waitTimeout, "the new key signs", func() error {
 		last = s.sign()
 		if verify(last); last.GetKeyId() != first.GetKeyId() {
 			return nil
@@ -259,7 +259,7 @@ func TestJWTKeysOnTwoReplicas(t *testing.T) {
 	b := runJWTServer(t, second)
 	agree := func(when, old string) (id string) {
 		t.Helper()
-		Eventually(t, patience, when+", both sign with one new key", func() error {
+		Eventually(t, waitTimeout, when+", both sign with one new key", func() error {
 			if id = a.sign().GetKeyId(); id == old || id != b.sign().GetKeyId() {
 				return errors.New(a.run("jwt", "keys"))
 			}
@@ -275,7 +275,7 @@ func TestJWTKeysOnTwoReplicas(t *testing.T) {
 
 	b.Kill()
 	a.run("jwt", "rotate")
-	Eventually(t, patience, "the rotation waits for the replica that is down", func() error {
+	Eventually(t, waitTimeout, "the rotation waits for the replica that is down", func() error {
 		if out := a.run("jwt", "keys"); !strings.Contains(out, "waits for replica b\n") {
 			return errors.New(out)
 		}
@@ -285,7 +285,7 @@ func TestJWTKeysOnTwoReplicas(t *testing.T) {
 		t.Fatalf("key %s signs before every replica has it", id)
 	}
 	a.run("replica", "forget", "b")
-	Eventually(t, patience, "the old keys are removed", func() error {
+	Eventually(t, waitTimeout, "the old keys are removed", func() error {
 		if bundle, _ := a.bundle(); len(bundle.JWTAuthorities()) != 1 || bundle.HasJWTAuthority(current) {
 			return errors.New(a.run("jwt", "keys"))
 		}

@@ -27,7 +27,7 @@ type LoadConfig struct {
 	Limit   time.Duration // maximum duration; 0: loadLimit
 	Timeout time.Duration // of a request; 0: loadTimeout
 
-	Seen func(Passage) // called for each successful request; may be nil
+	Seen func(Exchange) // called for each successful request; may be nil
 }
 
 // Load is a running load. It ends with Stop, with the test, or by itself after loadLimit.
@@ -122,7 +122,7 @@ func (l *Load) Report() LoadReport {
 	return r
 }
 
-func (l *Load) record(at time.Duration, fresh bool, p Passage, err error) {
+func (l *Load) record(at time.Duration, fresh bool, p Exchange, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil {
@@ -142,43 +142,43 @@ func (l *Load) record(at time.Duration, fresh bool, p Passage, err error) {
 	l.report.ServerSerials[p.ServerSerial]++
 }
 
-// Passage describes one request: the certificates it used, and the header that the echo server received.
-type Passage struct {
+// Exchange describes one request: the certificates it used, and the header that the echo server received.
+type Exchange struct {
 	ClientSerial, ServerSerial string            // lower-case hex
 	Server                     *x509.Certificate // the certificate with ServerSerial
 	XFCC                       string            // x-forwarded-client-cert
 }
 
 // Request sends one request through a client Envoy, on a new upstream connection if it is to be fresh.
-func Request(addr string, fresh bool) (Passage, error) {
+func Request(addr string, fresh bool) (Exchange, error) {
 	return request(&http.Client{Timeout: loadTimeout, Transport: &http.Transport{DisableKeepAlives: true}}, addr, fresh)
 }
 
-func request(client *http.Client, addr string, fresh bool) (Passage, error) {
+func request(client *http.Client, addr string, fresh bool) (Exchange, error) {
 	req, err := http.NewRequest(http.MethodGet, "http://"+addr+"/", nil)
 	if err != nil {
-		return Passage{}, err
+		return Exchange{}, err
 	}
 	if fresh {
 		req.Header.Set(freshHeader, "1")
 	}
 	resp, err := client.Do(req)
 	if err != nil {
-		return Passage{}, err
+		return Exchange{}, err
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
-		return Passage{}, fmt.Errorf("reading the answer: %w", err)
+		return Exchange{}, fmt.Errorf("reading the answer: %w", err)
 	}
 	if resp.StatusCode != http.StatusOK {
-		return Passage{}, fmt.Errorf("%s: %.300s", resp.Status, body)
+		return Exchange{}, fmt.Errorf("%s: %.300s", resp.Status, body)
 	}
 	server, err := certFromHeader(resp.Header.Get(serverCertHeader))
 	if err != nil {
-		return Passage{}, fmt.Errorf("header %s: %w", serverCertHeader, err)
+		return Exchange{}, fmt.Errorf("header %s: %w", serverCertHeader, err)
 	}
-	return Passage{
+	return Exchange{
 		ClientSerial: resp.Header.Get(clientSerialHeader),
 		ServerSerial: serialOf(server),
 		Server:       server,

@@ -44,7 +44,7 @@ func (s *Server) progress(t testing.TB) (phase, waiting string) {
 // awaitPhase waits until the rotation is in a phase, with gates that mention each of the texts.
 func (s *Server) awaitPhase(t testing.TB, want string, texts ...string) {
 	t.Helper()
-	Eventually(t, 3*patience, "phase "+want, func() error {
+	Eventually(t, 3*waitTimeout, "phase "+want, func() error {
 		phase, waiting := s.progress(t)
 		if phase == "done" && want != phase {
 			t.Fatalf("the rotation is done; it should wait in %s for %q", want, texts)
@@ -139,7 +139,7 @@ func startRenewer(t *testing.T, conn *grpc.ClientConn, ask Ask) *renewer {
 			}
 		}
 	})
-	Eventually(t, patience, "a first certificate", func() error {
+	Eventually(t, waitTimeout, "a first certificate", func() error {
 		if r.expiry.Load() == nil {
 			return fmt.Errorf("%d failures", r.failures.Load())
 		}

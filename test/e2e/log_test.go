@@ -65,7 +65,7 @@ func TestKillServerFiftyTimes(t *testing.T) {
 	for kill := 1; kill <= kills; kill++ {
 		before, _ := got.soFar()
 		want := 20 + r.IntN(400) // some kills come in the first second, some during a checkpoint
-		Eventually(t, patience, fmt.Sprintf("certificates are issued before kill %d", kill), func() error {
+		Eventually(t, waitTimeout, fmt.Sprintf("certificates are issued before kill %d", kill), func() error {
 			if serials, err := got.soFar(); len(serials)-len(before) < want {
 				return fmt.Errorf("%d since the last start; last error: %w", len(serials)-len(before), err)
 			}
@@ -125,7 +125,7 @@ func TestLogCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	serial := serialOf(cert)
-	Eventually(t, patience, "the certificate is in the tree", func() error {
+	Eventually(t, waitTimeout, "the certificate is in the tree", func() error {
 		for _, e := range searchLog(t, serial, "-c", server.Config) {
 			if e.Entry.Event == "issued" && bytes.Equal(e.Entry.Certificate, cert.Raw) {
 				return nil

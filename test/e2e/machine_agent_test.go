@@ -58,7 +58,7 @@ func joinMachineAgent(t *testing.T, s *Server, name string) *machineAgent {
 	a.socket = filepath.Join(a.dir, "agent.sock")
 	a.token = strings.TrimSpace(a.admin(t, "join-token", "create", "--name", name))
 	a.start(t)
-	a.WaitHTTP(t, patience, "http://"+a.metrics+"/readyz")
+	a.WaitHTTP(t, waitTimeout, "http://"+a.metrics+"/readyz")
 	return a
 }
 
@@ -67,7 +67,7 @@ func (a *machineAgent) start(t *testing.T) {
 	t.Helper()
 	a.Process = StartChancery(t, a.name, a.dir,
 		"agent", "--join", a.token, "--state-dir", "state", "--socket", a.socket, "--metrics", a.metrics)
-	a.WaitHTTP(t, patience, "http://"+a.metrics+"/healthz")
+	a.WaitHTTP(t, waitTimeout, "http://"+a.metrics+"/healthz")
 }
 
 func (a *machineAgent) admin(t *testing.T, args ...string) string {
@@ -92,7 +92,7 @@ func (a *machineAgent) register(t *testing.T, path string, selectors ...string) 
 
 func (a *machineAgent) awaitPage(t *testing.T, path, text string) {
 	t.Helper()
-	a.WaitFor(t, patience, path+" shows "+text, func() error {
+	a.WaitFor(t, waitTimeout, path+" shows "+text, func() error {
 		page, err := httpGet(http.DefaultClient, "http://"+a.metrics+path)
 		if err == nil && !strings.Contains(string(page), text) {
 			err = errors.New(string(page))
@@ -108,7 +108,7 @@ func (a *machineAgent) svidStream(t *testing.T) grpc.ServerStreamingClient[workl
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	t.Cleanup(func() { cancel(); conn.Close() })
 	ctx = metadata.AppendToOutgoingContext(ctx, "workload.spiffe.io", "true")
 	stream, err := workload.NewSpiffeWorkloadAPIClient(conn).FetchX509SVID(ctx, new(workload.X509SVIDRequest))
@@ -207,7 +207,7 @@ func TestMachineAgentAttestsUsersAndBinaries(t *testing.T) {
 
 	watch := StartProcess(t, ProcessConfig{Name: "bob", Path: web, Args: []string{"svid", "watch", "--socket", a.socket},
 		As: &syscall.Credential{Uid: 61002, Gid: 61002}})
-	watch.WaitLog(t, patience, "/bob")
+	watch.WaitLog(t, waitTimeout, "/bob")
 	a.admin(t, "registration", "delete", bob)
 	a.awaitPage(t, "/metrics", `{reason="identity_withdrawn"} 1`)
 	if out := fetchAs(t, web, 61002, a.socket); !strings.Contains(out, "not_registered") {
@@ -239,7 +239,7 @@ func TestMachineAgentFollowsRegistrationsUntilEviction(t *testing.T) {
 	}
 	_, err = (&Agent{Socket: a.socket}).filter(t.Context(), "chancery.http.allow")
 	wantDenial(t, err, "policies are not served")
-	a.WaitLog(t, patience, "default identity is not in the mesh")
+	a.WaitLog(t, waitTimeout, "default identity is not in the mesh")
 
 	config := filepath.Join(a.dir, "agent.yaml")
 	writeFile(t, config, fmt.Sprintf("{machine: {stateDir: state}, socket: agent.sock, metrics: %q}", a.metrics), 0o600)
@@ -247,7 +247,7 @@ func TestMachineAgentFollowsRegistrationsUntilEviction(t *testing.T) {
 
 	restart := func(a *machineAgent) {
 		a.Signal(syscall.SIGTERM)
-		Eventually(t, patience, "the agent exits", func() error {
+		Eventually(t, waitTimeout, "the agent exits", func() error {
 			if exited, _ := a.Exited(); !exited {
 				return errors.New("it is running")
 			}
@@ -264,14 +264,14 @@ func TestMachineAgentFollowsRegistrationsUntilEviction(t *testing.T) {
 	offline.Kill()
 	s.Start(t)
 	s.WaitReady(t)
-	a.WaitHTTP(t, patience, "http://"+a.metrics+"/readyz")
+	a.WaitHTTP(t, waitTimeout, "http://"+a.metrics+"/readyz")
 
 	proxy, err := DialSDS(a.socket)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer proxy.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	closed := make(chan error, 1)
 	go func() { closed <- proxy.Watch(ctx, "default", func(*tlsv3.Secret) error { return nil }) }()
@@ -281,9 +281,9 @@ func TestMachineAgentFollowsRegistrationsUntilEviction(t *testing.T) {
 	awaitDenial(t, stream, "machine_evicted")
 	a.admin(t, "machine", "evict", "vm2")
 	offline.start(t)
-	offline.WaitLog(t, patience, "MACHINE_NOT_ENROLLED")
+	offline.WaitLog(t, waitTimeout, "MACHINE_NOT_ENROLLED")
 	for _, a := range []*machineAgent{a, offline} {
-		a.WaitLog(t, patience, "withdrew all identities")
+		a.WaitLog(t, waitTimeout, "withdrew all identities")
 		awaitDenial(t, a.svidStream(t), "machine_evicted")
 	}
 	if out, _, err := Run(t, "", "doctor", "-c", config); err == nil || !strings.Contains(out, "vm1 was evicted") {
@@ -333,7 +333,7 @@ func TestMachineAgentMTLSWithPod(t *testing.T) {
 	load := StartLoad(t, LoadConfig{Addr: outbound.Listen, Rate: 20})
 	await := func(text string, command ...string) {
 		t.Helper()
-		Eventually(t, patience, fmt.Sprint(command, " shows ", text), func() error {
+		Eventually(t, waitTimeout, fmt.Sprint(command, " shows ", text), func() error {
 			if out := a.admin(t, command...); !strings.Contains(out, text) {
 				wait(t.Context(), 500*time.Millisecond) // each poll starts a process
 				return errors.New(out)
@@ -344,7 +344,7 @@ func TestMachineAgentMTLSWithPod(t *testing.T) {
 	finish := func(command ...string) {
 		t.Helper()
 		p := StartChancery(t, "status", s.Dir, append(command, "status", "-w", "-c", s.Config)...)
-		Eventually(t, 2*patience, fmt.Sprint(command, " finishes"), func() error {
+		Eventually(t, 2*waitTimeout, fmt.Sprint(command, " finishes"), func() error {
 			if exited, err := p.Exited(); !exited || err != nil {
 				return fmt.Errorf("exited %v: %v", exited, err)
 			}

@@ -73,7 +73,7 @@ func (m *meshMachine) apply(manifest string) {
 	for text := range strings.SplitSeq(manifest, "\n---\n") {
 		o := new(unstructured.Unstructured)
 		check(m.t, yaml.Unmarshal([]byte(text), o))
-		Eventually(m.t, patience, "creating "+o.GetName(), func() error {
+		Eventually(m.t, waitTimeout, "creating "+o.GetName(), func() error {
 			options := metav1.ApplyOptions{FieldManager: "test"}
 			_, err := m.resource(o.GetKind()).Apply(m.t.Context(), o.GetName(), o, options)
 			return err
@@ -142,7 +142,7 @@ func TestMachineInTheMesh(t *testing.T) {
 
 	t.Log("without a WorkloadEntry the proxy gets no listener")
 	const noEntry = "namespace shop has no WorkloadEntry for machine vm1"
-	m.agent.WaitLog(t, patience, noEntry)
+	m.agent.WaitLog(t, waitTimeout, noEntry)
 	site.why(t, "vm1", 1, noEntry, "add or correct its WorkloadEntry")
 	m.expect(ledger, "http://127.0.0.1:15021/healthz/ready", "closed")
 
@@ -167,11 +167,11 @@ func TestMachineInTheMesh(t *testing.T) {
 	holds()
 	web.expect(reports, "http://240.0.0.9/admin", "web called reports") // the DENY selects only the other workload
 	web.expect(reports, m.urlOf("misdirected"), "503")
-	web.envoy.WaitLog(t, patience, "CERTIFICATE_VERIFY_FAILED")
+	web.envoy.WaitLog(t, waitTimeout, "CERTIFICATE_VERIFY_FAILED")
 	site.why(t, "vm1", 0, "server, agent and proxy have generation")
 
 	t.Log("a restarted agent has the policies without a server")
-	check(t, m.agent.Stop(t, patience))
+	check(t, m.agent.Stop(t, waitTimeout))
 	s.Kill()
 	m.agent.start(t)
 	m.agent.awaitPage(t, "/policies", "not currently confirmed by a server\nDENY AuthorizationPolicy shop/no-admin")

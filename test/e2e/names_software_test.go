@@ -56,7 +56,7 @@ func (s *software) load(name string) {
 		return
 	}
 	check(t, syscall.Kill(s.nginx.PID(), syscall.SIGHUP))
-	s.nginx.WaitFor(t, patience, "its old worker has exited", func() error {
+	s.nginx.WaitFor(t, waitTimeout, "its old worker has exited", func() error {
 		if strings.Count(s.nginx.Log(), "exited with code 0") < s.reloads-1 {
 			return fmt.Errorf("not after reload %d", s.reloads)
 		}
@@ -80,7 +80,7 @@ http {
 		Name: "nginx", Path: Tool(s.t, "nginx"), Dir: s.dir,
 		Args: []string{"-p", s.dir, "-e", "stderr", "-c", filepath.Join(s.dir, "nginx.conf")},
 	})
-	s.nginx.WaitLog(s.t, patience, "start worker process ")
+	s.nginx.WaitLog(s.t, waitTimeout, "start worker process ")
 }
 
 // run returns the output of a client, which has the files of /app in its directory.
@@ -174,7 +174,7 @@ func TestOrdinarySoftwareThroughARootRotation(t *testing.T) {
 	}
 	for _, file := range []string{"server/svid.pem", "app/svid.pem"} {
 		for _, err := os.Stat(filepath.Join(s.dir, file)); err != nil; _, err = os.Stat(filepath.Join(s.dir, file)) {
-			if !reload(patience) {
+			if !reload(waitTimeout) {
 				t.Fatal("no files were written")
 			}
 		}

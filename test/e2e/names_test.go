@@ -40,7 +40,7 @@ func (k *Kube) optIn(t *testing.T, p Pod, value string) {
 // awaitAudit waits for a record with a reason, which may be empty, and some text in its detail.
 func (s *Server) awaitAudit(t *testing.T, reason, detail string) {
 	t.Helper()
-	Eventually(t, patience, "the audit log has "+reason+" "+detail, func() error {
+	Eventually(t, waitTimeout, "the audit log has "+reason+" "+detail, func() error {
 		lines, _ := s.Audit(t, func(l auditLine) bool { return l.Reason == reason })
 		return contains(fmt.Sprint(lines), detail)
 	})
@@ -71,7 +71,7 @@ func TestPodsFollowTheirServices(t *testing.T) {
 		for _, name := range services {
 			want = append(want, name+"."+ns+".svc", name+"."+ns+".svc.cluster.local")
 		}
-		Eventually(t, patience, fmt.Sprintf("the SVID has %q", want), func() error {
+		Eventually(t, waitTimeout, fmt.Sprintf("the SVID has %q", want), func() error {
 			leaf, err := sidecar.Leaf(t)
 			if err == nil && (!slices.Equal(leaf.DNSNames, want) || leaf.Subject.String() != subject) {
 				err = fmt.Errorf("got %q and %q", leaf.DNSNames, leaf.Subject)
@@ -97,7 +97,7 @@ func TestPodsFollowTheirServices(t *testing.T) {
 	renewed, err := sidecar.Leaf(t)
 	check(t, err)
 	renewedBy(t, s, renewed, "mtls")
-	node.WaitFor(t, patience, "has an SVID for its pod", func() error {
+	node.WaitFor(t, waitTimeout, "has an SVID for its pod", func() error {
 		lines, _ := s.Audit(t, func(auditLine) bool { return true })
 		return contains(fmt.Sprint(lines), neighbor.SPIFFEID(trustDomain))
 	})
@@ -165,7 +165,7 @@ func (d *defaults) OnX509ContextUpdate(c *workloadapi.X509Context) {
 // different SPIFFE ID path.
 func (d *defaults) await(t *testing.T, path, commonName string) (leaf *x509.Certificate) {
 	t.Helper()
-	Eventually(t, patience, "the default SVID is "+commonName, func() error {
+	Eventually(t, waitTimeout, "the default SVID is "+commonName, func() error {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		for _, leaf = range d.leaves {
@@ -198,7 +198,7 @@ func TestRegistrationNamesAndLifetimes(t *testing.T) {
 	if lifetime := leaf.NotAfter.Sub(leaf.NotBefore); (lifetime - 3*time.Hour - time.Minute).Abs() > time.Second {
 		t.Errorf("the SVID is valid for %s", lifetime)
 	}
-	Eventually(t, patience, "a token lasts two minutes", func() error {
+	Eventually(t, waitTimeout, "a token lasts two minutes", func() error {
 		token, err := workloadapi.FetchJWTSVID(t.Context(), jwtsvid.Params{Audience: jwtAudience}, socket)
 		if err == nil && token.Claims["exp"].(float64)-token.Claims["iat"].(float64) != 120 {
 			t.Fatalf("got %v", token.Claims)

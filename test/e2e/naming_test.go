@@ -66,8 +66,8 @@ func (n *network) carry(c net.Conn) {
 	io.Copy(c, up)
 }
 
-// namingRights returns the RBAC rules in deploy/kubernetes/naming/rbac.yaml.
-func namingRights(t *testing.T) []rbacv1.PolicyRule {
+// namingPermissions returns the RBAC rules in deploy/kubernetes/naming/rbac.yaml.
+func namingPermissions(t *testing.T) []rbacv1.PolicyRule {
 	t.Helper()
 	text, _, _ := strings.Cut(readFile(t, filepath.Join(repoRoot(t), "deploy", "kubernetes", "naming", "rbac.yaml")), "\n---\n")
 	var role rbacv1.ClusterRole
@@ -193,7 +193,7 @@ func TestSecureNaming(t *testing.T) {
 	app := k.RunPod(t, clientNS, "app", "app-1", "node-a")
 
 	server := NewServer(t, serverYAML{
-		IssuanceLog: "log", Clusters: []clusterYAML{k.Cluster(k.ServerKubeconfig(t, namingRights(t)...))}, Naming: map[string]any{"clusters": []any{map[string]any{"name": "Kubernetes"}}},
+		IssuanceLog: "log", Clusters: []clusterYAML{k.Cluster(k.ServerKubeconfig(t, namingPermissions(t)...))}, Naming: map[string]any{"clusters": []any{map[string]any{"name": "Kubernetes"}}},
 	})
 	server.Start(t)
 	server.WaitReady(t)
@@ -235,7 +235,7 @@ func TestSecureNaming(t *testing.T) {
 	server.waitNames(t, datastore, []string{infra.SPIFFEID(trustDomain), next.SPIFFEID(trustDomain)}, nil)
 	successor := serve("infra-2", next)
 	load := StartLoad(t, LoadConfig{Addr: named.Listen, Rate: 50})
-	Eventually(t, patience, "requests are served", func() error {
+	Eventually(t, waitTimeout, "requests are served", func() error {
 		if r := load.Report(); r.OK < 20 {
 			return errors.New(r.String())
 		}

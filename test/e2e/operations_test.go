@@ -39,7 +39,7 @@ func (a devAdmin) run(command string) string {
 // await repeats a command until its output matches a pattern.
 func (a devAdmin) await(command, pattern string) {
 	a.t.Helper()
-	Eventually(a.t, patience, command+" prints "+pattern, func() error {
+	Eventually(a.t, waitTimeout, command+" prints "+pattern, func() error {
 		out, stderr, _ := Run(a.t, "", a.args(command)...)
 		if regexp.MustCompile(pattern).MatchString(out + stderr) {
 			return nil
@@ -73,7 +73,7 @@ func TestOrdinaryEventsDoNotStallARotation(t *testing.T) {
 	a.run("rotate start --root --reason compromised")
 	a.await("rotate retire --dry-run", `(?s)consumers: .*pid \d+.*every other workload`)
 	a.run("rotate retire --because=stolen")
-	Eventually(t, patience, "the agent serves the new root only", func() error {
+	Eventually(t, waitTimeout, "the agent serves the new root only", func() error {
 		dir := t.TempDir()
 		out, _, err := Run(t, "", a.args("svid fetch --write "+dir)...)
 		if err == nil && (out == before || readFile(t, dir+"/bundle.pem") != readFile(t, a.dir+"/roots.pem") || strings.Count(readFile(t, dir+"/bundle.pem"), "BEGIN") != 1) {
@@ -163,7 +163,7 @@ func TestStandaloneConfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.run("authority init")
-	StartChancery(t, "server", a.dir, a.args("server")...).WaitLog(t, patience, "msg=ready")
+	StartChancery(t, "server", a.dir, a.args("server")...).WaitLog(t, waitTimeout, "msg=ready")
 	out, _, _ := Run(t, "", a.args("doctor -o json")...)
 	var report struct {
 		Findings []struct{ ID, Severity string }

@@ -61,7 +61,7 @@ func (s *Server) issuersSoFar() int { return strings.Count(s.Log(), `msg="issuer
 
 func (s *Server) waitIssuers(t *testing.T, n int) {
 	t.Helper()
-	s.WaitFor(t, patience, fmt.Sprintf("has had %d issuers", n), func() error {
+	s.WaitFor(t, waitTimeout, fmt.Sprintf("has had %d issuers", n), func() error {
 		if have := s.issuersSoFar(); have < n {
 			return fmt.Errorf("it has had %d", have)
 		}
@@ -114,7 +114,7 @@ func outage(t *testing.T, s *Server, ask Ask, away, back func()) {
 	have := s.issuersSoFar()
 	away()
 	before := strings.Count(s.Log(), "issuer renewal by the parent CA failed")
-	s.WaitFor(t, patience, "has tried to renew its issuer", func() error {
+	s.WaitFor(t, waitTimeout, "has tried to renew its issuer", func() error {
 		mustIssue(t, conn, "while the parent is away", ask)
 		if n := strings.Count(s.Log(), "issuer renewal by the parent CA failed"); n == before {
 			return errors.New("not yet")
@@ -178,7 +178,7 @@ func TestParentChancery(t *testing.T) {
 		}}}, above.Roots)
 	}
 	refused := below(stranger)
-	refused.WaitLog(t, patience, "it is not listed under issuers")
+	refused.WaitLog(t, waitTimeout, "it is not listed under issuers")
 	if _, err := httpGet(http.DefaultClient, "http://"+refused.Metrics+"/readyz"); err == nil {
 		t.Error("a server without an issuer says that it is ready")
 	}
@@ -192,9 +192,9 @@ func TestParentChancery(t *testing.T) {
 	have := server.issuersSoFar()
 	server.waitIssuers(t, have+1)
 	above.Kill()
-	server.WaitLog(t, patience, "issuer renewal by the parent CA failed; the current issuer remains active")
+	server.WaitLog(t, waitTimeout, "issuer renewal by the parent CA failed; the current issuer remains active")
 	before, _ := got.soFar()
-	Eventually(t, patience, "certificates are issued while the parent is away", func() error {
+	Eventually(t, waitTimeout, "certificates are issued while the parent is away", func() error {
 		if now, _ := got.soFar(); len(now) < len(before)+50 {
 			return fmt.Errorf("%d", len(now)-len(before))
 		}
@@ -241,22 +241,22 @@ func TestParentFiles(t *testing.T) {
 
 	foreign := authority(t, "foreign root", p256(t), nil)
 	mountSecret(t, dir, tlsSecret.files(authority(t, "foreign parent", p256(t), foreign), nil, foreign))
-	server.WaitLog(t, patience, "does not lead to a root")
-	server.WaitLog(t, patience, "the parent CA did not provide one")
+	server.WaitLog(t, waitTimeout, "does not lead to a root")
+	server.WaitLog(t, waitTimeout, "the parent CA did not provide one")
 	if _, err := httpGet(http.DefaultClient, "http://"+server.Metrics+"/readyz"); err == nil || !strings.Contains(err.Error(), "parent files") {
 		t.Errorf("without an issuer /readyz says: %v", err)
 	}
 	other := authority(t, "another parent", p256(t), root) // under the same root
 	mountSecret(t, dir, tlsSecret.files(other, nil, root))
 	server.WaitReady(t)
-	Eventually(t, patience, "certificates are issued again", func() error {
+	Eventually(t, waitTimeout, "certificates are issued again", func() error {
 		_, err := ask.Create(t.Context(), server.Dial(t))
 		return err
 	})
 	verifiesUnder(t, server, ask, server.Roots)
 	server.Kill() // stay down until the issuer expires, so that the next start requests a new one
 	have := server.issuersSoFar()
-	Eventually(t, patience, "the issuer has ended", func() error {
+	Eventually(t, waitTimeout, "the issuer has ended", func() error {
 		var shown struct {
 			Domains []struct {
 				Authorities []struct {
@@ -324,7 +324,7 @@ func TestParentCFSSL(t *testing.T) {
 			"authKeyFile": filepath.Join(dir, "auth.key"), "chainFile": filepath.Join(dir, "chain.pem"),
 		}},
 	}, root)
-	server.WaitLog(t, patience, "invalid token")
+	server.WaitLog(t, waitTimeout, "invalid token")
 	writeFile(t, filepath.Join(dir, "auth.key"), key+"\n", 0o600)
 	server.WaitReady(t)
 	ask := Ask{Token: k.BoundToken(t, pod, time.Hour, audience)}
@@ -417,7 +417,7 @@ cluster_addr = "https://127.0.0.1:%[3]d"
 		Keys  []string `json:"keys_base64"`
 		Token string   `json:"root_token"`
 	}
-	b.WaitFor(t, patience, "is initialised", func() error {
+	b.WaitFor(t, waitTimeout, "is initialised", func() error {
 		return b.call("PUT", "sys/init", map[string]any{"secret_shares": 1, "secret_threshold": 1}, &made)
 	})
 	b.token = made.Token
@@ -429,7 +429,7 @@ cluster_addr = "https://127.0.0.1:%[3]d"
 // open unseals it, also after a kill.
 func (b *openbao) open(t *testing.T) {
 	t.Helper()
-	b.WaitFor(t, patience, "is unsealed", func() error {
+	b.WaitFor(t, waitTimeout, "is unsealed", func() error {
 		var state struct {
 			Sealed bool `json:"sealed"`
 		}
@@ -570,7 +570,7 @@ func TestParentOpenBao(t *testing.T) {
 		s.Kill()
 	}
 	foreign := startParented(t, config("1h", map[string]any{"tokenFile": tokenFile}), authority(t, "another root", p256(t), nil))
-	foreign.WaitLog(t, patience, "does not lead to a root")
+	foreign.WaitLog(t, waitTimeout, "does not lead to a root")
 	foreign.Kill()
 
 	outage(t, server, ask, func() { bao.Kill() }, func() {

@@ -177,10 +177,10 @@ func sidecarBootstrap(t testing.TB, dir, sdsSocket string, sidecar PilotAgentCon
 // WaitSDS waits until the agent serves its certificate and root, and returns both secrets.
 func (a *PilotAgent) WaitSDS(t testing.TB) map[string]*tlsv3.Secret {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	var secrets map[string]*tlsv3.Secret
-	a.WaitFor(t, patience, "serves its certificate", func() (err error) {
+	a.WaitFor(t, waitTimeout, "serves its certificate", func() (err error) {
 		secrets, err = FetchSDS(ctx, a.Socket, "default", "ROOTCA")
 		return err
 	})

@@ -88,7 +88,7 @@ func (l *kubelet) ask(t *testing.T, pod *corev1.Pod, account string) *certificat
 	}
 	r.Spec.ServiceAccountUID = sa.UID
 	var out *certificatesv1.PodCertificateRequest
-	Eventually(t, patience, "the API server admits the node's request", func() (err error) { // its informers may lag
+	Eventually(t, waitTimeout, "the API server admits the node's request", func() (err error) { // its informers may lag
 		out, err = l.api.CertificatesV1().PodCertificateRequests(pod.Namespace).Create(t.Context(), r, metav1.CreateOptions{})
 		return err
 	})
@@ -108,7 +108,7 @@ func (k *Kube) request(t *testing.T, r *certificatesv1.PodCertificateRequest) *c
 func (k *Kube) issued(t *testing.T, r *certificatesv1.PodCertificateRequest) []*x509.Certificate {
 	t.Helper()
 	var chain []*x509.Certificate
-	Eventually(t, patience, "the request is met", func() (err error) {
+	Eventually(t, waitTimeout, "the request is met", func() (err error) {
 		s := k.request(t, r).Status
 		if len(s.Conditions) == 0 || s.Conditions[0].Type != certificatesv1.PodCertificateRequestConditionTypeIssued {
 			return fmt.Errorf("its conditions are %+v", s.Conditions)
@@ -193,7 +193,7 @@ func TestD3PodCertificates(t *testing.T) {
 	pod := k.podWithVolume(t, ns)
 	id := "spiffe://" + trustDomain + "/ns/" + ns + "/sa/web"
 	first := k.issued(t, node.ask(t, pod, "web"))
-	Eventually(t, patience, "the roots are published", func() error {
+	Eventually(t, waitTimeout, "the roots are published", func() error {
 		if len(k.trusted(t, "live")) != 1 || len(k.trusted(t, "canary")) != 1 {
 			return errors.New("not yet")
 		}
@@ -215,7 +215,7 @@ func TestD3PodCertificates(t *testing.T) {
 		}
 		return nil
 	}
-	Eventually(t, patience, "the namespace has the roots", istioHas)
+	Eventually(t, waitTimeout, "the namespace has the roots", istioHas)
 
 	// Kill the CA. A request made during the outage stays pending, and is fulfilled after the restart.
 	s.Kill() // returns when the process has exited
@@ -229,7 +229,7 @@ func TestD3PodCertificates(t *testing.T) {
 	// A root rotation publishes the new root to the canary bundle, then to the live one, then gives readers time to
 	// load it. Only then may anything be signed under it.
 	MustRun(t, "rotate", "start", "--root", "-c", s.Config)
-	s.WaitFor(t, patience, "the canary has the new root", func() error {
+	s.WaitFor(t, waitTimeout, "the canary has the new root", func() error {
 		if len(k.trusted(t, "canary")) != 2 || rotationOf(t, s).Phase != "distribute" { // it can be published in prepare
 			return errors.New("not yet")
 		}
@@ -241,7 +241,7 @@ func TestD3PodCertificates(t *testing.T) {
 	if g := rotationOf(t, s).gate("readers"); g.Passed || !strings.Contains(strings.Join(g.Waiting, "; "), "ClusterTrustBundle chancery.dev:workload:live does not have the new roots yet") {
 		t.Errorf("gate readers: %+v", g)
 	}
-	s.WaitFor(t, patience, "readers have had their time", func() error {
+	s.WaitFor(t, waitTimeout, "readers have had their time", func() error {
 		if r := rotationOf(t, s); !r.gate("readers").Passed {
 			return fmt.Errorf("%+v", r)
 		}
@@ -250,7 +250,7 @@ func TestD3PodCertificates(t *testing.T) {
 	if len(k.trusted(t, "live")) != 2 {
 		t.Error("readers are said to have what is not published")
 	}
-	Eventually(t, patience, "the namespace has both roots", istioHas)
+	Eventually(t, waitTimeout, "the namespace has both roots", istioHas)
 	r := rotationOf(t, s)
 	if g := r.gate("consumers"); r.Phase != "distribute" || g.Passed || !strings.Contains(strings.Join(g.Waiting, "; "), id) {
 		t.Errorf("in phase %s gate consumers does not wait for the pod's certificates: %+v", r.Phase, g)
@@ -259,7 +259,7 @@ func TestD3PodCertificates(t *testing.T) {
 		t.Error("something was signed under the new root before its time")
 	}
 	MustRun(t, "rotate", "override", "consumers", "--because", "the pods are known to read the bundle", "-c", s.Config)
-	s.WaitFor(t, patience, "the new issuer signs", func() error {
+	s.WaitFor(t, waitTimeout, "the new issuer signs", func() error {
 		if r := rotationOf(t, s); r.Phase != "reissue" {
 			return fmt.Errorf("phase %s", r.Phase)
 		}

@@ -165,7 +165,7 @@ func (n *netHost) get(url string, headers ...string) string {
 // expect waits until get gives a result, while a process runs.
 func (n *netHost) expect(running *Process, url, want string, headers ...string) {
 	n.t.Helper()
-	running.WaitFor(n.t, patience, url, func() error {
+	running.WaitFor(n.t, waitTimeout, url, func() error {
 		if got := n.get(url, headers...); got != want {
 			return fmt.Errorf("got %q, want %q", got, want)
 		}

@@ -73,7 +73,7 @@ func definePolicies(t *testing.T, client dynamic.Interface) {
 		t.Fatalf("definitions of %q", names)
 	}
 	for _, name := range names {
-		Eventually(t, patience, name+" are served", func() error {
+		Eventually(t, waitTimeout, name+" are served", func() error {
 			_, err := client.Resource(schema.GroupVersionResource{Group: authzs.Group, Version: "v1", Resource: name}).List(t.Context(), metav1.ListOptions{})
 			return err
 		})
@@ -166,7 +166,7 @@ func (m *policyMesh) denied() error {
 
 func (m *policyMesh) wait(what string, is func() error) {
 	m.t.Helper()
-	Eventually(m.t, patience, what, is)
+	Eventually(m.t, waitTimeout, what, is)
 }
 
 // howLong polls is until it returns nil, and returns the time that took.
@@ -330,7 +330,7 @@ func (m *policyMesh) survives() {
 	still("the API server, the server and the agent are dead")
 	m.agent.Start(m.t)
 	m.server.Start(m.t) // it cannot read policies, and must not send an empty set
-	m.server.WaitFor(m.t, patience, "says what it lacks", func() error {
+	m.server.WaitFor(m.t, waitTimeout, "says what it lacks", func() error {
 		out, says, err := Run(m.t, "", "policy", "status", "-c", m.server.Config)
 		if err == nil || !strings.Contains(out, "cluster Kubernetes") {
 			return fmt.Errorf("%v: %s%s", err, out, says)
@@ -455,7 +455,7 @@ func TestPolicyTokens(t *testing.T) {
 	claims := Claims{"iss": issuer, "sub": "alice", "aud": "shop", "exp": time.Now().Add(time.Hour).Unix()}
 	good := m.k.SignToken(t, claims)
 	stranger := m.k.SignToken(t, Claims{"iss": issuer, "sub": "bob", "aud": "shop", "exp": time.Now().Add(time.Hour).Unix()})
-	foreign := ForeignToken(t, m.k.KeyID(t), claims)
+	foreign := UntrustedToken(t, m.k.KeyID(t), claims)
 	objects := []struct{ kind, resource, spec string }{
 		{"RequestAuthentication", "requestauthentications", "jwtRules: [{issuer: '" + issuer + "', jwksUri: '" + keys.URL + "', audiences: [shop]}]"},
 		{"AuthorizationPolicy", "authorizationpolicies", "rules: [{from: [{source: {requestPrincipals: ['" + issuer + "/alice']}}]}]"},

@@ -62,7 +62,7 @@ func TestLinkerdPoliciesOnEnvoy(t *testing.T) {
 		a := StartAgent(t, m.server, AgentConfig{
 			Pod: pod, Token: k.BoundToken(t, pod, time.Hour, audience), TTL: time.Hour, Labels: labels,
 		})
-		Eventually(t, patience, "an SVID", func() error { _, err := a.Leaf(t); return err })
+		Eventually(t, waitTimeout, "an SVID", func() error { _, err := a.Leaf(t); return err })
 		return a
 	}
 	for _, name := range []string{"linkerd-clerk", "linkerd-guest"} {
@@ -106,7 +106,7 @@ func (m *manifestMesh) expectRemote(t *testing.T, addrs []string, caller, path s
 		TLSClientConfig: m.callers[caller], DialContext: dialer.DialContext, DisableKeepAlives: true,
 	}}
 	for i, addr := range addrs {
-		Eventually(t, patience, fmt.Sprintf("listener %d answers %s for %s with %d", i, caller, path, want), func() error {
+		Eventually(t, waitTimeout, fmt.Sprintf("listener %d answers %s for %s with %d", i, caller, path, want), func() error {
 			resp, err := c.Get("https://" + addr + path)
 			if err != nil {
 				return err

@@ -124,7 +124,7 @@ func startManifestMesh(t *testing.T) *manifestMesh {
 	m.server.WaitReady(t)
 	for _, account := range []string{manifestClerk, "manifest-guest"} {
 		a := m.agent(t, account, nil)
-		Eventually(t, patience, "an SVID", func() error { _, err := a.Leaf(t); return err })
+		Eventually(t, waitTimeout, "an SVID", func() error { _, err := a.Leaf(t); return err })
 		m.callers[account] = a.client(t)
 	}
 	return m
@@ -171,7 +171,7 @@ func (m *manifestMesh) expect(t *testing.T, addr, caller, path string, allowed b
 	t.Helper()
 	c := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{TLSClientConfig: m.callers[caller]}}
 	defer c.CloseIdleConnections()
-	Eventually(t, patience, fmt.Sprintf("%s to %s: allowed is %v", caller, path, allowed), func() error {
+	Eventually(t, waitTimeout, fmt.Sprintf("%s to %s: allowed is %v", caller, path, allowed), func() error {
 		req, _ := http.NewRequest(http.MethodGet, "https://"+addr+path, nil)
 		req.Host = "menu.default.svc.cluster.local"
 		resp, err := c.Do(req)

@@ -89,7 +89,7 @@ func (m *smallMesh) generatedProxies() (stop func()) {
 		}, listener...)...)
 		StartProcess(t, ProcessConfig{Name: name, Path: Tool(t, "envoy"), Args: []string{
 			"-c", file, "--disable-hot-restart", "--concurrency", "1",
-		}}).WaitHTTP(t, patience, "http://"+ready+"/healthz/ready")
+		}}).WaitHTTP(t, waitTimeout, "http://"+ready+"/healthz/ready")
 	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
 	var wg sync.WaitGroup
@@ -192,7 +192,7 @@ func TestPostQuantumRotationWaitsForAnUnconfiguredEnvoy(t *testing.T) {
 	m := startSmallMesh(t, map[string]string{"svidType": "mldsa65"})
 	load, from, _ := m.traffic("shop", "shop")
 	named := []string{"Envoy 1.40 is not known to accept ML-DSA-65 leaves", "docs/security/post-quantum.md", "shop/web-1"}
-	Eventually(t, patience, "the plan names the Envoys", func() error {
+	Eventually(t, waitTimeout, "the plan names the Envoys", func() error {
 		if plan := m.rotate("plan", "--root"); !strings.Contains(plan, "gate verifiers would wait: "+named[0]) {
 			return errors.New(plan)
 		}
@@ -249,7 +249,7 @@ func TestPostQuantumFromInit(t *testing.T) {
 	}
 	m.checkTypes(client.Listen, want)
 	MustRun(t, "revoke", serialOf(leaf), "-c", m.Config)
-	Eventually(t, patience, "Envoy enforces the CRL", func() error {
+	Eventually(t, waitTimeout, "Envoy enforces the CRL", func() error {
 		if _, err := Request(client.Listen, true); err == nil {
 			return errors.New("the revoked SVID is accepted")
 		}

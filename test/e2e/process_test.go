@@ -21,8 +21,8 @@ type (
 )
 
 const (
-	pollEvery = process.PollEvery
-	patience  = process.Timeout
+	pollEvery   = process.PollEvery
+	waitTimeout = process.Timeout
 )
 
 // StartProcess starts a program for one test.

@@ -115,7 +115,7 @@ func (k *Kube) ServerKubeconfig(t testing.TB, more ...rbacv1.PolicyRule) string 
 	return k.KubeconfigFor(t, k.Namespace(t, "chancery"), "server", append(more, followPods, followAccounts, readKeys)...)
 }
 
-// Server is a `chancery server` with all its files in one folder, to be killed and started again.
+// Server is a `chancery server` with all its files in one directory, to be killed and started again.
 type Server struct {
 	*Process
 	Dir     string
@@ -181,7 +181,7 @@ func (s *Server) Start(t testing.TB) {
 		Name: "server", Path: cmp.Or(s.binary, ChanceryBinary(t)), Args: []string{"server", "-c", s.Config}, Dir: s.Dir, Log: filepath.Join(s.Dir, "server.log"),
 	})
 	var addrs map[string]string
-	err := s.Await(patience, "listens", func() (err error) {
+	err := s.Await(waitTimeout, "listens", func() (err error) {
 		addrs, err = readAddrs(addrFile)
 		return err
 	})
@@ -195,7 +195,7 @@ func (s *Server) Start(t testing.TB) {
 // WaitReady waits until /readyz succeeds.
 func (s *Server) WaitReady(t testing.TB) {
 	t.Helper()
-	s.WaitHTTP(t, patience, "http://"+s.Metrics+"/readyz")
+	s.WaitHTTP(t, waitTimeout, "http://"+s.Metrics+"/readyz")
 }
 
 // readyNow returns the error from /readyz, or nil if the server is ready.
@@ -457,7 +457,7 @@ func (a *Agent) Leaf(t testing.TB) (*x509.Certificate, error) {
 // WaitSVID waits until the agent serves a certificate, and returns it.
 func (a *Agent) WaitSVID(t testing.TB) (leaf *x509.Certificate) {
 	t.Helper()
-	a.WaitFor(t, patience, "serves a certificate", func() (err error) {
+	a.WaitFor(t, waitTimeout, "serves a certificate", func() (err error) {
 		leaf, err = a.Leaf(t)
 		return err
 	})

@@ -90,7 +90,7 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 	writeFile(t, services, fmt.Sprintf(programServiceYAML, p.spiffeID(), p.port, c.protocol), 0o600)
 
 	// Envoy 1.36.4 crashes if the Service appears after the proxy's first connection; see docs/traffic/proxy.md.
-	Eventually(t, patience, "the server has the Service", func() error {
+	Eventually(t, waitTimeout, "the server has the Service", func() error {
 		out, _, _ := Run(t, "", "mesh", "status", "-o", "json", "-c", s.server.Config)
 		return contains(out, `"endpoints": 1`)
 	})
@@ -107,7 +107,7 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 	proxy := StartProcess(t, ProcessConfig{Name: "envoy", Path: envoy, Args: []string{
 		"-c", bootstrap, "--disable-hot-restart", "--concurrency", "1", "-l", "warn", "--file-flush-interval-msec", "100",
 	}})
-	proxy.WaitFor(t, patience, "reaches the program", func() error { return c.call(outbound) })
+	proxy.WaitFor(t, waitTimeout, "reaches the program", func() error { return c.call(outbound) })
 	s.awaitHealthy()
 
 	var firstLoss atomic.Pointer[time.Time]

@@ -92,13 +92,13 @@ func TestProgramsInExamples(t *testing.T) {
 		next := servers[(i+1)%len(servers)]
 		check(t, contains(fmt.Sprint(next.call(s.files("stranger"))), "403"))
 		misled := e.call(s, next, idOfProgram("bank"))
-		Eventually(t, patience, e.name+" refuses another server", func() error {
+		Eventually(t, waitTimeout, e.name+" refuses another server", func() error {
 			return contains(misled.Log(), "unexpected server "+next.spiffeID())
 		})
 		clients = append(clients, e.call(s, next, next.spiffeID()))
-		clients[i].WaitLog(t, patience, "Hello, "+idOfProgram(e.name))
+		clients[i].WaitLog(t, waitTimeout, "Hello, "+idOfProgram(e.name))
 	}
-	Eventually(t, patience, "each probe works", func() error {
+	Eventually(t, waitTimeout, "each probe works", func() error {
 		return contains(s.admin(t, "rotate", "plan", "--root"), fmt.Sprint(len(servers), " tested, "))
 	})
 	all := append(slices.Clone(servers), startGoExamples(s))
@@ -112,7 +112,7 @@ func TestProgramsInExamples(t *testing.T) {
 	s.admin(t, "rotate", "start", "--root", "--now")
 	s.awaitEnd("done")
 	for _, name := range []string{"client", "java", "python", "nodejs"} {
-		Eventually(t, patience, name+" has only the new root", func() error {
+		Eventually(t, waitTimeout, name+" has only the new root", func() error {
 			data, _ := os.ReadFile(filepath.Join(s.dir, name, "tls", "bundle.pem"))
 			if roots, _ := parseCerts(data); len(roots) != 1 || roots[0].Equal(old) {
 				return fmt.Errorf("it has %d roots", len(roots))
@@ -123,7 +123,7 @@ func TestProgramsInExamples(t *testing.T) {
 
 	for _, client := range clients { // it exits at its first failure
 		before := strings.Count(client.Log(), "Hello, ")
-		client.WaitFor(t, patience, "is still answered", func() error {
+		client.WaitFor(t, waitTimeout, "is still answered", func() error {
 			if strings.Count(client.Log(), "Hello, ") < before+2 {
 				return errors.New("not yet")
 			}

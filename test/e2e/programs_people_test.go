@@ -69,7 +69,7 @@ func TestProgramsOfJobsAndPeople(t *testing.T) {
 		writeFile(t, filepath.Join(dir, "id-token"), sign(map[string]any{
 			"iss": "https://login.example.com", "aud": "chancery-people", "email": "alice@example.com",
 		}), 0o600)
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		shell := exec.CommandContext(ctx, "bash", "-ec", "trap 'kill $!; wait' EXIT\n"+script+`ln -s "$dir" out`)
 		shell.Dir = dir

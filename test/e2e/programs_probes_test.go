@@ -50,7 +50,7 @@ func TestProgramsDoNotBlockTheirProbes(t *testing.T) {
 	p.launch(tool, mariadbServer(p, "mariadbd", "--bind-address="+ip, fmt.Sprint("--max-connect-errors=", limit),
 		"--socket="+p.file("db.sock"), "--init-file="+p.file("init.sql"), "--ssl-cert="+p.file("own.pem"),
 		"--ssl-key="+p.file("own.pem"), "--ssl-ca="+p.file("root.pem"))...)
-	p.process.WaitFor(t, patience, "answers", func() error {
+	p.process.WaitFor(t, waitTimeout, "answers", func() error {
 		return p.run(t.Context(), mariadbStatement(p, "DO 1")...)
 	})
 
@@ -67,7 +67,7 @@ func TestProgramsDoNotBlockTheirProbes(t *testing.T) {
 			t.Fatalf("a node agent with a trusted certificate: %+v", r)
 		}
 	}
-	Eventually(t, patience, "the handshakes that tlsprobe.Lockout paces do block the address", func() error {
+	Eventually(t, waitTimeout, "the handshakes that tlsprobe.Lockout paces do block the address", func() error {
 		return contains(fmt.Sprint(try(false, control...).Err), "error 1129")
 	})
 }

@@ -19,7 +19,7 @@ func TestProgramsWithOtherProtocolsAreProbed(t *testing.T) {
 		s.startProgram(how, false, true)
 		mistaken = append(mistaken, s.startProgram(how, true, true))
 	}
-	Eventually(t, patience, "each probe works", func() error {
+	Eventually(t, waitTimeout, "each probe works", func() error {
 		return contains(s.admin(t, "rotate", "plan", "--root"), "4 tested, ")
 	})
 	s.admin(t, "rotate", "start", "--root", "--now")

@@ -49,7 +49,7 @@ func (s *programSite) watch(name string, flags ...string) *Process {
 	writer := StartChancery(s.t, name+"-writer", dir, append([]string{
 		"svid", "watch", "--socket", s.socket, "--id", "/" + name, "--write", "tls",
 	}, flags...)...)
-	writer.WaitFor(s.t, patience, "writes files", func() error {
+	writer.WaitFor(s.t, waitTimeout, "writes files", func() error {
 		_, err := os.Stat(filepath.Join(dir, "tls", "bundle.pem"))
 		return err
 	})
@@ -114,7 +114,7 @@ type programStatus struct {
 func (s *programSite) awaitStatus(what string, holds func(*programStatus) error) {
 	s.t.Helper()
 	tick := time.Tick(250 * time.Millisecond)
-	Eventually(s.t, patience, what, func() error {
+	Eventually(s.t, waitTimeout, what, func() error {
 		<-tick
 		status := new(programStatus)
 		text := s.admin(s.t, "rotate", "status", "-o", "json")
@@ -222,9 +222,9 @@ func (p *program) call(files *clientFiles) error {
 func (p *program) awaitAnswer() error {
 	call := func() error { return p.call(p.site.files("client")) }
 	if p.process == nil {
-		return process.Poll(patience, func() (bool, error) { return false, call() })
+		return process.Poll(waitTimeout, func() (bool, error) { return false, call() })
 	}
-	return p.process.Await(patience, "answers", call)
+	return p.process.Await(waitTimeout, "answers", call)
 }
 
 // restart restarts the program as a service manager would. No request is made until the program answers again.
@@ -239,7 +239,7 @@ func (p *program) restart() error {
 
 // correct does what an operator would after reading the status: it repairs the set-up, and has the program load it.
 func (p *program) correct() {
-	check(p.t, p.writer.Stop(p.t, patience))
+	check(p.t, p.writer.Stop(p.t, waitTimeout))
 	p.mistaken = false
 	p.mu.Lock()
 	if p.reload == nil {

@@ -137,7 +137,7 @@ func (s *programSite) replaceSVID(name string) {
 	s.t.Helper()
 	leaf := s.files(name).pair.Leaf
 	s.admin(s.t, "revoke", serialOf(leaf))
-	Eventually(s.t, patience, name+" has another SVID", func() error {
+	Eventually(s.t, waitTimeout, name+" has another SVID", func() error {
 		if s.files(name).pair.Leaf.Equal(leaf) {
 			return errors.New("it has the revoked one")
 		}

@@ -65,7 +65,7 @@ func TestProxyFromFiles(t *testing.T) {
 		p := StartProcess(t, ProcessConfig{Name: account, Path: envoy, Args: []string{
 			"-c", file, "--disable-hot-restart", "--concurrency", "1", "--file-flush-interval-msec", "20",
 		}})
-		p.WaitHTTP(t, patience, "http://"+ready+"/healthz/ready")
+		p.WaitHTTP(t, waitTimeout, "http://"+ready+"/healthz/ready")
 		return p, a
 	}
 	web, _ := start("web", "--inbound", inbound+"="+appPort)
@@ -85,7 +85,7 @@ func TestProxyFromFiles(t *testing.T) {
 	}
 	plaintext := func(want string, fails bool) {
 		t.Helper()
-		web.WaitFor(t, patience, "proxy plaintext prints "+want, func() error {
+		web.WaitFor(t, waitTimeout, "proxy plaintext prints "+want, func() error {
 			out, says, err := Run(t, web.Log(), "proxy", "plaintext")
 			if !strings.Contains(out+says, want) || (err != nil) != fails {
 				return fmt.Errorf("%v: %s%s", err, out, says)
@@ -108,7 +108,7 @@ func TestProxyFromFiles(t *testing.T) {
 	}
 	plaintext(inboundPort+"  127.0.0.1", true)
 	setMode("STRICT")
-	web.WaitFor(t, patience, "STRICT applies", fails(inbound))
+	web.WaitFor(t, waitTimeout, "STRICT applies", fails(inbound))
 	expectMTLS()
 	if page := agent.page(t, "/proxies"); !strings.Contains(page, "synced") {
 		t.Errorf("/proxies: %s", page)
@@ -123,5 +123,5 @@ func TestProxyFromFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Start(t)
-	front.WaitFor(t, patience, "the server's identity is no longer accepted", fails(outbound))
+	front.WaitFor(t, waitTimeout, "the server's identity is no longer accepted", fails(outbound))
 }

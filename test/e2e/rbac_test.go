@@ -59,7 +59,7 @@ func TestDeployKubernetes(t *testing.T) {
 	}
 	t.Run("strictness", func(t *testing.T) { k.misspelt(t, all) })
 	t.Run("pod security", func(t *testing.T) { k.restricted(t, all) })
-	t.Run("rights", func(t *testing.T) { k.rights(t, all) })
+	t.Run("rights", func(t *testing.T) { k.permissions(t, all) })
 }
 
 // manifests reads all objects of deploy/kubernetes, namespaces first.
@@ -296,9 +296,9 @@ func readFile(t *testing.T, path string) string {
 	return string(data)
 }
 
-// rights runs `authority init` and a server with the permissions in rbac.yaml, and checks in the API server's audit log
+// permissions runs `authority init` and a server with the permissions in rbac.yaml, and checks in the API server's audit log
 // which of them were used.
-func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
+func (k *Kube) permissions(t *testing.T, all []*unstructured.Unstructured) {
 	var shipped corev1.ConfigMap
 	one(t, all, "ConfigMap", "chancery", &shipped)
 	p := newPod(t)
@@ -320,7 +320,7 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	ztunnel := k.RunPod(t, ns, "ztunnel", "ztunnel-1", "node-a")
 	conn := server.Dial(t)
 	token := k.BoundToken(t, pod, time.Hour, audience)
-	server.WaitFor(t, patience, "issues", func() error {
+	server.WaitFor(t, waitTimeout, "issues", func() error {
 		_, err := Ask{Token: token}.Create(t.Context(), conn)
 		return err
 	})
@@ -335,7 +335,7 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	wantRefusal(t, conn, "an account that runs nowhere", Ask{
 		Token: k.BoundToken(t, ztunnel, time.Hour, audience), Identity: fmt.Sprintf("spiffe://%s/ns/%s/sa/nobody", trustDomain, ns),
 	}, codes.Unauthenticated, "POD_NOT_ON_NODE")
-	wantRefusal(t, conn, "an unknown key", Ask{Token: ForeignToken(t, "", k.Claims(pod, audience))},
+	wantRefusal(t, conn, "an unknown key", Ask{Token: UntrustedToken(t, "", k.Claims(pod, audience))},
 		codes.Unauthenticated, "TOKEN_REVIEW_REFUSED")
 	MustRun(t, "revoke", "-c", config, pod.SPIFFEID(trustDomain), "--reason", "keyCompromise")
 	process.Within(t, 20*time.Second, "the server refuses the revoked identity", func() error {
@@ -439,7 +439,7 @@ func grantsOf(t *testing.T, all []*unstructured.Unstructured, kind, name string)
 // for the latter, because a server makes some calls only periodically.
 func (k *Kube) uses(t *testing.T, account string, grants map[grant]bool) {
 	t.Helper()
-	Eventually(t, patience, "all rights of "+account+" were used", func() error {
+	Eventually(t, waitTimeout, "all rights of "+account+" were used", func() error {
 		unused := maps.Clone(grants)
 		for _, e := range k.audited(t, account) {
 			if e.Annotations["authorization.k8s.io/decision"] != "allow" || e.ResponseStatus.Code == 403 {

@@ -93,7 +93,7 @@ func (o *office) refusedOne(t *testing.T, conn *grpc.ClientConn, c refusal) {
 	if got := reasonOf(err); got != c.reason {
 		t.Errorf("reason in the details is %q, want %s (%s)", got, c.reason, st.Message())
 	}
-	Eventually(t, patience, "the audit log has the refusal", func() error {
+	Eventually(t, waitTimeout, "the audit log has the refusal", func() error {
 		lines, _ := o.Audit(t, denied)
 		if len(lines) <= len(before) {
 			return fmt.Errorf("no new line with reason %s", c.reason)
@@ -151,7 +151,7 @@ func TestRefusalsOfCredentials(t *testing.T) {
 	moved.Node = "node-b"
 	issuer := k.Claims(o.pod, audience)
 	issuer["iss"] = "https://elsewhere.example"
-	foreign := ForeignToken(t, "", k.Claims(o.pod, audience)) // a token for the same pod from another cluster
+	foreign := UntrustedToken(t, "", k.Claims(o.pod, audience)) // a token for the same pod from another cluster
 	process.Within(t, 30*time.Second, "the watch has brought the later of the deletions", func() error {
 		if _, err := (Ask{Token: replacedToken}).Create(t.Context(), conn); err == nil {
 			return errors.New("the pod is still served")
@@ -170,7 +170,7 @@ func TestRefusalsOfCredentials(t *testing.T) {
 		bad("audience of the API server", k.BoundToken(t, o.pod, time.Hour), "TOKEN_AUDIENCE"),
 		bad("expired", k.SignToken(t, k.Claims(o.pod, audience).Expired(time.Second)), "TOKEN_EXPIRED"),
 		bad("tampered", TamperToken(t, o.token, "system:serviceaccount:kube-system:admin"), "TOKEN_SIGNATURE"),
-		bad("foreign key under the cluster's key ID", ForeignToken(t, k.KeyID(t), k.Claims(o.pod, audience)), "TOKEN_SIGNATURE"),
+		bad("foreign key under the cluster's key ID", UntrustedToken(t, k.KeyID(t), k.Claims(o.pod, audience)), "TOKEN_SIGNATURE"),
 		bad("token of a foreign cluster", foreign, "TOKEN_KEY_UNKNOWN"),
 		bad("right key, other issuer", k.SignToken(t, issuer), "TOKEN_ISSUER"),
 		bad("unsigned", UnsignedToken(t, k.Claims(o.pod, audience)), "TOKEN_KEY_UNKNOWN"),

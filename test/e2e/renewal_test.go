@@ -38,7 +38,7 @@ func TestD16RenewalByCertificate(t *testing.T) {
 		}
 		k.DeletePod(t, pod)
 		refusedSoon(t, agent, "POD_GONE")
-		keptUntilItEnds(t, agent)
+		keptUntilItExpires(t, agent)
 	})
 
 	t.Run("until the last token is too old", func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestD16RenewalByCertificate(t *testing.T) {
 		// The first renewal comes after 3 to 5 s. The second may come before or after the 7 s limit.
 		renewedBy(t, server, agent.WaitRenewal(t, 15*time.Second, withoutToken(t, agent)), "mtls")
 		refusedSoon(t, agent, "ATTESTATION_TOO_OLD")
-		ended := keptUntilItEnds(t, agent)
+		ended := keptUntilItExpires(t, agent)
 		WriteToken(t, agent.TokenFile, k.BoundToken(t, pod, time.Hour, audience))
 		renewedBy(t, server, agent.WaitRenewal(t, 30*time.Second, ended), "token")
 	})
@@ -86,15 +86,15 @@ func renewedBy(t *testing.T, s *Server, leaf *x509.Certificate, method string) {
 	}
 }
 
-// keptUntilItEnds checks that an agent whose renewal was refused serves its certificate until it expires. It returns
+// keptUntilItExpires checks that an agent whose renewal was refused serves its certificate until it expires. It returns
 // that certificate.
-func keptUntilItEnds(t *testing.T, a *Agent) *x509.Certificate {
+func keptUntilItExpires(t *testing.T, a *Agent) *x509.Certificate {
 	t.Helper()
 	served, err := a.Leaf(t)
 	if err != nil || time.Now().After(served.NotAfter) {
 		t.Fatalf("after a refusal the agent should serve what it has: %v, %v", served, err)
 	}
-	Eventually(t, patience, "the certificate has ended", func() error {
+	Eventually(t, waitTimeout, "the certificate has ended", func() error {
 		leaf, err := a.Leaf(t)
 		switch now := time.Now(); {
 		case now.After(served.NotAfter):

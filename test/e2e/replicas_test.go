@@ -217,7 +217,7 @@ func (f *serverFleet) survivesTheStore() {
 	f.store.crash()
 	f.load.more(500, "while the store is dead")
 	for i, s := range f.servers {
-		Eventually(f.t, patience, fmt.Sprintf("status of server %d tells of the store", i), func() error {
+		Eventually(f.t, waitTimeout, fmt.Sprintf("status of server %d tells of the store", i), func() error {
 			out, _, _ := Run(f.t, "", "status", "--verbose", "-c", s.Config)
 			if !strings.Contains(out, ", FAILS: ") {
 				return errors.New(out)
@@ -235,7 +235,7 @@ func (f *serverFleet) survivesTheStore() {
 	}
 	f.store.restart()
 	for i, s := range f.servers {
-		Eventually(f.t, patience, fmt.Sprintf("status of server %d is at peace with the store", i), func() error {
+		Eventually(f.t, waitTimeout, fmt.Sprintf("status of server %d is at peace with the store", i), func() error {
 			if out, _, _ := Run(f.t, "", "status", "--verbose", "-c", s.Config); strings.Contains(out, ", FAILS: ") {
 				return errors.New(out)
 			}
@@ -249,7 +249,7 @@ func (f *serverFleet) survivesTheStore() {
 func (f *serverFleet) survivesAPause() {
 	f.t.Helper()
 	var holder string
-	Eventually(f.t, patience, "a server has the lease", func() error {
+	Eventually(f.t, waitTimeout, "a server has the lease", func() error {
 		if holder = f.store.holder(); holder == "" {
 			return errors.New("nobody has it")
 		}
@@ -291,7 +291,7 @@ func (f *serverFleet) survivesAPause() {
 	f.load.more(300, "after the pause")
 	for i, s := range f.servers {
 		conn := s.Dial(f.t)
-		s.WaitFor(f.t, patience, fmt.Sprintf("signs as server %d with the issuer that was imported meanwhile", i), func() error {
+		s.WaitFor(f.t, waitTimeout, fmt.Sprintf("signs as server %d with the issuer that was imported meanwhile", i), func() error {
 			cert, err := f.load.ask.Certificate(f.t.Context(), conn)
 			if err != nil {
 				return err
@@ -395,7 +395,7 @@ func (f *serverFleet) checkLogs() {
 	logged := map[string]int{}
 	for i, s := range f.servers {
 		dir := filepath.Join(s.Dir, "log")
-		Eventually(f.t, patience, fmt.Sprintf("log %d verifies", i), func() error {
+		Eventually(f.t, waitTimeout, fmt.Sprintf("log %d verifies", i), func() error {
 			_, stderr, err := Run(f.t, "", "log", "verify", dir)
 			if err != nil {
 				err = fmt.Errorf("%w: %s", err, stderr)
@@ -562,7 +562,7 @@ func (l *fleetLoad) report() fleetReport {
 func (l *fleetLoad) more(n int, when string) {
 	l.t.Helper()
 	before := len(l.certificates())
-	Eventually(l.t, patience, fmt.Sprintf("%d certificates are issued %s", n, when), func() error {
+	Eventually(l.t, waitTimeout, fmt.Sprintf("%d certificates are issued %s", n, when), func() error {
 		if have := len(l.certificates()) - before; have < n {
 			return fmt.Errorf("%d so far; lost: %.500v", have, l.report().lost)
 		}

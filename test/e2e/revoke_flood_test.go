@@ -47,7 +47,7 @@ func TestRevokeAFloodingIdentity(t *testing.T) {
 	}
 	says := func(code int, want []string, args ...string) {
 		t.Helper()
-		Eventually(t, patience, strings.Join(args, " "), func() error {
+		Eventually(t, waitTimeout, strings.Join(args, " "), func() error {
 			got, exit := run(args...)
 			for _, w := range want {
 				if !strings.Contains(got, w) || (code >= 0 && exit != code) {

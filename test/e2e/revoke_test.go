@@ -109,7 +109,7 @@ func (m *revokeMesh) saysWhoDoesNotEnforce() {
 	if _, err := Request(m.bad.towards(lenient).Listen, true); err != nil {
 		m.t.Errorf("an Envoy with the context ALL refuses a revoked client, against the docs: %v", err)
 	}
-	Eventually(m.t, patience, "`chancery revoke list` names the proxy that enforces nothing", func() error {
+	Eventually(m.t, waitTimeout, "`chancery revoke list` names the proxy that enforces nothing", func() error {
 		if list := MustRun(m.t, "revoke", "list", "-c", m.server.Config); !strings.Contains(list, "1 subscription to ALL") || !strings.Contains(list, m.api.id) {
 			return errors.New(list)
 		}
@@ -143,7 +143,7 @@ func (m *revokeMesh) agentsAgree() {
 	writeFile(m.t, checkpoints, m.old.agent.page(m.t, "/checkpoints"), 0o600)
 	MustRun(m.t, "log", "verify", filepath.Join(m.server.Dir, "log"), "--checkpoint", checkpoints)
 	for _, c := range []*revokeMember{m.api, m.old.revokeMember, m.bad.revokeMember, m.young.revokeMember} {
-		c.agent.WaitFor(m.t, patience, "is in touch with the server, with CRLs of both issuers", func() error {
+		c.agent.WaitFor(m.t, waitTimeout, "is in touch with the server, with CRLs of both issuers", func() error {
 			metrics := c.agent.page(m.t, "/metrics")
 			for _, want := range []string{
 				"chancery_agent_sync_connected 1", "chancery_agent_crls_withheld 0",
@@ -333,7 +333,7 @@ func (c *revokeClient) waitRefused() {
 func (c *revokeClient) waitServed(old string) {
 	c.t.Helper()
 	began := time.Now()
-	Eventually(c.t, patience, "the client works again, with another certificate", func() error {
+	Eventually(c.t, waitTimeout, "the client works again, with another certificate", func() error {
 		p, err := Request(c.envoy.Listen, true)
 		if err == nil && p.ClientSerial == strings.TrimLeft(old, "0") {
 			err = errors.New("with the revoked one")

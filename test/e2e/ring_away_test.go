@@ -31,7 +31,7 @@ func TestAgentOffDuringRotation(t *testing.T) {
 	}
 	old := r.authorities()
 	for _, a := range all {
-		a.WaitFor(t, patience, "is ready", func() error { return readyAgent(t, a.Agent) })
+		a.WaitFor(t, waitTimeout, "is ready", func() error { return readyAgent(t, a.Agent) })
 	}
 	for _, a := range all {
 		a.Kill()
@@ -66,7 +66,7 @@ func TestAgentOffDuringRotation(t *testing.T) {
 
 	all["lost"].forgets(t)
 	all["lost"].Start(t)
-	all["lost"].WaitLog(t, patience, "serverRoots")
+	all["lost"].WaitLog(t, waitTimeout, "serverRoots")
 	line := ""
 	for l := range strings.Lines(all["lost"].Log()) {
 		if strings.Contains(l, "serverRoots") {

@@ -194,7 +194,7 @@ func (r *ringClusters) passesAPartition() {
 		r.t.Error("east calls west, which has missed the rotation")
 	}
 	_, late := r.west.member(r.nodes[0].pod.Namespace, "meanwhile")
-	late.WaitFor(r.t, patience, "has an SVID from west", func() error { return readyAgent(r.t, late) })
+	late.WaitFor(r.t, waitTimeout, "has an SVID from west", func() error { return readyAgent(r.t, late) })
 	r.west.link.heal()
 	began := time.Now()
 	Eventually(r.t, clustersLimit, "west has recovered", func() error {
@@ -263,7 +263,7 @@ func (r *ringClusters) enforcesCRLs() {
 		r.t.Fatalf("revoke: %v: %s", err, stderr)
 	}
 	for _, n := range r.nodes {
-		n.agent.WaitFor(r.t, patience, "serves CRLs", func() error {
+		n.agent.WaitFor(r.t, waitTimeout, "serves CRLs", func() error {
 			crls, err := n.agent.CRLs(r.t)
 			if err == nil && len(crls) < len(r.sites) {
 				err = fmt.Errorf("it has %d", len(crls))

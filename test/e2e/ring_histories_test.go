@@ -192,7 +192,7 @@ func rollsBackIn(phase document.Phase) func(*ring) {
 // tells checks that `rotate status` reports the outcome of a finished rotation.
 func (r *ring) tells(id, outcome string) {
 	r.t.Helper()
-	Eventually(r.t, patience, "rotate status tells of the end", func() error {
+	Eventually(r.t, waitTimeout, "rotate status tells of the end", func() error {
 		s, err := r.status()
 		switch {
 		case err != nil:

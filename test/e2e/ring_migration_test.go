@@ -43,7 +43,7 @@ func movesThereAndBack(r *ring) {
 	r.t.Helper()
 	old := r.steal()
 	pod, off := r.member(r.nodes[0].pod.Namespace, "off")
-	off.WaitFor(r.t, patience, "is ready", func() error { return readyAgent(r.t, off) })
+	off.WaitFor(r.t, waitTimeout, "is ready", func() error { return readyAgent(r.t, off) })
 	off.Kill()
 	r.movesByShare(old)
 	r.presents(old, false, "after the migration")

@@ -45,7 +45,7 @@ func TestD4PausedReplica(t *testing.T) {
 
 	id := r.begin("--root")
 	r.reaches(id, document.PhaseDistribute, rotationLimit)
-	Eventually(t, patience, "the rotation waits for the replica that sleeps, by name, and for nobody else", func() error {
+	Eventually(t, waitTimeout, "the rotation waits for the replica that sleeps, by name, and for nobody else", func() error {
 		s, err := r.status()
 		if err != nil || s.Rotation == nil {
 			return fmt.Errorf("%+v, %w", s, err)
@@ -103,7 +103,7 @@ func newWaker(r *ring, p int) *waker {
 	w.agent = StartAgent(r.t, w.server, AgentConfig{
 		Pod: pod, Token: r.k.BoundToken(r.t, pod, time.Hour, audience), TTL: r.cfg.TTL, Servers: []string{w.relay.addr},
 	})
-	w.agent.WaitLog(r.t, patience, "identity renewed")
+	w.agent.WaitLog(r.t, waitTimeout, "identity renewed")
 	return w
 }
 
@@ -133,7 +133,7 @@ func (w *waker) wake(old, current string) {
 			}
 		})
 	}
-	Eventually(t, patience, "all callers have begun", func() error {
+	Eventually(t, waitTimeout, "all callers have begun", func() error {
 		if n := int(begun.Load()); n < len(calls) {
 			return fmt.Errorf("%d of %d", n, len(calls))
 		}
@@ -144,14 +144,14 @@ func (w *waker) wake(old, current string) {
 	w.relay.to(w.server.Listen)
 	since := len(w.agent.Log())
 	w.agent.Start(t)
-	Eventually(t, patience, "the agent has begun to ask", func() error {
+	Eventually(t, waitTimeout, "the agent has begun to ask", func() error {
 		if w.relay.passing() == 0 {
 			return errors.New("no connection")
 		}
 		return nil
 	})
 	w.r.signal(w.server.Process, syscall.SIGCONT)
-	Eventually(t, patience, "the server that woke signs with the issuer of the day", func() error {
+	Eventually(t, waitTimeout, "the server that woke signs with the issuer of the day", func() error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if len(w.current) < 50 {

@@ -66,7 +66,7 @@ func (r *ring) startProbe(ns string) {
 		peers = append(peers, spiffeid.RequireFromString(name))
 	}
 	config := tlsconfig.MTLSClientConfig(p.source, p.source, tlsconfig.AuthorizeOneOf(peers...))
-	client := &http.Client{Timeout: ringPatience, Transport: &http.Transport{
+	client := &http.Client{Timeout: ringTimeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialTLSContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&tls.Dialer{Config: config}).DialContext(ctx, "unix", target.inbound)

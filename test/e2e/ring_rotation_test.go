@@ -177,7 +177,7 @@ type authorities struct {
 func (r *ring) authorities() authorities {
 	r.t.Helper()
 	var a authorities
-	Eventually(r.t, patience, "the store shows the document", func() error {
+	Eventually(r.t, waitTimeout, "the store shows the document", func() error {
 		d, err := r.document()
 		if err != nil {
 			return err
@@ -231,7 +231,7 @@ func (r *ring) beginBy(args ...string) string {
 		r.t.Fatalf("%v: %v: %s", args, err, stderr)
 	}
 	var id string
-	Eventually(r.t, patience, "the rotation is in the document", func() error {
+	Eventually(r.t, waitTimeout, "the rotation is in the document", func() error {
 		now, last, err := r.rotation()
 		switch {
 		case err != nil:

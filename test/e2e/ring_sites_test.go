@@ -113,7 +113,7 @@ func (r *ringClusters) join(name string, k *Kube, cfg ringConfig) *ringSite {
 // allAreCurrent waits until `chancery downstream list` shows that both clusters have applied the parent's state.
 func (r *ringClusters) allAreCurrent() {
 	r.t.Helper()
-	Eventually(r.t, patience, "both clusters follow the parent", func() error {
+	Eventually(r.t, waitTimeout, "both clusters follow the parent", func() error {
 		stdout, stderr, err := r.run(r.admin, "downstream", "list", "-o", "json")
 		var list struct {
 			Clusters []struct{ Current bool }

@@ -331,7 +331,7 @@ func renewsWithTwin(t *testing.T) *ring {
 
 func (r *ring) startsByItself() (id string) {
 	r.t.Helper()
-	Eventually(r.t, patience, "a rotation starts", func() error {
+	Eventually(r.t, waitTimeout, "a rotation starts", func() error {
 		now, _, err := r.rotation()
 		if now == nil {
 			wait(r.t.Context(), 200*time.Millisecond)
@@ -378,7 +378,7 @@ func (r *ring) isUnder(root string, old stolen) {
 	pool := x509.NewCertPool()
 	keepsKey := false
 	for _, s := range r.servers {
-		s.WaitFor(r.t, patience, "has only the new root in roots.pem", func() error {
+		s.WaitFor(r.t, waitTimeout, "has only the new root in roots.pem", func() error {
 			roots, err := parseCerts([]byte(readFile(r.t, s.Roots)))
 			if err != nil || len(roots) != 1 || authorityID(roots[0]) != root {
 				return fmt.Errorf("it has %d roots: %v", len(roots), err)
@@ -440,7 +440,7 @@ type statusFinding struct{ ID, Subject, Problem string }
 // awaitFindings runs `chancery status` until check accepts its findings.
 func awaitFindings(t *testing.T, s *Server, what string, check func([]statusFinding) bool) {
 	t.Helper()
-	Eventually(t, patience, what, func() error {
+	Eventually(t, waitTimeout, what, func() error {
 		out, stderr, _ := Run(t, "", "status", "-o", "json", "-c", s.Config) // findings set the exit code
 		var status struct{ Findings []statusFinding }
 		if err := json.Unmarshal([]byte(out), &status); err != nil || !check(status.Findings) {

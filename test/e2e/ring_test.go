@@ -69,8 +69,8 @@ const (
 	ringTTL = 20 * time.Second
 	// ringLimit is how long a ring may run at most.
 	ringLimit = 30 * time.Minute
-	// ringPatience is the request timeout. It is long so that a slow request on a busy machine does not count as lost.
-	ringPatience = time.Minute
+	// ringTimeout is the request timeout. It is long so that a slow request on a busy machine does not count as lost.
+	ringTimeout = time.Minute
 	// ringServers is the default number of servers.
 	ringServers = 3
 )
@@ -177,7 +177,7 @@ type ringLoad struct {
 	server map[string]int // requests since clear by the issuer of the server's certificate
 }
 
-func (l *ringLoad) see(p Passage) {
+func (l *ringLoad) see(p Exchange) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.server[issuerOf(p.Server)]++
@@ -423,7 +423,7 @@ func (r *ring) startSidecar(ns string) {
 func (r *ring) startLoads() {
 	add := func(name, id string, e *Envoy, to *ringNode) {
 		l := &ringLoad{name: name, id: id, to: to, server: map[string]int{}}
-		l.Load = StartLoad(r.t, LoadConfig{Addr: e.Listen, Kept: 2, Fresh: 1, Rate: cmp.Or(r.cfg.Rate, 25), Limit: ringLimit, Timeout: ringPatience, Seen: l.see})
+		l.Load = StartLoad(r.t, LoadConfig{Addr: e.Listen, Kept: 2, Fresh: 1, Rate: cmp.Or(r.cfg.Rate, 25), Limit: ringLimit, Timeout: ringTimeout, Seen: l.see})
 		r.loads = append(r.loads, l)
 	}
 	for i, n := range r.nodes {
@@ -438,7 +438,7 @@ func (r *ring) startLoads() {
 func (r *ring) passes(n int, when string) {
 	r.t.Helper()
 	r.window()
-	Eventually(r.t, patience, fmt.Sprintf("%d requests pass on each edge %s", n, when), func() error {
+	Eventually(r.t, waitTimeout, fmt.Sprintf("%d requests pass on each edge %s", n, when), func() error {
 		for _, l := range r.loads {
 			if have := sum(l.issuers()); have < n {
 				return fmt.Errorf("%d from %s: %v", have, l.name, l.Report())

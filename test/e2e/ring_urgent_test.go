@@ -20,11 +20,11 @@ func TestUrgentRotations(t *testing.T) {
 	// New workloads get the new trust domain as soon as their server has adopted the phase.
 	var late *Agent
 	started := 0
-	Eventually(t, patience, "a new workload is in the new trust domain", func() error {
+	Eventually(t, waitTimeout, "a new workload is in the new trust domain", func() error {
 		wait(t.Context(), 2*time.Second)
 		started++
 		_, late = r.member(r.nodes[1].pod.Namespace, fmt.Sprint("late-", started))
-		late.WaitLog(t, patience, "identity renewed")
+		late.WaitLog(t, waitTimeout, "identity renewed")
 		if out, _, err := Run(t, "", "svid", "fetch", "--socket", late.Socket); !strings.HasPrefix(out, "spiffe://"+otherDomain) {
 			return fmt.Errorf("%v: %s", err, out)
 		}

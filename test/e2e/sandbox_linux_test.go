@@ -31,7 +31,7 @@ func serveCapture(t *testing.T) (dir string) {
 			t.Error(err)
 		}
 	})
-	process.Eventually(t, patience, "the installer", func() error { _, err := os.Stat(installer); return err })
+	process.Eventually(t, waitTimeout, "the installer", func() error { _, err := os.Stat(installer); return err })
 	wg.Go(func() {
 		capture.Accept(t.Context(), l, func(pod *net.UnixConn) {
 			defer pod.Close()

@@ -209,9 +209,9 @@ func TestSecretKeysPutThereByOthers(t *testing.T) {
 	}
 }
 
-// TestSecretKeysRights checks that errors name the missing permissions, and that get permission on one Secret, which is
+// TestSecretKeysPermissions checks that errors name the missing permissions, and that get permission on one Secret, which is
 // less than docs/move-in/keys.md grants, is enough to open that key.
-func TestSecretKeysRights(t *testing.T) {
+func TestSecretKeysPermissions(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
 	ns := k.Namespace(t, "keys")

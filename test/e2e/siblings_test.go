@@ -74,7 +74,7 @@ func (c *siblingCA) agent(t *testing.T, account string) *Agent {
 // says waits until the output of an admin command has a text.
 func (c *siblingCA) says(t *testing.T, want string, args ...string) {
 	t.Helper()
-	Eventually(t, patience, fmt.Sprintf("%s says %q", args[0], want), func() error {
+	Eventually(t, waitTimeout, fmt.Sprintf("%s says %q", args[0], want), func() error {
 		if out, stderr, _ := Run(t, "", append(args, "-c", c.Config)...); !strings.Contains(out, want) {
 			return errors.New(out + stderr)
 		}
@@ -85,7 +85,7 @@ func (c *siblingCA) says(t *testing.T, want string, args ...string) {
 // awaitSiblings waits until the server has the CRLs of all its siblings.
 func (c *siblingCA) awaitSiblings(t *testing.T) {
 	t.Helper()
-	Eventually(t, patience, "no sibling is lost", func() error {
+	Eventually(t, waitTimeout, "no sibling is lost", func() error {
 		out, stderr, _ := Run(t, "", "status", "-o", "json", "-c", c.Config)
 		if !strings.Contains(out, `"findings"`) || strings.Contains(out, "sibling.lost") {
 			return errors.New(out + stderr)
@@ -111,7 +111,7 @@ func TestSiblingCAs(t *testing.T) {
 	}
 	await := func(e *Envoy, accepted bool) {
 		t.Helper()
-		Eventually(t, patience, fmt.Sprintf("%s is accepted: %v", e.Name, accepted), func() error {
+		Eventually(t, waitTimeout, fmt.Sprintf("%s is accepted: %v", e.Name, accepted), func() error {
 			if _, err := Request(e.Listen, true); (err == nil) != accepted {
 				return fmt.Errorf("request: %v", err)
 			}
@@ -134,7 +134,7 @@ func TestSiblingCAs(t *testing.T) {
 	await(bad, false)
 
 	next := east.plug(t, "east 2")
-	Eventually(t, patience, "east signs with its new issuer", func() error {
+	Eventually(t, waitTimeout, "east signs with its new issuer", func() error {
 		token := tokentest.Sign(t, "p256", "p256", jose.ES256, tokentest.Claims())
 		leaf, err := Ask{Token: token}.Certificate(t.Context(), east.Dial(t))
 		if err != nil {
@@ -148,7 +148,7 @@ func TestSiblingCAs(t *testing.T) {
 	west.declare(t, fromEast)
 	west.says(t, "the last good CRLs of sibling east are in use", "status")
 	late := west.agent(t, "late")
-	Eventually(t, patience, "a new agent has west's CRL and both of east's", func() error {
+	Eventually(t, waitTimeout, "a new agent has west's CRL and both of east's", func() error {
 		if crls, err := late.CRLs(t); len(crls) != 3 {
 			return fmt.Errorf("%d CRLs: %v", len(crls), err)
 		}

@@ -88,7 +88,7 @@ plugins {
 	s.Process = StartProcess(t, ProcessConfig{
 		Name: "spire-server", Path: path, Args: []string{"run", "-config", filepath.Join(s.dir, "server.conf")}, Dir: s.dir, Env: []string{"SSL_CERT_FILE=" + webRoots},
 	})
-	err = s.Await(patience, "is healthy", func() error {
+	err = s.Await(waitTimeout, "is healthy", func() error {
 		_, err := s.try("healthcheck")
 		return err
 	})
@@ -296,7 +296,7 @@ func (f *federated) startWorkload() {
 // knows waits until our workload has the given number of roots for a trust domain.
 func (f *federated) knows(name string, roots int) {
 	f.t.Helper()
-	Eventually(f.t, patience, fmt.Sprintf("our workload has %d roots of %s", roots, name), func() error {
+	Eventually(f.t, waitTimeout, fmt.Sprintf("our workload has %d roots of %s", roots, name), func() error {
 		n := 0
 		if b := f.bundleOf(mustDomain(f.t, name)); b != nil {
 			n = len(b.Roots())
@@ -416,7 +416,7 @@ func (f *federated) chancery(args ...string) string {
 func (f *federated) spireRefreshes(roots int) {
 	f.t.Helper()
 	f.spire.run("federation", "refresh", "-id", trustDomain)
-	Eventually(f.t, patience, fmt.Sprintf("SPIRE has %d roots of ours", roots), func() error {
+	Eventually(f.t, waitTimeout, fmt.Sprintf("SPIRE has %d roots of ours", roots), func() error {
 		out, err := f.spire.try("bundle", "list", "-id", "spiffe://"+trustDomain, "-format", "spiffe")
 		if err != nil {
 			return err
@@ -573,7 +573,7 @@ func (f *federated) spireRotates() {
 	f.spire.run("localauthority", "x509", "taint", "-authorityID", before)
 	f.spire.run("localauthority", "x509", "revoke", "-authorityID", before)
 	// SPIRE's endpoint now presents an SVID of the new authority, which verifies against the previous bundle.
-	Eventually(t, patience, "our server fetches SPIRE's bundle", func() error {
+	Eventually(t, waitTimeout, "our server fetches SPIRE's bundle", func() error {
 		_, stderr, err := Run(t, "", "trust", "refresh", spireDomain, "-c", f.server.Config)
 		if err != nil {
 			return errors.New(stderr)
@@ -597,7 +597,7 @@ func (f *federated) weRotate() {
 	web := f.spire.mint("/web")
 	before := f.root()
 	f.chancery("rotate", "start", "--root")
-	Eventually(t, patience, "the rotation waits for those who federate", func() error {
+	Eventually(t, waitTimeout, "the rotation waits for those who federate", func() error {
 		if out := f.chancery("rotate", "status"); !strings.Contains(out, "readers") { // waits 5 times the refresh hint
 			return errors.New(out)
 		}
@@ -606,7 +606,7 @@ func (f *federated) weRotate() {
 	f.spireRefreshes(2)
 	f.knows(trustDomain, 2)
 	f.chancery("rotate", "override", "readers", "--because", "the one who federates has it")
-	Eventually(t, patience, "our workload has an SVID under the new root", func() error {
+	Eventually(t, waitTimeout, "our workload has an SVID under the new root", func() error {
 		// Read first: the root may go once the SVID is replaced.
 		trusted := f.bundleOf(mustDomain(t, trustDomain)).HasRoot(before)
 		if !f.root().Equal(before) {
@@ -618,7 +618,7 @@ func (f *federated) weRotate() {
 		return errors.New(f.chancery("rotate", "status"))
 	})
 	f.accepted("our new root", web)
-	Eventually(t, patience, "the rotation finishes", func() error {
+	Eventually(t, waitTimeout, "the rotation finishes", func() error {
 		if out := f.chancery("rotate", "status"); !strings.Contains(out, "No rotation is in progress") {
 			return errors.New(out)
 		}

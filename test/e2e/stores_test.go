@@ -199,7 +199,7 @@ func (w *secretHistory) keep(s *corev1.Secret) {
 // all returns the recorded documents, once the watch has caught up with the API server.
 func (w *secretHistory) all() []kept {
 	w.t.Helper()
-	Eventually(w.t, patience, "the watch has brought all documents", func() error {
+	Eventually(w.t, waitTimeout, "the watch has brought all documents", func() error {
 		s, err := w.k.Client.CoreV1().Secrets(w.namespace).Get(w.t.Context(), w.name, metav1.GetOptions{})
 		if err != nil {
 			return err

@@ -64,7 +64,7 @@ func TestStoryTokenToEnvoyMTLS(t *testing.T) {
 func waitRotations(t *testing.T, load *Load, client, server int) {
 	t.Helper()
 	before := load.Report()
-	Eventually(t, patience, fmt.Sprintf("%d new client and %d new server certificates are seen", client, server), func() error {
+	Eventually(t, waitTimeout, fmt.Sprintf("%d new client and %d new server certificates are seen", client, server), func() error {
 		r := load.Report()
 		c := len(r.ClientSerials) - len(before.ClientSerials)
 		s := len(r.ServerSerials) - len(before.ServerSerials)

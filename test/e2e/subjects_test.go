@@ -20,7 +20,7 @@ import (
 // awaitLeaf waits until the default SVID has a key type and a common name.
 func (a *machineAgent) awaitLeaf(t *testing.T, keyType ca.KeyType, commonName string) {
 	t.Helper()
-	Eventually(t, patience, fmt.Sprintf("the SVID has a %s key and the name %q", keyType, commonName), func() error {
+	Eventually(t, waitTimeout, fmt.Sprintf("the SVID has a %s key and the name %q", keyType, commonName), func() error {
 		svid, err := workloadapi.FetchX509SVID(t.Context(), workloadapi.WithAddr("unix://"+a.socket))
 		if err != nil {
 			return err

@@ -50,7 +50,7 @@ func TestSystemdUnits(t *testing.T) {
 		}
 		p := StartProcess(t, ProcessConfig{Name: name, Path: "setpriv",
 			Args: append([]string{"--no-new-privs", "--bounding-set", caps}, setting(unit, "ExecStart")...)})
-		p.WaitHTTP(t, patience, "http://"+metrics+"/readyz")
+		p.WaitHTTP(t, waitTimeout, "http://"+metrics+"/readyz")
 		return p
 	}
 	admin := func(args ...string) string { return MustRun(t, append(args, "-c", root+"/server.yaml")...) }

@@ -89,9 +89,9 @@ func (k *Kube) KeyID(t testing.TB) string {
 	return keyID(t, &k.TokenKey.PublicKey)
 }
 
-// ForeignToken signs claims with a key that the cluster does not know. The header has the given kid, or the key's own
+// UntrustedToken signs claims with a key that the cluster does not know. The header has the given kid, or the key's own
 // ID if kid is empty.
-func ForeignToken(t testing.TB, kid string, claims Claims) string {
+func UntrustedToken(t testing.TB, kid string, claims Claims) string {
 	t.Helper()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {

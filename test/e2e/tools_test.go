@@ -53,7 +53,7 @@ func StartChancery(t testing.TB, name, dir string, args ...string) *Process {
 func WaitAddrs(t testing.TB, p *Process, file string) map[string]string {
 	t.Helper()
 	var addrs map[string]string
-	p.WaitFor(t, patience, "writes its addresses to "+file, func() (err error) {
+	p.WaitFor(t, waitTimeout, "writes its addresses to "+file, func() (err error) {
 		addrs, err = readAddrs(file)
 		return err
 	})

@@ -161,7 +161,7 @@ func (m *adopted) settles(roots ...*pkitest.CA) {
 		return len(have) == len(want) && !slices.ContainsFunc(want, lacks)
 	}
 	between := slices.DeleteFunc(slices.Clone(m.chain), func(c *pkitest.CA) bool { return pki.SelfSigned(c.Cert) })
-	Eventually(m.t, patience, "the server and the agents follow the files", func() error {
+	Eventually(m.t, waitTimeout, "the server and the agents follow the files", func() error {
 		if have, err := parseCerts(pkitest.Must(os.ReadFile(m.server.Roots))); err != nil || !same(have, roots) {
 			return fmt.Errorf("roots.pem has other roots (%d): %v", len(have), err)
 		}
@@ -196,7 +196,7 @@ func (m *adopted) revokes() {
 		m.t.Fatalf("before the revocation: %v", err)
 	}
 	MustRun(m.t, "revoke", serialOf(cert.Leaf), "-c", m.server.Config)
-	Eventually(m.t, patience, "Envoy rejects the revoked certificate", func() error {
+	Eventually(m.t, waitTimeout, "Envoy rejects the revoked certificate", func() error {
 		if _, err := httpGet(client, "https://"+m.inbound.Listen); err == nil || !strings.Contains(err.Error(), "revoked") {
 			return fmt.Errorf("got %v", err)
 		}
@@ -222,7 +222,7 @@ func (m *adopted) rotates() {
 // waitsFor waits until these gates alone hold the rotation; without any, until it is done.
 func (m *adopted) waitsFor(gates ...string) {
 	m.t.Helper()
-	Eventually(m.t, patience, fmt.Sprint("the rotation waits for ", gates), func() error {
+	Eventually(m.t, waitTimeout, fmt.Sprint("the rotation waits for ", gates), func() error {
 		time.Sleep(500 * time.Millisecond) // each look starts a process
 		var status struct {
 			Rotation struct {
@@ -255,7 +255,7 @@ func (m *adopted) waitsFor(gates ...string) {
 func (m *adopted) reports(text string, want bool) {
 	m.t.Helper()
 	for _, command := range []string{"status", "doctor"} {
-		Eventually(m.t, patience, fmt.Sprintf("%s reports %q: %v", command, text, want), func() error {
+		Eventually(m.t, waitTimeout, fmt.Sprintf("%s reports %q: %v", command, text, want), func() error {
 			time.Sleep(500 * time.Millisecond)
 			out, stderr, err := Run(m.t, "", command, "-o", "json", "-c", m.server.Config)
 			if !json.Valid([]byte(out)) || strings.Contains(out, text) != want || (want && err == nil) {

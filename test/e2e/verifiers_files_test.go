@@ -22,7 +22,7 @@ func TestAnOverrideAuditsTheSkippedVerifiers(t *testing.T) {
 		_, agent := m.agent("shop", name)
 		StartChancery(t, name, t.TempDir(),
 			append([]string{"svid", "watch", "--socket", agent.Socket, "--write", "tls"}, flags...)...)
-		Eventually(t, patience, "doctor gets an SVID, which must not make it an unknown consumer", func() error {
+		Eventually(t, waitTimeout, "doctor gets an SVID, which must not make it an unknown consumer", func() error {
 			out, _, _ := Run(t, "", "doctor", "-o", "json", "-c", filepath.Join(agent.dir, "agent.yaml"))
 			if !strings.Contains(out, "sa/"+name) || strings.Contains(out, "agent.no-identity") ||
 				strings.Contains(out, "agent.down") {
@@ -41,14 +41,14 @@ func TestAnOverrideAuditsTheSkippedVerifiers(t *testing.T) {
 		}
 		return nil
 	}
-	Eventually(t, patience, "the plan names them", func() error {
+	Eventually(t, waitTimeout, "the plan names them", func() error {
 		_, ofTheGate, _ := strings.Cut(m.rotate("plan", "--root"), "gate verifiers would wait")
 		return namesTheUnfit(ofTheGate)
 	})
 	m.rotate("start", "--root", "--now")
 	m.awaitGate("distribute", "verifiers")
 	m.rotate("override", "verifiers", "--because", "they are being replaced")
-	Eventually(t, patience, "the audit log names them", func() error {
+	Eventually(t, waitTimeout, "the audit log names them", func() error {
 		lines, _ := m.Audit(t, func(a auditLine) bool { return strings.Contains(a.Detail, "left phase distribute without") })
 		return namesTheUnfit(fmt.Sprint(lines))
 	})

@@ -57,7 +57,7 @@ func (m *smallMesh) rotate(args ...string) string {
 // awaitGate waits until a gate is the only one that holds a phase, and returns the ID of the rotation's new issuer.
 func (m *smallMesh) awaitGate(phase, gate string) (issuer string) {
 	m.t.Helper()
-	Eventually(m.t, patience, "only gate "+gate+" holds phase "+phase, func() error {
+	Eventually(m.t, waitTimeout, "only gate "+gate+" holds phase "+phase, func() error {
 		var s struct {
 			Rotation struct {
 				Phase, ToIssuer string
@@ -140,7 +140,7 @@ func TestRotationWaitsForOldEnvoy(t *testing.T) {
 	toOld.WaitReady(t)
 
 	const named = "Envoy 1.36 rejects ML-DSA-65 roots: pod shop/legacy-1"
-	Eventually(t, patience, "the plan names the old Envoy", func() error {
+	Eventually(t, waitTimeout, "the plan names the old Envoy", func() error {
 		if plan := m.rotate("plan", "--root"); !strings.Contains(plan, named) ||
 			!strings.Contains(plan, "from P-256 roots to ML-DSA-65 roots") || strings.Contains(plan, "shop/web-1") {
 			return fmt.Errorf("%s", plan)
@@ -169,7 +169,7 @@ func TestRotationWaitsForOldEnvoy(t *testing.T) {
 	noneLost(t, load, "over the rotation")
 
 	oldEnvoy(t, config)
-	Eventually(t, patience, "status reports an old Envoy that starts afterwards", func() error {
+	Eventually(t, waitTimeout, "status reports an old Envoy that starts afterwards", func() error {
 		if out, _, _ := Run(t, "", "status", "-o", "json", "-c", m.Config); !strings.Contains(out, "chain.unsupported") ||
 			!strings.Contains(out, named) {
 			return fmt.Errorf("%s", out)
@@ -225,7 +225,7 @@ func rootsOf(t *testing.T, s *Server) []*x509.Certificate {
 func waitForHandshakes(t *testing.T, load *Load) {
 	t.Helper()
 	want := load.Report().FreshOK + 10
-	Eventually(t, patience, "requests pass on new connections", func() error {
+	Eventually(t, waitTimeout, "requests pass on new connections", func() error {
 		if r := load.Report(); r.FreshOK < want {
 			return errors.New(r.String())
 		}

@@ -66,7 +66,7 @@ func (s *volumeSite) file(p Pod, name string) string {
 }
 
 func (s *volumeSite) svid(p Pod) (pair tls.Certificate) {
-	Eventually(s.t, patience, "the key matches", func() (err error) {
+	Eventually(s.t, waitTimeout, "the key matches", func() (err error) {
 		pair, err = tls.LoadX509KeyPair(s.file(p, "svid.pem"), s.file(p, "svid_key.pem"))
 		return err
 	})
@@ -77,7 +77,7 @@ func (s *volumeSite) svid(p Pod) (pair tls.Certificate) {
 func (s *volumeSite) replace(p Pod) (revoked, next tls.Certificate) {
 	revoked = s.svid(p)
 	s.admin("revoke", fmt.Sprintf("%x", revoked.Leaf.SerialNumber.Bytes()))
-	Eventually(s.t, patience, "the SVID is replaced", func() error {
+	Eventually(s.t, waitTimeout, "the SVID is replaced", func() error {
 		if next = s.svid(p); next.Leaf.Equal(revoked.Leaf) {
 			return errors.New("it is not")
 		}
@@ -99,19 +99,19 @@ func (s *volumeSite) rotateRoot(p Pod, works func() error) {
 		return nil
 	}
 	release := func(what string, reached func() error) {
-		Eventually(t, patience, what, func() error {
+		Eventually(t, waitTimeout, what, func() error {
 			err := reached()
 			if err != nil {
 				s.admin("rotate", "override", "readers", "--because", "the program has reloaded")
 			}
 			return err
 		})
-		Eventually(t, patience, "the program works when "+what, works)
+		Eventually(t, waitTimeout, "the program works when "+what, works)
 	}
 	check(t, works())
 	MustRun(t, "rotate", "start", "--root", "--now", "-c", s.ca.Config)
-	Eventually(t, patience, "the new root arrives", func() error { return hasRoots(2) })
-	Eventually(t, patience, "the program works with both roots", works)
+	Eventually(t, waitTimeout, "the new root arrives", func() error { return hasRoots(2) })
+	Eventually(t, waitTimeout, "the program works with both roots", works)
 	release("the new root signs", func() error {
 		if bytes.Equal(s.svid(p).Leaf.AuthorityKeyId, old.Leaf.AuthorityKeyId) {
 			return errors.New(s.admin("rotate", "status"))
@@ -154,7 +154,7 @@ func TestVolumesGetTheLongestCRLsThatFit(t *testing.T) {
 	s.publishWith(without, map[string]string{"files": "pem", "crl": "none"})
 	expect := func(entries int, finding string) {
 		t.Helper()
-		Eventually(t, patience, fmt.Sprint("each crl.pem lists ", entries), func() error {
+		Eventually(t, waitTimeout, fmt.Sprint("each crl.pem lists ", entries), func() error {
 			for _, p := range pods {
 				if n := s.listed(p); n != entries {
 					return fmt.Errorf("that of %s lists %d", p.Name, n)
@@ -237,7 +237,7 @@ func (s *volumeSite) guidesNginx() (call func(client tls.Certificate) string) {
 	loaded := pkitest.Must(os.Readlink(s.file(p, "..data")))
 	nginx := StartProcess(t, ProcessConfig{Name: "nginx", Path: Tool(t, "nginx"), Dir: s.dir,
 		Args: []string{"-p", s.dir, "-e", "stderr", "-c", filepath.Join(s.dir, "nginx.conf")}})
-	nginx.WaitFor(t, patience, "listens", func() error {
+	nginx.WaitFor(t, waitTimeout, "listens", func() error {
 		conn, err := net.Dial("tcp", address)
 		if err == nil {
 			conn.Close()
@@ -258,7 +258,7 @@ func TestTheGuidesNginx(t *testing.T) {
 	Tool(t, "nginx")
 	checksCRLs := func(s *volumeSite, call func(tls.Certificate) string, client Pod) {
 		revoked, next := s.replace(client)
-		Eventually(s.t, patience, "only the revoked SVID is refused", func() error {
+		Eventually(s.t, waitTimeout, "only the revoked SVID is refused", func() error {
 			return errors.Join(contains(call(next), "hello"), contains(call(revoked), "400"))
 		})
 	}
@@ -268,7 +268,7 @@ func TestTheGuidesNginx(t *testing.T) {
 		call := s.guidesNginx()
 		first := s.svid(client)
 		s.rotateRoot(client, func() error { return contains(call(s.svid(client)), "hello") })
-		Eventually(t, patience, "the old root is gone", func() error { return contains(call(first), "400") })
+		Eventually(t, waitTimeout, "the old root is gone", func() error { return contains(call(first), "400") })
 		checksCRLs(s, call, client)
 	})
 	t.Run("with an intermediate under an external root", func(t *testing.T) {
@@ -282,7 +282,7 @@ func TestTheGuidesNginx(t *testing.T) {
 		s.ca.declare(t, "{name: root, files: ["+file+"]}")
 		client := s.mount("client")
 		call := s.guidesNginx()
-		Eventually(t, patience, "nothing is revoked", func() error { return contains(call(s.svid(client)), "hello") })
+		Eventually(t, waitTimeout, "nothing is revoked", func() error { return contains(call(s.svid(client)), "hello") })
 		checksCRLs(s, call, client)
 	})
 }
@@ -303,16 +303,16 @@ func TestJavaReloadsAVolumesStores(t *testing.T) {
 	}
 	server := hello("serve", p.SPIFFEID(trustDomain), pem.SPIFFEID(trustDomain))
 	greets := func() error { return contains(nginxVerdict(address, s.svid(pem)), "Hello, spiffe://") }
-	server.WaitFor(t, 2*patience, "greets a client with PEM files", greets)
+	server.WaitFor(t, 2*waitTimeout, "greets a client with PEM files", greets)
 	client := hello("call", p.SPIFFEID(trustDomain))
-	client.WaitLog(t, 2*patience, "Hello, ")
+	client.WaitLog(t, 2*waitTimeout, "Hello, ")
 
 	s.driver.Kill() // the next one must find the attributes
 	s.startDriver()
 	old := s.svid(pem)
 	s.rotateRoot(pem, greets)
 	calls := strings.Count(client.Log(), "Hello, ")
-	client.WaitFor(t, patience, "calls under the new root", func() error {
+	client.WaitFor(t, waitTimeout, "calls under the new root", func() error {
 		if strings.Count(client.Log(), "Hello, ") < calls+2 || strings.Contains(nginxVerdict(address, old), "Hello") {
 			return errors.New("it does not, or the server trusts the old root")
 		}

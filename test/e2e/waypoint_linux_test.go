@@ -137,7 +137,7 @@ func (c *waypointCluster) usePods(t *testing.T, on bool) {
 // expectWithHeader sends the waypoint what its ztunnel would.
 func (c *waypointCluster) expectWithHeader(t *testing.T, caller, dialed, path, want string) {
 	t.Helper()
-	c.envoy.WaitFor(t, patience, caller+" calls "+dialed+path, func() error {
+	c.envoy.WaitFor(t, waitTimeout, caller+" calls "+dialed+path, func() error {
 		conn, err := c.pods[0].Dial("tcp", "127.0.0.1:15088")
 		if err != nil {
 			return err
@@ -191,7 +191,7 @@ func (n netns) guardWaypoint(t *testing.T) {
 	defer pkitest.Must(n.Dial("unix", dir+"/a")).Close()
 	envoy := pkitest.Must(agent.AcceptUnix())
 	defer envoy.Close()
-	Eventually(t, patience, "the waypoint is guarded", func() error { return capture.GuardWaypoint(ctx, envoy, dir+"/i") })
+	Eventually(t, waitTimeout, "the waypoint is guarded", func() error { return capture.GuardWaypoint(ctx, envoy, dir+"/i") })
 }
 
 // TestWaypointsOnTwoClusters follows docs/move-in/ztunnel.md. The pods are network namespaces.
@@ -238,7 +238,7 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 {apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: ask, namespace: shop},
  spec: {targetRefs: [{kind: Service, name: cart}], action: CUSTOM, provider: {name: node}, rules: [{}]}}`, 0o600)
 	c1.expectWithHeader(t, "web", globalService, "/asked", "c1 web")
-	Eventually(t, patience, "why names the way past the waypoint", func() error {
+	Eventually(t, waitTimeout, "why names the way past the waypoint", func() error {
 		out, _, _ := Run(t, "", "why", "-c", s.Config, "--cluster", "c1", "--from", "shop/stranger", "--to", "shop/cart:80")
 		if !strings.Contains(out, "can avoid the waypoint's policies by dialing shop/cart:8080") {
 			return errors.New(out)
@@ -248,7 +248,7 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 
 	expectStatus := func(finding string, present bool) {
 		t.Helper()
-		Eventually(t, patience, "status follows "+finding, func() error {
+		Eventually(t, waitTimeout, "status follows "+finding, func() error {
 			if out, _, _ := Run(t, "", "status", "-o", "json", "-c", s.Config); strings.Contains(out, finding) != present {
 				return errors.New(out)
 			}
@@ -271,7 +271,7 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 	}
 
 	c1.setCartReady(t, "False")
-	Eventually(t, patience, "why follows the failover", func() error {
+	Eventually(t, waitTimeout, "why follows the failover", func() error {
 		out, _, _ := Run(t, "", "why", "-c", s.Config, "--cluster", "c1", "--from", "shop/web", "--to", "shop/cart:80",
 			"--path", "/items")
 		if !strings.Contains(out, "no known obstacle") || strings.Contains(out, "passes c1/") {
@@ -322,7 +322,7 @@ func testWaypointsWithZtunnels(t *testing.T, s *Server, outsider *netHost, c1, c
 	stranger := c1.pod(t, "stranger")
 	expect := func(from *netHost, target, want string) {
 		t.Helper()
-		c2.envoy.WaitFor(t, patience, target+" answers alike 20 times", func() error {
+		c2.envoy.WaitFor(t, waitTimeout, target+" answers alike 20 times", func() error {
 			for range 20 {
 				if got := from.get("http://" + target); got != want {
 					return fmt.Errorf("got %q, want %q", got, want)

@@ -50,7 +50,7 @@ func startWhySite(t *testing.T) *whySite {
 // why waits until the command exits with the code, and prints all the texts.
 func (s *whySite) why(t *testing.T, subject string, code int, texts ...string) {
 	t.Helper()
-	Eventually(t, patience, fmt.Sprintf("why %s exits with %d and prints %q", subject, code, texts), func() error {
+	Eventually(t, waitTimeout, fmt.Sprintf("why %s exits with %d and prints %q", subject, code, texts), func() error {
 		out, stderr, err := Run(t, "", "why", subject, "-c", s.Config)
 		got := 0
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
@@ -77,7 +77,7 @@ func (s *whySite) token(t *testing.T, p Pod) string {
 
 func (s *whySite) sidecar(t *testing.T, p Pod) *Agent {
 	a := StartAgent(t, s.Server, AgentConfig{Pod: p, Token: s.token(t, p), TTL: time.Hour, Labels: map[string]string{}})
-	a.WaitHTTP(t, patience, "http://"+WaitAddrs(t, a.Process, filepath.Join(a.dir, "addrs"))["metrics"]+"/readyz")
+	a.WaitHTTP(t, waitTimeout, "http://"+WaitAddrs(t, a.Process, filepath.Join(a.dir, "addrs"))["metrics"]+"/readyz")
 	return a
 }
 
@@ -94,7 +94,7 @@ func (s *whySite) nodeAgent(t *testing.T, account, node string) *Process {
 func (s *whySite) lists(t *testing.T, p Pod, via string) *adminv1.IdentityInUse {
 	t.Helper()
 	var found *adminv1.IdentityInUse
-	Eventually(t, patience, "ListIdentities has "+p.Name, func() error {
+	Eventually(t, waitTimeout, "ListIdentities has "+p.Name, func() error {
 		resp, err := s.inspection.ListIdentities(t.Context(), &adminv1.ListIdentitiesRequest{})
 		for _, x := range resp.GetIdentities() {
 			if x.Pod == s.ns+"/"+p.Name && x.SpiffeId == p.SPIFFEID(trustDomain) && x.Node == p.Node && x.Via == via &&
@@ -205,7 +205,7 @@ func (s *whySite) testSidecar(t *testing.T) {
 	MustRun(t, "revoke", first, "-c", s.Config)
 	s.why(t, name, 1, "the proxy (", ") has not acknowledged ")
 	MustRun(t, "rotate", "start", "--root", "-c", s.Config)
-	Eventually(t, patience, "ListLagging names the pod", func() error {
+	Eventually(t, waitTimeout, "ListLagging names the pod", func() error {
 		resp, err := s.inspection.ListLagging(t.Context(), &adminv1.ListLaggingRequest{})
 		if !slices.ContainsFunc(resp.GetLaggards(), func(l *adminv1.Laggard) bool {
 			return l.Pod == name && l.Connected

@@ -99,7 +99,7 @@ func (w *workloadSite) watch(socket string, more ...string) *Process {
 	dir := SocketDir(w)
 	args := []string{"svid", "watch", "--socket", socket, "--write", "tls"}
 	p := StartChancery(w, "writer", dir, append(args, more...)...)
-	p.WaitFor(w, patience, "writes its files", func() error {
+	p.WaitFor(w, waitTimeout, "writes its files", func() error {
 		_, err := os.Stat(filepath.Join(dir, "tls/svid.pem"))
 		return err
 	})
@@ -155,7 +155,7 @@ func (w *workloadSite) startNode(name string) *csiNode {
 	n.namespace = StartProcess(w, ProcessConfig{
 		Name: "mounts", Path: "unshare", Args: []string{"--mount", "sh", "-c", "echo entered; exec sleep infinity"},
 	})
-	n.namespace.WaitLog(w, patience, "entered")
+	n.namespace.WaitLog(w, waitTimeout, "entered")
 	n.startAgent()
 	n.startDriver()
 	return n
@@ -185,7 +185,7 @@ func (n *csiNode) kubelet(what string, call func(csi.NodeClient) error) {
 	conn := pkitest.Must(grpc.NewClient("unix:"+filepath.Join(n.dir, "kubelet/plugins_registry/csi.chancery.dev.sock"),
 		grpc.WithTransportCredentials(insecure.NewCredentials())))
 	defer conn.Close()
-	Eventually(n.site, patience, what, func() error { return call(csi.NewNodeClient(conn)) })
+	Eventually(n.site, waitTimeout, what, func() error { return call(csi.NewNodeClient(conn)) })
 }
 
 // publish does what the kubelet does for a pod's volume with `files: pem`.
@@ -223,7 +223,7 @@ func (w *workloadSite) check() (status.Workloads, string) {
 // unobserved workloads matches any.
 func (w *workloadSite) await(when string, want status.Workloads, texts ...string) {
 	w.Helper()
-	Eventually(w, patience+3*shortTTL, when, func() error {
+	Eventually(w, waitTimeout+3*shortTTL, when, func() error {
 		got, findings := w.check()
 		if want.Unobserved < 0 {
 			got.Unobserved = want.Unobserved

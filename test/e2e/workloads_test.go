@@ -47,7 +47,7 @@ func TestWorkloadsAreJudgedWhateverTheCause(t *testing.T) {
 		}
 	}
 	for _, s := range w.servers {
-		Eventually(t, patience, "each replica's metric has the same result", func() error {
+		Eventually(t, waitTimeout, "each replica's metric has the same result", func() error {
 			got := s.Metric(t, "chancery_server_workloads")
 			if !slices.Contains(got, fmt.Sprintf(`chancery_server_workloads{state="invalid"} %d`, len(faults))) {
 				return fmt.Errorf("%q", got)
@@ -58,7 +58,7 @@ func TestWorkloadsAreJudgedWhateverTheCause(t *testing.T) {
 
 	// Only the connected agents can be judged while a replica is silent.
 	w.servers[2].Kill()
-	Eventually(t, patience, "the others are unknown", func() error {
+	Eventually(t, waitTimeout, "the others are unknown", func() error {
 		if got, findings := w.check(); got.Complete || got.Unknown < 3 || got.Invalid > len(faults)-4 {
 			return fmt.Errorf("%#v: %s", got, findings)
 		}
@@ -67,7 +67,7 @@ func TestWorkloadsAreJudgedWhateverTheCause(t *testing.T) {
 	w.servers[2].Start(t)
 	w.servers[1].Kill()
 	w.servers[1].Start(t)
-	pkitest.Must(0, w.servers[0].Stop(t, patience))
+	pkitest.Must(0, w.servers[0].Stop(t, waitTimeout))
 	w.servers[0].Start(t)
 	restartAgents()
 	w.await("the findings outlast the restarts", broken, texts...)
@@ -146,7 +146,7 @@ func (w *workloadSite) startVictims(node *csiNode) (all []fault, restartAgents f
 		machine.Kill()
 		machine.start(w.T)
 		for _, a := range []*Agent{proxied, stale, reloading} {
-			pkitest.Must(0, a.Stop(w, patience))
+			pkitest.Must(0, a.Stop(w, waitTimeout))
 			a.Start(w)
 		}
 	}
@@ -184,7 +184,7 @@ func (w *workloadSite) startBystanders(node *csiNode) (stop func()) {
 	_, a := w.sidecarAgent("stopped-watch")
 	MustRun(w, "svid", "fetch", "--socket", a.Socket, "--write", filepath.Join(SocketDir(w), "once"))
 	writer := w.watch(a.Socket)
-	steps = append(steps, func() { pkitest.Must(0, writer.Stop(w, patience)) })
+	steps = append(steps, func() { pkitest.Must(0, writer.Stop(w, waitTimeout)) })
 
 	p, revoked := w.sidecarAgent("revoked-agent")
 	w.watch(revoked.Socket)

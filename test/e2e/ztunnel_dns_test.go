@@ -48,7 +48,7 @@ func TestZtunnelResolvesOnlyAServicesIPFamilies(t *testing.T) {
 			check(t, yaml.Unmarshal([]byte(text), o))
 			check(t, r.tryApply(t, o))
 		}
-		a.ztunnel.WaitFor(t, patience, "resolves "+row.name+" to "+row.want, func() error {
+		a.ztunnel.WaitFor(t, waitTimeout, "resolves "+row.name+" to "+row.want, func() error {
 			got, err := resolver.LookupNetIP(t.Context(), "ip", row.name+".shop.svc.cluster.local.")
 			if slices.SortFunc(got, netip.Addr.Compare); fmt.Sprint(got) != row.want {
 				return fmt.Errorf("got %v and %v", got, err)

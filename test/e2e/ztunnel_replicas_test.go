@@ -92,13 +92,13 @@ func (r *ambientReplicas) startZtunnels(t *testing.T, env ...string) *ambient {
 			go func() { io.Copy(c, c); c.Close() }()
 		}
 	}(a.pods[1].listen(t, ":8080"))
-	a.ztunnel.WaitFor(t, patience, "carries a request", a.request)
+	a.ztunnel.WaitFor(t, waitTimeout, "carries a request", a.request)
 	return a
 }
 
 // domainAt returns the trust domain that a replica sends to ztunnels.
 func (r *ambientReplicas) domainAt(t *testing.T, s *Server) string {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	stream, err := discovery.NewAggregatedDiscoveryServiceClient(s.Dial(t)).DeltaAggregatedResources(
 		metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+r.tokens[0], "clusterid", "c1"))
@@ -118,7 +118,7 @@ func (r *ambientReplicas) domainAt(t *testing.T, s *Server) string {
 func (r *ambientReplicas) awaitDomain(t *testing.T, want string) {
 	t.Helper()
 	for i, s := range r.servers {
-		Eventually(t, patience, fmt.Sprint("replica ", i, " sends ", want), func() error {
+		Eventually(t, waitTimeout, fmt.Sprint("replica ", i, " sends ", want), func() error {
 			if got := r.domainAt(t, s); got != want {
 				return fmt.Errorf("it sends %q", got)
 			}
@@ -143,7 +143,7 @@ func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 		traffic = func() (stop func()) {
 			began := time.Now()
 			for range 5 { // the first may precede a switch
-				a.ztunnel.WaitFor(t, patience, "carries a request", a.request)
+				a.ztunnel.WaitFor(t, waitTimeout, "carries a request", a.request)
 				time.Sleep(100 * time.Millisecond)
 			}
 			t.Logf("5 requests, 100 ms apart, took %v", time.Since(began))
@@ -170,7 +170,7 @@ func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 // startEmptyMigration starts a migration with a share of 0. The server refuses until it has read the status records of
 // the replicas that have just started.
 func startEmptyMigration(t *testing.T, s *Server) {
-	Eventually(t, patience, "the migration starts", func() error {
+	Eventually(t, waitTimeout, "the migration starts", func() error {
 		_, _, err := Run(t, "", "trust", "migrate", "start", "--to", "mesh.example", "--share", "0", "-c", s.Config)
 		return err
 	})
@@ -185,11 +185,11 @@ func TestZtunnelFollowsARollback(t *testing.T) {
 	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "-c", s.Config)
 	s.awaitPhase(t, "reissue")
 	r.awaitDomain(t, "mesh.example")
-	a.ztunnel.WaitFor(t, patience, "carries a request", a.request)
+	a.ztunnel.WaitFor(t, waitTimeout, "carries a request", a.request)
 	MustRun(t, "trust", "migrate", "rollback", "-c", s.Config)
 	r.awaitDomain(t, trustDomain)
 	s.awaitPhase(t, "rolled back")
-	a.ztunnel.WaitFor(t, patience, "carries a request", a.request)
+	a.ztunnel.WaitFor(t, waitTimeout, "carries a request", a.request)
 }
 
 func TestZtunnelLogsDryRuns(t *testing.T) {
@@ -198,7 +198,7 @@ func TestZtunnelLogsDryRuns(t *testing.T) {
 	r := startAmbientReplicas(t, 1)
 	a := r.startZtunnels(t, "ISTIO_META_ISTIO_VERSION=1.31.0", "AUTHZ_POLICY_INFO_LOGGING=true")
 	r.setPolicy(t, "true", "DENY")
-	a.ztunnel.WaitFor(t, patience, "logs the dry run", func() error {
+	a.ztunnel.WaitFor(t, waitTimeout, "logs the dry run", func() error {
 		if check(t, a.request()); !strings.Contains(a.ztunnel.Log(), "dry-run: deny policy match") {
 			return fmt.Errorf("it does not")
 		}
@@ -206,7 +206,7 @@ func TestZtunnelLogsDryRuns(t *testing.T) {
 	})
 	check(t, a.request())
 	r.setPolicy(t, "false", "DENY")
-	a.ztunnel.WaitFor(t, patience, "enforces the policy", func() error {
+	a.ztunnel.WaitFor(t, waitTimeout, "enforces the policy", func() error {
 		if a.request() == nil {
 			return fmt.Errorf("it does not")
 		}

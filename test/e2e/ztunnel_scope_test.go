@@ -104,7 +104,7 @@ func (c *scopeCluster) applyAll(t *testing.T, manifests string) {
 		o := new(unstructured.Unstructured)
 		check(t, yaml.Unmarshal([]byte(text), o))
 		if o.GetKind() == "Gateway" {
-			Eventually(t, patience, "the CRD is served", func() error {
+			Eventually(t, waitTimeout, "the CRD is served", func() error {
 				_, err := c.Client.Discovery().ServerResourcesForGroupVersion(o.GetAPIVersion())
 				if err == nil { // discovery lists a kind before its storage is ready
 					_, err = c.resource(t, o).List(t.Context(), metav1.ListOptions{})
@@ -143,7 +143,7 @@ func (c *scopeCluster) config(t *testing.T) clusterYAML {
 // awaitRoute waits until `mesh route` names these clusters, or "fail", for the client in c1.
 func (s *Server) awaitRoute(t *testing.T, service, want string) {
 	t.Helper()
-	Eventually(t, patience, service+" is routed to "+want, func() error {
+	Eventually(t, waitTimeout, service+" is routed to "+want, func() error {
 		out, _, failed := Run(t, "", "mesh", "route", "-c", s.Config, "--from", "c1/shop/client", "--to",
 			"shop/"+service, "-o", "json")
 		var route struct {
@@ -181,7 +181,7 @@ metadata: {name: default, namespace: shop}, spec: {mtls: {mode: STRICT}}}`, 0o60
 	s.WaitReady(t)
 
 	t.Run("only node agents are served", func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		ads := discovery.NewAggregatedDiscoveryServiceClient(s.Dial(t))
 		request := &discovery.DeltaDiscoveryRequest{TypeUrl: addressType, InitialResourceVersions: map[string]string{}}
@@ -269,7 +269,7 @@ func testScopeWithZtunnels(t *testing.T, s *Server, c1, c2 *scopeCluster, polici
 	}
 	await := func(service string, ok func(map[string]int) bool) {
 		t.Helper()
-		Eventually(t, patience, "connections to "+service+" are routed as expected", func() error {
+		Eventually(t, waitTimeout, "connections to "+service+" are routed as expected", func() error {
 			if got := count(service); !ok(got) {
 				return fmt.Errorf("answers by cluster: %v", got)
 			}

@@ -87,7 +87,7 @@ func TestZtunnelWithCopiedRoots(t *testing.T) {
 	a.awaitPhase(t, "retire", "/sa/ztunnel", "rejects the server")
 	copyFile(t, a.Roots, a.rootsCopy)
 	a.awaitPhase(t, "done")
-	a.ztunnel.WaitFor(t, patience, "carries requests again", a.request)
+	a.ztunnel.WaitFor(t, waitTimeout, "carries requests again", a.request)
 }
 
 func TestZtunnelPlainMigration(t *testing.T) {
@@ -118,7 +118,7 @@ func TestZtunnelEnforcesCRLs(t *testing.T) {
 	reader := k.RunPod(t, a.pods[0].Namespace, "reader", "reader", a.pods[0].Node)
 	agent := StartAgent(t, a.Server, AgentConfig{Pod: reader, Token: k.BoundToken(t, reader, time.Hour, audience), TTL: time.Hour})
 	publish := func(entries int) {
-		Eventually(t, patience, "the CRL lists it", func() error {
+		Eventually(t, waitTimeout, "the CRL lists it", func() error {
 			lists, err := agent.CRLs(t)
 			if err != nil || len(lists) != 1 || len(lists[0].RevokedCertificateEntries) < entries {
 				return fmt.Errorf("%d CRLs, error %v", len(lists), err)
@@ -130,20 +130,20 @@ func TestZtunnelEnforcesCRLs(t *testing.T) {
 	}
 
 	publish(0)
-	a.ztunnel.WaitLog(t, patience, "crl reloaded successfully")
+	a.ztunnel.WaitLog(t, waitTimeout, "crl reloaded successfully")
 	open, err := a.dial()
 	check(t, err)
 	defer open.Close()
 	check(t, echoByte(open))
 	MustRun(t, "revoke", a.pods[0].SPIFFEID(trustDomain), "-c", a.Config)
 	publish(1)
-	a.ztunnel.WaitFor(t, patience, "refuses the revoked pod", func() error {
+	a.ztunnel.WaitFor(t, waitTimeout, "refuses the revoked pod", func() error {
 		if a.request() == nil || !strings.Contains(strings.ToLower(a.ztunnel.Log()), "revoked") {
 			return errors.New("it does not")
 		}
 		return nil
 	})
-	a.ztunnel.WaitFor(t, patience, "closes the revoked pod's open connection", func() error {
+	a.ztunnel.WaitFor(t, waitTimeout, "closes the revoked pod's open connection", func() error {
 		if echoByte(open) == nil {
 			return errors.New("it still carries data")
 		}

@@ -114,7 +114,7 @@ spec:
 `, k.resource, k.group, k.kind, scope, k.version, subresources))[0]))
 	}
 	for _, k := range custom {
-		process.Eventually(t, patience, "the CRD is served", func() error {
+		process.Eventually(t, waitTimeout, "the CRD is served", func() error {
 			return c.Client.RESTClient().Get().AbsPath(k.path("default")).Do(t.Context()).Error()
 		})
 	}

@@ -89,7 +89,7 @@ func TestInvariant13ClustersDoNotAffectEachOther(t *testing.T) {
 	for round := range 8 {
 		admin.scatter()
 		other.apply(objectsOf(fmt.Sprintf(heartbeat, 1000+round)))
-		process.Eventually(t, patience, "the server has read the other cluster", func() error {
+		process.Eventually(t, waitTimeout, "the server has read the other cluster", func() error {
 			return witness.has(fmt.Sprintf("service-%d.heartbeat", 1000+round))
 		})
 		w.settle(fmt.Sprintf("round %d of seed %d", round, seed))
@@ -111,7 +111,7 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 	w, other := startTwoClusters(t, false)
 	finds := func(want ...string) {
 		t.Helper()
-		process.Eventually(t, patience, "the findings", func() error {
+		process.Eventually(t, waitTimeout, "the findings", func() error {
 			out, _ := exec.Command(w.bin, "status", "-c", w.path("server.yaml"), "-o", "json").Output()
 			for _, id := range []string{"policy.conflict", "policy.inherited", "naming.conflict"} {
 				if len(out) == 0 || (want == nil && strings.Contains(string(out), id)) {
@@ -149,7 +149,7 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 	other.apply(objectsOf(`{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy,
  metadata: {name: ledger-deny, namespace: bank}, spec: {action: DENY, rules: [{from: [{source: {namespaces: [intruder]}}]}]}}`))
 	inherited := func() error { return errors.Join(w.filters.has("intruder"), w.ztunnel.has("intruder")) }
-	process.Eventually(t, patience, "east inherits the denial", inherited)
+	process.Eventually(t, waitTimeout, "east inherits the denial", inherited)
 	finds("policy.inherited", "bank/ledger-deny restricts")
 	for cluster, want := range map[string]string{"east": "STRICT", otherCluster: "DISABLE", "": "give --cluster"} {
 		out, _ := exec.Command(w.bin, "policy", "explain", "--from", "intruder/a", "--to", "bank/ledger:8080",
@@ -159,7 +159,7 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 			t.Errorf("policy explain --cluster %q lacks %q or the denial:\n%s", cluster, want, out)
 		}
 	}
-	process.Eventually(t, patience, "the denial is stored", func() error {
+	process.Eventually(t, waitTimeout, "the denial is stored", func() error {
 		return exec.Command("grep", "-q", "intruder", w.path("policy-objects.json")).Run()
 	})
 	w.lose(other)

@@ -75,7 +75,7 @@ func TestInvariant13ARemoteClusterAddsOnlyEndpoints(t *testing.T) {
 	shared.mu.Unlock()
 	expect := func(words ...string) {
 		t.Helper()
-		process.Eventually(t, patience, "east has the remote endpoint", func() error { return shared.has(words...) })
+		process.Eventually(t, waitTimeout, "east has the remote endpoint", func() error { return shared.has(words...) })
 		w.settle(words[0])
 		other.check(shared.fault())
 	}
@@ -96,7 +96,7 @@ func TestInvariant13ARemoteClusterAddsOnlyEndpoints(t *testing.T) {
  ports: [{name: http, port: 8080}], endpoints: [{addresses: [10.9.0.1]}]}`))
 	expect("10.9.0.1")
 
-	process.Eventually(t, patience, "the endpoint is saved", func() error {
+	process.Eventually(t, waitTimeout, "the endpoint is saved", func() error {
 		return exec.Command("grep", "-q", "10.2.0.2:", w.path("mesh-global.json")).Run()
 	})
 	w.lose(other)

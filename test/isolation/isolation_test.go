@@ -93,7 +93,7 @@ func (w *watchers) settle(after string) {
 	w.round++
 	w.apply(objectsOf(fmt.Sprintf(heartbeat, w.round)))
 	word := func(format string) string { return fmt.Sprintf(format, w.round) }
-	err := process.Poll(patience, func() (bool, error) {
+	err := process.Poll(waitTimeout, func() (bool, error) {
 		for _, o := range append(w.victims(), w.neighbor) {
 			if err := o.fault(); err != nil {
 				return true, err

@@ -22,8 +22,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// patience bounds each wait. It is generous, for busy machines.
-const patience = process.Timeout
+// waitTimeout bounds each wait. It is generous, for busy machines.
+const waitTimeout = process.Timeout
 
 // mesh is a server that reads every kind, the agents of shop/web and bank/ledger, and the Envoy of shop/web.
 type mesh struct {
@@ -93,7 +93,7 @@ func (m *mesh) startEnvoy() {
 // start starts the server and the agents.
 func (m *mesh) start() {
 	m.server = process.StartChancery(m.t, m.bin, "server", m.path("server.yaml"))
-	m.server.WaitHTTP(m.t, patience, "http://"+m.metrics+"/readyz")
+	m.server.WaitHTTP(m.t, waitTimeout, "http://"+m.metrics+"/readyz")
 	m.agents = []*process.Process{m.startAgent("shop", "web"), m.startAgent("bank", "ledger")}
 }
 

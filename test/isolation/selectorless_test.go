@@ -71,7 +71,7 @@ func TestListingAPodOfAnotherNamespaceDoesNotAffectIt(t *testing.T) {
 		return string(out)
 	}
 	for _, after := range []string{"the slices", "a restart"} {
-		process.Eventually(t, patience, "the exact reference counts", func() error {
+		process.Eventually(t, waitTimeout, "the exact reference counts", func() error {
 			if out := show("a-tenant/ledger"); !strings.Contains(out, "/ns/bank/sa/ledger") {
 				return errors.New(out)
 			}

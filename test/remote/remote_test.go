@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	patience = process.Timeout
-	alone    = "server.enabled=false,cluster.name=west,remoteServers.addresses={ca.example:8443},"
-	serving  = "cluster.name=east,server.externalService.type=LoadBalancer,server.externalService.names={127.0.0.1}," +
+	waitTimeout = process.Timeout
+	alone       = "server.enabled=false,cluster.name=west,remoteServers.addresses={ca.example:8443},"
+	serving     = "cluster.name=east,server.externalService.type=LoadBalancer,server.externalService.names={127.0.0.1}," +
 		"remoteClusters[0].name=west,remoteClusters[0].kubeconfigSecret=west,remoteClusters[0].issuer=" +
 		apiserver.Issuer + ","
 )
@@ -141,7 +141,7 @@ func (w *world) serverConfig(values, listen, metrics, inject string) string {
 
 // roots waits until west's agents can mount a number of roots.
 func (w *world) roots(n int) (data map[string]string) {
-	process.Eventually(w.T, patience, "the roots are published in west", func() error {
+	process.Eventually(w.T, waitTimeout, "the roots are published in west", func() error {
 		m, err := w.west.Client.CoreV1().ConfigMaps("chancery-agents").Get(w.Context(), "chancery-roots", metav1.GetOptions{})
 		if err == nil && strings.Count(m.Data["roots.pem"], "BEGIN") != n {
 			return fmt.Errorf("it has %v", m.Data)
@@ -172,7 +172,7 @@ func (w *world) startAgent() {
 	c["node"] = object{"stateDir": "state"}
 	c["cache"] = object{"keyFile": "state/cache.key"}
 	process.StartChancery(w.T, w.bin, "agent", w.write("agent.yaml", string(pkitest.Must(yaml.Marshal(c))))).
-		WaitHTTP(w.T, patience, "http://"+metrics+"/readyz")
+		WaitHTTP(w.T, waitTimeout, "http://"+metrics+"/readyz")
 }
 
 func (w *world) pod(namespace, account string) *corev1.Pod {
@@ -211,20 +211,20 @@ func TestChartInstallsAgentsAloneAgainstRemoteServers(t *testing.T) {
 		w.must(helm(t, "template", values, "--kube-version", "1.34.0", "-s", "templates/injection.yaml"))))
 	config := w.serverConfig(values, listen, metrics, inject)
 	w.must(run(w.bin, "authority", "init", "-c", config))
-	process.StartChancery(t, w.bin, "server", config).WaitHTTP(t, patience, "http://"+metrics+"/readyz")
+	process.StartChancery(t, w.bin, "server", config).WaitHTTP(t, waitTimeout, "http://"+metrics+"/readyz")
 	w.startAgent()
 
 	w.kubectl(w.west, "create", "namespace", "shop")
 	w.kubectl(w.west, "label", "namespace", "shop", "chancery.dev/inject=enabled")
 	w.kubectl(w.west, "-n", "shop", "create", "quota", "q", "--hard", "limits.cpu=8")
-	process.Eventually(t, patience, "a pod of west gets a proxy", func() error {
+	process.Eventually(t, waitTimeout, "a pod of west gets a proxy", func() error {
 		pod, err := w.west.CreatePod(t.Context(), w.pod("shop", "web"))
 		if err == nil && (len(pod.Spec.InitContainers) == 0 || pod.Spec.InitContainers[0].Resources.Limits.Cpu().IsZero()) {
 			t.Fatalf("the pod has no proxy that fits west's quota: %+v", pod.Spec)
 		}
 		return err
 	})
-	process.Eventually(t, patience, "the chart's permissions suffice", func() error {
+	process.Eventually(t, waitTimeout, "the chart's permissions suffice", func() error {
 		out, _ := run(w.bin, "mesh", "status", "-c", config)
 		more, _ := run(w.bin, "policy", "status", "-c", config)
 		all, _ := run(w.bin, "status", "--verbose", "-c", config)
@@ -239,7 +239,7 @@ func TestChartInstallsAgentsAloneAgainstRemoteServers(t *testing.T) {
 
 	w.west.APIServer().Kill()
 	w.must(run(w.bin, "rotate", "start", "--root", "-c", config))
-	process.Eventually(t, patience, "the rotation names the lost cluster", func() error {
+	process.Eventually(t, waitTimeout, "the rotation names the lost cluster", func() error {
 		if out, _ := run(w.bin, "rotate", "status", "-c", config); !strings.Contains(out, "cluster west: ") {
 			return fmt.Errorf("its status is:\n%s", out)
 		}

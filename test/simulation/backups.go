@@ -64,8 +64,8 @@ func (s *sim) restoreBackup(c *site, args []string) bool {
 	return s.restore(c, b, false)
 }
 
-// noteRecovery notes that a thief has the keys of a site's backups so far. They can still be restored.
-func (c *site) noteRecovery() {
+// recordRecovery notes that a thief has the keys of a site's backups so far. They can still be restored.
+func (c *site) recordRecovery() {
 	for i := range c.backups {
 		c.backups[i].stolen = true
 	}
@@ -182,7 +182,7 @@ func (s *sim) restore(c *site, b backup, storeLost bool) bool {
 		}
 		for _, cluster := range s.family() {
 			if cluster.parent == c && cluster.added.After(b.exported) {
-				s.noteForgotten(cluster, r)
+				s.recordForgotten(cluster, r)
 				cluster.unknown = true
 			}
 		}

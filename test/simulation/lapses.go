@@ -28,11 +28,11 @@ const (
 
 // lease is what the checks know about a workload's SVID.
 type lease struct {
-	root     string    // the ID of the one under which it was issued
-	lapse    string    // why it is not valid; empty if it is, or if the workload is not meant to have one
-	lapsed   time.Time // since when
-	checked  time.Time // when status was last asked about the lapse
-	troubled time.Time // the last time at which status had a reason to report the workload
+	root    string    // the ID of the one under which it was issued
+	lapse   string    // why it is not valid; empty if it is, or if the workload is not meant to have one
+	lapsed  time.Time // since when
+	checked time.Time // when status was last asked about the lapse
+	failing time.Time // the last time at which status had a reason to report the workload
 }
 
 // observeLeases runs once a second.
@@ -50,7 +50,7 @@ func (s *sim) observeLeases() {
 		}
 		w.lease.lapse = lapse
 		if s.mayBeReported(w) {
-			w.lease.troubled = time.Now()
+			w.lease.failing = time.Now()
 		}
 	}
 }
@@ -162,7 +162,7 @@ func (s *sim) mayHang(c *site) bool {
 
 // checkAlarms fails if a site's status has reported its workloads, although all were well for alarmLag before asked.
 func (s *sim) checkAlarms(c *site, r report, asked time.Time) {
-	troubled := func(w *workload) bool { return asked.Sub(w.lease.troubled) < alarmLag || s.mayBeReported(w) }
+	troubled := func(w *workload) bool { return asked.Sub(w.lease.failing) < alarmLag || s.mayBeReported(w) }
 	i := slices.IndexFunc(r.Findings, finding.isAboutWorkloads)
 	if i < 0 || slices.ContainsFunc(s.workloadsOf(c), troubled) {
 		return

@@ -40,12 +40,12 @@ func (s *sim) forgetCluster(c *site, _ []string) bool {
 	s.windows = append(s.windows, window{name: "forgotten cluster", open: func() bool { return running }})
 	r := s.change(c.parent, s.clusterIs(c, true), "downstream", "forget", c.Name)
 	if r.stored() {
-		s.noteForgotten(c, r)
+		s.recordForgotten(c, r)
 	}
 	return r.stored()
 }
 
-func (s *sim) noteForgotten(c *site, r reply) {
+func (s *sim) recordForgotten(c *site, r reply) {
 	c.forgotten = true
 	s.told("forgotten cluster", r, 0, func() bool { return s.disturbed(c) && !c.gone })
 }
@@ -60,7 +60,7 @@ func (s *sim) reviewClusters(parent *site) {
 		forgotten, _ := s.clusterIs(c, true)()
 		c.unknown = c.unknown || (known && missing)
 		if c.unknown || forgotten {
-			s.noteForgotten(c, reply{out: "the list shows it"})
+			s.recordForgotten(c, reply{out: "the list shows it"})
 		}
 	}
 }

@@ -197,8 +197,8 @@ func (s *sim) recoverFrom(t *theft) bool {
 		s.fail("effect: refused", "state recover: %s", r.err)
 		return false
 	}
-	c.noteRecovery()
-	s.noteTaints(c, r, roots.all, slices.Concat(keys, signing))
+	c.recordRecovery()
+	s.recordTaints(c, r, roots.all, slices.Concat(keys, signing))
 	s.roll(c)
 	for _, h := range t.victims {
 		h.Divert(nil, nil)
@@ -215,8 +215,8 @@ func (s *sim) recoverFrom(t *theft) bool {
 	return s.replaceStolenRoot(t, report.Finish)
 }
 
-// noteTaints withdraws the roots and the JWT keys that a recovery has tainted.
-func (s *sim) noteTaints(c *site, r reply, roots, keys []string) {
+// recordTaints withdraws the roots and the JWT keys that a recovery has tainted.
+func (s *sim) recordTaints(c *site, r reply, roots, keys []string) {
 	s.voidKeys = append(s.voidKeys, keys...)
 	s.told("tainted JWT key", r, 2*refreshHint, s.anyDisturbance)
 	for _, id := range roots {

@@ -64,7 +64,7 @@ var (
 	rings = []string{"TestRing", "TestRingLeaves", "TestD4PausedReplica", "TestAgentOffDuringRotation",
 		"TestNACKBlocksRotation", "TestD17Migration", "TestUrgentRotations"}
 	// These search in one goroutine, so the race detector would only make them take minutes.
-	transitionModel = []string{"TestPassage"}
+	transitionModel = []string{"TestTransition"}
 	agreementModel  = []string{"TestInvariant9(Agreement|Services|Tokens)"}
 
 	sourceRings = []string{"TestRingSources", "TestRingCompanyRoot"}
@@ -99,9 +99,9 @@ var (
 	disasterScripts   = []string{"TestSimulationScripts/.*(restor|stolen|sibling|clock|cluster|fleet|parent|-files).*"}
 	slowBesideRelease = []string{"TestMixed/.*/current_leader"}
 	slowUnderRace     = []string{
-		"TestChangeFaultsAtEachStep", "TestKeysLieWhereTheyShould", "TestD6EveryInitMakesABundleKey", "TestOfflineRoot",
-		"TestSuccessorsAreMadeOnceAndWait", "TestD1ManyThatCameAndWent", "TestNoteThatIsTooSmall", "TestBounds",
-		"TestTokensAreNowhere", "TestOneServerHoldsThePodsOfAFullCluster", "TestGoAwayIsNoTrouble", "TestSchedules",
+		"TestChangeFaultsAtEachStep", "TestKeysAreStoredWhereTheyShouldBe", "TestD6EveryInitMakesABundleKey", "TestOfflineRoot",
+		"TestSuccessorsAreMadeOnceAndWait", "TestD1ManyThatCameAndWent", "TestStatusRecordThatIsTooSmall", "TestBounds",
+		"TestTokensAreNowhere", "TestOneServerHoldsThePodsOfAFullCluster", "TestGoAwayIsNoFailure", "TestSchedules",
 		"TestSuccessorsFaultsAtEachStep",
 	}
 )
@@ -153,7 +153,7 @@ var quickTests = step{
 		"TestMutants.*", "TestD2D4Exploration", "TestInvariants4And5AcrossAHierarchy", "Test.*FaultsAtEachStep",
 		"TestD13FleetWideRevocation", "TestD13(Replica|Store)ThatIsDown", "TestD1ManyThatCameAndWent",
 		"TestExpiringIssuerIsAlwaysReplaced", "TestWhenEachKindOfConsumerIsReleased", "TestFilesContract",
-		"TestJournalCutOffAnywhere", "TestGoAwayIsNoTrouble", "TestSyncMovesOnDrainAndComesBack",
+		"TestJournalCutOffAnywhere", "TestGoAwayIsNoFailure", "TestSyncMovesOnDrainAndComesBack",
 	}),
 }
 

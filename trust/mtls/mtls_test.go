@@ -527,7 +527,7 @@ func TestAConnectionEndsWithItsCertificate(t *testing.T) {
 
 // Changes to bundles and allowlists apply without a new TLS config. Recheck keeps the connections of peers that are
 // still authorized.
-func TestRecheckKeepsWhoIsWelcome(t *testing.T) {
+func TestRecheckKeepsAuthorizedPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		td := newAuthority(t, "td")
 		next := newAuthority(t, "td")

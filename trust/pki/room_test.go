@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-func TestCheckRoomNamesEachCertificateToAskFor(t *testing.T) {
+func TestCheckPathLengthNamesEachCertificateToRequest(t *testing.T) {
 	type option = func(*pkitest.Spec)
 	free := func(*pkitest.Spec) {}
 	pathLen := func(n int) option {

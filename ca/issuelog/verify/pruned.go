@@ -11,7 +11,7 @@ import (
 // maxIntentDistance is how many entries may lie between a pruned intent and its result.
 const maxIntentDistance = 4 * issuelog.TileWidth
 
-func (v *verifier) notePruned(n int64) {
+func (v *verifier) recordPruned(n int64) {
 	v.report.Pruned += int64(v.r.width(n))
 	v.orphansUntil = (n+1)*issuelog.TileWidth + maxIntentDistance
 }
@@ -43,7 +43,7 @@ func (v *verifier) skip(n int64) error {
 	v.entries.AddTile(v.level1[n%issuelog.TileWidth], collect(&entries))
 	v.hashes.AddTile(v.level1[n%issuelog.TileWidth], collect(&hashes))
 	v.checkUpper(entries, hashes)
-	v.notePruned(n)
-	v.noteEarlier()
+	v.recordPruned(n)
+	v.recordEarlier()
 	return nil
 }

@@ -108,7 +108,7 @@ func Log(ctx context.Context, c Config) (*Report, error) {
 			return nil, fmt.Errorf("%s: %w", c.EarlierName, err)
 		}
 	}
-	v.noteEarlier()
+	v.recordEarlier()
 	err = inOrder(r.bundles(), r.readBundle, func(n int64, b bundle) error {
 		if b.tileErr == errPruned {
 			return errors.Join(v.skip(n), ctx.Err())
@@ -193,7 +193,7 @@ func (v *verifier) take(n int64, b bundle) {
 		v.find(Finding{File: b.file, Index: -1, Problem: b.problem})
 	}
 	if b.pruned {
-		v.notePruned(n)
+		v.recordPruned(n)
 	}
 	var upperE, upperH []upper
 	for i := range v.r.width(n) {
@@ -221,7 +221,7 @@ func (v *verifier) take(n int64, b bundle) {
 		}
 		v.entries.Add(f.hash, collect(&upperE))
 		v.hashes.Add(h, collect(&upperH))
-		v.noteEarlier()
+		v.recordEarlier()
 	}
 	v.checkUpper(upperE, upperH)
 }
@@ -333,8 +333,8 @@ func (v *verifier) checkRoot() {
 	}
 }
 
-// noteEarlier keeps the root that the log had at the size of the earlier checkpoint.
-func (v *verifier) noteEarlier() {
+// recordEarlier keeps the root that the log had at the size of the earlier checkpoint.
+func (v *verifier) recordEarlier() {
 	if v.earlier != nil && v.entries.Size == v.earlier.Size {
 		v.earlierRoot = v.entries.Root()
 	}

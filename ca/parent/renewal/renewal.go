@@ -156,7 +156,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 		r.abandonDiscarded(ctx)
 		r.probeIfDue(ctx)
 		if !r.config.Authority.IsLeader() { // the leader renews, and this replica's last result is stale
-			r.note(nil)
+			r.record(nil)
 			r.up.Reset()
 			clock.Sleep(ctx, leaderCheckEvery)
 			continue
@@ -357,11 +357,11 @@ func (r *Renewer) Renew(ctx context.Context) error {
 		r.count(name, err)
 		first = cmp.Or(first, err)
 	}
-	r.note(first)
+	r.record(first)
 	return first
 }
 
-func (r *Renewer) note(err error) {
+func (r *Renewer) record(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.err = err

@@ -94,7 +94,7 @@ func run(t *testing.T, c *caller) (r *renewal.Renewer, stop func()) {
 }
 
 // The first issuer is requested immediately, and each later one while at least half of the current lifetime remains.
-func TestD20RenewsAtHalfOfLife(t *testing.T) {
+func TestD20RenewsAtHalfOfTheLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
 		_, stop := run(t, c)
@@ -180,7 +180,7 @@ func TestFaultOfWhoDroveBefore(t *testing.T) {
 }
 
 // An outage that outlasts the issuer stops issuance, and the parent is then retried frequently.
-func TestOutageBeyondTheIssuersLife(t *testing.T) {
+func TestOutageBeyondTheIssuersLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &caller{w: parenttest.NewWorld(t), lifetime: parenttest.Lifetime}
 		_, stop := run(t, c)
@@ -261,7 +261,7 @@ func TestParentsClockAhead(t *testing.T) {
 
 // As the parent's own certificate nears expiry, issuer lifetimes shrink. An issuer is accepted only if it expires later
 // than the current one, and the parent is not called in a tight loop.
-func TestParentNearItsEnd(t *testing.T) {
+func TestParentNearItsExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := parenttest.NewWorld(t)
 		end := time.Now().Add(30 * time.Hour)
@@ -316,7 +316,7 @@ func (c *counting) Delete(ctx context.Context, ref string) error {
 
 // Each issuer's key is generated in the key store once, however often the parent fails, and is deleted when the issuer
 // expires.
-func TestKeysLieInTheStore(t *testing.T) {
+func TestKeysAreInTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &counting{Memory: keys.NewMemory()}
 		c := &caller{w: parenttest.NewWorldWithKeyStore(t, store), lifetime: parenttest.Lifetime, fails: errors.New("down")}

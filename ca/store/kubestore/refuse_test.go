@@ -97,7 +97,7 @@ func TestBombIsNotUnpacked(t *testing.T) {
 	}
 }
 
-func TestNotesThatAreRefused(t *testing.T) {
+func TestStatusRecordsThatAreRefused(t *testing.T) {
 	many := map[string][]byte{}
 	for i := range store.MaxStatusRecords + 1 {
 		many[fmt.Sprint("replica-", i)] = nil

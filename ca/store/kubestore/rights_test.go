@@ -41,9 +41,9 @@ func shippedRowRule(t *testing.T) rbacv1.PolicyRule {
 	return role.Rules[0]
 }
 
-// TestRightsThatLack checks that forbidden calls name the required RBAC permissions, and that a forbidden watch is
+// TestMissingPermissions checks that forbidden calls name the required RBAC permissions, and that a forbidden watch is
 // logged once and recovers when it is allowed. test/e2e checks that those permissions are sufficient.
-func TestRightsThatLack(t *testing.T) {
+func TestMissingPermissions(t *testing.T) {
 	t.Parallel()
 	k := server(t)
 	c := namespace(t, k)

@@ -18,7 +18,7 @@ import (
 )
 
 // Replicas write their notes at the same time; none is lost, and none has to be tried again by the caller.
-func TestNotesOfManyAtOnce(t *testing.T) {
+func TestManyStatusRecordsAtOnce(t *testing.T) {
 	t.Parallel()
 	c := namespace(t, server(t))
 	create(t, c)

@@ -160,9 +160,9 @@ func TestFewConnections(t *testing.T) {
 	patience.Until(t, "its connections are gone", func() bool { return connections() < others })
 }
 
-// TestLastPlaceForANote checks that exactly one of several concurrent writers gets the last free slot for a status
+// TestLastSlotForAStatusRecord checks that exactly one of several concurrent writers gets the last free slot for a status
 // record.
-func TestLastPlaceForANote(t *testing.T) {
+func TestLastSlotForAStatusRecord(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)
 	var all []store.Store

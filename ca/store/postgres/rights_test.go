@@ -61,9 +61,9 @@ func TestSetUpOfTheDocs(t *testing.T) {
 	}
 }
 
-// TestRightsOfTheDocs checks that the privileges listed in docs/install/postgres.md are sufficient for the store
+// TestPrivilegesOfTheDocs checks that the privileges listed in docs/install/postgres.md are sufficient for the store
 // contract, and that each one is necessary.
-func TestRightsOfTheDocs(t *testing.T) {
+func TestPrivilegesOfTheDocs(t *testing.T) {
 	c := pgtest.New(t)
 	c.Exec(t, "postgres", fromDocs(t)[1]...)
 	rights := fromDocs(t)[2]

@@ -17,7 +17,7 @@ import (
 
 // Anybody can get a certificate under the system's roots, so with only those roots verify-ca checks the host name too.
 // A process reads them once, so the checks run in a child whose only root is the database's CA.
-func TestTheSystemsRootsVouchOnlyForTheNamedHost(t *testing.T) {
+func TestTheSystemsRootsVerifyOnlyTheNamedHost(t *testing.T) {
 	if port := os.Getenv("POSTGRES_TEST_PORT"); port != "" {
 		checkSystemRoots(t, port, os.Getenv("SSL_CERT_FILE"))
 		return

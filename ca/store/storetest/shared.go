@@ -127,7 +127,7 @@ func manyStatusRecords(t *testing.T, c Config) {
 	hasStatusRecords(t, all[0], want)
 }
 
-// holding fails the test unless a call of Hold gives what is wanted.
+// holding fails the test unless a call of Acquire gives what is wanted.
 func holding(t *testing.T, s store.Lease, holder string, lifetime time.Duration, wantBy string) {
 	t.Helper()
 	held, by, err := s.Acquire(t.Context(), holder, lifetime)

@@ -83,9 +83,9 @@ func TestCallSaysWhatIsWrong(t *testing.T) {
 	}
 }
 
-// TestCallGivesTheServersOwnWords checks that Call returns the server's error message without gRPC's prefix, and does
+// TestCallGivesTheServersOwnMessage checks that Call returns the server's error message without gRPC's prefix, and does
 // not mistake an Unavailable response for a server that is down.
-func TestCallGivesTheServersOwnWords(t *testing.T) {
+func TestCallGivesTheServersOwnMessage(t *testing.T) {
 	for _, code := range []codes.Code{codes.FailedPrecondition, codes.Unavailable} {
 		var s *grpc.Server
 		socket := serveWith(t, func(any, grpc.ServerStream) error { return status.Error(code, "audit log: no space left on device") }, &s)

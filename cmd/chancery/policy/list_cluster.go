@@ -31,8 +31,8 @@ const (
 	maxObjects  = 200_000
 )
 
-// ClusterObjects is what was read, each object as JSON.
-type ClusterObjects struct {
+// clusterObjects is what was read, each object as JSON.
+type clusterObjects struct {
 	Policies, Pods [][]byte
 	// Services are the Services, ServiceEntries and Namespaces.
 	Services [][]byte
@@ -56,8 +56,8 @@ var serviceKinds = []policy.APIKind{
 
 var errForbidden = errors.New("the kubeconfig's user needs permission to list pods and policies")
 
-// ListCluster reads a cluster with a kubeconfig.
-func ListCluster(ctx context.Context, kubeconfig string) (*ClusterObjects, error) {
+// listCluster reads a cluster with a kubeconfig.
+func listCluster(ctx context.Context, kubeconfig string) (*clusterObjects, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	cfg, client, err := kube.Client(kubeconfig)
@@ -79,8 +79,8 @@ type clusterReader struct {
 	page   int
 }
 
-func (r *clusterReader) cluster(ctx context.Context) (out *ClusterObjects, err error) {
-	out = &ClusterObjects{}
+func (r *clusterReader) cluster(ctx context.Context) (out *clusterObjects, err error) {
+	out = &clusterObjects{}
 	out.Pods, err = r.list(ctx, "/api/v1/pods", "Pod", "v1")
 	if err != nil {
 		return nil, err

@@ -73,7 +73,7 @@ func define(t *testing.T, r *clusterReader) {
 // TestList reads a real API server: without Istio's definitions, and then with policies and pods, page by page.
 func TestList(t *testing.T) {
 	s := apiserver.Start(t, "")
-	empty, err := ListCluster(t.Context(), s.AdminKubeconfig)
+	empty, err := listCluster(t.Context(), s.AdminKubeconfig)
 	if err != nil || len(empty.Policies)+len(empty.Pods) != 0 {
 		t.Fatalf("without definitions: %+v, %v", empty, err)
 	}
@@ -109,13 +109,13 @@ func TestList(t *testing.T) {
 			t.Errorf("a pod: %s", p)
 		}
 	}
-	if whole, err := ListCluster(t.Context(), s.AdminKubeconfig); err != nil || len(whole.Pods) != 5 || len(whole.Policies) != 6 {
+	if whole, err := listCluster(t.Context(), s.AdminKubeconfig); err != nil || len(whole.Pods) != 5 || len(whole.Policies) != 6 {
 		t.Errorf("in one page: %v", err)
 	}
 	refused(t, s)
 }
 
-// refused checks that wrong credentials cause an error naming the required permission, and that ListCluster honors
+// refused checks that wrong credentials cause an error naming the required permission, and that listCluster honors
 // cancellation.
 func refused(t *testing.T, s *apiserver.Server) {
 	t.Helper()
@@ -127,12 +127,12 @@ func refused(t *testing.T, s *apiserver.Server) {
 	if err := os.WriteFile(wrong, bytes.ReplaceAll(data, []byte("test-admin"), []byte("somebody-else")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ListCluster(t.Context(), wrong); err == nil || !strings.Contains(err.Error(), "for /api/v1/pods; the kubeconfig's user needs permission to list pods") {
+	if _, err := listCluster(t.Context(), wrong); err == nil || !strings.Contains(err.Error(), "for /api/v1/pods; the kubeconfig's user needs permission to list pods") {
 		t.Errorf("a wrong token: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := ListCluster(ctx, s.AdminKubeconfig); err == nil {
+	if _, err := listCluster(ctx, s.AdminKubeconfig); err == nil {
 		t.Error("it does not end")
 	}
 }

@@ -226,7 +226,7 @@ func (f *SourceFlags) settings(
 
 // cluster adds the policies, pods and Services of a cluster.
 func (w *World) cluster(ctx context.Context, kubeconfig string) error {
-	c, err := ListCluster(ctx, kubeconfig)
+	c, err := listCluster(ctx, kubeconfig)
 	if err != nil {
 		return err
 	}

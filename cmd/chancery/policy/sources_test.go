@@ -33,7 +33,7 @@ const (
 
 // A directory is read recursively. Files of other types are ignored, and objects that are neither policies nor
 // workloads are reported.
-func TestFolder(t *testing.T) {
+func TestDirectory(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir, "a.yaml", allow+workload)
 	write(t, dir, "below/b.yml", "apiVersion: v1\nkind: Service\nmetadata: {name: s}\n"+test)

@@ -43,7 +43,7 @@ var Modes = []Mode{Fail, FailDone, Torn, Full, Crash}
 // ErrInjected is in every error that is made up here, but for Full.
 var ErrInjected = errors.New("made up by a test")
 
-// Disk records the steps below a folder and fails one of them.
+// Disk records the steps below a directory and fails one of them.
 type Disk struct {
 	dir string
 	t   testing.TB
@@ -54,7 +54,7 @@ type Disk struct {
 	mode   Mode
 	dead   bool
 	failed durable.Step
-	base   map[string][]byte // files at the beginning; nil content for folders
+	base   map[string][]byte // files at the beginning; nil content for directories
 	trace  []event
 }
 
@@ -64,7 +64,7 @@ type event struct {
 	mark any
 }
 
-// Watch begins to record the steps below a folder. What lies there counts as durable.
+// Watch begins to record the steps below a directory. What lies there counts as durable.
 func Watch(t testing.TB, dir string) *Disk {
 	t.Helper()
 	d := &Disk{dir: dir, t: t, at: -1}
@@ -161,7 +161,7 @@ func (d *Disk) around(s durable.Step, do func(n int) error) error {
 	return err
 }
 
-// Copy copies what is in the folder now, as the kernel has it, for a start beside a process that counts as dead.
+// Copy copies what is in the directory now, as the kernel has it, for a start beside a process that counts as dead.
 func (d *Disk) Copy() string {
 	d.t.Helper()
 	files, err := read(d.dir)
@@ -175,7 +175,7 @@ func (d *Disk) Copy() string {
 	return to
 }
 
-// WithoutSyncs makes the steps below a folder faster.
+// WithoutSyncs makes the steps below a directory faster.
 func WithoutSyncs(dir string) (remove func()) {
 	return durable.Inject(dir, func(s durable.Step, do func(n int) error) error {
 		if s.Kind == durable.Sync || s.Kind == durable.SyncDir {
@@ -185,7 +185,7 @@ func WithoutSyncs(dir string) (remove func()) {
 	})
 }
 
-// read returns the files below a folder, by their path; folders have nil content.
+// read returns the files below a directory, by their path; directories have nil content.
 func read(dir string) (map[string][]byte, error) {
 	files := map[string][]byte{}
 	err := filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error {
@@ -273,7 +273,7 @@ type kindness struct {
 	machine bool
 	midway  bool                                     // in the middle of the last write
 	bytes   func(pending int) (kept int, zeros bool) // of a file's bytes
-	names   func(pending int) (kept int)             // of a folder's changes
+	names   func(pending int) (kept int)             // of a directory's changes
 }
 
 func kept(n int) (int, bool) { return n, false }
@@ -306,17 +306,17 @@ func kindnesses(seed uint64) []kindness {
 	return out
 }
 
-// inode is a file or a folder.
+// inode is a file or a directory.
 type inode struct {
 	isDir   bool
 	synced  []byte
 	pending []durable.Step    // of a file, since its last sync
-	names   map[string]*inode // of a folder, by base name
+	names   map[string]*inode // of a directory, by base name
 	durable map[string]*inode // likewise, as of its last sync
 	changes []change          // since then
 }
 
-// change is a change of a folder's names, made at one stroke.
+// change is a change of a directory's names, made at one stroke.
 type change struct {
 	remove string
 	add    string
@@ -401,7 +401,7 @@ func (f *tree) do(s durable.Step) {
 	case durable.SyncDir:
 		node.durable = maps.Clone(node.names)
 		node.changes = nil
-	case durable.Rename: // our renames stay in one folder
+	case durable.Rename: // our renames stay in one directory
 		f.change(s.To, change{remove: base, add: filepath.Base(s.To), node: node})
 	case durable.Link:
 		f.change(s.To, change{add: filepath.Base(s.To), node: node})
@@ -477,7 +477,7 @@ func (f *tree) sum() [sha256.Size]byte {
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-// write writes the disk into a folder.
+// write writes the disk into a directory.
 func (f *tree) write(t testing.TB, to string) {
 	t.Helper()
 	var put func(n *inode, path string) error

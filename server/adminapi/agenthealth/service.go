@@ -29,7 +29,7 @@ import (
 // sampleInterval is the precision of the times for which agents have been absent or have rejected an update.
 const sampleInterval = 5 * time.Second
 
-// Cluster is the part of a *policy.ClusterObjects that describes nodes and pods.
+// Cluster is the part of a *policy.clusterObjects that describes nodes and pods.
 type Cluster interface {
 	NodesNeedingAgents() (nodes []podauth.NodeWithPods, synced bool)
 	Running(hash []byte, namespace, account string) (running, known bool)
@@ -109,7 +109,7 @@ func (s *Service) Run(ctx context.Context) error {
 	for now := range clock.Ticks(ctx, sampleInterval) {
 		all := connected()
 		s.sample(all)
-		if len(all) > 0 && now.Sub(noted) > noteEvery && s.config.noteAgents(now) {
+		if len(all) > 0 && now.Sub(noted) > recordEvery && s.config.recordAgents(now) {
 			noted = now
 		}
 	}

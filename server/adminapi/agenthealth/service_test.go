@@ -81,7 +81,7 @@ func TestARestartedServerExpectsAgentsForAWeek(t *testing.T) {
 		if unreached() {
 			t.Error("a new server is in doubt")
 		}
-		config.noteAgents(time.Now())
+		config.recordAgents(time.Now())
 		time.Sleep(expectedFor - time.Minute)
 		if !unreached() {
 			t.Error("a server that had agents within the week is not in doubt")

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// noteEvery is how often SeenFile is written while agents are connected.
-	noteEvery = time.Hour
+	// recordEvery is how often SeenFile is written while agents are connected.
+	recordEvery = time.Hour
 	// expectedFor is how long after that a server without any agent is in doubt.
 	expectedFor = 7 * 24 * time.Hour
 )
@@ -34,7 +34,7 @@ func (c *Config) hadAgents() bool {
 	return c.Recorded != nil && slices.ContainsFunc(c.Recorded(), known)
 }
 
-// noteAgents reports whether it has written SeenFile.
-func (c *Config) noteAgents(now time.Time) bool {
+// recordAgents reports whether it has written SeenFile.
+func (c *Config) recordAgents(now time.Time) bool {
 	return c.SeenFile != "" && process.ReplaceFile(c.SeenFile, []byte(now.UTC().Format(time.RFC3339)), 0o600) == nil
 }

@@ -34,7 +34,7 @@ type WorkloadsConfig struct {
 	ExpectsMachine func(name, uid string) bool
 }
 
-// PodIndex is the part of a *policy.ClusterObjects that tells which pods run.
+// PodIndex is the part of a *policy.clusterObjects that tells which pods run.
 type PodIndex interface {
 	PodsKnown() (watched, synced bool)
 	LivePod(hash [16]byte) *podwatch.Pod

@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Cluster is the part of a *policy.ClusterObjects that describes pods.
+// Cluster is the part of a *policy.clusterObjects that describes pods.
 type Cluster interface {
 	Pods() []podauth.PodRef
 	PodByHash(hash []byte) (podauth.PodRef, bool)

@@ -52,7 +52,7 @@ func runAgent(ctx context.Context, conn *grpc.ClientConn, tokens *parts.Tokens, 
 		return err
 	}
 	ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+w.Token, "clusterid", parts.ClusterName)
-	defer time.AfterFunc(patience, func() { conn.Close() }).Stop()
+	defer time.AfterFunc(waitTimeout, func() { conn.Close() }).Stop()
 	client := chanceryv1.NewIssuanceClient(conn)
 	if i%10 == 0 {
 		if _, err := client.Issue(ctx, new(chanceryv1.IssueRequest)); err == nil {

@@ -25,10 +25,10 @@ import (
 )
 
 const (
-	target     = 300 * time.Millisecond
-	baseline   = 10
-	namespaces = 10
-	patience   = time.Minute
+	target      = 300 * time.Millisecond
+	baseline    = 10
+	namespaces  = 10
+	waitTimeout = time.Minute
 )
 
 // page is a request, with text that shows that the page has its data. {n} is the number of identities.
@@ -126,7 +126,7 @@ func measure(dir, binary string, identities, rounds int) []result {
 	ui := parts.Must(process.Launch(process.Config{Name: "ui", Path: binary, Log: filepath.Join(dir, "ui.log"),
 		Args: []string{"ui", "--no-browser", "-c", config}}))
 	defer ui.Kill()
-	parts.Check(ui.Await(patience, "the rotation to wait for the agents", func() error {
+	parts.Check(ui.Await(waitTimeout, "the rotation to wait for the agents", func() error {
 		out, err := exec.CommandContext(ctx, binary, "rotate", "status", "-c", config).Output()
 		if err == nil && (!strings.Contains(string(out), "/app-") || !strings.Contains(ui.Log(), "token=")) {
 			err = fmt.Errorf("not yet: %s", out)

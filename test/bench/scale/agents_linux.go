@@ -119,7 +119,7 @@ func startAgents(first, n int) {
 				go simulateAgent(i, sync.OnceFunc(func() { close(started) }))
 				select {
 				case <-started:
-				case <-time.After(*patience):
+				case <-time.After(*waitTimeout):
 					fail("the agent of node %d was not answered for all its pods", i)
 				}
 			}

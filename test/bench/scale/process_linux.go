@@ -92,7 +92,7 @@ func get(url string) string {
 }
 
 func await(what string, done func() bool) {
-	for end := time.Now().Add(*patience); !done(); time.Sleep(250 * time.Millisecond) {
+	for end := time.Now().Add(*waitTimeout); !done(); time.Sleep(250 * time.Millisecond) {
 		if time.Now().After(end) {
 			fail("timed out waiting for %s", what)
 		}

@@ -30,10 +30,10 @@ import (
 // Admin is the superuser; it needs no password on the Unix socket.
 const Admin = "admin"
 
-// Cluster is a PostgreSQL server with its data in a folder, on a Unix socket and a loopback port. On the port, passwords are
+// Cluster is a PostgreSQL server with its data in a directory, on a Unix socket and a loopback port. On the port, passwords are
 // asked for.
 type Cluster struct {
-	Socket string // the folder of the Unix socket
+	Socket string // the directory of the Unix socket
 	Port   int    // on 127.0.0.1, and in the socket's name
 
 	dir     string
@@ -147,7 +147,7 @@ func version(path string) int {
 // newCluster makes a cluster and starts it.
 func newCluster(program func(string) []string) (_ *Cluster, err error) {
 	c := &Cluster{program: program}
-	c.dir, err = os.MkdirTemp("", "pg-") // not the test's folder: a socket's name has 107 bytes at most
+	c.dir, err = os.MkdirTemp("", "pg-") // not the test's directory: a socket's name has 107 bytes at most
 	if err != nil {
 		return nil, err
 	}
@@ -284,7 +284,7 @@ func (c *Cluster) add(name, text string) error {
 func (c *Cluster) data() string { return filepath.Join(c.dir, "data") }
 func (c *Cluster) log() string  { return filepath.Join(c.dir, "log") }
 
-// own gives the folder to the user that PostgreSQL runs as.
+// own gives the directory to the user that PostgreSQL runs as.
 func (c *Cluster) own() error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -520,7 +520,7 @@ func (c *Cluster) Log(t testing.TB) string {
 	return string(data)
 }
 
-// Remove ends it and removes its folder.
+// Remove ends it and removes its directory.
 func (c *Cluster) Remove() {
 	c.kill()
 	os.RemoveAll(c.dir)

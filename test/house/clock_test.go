@@ -17,4 +17,4 @@ func TestFalseClocksAreForTests(t *testing.T) {
 	}
 }
 
-func TestClocksPageNamesRealTests(t *testing.T) { namesRealTests(t, "server/README.md", 8) }
+func TestClocksPageNamesRealTests(t *testing.T) { namesRealTests(t, "server/outage-tests.md", 8) }

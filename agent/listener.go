@@ -206,7 +206,7 @@ func (s seen) issuerBehind(id *trust.Identity) bool {
 	return s.served != nil && !bytes.Equal(s.served.AuthorityKeyId, id.Leaf().AuthorityKeyId)
 }
 
-// follow notes the identity of a probe.
+// follow records the identity of a probe.
 func (l *listener) follow(id *trust.Identity) {
 	last := cmp.Or(l.last, id)
 	l.last = id

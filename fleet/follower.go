@@ -232,7 +232,7 @@ func (f *Follower) stream(ctx context.Context, conn *grpc.ClientConn) (answered 
 		}
 		previous = resp.GetState()
 		silence.Stop()
-		st, err := open(resp, f.config.Parent.Anchor().FollowKeys(resp.GetKeyHistory()))
+		st, err := open(resp, f.config.Parent.PinnedTrust().FollowKeys(resp.GetKeyHistory()))
 		if err == nil {
 			err = f.checkNewer(st, f.stored())
 		}

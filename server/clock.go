@@ -26,7 +26,7 @@ type timedStore interface {
 func (s *core) openClock(ctx context.Context) {
 	s.authority.UseClock(s.clock)
 	s.readStoreClock(ctx)
-	if s.statusRecords.Read(ctx) == nil { // the board logs a failure, and retries
+	if s.statusRecords.Read(ctx) == nil { // the Store logs a failure, and retries
 		if former, _ := s.statusRecords.Former(); former != nil {
 			s.clock.Resume(former.Seen)
 		}

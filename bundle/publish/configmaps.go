@@ -128,7 +128,7 @@ func (m *configMaps) namespace(o runtime.Object) {
 	m.take(o)
 }
 
-// take notes a namespace. Caller holds mu.
+// take records a namespace. Caller holds mu.
 func (m *configMaps) take(o runtime.Object) {
 	ns, ok := o.(*corev1.Namespace)
 	if !ok {
@@ -210,7 +210,7 @@ func (m *configMaps) at(at objectKey) *object {
 	return o
 }
 
-// read notes a ConfigMap, also in namespaces that are not selected: they may be later. Caller holds mu.
+// read records a ConfigMap, also in namespaces that are not selected: they may be later. Caller holds mu.
 func (m *configMaps) read(x runtime.Object) {
 	c, ok := x.(*corev1.ConfigMap)
 	if !ok {

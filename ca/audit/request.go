@@ -49,7 +49,7 @@ func MarkUnconfirmed(ctx context.Context) {
 	}
 }
 
-// Announced notes that the intent is in an audit log, and how to add the outcome to that log.
+// Announced records that the intent is in an audit log, and how to add the outcome to that log.
 func (r *AdminRequest) Announced(record func(outcome, detail string)) { r.record.Store(&record) }
 
 // Conclude records the outcome, if the request was announced, and reports whether it was.

@@ -54,7 +54,7 @@ func setup(t *testing.T, dir string) Config {
 	return Config{Domain: td, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), Profiles: []*ca.Profile{p, ca.ServerProfile()}}
 }
 
-// openAsLeader is open for a server that drives changes.
+// openAsLeader opens a server that is the leader.
 func openAsLeader(t *testing.T, c Config) *Manager {
 	t.Helper()
 	k := open(t, c)
@@ -186,7 +186,7 @@ func TestIssuerIsRenewedUnderItsRoot(t *testing.T) {
 		t.Errorf("issuer %s became %s; the roots should be the same", before.SKI(), after.SKI())
 	}
 	doc := k.Document()
-	if doc.Version != 3 || doc.Previous == "" { // the driver, the issuer
+	if doc.Version != 3 || doc.Previous == "" { // the leader, the issuer
 		t.Errorf("version %d, previous %q", doc.Version, doc.Previous)
 	}
 	for _, a := range doc.Domains["cluster.local"].Authorities {

@@ -21,7 +21,7 @@ import (
 
 type cas = []*pkitest.CA
 
-// existing is a keeper with plugged-in files.
+// existing is a Manager with plugged-in files.
 type existing struct {
 	*Manager
 	t *testing.T

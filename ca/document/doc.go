@@ -21,7 +21,7 @@
 //     consumer or replica is lagging while it lacks what the current phase requires.
 //   - A writer is a consumer that keeps an SVID in files for a program.
 //   - An alias is another name that counts as the local trust domain.
-//   - A status record, or note, is what a replica tells the others: its heartbeat, document version, evidence and
+//   - A status record is what a replica tells the others: its heartbeat, document version, evidence and
 //     revoked serials. Agents get their updates over the gRPC stream Sync.
 //   - The high-water mark is the highest document version that a server or agent has seen. It detects a rollback of the
 //     store, which could undo a revocation.

@@ -74,13 +74,13 @@ func (h *Replica) hasOwnChange(ctx context.Context) bool {
 
 // Watch makes Run follow the store's changes, and calls notes after each change of the status records. notes must not
 // block. It returns like store.Store.Watch.
-func (h *Replica) Watch(ctx context.Context, notes func()) error {
+func (h *Replica) Watch(ctx context.Context, records func()) error {
 	if w, ok := h.config.Store.(store.Watcher); ok {
-		return w.WatchEach(ctx, func() { notify.Wake(h.reported) }, notes)
+		return w.WatchEach(ctx, func() { notify.Wake(h.reported) }, records)
 	}
 	return h.config.Store.Watch(ctx, func() {
 		h.Wake()
-		notes()
+		records()
 	})
 }
 

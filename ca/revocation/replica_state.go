@@ -24,12 +24,12 @@ type replicaState struct {
 // peerRecords is this replica's copy of the other replicas' status records.
 type peerRecords struct {
 	records []statusrecord.Record
-	changed <-chan struct{}   // the board's channel when notes was last loaded
+	changed <-chan struct{}   // the status records' channel when records was last loaded
 	demands map[uint32]demand // the cached result of Manager.demands; nil to rebuild
-	listed  uint64            // version of the document whose replicas the board knows
+	listed  uint64            // version of the document whose replicas the status records know
 }
 
-// load copies the records if the board has changed. It reports whether they differ in anything that affects the CRLs.
+// load copies the records if they have changed. It reports whether they differ in anything that affects the CRLs.
 func (p *peerRecords) load(b *statusrecord.Store) (differ bool) {
 	changed := b.Changed()
 	if changed == p.changed {

@@ -110,7 +110,7 @@ func (m *Manager) quota(doc *document.Document) int {
 	return left / (len(others) + 1)
 }
 
-// sharedRevoked returns as much of found as fits into the quota and the status record. It requires a board. Caller
+// sharedRevoked returns as much of found as fits into the quota and the status record. It requires status records. Caller
 // holds mu.
 func (m *Manager) sharedRevoked(doc *document.Document) *statusrecord.Shared {
 	quota := m.quota(doc)

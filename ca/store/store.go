@@ -1,5 +1,5 @@
 // Package store defines the storage interface for the authority document and implements it with embedded SQLite. A
-// store holds one document that changes only by compare-and-swap, a status record ("note") for each replica, the
+// store holds one document that changes only by compare-and-swap, a status record for each replica, the
 // leader's lease, and shards of rows that the document authenticates.
 //
 // The store is trusted for availability only. The document is authenticated and its keys are sealed, so write access
@@ -54,7 +54,7 @@ type Store interface {
 
 // Watcher is a Store that tells its changes apart, so that a replica need not load the document after each one.
 type Watcher interface {
-	// WatchEach is like Watch, but calls document or notes for what may have changed. They must not block, and their
+	// WatchEach is like Watch, but calls document or records for what may have changed. They must not block, and their
 	// calls may overlap.
 	WatchEach(ctx context.Context, document, records func()) error
 	// OwnChange returns the document's version if this handle made the last change that was reported to document, and

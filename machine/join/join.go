@@ -303,7 +303,7 @@ func (e *enrollment) pin(file string) error {
 		_, err = pinnedState.Take(nil, e.signed)
 	}
 	if err == nil {
-		_, err = os.Stat(file) // an anchor only logs a failed write
+		_, err = os.Stat(file) // a PinnedTrust only logs a failed write
 	}
 	return err
 }

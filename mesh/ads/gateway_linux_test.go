@@ -235,8 +235,8 @@ func (e *edge) checkKeepers() {
 	good := issue(e.ca, "a")
 	other := issue(e.ca, "b")
 	e.mount("a", good, good)
-	// Until Envoy has loaded the keeper's first file, it also reads the directory itself. So it can serve this
-	// certificate although the keeper has only passed on the previous one.
+	// Until Envoy has loaded the watcher's first file, it also reads the directory itself. So it can serve this
+	// certificate although the watcher has only passed on the previous one.
 	passed := pkitest.Must(ads.CheckedSource(
 		pkitest.Must(os.ReadFile(filepath.Join(a, ads.CertificateFile))),
 		pkitest.Must(os.ReadFile(filepath.Join(a, ads.KeyFile)))))

@@ -86,7 +86,7 @@ func (o *own) keepListeners() {
 	}
 }
 
-// restoreListeners notes the listeners for names that the proxy already had when it connected.
+// restoreListeners records the listeners for names that the proxy already had when it connected.
 func (s *stream) restoreListeners(versions map[string]string) {
 	for name := range versions {
 		if port, err := parsePort(strings.TrimPrefix(name, byNameChain+"|")); err == nil {

@@ -46,12 +46,12 @@ func (b *ResourceVersions) OnChange(cluster string) func(kind, version string, a
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		tell()
-		b.note(cluster, kind, version, all)
+		b.record(cluster, kind, version, all)
 	}
 }
 
-// note records a version. Only a full list may lower it, as after restoring an API server. The caller holds mu.
-func (b *ResourceVersions) note(cluster, kind, version string, all bool) {
+// record stores a version. Only a full list may lower it, as after restoring an API server. The caller holds mu.
+func (b *ResourceVersions) record(cluster, kind, version string, all bool) {
 	n, err := strconv.ParseUint(version, 10, 64)
 	switch {
 	case err != nil || n == 0:

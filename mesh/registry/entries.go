@@ -96,7 +96,7 @@ func (r *entryReader) add(to []netip.Prefix, field, text string) []netip.Prefix 
 	return append(to, p.Masked())
 }
 
-// endpoint notes the transport security that Istio would use for an endpoint.
+// endpoint records the transport security that Istio would use for an endpoint.
 func (r *entryReader) endpoint(field string, e entryEndpoint) (tunnel bool) {
 	tunnel = e.Labels[tunnelLabel] == "http"
 	r.Tunnel = r.Tunnel || tunnel

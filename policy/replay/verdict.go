@@ -48,7 +48,7 @@ func NewJudge(e *policy.Effective, own trust.Domain, peers []trust.ID) *Judge {
 	return j
 }
 
-// see notes what a probe has that a line may leave out.
+// see records what a probe has that a line may leave out.
 func (j *Judge) see(p *witness.Probe) {
 	for name, values := range p.Headers {
 		if v := strings.Join(values, ","); !slices.Contains(j.headers[name], v) {

@@ -84,7 +84,7 @@ type Ledger struct {
 	absent   absentHolders
 	journal  *journal // nil without one
 
-	mu sync.Mutex // guards the fields below; taken before a shard's lock and the board's
+	mu sync.Mutex // guards the fields below; taken before a shard's lock and the status records'
 	phase
 	previous       previousProcess
 	asInherited    previousProcess // before followClock
@@ -94,7 +94,7 @@ type Ledger struct {
 	terminated     map[uint64]termination // by podKey
 	inherited      bool                   // previous has been set
 	peerRecords    []statusrecord.Record  // the other replicas' status records, as last read
-	changed        <-chan struct{}        // the board's change signal at that time
+	changed        <-chan struct{}        // the status records' change signal at that time
 	lastScan       time.Time
 	maxNotAfter    time.Time                            // as announced in this replica's status record
 	awaited        int                                  // of the last scan; see scanResult

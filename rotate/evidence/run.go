@@ -189,7 +189,7 @@ func (l *Ledger) SetSiblingCRLs(issuers string) {
 // for the goal. Since is the version that set the goal.
 func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal document.Goal) error {
 	b := l.config.StatusRecords
-	if _, known := b.Former(); !known { // the board has not read the store yet
+	if _, known := b.Former(); !known { // the status records have not been read yet
 		if err := b.Read(ctx); err != nil {
 			return err
 		}
@@ -231,7 +231,7 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	return nil
 }
 
-// inheritOnce loads the previous process's evidence, unless it has already. It returns false until the board has read
+// inheritOnce loads the previous process's evidence, unless it has already. It returns false until statusrecord.Store has read
 // the store. The caller holds mu.
 func (l *Ledger) inheritOnce() bool {
 	n, known := l.config.StatusRecords.Former()

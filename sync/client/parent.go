@@ -31,8 +31,8 @@ func NewParent(c Config) *Parent {
 	return &Parent{New(c)}
 }
 
-// Anchor returns the pinned trust state.
-func (p *Parent) Anchor() *PinnedTrust { return p.client.config.PinnedTrust }
+// PinnedTrust returns the pinned trust state.
+func (p *Parent) PinnedTrust() *PinnedTrust { return p.client.config.PinnedTrust }
 
 // Sign submits a PKCS #10 request in DER. It returns the unverified chain, the new issuer's certificate first.
 func (p *Parent) Sign(ctx context.Context, csr []byte) ([]*x509.Certificate, error) {

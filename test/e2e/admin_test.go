@@ -120,7 +120,7 @@ func TestRemoteAdminRotatesTheRoot(t *testing.T) {
 	}
 }
 
-// A CI job with an SVID from the Workload API drives a migration, which changes its own identity.
+// A CI job with an SVID from the Workload API runs a migration, which changes its own identity.
 func TestRemoteAdminWithAnAgentMigrates(t *testing.T) {
 	t.Parallel()
 	const issuer = "https://cluster.test"

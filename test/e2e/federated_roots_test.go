@@ -59,11 +59,11 @@ func TestD24FederatedRootsInEnvoy(t *testing.T) {
 	for _, name := range []string{"own", "kin", "one", "two"} {
 		root[name] = authority(t, name+" root", p256(t), nil)
 	}
-	const own, kin, one, two = "spiffe://cluster.local/ns/foo/sa/web", "spiffe://kin.test/ns/foo/sa/web", "spiffe://one.test/vm", "spiffe://two.test/vm"
+	const own, migrating, one, two = "spiffe://cluster.local/ns/foo/sa/web", "spiffe://kin.test/ns/foo/sa/web", "spiffe://one.test/vm", "spiffe://two.test/vm"
 	w := &crlWorld{clients: map[string]certFiles{}}
 	for client, c := range map[string]struct{ by, id string }{
-		"o": {"own", own}, "k": {"kin", kin}, "1": {"one", one}, "2": {"two", two}, "x": {"one", "spiffe://one.test/another"},
-		"A": {"one", own}, "B": {"one", kin}, "C": {"two", one}, "D": {"own", one}, "E": {"one", "spiffe://nowhere.test/vm"}, // forged
+		"o": {"own", own}, "k": {"kin", migrating}, "1": {"one", one}, "2": {"two", two}, "x": {"one", "spiffe://one.test/another"},
+		"A": {"one", own}, "B": {"one", migrating}, "C": {"two", one}, "D": {"own", one}, "E": {"one", "spiffe://nowhere.test/vm"}, // forged
 	} {
 		files, err := root[c.by].issue(t.TempDir(), client, pkix.Name{}, c.id)
 		if err != nil {

@@ -200,19 +200,19 @@ func callCart(port int) (string, error) { return callFromWeb(cartIP, port) }
 func callFromWeb(ip string, port int) (string, error) {
 	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(callerIP)}}
 	address := fmt.Sprint(ip, ":", port)
-	const patience = 8 * time.Second // less than a proxy waits for a client's first bytes
+	const timeout = 8 * time.Second // less than a proxy waits for a client's first bytes
 	if port >= greeterPort {
 		c, err := dialer.Dial("tcp", address)
 		if err != nil {
 			return "", err
 		}
 		defer c.Close()
-		c.SetDeadline(time.Now().Add(patience))
+		c.SetDeadline(time.Now().Add(timeout))
 		answer, err := io.ReadAll(c)
 		return string(answer), err
 	}
 	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true, Protocols: protocolsOf(port)}
-	r, err := (&http.Client{Transport: transport, Timeout: patience}).Get("http://" + address)
+	r, err := (&http.Client{Transport: transport, Timeout: timeout}).Get("http://" + address)
 	if err != nil {
 		return "", err
 	}

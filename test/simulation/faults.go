@@ -69,7 +69,7 @@ func subject(c *site, h *world.Host) any {
 	return h
 }
 
-// impair notes that a host, or the whole site for nil, may not work for a time.
+// impair records that a host, or the whole site for nil, may not work for a time.
 func (s *sim) impair(c *site, h *world.Host, lag time.Duration) {
 	key := subject(c, h)
 	until := time.Now().Add(lag)

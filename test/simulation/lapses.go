@@ -116,7 +116,7 @@ func (w *workload) hasUnsoundChain() bool {
 	return !sound && !w.site.rootsRead.Before(v.LeafSince)
 }
 
-// readRoots notes the roots that a site has now.
+// readRoots records the roots that a site has now.
 func (s *sim) readRoots(c *site) {
 	began := time.Now()
 	if ids, ok := s.roots(c); ok && len(ids.all) > 0 {

@@ -72,7 +72,7 @@ func (s *sim) serves(args []string) bool {
 	return w != nil && w.program != nil && s.refusedBy(w) == nil
 }
 
-// observePrograms notes what checkPrograms judges, which needs commands. It runs once a second.
+// observePrograms records what checkPrograms judges, which needs commands. It runs once a second.
 func (s *sim) observePrograms() {
 	for _, w := range s.workloads {
 		if v := w.X509(); v != nil && (w.moved.chain == nil || w.moved.chain[0] != v.Leaf()) {

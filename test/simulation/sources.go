@@ -117,7 +117,7 @@ func (s *sim) roots(c *site) (ids rootIDs, ok bool) {
 	return ids, ids.active != ""
 }
 
-// learnRoots notes where the roots that a site has generated keep their keys.
+// learnRoots records where the roots that a site has generated keep their keys.
 func (s *sim) learnRoots(c *site) (rootIDs, bool) {
 	ids, ok := s.roots(c)
 	for _, id := range ids.all {

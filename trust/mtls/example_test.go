@@ -27,7 +27,7 @@ func Example_http() {
 	db := issue("/ns/shop/sa/db")
 
 	server, err := mtls.New(mtls.Config{
-		Own:       func() *trust.Identity { return db }, // in a program: what its agent or keeper has now
+		Own:       func() *trust.Identity { return db }, // in a program: what its agent has now
 		Bundles:   mtls.Lookup(func() *trust.Bundle { return bundle }, func() []*trust.Bundle { return nil }),
 		Authorize: mtls.IDs(web.ID),
 	})

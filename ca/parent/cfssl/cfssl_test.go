@@ -119,7 +119,7 @@ func TestContract(t *testing.T) {
 	parenttest.Run(t, parenttest.Config{Secrets: []string{key}, Start: func(t *testing.T, p *parenttest.Peer) renewal.Parent { return newParent(t, serve(t, p)) }})
 }
 
-// Each trouble with the key, the chain file and the address is named, without the key.
+// Each problem with the key, the chain file and the address is named, without the key.
 func TestRefusals(t *testing.T) {
 	w := parenttest.NewWorld(t)
 	other := strings.Repeat("ab", 32)

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// Replicas write their notes at the same time; none is lost, and none has to be tried again by the caller.
+// Replicas write their status records at the same time; none is lost, and none has to be tried again by the caller.
 func TestManyStatusRecordsAtOnce(t *testing.T) {
 	t.Parallel()
 	c := namespace(t, server(t))

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// hasStatusRecords fails the test unless a store has these notes and no others.
+// hasStatusRecords fails the test unless a store has these status records and no others.
 func hasStatusRecords(t *testing.T, s store.StatusRecords, want map[string]string) {
 	t.Helper()
 	all, err := s.StatusRecords(t.Context())

@@ -106,7 +106,7 @@ func (d *Disk) Dead() bool {
 	return d.dead
 }
 
-// Mark notes something that is true from here on, such as that a caller was told of a success; see Left.Marks.
+// Mark records something that is true from here on, such as that a caller was told of a success; see Left.Marks.
 func (d *Disk) Mark(x any) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -43,8 +43,8 @@ const (
 	cgroupMixed = `(?:/system\.slice/(?:containerd|k3s|k3s-agent|rke2-agent|rke2-server)\.service|` + cgroupUp + `)?` + cgroupPodSlice + `:`
 )
 
-// NewAttestor returns an attestor for a kubelet with this cgroupRoot. If it is empty, the attestor knows the usual roots and
-// the one above this process's own pod, which differs per node where nodes are containers.
+// NewAttestor returns an attestor for a kubelet with this cgroupRoot. If it is empty, the attestor knows the usual
+// roots and the one above this process's own pod, which differs per node where nodes are containers.
 //
 // A path is matched from its start, through directories that only root can create. A pod or a user with a delegated
 // cgroup can name subdirectories freely, so a pod UID found further down proves nothing.
@@ -59,7 +59,8 @@ func newAttestor(cgroupRoot, ownCgroups string) *Attestor {
 		// Own roots come first: on a node that is itself a pod, the usual ones would match that outer pod.
 		root = `(?:` + strings.Join(append(rootPatterns(ownCgroups), `/kubelet`, `/kubelet\.slice`, ``), `|`) + `)`
 	}
-	return &Attestor{regexp.MustCompile(`^(?:(?:(?:` + cgroupUp + `)?` + root + cgroupTop + `|` + cgroupUp + `)` + cgroupClass + cgroupPodPart + `|` + cgroupMixed + `)`)}
+	return &Attestor{regexp.MustCompile(`^(?:(?:(?:` + cgroupUp + `)?` + root + cgroupTop + `|` + cgroupUp + `)` + cgroupClass +
+		cgroupPodPart + `|` + cgroupMixed + `)`)}
 }
 
 // rootPatterns returns what precedes the innermost pod in each line of /proc/PID/cgroup, quoted.

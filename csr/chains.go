@@ -32,7 +32,8 @@ func (c *ChainCache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 	if r := c.p.Load(); r != nil && r.issuer == i {
 		return r
 	}
-	r := &Chains{issuer: i, ski: i.SKI(), calls: l.Calls(i.SKI(), i.Bundle().Generation()), bundle: EncodeRoots(i.Bundle())}
+	r := &Chains{issuer: i, ski: i.SKI(), calls: l.Calls(i.SKI(), i.Bundle().Generation()),
+		bundle: EncodeRoots(i.Bundle())}
 	r.der = collect.Map(i.Chain(), func(x *x509.Certificate) []byte { return x.Raw })
 	chain, roots := i.ChainAndRoots()
 	r.pem = collect.Map(chain, func(x *x509.Certificate) string { return string(trust.EncodeCertificates(x)) })

@@ -15,8 +15,8 @@ import (
 // MaxFederated limits the federated trust domains that are sent to agents.
 const MaxFederated = 100
 
-// FederatedBundles signs the federated bundles for agents, once per change. The zero value is ready to use, and it is safe
-// for concurrent use.
+// FederatedBundles signs the federated bundles for agents, once per change. The zero value is ready to use, and it is
+// safe for concurrent use.
 type FederatedBundles struct {
 	mu      notify.Mutex // guards all below; held while a key store signs
 	own     trust.Domain
@@ -30,7 +30,8 @@ type FederatedBundles struct {
 // agents of a trust domain. It returns the same message while the bundles, the domain and the key are unchanged. A new
 // message carries the document's version. After skipped document versions it is always new: agents may have received
 // other content from another server in between, and would reject the old message as a rollback.
-func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*trust.Bundle, by *trust.BundleSigner) (*chanceryv1.SignedFederation, error) {
+func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*trust.Bundle,
+	by *trust.BundleSigner) (*chanceryv1.SignedFederation, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	sorted := slices.SortedFunc(slices.Values(bundles), func(a, b *trust.Bundle) int { return strings.Compare(a.Domain().String(), b.Domain().String()) })
@@ -44,7 +45,8 @@ func (f *FederatedBundles) Signed(own trust.Domain, version uint64, bundles []*t
 	}
 	m := &chanceryv1.Federation{TrustDomain: own.String(), Version: version}
 	for _, b := range sorted {
-		m.Bundles = append(m.Bundles, &chanceryv1.ForeignBundle{TrustDomain: b.Domain().String(), Sequence: b.Generation(), Roots: rawCertificates(b)})
+		m.Bundles = append(m.Bundles, &chanceryv1.ForeignBundle{TrustDomain: b.Domain().String(), Sequence: b.Generation(),
+			Roots: rawCertificates(b)})
 	}
 	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil {

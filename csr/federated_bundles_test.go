@@ -88,7 +88,8 @@ func TestD6FederationIsSignedOnce(t *testing.T) {
 	}
 }
 
-// TestRootsWithMigrationBundles checks that the message lists each migration trust domain with its own roots, sorted by name.
+// TestRootsWithMigrationBundles checks that the message lists each migration trust domain with its own roots, sorted by
+// name.
 func TestRootsWithMigrationBundles(t *testing.T) {
 	b := must(must(trust.NewBundle(td, 4, []*x509.Certificate{root(1)})).WithMigrationBundles(
 		must(trust.NewBundle(must(trust.ParseDomain("z.test")), 1, []*x509.Certificate{root(2), root(3)})),

@@ -107,8 +107,8 @@ func (c *IssuerCall) names() []string {
 	return names
 }
 
-// Denotes reports whether a name in a request denotes an identity: the identity itself, or the same path in another of the
-// CA's trust domains or in an alias.
+// Denotes reports whether a name in a request denotes an identity: the identity itself, or the same path in another of
+// the CA's trust domains or in an alias.
 func (c *IssuerCall) Denotes(name string, id trust.ID, aliases []trust.Domain) bool {
 	if name == id.String() {
 		return true

@@ -140,8 +140,8 @@ func TestRevokedIdentityHoldsNoRotation(t *testing.T) {
 	}
 }
 
-// TestD2NothingIsSignedAfterTheLastStatusRecord checks that a server refuses to sign after it has written its final status
-// record, whose maximum NotAfter is at most one default TTL away.
+// TestD2NothingIsSignedAfterTheLastStatusRecord checks that a server refuses to sign after it has written its final
+// status record, whose maximum NotAfter is at most one default TTL away.
 func TestD2NothingIsSignedAfterTheLastStatusRecord(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
@@ -167,8 +167,8 @@ func TestD2NothingIsSignedAfterTheLastStatusRecord(t *testing.T) {
 	}
 }
 
-// TestD2NoLongLifetimeUntilItIsAnnounced checks that a server that cannot reach its store keeps signing, but caps lifetimes at the
-// default TTL that it has announced. If it is declared dead, the other replicas wait only that long.
+// TestD2NoLongLifetimeUntilItIsAnnounced checks that a server that cannot reach its store keeps signing, but caps
+// lifetimes at the default TTL that it has announced. If it is declared dead, the other replicas wait only that long.
 func TestD2NoLongLifetimeUntilItIsAnnounced(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))

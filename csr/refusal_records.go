@@ -24,7 +24,8 @@ type RefusalRate struct {
 
 // NewRefusalRate allows a burst of records, and then one per interval.
 func NewRefusalRate(interval time.Duration, burst int) RefusalRate {
-	return RefusalRate{rate.NewLimiter(rate.Every(interval), burst), limits.NewRate[string](refusalShare*interval, burst/refusalShare)}
+	return RefusalRate{rate.NewLimiter(rate.Every(interval), burst),
+		limits.NewRate[string](refusalShare*interval, burst/refusalShare)}
 }
 
 // Allow reports whether a refusal gets a record of its own.
@@ -33,8 +34,8 @@ func (r RefusalRate) Allow(source string) bool {
 	return ok && r.all.Allow()
 }
 
-// RefusalCounts summarizes the refusals that get no record of their own, in one record per reason and minute. The zero value
-// is ready.
+// RefusalCounts summarizes the refusals that get no record of their own, in one record per reason and minute. The zero
+// value is ready.
 type RefusalCounts struct {
 	Hourly bool // one record per reason and hour instead
 

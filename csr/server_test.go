@@ -224,8 +224,8 @@ func TestAuditSaysWhoAsked(t *testing.T) {
 	}
 }
 
-// TestBoundOfUnauthenticatedMessages checks that concurrent unauthenticated calls to gRPC's built-in services are limited,
-// and that reaching the limit blocks neither health checks nor Chancery's own methods.
+// TestBoundOfUnauthenticatedMessages checks that concurrent unauthenticated calls to gRPC's built-in services are
+// limited, and that reaching the limit blocks neither health checks nor Chancery's own methods.
 func TestBoundOfUnauthenticatedMessages(t *testing.T) {
 	w := newWorld(t)
 	conn := w.dial(nil)

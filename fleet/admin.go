@@ -142,7 +142,8 @@ func (s *Service) Forget(ctx context.Context, actor, name string) (*adminv1.Down
 	var ifStolen advice.Remedy
 	forget := func(state *document.DomainState, x *document.DownstreamServer) error {
 		if x == nil {
-			state.DownstreamIssuers = slices.DeleteFunc(state.DownstreamIssuers, func(b document.DownstreamIssuers) bool { return b.To == name })
+			state.DownstreamIssuers = slices.DeleteFunc(state.DownstreamIssuers,
+				func(b document.DownstreamIssuers) bool { return b.To == name })
 		} else if x.Forgotten.IsZero() {
 			x.Forgotten = now
 		}

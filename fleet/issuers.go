@@ -39,7 +39,8 @@ func Services(
 		of[id.WithDomain(td)] = g
 	}
 	s := issuerSigner{td, a}
-	c := csr.DownstreamConfig{Domain: td, CurrentDomain: a.CurrentDomain, Grants: of, Sign: s.sign, Under: s.under, Joined: followed}
+	c := csr.DownstreamConfig{Domain: td, CurrentDomain: a.CurrentDomain, Grants: of, Sign: s.sign, Under: s.under,
+		Joined: followed}
 	return []*grpc.ServiceDesc{csr.DownstreamService(service, c), csr.FollowService(service, c, followed.Follow)}, nil
 }
 

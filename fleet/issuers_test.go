@@ -31,9 +31,9 @@ func (l *lame) Replace(ctx context.Context, old, next uint64, data []byte) error
 	return l.Store.Replace(ctx, old, next, data)
 }
 
-// TestDownstreamIssuersAreRecordedBeforeTheyAreGiven checks that a downstream CA's issuer is recorded in the stored authority
-// document before it is returned. Signing is refused during a migration, when the store is unavailable, and under a
-// tainted root.
+// TestDownstreamIssuersAreRecordedBeforeTheyAreGiven checks that a downstream CA's issuer is recorded in the stored
+// authority document before it is returned. Signing is refused during a migration, when the store is unavailable, and
+// under a tainted root.
 func TestDownstreamIssuersAreRecordedBeforeTheyAreGiven(t *testing.T) {
 	dir := t.TempDir()
 	td := must(trust.ParseDomain("cluster.local"))

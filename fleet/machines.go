@@ -136,7 +136,8 @@ func (s *Service) machineProblems(now time.Time) (out []*chanceryv1.GetStatusRes
 	}
 	if len(omitted) > 0 {
 		out = append(out, &chanceryv1.GetStatusResponse_Problem{
-			Id: "downstream.uncompared", Subject: "this CA", Text: "has no room for the machine IDs of " + text.List(omitted, maxNamed),
+			Id: "downstream.uncompared", Subject: "this CA",
+			Text: "has no room for the machine IDs of " + text.List(omitted, maxNamed),
 		})
 	}
 	if len(lists) == 0 {

@@ -82,7 +82,8 @@ func (e *Effective) Decide(q Query) Decision {
 // identity; ztunnel has no such mode.
 func (e *Effective) world(q *Query, mode Mode) RuleScope {
 	m := &e.set.Mesh
-	return RuleScope{Paths: e.set.pathsAt(e.edge), Domains: m.TrustDomains, Federated: m.Federated, NoIdentity: mode == Disable && q.Capability != Ztunnel}
+	return RuleScope{Paths: e.set.pathsAt(e.edge), Domains: m.TrustDomains, Federated: m.Federated,
+		NoIdentity: mode == Disable && q.Capability != Ztunnel}
 }
 
 // normalize defaults the capability to HTTP if the query has a request, and drops the request for other capabilities.

@@ -29,8 +29,8 @@ type Facts struct {
 	workload           bool // the enforcer reads workload identities only (ztunnel)
 	// odd is set if the ID can match in more ways than by its namespace and account.
 	odd bool
-	// untrustedDomain is set if the enforcer is ztunnel and the trust domain is neither local nor federated. ztunnel matches a
-	// trust domain suffix against a list of the known domains.
+	// untrustedDomain is set if the enforcer is ztunnel and the trust domain is neither local nor federated. ztunnel
+	// matches a trust domain suffix against a list of the known domains.
 	untrustedDomain bool
 }
 

@@ -105,8 +105,8 @@ func (w *FileWatcher) announce() {
 	w.changed.Notify()
 }
 
-// Subscribe reads a ref and watches it until Unsubscribe has been called as often as Subscribe. Files that are not there yet are
-// waited for. A ref outside the allowed directories is refused.
+// Subscribe reads a ref and watches it until Unsubscribe has been called as often as Subscribe. Files that are not
+// there yet are waited for. A ref outside the allowed directories is refused.
 func (w *FileWatcher) Subscribe(r FileRef) error {
 	for _, p := range r.paths() {
 		if _, _, err := w.allow(p); err != nil {

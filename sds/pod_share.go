@@ -62,7 +62,8 @@ func (s *podShares) add(share podShare, name string, n int) bool {
 	return true
 }
 
-// subscribe starts watching what a name refers to, within the peer's share. If it returns true, drop must be called later.
+// subscribe starts watching what a name refers to, within the peer's share. If it returns true, drop must be called
+// later.
 func (s *Server) subscribe(p socket.Peer, name string) bool {
 	share := shareOf(p, name)
 	if !s.shares.add(share, name, 1) {

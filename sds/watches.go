@@ -22,7 +22,8 @@ type Subscriptions struct {
 	Logger   *slog.Logger
 }
 
-// Subscribe starts watching the files or service that a name refers to. If it returns true, Unsubscribe must be called later.
+// Subscribe starts watching the files or service that a name refers to. If it returns true, Unsubscribe must be called
+// later.
 func (h *Subscriptions) Subscribe(name string) bool {
 	var err error
 	what := "cannot watch the files of a requested resource"

@@ -15,7 +15,8 @@ type observers struct {
 	csr.HandshakeObserver
 }
 
-func (s *Server) openAgentHealth(d *distribute.Distributor, clusters map[string]csr.ClusterConfig) *agenthealth.Service {
+func (s *Server) openAgentHealth(d *distribute.Distributor,
+	clusters map[string]csr.ClusterConfig) *agenthealth.Service {
 	pods := map[string]agenthealth.PodIndex{}
 	for name, c := range clusters {
 		if index, ok := c.Cluster.(agenthealth.PodIndex); ok {

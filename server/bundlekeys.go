@@ -60,7 +60,8 @@ func (s *core) afterRecovery(r *document.Recovered) (*keys.Sealer, error) {
 	if c.MarkPredatesRecovery(r, s.sealer) {
 		in := func(name string) string { return filepath.Join(c.State.Dir, name) }
 		// The mark goes last, so that the next start finishes after a crash.
-		for _, path := range []string{in("consumers.sealed"), in("consumers.journal"), c.SavedKeys(), c.stateStore.MarkFile()} {
+		for _, path := range []string{in("consumers.sealed"), in("consumers.journal"), c.SavedKeys(),
+			c.stateStore.MarkFile()} {
 			if err := durable.RemoveFile(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return nil, err
 			}

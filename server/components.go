@@ -132,7 +132,8 @@ func (s *core) openFederation(
 
 func (s *core) openReplicas() *adminapi.Replicas {
 	r := adminapi.OpenReplicas(adminapi.ReplicasConfig{
-		Settings: s.settings.stateStore, Authority: s.authority, StatusRecords: s.statusRecords, Log: s.log, ActorOf: access.ActorOf,
+		Settings: s.settings.stateStore, Authority: s.authority, StatusRecords: s.statusRecords, Log: s.log,
+		ActorOf: access.ActorOf,
 		Metrics: s.registry,
 	})
 	s.add(r)

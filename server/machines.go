@@ -17,7 +17,8 @@ import (
 func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (*machine.Registry, error) {
 	c := s.settings
 	r, err := machine.Open(c.Machines, machine.Env{
-		Replica: s.authority.Replica, Rows: s.rows, StatusRecords: s.statusRecords, Profile: s.settings.profile, Sealer: s.sealer,
+		Replica: s.authority.Replica, Rows: s.rows, StatusRecords: s.statusRecords, Profile: s.settings.profile,
+		Sealer:  s.sealer,
 		Address: func() string { return outsideAddress(listen().(*net.TCPAddr), c.ServerNames) },
 		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
 		Log:     s.log, ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry,

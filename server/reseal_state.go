@@ -28,8 +28,9 @@ type resealEnv struct {
 	Logger        *slog.Logger
 }
 
-// resealState seals the state again with the first key of the sealing key file. It returns the references of the keys that
-// still need another line of that file: keys in Kubernetes Secrets are immutable, and only a rotation replaces them.
+// resealState seals the state again with the first key of the sealing key file. It returns the references of the keys
+// that still need another line of that file: keys in Kubernetes Secrets are immutable, and only a rotation replaces
+// them.
 func resealState(ctx context.Context, e resealEnv) (remaining []string, err error) {
 	onDisk, err := keys.LoadSealer(e.KeyFile)
 	if err != nil {

@@ -132,5 +132,6 @@ func (c *sharedConfig) problems() []*health.Result {
 	} else {
 		cases = append(cases, otherRules...)
 	}
-	return append(pending, health.Bad("config.differs", "replica "+c.statusRecords.Replica(), "has other settings", cases...)...)
+	return append(pending, health.Bad("config.differs", "replica "+c.statusRecords.Replica(), "has other settings",
+		cases...)...)
 }

@@ -34,7 +34,8 @@ type requestKey struct{}
 func (g *Guard) perform(ctx context.Context, method string, message *any, do func(context.Context) error) error {
 	request := &audit.AdminRequest{Describe: func() audit.Description { return describe(method, *message) }}
 	err := do(audit.WithRequest(ctx, request))
-	if announced := conclude(request, err); !announced && err != nil && request.Describe().Outcome == audit.OutcomePending {
+	if announced := conclude(request, err); !announced && err != nil &&
+		request.Describe().Outcome == audit.OutcomePending {
 		caller, _ := CallerOf(ctx)
 		_ = g.log.AppendAsync(audit.Record{ // the log reports its own errors
 			Event: audit.Admin, Actor: caller.Name, Action: path.Base(method), Outcome: audit.OutcomeFailed,

@@ -13,8 +13,8 @@ const recordEvery = time.Hour
 // maxReads bounds the remembered reads.
 const maxReads = 4096
 
-// ReadLog records frequent reads, such as those by monitoring, in the audit log: once an hour for each actor and read. It
-// appends asynchronously, so that status can still report an audit log that cannot be written.
+// ReadLog records frequent reads, such as those by monitoring, in the audit log: once an hour for each actor and read.
+// It appends asynchronously, so that status can still report an audit log that cannot be written.
 type ReadLog struct {
 	log *audit.Log
 

@@ -126,7 +126,8 @@ func ListRevocations(ctx context.Context, address string) (*chanceryv1.ListRevoc
 	})
 }
 
-// awaitDelivery calls one replica, and then asks the others for its CRLs. call also reports whether anything is revoked.
+// awaitDelivery calls one replica, and then asks the others for its CRLs. call also reports whether anything is
+// revoked.
 func awaitDelivery[R revocationReport](
 	ctx context.Context, address string, wait *durationpb.Duration,
 	call func(context.Context, chanceryv1.AdminClient) (R, bool, error),
@@ -190,7 +191,8 @@ func lagging(r revocationReport) string {
 }
 
 // askPeers adds the agents of the other replicas.
-func (d *Delivery) askPeers(ctx context.Context, address string, first revocationAnswer, wait *durationpb.Duration) error {
+func (d *Delivery) askPeers(ctx context.Context, address string, first revocationAnswer,
+	wait *durationpb.Duration) error {
 	all := DialPeers(ctx, address, first.Replica)
 	defer all.Close()
 	want := first.Value.GetPublished()

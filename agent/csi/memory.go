@@ -39,7 +39,9 @@ type CRLs struct {
 // that the files leave, until ctx is canceled.
 func NewMemory(ctx context.Context) *Memory {
 	m := newMemory(func() int64 { return cmp.Or(process.MemoryLimit(), volumes.DefaultMemory) })
-	go process.KeepMemoryLimit(ctx, func() int64 { return max(volumes.Heap(int(m.volumes.Load())), process.MemoryInUse()/4*5) })
+	go process.KeepMemoryLimit(ctx, func() int64 {
+		return max(volumes.Heap(int(m.volumes.Load())), process.MemoryInUse()/4*5)
+	})
 	return m
 }
 

@@ -128,7 +128,8 @@ func (d Distributor) agentLacksCRL() bool {
 		return strings.HasPrefix(n.Evidence.SiblingCRLs, absentMark) &&
 			slices.ContainsFunc(live, func(l document.LogState) bool { return l.Replica == n.Replica })
 	}
-	return d.recordDelivery() || (d.config.StatusRecords != nil && slices.ContainsFunc(d.config.StatusRecords.Others(), marked))
+	return d.recordDelivery() || (d.config.StatusRecords != nil &&
+		slices.ContainsFunc(d.config.StatusRecords.Others(), marked))
 }
 
 // distributesRoot reports whether the gates of a root rotation wait for the agents. An admin can override those.

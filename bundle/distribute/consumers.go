@@ -25,7 +25,8 @@ func (d Distributor) Consumers() *evidence.Ledger { return d.ledger }
 // consumers returns the ledger's config.
 func (d *Distributor) consumers() evidence.Config {
 	c := evidence.Config{
-		StatusRecords: d.config.StatusRecords, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL, Logger: d.config.Logger,
+		StatusRecords: d.config.StatusRecords, Lifetime: ca.DefaultTTL, MaxLifetime: ca.DefaultMaxTTL,
+		Logger: d.config.Logger,
 		Served: !d.config.Authority.First(), Lineage: d.config.Authority.Domain(), File: d.config.ConsumersFile,
 		Sealer: d.config.Sealer, AwaitDelivered: d.config.AwaitDelivered, Clock: d.config.Authority.Clock(),
 	}

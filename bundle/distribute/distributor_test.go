@@ -84,8 +84,8 @@ func start(t *testing.T, dir string, st *store.SQLite, sealer *keys.Sealer, name
 	return s
 }
 
-// TestD4DistributorAnnouncesToAllReplicas checks that a distributor lets an issuer sign only once every live replica has
-// acknowledged it, and otherwise names the missing replicas. It also checks that responses name the replicas whose
+// TestD4DistributorAnnouncesToAllReplicas checks that a distributor lets an issuer sign only once every live replica
+// has acknowledged it, and otherwise names the missing replicas. It also checks that responses name the replicas whose
 // certificates they do not cover, and that agents get the checkpoints of all logs.
 func TestD4DistributorAnnouncesToAllReplicas(t *testing.T) {
 	synctest.Test(t, testD4DistributorAnnouncesToAllReplicas)

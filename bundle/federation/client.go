@@ -33,8 +33,8 @@ const (
 // ClientConfig configures a Client.
 type ClientConfig struct {
 	Relationship Relationship
-	// Roots returns the roots that verify a ProfileWeb endpoint. A nil function or result means the system roots. It is called
-	// for each fetch.
+	// Roots returns the roots that verify a ProfileWeb endpoint. A nil function or result means the system roots. It is
+	// called for each fetch.
 	Roots func() (*x509.CertPool, error)
 	// Bundle returns the bundle that verifies a SPIFFE endpoint of a trust domain, or nil. For a self-serving endpoint,
 	// that is the last bundle fetched or the bootstrap bundle. It is called for each fetch.

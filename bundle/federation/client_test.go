@@ -14,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestRelationshipIsComplete checks that NewClient validates a relationship's trust domain, URL, profile and endpoint ID,
-// and that errors do not reveal a password in the URL.
+// TestRelationshipIsComplete checks that NewClient validates a relationship's trust domain, URL, profile and endpoint
+// ID, and that errors do not reveal a password in the URL.
 func TestRelationshipIsComplete(t *testing.T) {
 	id := must(trust.ParseID("spiffe://b.example/server"))
 	for _, c := range []struct {

@@ -321,8 +321,8 @@ func TestImport(t *testing.T) {
 	}
 }
 
-// TestD24OurDomainIsNotFederated checks that the CA's current and former trust domains and their aliases cannot be federated,
-// whether by import, fetch or config.
+// TestD24OurDomainIsNotFederated checks that the CA's current and former trust domains and their aliases cannot be
+// federated, whether by import, fetch or config.
 func TestD24OurDomainIsNotFederated(t *testing.T) {
 	w := newWorld(t).serve()
 	alias := must(trust.ParseDomain("alias.example"))

@@ -96,7 +96,8 @@ func (d *Controller) underPin(r *configuredRelationship, b *spiffebundle.Bundle)
 
 // checkPin fails if the pin has changed since a fetch began. It reports whether the stored bundle has another key than
 // the fetched one. Its sequence then does not count: it is another CA's, or a thief may have raised it.
-func (d *Controller) checkPin(doc *document.Document, r *configuredRelationship, b *spiffebundle.Bundle) (repinned bool, _ error) {
+func (d *Controller) checkPin(doc *document.Document, r *configuredRelationship,
+	b *spiffebundle.Bundle) (repinned bool, _ error) {
 	k := d.verifiedBy(b.Domain)
 	stored, err := document.ReadFederatedBundle(doc.Federated, b.Domain)
 	if err != nil || stored == nil {

@@ -20,7 +20,8 @@ import (
 
 // Times between polls.
 const (
-	// MinRefreshHint and MaxRefreshHint limit refresh hints, so that a peer can neither cause excessive polling nor stop it.
+	// MinRefreshHint and MaxRefreshHint limit refresh hints, so that a peer can neither cause excessive polling nor stop
+	// it.
 	MinRefreshHint = time.Minute
 	MaxRefreshHint = time.Hour
 

@@ -290,8 +290,8 @@ func TestOnlyTheLeaderPolls(t *testing.T) {
 	})
 }
 
-// TestPollerFetchesForAnUnknownAuthority checks that a peer certificate from an unknown authority triggers an early fetch on any replica,
-// at most once a minute, with backoff while the bundle is unchanged.
+// TestPollerFetchesForAnUnknownAuthority checks that a peer certificate from an unknown authority triggers an early
+// fetch on any replica, at most once a minute, with backoff while the bundle is unchanged.
 func TestPollerFetchesForAnUnknownAuthority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPollerWorld(t, "b.example")

@@ -404,7 +404,8 @@ func (m *configMaps) reconcileMap(ctx context.Context, at objectKey, o *object) 
 	for i := 0; i < len(managers) && err == nil; i++ {
 		err = m.p.apply(ctx, m.p.core, "configmaps", managers[i], applied{
 			APIVersion: "v1", Kind: "ConfigMap", Data: data,
-			Metadata: metadata{Namespace: at.namespace, Name: at.name, Annotations: map[string]string{ByAnnotation: m.p.config.Manager}},
+			Metadata: metadata{Namespace: at.namespace, Name: at.name,
+				Annotations: map[string]string{ByAnnotation: m.p.config.Manager}},
 		}, force)
 	}
 	m.mu.Lock()

@@ -63,8 +63,8 @@ type TrustBundleStep struct {
 	Due          time.Time // when the live one is, if that is later
 }
 
-// NextStep returns the writes that are due. The canary is updated immediately, and the live bundle once the canary has had
-// the roots for the lead time. A missing live bundle has no readers to protect and is written immediately.
+// NextStep returns the writes that are due. The canary is updated immediately, and the live bundle once the canary has
+// had the roots for the lead time. A missing live bundle has no readers to protect and is written immediately.
 func NextStep(live, canary TrustBundleState, want string, lead time.Duration, now time.Time) (s TrustBundleStep) {
 	since := canary.Since
 	if canary.Roots != want || since.IsZero() || since.After(now.Add(time.Minute)) {

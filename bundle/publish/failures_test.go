@@ -16,8 +16,8 @@ import (
 
 var errAgain = errors.New("not yet")
 
-// TestMissingPermissions checks that each permission in the shipped role is required, and that the error names the missing
-// one. The list verb is not tested: this API server streams the initial objects over the watch.
+// TestMissingPermissions checks that each permission in the shipped role is required, and that the error names the
+// missing one. The list verb is not tested: this API server streams the initial objects over the watch.
 func TestMissingPermissions(t *testing.T) {
 	t.Parallel()
 	const (

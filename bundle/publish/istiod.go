@@ -33,7 +33,8 @@ type istiod struct {
 }
 
 func (p *Settings) openIstio(e Env, crls *CRLSource) *Istio {
-	limits.DeclareCapacity(e.Metrics, "istio_crl_bytes", func() (used, limit int64) { return crls.size.Load(), maxCRLText })
+	limits.DeclareCapacity(e.Metrics, "istio_crl_bytes",
+		func() (used, limit int64) { return crls.size.Load(), maxCRLText })
 	// Even with short workload certificates, a renewal must reach istiod well before the previous one expires.
 	lifetime := max(min(e.MaxTTL, ca.DefaultMaxTTL), 10*p.hint)
 	d := &istiod{env: e, config: p.istio, profile: ca.IstiodProfile(lifetime), name: "istiod", crls: crls}

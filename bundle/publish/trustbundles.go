@@ -49,8 +49,9 @@ type found struct {
 
 func newBundles(p *Writer) *bundles {
 	return &bundles{
-		p: p, found: map[string]*found{}, told: map[string]int{}, contests: map[string]*contest{Live: {}, Canary: {}}, wake: make(chan struct{}, 1),
-		err: fmt.Errorf("%s: %w", trustBundles, kube.ErrNotListed),
+		p: p, found: map[string]*found{}, told: map[string]int{}, contests: map[string]*contest{Live: {}, Canary: {}},
+		wake: make(chan struct{}, 1),
+		err:  fmt.Errorf("%s: %w", trustBundles, kube.ErrNotListed),
 	}
 }
 
@@ -142,7 +143,8 @@ func (b *bundles) watch(version string) *kube.Watch {
 		notify.Wake(b.wake)
 	}
 	w := &kube.Watch{
-		Client: b.client, Scheme: b.p.scheme, Resource: trustBundles, Fields: "metadata.name=" + BundleName(b.p.config.Signer, version), Logger: b.p.config.Logger,
+		Client: b.client, Scheme: b.p.scheme, Resource: trustBundles,
+		Fields: "metadata.name=" + BundleName(b.p.config.Signer, version), Logger: b.p.config.Logger,
 		Object: &certificatesv1.ClusterTrustBundle{}, List: func() runtime.Object { return &certificatesv1.ClusterTrustBundleList{} },
 		Put: func(o runtime.Object) { set(b.read(o)) }, Drop: func(runtime.Object) { set(nil) },
 		Replace: func(all []runtime.Object) { // in one step: one that is missing is made at once, before the canary's time is over
@@ -210,7 +212,8 @@ func (b *bundles) step(ctx context.Context) error {
 		if !next.Canary {
 			next.Since = canary.Since
 		}
-		errs = append(errs, b.write(ctx, Canary, want.Roots, canary, map[string]string{SinceAnnotation: next.Since.Format(time.RFC3339)}))
+		errs = append(errs, b.write(ctx, Canary, want.Roots, canary,
+			map[string]string{SinceAnnotation: next.Since.Format(time.RFC3339)}))
 	}
 	switch {
 	case next.Live, live.edited && live.Roots != want.Roots: // the old roots are unused: skip the canary
@@ -287,7 +290,8 @@ func (b *bundles) unpublished(want Contents) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if live := b.get(Live); live.Roots != want.Roots {
-		return []string{fmt.Sprintf("ClusterTrustBundle %s does not have the new roots yet", BundleName(b.p.config.Signer, Live))}
+		return []string{fmt.Sprintf("ClusterTrustBundle %s does not have the new roots yet",
+			BundleName(b.p.config.Signer, Live))}
 	}
 	return nil
 }

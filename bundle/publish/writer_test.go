@@ -191,8 +191,8 @@ func TestNobodyFights(t *testing.T) {
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one))
 }
 
-// TestForce checks that with WriterConfig.Force, the publisher takes over another manager's ConfigMap and preserves its other
-// keys.
+// TestForce checks that with WriterConfig.Force, the publisher takes over another manager's ConfigMap and preserves its
+// other keys.
 func TestForce(t *testing.T) {
 	t.Parallel()
 	one := newRoot("one")

@@ -81,8 +81,8 @@ func shortID(issuer *x509.Certificate) string {
 	return hex.EncodeToString(sum[:3])
 }
 
-// Evidence returns the value of statusrecord.Evidence.SiblingCRLs. If not all issuers fit, it has the newest, since only those
-// wait to sign.
+// Evidence returns the value of statusrecord.Evidence.SiblingCRLs. If not all issuers fit, it has the newest, since
+// only those wait to sign.
 func (s *Selection) Evidence() string {
 	var ids []string
 	newestFirst := func(a, b *x509.Certificate) int { return b.NotBefore.Compare(a.NotBefore) }

@@ -15,7 +15,8 @@ const (
 )
 
 // StolenRootOrIssuer names both commands, for a text that does not know the CA.
-const StolenRootOrIssuer = "`" + StolenRoot + "`, or under an external root whose own key is safe `" + StolenIssuer + "`"
+const StolenRootOrIssuer = "`" + StolenRoot + "`, or under an external root whose own key is safe `" +
+	StolenIssuer + "`"
 
 // StopCopy begins the remedy for two CAs that report under one name.
 const StopCopy = "Stop the copy. For a restore drill, block the copy's route to the parent. If nobody started a " +

@@ -124,8 +124,8 @@ func (l *Log) AppendAll(records []Record) error {
 	return b.err
 }
 
-// AppendAsync queues a record for the next commit and does not wait. A crash of the process before that commit loses it, so
-// it is for results only, whose intent is durable.
+// AppendAsync queues a record for the next commit and does not wait. A crash of the process before that commit loses
+// it, so it is for results only, whose intent is durable.
 func (l *Log) AppendAsync(r Record) error {
 	_, err := l.add([]Record{r}, false)
 	return err
@@ -372,8 +372,8 @@ func (l *Log) Reopen() {
 	}
 }
 
-// Close commits pending records and closes the file; later calls of Append and AppendAsync fail. It returns the error of the
-// last commit, which may have had no waiter.
+// Close commits pending records and closes the file; later calls of Append and AppendAsync fail. It returns the error
+// of the last commit, which may have had no waiter.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if !l.closed {

@@ -20,8 +20,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// checkConsistent checks the state after a fault. The stored document must be the confirmed version (least) or its direct
-// successor, a server must start and issue from it, and the audit log must record the active issuer.
+// checkConsistent checks the state after a fault. The stored document must be the confirmed version (least) or its
+// direct successor, a server must start and issue from it, and the audit log must record the active issuer.
 func checkConsistent(t *testing.T, name, dir string, c Config, least uint64, before []byte) {
 	t.Helper()
 	data, version, err := c.Store.Load(t.Context())

@@ -234,7 +234,8 @@ func load(ctx context.Context, c Config) (*Manager, error) {
 	}
 	var err error
 	a.Replica, err = replica.Open(ctx, replica.Config{
-		Name: c.name(), Domain: c.Domain, Store: c.Store, Sealer: c.Sealer, Logger: c.Logger, Log: c.Log, MarkFile: c.MarkFile,
+		Name: c.name(), Domain: c.Domain, Store: c.Store, Sealer: c.Sealer, Logger: c.Logger, Log: c.Log,
+		MarkFile: c.MarkFile,
 		Issuance: c.IssuanceLog, MaxTTL: MaxTTL(c.Profiles), Idle: c.Idle,
 	})
 	if err != nil {

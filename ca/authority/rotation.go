@@ -14,8 +14,8 @@ import (
 
 // This file has the Manager's part of a rotation. Package rotate/phases decides the next step.
 
-// Staged declares that package rotate/controller rotates the issuers by policy. Otherwise Run renews them at half of their
-// lifetime. Call it before Run.
+// Staged declares that package rotate/controller rotates the issuers by policy. Otherwise Run renews them at half of
+// their lifetime. Call it before Run.
 func (a *Manager) Staged() { a.staged = true }
 
 // stateOf returns the document's state for this CA, never nil. Callers must not change it.

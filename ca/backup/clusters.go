@@ -11,7 +11,8 @@ import (
 
 // This file has the rules for downstream CAs.
 
-// keepDownstreamIssuers keeps the issuers of the downstream CAs that do not follow this one, so that a rotation waits for them.
+// keepDownstreamIssuers keeps the issuers of the downstream CAs that do not follow this one, so that a rotation waits
+// for them.
 func keepDownstreamIssuers(p *pair) {
 	if !p.related || p.relation.Precedes() { // an admin has forgotten those that the backup lacks
 		return
@@ -27,7 +28,8 @@ func keepDownstreamIssuers(p *pair) {
 	}
 }
 
-// keepFollowers is like keepDownstreamIssuers for the servers that follow. keepJoins adds the clusters that an admin has added.
+// keepFollowers is like keepDownstreamIssuers for the servers that follow. keepJoins adds the clusters that an admin
+// has added.
 func keepFollowers(p *pair) {
 	if !p.related || p.relation.Precedes() {
 		return

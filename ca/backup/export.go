@@ -78,8 +78,8 @@ func OpenExport(data []byte, s *keys.Sealer) (*document.Export, *document.Docume
 	return document.OpenExport(data, s)
 }
 
-// UnverifiedDocument returns the document of an export without authenticating it, so it needs no sealing key. Anyone may
-// have written the result: it can be a reason to refuse, but must never be trusted.
+// UnverifiedDocument returns the document of an export without authenticating it, so it needs no sealing key. Anyone
+// may have written the result: it can be a reason to refuse, but must never be trusted.
 func UnverifiedDocument(data []byte) (*document.Document, error) {
 	data, err := decode(data)
 	if err != nil {

@@ -135,8 +135,8 @@ func (a *Authority) DomainOf(current trust.Domain) trust.Domain {
 	return domainOr(a.Domain, current)
 }
 
-// Lifetime returns when an authority became usable, and its lifetime from then on. It excludes the backdate, which could
-// use up half of a short lifetime.
+// Lifetime returns when an authority became usable, and its lifetime from then on. It excludes the backdate, which
+// could use up half of a short lifetime.
 func (a *Authority) Lifetime() (begin time.Time, lifetime time.Duration, _ error) {
 	cert, err := a.X509()
 	if err != nil {
@@ -148,7 +148,8 @@ func (a *Authority) Lifetime() (begin time.Time, lifetime time.Duration, _ error
 	return begin, cert.NotAfter.Sub(begin), nil
 }
 
-// Expired reports whether the authority's certificate or an intermediate has expired. It does not check an issuer's root.
+// Expired reports whether the authority's certificate or an intermediate has expired. It does not check an issuer's
+// root.
 func (a *Authority) Expired(now time.Time) bool {
 	chain, err := a.Path()
 	return err == nil && slices.ContainsFunc(chain, func(c *x509.Certificate) bool { return now.After(c.NotAfter) })

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestNote checks that RecordDownstream keeps one entry per downstream CA and root, never shortens an entry, adds an
+// TestRecordDownstream checks that RecordDownstream keeps one entry per downstream CA and root, never shortens an entry, adds an
 // hour of slack to avoid frequent writes, and drops expired entries.
 func TestRecordDownstream(t *testing.T) {
 	now := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)

@@ -47,8 +47,8 @@ func (d *Document) retire(td trust.Domain) error {
 	return nil
 }
 
-// DropExpiredIssuers keeps the document small. It removes retired issuers that have expired, and the keys of those whose
-// leaves must have expired under any profile.
+// DropExpiredIssuers keeps the document small. It removes retired issuers that have expired, and the keys of those
+// whose leaves must have expired under any profile.
 func (d *Document) DropExpiredIssuers(td trust.Domain, now time.Time) {
 	state := d.State(td)
 	kept := state.Authorities[:0]

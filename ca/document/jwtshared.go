@@ -108,8 +108,8 @@ func (s *DomainState) TaintClusterJWTKeys() {
 	}
 }
 
-// recordSharedJWTKeys completes a change of before, which may be nil. It removes the keys that the fleet no longer takes,
-// records the versions that the clusters must confirm, and raises the sequence of the bundles.
+// recordSharedJWTKeys completes a change of before, which may be nil. It removes the keys that the fleet no longer
+// takes, records the versions that the clusters must confirm, and raises the sequence of the bundles.
 func (s *DomainState) recordSharedJWTKeys(before *DomainState, version uint64) {
 	if before == nil {
 		return

@@ -26,7 +26,8 @@ type Theft struct {
 	IssuerKey string `json:"issuerKey,omitempty"`
 }
 
-// RecordTheft records that the key of a kind is stolen under the old root of r. A repeated declaration adds to the record.
+// RecordTheft records that the key of a kind is stolen under the old root of r. A repeated declaration adds to the
+// record.
 func (d *Document) RecordTheft(td trust.Domain, r *Rotation, stolen AuthorityKind) {
 	s := d.Of(td)
 	root := s.Get(KindRoot, r.FromRoot)

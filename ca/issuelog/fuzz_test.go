@@ -149,8 +149,8 @@ func FuzzJournal(f *testing.F) {
 	})
 }
 
-// FuzzDirectory changes a file of a log. A change that a checkpoint covers is detected. If a server still opens the log,
-// it extends the saved checkpoint, and the result verifies.
+// FuzzDirectory changes a file of a log. A change that a checkpoint covers is detected. If a server still opens the
+// log, it extends the saved checkpoint, and the result verifies.
 func FuzzDirectory(f *testing.F) {
 	dir := f.TempDir()
 	c := faultConfig(dir)

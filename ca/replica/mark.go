@@ -226,8 +226,8 @@ func (h *Replica) markText(version, tainted uint64) []byte {
 	return fmt.Appendf(nil, "chancery document mark v2\n%s\n%d\n%d\n", h.config.Domain, version, tainted)
 }
 
-// HighWaterMark returns the authenticated mark of the current document, which agents present to their next server. tainted is
-// the version that last tainted an authority, or 0.
+// HighWaterMark returns the authenticated mark of the current document, which agents present to their next server.
+// tainted is the version that last tainted an authority, or 0.
 func (h *Replica) HighWaterMark() (version, tainted uint64, mac []byte) {
 	d := h.Document()
 	m := h.stamp.Load()
@@ -247,8 +247,8 @@ type stamp struct {
 	mac              []byte
 }
 
-// CheckHighWaterMark processes a mark from an agent, and returns an error if it is not authentic. A newer version triggers a
-// reload; see MaySign.
+// CheckHighWaterMark processes a mark from an agent, and returns an error if it is not authentic. A newer version
+// triggers a reload; see MaySign.
 func (h *Replica) CheckHighWaterMark(version, tainted uint64, mac []byte) error {
 	if !h.config.Sealer.CheckMAC(h.markText(version, tainted), mac) {
 		return fmt.Errorf("the high-water mark for document version %d was not created with this sealing key", version)

@@ -354,8 +354,8 @@ func (h *Replica) change(ctx context.Context, quiet bool, f func(next *document.
 	}
 }
 
-// Change is like Replica.Change without a Replica. It checks no high-water mark and registers no replica. It never raises the
-// stored format, because it cannot write an audit record.
+// Change is like Replica.Change without a Replica. It checks no high-water mark and registers no replica. It never
+// raises the stored format, because it cannot write an audit record.
 func Change(ctx context.Context, st store.Store, s *keys.Sealer, f func(next *document.Document) error) error {
 	return Config{Store: st, Sealer: s}.change(ctx, f)
 }

@@ -180,8 +180,8 @@ func TestAScanFindsACertificateUntilItsGraceEnds(t *testing.T) {
 	}
 }
 
-// TestFoundAsAnotherExpires checks that a newly found certificate is listed even if another one expires from the list in
-// the same refresh.
+// TestFoundAsAnotherExpires checks that a newly found certificate is listed even if another one expires from the list
+// in the same refresh.
 func TestFoundAsAnotherExpires(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	first := w.issue(web, "n1")

@@ -19,8 +19,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestD2WhatAStatusRecordListedIsWaitedFor checks that a replica that starts while another's status record is missing publishes
-// no CRLs until missingCRLTimeout, so that agents keep theirs. It then publishes, and reports the missing log.
+// TestD2WhatAStatusRecordListedIsWaitedFor checks that a replica that starts while another's status record is missing
+// publishes no CRLs until missingCRLTimeout, so that agents keep theirs. It then publishes, and reports the missing
+// log.
 func TestD2WhatAStatusRecordListedIsWaitedFor(t *testing.T) {
 	f := newFleet(t, "a", "b")
 	b1 := f.replicas["b"].issue(web, "n1")

@@ -18,8 +18,8 @@ import (
 // megabytes to every agent.
 const refillEvery = 10 * time.Minute
 
-// inFairOrder returns the certificates in an order of which every prefix is a fair selection: one of each revocation and
-// identity in each round, and of each those that expire last first. It reorders its argument.
+// inFairOrder returns the certificates in an order of which every prefix is a fair selection: one of each revocation
+// and identity in each round, and of each those that expire last first. It reorders its argument.
 func inFairOrder(all []Certificate) []Certificate {
 	slices.SortFunc(all, func(a, b Certificate) int {
 		if c := cmp.Or(cmp.Compare(a.Revocation, b.Revocation), cmp.Compare(a.SPIFFEID, b.SPIFFEID),
@@ -110,8 +110,8 @@ func (m *Manager) quota(doc *document.Document) int {
 	return left / (len(others) + 1)
 }
 
-// sharedRevoked returns as much of found as fits into the quota and the status record. It requires status records. Caller
-// holds mu.
+// sharedRevoked returns as much of found as fits into the quota and the status record. It requires status records.
+// Caller holds mu.
 func (m *Manager) sharedRevoked(doc *document.Document) *statusrecord.Shared {
 	quota := m.quota(doc)
 	if m.own.shared != nil && len(m.own.shared.Revoked) <= quota {

@@ -56,7 +56,8 @@ func (m *Manager) rootCRLs(
 		if r.nextUpdate.After(m.at.Until) && r.number != m.at.Number { // it may be dated in the future
 			r.signed = signed{}
 		}
-		due := r.number != m.at.Number && r.nextUpdate.Before(cert.NotAfter) && r.nextUpdate.Sub(now) < m.at.Until.Sub(m.at.Time)/2
+		due := r.number != m.at.Number && r.nextUpdate.Before(cert.NotAfter) &&
+			r.nextUpdate.Sub(now) < m.at.Until.Sub(m.at.Time)/2
 		if due && r.attempt == nil && now.Sub(r.failed) >= reviewEvery {
 			r.attempt = m.signRoot(ctx, doc, a.ID)
 			r.slow = r.slow || !r.attempt.wait(ctx, m.rootWait)

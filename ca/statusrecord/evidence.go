@@ -31,8 +31,8 @@ type Evidence struct {
 	// Settled lists, in order, consumers that other replicas report as behind and that have since reached the goal
 	// here.
 	Settled []uint64
-	// MaxNotAfter is an upper bound, announced in advance, on the NotAfter of every certificate that this process signs. Once
-	// the process is gone, it blocks any goal other than Goal until that time.
+	// MaxNotAfter is an upper bound, announced in advance, on the NotAfter of every certificate that this process signs.
+	// Once the process is gone, it blocks any goal other than Goal until that time.
 	MaxNotAfter time.Time
 	// Lost is until when unknown consumers may be behind: those of a previous process of this replica, or those that
 	// did not fit in the sets. It also applies while the replica is alive. It is zero if the sets are complete.
@@ -132,7 +132,8 @@ func (e *Evidence) sameLaggards(o *Evidence) bool {
 			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
 }
 
-// EvidenceLimit returns how many consumers fit into Behind and into Settled, beside this replica's revoked certificates.
+// EvidenceLimit returns how many consumers fit into Behind and into Settled, beside this replica's revoked
+// certificates.
 func (b *Store) EvidenceLimit() (behind, settled int) {
 	half := max(0, b.Limit()-b.Mine().sharedBytes-MaxSample*(12+MaxName+MaxWhy)) / 2
 	return min(MaxBehind, half/14), min(MaxBehind, half/8)

@@ -19,8 +19,8 @@ import (
 
 // Limits on a record.
 const (
-	// MaxRevoked limits the revoked certificates. That many from one log fit in store.MaxStatusRecord bytes; some stores hold
-	// less.
+	// MaxRevoked limits the revoked certificates. That many from one log fit in store.MaxStatusRecord bytes; some stores
+	// hold less.
 	MaxRevoked = 50_000
 	// MaxCheckpoint is the largest checkpoint that agents read, in bytes.
 	MaxCheckpoint = 4 << 10
@@ -59,8 +59,8 @@ func (n *Record) Stopped() bool { return n.Evidence.stopped != "" }
 // quiet is how long a replica must be unseen to count as stopped: the heartbeat interval plus a margin.
 const quiet = HeartbeatInterval + 30*time.Second
 
-// RunsFor returns how much longer the replica counts as running if it writes no other record, or 0 if it does not. A record
-// from the far future has an unknown age, like one from a slow clock, and does not count.
+// RunsFor returns how much longer the replica counts as running if it writes no other record, or 0 if it does not. A
+// record from the far future has an unknown age, like one from a slow clock, and does not count.
 func (n *Record) RunsFor(now time.Time) time.Duration {
 	age := now.Sub(n.Seen)
 	if n.Stopped() || age.Abs() >= quiet {

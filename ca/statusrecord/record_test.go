@@ -129,8 +129,8 @@ func TestRecordHasRoomForALog(t *testing.T) {
 	}
 }
 
-// TestStatusRecordThatIsTooSmall checks that fitInto counts the certificates that do not fit, drops duplicates, and returns a
-// list that encodes within the size limit.
+// TestStatusRecordThatIsTooSmall checks that fitInto counts the certificates that do not fit, drops duplicates, and
+// returns a list that encodes within the size limit.
 func TestStatusRecordThatIsTooSmall(t *testing.T) {
 	s := newSealer(t)
 	wide := many(MaxRevoked, MaxRevoked) // a revocation for each

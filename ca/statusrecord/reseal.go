@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// Reseal prepares the records for the removal of all sealing keys but the primary one. It rewrites the records of replicas
-// that are not in live, and fails if a live replica still uses another key.
+// Reseal prepares the records for the removal of all sealing keys but the primary one. It rewrites the records of
+// replicas that are not in live, and fails if a live replica still uses another key.
 func (b *Store) Reseal(ctx context.Context, live []string) error {
 	b.mu.Lock()
 	ready := b.ready

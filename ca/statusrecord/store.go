@@ -28,7 +28,8 @@ import (
 )
 
 const (
-	// HeartbeatInterval is the heartbeat interval: how often an unchanged record is rewritten to show that its replica is alive.
+	// HeartbeatInterval is the heartbeat interval: how often an unchanged record is rewritten to show that its replica is
+	// alive.
 	HeartbeatInterval = time.Minute
 	// writeEvery is the minimum time between writes.
 	writeEvery = time.Second
@@ -120,8 +121,8 @@ func Open(c Config) *Store {
 func (b *Store) Replica() string { return b.config.Replica }
 
 // Own changes this replica's record, which is written soon. Nothing is written before the first call, because the
-// previous process's record knows more until then. change must not retain the record or later modify what it puts there.
-// The Store sets Instance, Sequence and Seen.
+// previous process's record knows more until then. change must not retain the record or later modify what it puts
+// there. The Store sets Instance, Sequence and Seen.
 func (b *Store) Own(change func(*Record)) {
 	b.mu.Lock()
 	before := b.own
@@ -158,8 +159,8 @@ func (b *Store) Hurry() {
 	notify.Wake(b.wake)
 }
 
-// Announced returns the stored Evidence.MaxNotAfter in Unix seconds, or 0 before the first write. It is cheap enough to call
-// for every certificate.
+// Announced returns the stored Evidence.MaxNotAfter in Unix seconds, or 0 before the first write. It is cheap enough to
+// call for every certificate.
 func (b *Store) Announced() int64 { return b.announced.Load() }
 
 // Former returns the record of this replica's previous process, or nil. known is false until the store has been read.
@@ -194,8 +195,8 @@ func (b *Store) Mine() Record {
 	return b.own
 }
 
-// Others returns the last valid record of each other replica, sorted by name. Notes that are missing from the store stay
-// until Keep drops them. Callers must not change them.
+// Others returns the last valid record of each other replica, sorted by name. Notes that are missing from the store
+// stay until Keep drops them. Callers must not change them.
 func (b *Store) Others() []Record {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -307,7 +308,8 @@ func HeirName(replica string, logID uint32) string {
 	return replica[:min(len(replica), store.MaxName-len(id))] + id
 }
 
-// remember loads the previous process's record, once. Its evidence applies until SetEvidence replaces it. Caller holds mu.
+// remember loads the previous process's record, once. Its evidence applies until SetEvidence replaces it. Caller holds
+// mu.
 func (b *Store) remember(raw []byte) {
 	if b.looked {
 		return
@@ -463,8 +465,8 @@ func (b *Store) adopt(name string, o *other, raw []byte) {
 	}
 }
 
-// checkOwn checks the stored record under this replica's name. A newer one from another process means that two share the
-// name; an older one is from the previous run. It reports whether Err changes. Caller holds mu.
+// checkOwn checks the stored record under this replica's name. A newer one from another process means that two share
+// the name; an older one is from the previous run. It reports whether Err changes. Caller holds mu.
 func (b *Store) checkOwn(raw []byte) bool {
 	if b.stored == nil || bytes.Equal(raw, b.raw) {
 		return false

@@ -114,8 +114,8 @@ func (y *yard) run(b *Store) (stop func()) {
 // sleep advances simulated time and waits until all goroutines are blocked.
 func sleep(d time.Duration) { time.Sleep(d); synctest.Wait() }
 
-// TestD13RecordsReachAll checks that a change to one replica's status record reaches the other replicas within a second,
-// and signals Changed.
+// TestD13RecordsReachAll checks that a change to one replica's status record reaches the other replicas within a
+// second, and signals Changed.
 func TestD13RecordsReachAll(t *testing.T) {
 	inYard(t, func(y *yard) {
 		boards := []*Store{y.open("a"), y.open("b"), y.open("c")}
@@ -357,8 +357,8 @@ func TestD2RecordsOutliveTheirReplica(t *testing.T) {
 	})
 }
 
-// TestUnauthenticatedRecords checks that invalid records under unknown names are reported as rejected only while they are in
-// the store.
+// TestUnauthenticatedRecords checks that invalid records under unknown names are reported as rejected only while they
+// are in the store.
 func TestUnauthenticatedRecords(t *testing.T) {
 	inYard(t, func(y *yard) {
 		b := y.open("b")

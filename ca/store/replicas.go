@@ -204,7 +204,8 @@ func CheckDocument(old, next uint64, data []byte) error {
 	return nil
 }
 
-// CheckStoredStatusRecord validates a stored status record before its bytes are read, given how many were read before it.
+// CheckStoredStatusRecord validates a stored status record before its bytes are read, given how many were read before
+// it.
 func CheckStoredStatusRecord(replica string, size int64, before int) error {
 	if before >= MaxStatusRecords {
 		return fmt.Errorf("more than %d replica status records", MaxStatusRecords)
@@ -215,7 +216,8 @@ func CheckStoredStatusRecord(replica string, size int64, before int) error {
 	return nil
 }
 
-// StatusRecordLimit returns the size limit of one status record in a store: MaxStatusRecord, unless its engine has a lower one.
+// StatusRecordLimit returns the size limit of one status record in a store: MaxStatusRecord, unless its engine has a
+// lower one.
 func StatusRecordLimit(s StatusRecords) int {
 	if less, ok := s.(interface{ StatusRecordLimit() int }); ok {
 		return less.StatusRecordLimit()
@@ -229,7 +231,8 @@ func CheckStatusRecord(replica string, data []byte) error {
 		return fmt.Errorf("replica name: %w", err)
 	}
 	if len(data) > MaxStatusRecord {
-		return fmt.Errorf("status record of replica %s is too large: %d bytes (limit %d)", replica, len(data), MaxStatusRecord)
+		return fmt.Errorf("status record of replica %s is too large: %d bytes (limit %d)", replica, len(data),
+			MaxStatusRecord)
 	}
 	return nil
 }

@@ -85,10 +85,11 @@ type Lease interface {
 
 // StatusRecords stores replica status records: one value per replica, which only that replica writes.
 type StatusRecords interface {
-	// PutStatusRecord stores a replica's status record of at most MaxStatusRecord bytes. It fails if MaxStatusRecords other replicas have one.
+	// PutStatusRecord stores a replica's status record of at most MaxStatusRecord bytes. It fails if MaxStatusRecords
+	// other replicas have one.
 	PutStatusRecord(ctx context.Context, replica string, data []byte) error
-	// StatusRecords returns all status records by replica. It never returns a subset: records that exceed the limits of PutStatusRecord
-	// are an error.
+	// StatusRecords returns all status records by replica. It never returns a subset: records that exceed the limits of
+	// PutStatusRecord are an error.
 	StatusRecords(ctx context.Context) (map[string][]byte, error)
 	// DeleteStatusRecord deletes a status record, if it exists.
 	DeleteStatusRecord(ctx context.Context, replica string) error

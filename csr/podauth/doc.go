@@ -11,8 +11,8 @@
 //	go cluster.Run(ctx)
 //	caller, err := cluster.Authenticate(ctx, token)
 //
-// Package csr/satoken verifies the token itself. This package supplies the keys, requests a TokenReview where configured,
-// and checks the pod on every call.
+// Package csr/satoken verifies the token itself. This package supplies the keys, requests a TokenReview where
+// configured, and checks the pod on every call.
 //
 // A pod is live while it has the token's UID, node and service account, is Pending or Running, and is at most 60 s past
 // its deletion time, the same leeway that the API server gives. For a pod that the watch has not seen, one bounded

@@ -47,7 +47,8 @@ func (w *podWatch) usable(now time.Time) bool {
 
 // verify verifies a token. During an outage the kubelet cannot refresh tokens, so one that was valid when the outage
 // began is accepted after it expires, but only for a pod in the index. The caller still has to check that pod.
-func (c *Cluster) verify(ctx context.Context, tokens *satoken.Verifier, token string, now time.Time) (csr.Caller, error) {
+func (c *Cluster) verify(ctx context.Context, tokens *satoken.Verifier, token string,
+	now time.Time) (csr.Caller, error) {
 	began, outage := c.pods.outage(now)
 	if !outage {
 		return tokens.Verify(ctx, token, now)

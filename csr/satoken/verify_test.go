@@ -76,7 +76,8 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// TestD18Ask checks when Review is called and how its answer is cached. Package csr/podauth tests which tokens are reviewed.
+// TestD18Ask checks when Review is called and how its answer is cached. Package csr/podauth tests which tokens are
+// reviewed.
 func TestD18Ask(t *testing.T) {
 	answer := Answer{Caller: csr.Caller{Namespace: "bar", ServiceAccount: "db"}, Audiences: []string{tokentest.Audience}}
 	for name, tc := range map[string]struct {

@@ -47,7 +47,8 @@ func (k podRequests) decide(ctx context.Context, o runtime.Object) (*Signed, *Re
 	return k.signer.Pod(ctx, Pod{
 		Namespace: p.Namespace, Name: p.Spec.PodName, UID: string(p.Spec.PodUID),
 		ServiceAccount: p.Spec.ServiceAccountName, Node: string(p.Spec.NodeName),
-		Request: p.Spec.StubPKCS10Request, MaxLifetime: lifetime, Annotations: p.Spec.UnverifiedUserAnnotations, Object: p.Name,
+		Request: p.Spec.StubPKCS10Request, MaxLifetime: lifetime, Annotations: p.Spec.UnverifiedUserAnnotations,
+		Object: p.Name,
 	})
 }
 

@@ -156,7 +156,8 @@ func (c *callee) findCallers(e *policy.Effective, own trust.Domain, accounts []a
 	}
 }
 
-// unknownIdentity describes an identity that a policy names, unless a known workload has it or it is only an example of them.
+// unknownIdentity describes an identity that a policy names, unless a known workload has it or it is only an example of
+// them.
 func unknownIdentity(id trust.ID, e *policy.Effective, accounts []account) (s source, ok bool) {
 	domain, path, _ := strings.Cut(strings.TrimPrefix(id.String(), "spiffe://"), "/")
 	local := slices.ContainsFunc(e.Aliases().All(), func(d trust.Domain) bool { return d.String() == domain })

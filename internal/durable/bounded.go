@@ -38,8 +38,8 @@ var (
 	pendingFiles = map[string]*pendingFile{}
 )
 
-// Bounded runs a change of a file after the running one, and in place of any that has yet to start. If the disk hangs, it
-// returns an error and the change happens later; callers for that directory then do not wait at all.
+// Bounded runs a change of a file after the running one, and in place of any that has yet to start. If the disk hangs,
+// it returns an error and the change happens later; callers for that directory then do not wait at all.
 func Bounded(path string, change func() error) error {
 	pendingMu.Lock()
 	defer pendingMu.Unlock()

@@ -23,8 +23,8 @@ var cached struct {
 	read  time.Time
 }
 
-// MemoryLimit returns the lowest memory limit of this process's control group and its visible ancestors, in bytes, or 0 if
-// there is none.
+// MemoryLimit returns the lowest memory limit of this process's control group and its visible ancestors, in bytes, or 0
+// if there is none.
 func MemoryLimit() int64 {
 	cached.Lock()
 	defer cached.Unlock()

@@ -14,7 +14,8 @@ import (
 	"github.com/chancery-project/chancery/internal/limits"
 )
 
-// MemoryInUse returns the memory that no collection can free: the live heap, the stacks and the runtime's own structures.
+// MemoryInUse returns the memory that no collection can free: the live heap, the stacks and the runtime's own
+// structures.
 func MemoryInUse() (bytes int64) {
 	samples := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"},
@@ -30,15 +31,15 @@ func MemoryInUse() (bytes int64) {
 	return bytes
 }
 
-// DeclareMemory reports MemoryInUse against the control group's limit. Resident memory would not do: it includes garbage, which the
-// collector leaves while there is room.
+// DeclareMemory reports MemoryInUse against the control group's limit. Resident memory would not do: it includes
+// garbage, which the collector leaves while there is room.
 func DeclareMemory(reg prometheus.Registerer) {
 	limits.DeclareCapacity(reg, "memory_bytes", func() (used, limit int64) { return MemoryInUse(), MemoryLimit() })
 }
 
-// softLimit returns Go's limit within that of the control group. It leaves a quarter for what Go does not count, such as
-// socket buffers and files that are being written. A process that needs more gets most of that quarter too, because the
-// collector would otherwise run without pause.
+// softLimit returns Go's limit within that of the control group. It leaves a quarter for what Go does not count, such
+// as socket buffers and files that are being written. A process that needs more gets most of that quarter too, because
+// the collector would otherwise run without pause.
 func softLimit(limit, inUse int64) int64 {
 	if limit == 0 {
 		return math.MaxInt64
@@ -46,8 +47,8 @@ func softLimit(limit, inUse int64) int64 {
 	return min(max(limit/4*3, inUse/4*5), limit/10*9)
 }
 
-// KeepMemoryLimit adjusts Go's soft memory limit to the control group's after each collection, until ctx is canceled. It keeps a
-// GOMEMLIMIT. own, which may be nil, is called each time in any case, and may ask for a lower limit.
+// KeepMemoryLimit adjusts Go's soft memory limit to the control group's after each collection, until ctx is canceled.
+// It keeps a GOMEMLIMIT. own, which may be nil, is called each time in any case, and may ask for a lower limit.
 func KeepMemoryLimit(ctx context.Context, own func() int64) {
 	adjust := os.Getenv("GOMEMLIMIT") == ""
 	if adjust {

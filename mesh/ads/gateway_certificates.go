@@ -94,8 +94,8 @@ func (p *GatewayCertificate) CheckPeriod(name string) error {
 	return pki.CheckPeriod(name, p.leaf.NotBefore, p.leaf.NotAfter, time.Now())
 }
 
-// CertificateWatcher passes the valid certificates that appear in some directories on to Envoy. From a directory's first on, Envoy
-// no longer watches it.
+// CertificateWatcher passes the valid certificates that appear in some directories on to Envoy. From a directory's
+// first on, Envoy no longer watches it.
 type CertificateWatcher struct {
 	// Sources has the file for each of Dirs. It gets Mode, and contains the key.
 	Dirs, Sources []string

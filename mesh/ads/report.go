@@ -16,8 +16,8 @@ import (
 )
 
 // reportEvery is how often a proxy reports each open inbound TCP connection and HTTP request to the agent, which closes
-// those that the policies now deny; see mesh/ecds. One report can be lost, and the next is still within 30 s of a change.
-// Tests shorten it.
+// those that the policies now deny; see mesh/ecds. One report can be lost, and the next is still within 30 s of a
+// change. Tests shorten it.
 var reportEvery = 10 * time.Second
 
 // reportBuffer is the size of the unsent reports above which Envoy drops those of requests. Clients choose the time and

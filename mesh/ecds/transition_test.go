@@ -258,8 +258,8 @@ func TestTransitionOfDeny(t *testing.T) {
 	eq(t, "and back", strings.Join(seen, ", "), "1 1, 1 0")
 }
 
-// TestTransitionOfRejected checks that a proxy that rejects the new ALLOW filter keeps its old DENY rules until it accepts
-// a later update, and that its other filter chains are not blocked.
+// TestTransitionOfRejected checks that a proxy that rejects the new ALLOW filter keeps its old DENY rules until it
+// accepts a later update, and that its other filter chains are not blocked.
 func TestTransitionOfRejected(t *testing.T) {
 	for _, chain := range [][]string{httpChain, append(slices.Clone(httpChain), envoy.TCPDeny, envoy.TCPAllow, envoy.HTTPDeny+"@8080", envoy.HTTPAllow+"@8080")} {
 		m := newModel(t, rand.New(rand.NewPCG(1, 1)), chain)
@@ -459,8 +459,8 @@ func TestTransitionWaitsForNames(t *testing.T) {
 	})
 }
 
-// TestTransitionOfTokens checks that all requests are temporarily denied when a transition both enables JWT verification
-// and changes rules that read claims.
+// TestTransitionOfTokens checks that all requests are temporarily denied when a transition both enables JWT
+// verification and changes rules that read claims.
 func TestTransitionOfTokens(t *testing.T) {
 	reads := func(generation uint64, action string) *policy.Set {
 		s := setOf(generation, action+" a")

@@ -117,7 +117,8 @@ func TestDeniesWhatItCannotRead(t *testing.T) {
 	}
 }
 
-// TestTells checks that the body of a denial gives the reason only if Config.WrapCallback is set, and never contains the token.
+// TestTells checks that the body of a denial gives the reason only if Config.WrapCallback is set, and never contains
+// the token.
 func TestTells(t *testing.T) {
 	s := newSigner(t)
 	tokens := tokensOf(t, s)

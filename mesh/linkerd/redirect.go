@@ -23,8 +23,8 @@ import (
 const (
 	// RedirectPath is the URL path that the API server calls.
 	RedirectPath = "/linkerd"
-	// RedirectConfiguration names the MutatingWebhookConfiguration. An API server calls them in the order of their names, and
-	// this one has to follow linkerd-proxy-injector-webhook-config.
+	// RedirectConfiguration names the MutatingWebhookConfiguration. An API server calls them in the order of their names,
+	// and this one has to follow linkerd-proxy-injector-webhook-config.
 	RedirectConfiguration = "linkerd-via-chancery"
 	// replacedLabel marks the Deployment linkerd-identity as one that stays stopped.
 	replacedLabel = "chancery.dev/replaced"

@@ -89,9 +89,9 @@ func (c *testCluster) allow(rules int) {
 	c.must(err)
 }
 
-// TestPermissions checks three levels of RBAC permissions. With none, no policies are served and the missing permissions are
-// reported. With read access, policies are watched and failed status writes are reported. With the rules of
-// deploy/kubernetes/policy/rbac.yaml, statuses are written.
+// TestPermissions checks three levels of RBAC permissions. With none, no policies are served and the missing
+// permissions are reported. With read access, policies are watched and failed status writes are reported. With the
+// rules of deploy/kubernetes/policy/rbac.yaml, statuses are written.
 func TestPermissions(t *testing.T) {
 	c := newCluster(t)
 	authzs := c.dynamic.Resource(schema.GroupVersionResource{Group: "security.istio.io", Version: "v1", Resource: "authorizationpolicies"}).Namespace("default")

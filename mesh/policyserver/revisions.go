@@ -11,9 +11,9 @@ import (
 	"github.com/chancery-project/chancery/sync/hub"
 )
 
-// ResourceVersions tracks the last resourceVersion applied for each cluster and Ref.GroupKind, by which agents recognize stale
-// updates. Non-numeric versions are ignored. The zero value is ready for use. After the calls to AddCluster, its methods
-// are safe for concurrent use.
+// ResourceVersions tracks the last resourceVersion applied for each cluster and Ref.GroupKind, by which agents
+// recognize stale updates. Non-numeric versions are ignored. The zero value is ready for use. After the calls to
+// AddCluster, its methods are safe for concurrent use.
 type ResourceVersions struct {
 	failing map[string]func() []string // by cluster: kinds whose watch is failing
 	names   []string                   // in the order of the config

@@ -12,8 +12,8 @@ import (
 
 func nothing() {}
 
-// TestRevisions checks that ResourceVersions keeps the highest resource version per cluster and kind, except that a relist can
-// lower it. An invalid version is ignored in a watch event, and clears the entry in a relist.
+// TestRevisions checks that ResourceVersions keeps the highest resource version per cluster and kind, except that a
+// relist can lower it. An invalid version is ignored in a watch event, and clears the entry in a relist.
 func TestRevisions(t *testing.T) {
 	var b ResourceVersions
 	failing := []string{"K"}

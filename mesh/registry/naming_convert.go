@@ -17,7 +17,8 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-// customObject is an object of a CustomResourceDefinition. Its spec is read by itself, so that a bad one does not spoil the list.
+// customObject is an object of a CustomResourceDefinition. Its spec is read by itself, so that a bad one does not spoil
+// the list.
 type customObject struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`

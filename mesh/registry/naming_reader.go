@@ -32,17 +32,19 @@ type NamingConfig struct {
 	HTTP    *http.Client
 	Cluster *naming.Cluster
 	Logger  *slog.Logger
-	// Pods is the server's watch of the cluster's pods, whose view has the other kinds. If it is nil, the NamingReader has its
-	// own, from REST and HTTP.
+	// Pods is the server's watch of the cluster's pods, whose view has the other kinds. If it is nil, the NamingReader has
+	// its own, from REST and HTTP.
 	Pods *podwatch.Watch
 }
 
 // watchedForNaming are those besides pods.
 var watchedForNaming = map[naming.Kind]*kube.Kind{
-	naming.KindService:  kube.Services,
-	naming.KindSlice:    kube.Slices,
-	naming.KindEntry:    kube.JSONKind[customObject]("networking.istio.io", "ServiceEntry", "serviceentries", "v1", "v1beta1"),
-	naming.KindWorkload: kube.JSONKind[customObject]("networking.istio.io", "WorkloadEntry", "workloadentries", "v1", "v1beta1"),
+	naming.KindService: kube.Services,
+	naming.KindSlice:   kube.Slices,
+	naming.KindEntry: kube.JSONKind[customObject]("networking.istio.io", "ServiceEntry", "serviceentries", "v1",
+		"v1beta1"),
+	naming.KindWorkload: kube.JSONKind[customObject]("networking.istio.io", "WorkloadEntry", "workloadentries", "v1",
+		"v1beta1"),
 }
 
 // NamingReader reads one cluster.

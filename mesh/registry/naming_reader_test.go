@@ -316,8 +316,8 @@ func TestKeepsWhatItKnows(t *testing.T) {
 	}
 }
 
-// TestNothingWithoutPermissions checks that a reader that lacks permissions stays unsynced and names the resources it cannot
-// read, even if only one is missing. The role in deploy/kubernetes/naming/rbac.yaml must be sufficient.
+// TestNothingWithoutPermissions checks that a reader that lacks permissions stays unsynced and names the resources it
+// cannot read, even if only one is missing. The role in deploy/kubernetes/naming/rbac.yaml must be sufficient.
 func TestNothingWithoutPermissions(t *testing.T) {
 	s := apiserver.Start(t, "")
 	_, err := s.Client.CoreV1().ServiceAccounts("default").Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "naming"}}, metav1.CreateOptions{})

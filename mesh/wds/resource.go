@@ -45,9 +45,11 @@ func newResource(typeURL, name string, m proto.Message, salt string) *Resource {
 }
 
 func workloadResource(w *istioworkload.Workload, salt string) *Resource {
-	return newResource(AddressType, w.Uid, &istioworkload.Address{Type: &istioworkload.Address_Workload{Workload: w}}, salt)
+	return newResource(AddressType, w.Uid, &istioworkload.Address{Type: &istioworkload.Address_Workload{Workload: w}},
+		salt)
 }
 
 func serviceResource(s *istioworkload.Service) *Resource {
-	return newResource(AddressType, s.Namespace+"/"+s.Hostname, &istioworkload.Address{Type: &istioworkload.Address_Service{Service: s}}, "")
+	return newResource(AddressType, s.Namespace+"/"+s.Hostname,
+		&istioworkload.Address{Type: &istioworkload.Address_Service{Service: s}}, "")
 }

@@ -122,7 +122,8 @@ func (b *builder) describe(
 			if b.reachable(in.Cluster) && !b.keeps(in.Object, a) {
 				continue
 			}
-			s.Addresses = append(s.Addresses, &istioworkload.NetworkAddress{Network: b.network(in.Cluster), Address: a.AsSlice()})
+			s.Addresses = append(s.Addresses, &istioworkload.NetworkAddress{Network: b.network(in.Cluster),
+				Address: a.AsSlice()})
 		}
 		if len(in.Ports) > manyPorts && len(in.Ports)*len(in.Endpoints) > maxEndpointPorts {
 			b.warn(in.Object, "its endpoints are left out: with more than %d ports, the limit is %d for all endpoints",
@@ -262,7 +263,8 @@ func (b *builder) loadBalancing(in registry.Instance) *istioworkload.LoadBalanci
 	if namespace := b.namespace(in.Object); namespace != nil {
 		distribution = cmp.Or(distribution, namespace.Annotations[annotationDistribution])
 	}
-	zone := []istioworkload.LoadBalancing_Scope{sameNetwork, istioworkload.LoadBalancing_REGION, istioworkload.LoadBalancing_ZONE}
+	zone := []istioworkload.LoadBalancing_Scope{sameNetwork, istioworkload.LoadBalancing_REGION,
+		istioworkload.LoadBalancing_ZONE}
 	switch distribution = strings.ToLower(distribution); {
 	case in.NodeLocal: // nodes of different clusters may have the same name
 		lb.Mode = istioworkload.LoadBalancing_STRICT

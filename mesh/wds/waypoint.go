@@ -296,16 +296,19 @@ func (b *builder) usablePod(u use, limit istioworkload.LoadBalancing_Scope) bool
 
 func byHostname(namespace, host string, port uint32) *istioworkload.GatewayAddress {
 	to := &istioworkload.NamespacedHostname{Namespace: namespace, Hostname: host}
-	return &istioworkload.GatewayAddress{Destination: &istioworkload.GatewayAddress_Hostname{Hostname: to}, HboneMtlsPort: port}
+	return &istioworkload.GatewayAddress{Destination: &istioworkload.GatewayAddress_Hostname{Hostname: to},
+		HboneMtlsPort: port}
 }
 
 func byAddress(network string, ip []byte, port uint32) *istioworkload.GatewayAddress {
 	to := &istioworkload.NetworkAddress{Network: network, Address: ip}
-	return &istioworkload.GatewayAddress{Destination: &istioworkload.GatewayAddress_Address{Address: to}, HboneMtlsPort: port}
+	return &istioworkload.GatewayAddress{Destination: &istioworkload.GatewayAddress_Address{Address: to},
+		HboneMtlsPort: port}
 }
 
 // setWaypoints sets a Service's waypoint and canary.
-func (b *builder) setWaypoints(out *service, s *istioworkload.Service, of []registry.Instance, limit istioworkload.LoadBalancing_Scope) {
+func (b *builder) setWaypoints(out *service, s *istioworkload.Service, of []registry.Instance,
+	limit istioworkload.LoadBalancing_Scope) {
 	o := of[0].Object
 	primary, ok := b.waypointFor(o, forServices)
 	if !ok {

@@ -36,8 +36,9 @@ type Attacher struct {
 // New returns an empty Attacher. Sets are nil until every source is ready, so that "not loaded yet" is never mistaken
 // for "no policies".
 func New(mesh policy.Mesh, sources ...string) *Attacher {
-	a := &Attacher{mesh: withDefaults(mesh), waiting: make(map[string]bool), entries: make(map[policy.Ref]*entry), objectIndex: make(objectIndex),
-		followed: make(map[string]*node), index: newWorkloadIndex()}
+	a := &Attacher{mesh: withDefaults(mesh), waiting: make(map[string]bool), entries: make(map[policy.Ref]*entry),
+		objectIndex: make(objectIndex),
+		followed:    make(map[string]*node), index: newWorkloadIndex()}
 	for _, s := range sources {
 		a.waiting[s] = true
 	}

@@ -5,7 +5,8 @@ package enforcement
 import "github.com/chancery-project/chancery/kube/dataplane"
 
 // Enforcers lists the columns of the table.
-var Enforcers = []dataplane.Enforcer{dataplane.Injected, dataplane.OwnEnvoy, dataplane.Istio, dataplane.Ztunnel, dataplane.Waypoint, dataplane.Linkerd, dataplane.Machine, dataplane.None}
+var Enforcers = []dataplane.Enforcer{dataplane.Injected, dataplane.OwnEnvoy, dataplane.Istio, dataplane.Ztunnel,
+	dataplane.Waypoint, dataplane.Linkerd, dataplane.Machine, dataplane.None}
 
 // names has each enforcer's heading, and the words for one and for several of its workloads.
 var names = map[dataplane.Enforcer][3]string{

@@ -131,8 +131,10 @@ var (
 		Name: "REGISTRY_ONLY", section: outbound, reported: Passthrough.reported,
 		cells: cells{
 			dataplane.Injected: enforced("the server's config must have `mesh.enforceRegistryOnly`"),
-			dataplane.OwnEnvoy: bootstrap, dataplane.Machine: bootstrap, dataplane.Istio: delegated("istiod configures this proxy"),
-			dataplane.Ztunnel: Passthrough.cells[dataplane.Ztunnel], dataplane.Linkerd: Passthrough.cells[dataplane.Linkerd], dataplane.None: noOutbound,
+			dataplane.OwnEnvoy: bootstrap, dataplane.Machine: bootstrap,
+			dataplane.Istio:   delegated("istiod configures this proxy"),
+			dataplane.Ztunnel: Passthrough.cells[dataplane.Ztunnel], dataplane.Linkerd: Passthrough.cells[dataplane.Linkerd],
+			dataplane.None: noOutbound,
 		},
 	}
 	ExternalPermissions = &Restriction{
@@ -140,7 +142,8 @@ var (
 		cells: cells{
 			dataplane.Injected: enforced("the server's config must have `mesh.passthrough: false`"),
 			dataplane.OwnEnvoy: bootstrap, dataplane.Machine: bootstrap,
-			dataplane.Istio: dialsExternal, dataplane.Ztunnel: dialsExternal, dataplane.Linkerd: dialsExternal, dataplane.None: noOutbound,
+			dataplane.Istio: dialsExternal, dataplane.Ztunnel: dialsExternal, dataplane.Linkerd: dialsExternal,
+			dataplane.None: noOutbound,
 		},
 	}
 	dialsExternal = notEnforced("the proxy dials external addresses directly; use an egress and a NetworkPolicy")
@@ -157,7 +160,8 @@ var (
 		Name: "Linkerd's EgressNetworks and routes of Services", section: outbound,
 		reported: "`policy check` and `policy.ignored`. Routes of Services are reported only if they are in files",
 		cells: cells{
-			dataplane.Injected: unread, dataplane.OwnEnvoy: unread, dataplane.Machine: unread, dataplane.Istio: unread, dataplane.Ztunnel: unread, dataplane.None: noOutbound,
+			dataplane.Injected: unread, dataplane.OwnEnvoy: unread, dataplane.Machine: unread, dataplane.Istio: unread,
+			dataplane.Ztunnel: unread, dataplane.None: noOutbound,
 			dataplane.Linkerd: when(ServesLinkerd,
 				notEnforced("Chancery's [outbound policies](../move-in/linkerd.md#outbound-traffic) "+
 					"tell the proxy only each Service's name"),
@@ -184,20 +188,23 @@ var (
 		Name: "mTLS to Envoy or Istio's sidecar", section: outbound, reported: byCall,
 		cells: cells{
 			dataplane.Injected: captured, dataplane.OwnEnvoy: bootstrap, dataplane.Machine: enforced(""),
-			dataplane.Istio: delegated("istiod configures this proxy"), dataplane.Ztunnel: plaintext, dataplane.Linkerd: plaintext, dataplane.None: plaintext,
+			dataplane.Istio: delegated("istiod configures this proxy"), dataplane.Ztunnel: plaintext,
+			dataplane.Linkerd: plaintext, dataplane.None: plaintext,
 		},
 	}
 	MTLSToZtunnel = &Restriction{
 		Name: "mTLS to ztunnel", section: outbound, reported: byCall,
 		cells: cells{
 			dataplane.Injected: plaintext, dataplane.OwnEnvoy: plaintext, dataplane.Machine: plaintext,
-			dataplane.Istio: delegated("istiod configures this proxy"), dataplane.Ztunnel: enforced(""), dataplane.Linkerd: plaintext, dataplane.None: plaintext,
+			dataplane.Istio: delegated("istiod configures this proxy"), dataplane.Ztunnel: enforced(""),
+			dataplane.Linkerd: plaintext, dataplane.None: plaintext,
 		},
 	}
 	MTLSToLinkerd = &Restriction{
 		Name: "mTLS to Linkerd's proxy", section: outbound, reported: byCall,
 		cells: cells{
-			dataplane.Injected: noIdentity, dataplane.OwnEnvoy: noIdentity, dataplane.Machine: noIdentity, dataplane.Istio: noIdentity, dataplane.Ztunnel: noIdentity,
+			dataplane.Injected: noIdentity, dataplane.OwnEnvoy: noIdentity, dataplane.Machine: noIdentity,
+			dataplane.Istio: noIdentity, dataplane.Ztunnel: noIdentity,
 			dataplane.None: noIdentity,
 			dataplane.Linkerd: enforced("calls to a cluster IP use mTLS only if the server may " +
 				"[watch Services](../move-in/linkerd.md#outbound-traffic)"),

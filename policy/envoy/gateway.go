@@ -44,8 +44,8 @@ const (
     "rules": {"action": "DENY", "policies": {%s}}}}]}`
 
 	edgeRemove = `{"removeOnMatch": {"keyMatcher": {"safeRegex": {"regex": %q}}}}`
-	// edgeTrim cuts X-Forwarded-For down to its trusted entries, and takes the port off the first. It leaves a header that is
-	// too short as it is.
+	// edgeTrim cuts X-Forwarded-For down to its trusted entries, and takes the port off the first. It leaves a header that
+	// is too short as it is.
 	edgeTrim = `{"append": {"appendAction": "OVERWRITE_IF_EXISTS", "header": {"key": "x-forwarded-for", "value": %q}}}`
 	// forwardedEntry is printable ASCII without a comma. [^,] would exceed Envoy's limit on the size of an expression.
 	forwardedEntry = `[ -+\--~]*`
@@ -64,7 +64,8 @@ const (
     {"selectExpr": {"operand": {"identExpr": {"name": "source"}}, "field": "port"}}, {"constExpr": {"int64Value": 0}}]}}}`
 )
 
-// AdaptToGateway changes a complete connection manager, if the workload is a gateway. The caller sets the path normalization.
+// AdaptToGateway changes a complete connection manager, if the workload is a gateway. The caller sets the path
+// normalization.
 func AdaptToGateway(m *hcmv3.HttpConnectionManager, e gateway.Edge) {
 	if !e.Gateway {
 		return

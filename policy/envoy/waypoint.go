@@ -31,8 +31,8 @@ const waypointListener = `{
       "rules": {"policies": {"identified": {"permissions": [{"any": true}],
         "principals": [{"filterState": {"key": %[5]q, "stringMatch": {"prefix": "spiffe://"}}}]}}}}}]}}`
 
-// WaypointFilters returns the listener filter that reads the header, and the network filters that must start each chain. They
-// close a connection without an identity.
+// WaypointFilters returns the listener filter that reads the header, and the network filters that must start each
+// chain. They close a connection without an identity.
 func WaypointFilters() (*listenerv3.ListenerFilter, []*listenerv3.Filter) {
 	state := func(key, factory, format string) string {
 		return fmt.Sprintf(`{"objectKey": %q, "factoryKey": %q, "formatString": {"textFormatSource": {"inlineString": %q}}}`,
@@ -41,14 +41,16 @@ func WaypointFilters() (*listenerv3.ListenerFilter, []*listenerv3.Filter) {
 	const source = "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
 	l := new(listenerv3.Listener)
 	if err := protojson.Unmarshal(fmt.Appendf(nil, waypointListener, "type.googleapis.com/envoy.extensions.filters",
-		state(WaypointPeerKey, "envoy.string", "%DYNAMIC_METADATA(ztunnel:peer)%"), state(WaypointSourceKey, "envoy.string", source),
+		state(WaypointPeerKey, "envoy.string", "%DYNAMIC_METADATA(ztunnel:peer)%"),
+		state(WaypointSourceKey, "envoy.string", source),
 		state(addressKey, "envoy.network.ip", source), WaypointPeerKey), l); err != nil {
 		panic("waypoint: " + err.Error()) // the text is constant
 	}
 	return l.ListenerFilters[0], l.DefaultFilterChain.Filters
 }
 
-// adaptToWaypoint makes principals test the caller in the header, where they test a certificate or the connection's source.
+// adaptToWaypoint makes principals test the caller in the header, where they test a certificate or the connection's
+// source.
 func adaptToWaypoint(all ...*rbacv3.Principal) {
 	for _, p := range all {
 		switch id := p.GetIdentifier().(type) {

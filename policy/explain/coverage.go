@@ -26,7 +26,8 @@ func (e Coverage) With(other Coverage) Coverage {
 	return e
 }
 
-// MutualTLSCoverage returns on how many ports the workload requires a client certificate, by its mode or by Linkerd's grants.
+// MutualTLSCoverage returns on how many ports the workload requires a client certificate, by its mode or by Linkerd's
+// grants.
 func MutualTLSCoverage(set *policy.Set) Coverage {
 	return onPorts(set, func(port uint16) bool {
 		mode, _ := set.Peer.At(port)
@@ -36,8 +37,8 @@ func MutualTLSCoverage(set *policy.Set) Coverage {
 	})
 }
 
-// AuthorizationCoverage returns CoversAll if the workload denies what no policy allows, and CoversPart if its policies only deny
-// some requests or restrict some ports.
+// AuthorizationCoverage returns CoversAll if the workload denies what no policy allows, and CoversPart if its policies
+// only deny some requests or restrict some ports.
 func AuthorizationCoverage(set *policy.Set) Coverage {
 	var allows, allowsAll, denies bool
 	for _, a := range set.Authorizations {

@@ -9,8 +9,8 @@ import (
 // This file locates the public conformance inputs and their expected outputs: in CONFORMANCE_DIR, or else in
 // ../shared/conformance relative to the repository root.
 
-// ConformanceDir returns a directory of the inputs. Without them the test is skipped, because they are not part of the repository.
-// It fails if CONFORMANCE_DIR is set and lacks them.
+// ConformanceDir returns a directory of the inputs. Without them the test is skipped, because they are not part of the
+// repository. It fails if CONFORMANCE_DIR is set and lacks them.
 func ConformanceDir(t testing.TB, folder string) string {
 	t.Helper()
 	dir := os.Getenv("CONFORMANCE_DIR")

@@ -176,7 +176,8 @@ func (g *Generator) set(address netip.Addr) *policy.Set {
 	set := &policy.Set{
 		Workload: policy.Workload{Namespace: Namespace, ServiceAccount: "web", Name: "case-" + address.String(), Labels: map[string]string{"app": "web"}},
 		Mesh: policy.Mesh{
-			RootNamespace: "istio-system", TrustDomains: []string{"cluster.local", "old.td"}, Federated: []string{"foreign.td", "cluster.local.evil"}, Paths: policy.PathBase,
+			RootNamespace: "istio-system", TrustDomains: []string{"cluster.local", "old.td"},
+			Federated: []string{"foreign.td", "cluster.local.evil"}, Paths: policy.PathBase,
 			Providers: map[string]policy.Provider{
 				"asks":    {Type: "grpc", Service: "foo/authz.foo.svc.cluster.local", Port: 9000},
 				"other":   {Type: "grpc", Service: "foo/other.foo.svc.cluster.local", Port: 9001},

@@ -16,7 +16,8 @@ type object = map[string]any
 // YAML returns the policies of a set as Istio has them. What no object of Istio's says, such as the mesh, is in comments.
 func YAML(s *policy.Set) (string, error) {
 	var out strings.Builder
-	fmt.Fprintf(&out, "# mesh: trustDomains %v, foreign %v, paths %s, several providers %v\n", s.Mesh.TrustDomains, s.Mesh.Federated, s.Mesh.Paths, s.Mesh.SeveralProviders)
+	fmt.Fprintf(&out, "# mesh: trustDomains %v, foreign %v, paths %s, several providers %v\n", s.Mesh.TrustDomains,
+		s.Mesh.Federated, s.Mesh.Paths, s.Mesh.SeveralProviders)
 	objects := []object{peerAuthentication(s.Peer)}
 	for _, r := range s.Requests {
 		var rules []any

@@ -245,7 +245,8 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		case "pause":
 			return phases.Pause(d, td, actor, now)
 		case "resume":
-			return phases.ResumeDespite(d, td, actor, phases.Evidence{StatusRecords: m.config.StatusRecords()}, c.IgnoreFailures, now)
+			return phases.ResumeDespite(d, td, actor, phases.Evidence{StatusRecords: m.config.StatusRecords()},
+				c.IgnoreFailures, now)
 		case "abort":
 			return phases.Abort(d, td, actor, now)
 		case "rollback":
@@ -253,7 +254,8 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 		case "override":
 			return phases.Override(d, td, document.Override{Gate: c.Gate, Because: c.Because, Actor: actor}, now)
 		case "skip":
-			return phases.Override(d, td, document.Override{Gate: wait.Skip(c.Gate).Gate(), Because: c.Because, Actor: actor}, now)
+			return phases.Override(d, td, document.Override{Gate: wait.Skip(c.Gate).Gate(), Because: c.Because, Actor: actor},
+				now)
 		case "hurry":
 			return hurry(r)
 		case "retire":
@@ -369,7 +371,8 @@ func (m *Manager) dueByPolicy(doc *document.Document, now time.Time) (document.A
 		return "", ""
 	}
 	begin, lifetime, err := issuer.Lifetime()
-	if err == nil && now.Sub(begin) > lifetime/2 && !m.inCooldown(doc, document.KindIssuer, now, min(time.Hour, lifetime/8)) {
+	if err == nil && now.Sub(begin) > lifetime/2 &&
+		!m.inCooldown(doc, document.KindIssuer, now, min(time.Hour, lifetime/8)) {
 		return document.KindIssuer, fmt.Sprintf("issuer %s is past half of its lifetime", issuer.ID)
 	}
 	return "", ""

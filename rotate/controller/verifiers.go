@@ -24,7 +24,9 @@ func (m *Manager) risks(doc *document.Document, needs verifiers.Features, now ti
 		return nil
 	}
 	e := m.evidence()
-	own := slices.IndexFunc(e.StatusRecords, func(n statusrecord.Record) bool { return n.Replica == m.config.Authority.ReplicaName() })
+	own := slices.IndexFunc(e.StatusRecords, func(n statusrecord.Record) bool {
+		return n.Replica == m.config.Authority.ReplicaName()
+	})
 	if own >= 0 && m.config.Verifiers != nil {
 		e.StatusRecords = slices.Clone(e.StatusRecords)
 		e.StatusRecords[own].Evidence.Verifiers = m.config.Verifiers(now)

@@ -142,8 +142,8 @@ func (l *Ledger) Open(identity, remote string) *Stream {
 	return &Stream{ledger: l, identity: identity, remote: remote, opened: time.Now().UnixNano()}
 }
 
-// Report replaces the agent's report. It must have passed Check. A nil report changes nothing: a caller without a consumer
-// table requests its certificates without an agent ID, and so counts as a client.
+// Report replaces the agent's report. It must have passed Check. A nil report changes nothing: a caller without a
+// consumer table requests its certificates without an agent ID, and so counts as a client.
 func (s *Stream) Report(m *chanceryv1.ConsumersState) error {
 	if m == nil {
 		return nil

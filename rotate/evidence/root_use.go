@@ -123,7 +123,8 @@ func (l *Ledger) RootUse(live []document.LogState, now time.Time) statusrecord.R
 	}
 	var u rootUse
 	l.eachVerifier(now, func(_ uint64, e *entry, v verdict) { l.countRootUse(&u, e, v, &target{}, now) })
-	own := statusrecord.Record{Replica: b.Replica(), Seen: now, Evidence: statusrecord.Evidence{Lost: b.Mine().Evidence.Lost}}
+	own := statusrecord.Record{Replica: b.Replica(), Seen: now,
+		Evidence: statusrecord.Evidence{Lost: b.Mine().Evidence.Lost}}
 	u.record(&own.Evidence)
 	return statusrecord.RootUseOf(live, append(slices.Clip(b.Others()), own), now)
 }

@@ -231,8 +231,8 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	return nil
 }
 
-// inheritOnce loads the previous process's evidence, unless it has already. It returns false until statusrecord.Store has read
-// the store. The caller holds mu.
+// inheritOnce loads the previous process's evidence, unless it has already. It returns false until statusrecord.Store
+// has read the store. The caller holds mu.
 func (l *Ledger) inheritOnce() bool {
 	n, known := l.config.StatusRecords.Former()
 	if l.inherited || !known {
@@ -263,7 +263,8 @@ func (l *Ledger) inherit(n *statusrecord.Record) {
 	n = redated(n, l.start)
 	e := &n.Evidence
 	l.previous = previousProcess{
-		goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, maxNotAfter: e.MaxNotAfter, unlisted: e.MaxNotAfter,
+		goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, maxNotAfter: e.MaxNotAfter,
+		unlisted: e.MaxNotAfter,
 		hadFiles: e.HasFiles(wait.FilesPresent),
 	}
 	switch {
@@ -310,9 +311,9 @@ func (l *Ledger) buildEvidence(now time.Time) scanResult {
 	return e
 }
 
-// requestFreshReports requests reports from the agents, unless it did so recently. Only a report that is newer than another
-// replica's listing settles an agent. So while a compromised key is replaced, each replica's first record for a phase
-// allows another request. The caller holds mu.
+// requestFreshReports requests reports from the agents, unless it did so recently. Only a report that is newer than
+// another replica's listing settles an agent. So while a compromised key is replaced, each replica's first record for a
+// phase allows another request. The caller holds mu.
 func (l *Ledger) requestFreshReports(now time.Time) {
 	joined := l.window.lastJoined
 	switch {

@@ -252,7 +252,8 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 // recorded describes a lagging consumer for the status record.
 func (e *entry) recorded(consumer uint64, a *target, v verdict) statusrecord.Laggard {
 	why, reason := e.explain(a, v)
-	return statusrecord.Laggard{Consumer: consumer, Name: e.displayName(), Why: shorten(why, statusrecord.MaxWhy), Reason: reason}
+	return statusrecord.Laggard{Consumer: consumer, Name: e.displayName(), Why: shorten(why, statusrecord.MaxWhy),
+		Reason: reason}
 }
 
 // checkNewAgent stops crediting an agent with the roots of its first SVID if it may be new only to this process. The

@@ -59,10 +59,12 @@ type savedReport struct {
 	Groups    []group  `json:",omitempty"`
 	Held      []savedLeaf
 
-	// MigrationBundles and Keys are always written as true. A stored report without them is from an agent that is not supported.
+	// MigrationBundles and Keys are always written as true. A stored report without them is from an agent that is not
+	// supported.
 	MigrationBundles bool `json:"Kin"`
 	Keys             bool
-	// WithoutTable is only read. It marks an agent without a table, whose certificates last for up to Lifetime seconds after At.
+	// WithoutTable is only read. It marks an agent without a table, whose certificates last for up to Lifetime seconds
+	// after At.
 	WithoutTable bool   `json:"Blind,omitempty"`
 	Lifetime     uint32 `json:"Life,omitempty"`
 }

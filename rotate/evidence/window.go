@@ -70,7 +70,8 @@ func (l *Ledger) withoutSettled(behind []statusrecord.Behind, limit int) []statu
 }
 
 // sampleOf reduces a sample to the listed consumers, and fills it up with other listed ones. The caller holds mu.
-func (l *Ledger) sampleOf(listed []statusrecord.Behind, sample []statusrecord.Laggard, a *target) []statusrecord.Laggard {
+func (l *Ledger) sampleOf(listed []statusrecord.Behind, sample []statusrecord.Laggard,
+	a *target) []statusrecord.Laggard {
 	sample = slices.DeleteFunc(sample, func(x statusrecord.Laggard) bool {
 		_, found := slices.BinarySearchFunc(listed, x.Consumer,
 			func(b statusrecord.Behind, c uint64) int { return cmp.Compare(b.Consumer, c) })

@@ -165,7 +165,8 @@ func (v *view) laggingReasons() map[uint64]statusrecord.Laggard {
 
 // describeLagging returns a wait and a line for at most maxWaiting lagging consumers, by displayRank and expiry. It
 // does not sort or format the others, because it runs every second and there may be tens of thousands.
-func (v *view) describeLagging(behind []statusrecord.Behind, why map[uint64]statusrecord.Laggard) (waits []wait.Wait, lines []string) {
+func (v *view) describeLagging(behind []statusrecord.Behind,
+	why map[uint64]statusrecord.Laggard) (waits []wait.Wait, lines []string) {
 	order := func(a, b statusrecord.Behind) int {
 		return cmp.Or(cmp.Compare(displayRank(why[a.Consumer]), displayRank(why[b.Consumer])), a.Until.Compare(b.Until),
 			cmp.Compare(a.Consumer, b.Consumer))

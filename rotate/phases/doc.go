@@ -41,9 +41,9 @@
 // # Evidence
 //
 // A phase has a goal ([document.Goal]): a bundle generation to trust, or issuers to stop using. Each replica's status
-// record ([statusrecord.Record]) has the document version that the replica has applied, the goal that it derived from that,
-// the set of its consumers that lag behind the goal, and an upper bound on the NotAfter of its certificates. Package
-// rotate/evidence computes these.
+// record ([statusrecord.Record]) has the document version that the replica has applied, the goal that it derived from
+// that, the set of its consumers that lag behind the goal, and an upper bound on the NotAfter of its certificates.
+// Package rotate/evidence computes these.
 //
 // A record covers a phase if it has the phase's goal and at least the version that began the phase. It then stays
 // valid, because consumers that the replica serves later get what the phase requires. So any leader may act on an old

@@ -176,7 +176,8 @@ func (f *follower) adoptFirstRoot() error {
 		return nil
 	}
 	cert, td := certificateOf(want)
-	if have := f.activeRoot(); have.ID == want.ID && f.s.CurrentDomain(f.key) == td && have.SVIDKeyType == want.SVIDKeyType {
+	if have := f.activeRoot(); have.ID == want.ID && f.s.CurrentDomain(f.key) == td &&
+		have.SVIDKeyType == want.SVIDKeyType {
 		return nil
 	}
 	if f.s.CurrentDomain(f.key) != td {

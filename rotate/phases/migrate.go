@@ -45,7 +45,8 @@ func commandName(r *document.Rotation) string {
 	return "chancery rotate"
 }
 
-// Describe describes a migration or a partial rotation, and the identities that its successor serves, for the audit log.
+// Describe describes a migration or a partial rotation, and the identities that its successor serves, for the audit
+// log.
 func Describe(r *document.Rotation) string {
 	if r == nil || (r.Migration == nil && r.Partial == nil) {
 		return "nothing"

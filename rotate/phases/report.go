@@ -65,7 +65,8 @@ func LaggingReplicas(d *document.Document, records []statusrecord.Record, versio
 func (v *view) progress() *document.Progress {
 	p := &document.Progress{ToRoot: v.r.ToRoot, Phase: v.r.Phase}
 	if failure := v.r.PausedFor(); failure != "" {
-		p.Waiting = []string{fmt.Sprintf("its rotation: %sit has paused there, because %s", statusrecord.NeedsAction, failure)}
+		p.Waiting = []string{fmt.Sprintf("its rotation: %sit has paused there, because %s", statusrecord.NeedsAction,
+			failure)}
 	} else if v.r.Paused != nil {
 		p.Waiting = []string{fmt.Sprintf("its rotation: %sit was paused there by %s", statusrecord.NeedsAction, v.r.PausedBy)}
 	}

@@ -120,12 +120,14 @@ func (d *Replicas) List(
 }
 
 func (d *Replicas) list() []*chanceryv1.Replica {
-	return ListReplicas(d.config.Authority.Document(), d.config.Settings.Replica(), d.records(), d.config.StatusRecords.Rejections())
+	return ListReplicas(d.config.Authority.Document(), d.config.Settings.Replica(), d.records(),
+		d.config.StatusRecords.Rejections())
 }
 
 // records returns the status records of all replicas, including this one.
 func (d *Replicas) records() []statusrecord.Record {
-	return append(slices.Clip(d.config.StatusRecords.Others()), d.config.StatusRecords.Mine()) // Others returns a shared slice
+	records := d.config.StatusRecords
+	return append(slices.Clip(records.Others()), records.Mine()) // Others returns a shared slice
 }
 
 // Forget handles the ForgetReplica RPC. The authority audits the call.

@@ -249,7 +249,8 @@ func (d *Rotations) ChangeRotation(
 
 // parseRequest validates a request to plan or start a rotation.
 func parseRequest(q *chanceryv1.StartRotationRequest) (what controller.Request, err error) {
-	what = controller.Request{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonRequested, Force: q.GetForce()}
+	what = controller.Request{Kind: document.AuthorityKind(q.GetKind()), Reason: document.ReasonRequested,
+		Force: q.GetForce()}
 	if what.Kind != document.KindRoot && what.Kind != document.KindIssuer {
 		return what, status.Errorf(codes.InvalidArgument, "cannot rotate %.40q; use root or issuer", q.GetKind())
 	}

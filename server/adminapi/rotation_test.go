@@ -20,9 +20,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestLatestExpiry checks the estimate of a rotation's latest completion: the deadline of the current phase's gates plus
-// the maximum durations of the later phases. There is no estimate if an open gate has no deadline or the rotation is
-// paused.
+// TestLatestExpiry checks the estimate of a rotation's latest completion: the deadline of the current phase's gates
+// plus the maximum durations of the later phases. There is no estimate if an open gate has no deadline or the rotation
+// is paused.
 func TestLatestExpiry(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	plan := []controller.PlannedPhase{

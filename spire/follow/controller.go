@@ -200,7 +200,8 @@ func (c *Controller) apply(next *document.Document, u update) error {
 		return replica.ErrUnchanged
 	case was == nil && u.updateOnly:
 		return errNotFollowing
-	case (s.Rotation != nil && s.Rotation.Migration != nil) || next.CurrentDomain(c.env.Authority.Domain()) != u.bundle.Domain:
+	case (s.Rotation != nil && s.Rotation.Migration != nil) ||
+		next.CurrentDomain(c.env.Authority.Domain()) != u.bundle.Domain:
 		return access.Reject(ReasonMigrating, "a migration to another trust domain is in progress; finish it first")
 	}
 	now := time.Now()

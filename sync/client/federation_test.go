@@ -138,8 +138,8 @@ func TestD6UpdatesOfFederatedDomains(t *testing.T) {
 	}
 }
 
-// TestFaultsOfTheFederationFile injects a fault at each step of writing the cache file. The file must hold the old or the
-// new bundles, the new ones must be in effect, and the next update must repair the file.
+// TestFaultsOfTheFederationFile injects a fault at each step of writing the cache file. The file must hold the old or
+// the new bundles, the new ones must be in effect, and the next update must repair the file.
 func TestFaultsOfTheFederationFile(t *testing.T) {
 	key := newKey()
 	kept := pinned(key)

@@ -240,8 +240,8 @@ func (t *NamingTable) ask() {
 	})
 }
 
-// Subscriptions returns the subscribed services, sorted, and a channel that is closed when they change. Callers must not modify
-// the slice.
+// Subscriptions returns the subscribed services, sorted, and a channel that is closed when they change. Callers must
+// not modify the slice.
 func (t *NamingTable) Subscriptions() ([]string, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -73,8 +73,8 @@ func hold(x *testing.T, t *NamingTable, names ...string) {
 	}
 }
 
-// TestD26TheLastUpdateStaysInEffect checks that a service's last accepted identities stay in effect until a valid update
-// replaces them. Empty or invalid updates, and those for services without a subscription, change nothing.
+// TestD26TheLastUpdateStaysInEffect checks that a service's last accepted identities stay in effect until a valid
+// update replaces them. Empty or invalid updates, and those for services without a subscription, change nothing.
 func TestD26TheLastUpdateStaysInEffect(t *testing.T) {
 	var log strings.Builder
 	n := OpenNaming(NamingConfig{Logger: slog.New(slog.NewTextHandler(&log, nil))})

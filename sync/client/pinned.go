@@ -47,10 +47,10 @@ type PinnedTrustConfig struct {
 	ReadOnly bool
 }
 
-// PinnedTrust is an agent's pinned trust state: the bundle key pinned at the first contact with a verified server, and the
-// newest bundle signed by that key. It persists across restarts. From then on, bundles without that signature and older
-// bundles are rejected, so an impostor cannot change the roots. Only the CA's key history, or a new pin in the pin file,
-// changes the key. It is not a trust anchor in the sense of RFC 5280. It is safe for concurrent use.
+// PinnedTrust is an agent's pinned trust state: the bundle key pinned at the first contact with a verified server, and
+// the newest bundle signed by that key. It persists across restarts. From then on, bundles without that signature and
+// older bundles are rejected, so an impostor cannot change the roots. Only the CA's key history, or a new pin in the
+// pin file, changes the key. It is not a trust anchor in the sense of RFC 5280. It is safe for concurrent use.
 type PinnedTrust struct {
 	config   PinnedTrustConfig
 	unpinned sync.Once // warns of a server that only a shared root identifies
@@ -83,8 +83,8 @@ type pinnedFile struct {
 	Left [][]byte `json:"left,omitempty"`
 }
 
-// OpenPinnedTrust loads the pinned trust state. An unreadable or invalid file is logged and ignored; the key is then pinned
-// again from the next verified server.
+// OpenPinnedTrust loads the pinned trust state. An unreadable or invalid file is logged and ignored; the key is then
+// pinned again from the next verified server.
 func OpenPinnedTrust(c PinnedTrustConfig) (*PinnedTrust, error) {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	a := &PinnedTrust{config: c}
@@ -404,7 +404,10 @@ func (a *PinnedTrust) saveBundle() error {
 	if err != nil {
 		return err
 	}
-	return durable.Bounded(a.config.File, func() error { return durable.Replace(a.config.File, append(data, '\n'), 0o600) })
+	return durable.Bounded(a.config.File, func() error {
+		return durable.Replace(a.config.File, append(data, '\n'),
+			0o600)
+	})
 }
 
 // pinRemedy says what to do if a server has another key. Removing the file would also let a thief in.

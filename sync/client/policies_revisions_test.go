@@ -361,8 +361,8 @@ func TestOlderOverRestarts(t *testing.T) {
 	}
 }
 
-// TestResourceVersionsAreBounded checks that a set with too many, duplicate or malformed resource versions is rejected, and
-// that the agent remembers at most maxResourceVersions versions.
+// TestResourceVersionsAreBounded checks that a set with too many, duplicate or malformed resource versions is rejected,
+// and that the agent remembers at most maxResourceVersions versions.
 func TestResourceVersionsAreBounded(t *testing.T) {
 	p := newProxies()
 	n := p.open("", web, nil)

@@ -114,9 +114,9 @@ func eq[T comparable](t *testing.T, what string, got, want T) {
 	}
 }
 
-// TestPoliciesD26TheLastUpdateStaysInEffect checks that the last accepted policy set stays in effect, also across a restart. A
-// set that is malformed, unenforceable or for another workload changes nothing, and the last two are reported to the
-// server. A cached set for another workload is ignored.
+// TestPoliciesD26TheLastUpdateStaysInEffect checks that the last accepted policy set stays in effect, also across a
+// restart. A set that is malformed, unenforceable or for another workload changes nothing, and the last two are
+// reported to the server. A cached set for another workload is ignored.
 func TestPoliciesD26TheLastUpdateStaysInEffect(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "bundle.policies")
 	var log strings.Builder

@@ -47,9 +47,9 @@ type Config struct {
 	Checkpoints func() []string
 	// HighWaterMark returns the high-water mark of the server's document. It is also called for each message. Optional.
 	HighWaterMark func() *chanceryv1.DocumentMark
-	// Seen is called when an agent presents a high-water mark above HighWaterMark's: the server is behind, its store was rolled
-	// back, or the mark is forged. It verifies the mark and may block, which delays only that stream. ctx is canceled
-	// when the stream closes. Optional.
+	// Seen is called when an agent presents a high-water mark above HighWaterMark's: the server is behind, its store was
+	// rolled back, or the mark is forged. It verifies the mark and may block, which delays only that stream. ctx is
+	// canceled when the stream closes. Optional.
 	Seen func(ctx context.Context, mark *chanceryv1.DocumentMark)
 	// Naming returns the SPIFFE IDs that may serve a service, "NS/NAME", for a cluster's agents. It must not block. See
 	// NamingChanged. If it is nil, or returns trust.NamingUnread, agents are sent nothing and keep what another server
@@ -59,8 +59,8 @@ type Config struct {
 	Policies PolicySource
 	// Mesh holds the encoded destinations. If it is nil, agents are sent none.
 	Mesh *notify.Table[[]byte]
-	// ClusterMesh returns the table for a cluster's agents, or for the machines that its WorkloadEntries describe. It may be
-	// Mesh. For a machine it may be nil, and is then requested again. Optional; without it all agents get Mesh.
+	// ClusterMesh returns the table for a cluster's agents, or for the machines that its WorkloadEntries describe. It may
+	// be Mesh. For a machine it may be nil, and is then requested again. Optional; without it all agents get Mesh.
 	ClusterMesh func(cluster string, machine bool) *notify.Table[[]byte]
 	// Ledger receives the agents' reports about their consumers. Optional.
 	Ledger  *evidence.Ledger

@@ -31,7 +31,10 @@ type ResourceVersion struct {
 
 // SubscribedWorkload returns the reading with the same cluster and kind as n.
 func SubscribedWorkload(all []ResourceVersion, n *chanceryv1.PolicyReading) (ResourceVersion, bool) {
-	i := slices.IndexFunc(all, func(r ResourceVersion) bool { return r.Cluster == n.GetCluster() && r.Kind == n.GetKind() })
+	i := slices.IndexFunc(all, func(r ResourceVersion) bool {
+		return r.Cluster == n.GetCluster() &&
+			r.Kind == n.GetKind()
+	})
 	if i < 0 {
 		return ResourceVersion{}, false
 	}

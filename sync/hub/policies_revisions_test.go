@@ -130,8 +130,8 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 	})
 }
 
-// TestSetAndResourceVersionsAreOfOneMoment checks that a policy set and its resource version are a consistent snapshot under
-// concurrent updates: a set with n policies has version n.
+// TestSetAndResourceVersionsAreOfOneMoment checks that a policy set and its resource version are a consistent snapshot
+// under concurrent updates: a set with n policies has version n.
 func TestSetAndResourceVersionsAreOfOneMoment(t *testing.T) {
 	b := &revisionSource{}
 	attacher := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
@@ -176,8 +176,8 @@ func TestSetAndResourceVersionsAreOfOneMoment(t *testing.T) {
 	}
 }
 
-// TestResourceVersionsAreChecked checks that the resource versions an agent reports are rejected if there are too many, or if a
-// cluster or kind is empty or too long.
+// TestResourceVersionsAreChecked checks that the resource versions an agent reports are rejected if there are too many,
+// or if a cluster or kind is empty or too long.
 func TestResourceVersionsAreChecked(t *testing.T) {
 	for name, newer := range map[string][]*chanceryv1.PolicyReading{
 		"too many":     slices.Repeat([]*chanceryv1.PolicyReading{{Cluster: "c", Kind: "k"}}, MaxResourceVersions+1),

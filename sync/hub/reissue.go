@@ -226,8 +226,8 @@ type ReissueCall struct {
 	held  bool // it keeps the grant in the window
 }
 
-// BeginReissue returns nil unless the caller, with the ID and Location of its stream, was told to replace its SVIDs. The
-// result must be ended with Done.
+// BeginReissue returns nil unless the caller, with the ID and Location of its stream, was told to replace its SVIDs.
+// The result must be ended with Done.
 func (h *Hub) BeginReissue(id, location string) *ReissueCall {
 	h.mu.Lock()
 	defer h.mu.Unlock()

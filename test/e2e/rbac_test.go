@@ -296,8 +296,8 @@ func readFile(t *testing.T, path string) string {
 	return string(data)
 }
 
-// permissions runs `authority init` and a server with the permissions in rbac.yaml, and checks in the API server's audit log
-// which of them were used.
+// permissions runs `authority init` and a server with the permissions in rbac.yaml, and checks in the API server's
+// audit log which of them were used.
 func (k *Kube) permissions(t *testing.T, all []*unstructured.Unstructured) {
 	var shipped corev1.ConfigMap
 	one(t, all, "ConfigMap", "chancery", &shipped)

@@ -209,8 +209,8 @@ func TestSecretKeysPutThereByOthers(t *testing.T) {
 	}
 }
 
-// TestSecretKeysPermissions checks that errors name the missing permissions, and that get permission on one Secret, which is
-// less than docs/move-in/keys.md grants, is enough to open that key.
+// TestSecretKeysPermissions checks that errors name the missing permissions, and that get permission on one Secret,
+// which is less than docs/move-in/keys.md grants, is enough to open that key.
 func TestSecretKeysPermissions(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// CheckPathLength returns an error unless a number of further CAs can follow the first certificate of a path that ends with
-// its root. The lowest of them is an issuer that Chancery names. The error says which certificates to ask for.
+// CheckPathLength returns an error unless a number of further CAs can follow the first certificate of a path that ends
+// with its root. The lowest of them is an issuer that Chancery names. The error says which certificates to ask for.
 func CheckPathLength(path []*x509.Certificate, further int, trustDomain string) error {
 	name := pkix.Name{CommonName: "..."}
 	if len(trustDomain) <= 64 { // RFC 5280 appendix A.1, ub-organization-name

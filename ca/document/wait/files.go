@@ -1,7 +1,7 @@
 package wait
 
-// The words of statusrecord.Evidence.Files. They are about files whose use nothing confirms, and a record has at least one.
-// They are stored, and must not be reworded.
+// The words of statusrecord.Evidence.Files. They are about files whose use nothing confirms, and a record has at least
+// one. They are stored, and must not be reworded.
 const (
 	FilesNone    = "none"    // no other word applies
 	FilesPresent = "present" // a consumer writes such files

@@ -1,6 +1,6 @@
-// Package files has issuers signed by a parent whose certificate and key are in files, in the layouts of ca/plugged. That
-// CA then signs short-lived issuers instead of workload certificates, and can be replaced by another under the same
-// root.
+// Package files has issuers signed by a parent whose certificate and key are in files, in the layouts of ca/plugged.
+// That CA then signs short-lived issuers instead of workload certificates, and can be replaced by another under the
+// same root.
 //
 // Like every signature, these go through Prepare and Issue, so they are linted and audited.
 package files

@@ -160,7 +160,8 @@ func NewWorldWithKeyStore(t testing.TB, keyStore keys.Store) *World {
 	}
 	w.config = authority.Config{
 		Domain: td, Store: st, Sealer: sealer, Log: w.Log, Logger: slog.New(slog.NewTextHandler(w.Logged, nil)),
-		Profiles: []*ca.Profile{w.profile, ca.ServerProfile()}, Roots: []*x509.Certificate{w.Root.Cert}, Parented: true, Keys: keyStore,
+		Profiles: []*ca.Profile{w.profile, ca.ServerProfile()}, Roots: []*x509.Certificate{w.Root.Cert}, Parented: true,
+		Keys: keyStore,
 	}
 	if _, err := authority.Init(t.Context(), w.config, "test"); err != nil {
 		t.Fatal(err)
@@ -200,7 +201,8 @@ func (w *World) Open(t testing.TB) {
 func (w *World) Renewer(p renewal.Parent) *renewal.Renewer {
 	w.Registry = prometheus.NewRegistry()
 	return renewal.New(renewal.Config{
-		Name: "test", Parent: p, Authority: w.Authority, Domain: w.Domain, Requested: Lifetime, MinLifetime: time.Hour, Logger: w.config.Logger, Metrics: w.Registry,
+		Name: "test", Parent: p, Authority: w.Authority, Domain: w.Domain, Requested: Lifetime, MinLifetime: time.Hour,
+		Logger: w.config.Logger, Metrics: w.Registry,
 	})
 }
 

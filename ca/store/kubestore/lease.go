@@ -44,8 +44,8 @@ type leaseSpec struct {
 	RenewTime            *metav1.MicroTime `json:"renewTime"`
 }
 
-// Acquire implements store.Lease. A process that sees a lease for the first time waits for its full duration, because it
-// cannot know how much has elapsed.
+// Acquire implements store.Lease. A process that sees a lease for the first time waits for its full duration, because
+// it cannot know how much has elapsed.
 func (s *Store) Acquire(ctx context.Context, holder string, lifetime time.Duration) (held bool, by string, err error) {
 	err = s.do(ctx, "acquiring the lease in", s.leaseObject(), func(ctx context.Context) error {
 		if err := store.CheckLease(holder, lifetime); err != nil {

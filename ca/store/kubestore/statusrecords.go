@@ -16,8 +16,8 @@ type recordsPatch struct {
 	Data     map[string]*[]byte `json:"data"`
 }
 
-// PutStatusRecord implements store.StatusRecords. Updating a record patches only its own field and cannot conflict. A replica's first
-// record uses compare-and-swap, to enforce the limit on their number.
+// PutStatusRecord implements store.StatusRecords. Updating a record patches only its own field and cannot conflict. A
+// replica's first record uses compare-and-swap, to enforce the limit on their number.
 func (s *Store) PutStatusRecord(ctx context.Context, replica string, data []byte) error {
 	return s.do(ctx, fmt.Sprintf("writing the status record of replica %.300q to",
 		replica), s.recordsSecret(), func(ctx context.Context) error {

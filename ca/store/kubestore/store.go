@@ -35,8 +35,8 @@ const (
 const (
 	// DefaultName is the default of Config.Name.
 	DefaultName = "chancery-state"
-	// MaxStatusRecord is the size limit of one status record. All records share one Secret of 1 MiB, so four replicas always
-	// fit. The document is limited to 1 MiB after gzip.
+	// MaxStatusRecord is the size limit of one status record. All records share one Secret of 1 MiB, so four replicas
+	// always fit. The document is limited to 1 MiB after gzip.
 	MaxStatusRecord = 256 << 10
 	// callTimeout limits each call.
 	callTimeout = 10 * time.Second

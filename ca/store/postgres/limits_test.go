@@ -160,8 +160,8 @@ func TestFewConnections(t *testing.T) {
 	patience.Until(t, "its connections are gone", func() bool { return connections() < others })
 }
 
-// TestLastSlotForAStatusRecord checks that exactly one of several concurrent writers gets the last free slot for a status
-// record.
+// TestLastSlotForAStatusRecord checks that exactly one of several concurrent writers gets the last free slot for a
+// status record.
 func TestLastSlotForAStatusRecord(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)

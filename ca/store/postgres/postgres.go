@@ -198,7 +198,8 @@ type statements struct {
 func newStatements(t target) statements {
 	in := func(s string) string {
 		return strings.NewReplacer("@schema", pgx.Identifier{t.schema}.Sanitize(), "@channel", t.channel(),
-			"@most", strconv.Itoa(store.MaxStatusRecords), "@document", strconv.Itoa(store.MaxDocument), "@note", strconv.Itoa(store.MaxStatusRecord)).Replace(s)
+			"@most", strconv.Itoa(store.MaxStatusRecords), "@document", strconv.Itoa(store.MaxDocument),
+			"@note", strconv.Itoa(store.MaxStatusRecord)).Replace(s)
 	}
 	told := func(change string) string {
 		return in(`WITH changed AS (` + change + ` RETURNING 1)

@@ -162,7 +162,8 @@ func (s *Store) getsNotifications(ctx context.Context, conn *pgx.Conn) (bool, er
 	return err == nil, nil
 }
 
-// poll calls changed at once, and whenever the document or a status record has been written. It returns only with an error.
+// poll calls changed at once, and whenever the document or a status record has been written. It returns only with an
+// error.
 func (s *Store) poll(ctx context.Context, conn *pgx.Conn, changed func(payload string)) error {
 	document := "unknown"
 	records := "unknown"

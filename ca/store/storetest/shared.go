@@ -161,8 +161,8 @@ func lease(t *testing.T, c Config) {
 	}
 }
 
-// leaseExpires: a lease that is not kept goes to who asks, no sooner than its time is over; who had it learns that. One that is
-// kept does not.
+// leaseExpires: a lease that is not kept goes to who asks, no sooner than its time is over; who had it learns that. One
+// that is kept does not.
 func leaseExpires(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	a := all[0]
@@ -241,7 +241,8 @@ func boundsOfLease(t *testing.T, c Config) {
 		_, _, err := s.Acquire(ctx, name, time.Minute)
 		refused(t, c, fmt.Sprintf("a lease for %q", name), err, nil)
 	}
-	for _, lifetime := range []time.Duration{-time.Minute, 0, time.Millisecond, time.Second - 1, time.Minute + 1, time.Hour, 1<<63 - 1} {
+	for _, lifetime := range []time.Duration{-time.Minute, 0, time.Millisecond, time.Second - 1, time.Minute + 1,
+		time.Hour, 1<<63 - 1} {
 		_, _, err := s.Acquire(ctx, "a", lifetime)
 		refused(t, c, fmt.Sprintf("a lease of %s", lifetime), err, nil)
 	}

@@ -22,7 +22,8 @@ type Config struct {
 	New func(t *testing.T) (open func(t *testing.T) store.Store)
 	// Alone is set for a store that one process holds: one handle at a time is opened.
 	Alone bool
-	// MaxDocument and MaxStatusRecord are the most bytes that the engine takes. Default: store.MaxDocument, store.MaxStatusRecord.
+	// MaxDocument and MaxStatusRecord are the most bytes that the engine takes. Default: store.MaxDocument,
+	// store.MaxStatusRecord.
 	MaxDocument, MaxStatusRecord int
 	// Name is what each error says: which store it was. A part of it that is the same for all that New makes.
 	Name string
@@ -44,7 +45,8 @@ func Run(t *testing.T, c Config) {
 		{"document", document}, {"versions", versions}, {"content", content}, {"largest document", largest}, {"reopen", reopen},
 		{"many create", manyCreate}, {"many writers", manyWriters}, {"what is confirmed is seen", confirmed},
 		{"notes", statusRecords}, {"bounds of notes", boundsOfStatusRecords}, {"many notes", manyStatusRecords},
-		{"lease", lease}, {"lease that ends", leaseExpires}, {"lease under contention", leaseContention}, {"bounds of a lease", boundsOfLease},
+		{"lease", lease}, {"lease that ends", leaseExpires}, {"lease under contention", leaseContention},
+		{"bounds of a lease", boundsOfLease},
 		{"watch", watch}, {"slow watcher", slowWatcher}, {"ended context", endedContext}, {"closed", closed}, {"close ends what waits", closeEnds},
 		{"cut", cutOff}, {"hang", hang}, {"shards", shards}, {"own changes", ownChanges},
 	} {

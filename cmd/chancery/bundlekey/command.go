@@ -29,7 +29,8 @@ type (
 )
 
 // subcommand completes a command that calls a server, and prints the status that run returns.
-func subcommand(dev string, cmd *cobra.Command, run func(*adminflags.Options, []string) (*status, error)) *cobra.Command {
+func subcommand(dev string, cmd *cobra.Command,
+	run func(*adminflags.Options, []string) (*status, error)) *cobra.Command {
 	o := &adminflags.Options{Server: adminflags.Flags{Dev: dev}}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		st, err := run(o, args)

@@ -9,7 +9,8 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 )
 
-// Call makes one call of the admin API, and makes gRPC errors readable. address is usually the Path of adminflags.Flags.
+// Call makes one call of the admin API, and makes gRPC errors readable. address is usually the Path of
+// adminflags.Flags.
 func Call[Client, Request, Response any](
 	ctx context.Context, address func(context.Context) (string, error), timeout time.Duration,
 	newClient func(grpc.ClientConnInterface) Client,

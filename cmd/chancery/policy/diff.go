@@ -134,7 +134,8 @@ type changeJSON struct {
 }
 
 // results names a change by its new outcome.
-var results = map[policy.Outcome]string{policy.Denied: "newly denied", policy.Allowed: "newly allowed", policy.NeedsExternal: "now asked"}
+var results = map[policy.Outcome]string{policy.Denied: "newly denied", policy.Allowed: "newly allowed",
+	policy.NeedsExternal: "now asked"}
 
 var order = map[string]int{"newly denied": 0, "newly allowed": 1, "now asked": 2}
 
@@ -183,7 +184,8 @@ func (d *diffFlags) run(ctx context.Context, before, after string) (*diffJSON, e
 	}
 	out := &diffJSON{Workloads: len(pairs), Unchanged: r.Same, Pairs: r.Pairs, Tried: r.Tried, Changes: []changeJSON{},
 		Omitted: r.Omitted, Incomplete: r.Incomplete, Unattached: unattached, External: external,
-		NewlyDenied: countJSON(r.Changed[policy.Denied]), NewlyAllowed: countJSON(r.Changed[policy.Allowed]), NowAsked: countJSON(r.Changed[policy.NeedsExternal])}
+		NewlyDenied: countJSON(r.Changed[policy.Denied]), NewlyAllowed: countJSON(r.Changed[policy.Allowed]),
+		NowAsked: countJSON(r.Changed[policy.NeedsExternal])}
 	noted := map[string]bool{}
 	for _, n := range slices.Concat(was.Notes, is.Notes) {
 		if !noted[n] {

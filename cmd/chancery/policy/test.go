@@ -219,7 +219,8 @@ func (r *testsJSON) print(p Printer, verbose bool) {
 				name = " (" + one.Name + ")"
 			}
 			if one.Passed {
-				p.Line("  assertions[%d]%s: %s: %s: %s", one.Assertion, name, one.Request, assert.OutcomeText(one.Decision.Outcome), one.Why)
+				p.Line("  assertions[%d]%s: %s: %s: %s", one.Assertion, name, one.Request,
+					assert.OutcomeText(one.Decision.Outcome), one.Why)
 				continue
 			}
 			p.Line("  assertions[%d]%s: %s: %s", one.Assertion, name, one.Request, one.Problem)

@@ -50,8 +50,8 @@ func (r *restoring) readServer(ctx context.Context) error {
 	return nil
 }
 
-// readStatusRecords fails if a replica has recently written its status record, other than to say that it stops. If a wrong
-// clock hides that, the lease still shows whether a replica leads.
+// readStatusRecords fails if a replica has recently written its status record, other than to say that it stops. If a
+// wrong clock hides that, the lease still shows whether a replica leads.
 func (r *restoring) readStatusRecords(ctx context.Context) error {
 	b := statusrecord.Open(statusrecord.Config{
 		Store: r.store, Sealer: r.sealer, Domain: r.settings.Domain(), Replica: "state-import",

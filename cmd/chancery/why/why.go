@@ -67,7 +67,8 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-func diagnoseWorkload(ctx context.Context, server *adminflags.Flags, name, namespace, cluster string) (why.Report, error) {
+func diagnoseWorkload(ctx context.Context, server *adminflags.Flags, name, namespace,
+	cluster string) (why.Report, error) {
 	subject, err := why.SubjectOf(name, namespace, cluster)
 	if err == nil {
 		_, err = why.ParseSubject(subject.Name, cluster)

@@ -125,6 +125,7 @@ func (e encoder) identities(g *policy.Grant) *pb.Authn_PermitMeshTLS_PermitClien
 			names = append(names, e.settings.Name(p[2], p[4]))
 		}
 	}
-	out.Identities = collect.Map(collect.Distinct(names), func(name string) *pb.Identity { return &pb.Identity{Name: name} })
+	out.Identities = collect.Map(collect.Distinct(names),
+		func(name string) *pb.Identity { return &pb.Identity{Name: name} })
 	return out
 }

@@ -15,18 +15,22 @@ import (
 
 func (e encoder) httpRoute(r *policy.Route) *pb.HttpRoute {
 	return &pb.HttpRoute{
-		Metadata: metadata(r.Ref, r.Ref.Kind), Hosts: collect.Map(r.Hosts, host), Authorizations: collect.Map(r.Grants, e.authz),
+		Metadata: metadata(r.Ref, r.Ref.Kind), Hosts: collect.Map(r.Hosts, host),
+		Authorizations: collect.Map(r.Grants, e.authz),
 		Rules: collect.Map(r.Rules, func(rule policy.RouteRule) *pb.HttpRoute_Rule {
-			return &pb.HttpRoute_Rule{Matches: collect.Map(rule.Matches, httpMatch), Filters: collect.Map(rule.Filters, httpFilter)}
+			return &pb.HttpRoute_Rule{Matches: collect.Map(rule.Matches, httpMatch),
+				Filters: collect.Map(rule.Filters, httpFilter)}
 		}),
 	}
 }
 
 func (e encoder) grpcRoute(r *policy.Route) *pb.GrpcRoute {
 	return &pb.GrpcRoute{
-		Metadata: metadata(r.Ref, r.Ref.Kind), Hosts: collect.Map(r.Hosts, host), Authorizations: collect.Map(r.Grants, e.authz),
+		Metadata: metadata(r.Ref, r.Ref.Kind), Hosts: collect.Map(r.Hosts, host),
+		Authorizations: collect.Map(r.Grants, e.authz),
 		Rules: collect.Map(r.Rules, func(rule policy.RouteRule) *pb.GrpcRoute_Rule {
-			return &pb.GrpcRoute_Rule{Matches: collect.Map(rule.Matches, grpcMatch), Filters: collect.Map(rule.Filters, grpcFilter)}
+			return &pb.GrpcRoute_Rule{Matches: collect.Map(rule.Matches, grpcMatch),
+				Filters: collect.Map(rule.Filters, grpcFilter)}
 		}),
 	}
 }

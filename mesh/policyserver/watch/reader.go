@@ -54,9 +54,9 @@ type Config struct {
 	Put     func(Read)
 	Drop    func(policy.Ref)
 	Replace func(kind string, all []Read)
-	// WrapCallback, if not nil, wraps each call of these. It must call tell, after which the kind is current up to the given
-	// resourceVersion (empty if unknown). If all is set, the previous version is void. It is also called when only the
-	// version advanced.
+	// WrapCallback, if not nil, wraps each call of these. It must call tell, after which the kind is current up to the
+	// given resourceVersion (empty if unknown). If all is set, the previous version is void. It is also called when only
+	// the version advanced.
 	WrapCallback func(kind, version string, all bool, tell func())
 	// Changed, if not nil, is called once Write and WriteRoutes can see a change that may outdate a status.
 	Changed func(kind string)

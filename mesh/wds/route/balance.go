@@ -70,7 +70,8 @@ func (t *trace) balance(s *istioworkload.Service, port uint32, waypoint bool) (b
 }
 
 // eligible returns an endpoint's port, or why it cannot be used.
-func (t *trace) eligible(s *istioworkload.Service, w *istioworkload.Workload, port uint32, waypoint bool) (target uint32, why string) {
+func (t *trace) eligible(s *istioworkload.Service, w *istioworkload.Workload, port uint32,
+	waypoint bool) (target uint32, why string) {
 	target, listed := portOf(s.Ports, port)
 	if own, ok := portOf(w.Services[key(s)].Ports, port); ok {
 		target = own
@@ -89,7 +90,8 @@ func (t *trace) eligible(s *istioworkload.Service, w *istioworkload.Workload, po
 }
 
 func healthy(s *istioworkload.Service, w *istioworkload.Workload) bool {
-	return w.Status == istioworkload.WorkloadStatus_HEALTHY || s.GetLoadBalancing().GetHealthPolicy() == istioworkload.LoadBalancing_ALLOW_ALL
+	return w.Status == istioworkload.WorkloadStatus_HEALTHY ||
+		s.GetLoadBalancing().GetHealthPolicy() == istioworkload.LoadBalancing_ALLOW_ALL
 }
 
 func portOf(ports []*istioworkload.Port, port uint32) (target uint32, ok bool) {

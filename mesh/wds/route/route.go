@@ -139,7 +139,8 @@ func (t *trace) endpoints(g *istioworkload.GatewayAddress, waypoint bool) ([]cho
 	return nil, nil
 }
 
-func (t *trace) toWaypoint(g *istioworkload.GatewayAddress, target *istioworkload.Service, share float64, within string) {
+func (t *trace) toWaypoint(g *istioworkload.GatewayAddress, target *istioworkload.Service, share float64,
+	within string) {
 	_, _, name := t.resolve(g)
 	t.step("%.4g%% of connections must pass waypoint %s", 100*share, name)
 	if strings.HasSuffix(name, ".waypoint.internal") || strings.HasSuffix(name, ".canary.internal") {

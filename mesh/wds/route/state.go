@@ -69,7 +69,8 @@ func matching[V any](all map[string]V, match func(V) bool) (found []V) {
 func (s *State) at(network, namespace string, ip netip.Addr) (*istioworkload.Workload, *istioworkload.Service) {
 	is := func(address []byte) bool { return bytes.Equal(address, ip.AsSlice()) }
 	if found := matching(s.Workloads, func(w *istioworkload.Workload) bool {
-		return w.Network == network && w.NetworkMode == istioworkload.NetworkMode_STANDARD && slices.ContainsFunc(w.Addresses, is)
+		return w.Network == network && w.NetworkMode == istioworkload.NetworkMode_STANDARD &&
+			slices.ContainsFunc(w.Addresses, is)
 	}); found != nil {
 		return slices.MinFunc(found, func(x, y *istioworkload.Workload) int { return cmp.Compare(x.Status, y.Status) }), nil
 	}
@@ -110,7 +111,8 @@ func addressRank(a *istioworkload.NetworkAddress, ip netip.Addr, own bool) int {
 }
 
 // resolve returns the workload or the service that a reference names, and the reference as text.
-func (s *State) resolve(g *istioworkload.GatewayAddress) (_ *istioworkload.Workload, _ *istioworkload.Service, text string) {
+func (s *State) resolve(g *istioworkload.GatewayAddress) (_ *istioworkload.Workload, _ *istioworkload.Service,
+	text string) {
 	if a := g.GetAddress(); a != nil {
 		ip, _ := netip.AddrFromSlice(a.Address)
 		w, service := s.at(a.Network, "", ip)

@@ -71,7 +71,8 @@ func onData() wasm.Code {
 	const size, state, offset = 1, 3, 4 // parameters and locals, which start at 0
 	is := func(v verdict) wasm.Code { return wasm.Equal(wasm.Get(state), wasm.Constant(int(v))) }
 	inBuffer := wasm.Remainder(wasm.Get(offset), wasm.Constant(bufferSize))
-	refuse := slices.Concat(wasm.Drop(wasm.Call(closeStream, wasm.Constant(downstream))), wasm.Exit(wasm.Constant(actionPause)))
+	refuse := slices.Concat(wasm.Drop(wasm.Call(closeStream, wasm.Constant(downstream))),
+		wasm.Exit(wasm.Constant(actionPause)))
 	name := slices.Concat(wasm.Constant(propertyAt), wasm.Constant(len(property)))
 	result := slices.Concat(wasm.Constant(resultAt), wasm.Constant(sizeAt))
 	return slices.Concat(

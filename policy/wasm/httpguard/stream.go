@@ -150,7 +150,8 @@ func onRequestHeaders() wasm.Code {
 		wasm.When(hasHeader(requestHeaders, "upgrade"),
 			// Envoy has validated the length. If digits are left out, too little passes, never too much.
 			wasm.Drop(hasHeader(requestHeaders, "content-length")),
-			wasm.While(wasm.And(wasm.And(more, wasm.Less(wasm.Get(i), wasm.Constant(maxDigits))), wasm.Less(digit, wasm.Constant(10))),
+			wasm.While(wasm.And(wasm.And(more, wasm.Less(wasm.Get(i), wasm.Constant(maxDigits))),
+				wasm.Less(digit, wasm.Constant(10))),
 				wasm.Set(length, wasm.Add(wasm.Multiply(wasm.Get(length), wasm.Constant(10)), digit)),
 				wasm.Set(i, wasm.Add(wasm.Get(i), wasm.Constant(1)))),
 			// Envoy 1.40 would hold the body back too, for which the application waits.
@@ -187,7 +188,8 @@ func onRequestBody() wasm.Code {
 			wasm.Set(offset, wasm.Add(wasm.Get(offset), wasm.Constant(1)))),
 		wasm.When(is(isOther), saveState(passing, wasm.Constant(0)), wasm.Exit(proceed)),
 		saveState(scanning, wasm.Get(number)),
-		wasm.When(is(isHTTP), wasm.Drop(wasm.Call(logMessage, wasm.Constant(levelWarn), text(TunnelMessage))), reset(request)),
+		wasm.When(is(isHTTP), wasm.Drop(wasm.Call(logMessage, wasm.Constant(levelWarn), text(TunnelMessage))),
+			reset(request)),
 		proceed,
 	)
 }
@@ -199,7 +201,8 @@ func onResponseHeaders() wasm.Code {
 		wasm.Drop(hasHeader(responseHeaders, ":status")),
 		wasm.When(wasm.IsZero(bufferIs("101")), wasm.Exit(proceed)),
 		loadState(),
-		wasm.When(modeIs(holding), saveState(passing, wasm.Constant(0)), wasm.Drop(wasm.Call(continueStream, wasm.Constant(request))),
+		wasm.When(modeIs(holding), saveState(passing, wasm.Constant(0)),
+			wasm.Drop(wasm.Call(continueStream, wasm.Constant(request))),
 			wasm.Exit(proceed)),
 		wasm.When(modeIs(offered), saveState(passing, wasm.Constant(0))),
 		proceed,

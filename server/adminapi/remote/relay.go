@@ -209,8 +209,8 @@ func (r *Relay) Desc(handlers *access.Relayed) *grpc.ServiceDesc {
 	return &desc
 }
 
-// RelayAddresses returns where other hosts may reach a listener. If it listens on all addresses, those are the host's, and
-// then its name.
+// RelayAddresses returns where other hosts may reach a listener. If it listens on all addresses, those are the host's,
+// and then its name.
 func RelayAddresses(listener *net.TCPAddr) (all []string) {
 	if !listener.IP.IsUnspecified() {
 		return []string{listener.String()}

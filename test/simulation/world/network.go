@@ -91,7 +91,8 @@ func (n *sockets) reset(h *Host) {
 
 func (h *Host) alive() bool { return h.killed.Get() == Working }
 
-// Listen implements network.SimulatedHost. The host part of a TCP address is ignored, because each host has one address.
+// Listen implements network.SimulatedHost. The host part of a TCP address is ignored, because each host has one
+// address.
 func (h *Host) Listen(network, address string) (net.Listener, error) {
 	n := &h.world.network
 	n.mu.Lock()

@@ -30,8 +30,8 @@ import (
 // Admin is the superuser; it needs no password on the Unix socket.
 const Admin = "admin"
 
-// Cluster is a PostgreSQL server with its data in a directory, on a Unix socket and a loopback port. On the port, passwords are
-// asked for.
+// Cluster is a PostgreSQL server with its data in a directory, on a Unix socket and a loopback port. On the port,
+// passwords are asked for.
 type Cluster struct {
 	Socket string // the directory of the Unix socket
 	Port   int    // on 127.0.0.1, and in the socket's name

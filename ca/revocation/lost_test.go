@@ -176,17 +176,17 @@ func testD13PluggedInIssuerThatOneReplicaLacks(t *testing.T) {
 	}
 	a := f.open("a")
 	a.run()
-	wait(t, "a drives", a.authority.IsLeader)
+	waitUntil(t, "a drives", a.authority.IsLeader)
 	b := f.open("b")
 	b.run()
 	f.settled("start")
 	replug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
-	wait(t, "the driver prepares it", func() bool {
+	waitUntil(t, "the driver prepares it", func() bool {
 		return a.authority.Document().Prepared(td) != nil || b.authority.Document().Prepared(td) != nil
 	})
 	version := max(a.authority.Document().Version, b.authority.Document().Version)
 	for _, r := range f.replicas {
-		wait(t, r.name+" has the CRL of the next issuer", func() bool { l := r.last.Load(); return l != nil && len(l.CRLs) == 2 })
+		waitUntil(t, r.name+" has the CRL of the next issuer", func() bool { l := r.last.Load(); return l != nil && len(l.CRLs) == 2 })
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()

@@ -281,8 +281,8 @@ func serials(certs ...*x509.Certificate) []string {
 	return out
 }
 
-// wait waits for a condition.
-func wait(t *testing.T, what string, is func() bool) {
+// waitUntil waits for a condition.
+func waitUntil(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(60 * time.Second); !is(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -295,7 +295,7 @@ func wait(t *testing.T, what string, is func() bool) {
 func (f *fleet) settled(what string, revoked ...*x509.Certificate) {
 	f.t.Helper()
 	want := serials(revoked...)
-	wait(f.t, what, func() bool {
+	waitUntil(f.t, what, func() bool {
 		numbers := map[uint64]bool{}
 		for _, r := range f.replicas {
 			have, number := r.listed()
@@ -395,7 +395,7 @@ func TestD13ReplicaThatIsDown(t *testing.T) {
 	}
 	t.Logf("with a replica that is down it took %s", time.Since(began))
 	for _, x := range f.replicas {
-		wait(t, "named by "+x.name, func() bool {
+		waitUntil(t, "named by "+x.name, func() bool {
 			missing := x.manager.State().MissingLogs
 			return len(missing) == 1 && strings.Contains(missing[0], "of replica c, ") && strings.Contains(missing[0], "was not searched for the newest revocations")
 		})
@@ -412,7 +412,7 @@ func TestD13ReplicaThatIsDown(t *testing.T) {
 	f.open("c").run()
 	f.settled("it is back", a1, c1, c2)
 	for _, x := range f.replicas {
-		wait(t, "nothing is missing at "+x.name, func() bool { return len(x.manager.State().MissingLogs) == 0 })
+		waitUntil(t, "nothing is missing at "+x.name, func() bool { return len(x.manager.State().MissingLogs) == 0 })
 	}
 	if err := a.authority.Change(t.Context(), func(d *document.Document) error { _, err := d.Forget("c", time.Now()); return err }); err != nil {
 		t.Fatal(err)
@@ -439,8 +439,8 @@ func TestD13StoreThatIsDown(t *testing.T) {
 		t.Errorf("revoked without a store: %v", err)
 	}
 	late := b.issue(web, "n1") // simulates a request authorized before the revocation
-	wait(t, "b knows more than it can tell", func() bool { in, _ := b.manager.Set().Serial(late.SerialNumber); return in })
-	wait(t, "b says so", func() bool { return b.manager.State().Err != nil })
+	waitUntil(t, "b knows more than it can tell", func() bool { in, _ := b.manager.Set().Serial(late.SerialNumber); return in })
+	waitUntil(t, "b says so", func() bool { return b.manager.State().Err != nil })
 	for _, r := range f.replicas {
 		if have, n := r.listed(); n == 0 || !slices.Equal(have, serials(a1)) {
 			t.Errorf("%s has %v on CRL %d", r.name, have, n)

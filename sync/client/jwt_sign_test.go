@@ -67,7 +67,7 @@ func TestSignJWTReusesItsConnectionAndToken(t *testing.T) {
 			if err := hub.Publish(w.update(1, 1)); err != nil {
 				t.Fatal(err)
 			}
-			wait(t, "the stream is open", func() bool { _, acknowledged := hub.Counts(); return acknowledged == 1 })
+			waitUntil(t, "the stream is open", func() bool { _, acknowledged := hub.Counts(); return acknowledged == 1 })
 		}
 		signJWT(t, c, calls)
 		if connections.Load() > most || reads.Load() > calls/5 {

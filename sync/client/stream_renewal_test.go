@@ -52,7 +52,7 @@ func TestD19AReissueGoesOverTheStream(t *testing.T) {
 		if err := hub.Publish(u); err != nil {
 			t.Fatal(err)
 		}
-		wait(t, "the agent has it", func() bool { agents, acknowledged := hub.Counts(); return agents == 1 && acknowledged == 1 })
+		waitUntil(t, "the agent has it", func() bool { agents, acknowledged := hub.Counts(); return agents == 1 && acknowledged == 1 })
 	}
 	connections := int32(1) // the stream's
 	mine := own.Load().Leaf().AuthorityKeyId
@@ -76,7 +76,7 @@ func TestD19AReissueGoesOverTheStream(t *testing.T) {
 		}, 1},
 	} {
 		publish(w.reissue(uint64(i)+1, tc.issuers...))
-		wait(t, "the agent is asked, which comes when it is its turn", func() bool {
+		waitUntil(t, "the agent is asked, which comes when it is its turn", func() bool {
 			a.mu.Lock()
 			defer a.mu.Unlock()
 			return len(tc.issuers) == 0 || slices.EqualFunc(a.reissued, tc.issuers, bytes.Equal)
@@ -95,7 +95,7 @@ func TestD19AReissueGoesOverTheStream(t *testing.T) {
 	}
 }
 
-func wait(t testing.TB, what string, holds func() bool) {
+func waitUntil(t testing.TB, what string, holds func() bool) {
 	t.Helper()
 	for end := time.Now().Add(20 * time.Second); !holds(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {

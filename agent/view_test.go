@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sync/client"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -77,7 +77,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 		t.Helper()
 		select {
 		case <-changed:
-		case <-time.After(patience.Limit):
+		case <-time.After(wait.Limit):
 			t.Fatalf("%s: nobody is woken", what)
 		}
 	}

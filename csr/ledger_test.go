@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // knows returns a ledger, the replica status store that it writes to (backed by SQLite), and an option that makes a
@@ -110,7 +110,7 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 		}
 	}
 	say(&chanceryv1.ConsumersState{Agent: agent, Generation: 2, Until: timestamppb.New(time.Now().Add(time.Hour))})
-	for deadline := time.Now().Add(patience.Limit); len(b.Mine().Evidence.Behind) != 3 || b.Mine().Acknowledged < 9; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(wait.Limit); len(b.Mine().Evidence.Behind) != 3 || b.Mine().Acknowledged < 9; time.Sleep(5 * time.Millisecond) {
 		if err := l.Acknowledge(t.Context(), 9, 9, document.Goal{Generation: 2}); err != nil || time.Now().After(deadline) {
 			t.Fatalf("what the agent says is not taken: %v, %+v", err, b.Mine())
 		}

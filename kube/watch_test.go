@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/rest"
 
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // TestConnectionsThatEndAtOnce checks that a watch reports an error while its connections are closed without a
@@ -77,7 +77,7 @@ func TestConnectionsThatEndAtOnce(t *testing.T) {
 	defer func() { cancel(); <-ended }()
 	until := func(what string, is func() bool) {
 		t.Helper()
-		for end := time.Now().Add(patience.Limit); !is(); time.Sleep(5 * time.Millisecond) {
+		for end := time.Now().Add(wait.Limit); !is(); time.Sleep(5 * time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatalf("timed out: %s; it is %v", what, w.Err())
 			}
@@ -88,7 +88,7 @@ func TestConnectionsThatEndAtOnce(t *testing.T) {
 	until("it is followed", func() bool { return w.Err() == nil })
 	select {
 	case <-marked:
-	case <-time.After(patience.Limit):
+	case <-time.After(wait.Limit):
 		t.Fatal("a bookmark is not told")
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/durable/durabletest"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -37,7 +37,7 @@ func withTable(box *viewBox, table *consumers.Table) Config {
 // waitState waits until the table's state satisfies is.
 func waitState(t *testing.T, table *consumers.Table, what string, newest uint64, is func(consumers.State) bool) consumers.State {
 	t.Helper()
-	for end := time.Now().Add(patience.Limit); ; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); ; time.Sleep(time.Millisecond) {
 		s := table.State(newest)
 		if is(s) {
 			return s
@@ -51,7 +51,7 @@ func waitState(t *testing.T, table *consumers.Table, what string, newest uint64,
 // waitStream waits until some stream satisfies is. The consumer table is updated slightly later.
 func waitStream(a *agent, what string, is func(StreamStatus) bool) {
 	a.t.Helper()
-	for end := time.Now().Add(patience.Limit); !slices.ContainsFunc(a.server.Streams(), is); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); !slices.ContainsFunc(a.server.Streams(), is); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			a.t.Fatalf("never came to be: %s", what)
 		}
@@ -224,7 +224,7 @@ func TestD1AFullDisk(t *testing.T) {
 	newcomer := a.sotw("default")
 	// The metric counts attempts, so the other two streams could bring it to three on their own.
 	waitStream(a, "the newcomer has asked", func(StreamStatus) bool { return len(a.sent(NameDefault)) == 2 })
-	for end := time.Now().Add(patience.Limit); a.metric("svids_kept_back_total", "disk") < 3; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); a.metric("svids_kept_back_total", "disk") < 3; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("nobody was kept back")
 		}

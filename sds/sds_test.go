@@ -33,7 +33,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -298,7 +298,7 @@ func (a *agent) waitFor(what string, cond func(StreamStatus) bool) StreamStatus 
 // waitForAll waits until the server has n streams, all of them in that state.
 func (a *agent) waitForAll(what string, n int, cond func(StreamStatus) bool) []StreamStatus {
 	a.t.Helper()
-	for end := time.Now().Add(patience.Limit); ; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(wait.Limit); ; time.Sleep(time.Millisecond) {
 		all := a.server.Streams()
 		if len(all) == n && !slices.ContainsFunc(all, func(st StreamStatus) bool { return !cond(st) }) {
 			return all

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // Removing the last JWT key raises the generation outside a rotation, which the issuer and the CRLs must follow.
@@ -21,7 +21,7 @@ func TestServerFollowsTheRemovalOfJWTKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	patience.Until(t, "the new generation is in use and acknowledged", func() bool {
+	wait.Until(t, "the new generation is in use and acknowledged", func() bool {
 		b, err := srv.Bundle()
 		crls := srv.distributor.Istio().CRLs().Bundle
 		return err == nil && b.Generation() == 6 && crls != nil && crls.Generation() == 6 &&

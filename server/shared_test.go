@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/ca/store/storetest"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // TestStoreThatFlaps checks that a server sees other replicas' changes without waiting for its 10 s poll, that it stays
@@ -34,17 +34,17 @@ func TestStoreThatFlaps(t *testing.T) {
 		if err := replica.Change(t.Context(), other, srv.sealer, func(next *document.Document) error { version = next.Version; return nil }); err != nil {
 			t.Fatal(err)
 		}
-		patience.Until(t, "the change is followed", func() bool { return srv.authority.Document().Version >= version })
+		wait.Until(t, "the change is followed", func() bool { return srv.authority.Document().Version >= version })
 	}
 	left := changes
-	patience.Until(t, "changes are followed: without Watch each of them takes 10 s", func() bool { followed(); left--; return left == 0 })
+	wait.Until(t, "changes are followed: without Watch each of them takes 10 s", func() bool { followed(); left--; return left == 0 })
 
 	goroutines := runtime.NumGoroutine()
 	files := openFiles(t)
 	for range flaps {
 		over.Cut()
 		srv.authority.Wake()
-		patience.Until(t, "it is noticed", func() bool { _, why := srv.authority.Fresh(); return why != nil })
+		wait.Until(t, "it is noticed", func() bool { _, why := srv.authority.Fresh(); return why != nil })
 		if _, err := srv.authority.Issuer(); err != nil {
 			t.Errorf("while the store is out of reach: %v", err)
 		}
@@ -54,7 +54,7 @@ func TestStoreThatFlaps(t *testing.T) {
 		over.Mend()
 		followed()
 	}
-	patience.Until(t, "goroutines and files are as many as before", func() bool {
+	wait.Until(t, "goroutines and files are as many as before", func() bool {
 		return runtime.NumGoroutine() <= goroutines+flaps/2 && openFiles(t) <= files+flaps/2
 	})
 	t.Logf("%d goroutines and %d files before, %d and %d after", goroutines, files, runtime.NumGoroutine(), openFiles(t))

@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // syncing serves a distributor's streams on loopback.
@@ -84,7 +84,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
 	record := func(what string, ok func(statusrecord.Record) bool) statusrecord.Record {
 		t.Helper()
-		for deadline := time.Now().Add(patience.Limit); ; time.Sleep(5 * time.Millisecond) {
+		for deadline := time.Now().Add(wait.Limit); ; time.Sleep(5 * time.Millisecond) {
 			all := a.config.StatusRecords.All()
 			for _, n := range all { // must be true of every record written
 				if doc := a.authority.Document(); n.Acknowledged == doc.Version && !n.Evidence.Goal.Equal(doc.Domains[td.String()].Goal()) {

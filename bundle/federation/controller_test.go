@@ -35,7 +35,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -196,7 +196,7 @@ func TestLeaderPolls(t *testing.T) {
 	}
 	a.run(t)
 	b.run(t)
-	patience.Until(t, "a stores the bundle", func() bool { return a.stored() != nil && !a.peers.Load().poller.Status()[0].LastSuccess.IsZero() })
+	wait.Until(t, "a stores the bundle", func() bool { return a.stored() != nil && !a.peers.Load().poller.Status()[0].LastSuccess.IsZero() })
 	if n := w.asked.Load(); n != 1 || a.stored().Sequence != 7 {
 		t.Errorf("asked %d times, %+v", n, a.stored())
 	}
@@ -249,7 +249,7 @@ func TestUnknownAuthority(t *testing.T) {
 	b.run(t)
 	b.Unknown(own)
 	b.Unknown(partner)
-	patience.Until(t, "b stores the bundle", func() bool { return b.stored() != nil })
+	wait.Until(t, "b stores the bundle", func() bool { return b.stored() != nil })
 	if b.k.IsLeader() {
 		t.Error("b drives")
 	}

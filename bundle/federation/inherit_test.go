@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
@@ -32,7 +32,7 @@ func TestAnInheritedBundleLastsOnlyWhileSomethingRefreshesIt(t *testing.T) {
 				t.Error("a server starts with the inherited trust domain as its alias")
 			}
 			s.run(t)
-			patience.Until(t, "the bundle is no longer the parent's", func() bool {
+			wait.Until(t, "the bundle is no longer the parent's", func() bool {
 				return !s.k.Document().Federated[partner.String()].Inherited()
 			})
 			if has := s.stored() != nil; has != configured {

@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/plugged"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -658,7 +658,7 @@ func TestStoreThatFails(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- w.manager.Run(ctx) }()
 	must(w.authority.Revoke(t.Context(), document.Revocation{Predicate: document.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
-	patience.Until(t, "the certificate is revoked in the background", func() bool {
+	wait.Until(t, "the certificate is revoked in the background", func() bool {
 		revoked, _ := w.manager.Set().Serial(cert.SerialNumber)
 		return revoked
 	})

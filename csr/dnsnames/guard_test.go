@@ -16,7 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/kube/podwatch"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -149,7 +149,7 @@ func TestNamesFromAClusterFailClosed(t *testing.T) {
 	t.Cleanup(running.Wait)
 	var dns []string
 	var omitted *csr.Denial
-	patience.Until(t, "the pod has names", func() bool {
+	wait.Until(t, "the pod has names", func() bool {
 		dns, omitted, _ = g.OfPod("east", []byte("db-0"))
 		return dns != nil
 	})
@@ -163,7 +163,7 @@ func TestNamesFromAClusterFailClosed(t *testing.T) {
 
 	takeDown()
 	c := g.clusters[0]
-	patience.Until(t, "names are refused once the watches have been broken for too long", func() bool {
+	wait.Until(t, "names are refused once the watches have been broken for too long", func() bool {
 		later := time.Now().Add(maxLag + time.Second)
 		return g.available(later, nil) != nil && c.servicesCurrent(later) != nil
 	})
@@ -178,14 +178,14 @@ func TestNamesAreIssuedThroughAnAPIServerOutage(t *testing.T) {
 	var running sync.WaitGroup
 	running.Go(func() { g.Run(t.Context()) })
 	t.Cleanup(running.Wait)
-	patience.Until(t, "the pod has names", func() bool {
+	wait.Until(t, "the pod has names", func() bool {
 		dns, _, _ := g.OfPod("east", []byte("db-0"))
 		return dns != nil
 	})
 
 	takeDown()
 	c := g.clusters[0]
-	patience.Until(t, "names are refused after maxOutage", func() bool {
+	wait.Until(t, "names are refused after maxOutage", func() bool {
 		later := time.Now().Add(c.MaxOutage + time.Second)
 		outage, _ := c.Pods.Lag(later) // each watch notices the outage by itself
 		return outage > c.MaxOutage && g.available(later, nil) != nil && c.servicesCurrent(later) != nil

@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/clusters"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 func TestLostClusterDoesNotStopOtherPodsNames(t *testing.T) {
@@ -23,7 +23,7 @@ func TestLostClusterDoesNotStopOtherPodsNames(t *testing.T) {
 		g := open(t, &Config{Services: true},
 			Env{HistoryFile: file, Clusters: []Cluster{mockCluster(t, t.Context(), t.Context()), west}})
 		running.Go(func() { g.Run(t.Context()) })
-		patience.Until(t, "east is read", func() bool { return g.clusters[0].current(time.Now()) == nil })
+		wait.Until(t, "east is read", func() bool { return g.clusters[0].current(time.Now()) == nil })
 		return g
 	}
 	file := filepath.Join(t.TempDir(), "server-names")
@@ -32,7 +32,7 @@ func TestLostClusterDoesNotStopOtherPodsNames(t *testing.T) {
 		t.Error("names are issued although west's reserved ones were never known")
 	}
 	first := start(file, t.Context())
-	patience.Until(t, "west is read", func() bool { return first.available(time.Now(), nil) == nil })
+	wait.Until(t, "west is read", func() bool { return first.available(time.Now(), nil) == nil })
 
 	g := start(file, gone)
 	if d := g.available(later(), g.clusters[0]); d != nil {

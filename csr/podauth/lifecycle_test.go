@@ -19,8 +19,8 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/satoken/tokentest"
 	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 func TestLifecycleOnARealAPIServer(t *testing.T) {
@@ -60,7 +60,7 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 		if !bytes.Equal(got, want) {
 			t.Error("a pod that may still run was reported as terminated")
 		}
-	case <-time.After(patience.Limit):
+	case <-time.After(wait.Limit):
 		t.Error("the terminated pod was not reported")
 	}
 

@@ -25,7 +25,7 @@ import (
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/parse"
 	"github.com/chancery-project/chancery/policy/percluster"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // idle is a policy for no workload, with about this many values.
@@ -140,7 +140,7 @@ func TestLargestNamespaceGivesWayInTheFileOfValidVersions(t *testing.T) {
 
 func (w *world) eventually(what string, ok func() bool) {
 	w.t.Helper()
-	for deadline := time.Now().Add(patience.Limit); !ok(); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(wait.Limit); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			w.t.Fatalf("timed out: %s; trouble is %q", what, w.failures(0))
 		}

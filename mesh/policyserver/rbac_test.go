@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 func TestMain(m *testing.M) { os.Exit(apiserver.Run(m)) }
@@ -99,7 +99,7 @@ func TestPermissions(t *testing.T) {
 	w.run()
 	until := func(what string, ok func() (string, bool)) {
 		t.Helper()
-		for deadline := time.Now().Add(patience.Limit); ; time.Sleep(20 * time.Millisecond) {
+		for deadline := time.Now().Add(wait.Limit); ; time.Sleep(20 * time.Millisecond) {
 			got, is := ok()
 			if is {
 				return

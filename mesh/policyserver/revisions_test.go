@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/sync/hub"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 func nothing() {}
@@ -68,7 +68,7 @@ func TestNobodySeesHalf(t *testing.T) {
 			tell("K", fmt.Sprint(i+1), false, func() { n++ })
 		}
 	}()
-	for end := time.Now().Add(patience.Limit); ; {
+	for end := time.Now().Add(wait.Limit); ; {
 		saw := uint64(0)
 		all := b.At(func() { saw = n })
 		if (len(all) == 1 && all[0].Revision != saw) || (len(all) == 0 && saw != 0) {

@@ -25,7 +25,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -108,7 +108,7 @@ func TestStatusSaysWhatThePartsSay(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- c.Health.Run(ctx) }()
-	for deadline := time.Now().Add(patience.Limit); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(wait.Limit); ; time.Sleep(5 * time.Millisecond) {
 		if v := c.Health.Verdicts(); len(v) == 3 && !v[0].Checked.IsZero() && !v[1].Checked.IsZero() && !v[2].Checked.IsZero() {
 			break
 		} else if time.Now().After(deadline) {

@@ -23,8 +23,8 @@ import (
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/sync/hub"
-	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -500,7 +500,7 @@ func TestD9AgentsCarryTheHighestMark(t *testing.T) {
 		if want := fmt.Sprint(uint64(1<<32+7), " ", uint64(1<<32+6), " mac of ", uint64(1<<32+7)); got != want {
 			t.Errorf("the server that is behind is told %q, want %q", got, want)
 		}
-	case <-time.After(patience.Limit):
+	case <-time.After(wait.Limit):
 		t.Fatal("the server that is behind is told nothing")
 	}
 	select {

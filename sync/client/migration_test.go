@@ -12,7 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/sync/client"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -183,7 +183,7 @@ func TestD6FederatedDomainsAndNamingOverSync(t *testing.T) {
 		if r := st.push(&chanceryv1.SyncUpdate{Version: version, SignedBundle: s.signed(), Federation: step.m}); r.GetAcknowledged() != version || r.GetRefused() != "" {
 			t.Errorf("step %d: the agent says %v", i, r)
 		}
-		for deadline := time.Now().Add(patience.Limit); known() != step.want; time.Sleep(time.Millisecond) { // federated bundles are applied after the roots
+		for deadline := time.Now().Add(wait.Limit); known() != step.want; time.Sleep(time.Millisecond) { // federated bundles are applied after the roots
 			if time.Now().After(deadline) {
 				t.Fatalf("step %d: known is %d; want %d", i, known(), step.want)
 			}

@@ -25,7 +25,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/sync/client"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -461,7 +461,7 @@ func nextOf(t *testing.T, a, b *signing) (*syncStream, *signing) {
 	case st := <-b.streams:
 		st.t = t
 		return st, b
-	case <-time.After(patience.Limit):
+	case <-time.After(wait.Limit):
 		t.Fatal("no stream")
 		return nil, nil
 	}

@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // Timeout is the limit of every wait whose deadline is not the subject of its test. Eventually, WaitFor, Await,
 // WaitLog and WaitHTTP raise a shorter limit to it. Within and Poll do not.
-const Timeout = patience.Limit
+const Timeout = wait.Limit
 
 // PollEvery is the shortest pause between two checks of a condition.
 const PollEvery = 20 * time.Millisecond

@@ -19,8 +19,8 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/ca/store/storetest"
 	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // load is a set of background writers that keep retrying after errors.
@@ -136,7 +136,7 @@ func TestAPIServerKilledUnderLoad(t *testing.T) {
 			if _, seen, err = watcher.Load(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-		case <-time.After(patience.Limit):
+		case <-time.After(wait.Limit):
 			t.Fatal("the last change was not told")
 		}
 	}

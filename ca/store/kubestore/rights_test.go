@@ -18,8 +18,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // shippedRowRule returns the rule of deploy/kubernetes/rows/rbac.yaml, which must name exactly the shards.
@@ -142,7 +142,7 @@ func TestMissingPermissions(t *testing.T) {
 	}
 	select {
 	case <-seen:
-	case <-time.After(patience.Limit):
+	case <-time.After(wait.Limit):
 		t.Error("a change was not told")
 	}
 	if text, err := os.ReadFile(watched.path); err != nil || strings.Contains(string(text), token) {

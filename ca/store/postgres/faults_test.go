@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/ca/store/storetest"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // watched runs Watch until the test ends, and returns a function that reports the number of notifications so far.
@@ -60,14 +60,14 @@ func TestKillWhileReplacing(t *testing.T) {
 	}
 	for kill := range kills {
 		told := h.Confirmed()
-		patience.Until(t, "work goes on", func() bool { return h.Confirmed() > told+10+kill })
+		wait.Until(t, "work goes on", func() bool { return h.Confirmed() > told+10+kill })
 		c.Kill()
 		seen := calls()
 		c.Start(t)
-		patience.Until(t, "Watch listens again", func() bool { return calls() > seen })
+		wait.Until(t, "Watch listens again", func() bool { return calls() > seen })
 	}
 	told := h.Confirmed()
-	patience.Until(t, "work goes on after the last one", func() bool { return h.Confirmed() > told+10 })
+	wait.Until(t, "work goes on after the last one", func() bool { return h.Confirmed() > told+10 })
 	stop()
 	wg.Wait()
 	if err := h.Check(t.Context(), first, 1); err != nil {
@@ -88,7 +88,7 @@ func TestPausedDatabase(t *testing.T) {
 		t.Fatal(err)
 	}
 	calls := watched(t, s)
-	patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
+	wait.Until(t, "Watch listens", func() bool { return calls() > 0 })
 	c.Pause()
 	t.Cleanup(c.Resume)
 	// Make more concurrent calls than the pool has connections.
@@ -111,12 +111,12 @@ func TestPausedDatabase(t *testing.T) {
 	}
 	seen := calls()
 	c.Resume()
-	patience.Until(t, "Watch listens again", func() bool { return calls() > seen })
+	wait.Until(t, "Watch listens again", func() bool { return calls() > seen })
 	_, v, err := other.Load(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	patience.Until(t, "the document can be changed", func() bool {
+	wait.Until(t, "the document can be changed", func() bool {
 		if err := s.Replace(t.Context(), v, v+1, []byte("three")); err == nil {
 			return true
 		}
@@ -149,14 +149,14 @@ func TestSilentConnectionIsGivenUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	calls := watched(t, s)
-	patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
+	wait.Until(t, "Watch listens", func() bool { return calls() > 0 })
 	seen := calls()
 	over.Lose()
 	if err := other.Replace(t.Context(), 1, 2, []byte("two")); err != nil {
 		t.Fatal(err)
 	}
-	patience.Until(t, "Watch tells of the change", func() bool { return calls() > seen })
-	patience.Until(t, "calls work again", func() bool { _, v, err := s.Load(t.Context()); return err == nil && v == 2 })
+	wait.Until(t, "Watch tells of the change", func() bool { return calls() > seen })
+	wait.Until(t, "calls work again", func() bool { _, v, err := s.Load(t.Context()); return err == nil && v == 2 })
 }
 
 // TestWatchThatFailsSaysSo checks that a failing Watch logs the cause once, and logs its recovery once.
@@ -171,7 +171,7 @@ func TestWatchThatFailsSaysSo(t *testing.T) {
 	logged := new(lines)
 	s.LogTo(slog.New(slog.NewTextHandler(logged, nil)))
 	calls := watched(t, s)
-	patience.Until(t, "it says that it fails", func() bool { return strings.Contains(logged.String(), "state watch failed") })
+	wait.Until(t, "it says that it fails", func() bool { return strings.Contains(logged.String(), "state watch failed") })
 	if text := logged.String(); !strings.Contains(text, "too many connections") || !strings.Contains(text, db+" (schema chancery)") {
 		t.Errorf("it says: %s", text)
 	}
@@ -179,7 +179,7 @@ func TestWatchThatFailsSaysSo(t *testing.T) {
 		t.Errorf("it told of %d changes", n)
 	}
 	c.Exec(t, db, "ALTER ROLE "+role+" CONNECTION LIMIT -1")
-	patience.Until(t, "it works again", func() bool { return strings.Contains(logged.String(), "state watch recovered") && calls() > 0 })
+	wait.Until(t, "it works again", func() bool { return strings.Contains(logged.String(), "state watch recovered") && calls() > 0 })
 	if text := logged.String(); strings.Count(text, "\n") != 2 {
 		t.Errorf("it says: %s", text)
 	}
@@ -208,15 +208,15 @@ func TestRestart(t *testing.T) {
 	}
 	calls := watched(t, s)
 	for _, mode := range []string{"fast", "immediate"} {
-		patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
+		wait.Until(t, "Watch listens", func() bool { return calls() > 0 })
 		c.Shutdown(t, mode)
 		seen := calls()
 		if _, _, err := s.Load(t.Context()); err == nil || errors.Is(err, store.ErrMissing) || strings.ContainsAny(err.Error(), "\n\t") {
 			t.Errorf("%s: loading gave %v", mode, err)
 		}
 		c.Start(t)
-		patience.Until(t, "calls work again", func() bool { _, _, err := s.Load(t.Context()); return err == nil })
-		patience.Until(t, "Watch listens again", func() bool { return calls() > seen })
+		wait.Until(t, "calls work again", func() bool { _, _, err := s.Load(t.Context()); return err == nil })
+		wait.Until(t, "Watch listens again", func() bool { return calls() > seen })
 	}
 }
 
@@ -238,7 +238,7 @@ func TestFailover(t *testing.T) {
 		t.Fatal(err)
 	}
 	calls := watched(t, s)
-	patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
+	wait.Until(t, "Watch listens", func() bool { return calls() > 0 })
 	for v := uint64(1); v < 20; v++ {
 		if err := s.Replace(t.Context(), v, v+1, fmt.Append(nil, v+1)); err != nil {
 			t.Fatal(err)
@@ -247,12 +247,12 @@ func TestFailover(t *testing.T) {
 	primary.Kill()
 	seen := calls()
 	standby.Exec(t, "postgres", "SELECT pg_promote()") // its own synchronous_standby_names is empty
-	patience.Until(t, "calls work again", func() bool { _, _, err := s.Load(t.Context()); return err == nil })
+	wait.Until(t, "calls work again", func() bool { _, _, err := s.Load(t.Context()); return err == nil })
 	if data, v, err := s.Load(t.Context()); err != nil || v != 20 || string(data) != "20" {
 		t.Errorf("after the failover: version %d, %q, %v", v, data, err)
 	}
 	if err := s.Replace(t.Context(), 20, 21, []byte("21")); err != nil {
 		t.Error(err)
 	}
-	patience.Until(t, "Watch listens again", func() bool { return calls() > seen })
+	wait.Until(t, "Watch listens again", func() bool { return calls() > seen })
 }

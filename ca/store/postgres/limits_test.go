@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/ca/store/storetest"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // TestWhatSomebodyElseWrote checks that the store enforces its size, count and version limits on rows written directly
@@ -121,7 +121,7 @@ func TestFewConnections(t *testing.T) {
 		return n
 	}
 	calls := watched(t, create(t, c.URL(db, pgtest.Admin))) // a second store, whose connections are not counted
-	patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
+	wait.Until(t, "Watch listens", func() bool { return calls() > 0 })
 	others := connections()
 	ctx, stop := context.WithCancel(t.Context())
 	own := make(chan error, 1)
@@ -157,7 +157,7 @@ func TestFewConnections(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
-	patience.Until(t, "its connections are gone", func() bool { return connections() < others })
+	wait.Until(t, "its connections are gone", func() bool { return connections() < others })
 }
 
 // TestLastSlotForAStatusRecord checks that exactly one of several concurrent writers gets the last free slot for a

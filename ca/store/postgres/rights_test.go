@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/ca/store/storetest"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // fromDocs returns the statements in docs/install/postgres.md, block by block.
@@ -312,7 +312,7 @@ func TestWrongPassword(t *testing.T) {
 	// Change the password while the store is open.
 	c.Exec(t, "postgres", "ALTER ROLE chancery PASSWORD 'new'", "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'chancery'")
 	write("new")
-	patience.Until(t, "calls work with the new password", func() bool { _, _, err := s.Load(t.Context()); return errors.Is(err, store.ErrMissing) })
+	wait.Until(t, "calls work with the new password", func() bool { _, _, err := s.Load(t.Context()); return errors.Is(err, store.ErrMissing) })
 }
 
 // TestTLS checks that each sslmode enforces what it should: TLS, a certificate from the configured CA, and a matching
@@ -345,6 +345,6 @@ func TestTLS(t *testing.T) {
 		{name + "?sslmode=verify-full&sslrootcert=" + other, "at the CA that signed"},
 		{name + "?sslmode=verify-ca&sslrootcert=" + other, "certificate"},
 	} {
-		patience.Until(t, tc.url+" says "+tc.want, func() bool { err := open(tc.url); return err != nil && strings.Contains(err.Error(), tc.want) })
+		wait.Until(t, tc.url+" says "+tc.want, func() bool { err := open(tc.url); return err != nil && strings.Contains(err.Error(), tc.want) })
 	}
 }

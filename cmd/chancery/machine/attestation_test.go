@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/machine/tpm"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/test/attest"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -124,7 +124,7 @@ func TestAnotherReplicaAcceptsTheAnswerOfATPM(t *testing.T) {
 	}
 	first := connect(a)
 	second := adminv1.NewEnrollmentClient(connect(b))
-	patience.Until(t, "b knows the format of a", func() bool { _, err := b.try("join-token create"); return err == nil })
+	wait.Until(t, "b knows the format of a", func() bool { _, err := b.try("join-token create"); return err == nil })
 	request := func(p *adminv1.TPMProof) *adminv1.EnrollRequest {
 		public, key, _ := ed25519.GenerateKey(nil)
 		return &adminv1.EnrollRequest{

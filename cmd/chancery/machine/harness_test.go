@@ -26,7 +26,7 @@ import (
 	enroll "github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/sync/client"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -73,7 +73,7 @@ func (s *testServer) serve() *testServer {
 		s.t.Fatal(err)
 	}
 	s.t.Cleanup(func() { <-done })
-	patience.Until(s.t, "the CA has a bundle key", func() bool { _, err := s.try("machine ca-pin"); return err == nil })
+	wait.Until(s.t, "the CA has a bundle key", func() bool { _, err := s.try("machine ca-pin"); return err == nil })
 	return s
 }
 
@@ -166,7 +166,7 @@ func (s *testServer) refuses(reason string, call func() error) audit.Record {
 	if err := call(); reasonOf(err) != reason {
 		s.t.Fatalf("got %v; want %s", err, reason)
 	}
-	patience.Until(s.t, reason+" is audited", func() bool { return len(s.records(audit.Denied, reason)) > before })
+	wait.Until(s.t, reason+" is audited", func() bool { return len(s.records(audit.Denied, reason)) > before })
 	return s.records(audit.Denied, reason)[before]
 }
 

@@ -24,7 +24,7 @@ import (
 	enroll "github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/sync/client"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -52,7 +52,7 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 	}
 	a := replicas[0]
 	b := replicas[1]
-	patience.Until(t, "each replica knows the other's format", func() bool {
+	wait.Until(t, "each replica knows the other's format", func() bool {
 		_, err := a.try("join-token create")
 		return err == nil
 	})
@@ -89,7 +89,7 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 	count := func(event audit.Event, reason string) int {
 		return len(a.records(event, reason)) + len(b.records(event, reason))
 	}
-	patience.Until(t, "each replay is audited", func() bool {
+	wait.Until(t, "each replay is audited", func() bool {
 		return count(audit.Denied, csr.ReasonTokenReplayed) == rounds*(racers-1)
 	})
 	if n := count(machine.EventEnrolled, ""); n != rounds || len(b.machines()) != rounds {
@@ -121,7 +121,7 @@ func TestJoinTokenRefusals(t *testing.T) {
 	s.refusesJoin(csr.ReasonTokenReplayed, first.Token)
 	s.refusesJoin(csr.ReasonJoinToken, spare.Token)
 
-	patience.Until(t, "the token expires", func() bool { return time.Now().After(brief.Expires) })
+	wait.Until(t, "the token expires", func() bool { return time.Now().After(brief.Expires) })
 	s.refusesJoin(csr.ReasonTokenExpired, brief.Token)
 	mustJoin(t, s.token("--name db").Token) // prunes it
 	s.refusesJoin(csr.ReasonTokenExpired, brief.Token)
@@ -173,7 +173,7 @@ func TestRetryAfterALostResponse(t *testing.T) {
 		}
 	}
 	check(t, os.Remove(obstacle))
-	patience.Until(t, "the token expires", func() bool { return time.Now().After(token.Expires) })
+	wait.Until(t, "the token expires", func() bool { return time.Now().After(token.Expires) })
 	m, err := joinIn(t, dir, token.Token)
 	check(t, err)
 	s.mustSVID(m)
@@ -296,9 +296,9 @@ func TestEvictionClosesTheSyncStream(t *testing.T) {
 	})
 	<-connected
 	opened := time.Now()
-	patience.Until(t, "the open stream counts as a contact", func() bool { return s.machines()[0].LastSeen.After(opened) })
+	wait.Until(t, "the open stream counts as a contact", func() bool { return s.machines()[0].LastSeen.After(opened) })
 	s.run("machine evict vm")
-	patience.Until(t, "the stream closes", func() bool { return len(refused) > 0 })
+	wait.Until(t, "the stream closes", func() bool { return len(refused) > 0 })
 	if reason := <-refused; reason != csr.ReasonMachineUnknown {
 		t.Errorf("the stream closed with %s", reason)
 	}
@@ -317,7 +317,7 @@ func TestMachineThatWasOfflineThroughARotation(t *testing.T) {
 				_, err := c.StartRotation(ctx, &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: domain})
 				return err
 			})
-			patience.Until(t, "the old root is removed", func() bool {
+			wait.Until(t, "the old root is removed", func() bool {
 				return !sharesRoot(old, pkitest.Must(client.RootsFile(s.settings.RootsFile())()))
 			})
 			for _, m := range []*enroll.Machine{m, mustJoin(t, unused.Token)} {

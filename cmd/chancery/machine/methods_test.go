@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/csr/satoken/tokentest"
 	"github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/machine/proof"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -186,7 +186,7 @@ func TestEnrollmentWithALifetimeExpires(t *testing.T) {
 	s := start(t, i.config())
 	m := mustJoin(t, s.method("brief")+i.file())
 	s.mustSVID(m)
-	patience.Until(t, "the enrollment expires", func() bool { return time.Now().After(m.Expires) })
+	wait.Until(t, "the enrollment expires", func() bool { return time.Now().After(m.Expires) })
 	s.refusesSVID(csr.ReasonMachineUnknown, m)
 	dir := filepath.Dir(m.RootsFile())
 	if _, err := join.Load(dir); !errors.Is(err, join.ErrNotEnrolled) || len(s.machines()) != 0 {

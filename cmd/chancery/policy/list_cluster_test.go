@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 )
 
 // post makes an object from YAML.
@@ -54,7 +54,7 @@ func define(t *testing.T, r *clusterReader) {
 			post(t, r, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", doc)
 		}
 	}
-	deadline := time.Now().Add(patience.Limit)
+	deadline := time.Now().Add(wait.Limit)
 	for _, k := range []string{"authorizationpolicies", "peerauthentications", "requestauthentications"} {
 		for {
 			var served any

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -51,7 +51,7 @@ func TestAWriterReplacesTheEarlierOneOfItsDirectory(t *testing.T) {
 		for changed := now.Changed(); connected(now) > 0; changed = now.Changed() {
 			select {
 			case <-changed:
-			case <-time.After(patience.Limit):
+			case <-time.After(wait.Limit):
 				t.Fatal("the stream stays open")
 			}
 		}

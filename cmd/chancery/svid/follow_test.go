@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -76,7 +76,7 @@ func TestWatchReportsFailuresAndRecovers(t *testing.T) {
 	}
 	defer r.Close()
 	defer w.Close()
-	deadline := time.Now().Add(patience.Limit)
+	deadline := time.Now().Add(wait.Limit)
 	_ = r.SetReadDeadline(deadline)
 	_ = systemd.SetReadDeadline(deadline)
 	lines := bufio.NewScanner(r)

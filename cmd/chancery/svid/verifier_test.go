@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/socket"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 	"github.com/chancery-project/chancery/trust/verifiers"
@@ -57,7 +57,7 @@ func TestTheAgentLearnsTheVerifier(t *testing.T) {
 			select {
 			case line := <-lines:
 				printed += line
-			case <-time.After(patience.Limit):
+			case <-time.After(wait.Limit):
 				t.Fatalf("%q: no SVID is printed: %s", args, printed)
 			}
 		}

@@ -21,7 +21,7 @@ import (
 
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
-	"github.com/chancery-project/chancery/test/patience"
+	"github.com/chancery-project/chancery/test/wait"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -99,7 +99,7 @@ func run(t testing.TB, f *Fetcher) {
 // settled waits until every source has been fetched or has failed.
 func settled(t testing.TB, f *Fetcher) map[string]Status {
 	t.Helper()
-	deadline := time.Now().Add(patience.Limit)
+	deadline := time.Now().Add(wait.Limit)
 	for time.Now().Before(deadline) {
 		all := map[string]Status{}
 		tried := true

@@ -1,5 +1,5 @@
-// Package patience has the one limit of tests' waits in real time. Unlike test/process, it starts no program.
-package patience
+// Package wait has the one limit of tests' waits in real time. Unlike test/process, it starts no program.
+package wait
 
 import (
 	"testing"

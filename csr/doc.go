@@ -1,8 +1,6 @@
 // Package csr implements the certificate signing endpoint: it authenticates callers, authorizes the requested identity,
 // and has the certificate issued.
 //
-// The packages below it authenticate pods, control overload and decide on DNS names. README.md lists them.
-//
 // native.go, istio.go and linkerd.go are the gRPC services for workloads, and server.go serves them. Each service
 // authenticates its caller (authenticate.go), and then runs the call's requests as a batch (batch.go), even if there is
 // only one. The batch waits for an admission slot, authorizes each request (authorize.go), has package ca sign it, and

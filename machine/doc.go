@@ -1,9 +1,6 @@
 // Package machine enrolls machines outside Kubernetes, authenticates them, and serves the admin API for machines and
 // join tokens.
 //
-// The packages below it have the machine's side of enrollment (join), its credentials (proof, tpm), and the identities
-// of its processes (registrations, regfile, selector).
-//
 // A credential is spent in the same change that stores its machine, so it is single-use across replicas. A call is
 // first checked against this replica's copy: only one with a valid credential can cause a write.
 //

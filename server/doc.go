@@ -48,6 +48,23 @@
 //     `nohup`.
 //   - If a command has `--log-format json`, the error that ends it is JSON too.
 //
+// # A clock that may be ahead
+//
+// Package internal/clock compares the clocks. A server without another one cannot tell a forward jump from a suspension. It keeps issuing, but delays the work
+// that it could not undo: planned root rotations, migrations and deletions. The rotation of a compromised key is not
+// delayed. If the clock stays ahead for longer than the delay, the server trusts it.
+//
+// After a jump, the delay is as long as the jump, up to 24 hours. After a downtime of over 5 minutes, it is up to an
+// hour, unless another clock confirms the time. An issuer that expired before the server replaced it is another sign of
+// a jump. After that, rotation.rootMaxAge starts no rotation for 7 days.
+//
+// # Certificates with wrong dates
+//
+// A server does not replace its root, or an issuer that was imported or supplied in files. If a clock that was ahead
+// created such a certificate, the server stays unready until it becomes valid. That can happen to a root in `authority
+// init`, and in a rotation once the server trusts the wrong clock. A root that is created while the clock is behind
+// expires that much earlier.
+//
 // # What workloads, agents and proxies can do
 //
 // These lists complete the threat model of docs/security/threat-model.md. Each entry has everything that its caller can

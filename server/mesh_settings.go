@@ -7,7 +7,7 @@ import (
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/config"
 	"github.com/chancery-project/chancery/mesh/control"
-	serverlinkerd "github.com/chancery-project/chancery/mesh/linkerd"
+	meshlinkerd "github.com/chancery-project/chancery/mesh/linkerd"
 	"github.com/chancery-project/chancery/mesh/namingserver"
 	"github.com/chancery-project/chancery/mesh/policyserver"
 	"github.com/chancery-project/chancery/policy/linkerd"
@@ -16,7 +16,7 @@ import (
 // meshSettings are the parsed groups `policy`, `linkerd` and `mesh`.
 type meshSettings struct {
 	policies *policyserver.Settings // nil if not configured
-	linkerd  serverlinkerd.Settings
+	linkerd  meshlinkerd.Settings
 	mesh     *control.Settings // nil if not configured
 }
 
@@ -25,7 +25,7 @@ func (s *Settings) MeshSettings() *control.Settings { return s.mesh }
 
 // parseFeeds parses the mesh's groups, and `naming`, which takes its Services from the mesh's registry.
 func (s *Settings) parseFeeds() (err error) {
-	s.linkerd, err = serverlinkerd.Parse(s.Linkerd, s.profile, s.Clusters)
+	s.linkerd, err = meshlinkerd.Parse(s.Linkerd, s.profile, s.Clusters)
 	if err != nil {
 		return err
 	}

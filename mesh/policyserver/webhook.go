@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/kube/volumes"
 	"github.com/chancery-project/chancery/kube/webhook"
-	redirect "github.com/chancery-project/chancery/mesh/linkerd"
+	meshlinkerd "github.com/chancery-project/chancery/mesh/linkerd"
 	"github.com/chancery-project/chancery/mesh/policyserver/watch"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/gateway"
@@ -91,10 +91,10 @@ func (d *Controller) openRedirect(cfg *rest.Config, client *http.Client) error {
 	}
 	const manifest = "deploy/kubernetes/linkerd-redirect"
 	bundle, err := webhook.NewBundle(cfg, client, webhook.Configuration{
-		Kind: "MutatingWebhookConfiguration", Name: redirect.RedirectConfiguration, Manifest: manifest, RBAC: manifest,
+		Kind: "MutatingWebhookConfiguration", Name: meshlinkerd.RedirectConfiguration, Manifest: manifest, RBAC: manifest,
 	})
 	d.hook.Others = map[string]*webhook.Server{d.hookCluster().name: {
-		Env: d.hook.Env, Name: "linkerd", Path: redirect.RedirectPath, Handler: redirect.Redirector(d.env.Linkerd.ProxyEnv),
+		Env: d.hook.Env, Name: "linkerd", Path: meshlinkerd.RedirectPath, Handler: meshlinkerd.Redirector(d.env.Linkerd.ProxyEnv),
 		Bundle: bundle,
 	}}
 	return err

@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"cmp"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -201,6 +202,28 @@ func TestIndexListsEveryPage(t *testing.T) {
 		name, ok := strings.CutPrefix(path, "docs/")
 		if ok && strings.Contains(name, "/") && !strings.Contains(all[index].prose, "("+name+")") {
 			t.Errorf("%s does not link to %s", index, path)
+		}
+	}
+}
+
+// The manual's directories are the groups of its index.
+func TestEachGroupHasItsOwnDirectory(t *testing.T) {
+	groups := map[string]string{} // by directory
+	for _, section := range strings.Split(readFile(t, "docs/README.md"), "\n## ")[1:] {
+		group, text, _ := strings.Cut(section, "\n")
+		own := ""
+		for _, m := range link.FindAllStringSubmatch(text, -1) {
+			dir := filepath.Dir(m[1])
+			own = cmp.Or(own, dir)
+			groups[dir] = cmp.Or(groups[dir], group)
+			if dir != ".." && (dir != own || groups[dir] != group) {
+				t.Errorf("the group %q lists %s, which is not in a directory of that group alone", group, m[1])
+			}
+		}
+	}
+	for path := range pages(t) {
+		if strings.HasPrefix(path, "docs/reference/") != lookUpTable.MatchString(path) {
+			t.Errorf("%s: docs/reference is for the look-up tables, and only for them", path)
 		}
 	}
 }

@@ -9,8 +9,8 @@ import (
 // Importing clocktest patches time.Now, so only test files may do it, and the simulation, which only test files import.
 func TestFalseClocksAreForTests(t *testing.T) {
 	for _, p := range packages(t) {
-		for _, only := range []string{"clock/clocktest", "simulation", "simulation/world"} {
-			if slices.Contains(p.Imports, module+"/internal/"+only) && !strings.HasPrefix(p.dir(), "test/simulation") {
+		for _, only := range []string{"internal/clock/clocktest", "test/simulation", "test/simulation/world"} {
+			if slices.Contains(p.Imports, module+"/"+only) && !strings.HasPrefix(p.dir(), "test/simulation") {
 				t.Errorf("%s imports %s outside its tests", p.dir(), only)
 			}
 		}

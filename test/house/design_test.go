@@ -2,7 +2,6 @@ package house
 
 import (
 	"go/ast"
-	"io/fs"
 	"path"
 	"regexp"
 	"testing"
@@ -21,11 +20,7 @@ func TestDesignNamesRealFunctions(t *testing.T) {
 			}
 		}
 	}
-	design, err := fs.ReadFile(repository, "DESIGN.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	named := regexp.MustCompile("`([a-z/]+: [\\w.]+)`").FindAllStringSubmatch(string(design), -1)
+	named := regexp.MustCompile("`([a-z/]+: [\\w.]+)`").FindAllStringSubmatch(read(t, "DESIGN.md"), -1)
 	if len(named) < 30 {
 		t.Errorf("DESIGN.md names only %d functions", len(named))
 	}

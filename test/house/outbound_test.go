@@ -3,13 +3,15 @@ package house
 import (
 	"go/ast"
 	"regexp"
-	"strings"
 	"testing"
 )
 
 // dials matches what opens a connection, or creates a client that does.
 var dials = regexp.MustCompile(`^(http\.(Transport|DefaultClient|DefaultTransport|Get|Head|Post|PostForm)|` +
-	`grpc\.(NewClient|Dial|DialContext)|(net|tls|host)\.(Dial.*|GRPCDialer))$`)
+	`grpc\.(NewClient|Dial|DialContext)|(net|tls)\.Dial.*|network\.(Dial|DirectDialer|GRPCDialer))$`)
+
+// proxied matches the parts of internal/network that honor the proxy variables.
+var proxied = regexp.MustCompile(`^network\.(Dialer|NewDialer|ProxyFor|DialFunc)$`)
 
 // Reasons for connecting without the proxy.
 const (
@@ -19,7 +21,7 @@ const (
 	clientGo    = "client-go honors the proxy variables itself"
 )
 
-// direct lists the files that connect without internal/network.
+// direct lists the files that connect without a network.Dialer.
 var direct = map[string]string{
 	"cmd/chancery/proxy/certificates.go": localSocket,
 	"cmd/chancery/proxy/drain.go":        ownHost,
@@ -49,28 +51,28 @@ var direct = map[string]string{
 
 var notProduct = regexp.MustCompile(`_test\.go$|test/|^examples/|^internal/network/`)
 
-func TestClientsDialThroughOutbound(t *testing.T) {
+func TestClientsHonorTheProxy(t *testing.T) {
 	found := map[string]bool{}
 	for _, f := range sources(t, repository) {
 		if notProduct.MatchString(f.path) {
 			continue
 		}
 		var first string
-		usesOutbound := false
+		usesProxy := false
 		for n := range ast.Preorder(f.File) {
 			if s, ok := n.(*ast.SelectorExpr); ok {
 				if x, ok := s.X.(*ast.Ident); ok {
 					name := x.Name + "." + s.Sel.Name
-					usesOutbound = usesOutbound || strings.HasPrefix(name, "outbound.")
+					usesProxy = usesProxy || proxied.MatchString(name)
 					if first == "" && dials.MatchString(name) {
 						first = name
 					}
 				}
 			}
 		}
-		found[f.path] = first != "" && !usesOutbound
+		found[f.path] = first != "" && !usesProxy
 		if found[f.path] && direct[f.path] == "" {
-			t.Errorf("%s uses %s; connect through internal/network, or list the file in direct", f.path, first)
+			t.Errorf("%s uses %s; connect through a network.Dialer, or list the file in direct", f.path, first)
 		}
 	}
 	for path := range direct {

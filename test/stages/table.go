@@ -10,7 +10,15 @@ import (
 const stageLimit = 25 * time.Minute
 
 var (
-	core = []string{"trust/...", "ca/...", "csr/...", "rotate/...", "sds/...", "policy/..."}
+	// core packages issue, deliver, rotate and verify certificates, and decide requests.
+	core = []string{
+		"internal/durable", "trust/...", "ca/...", "policy/...", "health", "sds/...", "rotate/...", "sync/...", "csr/...",
+		"bundle/endpoint", "bundle/federation", "bundle/publish", "mesh/ecds", "mesh/extauthz",
+		"mesh/policyserver/watch", "mesh/registry", "test/agreement",
+		// These need tools or a cluster for most of their tests, or are slow.
+		"-trust/tlsprobe", "-trust/verifiers", "-ca/retention", "-ca/store/backends", "-policy/linkerd",
+		"-sds/svidfiles", "-csr/clusters", "-csr/dnsnames",
+	}
 
 	// ordinary packages have no stage of their own.
 	ordinary = []string{
@@ -24,21 +32,18 @@ var (
 		"csr", "csr/admission", "sync/hub", "sync/client", "rotate/evidence",
 		"rotate", "rotate/controller", "sds", "sds/consumers", "mesh/ecds",
 		"agent", "kube/podwatch", "sync/meshtable", "bundle/distribute",
-		"internal/notify", "internal/limits", "internal/notify", "sds/xds",
+		"internal/limits", "internal/notify", "sds/xds",
 	}
 
 	// simulations are the concurrent packages whose tests simulate days, which takes minutes under the race detector.
 	simulations = []string{"ca/revocation", "rotate/evidence", "rotate/controller"}
 
 	// The race detector's other packages are in four stages, each with about as many lines of tests.
-	raceCA     = []string{"trust/...", "ca/...", "csr/..."}
-	racePolicy = []string{"rotate/...", "sds/...", "policy/...", "mesh/policyserver/...", "mesh/linkerd/..."}
-	raceServer = []string{
-		"server/adminapi/...", "fleet/...", "machine/...", "api/mesh/...",
-		"internal/state/...", "internal/trust/...",
-	}
-	raceRest = slices.Concat(ordinary, except(raceCA), except(racePolicy), except(raceServer), except(server),
-		[]string{"-deploy/...", "-test/stages"})
+	raceCA     = []string{"trust/...", "ca/...", "sync/...", "csr/..."}
+	racePolicy = []string{"policy/...", "sds/...", "rotate/...", "admin/...", "bundle/...", "test/agreement"}
+	raceServer = []string{"machine/...", "mesh/...", "fleet/...", "server/adminapi/...", "server/sources"}
+	raceRest   = slices.Concat(ordinary, except(raceCA), except(racePolicy), except(raceServer), except(server),
+		[]string{"-deploy/image", "-test/stages"})
 
 	demo      = []string{"examples/demo"}
 	commands  = []string{"cmd/chancery"}
@@ -135,9 +140,10 @@ const (
 
 func with(list []string, more ...string) []string { return slices.Concat(list, more) }
 
+// except negates each pattern, so one that excluded something includes it again.
 func except(patterns []string) (negated []string) {
 	for _, pattern := range patterns {
-		negated = append(negated, "-"+pattern)
+		negated = append(negated, strings.TrimPrefix("-"+pattern, "--"))
 	}
 	return negated
 }
@@ -325,18 +331,18 @@ var fullStages = []stage{{
 	Steps:  []step{{Packages: e2e, Only: rings, Long: true, Flags: fewTests}},
 }, {
 	Name: "race-ca", Suite: "full", Tools: raceTools, Root: true,
-	covers: "the race detector on the rest of trust, ca and csr, and with real databases",
+	covers: "the race detector on the rest of trust, ca, sync and csr, and with real databases",
 	Steps: []step{
 		{Packages: with(raceCA, except(concurrent)...), Race: true, Short: true},
 		{Packages: []string{"ca/store", "ca/store/postgres"}, Race: true},
 	},
 }, {
 	Name: "race-policy", Suite: "full", Tools: raceTools, Root: true,
-	covers: "the race detector on the policies, and on the rest of rotate and sds",
+	covers: "the race detector on the rest of policy, sds, rotate, admin and bundle",
 	Steps:  []step{{Packages: with(racePolicy, except(concurrent)...), Except: agreementModel, Race: true, Short: true}},
 }, {
 	Name: "race-server", Suite: "full", Tools: raceTools, Root: true,
-	covers: "the race detector on the server's parts, machines and the mesh",
+	covers: "the race detector on machines, the mesh, fleets and the admin RPCs",
 	Steps:  []step{{Packages: with(raceServer, except(concurrent)...), Race: true, Short: true}},
 }, {
 	Name: "race-whole", Suite: "full",

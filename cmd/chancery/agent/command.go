@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/join"
 	"github.com/chancery-project/chancery/diagnose/doctor"
 	"github.com/chancery-project/chancery/internal/process"
-	enroll "github.com/chancery-project/chancery/machine/join"
+	machinejoin "github.com/chancery-project/chancery/machine/join"
 )
 
 // options are the command's flags.
@@ -54,7 +54,7 @@ func Command() *cobra.Command {
 	f.StringVarP(&o.file, "config", "c", "", "config file (YAML)")
 	f.StringVar(&o.token, "join", "", "enroll this machine with a join token, unless it is already enrolled")
 	f.StringVar(&o.tokenFile, "join-file", "", "like --join, with the token in a file, where other users cannot see it")
-	f.StringVar(&o.stateDir, "state-dir", "", "without -c: the machine's state (default "+enroll.DefaultStateDir+")")
+	f.StringVar(&o.stateDir, "state-dir", "", "without -c: the machine's state (default "+machinejoin.DefaultStateDir+")")
 	f.StringVar(&o.socket, "socket", "", "without -c: the socket to serve (default "+agent.DefaultSocket+")")
 	f.StringVar(&o.metrics, "metrics", "", "without -c: HOST:PORT of /metrics and /readyz (default 127.0.0.1:9444)")
 	logs.Add(cmd)

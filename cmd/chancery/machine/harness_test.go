@@ -23,7 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/cmd/chancery/join"
-	enroll "github.com/chancery-project/chancery/machine/join"
+	machinejoin "github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/wait"
@@ -125,14 +125,14 @@ func (s *testServer) method(name string) string {
 	return fmt.Sprintf("--method %s --server %s --ca-pin %s ", name, s.addr, s.run("machine ca-pin"))
 }
 
-func joinIn(t *testing.T, dir, args string) (*enroll.Machine, error) {
+func joinIn(t *testing.T, dir, args string) (*machinejoin.Machine, error) {
 	if _, err := execute(t.Context(), "join --state-dir "+dir+" "+args); err != nil {
 		return nil, err
 	}
-	return enroll.Load(dir)
+	return machinejoin.Load(dir)
 }
 
-func mustJoin(t *testing.T, args string) *enroll.Machine {
+func mustJoin(t *testing.T, args string) *machinejoin.Machine {
 	t.Helper()
 	m, err := joinIn(t, t.TempDir(), args)
 	check(t, err)
@@ -175,13 +175,13 @@ func (s *testServer) refusesJoin(reason, args string) audit.Record {
 	return s.refuses(reason, func() error { _, err := joinIn(s.t, s.t.TempDir(), args); return err })
 }
 
-func (s *testServer) refusesSVID(reason string, m *enroll.Machine, edits ...func(*client.Config)) {
+func (s *testServer) refusesSVID(reason string, m *machinejoin.Machine, edits ...func(*client.Config)) {
 	s.t.Helper()
 	s.refuses(reason, func() error { _, err := s.svid(m, edits...); return err })
 }
 
 // client returns a client that starts from a machine's state directory, as an agent does.
-func (s *testServer) client(m *enroll.Machine, edits ...func(*client.Config)) *client.Client {
+func (s *testServer) client(m *machinejoin.Machine, edits ...func(*client.Config)) *client.Client {
 	c := client.Config{
 		Servers: []string{s.addr}, Domain: m.Domain, ID: m.ID, Cluster: m.Cluster, Token: m.Token,
 		Roots:       client.RootsFile(m.RootsFile()),
@@ -194,7 +194,7 @@ func (s *testServer) client(m *enroll.Machine, edits ...func(*client.Config)) *c
 }
 
 // svid requests the machine's own SVID, and verifies it.
-func (s *testServer) svid(m *enroll.Machine, edits ...func(*client.Config)) (*trust.Identity, error) {
+func (s *testServer) svid(m *machinejoin.Machine, edits ...func(*client.Config)) (*trust.Identity, error) {
 	key := pkitest.Must(ca.GenerateKey(ca.P256))
 	chain, bundle, err := s.client(m, edits...).Issue(s.t.Context(), key)
 	if err != nil {
@@ -203,7 +203,7 @@ func (s *testServer) svid(m *enroll.Machine, edits ...func(*client.Config)) (*tr
 	return trust.NewIdentity(m.ID.WithDomain(bundle.Domain()), chain, key, bundle, time.Now())
 }
 
-func (s *testServer) mustSVID(m *enroll.Machine) *trust.Identity {
+func (s *testServer) mustSVID(m *machinejoin.Machine) *trust.Identity {
 	s.t.Helper()
 	id, err := s.svid(m)
 	check(s.t, err)

@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/satoken/tokentest"
 	"github.com/chancery-project/chancery/machine"
-	enroll "github.com/chancery-project/chancery/machine/join"
+	machinejoin "github.com/chancery-project/chancery/machine/join"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/wait"
@@ -58,13 +58,13 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 	})
 	const rounds, racers = 6, 6
 	pin := a.run("machine ca-pin")
-	var winner *enroll.Machine
+	var winner *machinejoin.Machine
 	for round := range rounds {
 		credential := replicas[round/2%2].token("").Token
 		if round%2 == 1 {
 			credential = "--method ci --ca-pin " + pin + " " + issuer.file(tokentest.Set("jti", fmt.Sprint(round)))
 		}
-		won := make([]*enroll.Machine, racers)
+		won := make([]*machinejoin.Machine, racers)
 		errs := make([]error, racers)
 		var wg sync.WaitGroup
 		for i := range racers {
@@ -126,7 +126,7 @@ func TestJoinTokenRefusals(t *testing.T) {
 	mustJoin(t, s.token("--name db").Token) // prunes it
 	s.refusesJoin(csr.ReasonTokenExpired, brief.Token)
 
-	secret := pkitest.Must(enroll.ParseJoinToken(first.Token)).GetSecret()
+	secret := pkitest.Must(machinejoin.ParseJoinToken(first.Token)).GetSecret()
 	for _, file := range []string{s.settings.AuditLog, s.settings.State.SQLite} {
 		data := string(pkitest.Must(os.ReadFile(file)))
 		if strings.Contains(data, first.Token) || strings.Contains(data, string(secret)) {
@@ -243,11 +243,11 @@ func TestMachineAuthentication(t *testing.T) {
 	var state struct{ Key []byte }
 	check(t, json.Unmarshal(pkitest.Must(os.ReadFile(filepath.Join(filepath.Dir(m.RootsFile()), "machine.json"))),
 		&state))
-	claims := pkitest.Must(enroll.ParseToken(pkitest.Must(m.Token(t.Context())))).Claims
+	claims := pkitest.Must(machinejoin.ParseToken(pkitest.Must(m.Token(t.Context())))).Claims
 	signed := func(seed []byte, offset time.Duration) func(*client.Config) {
 		return func(c *client.Config) {
 			c.Token = func(context.Context) (string, error) {
-				return enroll.SignToken(ed25519.NewKeyFromSeed(seed), claims, time.Now().Add(offset))
+				return machinejoin.SignToken(ed25519.NewKeyFromSeed(seed), claims, time.Now().Add(offset))
 			}
 		}
 	}
@@ -320,7 +320,7 @@ func TestMachineThatWasOfflineThroughARotation(t *testing.T) {
 			wait.Until(t, "the old root is removed", func() bool {
 				return !sharesRoot(old, pkitest.Must(client.RootsFile(s.settings.RootsFile())()))
 			})
-			for _, m := range []*enroll.Machine{m, mustJoin(t, unused.Token)} {
+			for _, m := range []*machinejoin.Machine{m, mustJoin(t, unused.Token)} {
 				id := s.mustSVID(m)
 				if sharesRoot(old, id.Bundle.All()) || (domain != "" && id.Bundle.Domain().String() != domain) {
 					t.Errorf("%s got an SVID of the old CA", m.Name)

@@ -40,7 +40,7 @@ var (
 	churn       = flag.Int("churn", 1000, "pods to replace, at 100 a second")
 	limit       = flag.Int64("limit", 512, "the memory limit that the server sees, in MiB; 0 for none")
 	guard       = flag.Int64("guard", 4000, "stop if a process exceeds this many MiB")
-	waitTimeout = flag.Duration("patience", 10*time.Minute, "limit of each wait")
+	waitTimeout = flag.Duration("timeout", 10*time.Minute, "limit of each wait")
 	keep        = flag.String("keep", "", "directory to work in and keep (default: a temporary one)")
 	hookCommand = flag.String("hook", "", "program to run with the argument before-PHASE or after-PHASE")
 

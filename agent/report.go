@@ -29,7 +29,7 @@ const (
 )
 
 // report answers a server's query about a workload, for `chancery why`. It returns an encoded
-// inspectionv1.AgentReport, or nil. The report holds no key and no token.
+// adminv1.AgentReport, or nil. The report holds no key and no token.
 func (a *assembly) report(podUID string) []byte {
 	out := &adminv1.AgentReport{Time: timestamppb.Now()}
 	if _, isNode := a.mode.(*node); !isNode {

@@ -1,5 +1,5 @@
-// Package health judges a CA's health. State holds the facts, Judge turns them into findings, and Catalogue explains
-// each finding. Package delivered has the types of the check of workloads.
+// Package health judges the health of servers and agents. State holds the facts, Judge turns them into findings, and
+// Catalogue explains each finding. Package delivered has the types of the check of workloads.
 //
 // A server's components report through a Check. It answers good, bad or unknown about each thing that it covers. Good
 // is the absence of a result. Bad is a finding with an entry in the Catalogue. Unknown changes no exit code, but keeps

@@ -50,9 +50,10 @@
 //
 // # A clock that may be ahead
 //
-// Package internal/clock compares the clocks. A server without another one cannot tell a forward jump from a suspension. It keeps issuing, but delays the work
-// that it could not undo: planned root rotations, migrations and deletions. The rotation of a compromised key is not
-// delayed. If the clock stays ahead for longer than the delay, the server trusts it.
+// Package internal/clock compares the clocks. A server without another one cannot tell a forward jump from a
+// suspension. It keeps issuing, but delays the work that it could not undo: planned root rotations, migrations and
+// deletions. The rotation of a compromised key is not delayed. If the clock stays ahead for longer than the delay, the
+// server trusts it.
 //
 // After a jump, the delay is as long as the jump, up to 24 hours. After a downtime of over 5 minutes, it is up to an
 // hour, unless another clock confirms the time. An issuer that expired before the server replaced it is another sign of

@@ -108,7 +108,7 @@ func TestFailingKeyAndReadiness(t *testing.T) {
 	}
 }
 
-// TestKeysConfig checks the behavior that the comments of keystore.Config document.
+// TestKeysConfig checks the behavior that the comments of sources.KeysConfig document.
 func TestKeysConfig(t *testing.T) {
 	for in, want := range map[string]string{
 		"":                             "",

@@ -81,10 +81,12 @@
 // If the CRLs would make sidecars reject a healthy peer, Chancery withdraws them. Sidecars then accept revoked
 // certificates. Other kinds of proxy keep their CRLs. Chancery withdraws the CRLs in these cases:
 //
-// 1. A downstream server cannot reach its parent, and reports parent.unfollowed. This affects only the sidecars of that
-// server. 2. A cluster or sibling has no current CRL, or this CA cannot tell whether it has replaced its issuer. 3. A
-// sibling sends no report, does not list this CA in its siblings, or knows a CA that this one does not know. 4. The
-// parent has siblings. This affects only the sidecars of its downstream servers. 5. A CRL is about to expire.
+//  1. A downstream server cannot reach its parent, and reports parent.unfollowed. This affects only the sidecars of
+//     that server.
+//  2. A cluster or sibling has no current CRL, or this CA cannot tell whether it has replaced its issuer.
+//  3. A sibling sends no report, does not list this CA in its siblings, or knows a CA that this one does not know.
+//  4. The parent has siblings. This affects only the sidecars of its downstream servers.
+//  5. A CRL is about to expire.
 //
 // If you set istio.sidecarCRLs=true, sidecars keep their CRLs in cases 1 to 4. They then reject the workloads of every
 // issuer whose CRL is missing.

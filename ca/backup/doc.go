@@ -16,19 +16,23 @@
 // The stored state is the one that the store still holds at the time of a restore. If the store is empty and a server
 // still runs on the same host, `state import` uses that server's copy as the stored state. The backup replaces the
 // stored state, but these later changes are carried over. Without a stored state they are lost, and the admin must act:
-// - Revocations, and evictions with their block on enrolling again. The admin repeats them. - Replicas that were
-// forgotten or replaced. The admin runs `replica forget` again. - The rotation of a compromised root or issuer, and a
-// recovery from a theft. The stolen keys are in use again until the admin restores a later backup, or repeats the
-// rotation or the recovery. - A rotation of the bundle key. Clients reject the CA until they get its pin. The chart's
-// agents return to the restored key by themselves, because their pin changes. A client that was configured with the
-// restored key's pin all along sees no change and keeps rejecting the key, until `state recover` creates a new one. - A
-// new recovery key. Clients still know it and ignore any other, which the finding recovery-key.differs reports. The
-// admin runs `recovery-key create` with the same file. - The taint of a JWT key. The admin taints the key again. - A
-// newer bundle of a federated trust domain that the backup already has. The admin imports it again, unless the server
-// fetches it from an endpoint. - The record of a cross-certificate, or that it is no longer served, and the last CRL of
-// a plugged-in issuer. - At a parent, that an added cluster has joined or was replaced, and the record of a downstream
-// CA's issuer. Also `downstream forget` of a cluster that follows, and the end of sharing JWT keys or bundles, which
-// the admin repeats. - In a cluster, the record that the parent's bundle key was stolen.
+//   - Revocations, and evictions with their block on enrolling again. The admin repeats them.
+//   - Replicas that were forgotten or replaced. The admin runs `replica forget` again.
+//   - The rotation of a compromised root or issuer, and a recovery from a theft. The stolen keys are in use again until
+//     the admin restores a later backup, or repeats the rotation or the recovery.
+//   - A rotation of the bundle key. Clients reject the CA until they get its pin. The chart's agents return to the
+//     restored key by themselves, because their pin changes. A client that was configured with the restored key's pin
+//     all along sees no change and keeps rejecting the key, until `state recover` creates a new one.
+//   - A new recovery key. Clients still know it and ignore any other, which the finding recovery-key.differs reports.
+//     The admin runs `recovery-key create` with the same file.
+//   - The taint of a JWT key. The admin taints the key again.
+//   - A newer bundle of a federated trust domain that the backup already has. The admin imports it again, unless the
+//     server fetches it from an endpoint.
+//   - The record of a cross-certificate, or that it is no longer served, and the last CRL of a plugged-in issuer.
+//   - At a parent, that an added cluster has joined or was replaced, and the record of a downstream CA's issuer. Also
+//     `downstream forget` of a cluster that follows, and the end of sharing JWT keys or bundles, which the admin
+//     repeats.
+//   - In a cluster, the record that the parent's bundle key was stolen.
 //
 // A restore over a stored state does not bring back keys that were declared stolen. If the backup has a compromised
 // key, or another key from before the compromise, the restore uses the stored roots, issuers and JWT keys. After a
@@ -38,15 +42,18 @@
 //
 // # What a restore always loses
 //
-// These changes after the backup are lost even with a stored state: - Enrollments. The servers refuse those machines,
-// and their agents withdraw their SVIDs. Each replica lists at most 20 of their names in the finding machine.unknown,
-// and only for 30 days after the restore. - Registrations that were created, updated or deleted. - `chancery restore`
-// of an identity, which is therefore revoked again. - A migration. Every identity gets its old name back. If the stored
-// state or this server's audit log has the migration, the bundle endpoint serves an empty bundle for the new trust
-// domain. Otherwise federated peers must remove that domain themselves. - New issuers. A caller with a certificate from
-// such an issuer must authenticate with a token instead, and an admin needs a new certificate from the admin socket. -
-// Any other new root, JWT key or federated bundle, the record of an admin certificate, and a pending request for an
-// issuer.
+// These changes after the backup are lost even with a stored state:
+//   - Enrollments. The servers refuse those machines, and their agents withdraw their SVIDs. Each replica lists at most
+//     20 of their names in the finding machine.unknown, and only for 30 days after the restore.
+//   - Registrations that were created, updated or deleted.
+//   - `chancery restore` of an identity, which is therefore revoked again.
+//   - A migration. Every identity gets its old name back. If the stored state or this server's audit log has the
+//     migration, the bundle endpoint serves an empty bundle for the new trust domain. Otherwise federated peers must
+//     remove that domain themselves.
+//   - New issuers. A caller with a certificate from such an issuer must authenticate with a token instead, and an admin
+//     needs a new certificate from the admin socket.
+//   - Any other new root, JWT key or federated bundle, the record of an admin certificate, and a pending request for an
+//     issuer.
 //
 // Every restore also drops unused join tokens, the times at which machines were last seen, a rotation of the bundle key
 // that is still waiting, and the old root that was kept for an undo, even if the backup has them.

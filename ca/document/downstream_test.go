@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestRecordDownstream checks that RecordDownstream keeps one entry per downstream CA and root, never shortens an entry, adds an
-// hour of slack to avoid frequent writes, and drops expired entries.
+// TestRecordDownstream checks that RecordDownstream keeps one entry per downstream CA and root, never shortens an
+// entry, adds an hour of slack to avoid frequent writes, and drops expired entries.
 func TestRecordDownstream(t *testing.T) {
 	now := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
 	all, changed := RecordDownstream(nil, DownstreamIssuers{"east", "r1", now.Add(16 * time.Hour)}, now)

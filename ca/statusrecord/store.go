@@ -195,7 +195,7 @@ func (b *Store) Mine() Record {
 	return b.own
 }
 
-// Others returns the last valid record of each other replica, sorted by name. Notes that are missing from the store
+// Others returns the last valid record of each other replica, sorted by name. Records that are missing from the store
 // stay until Keep drops them. Callers must not change them.
 func (b *Store) Others() []Record {
 	b.mu.Lock()
@@ -253,7 +253,7 @@ func (b *Store) Rejections() map[string]string {
 
 // Keep sets which replicas the document lists. Missing records of unlisted replicas are forgotten. Those of listed
 // replicas are restored, because a replica that starts now would not otherwise learn their content.
-func (b *Store) Keep(listed func(note string) bool) {
+func (b *Store) Keep(listed func(replica string) bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.listed = listed

@@ -12,7 +12,7 @@ import (
 )
 
 // SQLite opens its files by name and follows any symlink, so root could be led to write another database; see
-// sys.ErrForeignLink. The file is therefore identified first, and compared with SQLite's before anything is written.
+// sys.ErrOtherUsersLink. The file is therefore identified first, and compared with SQLite's before anything is written.
 // SQLite itself follows no link to its side files, and as root gives them the database's owner.
 
 // identify returns the file that path safely leads to. The caller holds the lock file, because closing a descriptor

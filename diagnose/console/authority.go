@@ -39,7 +39,7 @@ func chainOf(s *health.State) []certificate {
 	var all []certificate
 	for _, c := range s.Certs {
 		row := certificate{Certificate: c}
-		row.parsed, _ = x509.ParseCertificate(c.DER) // adminstatus.StateOf has parsed it
+		row.parsed, _ = x509.ParseCertificate(c.DER) // status.StateOf has parsed it
 		if i := slices.IndexFunc(s.Keys, func(k health.Key) bool { return k.Name == c.Name() }); i >= 0 {
 			row.KeyStore = s.Keys[i].Store
 		}

@@ -38,7 +38,7 @@ func ParseSubject(subject, cluster string) (*adminv1.InspectWorkloadRequest, err
 }
 
 // Run asks the servers of an admin address and diagnoses their answers. If an update seems to be on its way, it asks
-// once more. dialErr is the error of adminclient.DialAll, if any. The error is set only if no server answered.
+// once more. dialErr is the error of client.DialAll, if any. The error is set only if no server answered.
 func Run(
 	ctx context.Context, address string, conns []*client.Conn, dialErr error,
 	q *adminv1.InspectWorkloadRequest,

@@ -82,7 +82,7 @@ func serviceOfHost(host, from string) (namespace, service string) {
 	return "", ""
 }
 
-// RunCall asks a server about a call, and all servers about its pods. dialErr is the error of adminclient.DialAll, if
+// RunCall asks a server about a call, and all servers about its pods. dialErr is the error of client.DialAll, if
 // any.
 func RunCall(
 	ctx context.Context, address string, conns []*client.Conn, dialErr error, c Call,

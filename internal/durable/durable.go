@@ -4,7 +4,7 @@
 // to fail it, or to reconstruct what a machine crash would leave behind. Without a hook, that costs one atomic load per
 // step.
 //
-// If the process is root, no step follows another user's symlink; see sys.ErrForeignLink.
+// If the process is root, no step follows another user's symlink; see sys.ErrOtherUsersLink.
 package durable
 
 import (

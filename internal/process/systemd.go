@@ -20,8 +20,8 @@ const notifySocketEnv = "NOTIFY_SOCKET"
 func NotifyReady() error { return notifySystemd("READY=1") }
 
 // NotifyWhenReady is NotifyReady for a process that must keep running even if it is not ready, which systemd would end
-// after its start timeout. It notifies once ready returns nil, or else after the timeout. In that case the unit's status
-// has the reason until the process is ready.
+// after its start timeout. It notifies once ready returns nil, or else after the timeout. In that case the unit's
+// status has the reason until the process is ready.
 func NotifyWhenReady(ctx context.Context, ready func() error, timeout time.Duration, logger *slog.Logger) {
 	if os.Getenv(notifySocketEnv) == "" {
 		return

@@ -92,7 +92,7 @@ func (c *Controller) stopWaiting() {
 	c.entries.changed.Notify()
 }
 
-// Conflicts is like policies.Conflicts for Kuma's objects. c may be nil.
+// Conflicts is like policyserver.Controller.Conflicts for Kuma's objects. c may be nil.
 func (c *Controller) Conflicts() (conflicts, inherited []string) {
 	if c == nil {
 		return nil, nil

@@ -42,9 +42,9 @@ var clients = map[string]struct {
 }
 
 // TestChains checks each kind of client against each mTLS mode and protocol on a real Envoy. The expectations follow
-// research/istio.md 5.1: "-" is a closed connection, "http" a response through an HTTP chain, "plain" a response
-// through a TCP chain, and "tls" a handshake passed through to the workload. HTTP and auto ports have a policy that
-// allows only HTTP.
+// The expectations follow Istio: "-" is a closed connection, "http" a response through an HTTP chain, "plain" a
+// response through a TCP chain, and "tls" a handshake passed through to the workload. HTTP and auto ports have a policy
+// that allows only HTTP.
 func TestChains(t *testing.T) {
 	cases := []struct {
 		mode     policy.Mode

@@ -4,22 +4,18 @@
 // policy.Effective.For has already dropped what a proxy cannot see. Anything else that Envoy cannot match exactly is an
 // error. Access is never widened: requests that need an unusable provider are denied.
 //
-// An HTTP filter checks each request, but a network filter checks only new connections, so a policy change closes no
-// connection.
-//
-// # Waypoints
-//
-// Envoy's policy filters must be told who the caller of a waypoint is. ztunnel has verified the caller, and names it in
-// a PROXY header, so the connection itself has neither its certificate nor its address.
+// An HTTP filter checks each request, but a network filter checks only new connections, so these filters close no open
+// connection. Package mesh/ecds has the denied ones closed.
 //
 // # The path of a call through a waypoint
 //
 // A call goes from the client's ztunnel to the ztunnel of the waypoint's pod. That one verifies the caller, and names
-// it to Envoy in a PROXY header. Envoy applies the Service's policies, and then picks a backend in its own cluster.
+// it to Envoy in a PROXY header, so the connection itself has neither the caller's certificate nor its address. Envoy
+// applies the Service's policies, and then picks a backend in its own cluster.
 //
-// The generated manifests include the policy to-waypoint, which admits every connection at the waypoint's ztunnel and
-// leaves the decision to the Service's policies. A DENY and an ALLOW policy make the backends admit only the waypoint.
-// Until those exist, the commands status and why report that clients can avoid the waypoint.
+// The manifests of `chancery proxy waypoint` include the policy to-waypoint, which admits every connection at the
+// waypoint's ztunnel and leaves the decision to the Service's policies. A DENY and an ALLOW policy make the backends
+// admit only the waypoint. Until those exist, the commands status and why report that clients can avoid the waypoint.
 //
 // A backend gets the client's SPIFFE ID in X-Forwarded-Client-Cert. So does a CUSTOM provider, which for gRPC also gets
 // it in the metadata chancery-peer.

@@ -34,7 +34,7 @@ func requestOf(r *document.Rotation) Request {
 	return q
 }
 
-// checkConfig returns an error if this server's config, which package stages cannot see, rules out a migration.
+// checkConfig returns an error if this server's config, which package phases cannot see, rules out a migration.
 func (m *Manager) checkConfig(to trust.Domain) error {
 	if m.config.Refuses == nil {
 		return nil

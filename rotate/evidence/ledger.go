@@ -91,7 +91,7 @@ type Ledger struct {
 	restored       coverage        // of the entries that were loaded at the start
 	fromSnapshot   bool            // those entries came from a snapshot, not the journal
 	window         window
-	terminated     map[uint64]termination // by podKey
+	terminated     map[uint64]termination // by PodKey
 	inherited      bool                   // previous has been set
 	peerRecords    []statusrecord.Record  // the other replicas' status records, as last read
 	changed        <-chan struct{}        // the status records' change signal at that time
@@ -145,7 +145,7 @@ type entry struct {
 	name        string // see displayName
 	identity    string // of an agent
 	origin      Origin // of an agent
-	pod         uint64 // podKey of the consumer's pod; 0 if unknown
+	pod         uint64 // PodKey of the consumer's pod; 0 if unknown
 	agent       bool
 	standIn     bool     // see followStandIn
 	skipped     bool     // only in a result of withoutSkipped

@@ -52,7 +52,7 @@ func Longest(all []Wait, now time.Time) []Wait {
 	return all
 }
 
-// OfPlan returns the outlook of a rotation that starts now. hurried is set for one like that of --now.
+// OfPlan returns the forecast of a rotation that starts now. hurried is set for one like that of --now.
 func OfPlan(p *chanceryv1.RotationProspect, c Consumers, hurried bool) Forecast {
 	f := newForecast(p, c, p.GetTime().AsTime(), hurried)
 	for _, phase := range p.GetPhases() {
@@ -61,7 +61,7 @@ func OfPlan(p *chanceryv1.RotationProspect, c Consumers, hurried bool) Forecast 
 	return f.Forecast
 }
 
-// OfRotation returns the outlook of a rotation in progress, at the server's time now.
+// OfRotation returns the forecast of a rotation in progress, at the server's time now.
 func OfRotation(r *chanceryv1.Rotation, c Consumers, now time.Time) Forecast {
 	if r.GetToDomain() != "" && r.GetPhase() == string(document.PhasePrepare) {
 		c.Later = slices.Concat(c.Later, c.OneDomain)

@@ -138,7 +138,7 @@ func TestMigrationRequests(t *testing.T) {
 		{&chanceryv1.StartRotationRequest{Kind: "root"}, "<nil>"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new"}, "&{new 100 []}"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new", Share: new(uint32(0))}, "&{new 0 []}"},
-		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new", Share: new(uint32(1 << 31))}, "&{new 101 []}"}, // package stages refuses it
+		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new", Share: new(uint32(1 << 31))}, "&{new 101 []}"}, // package phases refuses it
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new", Namespaces: []string{"a"}}, "&{new 0 [a]}"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new", Share: new(uint32(7)), Namespaces: []string{"a"}}, "&{new 7 [a]}"},
 		{&chanceryv1.StartRotationRequest{Kind: "issuer", Share: new(uint32(7))}, "apply only to a migration"},

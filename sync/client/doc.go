@@ -1,5 +1,5 @@
-// Package client implements the agent's side of the CSR endpoint: certificate requests, the Sync stream, and the state
-// that the agent keeps across restarts.
+// Package client implements the agent's side of its protocol with servers: certificate requests, the Sync stream, and
+// the state that the agent keeps across restarts.
 //
 // Each call rereads the token and the server's roots, so that neither goes stale. It opens its own connection, so that
 // it presents the newest SVID, to a random server, and fails over to the next. The exceptions are a retry to a single

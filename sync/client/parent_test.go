@@ -25,7 +25,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// above is a fake Issuers server that delegates to peer. The real one is tested in csr/issuers and test/e2e.
+// above is a fake Issuers server that delegates to peer. The real one is tested in csr and test/e2e.
 type above struct {
 	chanceryv1.UnimplementedIssuersServer
 	t     *testing.T

@@ -61,7 +61,7 @@ type Config struct {
 	Workloads *Workloads
 }
 
-// Service implements fleetv1.FleetServer. It is safe for concurrent use.
+// Service implements adminv1.FleetServer. It is safe for concurrent use.
 type Service struct {
 	adminv1.UnimplementedFleetServer
 	config     Config
@@ -116,7 +116,7 @@ func (s *Service) Run(ctx context.Context) error {
 	return nil
 }
 
-// SurveyAgents implements fleetv1.FleetServer.
+// SurveyAgents implements adminv1.FleetServer.
 func (s *Service) SurveyAgents(
 	ctx context.Context, q *adminv1.SurveyAgentsRequest,
 ) (*adminv1.SurveyAgentsResponse, error) {

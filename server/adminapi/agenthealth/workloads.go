@@ -50,7 +50,7 @@ type Workloads struct {
 // NewWorkloads returns the check of a server that has just started.
 func NewWorkloads(c WorkloadsConfig) *Workloads { return &Workloads{c, time.Now()} }
 
-// SurveyWorkloads implements fleetv1.FleetServer.
+// SurveyWorkloads implements adminv1.FleetServer.
 func (s *Service) SurveyWorkloads(
 	_ context.Context, q *adminv1.SurveyWorkloadsRequest,
 ) (*adminv1.WorkloadSurvey, error) {

@@ -54,7 +54,7 @@ type Config struct {
 	Workloads *agenthealth.Workloads
 }
 
-// Service implements inspectionv1.InspectionServer and csr.Observer. It is safe for concurrent use.
+// Service implements adminv1.InspectionServer and csr.Observer. It is safe for concurrent use.
 type Service struct {
 	adminv1.UnimplementedInspectionServer
 	config   Config

@@ -118,7 +118,7 @@ var Catalogue = slices.Concat([]Entry{
 		"Correct the named file. For policy.jwks.roots, then restart the server."},
 	{"keys.throttled", warns,
 		"The KMS, or the server's share of `quota`, has refused signatures in the last five minutes.",
-		"Make `quota` in keys.kms match what the KMS allows, and raise both if needed (docs/move-in/keys.md#quotas)."},
+		"Make `quota` in keys.kms match what the KMS allows, and raise both if needed (docs/security/keys.md#quotas)."},
 	{"parent.credential", warns,
 		"The credential for Vault is about to expire, cannot be read, or was rejected. The CA stops when its issuer expires.",
 		"Replace the credential (docs/move-in/existing-ca.md#vault-or-openbao). The server needs no restart."},
@@ -151,7 +151,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"key.failed", both,
 		"The key cannot sign. The issuer's key is needed for every certificate (critical), the root's for the " +
 			"next issuer.",
-		"Fix the stated cause (docs/move-in/keys.md). The token may have been removed or restarted, or its PIN " +
+		"Fix the stated cause (docs/security/keys.md). The token may have been removed or restarted, or its PIN " +
 			"changed."},
 	{"key.slow", warns, "The key signs slowly, which delays every certificate.",
 		"Check the token and its network, or raise its sessions. A signature times out after 30 s."},
@@ -509,7 +509,7 @@ var Catalogue = slices.Concat([]Entry{
 			"(docs/operate/recovery.md)."},
 	{"state.unreachable", criticals, "The shared store is unreachable from here, so a server does not start.",
 		"Check the address, password, certificates and permissions (docs/install/postgres.md, " +
-			"docs/install/kubernetes-state.md), and the store itself."},
+			"docs/install/state.md), and the store itself."},
 	{"sealing-key.unusable", criticals,
 		"Without the sealing key the state cannot be read, and the server does not start.",
 		"Restore it from its backup, with mode 0600, owned by the server's user."},

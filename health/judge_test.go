@@ -347,7 +347,7 @@ func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 			t.Fatalf("%s: %v", dir, err)
 		}
 		for _, file := range files {
-			if strings.HasSuffix(file, "_test.go") {
+			if strings.HasSuffix(file, "_test.go") || file == "check.go" { // that file defines Bad
 				continue
 			}
 			f, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)

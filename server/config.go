@@ -62,7 +62,7 @@ type Config struct {
 	// AddrFile is a file written once the server listens, with a line NAME=HOST:PORT for listen, metrics and, if
 	// configured, admin, bundleEndpoint, policyWebhook, injectionWebhook, jwtDiscovery and linkerd.
 	AddrFile string `json:"addrFile,omitempty"`
-	// State is the store of the authority document (docs/install/kubernetes-state.md). Set exactly one of `sqlite`,
+	// State is the store of the authority document (docs/install/state.md). Set exactly one of `sqlite`,
 	// `postgres` and `kubernetes`; several servers can share the last two. Write access to the store allows rolling the
 	// state back or deleting it, but not forging it.
 	State backends.Config `json:"state"`
@@ -102,7 +102,7 @@ type Config struct {
 	// Each sets exactly one of `server`, `files` and `noCRL`. An empty list says that there are none, for a CA that joins
 	// a parent.
 	Siblings []siblings.Config `json:"siblings,omitempty"`
-	// Keys selects where new root and issuer keys are created (docs/move-in/keys.md). Set at most one of `dir`,
+	// Keys selects where new root and issuer keys are created (docs/security/keys.md). Set at most one of `dir`,
 	// `secrets`, `pkcs11` and `kms`. By default keys are sealed in the state. To leave another store, move it to
 	// `previous.keys`.
 	Keys sources.KeysConfig `json:"keys,omitzero"`

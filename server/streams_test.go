@@ -30,7 +30,7 @@ var streams = map[string]string{
 	"chancery.v1.Operator.SearchLog": "access.Guard",
 	"chancery.v1.Operator.CopyLog":   "access.Guard",
 	"chancery.v1.Relay.Call":         "access.Guard",
-	"chancery.v1.Issuance.Sync":      "agents.Access",
+	"chancery.v1.Issuance.Sync":      "hub.Access",
 	"chancery.v1.Parent.Follow":      "as csr.Service.NodeStream, and when its cluster is forgotten",
 
 	"chancery.v1.GlobalServices.WatchExports": "the handler checks the caller's chain and its cluster's pin every 3 s",

@@ -11,7 +11,7 @@ import (
 // FuzzCeremony checks that no input makes decoding or validation panic, and that accepted configs have unique step
 // names that are safe as file names.
 func FuzzCeremony(f *testing.F) {
-	data, err := os.ReadFile("../../docs/move-in/ceremony.md")
+	data, err := os.ReadFile("../../docs/security/ceremony.md")
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -60,7 +60,7 @@ func TestFindingsAreNamed(t *testing.T) {
 }
 
 // zlint does not know ML-DSA: lints on the key do not apply to it, all others do. If this fails,
-// docs/move-in/ceremony.md can say better.
+// docs/security/ceremony.md can say better.
 func TestMLDSAKeysAreUnknownToZlint(t *testing.T) {
 	key, err := mldsa.GenerateKey(mldsa.MLDSA65())
 	if err != nil {

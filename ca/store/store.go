@@ -5,8 +5,8 @@
 // The store is trusted for availability only. The document is authenticated and its keys are sealed, so write access
 // allows at most a rollback or deletion; see the comment of package server.
 //
-// Opening a store never creates it. Only one process at a time can open the embedded store; packages store/kube and
-// store/postgres are shared.
+// Opening a store never creates it. Only one process at a time can open the embedded store; packages kubestore and
+// postgres are shared.
 package store
 
 import (

@@ -10,9 +10,9 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-const ceremonyDoc = "../../docs/move-in/ceremony.md"
+const ceremonyDoc = "../../docs/security/ceremony.md"
 
-// TestCeremonyReference checks that docs/move-in/ceremony.md has a row for every config field and no others, and that
+// TestCeremonyReference checks that docs/security/ceremony.md has a row for every config field and no others, and that
 // each field's comment begins with its name.
 func TestCeremonyReference(t *testing.T) {
 	data, err := os.ReadFile(ceremonyDoc)
@@ -26,7 +26,7 @@ func TestCeremonyReference(t *testing.T) {
 	for _, f := range configFields(t, "../../ca/ceremony/config.go") {
 		known[f.name] = true
 		if !strings.Contains(reference, "| `"+f.name+"` |") {
-			t.Errorf("docs/move-in/ceremony.md has no row for `%s` (%s)", f.name, f.owner)
+			t.Errorf("docs/security/ceremony.md has no row for `%s` (%s)", f.name, f.owner)
 		}
 		if name := f.owner[strings.LastIndex(f.owner, ".")+1:]; !strings.HasPrefix(f.doc, name+" ") {
 			t.Errorf("%s has no comment that begins with its name", f.owner)
@@ -34,12 +34,12 @@ func TestCeremonyReference(t *testing.T) {
 	}
 	for line := range strings.Lines(reference) {
 		if name, _, ok := strings.Cut(strings.TrimPrefix(line, "| `"), "` |"); ok && strings.HasPrefix(line, "| `") && !known[name] {
-			t.Errorf("docs/move-in/ceremony.md has a row for `%s`, which is no field", name)
+			t.Errorf("docs/security/ceremony.md has a row for `%s`, which is no field", name)
 		}
 	}
 }
 
-// TestCeremonyWalkThrough runs the files and commands of docs/move-in/ceremony.md as they stand there.
+// TestCeremonyWalkThrough runs the files and commands of docs/security/ceremony.md as they stand there.
 func TestCeremonyWalkThrough(t *testing.T) {
 	data, err := os.ReadFile(ceremonyDoc)
 	if err != nil {

@@ -29,7 +29,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// Each sh block of recovery.md and kubernetes-state.md begins with "# NAME" or "# NAME: when". The test of that name
+// Each sh block of recovery.md and state.md begins with "# NAME" or "# NAME: when". The test of that name
 // runs those blocks unchanged.
 
 // hostSections is the part of recovery.md for a host with the package. test/docs and test/lifecycle run its blocks.
@@ -38,7 +38,7 @@ var hostSections = regexp.MustCompile(`(?s)## Back up a host\n.*?## Servers with
 func allBlocks(t *testing.T) map[string][]string {
 	t.Helper()
 	all := map[string][]string{}
-	for _, file := range []string{"../../docs/operate/recovery.md", "../../docs/install/kubernetes-state.md"} {
+	for _, file := range []string{"../../docs/operate/recovery.md", "../../docs/install/state.md"} {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

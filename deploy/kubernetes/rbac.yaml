@@ -1,5 +1,5 @@
 # What a server may do, and no more: each line here is used, which test/e2e/rbac_test.go holds.
-# docs/install/kubernetes-state.md says what for.
+# docs/install/state.md says what for.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

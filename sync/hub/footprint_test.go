@@ -93,7 +93,7 @@ func TestTheFrameOfAWaitingStreamStaysSmall(t *testing.T) {
 	<-pointers       // from newStream
 	const most = 700 // it has 584 bytes with Go 1.27, and there is room for about 180 more
 	if frame := outside - <-pointers; frame > most {
-		t.Errorf("ServeCaller's frame has %d bytes; want at most %d", frame, most)
+		t.Errorf("Serve's frame has %d bytes; want at most %d", frame, most)
 	}
 }
 

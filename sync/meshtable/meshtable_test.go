@@ -205,7 +205,7 @@ func TestOpenDoesNotWaitForAnIndex(t *testing.T) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
 	go server.Usage()
-	waitUntilBlockedIn("meshsync.(*Server).Usage")
+	waitUntilBlockedIn("meshtable.(*Server).Usage")
 	if !server.mu.TryLock() {
 		t.Fatal("Usage holds the server's lock while it waits for an index")
 	}

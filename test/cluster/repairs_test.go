@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	keysGuide = "docs/move-in/keys.md"
+	keysGuide = "docs/security/keys.md"
 
 	// asPlugin starts a script whose commands the manual shows for hosts.
 	asPlugin = `cd /root; chancery() { kubectl chancery "$@"; }` + "\n"

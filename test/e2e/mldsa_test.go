@@ -28,7 +28,7 @@ steps:
 - {name: issuer-bridge, kind: cross, by: bridge, of: issuer, notAfter: NOTAFTER}
 `
 
-// TestMLDSAEnvoy holds what docs/move-in/ceremony.md says of Envoy 1.40 and ML-DSA-65, as found by trying.
+// TestMLDSAEnvoy holds what docs/security/ceremony.md says of Envoy 1.40 and ML-DSA-65, as found by trying.
 func TestMLDSAEnvoy(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")

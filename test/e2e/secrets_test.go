@@ -23,26 +23,26 @@ import (
 	"github.com/chancery-project/chancery/ca/keys/secrets"
 )
 
-// documented decodes the object of the given kind from docs/move-in/keys.md, so that tests run with the documented
+// documented decodes the object of the given kind from docs/security/keys.md, so that tests run with the documented
 // permissions.
 func documented(t *testing.T, kind string, into any) {
 	t.Helper()
-	data, err := os.ReadFile(filepath.Join(repoRoot(t), "docs/move-in/keys.md"))
+	data, err := os.ReadFile(filepath.Join(repoRoot(t), "docs/security/keys.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, block := range strings.Split(string(data), "```") {
 		if text, ok := strings.CutPrefix(block, "yaml\n"); ok && strings.Contains(text, "\nkind: "+kind+"\n") {
 			if err := yaml.UnmarshalStrict([]byte(text), into); err != nil {
-				t.Fatalf("the %s in docs/move-in/keys.md: %v", kind, err)
+				t.Fatalf("the %s in docs/security/keys.md: %v", kind, err)
 			}
 			return
 		}
 	}
-	t.Fatalf("docs/move-in/keys.md shows no %s", kind)
+	t.Fatalf("docs/security/keys.md shows no %s", kind)
 }
 
-// keysKubeconfig makes the account that docs/move-in/keys.md describes, for keys in the given namespace, and
+// keysKubeconfig makes the account that docs/security/keys.md describes, for keys in the given namespace, and
 // writes a kubeconfig that acts as it.
 func (k *Kube) keysKubeconfig(t *testing.T, namespace string) string {
 	t.Helper()
@@ -56,10 +56,10 @@ func (k *Kube) keysKubeconfig(t *testing.T, namespace string) string {
 	server.Namespace = k.Namespace(t, server.Namespace)
 	k.ServiceAccount(t, server.Namespace, server.Name)
 	if _, err := k.Client.RbacV1().Roles(namespace).Create(t.Context(), &role, metav1.CreateOptions{}); err != nil {
-		t.Fatalf("creating the Role of docs/move-in/keys.md: %v", err)
+		t.Fatalf("creating the Role of docs/security/keys.md: %v", err)
 	}
 	if _, err := k.Client.RbacV1().RoleBindings(namespace).Create(t.Context(), &binding, metav1.CreateOptions{}); err != nil {
-		t.Fatalf("creating the RoleBinding of docs/move-in/keys.md: %v", err)
+		t.Fatalf("creating the RoleBinding of docs/security/keys.md: %v", err)
 	}
 	return k.accountKubeconfig(t, server.Namespace, server.Name)
 }
@@ -141,7 +141,7 @@ func (k *Kube) replace(t *testing.T, s *corev1.Secret) {
 }
 
 // TestSecretKeysContract runs the key store contract tests against a real API server, with only the permissions in
-// docs/move-in/keys.md.
+// docs/security/keys.md.
 func TestSecretKeysContract(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
@@ -210,7 +210,7 @@ func TestSecretKeysPutThereByOthers(t *testing.T) {
 }
 
 // TestSecretKeysPermissions checks that errors name the missing permissions, and that get permission on one Secret,
-// which is less than docs/move-in/keys.md grants, is enough to open that key.
+// which is less than docs/security/keys.md grants, is enough to open that key.
 func TestSecretKeysPermissions(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)

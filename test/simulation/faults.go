@@ -14,7 +14,7 @@ const (
 	recoveryLag = 3 * time.Minute  // after any other fault
 )
 
-// noticeLag is the time within which a server notices that it has lost the store (docs/install/kubernetes-state.md).
+// noticeLag is the time within which a server notices that it has lost the store (docs/install/state.md).
 const noticeLag = 30 * time.Second
 
 // fault is a fault that has not ended.

@@ -16,8 +16,8 @@ var (
 		"bundle/endpoint", "bundle/federation", "bundle/publish", "mesh/ecds", "mesh/extauthz",
 		"mesh/policyserver/watch", "mesh/registry", "test/agreement",
 		// These need tools or a cluster for most of their tests, or are slow.
-		"-trust/tlsprobe", "-trust/verifiers", "-ca/retention", "-ca/store/backends", "-policy/linkerd",
-		"-sds/svidfiles", "-csr/clusters", "-csr/dnsnames",
+		"-trust/tlsprobe", "-trust/verifiers", "-ca/retention", "-ca/rows", "-ca/store/backends",
+		"-policy/linkerd", "-sds/svidfiles", "-csr/clusters", "-csr/dnsnames",
 	}
 
 	// ordinary packages have no stage of their own.

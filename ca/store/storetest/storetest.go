@@ -246,14 +246,14 @@ func ended(what string, call func() error) error {
 // calls are all methods that take a context and end by themselves.
 func calls(s store.Store) map[string]func(context.Context) error {
 	return map[string]func(context.Context) error{
-		"Load":     func(ctx context.Context) error { _, _, err := s.Load(ctx); return err },
-		"Create":   func(ctx context.Context) error { return s.Create(ctx, 1, []byte("x")) },
-		"Replace":  func(ctx context.Context) error { return s.Replace(ctx, 1, 2, []byte("x")) },
-		"Hold":     func(ctx context.Context) error { _, _, err := s.Acquire(ctx, "x", time.Minute); return err },
-		"GiveUp":   func(ctx context.Context) error { return s.GiveUp(ctx, "x") },
-		"PutNote":  func(ctx context.Context) error { return s.PutStatusRecord(ctx, "x", []byte("x")) },
-		"Notes":    func(ctx context.Context) error { _, err := s.StatusRecords(ctx); return err },
-		"DropNote": func(ctx context.Context) error { return s.DeleteStatusRecord(ctx, "x") },
+		"Load":               func(ctx context.Context) error { _, _, err := s.Load(ctx); return err },
+		"Create":             func(ctx context.Context) error { return s.Create(ctx, 1, []byte("x")) },
+		"Replace":            func(ctx context.Context) error { return s.Replace(ctx, 1, 2, []byte("x")) },
+		"Acquire":            func(ctx context.Context) error { _, _, err := s.Acquire(ctx, "x", time.Minute); return err },
+		"GiveUp":             func(ctx context.Context) error { return s.GiveUp(ctx, "x") },
+		"PutStatusRecord":    func(ctx context.Context) error { return s.PutStatusRecord(ctx, "x", []byte("x")) },
+		"StatusRecords":      func(ctx context.Context) error { _, err := s.StatusRecords(ctx); return err },
+		"DeleteStatusRecord": func(ctx context.Context) error { return s.DeleteStatusRecord(ctx, "x") },
 	}
 }
 

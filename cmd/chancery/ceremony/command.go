@@ -33,7 +33,7 @@ func Command() *cobra.Command {
 			"dry run\n" +
 			"unless --sign is given. With --sign, they are printed with their serial numbers, signed, and " +
 			"written\n" +
-			"atomically to the output directory. See docs/move-in/ceremony.md for a walkthrough.\n\n" +
+			"atomically to the output directory. See docs/security/ceremony.md for a walkthrough.\n\n" +
 			"With --sign and -o json, one report is printed after the results have been written.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return run(cmd.Context(), file, format, sign, cmd.OutOrStdout(), cmd.ErrOrStderr())

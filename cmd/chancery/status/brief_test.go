@@ -73,7 +73,7 @@ func TestBriefStatusShowsEveryProblem(t *testing.T) {
 	var out strings.Builder
 	r.printBrief(&out)
 	for _, want := range []string{
-		"critical  key.failed  key cannot sign\n", "/blob/main/docs/move-in/keys.md", "unknown   the nodes of cluster west\n",
+		"critical  key.failed  key cannot sign\n", "/blob/main/docs/security/keys.md", "unknown   the nodes of cluster west\n",
 		"cccccccccccc, EXPIRED 2026-",
 	} {
 		if !strings.Contains(out.String(), want) {

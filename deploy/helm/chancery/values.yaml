@@ -296,7 +296,7 @@ server:
   tolerations: []
   # Each key replaces that of the default, a podAntiAffinity that prefers separate nodes.
   affinity: {}
-  # Run the Jobs that can read the sealing key only on a node that has a server (docs/install/kubernetes-state.md).
+  # Run the Jobs that can read the sealing key only on a node that has a server (docs/install/state.md).
   # Turn this off where a node runs one pod, as on Fargate.
   colocateJobs: true
   # Empty: prefer separate zones.

@@ -1,5 +1,5 @@
 # Lets servers store machines, join tokens and registrations outside the authority document, which holds only about
-# 3,000 of them. See docs/install/kubernetes-state.md.
+# 3,000 of them. See docs/install/state.md.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -92,10 +92,10 @@ func TestMissingPermissions(t *testing.T) {
 		again.Close()
 	}
 	for what, call := range map[string]func() error{
-		"Create":   func() error { return s.Create(ctx, 1, []byte("x")) },
-		"PutNote":  func() error { return s.PutStatusRecord(ctx, "a", []byte("x")) },
-		"DropNote": func() error { return s.DeleteStatusRecord(ctx, "a") },
-		"Hold":     func() error { _, _, err := s.Acquire(ctx, "a", time.Second); return err },
+		"Create":             func() error { return s.Create(ctx, 1, []byte("x")) },
+		"PutStatusRecord":    func() error { return s.PutStatusRecord(ctx, "a", []byte("x")) },
+		"DeleteStatusRecord": func() error { return s.DeleteStatusRecord(ctx, "a") },
+		"Acquire":            func() error { _, _, err := s.Acquire(ctx, "a", time.Second); return err },
 	} {
 		if err := call(); err == nil || !strings.Contains(err.Error(), hint) {
 			t.Errorf("%s without the right to patch: %v", what, err)

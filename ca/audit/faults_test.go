@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/testenv"
 )
 
-// work appends five records, with a AppendAsync and a Reopen in between. It calls told for each successful Append.
+// work appends five records, with an AppendAsync and a Reopen in between. It calls told for each successful Append.
 func work(l *audit.Log, told func(detail string)) {
 	n := 0
 	add := func() {

@@ -25,6 +25,7 @@ lint_go() {
 # The public packages keep the API of the previous release, apart from the names that it had deprecated.
 lint_api() {
 	local apidiff commit package status=0
+	local moved='changed from \S+/internal/\S+/(\w+\.\w+) to \S+/\1$' # no other module could name that type
 	apidiff=$(go tool -n apidiff)
 	read -r commit _ <test/compat/releases.txt
 	release=$(mktemp -d)
@@ -33,7 +34,7 @@ lint_api() {
 	for package in "${public[@]}"; do
 		(cd "$release" && "$apidiff" -w api.out "$module/$package")
 		"$apidiff" -incompatible "$release/api.out" "$module/$package" >"$release/changes"
-		if grep -H --label="$package" . <"$release/changes"; then status=1; fi
+		if grep -HvP --label="$package" "$moved" <"$release/changes"; then status=1; fi
 	done
 	((status == 0))
 }

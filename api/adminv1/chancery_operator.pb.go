@@ -7,7 +7,7 @@
 package adminv1
 
 import (
-	"github.com/chancery-project/chancery/api/chanceryv1"
+	chanceryv1 "github.com/chancery-project/chancery/api/chanceryv1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"

@@ -8,7 +8,7 @@ package adminv1
 
 import (
 	context "context"
-	"github.com/chancery-project/chancery/api/chanceryv1"
+	chanceryv1 "github.com/chancery-project/chancery/api/chanceryv1"
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"

@@ -175,7 +175,7 @@ func TestARestoreKeepsWhatTheTableSays(t *testing.T) {
 	}
 	repinned := func(v parts) { *v.p = document.Parent{Version: 2, Pin: "new", Replaced: []string{"parent"}} }
 	c := changes{
-		"Document.Federated":        func(v parts) { v.Federated = importing(v.Document, 2, now).Federated },
+		"Document.Federated":      func(v parts) { v.Federated = importing(v.Document, 2, now).Federated },
 		"Document.Machines":       func(v parts) { v.Machines = map[string]*document.Machine{} },
 		"Document.Logs":           func(v parts) { v.Logs[0].DeclaredDead = &now },
 		"DomainState.Authorities": func(v parts) { v.s.Taint(document.KindRoot, "r1", now) },

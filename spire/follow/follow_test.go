@@ -41,7 +41,7 @@ type site struct {
 	doc *document.Document
 }
 
-func (s *site) ReplicaName() string               { return "a" }
+func (s *site) ReplicaName() string           { return "a" }
 func (s *site) Domain() trust.Domain          { return td }
 func (s *site) NextDocument() <-chan struct{} { return nil }
 func (s *site) IsLeader() bool                { return true }

@@ -68,6 +68,7 @@ func TestWatch(t *testing.T) {
 			{"only one file of the next pair", secondCert, firstKey, firstKey, false},
 			{"both files", secondCert, secondKey, secondKey, true},
 			{"cut off", secondCert[:100], secondKey, secondKey, false},
+			{"key cut off", secondCert, secondKey[:100], secondKey, false},
 			{"empty", nil, nil, secondKey, false},
 			{"too big", bytes.Repeat([]byte("x"), trust.MaxPEMBytes+1), secondKey, secondKey, false},
 			{"back", firstCert, firstKey, firstKey, true},

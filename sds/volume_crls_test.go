@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
+	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -52,5 +55,20 @@ func TestVolumesLoseAWholeCRLOnlyAsTheLastResort(t *testing.T) {
 	}
 	if got := fitCRLs(nil, 0); got.Size() > 0 || !got.Shortest {
 		t.Errorf("without CRLs: %v", got)
+	}
+}
+
+func TestOnlyTheDriversOwnStreamFetchesCRLs(t *testing.T) {
+	authority := newCA(t, "example.org")
+	view := View{Identities: []*trust.Identity{authority.identity("/web")}, Generation: 1,
+		Bundles: []*trust.Bundle{authority.bundle().WithGeneration(1)}}
+	a := start(t, withTable(newBox(&view), openTable(t, t.TempDir())))
+	ordinary := a.fetchDetails(delivery.Header, "true")().GetReceipt()
+	if ordinary == "" {
+		t.Fatal("the response has no receipt")
+	}
+	for _, receipt := range []string{"unknown", ordinary} {
+		_, err := delivery.NewDeliveryClient(a.conn).FetchCRLs(a.context(), &delivery.FetchCRLsRequest{Receipt: receipt})
+		wantCode(t, err, codes.NotFound, "latest response")
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/clock/clocktest"
+	"github.com/chancery-project/chancery/internal/clock/clocktest"
 )
 
 // The tests add this file to their build of cmd/chancery, so that it can run at a fixture's time.

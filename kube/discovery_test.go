@@ -57,7 +57,7 @@ func TestAbsentKindsShareTheirRequests(t *testing.T) {
 			for i := range kinds {
 				k := &kinds[i]
 				k.OnAbsent = func() {}
-				k.Follow = func(ctx context.Context, _ *Watch) { <-ctx.Done() }
+				k.WrapRun = func(ctx context.Context, _ *Watch) { <-ctx.Done() }
 				k.Logger = slog.New(slog.DiscardHandler)
 				view.WatchKind(JSONKind[metav1.PartialObjectMetadata]("a.test", "Thing", fmt.Sprint("things", i), "v2", "v1"),
 					k, func() *Watch { return new(Watch) })

@@ -35,8 +35,8 @@ type KindWatch struct {
 	Optional bool
 	// OnAbsent is called when the kind is first found absent, and again only after it was served in between.
 	OnAbsent func()
-	// Follow replaces the call of w.Run, for work that belongs to one run of a watch. It must call w.Run. Optional.
-	Follow func(ctx context.Context, w *Watch)
+	// WrapRun replaces the call of w.Run, for work that belongs to one run of a watch. It must call w.Run. Optional.
+	WrapRun func(ctx context.Context, w *Watch)
 	// Hint may add a remedy to a failure. Optional.
 	Hint   func(error) error
 	Logger *slog.Logger
@@ -141,8 +141,8 @@ func (k *KindWatch) follow(ctx context.Context, w *Watch) {
 	k.absent = false
 	k.stop = stop
 	k.mu.Unlock()
-	if k.Follow != nil {
-		k.Follow(ctx, w)
+	if k.WrapRun != nil {
+		k.WrapRun(ctx, w)
 	} else {
 		w.Run(ctx)
 	}

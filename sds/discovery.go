@@ -39,7 +39,7 @@ func (s *secretService) StreamSecrets(stream secretv3.SecretDiscoveryService_Str
 		s.cfg.Metrics.pushes.WithLabelValues(sub.api).Inc()
 		return stream.Send(resp)
 	})
-	return xds.Follow(in, sub.pump, handler(stream.Context(), sub, sub.Handle), push)
+	return xds.Serve(in, sub.pump, handler(stream.Context(), sub, sub.Handle), push)
 }
 
 // DeltaSecrets serves delta SDS. Each response holds the changed resources and the names that have none.
@@ -65,7 +65,7 @@ func (s *secretService) DeltaSecrets(stream secretv3.SecretDiscoveryService_Delt
 			}
 		}
 	})
-	return xds.Follow(in, sub.pump, handler(stream.Context(), sub, sub.HandleDelta), push)
+	return xds.Serve(in, sub.pump, handler(stream.Context(), sub, sub.HandleDelta), push)
 }
 
 // handler returns a function that applies each request of a stream under its lock.

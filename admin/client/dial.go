@@ -51,7 +51,7 @@ func passNotices(ctx context.Context, method string, request, reply any, conn *g
 	var trailer metadata.MD
 	err := invoke(ctx, method, request, reply, conn, append(slices.Clip(options), grpc.Trailer(&trailer))...)
 	for _, text := range trailer.Get(notice.Trailer) {
-		notice.Tell(ctx, text)
+		notice.Send(ctx, text)
 	}
 	return err
 }

@@ -45,7 +45,7 @@ func dialRelayed(ctx context.Context, through Target, direct []*Conn) (relayed [
 		case codes.DeadlineExceeded:
 			why = "it does not answer; check that it runs, and that the servers can reach each other"
 		}
-		notice.Tell(ctx, fmt.Sprintf("The server cannot ask replica %s: %s.", others[i].GetName(), why))
+		notice.Send(ctx, fmt.Sprintf("The server cannot ask replica %s: %s.", others[i].GetName(), why))
 	}
 	return relayed
 }

@@ -148,8 +148,9 @@ type Silence struct {
 // All returns both kinds.
 func (s Silence) All() []string { return slices.Concat(s.Failed, s.Unasked) }
 
-// Ask calls the reached replicas at once, and names the live ones that gave no answer. It fails only if none answers.
-func Ask[T any](
+// CallAll calls the reached replicas at once, and names the live ones that gave no answer. It fails only if none
+// answers.
+func CallAll[T any](
 	ctx context.Context, all *Replicas, timeout time.Duration, call func(context.Context, *Replica) (T, error),
 ) (answers []Answer[T], s Silence, _ error) {
 	values, errs := Parallel(ctx, all.Reached, timeout, call)

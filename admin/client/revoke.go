@@ -160,7 +160,7 @@ func awaitDeliveryAt[R revocationReport](
 	d = DeliveryOf(resp)
 	d.Scoped = first.GetScoped()
 	if hasPeers(first) {
-		err = d.askPeers(ctx, address, revocationAnswer{Replica: first, Value: resp}, wait)
+		err = d.addPeers(ctx, address, revocationAnswer{Replica: first, Value: resp}, wait)
 	} else if lag := lagging(resp); lag != "" {
 		d.Undelivered = []string{lag}
 	}
@@ -190,14 +190,14 @@ func lagging(r revocationReport) string {
 		text.Count(r.GetAgents(), "connected agent"))
 }
 
-// askPeers adds the agents of the other replicas.
-func (d *Delivery) askPeers(ctx context.Context, address string, first revocationAnswer,
+// addPeers adds the agents of the other replicas.
+func (d *Delivery) addPeers(ctx context.Context, address string, first revocationAnswer,
 	wait *durationpb.Duration) error {
 	all := DialPeers(ctx, address, first.Replica)
 	defer all.Close()
 	want := first.Value.GetPublished()
 	q := &chanceryv1.ListRevocationsRequest{Wait: wait, CrlNumber: want.GetNumber()}
-	answers, silent, err := Ask(ctx, all, listTimeout,
+	answers, silent, err := CallAll(ctx, all, listTimeout,
 		func(ctx context.Context, r *Replica) (revocationReport, error) {
 			if r.GetReplica() == first.GetReplica() {
 				return first.Value, nil

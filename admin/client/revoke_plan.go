@@ -27,7 +27,7 @@ func PlanRevocation(
 		return nil, Delivery{}, err
 	}
 	defer all.Close()
-	plans, silent, err := Ask(ctx, all, RevokeTimeout,
+	plans, silent, err := CallAll(ctx, all, RevokeTimeout,
 		func(ctx context.Context, r *Replica) (*chanceryv1.RevokeResponse, error) {
 			if IsRemote(address) || r.Conn.Relayed { // a viewer may call this one
 				return adminv1.NewOperatorClient(r.Conn).PlanRevocation(ctx, q)

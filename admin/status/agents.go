@@ -29,8 +29,8 @@ const (
 	shortPodKey = len("pod ") + 16
 )
 
-// AskAgents returns a server's survey of its agents.
-func AskAgents(
+// FetchAgents returns a server's survey of its agents.
+func FetchAgents(
 	ctx context.Context, conn grpc.ClientConnInterface, q *adminv1.SurveyAgentsRequest, options ...grpc.CallOption,
 ) (*adminv1.SurveyAgentsResponse, error) {
 	return adminv1.NewFleetClient(conn).SurveyAgents(ctx, q, options...)

@@ -169,14 +169,14 @@ func isNewer(x, than *adminv1.DownstreamCluster) bool {
 	return x.GetLastContact().AsTime().After(than.GetLastContact().AsTime())
 }
 
-// AskClusters returns the downstream clusters that one replica knows.
-func AskClusters(ctx context.Context, conn grpc.ClientConnInterface) ([]*adminv1.DownstreamCluster, error) {
-	resp, err := askHierarchy(ctx, conn)
+// FetchClusters returns the downstream clusters that one replica knows.
+func FetchClusters(ctx context.Context, conn grpc.ClientConnInterface) ([]*adminv1.DownstreamCluster, error) {
+	resp, err := fetchHierarchy(ctx, conn)
 	return resp.GetClusters(), err
 }
 
-// askHierarchy returns what one replica knows of the CAs below and above it.
-func askHierarchy(ctx context.Context, conn grpc.ClientConnInterface) (*adminv1.ListDownstreamResponse, error) {
+// fetchHierarchy returns what one replica knows of the CAs below and above it.
+func fetchHierarchy(ctx context.Context, conn grpc.ClientConnInterface) (*adminv1.ListDownstreamResponse, error) {
 	return adminv1.NewDownstreamClient(conn).ListDownstream(ctx, new(adminv1.ListDownstreamRequest),
 		largeResponse)
 }
@@ -184,10 +184,10 @@ func askHierarchy(ctx context.Context, conn grpc.ClientConnInterface) (*adminv1.
 // SurveyClusters asks every replica that an address reaches for its downstream clusters. It fails only if none answers.
 func SurveyClusters(ctx context.Context, address string, now time.Time) ([]Cluster, error) {
 	conns, failures := dialAll(ctx, address)
-	answers, errs := client.Parallel(ctx, conns, askTimeout,
+	answers, errs := client.Parallel(ctx, conns, callTimeout,
 		func(ctx context.Context, conn *client.Conn) (*adminv1.ListDownstreamResponse, error) {
 			defer conn.Close()
-			answer, err := askHierarchy(ctx, conn)
+			answer, err := fetchHierarchy(ctx, conn)
 			return answer, client.Explain(address, err)
 		})
 	if !slices.Contains(errs, nil) {

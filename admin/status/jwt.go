@@ -10,8 +10,8 @@ import (
 	"github.com/chancery-project/chancery/health"
 )
 
-// AskJWT returns the health of the JWT keys, or nil if the server does not use any.
-func AskJWT(ctx context.Context, conn grpc.ClientConnInterface) (*health.JWT, error) {
+// FetchJWT returns the health of the JWT keys, or nil if the server does not use any.
+func FetchJWT(ctx context.Context, conn grpc.ClientConnInterface) (*health.JWT, error) {
 	list, err := adminv1.NewJWTKeysClient(conn).ListJWTKeys(ctx, new(adminv1.ListJWTKeysRequest))
 	if err != nil {
 		return nil, fmt.Errorf("querying the server's JWT keys: %w", err)
@@ -19,7 +19,7 @@ func AskJWT(ctx context.Context, conn grpc.ClientConnInterface) (*health.JWT, er
 	return JWTOf(list), nil
 }
 
-// JWTOf converts a list of JWT keys, as AskJWT does.
+// JWTOf converts a list of JWT keys, as FetchJWT does.
 func JWTOf(list *adminv1.JWTKeyList) *health.JWT {
 	if !list.GetEnabled() && len(list.GetKeys()) == 0 {
 		return nil

@@ -15,8 +15,8 @@ import (
 	"github.com/chancery-project/chancery/health"
 )
 
-// askTimeout bounds a call to a server.
-const askTimeout = 10 * time.Second
+// callTimeout bounds a call to a server.
+const callTimeout = 10 * time.Second
 
 // largeResponse admits the lists of a large fleet.
 var largeResponse = grpc.MaxCallRecvMsgSize(64 << 20)
@@ -46,7 +46,7 @@ func probe(ctx context.Context, address string) error {
 	return nil
 }
 
-func askState(ctx context.Context, address string, conn *client.Conn) (*health.State, error) {
+func fetchState(ctx context.Context, address string, conn *client.Conn) (*health.State, error) {
 	var resp *chanceryv1.GetStatusResponse
 	r, err := client.Identify(ctx, conn)
 	if err == nil {
@@ -57,7 +57,7 @@ func askState(ctx context.Context, address string, conn *client.Conn) (*health.S
 	}
 	switch {
 	case status.Code(err) == codes.DeadlineExceeded:
-		err = fmt.Errorf("%w within %s", ErrSilent, askTimeout)
+		err = fmt.Errorf("%w within %s", ErrSilent, callTimeout)
 	case err != nil && client.IsRemote(address), status.Code(err) == codes.Unimplemented:
 		return nil, client.Explain(address, err)
 	}
@@ -66,10 +66,10 @@ func askState(ctx context.Context, address string, conn *client.Conn) (*health.S
 	}
 	s, err := StateOf(resp)
 	if err == nil {
-		s.JWT, err = AskJWT(ctx, conn.ClientConn)
+		s.JWT, err = FetchJWT(ctx, conn.ClientConn)
 	}
 	if err == nil {
-		s.SPIRE, err = AskSPIRE(ctx, conn.ClientConn)
+		s.SPIRE, err = FetchSPIRE(ctx, conn.ClientConn)
 	}
 	return s, err
 }
@@ -84,7 +84,7 @@ func FindingOf(err error, socket string) (health.Finding, bool) {
 		return health.Found("server.down", health.Critical, "server", "is unreachable: %v", err), true
 	case errors.Is(err, ErrSilent):
 		return health.Found("server.silent", health.Critical, "server", "did not respond on %s within %s",
-			socket, askTimeout), true
+			socket, callTimeout), true
 	}
 	return health.Finding{}, false
 }

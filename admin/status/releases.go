@@ -103,12 +103,12 @@ func MachineReleases(ctx context.Context, address string) map[string]string {
 		return nil
 	}
 	defer all.Close()
-	answers, _, _ := client.Ask(ctx, all, askTimeout,
+	answers, _, _ := client.CallAll(ctx, all, callTimeout,
 		func(ctx context.Context, r *client.Replica) (*adminv1.SurveyAgentsResponse, error) {
 			if r.GetScoped() { // a refusal would be in the audit log
 				return nil, nil
 			}
-			return AskAgents(ctx, r.Conn, &adminv1.SurveyAgentsRequest{Summarize: true, ByNode: true}, largeResponse)
+			return FetchAgents(ctx, r.Conn, &adminv1.SurveyAgentsRequest{Summarize: true, ByNode: true}, largeResponse)
 		})
 	releases := map[string]string{}
 	for _, a := range answers {

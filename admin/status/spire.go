@@ -10,8 +10,8 @@ import (
 	"github.com/chancery-project/chancery/health"
 )
 
-// AskSPIRE returns the health of the followed bundle, or nil if the server follows none.
-func AskSPIRE(ctx context.Context, conn grpc.ClientConnInterface) (*health.SPIRE, error) {
+// FetchSPIRE returns the health of the followed bundle, or nil if the server follows none.
+func FetchSPIRE(ctx context.Context, conn grpc.ClientConnInterface) (*health.SPIRE, error) {
 	st, err := adminv1.NewSPIREClient(conn).GetFollowed(ctx, new(adminv1.GetFollowedRequest))
 	if err != nil {
 		return nil, fmt.Errorf("querying the server about SPIRE's bundle: %w", err)
@@ -19,7 +19,7 @@ func AskSPIRE(ctx context.Context, conn grpc.ClientConnInterface) (*health.SPIRE
 	return SPIREOf(st), nil
 }
 
-// SPIREOf converts a status, as AskSPIRE does.
+// SPIREOf converts a status, as FetchSPIRE does.
 func SPIREOf(st *adminv1.FollowedStatus) *health.SPIRE {
 	if !st.GetFollowing() {
 		return nil

@@ -35,15 +35,15 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 		wg.Go(func() {
 			r := &replies[i]
 			a := &replies[i].answer
-			limited, cancel := context.WithTimeout(ctx, askTimeout)
+			limited, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			a.State, r.err = askState(limited, address, conn)
+			a.State, r.err = fetchState(limited, address, conn)
 			if r.err != nil {
 				return
 			}
-			wg.Go(func() { r.workloads = AskWorkloads(ctx, conn) })
-			a.Agents, a.AgentsErr = AskAgents(limited, conn, new(adminv1.SurveyAgentsRequest), largeResponse)
-			hierarchy, err := askHierarchy(limited, conn)
+			wg.Go(func() { r.workloads = FetchWorkloads(ctx, conn) })
+			a.Agents, a.AgentsErr = FetchAgents(limited, conn, new(adminv1.SurveyAgentsRequest), largeResponse)
+			hierarchy, err := fetchHierarchy(limited, conn)
 			a.Clusters = hierarchy.GetClusters()
 			a.Parent = hierarchy.GetParent()
 			a.ClustersErr = err
@@ -108,7 +108,7 @@ func silentReplicas(s *health.State, answered []string, known []health.Finding) 
 
 // dialAll connects to the servers of an address, and returns the distinct errors of the others.
 func dialAll(ctx context.Context, address string) (conns []*client.Conn, failures []error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if err := probe(ctx, address); err != nil {
 		return nil, []error{err}

@@ -21,7 +21,7 @@ const listTimeout = 10 * time.Minute
 // ListSVIDs returns the SVIDs in use, and the last one of each other holder, by expiry. Only those in use have a Via.
 // missing describes what the list may lack.
 func ListSVIDs(ctx context.Context, all *client.Replicas) (svids []*adminv1.ListedSVID, missing []string, _ error) {
-	answers, silent, err := client.Ask(ctx, all, listTimeout,
+	answers, silent, err := client.CallAll(ctx, all, listTimeout,
 		func(ctx context.Context, r *client.Replica) (*adminv1.SVIDList, error) {
 			return adminv1.NewOperatorClient(r.Conn).ListSVIDs(ctx, new(adminv1.ListSVIDsRequest))
 		})

@@ -54,10 +54,10 @@ type WorkloadsAnswer struct {
 	describe func(keys []uint64) (*adminv1.WorkloadSurvey, error)
 }
 
-// AskWorkloads returns a server's survey of workloads. CheckWorkloads may use the connection and the context again.
-func AskWorkloads(ctx context.Context, conn grpc.ClientConnInterface) *WorkloadsAnswer {
+// FetchWorkloads returns a server's survey of workloads. CheckWorkloads may use the connection and the context again.
+func FetchWorkloads(ctx context.Context, conn grpc.ClientConnInterface) *WorkloadsAnswer {
 	a := &WorkloadsAnswer{describe: func(keys []uint64) (*adminv1.WorkloadSurvey, error) {
-		ctx, cancel := context.WithTimeout(ctx, askTimeout)
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		q := &adminv1.SurveyWorkloadsRequest{Describe: keys}
 		return adminv1.NewFleetClient(conn).SurveyWorkloads(ctx, q, largeResponse)

@@ -31,12 +31,12 @@ type access struct {
 }
 
 func loadAccess(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	page, m, err := askTargets(ctx, f, "access", query, &chanceryv1.WorkloadQuery{Search: query.Get("q"), Limit: pageSize})
+	page, m, err := fetchTargets(ctx, f, "access", query, &chanceryv1.WorkloadQuery{Search: query.Get("q"), Limit: pageSize})
 	return &access{page, m != nil, query.Get("q")}, err
 }
 
-// askTargets returns the page of workloads at the cursor of a link. The mesh is nil as in askMesh.
-func askTargets(
+// fetchTargets returns the page of workloads at the cursor of a link. The mesh is nil as in fetchMesh.
+func fetchTargets(
 	ctx context.Context, f *fleet, path string, query url.Values, q *chanceryv1.WorkloadQuery,
 ) (v listing[target], _ *mesh, _ error) {
 	q.Cursor = query.Get("after")
@@ -44,11 +44,11 @@ func askTargets(
 		q.Cursor = before
 		q.Backward = true
 	}
-	m, err := askMesh(ctx, f, q)
+	m, err := fetchMesh(ctx, f, q)
 	if m != nil && len(m.workloads) == 0 && m.before+m.after > 0 { // the rows beyond the cursor are gone
 		q.Cursor = ""
 		q.Backward = false
-		m, err = askMesh(ctx, f, q)
+		m, err = fetchMesh(ctx, f, q)
 	}
 	if m == nil {
 		return v, nil, err

@@ -17,7 +17,7 @@ type assurance struct {
 // Unlisted returns how many consumers DeliveredTo leaves out.
 func (a *assurance) Unlisted() int { return a.Delivered - len(a.DeliveredTo) }
 
-func askAssurance(ctx context.Context, f *fleet) *assurance {
+func fetchAssurance(ctx context.Context, f *fleet) *assurance {
 	answers, err := gather(f, func(c *client.Conn) (*adminv1.ListLaggingResponse, error) {
 		return adminv1.NewInspectionClient(c).ListLagging(ctx, &adminv1.ListLaggingRequest{Assurance: true})
 	})

@@ -91,7 +91,7 @@ func (s *servers) ask(ctx context.Context, byNode bool) (f *fleet, fresh bool) {
 		f.failures = append(f.failures, err)
 	}
 	replicas, errs := client.Each(conns, func(c *client.Conn) (*replica, error) {
-		return askReplica(ctx, c, byNode)
+		return fetchReplica(ctx, c, byNode)
 	})
 	for i, r := range replicas {
 		if errs[i] != nil {
@@ -110,31 +110,31 @@ func (s *servers) ask(ctx context.Context, byNode bool) (f *fleet, fresh bool) {
 	return f, fresh
 }
 
-func askReplica(ctx context.Context, c *client.Conn, byNode bool) (*replica, error) {
+func fetchReplica(ctx context.Context, c *client.Conn, byNode bool) (*replica, error) {
 	agents := sync.OnceValues(func() (*adminv1.SurveyAgentsResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 		defer cancel()
 		// A summary lists only the agents that may have a problem.
 		summary := &adminv1.SurveyAgentsRequest{Summarize: true, ByNode: byNode}
-		return status.AskAgents(ctx, c, summary, largeResponse)
+		return status.FetchAgents(ctx, c, summary, largeResponse)
 	})
 	go agents()
-	workloads := sync.OnceValue(func() *status.WorkloadsAnswer { return status.AskWorkloads(ctx, c) })
+	workloads := sync.OnceValue(func() *status.WorkloadsAnswer { return status.FetchWorkloads(ctx, c) })
 	go workloads()
-	state, jwt, err := askState(ctx, c)
+	state, jwt, err := fetchState(ctx, c)
 	if err != nil {
 		return nil, err
 	}
 	answer := &status.Answer{State: state}
 	limited, cancel := context.WithTimeout(ctx, statusTimeout/2)
 	defer cancel()
-	answer.Clusters, answer.ClustersErr = status.AskClusters(limited, c)
+	answer.Clusters, answer.ClustersErr = status.FetchClusters(limited, c)
 	return &replica{
 		Name: answer.Name(), State: state, answer: answer, conn: c, jwt: jwt, agents: agents, workloads: workloads,
 	}, nil
 }
 
-func askState(ctx context.Context, c *client.Conn) (*health.State, *adminv1.JWTKeyList, error) {
+func fetchState(ctx context.Context, c *client.Conn) (*health.State, *adminv1.JWTKeyList, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	resp, err := chanceryv1.NewAdminClient(c).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
@@ -150,7 +150,7 @@ func askState(ctx context.Context, c *client.Conn) (*health.State, *adminv1.JWTK
 		return nil, nil, fmt.Errorf("querying the server's JWT keys: %w", err)
 	}
 	state.JWT = status.JWTOf(jwt)
-	state.SPIRE, err = status.AskSPIRE(ctx, c)
+	state.SPIRE, err = status.FetchSPIRE(ctx, c)
 	return state, jwt, err
 }
 

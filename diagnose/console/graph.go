@@ -84,7 +84,7 @@ func (a account) source() source {
 func loadGraph(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	g := &graph{Search: query.Get("q"), Namespace: query.Get("namespace")}
 	q := &chanceryv1.WorkloadQuery{Search: g.Search, Namespace: g.Namespace, Limit: graphTargets, WantAccounts: true}
-	page, m, err := askTargets(ctx, f, "graph", query, q)
+	page, m, err := fetchTargets(ctx, f, "graph", query, q)
 	if m == nil {
 		return g, err
 	}

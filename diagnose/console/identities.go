@@ -44,11 +44,11 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 	if v.Range != nil {
 		q.ExpiresAfter, q.ExpiresBy = v.Range.bounds(now)
 	}
-	rows, counts, err := askIdentities(ctx, f, q)
+	rows, counts, err := fetchIdentities(ctx, f, q)
 	if err == nil && len(rows) == 0 && counts.Matching > 0 { // the rows beyond the cursor are gone
 		q.Cursor = nil
 		q.Backward = false
-		rows, counts, err = askIdentities(ctx, f, q)
+		rows, counts, err = fetchIdentities(ctx, f, q)
 	}
 	if err != nil {
 		return nil, err
@@ -109,9 +109,9 @@ func (s *identitySource) ask(ctx context.Context, q *adminv1.IdentityQuery) erro
 	return nil
 }
 
-// askIdentities returns a page of the certificates of all replicas. It counts each holder once, although two replicas
+// fetchIdentities returns a page of the certificates of all replicas. It counts each holder once, although two replicas
 // report one that has moved between them.
-func askIdentities(
+func fetchIdentities(
 	ctx context.Context, f *fleet, q *adminv1.IdentityQuery,
 ) ([]*adminv1.IdentityInUse, *adminv1.IdentityCounts, error) {
 	q.WantHolders = len(f.Replicas) > 1

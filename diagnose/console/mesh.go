@@ -38,13 +38,13 @@ type mesh struct {
 	accounts      []string // of all workloads, if the query asks for them
 }
 
-// askMesh reads the policies from the leader, and the selected workloads from all replicas. It returns nil if the
+// fetchMesh reads the policies from the leader, and the selected workloads from all replicas. It returns nil if the
 // server has no policy configuration.
-func askMesh(ctx context.Context, f *fleet, q *chanceryv1.WorkloadQuery) (*mesh, error) {
+func fetchMesh(ctx context.Context, f *fleet, q *chanceryv1.WorkloadQuery) (*mesh, error) {
 	if f.State().Policies == nil {
 		return nil, nil
 	}
-	exports, err := gather(f, func(c *client.Conn) (*export, error) { return askExport(ctx, c, q) })
+	exports, err := gather(f, func(c *client.Conn) (*export, error) { return fetchExport(ctx, c, q) })
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +81,7 @@ type export struct {
 	notices map[[2]string][]enforcement.Notice
 }
 
-func askExport(ctx context.Context, c *client.Conn, q *chanceryv1.WorkloadQuery) (*export, error) {
+func fetchExport(ctx context.Context, c *client.Conn, q *chanceryv1.WorkloadQuery) (*export, error) {
 	resp, err := chanceryv1.NewAdminClient(c).ExportPolicies(ctx, &chanceryv1.ExportPoliciesRequest{Query: q}, largeResponse)
 	if err != nil {
 		return nil, err

@@ -53,7 +53,7 @@ type namespaces struct {
 }
 
 func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	m, err := askMesh(ctx, f, &chanceryv1.WorkloadQuery{WantCoverage: true})
+	m, err := fetchMesh(ctx, f, &chanceryv1.WorkloadQuery{WantCoverage: true})
 	if m == nil {
 		return new(namespaces), err
 	}

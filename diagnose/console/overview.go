@@ -55,7 +55,7 @@ func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
 	o.Timeline = newTimeline(leader.State, leader.jwt.GetKeys(), rootMaxAge)
 	o.Issued = collect.Sum(f.Replicas, func(r *replica) uint64 { return r.State.Requests.Issued.Hour })
 	if f.State().Rotation != nil {
-		if r, err := askRotation(ctx, f); err != nil {
+		if r, err := fetchRotation(ctx, f); err != nil {
 			f.addGap("The rotation could not be read: " + err.Error())
 		} else if r.Current != nil {
 			o.Rotation = r.Current
@@ -64,7 +64,7 @@ func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
 	}
 	o.Reasons = f.commonReasons()
 	o.Period = f.Period()
-	if err := o.countIdentities(ctx, f, askRefusedPods(ctx, f)); err != nil {
+	if err := o.countIdentities(ctx, f, fetchRefusedPods(ctx, f)); err != nil {
 		f.addGap("The identities could not be listed: " + err.Error())
 	}
 	f.judge()
@@ -99,12 +99,12 @@ func (f *fleet) commonReasons() (all []reasonCount) {
 	return all[:min(len(all), overviewReasons)]
 }
 
-// askRefusedPods returns the latest refusal of each of the pods that were refused last.
-func askRefusedPods(ctx context.Context, f *fleet) (pods []*adminv1.RecentRefusal) {
+// fetchRefusedPods returns the latest refusal of each of the pods that were refused last.
+func fetchRefusedPods(ctx context.Context, f *fleet) (pods []*adminv1.RecentRefusal) {
 	if f.Refused() == 0 {
 		return nil
 	}
-	recent, _, err := askRefusals(ctx, f, &adminv1.ListRefusalsRequest{Limit: pageSize})
+	recent, _, err := fetchRefusals(ctx, f, &adminv1.ListRefusalsRequest{Limit: pageSize})
 	if err != nil {
 		f.addGap("The refusals could not be listed: " + err.Error())
 	}
@@ -121,14 +121,14 @@ func askRefusedPods(ctx context.Context, f *fleet) (pods []*adminv1.RecentRefusa
 // It names no pod unless all replicas have answered, because any of them may have issued one.
 func (o *overview) countIdentities(ctx context.Context, f *fleet, refused []*adminv1.RecentRefusal) (err error) {
 	if len(refused) == 0 {
-		_, o.InUse, err = askIdentities(ctx, f, new(adminv1.IdentityQuery))
+		_, o.InUse, err = fetchIdentities(ctx, f, new(adminv1.IdentityQuery))
 	}
 	type answer struct {
 		rows   []*adminv1.IdentityInUse
 		counts *adminv1.IdentityCounts
 	}
 	answers, errs := client.Each(refused, func(r *adminv1.RecentRefusal) (a answer, err error) {
-		a.rows, a.counts, err = askIdentities(ctx, f, &adminv1.IdentityQuery{Search: r.Pod, Limit: pageSize})
+		a.rows, a.counts, err = fetchIdentities(ctx, f, &adminv1.IdentityQuery{Search: r.Pod, Limit: pageSize})
 		return a, err
 	})
 	if err = cmp.Or(err, cmp.Or(errs...)); err != nil {

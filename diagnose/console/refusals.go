@@ -25,7 +25,7 @@ type refusals struct {
 func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	// Each replica may have all rows up to the end of the page.
 	request := &adminv1.ListRefusalsRequest{Search: query.Get("q"), Limit: uint32(pageOf(query) * pageSize)}
-	all, answers, err := askRefusals(ctx, f, request)
+	all, answers, err := fetchRefusals(ctx, f, request)
 	if err != nil {
 		return nil, err
 	}
@@ -39,8 +39,8 @@ func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) 
 	return v, nil
 }
 
-// askRefusals returns the matching refusals of all replicas, the latest first, and the replicas' answers.
-func askRefusals(
+// fetchRefusals returns the matching refusals of all replicas, the latest first, and the replicas' answers.
+func fetchRefusals(
 	ctx context.Context, f *fleet, request *adminv1.ListRefusalsRequest,
 ) (all []refusal, answers []*adminv1.ListRefusalsResponse, err error) {
 	answers, err = gather(f, func(c *client.Conn) (*adminv1.ListRefusalsResponse, error) {

@@ -50,14 +50,14 @@ var phasePurposes = map[string]string{
 }
 
 func loadRotation(ctx context.Context, f *fleet, _ url.Values) (any, error) {
-	all, err := askRotation(ctx, f)
+	all, err := fetchRotation(ctx, f)
 	if err == nil {
-		all.Consumers = askAssurance(ctx, f)
+		all.Consumers = fetchAssurance(ctx, f)
 	}
 	return all, err
 }
 
-func askRotation(ctx context.Context, f *fleet) (*rotations, error) {
+func fetchRotation(ctx context.Context, f *fleet) (*rotations, error) {
 	resp, err := f.admin().GetRotation(ctx, new(chanceryv1.GetRotationRequest))
 	if err != nil {
 		return nil, f.explain(err)
@@ -65,14 +65,14 @@ func askRotation(ctx context.Context, f *fleet) (*rotations, error) {
 	all := &rotations{Former: resp.GetFormer(), Undo: resp.GetUndo()}
 	if r := resp.GetRotation(); r != nil {
 		all.Current = &rotation{Rotation: r, Time: resp.GetTime().AsTime(), GateWaits: map[string][]forecast.Wait{}}
-		all.Current.askWaits(ctx, f)
+		all.Current.fetchWaits(ctx, f)
 	}
 	all.Past = collect.Map(resp.GetPast(), func(r *chanceryv1.Rotation) *rotation { return &rotation{Rotation: r} })
 	return all, nil
 }
 
-// askWaits lists what holds the rotation up. Among the consumers, pods come first.
-func (r *rotation) askWaits(ctx context.Context, f *fleet) {
+// fetchWaits lists what holds the rotation up. Among the consumers, pods come first.
+func (r *rotation) fetchWaits(ctx context.Context, f *fleet) {
 	answers, err := gather(f, func(c *client.Conn) (*adminv1.ListLaggingResponse, error) {
 		return adminv1.NewInspectionClient(c).ListLagging(ctx, &adminv1.ListLaggingRequest{Foresee: true})
 	})

@@ -45,7 +45,7 @@ type caller struct {
 }
 
 func loadWorkload(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	m, err := askMesh(ctx, f, &chanceryv1.WorkloadQuery{Name: new(query.Get("name")), WantAccounts: true})
+	m, err := fetchMesh(ctx, f, &chanceryv1.WorkloadQuery{Name: new(query.Get("name")), WantAccounts: true})
 	if m == nil {
 		return &workload{Missing: "policies are not enabled on this server"}, err
 	}

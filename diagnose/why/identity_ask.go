@@ -73,7 +73,7 @@ func (f *identityFacts) add(cluster, name string) *holder {
 // findCertificates asks each replica which of its agents and clients have a certificate for the identity.
 func (f *identityFacts) findCertificates(ctx context.Context, all *client.Replicas) error {
 	q := &adminv1.ListIdentitiesRequest{Query: &adminv1.IdentityQuery{Search: f.id, Limit: maxListed}}
-	answers, silent, err := client.Ask(ctx, all, askTimeout,
+	answers, silent, err := client.CallAll(ctx, all, askTimeout,
 		func(ctx context.Context, r *client.Replica) (*adminv1.ListIdentitiesResponse, error) {
 			return adminv1.NewInspectionClient(r.Conn).ListIdentities(ctx, q)
 		})

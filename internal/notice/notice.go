@@ -26,8 +26,8 @@ func Actor(ctx context.Context) string {
 	return l.actor
 }
 
-// Tell sends complete sentences to the user behind ctx, if there is one.
-func Tell(ctx context.Context, text string) {
+// Send sends complete sentences to the user behind ctx, if there is one.
+func Send(ctx context.Context, text string) {
 	if l, _ := ctx.Value(key{}).(listener); l.tell != nil {
 		l.tell(text)
 	}

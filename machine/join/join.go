@@ -249,7 +249,7 @@ func (j *joiner) retry(ctx context.Context) (*enrollment, error) {
 				failed[i] = fmt.Errorf("server %s: %w", server, rpc.Plain(err))
 			}
 			if first && !cutShort && transient(err) {
-				notice.Tell(ctx, fmt.Sprintf("Still trying to enroll: %v.", failed[i]))
+				notice.Send(ctx, fmt.Sprintf("Still trying to enroll: %v.", failed[i]))
 			}
 		}
 		if !again {

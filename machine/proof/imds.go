@@ -31,7 +31,7 @@ func InstanceIdentity(ctx context.Context) ([]byte, error) {
 		if err != nil {
 			return "", err
 		}
-		encoded, err := askMetadata(ctx, http.MethodGet, endpoint+"/latest/dynamic/instance-identity/rsa2048",
+		encoded, err := fetchMetadata(ctx, http.MethodGet, endpoint+"/latest/dynamic/instance-identity/rsa2048",
 			"X-aws-ec2-metadata-token", token)
 		if err != nil {
 			return "", fmt.Errorf("requesting the instance identity document%s: %w", statusHint(err), err)
@@ -53,7 +53,7 @@ func sessionToken(ctx context.Context, endpoint string) (string, error) {
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	})
-	token, err := askMetadata(ctx, http.MethodPut, endpoint+"/latest/api/token",
+	token, err := fetchMetadata(ctx, http.MethodPut, endpoint+"/latest/api/token",
 		"X-aws-ec2-metadata-token-ttl-seconds", "60")
 	if err == nil {
 		return token, nil
@@ -79,8 +79,8 @@ func statusHint(err error) string {
 	return ""
 }
 
-// askMetadata uses no proxy and follows no redirect, because either would disclose a credential.
-func askMetadata(ctx context.Context, method, address, header, value string) (string, error) {
+// fetchMetadata uses no proxy and follows no redirect, because either would disclose a credential.
+func fetchMetadata(ctx context.Context, method, address, header, value string) (string, error) {
 	request, err := http.NewRequestWithContext(ctx, method, address, nil)
 	if err != nil {
 		return "", err

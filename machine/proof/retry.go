@@ -32,7 +32,7 @@ func retry[T any](ctx context.Context, request func(context.Context) (T, error))
 			cause = err
 		}
 		if attempts == 1 && ctx.Err() == nil {
-			notice.Tell(ctx, fmt.Sprintf("Still trying to get the credential: %v.", err))
+			notice.Send(ctx, fmt.Sprintf("Still trying to get the credential: %v.", err))
 		}
 		if !clock.Sleep(ctx, pause.Next()) {
 			return v, fmt.Errorf("%w; gave up after %s", cause, text.Count(attempts, "attempt"))

@@ -42,6 +42,6 @@ func (g *Registry) warnOfTeams(ctx context.Context, changes ...change) error {
 	if len(metadata.ValueFromIncomingContext(ctx, adminv1.AskFirst)) > 0 {
 		return access.Reject(adminv1.ReasonAffectsTeam, "%s", warning)
 	}
-	notice.Tell(ctx, warning+".")
+	notice.Send(ctx, warning+".")
 	return nil
 }

@@ -29,7 +29,7 @@ func TestTCPClientsLeaveATerminatingPodThatNoLongerListens(t *testing.T) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		defer cancel()
-		wg.Go(func() { proxy.Follow(ctx) })
+		wg.Go(func() { proxy.Watch(ctx) })
 		must(t, proxy.Start(ctx))
 
 		client := pkitest.Must(caller.dial(captured, "10.96.0.1:81"))

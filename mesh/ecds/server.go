@@ -137,7 +137,7 @@ func (s *Server) StreamExtensionConfigs(
 		return err
 	}
 	defer s.close(sub)
-	return xds.Follow(stream, p, handler(stream.Context(), sub, sub.Handle), func(now *policies) error {
+	return xds.Serve(stream, p, handler(stream.Context(), sub, sub.Handle), func(now *policies) error {
 		d := s.compare(sub, now)
 		if now == nil { // do not answer at all before there are policies, even for unknown names
 			return nil
@@ -162,7 +162,7 @@ func (s *Server) DeltaExtensionConfigs(
 		return err
 	}
 	defer s.close(sub)
-	return xds.Follow(stream, p, handler(stream.Context(), sub, sub.HandleDelta), func(now *policies) error {
+	return xds.Serve(stream, p, handler(stream.Context(), sub, sub.HandleDelta), func(now *policies) error {
 		d := s.compare(sub, now)
 		sub.workload.mu.Lock()
 		resp := sub.DeltaResponse(d, sub.itemOf)

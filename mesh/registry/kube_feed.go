@@ -30,7 +30,7 @@ type kindFeed struct {
 func newKindFeed(r *Registry, p part, view *kube.View, log *slog.Logger) *kindFeed {
 	f := &kindFeed{part: p, log: log.With("cluster", p.cluster, "resource", p.kind.Resource)}
 	f.gate = &gate{registry: r, part: p, limit: limitOf(p.kind), excess: maxExcess}
-	f.watch = kube.KindWatch{OnAbsent: f.absent, Follow: f.follow, Logger: f.log}
+	f.watch = kube.KindWatch{OnAbsent: f.absent, WrapRun: f.follow, Logger: f.log}
 	asJSON := kube.JSONKind[item](p.kind.Group, p.kind.Kind, p.kind.Resource, p.kind.Versions...)
 	view.WatchKind(cmp.Or(typedKinds[p.kind.Resource], asJSON), &f.watch, f.newWatch)
 	return f

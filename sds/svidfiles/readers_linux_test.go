@@ -106,7 +106,7 @@ func (r *reader) follow(dir string, old, next Content) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer synctest.Wait()
 	defer stop()
-	go w.Follow(ctx, jobs)
+	go w.Run(ctx, jobs)
 	reports := make(chan string, 100)
 	for _, c := range []Content{old, next} {
 		jobs <- func() error {

@@ -68,7 +68,7 @@ func TestFollowRetriesAndSweeps(t *testing.T) {
 		w.cfg.Warn = func(err error) { warnings <- err }
 		ctx, stop := context.WithCancel(t.Context())
 		jobs := make(chan func() error)
-		go w.Follow(ctx, jobs)
+		go w.Run(ctx, jobs)
 		job := func(c Content) func() error {
 			return func() error { return errors.Join(w.Write(c), w.Reload(ctx)) }
 		}
@@ -131,7 +131,7 @@ func TestFollowRestoresRemovedFiles(t *testing.T) {
 		w := newWriter(t, dir, nil, FormatPEM)
 		w.cfg.Warn = func(err error) { wantError(t, err, "the files were removed") }
 		jobs := make(chan func() error)
-		go w.Follow(t.Context(), jobs)
+		go w.Run(t.Context(), jobs)
 		jobs <- func() error { return w.Write(c) }
 		for _, path := range []string{filepath.Join(dir, keyFile), filepath.Join(dir, currentLink), filepath.Dir(dir)} {
 			synctest.Wait()

@@ -13,7 +13,7 @@ import (
 // sweepAfter is how long a replaced set stays for readers that are in the middle of it.
 const sweepAfter = 5 * time.Second
 
-// checkEvery is how often Follow looks whether the files are still there.
+// checkEvery is how often Run looks whether the files are still there.
 const checkEvery = 2 * time.Second
 
 // Reloader makes a program read the files again, which were replaced at a given time.
@@ -29,7 +29,7 @@ type Config struct {
 	Access   Access
 	Reloader Reloader    // may be nil
 	Warn     func(error) // receives the problems that leave the files usable
-	Outdated func() bool // reports whether Follow must run the last job again; may be nil
+	Outdated func() bool // reports whether Run must run the last job again; may be nil
 }
 
 // Writer keeps the files of one directory. It is not safe for concurrent use.
@@ -97,10 +97,10 @@ func (w *Writer) Reload(ctx context.Context) error {
 	return nil
 }
 
-// Follow runs each job until it succeeds or the next arrives, with backoff, and returns when ctx is canceled. A nil
+// Run runs each job until it succeeds or the next arrives, with backoff, and returns when ctx is canceled. A nil
 // job only stops the retries. The last job runs again if its files are removed, or the result of Unread changes. Jobs
 // may use the Writer.
-func (w *Writer) Follow(ctx context.Context, jobs <-chan func() error) {
+func (w *Writer) Run(ctx context.Context, jobs <-chan func() error) {
 	delays := backoff.Backoff{Initial: 500 * time.Millisecond, Max: 30 * time.Second, Jitter: 0.1}
 	var job func() error
 	var failed, restorable bool // of its last run; one that could not write is left to the backoff

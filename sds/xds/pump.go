@@ -18,7 +18,7 @@ type Pump[V any] struct {
 
 	waiter Waiter
 	mu     sync.Mutex    // held for a whole turn, including the send, so that responses are serialized
-	push   func(V) error // sends updates; nil before Follow starts and after it returns
+	push   func(V) error // sends updates; nil before Serve starts and after it returns
 }
 
 // turn applies a request, sends any updates, and registers for the next change. Changes are not queued while a slow
@@ -57,9 +57,9 @@ func (p *Pump[V]) end() {
 	p.Wakes.Leave(&p.waiter)
 }
 
-// Follow runs a stream until it closes. It calls handle for each request, and calls push after each request and each
+// Serve runs a stream until it closes. It calls handle for each request, and calls push after each request and each
 // change to bring the client up to date. The two never run concurrently.
-func Follow[Req, V any](
+func Serve[Req, V any](
 	in interface{ Recv() (Req, error) }, p *Pump[V], handle func(Req) error, push func(V) error,
 ) error {
 	defer p.end()

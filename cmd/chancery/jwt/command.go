@@ -148,7 +148,7 @@ func (o *options) confirmTaint(ctx context.Context, key string, list *adminv1.JW
 		return client.Silence{Failed: []string{"other replicas: " + err.Error()}}
 	}
 	defer replicas.Close()
-	answers, silent, err := client.Ask(ctx, replicas, callTimeout,
+	answers, silent, err := client.CallAll(ctx, replicas, callTimeout,
 		func(ctx context.Context, r *client.Replica) (*adminv1.JWTKeyList, error) {
 			if len(replicas.Reached) == 1 {
 				return list, nil

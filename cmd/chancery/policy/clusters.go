@@ -17,8 +17,8 @@ import (
 
 // This file evaluates the policies of one of a server's clusters as the server does.
 
-// askExport returns the server's export of a cluster or, with "", of all. It keeps what the cluster inherits from.
-func (w *World) askExport(
+// fetchExport returns the server's export of a cluster or, with "", of all. It keeps what the cluster inherits from.
+func (w *World) fetchExport(
 	ctx context.Context, c chanceryv1.AdminClient, cluster string,
 ) (*chanceryv1.ExportPoliciesResponse, error) {
 	if cluster == "" {

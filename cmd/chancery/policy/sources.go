@@ -186,7 +186,7 @@ func (f *SourceFlags) settings(
 		w.Mesh.TrustDomains = slices.Clone(w.Mesh.TrustDomains)
 	}
 	if f.Server.Config != "" || f.Server.Socket != "" {
-		exported, err = w.askReplicas(ctx, &f.Server, f.cluster)
+		exported, err = w.fetchFromReplicas(ctx, &f.Server, f.cluster)
 		if err != nil {
 			return nil, err
 		}

@@ -11,9 +11,9 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// askReplicas returns one replica's policies with the workloads of all, because a workload that is no watched pod is
-// known only to the replica of its agent.
-func (w *World) askReplicas(
+// fetchFromReplicas returns one replica's policies with the workloads of all, because a workload that is no watched pod
+// is known only to the replica of its agent.
+func (w *World) fetchFromReplicas(
 	ctx context.Context, server *adminflags.Flags, cluster string,
 ) (*chanceryv1.ExportPoliciesResponse, error) {
 	replicas, err := client.FindReplicas(ctx, server.Path)
@@ -25,10 +25,10 @@ func (w *World) askReplicas(
 		*chanceryv1.ExportPoliciesResponse
 		inherited [][]byte
 	}
-	answers, silent, err := client.Ask(ctx, replicas, serverTimeout,
+	answers, silent, err := client.CallAll(ctx, replicas, serverTimeout,
 		func(ctx context.Context, r *client.Replica) (export, error) {
 			var own World
-			resp, err := own.askExport(ctx, chanceryv1.NewAdminClient(r.Conn), cluster)
+			resp, err := own.fetchExport(ctx, chanceryv1.NewAdminClient(r.Conn), cluster)
 			return export{resp, own.allExported}, err
 		})
 	if err != nil {

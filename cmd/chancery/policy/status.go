@@ -53,7 +53,7 @@ func StatusCommand() *cobra.Command {
 func runStatus(
 	ctx context.Context, server *adminflags.Flags, q *chanceryv1.ListPoliciesRequest, format string, out io.Writer,
 ) error {
-	all, err := askStatus(ctx, server, q)
+	all, err := fetchStatus(ctx, server, q)
 	if err != nil {
 		return err
 	}

@@ -22,14 +22,14 @@ type (
 	statusAnswer   = client.Answer[*statusResponse]
 )
 
-func askStatus(ctx context.Context, server *adminflags.Flags, q *chanceryv1.ListPoliciesRequest) (*listJSON, error) {
+func fetchStatus(ctx context.Context, server *adminflags.Flags, q *chanceryv1.ListPoliciesRequest) (*listJSON, error) {
 	replicas, err := client.FindReplicas(ctx, server.Path)
 	if err != nil {
 		return nil, err
 	}
 	defer replicas.Close()
 	q.WantCohorts = len(replicas.Reached) > 1
-	answers, silent, err := client.Ask(ctx, replicas, serverTimeout,
+	answers, silent, err := client.CallAll(ctx, replicas, serverTimeout,
 		func(ctx context.Context, r *client.Replica) (*statusResponse, error) {
 			return chanceryv1.NewAdminClient(r.Conn).ListPolicies(ctx, q)
 		})

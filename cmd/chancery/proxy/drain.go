@@ -57,7 +57,7 @@ func drainCommand(defaultSocket string) *cobra.Command {
 				go func() { ended <- serveProbes(running, podIP, p.Logger) }()
 			}
 			go func() {
-				p.Follow(cmd.Context())
+				p.Watch(cmd.Context())
 				ended <- p.Finish(running)
 			}()
 			return <-ended

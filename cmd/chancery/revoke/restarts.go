@@ -25,7 +25,7 @@ func restarts(ctx context.Context, server *adminflags.Flags, known []string) (al
 	if replicas.Reached[0].GetScoped() { // it may not read the status
 		return nil
 	}
-	answers, silent, _ := client.Ask(ctx, replicas, restartsTimeout, // silent names all that failed
+	answers, silent, _ := client.CallAll(ctx, replicas, restartsTimeout, // silent names all that failed
 		func(ctx context.Context, r *client.Replica) (*chanceryv1.GetStatusResponse, error) {
 			return chanceryv1.NewAdminClient(r.Conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 		})

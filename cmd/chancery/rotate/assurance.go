@@ -31,8 +31,8 @@ type rootUseJSON struct {
 	UnknownReplicas []string `json:"unknownReplicas,omitempty"`
 }
 
-// askAssurance asks each replica that the address reaches.
-func (c *Asker) askAssurance(ctx context.Context) *assuranceJSON {
+// fetchAssurance asks each replica that the address reaches.
+func (c *Caller) fetchAssurance(ctx context.Context) *assuranceJSON {
 	all := c.list(ctx, &adminv1.ListLaggingRequest{Assurance: true})
 	listed := all.json(0)
 	a := &assuranceJSON{Delivered: uint64(len(listed.Consumers)) + listed.Unlisted, DeliveredTo: listed.Consumers}

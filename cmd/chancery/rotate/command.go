@@ -20,19 +20,21 @@ import (
 // callTimeout bounds an admin call. A change writes to the store, and is retried after a conflict.
 const callTimeout = 30 * time.Second
 
-// Asker holds the flags of one subcommand, calls the server and prints its response.
-type Asker struct {
+// Caller holds the flags of one subcommand, calls the server and prints its response.
+type Caller struct {
 	name   string // the parent command, such as "rotate"
 	server adminflags.Flags
 	format string
 	phases bool // a plan shows them in full
 }
 
-// NewAsker returns an Asker for a subcommand of `chancery NAME`. dev is the admin socket of `chancery dev`.
-func NewAsker(name, dev string) *Asker { return &Asker{name: name, server: adminflags.Flags{Dev: dev}} }
+// NewCaller returns a Caller for a subcommand of `chancery NAME`. dev is the admin socket of `chancery dev`.
+func NewCaller(name, dev string) *Caller {
+	return &Caller{name: name, server: adminflags.Flags{Dev: dev}}
+}
 
 // Add adds the flags.
-func (c *Asker) Add(cmd *cobra.Command, formats string) {
+func (c *Caller) Add(cmd *cobra.Command, formats string) {
 	c.server.Add(cmd)
 	cmd.Flags().StringVarP(&c.format, "output", "o", "text", formats)
 	if cmd.Name() == "plan" {
@@ -40,8 +42,8 @@ func (c *Asker) Add(cmd *cobra.Command, formats string) {
 	}
 }
 
-// Ask calls the server, and prefixes errors with the subcommand's name.
-func (c *Asker) Ask(ctx context.Context, name string, do func(context.Context, chanceryv1.AdminClient) error) error {
+// Call calls the server, and prefixes errors with the subcommand's name.
+func (c *Caller) Call(ctx context.Context, name string, do func(context.Context, chanceryv1.AdminClient) error) error {
 	if err := process.CheckFormat(c.format, "text", "json"); err != nil {
 		return err
 	}
@@ -49,16 +51,16 @@ func (c *Asker) Ask(ctx context.Context, name string, do func(context.Context, c
 }
 
 // Plan prints what a rotation would do.
-func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) error {
+func (c *Caller) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) error {
 	var resp *chanceryv1.PlanRotationResponse
-	err := c.Ask(cmd.Context(), "plan", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
+	err := c.Call(cmd.Context(), "plan", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		resp, err = a.PlanRotation(ctx, q)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	consumers := c.askAssurance(cmd.Context())
+	consumers := c.fetchAssurance(cmd.Context())
 	if q.GetToDomain() != "" { // as their agents report once the migration has started
 		consumers.OwnIDOnly = consumers.Proven
 		consumers.Delivered += consumers.Proven
@@ -78,9 +80,9 @@ func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) err
 }
 
 // Start starts a rotation and prints the result.
-func (c *Asker) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) error {
+func (c *Caller) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) error {
 	var resp *chanceryv1.RotationStatus
-	err := c.Ask(cmd.Context(), "start", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
+	err := c.Call(cmd.Context(), "start", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		resp, err = a.StartRotation(ctx, q)
 		return err
 	})
@@ -102,7 +104,7 @@ func Command(dev string) *cobra.Command {
 			"new roots lose no connection; probes find those that do not. " +
 			"docs/operate/rotation.md#gates explains each gate.",
 	})
-	ask := func() *Asker { return NewAsker("rotate", dev) }
+	ask := func() *Caller { return NewCaller("rotate", dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()),
 		deadlineCommand(ask()), retireCommand(ask()), readmitCommand(ask()), IssueCommand(ask(), "rotation", "the new root"))
 	cmd.AddCommand(crossCommand(ask), ask().SkipCommand())
@@ -125,7 +127,7 @@ type rotationFlags struct {
 
 // withRotation completes a command that passes the request of its flags to run.
 func withRotation(
-	c *Asker, run func(*cobra.Command, *chanceryv1.StartRotationRequest) error, cmd *cobra.Command,
+	c *Caller, run func(*cobra.Command, *chanceryv1.StartRotationRequest) error, cmd *cobra.Command,
 ) *cobra.Command {
 	var w rotationFlags
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -179,7 +181,7 @@ func (w *rotationFlags) request() (*chanceryv1.StartRotationRequest, error) {
 	return q, err
 }
 
-func planCommand(c *Asker) *cobra.Command {
+func planCommand(c *Caller) *cobra.Command {
 	return withRotation(c, c.Plan, &cobra.Command{
 		Use: "plan --root|--issuer [--new-root ROOT] [--now] [--reason compromised [--deadline D]] " +
 			"-c FILE|--admin ADDRESS",
@@ -190,7 +192,7 @@ func planCommand(c *Asker) *cobra.Command {
 	})
 }
 
-func startCommand(c *Asker) *cobra.Command {
+func startCommand(c *Caller) *cobra.Command {
 	return withRotation(c, c.Start, &cobra.Command{
 		Use: "start --root|--issuer [--new-root ROOT] [--now] [--reason compromised [--deadline D]] " +
 			"-c FILE|--admin ADDRESS",
@@ -247,7 +249,7 @@ func (t *changeFlags) add(cmd *cobra.Command) {
 }
 
 // ChangeCommand returns a subcommand that changes the current rotation.
-func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
+func ChangeCommand(c *Caller, name, short, long string) *cobra.Command {
 	var t changeFlags
 	var ignore bool
 	cmd := &cobra.Command{
@@ -270,7 +272,7 @@ func ChangeCommand(c *Asker, name, short, long string) *cobra.Command {
 
 // checkKind returns an error if a migration command would change a plain rotation. The reverse is allowed, because a
 // migration is a rotation.
-func (c *Asker) checkKind(x *chanceryv1.Rotation) error {
+func (c *Caller) checkKind(x *chanceryv1.Rotation) error {
 	if "chancery "+c.name == migrate && x != nil && x.GetToDomain() == "" {
 		return fmt.Errorf(
 			"no migration is in progress, but rotation %s of the %s is, in phase %s; see `chancery rotate status`",
@@ -281,18 +283,18 @@ func (c *Asker) checkKind(x *chanceryv1.Rotation) error {
 
 // Change applies a change to the current rotation and prints the result. The request names the rotation's ID, so it
 // cannot affect another one that starts meanwhile.
-func (c *Asker) Change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest) error {
+func (c *Caller) Change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest) error {
 	return c.change(cmd, q, nil)
 }
 
-func (c *Asker) change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest, notes []string) error {
+func (c *Caller) change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest, notes []string) error {
 	var resp *chanceryv1.RotationStatus
 	action := q.GetChange()
 	command := action
 	if verb, nested := strings.CutSuffix(action, "-cross-certificate"); nested {
 		command = "cross-certificate " + verb
 	}
-	err := c.Ask(cmd.Context(), command, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
+	err := c.Call(cmd.Context(), command, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		if resp, err = a.GetRotation(ctx, new(chanceryv1.GetRotationRequest)); err != nil {
 			return err
 		}
@@ -318,7 +320,7 @@ func (c *Asker) change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest, 
 	return printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), action, c.withConsumers(cmd.Context(), resp))
 }
 
-func statusCommand(c *Asker) *cobra.Command {
+func statusCommand(c *Caller) *cobra.Command {
 	return StatusCommand(c, "Show the current rotation and what it waits for",
 		"Prints the phase of the current rotation, every consumer that it waits for, and when it should "+
 			"finish. If none\n"+
@@ -332,7 +334,7 @@ func statusCommand(c *Asker) *cobra.Command {
 }
 
 // StatusCommand returns the subcommand that shows the current rotation.
-func StatusCommand(c *Asker, short, long string) *cobra.Command {
+func StatusCommand(c *Caller, short, long string) *cobra.Command {
 	var watch bool
 	cmd := &cobra.Command{
 		Use: "status [-w] -c FILE|--admin ADDRESS", Short: short, Long: long, Args: cli.NoArgs,
@@ -346,7 +348,7 @@ func StatusCommand(c *Asker, short, long string) *cobra.Command {
 			}
 			c.addClusters(cmd.Context(), &s)
 			if (s.Rotation != nil && s.Rotation.Kind == "root") || lastRootRotation(&s) >= 0 {
-				s.Consumers = c.askAssurance(cmd.Context())
+				s.Consumers = c.fetchAssurance(cmd.Context())
 			}
 			return printStatus(cmd.OutOrStdout(), c.format, s)
 		},
@@ -356,8 +358,8 @@ func StatusCommand(c *Asker, short, long string) *cobra.Command {
 	return cmd
 }
 
-func (c *Asker) status(ctx context.Context) (resp *chanceryv1.RotationStatus, err error) {
-	err = c.Ask(ctx, "status", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
+func (c *Caller) status(ctx context.Context) (resp *chanceryv1.RotationStatus, err error) {
+	err = c.Call(ctx, "status", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		resp, err = a.GetRotation(ctx, new(chanceryv1.GetRotationRequest))
 		return err
 	})

@@ -60,7 +60,7 @@ func crossChangedLines(s *statusJSON, action string) (l lines) {
 	return l
 }
 
-func crossCommand(ask func() *Asker) *cobra.Command {
+func crossCommand(ask func() *Caller) *cobra.Command {
 	return cli.NewGroup(&cobra.Command{
 		Use: "cross-certificate", Short: "Stop or resume serving the previous root's cross-certificate",
 		Long: "In a planned root rotation, the old root signs a certificate of the new one. While SVIDs carry it, a\n" +
@@ -70,7 +70,7 @@ func crossCommand(ask func() *Asker) *cobra.Command {
 		serveCrossCommand(ask(), "resume", "Add the cross-certificate to SVIDs, which breaks java-spiffe"))
 }
 
-func serveCrossCommand(c *Asker, verb, short string) *cobra.Command {
+func serveCrossCommand(c *Caller, verb, short string) *cobra.Command {
 	q := &chanceryv1.ChangeRotationRequest{Change: verb + "-cross-certificate"}
 	cmd := &cobra.Command{
 		Use: verb + " -c FILE|--admin ADDRESS", Short: short, Args: cli.NoArgs,

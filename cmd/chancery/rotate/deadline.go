@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/rotate/phases"
 )
 
-func deadlineCommand(c *Asker) *cobra.Command {
+func deadlineCommand(c *Caller) *cobra.Command {
 	var t changeFlags
 	cmd := &cobra.Command{
 		Use:   "deadline DURATION -c FILE|--admin ADDRESS",

@@ -46,7 +46,7 @@ type laggardJSON struct {
 func (l laggardJSON) String() string { return l.who + ": " + l.Why }
 
 // fullStatus returns the status with every lagging consumer.
-func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
+func (c *Caller) fullStatus(ctx context.Context) (statusJSON, error) {
 	resp, err := c.status(ctx)
 	if err != nil {
 		return statusJSON{}, err
@@ -65,7 +65,7 @@ func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 }
 
 // withConsumers completes a status. A status record has room for only a few names, so this asks each replica.
-func (c *Asker) withConsumers(ctx context.Context, resp *chanceryv1.RotationStatus) statusJSON {
+func (c *Caller) withConsumers(ctx context.Context, resp *chanceryv1.RotationStatus) statusJSON {
 	if resp.GetRotation() == nil {
 		s := statusOf(resp)
 		s.inCluster = c.inCluster(ctx)
@@ -75,7 +75,7 @@ func (c *Asker) withConsumers(ctx context.Context, resp *chanceryv1.RotationStat
 }
 
 // inCluster reports whether the command reaches the servers through Kubernetes.
-func (c *Asker) inCluster(ctx context.Context) bool {
+func (c *Caller) inCluster(ctx context.Context) bool {
 	address, _ := c.server.Path(ctx)
 	return strings.HasPrefix(address, portforward.Scheme)
 }
@@ -88,14 +88,14 @@ type listing struct {
 }
 
 // listAll lists the consumers for a rotation that replaces a root, or only the issuer if that is empty.
-func (c *Asker) listAll(ctx context.Context, root string) listing {
+func (c *Caller) listAll(ctx context.Context, root string) listing {
 	return c.list(ctx, &adminv1.ListLaggingRequest{Limit: forecast.MaxListed, Foresee: true, NewRoot: root != ""})
 }
 
-func (c *Asker) list(ctx context.Context, q *adminv1.ListLaggingRequest) (l listing) {
+func (c *Caller) list(ctx context.Context, q *adminv1.ListLaggingRequest) (l listing) {
 	address, err := c.server.Path(ctx)
 	if err == nil {
-		l.answers, err = askLagging(ctx, address, q)
+		l.answers, err = fetchLagging(ctx, address, q)
 	}
 	if err != nil {
 		l.errors = strings.Split(err.Error(), "\n")
@@ -104,8 +104,8 @@ func (c *Asker) list(ctx context.Context, q *adminv1.ListLaggingRequest) (l list
 	return l
 }
 
-// askLagging returns the answers of the replicas that gave one, and an error for the others.
-func askLagging(
+// fetchLagging returns the answers of the replicas that gave one, and an error for the others.
+func fetchLagging(
 	ctx context.Context, address string, q *adminv1.ListLaggingRequest,
 ) ([]*adminv1.ListLaggingResponse, error) {
 	dialing, cancel := context.WithTimeout(ctx, laggingTimeout)

@@ -18,7 +18,7 @@ import (
 )
 
 // OverrideCommand returns the subcommand that passes a gate without its evidence.
-func OverrideCommand(c *Asker) *cobra.Command {
+func OverrideCommand(c *Caller) *cobra.Command {
 	var t changeFlags
 	var dryRun bool
 	cmd := &cobra.Command{
@@ -54,7 +54,7 @@ func OverrideCommand(c *Asker) *cobra.Command {
 	return cmd
 }
 
-func (c *Asker) previewOverride(cmd *cobra.Command, rotation, gate string) error {
+func (c *Caller) previewOverride(cmd *cobra.Command, rotation, gate string) error {
 	s, err := c.fullStatus(cmd.Context())
 	if err != nil {
 		return err

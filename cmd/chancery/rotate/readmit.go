@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
-func readmitCommand(c *Asker) *cobra.Command {
+func readmitCommand(c *Caller) *cobra.Command {
 	q := &chanceryv1.ChangeRotationRequest{Change: "readmit"}
 	issuer := ""
 	cmd := &cobra.Command{
@@ -31,7 +31,7 @@ func readmitCommand(c *Asker) *cobra.Command {
 				return fmt.Errorf("rotate readmit: %w", err)
 			}
 			var resp *chanceryv1.RotationStatus
-			err := c.Ask(cmd.Context(), "readmit", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
+			err := c.Call(cmd.Context(), "readmit", func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 				resp, err = a.ChangeRotation(ctx, q)
 				return err
 			})

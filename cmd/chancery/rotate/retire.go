@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/server/adminapi"
 )
 
-func retireCommand(c *Asker) *cobra.Command {
+func retireCommand(c *Caller) *cobra.Command {
 	var t changeFlags
 	var dryRun bool
 	cmd := &cobra.Command{

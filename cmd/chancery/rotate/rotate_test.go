@@ -241,7 +241,7 @@ func TestCommandsForMigrations(t *testing.T) {
 		{"rotate", full(), ""}, {"rotate", migrating(), ""}, {"trust migrate", migrating(), ""}, {"trust migrate", &chanceryv1.RotationStatus{}, ""},
 		{"trust migrate", full(), "no migration is in progress, but rotation 1a2b3c4d5e6f7081 of the root is, in phase distribute; see `chancery rotate status`"},
 	} {
-		if err := NewAsker(c.name, "").checkKind(c.of.GetRotation()); (err == nil) != (c.want == "") || (err != nil && err.Error() != c.want) {
+		if err := NewCaller(c.name, "").checkKind(c.of.GetRotation()); (err == nil) != (c.want == "") || (err != nil && err.Error() != c.want) {
 			t.Errorf("%s: %v; want %q", c.name, err, c.want)
 		}
 	}

@@ -39,7 +39,7 @@ func (f *ShareFlags) Fields() (share *uint32, namespaces []string, err error) {
 
 // IssueCommand returns the subcommand that moves more identities. Kind is "rotation" or "migration", and to is what
 // they move to.
-func IssueCommand(c *Asker, kind, to string) *cobra.Command {
+func IssueCommand(c *Caller, kind, to string) *cobra.Command {
 	var f ShareFlags
 	var id string
 	cmd := &cobra.Command{

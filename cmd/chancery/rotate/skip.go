@@ -18,7 +18,7 @@ import (
 )
 
 // SkipCommand returns the subcommand that stops the wait for some consumers.
-func (c *Asker) SkipCommand() *cobra.Command {
+func (c *Caller) SkipCommand() *cobra.Command {
 	var t changeFlags
 	var exited bool
 	var identity string
@@ -76,7 +76,7 @@ func (c *Asker) SkipCommand() *cobra.Command {
 }
 
 // previewSkip names whom a skip affects now.
-func (c *Asker) previewSkip(ctx context.Context, skip wait.Skip) (notes []string, _ error) {
+func (c *Caller) previewSkip(ctx context.Context, skip wait.Skip) (notes []string, _ error) {
 	s, err := c.fullStatus(ctx)
 	if err != nil || s.Rotation == nil {
 		return nil, err

@@ -24,9 +24,9 @@ const (
 )
 
 // watch polls a rotation until it finishes.
-func (c *Asker) watch(ctx context.Context, out io.Writer) error {
+func (c *Caller) watch(ctx context.Context, out io.Writer) error {
 	w := &watcher{name: c.name, format: c.format, out: out, screen: screenOf(out)}
-	w.consumers = func() *assuranceJSON { return c.askAssurance(ctx) }
+	w.consumers = func() *assuranceJSON { return c.fetchAssurance(ctx) }
 	ticker := time.Tick(pollInterval)
 	var failing time.Time // when the server stopped responding; zero while it responds
 	var listed listing

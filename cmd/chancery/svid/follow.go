@@ -102,7 +102,7 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 	}
 	if s.writer != nil { // a slow reload must not delay the stream, and only the latest response matters
 		jobs := make(chan func() error, 1)
-		wg.Go(func() { s.writer.Follow(following, jobs) })
+		wg.Go(func() { s.writer.Run(following, jobs) })
 		run = func(job func() error) {
 			select {
 			case <-jobs:

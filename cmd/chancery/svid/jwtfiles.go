@@ -149,7 +149,7 @@ func (f *flags) watchJWT(ctx context.Context, out, stderr io.Writer, audiences [
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
-	wg.Go(func() { s.writer.Follow(following, jobs) })
+	wg.Go(func() { s.writer.Run(following, jobs) })
 	err = client.WatchJWTBundles(ctx, keyWatcher{submit, func(err error) {
 		s.warn(fmt.Errorf("%w; retrying", explain(addr, err)))
 	}})

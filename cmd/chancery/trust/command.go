@@ -32,8 +32,8 @@ func ask[Q, R any](cmd *cobra.Command, o *adminflags.Options, limit time.Duratio
 	return resp, cli.Prefix("trust "+cmd.Name(), err)
 }
 
-// askDomains asks for one trust domain, or for all of them.
-func askDomains(cmd *cobra.Command, o *adminflags.Options, domain string) (*chanceryv1.ListTrustResponse, error) {
+// fetchDomains asks for one trust domain, or for all of them.
+func fetchDomains(cmd *cobra.Command, o *adminflags.Options, domain string) (*chanceryv1.ListTrustResponse, error) {
 	return ask(cmd, o, timeout, chanceryv1.AdminClient.ListTrust, &chanceryv1.ListTrustRequest{TrustDomain: domain})
 }
 
@@ -63,7 +63,7 @@ func listCommand(o *adminflags.Options) *cobra.Command {
 			"error. Only the\n" +
 			"leader fetches bundles and knows the last two; `chancery replica list` shows which server that is.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := askDomains(cmd, o, "")
+			resp, err := fetchDomains(cmd, o, "")
 			if err != nil {
 				return err
 			}
@@ -83,7 +83,7 @@ func showCommand(o *adminflags.Options) *cobra.Command {
 			if err := checkDomain("show", args[0]); err != nil {
 				return err
 			}
-			resp, err := askDomains(cmd, o, args[0])
+			resp, err := fetchDomains(cmd, o, args[0])
 			if err != nil {
 				return err
 			}
@@ -125,7 +125,7 @@ func exportCommand(o *adminflags.Options) *cobra.Command {
 					return checkDomain("export", domain)
 				}
 			}
-			resp, err := askDomains(cmd, o, domain)
+			resp, err := fetchDomains(cmd, o, domain)
 			if err != nil {
 				return err
 			}

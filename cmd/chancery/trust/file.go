@@ -46,7 +46,7 @@ func diff(cmd *cobra.Command, o *adminflags.Options, args []string) error {
 			return err
 		}
 	}
-	resp, err := askDomains(cmd, o, domain)
+	resp, err := fetchDomains(cmd, o, domain)
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func MigrateCommand(dev string) *cobra.Command {
 			"restarts, no\n" +
 			"connection is lost, and `rollback` goes back. See docs/operate/migration.md.",
 	})
-	ask := func() *rotate.Asker { return rotate.NewAsker(name, dev) }
+	ask := func() *rotate.Caller { return rotate.NewCaller(name, dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), rotate.IssueCommand(ask(), "migration", "the new domain"),
 		rotate.OverrideCommand(ask()), ask().SkipCommand())
 	cmd.AddCommand(rotate.StatusCommand(ask(),
@@ -70,7 +70,7 @@ type where struct {
 
 // withTarget completes a command that passes the request of its flags to run.
 func withTarget(
-	c *rotate.Asker, run func(*cobra.Command, *chanceryv1.StartRotationRequest) error, cmd *cobra.Command,
+	c *rotate.Caller, run func(*cobra.Command, *chanceryv1.StartRotationRequest) error, cmd *cobra.Command,
 ) *cobra.Command {
 	var w where
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -111,7 +111,7 @@ func (w *where) request() (*chanceryv1.StartRotationRequest, error) {
 	return q, err
 }
 
-func planCommand(c *rotate.Asker) *cobra.Command {
+func planCommand(c *rotate.Caller) *cobra.Command {
 	return withTarget(c, c.Plan, &cobra.Command{
 		Use:   "plan --to DOMAIN [--new-root ROOT] [--now] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
 		Short: "Show what a migration would do, and what to change first",
@@ -122,7 +122,7 @@ func planCommand(c *rotate.Asker) *cobra.Command {
 	})
 }
 
-func startCommand(c *rotate.Asker) *cobra.Command {
+func startCommand(c *rotate.Caller) *cobra.Command {
 	return withTarget(c, c.Start, &cobra.Command{
 		Use:   "start --to DOMAIN [--new-root ROOT] [--now] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
 		Short: "Start a migration", Args: cli.NoArgs,

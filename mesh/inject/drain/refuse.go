@@ -15,10 +15,10 @@ const followInterval = 200 * time.Millisecond
 // sidecarPorts are those on which the injected containers listen.
 var sidecarPorts = []uint64{capture.AdminPort, capture.OutboundPort, capture.InboundPort, capture.ReadyPort, probe.Port}
 
-// Follow runs until ctx ends. After Start, it makes the proxy refuse new inbound connections as soon as the application
+// Watch runs until ctx ends. After Start, it makes the proxy refuse new inbound connections as soon as the application
 // does, which can be long before it exits. A client's proxy repeats a refused connection at another endpoint, but not
 // a TCP connection that this proxy has accepted.
-func (p *Proxy) Follow(ctx context.Context) {
+func (p *Proxy) Watch(ctx context.Context) {
 	for refuses, tick := false, time.Tick(followInterval); !refuses; {
 		select {
 		case <-ctx.Done():

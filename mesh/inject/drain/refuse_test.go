@@ -48,7 +48,7 @@ func TestOnlyATerminatingPodWithoutAListenerRefuses(t *testing.T) {
 			if c.terminating {
 				step = func() error { return p.Start(t.Context()) }
 			}
-			go p.Follow(t.Context())
+			go p.Watch(t.Context())
 			if err := step(); err != nil {
 				t.Fatal(err)
 			}

@@ -90,7 +90,7 @@ func New(c Config) (*Reader, error) {
 	r := &Reader{config: c, limit: newLimiter(c.StatusesPerSecond), routeLimit: newLimiter(c.StatusesPerSecond)}
 	for _, k := range slices.Concat(istioKinds, c.Kinds) {
 		f := &feed{r: r, kind: k, log: c.Logger.With("resource", k.resourceName()), known: map[policy.Ref]*entry{}}
-		f.watch = kube.KindWatch{OnAbsent: f.miss, Follow: f.follow, Hint: f.hint, Logger: f.log}
+		f.watch = kube.KindWatch{OnAbsent: f.miss, WrapRun: f.follow, Hint: f.hint, Logger: f.log}
 		c.View.WatchKind(kube.JSONKind[object](k.Group, k.Kind, k.Resource, k.Versions...), &f.watch, f.newWatch)
 		if len(k.Versions) == 0 {
 			return nil, fmt.Errorf("kind %s has no versions", k.Name())

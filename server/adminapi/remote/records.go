@@ -46,7 +46,7 @@ func (s *Service) keep(ctx context.Context, leaf *x509.Certificate) error {
 // keepOrTell is keep for a certificate that is useful without a record.
 func (s *Service) keepOrTell(ctx context.Context, leaf *x509.Certificate) {
 	if err := s.keep(ctx, leaf); err != nil {
-		notice.Tell(ctx, fmt.Sprintf("The certificate is not recorded, so it stops working when its root is tainted "+
+		notice.Send(ctx, fmt.Sprintf("The certificate is not recorded, so it stops working when its root is tainted "+
 			"or removed: %s.", err))
 	}
 }

@@ -15,9 +15,11 @@ var (
 		"internal/durable", "trust/...", "ca/...", "policy/...", "health", "sds/...", "rotate/...", "sync/...", "csr/...",
 		"bundle/endpoint", "bundle/federation", "bundle/publish", "mesh/ecds", "mesh/extauthz",
 		"mesh/policyserver/watch", "mesh/registry", "test/agreement",
-		// These need tools or a cluster for most of their tests, or are slow.
-		"-trust/tlsprobe", "-trust/verifiers", "-ca/retention", "-ca/rows", "-ca/store/backends",
-		"-policy/linkerd", "-sds/svidfiles", "-csr/clusters", "-csr/dnsnames",
+		// These need tools or a cluster, are slow, or only describe and report.
+		"-trust/tlsprobe", "-trust/verifiers", "-ca/advice", "-ca/backup", "-ca/retention", "-ca/rows",
+		"-ca/store/backends", "-policy/enforcement", "-policy/linkerd", "-policy/manifests", "-policy/percluster",
+		"-policy/re2", "-policy/wasm/...", "-sds/svid*", "-rotate/forecast", "-sync/meshtable", "-csr/clusters",
+		"-csr/dnsnames",
 	}
 
 	// ordinary packages have no stage of their own.

@@ -35,6 +35,28 @@ func TestImportsRunOneWay(t *testing.T) {
 	}
 }
 
+// clients matches the agent and the packages behind the admin's commands, apart from doctor, which reads a server's
+// files. serverOnly matches the server and its components, many of which the order would let them import.
+var (
+	clients = regexp.MustCompile(`^(agent(/.+)?|admin/(client|paging|portforward|status)|diagnose/(console|why)|` +
+		`rotate/forecast|deploy/preflight)$`)
+	serverOnly = regexp.MustCompile(`^((server|fleet|mesh/linkerd)(/.+)?|admin/(access|kubeauth)|` +
+		`ca/(backup|retention|store/backends)|kube/(events|webhook)|csr/(clusters|dnsnames|signer)|` +
+		`rotate/(bundlekey|servercert)|bundle/(distribute|federation|jwtkeys|publish|siblings)|` +
+		`machine(/registrations)?|mesh/(control|namingserver|policyserver)|spire/(follow|podids)|deploy/bootstrap)$`)
+)
+
+func TestClientsImportNoComponentOfTheServer(t *testing.T) {
+	for _, p := range packages(t) {
+		for _, imported := range p.Imports {
+			dir, ours := strings.CutPrefix(imported, module+"/")
+			if ours && clients.MatchString(p.dir()) && serverOnly.MatchString(dir) {
+				t.Errorf("%s imports %s, which is only for the server", p.dir(), dir)
+			}
+		}
+	}
+}
+
 // DESIGN.md has the order twice, from the top down: in its table and in its diagram.
 func TestDesignHasTheOrder(t *testing.T) {
 	design := read(t, "DESIGN.md")

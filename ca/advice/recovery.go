@@ -74,7 +74,7 @@ func (c CA) afterRecovery(r *document.Rotation) bool {
 // replaced returns the rotation that has finished the last recovery, or nil.
 func (c CA) replaced() *document.PastRotation {
 	for i, p := range slices.Backward(c.State.Past) {
-		if p.Reason == document.ReasonCompromised && p.Outcome == "done" && c.afterRecovery(&p.Rotation) {
+		if p.Reason == document.ReasonCompromised && p.Outcome == document.OutcomeDone && c.afterRecovery(&p.Rotation) {
 			return &c.State.Past[i]
 		}
 	}

@@ -195,7 +195,9 @@ func (a *Manager) dropNeedlessRequest(ctx context.Context) {
 }
 
 // leftItsRoot reports whether the last rotation has reached its successor.
-func leftItsRoot(s *document.DomainState) bool { return len(s.Past) > 0 && s.Past[0].Outcome == "done" }
+func leftItsRoot(s *document.DomainState) bool {
+	return len(s.Past) > 0 && s.Past[0].Outcome == document.OutcomeDone
+}
 
 func sameRequest(a, b *document.RequestedIssuer) bool {
 	return (a == nil) == (b == nil) && (a == nil || a.ID == b.ID)

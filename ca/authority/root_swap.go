@@ -168,9 +168,9 @@ func (j *swapCheck) removedReason(id string) string {
 	for _, p := range j.state.Past {
 		switch {
 		case p.Kind != document.KindRoot:
-		case p.Outcome != "aborted" && p.FromRoot == id:
+		case p.Outcome != document.OutcomeAborted && p.FromRoot == id:
 			return fmt.Sprintf("was removed from the bundle by rotation %s", p.ID)
-		case p.Outcome == "aborted" && p.ToRoot == id && !j.seen.came[id].After(p.Ended):
+		case p.Outcome == document.OutcomeAborted && p.ToRoot == id && !j.seen.came[id].After(p.Ended):
 			return fmt.Sprintf("belongs to rotation %s, which was aborted", p.ID)
 		case p.FromRoot == id || p.ToRoot == id:
 			return ""

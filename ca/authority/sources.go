@@ -126,7 +126,7 @@ func (a *Manager) IsNewRoot(root *x509.Certificate) bool {
 	if have := state.Get(document.KindRoot, id); have != nil {
 		return have.State == document.StateRetiring && state.Rotation == nil
 	}
-	removed := func(p document.PastRotation) bool { return p.FromRoot == id && p.Outcome == "done" }
+	removed := func(p document.PastRotation) bool { return p.FromRoot == id && p.Outcome == document.OutcomeDone }
 	leaving := state.Rotation != nil && state.Rotation.FromRoot == id
 	return !slices.ContainsFunc(state.Past, removed) && state.CheckUntainted(root) == nil && !leaving
 }

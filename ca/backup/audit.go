@@ -175,10 +175,11 @@ func (h history) migrated(id string, m *document.Migration, at time.Time) {
 	if m.Check() != nil || s == nil || h.d.Of(to) != nil {
 		return
 	}
-	s.Past = append(s.Past, document.PastRotation{Ended: at, Outcome: "aborted", Rotation: document.Rotation{
+	r := document.Rotation{
 		ID: document.Hash([]byte(id))[:16], Kind: document.KindRoot, Reason: document.ReasonRequested, Actor: "restore",
 		Phase: document.PhasePrepare, Started: at, Since: at, Migration: m,
-	}})
+	}
+	s.Past = append(s.Past, document.PastRotation{Ended: at, Outcome: document.OutcomeAborted, Rotation: r})
 	h.set("migration to "+m.To, true, lostMigration, m.To, h.d.CurrentDomain(from))
 }
 

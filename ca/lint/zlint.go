@@ -22,7 +22,7 @@ var rfcLints = sync.OnceValues(func() (lint.Registry, error) {
 	return lint.GlobalRegistry().Filter(lint.FilterOptions{
 		IncludeSources: lint.SourceList{lint.RFC5280, lint.RFC5480, lint.RFC5891, lint.RFC8813},
 		// RFC 5280 section 4.2.1.6 requires a URI's host to be an FQDN or an address, but SPIFFE-ID section 2.1 allows
-		// any trust domain name, such as "prod"; package ca/lint checks that instead. The issuer name must repeat the
+		// any trust domain name, such as "prod"; lint.go checks that instead. The issuer name must repeat the
 		// subject of an existing CA, however that is encoded.
 		ExcludeNames: []string{"e_ext_san_uri_host_not_fqdn_or_ip", "e_issuer_dn_country_not_printable_string"},
 	})

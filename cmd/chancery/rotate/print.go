@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/health"
@@ -348,7 +349,7 @@ func formerUses(s *statusJSON) (l lines) {
 
 // nextSteps lists the manual steps after a completed migration.
 func nextSteps(s *statusJSON, x *rotationJSON) (l lines) {
-	if x.ToDomain == "" || x.Outcome != "done" || x.Back {
+	if x.ToDomain == "" || x.Outcome != document.OutcomeDone || x.Back {
 		return nil
 	}
 	where := "in each config that has that key"

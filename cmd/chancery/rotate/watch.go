@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
@@ -106,7 +107,7 @@ func (w *watcher) show(s statusJSON) (finished bool, err error) {
 	case x == nil && w.id != "":
 		return true, fmt.Errorf("%s status: rotation %s finished too long ago for the server to know its outcome",
 			w.name, w.id)
-	case x != nil && x.Outcome != "done":
+	case x != nil && x.Outcome != document.OutcomeDone:
 		return true, &cli.ExitError{Code: 2,
 			Err: fmt.Errorf("%s status: %s %s was %s", w.name, kindOf(x), x.ID, process.Printable(x.Outcome))}
 	}

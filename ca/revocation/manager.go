@@ -57,6 +57,11 @@ type Lists struct {
 	PartialCRLs [][]byte
 	// Orphaned is set while a revoked certificate of a lost issuer is valid. Only proxies that have CRLs reject it.
 	Orphaned bool
+	// Revocations are those of the document.
+	Revocations []document.Revocation
+	// Closing has the sorted hex serials whose open connections must close: those revoked by serial, unless they were
+	// superseded, and those renewed from them. It includes expired certificates, which a connection can outlive.
+	Closing []string
 }
 
 // Manager applies revocations and maintains the CRLs.
@@ -395,7 +400,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 		return err
 	}
 	m.publish(&Lists{Version: doc.Version, Bundle: bundle, CRLs: crls, RootCRLs: m.rootCRLs(ctx, doc, signers, now),
-		Leave: doc.Domains[m.config.Domain.String()].Hurried()}, signers, off)
+		Leave: doc.Domains[m.config.Domain.String()].Hurried(), Revocations: m.predicates.All}, signers, off)
 	late = errors.Join(late, failed)
 	m.dirty = m.version != doc.Version // syncListing has loaded a newer document, which is not published yet
 	m.due = now.Add(reviewEvery)
@@ -458,7 +463,8 @@ func (l *Lists) same(o *Lists) bool {
 	}
 	return o != nil && l.Bundle.SameRoots(o.Bundle) && l.Bundle.Generation() == o.Bundle.Generation() &&
 		equal(l.CRLs, o.CRLs) && equal(l.FullCRLs, o.FullCRLs) && equal(l.RootCRLs, o.RootCRLs) &&
-		l.Orphaned == o.Orphaned &&
+		l.Orphaned == o.Orphaned && sameRevocations(l.Revocations, o.Revocations) &&
+		slices.Equal(l.Closing, o.Closing) &&
 		equal(l.PartialCRLs, o.PartialCRLs) && equal(l.Issuers, o.Issuers) && slices.Equal(l.Leave, o.Leave)
 }
 

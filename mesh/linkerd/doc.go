@@ -16,6 +16,11 @@
 // policies until the certificate expires, and renews as usual. If its identity is revoked, it gets a policy that denies
 // all inbound traffic, including probes, and no more outbound policies. "chancery restore" undoes that.
 //
+// Other proxies lose a revoked identity from each authorization that names it, by either name or as a ServiceAccount.
+// An authorization that loses its last identity admits nobody. Linkerd's protocol cannot make an exception to a
+// wildcard, a Namespace or a default policy, so those admit the identity until its certificate expires. After a
+// restore, proxies accept the identity's revoked certificates again.
+//
 // # Values of Linkerd's chart
 //
 // With linkerd.listen and policy, the server follows these values in the ConfigMap linkerd-config:

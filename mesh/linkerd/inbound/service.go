@@ -2,7 +2,7 @@
 //
 // A proxy gets only the policies of pods with its own service account, and nothing until all sources have been read.
 // A watch ends within seconds once its caller's certificate no longer authenticates it. If the caller's identity is
-// revoked, its port is closed first.
+// revoked, its port is closed first. Other proxies lose that identity from the policies that name it.
 package inbound
 
 import (
@@ -13,6 +13,7 @@ import (
 	"math"
 	"reflect"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -138,7 +139,8 @@ func (s *Service) watch(ctx context.Context, spec *pb.PortSpec, send func(*pb.Se
 	}
 	defer w.Close()
 	w.Await(ctx)
-	var sent *policy.Set
+	var sent *policy.PortPolicy
+	var domains []string
 	port := uint16(spec.GetPort())
 	err = w.Sets(ctx, s.Policies, func(pod *policy.Workload) (policy.Workload, error) {
 		if pod == nil {
@@ -147,12 +149,12 @@ func (s *Service) watch(ctx context.Context, spec *pb.PortSpec, send func(*pb.Se
 		}
 		return *pod, nil
 	}, func(set *policy.Set) error {
-		if sent != nil && reflect.DeepEqual(sent.Port(port), set.Port(port)) &&
-			reflect.DeepEqual(sent.Mesh.TrustDomains, set.Mesh.TrustDomains) {
+		next := withoutRevoked(set, port, s.Settings)
+		if reflect.DeepEqual(sent, next) && slices.Equal(domains, set.Mesh.TrustDomains) {
 			return nil
 		}
-		sent = set
-		return send(encoder{s.Settings, &set.Mesh}.server(set.Port(port)))
+		sent, domains = next, set.Mesh.TrustDomains
+		return send(encoder{s.Settings, &set.Mesh}.server(next))
 	})
 	if ctx.Err() != nil {
 		return status.FromContextError(ctx.Err()).Err()

@@ -87,8 +87,9 @@ func pod(name, account, app string) *policy.Workload {
 // newService returns a service whose caller is default/web, and whose policies have not been read yet.
 func newService(t *testing.T) (s *Service, load func()) {
 	var parser parse.Parser
+	mesh := policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}}
 	s = &Service{
-		Policies: percluster.Of(attach.NewResolving(parser.Resolver(), policy.Mesh{TrustDomains: []string{"cluster.local"}}, "files")),
+		Policies: percluster.Of(attach.NewResolving(parser.Resolver(), mesh, "files")),
 		Pods:     pods.NewIndex("east", "west"), Cluster: "west", Settings: linkerd.Defaults(),
 		Caller: func(context.Context) (string, string, error) { return "default", "web", nil },
 	}

@@ -1,6 +1,11 @@
 // Package svid implements `chancery svid`, which fetches SVIDs from an agent's SPIFFE Workload API and prints them or
 // writes them to files. Private keys are printed only with -o pem.
 //
+// # Revoked SVIDs
+//
+// If the agent's CRLs list the SVID, `svid fetch` waits 5 seconds for its replacement. It then fails, and prints and
+// writes nothing. `svid watch` warns, and still writes the files, because its program needs the new roots and CRLs.
+//
 // # Minting and listing
 //
 // A minted token lasts at most `jwt.maxTTL`, by default 5 minutes.

@@ -61,19 +61,28 @@ func (f *flags) fetch(ctx context.Context, out, stderr io.Writer) error {
 	timeout := time.AfterFunc(fetchTimeout, func() { stop(context.DeadlineExceeded) })
 	defer timeout.Stop()
 	handled := false
+	var revoked error // of the latest response
 	_ = client.Watch(stream, watcher{fail: stop, update: func(c *workloadapi.X509Context) {
 		if handled {
+			return
+		}
+		r := response{c, f.latest}
+		if _, err := s.usable(r, func(error) {}); errors.As(err, new(*revokedError)) {
+			if revoked == nil {
+				timeout.Reset(renewalWait)
+			}
+			revoked = err
 			return
 		}
 		handled = true
 		timeout.Stop()
 		defer stop(nil)
-		err = s.job(ctx, response{c, f.latest})()
+		err = s.job(ctx, r)()
 	}})
 	if handled {
 		return err
 	}
-	return cmp.Or(ctx.Err(), explain(addr, cmp.Or(context.Cause(stream), context.Canceled)))
+	return cmp.Or(ctx.Err(), revoked, explain(addr, cmp.Or(context.Cause(stream), context.Canceled)))
 }
 
 // watch handles each response until ctx is canceled.
@@ -171,16 +180,25 @@ func (s *sink) close() {
 	}
 }
 
+// usable returns the part of a response that the command may print or write.
+func (s *sink) usable(all response, warn func(error)) (response, error) {
+	r, err := all.choose(s.id, s.hint)
+	if err == nil {
+		r, err = r.unexpired(warn)
+	}
+	if err == nil {
+		r, err = r.unrevoked(s.watching, warn)
+	}
+	return r, err
+}
+
 // job returns the function that puts a response to use and reports the result to the agent. It may be called again
 // after a failure, and prints the response only once.
 func (s *sink) job(ctx context.Context, all response) func() error {
 	shown := false
 	ack := new(delivery.AcknowledgeRequest)
 	use := func() error {
-		r, err := all.choose(s.id, s.hint)
-		if err == nil {
-			r, err = r.unexpired(s.warn)
-		}
+		r, err := s.usable(all, s.warn)
 		if err = cmp.Or(err, s.checkPod(all)); err != nil {
 			return err
 		}

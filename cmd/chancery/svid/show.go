@@ -94,9 +94,13 @@ func toJSON(c *workloadapi.X509Context, crls []*x509.RevocationList) svidsJSON {
 func showText(out io.Writer, c *workloadapi.X509Context, crls []*x509.RevocationList) {
 	for _, s := range c.SVIDs {
 		leaf := s.Certificates[0]
-		fmt.Fprintf(out, "%s\n  serial %x\n  valid  %s to %s (%s left)\n  issuer %s\n", s.ID, leaf.SerialNumber.Bytes(),
+		state := fmt.Sprintf("valid  %s to %s (%s left)",
 			leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339),
-			text.Duration(max(0, time.Until(leaf.NotAfter).Round(time.Second))),
+			text.Duration(max(0, time.Until(leaf.NotAfter).Round(time.Second))))
+		if checkRevoked(s, crls) != nil {
+			state = "REVOKED"
+		}
+		fmt.Fprintf(out, "%s\n  serial %x\n  %s\n  issuer %s\n", s.ID, leaf.SerialNumber.Bytes(), state,
 			process.Printable(leaf.Issuer.String()))
 	}
 	for _, b := range c.Bundles.Bundles() {

@@ -52,8 +52,8 @@ type FollowerConfig struct {
 	Cluster string         // this cluster's name at the parent
 	LeafTTL time.Duration
 	Version string
-	// DeclaresSiblings is set if the config lists the other CAs under its root, or says that there are none.
-	DeclaresSiblings bool
+	// DeclaresSiblings reports whether the config lists the other CAs under its root, or says that there are none.
+	DeclaresSiblings func() bool
 	Federation       *federation.Controller
 	// Report returns the part of the report that follows from the document and the gates.
 	Report func() document.Report

@@ -24,7 +24,7 @@ func (f *Follower) checkSharedRoot(d *document.Document, st *state, have *docume
 	if stolen := newTheft || root.Tainted != nil || slices.Contains(st.Tainted, root.ID); stolen || sameParent {
 		return nil
 	}
-	if c.DeclaresSiblings {
+	if c.DeclaresSiblings() {
 		if err := c.Distribution.CheckHasSiblings(); err != nil {
 			return fmt.Errorf("this CA joins once it is in touch with the others under its root: %w", err)
 		}

@@ -342,8 +342,15 @@ var Catalogue = slices.Concat([]Entry{
 			"revoked certificates. A restore that loses an issuer causes this.",
 		"The agent renews the SVID within seconds. If the finding stays, check the agent's log and clock, and " +
 			"restart it."},
-	{"crl.file", warns,
-		"The adopted CA's `ca-crl.pem` has revocations that some peers do not enforce, lacks a CA, or cannot be read.",
+	{"crl.held", criticals,
+		"Other CAs may share the external root, and a proxy with a CRL would reject their workloads. So proxies get " +
+			"no CRL, and those of Istio accept the revoked certificates. Renewals are refused, a revoked identity " +
+			"is denied, Chancery's proxies close connections, and `crl.pem` is written.",
+		"List the other CAs under `siblings`. If there are none, set `siblings: []` and reload the servers " +
+			"(docs/operate/revocation.md#several-cas-under-one-root)."},
+	{"crl.file", both,
+		"The adopted CA's `ca-crl.pem` lacks a CA, or cannot be read. Critical if it has revocations that proxies " +
+			"do not enforce.",
 		"Fix the stated cause (docs/move-in/existing-ca.md#the-meshs-crls)."},
 	{"crl.shortened", warns,
 		"A node's CSI driver lacks the memory to give each volume the whole CRLs. Programs that read `crl.pem` there " +

@@ -173,6 +173,7 @@ func (k *Rotator) recheckCRLs() {
 // notifies readers only if something changed. The caller holds mu.
 func (k *Rotator) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 	crls := b.CRLs()
+	known := b.FileCRLs() // a revoked SVID is replaced even while proxies get no CRLs
 	reason := ""
 	covered := crls == nil || crls.Covers(id.Leaf(), time.Now()) == nil
 	if !covered {
@@ -187,7 +188,7 @@ func (k *Rotator) swap(id *trust.Identity, b *trust.Bundle) *trust.Identity {
 				"spiffe_id", k.config.ID.String(), "reason", reason)
 		}
 	}
-	k.signalIfRevoked(id, crls)
+	k.signalIfRevoked(id, known)
 	k.scheduleCover(id.Leaf(), covered)
 	if k.current != nil && id.Leaf() == k.current.Leaf() && b.SameRoots(k.current.Bundle) &&
 		b.Generation() == k.current.Bundle.Generation() && b.CRLs().Equal(k.current.Bundle.CRLs()) &&

@@ -2,7 +2,6 @@ package server
 
 import (
 	"crypto/x509"
-	"path/filepath"
 	"time"
 
 	"github.com/chancery-project/chancery/bundle/siblings"
@@ -55,18 +54,6 @@ func (s *Settings) shortening(issuer time.Duration) string {
 		return pki.Shortening(s.profile.Lifetime(0), issuer)
 	}
 	return ""
-}
-
-// crlFile returns where the directory of an adopted CA may have the CRLs of its mesh, or "".
-func (s *Settings) crlFile() string {
-	p := s.Issuer.plugged()
-	if p == nil && s.Parent != nil && s.Parent.Files != nil {
-		p = (&IssuerConfig{CACerts: s.Parent.Files.CACerts, TLS: s.Parent.Files.TLS}).plugged()
-	}
-	if p == nil {
-		return ""
-	}
-	return filepath.Join(p.Dir, "ca-crl.pem")
 }
 
 // Rejection is pki.Rejection with the CRLs in the files that the config names.

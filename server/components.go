@@ -66,8 +66,9 @@ func (s *core) openDistribution(src feeds, all []*clusters.Cluster, clusterNames
 		ReissueRate:   c.Rotation.ReissueRate, AwaitDelivered: c.Rotation.AwaitDelivered,
 		Siblings: c.Siblings, SiblingsDir: c.State.Dir, SignRate: s.keys.SignRate, Nodes: s.rememberNode(),
 	})
+	d.Siblings().Set().Declare(c.Siblings != nil)
 	if file := c.crlFile(); file != "" {
-		d.Siblings().Set().Adopt(file, c.Siblings != nil)
+		d.Siblings().Set().Adopt(file)
 	}
 	for _, cluster := range all {
 		cluster.OnTerminated(d.Consumers().PodTerminated)

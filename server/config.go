@@ -99,8 +99,8 @@ type Config struct {
 	// trust domain. They authenticate with a token from one of `clusters`, not with a certificate.
 	Issuers []DownstreamConfig `json:"issuers,omitempty"`
 	// Siblings lists the other CAs under the same roots, whose CRLs proxies also need (docs/operate/revocation.md).
-	// Each sets exactly one of `server`, `files` and `noCRL`. An empty list says that there are none, for a CA that joins
-	// a parent.
+	// Each sets exactly one of `server`, `files` and `noCRL`. An empty list says that there are none, and needs only a
+	// reload. Under an external root, proxies get no CRLs until this key is set.
 	Siblings []siblings.Config `json:"siblings,omitempty"`
 	// Keys selects where new root and issuer keys are created (docs/security/keys.md). Set at most one of `dir`,
 	// `secrets`, `pkcs11` and `kms`. By default keys are sealed in the state. To leave another store, move it to

@@ -24,7 +24,7 @@ func (s *Server) openFleet(d *distribute.Distributor, rotation *controller.Manag
 	follower := fleet.FollowerConfig{
 		Env: env, Pin: parent.Pin, LeafTTL: c.profile.MaxTTL(), Version: process.Version(),
 		Report: rotation.ReportForParent, Findings: s.reportedFindings,
-		Federation: s.federation, DeclaresSiblings: c.Siblings != nil,
+		Federation: s.federation, DeclaresSiblings: func() bool { return s.current().Siblings != nil },
 	}
 	if follower.Pin != "" {
 		follower.Parent = s.parent.FollowedClient()

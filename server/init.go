@@ -62,6 +62,9 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	if err := s.CheckIssuers(s.domain); err != nil {
 		return s.configError(err)
 	}
+	if err := s.checkCRLFile(); err != nil {
+		return s.configError(err)
+	}
 	if err := replica.CheckUnseen(s.stateStore.MarkFile(), s.domain, s.State.SealingKey); err != nil {
 		return fmt.Errorf("cannot create the authorities: %w", err)
 	}

@@ -26,9 +26,10 @@ import (
 )
 
 // reloadable lists the keys that a reload applies, and takeReloadable copies them. The gates of a rotation rely on
-// profile.maxTTL and jwt.ttl, so those change only with a restart.
+// profile.maxTTL and jwt.ttl, so those change only with a restart. So does a list of siblings that has entries.
 var reloadable = []string{
 	"admins", "viewers", "scopes", "brokers", "federation", "lifetimes.root", "lifetimes.issuer", "profile.defaultTTL",
+	"siblings",
 }
 
 func (c *Config) takeReloadable(from *Config) {
@@ -39,6 +40,9 @@ func (c *Config) takeReloadable(from *Config) {
 	c.Federation = from.Federation
 	c.Lifetimes = from.Lifetimes
 	c.Profile.DefaultTTL = from.Profile.DefaultTTL
+	if len(c.Siblings)+len(from.Siblings) == 0 {
+		c.Siblings = from.Siblings
+	}
 }
 
 // current returns the settings from which to read the reloadable keys.
@@ -69,7 +73,10 @@ func (s *core) readConfigChange() (change configChange, err error) {
 		return change, change.file.configError(err)
 	}
 	change.file.source = data
-	isReloadable := func(key string) bool { return slices.Contains(reloadable, key) }
+	listsSiblings := len(s.settings.Siblings)+len(change.file.Siblings) > 0
+	isReloadable := func(key string) bool {
+		return slices.Contains(reloadable, key) && (key != "siblings" || !listsSiblings)
+	}
 	change.restart = slices.DeleteFunc(changedKeys(s.settings.source, data), isReloadable)
 	change.reload = slices.DeleteFunc(changedKeys(s.current().source, data), func(key string) bool {
 		return !isReloadable(key)
@@ -183,7 +190,12 @@ func (s *Server) apply(change configChange, actor string) error {
 		return nil
 	}
 	// The new values must also be valid beside the old ones that stay.
-	next, err := parseConfig(s.settings.source, s.settings.file, func(c *Config) { c.takeReloadable(&change.file.Config) })
+	next, err := parseConfig(s.settings.source, s.settings.file, func(c *Config) {
+		if len(c.Siblings) == 0 { // an earlier reload may have changed whether the list is there
+			c.Siblings = s.current().Siblings
+		}
+		c.takeReloadable(&change.file.Config)
+	})
 	if err != nil {
 		return fmt.Errorf("the changes depend on others that need a restart: %w", err)
 	}
@@ -216,6 +228,7 @@ func (s *Server) use(next *Settings, keys string) {
 	s.statusRecords.SetConfig(next.sharedDigests())
 	s.settings.profile.SetDefaultTTL(next.profile.DefaultTTL())
 	s.authority.SetLifetimes(next.lifetimes.Root, next.lifetimes.Issuer)
+	s.distributor.Siblings().Set().Declare(next.Siblings != nil)
 	s.access.svids.Warn(s.logger)
 	if err := s.writeAddrFile(); err != nil {
 		s.logger.Warn("cannot update the address file", "reason", err.Error())

@@ -79,7 +79,7 @@ func (d *Delivery) Incomplete() (all []string) {
 		all = append(all, "revoked certificates may be missing from the CRLs: "+strings.Join(d.MissingLogs, "; "))
 	}
 	if d.Delayed != "" {
-		all = append(all, "the stored revocations are not all in effect yet; the server is retrying: "+d.Delayed)
+		all = append(all, "the stored revocations are not all in effect yet: "+d.Delayed)
 	}
 	if len(d.Undelivered) > 0 {
 		all = append(all, "not every agent has confirmed the latest CRLs: "+strings.Join(d.Undelivered, "; "))

@@ -81,6 +81,12 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 		d.await(ctx, min(q.GetWait().AsDuration(), MaxWait), result.Delayed, resp)
 		resp.Published = d.published()
 	}
+	mayMatch := result.Count > 0 || r.Serial != "" || (r.Node == "" && len(d.state().Downstream) > 0)
+	if why := d.whyHeld(); why != "" && mayMatch && !q.GetDryRun() {
+		resp.Delayed = cmp.Or(resp.Delayed, why)
+	} else if why != "" {
+		resp.Warnings = append(resp.Warnings, why)
+	}
 	all, have := d.countAgents()
 	resp.Agents = uint32(all)
 	resp.Acknowledged = uint32(have)
@@ -282,7 +288,7 @@ func (d Distributor) ListRevocations(
 	} else if crls := d.selection(); crls.Revoking {
 		resp.Delayed = strings.Join(crls.Missing, "; ")
 	}
-	resp.Delayed = cmp.Or(resp.Delayed, d.parentGap())
+	resp.Delayed = cmp.Or(resp.Delayed, d.parentGap(), d.heldBack())
 	for i, r := range s.Revocations {
 		one := &chanceryv1.Revocation{
 			Id: r.ID, Reason: reasonName(r.Reason), Time: timestamppb.New(r.Time), Actor: r.Actor, Count: s.Counts[i],

@@ -105,10 +105,14 @@ func (s Shared) OwnAndSiblings(known []document.IssuerCRL) siblings.Lists {
 	}
 }
 
-// Withheld says why some CA under the roots has no CRLs, so that no proxy may have any.
-func (s Shared) Withheld() []string {
+// Withheld says why some CA under the roots has no CRLs, so that no proxy may have any. state is the one whose
+// revocations the clusters get, which may be newer than the snapshot.
+func (s Shared) Withheld(state *document.DomainState) []string {
 	if len(s.lists.CRLs) == 0 {
 		return []string{"the parent has no CRLs; see `chancery status` there"}
+	}
+	if s.selection.Holds() && !newestHeld(state).IsZero() {
+		return []string{undeclaredAtParent}
 	}
 	return slices.Concat(s.selection.Disabled, s.selection.Missing)
 }
@@ -131,18 +135,17 @@ func (d Distributor) selectCRLs(l *revocation.Lists, now time.Time) *siblings.Se
 	t := d.topology(now)
 	t.Orphaned = l.Orphaned
 	s := d.config.Authority.Document().Of(d.config.Domain)
-	if s.Parent == nil && len(s.Downstream) == 0 {
-		return d.siblings.Select(own, l.Bundle, t, now)
+	// In a hierarchy, proxies get CRLs only while something is revoked, so a cluster can join without them.
+	t.Hierarchy = s.Parent != nil || len(s.Downstream) > 0
+	t.Follows = s.Parent != nil
+	all := own
+	if t.Hierarchy {
+		all = withHierarchy(own, s, l.Bundle, now)
 	}
-	all := withHierarchy(own, s, l.Bundle, now)
-	unknownCAs := t.ExternalRoot && s.Parent == nil // the parent answers for the whole fleet
-	// Proxies get CRLs only while something is revoked, so a cluster can join without them.
-	t.ExternalRoot = true
-	t.Hierarchy = true
+	t.Held = t.ExternalRoot && !t.Follows && onlyHeld(s, own, all)
 	out := d.siblings.Select(all, l.Bundle, t, now)
-	out.Undeclared = out.Undeclared && unknownCAs
-	if s.Parent != nil && len(s.Parent.Withheld) > 0 {
-		for _, why := range s.Parent.Withheld {
+	if withheld := withheldByParent(s, own); len(withheld) > 0 {
+		for _, why := range withheld {
 			out.Disabled = append(out.Disabled, "at the parent, "+why)
 		}
 		if len(out.CRLs) > 0 {
@@ -150,7 +153,7 @@ func (d Distributor) selectCRLs(l *revocation.Lists, now time.Time) *siblings.Se
 			out.Lists = siblings.Lists{}
 		}
 	}
-	if len(out.Files.CRLs) > trust.MaxCRLs { // every agent of a large fleet would get every new CRL
+	if t.Hierarchy && len(out.Files.CRLs) > trust.MaxCRLs { // every agent of a large fleet would get every new CRL
 		out.Files = own
 	}
 	return out

@@ -88,7 +88,7 @@ func (d Distributor) warnings() (out []string) {
 	if len(s.Disabled) > 0 || len(d.manager.State().Off) > 0 {
 		return nil
 	}
-	if s.Undeclared {
+	if s.Undeclared && len(s.CRLs) > 0 {
 		out = append(out, undeclared)
 	}
 	for _, l := range s.Lost {

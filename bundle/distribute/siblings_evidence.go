@@ -32,6 +32,7 @@ func (s Siblings) Exchange(as siblings.Caller, rotation func() document.Report) 
 	as.Pin = d.ServerPin
 	d.siblings.CallAs(as)
 	d.config.Authority.WaitFor(s)
+	d.config.Authority.HoldWhile(d.marksHeld)
 	d.service.Bundle = d.source.Bundle
 	d.service.Report = func() siblings.Report {
 		doc := d.config.Authority.Document()
@@ -130,7 +131,11 @@ func (d Distributor) siblingProblems() (out []*chanceryv1.GetStatusResponse_Prob
 			addProblem("sibling.lost", subject, text)
 		}
 	}
-	out = append(out, health.Bad("crl.file", "ca-crl.pem", "is not fully in effect", s.FileProblems()...)...)
+	for _, p := range health.Bad("crl.file", "ca-crl.pem", "is not fully in effect", s.FileProblems()...) {
+		p.Critical = s.FileUnenforced()
+		out = append(out, p)
+	}
+	out = append(out, d.heldProblems()...)
 	own := doc.Of(d.config.Domain)
 	addProblems("sibling.no-report", "is not waited for on evidence: ", d.siblings.Unreported(own, now))
 	if issuer, err := doc.Active(d.config.Domain, document.KindIssuer); err == nil {

@@ -26,12 +26,10 @@ import (
 // adoptedInterval is how often that file is read, like the others in its directory.
 const adoptedInterval = 5 * time.Second
 
-// Adopt adds the CRLs in a file that need not exist. declared says that the config lists all other CAs under the
-// roots, even if there are none. Call it before Run.
-func (s *Set) Adopt(file string, declared bool) {
+// Adopt adds the CRLs in a file that need not exist. Call it before Run.
+func (s *Set) Adopt(file string) {
 	s.adopted = openSource(Config{Name: file, Files: []string{file}}, s.env)
 	s.adopted.optional = true
-	s.declared = declared
 }
 
 // polled returns the siblings, and the adopted file if there may be one.
@@ -109,26 +107,52 @@ func newestOfEach(crls []*x509.RevocationList) (out []*x509.RevocationList) {
 
 // adoption is what becomes of the adopted file.
 type adoption struct {
-	without  *Lists   // Selection.All without the file; nil if the file adds nothing
-	revoking bool     // a CRL of another CA has an entry
-	harms    []string // why a proxy with CRLs might refuse a peer that the file does not revoke
-	relied   bool     // the config has `siblings: []`, so the file is the only source of other CAs' CRLs
-	problems []string
+	without    *Lists   // Selection.All without the file; nil if the file adds nothing
+	revoking   bool     // a CRL of another CA has an entry
+	harms      []string // why a proxy with CRLs might refuse a peer that the file does not revoke
+	gaps       []string // those harms that concern the workloads of another CA that the file names
+	relied     bool     // the config has `siblings: []`, so the file is the only source of other CAs' CRLs
+	problems   []string
+	unenforced []string // revocations that some proxies do not enforce, even if they have CRLs
+}
+
+// harm records why a CA has no usable CRL. c is nil if its certificate is unknown.
+func (a *adoption) harm(c *x509.Certificate, known []*x509.Certificate, why string) {
+	a.harms = append(a.harms, why)
+	if c == nil || !certifies(c, known) { // an Envoy that checks only leaves needs no CRL of a CA above others
+		a.gaps = append(a.gaps, why)
+	}
+}
+
+// FileGap returns why the adopted file keeps `siblings: []` from declaring all CAs, or "".
+func (s *Selection) FileGap() string {
+	if a := s.adoption; a.relied && len(a.gaps) > 0 {
+		return a.gaps[0]
+	}
+	return ""
+}
+
+// FileUnenforced reports whether the adopted file has revocations that proxies do not enforce.
+func (s *Selection) FileUnenforced() bool {
+	return len(s.adoption.unenforced) > 0 || (s.adoption.revoking && len(s.CRLs) == 0)
 }
 
 // FileProblems says which revocations of the adopted file are not enforced, or whom its gaps would lock out.
 func (s *Selection) FileProblems() []string {
 	a := s.adoption
-	effect := "after a revocation here, proxies would refuse peers that it does not revoke"
+	effect := "with its CRLs, proxies would refuse peers that it does not revoke"
+	problems := slices.Concat(a.unenforced, a.problems)
 	switch {
+	case len(a.harms) == 0 && a.revoking && len(s.CRLs) == 0:
+		return append(problems, "proxies accept what it revokes, because they get no CRLs; see crl.off")
 	case len(a.harms) == 0 || (!a.revoking && !a.relied):
-		return a.problems
+		return problems
 	case len(s.CRLs) > 0:
 		effect = "proxies have CRLs because of another revocation, and may refuse peers that it does not revoke"
 	case a.revoking:
 		effect = "proxies accept what it revokes, because with its CRLs they would refuse other peers too"
 	}
-	return slices.Concat(a.problems, []string{effect}, a.harms)
+	return slices.Concat(problems, []string{effect}, a.harms)
 }
 
 // ForClusters returns All without the adopted file, because a cluster cannot tell whether its CRLs would do harm.
@@ -144,10 +168,16 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 	if st.good == nil {
 		return all
 	}
-	a.relied = s.declared && len(s.sources) == 0
+	a.relied = s.declared.Load() && len(s.sources) == 0
 	crls, _ := collect.TryMap(st.good.CRLs, pki.ParseAnyCRL) // loadAdopted has parsed them
 	certs, _ := collect.TryMap(slices.Concat(st.good.Issuers, all.Issuers), x509.ParseCertificate)
 	served, _ := collect.TryMap(all.CRLs, x509.ParseRevocationList)
+	servedOf := func(c *x509.Certificate) *x509.RevocationList {
+		if c.Equal(s.unsigned) {
+			return new(x509.RevocationList)
+		}
+		return crlOf(c, served)
+	}
 	var ofSiblings []*x509.Certificate
 	for _, src := range s.sources {
 		ofSiblings = append(ofSiblings, src.state.Load().signers...)
@@ -167,7 +197,7 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 		signed := func(c *x509.Certificate) bool { return pki.SignedCRL(c, crl) }
 		i := slices.IndexFunc(certs, signed)
 		if i >= 0 {
-			if other := crlOf(certs[i], served); other != nil {
+			if other := servedOf(certs[i]); other != nil {
 				a.compare(crl, other)
 				continue
 			}
@@ -180,32 +210,36 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 		a.revoking = a.revoking || len(crl.RevokedCertificateEntries) > 0
 		switch _, err := (&Lists{[][]byte{crl.Raw}, next.Issuers}).current(b, false, now); {
 		case i < 0:
-			a.harms = append(a.harms, fmt.Sprintf("append the certificate of %q to the file", crl.Issuer))
+			a.harm(nil, nil, fmt.Sprintf("append the certificate of %q to the file", crl.Issuer))
 		case err != nil:
-			a.harms = append(a.harms, err.Error())
+			a.harm(certs[i], certs, err.Error())
 		default:
 			next.CRLs = append(next.CRLs, crl.Raw)
 		}
 	}
 	for _, c := range append(slices.DeleteFunc(unusedRoots(b, certs), gone), named...) {
-		if crlOf(c, slices.Concat(crls, served)) == nil {
-			a.harms = append(a.harms, fmt.Sprintf("it has no CRL of %q", c.Subject))
+		if crlOf(c, crls) == nil && servedOf(c) == nil {
+			a.harm(c, certs, fmt.Sprintf("it has no CRL of %q", c.Subject))
 		}
 	}
 	for _, c := range out.issuers {
 		if revoked(c) {
-			a.problems = append(a.problems, fmt.Sprintf("it revokes %q, whose workloads an agent's Envoy accepts "+
-				"while that CA is under `siblings`", c.Subject))
+			a.unenforced = append(a.unenforced, fmt.Sprintf("it revokes %q, whose workloads an agent's Envoy "+
+				"accepts while that CA is under `siblings`", c.Subject))
 		}
 	}
 	if t.Hierarchy && a.revoking {
-		a.problems = append(a.problems, "the other clusters of the fleet get none of its CRLs; use `siblings` instead")
+		a.unenforced = append(a.unenforced,
+			"the other clusters of the fleet get none of its CRLs; use `siblings` instead")
 	}
-	if !s.declared {
+	if !s.declared.Load() {
 		a.harms = append(a.harms, "other CAs may share the root; if the file has a CRL of each, set `siblings: []`")
 	}
 	if _, err := next.verifyUpTo(trust.MaxIssuerCRLs, b, false, now); err != nil {
 		a.harms = append(a.harms, err.Error())
+		if len(next.CRLs) > len(all.CRLs) {
+			a.gaps = append(a.gaps, err.Error())
+		}
 		return all
 	}
 	if len(next.CRLs) == len(all.CRLs) {
@@ -217,10 +251,12 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 
 // unusedRoots returns the roots that have signed none of the known CAs. Such a root stands for others.
 func unusedRoots(b *trust.Bundle, known []*x509.Certificate) []*x509.Certificate {
-	return collect.Filter(b.All(), func(root *x509.Certificate) bool {
-		below := func(c *x509.Certificate) bool { return !c.Equal(root) && pki.Issued(root, c) }
-		return !slices.ContainsFunc(known, below)
-	})
+	return collect.Filter(b.All(), func(root *x509.Certificate) bool { return !certifies(root, known) })
+}
+
+// certifies reports whether a CA has signed another of the known CAs.
+func certifies(ca *x509.Certificate, known []*x509.Certificate) bool {
+	return slices.ContainsFunc(known, func(c *x509.Certificate) bool { return !c.Equal(ca) && pki.Issued(ca, c) })
 }
 
 // crlOf returns the CRL that a CA has signed, or nil.
@@ -231,8 +267,8 @@ func crlOf(c *x509.Certificate, crls []*x509.RevocationList) *x509.RevocationLis
 // compare reports the entries of a CRL in the file that the served CRL of the same issuer lacks.
 func (a *adoption) compare(crl, served *x509.RevocationList) {
 	if lacking := unlisted(served, crl); len(lacking) > 0 {
-		a.problems = append(a.problems, fmt.Sprintf("its CRL of %q is not served, because that CA signs its own; "+
-			"run `chancery revoke SERIAL` for %s at that CA's server, and then remove the CRL from the file",
+		a.unenforced = append(a.unenforced, fmt.Sprintf("its CRL of %q is not served, because that CA signs its own; "+
+			"remove that CRL from the file, and run `chancery revoke SERIAL` for %s at that CA's server",
 			crl.Issuer, text.List(lacking, maxSerials)))
 	}
 }

@@ -29,7 +29,8 @@ func (c *testCA) revoking(number int64, valid time.Duration, revoked ...*testCA)
 
 func (w *world) adopt(t *testing.T, declared bool, text []byte, siblings ...Config) *Set {
 	s := Open(siblings, w.env)
-	s.Adopt(w.env.Dir+"/ca-crl.pem", declared)
+	s.Declare(declared)
+	s.Adopt(w.env.Dir + "/ca-crl.pem")
 	w.rewrite(t, s, text)
 	return s
 }
@@ -127,7 +128,7 @@ func TestGapsInAnAdoptedFileThatRevokesNothing(t *testing.T) {
 		revokesWarns bool
 	}{
 		"complete": {fileOf(ofRoot, w.east.lists(1)), w.own.lists(1), "", false},
-		"blank":    {nil, w.own.lists(1), "", true},
+		"blank":    {nil, w.own.lists(1), "", false},
 		"a gap":    {fileOf(ofRoot, w.east.revoking(1, time.Hour)), w.own.lists(1), "would refuse", true},
 		"too late": {fileOf(ofRoot, w.east.revoking(1, time.Hour)), w.own.lists(2, 0xabc), "may refuse", true},
 	} {
@@ -191,4 +192,62 @@ func TestAdoptedFileBesideASibling(t *testing.T) {
 	w.rewrite(t, set, fileOf(w.root.revoking(2, time.Hour, w.east)))
 	s = set.Select(own, w.bundle, underExternalRoot, time.Now())
 	expectFile(t, "the sibling is revoked", s, 3, 3, `it revokes "CN=east"`)
+}
+
+func TestOnlyAFileWithUnenforcedRevocationsIsRefusedOrCritical(t *testing.T) {
+	w := newWorld(t)
+	west := newCA("west", w.root)
+	revokesWest := w.root.revoking(2, time.Hour, west)
+	none := []Config{}
+	for name, c := range map[string]struct {
+		file     []byte
+		siblings []Config
+		says     string
+	}{
+		"blank":                   {nil, nil, ""},
+		"no entries":              {fileOf(w.root.revoking(1, time.Hour), w.east.revoking(1, -time.Hour)), nil, ""},
+		"undeclared":              {fileOf(revokesWest), nil, "set `siblings: []`"},
+		"declared":                {fileOf(revokesWest, w.own.lists(3)), none, ""},
+		"with another CA":         {fileOf(revokesWest, w.east.lists(1, 7)), none, ""},
+		"without its certificate": {fileOf(revokesWest, w.east.revoking(1, time.Hour)), none, `of "CN=east"`},
+		"entries of the issuer":   {fileOf(w.own.lists(9, 0xabc)), none, "`chancery revoke SERIAL` for 0abc"},
+		"beside noCRL":            {fileOf(revokesWest), []Config{{Name: "istiod", NoCRL: true}}, "noCRL"},
+	} {
+		w.env.Dir = t.TempDir()
+		set := w.adopt(t, c.siblings != nil, c.file, c.siblings...)
+		ca := NewCA{Siblings: c.siblings, Bundle: w.bundle, Chain: []*x509.Certificate{w.own.cert}, Signs: true}
+		err := CheckAdoption(set.adopted.Files[0], ca, time.Now())
+		if (err == nil) != (c.says == "") || (err != nil && !strings.Contains(err.Error(), c.says)) {
+			t.Errorf("%s: the adoption returned %v, want %q", name, err, c.says)
+		}
+		s := set.Select(w.own.lists(1), w.bundle, underExternalRoot, time.Now())
+		if s.FileUnenforced() != (c.says != "") || (s.FileUnenforced() && len(s.FileProblems()) == 0) {
+			t.Errorf("%s: critical: %t, with %q", name, s.FileUnenforced(), s.FileProblems())
+		}
+	}
+}
+
+func TestAHeldRevocationReachesOnlyFilesWhileACAMayBeCutOff(t *testing.T) {
+	w := newWorld(t)
+	ofRoot := w.root.revoking(1, time.Hour)
+	for name, c := range map[string]struct {
+		file              []byte
+		declared, follows bool
+		held              bool
+	}{
+		"undeclared":                  {held: true},
+		"undeclared, with a file":     {file: fileOf(ofRoot), held: true},
+		"a following cluster":         {follows: true},
+		"declared":                    {declared: true},
+		"the root's CRL has expired":  {file: fileOf(w.root.revoking(1, -time.Hour)), declared: true},
+		"the file has another CA":     {file: fileOf(ofRoot, w.east.lists(1)), declared: true},
+		"the file lacks a CA's proof": {file: fileOf(ofRoot, w.east.revoking(1, time.Hour)), declared: true, held: true},
+	} {
+		w.env.Dir = t.TempDir()
+		topology := Topology{ExternalRoot: true, Hierarchy: c.follows, Follows: c.follows, Held: true}
+		s := w.adopt(t, c.declared, c.file).Select(w.own.lists(2, 0xabc), w.bundle, topology, time.Now())
+		if s.Holds() != c.held || (len(s.CRLs) == 0) != c.held || s.Files.revokes() != c.held {
+			t.Errorf("%s: %d CRLs for proxies, and %d only for files", name, len(s.CRLs), len(s.Files.CRLs))
+		}
+	}
 }

@@ -20,6 +20,8 @@ type Topology struct {
 	SPIRE        bool     // the bundle of a SPIRE deployment is followed
 	Hierarchy    bool     // this CA follows a parent or is followed, so its own CRLs include those of the other clusters
 	Orphaned     bool     // see revocation.Lists
+	Follows      bool     // this CA follows a parent, which answers for the whole fleet
+	Held         bool     // every entry of this CA's own CRLs is of a held revocation; see document.Revocation.Held
 }
 
 // Selection is what proxies get, and why. It is immutable.
@@ -29,13 +31,14 @@ type Selection struct {
 	All   Lists // own with the usable CRLs of siblings, whoever gets them
 
 	Revoking   bool     // some CRL of a shared root has an entry, or Topology.Orphaned is set
-	Undeclared bool     // the root is external and no sibling is declared
+	Undeclared bool     // the root is external, and the config does not account for the other CAs under it
 	Disabled   []string // CAs that by configuration have no CRLs here, so proxies get none
 	Missing    []string // CAs that should have CRLs and are known to have none, so proxies get none
 	Lost       []Lost   // siblings whose CRLs are left out
 	Stale      []string // CAs whose CRLs may lack revocations
 
 	// For Istio's sidecars; see AddSidecars.
+	Adopted  bool     // the adopted file has CRLs
 	RootCRLs [][]byte // the newest of each root, whichever CA has signed it
 	Gaps     []string // why some CA may sign with an issuer whose CRL All lacks
 	Siblings bool     // some sibling issues certificates
@@ -58,14 +61,22 @@ func (s *Selection) Revoked(c *x509.Certificate) bool {
 	return slices.ContainsFunc(s.siblings, func(crls *trust.CRLs) bool { return crls.Check(c) != nil })
 }
 
+// Holds reports whether proxies would get the CRLs of a revocation if only the other CAs were declared.
+func (s *Selection) Holds() bool {
+	return s.Undeclared && len(s.CRLs) == 0 && len(s.All.CRLs) > 0 && len(s.Disabled)+len(s.Missing) == 0
+}
+
 // Select returns what proxies get. Where no other CA can exist, that is own. Otherwise it is own with the CRLs of all
 // siblings, but only if every CA can have CRLs and something is revoked: empty CRLs give no protection, and would make
-// Envoy refuse the workloads of a CA that was not declared.
+// Envoy refuse the workloads of a CA that was not declared. For that reason, held revocations do not count while the
+// selection is Undeclared.
 func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Selection {
-	if len(s.sources) == 0 && !t.ExternalRoot && len(t.Downstream) == 0 && !t.SPIRE {
+	if len(s.sources) == 0 && !t.ExternalRoot && !t.Hierarchy && len(t.Downstream) == 0 && !t.SPIRE {
 		return &Selection{Lists: own, All: own}
 	}
-	out := &Selection{Undeclared: t.ExternalRoot && len(s.sources) == 0, Revoking: t.Orphaned}
+	mayShare := t.ExternalRoot && !t.Follows && len(s.sources) == 0
+	out := &Selection{Undeclared: mayShare && !s.declared.Load(), Revoking: t.Orphaned}
+	out.Adopted = s.adopted != nil && s.adopted.state.Load().good != nil
 	if t.SPIRE {
 		out.Disabled = append(out.Disabled, "SPIRE's bundle is followed, and SPIRE publishes no CRLs")
 	}
@@ -106,7 +117,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 	}
 	if len(own.CRLs) == 0 {
 		if s.adopted != nil && s.adopted.state.Load().good.revokes() {
-			out.adoption.problems = []string{"proxies get none of its CRLs while this CA signs none; see crl.off"}
+			out.adoption.unenforced = []string{"proxies get none of its CRLs while this CA signs none; see crl.off"}
 		}
 		return out
 	}
@@ -124,10 +135,10 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 	if s.adopted != nil {
 		all = s.adopt(out, all, b, t, now)
 		out.Revoking = out.Revoking || (out.adoption.revoking && len(out.adoption.harms) == 0)
-		out.Undeclared = out.Undeclared && (!out.adoption.relied || len(out.adoption.harms) > 0)
+		out.Undeclared = out.Undeclared || (mayShare && out.FileGap() != "")
 	}
 	out.All = all
-	if complete && out.Revoking {
+	if complete && out.Revoking && (!out.Undeclared || !t.Held) {
 		out.Lists = all
 	} else {
 		out.Files = all

@@ -55,8 +55,9 @@ type Caller struct {
 type Set struct {
 	env      Env
 	sources  []*source
-	adopted  *source // nil without one; see Adopt
-	declared bool
+	adopted  *source           // nil without one; see Adopt
+	unsigned *x509.Certificate // the issuer of a new CA, whose first CRL will be empty; see CheckAdoption
+	declared atomic.Bool
 	revision atomic.Uint64
 }
 
@@ -134,6 +135,13 @@ func openSource(c Config, env Env) *source {
 func (s *Set) CallAs(c Caller) {
 	for _, src := range s.sources {
 		src.as = c
+	}
+}
+
+// Declare sets whether the config lists all other CAs under the roots, even if there are none.
+func (s *Set) Declare(declared bool) {
+	if s.declared.Swap(declared) != declared {
+		s.revision.Add(1)
 	}
 }
 

@@ -107,6 +107,7 @@ type Manager struct {
 	announce func(context.Context) error                         // see Announce
 	vet      func(*document.Document, *document.Authority) error // see Vet
 	siblings Siblings                                            // see WaitFor; may be nil
+	holds    func() bool                                         // see HoldWhile; may be nil
 	wake     chan struct{}                                       // wakes reconcileLoop
 	used     func()                                              // see OnUse
 	seen     atomic.Pointer[SwapHistory]                         // history of the plugged-in roots

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -28,14 +29,24 @@ func (a *Manager) Revoke(ctx context.Context, r document.Revocation) (document.R
 		return r, err
 	}
 	have := r
+	held := a.holds != nil && a.holds()
 	err := a.Change(ctx, func(next *document.Document) (err error) {
-		if have, err = next.Revoke(c.Domain, r, a.Clock().Earliest(r.Time)); err == nil && have.Time != r.Time {
+		ids := collect.Set(next.Revocations(c.Domain), func(r document.Revocation) string { return r.ID })
+		have, err = next.Revoke(c.Domain, r, a.Clock().Earliest(r.Time))
+		switch {
+		case err != nil:
+		case ids[have.ID]:
 			err = replica.ErrUnchanged
+		case held:
+			have = next.State(c.Domain).HoldNewest()
 		}
 		return err
 	})
 	return have, err
 }
+
+// HoldWhile sets the function that reports whether a new revocation is marked as held. Call it before Run.
+func (a *Manager) HoldWhile(holds func() bool) { a.holds = holds }
 
 const afterJump = "correct the clock or, if it is right, restart the server"
 

@@ -29,6 +29,8 @@ type Attestation struct {
 	Time    time.Time // to the second
 	// AccountUID is the UID of the ServiceAccount, for tokens that are not bound to a pod; empty if unknown.
 	AccountUID string
+	// Ancestry is the only field that a renewal by certificate changes. It is stored as from=STEPS.MARKS.
+	Ancestry Ancestry
 }
 
 // MintedCluster is the Cluster of an SVID that an admin has minted. No cluster has this name, so no server renews it.
@@ -49,6 +51,7 @@ func (a *Attestation) marshal() (string, error) {
 	b := append(make([]byte, 0, 160), attestationPrefix...)
 	for _, field := range [...][2]string{
 		{"cluster=", a.Cluster}, {"node=", a.Node}, {"pod=", hex.EncodeToString(a.PodHash)}, {"account=", a.AccountUID},
+		{"from=", a.Ancestry.String()},
 	} {
 		if field[1] != "" {
 			b = append(append(append(b, field[0]...), url.QueryEscape(field[1])...), '&')
@@ -98,10 +101,11 @@ func parseAttestation(der []byte) (*Attestation, error) {
 		v, queryErr := url.ParseQuery(query)
 		hash, hashErr := hex.DecodeString(v.Get("pod"))
 		seconds, timeErr := strconv.ParseInt(v.Get("time"), 10, 64)
+		ancestry, ancestryErr := parseAncestry(v.Get("from"))
 		return &Attestation{
 			Cluster: v.Get("cluster"), PodHash: hash, Node: v.Get("node"), Time: time.Unix(seconds, 0).UTC(),
-			AccountUID: v.Get("account"),
-		}, errors.Join(queryErr, hashErr, timeErr)
+			AccountUID: v.Get("account"), Ancestry: ancestry,
+		}, errors.Join(queryErr, hashErr, timeErr, ancestryErr)
 	}
 	return nil, nil
 }

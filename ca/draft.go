@@ -63,6 +63,9 @@ func (i *Issuer) draft(p *Profile, r *Request) (*Draft, error) {
 	if p.workloadNames {
 		intent.Detail = describeNames(r.DNSNames, i.commonName(p, r))
 	}
+	if r.Attestation != nil {
+		intent.Detail = r.Attestation.Ancestry.describe(intent.Detail)
+	}
 	return &Draft{issuer: i, message: message, intent: intent, notAfter: c.NotAfter, made: now}, nil
 }
 

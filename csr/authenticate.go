@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"maps"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -279,11 +281,12 @@ func (s *Service) byCertificate(ctx context.Context, cred callCredentials) (call
 	if err := checkAlive(ctx, cluster.Cluster, namespace, account, att); err != nil {
 		return caller{}, asDenial(err)
 	}
+	att.Ancestry = att.Ancestry.Next(hex.EncodeToString(cred.certs[0].SerialNumber.Bytes()))
 	return caller{
 		remote: cred.remote, attestation: *att, shown: cred.certs[0], paths: paths, svidExpiry: cred.certs[0].NotAfter,
 		Caller: Caller{
 			ID: id, Method: MethodMTLS, Cluster: att.Cluster, Namespace: namespace, ServiceAccount: account,
-			Node: att.Node, CredentialID: fmt.Sprintf("serial=%x", cred.certs[0].SerialNumber.Bytes()),
+			Node: att.Node, CredentialID: audit.CertificateID(cred.certs[0].SerialNumber),
 			AttestedAt: att.Time, Expiry: cred.certs[0].NotAfter,
 		},
 	}, nil
@@ -312,8 +315,8 @@ func (s *Service) verifyWorkload(certs []*x509.Certificate) (trust.ID, [][]*x509
 	return id, paths, nil
 }
 
-// notRevoked rejects a revoked certificate, whatever the reason, because its key may be compromised. The caller can use
-// a token instead, unless the identity itself is revoked.
+// notRevoked rejects a revoked certificate, whatever the reason, because its key may be compromised. That includes one
+// that was renewed from a revoked serial. The caller can use a token instead, unless the identity itself is revoked.
 func (s *Service) notRevoked(id trust.ID, cert *x509.Certificate) *Denial {
 	set := s.revocations()
 	switch {

@@ -81,7 +81,9 @@ func (d *Document) Revoke(td trust.Domain, r Revocation, earliest time.Time) (Re
 	for _, have := range state.Revocations {
 		// The parent may lift its own revocation of an identity, which must not end the cluster's.
 		followed := have.SPIFFEID != "" && strings.HasPrefix(have.Actor, ActorParent+", ")
-		if have.Predicate.Equal(&r.Predicate) && have.Restored == nil && !revokesMore && !followed {
+		// A superseded certificate may turn out to be stolen.
+		weaker := r.Closes() && !have.Closes()
+		if have.Predicate.Equal(&r.Predicate) && have.Restored == nil && !revokesMore && !followed && !weaker {
 			return have, nil
 		}
 	}
@@ -95,9 +97,9 @@ func (d *Document) Revoke(td trust.Domain, r Revocation, earliest time.Time) (Re
 	}
 	if r.SPIFFEID == "" && len(state.Revocations) >= MaxRevocations {
 		return r, fmt.Errorf(
-			"the limit of %d revocations is reached: those by serial are removed once the certificate has "+
-				"expired, those by node or time after 90 days, and those of an identity 90 days after "+
-				"`chancery restore`. An identity can still be revoked",
+			"the limit of %d revocations is reached: those by serial are removed once the certificate and its "+
+				"renewals have expired, those by node or time after 90 days, and those of an identity 90 days "+
+				"after `chancery restore`. An identity can still be revoked",
 			len(state.Revocations))
 	}
 	b := make([]byte, 8)

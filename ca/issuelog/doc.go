@@ -21,9 +21,9 @@
 //   - checkpoints/ has one checkpoint a day, with consistency proofs. Any other checkpoint that is copied there also
 //     stays verifiable.
 //   - pruned is the signed list of what retention has deleted.
-//   - expiries is a signed index of when each bundle's certificates expire, so that a revocation skips old bundles. It
-//     appears with the 64th bundle. If it is missing or damaged, the server searches everything until it has rebuilt
-//     it.
+//   - expiries is a signed index of when each bundle's certificates expire, and of whether it has renewals by
+//     certificate, so that a revocation skips old bundles. It appears with the 64th bundle. If it is missing or
+//     damaged, the server searches everything until it has rebuilt it.
 //   - revocations has signed notes of where each revocation falls in this log, which correct a wrong clock.
 //   - log.pub and log.key are the checkpoint key pair.
 //   - journal.0 and journal.1 have the entries that are not yet in the tree.
@@ -37,7 +37,8 @@
 //
 //   - An intent has profile, issuer, not_after, key_type, tbs_sha256, clamped and requester. The requester has remote,
 //     method, user, spiffe_id, cluster, namespace, service_account, pod, pod_uid, node, and credential_id as in the
-//     Kubernetes audit log.
+//     Kubernetes audit log. For a renewal by certificate, credential_id is serial=HEX, and detail starts with the
+//     ca.Ancestry.
 //   - An issued entry has cert_sha256, and the certificate as base64 DER.
 //   - A failed entry has reason and detail.
 //

@@ -26,6 +26,9 @@ const MaxBundle = TileWidth * (2 + MaxEntry)
 // maxField limits each requester field, so that long token claims cannot make an entry too large.
 const maxField = 512
 
+// maxAncestry is the room for the ca.Ancestry with which the detail of a renewal starts.
+const maxAncestry = 1280
+
 // appendEntry appends a record as a length-prefixed entry. It skips records that are not about a certificate, and then
 // returns false.
 func appendEntry(b []byte, r audit.Record) (_ []byte, ok bool, err error) {
@@ -40,11 +43,18 @@ func appendEntry(b []byte, r audit.Record) (_ []byte, ok bool, err error) {
 	for _, s := range []*string{
 		&r.Requester.Remote, &r.Requester.Method, &r.Requester.User, &r.Requester.Cluster, &r.Requester.Namespace,
 		&r.Requester.ServiceAccount, &r.Requester.Pod, &r.Requester.PodUID, &r.Requester.Node,
-		&r.Requester.CredentialID, &r.Detail,
+		&r.Requester.CredentialID,
 	} {
 		if len(*s) > maxField {
 			*s = text.Clip(*s, maxField)
 		}
+	}
+	limit := maxField
+	if r.Requester.Presented() != "" {
+		limit += maxAncestry
+	}
+	if len(r.Detail) > limit {
+		r.Detail = text.Clip(r.Detail, limit)
 	}
 	start := len(b)
 	b = r.AppendJSON(append(b, 0, 0))

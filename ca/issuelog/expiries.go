@@ -9,6 +9,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/durable"
 )
@@ -27,6 +28,8 @@ const (
 type expiries struct {
 	First int64   `json:"first"` // the first bundle that it covers
 	Unix  []int64 `json:"unix"`  // for each full bundle, a second by which all its intents have expired
+	// Plain is set for each full bundle that is known to have no renewal by certificate.
+	Plain []bool `json:"plain"`
 	// Last is the hash of the last bundle. It ties the index to this history of the log, which a copy may not share.
 	Last []byte `json:"last"`
 }
@@ -39,12 +42,21 @@ func (l *Log) Expired(bundle int64, t time.Time) bool {
 	return bundle >= x.First && bundle < x.end() && x.Unix[bundle-x.First] < t.Unix()
 }
 
+// MayHaveRenewals reports whether a bundle may have the intent of a renewal by certificate.
+func (l *Log) MayHaveRenewals(bundle int64) bool {
+	x := l.expiries.Load()
+	return bundle < x.First || bundle >= x.end() || !x.Plain[bundle-x.First]
+}
+
 // loadExpiries returns the saved index, or an empty one unless that is intact and belongs to the log.
 func (l *Log) loadExpiries() *expiries {
 	x := new(expiries)
 	err := l.Load(expiriesFile, x)
 	if err == nil && x.end() <= l.tree.Size/TileWidth {
-		if _, hash := l.lastExpiry(x.end() - 1); hash != nil && bytes.Equal(hash, x.Last) {
+		if _, _, hash := l.indexEntry(x.end() - 1); hash != nil && bytes.Equal(hash, x.Last) {
+			if len(x.Plain) != len(x.Unix) {
+				x.Plain = make([]bool, len(x.Unix))
+			}
 			return x
 		}
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -73,25 +85,29 @@ func (l *Log) index(ctx context.Context) *expiries {
 		return &x
 	}
 	if p, err := ReadPruned(l.disk.dir, l.public); err == nil && p.Entries > x.First {
-		x.Unix = x.Unix[min(p.Entries, x.end())-x.First:]
+		pruned := min(p.Entries, x.end()) - x.First
+		x.Unix = x.Unix[pruned:]
+		x.Plain = x.Plain[pruned:]
 		x.First = p.Entries
 	}
 	for x.end() < head.Size/TileWidth && ctx.Err() == nil {
-		var expiry int64
-		expiry, x.Last = l.lastExpiry(x.end())
+		expiry, plain, hash := l.indexEntry(x.end())
 		x.Unix = append(x.Unix, expiry)
+		x.Plain = append(x.Plain, plain)
+		x.Last = hash
 	}
 	l.expiries.Store(&x)
 	return &x
 }
 
-// lastExpiry returns a full bundle's entry of the index, and its hash. It does not decode the entries.
-func (l *Log) lastExpiry(bundle int64) (last int64, hash []byte) {
+// indexEntry returns a full bundle's entry of the index, and its hash. It does not decode the entries.
+func (l *Log) indexEntry(bundle int64) (last int64, plain bool, hash []byte) {
 	data, err := l.readBundle(bundle)
 	if err != nil {
-		return unknownExpiry, nil
+		return unknownExpiry, false, nil
 	}
 	sum := sha256.Sum256(data)
+	plain = !audit.HasRenewal(data)
 	for range TileWidth {
 		entry, rest, whole := CutEntry(data)
 		data = rest
@@ -99,9 +115,9 @@ func (l *Log) lastExpiry(bundle int64) (last int64, hash []byte) {
 		value, _, _ = bytes.Cut(value, []byte(`"`))
 		var expiry time.Time
 		if !whole || (expires && expiry.UnmarshalText(value) != nil) {
-			return unknownExpiry, sum[:]
+			return unknownExpiry, false, sum[:]
 		}
 		last = max(last, expiry.Unix())
 	}
-	return last, sum[:]
+	return last, plain, sum[:]
 }

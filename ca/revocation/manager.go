@@ -35,6 +35,8 @@ type Config struct {
 	// Acknowledge records in this replica's status record that it uses a document, along with any related evidence. If
 	// it is nil, only the version is recorded.
 	Acknowledge func(context.Context, *document.Document) error
+	// RenewalAge is the longest time after a token for which certificates renew each other. At least a day is assumed.
+	RenewalAge time.Duration
 }
 
 // Lists is a consistent snapshot of what verifiers need.
@@ -92,6 +94,9 @@ type Manager struct {
 	without    time.Time          // since when an issuer lacks a required CRL; zero if none does
 	published  *Lists
 	off, stale []string // see State
+
+	ancestors    ancestors // the revoked serials and their renewals, as far as any replica has found them; immutable
+	newAncestors bool      // since the log was searched for renewals
 
 	positions        logPositions
 	positionsChanged bool // since they were saved
@@ -237,7 +242,7 @@ func (m *Manager) loadDocument(doc *document.Document) {
 	}
 	m.predicates = NewPredicates(names, all)
 	m.covered.current = false
-	if !extends || !old.NeedLog() {
+	if !extends || !old.matchLater() {
 		m.forget()
 	}
 	m.storeSet(false)
@@ -256,7 +261,8 @@ func (m *Manager) forget() {
 
 // storeSet makes a new Set. Caller holds mu.
 func (m *Manager) storeSet(resolved bool) {
-	s := &Set{version: m.version, serials: map[string]bool{}, behind: m.behind()}
+	m.loadAncestors()
+	s := &Set{version: m.version, serials: map[string]bool{}, behind: m.behind(), ancestors: m.ancestors}
 	s.use(m.predicates)
 	s.complete = s.complete || resolved
 	for serial := range m.found {
@@ -400,7 +406,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 		return err
 	}
 	m.publish(&Lists{Version: doc.Version, Bundle: bundle, CRLs: crls, RootCRLs: m.rootCRLs(ctx, doc, signers, now),
-		Leave: doc.Domains[m.config.Domain.String()].Hurried(), Revocations: m.predicates.All}, signers, off)
+		Leave: doc.Domains[m.config.Domain.String()].Hurried()}, signers, off)
 	late = errors.Join(late, failed)
 	m.dirty = m.version != doc.Version // syncListing has loaded a newer document, which is not published yet
 	m.due = now.Add(reviewEvery)
@@ -419,6 +425,8 @@ func (m *Manager) publish(next *Lists, signers []authority.CRLSigner, off []stri
 		m.config.Logger.Warn("there are no CRLs", "reason", off)
 	}
 	m.off = off
+	next.Revocations = m.predicates.All
+	next.Closing = m.closing()
 	next.Orphaned = len(m.orphans(signers, time.Now())) > 0
 	if len(m.last) > 0 {
 		for _, key := range slices.Sorted(maps.Keys(m.last)) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/trust"
@@ -20,19 +21,24 @@ type Predicates struct {
 	nodes   map[[2]string][]int
 	names   map[string]bool // of the nodes
 	before  []int           // those by time alone, with the latest cutoff first
+
+	ancestors ancestors // the serials whose renewals are revoked with them
 }
 
 // NewPredicates indexes the revocations of a trust domain lineage. An identity is revoked in all of its domains.
 func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
 	p := &Predicates{
 		lineage: line, All: all, ByID: map[string]int{}, Serials: map[string]int{}, ids: map[string][]int{},
-		nodes: map[[2]string][]int{}, names: map[string]bool{},
+		nodes: map[[2]string][]int{}, names: map[string]bool{}, ancestors: ancestors{},
 	}
 	for i, r := range all {
 		p.ByID[r.ID] = i
 		switch {
 		case r.Serial != "":
 			p.Serials[r.Serial] = i
+			if coversRenewals(&r) {
+				p.ancestors[ca.MarkOf(r.Serial)] = i
+			}
 		case r.SPIFFEID != "":
 			path := document.IdentityPath(r.SPIFFEID)
 			p.ids[path] = append(p.ids[path], i)
@@ -51,8 +57,15 @@ func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
 // Of reports whether the index was built for this lineage.
 func (p *Predicates) Of(line []trust.Domain) bool { return slices.Equal(p.lineage, line) }
 
-// NeedLog reports whether any revocation needs the issuance log to find its certificates.
-func (p *Predicates) NeedLog() bool { return len(p.All) > len(p.Serials) }
+// NeedLog reports whether any revocation needs the issuance log to recognize its certificates.
+func (p *Predicates) NeedLog() bool { return len(p.ids)+len(p.nodes)+len(p.before) > 0 }
+
+// matchLater reports whether a revocation can match a certificate that is yet to be logged. A serial is issued only
+// once, but can be renewed.
+func (p *Predicates) matchLater() bool { return p.NeedLog() || len(p.ancestors) > 0 }
+
+// coversRenewals is the function of that name for the revocation with an index, which may be -1.
+func (p *Predicates) coversRenewals(i int) bool { return i >= 0 && coversRenewals(&p.All[i]) }
 
 // Match returns the index of the first predicate that matches an intent's certificate, or -1. A node matches only what
 // was issued before it was revoked, so it can get new certificates.
@@ -108,6 +121,12 @@ func textAfter(raw, mark []byte) []byte {
 	return text
 }
 
+// expiredBy reports, without decoding an intent, whether its certificate has expired by a time.
+func expiredBy(raw []byte, now time.Time) bool {
+	t, err := time.Parse(time.RFC3339Nano, string(textAfter(raw, notAfterMark)))
+	return err == nil && !t.After(now)
+}
+
 // MayMatch reports, without decoding an entry, whether it may be the intent of an unexpired, revoked certificate.
 func (p *Predicates) MayMatch(raw []byte, now time.Time) bool {
 	if !bytes.Contains(raw, intentMark) {
@@ -117,7 +136,7 @@ func (p *Predicates) MayMatch(raw []byte, now time.Time) bool {
 	if _, ok := p.Serials[string(textAfter(raw, serialMark))]; ok {
 		return true
 	}
-	if t, err := time.Parse(time.RFC3339Nano, string(textAfter(raw, notAfterMark))); err == nil && !t.After(now) {
+	if expiredBy(raw, now) {
 		return false
 	}
 	if len(p.before) > 0 {

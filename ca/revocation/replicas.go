@@ -223,10 +223,13 @@ func (m *Manager) adoptListing(doc *document.Document, last document.CRL) bool {
 }
 
 // prune forgets certificates that have left the CRLs. It keeps those revoked by serial, which would otherwise count as
-// missing from all logs.
+// missing from all logs, and their renewals, which may have valid renewals or open connections.
 func (m *Manager) prune(at time.Time) {
+	renewed := m.renewalsSince(at)
 	for serial, c := range m.found {
-		if _, named := m.predicates.Serials[serial]; !named && c.gone(at) {
+		_, named := m.predicates.Serials[serial]
+		needed := m.predicates.coversRenewals(c.Revocation) && c.NotAfter.After(renewed)
+		if !named && !needed && c.gone(at) {
 			delete(m.found, serial)
 			m.own.shared = nil
 			m.all = nil

@@ -43,19 +43,31 @@ type coverage struct {
 //	old revocations   -                 step 3
 //	new revocations   step 1            step 3
 //
-// Step 2 searches the logs that a recovery has closed. Caller holds mu.
+// Step 2 searches the logs that a recovery has closed. Steps 1 and 2 also run for new ancestors. Caller holds mu.
 func (m *Manager) resolve(ctx context.Context) error {
 	m.recordPositions()
 	defer m.savePositions()
-	if m.covered.current && !m.hasNewEntries() {
+	err := m.resolveOnce(ctx)
+	if err == nil && m.newAncestors { // one step may have found the ancestors of what another step has passed
+		err = m.resolveOnce(ctx)
+	}
+	return err
+}
+
+func (m *Manager) resolveOnce(ctx context.Context) error {
+	if m.covered.current && !m.newAncestors && !m.hasNewEntries() {
 		return nil
 	}
 	kept := 0
 	end, err := m.searchUncovered(ctx, func(c Certificate) {
+		if m.found[c.Serial] == c {
+			return
+		}
 		m.found[c.Serial] = c.interned()
 		m.bound()
 		kept++
 	})
+	m.newAncestors = m.newAncestors && err != nil
 	changed := kept > 0 || !m.covered.current
 	if changed {
 		m.dirty = true
@@ -71,10 +83,10 @@ func (m *Manager) resolve(ctx context.Context) error {
 	return err
 }
 
-// hasNewEntries reports whether the log has grown, and a revocation could match that. A serial is issued only once.
+// hasNewEntries reports whether the log has grown, and a revocation could match that.
 func (m *Manager) hasNewEntries() bool {
 	log := m.config.Issuance
-	return log != nil && m.predicates.NeedLog() && log.Size() != m.covered.entries
+	return log != nil && m.predicates.matchLater() && log.Size() != m.covered.entries
 }
 
 // searchUncovered takes the steps of resolve, and returns how many entries they have covered.
@@ -83,25 +95,28 @@ func (m *Manager) searchUncovered(ctx context.Context, keep func(Certificate)) (
 	covered := m.covered
 	since := m.listedSince()
 	keepOwn := func(index int64, c Certificate) error {
-		if r := &all.All[c.Revocation]; r.Serial != "" && m.positions[r.ID].Entry == nil {
+		if r := &all.All[c.Revocation]; r.Serial == c.Serial && m.positions[r.ID].Entry == nil {
 			m.setPosition(r.ID, logPosition{Entry: &index})
 		}
 		keep(c)
 		return nil
 	}
-	needsSearch := !covered.current && all.NeedLog()
+	needsSearch := (!covered.current && all.matchLater()) || m.newAncestors
 	if needsSearch { // confirming a revocation covers what this replica issued a moment ago
 		_ = m.sequence() // the log reports its own failure, and the entries are found once it recovers
 	}
-	if covered.entries > 0 && covered.revocations < len(all.All) {
+	if covered.entries > 0 && (covered.revocations < len(all.All) || m.newAncestors) {
 		added := NewPredicates(all.lineage, all.All[covered.revocations:])
 		keepNew := func(index int64, c Certificate) error {
-			if index >= covered.entries || c.Revocation < covered.revocations {
+			if index >= covered.entries || (c.Revocation < covered.revocations && !all.coversRenewals(c.Revocation)) {
 				return nil
 			}
 			return keepOwn(index, c)
 		}
-		_, err := m.searchOwnLog(ctx, search{all: all, wanted: added, since: since, positions: m.positions, each: keepNew})
+		_, err := m.searchOwnLog(ctx, search{
+			all: all, wanted: added, since: since, positions: m.positions, each: keepNew,
+			ancestors: m.ancestors, renewals: m.newAncestors,
+		})
 		if err != nil {
 			return 0, err
 		}
@@ -111,6 +126,7 @@ func (m *Manager) searchUncovered(ctx context.Context, keep func(Certificate)) (
 	}
 	return m.searchOwnLog(ctx, search{
 		all: all, wanted: all, from: covered.entries, since: since, positions: m.positions, each: keepOwn,
+		ancestors: m.ancestors, renewals: true,
 	})
 }
 

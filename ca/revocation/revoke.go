@@ -53,6 +53,9 @@ func (m *Manager) Revoke(ctx context.Context, r document.Revocation, dryRun bool
 		if err != nil {
 			return nil, err
 		}
+		if coversRenewals(&r) { // other replicas may have some, and one that is cut off may still issue some
+			expiry = clock.Later(expiry, r.Time.Add(m.renewalSpan(r.Time)))
+		}
 		r.Until = &expiry
 	case r.SPIFFEID == "":
 		r.Until = new(r.Time.Add(ca.LeafTTLLimit))
@@ -120,7 +123,7 @@ func (m *Manager) dryRun(ctx context.Context, r document.Revocation) (*Result, e
 	case err != nil:
 		return nil, err
 	}
-	if r.Serial == "" || result.Count == 0 {
+	if r.Serial == "" || coversRenewals(&r) || result.Count == 0 {
 		result.Unseen = append(result.Unseen, m.unseen()...)
 	}
 	if signers, err := m.config.Authority.CRLSigners(ctx); err == nil { // otherwise the CRLs' own status reports it

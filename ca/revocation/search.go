@@ -27,17 +27,24 @@ type search struct {
 	from   int64       // index of the first entry
 	since  time.Time   // certificates that had left the CRLs by then are omitted
 
-	skip      func(bundle int64, alive time.Time) bool // whether a bundle has nothing to find; may be nil
-	positions logPositions                             // of the revocations in this log; nil compares only times
+	ancestors ancestors // whose renewals match; the indexes are those of all
+	renewals  bool      // all renewals by certificate are decoded too, even expired ones; see renewalsSince
+
+	skip      func(bundle int64) bool // whether a bundle has nothing to find; may be nil
+	positions logPositions            // of the revocations in this log; nil compares only times
 	each      func(index int64, c Certificate) error
 }
+
+func (s *search) readsRenewals() bool { return s.renewals && len(s.ancestors) > 0 }
 
 // scan calls each for the matching certificates in this replica's log, from an index on. It compares only times.
 func (m *Manager) scan(
 	ctx context.Context, p *Predicates, from int64, since time.Time, each func(Certificate) error,
 ) (int64, error) {
 	found := func(_ int64, c Certificate) error { return each(c) }
-	return m.searchOwnLog(ctx, search{all: p, wanted: p, from: from, since: since, each: found})
+	return m.searchOwnLog(ctx, search{
+		all: p, wanted: p, from: from, since: since, each: found, ancestors: p.ancestors, renewals: true,
+	})
 }
 
 // searchOwnLog is searchLog for this replica's log, if it has one. It skips the bundles that have expired.
@@ -52,7 +59,13 @@ func (m *Manager) searchOwnLog(ctx context.Context, s search) (int64, error) {
 			named[*at.Entry/issuelog.TileWidth] = true
 		}
 	}
-	s.skip = func(bundle int64, alive time.Time) bool { return !named[bundle] && log.Expired(bundle, alive) }
+	renewed := m.renewalsSince(s.since)
+	s.skip = func(bundle int64) bool {
+		if s.readsRenewals() && log.MayHaveRenewals(bundle) && !log.Expired(bundle, renewed) {
+			return false
+		}
+		return len(s.wanted.All) == 0 || (!named[bundle] && log.Expired(bundle, s.since.Add(-expiryGrace)))
+	}
 	return m.searchLog(ctx, log.Dir(), log.PublicKey(), s)
 }
 
@@ -75,19 +88,28 @@ func (m *Manager) searchLog(ctx context.Context, dir, key string, s search) (int
 		return 0, fmt.Errorf("finding revoked certificates: %w", err)
 	}
 	alive := s.since.Add(-expiryGrace)
-	q := verify.Query{
-		From: s.from,
-		Skip: func(bundle int64) bool { return s.skip != nil && s.skip(bundle, alive) },
-		Keep: func(raw []byte) bool { return s.wanted.MayMatch(raw, alive) },
-	}
+	renewed := m.renewalsSince(s.since)
+	q := verify.Query{From: s.from, Skip: s.skip, Keep: func(raw []byte) bool {
+		return s.wanted.MayMatch(raw, alive) || (s.readsRenewals() && audit.HasRenewal(raw) && !expiredBy(raw, renewed))
+	}}
+	descendants := ancestors{} // that this pass has found; a renewal comes after its parent
 	doc := m.config.Authority.Document()
 	state := doc.Of(m.config.Domain)
 	issuers := issuersOf(state, doc.Imported)
 	spare := m.maxEntries / keptDivisor
 	err = r.Search(ctx, q, func(f verify.Found) error {
 		e := f.Entry
+		if e.Event != audit.Intent || e.NotAfter == nil {
+			return nil
+		}
 		i := s.all.match(&e.Record, func(r *document.Revocation) bool { return s.positions.covers(r, f.Index, e.Time) })
-		if i < 0 || e.Event != audit.Intent || e.NotAfter == nil {
+		if marks := ca.AncestorsOf(&e.Record); !s.all.coversRenewals(i) {
+			if ancestor := max(s.ancestors.match(marks), descendants.match(marks)); ancestor >= 0 {
+				i = ancestor
+				descendants[ca.MarkOf(e.Serial)] = i
+			}
+		}
+		if i < 0 || (s.all.All[i].Serial == "" && !e.NotAfter.After(alive)) {
 			return nil
 		}
 		// An issuer that is missing since later may have been lost in a restore, and its root is still trusted.

@@ -21,6 +21,7 @@ type Set struct {
 	complete   bool                         // false until the issuance log was read after a start
 	behind     map[uint32]bool              // IDs of logs whose revoked serials are not all known
 	predicates *Predicates                  // applied directly to certificates from those logs
+	ancestors  ancestors                    // see Manager.ancestors
 	others     func(*x509.Certificate) bool // see Including
 }
 
@@ -87,6 +88,7 @@ func (s *Set) Serial(serial *big.Int) (is, sure bool) {
 // Certificate is like Serial, but also handles certificates from a log that was not searched, such as that of a replica
 // that is down. It matches their identity, node and NotBefore against the predicates. Using NotBefore errs toward
 // revoked, by at most the backdate. While the log is searched, it is sure of certificates that no predicate can match.
+// It recognizes the renewals of a revoked serial by their ancestry, before any replica has found them.
 func (s *Set) Certificate(c *x509.Certificate) (is, sure bool) {
 	if s != nil && s.others != nil && s.others(c) {
 		return true, true
@@ -94,6 +96,9 @@ func (s *Set) Certificate(c *x509.Certificate) (is, sure bool) {
 	is, sure = s.Serial(c.SerialNumber)
 	if is || s == nil || s.predicates == nil || len(c.URIs) != 1 {
 		return is, sure
+	}
+	if s.renewedFromRevoked(c) {
+		return true, true
 	}
 	serial := c.SerialNumber.Bytes()
 	behind := len(serial) >= 4 && s.behind[binary.BigEndian.Uint32(serial)]

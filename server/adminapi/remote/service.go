@@ -210,7 +210,7 @@ func (s *Service) RefreshAdminCertificate(
 		next, err := s.issue(ctx, issuer.Until(leaf.NotAfter), ca.Request{
 			ID: as, PublicKey: leaf.PublicKey, TTL: time.Until(leaf.NotAfter) + time.Second,
 			Requester: audit.Requester{Method: "admin-cert refresh", SPIFFEID: id.String(),
-				CredentialID: fmt.Sprintf("serial=%x", leaf.SerialNumber.Bytes())},
+				CredentialID: audit.CertificateID(leaf.SerialNumber)},
 		})
 		if err != nil {
 			return nil, err

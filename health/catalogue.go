@@ -384,7 +384,8 @@ var Catalogue = slices.Concat([]Entry{
 		"Delete the pods that the finding names. For ztunnel, restarting the workload is not enough."},
 	{"revocation.unenforced", warns,
 		"Some proxies check no CRLs, and accept revoked certificates until they expire.",
-		"Publish CRLs for Istio's proxies (docs/move-in/istio.md), or deny the revoked identity with a policy."},
+		"Publish CRLs for Istio's proxies (docs/move-in/istio.md#revocation), or deny the revoked identity with a " +
+			"policy."},
 	{"revocation.unconfirmed", warns,
 		"A replica has not confirmed a revocation. If it runs without its store, it may still issue what was revoked.",
 		"Restore its access to the store, or stop it. If it is lost, run `chancery replica forget NAME`."},

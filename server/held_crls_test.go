@@ -233,6 +233,9 @@ func TestAnAdoptedCRLFileIsEnforcedOrRefused(t *testing.T) {
 		m.configure("siblings: []")
 		m.runFrom(files)
 		m.Within(10*time.Second, m.podsHaveCRLs, m.hasCritical())
+		if !m.servers[0].distributor.Istio().CRLs().Adopted {
+			t.Error("the file does not count as the choice of CRLs for sidecars")
+		}
 
 		delete(m.Config, "siblings")
 		m.reloadWith()

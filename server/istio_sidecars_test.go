@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/bundle/publish"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/test/simulation/world"
@@ -45,7 +46,12 @@ func (m *testCA) istioSidecar() *istioSidecar {
 	s.crls.Store(new([]*x509.RevocationList))
 	for _, server := range slices.Backward(m.servers) {
 		view := server.distributor.Istio()
-		s.source = publish.NewCRLSource(publish.IstioConfig{}, view.CRLs, func() bool { return false }, propagation)
+		adopted := func() distribute.IstioCRLs { // as with a ca-crl.pem, so that every gap withdraws the CRLs
+			crls := view.CRLs()
+			crls.Adopted = true
+			return crls
+		}
+		s.source = publish.NewCRLSource(publish.IstioConfig{}, adopted, func() bool { return false }, propagation)
 		view.WaitFor(s.source)
 		s.roots = func() []*x509.Certificate { return view.CRLs().Bundle.All() }
 	}

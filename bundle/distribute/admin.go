@@ -229,6 +229,9 @@ func Reasons() []string {
 	return []string{"keyCompromise", "affiliationChanged", "superseded", "cessationOfOperation", "privilegeWithdrawn"}
 }
 
+// ReasonCode returns the number of a reason, or 0.
+func ReasonCode(name string) int { return reasons[name] }
+
 func reasonName(n int) string {
 	for name, x := range reasons {
 		if x == n {

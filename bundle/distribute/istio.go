@@ -16,11 +16,12 @@ import (
 
 // IstioCRLs is what the CRLs of Istio's proxies are made from. It is immutable.
 type IstioCRLs struct {
-	Bundle *trust.Bundle  // nil before the first CRLs are signed
-	Lists  siblings.Lists // of the issuers; empty if proxies must have none
-	Idle   bool           // the roots are shared and nothing is revoked, so proxies need none of them now
-	Roots  [][]byte       // the CRLs of the roots
-	Gaps   []string       // why some CA may sign with an issuer that Lists lacks
+	Bundle  *trust.Bundle  // nil before the first CRLs are signed
+	Lists   siblings.Lists // of the issuers; empty if proxies must have none
+	Idle    bool           // the roots are shared and nothing is revoked, so proxies need none of them now
+	Adopted bool           // the CA's files have a ca-crl.pem, so the mesh's admin has chosen CRLs for sidecars
+	Roots   [][]byte       // the CRLs of the roots
+	Gaps    []string       // why some CA may sign with an issuer that Lists lacks
 	// Abandoned has the IDs of the cross-signed roots that are not in Bundle. After a rollback, such a root is an
 	// intermediate in Lists. It has no CRL, and needs none, because no workload presents its leaves.
 	Abandoned []string
@@ -50,7 +51,11 @@ func (i Istio) CRLs() IstioCRLs {
 	if s == nil || own == nil {
 		return IstioCRLs{}
 	}
-	out := IstioCRLs{Bundle: own.Bundle, Idle: len(s.CRLs) == 0, Roots: s.RootCRLs, Gaps: s.Gaps}
+	out := IstioCRLs{Bundle: own.Bundle, Idle: len(s.CRLs) == 0, Roots: s.RootCRLs, Gaps: s.Gaps, Adopted: s.Adopted}
+	if s.Holds() && s.Revoking {
+		out.Gaps = []string{"the proxies' CRL is held back; see crl.held"}
+		return out
+	}
 	if withheld := slices.Concat(s.Disabled, s.Missing); len(withheld) > 0 {
 		out.Gaps = withheld
 		return out

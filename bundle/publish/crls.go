@@ -35,7 +35,7 @@ const (
 // in its chain, the root included, has a current CRL, so sidecars get a complete set or an empty one. ztunnel accepts
 // a certificate whose issuer has no CRL.
 //
-// Unless the config asks for more, sidecars get CRLs only while something is revoked and no CA may be missing.
+// pilot-agent also applies the file to the roots of outside hosts, so sidecars get CRLs only if the admin chose that.
 type CRLSource struct {
 	config      IstioConfig
 	read        func() distribute.IstioCRLs
@@ -117,7 +117,7 @@ func (s *CRLSource) update() {
 	s.checked = now
 	next := s.compute(in, now)
 	first := was.IstioCRLs == nil
-	if (next.revoking && len(in.Gaps) > 0 && next.Sidecars == "" && first) ||
+	if (first && s.chosen(in) && next.revoking && len(in.Gaps) > 0 && next.Sidecars == "") ||
 		(!first && was.Sidecars != "" && next.unenforced != "") {
 		if s.gap.IsZero() {
 			s.gap = now
@@ -204,11 +204,18 @@ func encodeCRLs(ders [][]byte) string {
 	return string(pki.EncodeCRLs(slices.SortedFunc(slices.Values(ders), descending)))
 }
 
+// chosen reports whether the admin wants sidecars to get CRLs.
+func (s *CRLSource) chosen(in distribute.IstioCRLs) bool {
+	return s.config.SidecarCRLs || (in.Adopted && !s.config.NoSidecarCRLs)
+}
+
 // checkSidecars returns why sidecars must not get the CRLs.
 func (s *CRLSource) checkSidecars(in distribute.IstioCRLs, full siblings.Lists, now time.Time) error {
 	switch none := len(in.Lists.CRLs) == 0; {
 	case s.config.NoSidecarCRLs:
 		return errors.New("publishing.istio.noSidecarCRLs is set")
+	case !s.chosen(in):
+		return errors.New("publishing.istio.sidecarCRLs is not set (docs/move-in/istio.md#crls-for-sidecars)")
 	case len(in.Gaps) > 0 && (none || !s.config.SidecarCRLs):
 		return errors.New(strings.Join(in.Gaps[:min(len(in.Gaps), maxGaps)], "; "))
 	case none:

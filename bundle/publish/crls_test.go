@@ -102,14 +102,16 @@ func TestSidecarsGetTheRootsCRL(t *testing.T) {
 		empty := [][]byte{issuer.crl(time.Hour, 0)}
 		revoking := [][]byte{issuer.crl(time.Hour, 1)}
 		for name, tc := range map[string]struct {
-			crls, roots       [][]byte
-			moreRoots         []*x509.Certificate
-			gaps              []string
-			idle, asked       bool
-			sidecars, ztunnel int // CRLs
-			why               string
+			crls, roots        [][]byte
+			moreRoots          []*x509.Certificate
+			gaps               []string
+			idle, asked, plain bool // plain: there is no ca-crl.pem
+			sidecars, ztunnel  int  // CRLs
+			why                string
 		}{
 			"revoking":               {crls: revoking, roots: ofRoot, sidecars: 2, ztunnel: 2},
+			"by default":             {crls: revoking, roots: ofRoot, plain: true, ztunnel: 1, why: "sidecarCRLs is not set"},
+			"only on request":        {crls: revoking, roots: ofRoot, plain: true, asked: true, sidecars: 2, ztunnel: 2},
 			"nothing is revoked":     {crls: empty, roots: ofRoot, ztunnel: 1},
 			"the same, on request":   {crls: empty, roots: ofRoot, asked: true, sidecars: 2, ztunnel: 2},
 			"the same, in a fleet":   {crls: empty, roots: ofRoot, asked: true, idle: true},
@@ -126,7 +128,7 @@ func TestSidecarsGetTheRootsCRL(t *testing.T) {
 			b := must(trust.NewBundle(must(trust.ParseDomain("cluster.local")), 7, append(tc.moreRoots, root.Certificate)))
 			s := sourceOf(IstioConfig{SidecarCRLs: tc.asked}, &distribute.IstioCRLs{
 				Bundle: b, Lists: siblings.Lists{CRLs: tc.crls, Issuers: [][]byte{issuer.Raw}}, Roots: tc.roots,
-				Gaps: tc.gaps, Idle: tc.idle,
+				Gaps: tc.gaps, Idle: tc.idle, Adopted: !tc.plain,
 			})
 			s.Current()
 			time.Sleep(gapGrace)
@@ -148,7 +150,7 @@ func TestOnlySidecarsWithCRLsHoldANewIssuer(t *testing.T) {
 		root := newCA("root", nil)
 		in := &distribute.IstioCRLs{
 			Bundle: must(trust.NewBundle(must(trust.ParseDomain("cluster.local")), 1, []*x509.Certificate{root.Certificate})),
-			Roots:  [][]byte{root.crl(time.Hour, 0)},
+			Roots:  [][]byte{root.crl(time.Hour, 0)}, Adopted: true,
 		}
 		s := sourceOf(IstioConfig{}, in)
 		add := func(name string, entries int) {
@@ -187,6 +189,11 @@ func TestOnlySidecarsWithCRLsHoldANewIssuer(t *testing.T) {
 		expect("pods still have the withdrawn set", false, true)
 		s.Delivered(s.Current().Epoch)
 		expect("withdrawn", false, false)
+
+		in.Adopted = false
+		if s = sourceOf(IstioConfig{}, in); s.Current() == nil || s.Loading() {
+			t.Error("by default, a gap delays the ConfigMaps or a new issuer")
+		}
 	})
 }
 
@@ -195,7 +202,7 @@ func TestAnAbandonedRootNeedsNoCRLForSidecars(t *testing.T) {
 	abandoned := newCA("abandoned root", root)
 	issuer := newCA("issuer", abandoned)
 	for want, ids := range map[int][]string{0: nil, 2: {pki.ID(abandoned.Certificate)}} {
-		got := sourceOf(IstioConfig{}, &distribute.IstioCRLs{
+		got := sourceOf(IstioConfig{SidecarCRLs: true}, &distribute.IstioCRLs{
 			Bundle: must(trust.NewBundle(must(trust.ParseDomain("cluster.local")), 1, []*x509.Certificate{root.Certificate})),
 			Lists:  siblings.Lists{CRLs: [][]byte{issuer.crl(time.Hour, 1)}, Issuers: [][]byte{issuer.Raw, abandoned.Raw}},
 			Roots:  [][]byte{root.crl(time.Hour, 0)}, Abandoned: ids,

@@ -60,36 +60,20 @@
 //
 // # CRLs for Istio's sidecars
 //
-// Once a sidecar has any CRL, it requires a CRL from every CA in a peer's chain, including the root. It rejects the
-// peer if one is missing. Chancery therefore gives sidecars either a complete set of CRLs or an empty file. The file is
-// also empty while nothing is revoked.
+// pilot-agent adds the CRLs to every set of roots that it serves, also to those for outside hosts, whose CAs have no
+// CRL there. So sidecars get CRLs only if the admin chose that: with sidecarCRLs, or by adopting a ca-crl.pem.
 //
-// Whether the set can be complete depends on how the CAs are arranged:
-//
-//   - One CA that has its root's key, as after init, signs the root's CRL itself.
-//   - A parent signs it for the servers that follow it, so sidecars get CRLs in every cluster.
-//   - Siblings get it from the one that has the root's key, or from a supplied file under an external root. All must
-//     declare each other with the key server.
-//   - A CA whose ca-crl.pem covers all others uses that file, once siblings is set. Until then, the status reports
-//     crl.file if the file revokes something.
-//   - One CA under an external root needs a supplied file and sidecarCRLs, because unknown CAs may share the root.
-//   - A CA beside SPIRE, beside a sibling with noCRL, or with an undeclared downstream server gives sidecars no CRLs.
+// Once a sidecar has any CRL, it requires one from every CA in a peer's chain, including the root. A CA that has its
+// root's key signs the root's CRL, and passes it to its clusters and siblings. Under an external root, it comes from
+// ca-crl.pem or from the files of a sibling. Sidecars get an empty file if a known CA has no CRL, or if a CRL is about
+// to expire.
 //
 // While sidecars have CRLs, a new issuer of any of these CAs does not sign until kubelets have delivered its CRL in
 // every cluster. That takes three minutes by default.
 //
-// If the CRLs would make sidecars reject a healthy peer, Chancery withdraws them. Sidecars then accept revoked
-// certificates. Other kinds of proxy keep their CRLs. Chancery withdraws the CRLs in these cases:
-//
-//  1. A downstream server cannot reach its parent, and reports parent.unfollowed. This affects only the sidecars of
-//     that server.
-//  2. A cluster or sibling has no current CRL, or this CA cannot tell whether it has replaced its issuer.
-//  3. A sibling sends no report, does not list this CA in its siblings, or knows a CA that this one does not know.
-//  4. The parent has siblings. This affects only the sidecars of its downstream servers.
-//  5. A CRL is about to expire.
-//
-// If you set istio.sidecarCRLs=true, sidecars keep their CRLs in cases 1 to 4. They then reject the workloads of every
-// issuer whose CRL is missing.
+// With sidecarCRLs, the admin vouches for the CAs that Chancery cannot see. With only a ca-crl.pem, sidecars get CRLs
+// while something is revoked, and Chancery withdraws them whenever an issuer may be unknown: the file has a gap, a
+// sibling or a cluster does not report its issuers, or the parent cannot be reached or has siblings.
 //
 // Sidecars reject healthy peers if a new issuer signs before its CRL has arrived. That happens if an admin overrides a
 // gate, if the old issuer is about to expire, or if a server with issuer.forgetKey restarts after its plugged-in files

@@ -22,10 +22,10 @@ type IstioConfig struct {
 	Revisions []string `json:"revisions,omitempty"`
 	// DNSNames are more names for that certificate.
 	DNSNames []string `json:"dnsNames,omitempty"`
-	// SidecarCRLs publishes CRLs for sidecars even if some CA of the mesh may be missing from them, whose workloads are
-	// then rejected. By default, sidecars get CRLs only while something is revoked and every CA is accounted for.
+	// SidecarCRLs gives Istio's sidecars CRLs. Their TLS to outside hosts then fails, unless its DestinationRule uses
+	// credentialName. By default, sidecars get CRLs only if the adopted CA has a ca-crl.pem.
 	SidecarCRLs bool `json:"sidecarCRLs,omitempty"`
-	// NoSidecarCRLs gives sidecars no CRLs. Set it if they trust roots that this CA does not know.
+	// NoSidecarCRLs gives sidecars no CRLs, even if the adopted CA has a ca-crl.pem.
 	NoSidecarCRLs bool `json:"noSidecarCRLs,omitempty"`
 }
 

@@ -223,13 +223,27 @@ type meshPod struct {
 
 // sidecar starts a pod as injected with the current values: a client of server, or a server if that is nil.
 func (m *istioMesh) sidecar(account string, server *meshPod) *meshPod {
+	m.t.Helper()
+	if server == nil {
+		return m.sidecarWith(account, nil, &EnvoyConfig{Upstream: m.echo})
+	}
+	client := &EnvoyConfig{Upstream: server.Envoy.Listen, PeerURI: server.pod.SPIFFEID(trustDomain)}
+	if m.migrates {
+		client.OtherURIs = []string{server.pod.SPIFFEID(otherDomain)}
+		client.MaxRequests = 1
+	}
+	return m.sidecarWith(account, client, nil)
+}
+
+// sidecarWith starts a pod whose Envoy is a client or a server.
+func (m *istioMesh) sidecarWith(account string, client, server *EnvoyConfig) *meshPod {
 	t := m.t
 	t.Helper()
 	_, port, err := net.SplitHostPort(m.xds)
 	m.check(err)
 	pod := m.RunPod(t, meshApps, account, m.podName(account), "node-a")
 	cfg := PilotAgentConfig{
-		Pod: pod, Token: m.BoundToken(t, pod, time.Hour, audience),
+		Pod: pod, Token: m.BoundToken(t, pod, time.Hour, audience), Client: client, Server: server,
 		Discovery: "localhost:" + port, // for this host the agent expects istiod's usual name
 		Roots:     m.configMapFiles(meshApps, "istio-ca-root-cert"), CRLs: m.configMapFiles(meshApps, "istio-ca-crl"),
 	}
@@ -238,15 +252,6 @@ func (m *istioMesh) sidecar(account string, server *meshPod) *meshPod {
 		cfg.CAAddr = m.addresses[m.values.Global.CAAddress]
 		if cfg.CAAddr == "" {
 			t.Fatalf("caAddress %s is not among the chart's addresses %v", m.values.Global.CAAddress, m.addresses)
-		}
-	}
-	if server == nil {
-		cfg.Server = &EnvoyConfig{Upstream: m.echo}
-	} else {
-		cfg.Client = &EnvoyConfig{Upstream: server.Envoy.Listen, PeerURI: server.pod.SPIFFEID(trustDomain)}
-		if m.migrates {
-			cfg.Client.OtherURIs = []string{server.pod.SPIFFEID(otherDomain)}
-			cfg.Client.MaxRequests = 1
 		}
 	}
 	p := &meshPod{PilotAgent: StartPilotAgent(t, cfg), pod: pod}

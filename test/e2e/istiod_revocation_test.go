@@ -1,9 +1,16 @@
 package e2e
 
 import (
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,36 +18,104 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// TestIstiodSidecarsEnforceRevocation runs real pilot-agents under a generated root, with the chart's defaults. No peer
-// of the revoked workload restarts, and those that hold CRLs lose no request when the issuer and the root change.
+// TestIstiodSidecarsEnforceRevocation runs real pilot-agents under a generated root, with istio.sidecarCRLs. No peer of
+// the revoked workload restarts, and those that hold CRLs lose no request when the issuer and the root change.
 func TestIstiodSidecarsEnforceRevocation(t *testing.T) {
 	t.Parallel()
 	m := newIstioMesh(t)
 	m.migrates = true // for a handshake with each request
-	m.installChancery("istio.enabled=true")
+	m.installChancery("istio.enabled=true", "istio.sidecarCRLs=true")
 	m.values.Global.CAAddress = "chancery.chancery.svc:8443"
-	published := func() (int, error) {
-		files, err := m.configMapFiles(meshApps, "istio-ca-crl")(t.Context())
-		return strings.Count(string(files["ca-crl.pem"]), "BEGIN"), err
-	}
-	Eventually(t, waitTimeout, "sidecars have a file without CRLs", func() error {
-		n, err := published()
-		if n > 0 {
-			t.Fatalf("%d CRLs are published, and nothing is revoked", n)
-		}
-		return err
-	})
+	m.awaitCRLs(meshApps, func(crls []*x509.RevocationList) bool { return len(crls) == 2 })
 	server := m.sidecar("api", nil)
 	client := m.client(server)
 	m.revoke(server)
 	m.flows(client)
+	// The price of the setting, and the control of TestIstioSidecarsReachOutsideHostsAfterARevocation.
+	if err := m.outsideCaller()(); err == nil || !strings.Contains(err.Error(), "CRL") {
+		t.Errorf("a sidecar with CRLs calls an outside host: %v", err)
+	}
 	if process.Full() {
 		m.rotate(m.chancery, "--issuer")
 		m.replaceRoot(client, trustDomain, "rotate", "start", "--root")
 	}
 	m.remove(client, server)
+}
+
+// TestIstioSidecarsReachOutsideHostsAfterARevocation runs a real pilot-agent with the chart's defaults.
+func TestIstioSidecarsReachOutsideHostsAfterARevocation(t *testing.T) {
+	t.Parallel()
+	m := newIstioMesh(t)
+	m.installChancery("istio.enabled=true")
+	m.values.Global.CAAddress = "chancery.chancery.svc:8443"
+	none := func(crls []*x509.RevocationList) bool { return len(crls) == 0 }
+	m.awaitCRLs(meshApps, none)
+	running := m.outsideCaller()
+	m.check(running())
+	stolen := m.sidecar("stolen", nil)
+	stolen.WaitSDS(t)
+
+	out := MustRun(t, "revoke", stolen.pod.SPIFFEID(trustDomain), "-c", m.chancery.Config)
+	if _, list, _ := strings.Cut(out, "Not enforced by:"); !strings.Contains(list, "clients get no CRLs") {
+		t.Errorf("the sidecars are not listed:\n%s", out)
+	}
+	m.awaitCRLs(istioSystem, func(forZtunnel []*x509.RevocationList) bool {
+		return len(forZtunnel) == 1 && len(forZtunnel[0].RevokedCertificateEntries) > 0
+	})
+	awaitFindings(t, m.chancery, "status names the setting", func(all []statusFinding) bool {
+		return slices.ContainsFunc(all, func(f statusFinding) bool {
+			return f.ID == "revocation.unenforced" && strings.Contains(f.Problem, "sidecarCRLs is not set")
+		})
+	})
+	m.check(errors.Join(m.outsideCaller()(), running()))
+	m.awaitCRLs(meshApps, none)
+}
+
+// awaitCRLs waits until a namespace has the ConfigMap istio-ca-crl, and its CRLs pass a test.
+func (m *istioMesh) awaitCRLs(namespace string, pass func([]*x509.RevocationList) bool) {
+	m.t.Helper()
+	Eventually(m.t, waitTimeout, "the CRLs of "+namespace+" are as expected", func() error {
+		files, err := m.configMapFiles(namespace, "istio-ca-crl")(m.t.Context())
+		var crls []*x509.RevocationList
+		for b, rest := pem.Decode(files["ca-crl.pem"]); b != nil; b, rest = pem.Decode(rest) {
+			crls = append(crls, pkitest.Must(x509.ParseRevocationList(b.Bytes)))
+		}
+		if err == nil && !pass(crls) {
+			err = fmt.Errorf("it has %d CRLs", len(crls))
+		}
+		return err
+	})
+}
+
+// outsideCaller starts a host under a CA of its own, and a sidecar that originates TLS to it, as for a DestinationRule
+// with the mode SIMPLE and caCertificates. The function makes a request on a new connection.
+func (m *istioMesh) outsideCaller() func() error {
+	t := m.t
+	public, err := newTestCA("public")
+	m.check(err)
+	files, err := public.issue(t.TempDir(), "pay", pkix.Name{}, "pay.example")
+	m.check(err)
+	host := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	host.TLS = &tls.Config{Certificates: []tls.Certificate{pkitest.Must(tls.LoadX509KeyPair(files.Cert, files.Key))}}
+	host.StartTLS()
+	t.Cleanup(host.Close)
+	p := m.sidecarWith("shop", &EnvoyConfig{
+		Upstream: host.Listener.Addr().String(), RootName: "file-root:" + files.Root, MaxRequests: 1,
+	}, nil)
+	return func() error {
+		resp, err := http.Get("http://" + p.Envoy.Listen)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		if body, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("%s: %s", resp.Status, body)
+		}
+		return nil
+	}
 }
 
 // TestIstiodSidecarsUnderAParent runs real pilot-agents in the cluster of a downstream server, which does not have the
@@ -81,17 +156,6 @@ func TestIstiodSidecarsUnderAParent(t *testing.T) {
 			m.flows(client)
 			t.Log(load.Stop())
 			noneLost(t, load, "from the parent's workload")
-			if layout == "sibling" {
-				t.Log("the parent no longer waits for this CA")
-				m.check(parent.Stop(t, time.Minute))
-				parent.writeConfig(t)
-				parent.Start(t)
-				awaitFindings(t, m.chancery, "status says why sidecars get no CRLs", func(all []statusFinding) bool {
-					return slices.ContainsFunc(all, func(f statusFinding) bool {
-						return f.ID == "revocation.unenforced" && strings.Contains(f.Problem, "has not declared this CA")
-					})
-				})
-			}
 			m.remove(client, server)
 		})
 	}
@@ -115,7 +179,7 @@ func (m *istioMesh) installUnderParent(follows bool) *Server {
 	link := map[string]any{"server": parent.Listen, "cluster": cluster.Name, "tokenFile": token}
 	m.parent = map[string]any{"chancery": link}
 	m.initArgs = []string{"--root", parent.Roots}
-	set := []string{"istio.enabled=true"}
+	set := []string{"istio.enabled=true", "istio.sidecarCRLs=true"}
 	if follows {
 		link["bundleKey"] = strings.TrimSpace(MustRun(t, "machine", "ca-pin", "-c", parent.Config))
 	} else {

@@ -23,8 +23,8 @@ import (
 
 const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but a replica or a connected agent has " +
 	"not confirmed it,\n" +
-	"a log was not searched, or a certificate is not on the published CRLs. The output names each replica that\n" +
-	"could not be asked."
+	"a log was not searched, a certificate is not on the published CRLs, or the proxies' CRL is held back until\n" +
+	"`siblings` is set. The output names each replica that could not be asked."
 
 // Command returns `chancery revoke`.
 func Command() *cobra.Command {
@@ -43,8 +43,11 @@ func Command() *cobra.Command {
 			"renewal.\n" +
 			"A revoked SPIFFE ID gets no certificates until `chancery restore`; in the other cases a workload " +
 			"with a valid\n" +
-			"token gets a new one. Established connections continue until their next handshake, except that sidecar\n" +
-			"proxies close those of a revoked SPIFFE ID, and ztunnel those of any certificate on its CRLs.\n" +
+			"token gets a new one.\n" +
+			"\n" +
+			"Chancery's proxies close a revoked certificate's connections at both ends within 30 s. They close none for a\n" +
+			"serial with the reason superseded, or for --issued-before alone. With --reason keyCompromise, --issued-before\n" +
+			"also closes honest connections, over at most two minutes. --dry-run says which applies.\n" +
 			"docs/operate/revocation.md describes enforcement.\n" +
 			"\n" +
 			incompleteHelp,

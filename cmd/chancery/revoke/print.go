@@ -11,6 +11,8 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/bundle/distribute"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
@@ -130,7 +132,7 @@ func printRevoked(
 		fmt.Fprintf(out, "WARNING: %s.\n", process.Printable(w))
 	}
 	printDelivery(out, d)
-	fmt.Fprintln(out, limits(v.Predicate))
+	fmt.Fprintln(out, limits(q))
 	return incomplete(d)
 }
 
@@ -143,16 +145,32 @@ func blocked(id predicateJSON, r *chanceryv1.RevokeResponse) string {
 		"This server refuses %s until `chancery restore %[1]s`, but another replica may still issue to it.", id)
 }
 
-// limits says what a revocation does not affect.
-func limits(p predicateJSON) string {
-	if p.SPIFFEID != "" {
-		return "Established connections continue until their next handshake, except that Chancery's sidecar proxies\n" +
-			"close them within 30 s, and ztunnel when it loads the CRL. Consumers that check neither CRLs nor\n" +
-			"policies accept the certificates until they expire, and so do federated peers."
+// limits says what a revocation does to open connections, and whom it does not affect.
+func limits(q *chanceryv1.RevokeRequest) string {
+	p := predicateOf(q.GetPredicate())
+	r := document.Revocation{
+		Predicate: document.Predicate{Serial: p.Serial, SPIFFEID: p.SPIFFEID, Node: p.Node},
+		Reason:    distribute.ReasonCode(q.GetReason()),
 	}
-	return "Established connections continue until their next handshake. Only ztunnel closes them, when it loads\n" +
-		"the CRL. Consumers that do not check CRLs, such as Envoy's SPIFFE validator (SDS name ALL), accept the\n" +
-		"certificates until they expire, and so do federated peers."
+	var connections string
+	switch byTime := p.Serial == "" && p.SPIFFEID == "" && p.Node == ""; {
+	case !r.Closes() && byTime:
+		connections = "Chancery's proxies close no open connection. To close them, use --reason keyCompromise.\n"
+	case !r.Closes():
+		connections = "Chancery's proxies close no open connection, because the reason is superseded.\n"
+	case byTime:
+		connections = "Chancery's proxies close the open connections of these certificates, including those of honest\n" +
+			"workloads. They drain HTTP, and spread the closing over at most two minutes.\n"
+	default:
+		connections = "Chancery's proxies close the open connections of these certificates at both ends within 30 s.\n"
+	}
+	connections += "ztunnel closes connections when it loads the CRL, and other consumers keep them open.\n"
+	if p.SPIFFEID != "" {
+		return connections + "Consumers that check neither CRLs nor policies accept the certificates until they " +
+			"expire, and so do\nfederated peers."
+	}
+	return connections + "Consumers that do not check CRLs, such as Envoy's SPIFFE validator (SDS name ALL), accept " +
+		"the\ncertificates until they expire, and so do federated peers."
 }
 
 func matchesNothing(r *chanceryv1.RevokeResponse) bool {

@@ -72,7 +72,7 @@ func TestD23AnswersNameWhoDoesNotEnforce(t *testing.T) {
 	for _, want := range []string{
 		"DRY RUN: nothing was changed. Revoking node east/n1, issued before 1970-01-01T00:00:00Z would affect 1001 certificates.",
 		"  abcd  " + web + "  node east/n1  until 1970-01-01T00:01:00Z\n", "  and 1000 more\n", "Agents: 3 connected to this server, 2 of them have the latest CRLs.",
-		"Not enforced by:\n  - agent a at b: ALL\uFFFD[2J ignores CRLs\n", "Established connections continue until their next handshake.",
+		"Not enforced by:\n  - agent a at b: ALL\uFFFD[2J ignores CRLs\n", "close the open connections",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is not in\n%s", want, out.String())
@@ -113,5 +113,30 @@ func TestListNamesUnconfirmedReplicasAndNothingElse(t *testing.T) {
 	err := showList(&out, "text", &chanceryv1.ListRevocationsResponse{Unconfirmed: []string{"b"}})
 	if err == nil || !strings.Contains(err.Error(), "replica b has not confirmed") || strings.Count(out.String(), "\n") != 2 {
 		t.Errorf("%v after\n%s", err, out.String())
+	}
+}
+
+func TestADryRunSaysWhichConnectionsClose(t *testing.T) {
+	const promptly, gradually, never = "at both ends within 30 s", "over at most two minutes", "close no open connection"
+	before := timestamppb.New(time.Unix(60, 0))
+	for _, c := range []struct {
+		predicate    *chanceryv1.Predicate
+		reason, want string
+	}{
+		{&chanceryv1.Predicate{SpiffeId: web}, "superseded", promptly},
+		{&chanceryv1.Predicate{Serial: "ab"}, "", promptly},
+		{&chanceryv1.Predicate{Serial: "ab"}, "superseded", never},
+		{&chanceryv1.Predicate{Node: "n1", IssuedBefore: before}, "", promptly},
+		{&chanceryv1.Predicate{IssuedBefore: before}, "", never},
+		{&chanceryv1.Predicate{IssuedBefore: before}, "keyCompromise", gradually},
+	} {
+		var out bytes.Buffer
+		q := &chanceryv1.RevokeRequest{Predicate: c.predicate, Reason: c.reason, DryRun: true}
+		err := showRevoked(&out, "text", q, new(chanceryv1.RevokeResponse))
+		for _, text := range []string{promptly, gradually, never} {
+			if err != nil || strings.Contains(out.String(), text) != (text == c.want) {
+				t.Errorf("%v, reason %q: want only %q in\n%s%v", c.predicate, c.reason, c.want, &out, err)
+			}
+		}
 	}
 }

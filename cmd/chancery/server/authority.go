@@ -28,6 +28,7 @@ func AuthorityCommand() *cobra.Command {
 		Long: "Creates the server's authority document with a new root and issuer, or with the plugged-in issuer in " +
 			"the config,\n" +
 			"and writes the roots to roots.pem in the state directory. Existing state is never changed.\n" +
+			"It refuses a plugged-in CA whose ca-crl.pem has revocations that proxies would not enforce.\n" +
 			"With --root, the root key stays external: only its certificate is stored, and the issuer comes from " +
 			"the\n" +
 			"configured parent CA, or from `authority csr` and `authority import`.",

@@ -199,10 +199,10 @@ istio:
   # Revisions and tags, and other names by which proxies reach istiod.
   revisions: []
   dnsNames: []
-  # Publish CRLs for sidecars even if some CA of the mesh may be missing from them. Read docs/move-in/istio.md
-  # first: a sidecar rejects peers of a CA without a CRL.
+  # Give sidecars CRLs, so that they reject revoked certificates. Read docs/move-in/istio.md first: the TLS that
+  # sidecars originate to outside hosts then fails.
   sidecarCRLs: false
-  # Give sidecars no CRLs, even under Chancery's own root. Set this if they trust other roots too.
+  # Give sidecars no CRLs, even if server.cacertsSecret has a ca-crl.pem.
   noSidecarCRLs: false
 
 # Metrics Services, ServiceMonitors, alerts and a Grafana dashboard (docs/reference/alerts.md). The ServiceMonitors and
@@ -269,7 +269,8 @@ server:
     annotations: {}
   # A Secret in the release's namespace with an existing CA, in the layout of Istio's `cacerts` or of cert-manager. It
   # is mounted at /etc/chancery/cacerts. The first install adopts its root, and a new root in it starts a rotation.
-  # Remove the value only after a rotation to another source.
+  # Remove the value only after a rotation to another source. Also set server.config.siblings, to [] if no other CA
+  # issues under that root (docs/operate/revocation.md#several-cas-under-one-root).
   cacertsSecret: ""
   # To change cacertsSecret to another Secret, name the old one here until its issuer is replaced.
   previousCacertsSecret: ""

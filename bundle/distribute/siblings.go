@@ -64,8 +64,8 @@ func (d Distributor) reselect() bool {
 	return before == nil || !s.Equal(&before.Lists) || !s.Files.Equal(&before.Files)
 }
 
-const undeclared = "the root's key is external and no siblings are declared. While a certificate is revoked, " +
-	"Envoy has only the CRLs of this CA and of its downstream clusters, and rejects all workloads of any other CA " +
+const undeclared = "the root's key is external and no siblings are declared. Envoy already has the CRLs of " +
+	"this CA and of its downstream clusters, and rejects all workloads of any other CA " +
 	"under the same roots. If there is one, such as istiod, declare it under siblings in the server's config"
 
 // selection never returns nil.

@@ -7,6 +7,20 @@
 // Each sibling runs its own rotations, and serves a Report with its CRLs. From the reports, this package tells when a
 // new root or issuer may sign, and when an old root may be removed.
 //
+// # Held revocations
+//
+// Under an external root, nothing shows which other CAs exist. A selection is Undeclared until the config has siblings,
+// even an empty list, and also while the adopted file names a CA without a usable CRL. A revocation that is stored
+// while such a CA's proxies have no CRLs is marked as held (package document). Its entries go to files and to siblings,
+// but turn on no proxy's CRLs. Each replica decides that from its config and from the stored state.
+//
+// Any entry without the mark turns them on, and they then list the held entries too. So CRLs that proxies already have
+// are never withdrawn: not after an upgrade from a release without the mark, and not when a rotation brings an external
+// root. Such a release ignores the mark, so a rollback enforces the held revocations.
+//
+// A parent that holds back also withholds the CRLs from the clusters that follow it. A cluster never holds back its own
+// revocation, which therefore turns on the CRLs of the whole fleet.
+//
 // # Reports
 //
 // Every server polls each sibling once a second. It accepts any server certificate under the root, and verifies each

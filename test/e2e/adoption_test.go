@@ -66,12 +66,14 @@ func (w *crlWorld) awaitAdmitted(t *testing.T, when string, e *Envoy, want strin
 	})
 }
 
-func newAdoptedCA(t *testing.T, files map[string]string) (_ *siblingCA, initOutput string) {
+func newAdoptedCA(t *testing.T, files map[string]string, edits ...func(*serverYAML)) (_ *siblingCA, initOutput string) {
 	c := &siblingCA{cacerts: t.TempDir()}
 	mountSecret(t, c.cacerts, files)
-	c.Server = writeServer(t, serverYAML{
-		Issuer: map[string]string{"cacerts": c.cacerts}, IssuanceLog: "log", Clusters: staticClusters(t),
-	})
+	config := serverYAML{Issuer: map[string]string{"cacerts": c.cacerts}, IssuanceLog: "log", Clusters: staticClusters(t)}
+	for _, edit := range edits {
+		edit(&config)
+	}
+	c.Server = writeServer(t, config)
 	return c, MustRun(t, "authority", "init", "-c", c.Config)
 }
 
@@ -102,12 +104,12 @@ func TestAdoptedCRLs(t *testing.T) {
 		"ca-cert.pem": certsPEM(east), "ca-key.pem": keyPEM(east.key), "root-cert.pem": certsPEM(root),
 	}
 	common := root.crlPEM(1, time.Hour, cas["west"].cert) + east.crlPEM(1, time.Hour)
-	files["ca-crl.pem"] = common
-	c, _ := newAdoptedCA(t, files)
+	c, _ := newAdoptedCA(t, files) // `authority init` would refuse the file
 	supply := func(crls string) {
 		files["ca-crl.pem"] = crls
 		mountSecret(t, c.cacerts, files)
 	}
+	supply(common)
 	c.Start(t)
 	c.WaitReady(t)
 	agent := c.agent(t, "api")
@@ -132,6 +134,7 @@ func TestAdoptedCRLs(t *testing.T) {
 	}
 	const everyone = "east north stolen west"
 	expect("while north is unknown", "siblings: []", "east", everyone)
+	c.says(t, `"critical"`, "status", "-o", "json")
 
 	ofNorth := north.crlPEM(1, time.Hour, stolen)
 	supply(common + ofNorth)
@@ -151,7 +154,7 @@ func TestAdoptedCRLs(t *testing.T) {
 	c.says(t, "was revoked at", "doctor", "--offline")
 	c.Start(t)
 	c.WaitReady(t)
-	if _, out := newAdoptedCA(t, files); !strings.Contains(out, "was revoked at") {
+	if _, out := newAdoptedCA(t, files, func(c *serverYAML) { c.Siblings = []any{} }); !strings.Contains(out, "was revoked at") {
 		t.Errorf("init does not warn:\n%s", out)
 	}
 }

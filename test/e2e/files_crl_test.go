@@ -137,7 +137,8 @@ func libpqVerdict(t *testing.T, postgres, dir string, server tls.Certificate) st
 	return fmt.Sprint(string(out), <-served)
 }
 
-// Under an external root proxies get CRLs only while a certificate is revoked, and none beside a CA that has none.
+// Under an external root proxies get CRLs only while a certificate is revoked and `siblings` is set, and none beside a CA
+// that has none.
 func TestFilesGetCRLsThatProxiesDoNot(t *testing.T) {
 	t.Parallel()
 	root := authority(t, "root", p256(t), nil)
@@ -165,6 +166,8 @@ func TestFilesGetCRLsThatProxiesDoNot(t *testing.T) {
 	}
 	expect("nothing is revoked", 0, 0)
 	server.says(t, "Revoked", "revoke", "0123456789abcdef0123456789abcdef")
+	expect("the proxies' CRL is held back", 1, 0)
+	server.declare(t, "")
 	expect("a serial is revoked", 1, 1)
 	server.declare(t, "{name: istiod, noCRL: true}")
 	server.says(t, "Revoked", "revoke", "1123456789abcdef0123456789abcdef")

@@ -132,6 +132,9 @@ func (m *istioMesh) cutOver(secret string, set ...string) (server, client *meshP
 
 	t.Log("install Chancery with istiod's CA")
 	m.putSecret("chancery", "cacerts", m.files(m.secretFiles(istioSystem, secret)))
+	if len(set) == 0 {
+		set = []string{"server.config.siblings=[]"}
+	}
 	m.installChancery(append(set, "istio.enabled=true", "server.cacertsSecret=cacerts")...)
 	Eventually(t, waitTimeout, "istiod-tls exists", func() error {
 		_, err := m.secretFiles(istioSystem, "istiod-tls")(t.Context())

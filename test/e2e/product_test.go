@@ -54,6 +54,7 @@ type serverYAML struct {
 	Parent      map[string]any    `json:"parent,omitempty"`
 	Previous    map[string]any    `json:"previous,omitempty"`
 	Issuers     []map[string]any  `json:"issuers,omitempty"`
+	Siblings    any               `json:"siblings,omitempty"` // a list, which may be empty
 	Clusters    []clusterYAML     `json:"clusters"`
 	Signing     map[string]any    `json:"signing,omitempty"`
 	Publishing  map[string]any    `json:"publishing,omitempty"`

@@ -104,7 +104,7 @@ func newServerFleet(t *testing.T, k *Kube, store *sharedStore) *serverFleet {
 			state = maps.Clone(state)
 			state["sealingKey"] = filepath.Join(sealing, "key")
 			state["replica"] = fmt.Sprintf("chancery-%d", i)
-			return serverYAML{State: state, IssuanceLog: "log", Clusters: []clusterYAML{cluster}}
+			return serverYAML{State: state, IssuanceLog: "log", Clusters: []clusterYAML{cluster}, Siblings: []any{}}
 		}
 		if i == 0 {
 			s := NewServer(t, config(store.init), "--root", root)

@@ -202,6 +202,7 @@ func (m *revokeMesh) offlineServer() *Server {
 	writeFile(m.t, passphrase, "correct horse battery staple\n", 0o600)
 	return NewServer(m.t, serverYAML{
 		Clusters: []clusterYAML{m.k.Cluster(m.k.ServerKubeconfig(m.t))}, IssuanceLog: "log", Keys: map[string]string{"dir": "keys", "passphraseFile": passphrase},
+		Siblings: []any{},
 	}, "--root", root)
 }
 

@@ -26,7 +26,10 @@ func TestRingCompanyRoot(t *testing.T) {
 	r.enforcesCRLs()
 
 	old := r.east.steal()
-	r.reconfigure(func(c *serverYAML) { c.Parent = source })
+	r.reconfigure(func(c *serverYAML) {
+		c.Parent = source
+		c.Siblings = []any{}
+	})
 	r.allMoved(r.begin("--root", "--new-root", fingerprintOf(company)), old)
 	r.allAreBelowIntermediate(company)
 	r.allHealthy()

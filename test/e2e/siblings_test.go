@@ -50,6 +50,7 @@ func (c *siblingCA) plug(t *testing.T, name string) *testCA {
 func (c *siblingCA) declare(t *testing.T, siblings string) {
 	t.Helper()
 	c.Kill()
+	c.yaml.Siblings = nil
 	c.writeConfig(t)
 	config, err := os.ReadFile(c.Config)
 	if err != nil {
@@ -123,7 +124,7 @@ func TestSiblingCAs(t *testing.T) {
 	await(good, true)
 	await(bad, true)
 	load := StartLoad(t, LoadConfig{Addr: good.Listen, Rate: 20})
-	east.says(t, "no siblings are declared", "revoke", id+"bad", "--dry-run")
+	east.says(t, "CRL is held back", "revoke", id+"bad", "--dry-run")
 
 	east.declare(t, fmt.Sprintf("{name: west, server: %q}", west.Listen))
 	fromEast := fmt.Sprintf("{name: east, server: %q}", east.Listen)

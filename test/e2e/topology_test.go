@@ -112,7 +112,7 @@ func adopt(t *testing.T, chain []*pkitest.CA, roots ...*pkitest.CA) *adopted {
 	m.plug(chain, roots...)
 	m.server = NewServer(t, serverYAML{Issuer: map[string]string{"cacerts": m.dir}, Clusters: []clusterYAML{
 		{Name: parts.ClusterName, Issuer: parts.TokenIssuer, Audiences: []string{parts.TokenAudience}, JWKSFile: jwks},
-	}})
+	}, Siblings: []any{}})
 	m.server.Start(t)
 	m.server.WaitReady(t)
 	for i := range 2 {

@@ -12,9 +12,15 @@ import (
 	"github.com/chancery-project/chancery/sync/hub"
 )
 
-// ReasonCutOff tells a client that prefers a synced replica to try another. It may then come back without the
-// preference.
+// ReasonCutOff tells a client that prefers a synced replica to try another, because this one has lost the API server or
+// is behind (see package handover). The client may then come back without the preference.
 const ReasonCutOff = "REPLICA_CUT_OFF"
+
+// The causes of ReasonCutOff.
+const (
+	lostAPIServer = "this replica is cut off from the API server"
+	isBehind      = "this replica cannot publish what another has"
+)
 
 // cutOffStreamAge bounds a Sync stream on a cut-off replica, so that its agent looks for a synced one again.
 const cutOffStreamAge = 5 * time.Minute
@@ -27,8 +33,8 @@ type OutageCluster interface {
 	UntilCutOff() context.Context
 }
 
-// redirect returns an error if the caller prefers a synced replica and this one is cut off from the caller's cluster.
-// That is routing rather than a refusal, so it is neither logged nor counted.
+// redirect returns an error if the caller prefers a synced replica and this one is behind, or cut off from the caller's
+// cluster. That is routing rather than a refusal, so it is neither logged nor counted.
 func (s *Service) redirect(ctx context.Context) error {
 	if len(metadata.ValueFromIncomingContext(ctx, syncwire.PreferSyncedHeader)) == 0 {
 		return nil
@@ -38,12 +44,15 @@ func (s *Service) redirect(ctx context.Context) error {
 		name = v[0]
 	}
 	_, config, _ := s.cluster(name) // authentication reports an unknown cluster
-	if cluster, ok := config.Cluster.(OutageCluster); !ok || !cluster.CutOff() {
+	cause := isBehind
+	if cluster, ok := config.Cluster.(OutageCluster); ok && cluster.CutOff() {
+		cause = lostAPIServer
+	} else if !s.agents.Standing().Behind() {
 		return nil
 	}
 	s.takeRedirectedMark(ctx)
 	d := &Denial{Code: codes.Unavailable, Reason: ReasonCutOff}
-	return d.status("this replica is cut off from the API server")
+	return d.status(cause)
 }
 
 // streamAge returns the maximum age of a caller's new Sync stream.
@@ -54,19 +63,23 @@ func (s *Service) streamAge(c caller) time.Duration {
 	return s.maxAge
 }
 
-// onCutOff calls f when this replica is next cut off from the caller's cluster, unless stop was called.
-func (s *Service) onCutOff(c caller, f func(error)) (stop func() bool) {
+// onCutOff calls f when this replica next hands its agents over or is cut off from the caller's cluster, unless stop was
+// called.
+func (s *Service) onCutOff(c caller, f func(error)) (stop func()) {
+	move := func(when context.Context, cause string) func() bool {
+		return context.AfterFunc(when, func() { f(hub.Move(cause + "; reconnect")) })
+	}
+	stopBehind := move(s.agents.Standing().UntilHandOver(), isBehind)
 	cluster, ok := s.clusters[c.Cluster].Cluster.(OutageCluster)
 	if !ok {
-		return func() bool { return false }
+		return func() { stopBehind() }
 	}
-	return context.AfterFunc(cluster.UntilCutOff(), func() {
-		f(hub.Move("this replica is cut off from the API server; reconnect"))
-	})
+	stopLost := move(cluster.UntilCutOff(), lostAPIServer)
+	return func() { stopBehind(); stopLost() }
 }
 
-// untilCutOff returns the stream with a context that is canceled when this replica is next cut off, so that the agent
-// moves to a synced one if there is any. The cause is the error to return.
+// untilCutOff returns the stream with a context that is canceled as in onCutOff, so that the agent moves to a synced
+// replica if there is any. The cause is the error to return.
 func (s *Service) untilCutOff(c caller, g grpc.ServerStream) (_ grpc.ServerStream, release func()) {
 	ctx, cancel := context.WithCancelCause(g.Context())
 	stop := s.onCutOff(c, cancel)

@@ -43,6 +43,7 @@ import (
 	"github.com/chancery-project/chancery/server/sources"
 	"github.com/chancery-project/chancery/spire/follow"
 	"github.com/chancery-project/chancery/spire/podids"
+	"github.com/chancery-project/chancery/sync/handover"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -80,6 +81,7 @@ type Server struct {
 	follower      *fleet.Follower // of this server's parent
 	peers         *peers.Exchange
 	relay         *remote.Relay
+	handover      *handover.Watcher
 	issuer        *csr.Service
 	adminAPI      adminapi.Service // one for all listeners, so that they share its limits
 	grpc          *csr.Server
@@ -188,6 +190,7 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	s.peers = s.openPeers()
 	s.bundleKeys = s.openBundleKeys(d)
 	s.replicas = s.openReplicas()
+	s.handover = s.openHandover(d)
 	s.registrations = s.openRegistrations(s.names, d)
 	s.agentHealth = s.openAgentHealth(d, byName)
 	s.inspection = s.openInspection(d, byName, s.ready)
@@ -238,7 +241,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 func (s *Server) assembleAdmin() *grpc.ServiceDesc {
 	s.relay = &remote.Relay{
 		Authority: s.authority, StatusRecords: s.statusRecords, Own: s.own, Endorse: s.distributor.Endorse,
-		Revocations: s.distributor.Revoked, Fleet: s.agentHealth,
+		Revocations: s.distributor.Revoked, Fleet: s.agentHealth, Sealer: s.sealer, Told: s.handover.Told,
 	}
 	s.report = s.newReport()
 	s.adminAPI = s.service()
@@ -296,7 +299,7 @@ func (s *Server) ready() error {
 	if s.issuance != nil && s.issuance.Err() != nil {
 		return s.issuance.Err()
 	}
-	return cmp.Or(s.log.Err(), s.logs.Err(), s.distributor.Ready())
+	return cmp.Or(s.log.Err(), s.logs.Err(), s.distributor.Ready(), s.handover.Err())
 }
 
 // readyToServe is like ready, but also fails while the server is draining.

@@ -74,8 +74,8 @@ func (c *Client) withCluster(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "clusterid", c.config.Cluster)
 }
 
-// askAll is ask with credentials that were already read. Replicas that are cut off from the API server go to the end of
-// the queue, and serve the call if no other does.
+// askAll is ask with credentials that were already read. Replicas that are behind, or cut off from the API server, go
+// to the end of the queue, and serve the call if no other does.
 func (c *Client) askAll(
 	ctx context.Context, own *trust.Identity, do func(context.Context, *grpc.ClientConn, attempt) error,
 ) error {

@@ -26,8 +26,8 @@ const (
 // balancerDraws is how often a call asks a single address for a synced replica, since it may be a load balancer.
 const balancerDraws = 3
 
-// prefersSynced reports whether calls should pass over replicas that are cut off from the API server. After a call has
-// found no other, the next ones do not look for a while.
+// prefersSynced reports whether calls should pass over replicas that are behind or cut off from the API server. After a
+// call has found no other, the next ones do not look for a while.
 func (c *Client) prefersSynced() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

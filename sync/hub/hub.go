@@ -83,6 +83,7 @@ type Hub struct {
 	istioCRLs atomic.Pointer[func(cluster string) (ztunnel, sidecars bool)]
 
 	unsupported unsupportedAgents
+	standing    Standing
 
 	mu          sync.Mutex // guards all below
 	current     *update    // nil before the first Publish

@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/roles"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/internal/network"
@@ -40,8 +41,8 @@ import (
 // with the caller's name, role and scopes.
 //
 // Both sides require a server's certificate that the current bundle key has endorsed. The called replica runs the RPC
-// itself or refuses it, so a call makes one hop. Each call has its own connection. The only call that is no admin's is
-// the one for the metric of workloads.
+// itself or refuses it, so a call makes one hop. Each call has its own connection. The only calls that are no admin's
+// are the one for the metric of workloads, and that of published.go.
 
 // callerHeader has the access.Caller, as JSON.
 const callerHeader = "chancery-caller-bin"
@@ -55,6 +56,8 @@ type Relay struct {
 	Endorse       endorsement.Func
 	Revocations   func() *revocation.Set
 	Fleet         adminv1.FleetServer // answers the other replicas' SurveyWorkloads
+	Sealer        *keys.Sealer
+	Told          func(version uint64) (lacks bool) // answers the other replicas' Tell
 }
 
 func relayHeader(ctx context.Context, name string) string {
@@ -83,7 +86,7 @@ func (r *Relay) Call(request *adminv1.Relayed, out grpc.ServerStreamingServer[ad
 	ctx := out.Context()
 	replica := relayHeader(ctx, roles.RelayReplica)
 	own := r.Own()
-	conn, err := r.dial(replica, own)
+	conn, err := r.dial(replica, own, r.verify)
 	if err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
@@ -123,7 +126,7 @@ const ownSurvey = "workloads"
 // SurveyWorkloads asks another replica for this one's metrics.
 func (r *Relay) SurveyWorkloads(ctx context.Context, replica string) (*adminv1.WorkloadSurvey, error) {
 	own := r.Own()
-	conn, err := r.dial(replica, own)
+	conn, err := r.dial(replica, own, r.verify)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +141,9 @@ func (r *Relay) SurveyWorkloads(ctx context.Context, replica string) (*adminv1.W
 }
 
 // dial returns a connection that uses the first of a replica's addresses at which a replica answers.
-func (r *Relay) dial(replica string, own *trust.Identity) (*adminclient.Conn, error) {
+func (r *Relay) dial(
+	replica string, own *trust.Identity, verify func(endorsement.Peer) error,
+) (*adminclient.Conn, error) {
 	published := map[string][]string{}
 	for _, n := range r.StatusRecords.All() {
 		published[n.Replica] = n.Addresses()
@@ -158,7 +163,7 @@ func (r *Relay) dial(replica string, own *trust.Identity) (*adminclient.Conn, er
 	addresses := manual.NewBuilderWithScheme("replica")
 	addresses.InitialState(state)
 	return adminclient.NewConn(replica, "replica:///replica", grpc.WithResolvers(addresses),
-		servercert.Credentials(own, r.verify), grpc.WithContextDialer(explainingDialer()))
+		servercert.Credentials(own, verify), grpc.WithContextDialer(explainingDialer()))
 }
 
 // explainingDialer returns a dialer whose errors include the earlier ones, because gRPC reports only the last.
@@ -182,6 +187,9 @@ func explainingDialer() func(context.Context, string) (net.Conn, error) {
 func (r *Relay) Desc(handlers *access.Relayed) *grpc.ServiceDesc {
 	serve := func(_ any, stream grpc.ServerStream) error {
 		ctx := stream.Context()
+		if statement := relayHeader(ctx, publishedHeader); statement != "" {
+			return r.serveTold([]byte(statement), stream)
+		}
 		other, err := servercert.OfCaller(ctx)
 		if err == nil {
 			err = r.verify(other)

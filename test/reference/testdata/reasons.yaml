@@ -141,7 +141,8 @@ sections:
       The server has no usable issuer, cannot write its audit log, or cannot reach a service that the request needs.
     remedy: Run `chancery status`.
   - code: REPLICA_CUT_OFF
-    cause: This server has lost its connection to the API server, and tells the agent to try another server first.
+    cause: >-
+      This server has lost the API server, or cannot publish what another has. The agent tries another server first.
     remedy: Nothing, if other servers work. Otherwise see [what survives an outage](../operate/outages.md).
   - code: AGENT_UNSUPPORTED
     cause: The agent is from before 0.8.0, so it gets no new roots, CRLs or policies.

@@ -1,6 +1,7 @@
 package world
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -15,6 +16,7 @@ type Agent struct {
 	CA        *CA
 	Account   string // a pod's service account, as NAMESPACE/NAME; empty for a machine
 	Domain    string // in a pod's config
+	Server    string // likewise; empty for the CA's DNS name
 	Workloads []*Workload
 }
 
@@ -64,7 +66,7 @@ func (a *Agent) modeConfig() string {
 	a.CopyRoots()
 	a.Domain = a.CA.Domain
 	return fmt.Sprintf("server: %q, serverRoots: roots.pem, cluster: %s, tokenFile: %q, identity: 'spiffe://%s%s'",
-		a.CA.Server(), Cluster, a.world.tokenFile(a.Account, a.Name), a.Domain, a.Workloads[0].Path)
+		cmp.Or(a.Server, a.CA.Server()), Cluster, a.world.tokenFile(a.Account, a.Name), a.Domain, a.Workloads[0].Path)
 }
 
 // CopyRoots gives a pod the current roots.pem of its CA, as the kubelet does with the ConfigMap.

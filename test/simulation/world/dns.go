@@ -16,7 +16,7 @@ func (w *World) resolver() *net.Resolver {
 			return nil, err
 		}
 		if w.DNS.Get() == Slow {
-			time.Sleep(6 * time.Second) // as if the first of two name servers were down
+			time.Sleep(6*time.Second - slowCall) // as if the first of two name servers were down
 		}
 		ours, theirs := net.Pipe()
 		go w.answerQuery(ours)

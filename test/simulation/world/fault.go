@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/clock"
 )
 
 // Fault is how a dependency fails.
@@ -15,9 +17,12 @@ const (
 	Working    Fault = iota
 	Refusing         // calls fail at once
 	Hanging          // calls get no answer
-	Slow             // only for DNS: answers take longer than a call waits
+	Slow             // calls take slowCall; DNS answers take longer than a call waits
 	Unanswered       // only for a store: a change of the document takes effect, but returns an error
 )
+
+// slowCall is how long a Slow dependency delays a call.
+const slowCall = 2 * time.Second
 
 // Faults has the name of each Fault.
 var Faults = []string{"working", "refusing", "hanging", "slow", "unanswered"}
@@ -55,6 +60,8 @@ func (p path) pass(ctx context.Context, timeout time.Duration) error {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		<-ctx.Done()
+		return ctx.Err()
+	case p.has(Slow) && !clock.Sleep(ctx, slowCall):
 		return ctx.Err()
 	}
 	return nil

@@ -1,0 +1,90 @@
+package handover
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/sync/hub"
+)
+
+// tick is how often a replica compares itself with the others, and tells them.
+const tick = time.Second
+
+// Replica is this replica's copy of the authority document.
+type Replica interface {
+	Document() *document.Document
+	Wake()
+}
+
+// Records are the replicas' status records; see statusrecord.Store.
+type Records interface {
+	Mine() statusrecord.Record
+	Others() []statusrecord.Record
+	Fresh() (read time.Time, why error)
+	Wake()
+}
+
+// Config configures a Watcher.
+type Config struct {
+	Replica  Replica
+	Records  Records
+	Standing *hub.Standing
+	// Current returns the version of the document that this replica has published in full, or 0 while it has not. It may
+	// block.
+	Current func() uint64
+	// Retry tries to publish now. It may block.
+	Retry func(context.Context)
+	// Ready returns an error if this replica should get no traffic.
+	Ready func() error
+	// Tell calls Watcher.Told at another replica. An error means that the replica may not have heard.
+	Tell   func(ctx context.Context, replica string, version uint64) (lacks bool, _ error)
+	Logger *slog.Logger
+}
+
+// Watcher compares this replica with the others. Its methods are safe for concurrent use.
+type Watcher struct {
+	config    Config
+	published atomic.Uint64 // the last result of Config.Current other than 0
+
+	mu    sync.Mutex // guards the rest
+	lag   lag
+	peers map[string]*peer // by name
+}
+
+// New returns a Watcher.
+func New(c Config) *Watcher { return &Watcher{config: c, peers: map[string]*peer{}} }
+
+// Run watches until ctx is canceled.
+func (w *Watcher) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { // apart, because it blocks while publishing hangs
+		for range clock.Ticks(ctx, tick) {
+			w.track(ctx)
+			w.announce(ctx, &wg)
+		}
+	})
+	for range clock.Ticks(ctx, tick) {
+		w.judge()
+	}
+	return nil
+}
+
+// track updates the published version. Before a handover it retries, because the cause may have passed.
+func (w *Watcher) track(ctx context.Context) {
+	w.mu.Lock()
+	imminent := w.lag.version != 0 && w.lag.moved.IsZero()
+	w.mu.Unlock()
+	if imminent {
+		w.config.Retry(ctx)
+	}
+	if w.published.Load() < w.config.Replica.Document().Version {
+		w.published.Store(max(w.config.Current(), w.published.Load()))
+	}
+}

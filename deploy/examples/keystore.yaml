@@ -21,5 +21,5 @@ spec:
     - {name: tls, mountPath: /tls, readOnly: true}
     - {name: app, mountPath: /app, readOnly: true}
   volumes:
-  - {name: tls, csi: {driver: csi.chancery.dev, readOnly: true, volumeAttributes: {files: pkcs12, crl: none}}}
+  - {name: tls, csi: {driver: csi.chancery.dev, readOnly: true, volumeAttributes: {files: pkcs12}}}
   - {name: app, configMap: {name: hello}}

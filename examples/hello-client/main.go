@@ -18,6 +18,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/chancery-project/chancery/examples/crls"
 )
 
 func main() {
@@ -51,13 +53,16 @@ func get(url, expect string) error {
 		ctx = metadata.AppendToOutgoingContext(ctx, "chancery-keys-in-memory", "true")
 		return next(ctx, desc, conn, method, options...)
 	})
-	source, err := workloadapi.NewX509Source(ctx, workloadapi.WithClientOptions(workloadapi.WithDialOptions(inMemory)))
+	var revoked crls.Lists
+	options := workloadapi.WithDialOptions(inMemory, grpc.WithChainStreamInterceptor(revoked.Intercept))
+	source, err := workloadapi.NewX509Source(ctx, workloadapi.WithClientOptions(options))
 	if err != nil {
 		return fmt.Errorf("getting an SVID from the agent: %w", err)
 	}
 	defer source.Close()
 
 	config := tlsconfig.MTLSClientConfig(source, source, tlsconfig.AuthorizeOneOf(serverIDs...))
+	config.VerifyConnection = revoked.Check
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: config}, Timeout: 30 * time.Second}
 	response, err := client.Get(url)
 	if err != nil {

@@ -17,6 +17,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/chancery-project/chancery/examples/crls"
 )
 
 func main() {
@@ -48,7 +50,9 @@ func serve(address, allow string) error {
 		ctx = metadata.AppendToOutgoingContext(ctx, "chancery-keys-in-memory", "true")
 		return next(ctx, desc, conn, method, options...)
 	})
-	source, err := workloadapi.NewX509Source(ctx, workloadapi.WithClientOptions(workloadapi.WithDialOptions(inMemory)))
+	var revoked crls.Lists
+	options := workloadapi.WithDialOptions(inMemory, grpc.WithChainStreamInterceptor(revoked.Intercept))
+	source, err := workloadapi.NewX509Source(ctx, workloadapi.WithClientOptions(options))
 	if err != nil {
 		return fmt.Errorf("getting an SVID from the agent: %w", err)
 	}
@@ -59,11 +63,9 @@ func serve(address, allow string) error {
 		return err
 	}
 	log.Printf("listening on %s", listener.Addr())
-	server := &http.Server{
-		Handler:           http.HandlerFunc(hello),
-		TLSConfig:         tlsconfig.MTLSServerConfig(source, source, tlsconfig.AuthorizeOneOf(clientIDs...)),
-		ReadHeaderTimeout: 10 * time.Second,
-	}
+	config := tlsconfig.MTLSServerConfig(source, source, tlsconfig.AuthorizeOneOf(clientIDs...))
+	config.VerifyConnection = revoked.Check
+	server := &http.Server{Handler: http.HandlerFunc(hello), TLSConfig: config, ReadHeaderTimeout: 10 * time.Second}
 	return server.ServeTLS(listener, "", "")
 }
 

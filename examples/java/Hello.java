@@ -2,13 +2,18 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.BufferedReader;
 import java.io.IOException;
+import java.io.InputStream;
 import java.io.InputStreamReader;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.security.KeyStore;
+import java.security.cert.CRL;
+import java.security.cert.Certificate;
+import java.security.cert.CertificateFactory;
 import java.security.cert.X509Certificate;
 import java.util.Collection;
 import java.util.List;
@@ -34,6 +39,7 @@ public final class Hello {
   private final char[] password;
   private Path loaded;
   private SSLContext context;
+  private volatile Collection<? extends CRL> crls;
 
   private Hello(Path directory, String password) {
     this.directory = directory;
@@ -48,6 +54,9 @@ public final class Hello {
       keys.init(KeyStore.getInstance(files.resolve("keystore.p12").toFile(), password), password);
       TrustManagerFactory roots = TrustManagerFactory.getInstance("PKIX");
       roots.init(KeyStore.getInstance(files.resolve("truststore.p12").toFile(), password));
+      try (InputStream in = Files.newInputStream(files.resolve("crl.pem"))) {
+        crls = CertificateFactory.getInstance("X.509").generateCRLs(in);
+      }
       context = SSLContext.getInstance("TLS");
       context.init(keys.getKeyManagers(), roots.getTrustManagers(), null);
       loaded = files;
@@ -56,9 +65,15 @@ public final class Hello {
   }
 
   /** Verifies the peer, and returns its SPIFFE ID, which is its certificate's only URI. */
-  private static String handshake(SSLSocket tls) throws IOException, GeneralSecurityException {
+  private String handshake(SSLSocket tls) throws IOException, GeneralSecurityException {
     tls.setSoTimeout(TIMEOUT_MILLIS);
     tls.startHandshake();
+    // Unlike Java's own revocation checker, this accepts a peer whose CA has no CRL.
+    for (Certificate certificate : tls.getSession().getPeerCertificates()) {
+      if (crls.stream().anyMatch(crl -> crl.isRevoked(certificate))) {
+        throw new IOException("the peer's certificate is revoked");
+      }
+    }
     X509Certificate leaf = (X509Certificate) tls.getSession().getPeerCertificates()[0];
     Collection<List<?>> names = leaf.getSubjectAlternativeNames();
     List<?>[] uris =

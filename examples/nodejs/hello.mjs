@@ -7,7 +7,8 @@ import { setTimeout } from "node:timers/promises";
 
 const usage = `hello.mjs serve DIR HOST PORT CLIENT_ID...   greets these clients, and answers 403 to others
 hello.mjs call DIR HOST PORT SERVER_ID...    calls such a server every second, until a call fails
-Before a migration, list each peer's ID in both trust domains.`;
+Before a migration, list each peer's ID in both trust domains.
+Set IGNORE_CRLS=1 if a CA in a peer's chain has no CRL in crl.pem, as with SPIRE.`;
 
 /**
  * Returns the path of the newest complete set of files.
@@ -23,10 +24,13 @@ function newest(directory) {
  * @returns {import("node:tls").SecureContextOptions}
  */
 function load(files) {
+  const crls = process.env.IGNORE_CRLS ? "" : fs.readFileSync(`${files}/crl.pem`, "ascii");
   return {
     cert: fs.readFileSync(`${files}/svid.pem`),
     key: fs.readFileSync(`${files}/svid_key.pem`),
     ca: fs.readFileSync(`${files}/bundle.pem`),
+    // Node.js reads only the first CRL of each element.
+    crl: crls.match(/-----BEGIN X509 CRL-----[^-]+-----END X509 CRL-----/g) ?? [],
   };
 }
 

@@ -3,6 +3,7 @@
 hello.py serve DIR HOST PORT CLIENT_ID...   greets these clients, and answers 403 to others
 hello.py call DIR HOST PORT SERVER_ID...    calls such a server every second, until a call fails
 Before a migration, list each peer's ID in both trust domains.
+Set IGNORE_CRLS=1 if a peer's issuer has no CRL in crl.pem, as with SPIRE.
 """
 
 import functools
@@ -28,6 +29,9 @@ def load(files: str, server: bool) -> ssl.SSLContext:
     tls.verify_mode = ssl.CERT_REQUIRED
     tls.load_cert_chain(f"{files}/svid.pem", f"{files}/svid_key.pem")
     tls.load_verify_locations(f"{files}/bundle.pem")
+    if os.path.getsize(f"{files}/crl.pem") > 0 and not os.environ.get("IGNORE_CRLS"):
+        tls.load_verify_locations(f"{files}/crl.pem")
+        tls.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF  # needs no CRL of the root
     return tls
 
 

@@ -29,6 +29,9 @@
 // about an undeclared CA under the same root, because it does not know of it. A reload command can append a missing CRL
 // to a copy of the file. gnutls-cli refuses the file, because it loads only the CRLs of CAs that it trusts directly.
 //
+// A starting agent may have an SVID before it has CRLs, and most programs do not start with an empty crl.pem. So a
+// watch waits up to 3 seconds for the CRLs before it tells systemd that it is ready.
+//
 // # Updates
 //
 // The writer prepares a complete set, and switches ..data to it with one rename. A watch keeps the previous set for 5

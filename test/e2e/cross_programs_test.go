@@ -42,7 +42,7 @@ func TestProgramsWithOnlyTheOldRoot(t *testing.T) {
 	t.Parallel()
 	setups := []setup{grpcHealthSetup}
 	if process.Full() {
-		setups = append(setups, natsPingSetup, postgresSetup, nodeCallerSetup, javaSetup)
+		setups = append(setups, natsPingSetup, postgresSetup.withoutCRLs(), nodeCallerSetup, javaSetup)
 	}
 	s := startCrossSite(t, withCrossSigning, setups, true)
 	finish := s.startTraffic()

@@ -42,7 +42,7 @@ func TestProgramsInExamplesFollowAMigration(t *testing.T) {
 	var servers []*program
 	for i, e := range examples {
 		caller := examples[(i+len(examples)-1)%len(examples)]
-		server := e.server(caller)
+		server := e.server()
 		server.start = func(p *program) {
 			p.launch(e.command[0], slices.Concat(e.command[1:], []string{"serve", "tls", "127.0.0.1", p.port},
 				bothIDsOfProgram("client"), bothIDsOfProgram(caller.name))...)

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"os"
@@ -33,14 +34,26 @@ func fileExamples(t *testing.T) []example {
 
 func idOfProgram(name string) string { return "spiffe://" + trustDomain + "/" + name }
 
-// server admits the site's client, and another example's.
-func (e example) server(caller example) setup {
+const examplePassword = "only-for-tests"
+
+// server admits the site's client, and the callers with these IDs.
+func (e example) server(callers ...string) setup {
 	return setup{
 		name: e.name, request: requestHTTP,
-		flags: func(*program) []string { return []string{"--format", e.format} },
+		flags: func(p *program) []string {
+			if e.format != "pkcs12" {
+				return []string{"--format", e.format}
+			}
+			writeFile(p.t, p.file("password"), examplePassword, 0o600)
+			return []string{"--format", e.format, "--password-file", "password"}
+		},
 		start: func(p *program) {
-			p.launch(e.command[0], slices.Concat(e.command[1:],
-				[]string{"serve", "tls", "127.0.0.1", p.port, idOfProgram("client"), idOfProgram(caller.name)})...)
+			args := slices.Concat([]string{"CHANCERY_PKCS12_PASSWORD=" + examplePassword}, e.command,
+				[]string{"serve", "tls", "127.0.0.1", p.port, idOfProgram("client")}, callers)
+			if p.noCRLs {
+				args = slices.Insert(args, 0, "IGNORE_CRLS=1")
+			}
+			p.launch("env", args...)
 		},
 	}
 }
@@ -79,13 +92,14 @@ func TestProgramsInExamples(t *testing.T) {
 		t.Skip("runs only with CHANCERY_FULL=1")
 	}
 	examples := fileExamples(t)
-	t.Setenv("CHANCERY_PKCS12_PASSWORD", "only-for-tests")
+	t.Setenv("CHANCERY_PKCS12_PASSWORD", examplePassword)
 	s := startProgramSite(t, serverYAML{})
 	t.Setenv("SPIFFE_ENDPOINT_SOCKET", "unix://"+s.socket)
 	s.startClient("stranger")
 	var servers []*program
 	for i, e := range examples {
-		servers = append(servers, s.startProgram(e.server(examples[(i+len(examples)-1)%len(examples)]), false, true))
+		caller := examples[(i+len(examples)-1)%len(examples)]
+		servers = append(servers, s.startProgram(e.server(idOfProgram(caller.name)), false, true))
 	}
 	var clients []*Process
 	for i, e := range examples {
@@ -143,5 +157,24 @@ func TestProgramsInExamples(t *testing.T) {
 		if p.call(stale) == nil {
 			t.Errorf("%s still accepts an SVID under the old root", p.id)
 		}
+	}
+
+	// TestProgramsCheckCRLs has the servers that read files. Go's programs share the identity /client.
+	golang := all[len(all)-1]
+	revoked := s.files("client")
+	revoked.sessions = tls.NewLRUClientSessionCache(1)
+	check(t, requestHTTP(t.Context(), golang, revoked))
+	s.replaceSVID("client")
+	Eventually(t, waitTimeout, "Go's server refuses a revoked client", func() error {
+		return contains(fmt.Sprint(requestHTTP(t.Context(), golang, revoked)), "bad certificate")
+	})
+	check(t, golang.awaitAnswer())
+	impostor := &program{t: t, dir: golang.dir}
+	var stop func()
+	impostor.port, stop = revoked.servePeer()
+	defer stop()
+	check(t, contains(fmt.Sprint(golang.request(t.Context(), impostor, nil)), "is revoked"))
+	for _, e := range examples {
+		e.call(s, impostor, idOfProgram("client")).WaitLog(t, waitTimeout, "revoked")
 	}
 }

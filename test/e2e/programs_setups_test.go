@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -12,13 +13,16 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
+	"github.com/chancery-project/chancery/test/internal/manual"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
@@ -28,6 +32,7 @@ type setup struct {
 	scheme  string // of its probe
 	mistake string
 	refusal string // how the status describes the effect of the mistake
+	noCRLs  bool   // see withoutCRLs
 
 	prepare func(*program)          // optional; runs before there are files
 	flags   func(*program) []string // of the writer
@@ -43,13 +48,32 @@ const (
 
 var byPIDFile = []string{"--pid-file", "pid"}
 
-// copiedRoots returns the name of the program's CA file. With the mistake, that is a new copy of the roots.
+// copiedRoots returns the name of the program's CA file. With the mistake copiedCA, that is a new copy of the roots.
 func (p *program) copiedRoots() string {
-	if !p.mistaken {
+	if !p.mistaken || p.mistake != copiedCA {
 		return p.file("tls/bundle.pem")
 	}
 	check(p.t, os.WriteFile(p.file("ca.pem"), pkitest.Must(os.ReadFile(p.file("tls/bundle.pem"))), 0o644))
 	return p.file("ca.pem")
+}
+
+// recipe returns the settings that the manual gives for a program, with the program's own files.
+func (p *program) recipe(heading, language string) string {
+	text := manual.Blocks(p.t, "identities/files.md", heading, language)[0]
+	if p.noCRLs {
+		text = crlSetting.ReplaceAllString(text, "")
+	}
+	return strings.NewReplacer("/run/tls/bundle.pem", p.copiedRoots(), "/run/tls", p.file("tls"),
+		":8443", p.address(), " 8443", " "+p.address()).Replace(text)
+}
+
+var crlSetting = regexp.MustCompile(`(ssl_crl|crl-file|ssl_crl_file =|ssl-crl =) \S+`)
+
+// withoutCRLs is the manual's variant for peers whose CA has no CRL.
+func (how setup) withoutCRLs() setup {
+	how.name += "-no-crls"
+	how.noCRLs = true
+	return how
 }
 
 var nginxSetup = setup{
@@ -70,11 +94,11 @@ func configureNginx(p *program) {
 http {
   access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
   server {
-    listen %s ssl; ssl_protocols TLSv1.2 TLSv1.3; ssl_certificate tls/svid.pem; ssl_certificate_key tls/svid_key.pem;
-    ssl_client_certificate %s; ssl_verify_client on; ssl_verify_depth 4;
+    %s
+    ssl_protocols TLSv1.2 TLSv1.3;
     location / { return 200 ok; }
   }
-}`, p.address(), p.copiedRoots()), 0o600)
+}`, p.recipe("nginx", "nginx")), 0o600)
 }
 
 // setHAProxyCertificate replaces the certificate through the runtime API, whose port is its argument.
@@ -91,15 +115,16 @@ var haproxySetup = setup{
 		return []string{"--format", "combined", "--pid-file", "pid", "--signal", "USR2"}
 	},
 	start: func(p *program) {
+		bind := strings.ReplaceAll(p.recipe("HAProxy", "text"), p.dir+"/", "") // as setHAProxyCertificate names it
 		writeFile(p.t, p.file("haproxy.cfg"), fmt.Sprintf(`global
   maxconn 100
   stats socket 127.0.0.1:%s level admin
 frontend web
   mode http
   timeout client 1m
-  bind %s ssl crt tls/svid_combined.pem ca-file tls/bundle.pem verify required
+  %s
   http-request return status 200 content-type text/plain string ok
-`, p.otherPort, p.address()), 0o600)
+`, p.otherPort, bind), 0o600)
 		p.launch(Tool(p.t, "haproxy"), "haproxy", "-W", "-f", "haproxy.cfg", "-p", "pid")
 	},
 	reload: func(p *program) { check(p.t, p.process.Signal(syscall.SIGUSR2)) },
@@ -137,7 +162,7 @@ var postgresSetup = setup{
 	prepare: func(p *program) {
 		Tool(p.t, "postgresql")
 		p.db = pgtest.New(p.t)
-		p.db.Exec(p.t, "postgres", "CREATE ROLE client LOGIN")
+		p.db.Exec(p.t, "postgres", "CREATE ROLE client LOGIN", "CREATE ROLE thief LOGIN")
 		p.port = strconv.Itoa(p.db.Port)
 	},
 	flags: func(p *program) []string {
@@ -150,10 +175,11 @@ var postgresSetup = setup{
 	},
 	start: configurePostgres, reload: configurePostgres,
 	request: func(ctx context.Context, p *program, files *clientFiles) error {
-		config, err := pgx.ParseConfig("host=127.0.0.1 user=client dbname=postgres sslmode=require port=" + p.port)
-		if err != nil {
-			return err
+		config, err := pgx.ParseConfig("host=127.0.0.1 dbname=postgres sslmode=require port=" + p.port)
+		if err != nil || files.pair.Leaf == nil {
+			return errors.Join(err, errors.New("no connection was tried"))
 		}
+		config.User = files.pair.Leaf.Subject.CommonName
 		config.TLSConfig = files.config()
 		conn, err := pgx.ConnectConfig(ctx, config)
 		if err != nil {
@@ -165,13 +191,11 @@ var postgresSetup = setup{
 }
 
 func configurePostgres(p *program) {
-	roots := p.copiedRoots()
 	p.db.Write(p.t, map[string]string{
-		"pg_hba.conf": "local all all trust\nhostssl all all 127.0.0.1/32 cert\n",
-		"postgresql.auto.conf": fmt.Sprintf("ssl = on\nssl_cert_file = '%s'\nssl_key_file = '%s'\nssl_ca_file = '%s'\n",
-			p.file("tls/svid.pem"), p.file("tls/svid_key.pem"), roots),
+		"pg_hba.conf":          "local all all trust\nhostssl all all 127.0.0.1/32 cert\n",
+		"postgresql.auto.conf": p.recipe("PostgreSQL", "ini"),
 	})
-	p.db.Reload(p.t, "ssl_ca_file", roots)
+	p.db.Reload(p.t, "ssl_ca_file", p.copiedRoots())
 }
 
 // Redis reads all its TLS files again when any of their settings is set.
@@ -277,19 +301,23 @@ var mariadbSetup = setup{
 		return append([]string{"--"}, mariadbStatement(p, "FLUSH SSL")...)
 	},
 	start: func(p *program) {
-		p.launch(Tool(p.t, "mariadb"), mariadbServer(p, "mariadbd", "--bind-address=127.0.0.1", "--port="+p.port,
-			"--socket="+p.file("db.sock"), "--init-file="+p.file("init.sql"), "--ssl-cert="+p.file("tls/svid.pem"),
-			"--ssl-key="+p.file("tls/svid_key.pem"), "--ssl-ca="+p.file("tls/bundle.pem"))...)
+		args := mariadbServer(p, "mariadbd", "--bind-address=127.0.0.1", "--port="+p.port,
+			"--socket="+p.file("db.sock"), "--init-file="+p.file("init.sql"))
+		for option := range strings.FieldsSeq(strings.ReplaceAll(p.recipe("MariaDB", "ini"), " = ", "=")) {
+			args = append(args, "--"+option)
+		}
+		p.launch(Tool(p.t, "mariadb"), args...)
 	},
 	reload: func(p *program) { check(p.t, p.run(p.t.Context(), mariadbStatement(p, "FLUSH SSL")...)) },
 	request: func(ctx context.Context, p *program, files *clientFiles) error {
-		err := errors.Join(os.WriteFile(p.file("client.pem"), files.combined, 0o600),
-			os.WriteFile(p.file("client-roots.pem"), files.roots, 0o600))
+		own := p.file(rand.Text()) // several clients may call at once
+		err := errors.Join(os.WriteFile(own+".pem", files.combined, 0o600),
+			os.WriteFile(own+"-roots.pem", files.roots, 0o600))
 		if err != nil {
 			return err
 		}
 		return p.run(ctx, Tool(p.t, "mariadb"), "mariadb", "--no-defaults", "--protocol=tcp", "-h127.0.0.1", "-P"+p.port,
-			"-uclient", "--ssl-cert=client.pem", "--ssl-key=client.pem", "--ssl-ca=client-roots.pem",
+			"-uclient", "--ssl-cert="+own+".pem", "--ssl-key="+own+".pem", "--ssl-ca="+own+"-roots.pem",
 			"-e", "SELECT 1")
 	},
 }

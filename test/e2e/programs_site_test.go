@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -22,7 +23,8 @@ import (
 // programSite is a server, and a machine whose programs get their SVIDs in files.
 type programSite struct {
 	*machineAgent
-	t *testing.T
+	t           *testing.T
+	writerFlags []string // for every program
 }
 
 func startProgramSite(t *testing.T, cfg serverYAML) *programSite {
@@ -65,6 +67,7 @@ func (s *programSite) startClient(name string) {
 type clientFiles struct {
 	combined, roots []byte
 	pair            tls.Certificate
+	sessions        tls.ClientSessionCache // nil if it resumes none
 }
 
 // files returns a client's current SVID and roots files.
@@ -88,7 +91,7 @@ func (f *clientFiles) config() *tls.Config {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(f.roots)
 	return &tls.Config{
-		RootCAs: roots, ServerName: "program.example.org",
+		RootCAs: roots, ServerName: "program.example.org", ClientSessionCache: f.sessions,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &f.pair, nil },
 	}
 }
@@ -188,7 +191,7 @@ func (p *program) address() string         { return "127.0.0.1:" + p.port }
 func (p *program) spiffeID() string        { return idOfProgram(p.id) }
 
 func (p *program) watch() {
-	flags := p.flags(p)
+	flags := slices.Concat(p.site.writerFlags, p.flags(p))
 	if p.probed {
 		flags = append([]string{"--probe", p.scheme + p.port}, flags...)
 	}

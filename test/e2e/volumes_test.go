@@ -294,7 +294,9 @@ func TestJavaReloadsAVolumesStores(t *testing.T) {
 	s := startVolumeSite(t, nil)
 	pem := s.mount("reference")
 	p := s.site.pod("java", "n1", "")
-	s.publishWith(p, map[string]string{"files": "pkcs12", "crl": "none"})
+	s.publishWith(p, map[string]string{"files": "pkcs12"})
+	lean := s.site.pod("lean", "n1", "")
+	s.publishWith(lean, map[string]string{"files": "pkcs12", "crl": "none"})
 	address := process.FreeAddr(t)
 	hello := func(role string, peers ...string) *Process {
 		return s.start("java-"+role, fmt.Sprintf("CHANCERY_PKCS12_PASSWORD=changeit exec %s %s %s %s %s %s %s",
@@ -318,8 +320,13 @@ func TestJavaReloadsAVolumesStores(t *testing.T) {
 		}
 		return nil
 	})
+	revoked, next := s.replace(pem)
+	server.WaitFor(t, waitTimeout, "refuses only the revoked SVID", func() error {
+		nginxVerdict(address, revoked)
+		return errors.Join(contains(server.Log(), "is revoked"), contains(nginxVerdict(address, next), "Hello, "))
+	})
 	var names []string
-	for _, e := range pkitest.Must(os.ReadDir(s.file(p, "..data"))) {
+	for _, e := range pkitest.Must(os.ReadDir(s.file(lean, "..data"))) {
 		names = append(names, e.Name())
 	}
 	if got := strings.Join(names, " "); got != "bundle.pem keystore.p12 truststore.p12" {

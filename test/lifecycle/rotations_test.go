@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/chancery-project/chancery/test/internal/manual"
@@ -49,12 +50,14 @@ func (s *site) rotateRootSlowly() {
 
 func (s *site) rollBack() { s.changeRoot("chancery rotate rollback", "chancery rotate status -w") }
 
-// revoke tests revocation against Envoy, the only program here that checks CRLs.
+// revoke tests revocation against Envoy and nginx, the programs here that check CRLs.
 func (s *site) revoke() {
 	commands := manual.Commands(s, revocationGuide, "Revoke an identity")
-	job := jobThatCalls(s.program("envoy"))
+	job := jobThatCalls(s.program("envoy"), s.program("nginx"))
 	s.enter(s.server(), s.replace(commands[0]+commands[1], "/billing", "/job"))
 	s.machines[0].Await("! "+job, "revoked certificate")
+	nginx := s.program("nginx")
+	s.machines[0].Await("! "+jobThatCalls(nginx), fmt.Sprint("calling ", nginx.host.Address, ":", nginx.port))
 	s.enter(s.server(), s.replace(commands[2], "/billing", "/job"))
 	for _, h := range s.machines {
 		h.Await(job, "")

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// crlGrace is how long a watcher waits before it warns: a starting agent may have an SVID before it has CRLs.
+	// crlGrace is how long a watcher waits for CRLs: a starting agent may have an SVID before it has them.
 	crlGrace = 3 * time.Second
 	// maxNamedCAs bounds the CAs that a warning names.
 	maxNamedCAs = 3
@@ -47,9 +47,9 @@ func (r response) checkCRLs(federated bool, now time.Time) error {
 		return names
 	}
 	names := lacking(slices.Concat(r.DefaultSVID().Certificates[1:], r.roots(false)))
-	remedy := "The server has no CRL of an offline, plugged-in or parent's CA: give these programs a copy with that " +
-		"CA's own CRL appended, or no CRL file. If the server has that CA's key, check the key with `chancery status`, " +
-		"and that the server and the agent are connected"
+	remedy := "The server has no CRL of an offline, plugged-in or parent's CA: add it to the server's `siblings`, or " +
+		"give these programs no CRL file (docs/identities/files.md#crls). If the server has that CA's key, check the " +
+		"key with `chancery status`, and that the server and the agent are connected"
 	if len(names) == 0 {
 		names = lacking(r.roots(federated))
 		remedy = "Federated trust domains publish no CRLs: append theirs to a copy, or omit --federated or the CRL file"

@@ -152,7 +152,8 @@ type sink struct {
 	watching    bool
 
 	writer     *svidfiles.Writer // nil without --write
-	ready      bool
+	ready      sync.Once
+	unready    *time.Timer // see announce
 	reloaded   bool        // the program has been found running, so its pid file is the right one
 	stopExpiry func()      // see warnAtExpiry
 	crlWarning *time.Timer // see warnAboutCRLs
@@ -174,6 +175,9 @@ func (s *sink) close() {
 	}
 	if s.crlWarning != nil {
 		s.crlWarning.Stop()
+	}
+	if s.unready != nil {
+		s.unready.Stop()
 	}
 	if s.writer != nil {
 		s.writer.Close()
@@ -271,16 +275,23 @@ func (s *sink) writeFiles(r response, c svidfiles.Content) error {
 	if !c.NoCRLs {
 		s.warnAboutCRLs(r.checkCRLs(s.federated, time.Now()))
 	}
-	s.announce()
+	s.announce(len(c.CRLs) > 0 || c.NoCRLs)
 	return nil
 }
 
-// announce reports a watcher's first files to systemd.
-func (s *sink) announce() {
-	if s.watching && !s.ready {
-		s.ready = true
+// announce reports a watcher's first files to systemd. It waits a moment for missing CRLs, without which the program
+// may not start.
+func (s *sink) announce(complete bool) {
+	notify := func() {
 		if err := process.NotifyReady(); err != nil {
 			s.files.Warn(err)
 		}
+	}
+	switch {
+	case !s.watching:
+	case complete:
+		s.ready.Do(notify)
+	case s.unready == nil:
+		s.unready = time.AfterFunc(crlGrace, func() { s.ready.Do(notify) })
 	}
 }

@@ -110,6 +110,7 @@ func TestWatchReportsFailuresAndRecovers(t *testing.T) {
 
 	serve(viewOf(t, "/web"))
 	expect("svid.pem already exists")
+	unblocked := time.Now()
 	if err := os.Remove("svid.pem"); err != nil {
 		t.Fatal(err)
 	}
@@ -117,6 +118,9 @@ func TestWatchReportsFailuresAndRecovers(t *testing.T) {
 	message := make([]byte, 100)
 	if n, _, err := systemd.ReadFrom(message); string(message[:n]) != "READY=1" {
 		t.Errorf("systemd got %q, %v", message[:n], err)
+	}
+	if time.Since(unblocked) < crlGrace {
+		t.Error("the writer was ready with an empty crl.pem, and did not wait for the CRLs")
 	}
 	written := string(pkitest.Must(os.ReadFile("svid.pem")))
 	serve(viewOf(t, "/other"))

@@ -62,7 +62,7 @@ func (s *jwtSink) refresh(ctx context.Context) (expires time.Time, _ error) {
 	if err != nil {
 		return expires, err
 	}
-	s.announce()
+	s.announce(true)
 	if svid.Token != s.shown {
 		s.shown = svid.Token
 		err = s.report(svid)

@@ -24,7 +24,7 @@ type revokedError struct {
 }
 
 func (e *revokedError) Error() string {
-	return fmt.Sprintf("the SVID of %s was revoked at %s (%s), and the agent has not replaced it; see "+
+	return fmt.Sprintf("the SVID of %s was revoked at %s (%s), and the agent has not replaced it yet; see "+
 		"`chancery revoke list` and the agent's log",
 		e.svid.ID, text.Time(e.entry.RevocationTime), trust.ReasonName(e.entry.ReasonCode))
 }

@@ -69,6 +69,13 @@ func TestProgramsCheckCRLs(t *testing.T) {
 	t.Parallel()
 	s := startProgramSite(t, serverYAML{IssuanceLog: "log"}).startPrograms(crlSetups(t), true)
 	s.startClient("thief")
+	if process.Full() { // a new issuer must not sign before this program has loaded its CRL
+		slow := nginxSetup
+		slow.name = "slow-nginx"
+		slow.flags = func(*program) []string { return []string{"--", "sh", "-c", "sleep 3; kill -HUP $(cat pid)"} }
+		s.programs = append(s.programs, s.startProgram(slow, false, false))
+		s.awaitHealthy()
+	}
 	finish := s.startTraffic()
 	rotateIssuer := func() {
 		old := s.files("client").pair.Certificate[1]

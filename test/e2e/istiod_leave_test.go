@@ -52,7 +52,8 @@ func (m *istioMesh) leaveAndMigrate(server, client *meshPod) {
 	m.check(s.Stop(t, time.Minute))
 	s.yaml.Issuer = nil
 	delete(s.yaml.Publishing["istio"].(map[string]any), "sidecarCRLs")
-	s.writeConfig(t) // without the siblings
+	s.yaml.Siblings = nil
+	s.writeConfig(t)
 	s.Start(t)
 	s.WaitReady(t)
 

@@ -189,7 +189,6 @@ func (m *istioMesh) installChancery(set ...string) {
 	var config struct {
 		serverYAML
 		ServerNames []string `json:"serverNames"`
-		Siblings    []any    `json:"siblings"`
 	}
 	m.check(yaml.Unmarshal([]byte(strings.ReplaceAll(file.Data["server.yaml"], "/etc/chancery/cacerts", dir)), &config))
 	mountVolume(t, dir, m.secretFiles("chancery", "cacerts"))
@@ -199,13 +198,8 @@ func (m *istioMesh) installChancery(set ...string) {
 	m.check(m.WriteKubeconfig(kubeconfig, &clientcmdapi.AuthInfo{Token: token}))
 	m.chancery = NewServer(t, serverYAML{
 		Clusters: []clusterYAML{m.Cluster(kubeconfig)}, Issuer: config.Issuer, Publishing: config.Publishing,
-		Profile: map[string]string{"maxTTL": "20s"}, IssuanceLog: "log", Parent: m.parent,
+		Profile: map[string]string{"maxTTL": "20s"}, IssuanceLog: "log", Parent: m.parent, Siblings: config.Siblings,
 	}, m.initArgs...)
-	if config.Siblings != nil {
-		more, err := yaml.Marshal(map[string]any{"siblings": config.Siblings})
-		m.check(err)
-		writeFile(t, m.chancery.Config, readFile(t, m.chancery.Config)+string(more), 0o600)
-	}
 	m.chancery.Start(t)
 	m.chancery.WaitHTTP(t, waitTimeout, "http://"+m.chancery.Metrics+"/readyz")
 	m.addresses = map[string]string{}

@@ -35,9 +35,11 @@ func TestIstiodSidecarsEnforceRevocation(t *testing.T) {
 	m.revoke(server)
 	m.flows(client)
 	// The price of the setting, and the control of TestIstioSidecarsReachOutsideHostsAfterARevocation.
-	if err := m.outsideCaller()(); err == nil || !strings.Contains(err.Error(), "CRL") {
-		t.Errorf("a sidecar with CRLs calls an outside host: %v", err)
-	}
+	call := m.outsideCaller()
+	Eventually(t, waitTimeout, "a sidecar with CRLs rejects an outside host", func() error {
+		time.Sleep(200 * time.Millisecond) // each handshake adds debug lines to the log
+		return contains(fmt.Sprint(call()), "unable to get certificate CRL")
+	})
 	if process.Full() {
 		m.rotate(m.chancery, "--issuer")
 		m.replaceRoot(client, trustDomain, "rotate", "start", "--root")
@@ -105,6 +107,9 @@ func (m *istioMesh) outsideCaller() func() error {
 	p := m.sidecarWith("shop", &EnvoyConfig{
 		Upstream: host.Listener.Addr().String(), RootName: "file-root:" + files.Root, MaxRequests: 1,
 	}, nil)
+	logging, err := http.Post(p.Envoy.Admin+"/logging?connection=debug", "", nil) // logs why handshakes fail
+	m.check(err)
+	logging.Body.Close()
 	return func() error {
 		resp, err := http.Get("http://" + p.Envoy.Listen)
 		if err != nil {
@@ -112,7 +117,7 @@ func (m *istioMesh) outsideCaller() func() error {
 		}
 		defer resp.Body.Close()
 		if body, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusOK {
-			return fmt.Errorf("%s: %s", resp.Status, body)
+			return fmt.Errorf("%s: %s\n%s", resp.Status, body, p.LogTail(30))
 		}
 		return nil
 	}

@@ -175,6 +175,9 @@ func TestProgramsInExamples(t *testing.T) {
 	defer stop()
 	check(t, contains(fmt.Sprint(golang.request(t.Context(), impostor, nil)), "is revoked"))
 	for _, e := range examples {
-		e.call(s, impostor, idOfProgram("client")).WaitLog(t, waitTimeout, "revoked")
+		client := e.call(s, impostor, idOfProgram("client"))
+		Eventually(t, waitTimeout, e.name+" refuses a revoked server", func() error {
+			return contains(client.Log(), "revoked")
+		})
 	}
 }

@@ -153,7 +153,8 @@ func (s *Service) watch(ctx context.Context, spec *pb.PortSpec, send func(*pb.Se
 		if reflect.DeepEqual(sent, next) && slices.Equal(domains, set.Mesh.TrustDomains) {
 			return nil
 		}
-		sent, domains = next, set.Mesh.TrustDomains
+		sent = next
+		domains = set.Mesh.TrustDomains
 		return send(encoder{s.Settings, &set.Mesh}.server(next))
 	})
 	if ctx.Err() != nil {

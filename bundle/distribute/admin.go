@@ -81,12 +81,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 		d.await(ctx, min(q.GetWait().AsDuration(), MaxWait), result.Delayed, resp)
 		resp.Published = d.published()
 	}
-	mayMatch := result.Count > 0 || r.Serial != "" || (r.Node == "" && len(d.state().Downstream) > 0)
-	if why := d.whyHeld(); why != "" && mayMatch && !q.GetDryRun() {
-		resp.Delayed = cmp.Or(resp.Delayed, why)
-	} else if why != "" {
-		resp.Warnings = append(resp.Warnings, why)
-	}
+	d.reportHeld(&r, q.GetDryRun(), resp)
 	all, have := d.countAgents()
 	resp.Agents = uint32(all)
 	resp.Acknowledged = uint32(have)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
@@ -88,6 +89,16 @@ func (d Distributor) whyHeld() string {
 	}
 	return "the proxies' CRL is held back, because with it they would reject the workloads of any other CA under " +
 		"the external root. " + remedy + seeSeveralCAs
+}
+
+// reportHeld makes a response incomplete if its revocation is held back. It warns if nothing is on the CRLs for it yet.
+func (d Distributor) reportHeld(r *document.Revocation, dryRun bool, resp *chanceryv1.RevokeResponse) {
+	mayMatch := resp.GetCount() > 0 || r.Serial != "" || (r.Node == "" && len(d.state().Downstream) > 0)
+	if why := d.whyHeld(); why != "" && mayMatch && !dryRun {
+		resp.Delayed = cmp.Or(resp.Delayed, why)
+	} else if why != "" {
+		resp.Warnings = append(resp.Warnings, why)
+	}
 }
 
 // heldBack is whyHeld while a held revocation may have a valid certificate. A CRL lists expired ones for a while.

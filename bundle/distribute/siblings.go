@@ -64,9 +64,9 @@ func (d Distributor) reselect() bool {
 	return before == nil || !s.Equal(&before.Lists) || !s.Files.Equal(&before.Files)
 }
 
-const undeclared = "the root's key is external and no siblings are declared. Envoy already has the CRLs of " +
-	"this CA and of its downstream clusters, and rejects all workloads of any other CA " +
-	"under the same roots. If there is one, such as istiod, declare it under siblings in the server's config"
+const undeclared = "the root's key is external and no siblings are declared. Envoy already has the CRLs of this CA " +
+	"and of its downstream clusters, and rejects all workloads of any other CA under the same roots. If there is " +
+	"one, such as istiod, declare it under siblings in the server's config"
 
 // selection never returns nil.
 func (d Distributor) selection() *siblings.Selection {
@@ -78,7 +78,7 @@ func (d Distributor) selection() *siblings.Selection {
 
 // withheld explains for each reason that proxies get no CRLs.
 func withheld(reasons ...[]string) []string {
-	const effect = "proxies get no CRLs, so a revocation only prevents renewal: "
+	const effect = "proxies get no CRLs, so their handshakes admit revoked certificates: "
 	return collect.Map(slices.Concat(reasons...), func(why string) string { return effect + why })
 }
 

@@ -172,12 +172,6 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 	crls, _ := collect.TryMap(st.good.CRLs, pki.ParseAnyCRL) // loadAdopted has parsed them
 	certs, _ := collect.TryMap(slices.Concat(st.good.Issuers, all.Issuers), x509.ParseCertificate)
 	served, _ := collect.TryMap(all.CRLs, x509.ParseRevocationList)
-	servedOf := func(c *x509.Certificate) *x509.RevocationList {
-		if c.Equal(s.unsigned) {
-			return new(x509.RevocationList)
-		}
-		return crlOf(c, served)
-	}
 	var ofSiblings []*x509.Certificate
 	for _, src := range s.sources {
 		ofSiblings = append(ofSiblings, src.state.Load().signers...)
@@ -197,7 +191,7 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 		signed := func(c *x509.Certificate) bool { return pki.SignedCRL(c, crl) }
 		i := slices.IndexFunc(certs, signed)
 		if i >= 0 {
-			if other := servedOf(certs[i]); other != nil {
+			if other := s.servedCRL(certs[i], served); other != nil {
 				a.compare(crl, other)
 				continue
 			}
@@ -218,20 +212,11 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 		}
 	}
 	for _, c := range append(slices.DeleteFunc(unusedRoots(b, certs), gone), named...) {
-		if crlOf(c, crls) == nil && servedOf(c) == nil {
+		if crlOf(c, crls) == nil && s.servedCRL(c, served) == nil {
 			a.harm(c, certs, fmt.Sprintf("it has no CRL of %q", c.Subject))
 		}
 	}
-	for _, c := range out.issuers {
-		if revoked(c) {
-			a.unenforced = append(a.unenforced, fmt.Sprintf("it revokes %q, whose workloads an agent's Envoy "+
-				"accepts while that CA is under `siblings`", c.Subject))
-		}
-	}
-	if t.Hierarchy && a.revoking {
-		a.unenforced = append(a.unenforced,
-			"the other clusters of the fleet get none of its CRLs; use `siblings` instead")
-	}
+	a.addUnreached(collect.Filter(out.issuers, revoked), t)
 	if !s.declared.Load() {
 		a.harms = append(a.harms, "other CAs may share the root; if the file has a CRL of each, set `siblings: []`")
 	}
@@ -247,6 +232,26 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 	}
 	a.without = &all
 	return next
+}
+
+// servedCRL is crlOf for the CRLs that are served without the file.
+func (s *Set) servedCRL(c *x509.Certificate, served []*x509.RevocationList) *x509.RevocationList {
+	if c.Equal(s.unsigned) {
+		return new(x509.RevocationList)
+	}
+	return crlOf(c, served)
+}
+
+// addUnreached records the revocations that miss some proxies. revoked are the issuers of siblings that the file lists.
+func (a *adoption) addUnreached(revoked []*x509.Certificate, t Topology) {
+	for _, c := range revoked {
+		a.unenforced = append(a.unenforced, fmt.Sprintf("it revokes %q, whose workloads an agent's Envoy accepts "+
+			"while that CA is under `siblings`", c.Subject))
+	}
+	if t.Hierarchy && a.revoking {
+		a.unenforced = append(a.unenforced,
+			"the other clusters of the fleet get none of its CRLs; use `siblings` instead")
+	}
 }
 
 // unusedRoots returns the roots that have signed none of the known CAs. Such a root stands for others.

@@ -15,8 +15,8 @@ type Config struct {
 	Server string `json:"server,omitempty"`
 	// Files hold its CRLs and the certificates from their issuers up to the root. Reloaded on change.
 	Files []string `json:"files,omitempty"`
-	// NoCRL declares a CA without CRLs, such as istiod. Proxies then get no CRLs, and a revocation only prevents
-	// renewal.
+	// NoCRL declares a CA without CRLs, such as istiod. Proxies then get no CRLs, so their handshakes admit revoked
+	// certificates.
 	NoCRL bool `json:"noCRL,omitempty"`
 }
 

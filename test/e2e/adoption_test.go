@@ -154,7 +154,8 @@ func TestAdoptedCRLs(t *testing.T) {
 	c.says(t, "was revoked at", "doctor", "--offline")
 	c.Start(t)
 	c.WaitReady(t)
-	if _, out := newAdoptedCA(t, files, func(c *serverYAML) { c.Siblings = []any{} }); !strings.Contains(out, "was revoked at") {
+	alone := func(c *serverYAML) { c.Siblings = []any{} }
+	if _, out := newAdoptedCA(t, files, alone); !strings.Contains(out, "was revoked at") {
 		t.Errorf("init does not warn:\n%s", out)
 	}
 }

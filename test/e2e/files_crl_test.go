@@ -137,8 +137,8 @@ func libpqVerdict(t *testing.T, postgres, dir string, server tls.Certificate) st
 	return fmt.Sprint(string(out), <-served)
 }
 
-// Under an external root proxies get CRLs only while a certificate is revoked and `siblings` is set, and none beside a CA
-// that has none.
+// Under an external root proxies get CRLs only while a certificate is revoked and `siblings` is set, and none beside
+// a CA that has none.
 func TestFilesGetCRLsThatProxiesDoNot(t *testing.T) {
 	t.Parallel()
 	root := authority(t, "root", p256(t), nil)

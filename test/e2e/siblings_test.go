@@ -158,7 +158,7 @@ func TestSiblingCAs(t *testing.T) {
 	await(bad, false)
 
 	west.declare(t, fromEast+", {name: istiod, noCRL: true}")
-	west.says(t, "a revocation only prevents renewal: sibling istiod", "revoke", id+"api", "--dry-run")
+	west.says(t, "admit revoked certificates: sibling istiod", "revoke", id+"api", "--dry-run")
 	await(bad, true)
 	t.Log(load.Stop())
 	noneLost(t, load, "between the clusters")

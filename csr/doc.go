@@ -28,6 +28,9 @@
 //   - Each SVID records these facts about the last token that its holder presented: the cluster, the node, the time,
 //     and a hash of the pod's UID or else of the ServiceAccount's UID. The record is a description attribute in the
 //     non-critical subjectDirectoryAttributes extension.
+//   - An SVID that was renewed by certificate also names the SVIDs that it descends from, in at most about 700 bytes.
+//     Revoking one of their serials revokes it too; see ca/revocation. Machines always authenticate with a token that
+//     their own key signs, so their SVIDs have no such ancestors.
 //   - With allowUnboundTokens, a VM can renew by certificate until maxRenewalAge has passed or its ServiceAccount is
 //     deleted.
 //   - The server accepts an expired token only during an outage of the API server. Like a valid token, it lets the

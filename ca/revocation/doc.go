@@ -22,6 +22,27 @@
 // A root's CRL is empty, and is only for verifiers that check the whole chain (roots.go). Agents keep the newest one,
 // so a replica without the root's key delays nothing.
 //
+// # Renewals of a revoked serial
+//
+// A revocation by serial also covers what was renewed from that certificate without a token, unless its reason is
+// superseded (renewals.go). Earlier certificates, their other renewals, and whatever a token has obtained stay valid.
+//
+// Each such renewal names its ancestors, in the certificate and in its intent (ca.Ancestry). For the first 48
+// certificates after a token, the list is complete. Every replica then refuses their descendants as soon as it has the
+// document, and finds those in its own log in one search, whatever has expired, was pruned, or is in another log.
+//
+// For a later certificate, the replicas take rounds: each searches for the renewals of what the others have shared.
+// Each round takes about a second and at least doubles the distance, so a thief cannot renew fast enough to stay
+// ahead. The rounds need the intents of the certificates between, even expired ones. They stop at a log that is down,
+// which is reported, and at entries that were deleted before the chain could expire. The default retention deletes
+// those only on a full disk.
+//
+// An intent without an ancestry, such as that of an admin's refreshed certificate, is followed one step in each round.
+// A server without an issuance log refuses the descendants of the first 48 too, but its own are on no CRL.
+//
+// Expired renewals stay in the status records and in Lists.Closing for `maxRenewalAge` plus `profile.maxTTL`, and at
+// least for two days.
+//
 // # Cutoffs and wrong clocks
 //
 // A revocation by node or by time has a cutoff, and so does `chancery restore`: certificates from before it are
@@ -55,9 +76,9 @@
 // An agent that has lost its files, as a sidecar agent does with its pod, does not know a revocation until a replica
 // that knows it sends CRLs.
 //
-// The server removes old revocations when you next run `revoke`. It removes one by serial once its certificate has
-// expired, and one by node or time after 90 days. An identity stays revoked until `restore`, and the server keeps its
-// record for 90 more days.
+// The server removes old revocations when you next run `revoke`. It removes one by serial once its certificate and all
+// possible renewals have expired, and one by node or time after 90 days. An identity stays revoked until `restore`, and
+// the server keeps its record for 90 more days.
 //
 // # A new issuer from files or an import
 //

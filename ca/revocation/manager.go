@@ -97,6 +97,7 @@ type Manager struct {
 
 	ancestors    ancestors // the revoked serials and their renewals, as far as any replica has found them; immutable
 	newAncestors bool      // since the log was searched for renewals
+	lastRenewal  time.Time // when ancestors last gained one that no revocation names
 
 	positions        logPositions
 	positionsChanged bool // since they were saved

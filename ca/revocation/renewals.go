@@ -79,9 +79,19 @@ func (m *Manager) loadAncestors() {
 	for mark := range all {
 		if _, known := m.ancestors[mark]; !known {
 			m.newAncestors = true
+			if _, named := m.predicates.ancestors[mark]; !named {
+				m.lastRenewal = time.Now()
+			}
 		}
 	}
 	m.ancestors = all
+}
+
+// isFollowing reports whether a renewal was found so recently that another replica may be about to report its renewals.
+func (m *Manager) isFollowing() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.peers.records) > 0 && time.Since(m.lastRenewal).Abs() < m.numbers.gather
 }
 
 // closing returns Lists.Closing. If there are too many, the revocations take turns. Caller holds mu.

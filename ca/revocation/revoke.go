@@ -171,7 +171,8 @@ func (m *Manager) awaitReplicas(ctx context.Context) error {
 	for end := time.Now().Add(m.numbers.gather); ; {
 		changed := m.news()
 		err := m.Refresh(ctx)
-		if more := m.isWaiting() || (m.isGathering() && time.Now().Before(end)); err != nil || !more {
+		more := m.isWaiting() || m.isFollowing() || (m.isGathering() && time.Now().Before(end))
+		if err != nil || !more {
 			return err
 		}
 		select {

@@ -89,7 +89,8 @@ func TestRenewalsOfAnAPIServerOutageAreRevokedWithTheirAncestor(t *testing.T) {
 
 	for s, p := range served {
 		s.write("token", tokens[s])
-		out := replicas[2].admin("revoke", fmt.Sprintf("%x", byToken[s].SerialNumber.Bytes()), "--reason", "keyCompromise")
+		stolen := fmt.Sprintf("%x", byToken[s].SerialNumber.Bytes())
+		out := replicas[2].admin("revoke", stolen, "--reason", "keyCompromise")
 		if !strings.Contains(out, fmt.Sprintf("%x", current[s].SerialNumber.Bytes())) {
 			t.Errorf("the SVID of %s is not revoked:\n%s", p.Name, out)
 		}

@@ -47,7 +47,8 @@ func (m *Manager) searchClosedLogs(ctx context.Context, since time.Time, each fu
 			}
 			found := func(_ int64, c Certificate) error { each(c); return nil }
 			s := search{
-				all: m.predicates, wanted: m.predicates, since: since, each: found, ancestors: m.ancestors, renewals: true,
+				all: m.predicates, wanted: m.predicates, since: since, each: found,
+				ancestors: m.ancestors, renewals: true,
 			}
 			if _, err := m.searchLog(ctx, dir, key, s); err != nil {
 				m.config.Logger.Warn("cannot search a closed issuance log", "dir", dir, "reason", err.Error())

@@ -223,7 +223,7 @@ func TestASupersededSerialSparesItsSuccessorUntilItIsReportedStolen(t *testing.T
 	checkClosing(t, w.refresh(), old, successor)
 }
 
-// The log is searched by its index. A bundle without renewals is made unreadable, so that a search which reads it fails.
+// An expired bundle without renewals is made unreadable, so that a search which reads it fails.
 func TestRenewalsOfExpiredCertificatesStayRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := start(t, t.TempDir(), true)

@@ -32,6 +32,9 @@ func (s *sim) build() {
 		main.Config["bundleEndpoint"] = fmt.Sprintf("{listen: ':%s', profile: https_spiffe, refreshHint: %s}",
 			endpointPort, refreshHint)
 	}
+	if !s.layout.Undeclared {
+		main.Config["siblings"] = "[]"
+	}
 	if s.layout.Sibling {
 		sibling := s.newSite("sibling", main.Domain, 0)
 		sibling.Source = s.sourceUnder(sibling, main.Source.Root)

@@ -122,9 +122,15 @@ func (s *sim) recordWithdrawal(b withdrawal) {
 	s.withdrawals = append(s.withdrawals, &b)
 }
 
-func (s *sim) isWithdrawn(id string) bool {
-	return slices.ContainsFunc(s.withdrawals, func(b *withdrawal) bool { return b.id == id })
+// withdrawalOf returns the withdrawal with an ID, or nil.
+func (s *sim) withdrawalOf(id string) *withdrawal {
+	if i := slices.IndexFunc(s.withdrawals, func(b *withdrawal) bool { return b.id == id }); i >= 0 {
+		return s.withdrawals[i]
+	}
+	return nil
 }
+
+func (s *sim) isWithdrawn(id string) bool { return s.withdrawalOf(id) != nil }
 
 // acceptedBy reports whether a workload accepts what is withdrawn, and whether it clearly rejects it.
 func (b *withdrawal) acceptedBy(w *workload) (accepts, rejects bool) {
@@ -309,6 +315,7 @@ type standing struct {
 	unexcused time.Duration // since the last exception
 	excuse    excuse        // the last one
 	unseen    time.Time     // the last time at which status could not know of it
+	stranded  time.Duration // for which it has awaited a handover
 }
 
 // observe applies the first two checks. It runs once a second.
@@ -343,4 +350,5 @@ func (s *sim) observe() {
 	s.observeLeases()
 	s.observePrograms()
 	s.observeCross()
+	s.observeHandovers()
 }

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"crypto/x509"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -37,13 +38,18 @@ func (s *sim) mint(c *site, _ []string) bool {
 	if !s.run(c, "svid", "mint", "/test", "--ttl", "2m", "--write", dir).stored() {
 		return false
 	}
-	chain, err := trust.ParseCertificates([]byte(s.read(filepath.Join(dir, "svid.pem"))))
-	s.Check(err)
+	chain := s.mintedIn(dir)
 	if lifetime := ca.LeafLifetime(chain[0].NotBefore, chain[0].NotAfter); lifetime > 2*time.Minute+time.Second {
 		s.fail("effect: svid mint", "its certificate lasts %s", lifetime)
 	}
 	s.minted = append(s.minted, chain)
 	return true
+}
+
+func (s *sim) mintedIn(dir string) []*x509.Certificate {
+	chain, err := trust.ParseCertificates([]byte(s.read(filepath.Join(dir, "svid.pem"))))
+	s.Check(err)
+	return chain
 }
 
 // acceptsMinted only looks: it reports whether every workload accepts the last minted certificate.
@@ -57,13 +63,25 @@ var configuredTTLs = regexp.MustCompile(`defaultTTL: \w+, maxTTL: (\w+)`)
 
 // reload changes the default lifetime and the viewer, without a restart.
 func (s *sim) reload(c *site, args []string) bool {
-	needsRestart := func(r *world.Replica) bool { return r.Running() && s.read(r.WriteConfig()) != c.configs[r.Name] }
-	if slices.ContainsFunc(c.Replicas, needsRestart) {
+	if s.needsRestart(c) {
 		return false
 	}
 	longest := s.duration(configuredTTLs.FindStringSubmatch(c.Config["profile"])[1])
 	c.Config["profile"] = fmt.Sprintf("{defaultTTL: %s, maxTTL: %s}", min(s.duration(args[0]), longest), longest)
 	c.Config["viewers"] = fmt.Sprintf("['spiffe://%s/%s']", c.Domain, s.newName("viewer"))
+	s.reloadServers(c)
+	return true
+}
+
+// needsRestart reports whether a site has a running server whose config is out of date.
+func (s *sim) needsRestart(c *site) bool {
+	return slices.ContainsFunc(c.Replicas, func(r *world.Replica) bool {
+		return r.Running() && s.read(r.WriteConfig()) != c.configs[r.Name]
+	})
+}
+
+// reloadServers reloads a site's running servers, which must apply their whole config.
+func (s *sim) reloadServers(c *site) {
 	for _, r := range c.Replicas {
 		running, started := s.servers.Load(r)
 		if !started || !r.Running() {
@@ -79,7 +97,6 @@ func (s *sim) reload(c *site, args []string) bool {
 	if s.finds(c, []string{"config.unapplied"}) {
 		s.fail("effect: reload", "%s still differs from its config", c.Name)
 	}
-	return true
 }
 
 // moveStore moves the state of a single server to another SQLite file.

@@ -25,6 +25,8 @@ type fault struct {
 	until time.Time
 	lag   time.Duration
 	end   func()
+
+	stranded *world.Host // the one replica that it keeps from publishing; may be nil
 }
 
 // begin records a fault that lasts for the duration in an argument.
@@ -145,7 +147,8 @@ func (s *sim) failStore(args []string) bool {
 	if h != nil {
 		sw = &h.Store
 	}
-	return s.switchOff(&fault{name: "fail-store " + args[0], site: c, lag: networkLag}, sw, args[1], args[2])
+	f := &fault{name: "fail-store " + args[0], site: c, stranded: h, lag: networkLag}
+	return s.switchOff(f, sw, args[1], args[2])
 }
 
 // failSource makes a site's key store or parent CA fail.

@@ -54,6 +54,7 @@ func (s *sim) revoke(c *site, done effect, selects func(*workload) bool, args ..
 			withdrawals = append(withdrawals, withdrawal{what: "certificate", id: serialOf(v.Leaf()), chain: v.Chain, holder: w, site: c})
 		}
 	}
+	holds := len(withdrawals) > 0 && s.mustHold(c)
 	s.sleep(time.Second) // so that a revocation by time selects them
 	for _, w := range selected {
 		w.revoking++
@@ -82,6 +83,7 @@ func (s *sim) revoke(c *site, done effect, selects func(*workload) bool, args ..
 		}
 	}
 	s.told("peer without CRLs", r, s.layout.TTL, nil)
+	s.checkHeldBack(c, r, holds)
 	return r, selected
 }
 

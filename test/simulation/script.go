@@ -32,6 +32,7 @@ type Layout struct {
 	Clusters       int           // that follow main: east, and then west with two replicas
 	IssuerLifetime time.Duration // of the clusters' issuers
 	Sibling        bool          // another CA under main's root
+	Undeclared     bool          // main's config has no `siblings`, unless there is a sibling
 	Peer           bool          // a federated CA
 	Programs       bool          // each machine has a TLS listener with a probe
 	Writers        bool          // the machines' workloads acknowledge what they get
@@ -46,6 +47,7 @@ func (l *Layout) flags() *flag.FlagSet {
 	f.IntVar(&l.Clusters, "clusters", 0, "")
 	f.DurationVar(&l.IssuerLifetime, "issuer-lifetime", 24*time.Hour, "")
 	f.BoolVar(&l.Sibling, "sibling", false, "")
+	f.BoolVar(&l.Undeclared, "undeclared", false, "")
 	f.BoolVar(&l.Peer, "peer", false, "")
 	f.BoolVar(&l.Programs, "programs", false, "")
 	f.BoolVar(&l.Writers, "writers", false, "")

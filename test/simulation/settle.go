@@ -20,6 +20,7 @@ var remedies = map[string][]struct{ says, step string }{
 	"rotation.config":       {{"remove `rotation.replace`", "remove-replace CA"}},
 	"crl.incomplete":        {{"replace the root", "rotate-if-idle CA"}},
 	"crl.file":              {{"Fix the stated cause", "mesh-crl CA empty"}},
+	"crl.held":              {{"set `siblings: []`", "declare-siblings CA"}},
 	"downstream.crl":        {{"replace the root", "rotate-if-idle CA"}},
 	"downstream.forgotten":  {{"Replace the root", "rotate-if-idle CA"}},
 	"clock.jumped":          {{"restart the server", "restart CA"}},
@@ -41,6 +42,7 @@ func (s *sim) settle() {
 		return
 	}
 	s.say("settling")
+	s.leaks = nil
 	s.endFaults(time.Now().Add(24 * time.Hour))
 	began := time.Now()
 	for pause := 10 * time.Second; ; pause = min(pause*3/2, 2*time.Minute) {

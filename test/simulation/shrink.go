@@ -17,6 +17,7 @@ func Shrink(s Script, fails func(Script) bool) Script {
 	for _, simplify := range []func(*Layout){
 		func(l *Layout) { l.Peer = false },
 		func(l *Layout) { l.Sibling = false },
+		func(l *Layout) { l.Undeclared = false },
 		func(l *Layout) { l.Clusters = min(l.Clusters, 1) },
 		func(l *Layout) { l.Clusters = 0 },
 		func(l *Layout) { l.Replicas = 0 },

@@ -62,6 +62,8 @@ type sim struct {
 	sites         []*site
 	servers       sync.Map              // the latest *server.Server of each *world.Replica
 	minted        [][]*x509.Certificate // the chains from `svid mint`
+	leaks         []*leak
+	handovers     handovers
 	workloads     []*workload
 	external      []*pkitest.CA // the roots that no server has generated, oldest first
 	siblingsAgree bool          // on their root, as far as the operator has seen
@@ -94,6 +96,7 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 	sources := newRenewals(job.Seed)
 	keys := newKeySteps(job.Seed)
 	shared := newSharingSteps(job.Seed)
+	revocations := newRevocationSteps(job.Seed)
 	if job.Script != "" {
 		var err error
 		if script, err = ParseScript(job.Script); err != nil {
@@ -105,6 +108,7 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 			script.Layout = ordinaryLayout(rand.New(rand.NewPCG(job.Seed, 0)))
 		}
 		script.Layout.Programs = more.programs
+		script.Layout.Undeclared = revocations.undeclared
 	}
 	world.Run(t, func(w *world.World) {
 		time.Sleep(time.Until(start))
@@ -122,8 +126,13 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 		defer report()
 		if job.Logs {
 			s.echo = t.Output()
-			w.EchoLog(func(line string) { io.WriteString(s.echo, line) })
 		}
+		w.EchoLog(func(line string) {
+			s.handovers.read(line)
+			if s.echo != nil {
+				io.WriteString(s.echo, line)
+			}
+		})
 		w.Serve = s.serve
 		s.build()
 		for _, step := range script.Steps {
@@ -137,13 +146,19 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 			c.ordinary = true
 			streams = []func(*sim) []Step{c.next, onlyOrdinary(more.next), onlyOrdinary(daily.next)}
 		}
+		takeAll := func(steps []Step) {
+			for _, step := range steps {
+				script.Steps = append(script.Steps, step)
+				report()
+				s.take(step)
+			}
+		}
+		if job.Operations > 0 {
+			takeAll(revocations.first(s))
+		}
 		for s.result.Operations < job.Operations && !s.failed() {
-			for _, next := range streams {
-				for _, step := range next(s) {
-					script.Steps = append(script.Steps, step)
-					report()
-					s.take(step)
-				}
+			for _, next := range append(streams, revocations.next) {
+				takeAll(next(s))
 			}
 		}
 		s.settle()
@@ -253,6 +268,7 @@ func (s *sim) maintain() {
 	for _, c := range s.family() {
 		s.reviewRestored(c)
 	}
+	s.continueLeaks()
 	s.checkPrograms()
 	s.checkStatus()
 	s.checkLeases()

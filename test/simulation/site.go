@@ -22,6 +22,7 @@ type site struct {
 	peerImported  bool      // it has the peer's current bundle
 	followsSPIRE  bool      // or may
 	followedSPIRE bool      // at any time, so that a backup may
+	unheld        bool      // its fleet may have stored a revocation that is not held back
 	diskLost      time.Time // when a replica last lost its disk
 	lastOutage    time.Time // when one of its links or dependencies last began to fail
 

@@ -328,10 +328,13 @@ func (s *sim) observe() {
 		}
 		next[v] = st
 		x := s.excuse(v)
-		if x.name != "" {
+		switch {
+		case x.name != "":
 			st.unexcused = 0
 			st.excuse = x
-		} else {
+		case v.lag() < 0: // a later command may confirm the withdrawal, and the lag counts from then
+			st.unexcused = 0
+		default:
 			st.unexcused += time.Second
 		}
 		if x.hidden {

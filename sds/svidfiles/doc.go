@@ -46,7 +46,8 @@
 //
 // The pid file is read for each reload. It must belong to the process's user, to root or to the writer's user. On
 // Linux, a process that started over a minute after the pid file was written gets no signal, because the PID may have
-// been reused.
+// been reused. After SIGUSR2 the writer waits 2 seconds, because HAProxy ignores that signal while it reloads. An
+// HAProxy that takes longer can miss an update, so reload it with a command that waits.
 //
 // A reload command's output goes to standard error. At the timeout, the writer kills the command with its process
 // group. Until then, the server's status does not report the reload as late. A reload that begins to fail during a

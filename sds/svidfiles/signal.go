@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/sys"
 )
 
@@ -44,9 +45,13 @@ func (notRunning) Is(target error) bool { return target == ErrNotRunning }
 // startSlack covers the resolution of a process's start time.
 const startSlack = 20 * time.Millisecond
 
+// haproxyReload is how long a reload lasts after SIGUSR2. HAProxy ignores that signal while it reloads, so it would
+// miss an update that follows sooner.
+const haproxyReload = 2 * time.Second
+
 // Reload implements Reloader. It reads the pid file each time, because the program may have restarted. A program that
 // started after the files were written has them, and is not signaled: it may not handle the signal yet.
-func (s Signal) Reload(_ context.Context, written time.Time) error {
+func (s Signal) Reload(ctx context.Context, written time.Time) error {
 	pid, info, err := readPID(s.PIDFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return notRunning{fmt.Errorf("pid file %s does not exist; check that the program is running", s.PIDFile)}
@@ -61,6 +66,9 @@ func (s Signal) Reload(_ context.Context, written time.Time) error {
 	}
 	if err == nil && !started.After(written.Add(startSlack)) {
 		err = p.Signal(s.Signal)
+		if err == nil && s.Signal == signals["USR2"] {
+			clock.Sleep(ctx, haproxyReload)
+		}
 	}
 	if errors.Is(err, os.ErrProcessDone) {
 		return notRunning{fmt.Errorf("pid file %s is stale: process %d is not running", s.PIDFile, pid)}

@@ -101,6 +101,21 @@ func TestProgramsCheckCRLs(t *testing.T) {
 	finish()
 }
 
+// A rotation after a compromise replaces the files several times within a second, and HAProxy ignores a signal while it
+// reloads.
+func TestProgramsMissNoUpdateWhileTheyReload(t *testing.T) {
+	if !process.Full() {
+		t.Skip("runs only with CHANCERY_FULL=1")
+	}
+	t.Parallel()
+	s := startProgramSite(t, serverYAML{IssuanceLog: "log"}).startPrograms([]setup{haproxySetup}, true)
+	s.startClient("thief")
+	finish := s.startTraffic()
+	s.changeRoot("start", "--root", "--reason", "compromised")
+	s.revokeThief()
+	finish()
+}
+
 // TestProgramsCheckCRLsUnderAnExternalRoot gives the server the root's CRL, as the manual says.
 func TestProgramsCheckCRLsUnderAnExternalRoot(t *testing.T) {
 	t.Parallel()

@@ -63,8 +63,8 @@ func (s *Service) streamAge(c caller) time.Duration {
 	return s.maxAge
 }
 
-// onCutOff calls f when this replica next hands its agents over or is cut off from the caller's cluster, unless stop was
-// called.
+// onCutOff calls f when this replica next hands its agents over or is cut off from the caller's cluster, unless stop
+// was called.
 func (s *Service) onCutOff(c caller, f func(error)) (stop func()) {
 	move := func(when context.Context, cause string) func() bool {
 		return context.AfterFunc(when, func() { f(hub.Move(cause + "; reconnect")) })

@@ -35,8 +35,8 @@ type Config struct {
 	Replica  Replica
 	Records  Records
 	Standing *hub.Standing
-	// Current returns the version of the document that this replica has published in full, or 0 while it has not. It may
-	// block.
+	// Current returns the version of the document that this replica has published in full, or 0 while it has not. It
+	// may block.
 	Current func() uint64
 	// Retry tries to publish now. It may block.
 	Retry func(context.Context)

@@ -13,8 +13,8 @@ const (
 	lagTime = 8 * time.Second
 	// forgetTime is how long a report of another replica counts.
 	forgetTime = 15 * time.Second
-	// The interval at which a replica that is behind closes its streams doubles from firstRepeat to lastRepeat. A further
-	// version, which may be a revocation, shortens it to newsRepeat.
+	// The interval at which a replica that is behind closes its streams doubles from firstRepeat to lastRepeat. A
+	// further version, which may be a revocation, shortens it to newsRepeat.
 	firstRepeat, newsRepeat, lastRepeat = 10 * time.Second, 20 * time.Second, 5 * time.Minute
 )
 

@@ -21,7 +21,8 @@ const handoverLag = 25 * time.Second
 // isCalm reports whether a site and its agents have no fault, and have recovered from the last one.
 func (s *sim) isCalm(c *site) bool {
 	hasFault := func(f *fault) bool { return f.site.follows(c) || f.site == c.parent }
-	return !s.disturbed(c) && !slices.ContainsFunc(s.faults, hasFault) && !slices.ContainsFunc(s.workloadsOf(c), s.cutOff)
+	return !s.disturbed(c) && !slices.ContainsFunc(s.faults, hasFault) &&
+		!slices.ContainsFunc(s.workloadsOf(c), s.cutOff)
 }
 
 // strand takes a cause and its duration, and applies it to the replica with the most agents. Their workloads must still
@@ -95,7 +96,7 @@ func (s *sim) revokeAt(r *world.Replica, chain []*x509.Certificate, flags ...str
 	return s.runOn(r.Host, slices.Concat([]string{"revoke", serialOf(chain[0]), "-c", r.ConfigFile()}, flags)...)
 }
 
-// lacksRevocation waits until no honest workload of a site accepts a chain. It returns one that still does after a time.
+// lacksRevocation waits until no honest workload of a site accepts a chain. After a time, it returns one that does.
 func (s *sim) lacksRevocation(c *site, chain []*x509.Certificate, limit time.Duration) *workload {
 	for end := time.Now().Add(limit); ; s.sleep(time.Second) {
 		i := slices.IndexFunc(s.workloads, func(w *workload) bool {
@@ -150,9 +151,10 @@ func (h *handovers) read(line string) {
 // observeHandovers runs once a second.
 func (s *sim) observeHandovers() {
 	for v, st := range s.standing {
+		st.stranded += time.Second
 		if !s.awaitsHandover(v) {
 			st.stranded = 0
-		} else if st.stranded += time.Second; st.stranded > handoverLag {
+		} else if st.stranded > handoverLag {
 			s.fail("handover: none", "%s, for %s after another workload has rejected it", v, handoverLag)
 		}
 	}

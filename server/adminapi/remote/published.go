@@ -55,7 +55,7 @@ func (r *Relay) serveTold(statement []byte, stream grpc.ServerStream) error {
 	n, err := binary.Decode(statement, binary.BigEndian, &version)
 	switch {
 	case err != nil || !r.Sealer.CheckMAC(r.publishedText(r.StatusRecords.Replica(), version), statement[n:]):
-		return status.Error(codes.PermissionDenied, "the statement is not from a replica of this CA, or not for this one")
+		return status.Error(codes.PermissionDenied, "the statement is not from this CA, or not for this replica")
 	case r.Told(version):
 		return errLacks
 	}

@@ -3,7 +3,6 @@ package simulation
 import (
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
@@ -96,13 +95,9 @@ func (s *sim) declareSiblings(c *site, _ []string) bool {
 		return true
 	}
 	lacksCRLs := func(w *workload) bool { return w.honest() && s.lacksSVID(w) == nil && !w.hasCRLs() }
-	for end := time.Now().Add(deliveryLag); slices.ContainsFunc(s.workloadsOf(c), lacksCRLs); s.sleep(time.Second) {
-		if time.Now().After(end) && s.acceptsWithdrawn(c) {
-			s.fail("held: not released", "workloads of %s lack its CRLs %s after the reload", c.Name, deliveryLag)
-		}
-		if time.Now().After(end) {
-			break
-		}
+	s.sleep(deliveryLag)
+	if slices.ContainsFunc(s.workloadsOf(c), lacksCRLs) && s.acceptsWithdrawn(c) {
+		s.fail("held: not released", "workloads of %s lack its CRLs %s after the reload", c.Name, deliveryLag)
 	}
 	if s.reportsHold(c) {
 		s.fail("held: not released", "the status of %s still reports crl.held after the reload", c.Name)

@@ -100,12 +100,16 @@ func (s *sim) mayBeReported(w *workload) bool {
 		return true
 	case !w.honest() && !s.cutOff(w):
 		return false
+	case w.isMachine() && w.enrollment == "" && slices.ContainsFunc(w.site.Replicas, lacksStore):
+		return true // that replica has missed the eviction, and the agent is gone
 	case v == nil || w.Frozen() || s.lacksSVID(w) != nil:
 		return true
 	}
 	overdue := time.Until(v.Leaf().NotAfter) < v.Leaf().NotAfter.Sub(v.LeafSince)/5
 	return overdue || s.isWithdrawn(w.lease.root) || w.hasUnsoundChain()
 }
+
+func lacksStore(r *world.Replica) bool { return r.Store.Get() != world.Working }
 
 // hasUnsoundChain reports whether the workload's CA has tainted or lost the root or the issuer of its SVID. A restore
 // can lose an issuer, for which there is then no CRL.

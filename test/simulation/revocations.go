@@ -136,6 +136,7 @@ func (s *sim) syncExclusions(c *site) {
 		case !w.site.follows(c):
 		case blocked && w.exclusions[c] == nil && w.exclusions[c.parent] == nil:
 			w.exclusions[c] = &exclusion{since: time.Now()}
+		case !blocked && slices.ContainsFunc(c.Replicas, lacksStore): // the list may be outdated
 		case !blocked && w.exclusions[c] != nil && !w.exclusions[c].confirmed:
 			delete(w.exclusions, c)
 			w.admitted = time.Now()

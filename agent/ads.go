@@ -3,18 +3,17 @@ package agent
 import (
 	"cmp"
 	"context"
-	"crypto/x509"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/api/syncwire"
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/mesh/ads"
@@ -29,7 +28,7 @@ import (
 
 // addADS adds the ADS service to a socket whose callers are already attested by c.Attest.
 func (s *Settings) addADS(
-	c *sds.Config, m mode, table *meshTable, reg prometheus.Registerer, logger *slog.Logger,
+	c *sds.Config, m mode, table *meshTable, toClose *closures.Tracker, reg prometheus.Registerer, logger *slog.Logger,
 ) *ads.Server {
 	var beside []ads.Service
 	for _, service := range c.Also {
@@ -42,7 +41,7 @@ func (s *Settings) addADS(
 	}
 	server := ads.New(ads.Config{
 		Table: table.Subscribe, Topics: &table.topics, Cluster: cluster, Logger: logger, Metrics: reg, Beside: beside,
-		GuardWaypoint: s.guardWaypoint,
+		GuardWaypoint: s.guardWaypoint, Closures: toClose,
 		Attest: func(ctx context.Context) (*ads.Workload, error) {
 			peer, ok := socket.PeerOf(ctx)
 			if !ok {
@@ -107,9 +106,6 @@ func trustOf(bundles []*trust.Bundle) *ads.Trust {
 		return nil
 	}
 	t := &ads.Trust{Local: []string{bundles[0].Domain().String()}}
-	t.MLDSARoot = slices.ContainsFunc(bundles[0].All(), func(root *x509.Certificate) bool {
-		return root.PublicKeyAlgorithm == x509.MLDSA
-	})
 	for _, b := range bundles[0].MigrationBundles() {
 		if len(b.Roots()) > 0 {
 			t.Local = append(t.Local, b.Domain().String())

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/agent/jwtsvid"
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/sds"
@@ -60,6 +61,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 			Servers: s.Addresses(), Domain: s.domain, Cluster: s.Cluster, ID: s.id, TTL: s.ttl,
 			Roots: c.Roots, RootsAt: "serverRoots, " + s.ServerRoots, Token: c.Token,
 			Metrics: a.clientMetrics, PinnedTrust: pinned, Naming: named, Mesh: destinations,
+			Closures: new(closures.Tracker),
 			Federation: client.OpenFederation(client.FederationConfig{
 				File: s.Bundle + suffixFederation, Anchor: pinned, Logger: logger,
 			}),
@@ -79,7 +81,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 		FederateROOTCA: s.FederateROOTCA,
 	}
 	a.mode.configure(&serving)
-	a.proxies = s.addADS(&serving, a.mode, destinations, reg, logger)
+	a.proxies = s.addADS(&serving, a.mode, destinations, config.Client.Closures, reg, logger)
 	a.server, err = sds.NewServer(serving)
 	if err != nil {
 		return nil, s.configError(err)
@@ -107,7 +109,8 @@ func (a *assembly) attest(ctx context.Context, peer socket.Peer) (sds.Source, er
 // notEnforcing returns the notices about proxies that do not apply all that they were sent.
 func (a *assembly) notEnforcing() []string {
 	streams := a.streams()
-	return slices.Concat(a.proxies.Complaints(), unreadableFiles(streams), shortCRLs(streams), NotEnforcing(streams))
+	return slices.Concat(a.proxies.Complaints(), unreadableFiles(streams), shortCRLs(streams), NotEnforcing(streams),
+		a.proxies.NotClosing())
 }
 
 func (a *assembly) streams() []sds.StreamStatus { return a.server.Streams() }

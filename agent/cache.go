@@ -205,6 +205,7 @@ func (c *svidCache) setUpdate(u *chanceryv1.SyncUpdate) {
 	update, _ := proto.Marshal(&chanceryv1.SyncUpdate{ // it was just unmarshaled
 		Bundle: u.GetBundle(), SignedBundle: u.GetSignedBundle(), Crls: u.GetCrls(), Issuers: u.GetIssuers(),
 		RootCrls: u.GetRootCrls(), FileCrls: u.GetFileCrls(), ShorterCrls: u.GetShorterCrls(),
+		Closures: u.GetClosures(),
 	})
 	sum := sumOf(u.GetFullCrls())
 	c.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/notify"
@@ -70,12 +71,15 @@ type RulesConfig struct {
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
 
-	programs *programs // optional
+	programs *programs         // optional
+	closures *closures.Tracker // optional
 }
 
 // rulesConfig returns what all modes share. The mode adds Of.
 func (s *Settings) rulesConfig(c IdentityConfig, reg prometheus.Registerer) RulesConfig {
-	return RulesConfig{Explain: s.DenialsNamePolicies, Logger: c.Logger, Metrics: reg, programs: c.programs}
+	return RulesConfig{
+		Explain: s.DenialsNamePolicies, Logger: c.Logger, Metrics: reg, programs: c.programs, closures: c.Client.Closures,
+	}
 }
 
 // RuleServices returns the ECDS and ext_authz services.
@@ -89,7 +93,7 @@ func RuleServices(c RulesConfig) ([]sds.Service, error) {
 	}
 	filters, err := ecds.New(ecds.Config{
 		Attest: func(_ context.Context, p socket.Peer) (*ecds.Workload, error) { return of(p) }, Logger: c.Logger,
-		Metrics: c.Metrics, Handshake: c.programs.recordHandshake,
+		Metrics: c.Metrics, Handshake: c.programs.recordHandshake, Closures: c.closures,
 	})
 	if err != nil {
 		return nil, err

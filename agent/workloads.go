@@ -75,14 +75,18 @@ func (k *IdentityManager) isOfPod() bool {
 	return attestation != nil && len(attestation.PodHash) > 0
 }
 
+// deliveryTime is how long a workload may take to accept an SVID, even if the agent has renewed it late.
+const deliveryTime = 5 * time.Second
+
 // judge describes a workload of the manager's identity.
 func (k *IdentityManager) judge(w delivered.Workload) *chanceryv1.ReportedWorkload {
 	now := time.Now()
-	hasOther := false
+	var hasOther, onItsWay bool
 	if id := k.identity(); id != nil {
 		w.Lifetime = cmp.Or(w.Lifetime, ca.LeafLifetime(id.Leaf().NotBefore, id.Leaf().NotAfter))
 		same := id.NotAfter().Equal(w.NotAfter) && bytes.Equal(id.Leaf().AuthorityKeyId, w.Issuer)
 		hasOther = !same && now.Before(id.NotAfter())
+		onItsWay = hasOther && now.Sub(id.ReceivedAt) < deliveryTime && now.Before(w.NotAfter)
 	}
 	r := &chanceryv1.ReportedWorkload{PodUid: w.PodUID, Issuer: w.Issuer, Invalid: !now.Before(w.NotAfter)}
 	if w.PodUID == "" && !k.isOfPod() {
@@ -94,7 +98,7 @@ func (k *IdentityManager) judge(w delivered.Workload) *chanceryv1.ReportedWorklo
 		r.Expires = w.NotAfter.Unix()
 	}
 	lacks := w.Lacks != "" && (hasOther || w.Lost == "")
-	if now.Before(overdue) && !lacks {
+	if (now.Before(overdue) || onItsWay) && !lacks {
 		return r
 	}
 	r.Name = text.Clip(w.Name, maxReportedName)

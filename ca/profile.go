@@ -178,6 +178,11 @@ func LeafLifetime(notBefore, notAfter time.Time) time.Duration {
 	return validity - min(DefaultBackdate, validity/(backdateDivisor+1))
 }
 
+// IssuedAt estimates when a leaf was signed under a profile with this backdate.
+func IssuedAt(leaf *x509.Certificate, backdate time.Duration) time.Time {
+	return leaf.NotBefore.Add(min(backdate, leaf.NotAfter.Sub(leaf.NotBefore)/(backdateDivisor+1)))
+}
+
 // Lifetime clamps a requested lifetime between MinTTL and the profile's maximum. It returns the default if none is
 // requested.
 func (p *Profile) Lifetime(asked time.Duration) time.Duration {

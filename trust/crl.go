@@ -302,18 +302,10 @@ func (c *CRLs) of(cert *x509.Certificate) *crl {
 // has no CRL in the set passes, since that means the set predates the issuer.
 func (c *CRLs) Check(cert *x509.Certificate) error {
 	l := c.of(cert)
-	if l == nil {
-		return nil
-	}
-	serial, ok := serialOf(cert.SerialNumber)
-	if !ok {
-		return nil
-	}
-	i, found := slices.BinarySearchFunc(l.revoked, serial, revocation.compare)
+	r, found := l.entry(cert)
 	if !found {
 		return nil
 	}
-	r := l.revoked[i]
 	return fmt.Errorf("certificate with serial %x was revoked at %s (%s) by CRL %s of its issuer",
 		cert.SerialNumber.Bytes(),
 		time.Unix(r.time, 0).UTC().Format(time.RFC3339), ReasonName(int(r.reason)), l.number)

@@ -2332,7 +2332,9 @@ type SyncUpdate struct {
 	Journals bool `protobuf:"varint,43,opt,name=journals,proto3" json:"journals,omitempty"`
 	// Shorter versions of this CA's own CRLs in crls or file_crls, for pods' volumes: first those that list 10,000
 	// certificates in all, then those that list 1,000.
-	ShorterCrls   []*ShorterCRLs `protobuf:"bytes,44,rep,name=shorter_crls,json=shorterCrls,proto3" json:"shorter_crls,omitempty"`
+	ShorterCrls []*ShorterCRLs `protobuf:"bytes,44,rep,name=shorter_crls,json=shorterCrls,proto3" json:"shorter_crls,omitempty"`
+	// The certificates whose open connections proxies must close. Absent if there are none.
+	Closures      *Closures `protobuf:"bytes,45,opt,name=closures,proto3" json:"closures,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2528,6 +2530,93 @@ func (x *SyncUpdate) GetShorterCrls() []*ShorterCRLs {
 	return nil
 }
 
+func (x *SyncUpdate) GetClosures() *Closures {
+	if x != nil {
+		return x.Closures
+	}
+	return nil
+}
+
+// Closures describes certificates in the CA's trust domains, expired ones too.
+type Closures struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The paths of the identities that are revoked and not restored, sorted.
+	Paths []string `protobuf:"bytes,1,rep,name=paths,proto3" json:"paths,omitempty"`
+	// Serial numbers, big-endian.
+	Serials     [][]byte               `protobuf:"bytes,2,rep,name=serials,proto3" json:"serials,omitempty"`
+	Cutoffs     []*Closures_Cutoff     `protobuf:"bytes,3,rep,name=cutoffs,proto3" json:"cutoffs,omitempty"`
+	StolenRoots []*Closures_StolenRoot `protobuf:"bytes,4,rep,name=stolen_roots,json=stolenRoots,proto3" json:"stolen_roots,omitempty"`
+	// The most by which a certificate's NotBefore precedes its issuance.
+	Backdate      *durationpb.Duration `protobuf:"bytes,5,opt,name=backdate,proto3" json:"backdate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Closures) Reset() {
+	*x = Closures{}
+	mi := &file_chancery_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Closures) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Closures) ProtoMessage() {}
+
+func (x *Closures) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Closures.ProtoReflect.Descriptor instead.
+func (*Closures) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Closures) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *Closures) GetSerials() [][]byte {
+	if x != nil {
+		return x.Serials
+	}
+	return nil
+}
+
+func (x *Closures) GetCutoffs() []*Closures_Cutoff {
+	if x != nil {
+		return x.Cutoffs
+	}
+	return nil
+}
+
+func (x *Closures) GetStolenRoots() []*Closures_StolenRoot {
+	if x != nil {
+		return x.StolenRoots
+	}
+	return nil
+}
+
+func (x *Closures) GetBackdate() *durationpb.Duration {
+	if x != nil {
+		return x.Backdate
+	}
+	return nil
+}
+
 // ShorterCRLs each replace the CRL with the same issuer and CRL number.
 type ShorterCRLs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2538,7 +2627,7 @@ type ShorterCRLs struct {
 
 func (x *ShorterCRLs) Reset() {
 	*x = ShorterCRLs{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2639,7 @@ func (x *ShorterCRLs) String() string {
 func (*ShorterCRLs) ProtoMessage() {}
 
 func (x *ShorterCRLs) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2652,7 @@ func (x *ShorterCRLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShorterCRLs.ProtoReflect.Descriptor instead.
 func (*ShorterCRLs) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ShorterCRLs) GetCrls() [][]byte {
@@ -2585,7 +2674,7 @@ type PodNames struct {
 
 func (x *PodNames) Reset() {
 	*x = PodNames{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2597,7 +2686,7 @@ func (x *PodNames) String() string {
 func (*PodNames) ProtoMessage() {}
 
 func (x *PodNames) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2610,7 +2699,7 @@ func (x *PodNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames.ProtoReflect.Descriptor instead.
 func (*PodNames) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PodNames) GetPods() []*PodNames_Pod {
@@ -2647,7 +2736,7 @@ type MeshInterest struct {
 
 func (x *MeshInterest) Reset() {
 	*x = MeshInterest{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2659,7 +2748,7 @@ func (x *MeshInterest) String() string {
 func (*MeshInterest) ProtoMessage() {}
 
 func (x *MeshInterest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2672,7 +2761,7 @@ func (x *MeshInterest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshInterest.ProtoReflect.Descriptor instead.
 func (*MeshInterest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MeshInterest) GetSerial() uint64 {
@@ -2751,7 +2840,7 @@ type MeshChange struct {
 
 func (x *MeshChange) Reset() {
 	*x = MeshChange{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2763,7 +2852,7 @@ func (x *MeshChange) String() string {
 func (*MeshChange) ProtoMessage() {}
 
 func (x *MeshChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2776,7 +2865,7 @@ func (x *MeshChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
 func (*MeshChange) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MeshChange) GetKey() string {
@@ -2843,7 +2932,7 @@ type GetExternalServicesRequest struct {
 
 func (x *GetExternalServicesRequest) Reset() {
 	*x = GetExternalServicesRequest{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2855,7 +2944,7 @@ func (x *GetExternalServicesRequest) String() string {
 func (*GetExternalServicesRequest) ProtoMessage() {}
 
 func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2868,7 +2957,7 @@ func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesRequest.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 type GetExternalServicesResponse struct {
@@ -2881,7 +2970,7 @@ type GetExternalServicesResponse struct {
 
 func (x *GetExternalServicesResponse) Reset() {
 	*x = GetExternalServicesResponse{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2893,7 +2982,7 @@ func (x *GetExternalServicesResponse) String() string {
 func (*GetExternalServicesResponse) ProtoMessage() {}
 
 func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2906,7 +2995,7 @@ func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesResponse.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetExternalServicesResponse) GetStatus() []byte {
@@ -2928,7 +3017,7 @@ type ExplainRouteRequest struct {
 
 func (x *ExplainRouteRequest) Reset() {
 	*x = ExplainRouteRequest{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2940,7 +3029,7 @@ func (x *ExplainRouteRequest) String() string {
 func (*ExplainRouteRequest) ProtoMessage() {}
 
 func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2953,7 +3042,7 @@ func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRouteRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ExplainRouteRequest) GetFrom() string {
@@ -2982,7 +3071,7 @@ type ExplainRouteResponse struct {
 
 func (x *ExplainRouteResponse) Reset() {
 	*x = ExplainRouteResponse{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2994,7 +3083,7 @@ func (x *ExplainRouteResponse) String() string {
 func (*ExplainRouteResponse) ProtoMessage() {}
 
 func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3007,7 +3096,7 @@ func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRouteResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ExplainRouteResponse) GetSteps() []string {
@@ -3051,7 +3140,7 @@ type RouteHop struct {
 
 func (x *RouteHop) Reset() {
 	*x = RouteHop{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3063,7 +3152,7 @@ func (x *RouteHop) String() string {
 func (*RouteHop) ProtoMessage() {}
 
 func (x *RouteHop) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3076,7 +3165,7 @@ func (x *RouteHop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteHop.ProtoReflect.Descriptor instead.
 func (*RouteHop) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RouteHop) GetShare() float64 {
@@ -3150,7 +3239,7 @@ type GetMeshStatusRequest struct {
 
 func (x *GetMeshStatusRequest) Reset() {
 	*x = GetMeshStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3162,7 +3251,7 @@ func (x *GetMeshStatusRequest) String() string {
 func (*GetMeshStatusRequest) ProtoMessage() {}
 
 func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3175,7 +3264,7 @@ func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 type GetMeshStatusResponse struct {
@@ -3212,7 +3301,7 @@ type GetMeshStatusResponse struct {
 
 func (x *GetMeshStatusResponse) Reset() {
 	*x = GetMeshStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3224,7 +3313,7 @@ func (x *GetMeshStatusResponse) String() string {
 func (*GetMeshStatusResponse) ProtoMessage() {}
 
 func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3237,7 +3326,7 @@ func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetMeshStatusResponse) GetSynced() bool {
@@ -3351,7 +3440,7 @@ type GlobalCluster struct {
 
 func (x *GlobalCluster) Reset() {
 	*x = GlobalCluster{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3363,7 +3452,7 @@ func (x *GlobalCluster) String() string {
 func (*GlobalCluster) ProtoMessage() {}
 
 func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3376,7 +3465,7 @@ func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalCluster.ProtoReflect.Descriptor instead.
 func (*GlobalCluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GlobalCluster) GetName() string {
@@ -3438,7 +3527,7 @@ type GlobalService struct {
 
 func (x *GlobalService) Reset() {
 	*x = GlobalService{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3450,7 +3539,7 @@ func (x *GlobalService) String() string {
 func (*GlobalService) ProtoMessage() {}
 
 func (x *GlobalService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3463,7 +3552,7 @@ func (x *GlobalService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalService.ProtoReflect.Descriptor instead.
 func (*GlobalService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GlobalService) GetName() string {
@@ -3516,7 +3605,7 @@ type InvalidMeshObject struct {
 
 func (x *InvalidMeshObject) Reset() {
 	*x = InvalidMeshObject{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3528,7 +3617,7 @@ func (x *InvalidMeshObject) String() string {
 func (*InvalidMeshObject) ProtoMessage() {}
 
 func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3541,7 +3630,7 @@ func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
 func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *InvalidMeshObject) GetKind() string {
@@ -3612,7 +3701,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3624,7 +3713,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3637,7 +3726,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -3691,7 +3780,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3703,7 +3792,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3716,7 +3805,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -3798,7 +3887,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3810,7 +3899,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3823,7 +3912,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -3868,7 +3957,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3880,7 +3969,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3893,7 +3982,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -3957,7 +4046,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3969,7 +4058,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3982,7 +4071,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -4037,7 +4126,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4049,7 +4138,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4062,7 +4151,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -4118,7 +4207,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4130,7 +4219,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4143,7 +4232,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -4199,7 +4288,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4211,7 +4300,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4224,7 +4313,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -4256,7 +4345,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4268,7 +4357,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4281,7 +4370,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -4319,7 +4408,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4331,7 +4420,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4344,7 +4433,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -4384,7 +4473,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4396,7 +4485,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4409,7 +4498,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -4449,7 +4538,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4461,7 +4550,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4474,7 +4563,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -4530,7 +4619,7 @@ type StartRotationRequest struct {
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4542,7 +4631,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4555,7 +4644,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -4645,7 +4734,7 @@ type PlanRotationResponse struct {
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4657,7 +4746,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4670,7 +4759,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PlanRotationResponse) GetNewRoot() string {
@@ -4748,7 +4837,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4760,7 +4849,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4773,7 +4862,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -4819,7 +4908,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4831,7 +4920,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4844,7 +4933,7 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 type ChangeRotationRequest struct {
@@ -4885,7 +4974,7 @@ type ChangeRotationRequest struct {
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4897,7 +4986,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4910,7 +4999,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -5023,7 +5112,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5035,7 +5124,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5048,7 +5137,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -5137,7 +5226,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5149,7 +5238,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5162,7 +5251,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -5263,7 +5352,7 @@ type Rotation struct {
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5275,7 +5364,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5288,7 +5377,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Rotation) GetId() string {
@@ -5526,7 +5615,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5538,7 +5627,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5551,7 +5640,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Gate) GetName() string {
@@ -5637,7 +5726,7 @@ type RotationWait struct {
 
 func (x *RotationWait) Reset() {
 	*x = RotationWait{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5649,7 +5738,7 @@ func (x *RotationWait) String() string {
 func (*RotationWait) ProtoMessage() {}
 
 func (x *RotationWait) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5662,7 +5751,7 @@ func (x *RotationWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationWait.ProtoReflect.Descriptor instead.
 func (*RotationWait) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RotationWait) GetPhase() string {
@@ -5761,7 +5850,7 @@ type RotationProspect struct {
 
 func (x *RotationProspect) Reset() {
 	*x = RotationProspect{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5773,7 +5862,7 @@ func (x *RotationProspect) String() string {
 func (*RotationProspect) ProtoMessage() {}
 
 func (x *RotationProspect) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5786,7 +5875,7 @@ func (x *RotationProspect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationProspect.ProtoReflect.Descriptor instead.
 func (*RotationProspect) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RotationProspect) GetTime() *timestamppb.Timestamp {
@@ -5840,7 +5929,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5852,7 +5941,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5865,7 +5954,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -5911,7 +6000,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5923,7 +6012,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5936,7 +6025,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 type ListReplicasResponse struct {
@@ -5951,7 +6040,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5963,7 +6052,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5976,7 +6065,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -6024,7 +6113,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6036,7 +6125,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6049,7 +6138,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Replica) GetName() string {
@@ -6139,7 +6228,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6151,7 +6240,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6164,7 +6253,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -6182,7 +6271,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6194,7 +6283,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6207,7 +6296,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 type ResealStateRequest struct {
@@ -6218,7 +6307,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6230,7 +6319,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6243,7 +6332,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 type ResealStateResponse struct {
@@ -6256,7 +6345,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6268,7 +6357,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6281,7 +6370,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -6299,7 +6388,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6311,7 +6400,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6324,7 +6413,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 type ExportStateResponse struct {
@@ -6337,7 +6426,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6349,7 +6438,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6362,7 +6451,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -6390,7 +6479,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6402,7 +6491,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6415,7 +6504,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -6463,7 +6552,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6475,7 +6564,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6488,7 +6577,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -6556,7 +6645,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6568,7 +6657,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6581,7 +6670,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -6695,7 +6784,7 @@ type PublishedCRLs struct {
 
 func (x *PublishedCRLs) Reset() {
 	*x = PublishedCRLs{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6707,7 +6796,7 @@ func (x *PublishedCRLs) String() string {
 func (*PublishedCRLs) ProtoMessage() {}
 
 func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6720,7 +6809,7 @@ func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedCRLs.ProtoReflect.Descriptor instead.
 func (*PublishedCRLs) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *PublishedCRLs) GetNumber() uint64 {
@@ -6753,7 +6842,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6765,7 +6854,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6778,7 +6867,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -6819,7 +6908,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6831,7 +6920,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6844,7 +6933,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -6862,7 +6951,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6874,7 +6963,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6887,7 +6976,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 type ListRevocationsRequest struct {
@@ -6902,7 +6991,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6914,7 +7003,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6927,7 +7016,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListRevocationsRequest) GetWait() *durationpb.Duration {
@@ -6967,7 +7056,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6979,7 +7068,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6992,7 +7081,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -7071,7 +7160,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7083,7 +7172,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7096,7 +7185,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Revocation) GetId() string {
@@ -7156,7 +7245,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7168,7 +7257,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7181,7 +7270,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 type ListServedResponse struct {
@@ -7195,7 +7284,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7207,7 +7296,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7220,7 +7309,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -7251,7 +7340,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7263,7 +7352,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7276,7 +7365,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -7312,7 +7401,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7324,7 +7413,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7337,7 +7426,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -7364,7 +7453,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7376,7 +7465,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7389,7 +7478,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -7409,7 +7498,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7421,7 +7510,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7434,7 +7523,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -7454,7 +7543,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7466,7 +7555,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7479,7 +7568,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ImportIssuerResponse) GetRotation() string {
@@ -7497,7 +7586,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7509,7 +7598,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7522,7 +7611,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 type GetAuthoritiesResponse struct {
@@ -7534,7 +7623,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7546,7 +7635,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7559,7 +7648,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -7584,7 +7673,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7596,7 +7685,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7609,7 +7698,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -7660,7 +7749,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7672,7 +7761,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7685,7 +7774,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Authority) GetId() string {
@@ -7747,7 +7836,7 @@ type Capacity struct {
 
 func (x *Capacity) Reset() {
 	*x = Capacity{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7759,7 +7848,7 @@ func (x *Capacity) String() string {
 func (*Capacity) ProtoMessage() {}
 
 func (x *Capacity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7772,7 +7861,7 @@ func (x *Capacity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Capacity.ProtoReflect.Descriptor instead.
 func (*Capacity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Capacity) GetName() string {
@@ -7818,7 +7907,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7830,7 +7919,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7843,7 +7932,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 // GetStatusResponse describes the health of the responding server. An error field is empty if there is no error.
@@ -7922,7 +8011,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7934,7 +8023,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7947,7 +8036,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -8205,7 +8294,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8217,7 +8306,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8230,7 +8319,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -8252,7 +8341,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8264,7 +8353,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8277,7 +8366,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97}
+	return file_chancery_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -8319,7 +8408,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8331,7 +8420,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8344,7 +8433,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{98}
+	return file_chancery_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -8428,7 +8517,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8440,7 +8529,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8453,7 +8542,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{99}
+	return file_chancery_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -8528,7 +8617,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8540,7 +8629,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8553,7 +8642,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{100}
+	return file_chancery_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -8594,7 +8683,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8606,7 +8695,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8619,7 +8708,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{101}
+	return file_chancery_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -8639,7 +8728,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8651,7 +8740,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8664,7 +8753,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{102}
+	return file_chancery_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -8684,7 +8773,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8696,7 +8785,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8709,7 +8798,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{103}
+	return file_chancery_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -8729,7 +8818,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8741,7 +8830,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8754,7 +8843,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{104}
+	return file_chancery_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -8778,7 +8867,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8790,7 +8879,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8803,7 +8892,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{105}
+	return file_chancery_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -8843,7 +8932,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8855,7 +8944,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8868,7 +8957,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{106}
+	return file_chancery_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *NamedService) GetService() string {
@@ -8915,7 +9004,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8927,7 +9016,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8940,7 +9029,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{107}
+	return file_chancery_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -8985,7 +9074,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8997,7 +9086,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9010,7 +9099,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{108}
+	return file_chancery_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -9057,7 +9146,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9069,7 +9158,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9082,7 +9171,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{109}
+	return file_chancery_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -9145,7 +9234,7 @@ type WorkloadCohorts struct {
 
 func (x *WorkloadCohorts) Reset() {
 	*x = WorkloadCohorts{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9157,7 +9246,7 @@ func (x *WorkloadCohorts) String() string {
 func (*WorkloadCohorts) ProtoMessage() {}
 
 func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9170,7 +9259,7 @@ func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{110}
+	return file_chancery_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *WorkloadCohorts) GetAll() []*WorkloadCohorts_Cohort {
@@ -9197,7 +9286,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9209,7 +9298,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9222,7 +9311,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{111}
+	return file_chancery_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -9263,7 +9352,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9275,7 +9364,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9288,7 +9377,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{112}
+	return file_chancery_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ExportPoliciesRequest) GetQuery() *WorkloadQuery {
@@ -9324,7 +9413,7 @@ type WorkloadQuery struct {
 
 func (x *WorkloadQuery) Reset() {
 	*x = WorkloadQuery{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9336,7 +9425,7 @@ func (x *WorkloadQuery) String() string {
 func (*WorkloadQuery) ProtoMessage() {}
 
 func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9349,7 +9438,7 @@ func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadQuery.ProtoReflect.Descriptor instead.
 func (*WorkloadQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{113}
+	return file_chancery_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *WorkloadQuery) GetSearch() string {
@@ -9433,7 +9522,7 @@ type WorkloadSummary struct {
 
 func (x *WorkloadSummary) Reset() {
 	*x = WorkloadSummary{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9445,7 +9534,7 @@ func (x *WorkloadSummary) String() string {
 func (*WorkloadSummary) ProtoMessage() {}
 
 func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9458,7 +9547,7 @@ func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadSummary.ProtoReflect.Descriptor instead.
 func (*WorkloadSummary) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{114}
+	return file_chancery_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *WorkloadSummary) GetPods() uint64 {
@@ -9526,7 +9615,7 @@ type WorkloadCoverage struct {
 
 func (x *WorkloadCoverage) Reset() {
 	*x = WorkloadCoverage{}
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9538,7 +9627,7 @@ func (x *WorkloadCoverage) String() string {
 func (*WorkloadCoverage) ProtoMessage() {}
 
 func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9551,7 +9640,7 @@ func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCoverage.ProtoReflect.Descriptor instead.
 func (*WorkloadCoverage) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{115}
+	return file_chancery_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *WorkloadCoverage) GetNamespace() string {
@@ -9606,7 +9695,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9618,7 +9707,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9631,7 +9720,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{116}
+	return file_chancery_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -9690,6 +9779,131 @@ func (x *ExportPoliciesResponse) GetSummary() *WorkloadSummary {
 	return nil
 }
 
+// A revocation of what was issued before a time. Each other field that is set narrows it.
+type Closures_Cutoff struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Time  *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
+	// The path of a SPIFFE ID.
+	Path string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	// The cluster and the node in the certificate's attestation.
+	Cluster       string `protobuf:"bytes,3,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Node          string `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Closures_Cutoff) Reset() {
+	*x = Closures_Cutoff{}
+	mi := &file_chancery_proto_msgTypes[120]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Closures_Cutoff) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Closures_Cutoff) ProtoMessage() {}
+
+func (x *Closures_Cutoff) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[120]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Closures_Cutoff.ProtoReflect.Descriptor instead.
+func (*Closures_Cutoff) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{25, 0}
+}
+
+func (x *Closures_Cutoff) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *Closures_Cutoff) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *Closures_Cutoff) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *Closures_Cutoff) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+// A compromised root that the bundle no longer has.
+type Closures_StolenRoot struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	KeyId []byte                 `protobuf:"bytes,1,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
+	// Absent if it is not known.
+	Removed       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=removed,proto3" json:"removed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Closures_StolenRoot) Reset() {
+	*x = Closures_StolenRoot{}
+	mi := &file_chancery_proto_msgTypes[121]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Closures_StolenRoot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Closures_StolenRoot) ProtoMessage() {}
+
+func (x *Closures_StolenRoot) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[121]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Closures_StolenRoot.ProtoReflect.Descriptor instead.
+func (*Closures_StolenRoot) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{25, 1}
+}
+
+func (x *Closures_StolenRoot) GetKeyId() []byte {
+	if x != nil {
+		return x.KeyId
+	}
+	return nil
+}
+
+func (x *Closures_StolenRoot) GetRemoved() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
 type PodNames_Pod struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Identifies the pod, as ServedSvid.pod_hash does.
@@ -9701,7 +9915,7 @@ type PodNames_Pod struct {
 
 func (x *PodNames_Pod) Reset() {
 	*x = PodNames_Pod{}
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9713,7 +9927,7 @@ func (x *PodNames_Pod) String() string {
 func (*PodNames_Pod) ProtoMessage() {}
 
 func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9726,7 +9940,7 @@ func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames_Pod.ProtoReflect.Descriptor instead.
 func (*PodNames_Pod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{27, 0}
 }
 
 func (x *PodNames_Pod) GetPodHash() []byte {
@@ -9760,7 +9974,7 @@ type RotationStatus_CrossCertificate struct {
 
 func (x *RotationStatus_CrossCertificate) Reset() {
 	*x = RotationStatus_CrossCertificate{}
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9772,7 +9986,7 @@ func (x *RotationStatus_CrossCertificate) String() string {
 func (*RotationStatus_CrossCertificate) ProtoMessage() {}
 
 func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9785,7 +9999,7 @@ func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_CrossCertificate.ProtoReflect.Descriptor instead.
 func (*RotationStatus_CrossCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{57, 0}
 }
 
 func (x *RotationStatus_CrossCertificate) GetSigner() string {
@@ -9831,7 +10045,7 @@ type RotationStatus_Undo struct {
 
 func (x *RotationStatus_Undo) Reset() {
 	*x = RotationStatus_Undo{}
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9843,7 +10057,7 @@ func (x *RotationStatus_Undo) String() string {
 func (*RotationStatus_Undo) ProtoMessage() {}
 
 func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9856,7 +10070,7 @@ func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_Undo.ProtoReflect.Descriptor instead.
 func (*RotationStatus_Undo) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{57, 1}
 }
 
 func (x *RotationStatus_Undo) GetRotation() string {
@@ -9917,7 +10131,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9929,7 +10143,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9942,7 +10156,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -10059,7 +10273,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10071,7 +10285,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10084,7 +10298,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -10130,7 +10344,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10142,7 +10356,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10155,7 +10369,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -10201,7 +10415,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10213,7 +10427,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10226,7 +10440,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -10291,7 +10505,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10303,7 +10517,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10316,7 +10530,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -10361,7 +10575,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10373,7 +10587,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10386,7 +10600,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -10477,7 +10691,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10489,7 +10703,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10502,7 +10716,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -10561,7 +10775,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10573,7 +10787,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10586,7 +10800,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -10648,7 +10862,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10660,7 +10874,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10673,7 +10887,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -10727,7 +10941,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[132]
+	mi := &file_chancery_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10739,7 +10953,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[132]
+	mi := &file_chancery_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10752,7 +10966,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -10820,7 +11034,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[133]
+	mi := &file_chancery_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10832,7 +11046,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[133]
+	mi := &file_chancery_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10845,7 +11059,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -10899,7 +11113,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[134]
+	mi := &file_chancery_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10911,7 +11125,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[134]
+	mi := &file_chancery_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10924,7 +11138,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -11008,7 +11222,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[135]
+	mi := &file_chancery_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11020,7 +11234,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[135]
+	mi := &file_chancery_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11033,7 +11247,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -11130,7 +11344,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[136]
+	mi := &file_chancery_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11142,7 +11356,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[136]
+	mi := &file_chancery_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11155,7 +11369,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -11207,7 +11421,7 @@ type GetStatusResponse_Problem struct {
 
 func (x *GetStatusResponse_Problem) Reset() {
 	*x = GetStatusResponse_Problem{}
-	mi := &file_chancery_proto_msgTypes[137]
+	mi := &file_chancery_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11219,7 +11433,7 @@ func (x *GetStatusResponse_Problem) String() string {
 func (*GetStatusResponse_Problem) ProtoMessage() {}
 
 func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[137]
+	mi := &file_chancery_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11232,7 +11446,7 @@ func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Problem.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Problem) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95, 14}
+	return file_chancery_proto_rawDescGZIP(), []int{96, 14}
 }
 
 func (x *GetStatusResponse_Problem) GetId() string {
@@ -11293,7 +11507,7 @@ type WorkloadCohorts_Cohort struct {
 
 func (x *WorkloadCohorts_Cohort) Reset() {
 	*x = WorkloadCohorts_Cohort{}
-	mi := &file_chancery_proto_msgTypes[138]
+	mi := &file_chancery_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11305,7 +11519,7 @@ func (x *WorkloadCohorts_Cohort) String() string {
 func (*WorkloadCohorts_Cohort) ProtoMessage() {}
 
 func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[138]
+	mi := &file_chancery_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11318,7 +11532,7 @@ func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts_Cohort.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts_Cohort) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{110, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{111, 0}
 }
 
 func (x *WorkloadCohorts_Cohort) GetCluster() string {
@@ -11564,7 +11778,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
 	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x16\n" +
 	"\x06issuer\x18\x05 \x01(\fR\x06issuer\x12\x19\n" +
-	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\x85\b\n" +
+	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\xb8\b\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -11592,7 +11806,23 @@ const file_chancery_proto_rawDesc = "" +
 	"\tfile_crls\x18) \x03(\fR\bfileCrls\x12\x1c\n" +
 	"\tjournaled\x18* \x01(\x04R\tjournaled\x12\x1a\n" +
 	"\bjournals\x18+ \x01(\bR\bjournals\x12;\n" +
-	"\fshorter_crls\x18, \x03(\v2\x18.chancery.v1.ShorterCRLsR\vshorterCrls\"!\n" +
+	"\fshorter_crls\x18, \x03(\v2\x18.chancery.v1.ShorterCRLsR\vshorterCrls\x121\n" +
+	"\bclosures\x18- \x01(\v2\x15.chancery.v1.ClosuresR\bclosures\"\xc5\x03\n" +
+	"\bClosures\x12\x14\n" +
+	"\x05paths\x18\x01 \x03(\tR\x05paths\x12\x18\n" +
+	"\aserials\x18\x02 \x03(\fR\aserials\x126\n" +
+	"\acutoffs\x18\x03 \x03(\v2\x1c.chancery.v1.Closures.CutoffR\acutoffs\x12C\n" +
+	"\fstolen_roots\x18\x04 \x03(\v2 .chancery.v1.Closures.StolenRootR\vstolenRoots\x125\n" +
+	"\bbackdate\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\bbackdate\x1az\n" +
+	"\x06Cutoff\x12.\n" +
+	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x18\n" +
+	"\acluster\x18\x03 \x01(\tR\acluster\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\tR\x04node\x1aY\n" +
+	"\n" +
+	"StolenRoot\x12\x15\n" +
+	"\x06key_id\x18\x01 \x01(\fR\x05keyId\x124\n" +
+	"\aremoved\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\aremoved\"!\n" +
 	"\vShorterCRLs\x12\x12\n" +
 	"\x04crls\x18\x01 \x03(\fR\x04crls\"x\n" +
 	"\bPodNames\x12-\n" +
@@ -12362,7 +12592,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 143)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -12389,370 +12619,379 @@ var file_chancery_proto_goTypes = []any{
 	(*DocumentMark)(nil),                     // 22: chancery.v1.DocumentMark
 	(*ServedSvid)(nil),                       // 23: chancery.v1.ServedSvid
 	(*SyncUpdate)(nil),                       // 24: chancery.v1.SyncUpdate
-	(*ShorterCRLs)(nil),                      // 25: chancery.v1.ShorterCRLs
-	(*PodNames)(nil),                         // 26: chancery.v1.PodNames
-	(*MeshInterest)(nil),                     // 27: chancery.v1.MeshInterest
-	(*MeshChange)(nil),                       // 28: chancery.v1.MeshChange
-	(*GetExternalServicesRequest)(nil),       // 29: chancery.v1.GetExternalServicesRequest
-	(*GetExternalServicesResponse)(nil),      // 30: chancery.v1.GetExternalServicesResponse
-	(*ExplainRouteRequest)(nil),              // 31: chancery.v1.ExplainRouteRequest
-	(*ExplainRouteResponse)(nil),             // 32: chancery.v1.ExplainRouteResponse
-	(*RouteHop)(nil),                         // 33: chancery.v1.RouteHop
-	(*GetMeshStatusRequest)(nil),             // 34: chancery.v1.GetMeshStatusRequest
-	(*GetMeshStatusResponse)(nil),            // 35: chancery.v1.GetMeshStatusResponse
-	(*GlobalCluster)(nil),                    // 36: chancery.v1.GlobalCluster
-	(*GlobalService)(nil),                    // 37: chancery.v1.GlobalService
-	(*InvalidMeshObject)(nil),                // 38: chancery.v1.InvalidMeshObject
-	(*IssueRequest)(nil),                     // 39: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 40: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 41: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 42: chancery.v1.Result
-	(*Refusal)(nil),                          // 43: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 44: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 45: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 46: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 47: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 48: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 49: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 50: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 51: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 52: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 53: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 54: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 55: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 56: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 57: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 58: chancery.v1.Rotation
-	(*Gate)(nil),                             // 59: chancery.v1.Gate
-	(*RotationWait)(nil),                     // 60: chancery.v1.RotationWait
-	(*RotationProspect)(nil),                 // 61: chancery.v1.RotationProspect
-	(*RotationOverride)(nil),                 // 62: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 63: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 64: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 65: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 66: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 67: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 68: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 69: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 70: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 71: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 72: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 73: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 74: chancery.v1.RevokeResponse
-	(*PublishedCRLs)(nil),                    // 75: chancery.v1.PublishedCRLs
-	(*RevokedCertificate)(nil),               // 76: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 77: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 78: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 79: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 80: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 81: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 82: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 83: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 84: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 85: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 86: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 87: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 88: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 89: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 90: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 91: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 92: chancery.v1.Authority
-	(*Capacity)(nil),                         // 93: chancery.v1.Capacity
-	(*GetStatusRequest)(nil),                 // 94: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 95: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 96: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 97: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 98: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 99: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 100: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 101: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 102: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 103: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 104: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 105: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 106: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 107: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 108: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 109: chancery.v1.ListPoliciesResponse
-	(*WorkloadCohorts)(nil),                  // 110: chancery.v1.WorkloadCohorts
-	(*PolicyStatus)(nil),                     // 111: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 112: chancery.v1.ExportPoliciesRequest
-	(*WorkloadQuery)(nil),                    // 113: chancery.v1.WorkloadQuery
-	(*WorkloadSummary)(nil),                  // 114: chancery.v1.WorkloadSummary
-	(*WorkloadCoverage)(nil),                 // 115: chancery.v1.WorkloadCoverage
-	(*ExportPoliciesResponse)(nil),           // 116: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 117: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 118: chancery.v1.PolicyWorkload.LabelsEntry
-	(*PodNames_Pod)(nil),                     // 119: chancery.v1.PodNames.Pod
-	nil,                                      // 120: chancery.v1.GlobalService.RemoteEndpointsEntry
-	(*RotationStatus_CrossCertificate)(nil),  // 121: chancery.v1.RotationStatus.CrossCertificate
-	(*RotationStatus_Undo)(nil),              // 122: chancery.v1.RotationStatus.Undo
-	(*GetStatusResponse_Policies)(nil),       // 123: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 124: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 125: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 126: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 127: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 128: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 129: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 130: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 131: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 132: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 133: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 134: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 135: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 136: chancery.v1.GetStatusResponse.Cluster
-	(*GetStatusResponse_Problem)(nil),        // 137: chancery.v1.GetStatusResponse.Problem
-	(*WorkloadCohorts_Cohort)(nil),           // 138: chancery.v1.WorkloadCohorts.Cohort
-	nil,                                      // 139: chancery.v1.WorkloadSummary.UnenforcedEntry
-	(*timestamppb.Timestamp)(nil),            // 140: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 141: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 142: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 143: chancery.v1.SignedJWTBundles
+	(*Closures)(nil),                         // 25: chancery.v1.Closures
+	(*ShorterCRLs)(nil),                      // 26: chancery.v1.ShorterCRLs
+	(*PodNames)(nil),                         // 27: chancery.v1.PodNames
+	(*MeshInterest)(nil),                     // 28: chancery.v1.MeshInterest
+	(*MeshChange)(nil),                       // 29: chancery.v1.MeshChange
+	(*GetExternalServicesRequest)(nil),       // 30: chancery.v1.GetExternalServicesRequest
+	(*GetExternalServicesResponse)(nil),      // 31: chancery.v1.GetExternalServicesResponse
+	(*ExplainRouteRequest)(nil),              // 32: chancery.v1.ExplainRouteRequest
+	(*ExplainRouteResponse)(nil),             // 33: chancery.v1.ExplainRouteResponse
+	(*RouteHop)(nil),                         // 34: chancery.v1.RouteHop
+	(*GetMeshStatusRequest)(nil),             // 35: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 36: chancery.v1.GetMeshStatusResponse
+	(*GlobalCluster)(nil),                    // 37: chancery.v1.GlobalCluster
+	(*GlobalService)(nil),                    // 38: chancery.v1.GlobalService
+	(*InvalidMeshObject)(nil),                // 39: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 40: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 41: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 42: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 43: chancery.v1.Result
+	(*Refusal)(nil),                          // 44: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 45: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 46: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 47: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 48: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 49: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 50: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 51: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 52: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 53: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 54: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 55: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 56: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 57: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 58: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 59: chancery.v1.Rotation
+	(*Gate)(nil),                             // 60: chancery.v1.Gate
+	(*RotationWait)(nil),                     // 61: chancery.v1.RotationWait
+	(*RotationProspect)(nil),                 // 62: chancery.v1.RotationProspect
+	(*RotationOverride)(nil),                 // 63: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 64: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 65: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 66: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 67: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 68: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 69: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 70: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 71: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 72: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 73: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 74: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 75: chancery.v1.RevokeResponse
+	(*PublishedCRLs)(nil),                    // 76: chancery.v1.PublishedCRLs
+	(*RevokedCertificate)(nil),               // 77: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 78: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 79: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 80: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 81: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 82: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 83: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 84: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 85: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 86: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 87: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 88: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 89: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 90: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 91: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 92: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 93: chancery.v1.Authority
+	(*Capacity)(nil),                         // 94: chancery.v1.Capacity
+	(*GetStatusRequest)(nil),                 // 95: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 96: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 97: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 98: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 99: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 100: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 101: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 102: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 103: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 104: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 105: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 106: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 107: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 108: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 109: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 110: chancery.v1.ListPoliciesResponse
+	(*WorkloadCohorts)(nil),                  // 111: chancery.v1.WorkloadCohorts
+	(*PolicyStatus)(nil),                     // 112: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 113: chancery.v1.ExportPoliciesRequest
+	(*WorkloadQuery)(nil),                    // 114: chancery.v1.WorkloadQuery
+	(*WorkloadSummary)(nil),                  // 115: chancery.v1.WorkloadSummary
+	(*WorkloadCoverage)(nil),                 // 116: chancery.v1.WorkloadCoverage
+	(*ExportPoliciesResponse)(nil),           // 117: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 118: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 119: chancery.v1.PolicyWorkload.LabelsEntry
+	(*Closures_Cutoff)(nil),                  // 120: chancery.v1.Closures.Cutoff
+	(*Closures_StolenRoot)(nil),              // 121: chancery.v1.Closures.StolenRoot
+	(*PodNames_Pod)(nil),                     // 122: chancery.v1.PodNames.Pod
+	nil,                                      // 123: chancery.v1.GlobalService.RemoteEndpointsEntry
+	(*RotationStatus_CrossCertificate)(nil),  // 124: chancery.v1.RotationStatus.CrossCertificate
+	(*RotationStatus_Undo)(nil),              // 125: chancery.v1.RotationStatus.Undo
+	(*GetStatusResponse_Policies)(nil),       // 126: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 127: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 128: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 129: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 130: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 131: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 132: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 133: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 134: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 135: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 136: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 137: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 138: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 139: chancery.v1.GetStatusResponse.Cluster
+	(*GetStatusResponse_Problem)(nil),        // 140: chancery.v1.GetStatusResponse.Problem
+	(*WorkloadCohorts_Cohort)(nil),           // 141: chancery.v1.WorkloadCohorts.Cohort
+	nil,                                      // 142: chancery.v1.WorkloadSummary.UnenforcedEntry
+	(*timestamppb.Timestamp)(nil),            // 143: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 144: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 145: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 146: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	140, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	143, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	7,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	9,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	6,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
 	5,   // 4: chancery.v1.ConsumersState.programs:type_name -> chancery.v1.ReportedProgram
 	3,   // 5: chancery.v1.ConsumersState.workloads:type_name -> chancery.v1.WorkloadsState
 	4,   // 6: chancery.v1.WorkloadsState.listed:type_name -> chancery.v1.ReportedWorkload
-	141, // 7: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
-	140, // 8: chancery.v1.ReportedConsumer.until:type_name -> google.protobuf.Timestamp
-	140, // 9: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	144, // 7: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
+	143, // 8: chancery.v1.ReportedConsumer.until:type_name -> google.protobuf.Timestamp
+	143, // 9: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
 	8,   // 10: chancery.v1.HeldIssuer.own:type_name -> chancery.v1.OwnSVIDs
-	140, // 11: chancery.v1.OwnSVIDs.first_renewal:type_name -> google.protobuf.Timestamp
-	140, // 12: chancery.v1.OwnSVIDs.last_renewal:type_name -> google.protobuf.Timestamp
-	141, // 13: chancery.v1.OwnSVIDs.lifetime:type_name -> google.protobuf.Duration
-	141, // 14: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	143, // 11: chancery.v1.OwnSVIDs.first_renewal:type_name -> google.protobuf.Timestamp
+	143, // 12: chancery.v1.OwnSVIDs.last_renewal:type_name -> google.protobuf.Timestamp
+	144, // 13: chancery.v1.OwnSVIDs.lifetime:type_name -> google.protobuf.Duration
+	144, // 14: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	23,  // 15: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	22,  // 16: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 17: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
 	18,  // 18: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
 	14,  // 19: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
-	27,  // 20: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
-	93,  // 21: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
+	28,  // 20: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
+	94,  // 21: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
 	12,  // 22: chancery.v1.SyncRequest.findings:type_name -> chancery.v1.AgentFinding
-	140, // 23: chancery.v1.AgentFinding.hurts:type_name -> google.protobuf.Timestamp
-	140, // 24: chancery.v1.AgentFinding.attested:type_name -> google.protobuf.Timestamp
+	143, // 23: chancery.v1.AgentFinding.hurts:type_name -> google.protobuf.Timestamp
+	143, // 24: chancery.v1.AgentFinding.attested:type_name -> google.protobuf.Timestamp
 	16,  // 25: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	117, // 26: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	118, // 26: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
 	17,  // 27: chancery.v1.NodePod.registrations:type_name -> chancery.v1.PodRegistration
-	118, // 28: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	119, // 28: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
 	20,  // 29: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
 	19,  // 30: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
 	19,  // 31: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	140, // 32: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	45,  // 33: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	143, // 32: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	46,  // 33: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
 	22,  // 34: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
 	1,   // 35: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
 	10,  // 36: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	49,  // 37: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	50,  // 38: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	50,  // 37: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	51,  // 38: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
 	21,  // 39: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	15,  // 40: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	28,  // 41: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	142, // 42: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	143, // 43: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	29,  // 41: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	145, // 42: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	146, // 43: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
 	13,  // 44: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
-	26,  // 45: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
-	25,  // 46: chancery.v1.SyncUpdate.shorter_crls:type_name -> chancery.v1.ShorterCRLs
-	119, // 47: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
-	33,  // 48: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	38,  // 49: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	36,  // 50: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
-	37,  // 51: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
-	120, // 52: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
-	40,  // 53: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	141, // 54: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	140, // 55: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	42,  // 56: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	45,  // 57: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 58: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	44,  // 59: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	43,  // 60: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	141, // 61: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	140, // 62: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	46,  // 63: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	48,  // 64: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	141, // 65: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
-	53,  // 66: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	61,  // 67: chancery.v1.PlanRotationResponse.prospect:type_name -> chancery.v1.RotationProspect
-	141, // 68: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	141, // 69: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	141, // 70: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
-	58,  // 71: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	58,  // 72: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	140, // 73: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	57,  // 74: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	122, // 75: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
-	121, // 76: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
-	140, // 77: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	140, // 78: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	140, // 79: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	140, // 80: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	59,  // 81: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	62,  // 82: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	140, // 83: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	141, // 84: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	140, // 85: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	140, // 86: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	61,  // 87: chancery.v1.Rotation.prospect:type_name -> chancery.v1.RotationProspect
-	140, // 88: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	60,  // 89: chancery.v1.Gate.waits:type_name -> chancery.v1.RotationWait
-	140, // 90: chancery.v1.RotationWait.expected:type_name -> google.protobuf.Timestamp
-	140, // 91: chancery.v1.RotationWait.until:type_name -> google.protobuf.Timestamp
-	141, // 92: chancery.v1.RotationWait.lasts:type_name -> google.protobuf.Duration
-	140, // 93: chancery.v1.RotationProspect.time:type_name -> google.protobuf.Timestamp
-	60,  // 94: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
-	141, // 95: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
-	141, // 96: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
-	140, // 97: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	65,  // 98: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	140, // 99: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	140, // 100: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	140, // 101: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	72,  // 102: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	141, // 103: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	76,  // 104: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	75,  // 105: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
-	140, // 106: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	141, // 107: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
-	81,  // 108: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	75,  // 109: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
-	72,  // 110: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	140, // 111: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	140, // 112: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	84,  // 113: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	23,  // 114: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	91,  // 115: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	92,  // 116: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	140, // 117: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	140, // 118: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	140, // 119: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	126, // 120: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	129, // 121: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	141, // 122: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	130, // 123: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	131, // 124: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	133, // 125: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	134, // 126: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	136, // 127: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	135, // 128: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	128, // 129: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	58,  // 130: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	123, // 131: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	124, // 132: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	125, // 133: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	132, // 134: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	93,  // 135: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	93,  // 136: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	137, // 137: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	137, // 138: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
-	98,  // 139: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	140, // 140: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	140, // 141: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	99,  // 142: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	140, // 143: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	140, // 144: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	140, // 145: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	141, // 146: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	98,  // 147: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	106, // 148: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	107, // 149: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	140, // 150: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	111, // 151: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	110, // 152: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
-	138, // 153: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
-	20,  // 154: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	113, // 155: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	115, // 156: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	139, // 157: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	114, // 158: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	140, // 159: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
-	140, // 160: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
-	140, // 161: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	99,  // 162: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	140, // 163: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	127, // 164: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	140, // 165: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	140, // 166: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	65,  // 167: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	140, // 168: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	140, // 169: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	140, // 170: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	140, // 171: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	141, // 172: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	140, // 173: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	141, // 174: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	140, // 175: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	140, // 176: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	140, // 177: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	140, // 178: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	140, // 179: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	140, // 180: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	140, // 181: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	39,  // 182: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	11,  // 183: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 184: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	34,  // 185: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	31,  // 186: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	29,  // 187: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	89,  // 188: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	85,  // 189: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	87,  // 190: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	73,  // 191: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	77,  // 192: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	79,  // 193: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	82,  // 194: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	94,  // 195: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	63,  // 196: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	66,  // 197: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	70,  // 198: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	51,  // 199: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	51,  // 200: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	54,  // 201: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	96,  // 202: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	100, // 203: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	102, // 204: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	104, // 205: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	108, // 206: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	112, // 207: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	55,  // 208: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	68,  // 209: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	41,  // 210: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	24,  // 211: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 212: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	35,  // 213: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	32,  // 214: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	30,  // 215: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	90,  // 216: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	86,  // 217: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	88,  // 218: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	74,  // 219: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	78,  // 220: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	80,  // 221: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	83,  // 222: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	95,  // 223: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	64,  // 224: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	67,  // 225: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	71,  // 226: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	52,  // 227: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	56,  // 228: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	56,  // 229: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	97,  // 230: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	101, // 231: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	103, // 232: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	105, // 233: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	109, // 234: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	116, // 235: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	56,  // 236: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	69,  // 237: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	210, // [210:238] is the sub-list for method output_type
-	182, // [182:210] is the sub-list for method input_type
-	182, // [182:182] is the sub-list for extension type_name
-	182, // [182:182] is the sub-list for extension extendee
-	0,   // [0:182] is the sub-list for field type_name
+	27,  // 45: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
+	26,  // 46: chancery.v1.SyncUpdate.shorter_crls:type_name -> chancery.v1.ShorterCRLs
+	25,  // 47: chancery.v1.SyncUpdate.closures:type_name -> chancery.v1.Closures
+	120, // 48: chancery.v1.Closures.cutoffs:type_name -> chancery.v1.Closures.Cutoff
+	121, // 49: chancery.v1.Closures.stolen_roots:type_name -> chancery.v1.Closures.StolenRoot
+	144, // 50: chancery.v1.Closures.backdate:type_name -> google.protobuf.Duration
+	122, // 51: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
+	34,  // 52: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	39,  // 53: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	37,  // 54: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
+	38,  // 55: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
+	123, // 56: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
+	41,  // 57: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	144, // 58: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	143, // 59: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	43,  // 60: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	46,  // 61: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 62: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	45,  // 63: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	44,  // 64: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	144, // 65: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	143, // 66: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	47,  // 67: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	49,  // 68: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	144, // 69: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	54,  // 70: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	62,  // 71: chancery.v1.PlanRotationResponse.prospect:type_name -> chancery.v1.RotationProspect
+	144, // 72: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	144, // 73: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	144, // 74: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	59,  // 75: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	59,  // 76: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	143, // 77: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	58,  // 78: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	125, // 79: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
+	124, // 80: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
+	143, // 81: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	143, // 82: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	143, // 83: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	143, // 84: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	60,  // 85: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	63,  // 86: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	143, // 87: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	144, // 88: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	143, // 89: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	143, // 90: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	62,  // 91: chancery.v1.Rotation.prospect:type_name -> chancery.v1.RotationProspect
+	143, // 92: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	61,  // 93: chancery.v1.Gate.waits:type_name -> chancery.v1.RotationWait
+	143, // 94: chancery.v1.RotationWait.expected:type_name -> google.protobuf.Timestamp
+	143, // 95: chancery.v1.RotationWait.until:type_name -> google.protobuf.Timestamp
+	144, // 96: chancery.v1.RotationWait.lasts:type_name -> google.protobuf.Duration
+	143, // 97: chancery.v1.RotationProspect.time:type_name -> google.protobuf.Timestamp
+	61,  // 98: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
+	144, // 99: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
+	144, // 100: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
+	143, // 101: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	66,  // 102: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	143, // 103: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	143, // 104: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	143, // 105: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	73,  // 106: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	144, // 107: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	77,  // 108: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	76,  // 109: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
+	143, // 110: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	144, // 111: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
+	82,  // 112: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	76,  // 113: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
+	73,  // 114: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	143, // 115: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	143, // 116: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	85,  // 117: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	23,  // 118: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	92,  // 119: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	93,  // 120: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	143, // 121: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	143, // 122: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	143, // 123: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	129, // 124: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	132, // 125: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	144, // 126: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	133, // 127: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	134, // 128: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	136, // 129: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	137, // 130: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	139, // 131: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	138, // 132: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	131, // 133: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	59,  // 134: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	126, // 135: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	127, // 136: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	128, // 137: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	135, // 138: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	94,  // 139: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	94,  // 140: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	140, // 141: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	140, // 142: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
+	99,  // 143: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	143, // 144: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	143, // 145: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	100, // 146: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	143, // 147: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	143, // 148: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	143, // 149: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	144, // 150: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	99,  // 151: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	107, // 152: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	108, // 153: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	143, // 154: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	112, // 155: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	111, // 156: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	141, // 157: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	20,  // 158: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	114, // 159: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	116, // 160: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	142, // 161: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	115, // 162: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	143, // 163: chancery.v1.Closures.Cutoff.time:type_name -> google.protobuf.Timestamp
+	143, // 164: chancery.v1.Closures.StolenRoot.removed:type_name -> google.protobuf.Timestamp
+	143, // 165: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
+	143, // 166: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
+	143, // 167: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	100, // 168: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	143, // 169: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	130, // 170: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	143, // 171: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	143, // 172: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	66,  // 173: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	143, // 174: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	143, // 175: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	143, // 176: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	143, // 177: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	144, // 178: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	143, // 179: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	144, // 180: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	143, // 181: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	143, // 182: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	143, // 183: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	143, // 184: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	143, // 185: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	143, // 186: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	143, // 187: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	40,  // 188: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	11,  // 189: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 190: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	35,  // 191: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	32,  // 192: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	30,  // 193: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	90,  // 194: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	86,  // 195: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	88,  // 196: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	74,  // 197: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	78,  // 198: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	80,  // 199: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	83,  // 200: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	95,  // 201: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	64,  // 202: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	67,  // 203: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	71,  // 204: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	52,  // 205: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	52,  // 206: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	55,  // 207: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	97,  // 208: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	101, // 209: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	103, // 210: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	105, // 211: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	109, // 212: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	113, // 213: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	56,  // 214: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	69,  // 215: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	42,  // 216: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	24,  // 217: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 218: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	36,  // 219: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	33,  // 220: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	31,  // 221: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	91,  // 222: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	87,  // 223: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	89,  // 224: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	75,  // 225: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	79,  // 226: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	81,  // 227: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	84,  // 228: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	96,  // 229: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	65,  // 230: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	68,  // 231: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	72,  // 232: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	53,  // 233: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	57,  // 234: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	57,  // 235: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	98,  // 236: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	102, // 237: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	104, // 238: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	106, // 239: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	110, // 240: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	117, // 241: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	57,  // 242: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	70,  // 243: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	216, // [216:244] is the sub-list for method output_type
+	188, // [188:216] is the sub-list for method input_type
+	188, // [188:188] is the sub-list for extension type_name
+	188, // [188:188] is the sub-list for extension extendee
+	0,   // [0:188] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -12764,21 +13003,21 @@ func file_chancery_proto_init() {
 	file_chancery_registration_proto_init()
 	file_chancery_proto_msgTypes[2].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[6].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[42].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[43].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[51].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[55].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[113].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[132].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[52].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[56].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[114].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[135].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   140,
+			NumMessages:   143,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

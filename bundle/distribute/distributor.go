@@ -300,6 +300,7 @@ func (d Distributor) send(signed *chanceryv1.SignedBundle) {
 		m.ShorterCrls = shorterCRLs(l)
 	}
 	m.Federation = d.sent.federated
+	m.Closures = d.closures(l)
 	d.sent.portion = d.hurriedPortion()
 	m.Reissue = d.reissue(l.Leave)
 	if m.Reissue != nil {

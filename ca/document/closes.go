@@ -1,11 +1,12 @@
 package document
 
-// The reasons of RFC 5280 section 5.3.1 that decide whether connections close.
-const (
-	reasonKeyCompromise = 1
-	reasonCACompromise  = 2
-	reasonSuperseded    = 4
+import (
+	"strings"
+	"time"
 )
+
+// The reasons of RFC 5280 section 5.3.1 that decide whether connections close.
+const reasonKeyCompromise, reasonSuperseded = 1, 4
 
 // Closes reports whether proxies close the open connections of the revocation's certificates.
 func (r *Revocation) Closes() bool {
@@ -15,5 +16,30 @@ func (r *Revocation) Closes() bool {
 	case r.SPIFFEID != "" || r.Node != "":
 		return true
 	}
-	return r.Reason == reasonKeyCompromise || r.Reason == reasonCACompromise
+	return r.Reason == reasonKeyCompromise
+}
+
+// StolenRoots returns the IDs of the roots that were ever tainted, here or at the parent. The time is the end of the
+// rotation that removed the root, or its latest phase. It is zero if the document has no such rotation.
+func (s *DomainState) StolenRoots() map[string]time.Time {
+	all := map[string]time.Time{}
+	add := func(key string, removed time.Time) {
+		if id, isRoot := strings.CutPrefix(key, string(KindRoot)); isRoot && all[id].IsZero() {
+			all[id] = removed
+		}
+	}
+	for _, r := range s.rotations() {
+		for _, key := range r.tainted() {
+			add(key, r.Ended)
+		}
+	}
+	for key := range s.EverTainted() {
+		add(key, time.Time{})
+	}
+	if s.Parent != nil {
+		for _, id := range s.Parent.Tainted {
+			add(string(KindRoot)+id, time.Time{})
+		}
+	}
+	return all
 }

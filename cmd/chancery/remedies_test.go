@@ -309,9 +309,6 @@ func TestEveryPageThatAMessageNamesExists(t *testing.T) {
 	punctuation := regexp.MustCompile(`[^\w\n# -]`)
 	for _, m := range productMessages(t) {
 		for _, named := range path.FindAllStringSubmatch(m.text, -1) {
-			if strings.Contains(m.at, "mesh/ads/named.go") { // part of a filter chain; see explainRefusals
-				named[1] = strings.Replace(named[1], "docs/guides/", "docs/traffic/", 1)
-			}
 			data, err := os.ReadFile("../../" + named[1])
 			headings := strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(string(data)), ""), " ", "-")
 			if err != nil || (named[2] != "" && !strings.Contains(headings, "#-"+named[2]+"\n")) {

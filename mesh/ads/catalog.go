@@ -53,7 +53,8 @@ func (e *entry) resourcesFor(c mesh.Client, s *style) *resources {
 func (s *style) equal(o *style) bool {
 	return s.explicit == o.explicit && slices.Equal(s.trust.Local, o.trust.Local) &&
 		slices.Equal(s.trust.Former, o.trust.Former) && slices.Equal(s.trust.Federated, o.trust.Federated) &&
-		s.trust.mldsa == o.trust.mldsa && s.trust.MLDSARoot == o.trust.MLDSARoot &&
+		s.trust.mldsa == o.trust.mldsa && s.trust.settled.Equal(o.trust.settled) &&
+		slices.Equal(s.trust.revoked, o.trust.revoked) &&
 		s.trust.OwnRoot == o.trust.OwnRoot && s.trust.onlyTLS13 == o.trust.onlyTLS13 &&
 		slices.Equal(s.trust.cipherSuites, o.trust.cipherSuites) && s.trust.family == o.trust.family
 }

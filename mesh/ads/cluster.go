@@ -115,9 +115,7 @@ func secure(c *clusterv3.Cluster, d *mesh.Destination, p *mesh.Port, t Trust) {
 			names = p.TLS.SANs
 		}
 		c.TransportSocket = meshClient(t, names, p.TLS.SNI, p.Protocol)
-		if t.OwnRoot != "" {
-			markCluster(c, clusterName(d.Name, p.Number), t)
-		}
+		markCluster(c, clusterName(d.Name, p.Number), t)
 		if p.TLS.Mode == mesh.Auto {
 			c.TransportSocketMatches = plaintextMatch()
 		}

@@ -102,7 +102,9 @@ func (s *stream) startOnDemand(node *corev3.Node, streams *atomic.Int32) {
 	s.clusters.held = map[string]string{}
 	version := node.GetUserAgentBuildVersion().GetVersion()
 	s.own.requestsOnce = version.GetMajorNumber() > 1 || version.GetMinorNumber() > 36
-	s.own.usageInterval = min(maxUsageInterval, s.server.cfg.KeepUnused/4)
+	// It is shorter than lookupTimeout. So if the CDS request and the first report of a connection are lost, its cluster
+	// still arrives in time.
+	s.own.usageInterval = min(reportEvery, s.server.cfg.KeepUnused/4)
 }
 
 // targets returns the proxy's dial targets, or nil if the proxy is not on demand.

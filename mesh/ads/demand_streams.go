@@ -33,9 +33,6 @@ const (
 	usageLogName = "chancery-outbound"
 
 	defaultKeepUnused = 15 * time.Minute
-	// maxUsageInterval is the longest time between two reports of an open connection. It is shorter than lookupTimeout.
-	// So if the CDS request and the first report of a connection are lost, its cluster still arrives in time.
-	maxUsageInterval = 20 * time.Second
 
 	// maxReplayed limits the cluster names in the first request of a CDS stream; a longer list is ignored. A proxy that
 	// reconnects lists every name that it has ever requested, and does not say which ones a connection is waiting for.

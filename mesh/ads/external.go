@@ -40,6 +40,7 @@ func externalCluster(name string, d *mesh.Destination, p *mesh.Port, t Trust) *c
 		socket := backendSocket(b)
 		if viaEgress {
 			socket = meshClient(t, d.Identities, b.SNI(), p.Protocol)
+			markCluster(c, clusterName(d.Name, p.Number), t)
 			c.CircuitBreakers = noRetries()
 		}
 		c.TransportSocketMatches = append(c.TransportSocketMatches,

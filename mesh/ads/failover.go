@@ -13,6 +13,8 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/policy/envoy"
 )
 
 // This file makes a proxy avoid dead endpoints by itself, because its list is frozen while its agent or the servers are
@@ -25,10 +27,6 @@ const (
 	maxTCPAttempts = (maxAttempts-1)*failuresToEject + 1
 
 	failuresToEject = 2
-
-	// unsentHeader marks the response of a server's proxy whose last attempt could not connect to its application. Its
-	// value is the number of bytes that an earlier attempt has sent there.
-	unsentHeader = "x-chancery-unsent"
 )
 
 var (
@@ -54,7 +52,7 @@ var (
 // retryUnsent takes a request to another endpoint only if no application can have seen it. That also goes for methods
 // without side effects, because the request may be what made the application exit.
 var retryUnsent = sync.OnceValue(func() *routev3.RetryPolicy {
-	nothingSent := &routev3.HeaderMatcher{Name: unsentHeader, HeaderMatchSpecifier: &routev3.HeaderMatcher_RangeMatch{
+	nothingSent := &routev3.HeaderMatcher{Name: envoy.UnsentHeader, HeaderMatchSpecifier: &routev3.HeaderMatcher_RangeMatch{
 		RangeMatch: &typev3.Int64Range{Start: 0, End: 2},
 	}}
 	return &routev3.RetryPolicy{

@@ -90,7 +90,7 @@ func (a *agent) start(table *mesh.Table) {
 		Attest:    func(context.Context, socket.Peer) (*ecds.Workload, error) { return a.policies, nil },
 		Handshake: func(_ socket.Peer, h handshakes.Handshake) { a.handshakes.Record("", h) },
 	}))
-	trusted := &ads.Trust{Local: []string{"td"}, MLDSARoot: a.identity.Leaf().PublicKeyAlgorithm == x509.MLDSA}
+	trusted := &ads.Trust{Local: []string{"td"}}
 	trusted.OwnRoot = "root"
 	a.Server = ads.New(ads.Config{
 		Cluster: "east", KeepUnused: a.keepUnused, Topics: a.topics, Beside: []ads.Service{filters},

@@ -2,6 +2,7 @@ package ads
 
 import (
 	"sync"
+	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -30,13 +31,9 @@ const (
 	waited = `upstream.cx_pool_ready_duration > duration("300us")`
 )
 
-const (
-	// keptPercent is the share of all requests that are reported, so that a restarted agent learns of the servers that
-	// a proxy is still connected to.
-	keptPercent = 1
-	// openReports is how many times reportEvery passes between the reports of an open outbound TCP connection.
-	openReports = 2
-)
+// keptPercent is the share of all requests that are reported, so that a restarted agent learns of the servers that a
+// proxy is still connected to.
+const keptPercent = 1
 
 var (
 	// A listener logs each connection when it closes.
@@ -73,9 +70,14 @@ const clusterMetadata = "chancery"
 
 // markCluster gives a cluster with mesh mTLS the name for its reports, and makes it depend on the root of the proxy's
 // certificate. Envoy drains the idle connections of a cluster that changes. Otherwise they would hide a server that
-// rejects the new root until the rotation is over.
+// rejects the new root until the rotation is over. The cluster changes after a revocation too, because the agent cannot
+// tell which certificate a pooled connection has.
 func markCluster(c *clusterv3.Cluster, server string, t Trust) {
-	c.Metadata = metadataOf(clusterMetadata, textStruct(handshakes.ServerTag, server, "root", t.OwnRoot))
+	marks := []string{handshakes.ServerTag, server, "root", t.OwnRoot}
+	if !t.settled.IsZero() {
+		marks = append(marks, "revoked", t.settled.UTC().Format(time.RFC3339Nano))
+	}
+	c.Metadata = metadataOf(clusterMetadata, textStruct(marks...))
 }
 
 var (
@@ -114,9 +116,7 @@ func (r *resources) addHandshakeLogs() {
 func reportOutboundConnections(p *tcpproxyv3.TcpProxy) {
 	if p.AccessLogOptions == nil {
 		p.AccessLog = onlyIf(p.AccessLog, onlyTypes(datav3.AccessLogType_TcpConnectionEnd))
-		p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
-			AccessLogFlushInterval: durationpb.New(openReports * reportEvery),
-		}
+		p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{AccessLogFlushInterval: durationpb.New(reportEvery)}
 	}
 	p.AccessLog = append(p.AccessLog, connectionHandshakes())
 }

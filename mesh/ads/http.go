@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/wasm/httpguard"
 )
 
@@ -230,7 +231,7 @@ var (
 		unsent := markReset("connection.mtls", httpguard.Relay, "UF")
 		// Envoy's flags and CEL attributes describe only the last attempt, but this counter covers all.
 		unsent.HeadersToAdd = append(unsent.HeadersToAdd, &corev3.HeaderValueOption{
-			Header: &corev3.HeaderValue{Key: unsentHeader, Value: "%UPSTREAM_WIRE_BYTES_SENT%"},
+			Header: &corev3.HeaderValue{Key: envoy.UnsentHeader, Value: "%UPSTREAM_WIRE_BYTES_SENT%"},
 		})
 		return &hcmv3.LocalReplyConfig{Mappers: []*hcmv3.ResponseMapper{
 			unsent, markReset("connection.mtls", httpguard.Relay, "UC", "UR"),

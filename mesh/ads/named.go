@@ -167,7 +167,7 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 var explainRefusals = sync.OnceValue(func() *hcmv3.LocalReplyConfig {
 	// The page is in docs/traffic. Any other text drains connections, so correct it only with a new listenerMark.
 	const reason = "Chancery's proxy has no open destination for %REQ(:AUTHORITY):260% at " + dialedAddress + ". " +
-		"A ServiceEntry can open it; see docs/guides/gateways.md#egress.\n"
+		"A ServiceEntry can open it; see docs/traffic/gateways.md#egress.\n"
 	unopened := `xds.cluster_name == "` + blockedCluster + `" || xds.cluster_name.startsWith("` + innerPrefix + `")`
 	const excluded = "%REQ(:AUTHORITY):260% resolves into a network that Chancery's proxy excludes for wildcard " +
 		"hosts. List the exact host in the ServiceEntry, or see mesh.clusterNetworks.\n"

@@ -3,16 +3,12 @@ package ads
 import (
 	"context"
 	"net/netip"
-	"slices"
 	"strings"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
-	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
-	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/api/mesh"
@@ -45,19 +41,8 @@ func (o *own) addOutsideReports(r *resources) {
 			return
 		}
 		for _, chain := range l.FilterChains {
-			chain.Filters = slices.Insert(chain.Filters, 0, closeFilter.network(""))
+			reportWhileOpen(chain, log)
 		}
-		every := durationpb.New(reportEvery)
-		editProxies(l, func(p *tcpproxyv3.TcpProxy) {
-			if p.AccessLogOptions == nil {
-				p.AccessLog = onlyIf(p.AccessLog, exceptTypes(whileOpen...))
-			}
-			p.AccessLog = append(p.AccessLog, log)
-			p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{AccessLogFlushInterval: every}
-		}, func(m *hcmv3.HttpConnectionManager) {
-			m.AccessLog = append(onlyIf(m.AccessLog, exceptTypes(whileOpen...)), log)
-			m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{AccessLogFlushInterval: every}
-		})
 	})
 }
 

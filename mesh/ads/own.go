@@ -156,6 +156,7 @@ func (o *own) resources() *resources {
 	}
 	r.addHandshakeLogs()
 	o.addCounters(r)
+	o.addPeerReports(r)
 	o.addOutsideReports(r)
 	r.markListeners()
 	return r

@@ -1,12 +1,16 @@
 package ads
 
 import (
+	"slices"
 	"strings"
 	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -52,4 +56,32 @@ func reportConfig(scope string) *grpclogv3.CommonGrpcAccessLogConfig {
 		BufferFlushInterval: durationpb.New(reportEvery / 10), FilterStateObjectsToLog: state,
 		BufferSizeBytes: wrapperspb.UInt32(reportBuffer),
 	}
+}
+
+// reportWhileOpen adds a periodic log to a chain, and the filter that closes what it reports. The chain's other logs
+// get no periodic entries from that.
+func reportWhileOpen(chain *listenerv3.FilterChain, log *accesslogv3.AccessLog) {
+	chain.Filters = withCloser(chain.Filters)
+	every := durationpb.New(reportEvery)
+	editChain(chain, func(p *tcpproxyv3.TcpProxy) {
+		if p.AccessLogOptions == nil {
+			p.AccessLog = onlyIf(p.AccessLog, exceptTypes(whileOpen...))
+			p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{AccessLogFlushInterval: every}
+		}
+		p.AccessLog = append(p.AccessLog, log)
+	}, func(m *hcmv3.HttpConnectionManager) {
+		if m.AccessLogOptions == nil {
+			m.AccessLog = onlyIf(m.AccessLog, exceptTypes(whileOpen...))
+			m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{AccessLogFlushInterval: every}
+		}
+		m.AccessLog = append(m.AccessLog, log)
+	})
+}
+
+// withCloser returns a chain's filters with closeFilter first.
+func withCloser(filters []*listenerv3.Filter) []*listenerv3.Filter {
+	if filters[0].Name == closer.Filter {
+		return filters
+	}
+	return slices.Insert(filters, 0, closeFilter.network(""))
 }

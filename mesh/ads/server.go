@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
@@ -62,6 +63,8 @@ type Config struct {
 	Cluster string
 	// KeepUnused is how long a proxy keeps a destination to which it has no connection. The default is 15 minutes.
 	KeepUnused time.Duration
+	// Closures says which certificates' connections must close. Optional.
+	Closures *closures.Tracker
 	// Beside are registered together with the server. One of them may have an access log service too.
 	Beside  []Service
 	Logger  *slog.Logger          // nil: nothing is logged
@@ -251,6 +254,8 @@ type Status struct {
 	Rejections []string
 	// Unsupported says which part of the mesh's configuration the proxy cannot apply, or is empty.
 	Unsupported string
+	// Outdated is set if the proxy's Envoy is older than 1.40.
+	Outdated bool
 	// ClosesAt is when the proxy closes the connections of listeners that changed when it connected, or zero.
 	ClosesAt time.Time
 }

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
@@ -78,7 +79,7 @@ type stream struct {
 }
 
 // inputs are the channels that are closed when a stream's inputs change.
-type inputs struct{ client, policies, trust, catalog, targets <-chan struct{} }
+type inputs struct{ client, policies, trust, closures, catalog, targets <-chan struct{} }
 
 func newStream(ctx context.Context, s *Server, w *Workload) *stream {
 	return &stream{
@@ -127,6 +128,7 @@ func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest,
 		case <-changed.client:
 		case <-changed.policies:
 		case <-changed.trust:
+		case <-changed.closures:
 		case <-changed.catalog:
 		case <-changed.targets:
 		case <-sweep:
@@ -300,6 +302,7 @@ type state struct {
 	client   mesh.Client
 	policies *policy.Effective
 	trust    *Trust
+	closures *closures.List
 }
 
 // poll returns the workload's state, and sets waitsFor if data is missing.
@@ -307,6 +310,7 @@ func (s *stream) poll() (is state, changed inputs) {
 	is.client, changed.client = s.workload.Client()
 	is.policies, changed.policies = s.workload.Policies()
 	is.trust, changed.trust = s.workload.Trust()
+	is.closures, changed.closures = s.server.cfg.Closures.Current()
 	changed.catalog = s.server.catalog.entries.Changed()
 	if s.style == nil {
 		s.own.client = is.client // for name
@@ -366,6 +370,8 @@ func (s *stream) read() (u notify.Update[*entry], changed inputs) {
 	client.Waypoint = o.proxy.waypointName(policies)
 	next := &style{trust: *is.trust, explicit: !o.proxy.captured()}
 	next.trust.mldsa = o.mldsa
+	next.trust.revoked = is.closures.Paths
+	next.trust.settled = is.closures.Settled
 	next.trust.family = familyOf(o.proxy.IPs...)
 	if e, known := c.entries.Get(mesh.SettingsKey); known && e.settings != nil {
 		next.trust.onlyTLS13 = e.settings.OnlyTLS13
@@ -508,6 +514,7 @@ func (s *stream) status() Status {
 	defer s.mu.Unlock()
 	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.own.ready && s.waitsFor == ""}
 	st.Unsupported = cmp.Or(s.own.unsupported, s.unguarded)
+	st.Outdated = s.style != nil && !s.own.proxy.recent
 	if time.Now().Before(s.closesAt) {
 		st.ClosesAt = s.closesAt
 	}

@@ -106,18 +106,24 @@ func (c counters) addTo(l *listenerv3.Listener) {
 func editProxies(
 	l *listenerv3.Listener, editTCP func(*tcpproxyv3.TcpProxy), editHTTP func(*hcmv3.HttpConnectionManager),
 ) {
-	for _, chain := range append(slices.Clone(l.FilterChains), l.DefaultFilterChain) {
-		for i, f := range chain.GetFilters() {
-			tcp := new(tcpproxyv3.TcpProxy)
-			requests := new(hcmv3.HttpConnectionManager)
-			switch {
-			case f.GetTypedConfig().UnmarshalTo(tcp) == nil:
-				editTCP(tcp)
-				chain.Filters[i] = networkFilter(f.Name, tcp)
-			case f.GetTypedConfig().UnmarshalTo(requests) == nil:
-				editHTTP(requests)
-				chain.Filters[i] = networkFilter(f.Name, requests)
-			}
+	for _, chain := range l.FilterChains {
+		editChain(chain, editTCP, editHTTP)
+	}
+}
+
+func editChain(
+	chain *listenerv3.FilterChain, editTCP func(*tcpproxyv3.TcpProxy), editHTTP func(*hcmv3.HttpConnectionManager),
+) {
+	for i, f := range chain.Filters {
+		tcp := new(tcpproxyv3.TcpProxy)
+		requests := new(hcmv3.HttpConnectionManager)
+		switch {
+		case f.GetTypedConfig().UnmarshalTo(tcp) == nil:
+			editTCP(tcp)
+			chain.Filters[i] = networkFilter(f.Name, tcp)
+		case f.GetTypedConfig().UnmarshalTo(requests) == nil:
+			editHTTP(requests)
+			chain.Filters[i] = networkFilter(f.Name, requests)
 		}
 	}
 }

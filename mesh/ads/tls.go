@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -33,10 +34,12 @@ const alpnTCP, alpnHTTP, alpnHTTP2 = "istio", "istio-http/1.1", "istio-h2"
 type Trust struct {
 	// Local are the CA's domains, of which there are two during a migration. Former are those that it has left.
 	Local, Former, Federated []string
-	// MLDSARoot is set if the CA has an ML-DSA root, under which the workload has or may soon get a large chain.
-	MLDSARoot bool
 	// OwnRoot identifies the root of the workload's certificate. It may be empty.
 	OwnRoot string
+
+	// These are from closures.List.
+	revoked []string
+	settled time.Time
 
 	mldsa  bool                              // the proxy gets the signature algorithms for ML-DSA leaves; see xds.AcceptsMLDSA
 	family clusterv3.Cluster_DnsLookupFamily // of the pod
@@ -68,16 +71,6 @@ func (t Trust) signatureAlgorithms() []string {
 	return nil
 }
 
-// maxSessionKeys turns off session resumption under an ML-DSA root, and is otherwise nil. A ticket contains the client's
-// chain, and the server's TLS inspector closes a connection whose ClientHello exceeds 16 KiB. It is the client that
-// changes, because changing a listener would drain its connections.
-func (t Trust) maxSessionKeys() *wrapperspb.UInt32Value {
-	if t.MLDSARoot {
-		return wrapperspb.UInt32(0)
-	}
-	return nil
-}
-
 // accepted returns the names to accept for a destination, and the secret with their roots. The rules are those of the
 // SDS name service:NS/NAME: a local identity counts in each local domain, and federated ones only if there is no local
 // one, because only a context without CRLs can bind roots to domains.
@@ -90,6 +83,9 @@ func (t Trust) accepted(names []string) (sans []string, roots string) {
 		switch {
 		case isID && (slices.Contains(t.Local, domain) || slices.Contains(t.Former, domain)):
 			local = true
+			if _, is := slices.BinarySearch(t.revoked, "/"+path); is { // also where the proxy has no CRLs
+				continue
+			}
 			for _, d := range t.Local {
 				sans = append(sans, "spiffe://"+d+"/"+path)
 			}
@@ -153,7 +149,8 @@ func meshClient(t Trust, names []string, sni string, protocol mesh.Protocol) *co
 		TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{secret(ownCertificate)},
 		ValidationContextType:          validateWith(roots, sans),
 	}
-	return tlsSocket(&tlsv3.UpstreamTlsContext{Sni: sni, MaxSessionKeys: t.maxSessionKeys(), CommonTlsContext: common})
+	noResumption := wrapperspb.UInt32(0) // see envoy.WithoutResumption
+	return tlsSocket(&tlsv3.UpstreamTlsContext{Sni: sni, MaxSessionKeys: noResumption, CommonTlsContext: common})
 }
 
 func validateWith(roots string, sans []string) *tlsv3.CommonTlsContext_CombinedValidationContext {
@@ -209,7 +206,7 @@ func fileClient(t mesh.TLS, host string, outside bool) *corev3.TransportSocket {
 // meshServer returns a transport socket that requires a client certificate. It never selects istio-peer-exchange, to
 // which an Istio client would respond with a header that a stock Envoy passes on to the application.
 func meshServer(t Trust, roots string, alpn ...string) *corev3.TransportSocket {
-	return tlsSocket(&tlsv3.DownstreamTlsContext{
+	return tlsSocket(envoy.WithoutResumption(&tlsv3.DownstreamTlsContext{
 		RequireClientCertificate: wrapperspb.Bool(true),
 		CommonTlsContext: &tlsv3.CommonTlsContext{
 			TlsParams:                      t.parameters(),
@@ -219,5 +216,5 @@ func meshServer(t Trust, roots string, alpn ...string) *corev3.TransportSocket {
 				ValidationContextSdsSecretConfig: secret(roots),
 			},
 		},
-	})
+	}))
 }

@@ -13,7 +13,7 @@ import (
 
 // listenerMark starts the version of each listener. A release that does drain connections appends a segment to it, so
 // that announceDrain notices. The start must stay, because an agent of 0.8.0 changes the listeners that lack it.
-const listenerMark = "2/h/"
+const listenerMark = "2/h/3/"
 
 // drainTime is Envoy's default for how long the connections of a changed listener may stay open.
 const drainTime = 10 * time.Minute

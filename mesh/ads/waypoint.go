@@ -143,7 +143,7 @@ func (o *own) addWaypointChains(
 	add := func(name string, filters []*listenerv3.Filter) *onMatch {
 		chain := &listenerv3.FilterChain{Name: name, Filters: slices.Concat(identify, filters)}
 		l.FilterChains = append(l.FilterChains, chain)
-		editProxies(&listenerv3.Listener{DefaultFilterChain: chain}, func(*tcpproxyv3.TcpProxy) {}, func(m *hcmv3.HttpConnectionManager) {
+		editChain(chain, func(*tcpproxyv3.TcpProxy) {}, func(m *hcmv3.HttpConnectionManager) {
 			m.RouteSpecifier = routesTo(cluster, false)
 			m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY
 			setEarly(m, "caller", "x-forwarded-client-cert", "URI="+peer)

@@ -27,8 +27,10 @@ const (
 	maxNameBytes = 2048
 	// maxIdentities limits the SPIFFE IDs of one certificate. An X509-SVID has exactly one.
 	maxIdentities = 8
+	// maxLeafBytes limits a peer's URL-encoded certificate. One with ML-DSA-87 takes about 12 KiB.
+	maxLeafBytes = 64 << 10
 	// decoderBytes bounds the memory for decoding a message.
-	decoderBytes = wireBuffer + maxRequestBytes + 2*(maxIdentities+1)*maxNameBytes
+	decoderBytes = wireBuffer + max(maxRequestBytes, maxLeafBytes) + 2*(maxIdentities+1)*maxNameBytes
 )
 
 // Field numbers of envoy.service.accesslog.v3.StreamAccessLogsMessage and the messages in it.
@@ -70,6 +72,7 @@ type report struct {
 	serverName                  string
 	local, peer                 certificate
 	caller                      policy.Peer // from ztunnel's header
+	leaf                        string      // the peer's certificate, from closer.LeafTag; "-" before the handshake
 
 	// These are for reports of handshakes.
 	upstream                           netip.AddrPort
@@ -153,7 +156,7 @@ func (e *report) readCommon(r *wireReader, common field) {
 		case commonCluster:
 			e.cluster = r.text(f, maxNameBytes)
 		case commonTags:
-			r.lookUp(f, handshakes.ServerTag, func(f field) { e.server = r.text(f, maxNameBytes) })
+			e.readTag(r, f)
 		case commonUpstreamReceived:
 			e.answered = f.value > 0
 		case commonUpstreamFailure:
@@ -170,6 +173,22 @@ func (e *report) readCommon(r *wireReader, common field) {
 			}, metadataFilters)
 		case commonFilterState:
 			e.readState(r, f)
+		}
+	}
+}
+
+func (e *report) readTag(r *wireReader, entry field) {
+	var key string
+	for f := range r.fields(entry) {
+		switch {
+		case f.number == mapKey:
+			key = r.text(f, maxNameBytes)
+		case key == handshakes.ServerTag:
+			e.server = r.text(f, maxNameBytes)
+		case key == closer.LeafTag && f.size > maxLeafBytes:
+			e.leaf = "too long" // which is no certificate
+		case key == closer.LeafTag:
+			e.leaf = r.text(f, maxLeafBytes)
 		}
 	}
 }

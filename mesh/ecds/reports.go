@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/mesh/handshakes"
 	"github.com/chancery-project/chancery/policy"
@@ -53,7 +54,7 @@ func (r reports) StreamAccessLogs(stream alsv3.AccessLogService_StreamAccessLogs
 	if err != nil {
 		return err
 	}
-	v := &reviewer{workload: w, logger: r.server.logger(peer)}
+	v := &reviewer{workload: w, logger: r.server.logger(peer), closures: r.server.cfg.Closures}
 	if record := r.server.cfg.Handshake; record != nil {
 		v.handshake = func(h handshakes.Handshake) { record(peer, h) }
 	}
@@ -79,6 +80,9 @@ type reviewer struct {
 	logger   *slog.Logger
 	in       scope
 
+	peerLog  string // the log's name if it reports the certificates of peers
+	closures *closures.Tracker
+
 	handshakeLog string                     // the log's name if it reports handshakes
 	handshake    func(handshakes.Handshake) // may be nil
 }
@@ -87,6 +91,10 @@ type reviewer struct {
 func (v *reviewer) setLog(name string) error {
 	if name == handshakes.Inbound || name == handshakes.Outbound {
 		v.handshakeLog = name
+		return nil
+	}
+	if name == closer.PeersLog || name == closer.BoundPeersLog {
+		v.peerLog = name
 		return nil
 	}
 	var filter string
@@ -103,6 +111,9 @@ func (v *reviewer) review(ctx context.Context, e *report, backlog bool) error {
 			v.handshake(v.handshakeOf(e))
 		}
 		return nil
+	}
+	if v.peerLog != "" {
+		return v.reviewPeer(ctx, e)
 	}
 	if !e.hasHandle {
 		v.logger.Warn("a proxy reports connections that cannot be closed; it needs the network filter " +

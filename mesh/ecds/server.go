@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/mesh/handshakes"
 	"github.com/chancery-project/chancery/sds/socket"
@@ -27,15 +28,18 @@ type Config struct {
 	Attest func(context.Context, socket.Peer) (*Workload, error)
 	// Handshake receives the handshakes that a proxy reports. Optional.
 	Handshake func(socket.Peer, handshakes.Handshake)
-	Logger    *slog.Logger          // nil: nothing is logged
-	Metrics   prometheus.Registerer // nil: metrics are not exported
+	// Closures says which certificates' connections to close. Optional.
+	Closures *closures.Tracker
+	Logger   *slog.Logger          // nil: nothing is logged
+	Metrics  prometheus.Registerer // nil: metrics are not exported
 }
 
 // Server is the ECDS service.
 type Server struct {
 	extensionv3.UnimplementedExtensionConfigDiscoveryServiceServer
-	cfg   Config
-	wakes xds.Hub
+	cfg    Config
+	wakes  xds.Hub
+	checks checkFilters
 
 	streams               prometheus.Gauge
 	pushes, acks, unknown prometheus.Counter
@@ -75,6 +79,7 @@ func New(cfg Config) (*Server, error) {
 func (s *Server) Register(g grpc.ServiceRegistrar) {
 	extensionv3.RegisterExtensionConfigDiscoveryServiceServer(g, s)
 	alsv3.RegisterAccessLogServiceServer(g, reports{server: s})
+	g.RegisterService(&checkService, s)
 }
 
 // logger returns the logger for records that a peer can cause at will.
@@ -110,10 +115,13 @@ func (s *Server) open(ctx context.Context) (*subscription, *xds.Pump[*policies],
 	sub := s.newSubscription(w, p)
 	w.join(sub)
 	s.streams.Inc()
-	return sub, &xds.Pump[*policies]{Wakes: &s.wakes, Source: w.current}, nil
+	pump := &xds.Pump[*policies]{Wakes: &s.wakes, Source: w.current}
+	sub.closures.Wake = pump.Wake
+	return sub, pump, nil
 }
 
 func (s *Server) close(sub *subscription) {
+	s.wakes.Leave(&sub.closures)
 	sub.workload.leave(sub)
 	s.streams.Dec()
 }

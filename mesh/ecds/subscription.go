@@ -50,7 +50,8 @@ type subscription struct {
 	peer     socket.Peer
 
 	*xds.Subscription[*entry, item]
-	sends uint64 // resources sent on this stream
+	sends    uint64     // resources sent on this stream
+	closures xds.Waiter // for a change of the closures; without Wake in a Fetch call
 }
 
 // entry is the state of one subscribed name.
@@ -199,6 +200,12 @@ func (s *Server) compare(sub *subscription, now *policies) xds.Diff {
 	d := xds.Diff{Resolved: now != nil}
 	for _, name := range slices.Sorted(maps.Keys(sub.Names)) {
 		switch e := sub.Names[name]; {
+		case name == closer.CheckFilter:
+			list, changed := s.cfg.Closures.Current()
+			if sub.closures.Wake != nil {
+				s.wakes.Wait(&sub.closures, changed)
+			}
+			d.Offer(&e.Entry, s.checks.of(list))
 		case e.unknown && name != closer.Filter:
 			d.Withdraw(&e.Entry, name)
 		case now == nil:

@@ -36,6 +36,8 @@ type Workload struct {
 	stateChanged notify.Guarded // notified when state changes
 	waiting      *time.Timer    // for firstPoliciesTimeout
 	closing      closing
+
+	scheduled sync.Map // the handles of the connections that close later
 }
 
 // State describes the proxies that enforce a workload's policies.

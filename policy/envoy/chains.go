@@ -187,14 +187,23 @@ func (t InboundTLS) socket(http bool) (*corev3.TransportSocket, error) {
 			},
 		},
 	}
-	if t.MLDSA {
-		context.SessionTicketKeysType = &tlsv3.DownstreamTlsContext_DisableStatelessSessionResumption{
-			DisableStatelessSessionResumption: true,
-		}
-	}
-	a, err := Pack(context)
+	a, err := Pack(WithoutResumption(context))
 	if err != nil {
 		return nil, err
 	}
 	return &corev3.TransportSocket{Name: "envoy.transport_sockets.tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a}}, nil
 }
+
+// WithoutResumption turns off both kinds of session resumption. Envoy does not check a certificate's dates again when
+// it resumes a session.
+func WithoutResumption(c *tlsv3.DownstreamTlsContext) *tlsv3.DownstreamTlsContext {
+	c.DisableStatefulSessionResumption = true
+	c.SessionTicketKeysType = &tlsv3.DownstreamTlsContext_DisableStatelessSessionResumption{
+		DisableStatelessSessionResumption: true,
+	}
+	return c
+}
+
+// UnsentHeader marks the response of a server's proxy that has not passed the request to its application. Its value is
+// the number of bytes that an earlier attempt has sent there. The client's proxy then repeats the request.
+const UnsentHeader = "x-chancery-unsent"

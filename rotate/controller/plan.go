@@ -280,6 +280,8 @@ func (m *Manager) planNotes(doc *document.Document, q Request, now time.Time) (n
 		}
 		add("until the old root is removed from a bundle, its consumers accept certificates forged with the " +
 			"stolen key; --deadline limits how long the rotation waits for consumers that do not respond")
+		add("within 30 s of the old root's removal, Chancery's proxies close the connections that it authenticated, " +
+			"honest ones too: they drain HTTP connections, and close the others over 15 s")
 	}
 	if kind == document.KindRoot || reason == document.ReasonCompromised {
 		if m.config.Authority.UsesFiles() {

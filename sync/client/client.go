@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/ca/pkcs10"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/trust"
@@ -50,6 +51,7 @@ type Config struct {
 	Metrics     *Metrics                                  // nil = nothing is counted
 	PinnedTrust *PinnedTrust                              // pinned trust state; nil = memory only
 	Federation  *Federation                               // federated bundles; nil = ignored
+	Closures    *closures.Tracker                         // the connections to close; nil = ignored
 	Naming      *NamingTable                              // secure naming; nil = no subscriptions
 	Policies    Policies                                  // policies; nil = no subscriptions
 	Mesh        Mesh                                      // destinations; nil = no subscription

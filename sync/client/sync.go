@@ -135,6 +135,7 @@ func (c *Client) Restore(u *chanceryv1.SyncUpdate) (*trust.Bundle, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.config.Closures.Take(u, bundle, true)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.last = bundle
@@ -547,6 +548,7 @@ func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 	}
 	if err == nil {
 		err = w.config.Apply(bundle)
+		w.Client.config.Closures.Take(u, bundle, err == nil)
 	}
 	older, is := errors.AsType[*trust.Older](err)
 	w.older = is

@@ -22,6 +22,19 @@ const Filter = "chancery.tcp.close"
 // CRLs and network filters that it was accepted with, and has no identity to decide on before its handshake.
 const HandshakeTimeout = 10 * time.Second
 
+// Names by which a proxy shows the agent the certificates of its peers.
+const (
+	// PeersLog is the access log whose reports have the peer's certificate in LeafTag. BoundPeersLog takes its place
+	// where the proxy accepts each trust domain only under its own roots.
+	PeersLog, BoundPeersLog = "chancery-peers", "chancery-bound-peers"
+	LeafTag                 = "leaf"
+	// CheckFilter is the ECDS name of the HTTP filter that checks a client's certificate.
+	CheckFilter = "chancery.http.revoked"
+	// BeganKey is the filter state that it needs: when the connection began, in Unix seconds. BoundSuffix follows where
+	// BoundPeersLog is used.
+	BeganKey, BoundSuffix = "chancery.began", "b"
+)
+
 // Keys of Envoy's filter state.
 const (
 	// HandleKey holds a connection's Handle.

@@ -1,0 +1,58 @@
+package distribute
+
+import (
+	"encoding/hex"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// closures returns what tells agents which connections to close, or nil; see package ca/closures.
+func (d Distributor) closures(l *revocation.Lists) *chanceryv1.Closures {
+	m := new(chanceryv1.Closures)
+	for _, r := range l.Revocations {
+		path := document.IdentityPath(r.SPIFFEID)
+		switch {
+		case r.Serial != "" || !r.Closes():
+		case r.Cutoff().IsZero():
+			m.Paths = append(m.Paths, path)
+		default:
+			m.Cutoffs = append(m.Cutoffs, &chanceryv1.Closures_Cutoff{
+				Time: timestamppb.New(r.Cutoff()), Path: path, Cluster: r.Cluster, Node: r.Node,
+			})
+		}
+	}
+	slices.Sort(m.Paths)
+	for _, text := range l.Closing {
+		serial, _ := hex.DecodeString(text) // it was validated or encoded here
+		m.Serials = append(m.Serials, serial)
+	}
+	stolen := d.config.Authority.Document().Of(d.config.Domain).StolenRoots()
+	for _, id := range slices.Sorted(maps.Keys(stolen)) {
+		root := new(chanceryv1.Closures_StolenRoot)
+		root.KeyId, _ = hex.DecodeString(id) // the document has validated it
+		if !stolen[id].IsZero() {
+			root.Removed = timestamppb.New(stolen[id])
+		}
+		if !pki.HasID(l.Bundle.All(), root.KeyId) {
+			m.StolenRoots = append(m.StolenRoots, root)
+		}
+	}
+	if proto.Size(m) == 0 {
+		return nil
+	}
+	m.Backdate = durationpb.New(ca.DefaultBackdate)
+	if p := d.config.Profile; p != nil {
+		m.Backdate = durationpb.New(p.Backdate())
+	}
+	return m
+}

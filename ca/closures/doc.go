@@ -1,0 +1,27 @@
+// Package closures decides in an agent which open connections a revocation closes. Package mesh/ecds closes them.
+//
+// CRLs cannot decide that. They omit expired certificates, which a connection can outlive, and they do not say whether
+// a revocation was routine. So a server sends the revocations that close connections, and the agent matches them with
+// the peer's certificate.
+//
+// # Cutoffs
+//
+// A certificate does not say exactly when it was issued. While it is valid and the agent has its issuer's CRL, it is
+// within a cutoff only if that CRL lists it. So no connection closes that a new handshake would admit. Otherwise the
+// agent estimates the time from NotBefore, and spares the last two seconds before the cutoff. A revocation by time
+// alone then spares the valid certificates, which may be those of another CA under the root.
+//
+// # Stolen roots
+//
+// A proxy reports only the peer's leaf, and a thief can give that any issuer name and key identifier. So a connection
+// from before the root's removal stays open only if its leaf verifies with the current roots and the issuers of the
+// CRLs. An honest connection therefore closes once if it began under a still older root, or if its issuer belongs to
+// another CA whose CRL the agent lacks. Peers of federated trust domains keep theirs, unless the agent
+// merges their roots into ROOTCA.
+//
+// # Other CAs
+//
+// The revocations of a sibling, a parent or another downstream cluster arrive only as CRL entries. Such an entry closes
+// connections if its reason is keyCompromise, but only while the CRL has it. A following cluster adopts its parent's
+// revocations of identities, so those always close.
+package closures

@@ -1,0 +1,146 @@
+package closures
+
+import (
+	"crypto/x509"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+const (
+	// SettleTime is how long proxies take to apply new roots and CRLs, and their agents to replace a revoked SVID.
+	SettleTime = 5 * time.Second
+	// stolenFor is how long a stolen root closes connections. By then each one has been checked or has timed out, and
+	// the agent still knows the issuer of the honest ones.
+	stolenFor = 24 * time.Hour
+)
+
+// Tracker follows the updates of servers. The zero Tracker has an empty list. It is safe for concurrent use, and a nil
+// one ignores updates.
+type Tracker struct {
+	mu       sync.Mutex // guards all below
+	list     *List
+	changed  notify.Guarded
+	message  *chanceryv1.Closures // of the list, without its paths
+	trusted  []*x509.Certificate  // the roots of the last update that was applied
+	settling bool
+	// compromised is set if the list's CRLs have an entry with the reason keyCompromise.
+	compromised bool
+}
+
+var none = new(List)
+
+// Current returns the list, and a channel that is closed when it changes.
+func (t *Tracker) Current() (*List, <-chan struct{}) {
+	if t == nil {
+		return none, nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.current(), t.changed.Next()
+}
+
+func (t *Tracker) current() *List {
+	if t.list == nil {
+		return none
+	}
+	return t.list
+}
+
+// Take reads a verified update with its roots and CRLs. Applied says whether all proxies were given those.
+func (t *Tracker) Take(u *chanceryv1.SyncUpdate, b *trust.Bundle, applied bool) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	last := t.current()
+	m := u.GetClosures()
+	l := newList(m, b)
+	l.Settled = last.Settled
+	t.findStolenRoots(l, u)
+	if applied {
+		t.trusted = b.All()
+	}
+
+	// Step 1: find out whether anything may close that did not before.
+	var lastCRLs *trust.CRLs
+	if last.bundle != nil {
+		lastCRLs = last.bundle.FileCRLs()
+	}
+	added := b.FileCRLs().ReasonsSince(lastCRLs)
+	if b.FileCRLs() != lastCRLs {
+		t.compromised = b.FileCRLs().ReasonsSince(nil)[keyCompromise]
+	}
+	message := &chanceryv1.Closures{Serials: m.GetSerials(), Cutoffs: m.GetCutoffs()}
+	grown := !proto.Equal(message, t.message) || l.StolenUntil.After(last.StolenUntil) ||
+		added[keyCompromise] || (len(added) > 0 && len(l.cutoffs) > 0)
+	t.message = message
+
+	// Step 2: date the list.
+	switch {
+	case len(l.serials)+len(l.cutoffs) == 0 && l.StolenUntil.IsZero() && !t.compromised:
+	case grown:
+		l.Changed = time.Now()
+	default:
+		l.Changed = last.Changed
+	}
+	t.set(l)
+}
+
+// findStolenRoots sets the list's StolenUntil. mu is held.
+func (t *Tracker) findStolenRoots(l *List, u *chanceryv1.SyncUpdate) {
+	until := t.current().StolenUntil
+	for _, root := range u.GetClosures().GetStolenRoots() {
+		switch {
+		case pki.HasID(t.trusted, root.GetKeyId()): // the agent may have been disconnected for any time
+			until = time.Now().Add(2 * SettleTime)
+		case t.list == nil: // an earlier process may have trusted it
+			until = clock.Later(until, clock.Earlier(root.GetRemoved().AsTime(), time.Now()).Add(2*SettleTime))
+		}
+	}
+	if time.Since(until) > stolenFor {
+		return
+	}
+	l.StolenUntil = until
+	l.roots = x509.NewCertPool()
+	l.issuers = x509.NewCertPool()
+	for _, root := range l.bundle.All() {
+		l.roots.AddCert(root)
+	}
+	for _, der := range u.GetIssuers() {
+		if issuer, err := x509.ParseCertificate(der); err == nil {
+			l.issuers.AddCert(issuer)
+		}
+	}
+}
+
+// set installs a list, and wakes the watchers if it differs in an exported field. mu is held.
+func (t *Tracker) set(l *List) {
+	last := t.current()
+	t.list = l
+	if !l.Changed.Equal(last.Changed) || !l.Settled.Equal(last.Settled) || !slices.Equal(l.Paths, last.Paths) {
+		t.changed.Notify()
+	}
+	if changed := l.Changed; changed.After(l.Settled) && !t.settling {
+		t.settling = true
+		time.AfterFunc(time.Until(changed.Add(SettleTime)), func() { t.settle(changed) })
+	}
+}
+
+func (t *Tracker) settle(changed time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.settling = false
+	next := *t.list
+	next.Settled = changed
+	t.set(&next)
+}

@@ -1,0 +1,100 @@
+package ads
+
+import (
+	"slices"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	tracingv3 "github.com/envoyproxy/go-control-plane/envoy/type/tracing/v3"
+
+	"github.com/chancery-project/chancery/policy/wasm/closer"
+)
+
+// This file lets the agent close a connection whose peer's certificate is revoked; see mesh/ecds. There are three ways:
+//
+//   - At either end, a proxy reports each open TCP connection and HTTP request with its peer's certificate.
+//   - The server's proxy checks a client's certificate before each HTTP request.
+//   - The client's proxy drains its pools of HTTP connections; see markCluster.
+
+var checkFilter = policyFilter{closer.CheckFilter, "http.lua.v3.Lua"}
+
+// addPeerReports changes each chain that can have a peer with mutual TLS. It follows the logs of ended requests.
+func (o *own) addPeerReports(r *resources) {
+	r.editListeners(func(l *listenerv3.Listener) {
+		for _, chain := range l.FilterChains {
+			switch {
+			case requiresCertificate(chain):
+				o.reportPeers(chain, "%DOWNSTREAM_PEER_CERT%", o.proxy.Federated)
+				checkClients(chain, o.proxy.Federated)
+			case l.TrafficDirection != corev3.TrafficDirection_OUTBOUND:
+			case !slices.Contains([]string{blockedCluster, passthroughCluster, byNameChain}, chain.Name):
+				o.reportPeers(chain, "%UPSTREAM_PEER_CERT%", true, satisfies(toMeshPeer)) // secure naming binds it
+			}
+		}
+	})
+}
+
+func requiresCertificate(chain *listenerv3.FilterChain) bool {
+	var c tlsv3.DownstreamTlsContext
+	return chain.GetTransportSocket().GetTypedConfig().UnmarshalTo(&c) == nil && c.RequireClientCertificate.GetValue()
+}
+
+// reportPeers has a chain report a certificate, given as a format string. Bound is as in closures.List.Judge.
+func (o *own) reportPeers(chain *listenerv3.FilterChain, certificate string, bound bool, only ...*logFilter) {
+	if !o.proxy.recent { // it has no tags with a format string
+		return
+	}
+	config := reportConfig("")
+	config.LogName = closer.PeersLog
+	if bound {
+		config.LogName = closer.BoundPeersLog
+	}
+	config.CustomTags = []*tracingv3.CustomTag{{Tag: closer.LeafTag, Type: &tracingv3.CustomTag_Value{Value: certificate}}}
+	log := reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
+	if len(only) > 0 {
+		log.Filter = allFilters(append([]*logFilter{log.Filter}, only...)...)
+	}
+	reportWhileOpen(chain, log)
+}
+
+// checkClients adds checkFilter to a chain for HTTP. It follows the policies, which deny a revoked identity with 403.
+func checkClients(chain *listenerv3.FilterChain, bound bool) {
+	if chain.Filters[len(chain.Filters)-1].Name != "http" {
+		return
+	}
+	beforeRouter := func(filters []*hcmv3.HttpFilter) []*hcmv3.HttpFilter {
+		return slices.Insert(filters, len(filters)-1, checkFilter.http(""))
+	}
+	editChain(chain, func(*tcpproxyv3.TcpProxy) {}, func(m *hcmv3.HttpConnectionManager) {
+		m.HttpFilters = beforeRouter(m.HttpFilters)
+		for _, upgrade := range m.UpgradeConfigs {
+			if len(upgrade.Filters) > 0 {
+				upgrade.Filters = beforeRouter(upgrade.Filters)
+			}
+		}
+	})
+	began := "%START_TIME(%s)%"
+	if bound {
+		began += closer.BoundSuffix
+	}
+	chain.Filters = slices.Insert(withCloser(chain.Filters), 1, networkFilter("began", &tcpstatev3.Config{
+		OnNewConnection: []*statev3.FilterStateValue{textState(closer.BeganKey, began)},
+	}))
+}
+
+// NotClosing returns a line for SyncRequest.not_enforcing if a proxy cannot report its peers' certificates.
+func (s *Server) NotClosing() []string {
+	for _, p := range s.Proxies() {
+		if p.Outdated { // one stands for all
+			return []string{"the proxy of " + p.Workload + " keeps revoked peers' TCP connections and long requests " +
+				"open: it needs Envoy 1.40"}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,46 @@
+package trust
+
+import (
+	"crypto/x509"
+	"slices"
+)
+
+// entry returns the entry of a certificate. l may be nil.
+func (l *crl) entry(cert *x509.Certificate) (revocation, bool) {
+	if serial, ok := serialOf(cert.SerialNumber); ok {
+		return l.find(serial)
+	}
+	return revocation{}, false
+}
+
+func (l *crl) find(serial [20]byte) (revocation, bool) {
+	if l != nil {
+		if i, found := slices.BinarySearchFunc(l.revoked, serial, revocation.compare); found {
+			return l.revoked[i], true
+		}
+	}
+	return revocation{}, false
+}
+
+// Reason returns the CRLReason of RFC 5280 section 5.3.1, if the certificate is on its issuer's CRL.
+func (c *CRLs) Reason(cert *x509.Certificate) (reason int, listed bool) {
+	r, listed := c.of(cert).entry(cert)
+	return int(r.reason), listed
+}
+
+// ReasonsSince returns the set of the reasons of the entries that earlier CRLs lack. If last is nil, all entries count.
+func (c *CRLs) ReasonsSince(last *CRLs) map[int]bool {
+	reasons := map[int]bool{}
+	if c == nil || c == last {
+		return reasons
+	}
+	for _, l := range c.lists {
+		before := last.of(&x509.Certificate{RawIssuer: l.name, AuthorityKeyId: l.keyID})
+		for _, r := range l.revoked {
+			if _, had := before.find(r.serial); !had {
+				reasons[int(r.reason)] = true
+			}
+		}
+	}
+	return reasons
+}

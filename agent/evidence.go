@@ -181,7 +181,7 @@ func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersSta
 
 // addHeld adds an SVID that the agent holds and could hand out at any time, unless it is revoked. id may be nil.
 func addHeld(s *chanceryv1.ConsumersState, id *trust.Identity, renewal time.Time, pod string) {
-	if id == nil || !time.Now().Before(id.NotAfter()) || id.Bundle.CRLs().Check(id.Leaf()) != nil {
+	if id == nil || !time.Now().Before(id.NotAfter()) || id.Bundle.FileCRLs().Check(id.Leaf()) != nil {
 		return
 	}
 	issuer := id.Leaf().AuthorityKeyId

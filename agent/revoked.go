@@ -35,7 +35,7 @@ func (k *IdentityManager) revoked() bool {
 	if id == nil {
 		return refused != nil
 	}
-	return (refused != nil && id.Leaf().Equal(refused.leaf)) || id.Bundle.CRLs().Check(id.Leaf()) != nil
+	return (refused != nil && id.Leaf().Equal(refused.leaf)) || id.Bundle.FileCRLs().Check(id.Leaf()) != nil
 }
 
 // unlessRevoked returns a source whose views are empty while a proxy's identity is revoked. A node agent keeps

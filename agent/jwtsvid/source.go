@@ -202,7 +202,7 @@ func (s *Source) lookup(key string, current *trust.Identity) *entry {
 		return nil
 	}
 	revoked := func(leaf *x509.Certificate) bool {
-		return current.Bundle.CRLs().Check(leaf) != nil || s.signer.Revoked(leaf)
+		return current.Bundle.FileCRLs().Check(leaf) != nil || s.signer.Revoked(leaf)
 	}
 	expiring := time.Until(e.expires) < minRemaining
 	clockSetBack := clock.Jump(e.received, time.Now()) < -clock.Tolerance // the server's may have been ahead too

@@ -25,6 +25,8 @@ type List struct {
 	Changed time.Time
 	// Settled follows Changed once proxies have the CRLs that came with the change. It never returns to zero.
 	Settled time.Time
+	// Broadened is when the list last gained a reason for a broad verdict.
+	Broadened time.Time
 	// StolenUntil is the latest time at which a proxy may have trusted a stolen root, or zero.
 	StolenUntil time.Time
 
@@ -115,8 +117,9 @@ func (l *List) within(of subject, leaf *x509.Certificate) bool {
 	}
 	now := time.Now()
 	crls := l.bundle.FileCRLs()
+	issued := ca.IssuedAt(leaf, l.backdate)
 	if _, listed := crls.Reason(leaf); listed {
-		return leaf.NotBefore.Before(cutoff.Add(cutoffMargin))
+		return issued.Before(cutoff.Add(cutoffMargin))
 	}
 	if now.Before(leaf.NotAfter) {
 		attestation, _ := ca.AttestationOf(leaf)
@@ -125,7 +128,7 @@ func (l *List) within(of subject, leaf *x509.Certificate) bool {
 			return false
 		}
 	}
-	return ca.IssuedAt(leaf, l.backdate).Before(cutoff.Add(-cutoffMargin))
+	return issued.Before(cutoff.Add(-cutoffMargin))
 }
 
 // verifies reports whether a leaf is from a current issuer, whether or not it has expired.

@@ -93,6 +93,10 @@ func (t *Tracker) Take(u *chanceryv1.SyncUpdate, b *trust.Bundle, applied bool) 
 	default:
 		l.Changed = last.Changed
 	}
+	l.Broadened = last.Broadened
+	if l.StolenUntil.After(last.StolenUntil) || l.cutoffs[subject{}].After(last.cutoffs[subject{}]) {
+		l.Broadened = l.Changed
+	}
 	t.set(l)
 }
 

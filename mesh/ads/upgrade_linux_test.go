@@ -170,8 +170,8 @@ func (a *agent) listenersFor(proxy ads.Proxy, has map[string]string) (map[string
 }
 
 // Envoy drains the connections of a chain that changes or goes, and all of a listener's if anything changes but its
-// chains and their matcher. An upgrade and its rollback must do neither.
-func TestListenersAreThoseOfThePreviousRelease(t *testing.T) {
+// chains and their matcher. An upgrade and its rollback change only the chains that may carry mutual TLS, and say so.
+func TestListenersDifferFromThePreviousReleaseOnlyForMutualTLS(t *testing.T) {
 	golden := map[string]map[string]map[string]listenerDigests{}
 	must(t, json.Unmarshal(pkitest.Must(os.ReadFile(goldenListeners)), &golden))
 	current := map[string]map[string]listenerDigests{}
@@ -196,27 +196,38 @@ func TestListenersAreThoseOfThePreviousRelease(t *testing.T) {
 		for name, want := range released {
 			versions[name] = want.Version
 			got := current[form][name]
-			if got.Rest != want.Rest || !slices.Equal(strings.Split(got.Chains, ";"), want.usedChains()) {
-				t.Errorf("%s: listener %s would drain; if intended, change listenerMark\n got %+v\nwant %+v",
-					form, name, got, want)
+			chains := strings.Split(got.Chains, ";")
+			drained := slices.DeleteFunc(want.usedChains(), func(chain string) bool {
+				return slices.Contains(chains, chain) || mayCarryMutualTLS(name, chain)
+			})
+			if got.Rest != want.Rest || len(drained) > 0 || len(chains) != len(want.usedChains()) {
+				t.Errorf("%s: listener %s would drain %q\n got %+v\nwant %+v", form, name, drained, got, want)
 			}
-			if !strings.HasPrefix(got.Version, "2/h/") || (got.Chains == want.Chains && got.Version != want.Version) {
+			if !strings.HasPrefix(got.Version, "2/h/") {
 				t.Errorf("%s: listener %s has the version %s; the release has %s", form, name, got.Version, want.Version)
 			}
 		}
 		a := f.start(t)
 		pkitest.Must(a.listenersFor(f.proxy, versions))
-		if page := fmt.Sprint(a.Server); strings.Contains(page, "close at") {
+		if page := fmt.Sprint(a.Server); strings.Contains(page, "close at") == f.proxy.Waypoint {
 			t.Errorf("%s: %s", form, page)
 		}
 	}
+}
+
+func mayCarryMutualTLS(listener, chain string) bool {
+	name, _, _ := strings.Cut(chain, "=")
+	if strings.HasPrefix(listener, "inbound|") {
+		return strings.HasPrefix(name, "mtls-")
+	}
+	return listener != "ready" && (listener != "outbound" || name == "ask")
 }
 
 func TestChangedListenersAreAnnounced(t *testing.T) {
 	f := proxyForms()["sidecar"]
 	current := pkitest.Must(f.start(t).listenersFor(f.proxy, nil))["outbound"].Version
 	_, digest, _ := strings.CutLast(current, "/")
-	for had, want := range map[string]bool{current: false, "2/h/3/" + digest: false, "2/h/3/0": true, "0": true} {
+	for had, want := range map[string]bool{current: false, "2/h/" + digest: false, "2/h/0": true, "0": true} {
 		a := f.start(t)
 		pkitest.Must(a.listenersFor(f.proxy, map[string]string{"outbound": had}))
 		if page := fmt.Sprint(a.Server); strings.Contains(page, "older connections may close at 20") != want {

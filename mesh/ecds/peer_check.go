@@ -148,7 +148,7 @@ func (s *Server) checkPeer(stream grpc.ServerStream) error {
 func (s *Server) answer(ctx context.Context, w *Workload, p peer, logger *slog.Logger) (string, error) {
 	list, _ := s.cfg.Closures.Current()
 	verdict := p.judge(list)
-	last := list.Changed.Add(closures.SettleTime + spreadTime)
+	last := list.Broadened.Add(closures.SettleTime + spreadTime)
 	switch {
 	case verdict.Reason == "":
 		return answerPass, nil

@@ -47,7 +47,7 @@ func (v *reviewer) reviewPeer(ctx context.Context, e *report) error {
 	var at time.Time
 	if verdict.Broad {
 		turn := time.Duration(crc32.ChecksumIEEE(p.handle[:])%1000) * spreadTime / 1000
-		at = list.Changed.Add(closures.SettleTime + turn)
+		at = list.Broadened.Add(closures.SettleTime + turn)
 	}
 	return v.workload.closeRevoked(ctx, p.handle, verdict.Reason, at, v.logger)
 }

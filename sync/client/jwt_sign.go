@@ -130,5 +130,5 @@ func (c *Client) Revoked(leaf *x509.Certificate) bool {
 	c.mu.Lock()
 	last := c.last
 	c.mu.Unlock()
-	return last != nil && last.CRLs().Check(leaf) != nil
+	return last != nil && last.FileCRLs().Check(leaf) != nil
 }

@@ -85,6 +85,12 @@ func (p *netPod) issuerInUse() []byte {
 // agentChange is a restart of an agent with some binary.
 type agentChange struct{ name, binary string }
 
+// drains reports whether the change gives the proxy other filter chains for mutual TLS and for private addresses.
+func (c agentChange) drains() bool { return c.name != "a restart" }
+
+// drainAtOnce makes Envoy ask HTTP clients to leave a changed chain at once, and close what remains after a second.
+var drainAtOnce = []string{"--drain-time-s", "1", "--drain-strategy", "immediate"}
+
 // upgradeAndRollback are the changes of an agent that begins with the last release.
 func upgradeAndRollback(t *testing.T) []agentChange {
 	return []agentChange{{"the upgrade", ""}, {"a restart", ""}, {"the rollback", releasedBinary(t)}}
@@ -145,7 +151,7 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 	s := writeServer(t, serverYAML{
 		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{policies}},
 		Mesh:     map[string]any{"clusters": []map[string]string{{"name": cluster.Name}}},
-		Rotation: map[string]any{"readers": "1s"},
+		Rotation: map[string]any{"readers": "1s"}, IssuanceLog: "log",
 	})
 	admin := func(args ...string) string {
 		t.Helper()
@@ -155,7 +161,7 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 	admin("authority", "init")
 	s.Start(t)
 	s.WaitReady(t)
-	options := podOptions{binary: released, envoyFlags: []string{"--drain-time-s", "1"}}
+	options := podOptions{binary: released, envoyFlags: drainAtOnce}
 	caller := outside.startPodWith(k, s, front, "caller", "node-a", "10.231.0.2", options)
 	ledger := outside.startPodWith(k, s, back, "ledger", "node-a", "10.231.0.3", options)
 	var urls []string
@@ -164,13 +170,10 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 		url := exposePort(t, k, ledger, protocol, protocol, port, corev1.ServiceInternalTrafficPolicyCluster)
 		urls = append(urls, strings.Replace(url, "tcp", "http", 1))
 	}
-	var held []func(string)
 	for _, url := range urls {
 		caller.expect(caller.envoy, url, "hello")
 		caller.awaitDrained()
 		ledger.awaitDrained()
-		address := strings.Trim(strings.TrimPrefix(url, "http:"), "/")
-		held = append(held, holdHTTP(t, caller.netns, address, address))
 	}
 	defer caller.keepCalling("hello", urls...)()
 
@@ -193,9 +196,14 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 		caller.switchAgent(change.binary)
 		check(t, contains(admin("state", "upgrade", "--dry-run"), "has format 14"))
 		s.awaitPhase(t, "issue")
-		for _, request := range held {
-			request(change.name)
-		}
+		// The next release to run finds this revocation, and its agents the closures in their cache.
+		admin("revoke", "--node", "gone", "--reason", "keyCompromise")
+	}
+	check(t, contains(caller.agent.Log(), "a running proxy gets changed listeners"))
+	var held []func(string)
+	for _, url := range urls {
+		address := strings.Trim(strings.TrimPrefix(url, "http:"), "/")
+		held = append(held, holdHTTP(t, caller.netns, address, address))
 	}
 	admin("rotate", "issue", "--share", "100")
 	s.awaitPhase(t, "done")
@@ -222,22 +230,25 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 	s.Start(t)
 	s.WaitReady(t)
 	p := outside.startPodWith(k, s, k.Namespace(t, "upgrade"), "web", "node-a", "10.231.0.2",
-		podOptions{binary: releasedBinary(t), envoyFlags: []string{"--drain-time-s", "1"}})
+		podOptions{binary: releasedBinary(t), envoyFlags: drainAtOnce})
 	p.expect(p.envoy, "http://127.0.0.1:15021/healthz/ready", "")
 	p.awaitDrained()
 	sockets := p.listeningSockets()
 	database := outside.listen(t, "0.0.0.0:5432")
 	links := map[string][2]net.Conn{}
-	database.(*net.TCPListener).SetDeadline(time.Now().Add(time.Minute))
-	for _, ip := range []string{podGateway, publicIP} {
+	connect := func(ip string) {
+		database.(*net.TCPListener).SetDeadline(time.Now().Add(time.Minute))
 		client := pkitest.Must(p.Dial("tcp4", ip+":5432"))
-		defer client.Close()
 		server := pkitest.Must(database.Accept())
-		defer server.Close()
+		t.Cleanup(func() { client.Close(); server.Close() })
 		links[ip] = [2]net.Conn{client, server}
 	}
+	connect(publicIP)
 	for _, change := range upgradeAndRollback(t) {
 		p.switchAgent(change.binary)
+		if change.drains() {
+			connect(podGateway)
+		}
 		if got := p.listeningSockets(); !slices.Equal(got, sockets) {
 			t.Errorf("%s replaced the listening sockets %v by %v", change.name, sockets, got)
 		}
@@ -251,7 +262,7 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 	}
 }
 
-// An upgrade and a rollback close no connection to a Service or to the host of a ServiceEntry.
+// Services and the hosts of ServiceEntries work after an upgrade and a rollback. A restart closes no connection to them.
 func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
@@ -281,7 +292,7 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 		dns.Set(host+".example.com", paymentsIP)
 	}
 	options.binary = releasedBinary(t)
-	options.envoyFlags = []string{"--drain-time-s", "1"}
+	options.envoyFlags = drainAtOnce
 	p := outside.startPodWith(k, s, namespace, "web", "node-a", "10.231.0.5", options)
 	expectEntries := func() {
 		t.Helper()
@@ -299,12 +310,16 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 		p.awaitDrained()
 	}
 	expectEntries()
-	toService := awaitEcho(t, p.netns, "10.96.7.7:5432")
-	toHost := holdHTTP(t, p.netns, paymentsIP+":80", "payments.example.com")
-	toWildcard := holdHTTP(t, p.netns, paymentsIP+":80", "eu.storage.example.com")
+	var toService net.Conn
+	var toHost, toWildcard func(string)
 	for _, change := range upgradeAndRollback(t) {
 		p.switchAgent(change.binary)
 		expectEntries()
+		if change.drains() {
+			toService = awaitEcho(t, p.netns, "10.96.7.7:5432")
+			toHost = holdHTTP(t, p.netns, paymentsIP+":80", "payments.example.com")
+			toWildcard = holdHTTP(t, p.netns, paymentsIP+":80", "eu.storage.example.com")
+		}
 		if err := carriesData(toService); err != nil {
 			t.Errorf("%s closed the connection to a Service: %v", change.name, err)
 		}
@@ -313,8 +328,8 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	}
 }
 
-// A gateway and Kuma's egress get only chains that the last release gives them too, so Envoy drains none that is in use.
-func TestAnAgentsUpgradeDrainsNoGatewayOrEgress(t *testing.T) {
+// A gateway's chains for clients from outside the mesh are those of the last release, so Envoy drains none of them.
+func TestAnAgentsUpgradeDrainsNoClientOfAGateway(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
 	outside := newPodNetwork(t)
@@ -340,7 +355,7 @@ func TestAnAgentsUpgradeDrainsNoGatewayOrEgress(t *testing.T) {
 	s.WaitReady(t)
 	p := outside.startPodWith(k, s, namespace, "edge", "node-a", "10.231.0.6", podOptions{
 		labels: map[string]string{gateway.ProxiesLabel: "0", gateway.HTTPSLabel: "8443"}, certDir: gatewayCertificate(t),
-		envoyFlags: []string{"--drain-time-s", "1"}, binary: releasedBinary(t),
+		envoyFlags: drainAtOnce, binary: releasedBinary(t),
 	})
 	exposePort(t, k, p, "edge", "tls", 10002, corev1.ServiceInternalTrafficPolicyCluster)
 	p.serve(8080, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.URL.EscapedPath()) })
@@ -389,7 +404,7 @@ func TestAnAgentsUpgradeDrainsNoGatewayOrEgress(t *testing.T) {
 			t.Fatalf("only %d chains after %s", len(chains), change.name)
 		}
 		for _, chain := range chains {
-			if !slices.Contains(released, chain) {
+			if !slices.Contains(released, chain) && !strings.Contains(chain, `"require_client_certificate":true`) {
 				t.Errorf("%s brings the new chain %.3000s", change.name, chain)
 			}
 		}

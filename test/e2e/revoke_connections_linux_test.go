@@ -19,8 +19,8 @@ import (
 const (
 	// closesWithin is the promise, and sparedFor how long all other connections are watched.
 	closesWithin, sparedFor = 30 * time.Second, time.Minute
-	// shortTTL is the lifetime of the certificates that their connections outlive.
-	shortTTL = 20 * time.Second
+	// outlivedTTL is the lifetime of the certificates that their connections outlive.
+	outlivedTTL = 20 * time.Second
 )
 
 const peerServiceYAML = `
@@ -125,7 +125,7 @@ func (s *closingSite) open(p *tlsPeer) {
 }
 
 // openBetweenPods opens connections through two proxies. Only those with requests can survive a stolen root.
-func (s *closingSite) openBetweenPods(onlyRequests bool) (all []*traffic) {
+func (s *closingSite) openBetweenPods(onlyRequests bool) (all []*flow) {
 	for _, w := range wireProtocols {
 		for _, use := range []string{requests, stream, idle} {
 			if !onlyRequests || (w.name != "tcp" && use != stream) {
@@ -156,12 +156,12 @@ func TestRevocationClosesConnections(t *testing.T) {
 			{name: "node", ttl: time.Hour, revoke: "--node node", closes: true},
 			{name: "superseded", ttl: time.Hour, revoke: "SERIAL --reason superseded"},
 			bystander,
-			{name: "old-serial", ttl: shortTTL, revoke: "SERIAL --reason keyCompromise", closes: true},
-			{name: "old-node", ttl: shortTTL, revoke: "--node old-node", closes: true},
-			{name: "expired", ttl: shortTTL},
+			{name: "old-serial", ttl: outlivedTTL, revoke: "SERIAL --reason keyCompromise", closes: true},
+			{name: "old-node", ttl: outlivedTTL, revoke: "--node old-node", closes: true},
+			{name: "expired", ttl: outlivedTTL},
 		}},
 		"stolen root":      {"--reason compromised", []closingCase{{name: "thief", ttl: time.Hour, closes: true}, newRoot}},
-		"planned rotation": {"--now", []closingCase{{name: "old-root", ttl: shortTTL}, newRoot}},
+		"planned rotation": {"--now", []closingCase{{name: "old-root", ttl: time.Hour}, newRoot}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -176,6 +176,9 @@ func TestRevocationClosesConnections(t *testing.T) {
 					}
 					peers[i], renew[i] = s.addPeer(i, c)
 					issued[i] = time.Now().UTC().Format(time.RFC3339Nano)
+					if strings.Contains(c.revoke, "ISSUED") { // a certificate shows its time only roughly
+						clock.Sleep(t.Context(), 3*time.Second)
+					}
 					if s.web != nil {
 						s.open(peers[i])
 					}
@@ -199,7 +202,7 @@ func TestRevocationClosesConnections(t *testing.T) {
 				if site.rotate == "" && !c.closes && !c.isBystander() {
 					renew[i]()
 				}
-				if c.ttl == shortTTL {
+				if c.ttl == outlivedTTL {
 					expiry = peers[i].first.Leaf.NotAfter
 				}
 			}
@@ -210,14 +213,15 @@ func TestRevocationClosesConnections(t *testing.T) {
 				clock.Sleep(t.Context(), time.Until(expiry.Add(time.Second)))
 			} else {
 				s.admin(append([]string{"rotate", "start", "--root"}, strings.Fields(site.rotate)...)...)
+				s.server.awaitPhase(t, "distribute")
+				renew[0]() // the rotation waits for this peer to get the new root, and later a new certificate
 				s.server.awaitPhase(t, "reissue")
-				if site.rotate == "--now" {
+				add(func(closingCase) bool { return true })
+				if !site.cases[0].closes {
 					renew[0]()
 				}
-				add(func(closingCase) bool { return true })
-				if site.rotate != "--now" {
-					s.admin("rotate", "deadline", "1s")
-				}
+				// The rotation may be done by now.
+				_, _, _ = Run(t, "", "rotate", "skip", "--node", peers[0].name, "--because", "test", "-c", s.server.Config)
 				s.server.awaitPhase(t, "done")
 			}
 			for i, c := range site.cases {
@@ -269,7 +273,7 @@ func (s *closingSite) judge(c closingCase, p *tlsPeer, revoked time.Time) {
 	}
 }
 
-func (s *closingSite) wantFlowing(x *traffic) {
+func (s *closingSite) wantFlowing(x *flow) {
 	if last, err := x.state(); err != nil || time.Since(last) > closesWithin {
 		s.t.Errorf("%s: the last data passed %s ago: %v", x.name, time.Since(last), err)
 	}

@@ -38,7 +38,7 @@ var wireProtocols = []wireProtocol{{"http", "http/1.1", 8080}, {"http2", "h2", 8
 // serveTicks answers / at once, and /stream without an end, in HTTP/1.1 and HTTP/2.
 func serveTicks(t *testing.T, l net.Listener) {
 	s := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		for r.URL.Path == "/stream" && clock.Sleep(r.Context(), trafficPause) {
+		for more := r.URL.Path == "/stream"; more; more = clock.Sleep(r.Context(), trafficPause) {
 			io.WriteString(w, ".")
 			w.(http.Flusher).Flush()
 		}
@@ -68,11 +68,11 @@ type tlsPeer struct {
 	serving atomic.Pointer[tls.Certificate]
 	tickets tls.ClientSessionCache
 	resumed atomic.Bool // a session was resumed, at either end
-	traffic []*traffic
+	traffic []*flow
 }
 
 func (p *tlsPeer) id() string {
-	return Pod{Namespace: p.site.namespace, Account: p.name}.SPIFFEID(trustDomain)
+	return Pod{Namespace: p.site.namespace, ServiceAccount: p.name}.SPIFFEID(trustDomain)
 }
 
 func (p *tlsPeer) serial() string { return fmt.Sprintf("%x", p.first.Leaf.SerialNumber.Bytes()) }
@@ -161,8 +161,8 @@ func (p *tlsPeer) callOnce(end string, w wireProtocol) error {
 	return exchange(ctx, c, "/", func() {})
 }
 
-// traffic is what passes over one open connection.
-type traffic struct {
+// flow is what passes over one open connection.
+type flow struct {
 	name string
 
 	mu      sync.Mutex
@@ -174,8 +174,8 @@ type traffic struct {
 const requests, stream, idle = "requests", "stream", "idle"
 
 // keepBusy uses a connection until the test ends. It returns once something has passed.
-func (s *closingSite) keepBusy(name string, c *http.ClientConn, use string) *traffic {
-	x := &traffic{name: name + ", " + use}
+func (s *closingSite) keepBusy(name string, c *http.ClientConn, use string) *flow {
+	x := &flow{name: name + ", " + use}
 	ctx := s.t.Context()
 	started := make(chan struct{})
 	start := sync.OnceFunc(func() { close(started) })
@@ -204,7 +204,7 @@ func (s *closingSite) keepBusy(name string, c *http.ClientConn, use string) *tra
 	return x
 }
 
-func (x *traffic) state() (last time.Time, failure error) {
+func (x *flow) state() (last time.Time, failure error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.last, x.failure

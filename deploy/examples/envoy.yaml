@@ -43,6 +43,8 @@ data:
             typed_config:
               "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext
               require_client_certificate: true
+              disable_stateless_session_resumption: true # a resumed session would outlive its certificate
+              disable_stateful_session_resumption: true
               common_tls_context:
                 tls_certificate_sds_secret_configs:
                 - name: default

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/ca/closures"
 	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/mesh/ecds"
 	"github.com/chancery-project/chancery/mesh/handshakes"
@@ -63,6 +64,7 @@ type agent struct {
 	identity     *trust.Identity
 	policies     *ecds.Workload
 	handshakes   handshakes.Log
+	closures     closures.Tracker
 	metrics      *prometheus.Registry
 	stop         func()
 	keepUnused   time.Duration // for the next start
@@ -89,12 +91,14 @@ func (a *agent) start(table *mesh.Table) {
 	filters := pkitest.Must(ecds.New(ecds.Config{
 		Attest:    func(context.Context, socket.Peer) (*ecds.Workload, error) { return a.policies, nil },
 		Handshake: func(_ socket.Peer, h handshakes.Handshake) { a.handshakes.Record("", h) },
+		Closures:  &a.closures,
 	}))
 	trusted := &ads.Trust{Local: []string{"td"}}
 	trusted.OwnRoot = "root"
 	a.Server = ads.New(ads.Config{
 		Cluster: "east", KeepUnused: a.keepUnused, Topics: a.topics, Beside: []ads.Service{filters},
 		Table: func() *mesh.Table { return table }, Logger: logger, Metrics: a.metrics, GuardWaypoint: a.guard,
+		Closures: &a.closures,
 		Attest: func(context.Context) (*ads.Workload, error) {
 			return &ads.Workload{
 				Name: a.account, Policies: a.policies.Watch, Close: ecds.Closer(a.policies),

@@ -63,9 +63,19 @@
 //     has expired, or because a RequestAuthentication has changed.
 //   - On a port whose Linkerd routes match headers, a request stays open while any route of the port admits its client.
 //   - A denied HTTP/2 stream closes its whole connection, with that client's other streams.
-//   - Only the proxy on the receiving side closes connections. So if you revoke the receiving workload's identity, you
-//     depend on that workload's own proxy to close them. Its clients can also still send new requests on HTTP
-//     connections that they keep open.
+//
+// # Revoked certificates
+//
+// Package ca/closures decides on a peer's certificate. Proxies that the agent configures show it that certificate at
+// both ends, in a second kind of report (revoked.go), and before HTTP requests (peer_check.go). While the agent has
+// closures, that check costs each inbound request a call of Lua.
+//
+//   - Only the peer's proxy closes a connection for a revoked serial or node, because Envoy does not report its own
+//     certificate's serial.
+//   - An HTTP connection that stays idle closes at its next request. Under a stolen root, an honest client without a
+//     proxy then has to repeat that request.
+//   - Where a proxy has no CRLs, a revoked certificate can still open a TCP connection, which closes at its first report.
+//     A client's proxy can then also still reach a server that is revoked by serial or node.
 //
 // # Waypoints that the agent does not configure
 //

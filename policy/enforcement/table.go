@@ -224,8 +224,9 @@ var (
 			dataplane.Istio: when(SidecarCRLs, enforced("gateways and waypoints check no CRLs. Neither does a sidecar that "+
 				"started before its namespace had the ConfigMap `istio-ca-crl`"), noCRLs),
 			dataplane.Ztunnel: when(ZtunnelCRLs, enforced("ztunnel's chart must have `peerCaCrl.enabled`"), noCRLs),
-			dataplane.Linkerd: notEnforced("Linkerd's proxy does not check CRLs"),
-			dataplane.None:    notEnforced("the application must check CRLs itself"),
+			dataplane.Linkerd: notEnforced("Linkerd's proxy does not check CRLs. It only loses a revoked identity from " +
+				"[the policies that name it](../move-in/linkerd.md#revocation)"),
+			dataplane.None: notEnforced("the application must check CRLs itself"),
 		},
 	}
 	noCRLs = notEnforced("the proxy gets no CRLs from this server")
@@ -234,13 +235,15 @@ var (
 		Name: "Revocation, for open connections", section: revocation, reported: "`revoke`",
 		cells: cells{
 			dataplane.Injected: closesRevoked, dataplane.Machine: closesRevoked,
-			dataplane.OwnEnvoy: closeFilter, dataplane.Istio: staysOpen,
+			dataplane.OwnEnvoy: closesIdentity, dataplane.Istio: staysOpen,
 			dataplane.Ztunnel: when(ZtunnelCRLs, enforced("ztunnel closes the connections once it has loaded the CRL"), noCRLs),
 			dataplane.Linkerd: staysOpen, dataplane.None: staysOpen,
 		},
 	}
-	closesRevoked = enforced("the proxy closes a revoked identity's connections within 30 s. After a revocation by " +
-		"serial, node or time, connections stay open")
+	closesRevoked = enforced("the proxy closes a revoked peer's connections " +
+		"[within 30 s](../operate/revocation.md#open-connections), at either end. That needs Envoy 1.40")
+	closesIdentity = byHand("with [the filter for open connections](../integrations/envoy.md#open-connections), the " +
+		"proxy closes those of a revoked identity's clients within 30 s. Other connections stay open")
 	staysOpen = notEnforced("connections continue until their next handshake")
 )
 

@@ -290,5 +290,5 @@ var conditions = map[Setup]string{
 	InCluster:     "the object is in the pod's cluster",
 	FailsClosed:   "`policy.compat` is not `istio`",
 	ZtunnelCRLs:   "the server [publishes CRLs for ztunnel](../move-in/istio.md#revocation)",
-	SidecarCRLs: "[sidecars get CRLs](../move-in/istio.md#crls-for-sidecars), which they do not by default",
+	SidecarCRLs:   "[sidecars get CRLs](../move-in/istio.md#crls-for-sidecars), which they do not by default",
 }

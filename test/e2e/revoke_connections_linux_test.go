@@ -91,7 +91,9 @@ func (s *closingSite) startPods() {
 		url := exposePort(s.t, s.kube, s.web, w.name, w.name, int32(w.port), corev1.ServiceInternalTrafficPolicyCluster)
 		s.services[w.name] = strings.Trim(strings.TrimPrefix(url, w.name+":"), "/")
 	}
-	s.front.expect(s.front.envoy, "http://"+s.services["tcp"], "")
+	for _, w := range wireProtocols {
+		s.front.expect(s.front.envoy, "http://"+s.services[w.name], "")
+	}
 	s.front.awaitDrained()
 	s.web.awaitDrained()
 }
@@ -213,15 +215,20 @@ func TestRevocationClosesConnections(t *testing.T) {
 				clock.Sleep(t.Context(), time.Until(expiry.Add(time.Second)))
 			} else {
 				s.admin(append([]string{"rotate", "start", "--root"}, strings.Fields(site.rotate)...)...)
-				s.server.awaitPhase(t, "distribute")
-				renew[0]() // the rotation waits for this peer to get the new root, and later a new certificate
+				Eventually(t, waitTimeout, "only the peer lacks the new root", func() error {
+					phase, waiting := s.server.progress(t)
+					if phase != "distribute" || strings.Contains(waiting, "/sa/web") || strings.Contains(waiting, "/sa/front") {
+						return fmt.Errorf("%s: %s", phase, waiting)
+					}
+					return nil
+				})
+				s.admin("rotate", "override", "consumers", "--because", "the peer has no agent")
 				s.server.awaitPhase(t, "reissue")
 				add(func(closingCase) bool { return true })
 				if !site.cases[0].closes {
 					renew[0]()
 				}
-				// The rotation may be done by now.
-				_, _, _ = Run(t, "", "rotate", "skip", "--node", peers[0].name, "--because", "test", "-c", s.server.Config)
+				s.admin("rotate", "skip", "--node", peers[0].name, "--because", "the peer has no agent")
 				s.server.awaitPhase(t, "done")
 			}
 			for i, c := range site.cases {

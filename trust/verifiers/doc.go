@@ -31,9 +31,8 @@
 // connections. `chancery policy compile --mldsa` adds them to the listener that it prints.
 //
 // A session ticket contains the client's whole chain, and Envoy's TLS inspector closes a connection whose ClientHello
-// exceeds 16 KiB. With ML-DSA-87, or ML-DSA-65 under an intermediate CA, every attempt to resume a session with such a
-// listener fails, and Envoy counts it in `tls_inspector.client_hello_too_large`. Go clients do not resume by default.
-// Proxies that the agent configures, and listeners from `policy compile --mldsa`, need no change.
+// exceeds 16 KiB. With ML-DSA-87, or ML-DSA-65 under an intermediate CA, such a listener must not issue tickets.
+// Proxies that the agent configures, and listeners from `policy compile`, issue none.
 //
 // Under an external ML-DSA root, the server generates ML-DSA keys for the issuers that it requests. The finding
 // keys.svid-type reports a classical issuer under such a root, or a `keys.svidType` that awaits a rotation. An

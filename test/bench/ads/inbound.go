@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -74,7 +75,7 @@ func freeAddress() netip.AddrPort {
 }
 
 // measureInbound compares STRICT proxies that a real agent configures with minimalEnvoy.
-func measureInbound(ctx context.Context, parent string) {
+func measureInbound(ctx context.Context, parent, tool string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
 	service := fmt.Sprintf(serviceYAML, namespace, "other", ip(240, 1), serverIP, account)
@@ -87,38 +88,39 @@ func measureInbound(ctx context.Context, parent string) {
 	go http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "ok") }))
 	app := netip.MustParseAddrPort(l.Addr().String()).Port()
 	tools := cmp.Or(os.Getenv("CHANCERY_TOOLS"), parts.Must(filepath.Abs(".tools")))
-	for _, tool := range []string{"envoy", "envoy-oldest"} {
-		start := func(name string, address netip.AddrPort, config []byte) *inbound {
-			own := parts.Must(os.MkdirTemp(dir, ""))
-			file := filepath.Join(own, "envoy.yaml")
-			parts.Check(os.WriteFile(file, config, 0o600))
-			in := &inbound{name, address, parts.Must(parts.Start(ctx, own, filepath.Join(tools, tool),
-				"-c", file, "--concurrency", "1", "--disable-hot-restart", "--log-level", "warn")), client}
-			parts.Check(in.envoy.WaitFor(ctx, "a handshake", func() bool {
-				c, err := in.dial()
-				return err == nil && c.Close() == nil
-			}))
-			return in
-		}
-		generated := func(name string, metrics bool, log string) *inbound {
-			in := ads.Inbound{Listen: freeAddress(), Port: app, Protocol: mesh.HTTP}
-			proxy := ads.Proxy{Inbound: []ads.Inbound{in}, Ready: freeAddress(), Metrics: metrics, AccessLog: log}
-			return start(name, in.Listen, parts.Must(proxy.Bootstrap(socket, freeAddress())))
-		}
-		address := freeAddress()
-		all := []*inbound{
-			start("minimal Envoy", address, fmt.Appendf(nil, minimalEnvoy, address.Port(), app, dir)),
-			generated("with the default log (target 1.3 x)", false, mesh.LogAll),
-			generated("with the log of exceptions (target 1.15 x)", false, mesh.LogExceptions),
-		}
-		if tool == "envoy" { // the oldest has no metrics
-			all = append(all, generated("with the log and metrics", true, mesh.LogAll))
-		}
-		compare(tool+": inbound CPU for a request", all, (*inbound).requestCost)
-		compare(tool+": inbound CPU for a new connection with one request", all, (*inbound).connectionCost)
-		for _, in := range all {
-			in.envoy.Stop()
-		}
+	start := func(name string, address netip.AddrPort, config []byte) *inbound {
+		own := parts.Must(os.MkdirTemp(dir, ""))
+		file := filepath.Join(own, "envoy.yaml")
+		parts.Check(os.WriteFile(file, config, 0o600))
+		in := &inbound{name, address, parts.Must(parts.Start(ctx, own, filepath.Join(tools, tool),
+			"-c", file, "--concurrency", "1", "--disable-hot-restart", "--log-level", "warn")), client}
+		parts.Check(in.envoy.WaitFor(ctx, "a handshake", func() bool {
+			c, err := in.dial()
+			return err == nil && c.Close() == nil
+		}))
+		return in
+	}
+	generated := func(name string, metrics bool, log string) *inbound {
+		in := ads.Inbound{Listen: freeAddress(), Port: app, Protocol: mesh.HTTP}
+		proxy := ads.Proxy{Inbound: []ads.Inbound{in}, Ready: freeAddress(), Metrics: metrics, AccessLog: log}
+		return start(name, in.Listen, parts.Must(proxy.Bootstrap(socket, freeAddress())))
+	}
+	address := freeAddress()
+	all := []*inbound{
+		start("minimal Envoy", address, fmt.Appendf(nil, minimalEnvoy, address.Port(), app, dir)),
+		generated("with the default log (target 1.3 x)", false, mesh.LogAll),
+		generated("with the log of exceptions (target 1.15 x)", false, mesh.LogExceptions),
+	}
+	if tool == "envoy" { // the oldest has no metrics
+		all = append(all, generated("with the log and metrics", true, mesh.LogAll))
+	}
+	compare(tool+": inbound CPU for a request", all, (*inbound).requestCost)
+	compare(tool+": inbound CPU for a new connection with one request", all, (*inbound).connectionCost)
+	parts.Check(exec.CommandContext(ctx, parts.Must(parts.Binary(ctx, dir)), "revoke",
+		"spiffe://"+parts.TrustDomain+"/other", "-c", filepath.Join(dir, "server.yaml")).Run())
+	compare(tool+": inbound CPU for a request while an identity is revoked", all, (*inbound).requestCost)
+	for _, in := range all {
+		in.envoy.Stop()
 	}
 }
 

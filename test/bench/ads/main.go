@@ -80,7 +80,8 @@ func main() {
 		}
 	}
 	if *rounds > 0 {
-		measureInbound(ctx, dir)
+		measureInbound(ctx, dir, "envoy")
+		measureInbound(ctx, dir, "envoy-oldest")
 	}
 }
 

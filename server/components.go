@@ -1,7 +1,9 @@
 package server
 
 import (
+	"maps"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -53,11 +55,17 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 }
 
 // openDistribution connects the sources of bundles, naming and policies to the agents.
-func (s *core) openDistribution(src feeds, all []*clusters.Cluster, clusterNames []string) *distribute.Distributor {
+func (s *core) openDistribution(
+	src feeds, all []*clusters.Cluster, byName map[string]csr.ClusterConfig,
+) *distribute.Distributor {
 	c := s.settings
+	var renewalAge time.Duration
+	for _, cluster := range byName {
+		renewalAge = max(renewalAge, cluster.RenewalAge())
+	}
 	d := distribute.Open(distribute.Config{
 		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, StatusRecords: s.statusRecords,
-		Keys: s.keys.Store(), Log: s.log, Clusters: clusterNames,
+		Keys: s.keys.Store(), Log: s.log, Clusters: slices.Collect(maps.Keys(byName)), RenewalAge: renewalAge,
 		ActorOf: access.ActorOf, Naming: src.naming.Source(), Policies: src.policies.Subscribe(),
 		Own: s.certificate.Serial, ClusterMesh: src.mesh.ClusterResources(),
 		Leaf: s.certificate.Leaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,

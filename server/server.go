@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -146,7 +144,7 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	if err != nil {
 		return err
 	}
-	d := s.openDistribution(src, s.clusters, slices.Collect(maps.Keys(byName)))
+	d := s.openDistribution(src, s.clusters, byName)
 	publisher, err := s.openPublishing(d, s.clusters)
 	if err != nil {
 		return err

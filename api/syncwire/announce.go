@@ -28,7 +28,7 @@ const ReadsPodNames = 256
 const (
 	// MarkHeader carries the agent's DocumentMark. It is sent with an empty value if the agent has none.
 	MarkHeader = "chancery-document-mark-bin"
-	// PreferSyncedHeader marks a call that a replica should turn away if it is cut off from the API server. The client
-	// decides, because such a replica, which has often lost its store too, cannot tell whether the others have.
+	// PreferSyncedHeader marks a call that a replica should turn away if it is behind, or cut off from the API server.
+	// The client decides, because only it knows whether it reaches another.
 	PreferSyncedHeader = "chancery-prefer-synced"
 )

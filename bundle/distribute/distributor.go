@@ -66,6 +66,7 @@ type Config struct {
 	Own            func() string            // serial of the server's own certificate, hex; empty if it has none
 	Leaf           func() *x509.Certificate // the server's own certificate; nil if it has none. May be nil
 	Profile        *ca.Profile              // workload profile; nil for the default lifetimes
+	RenewalAge     time.Duration            // see revocation.Config
 	ActorOf        access.ActorFunc
 	// Naming returns the identities that may serve a service, for the agents of a cluster; nil disables it.
 	Naming func(cluster, service string) ([]string, trust.NamingStanding)
@@ -145,7 +146,7 @@ func Open(c Config) *Distributor {
 	d.manager = revocation.New(revocation.Config{
 		Domain: c.Domain, Authority: c.Authority, Issuance: c.Issuance, StatusRecords: c.StatusRecords, Logger: c.Logger,
 		Metrics: c.Metrics, Publish: d.publish,
-		Acknowledge: d.acknowledge,
+		Acknowledge: d.acknowledge, RenewalAge: c.RenewalAge,
 	})
 	c.Authority.Announce(d.announce)
 	return d

@@ -79,8 +79,9 @@ func (d *Document) Revoke(td trust.Domain, r Revocation, earliest time.Time) (Re
 	// A node without a time covers everything issued so far, so repeating it revokes more.
 	revokesMore := r.Node != "" && r.IssuedBefore == nil
 	for _, have := range state.Revocations {
-		// The parent may lift its own revocation of an identity, which must not end the cluster's.
-		followed := have.SPIFFEID != "" && strings.HasPrefix(have.Actor, ActorParent+", ")
+		// The parent may lift its own revocation of an identity, which must not end the cluster's. Nor does its hold
+		// apply to the cluster's.
+		followed := (have.SPIFFEID != "" || have.Held()) && strings.HasPrefix(have.Actor, ActorParent+", ")
 		// A superseded certificate may turn out to be stolen.
 		weaker := r.Closes() && !have.Closes()
 		if have.Predicate.Equal(&r.Predicate) && have.Restored == nil && !revokesMore && !followed && !weaker {

@@ -414,7 +414,7 @@ func (m *Manager) refresh(ctx context.Context) error {
 	if late != nil || m.numbers.waiting {
 		m.due = now
 	}
-	if late == nil {
+	if late == nil && !m.numbers.waiting {
 		m.acknowledge(ctx, doc)
 	}
 	return late

@@ -75,9 +75,20 @@ func (p *Predicates) Match(e *audit.Record) int {
 
 // match is Match with another way to tell whether the certificate is within a revocation's cutoff.
 func (p *Predicates) match(e *audit.Record, covers func(*document.Revocation) bool) int {
-	if i, ok := p.Serials[e.Serial]; ok {
-		return i
+	i, named := p.Serials[e.Serial]
+	if !named {
+		i = p.matchAmong(e, covers)
 	}
+	if i >= 0 && p.All[i].Held() { // only the entry of another revocation turns on the proxies' CRLs
+		if other := p.matchAmong(e, func(r *document.Revocation) bool { return covers(r) && !r.Held() }); other >= 0 {
+			return other
+		}
+	}
+	return i
+}
+
+// matchAmong is match for the revocations that are not by serial.
+func (p *Predicates) matchAmong(e *audit.Record, covers func(*document.Revocation) bool) int {
 	id, err := trust.ParseID(e.SPIFFEID)
 	// a signing certificate, or the server's own
 	if err != nil || id.Reserved() || !slices.Contains(p.lineage, id.Domain()) {

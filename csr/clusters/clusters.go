@@ -203,11 +203,3 @@ func (c *Cluster) LogHealth(logger *slog.Logger) {
 		c.lost = false
 	}
 }
-
-// LongestRenewalAge returns the longest maxRenewalAge that a cluster sets, or 0.
-func (cs *Clusters) LongestRenewalAge() (longest time.Duration) {
-	for _, age := range cs.renewalAges {
-		longest = max(longest, age)
-	}
-	return longest
-}

@@ -229,7 +229,12 @@ func TestRevocationClosesConnections(t *testing.T) {
 					renew[0]()
 				}
 				s.admin("rotate", "skip", "--node", peers[0].name, "--because", "the peer has no agent")
-				s.server.awaitPhase(t, "done")
+				Eventually(t, waitTimeout, "the old root is removed", func() error {
+					if phase, waiting := s.server.progress(t); phase != "retire" && phase != "done" {
+						return fmt.Errorf("%s: %s", phase, waiting)
+					}
+					return nil
+				})
 			}
 			for i, c := range site.cases {
 				if c.revoke != "" {

@@ -47,7 +47,7 @@ func Command() *cobra.Command {
 			"\n" +
 			"Chancery's proxies close a revoked certificate's connections at both ends within 30 s. They close none for a\n" +
 			"serial with the reason superseded, or for --issued-before alone. With --reason keyCompromise, --issued-before\n" +
-			"also closes honest connections, over at most two minutes. --dry-run says which applies.\n" +
+			"also closes honest connections, spread over 15 s. --dry-run says which applies.\n" +
 			"docs/operate/revocation.md describes enforcement.\n" +
 			"\n" +
 			incompleteHelp,

@@ -160,7 +160,7 @@ func limits(q *chanceryv1.RevokeRequest) string {
 		connections = "Chancery's proxies close no open connection, because the reason is superseded.\n"
 	case byTime:
 		connections = "Chancery's proxies close the open connections of these certificates, including those of honest\n" +
-			"workloads. They drain HTTP, and spread the closing over at most two minutes.\n"
+			"workloads. They drain HTTP connections, and close the others over 15 s.\n"
 	default:
 		connections = "Chancery's proxies close the open connections of these certificates at both ends within 30 s.\n"
 	}

@@ -117,7 +117,7 @@ func TestListNamesUnconfirmedReplicasAndNothingElse(t *testing.T) {
 }
 
 func TestADryRunSaysWhichConnectionsClose(t *testing.T) {
-	const promptly, gradually, never = "at both ends within 30 s", "over at most two minutes", "close no open connection"
+	const promptly, gradually, never = "at both ends within 30 s", "over 15 s", "close no open connection"
 	before := timestamppb.New(time.Unix(60, 0))
 	for _, c := range []struct {
 		predicate    *chanceryv1.Predicate

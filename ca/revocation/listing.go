@@ -132,3 +132,13 @@ func (m *Manager) hashEntries(list []Certificate, at time.Time, reasons bool, h 
 func (l *listing) refillable(now time.Time) bool {
 	return len(l.overflow) > 0 && now.After(l.frees) && now.Sub(l.Time) >= refillEvery
 }
+
+// misdates reports whether an entry would get a later time from a new number. That matters only beside a held
+// revocation, because the times of the entries tell other CAs whether all of them are held.
+func (l *listing) misdates(now time.Time) bool {
+	all := l.predicates.All
+	return slices.ContainsFunc(l.entries, func(e entry) bool {
+		revoked := all[e.revocation].Time.Truncate(time.Second)
+		return revoked.After(e.time) && !revoked.After(now)
+	}) && slices.ContainsFunc(all, func(r document.Revocation) bool { return r.Held() })
+}

@@ -163,7 +163,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, lifetime time.
 		}
 		current := func() bool {
 			return !ahead && m.adoptListing(doc, last) && !due(last, now, lifetime) && !m.at.refillable(now) &&
-				last.Number != m.numbers.cutShort
+				!m.at.misdates(now) && last.Number != m.numbers.cutShort
 		}
 		if current() {
 			return nil

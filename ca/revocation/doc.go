@@ -65,9 +65,10 @@
 // days or twice `profile.maxTTL`, whichever is longer. An entry stays for at least an hour after its certificate
 // expires. CRLs have no issuing distribution point, because ztunnel rejects that extension.
 //
-// Entries beyond 50,000 have no reason code, and `revoke` warns beyond that number. With 200,000 entries, Envoy 1.36
-// uses 58 MiB for each TLS context. Siblings get at most 50,000 entries. A pod's volume gets 10,000 or 1,000 if its
-// node lacks the memory. Istio's proxies get 10,000 if the whole CRL does not fit in a ConfigMap.
+// Entries beyond 50,000 have no reason code, and `revoke` warns beyond that number. With 200,000 entries, Envoy 1.40
+// uses 73 MiB plus 11 MiB for each TLS context, and Envoy 1.36 uses 58 MiB for each. Siblings get at most 50,000
+// entries. A pod's volume gets 10,000 or 1,000 if its node lacks the memory.
+// Istio's proxies get 10,000 if the whole CRL does not fit in a ConfigMap.
 //
 // In those shorter CRLs, each revocation gets an equal share of the entries. A revocation by node or time has only one
 // share, which an identity with very many certificates can fill. Revoking that identity by name too gives it a share
@@ -82,9 +83,13 @@
 //
 // # A new issuer from files or an import
 //
-// Besides the disconnected agents while something is revoked, a new issuer waits for an agent that disconnected while
-// the server was still sending CRLs, because that agent still has them. The wait also ends when the old issuer is about
-// to expire. The servers save the old key, so the files can change while a server is stopped.
+// Proxies need a new issuer's CRL before they meet its certificates. So such an issuer waits up to 10 seconds before it
+// signs. While something is revoked, it also waits for disconnected agents, until they return or their certificates
+// expire. So it does for an agent that disconnected while the server was still sending CRLs, because that agent still
+// has them. The wait also ends when the old issuer is about to expire.
+//
+// The servers save the old key for this wait, so the files can change while a server is stopped. With issuer.forgetKey,
+// a server that restarts during the wait signs with the new key too early.
 //
 // A server stores the issuer's CRL each time it signs one. Once the old key is gone, the last stored CRL stays in
 // effect, and lacks later revocations. With the `kubernetes` store, that CRL has at most 10,000 entries. An admin who
@@ -105,6 +110,6 @@
 // # The policy for revoked identities
 //
 // The DENY policy chancery:revoked-identities needs a `policy` section in the server's config. It does not apply in
-// waypoints, and does not stop a client from calling a revoked server. After `restore`, a proxy without CRLs accepts
-// even the identity's revoked certificates again. `policy status` lists the policy, but `policy explain` ignores it.
+// waypoints. After `restore`, an Envoy that the agent does not configure, and that has no CRLs, accepts even the
+// identity's revoked certificates again. `policy status` lists the policy, but `policy explain` ignores it.
 package revocation

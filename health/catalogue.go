@@ -344,7 +344,7 @@ var Catalogue = slices.Concat([]Entry{
 			"restart it."},
 	{"crl.held", criticals,
 		"Other CAs may share the external root, and a proxy with a CRL would reject their workloads. So proxies get " +
-			"no CRL, and those of Istio accept the revoked certificates. Renewals are refused, a revoked identity " +
+			"no CRL, and their handshakes accept revoked certificates. Renewals are refused, a revoked identity " +
 			"is denied, Chancery's proxies close connections, and `crl.pem` is written.",
 		"List the other CAs under `siblings`. If there are none, set `siblings: []` and reload the servers " +
 			"(docs/operate/revocation.md#several-cas-under-one-root)."},

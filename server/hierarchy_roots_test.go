@@ -34,6 +34,7 @@ func withPathLen(n int) func(*pkitest.Spec) {
 // startParentFrom starts a CA that has no clusters yet.
 func startParentFrom(w *world.World, from *world.Source) *testCA {
 	s := newCluster(w, "parent", 1)
+	s.configure("siblings: []")
 	s.createFrom(from)
 	if from.Kind == "offline" {
 		s.importOffline()

@@ -3,10 +3,14 @@ package trust
 import (
 	"crypto/x509"
 	"slices"
+	"time"
 )
 
 // entry returns the entry of a certificate. l may be nil.
 func (l *crl) entry(cert *x509.Certificate) (revocation, bool) {
+	if l == nil {
+		return revocation{}, false
+	}
 	if serial, ok := serialOf(cert.SerialNumber); ok {
 		return l.find(serial)
 	}
@@ -22,10 +26,11 @@ func (l *crl) find(serial [20]byte) (revocation, bool) {
 	return revocation{}, false
 }
 
-// Reason returns the CRLReason of RFC 5280 section 5.3.1, if the certificate is on its issuer's CRL.
-func (c *CRLs) Reason(cert *x509.Certificate) (reason int, listed bool) {
+// Entry returns the time of a certificate's revocation and its CRLReason of RFC 5280 section 5.3.1, if the certificate
+// is on its issuer's CRL.
+func (c *CRLs) Entry(cert *x509.Certificate) (revoked time.Time, reason int, listed bool) {
 	r, listed := c.of(cert).entry(cert)
-	return int(r.reason), listed
+	return time.Unix(r.time, 0), int(r.reason), listed
 }
 
 // ReasonsSince returns the set of the reasons of the entries that earlier CRLs lack. If last is nil, all entries count.

@@ -84,17 +84,19 @@ func TestACutoffSparesWhatCameLaterEvenAfterItsExpiry(t *testing.T) {
 			last := s.issue(s.issuer, web)
 			m := &chanceryv1.Closures{Cutoffs: []*chanceryv1.Closures_Cutoff{{Time: timestamppb.Now(), Path: path}}}
 			renewal := s.issue(s.issuer, web)
-			time.Sleep(10 * time.Second)
-			replaced := s.issue(s.issuer, web)
-			s.take(m, map[*x509.Certificate]int{last: 0, replaced: superseded})
+			s.take(m, map[*x509.Certificate]int{last: 0})
 			s.want(t, "expired before the cutoff", true, expired, time.Now(), false)
 			s.want(t, "issued at the cutoff", true, last, time.Now(), false)
 			s.want(t, "renewed in the same second", false, renewal, time.Now(), false)
-			s.want(t, "later, and superseded", false, replaced, time.Now(), false)
 			s.want(t, "of another CA", false, sibling, time.Now(), false)
 			if v := s.list().Judge(last.Raw, time.Now(), false); v.Broad != (path == "") {
 				t.Errorf("path %q: %+v", path, v)
 			}
+			time.Sleep(10 * time.Second)
+			replaced := s.issue(s.issuer, web)
+			s.take(m, map[*x509.Certificate]int{renewal: 0, replaced: superseded})
+			s.want(t, "the renewal, after a routine revocation", false, renewal, time.Now(), false)
+			s.want(t, "later, and superseded", false, replaced, time.Now(), false)
 			time.Sleep(3 * time.Hour)
 			s.take(m, nil)
 			s.want(t, "the renewal has expired", false, renewal, time.Now(), false)

@@ -103,7 +103,7 @@ func (l *List) revoked(leaf *x509.Certificate, path string) Verdict {
 	if l.within(subject{}, leaf) {
 		return Verdict{Reason: narrow.Reason, Broad: true}
 	}
-	if reason, listed := l.bundle.FileCRLs().Reason(leaf); listed && reason == keyCompromise {
+	if _, reason, listed := l.bundle.FileCRLs().Entry(leaf); listed && reason == keyCompromise {
 		return narrow
 	}
 	return Verdict{}
@@ -118,10 +118,11 @@ func (l *List) within(of subject, leaf *x509.Certificate) bool {
 	now := time.Now()
 	crls := l.bundle.FileCRLs()
 	issued := ca.IssuedAt(leaf, l.backdate)
-	if _, listed := crls.Reason(leaf); listed {
+	revoked, _, listed := crls.Entry(leaf)
+	switch {
+	case listed && !revoked.After(cutoff.Add(cutoffMargin)): // not for a later revocation, which may be routine
 		return issued.Before(cutoff.Add(cutoffMargin))
-	}
-	if now.Before(leaf.NotAfter) {
+	case !listed && now.Before(leaf.NotAfter):
 		attestation, _ := ca.AttestationOf(leaf)
 		mayBeOfAnotherCA := attestation == nil || of == subject{}
 		if mayBeOfAnotherCA || crls.Covers(leaf, now) == nil {

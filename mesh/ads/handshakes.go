@@ -116,7 +116,9 @@ func (r *resources) addHandshakeLogs() {
 func reportOutboundConnections(p *tcpproxyv3.TcpProxy) {
 	if p.AccessLogOptions == nil {
 		p.AccessLog = onlyIf(p.AccessLog, onlyTypes(datav3.AccessLogType_TcpConnectionEnd))
-		p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{AccessLogFlushInterval: durationpb.New(reportEvery)}
+		p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
+			AccessLogFlushInterval: durationpb.New(2 * reportEvery), // unless reportWhileOpen shortens it
+		}
 	}
 	p.AccessLog = append(p.AccessLog, connectionHandshakes())
 }

@@ -67,6 +67,8 @@ func reportWhileOpen(chain *listenerv3.FilterChain, log *accesslogv3.AccessLog) 
 		if p.AccessLogOptions == nil {
 			p.AccessLog = onlyIf(p.AccessLog, exceptTypes(whileOpen...))
 			p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{AccessLogFlushInterval: every}
+		} else if p.AccessLogOptions.AccessLogFlushInterval.AsDuration() > reportEvery {
+			p.AccessLogOptions.AccessLogFlushInterval = every
 		}
 		p.AccessLog = append(p.AccessLog, log)
 	}, func(m *hcmv3.HttpConnectionManager) {

@@ -139,7 +139,7 @@ var Exceptions = []Exception{{
 		return root != nil && s.isWithdrawn(idOf(root))
 	},
 }, {
-	Name: "followed SPIRE", Page: "docs/operate/revocation.md", Says: "A revocation only prevents renewal",
+	Name: "followed SPIRE", Page: "docs/operate/revocation.md", Says: "That turns CRLs off for all proxies",
 	covers: func(s *sim, v violation) bool {
 		return v.withdrawal != nil && v.withdrawal.what == "certificate" && s.inWindow("followed SPIRE")
 	},

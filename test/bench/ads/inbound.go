@@ -116,9 +116,9 @@ func measureInbound(ctx context.Context, parent, tool string) {
 	}
 	compare(tool+": inbound CPU for a request", all, (*inbound).requestCost)
 	compare(tool+": inbound CPU for a new connection with one request", all, (*inbound).connectionCost)
-	parts.Check(exec.CommandContext(ctx, parts.Must(parts.Binary(ctx, dir)), "revoke",
-		"spiffe://"+parts.TrustDomain+"/other", "-c", filepath.Join(dir, "server.yaml")).Run())
-	compare(tool+": inbound CPU for a request while an identity is revoked", all, (*inbound).requestCost)
+	parts.Check(exec.CommandContext(ctx, parts.Must(parts.Binary(ctx, dir)), "revoke", "0badc0de",
+		"-c", filepath.Join(dir, "server.yaml")).Run())
+	compare(tool+": inbound CPU for a request while a certificate is revoked", all, (*inbound).requestCost)
 	for _, in := range all {
 		in.envoy.Stop()
 	}

@@ -50,16 +50,16 @@ local function ask(handle, question)
 end
 
 function envoy_on_request(handle)
-  local ssl, info = handle:connection():ssl(), handle:streamInfo()
+  local ssl = handle:connection():ssl()
   local key, began = ssl:sha256PeerCertificateDigest(), nil
   if stolenUntil > 0 then
-    began = info:filterState():get(beganKey)
+    began = handle:streamInfo():filterState():get(beganKey)
     if tonumber(began:match("%d+")) <= stolenUntil then key = key .. "?" end
   end
   local passesUntil = passes[key]
   if passesUntil == true or (passesUntil and os.time() < passesUntil) then return end
 
-  local state = info:filterState()
+  local state = handle:streamInfo():filterState()
   local answer = ask(handle,
     state:get(handleKey) .. (began or state:get(beganKey)) .. " " .. ssl:urlEncodedPemEncodedPeerCertificate())
   if answer ~= "drain" and answer ~= "refuse" then
@@ -67,7 +67,7 @@ function envoy_on_request(handle)
     passes[key], size = answer == "pass" or os.time() + 10, size + 1
     return
   end
-  info = handle:streamInfo()
+  local info = handle:streamInfo()
   if info.drainConnectionUponCompletion then info:drainConnectionUponCompletion() end
   if answer == "refuse" then
     handle:respond({[":status"] = "503", [unsentHeader] = "0"}, "the client's certificate is revoked\n")

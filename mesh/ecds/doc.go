@@ -68,7 +68,8 @@
 //
 // Package ca/closures decides on a peer's certificate. Proxies that the agent configures show it that certificate at
 // both ends, in a second kind of report (revoked.go), and before HTTP requests (peer_check.go). While the agent has
-// closures, that check costs each inbound request a call of Lua.
+// closures, that check costs each inbound request a call of Lua. It cannot end earlier, because a client can keep its
+// connection open with requests that Envoy answers before any filter.
 //
 //   - Only the peer's proxy closes a connection for a revoked serial or node, because Envoy does not report its own
 //     certificate's serial.

@@ -78,7 +78,8 @@ type RulesConfig struct {
 // rulesConfig returns what all modes share. The mode adds Of.
 func (s *Settings) rulesConfig(c IdentityConfig, reg prometheus.Registerer) RulesConfig {
 	return RulesConfig{
-		Explain: s.DenialsNamePolicies, Logger: c.Logger, Metrics: reg, programs: c.programs, closures: c.Client.Closures,
+		Explain: s.DenialsNamePolicies, Logger: c.Logger, Metrics: reg, programs: c.programs,
+		closures: c.Client.Closures,
 	}
 }
 

@@ -52,9 +52,10 @@ var (
 // retryUnsent takes a request to another endpoint only if no application can have seen it. That also goes for methods
 // without side effects, because the request may be what made the application exit.
 var retryUnsent = sync.OnceValue(func() *routev3.RetryPolicy {
-	nothingSent := &routev3.HeaderMatcher{Name: envoy.UnsentHeader, HeaderMatchSpecifier: &routev3.HeaderMatcher_RangeMatch{
-		RangeMatch: &typev3.Int64Range{Start: 0, End: 2},
-	}}
+	nothingSent := &routev3.HeaderMatcher{
+		Name:                 envoy.UnsentHeader,
+		HeaderMatchSpecifier: &routev3.HeaderMatcher_RangeMatch{RangeMatch: &typev3.Int64Range{Start: 0, End: 2}},
+	}
 	return &routev3.RetryPolicy{
 		RetryOn:          "connect-failure,refused-stream,retriable-headers,reset-before-request",
 		NumRetries:       wrapperspb.UInt32(maxAttempts - 1),

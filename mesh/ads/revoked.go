@@ -55,7 +55,9 @@ func (o *own) reportPeers(chain *listenerv3.FilterChain, certificate string, bou
 	if bound {
 		config.LogName = closer.BoundPeersLog
 	}
-	config.CustomTags = []*tracingv3.CustomTag{{Tag: closer.LeafTag, Type: &tracingv3.CustomTag_Value{Value: certificate}}}
+	config.CustomTags = []*tracingv3.CustomTag{
+		{Tag: closer.LeafTag, Type: &tracingv3.CustomTag_Value{Value: certificate}},
+	}
 	log := reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
 	if len(only) > 0 {
 		log.Filter = allFilters(append([]*logFilter{log.Filter}, only...)...)

@@ -75,8 +75,8 @@
 //     certificate's serial.
 //   - An HTTP connection that stays idle closes at its next request. Under a stolen root, an honest client without a
 //     proxy then has to repeat that request.
-//   - Where a proxy has no CRLs, a revoked certificate can still open a TCP connection, which closes at its first report.
-//     A client's proxy can then also still reach a server that is revoked by serial or node.
+//   - Where a proxy has no CRLs, a revoked certificate can still open a TCP connection, which closes at its first
+//     report. A client's proxy can then also still reach a server that is revoked by serial or node.
 //
 // # Waypoints that the agent does not configure
 //

@@ -50,7 +50,7 @@ local function ask(handle, question)
 end
 
 function envoy_on_request(handle)
-  local ssl = handle:connection():ssl()
+  local ssl = handle:streamInfo():downstreamSslConnection()
   local key, began = ssl:sha256PeerCertificateDigest(), nil
   if stolenUntil > 0 then
     began = handle:streamInfo():filterState():get(beganKey)

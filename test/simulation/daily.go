@@ -63,7 +63,7 @@ var configuredTTLs = regexp.MustCompile(`defaultTTL: \w+, maxTTL: (\w+)`)
 
 // reload changes the default lifetime and the viewer, without a restart.
 func (s *sim) reload(c *site, args []string) bool {
-	if s.needsRestart(c) {
+	if s.needsRestart(c) || s.isStranded(c) {
 		return false
 	}
 	longest := s.duration(configuredTTLs.FindStringSubmatch(c.Config["profile"])[1])

@@ -25,6 +25,11 @@ func (s *sim) isCalm(c *site) bool {
 		!slices.ContainsFunc(s.workloadsOf(c), s.cutOff)
 }
 
+// isStranded reports whether a replica of a site cannot publish. With a full disk, it cannot audit a reload either.
+func (s *sim) isStranded(c *site) bool {
+	return slices.ContainsFunc(s.faults, func(f *fault) bool { return f.site == c && f.stranded != nil })
+}
+
 // strand takes a cause and its duration, and applies it to the replica with the most agents. Their workloads must still
 // get a revocation, if they have got one just before.
 func (s *sim) strand(c *site, args []string) bool {

@@ -80,7 +80,7 @@ func (s *sim) acceptsWithdrawn(c *site) bool {
 
 // declareSiblings sets `siblings: []`. A reload must then release the CRL that was held back.
 func (s *sim) declareSiblings(c *site, _ []string) bool {
-	if _, declared := c.Config["siblings"]; declared || c.parent != nil {
+	if _, declared := c.Config["siblings"]; declared || c.parent != nil || s.isStranded(c) {
 		return false
 	}
 	needsRestart := s.needsRestart(c)

@@ -166,7 +166,7 @@ func startRecertified(w *world.World, expiry time.Duration) (m *testCA, old, nex
 	old = pkitest.New(t, "old", nil)
 	next = pkitest.New(t, "new", nil)
 	issuer := pkitest.New(t, "issuer", old, func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(expiry) })
-	return startFrom(w, pluggedFiles(w, old, issuer)), old, next, crossSign(t, issuer, next)
+	return startFrom(w, pluggedFiles(w, old, issuer), "siblings: []"), old, next, crossSign(t, issuer, next)
 }
 
 // No consumer can show which of a key's certificates it has, so the old root stays until its leaves have expired. The

@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -20,7 +21,7 @@ type Predicates struct {
 	ids     map[string][]int // by path
 	nodes   map[[2]string][]int
 	names   map[string]bool // of the nodes
-	before  []int           // those by time alone, with the latest cutoff first
+	before  []int           // those by time alone: first those that close connections, then by the latest cutoff
 
 	ancestors ancestors // the serials whose renewals are revoked with them
 }
@@ -51,6 +52,9 @@ func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
 		}
 	}
 	slices.SortStableFunc(p.before, func(a, b int) int { return all[b].Cutoff().Compare(all[a].Cutoff()) })
+	// A routine revocation must not take the reason keyCompromise from an entry.
+	closes := func(i int) bool { return all[i].Closes() }
+	p.before = append(collect.Filter(p.before, closes), slices.DeleteFunc(slices.Clone(p.before), closes)...)
 	return p
 }
 

@@ -218,7 +218,7 @@ func TestAnUpgradeAndItsRollbackLoseNothing(t *testing.T) {
 func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
-	const publicIP = "198.51.100.1"
+	const publicIP = "192.88.99.1" // reserved, but a proxy treats the ranges for documentation as private
 	outside := newPodNetwork(t)
 	k := SharedKube(t)
 	outside.configure("addr add " + publicIP + "/32 dev br0")

@@ -50,7 +50,8 @@ func (r restoration) write(ctx context.Context, st store.Store) (report string, 
 		existing = backup.State{Name: "the stored state", Partial: err != nil}
 		existing.Document, err = stored.Inline()
 	}
-	remedy := fmt.Sprintf("to replace it with the backup, delete namespace %s", r.config.State.Namespace)
+	remedy := fmt.Sprintf("to replace it with the backup, run `kubectl -n %s delete secrets --all`",
+		r.config.State.Namespace)
 	switch {
 	case errors.Is(err, store.ErrMissing):
 	case err != nil:

@@ -65,8 +65,8 @@ func prepareForProduction(n *node) {
 		"grep -owE 'no recovery key|no backup|not checked|one server|on node|a namespace|metrics|audit log')."
 	n.sh(inCheckout + n.documented(productionGuide, "Create a recovery key"))
 	n.sh(n.documented(recoveryGuide, "Back up now"))
-	n.await(advice, "missing on node a namespace metrics audit log.")
-	n.await("helm get notes chancery -n chancery | grep -c '^  - '", "4")
+	n.await(advice, "missing on node metrics audit log.")
+	n.await("helm get notes chancery -n chancery | grep -c '^  - '", "3")
 
 	n.sh(inCheckout + n.documented(productionGuide, "Production"))
 	n.await(advice, "missing metrics.")

@@ -23,8 +23,9 @@ force: ""
 openshift: auto
 
 # Refuse the deletion of the namespaces with the CA's key, state and backups, and of the chart's CRDs
-# (docs/install/production.md). Uninstalling keeps this admission policy. `helm template` always renders it.
-protectNamespaces: false
+# (docs/install/helm.md#delete-the-ca). Once installed, this admission policy stays until you delete it. `helm template`
+# always renders it.
+protectNamespaces: true
 
 logging:
   # Of servers and agents: debug, info, warn or error.

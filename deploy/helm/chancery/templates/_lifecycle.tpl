@@ -13,15 +13,21 @@ argocd.argoproj.io/sync-options: Prune=false,Delete=false
 kustomize.toolkit.fluxcd.io/prune: disabled
 {{- end }}
 
+{{/* Empty for false. Only an explicit false turns the protection off. */}}
+{{- define "chancery.protects" -}}
+{{- if or (include "chancery.rendered" .) (ne (toString .Values.protectNamespaces) "false") }}true{{ end }}
+{{- end }}
+
 {{/*
-Takes (list . KIND NAME) of a Namespace or CRD. "true" if an installation under another name left it behind. Helm would
-refuse to install over it, so the chart uses it as it is. A kept CRD may lack the label, and Istio keeps its
-own too, so there the namespace of the owner decides. deploy/preflight follows the same rule.
+Takes (list . KIND NAME) of a Namespace, a CRD, or an admission policy or its binding. "true" if an installation under
+another name left it behind, so that Helm would refuse to install over it. A kept CRD may lack the label, and Istio keeps
+its own too, so there the namespace of the owner decides. deploy/preflight follows the same rule.
 */}}
 {{- define "chancery.leftBehind" -}}
 {{- $release := (first .).Release }}
 {{- $kind := index . 1 }}
-{{- $version := ternary "v1" "apiextensions.k8s.io/v1" (eq $kind "Namespace") }}
+{{- $versions := dict "Namespace" "v1" "CustomResourceDefinition" "apiextensions.k8s.io/v1" }}
+{{- $version := get $versions $kind | default "admissionregistration.k8s.io/v1" }}
 {{- $meta := (lookup $version $kind "" (last .)).metadata | default dict }}
 {{- $annotations := $meta.annotations | default dict }}
 {{- $sameNamespace := eq (get $annotations "meta.helm.sh/release-namespace") $release.Namespace }}

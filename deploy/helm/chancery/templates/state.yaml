@@ -1,3 +1,15 @@
+{{- /*
+Takes (list . KIND). Helm refuses to install over the policy that another installation left behind, and that policy may
+name other namespaces. A hook replaces it.
+*/}}
+{{- define "chancery.keepPolicy" -}}
+{{ include "chancery.keep" . }}
+{{- if include "chancery.leftBehind" (append . "chancery-keep") }}
+helm.sh/hook: pre-install,pre-upgrade
+helm.sh/hook-weight: "2" # after the Job, which may refuse the command
+{{- end }}
+{{- end }}
+
 {{- if include "chancery.servers" . }}
 {{- /* Under Helm, the hook in prepare.yaml creates this namespace, and no release owns it. */}}
 {{- if include "chancery.rendered" . }}
@@ -10,15 +22,15 @@ metadata:
     argocd.argoproj.io/sync-wave: "-2"
     {{- include "chancery.keep" . | nindent 4 }}
 {{- end }}
-{{- if or (include "chancery.rendered" .) .Values.protectNamespaces }}
+{{- if include "chancery.protects" . }}
 ---
-# kubectl ignores the annotations that keep an object, so its delete and --prune would destroy the CA.
+# Deleting a namespace would destroy the CA, and kubectl ignores the annotations that keep an object.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: chancery-keep
   labels: {{ include "chancery.labels" (list $ (dict "chancery.dev/keep" "true")) }}
-  annotations: {{- include "chancery.keep" . | nindent 4 }}
+  annotations: {{- include "chancery.keepPolicy" (list . "ValidatingAdmissionPolicy") | nindent 4 }}
 spec:
   failurePolicy: Ignore # it covers all namespaces, and a fault in it must not keep others from being deleted
   matchConstraints:
@@ -33,14 +45,14 @@ spec:
       !(oldObject.metadata.name in {{ list .Release.Namespace .Values.stateNamespace (include "chancery.backupNamespace" .) | toJson }}) &&
       !(has(oldObject.metadata.labels) && "chancery.dev/keep" in oldObject.metadata.labels)
     reason: Forbidden
-    message: deleting it can destroy Chancery's CA or policies; see docs/install/gitops.md
+    message: deleting it can destroy Chancery's CA or policies; see docs/install/helm.md#delete-the-ca
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: chancery-keep
   labels: {{ include "chancery.labels" (list $ (dict "chancery.dev/keep" "true")) }}
-  annotations: {{- include "chancery.keep" . | nindent 4 }}
+  annotations: {{- include "chancery.keepPolicy" (list . "ValidatingAdmissionPolicyBinding") | nindent 4 }}
 spec:
   policyName: chancery-keep
   validationActions: [Deny]

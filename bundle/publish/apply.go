@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube/names"
 )
 
 // Limits on how often an overwritten key is restored.
@@ -21,6 +22,10 @@ const (
 	// forcedPause is how long a forced publisher waits between two such rounds.
 	forcedPause = time.Minute
 )
+
+// linkerdRemedy ends a conflict over Linkerd's ConfigMap, whose name and namespace are fixed.
+const linkerdRemedy = "stop that writer (for trust-manager, run `kubectl delete bundle " + names.LinkerdConfigMap +
+	" --cascade=orphan`; for Linkerd's chart, set identity.externalCA=true), or turn publishing.linkerd off"
 
 // applied is what server-side apply needs of an object; fields that are not ours are not in it.
 type applied struct {
@@ -74,8 +79,8 @@ type contest struct {
 	until time.Time // when it is tried again
 }
 
-// force decides whether to take fields back from another manager now. The error says why not.
-func (c *contest) force(is ownership, always bool, now time.Time) (force bool, err error) {
+// force decides whether to take an object's fields back from another manager now. The error says why not.
+func (c *contest) force(name string, is ownership, always bool, now time.Time) (force bool, err error) {
 	if is.other == "" {
 		return len(is.former) > 0, nil // a change of a shared field is a conflict too
 	}
@@ -93,9 +98,12 @@ func (c *contest) force(is ownership, always bool, now time.Time) (force bool, e
 		}
 		c.until = now.Add(wait)
 		c.held = is.other
-		return false, fmt.Errorf(
-			"%s overwrote it %d times in %s, each time after it was restored; give one of the two publishers a "+
-				"different name or different namespaces", is.other, mostHeals, text.FlagValue(healWindow))
+		remedy := "give one of the two publishers a different name or different namespaces"
+		if name == names.LinkerdConfigMap {
+			remedy = linkerdRemedy
+		}
+		return false, fmt.Errorf("%s overwrote it %d times in %s, each time after it was restored; %s",
+			is.other, mostHeals, text.FlagValue(healWindow), remedy)
 	}
 	c.heals = append(c.heals, now)
 	return true, nil

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/names"
 )
 
 const (
@@ -395,7 +396,7 @@ func (m *configMaps) reconcileMap(ctx context.Context, at objectKey, o *object) 
 	other := o.other
 	told := o.told
 	inherited := o.unclaimed() || (!o.ours && other != "" && m.mesh.inherits(at.name, o.data, *want))
-	force, err := o.contest.force(ownership{o.ours || inherited, other, o.former}, m.p.config.Force, now)
+	force, err := o.contest.force(at.name, ownership{o.ours || inherited, other, o.former}, m.p.config.Force, now)
 	managers := []string{m.p.config.Manager}
 	if len(data) < len(o.data) { // a key stays until each of its managers omits it
 		managers = append(managers, o.former...)
@@ -441,12 +442,13 @@ func (m *configMaps) failed(at objectKey, o *object, other string, err error) {
 		if other == "" {
 			o.contest.held = "another manager"
 		}
-		remedy := "exclude the namespace"
-		if m.p.essential[at] {
-			remedy = "stop that and delete the ConfigMap"
+		remedy := "exclude the namespace, choose another ConfigMap name, or set publishing.force"
+		if at.name == names.LinkerdConfigMap {
+			remedy = "set publishing.force and " + linkerdRemedy
+		} else if m.p.essential[at] {
+			remedy = "stop that and delete the ConfigMap, choose another ConfigMap name, or set publishing.force"
 		}
-		err = fmt.Errorf("%s manages it: %s, choose another ConfigMap name, or set publishing.force (%w)",
-			o.contest.held, remedy, err)
+		err = fmt.Errorf("%s manages it: %s (%w)", o.contest.held, remedy, err)
 	case apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
 		delete(m.namespaces, at.namespace)
 		return
@@ -544,12 +546,12 @@ func (m *configMaps) failure() error {
 	defer m.mu.Unlock()
 	type group struct{ state, effect string }
 	words := map[string]string{"failing": "not published", "left": "left to another manager"}
-	names := map[group][]string{}
+	members := map[group][]string{}
 	first := map[group]error{}
 	m.counts(*want, func(at objectKey, o *object, state string) {
 		if _, effect := m.effect(at, o, state, *want); words[state] != "" {
 			g := group{words[state], effect}
-			names[g] = append(names[g], at.String())
+			members[g] = append(members[g], at.String())
 			if first[g] == nil {
 				first[g] = m.explain(at, o.err)
 			}
@@ -561,9 +563,10 @@ func (m *configMaps) failure() error {
 			maxObjects))
 	}
 	holdingFirst := func(a, b group) int { return strings.Compare(b.effect, a.effect) } // a long finding is cut off
-	for _, g := range slices.SortedFunc(maps.Keys(names), holdingFirst) {
+	for _, g := range slices.SortedFunc(maps.Keys(members), holdingFirst) {
 		errs = append(errs, fmt.Errorf("%s %s (%s), which %s: %w",
-			text.Phrase(len(names[g]), "ConfigMap is", "ConfigMaps are"), g.state, some(names[g]), g.effect, first[g]))
+			text.Phrase(len(members[g]), "ConfigMap is", "ConfigMaps are"), g.state, some(members[g]),
+			g.effect, first[g]))
 	}
 	return errors.Join(errs...)
 }

@@ -182,7 +182,7 @@ func (s *secret) reconcile(ctx context.Context) error {
 	if err := s.trusted(s.pending); err != nil {
 		return err
 	}
-	force, err := s.contest.force(is, s.p.config.Force, time.Now())
+	force, err := s.contest.force(s.at.name, is, s.p.config.Force, time.Now())
 	if err != nil {
 		return err
 	}

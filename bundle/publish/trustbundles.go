@@ -239,7 +239,7 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 	if now.Before(c.until) && is.other != "" {
 		return fmt.Errorf("ClusterTrustBundle %s is left to %s until %s", name, c.held, c.until.UTC().Format(time.RFC3339))
 	}
-	force, err := c.force(is.ownership, b.p.config.Force, now)
+	force, err := c.force(name, is.ownership, b.p.config.Force, now)
 	if err != nil {
 		return fmt.Errorf("ClusterTrustBundle %s: %w", name, err)
 	}

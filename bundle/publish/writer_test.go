@@ -11,7 +11,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	applycorev1 "k8s.io/client-go/applyconfigurations/core/v1"
 
+	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -204,5 +206,32 @@ func TestForce(t *testing.T) {
 	must(w.Client.CoreV1().Namespaces().Patch(t.Context(), ns, types.MergePatchType, change, metav1.PatchOptions{}))
 	if c := w.has(ns, w.names[0], "root-cert.pem", pemOf(one)); c.Data["more"] != "theirs" {
 		t.Error("what was theirs is gone")
+	}
+}
+
+// TestConflictOverLinkerdsRoots checks that the remedy does not ask for another name or namespace, which Linkerd fixes.
+func TestConflictOverLinkerdsRoots(t *testing.T) {
+	t.Parallel()
+	one := newRoot("one")
+	for force, state := range map[bool]string{false: "trust-manager manages it", true: "trust-manager overwrote it"} {
+		w := newWorld(t, server(t), []*x509.Certificate{one}, func(w *world, c *WriterConfig) {
+			w.names[0] = names.LinkerdConfigMap
+			c.ConfigMaps = map[string][]Key{w.names[0]: {{names.LinkerdKey, func(c Contents) string { return c.Roots }}}}
+			c.Force = force
+		})
+		ns := w.namespace(false)
+		overwrite := func() {
+			theirs := applycorev1.ConfigMap(w.names[0], ns).WithData(map[string]string{names.LinkerdKey: "theirs"})
+			must(w.Client.CoreV1().ConfigMaps(ns).Apply(t.Context(), theirs,
+				metav1.ApplyOptions{FieldManager: "trust-manager", Force: true}))
+		}
+		overwrite()
+		change, _ := json.Marshal(map[string]any{"metadata": map[string]any{"labels": map[string]any{"mesh": w.label}}})
+		must(w.Client.CoreV1().Namespaces().Patch(t.Context(), ns, types.MergePatchType, change, metav1.PatchOptions{}))
+		for i := 0; force && i < mostHeals; i++ {
+			w.has(ns, w.names[0], names.LinkerdKey, pemOf(one))
+			overwrite()
+		}
+		w.failing(state, "kubectl delete bundle linkerd-identity-trust-roots --cascade=orphan", "publishing.linkerd off")
 	}
 }

@@ -12,7 +12,10 @@ spec:
     matchLabels: {app.kubernetes.io/name: chancery}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: chancery}
+      labels:
+        app.kubernetes.io/name: chancery
+        # Exempts the pod from Linkerd's injector, which may need a server in order to start.
+        linkerd.io/control-plane-component: chancery
     spec:
       serviceAccountName: chancery
       automountServiceAccountToken: true

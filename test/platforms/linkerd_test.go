@@ -30,3 +30,23 @@ func testLinkerdWebhook(t *testing.T, w *world) {
 		}
 	}
 }
+
+// testLinkerdInjectorDown checks that a cluster without any pod can start. Linkerd's injector needs a certificate from
+// a server, and in HA mode its webhook refuses every pod that it does not exempt.
+func testLinkerdInjectorDown(t *testing.T, w *world) {
+	const webhook = `---
+{apiVersion: admissionregistration.k8s.io/v1, kind: MutatingWebhookConfiguration,
+  metadata: {name: linkerd-proxy-injector-webhook-config},
+  webhooks: [{name: linkerd-proxy-injector.linkerd.io, failurePolicy: Fail, sideEffects: None,
+    admissionReviewVersions: [v1], clientConfig: {service: {name: linkerd-proxy-injector, namespace: linkerd}},
+    objectSelector: {matchExpressions: [{key: linkerd.io/control-plane-component, operator: DoesNotExist}]},
+    rules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]}]}`
+	unrelated := w.upgrade(t, chart)
+	redirected := w.upgrade(t, chart, redirect)
+	file := filepath.Join(t.TempDir(), "webhook.yaml")
+	check(t, os.WriteFile(file, []byte(webhook), 0o600))
+	w.apply(t, file)
+	w.await(t, "none", unrelated.pods(t)[servers], "linkerd-proxy-injector.linkerd.io")
+	w.admitsAll(t, "none", redirected)
+	w.admitsAll(t, "none", readObjects(t, "../../deploy/kubernetes/server.yaml"))
+}

@@ -1,12 +1,14 @@
 package platforms
 
 import (
+	"encoding/json"
 	"errors"
 	"maps"
 	"path/filepath"
 	"slices"
 	"testing"
 
+	registrationv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -21,6 +23,7 @@ const (
 	servers  = "StatefulSet/chancery"
 	agents   = "DaemonSet/chancery-agent"
 	webhooks = "--set=mesh.enabled=true,policy.webhook=true"
+	redirect = "--set=linkerd.enabled=true,linkerd.redirect=identity"
 )
 
 // TestPlatforms runs its steps in order. Where it can, a step first shows that the imitation stops the default values.
@@ -43,6 +46,7 @@ func TestPlatforms(t *testing.T) {
 	t.Run("EKS", func(t *testing.T) { testEKS(t, w) })
 	t.Run("Linkerd's roots", func(t *testing.T) { testLinkerdRoots(t, w) })
 	t.Run("Linkerd's webhook", func(t *testing.T) { testLinkerdWebhook(t, w) })
+	t.Run("Linkerd in HA mode", func(t *testing.T) { testLinkerdInjectorDown(t, w) })
 }
 
 // releasedChart returns the chart of the previous release.
@@ -50,26 +54,44 @@ func releasedChart(t *testing.T) string {
 	return filepath.Join(process.Tool(t, "released-df11ecd09"), "chart")
 }
 
-// enforceAKS edits the injection webhook as the admissions enforcer of AKS does.
-func enforceAKS(t *testing.T, w *world) {
-	hooks := w.Client.AdmissionregistrationV1().MutatingWebhookConfigurations()
-	c, err := hooks.Get(t.Context(), "chancery-inject", metav1.GetOptions{})
-	check(t, err)
-	if c.Annotations["admissions.enforcer/disabled"] == "true" {
-		return
+// enforceAKS edits every webhook configuration that has not opted out, as the admissions enforcer of AKS does, and
+// returns their names.
+func enforceAKS(t *testing.T, w *world) (edited []string) {
+	api := w.Client.AdmissionregistrationV1().RESTClient()
+	for _, resource := range []string{"mutatingwebhookconfigurations", "validatingwebhookconfigurations"} {
+		data, err := api.Get().Resource(resource).SetHeader("Accept", "application/json").DoRaw(t.Context())
+		check(t, err)
+		var all registrationv1.MutatingWebhookConfigurationList // it has all fields of the validating kind
+		check(t, json.Unmarshal(data, &all))
+		for _, c := range all.Items {
+			if c.Annotations["admissions.enforcer/disabled"] == "true" {
+				continue
+			}
+			for _, hook := range c.Webhooks {
+				hook.NamespaceSelector.MatchExpressions = append(hook.NamespaceSelector.MatchExpressions,
+					metav1.LabelSelectorRequirement{Key: "control-plane", Operator: metav1.LabelSelectorOpDoesNotExist})
+			}
+			data, err = json.Marshal(c)
+			check(t, err)
+			check(t, api.Put().Resource(resource).Name(c.Name).Param("fieldManager", "admissionsenforcer").
+				SetHeader("Content-Type", "application/json").Body(data).Do(t.Context()).Error())
+			edited = append(edited, c.Name)
+		}
 	}
-	for _, hook := range c.Webhooks {
-		hook.NamespaceSelector.MatchExpressions = append(hook.NamespaceSelector.MatchExpressions,
-			metav1.LabelSelectorRequirement{Key: "control-plane", Operator: metav1.LabelSelectorOpDoesNotExist})
-	}
-	_, err = hooks.Update(t.Context(), c, metav1.UpdateOptions{FieldManager: "admissionsenforcer"})
-	check(t, err)
+	return edited
 }
 
 func testAKS(t *testing.T, w *world) objects {
-	enforceAKS(t, w)
-	w.upgrade(t, chart, webhooks)
-	enforceAKS(t, w)
+	w.upgrade(t, releasedChart(t), webhooks, redirect)
+	if edited := enforceAKS(t, w); !slices.Contains(edited, "linkerd-via-chancery") {
+		t.Errorf("of the previous release, the enforcer edited only %q", edited)
+	}
+	for _, values := range [][]string{{webhooks, redirect}, {redirect, "--set=agent.enabled=false"}} {
+		w.upgrade(t, chart, values...)
+		if edited := enforceAKS(t, w); len(edited) > 0 {
+			t.Errorf("with %q, the enforcer edited %q", values, edited)
+		}
+	}
 	return w.upgrade(t, chart, webhooks)
 }
 

@@ -4,6 +4,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
   name: linkerd-via-chancery
+  annotations: {admissions.enforcer/disabled: "true"}
 webhooks:
 - name: proxies.linkerd.chancery.dev
   admissionReviewVersions: [v1]
@@ -24,10 +25,11 @@ webhooks:
   failurePolicy: Fail
   clientConfig:
     service: {namespace: chancery, name: chancery-policy, path: /linkerd}
-  namespaceSelector:
-    matchLabels: {kubernetes.io/metadata.name: linkerd}
-  # Unlike an objectSelector, this ignores the old object, so the label can be removed while no server runs.
   matchConditions:
+  # Not a namespaceSelector, which AKS may own from before the annotation was set.
+  - name: namespace
+    expression: request.namespace == "linkerd"
+  # Unlike an objectSelector, this ignores the old object, so the label can be removed while no server runs.
   - name: replaced
     expression: has(object.metadata.labels) && 'chancery.dev/replaced' in object.metadata.labels
   rules:

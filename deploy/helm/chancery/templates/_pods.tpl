@@ -30,12 +30,18 @@
 {{/*
 Takes a list of the root context, "server" or "agent", and an application's name, which selectors need and so cannot be
 overridden. Pods lack the chart's version, so that a new one alone restarts nothing.
+
+Linkerd's injector cannot start without a server, and in HA mode no pod is admitted without that injector. Its webhook
+exempts the components of Linkerd's control plane, so the pods are labeled as one.
 */}}
 {{- define "chancery.podLabels" -}}
 {{- $own := (get (first .).Values (index . 1)).podLabels }}
 {{- $all := include "chancery.labels" (list (first .) $own (dict "app.kubernetes.io/name" (last .))) | fromJson }}
 {{- if not (hasKey (merge dict ($own | default dict) ((first .).Values.commonLabels | default dict)) "app.kubernetes.io/version") }}
 {{- $all = omit $all "app.kubernetes.io/version" }}
+{{- end }}
+{{- if include "chancery.linkerdProxies" (first .) }}
+{{- $_ := set $all "linkerd.io/control-plane-component" "chancery" }}
 {{- end }}
 {{- omit $all "helm.sh/chart" | toJson }}
 {{- end }}

@@ -36,6 +36,8 @@ kind: MutatingWebhookConfiguration
 metadata:
   name: linkerd-via-chancery
   labels: {{ include "chancery.labels" (list $) }}
+  # AKS would otherwise edit namespaceSelector, and the next upgrade would conflict with it.
+  annotations: {admissions.enforcer/disabled: "true"}
 webhooks:
 - name: proxies.linkerd.chancery.dev
   admissionReviewVersions: [v1]
@@ -56,10 +58,11 @@ webhooks:
   failurePolicy: Fail
   clientConfig:
     service: {namespace: {{ .Release.Namespace | quote }}, name: chancery-policy, path: /linkerd}
-  namespaceSelector:
-    matchLabels: {kubernetes.io/metadata.name: {{ $control }}}
-  # Unlike an objectSelector, this ignores the old object, so the label can be removed while no server runs.
   matchConditions:
+  # Not a namespaceSelector, which AKS may own from before the annotation was set.
+  - name: namespace
+    expression: request.namespace == {{ $control }}
+  # Unlike an objectSelector, this ignores the old object, so the label can be removed while no server runs.
   - name: replaced
     expression: has(object.metadata.labels) && 'chancery.dev/replaced' in object.metadata.labels
   rules:

@@ -15,10 +15,8 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: chancery-policy
   labels: {{ include "chancery.labels" (list $) }}
-  {{- if include "chancery.volumeWebhook" . }}
   # AKS would otherwise edit namespaceSelector, and the next upgrade would conflict with it.
   annotations: {admissions.enforcer/disabled: "true"}
-  {{- end }}
 webhooks:
 {{- if include "chancery.policyWebhook" . }}
 - name: policy.chancery.dev

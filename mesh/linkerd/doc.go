@@ -43,8 +43,23 @@
 // Linkerd's own components still apply webhookFailurePolicy, proxyInjector, policyValidator, profileValidator and
 // proxyInit, and the proxy's enableShutdownEndpoint, enableExternalProfiles and logHTTPHeaders.
 //
+// # Beside Linkerd's own programs
+//
 // The procedure in docs/move-in/linkerd.md works with Helm 3, Helm 4 and server-side apply. The webhook keeps the
-// labeled identity Deployment at zero replicas through upgrades of Linkerd's chart too.
+// identity service out of the labeled Deployment through upgrades of Linkerd's chart too. To bring it back, remove the
+// label and upgrade that chart. If the pods' proxy is a native sidecar, the webhook scales the Deployment to zero
+// instead, and Linkerd's CLI then needs --ignore-cluster.
+//
+// "linkerd check" verifies the Secret linkerd-identity-issuer against the roots in that Secret or in Linkerd's values,
+// although no proxy uses that issuer any more. Leave identityTrustAnchorsPEM as it is, and renew the issuer if you rely
+// on that command. "linkerd multicluster check" compares the same value between clusters.
+//
+// "linkerd inject --manual" copies identityTrustAnchorsPEM into its output. Whenever such a pod is created, the webhook
+// replaces that copy with the contents of the ConfigMap linkerd-identity-trust-roots.
+//
+// Chancery's pods have the label linkerd.io/control-plane-component, which the default proxyInjector.objectSelector
+// exempts. So they are never injected, and are admitted while no injector runs. If you replace that selector, keep the
+// expression, or label Chancery's namespaces config.linkerd.io/admission-webhooks=disabled.
 //
 // # Inbound policies
 //
@@ -73,6 +88,7 @@
 // meanwhile, and the status names up to 20 pods. The gate reads a proxy's roots from
 // LINKERD2_PROXY_IDENTITY_TRUST_ANCHORS in its pod's spec, and ignores pods that trust no root of this CA. If a proxy
 // gets its roots in another way, or the server does not watch pods, the gate consumers names it instead.
+// Restart that proxy, and override the gate.
 //
 // While pods depend on a cross-certificate, "chancery rotate cross-certificate stop" names them and needs --force. The
 // finding cross.ending names them from 30 days before the certificate expires.

@@ -89,13 +89,17 @@ func (d *Controller) openRedirect(cfg *rest.Config, client *http.Client) error {
 	if d.env.Linkerd == nil || len(d.env.Linkerd.ProxyEnv) == 0 {
 		return nil
 	}
+	view, err := kube.NewView(cfg, client)
+	if err != nil {
+		return fmt.Errorf("linkerd.proxyEnv: %w", err)
+	}
 	const manifest = "deploy/kubernetes/linkerd-redirect"
 	bundle, err := webhook.NewBundle(cfg, client, webhook.Configuration{
 		Kind: "MutatingWebhookConfiguration", Name: meshlinkerd.RedirectConfiguration, Manifest: manifest, RBAC: manifest,
 	})
 	d.hook.Others = map[string]*webhook.Server{d.hookCluster().name: {
-		Env: d.hook.Env, Name: "linkerd", Path: meshlinkerd.RedirectPath, Handler: meshlinkerd.Redirector(d.env.Linkerd.ProxyEnv),
-		Bundle: bundle,
+		Env: d.hook.Env, Name: "linkerd", Path: meshlinkerd.RedirectPath, Bundle: bundle,
+		Handler: meshlinkerd.NewRedirector(view, d.env.Linkerd.ControlNamespace, d.env.Linkerd.ProxyEnv),
 	}}
 	return err
 }

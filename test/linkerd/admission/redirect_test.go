@@ -29,7 +29,7 @@ const (
 	redirectHooks    = "MutatingWebhookConfiguration linkerd-via-chancery"
 )
 
-// identityDeployment stands in for that of Linkerd's chart, which always sets the replicas.
+// identityDeployment stands in for that of Linkerd's chart, whose pods have the service and a proxy.
 const identityDeployment = `apiVersion: apps/v1
 kind: Deployment
 metadata: {name: linkerd-identity}
@@ -38,7 +38,10 @@ spec:
   selector: {matchLabels: {app: identity}}
   template:
     metadata: {labels: {app: identity}}
-    spec: {containers: [{name: identity, image: "identity:%d"}]}
+    spec:
+      containers:
+      - {name: identity, image: "identity:%[1]d"}
+      - {name: linkerd-proxy, image: "proxy:%[1]d", env: [{name: OTHER, value: kept}]}
 `
 
 func proxyContainer() corev1.Container {
@@ -94,7 +97,7 @@ func (c *cluster) tool(t *testing.T, program, namespace string, args ...string) 
 	return string(out)
 }
 
-// TestRedirect follows "Set up with an existing Linkerd" in the manual, with the chart's permissions.
+// TestRedirect follows "Replace the identity service" in the manual, with the chart's permissions.
 func TestRedirect(t *testing.T) {
 	c := newClusterWith(t, "linkerd.redirect=all")
 	c.create(t, parse(t, "{apiVersion: v1, kind: Namespace, metadata: {name: linkerd}}"))
@@ -103,6 +106,7 @@ func TestRedirect(t *testing.T) {
 	c.register(t, redirectHooks, "/linkerd")
 	c.register(t, "ValidatingWebhookConfiguration chancery-policy", "/validate")
 	t.Run("pods", c.testRedirectedPods)
+	t.Run("manual injection", c.testManualPodsFollowTheRoots)
 	t.Run("upgrades", c.testIdentityStaysStopped)
 	t.Run("deprecation", func(t *testing.T) {
 		apply := func(o object) string {
@@ -165,6 +169,29 @@ func (c *cluster) testRedirectedPods(t *testing.T) {
 	}
 }
 
+// testManualPodsFollowTheRoots creates the same output of `linkerd inject --manual` in each phase of a root rotation.
+func (c *cluster) testManualPodsFollowTheRoots(t *testing.T) {
+	pod := apiserver.NewPod("", "manual", "node-a")
+	pod.Namespace = "linkerd" // which the stand-in for the injector skips
+	pod.Labels = map[string]string{"linkerd.io/control-plane-ns": "linkerd"}
+	pod.Annotations = map[string]string{"linkerd.io/created-by": "linkerd/cli edge-26.1.1"}
+	pod.Spec.Containers = []corev1.Container{{Name: "linkerd-proxy", Image: "proxy", Env: []corev1.EnvVar{
+		{Name: "LINKERD2_PROXY_IDENTITY_TRUST_ANCHORS", Value: "old"},
+	}}}
+	roots := c.create(t, parse(t, `{apiVersion: v1, kind: ConfigMap,
+ metadata: {namespace: linkerd, name: linkerd-identity-trust-roots}}`))
+	for i, want := range []string{"old", "old and new", "new"} {
+		c.patch(t, roots, "{data: {ca-bundle.crt: "+want+"}}")
+		pod.Name = fmt.Sprint("manual-", i)
+		p, err := c.CreatePod(t.Context(), pod)
+		must(t, err)
+		if got := p.Spec.Containers[0].Env[0].Value; got != want {
+			t.Errorf("the proxy's roots are %q, want %q", got, want)
+		}
+	}
+}
+
+// testIdentityStaysStopped also checks that the Deployment keeps its replicas, which Linkerd's CLI needs.
 func (c *cluster) testIdentityStaysStopped(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "templates", "identity.yaml")
@@ -177,20 +204,20 @@ func (c *cluster) testIdentityStaysStopped(t *testing.T) {
 		"Helm":                    {"helm", "upgrade", "--install", "a", dir},
 		"Helm, patching as in v3": {"helm", "upgrade", "--install", "b", dir, "--server-side=false"},
 	} {
-		upgrade := func(version, replicas int) {
+		upgrade := func(version int, images string) {
 			must(t, os.WriteFile(file, fmt.Appendf(nil, identityDeployment, version), 0o600))
 			c.tool(t, command[0], "linkerd", command[1:]...)
 			got := kubectl("get", "deployment", "linkerd-identity", "-o", "jsonpath={.spec.replicas} {..image}")
-			if want := fmt.Sprint(replicas, " identity:", version); got != want {
+			if want := "1 " + images; got != want {
 				t.Errorf("%s: got %s, want %s", name, got, want)
 			}
 		}
-		upgrade(1, 1)
+		upgrade(1, "identity:1 proxy:1")
 		kubectl("label", "deployment", "linkerd-identity", "chancery.dev/replaced=true")
-		upgrade(2, 0)
-		upgrade(3, 0)
+		upgrade(2, "proxy:2")
+		upgrade(3, "proxy:3")
 		kubectl("label", "deployment", "linkerd-identity", "chancery.dev/replaced-")
-		upgrade(4, 1)
+		upgrade(4, "identity:4 proxy:4")
 		kubectl("delete", "deployment", "linkerd-identity")
 	}
 }

@@ -91,6 +91,7 @@ func (d *driver) publishFiles(ctx context.Context, target string, c Content, gro
 	}
 	select {
 	case <-w.written:
+		notify.Wake(w.written) // a repeated call must not end the writer, even if the volume was unmounted since
 		return nil
 	case <-ctx.Done():
 	case <-d.stopping:

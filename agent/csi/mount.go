@@ -94,6 +94,9 @@ func (d *driver) unmount(target string) (err error) {
 	if errors.Is(err, syscall.EINVAL) { // not a mount point
 		err = sys.Remove(target)
 	}
+	if errors.Is(err, syscall.ENOTEMPTY) && d.podOf(target) != "" { // files on the node's disk would block the deletion
+		err = sys.RemoveAll(target)
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return status.Errorf(codes.Internal, "unmounting %s: %v", target, err)
 	}

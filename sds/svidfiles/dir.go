@@ -45,6 +45,7 @@ type file struct {
 type directory struct {
 	path   string
 	access Access
+	volume bool    // see Config.Volume
 	held   *handle // nil until open succeeds
 
 	swapped time.Time     // when this process last replaced the set; zero if it has not
@@ -58,7 +59,11 @@ func (d *directory) open() error {
 		return nil
 	}
 	d.close()
-	h, err := d.openOrCreate(d.path)
+	open := d.openOrCreate
+	if d.volume {
+		open = openVolume
+	}
+	h, err := open(d.path)
 	if err != nil {
 		return err
 	}
@@ -78,14 +83,25 @@ func (d *directory) open() error {
 	return fmt.Errorf("locking %s: %w", d.path, err)
 }
 
-// locked reports whether the path still leads to the locked directory.
+// locked reports whether the path still leads to the locked directory. A volume's containers do not use that path.
 func (d *directory) locked() bool {
+	if d.volume {
+		return d.held != nil
+	}
 	now, err := os.Stat(d.path)
 	if err != nil || d.held == nil {
 		return false
 	}
 	held, err := d.held.file.Stat()
 	return err == nil && os.SameFile(held, now)
+}
+
+// checkMounted fails if the directory is a volume that has been unmounted.
+func (d *directory) checkMounted() error {
+	if !d.volume {
+		return nil
+	}
+	return d.held.checkVolume()
 }
 
 // openOrCreate makes a missing directory and its missing parents, so that the readers of the files can reach them. An
@@ -204,6 +220,14 @@ func (d *directory) current() (*handle, error) {
 	return d.held.subdirectory(name)
 }
 
+// currentName returns the name of the current set, or "".
+func (d *directory) currentName() (name string) {
+	if d.held != nil {
+		name, _ = d.held.Readlink(currentLink)
+	}
+	return name
+}
+
 // holds reports whether the current set consists of these files, with the configured permissions.
 func (d *directory) holds(files []file) bool {
 	set, err := d.current()
@@ -269,10 +293,10 @@ func (d *directory) written() time.Time {
 // missing reports whether the directory, or a file that was written to it, has been removed.
 func (d *directory) missing() bool {
 	gone := func(name string) bool {
-		_, err := os.Stat(d.join(name))
+		_, err := d.held.Stat(name)
 		return errors.Is(err, fs.ErrNotExist)
 	}
-	return slices.ContainsFunc(d.names, gone)
+	return len(d.names) > 0 && (!d.locked() || slices.ContainsFunc(d.names, gone))
 }
 
 // fill writes a set. Only the owner can enter its directory until each file has its final group and mode.

@@ -19,6 +19,17 @@
 // renews the token after about half of its lifetime, and at once if its signing key is tainted. It never prints the
 // token. Rotations of the JWT keys do not wait for these files.
 //
+// # The identity of a directory
+//
+// Without --id, a writer keeps the identity that its directory has, also with --hint. It reads that from the current
+// SVID, even an expired one, and compares only the path, so it follows a migration. If the agent no longer offers that
+// identity, the writer changes nothing, and the server's status reports it. An empty directory, as under /run after a
+// reboot, gets the agent's first identity. So does one that its owner has emptied while no writer ran.
+//
+// If the writer cannot read the SVID, as after a change of the keystore's password, it continues only if the agent
+// offers a single identity. Files with another owner or group than the writer gives them may have been put there to
+// obtain a key, so the writer continues with them only if they have the agent's first identity.
+//
 // # CRLs
 //
 // crl.pem has the CRLs of this CA's issuers under every kind of root, even while proxies get none. It also has the CRL
@@ -50,8 +61,10 @@
 // HAProxy that takes longer can miss an update, so reload it with a command that waits.
 //
 // A reload command's output goes to standard error. At the timeout, the writer kills the command with its process
-// group. Until then, the server's status does not report the reload as late. A reload that begins to fail during a
-// planned rotation pauses it.
+// group. Until then, the server's status does not report the reload as late. A failure stays reported until a reload of
+// the current files succeeds. A reload that begins to fail during a planned rotation pauses it.
+//
+// Only one reload runs at a time. An update waits up to 3 seconds for it, and is then written while it runs.
 //
 // A rotation need not wait for a stopped program, which reads the files when it starts. A missing or stale pid file
 // means that the program is stopped only after the writer has seen it running. Before that, the path may be wrong, so
@@ -85,6 +98,11 @@
 // If neither a probe nor a reload confirms the use of some files, the gate readers also holds the phase reissue. The
 // old root stays for that gate's time after the last of them got an SVID of the new root. A planned rotation thus waits
 // that long twice. A rotation after a compromise does not wait.
+//
+// # Volumes
+//
+// The CSI driver's writer writes only to the volume's own tmpfs. If that is unmounted on the node, running containers
+// still get their updates until the driver restarts, and the server's status reports the pod.
 //
 // # Other servers
 //

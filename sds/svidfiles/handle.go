@@ -43,6 +43,37 @@ func openHandle(path string) (*handle, error) {
 	return newHandle(root, want)
 }
 
+var errUnmounted = errors.New("the volume is no longer mounted on the node, so a container that restarts gets no " +
+	"files; delete the pod")
+
+// openVolume is openHandle for the root of a tmpfs.
+func openVolume(path string) (*handle, error) {
+	h, err := openHandle(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := h.checkVolume(); err != nil {
+		h.close()
+		return nil, err
+	}
+	return h, nil
+}
+
+// checkVolume fails unless the directory is the root of a tmpfs that is mounted at its path.
+func (h *handle) checkVolume() error {
+	info, err := h.file.Stat()
+	if err != nil {
+		return err
+	}
+	id, _ := sys.IDOf(info)
+	disk, _ := sys.DiskOf(h.path("."))
+	above, err := sys.DiskOf(h.path(".."))
+	if err != nil || !disk.InMemory || disk.Device != id.Device || disk.Device == above.Device {
+		return errUnmounted
+	}
+	return nil
+}
+
 // subdirectory opens an entry that is a directory, and not a link to one.
 func (h *handle) subdirectory(name string) (*handle, error) {
 	want, err := h.Lstat(name)

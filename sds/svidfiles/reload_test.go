@@ -1,6 +1,7 @@
 package svidfiles
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -204,4 +206,69 @@ func TestCommandTimeoutKillsItsChildren(t *testing.T) {
 	must(t, errors.Join(w.Close(), r.SetReadDeadline(time.Now().Add(30*time.Second))))
 	_, err = io.ReadAll(r) // returns once no process has the pipe
 	must(t, err)
+}
+
+// gated is a Reloader that returns the next value of a channel.
+type gated struct {
+	results chan error
+	started atomic.Int32
+}
+
+func (g *gated) Reload(ctx context.Context, _ time.Time) error {
+	g.started.Add(1)
+	select {
+	case err := <-g.results:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func TestAHangingReloadStopsNoFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		program := &gated{results: make(chan error)}
+		w := newWriter(t, dir, program, FormatPEM)
+		jobs := make(chan func() error, 1)
+		results := make(chan error, 100)
+		go w.Run(t.Context(), jobs)
+		submit := func(version string) {
+			c := newContent(t)
+			c.CRLs = []byte(version)
+			jobs <- func() error {
+				err := cmp.Or(w.Write(c), w.Reload(t.Context()))
+				if !errors.Is(err, ErrReloadPending) {
+					results <- err
+				}
+				return err
+			}
+		}
+		after := func(d time.Duration, version string, reloads int32, ended int) {
+			t.Helper()
+			time.Sleep(d)
+			synctest.Wait()
+			got, _ := os.ReadFile(filepath.Join(dir, crlFile))
+			if string(got) != version || program.started.Load() != reloads || len(results) != ended {
+				t.Fatalf("the files are %q after %d reloads and %d results", got, program.started.Load(), len(results))
+			}
+		}
+		submit("1")
+		after(time.Second, "1", 1, 0)
+		submit("2")
+		after(time.Second, "1", 1, 0) // a quick reload is not disturbed
+		after(reloadGrace, "2", 1, 0)
+		submit("3")
+		after(time.Second, "3", 1, 0)
+		program.results <- errors.New("killed")
+		after(time.Second, "3", 2, 1)
+		wantError(t, <-results, "the reload failed: killed")
+
+		submit("4")
+		after(reloadGrace, "4", 2, 0)
+		program.results <- nil
+		after(time.Second, "4", 3, 0) // that reload may have missed these files
+		program.results <- nil
+		after(time.Hour, "4", 3, 1)
+		must(t, <-results)
+	})
 }

@@ -16,11 +16,6 @@ const sweepAfter = 5 * time.Second
 // checkEvery is how often Run looks whether the files are still there.
 const checkEvery = 2 * time.Second
 
-// Reloader makes a program read the files again, which were replaced at a given time.
-type Reloader interface {
-	Reload(_ context.Context, written time.Time) error
-}
-
 // Config configures a Writer.
 type Config struct {
 	Dir      string
@@ -30,6 +25,8 @@ type Config struct {
 	Reloader Reloader    // may be nil
 	Warn     func(error) // receives the problems that leave the files usable
 	Outdated func() bool // reports whether Run must run the last job again; may be nil
+	// Volume means that Dir is the root of a tmpfs. The writer then writes nowhere else, whatever happens to the path.
+	Volume bool
 }
 
 // Writer keeps the files of one directory. It is not safe for concurrent use.
@@ -37,11 +34,17 @@ type Writer struct {
 	cfg      Config
 	dir      directory
 	reported string // the last result of Unread
+	identity string // the path of the SPIFFE ID that Choose has settled on
+
+	jobs   <-chan func() error // nil outside Run
+	job    func() error        // the latest of them
+	reload *reload             // nil unless one is running, or its result has not been taken
 }
 
 // Open creates and locks the directory. It fails if another writer has it.
 func Open(c Config) (*Writer, error) {
-	w := &Writer{cfg: c, dir: directory{path: filepath.Clean(c.Dir), access: c.Access, delay: clockTick}}
+	w := &Writer{cfg: c}
+	w.dir = directory{path: filepath.Clean(c.Dir), access: c.Access, volume: c.Volume, delay: clockTick}
 	if err := w.dir.open(); err != nil {
 		return nil, w.explain(err)
 	}
@@ -51,8 +54,12 @@ func Open(c Config) (*Writer, error) {
 	return w, nil
 }
 
-// Close removes replaced sets and unlocks the directory.
+// Close waits for a reload, whose context must be canceled. It removes replaced sets and unlocks the directory.
 func (w *Writer) Close() {
+	if w.reload != nil {
+		<-w.reload.done
+		w.reload = nil
+	}
 	w.sweep()
 	w.dir.close()
 }
@@ -70,29 +77,19 @@ func (w *Writer) explain(err error) error {
 	return fmt.Errorf("--write %s: %w", w.cfg.Dir, explainAccess(err))
 }
 
-// Write replaces the files, unless they already have this content.
+// Write replaces the files, unless they already have this content. In a volume that was unmounted, it does so for the
+// running containers, and then fails.
 func (w *Writer) Write(c Content) error {
 	w.unread() // records a read of the set that is about to be replaced
 	files, err := c.files(w.cfg.Formats, w.cfg.Password)
 	if err == nil {
 		err = w.dir.write(files)
 	}
+	if err == nil {
+		err = w.dir.checkMounted()
+	}
 	if err != nil {
 		return w.explain(err)
-	}
-	return nil
-}
-
-// Reload makes the program reload the files, unless that has succeeded since they last changed.
-func (w *Writer) Reload(ctx context.Context) error {
-	if w.cfg.Reloader == nil || w.dir.reloaded() {
-		return nil
-	}
-	if err := w.cfg.Reloader.Reload(ctx, w.dir.written()); err != nil {
-		return fmt.Errorf("the files are written, but the reload failed: %w", err)
-	}
-	if err := w.dir.markReloaded(); err != nil {
-		w.cfg.Warn(w.explain(fmt.Errorf("recording the reload, which may be repeated: %w", err)))
 	}
 	return nil
 }
@@ -102,7 +99,7 @@ func (w *Writer) Reload(ctx context.Context) error {
 // may use the Writer.
 func (w *Writer) Run(ctx context.Context, jobs <-chan func() error) {
 	delays := backoff.Backoff{Initial: 500 * time.Millisecond, Max: 30 * time.Second, Jitter: 0.1}
-	var job func() error
+	w.jobs = jobs
 	var failed, restorable bool // of its last run; one that could not write is left to the backoff
 	var retry, sweep <-chan time.Time
 	check := time.Tick(checkEvery)
@@ -115,22 +112,27 @@ func (w *Writer) Run(ctx context.Context, jobs <-chan func() error) {
 			continue
 		case <-check:
 			switch {
-			case job == nil || (failed && !restorable):
+			case w.job == nil || (failed && !restorable):
 				continue
 			case w.dir.missing():
 				w.cfg.Warn(w.explain(errors.New("the files were removed; writing them again")))
+			case !failed && w.dir.checkMounted() != nil:
 			case !failed && w.cfg.Outdated != nil && w.cfg.Outdated():
 			case failed || w.unread() == w.reported:
 				continue
 			}
-		case job = <-jobs:
+		case w.job = <-jobs:
 			delays.Reset()
 		case <-retry:
 		}
-		if retry = nil; job == nil {
+		if retry = nil; w.job == nil {
 			continue
 		}
-		err := job()
+		err := w.job()
+		if errors.Is(err, ErrReloadPending) && ctx.Err() == nil {
+			retry = time.After(0)
+			continue
+		}
 		failed = err != nil
 		restorable = !w.dir.missing()
 		if failed && ctx.Err() == nil {

@@ -68,7 +68,8 @@ func Command(usual ...string) *cobra.Command {
 		sub.Flags().StringVar(&f.write, "write", "",
 			"also write the SVID, its key, the roots and the CRLs to this directory, as one atomic set; with --jwt, "+
 				"the token and its key set")
-		sub.Flags().StringVar(&f.id, "id", "", "use only the identity with this SPIFFE ID or path")
+		sub.Flags().StringVar(&f.id, "id", "",
+			"use only the identity with this SPIFFE ID or path; without it, --write keeps the identity of the files")
 		sub.Flags().StringVar(&f.hint, "hint", "", "use only the identity with this hint")
 		sub.Flags().BoolVar(&f.federated, "federated", false,
 			"add the roots or JWT keys of federated trust domains to the files or to -o pem")

@@ -7,15 +7,19 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/spiffe/go-spiffe/v2/spiffeid"
+	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/delivery"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/sds/svidfiles"
@@ -151,13 +155,14 @@ type sink struct {
 	out, stderr io.Writer
 	watching    bool
 
-	writer     *svidfiles.Writer // nil without --write
-	ready      sync.Once
-	unready    *time.Timer // see announce
-	reloaded   bool        // the program has been found running, so its pid file is the right one
-	stopExpiry func()      // see warnAtExpiry
-	crlWarning *time.Timer // see warnAboutCRLs
-	crlProblem string
+	writer        *svidfiles.Writer // nil without --write
+	ready         sync.Once
+	unready       *time.Timer // see announce
+	reloaded      bool        // the program has been found running, so its pid file is the right one
+	reloadFailure string      // of the last reload that has ended
+	stopExpiry    func()      // see warnAtExpiry
+	crlWarning    *time.Timer // see warnAboutCRLs
+	crlProblem    string
 }
 
 func (s *sink) warn(err error) { warn(s.stderr, err) }
@@ -188,10 +193,31 @@ func (s *sink) close() {
 func (s *sink) usable(all response, warn func(error)) (response, error) {
 	r, err := all.choose(s.id, s.hint)
 	if err == nil {
+		r, err = s.keptFirst(r)
+	}
+	if err == nil {
 		r, err = r.unexpired(warn)
 	}
 	if err == nil {
 		r, err = r.unrevoked(s.watching, warn)
+	}
+	return r, err
+}
+
+// kept returns which of some identities goes into the files. Only --id can change that of a directory.
+func (s *sink) kept(offered []spiffeid.ID) (int, error) {
+	if s.writer == nil || s.id != "" {
+		return 0, nil
+	}
+	return s.writer.Choose(offered)
+}
+
+// keptFirst makes the identity of the files the default one of a response.
+func (s *sink) keptFirst(r response) (response, error) {
+	i, err := s.kept(collect.Map(r.SVIDs, func(svid *x509svid.SVID) spiffeid.ID { return svid.ID }))
+	if err == nil {
+		svids := slices.Concat(r.SVIDs[i:i+1], r.SVIDs[:i], r.SVIDs[i+1:])
+		r.X509Context = &workloadapi.X509Context{SVIDs: svids, Bundles: r.Bundles}
 	}
 	return r, err
 }
@@ -202,8 +228,11 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 	shown := false
 	ack := new(delivery.AcknowledgeRequest)
 	use := func() error {
+		if err := s.checkPod(all); err != nil { // first, so that the volume does not keep another's identity
+			return err
+		}
 		r, err := s.usable(all, s.warn)
-		if err = cmp.Or(err, s.checkPod(all)); err != nil {
+		if err != nil {
 			return err
 		}
 		ack.SpiffeId = r.DefaultSVID().ID.String()
@@ -222,13 +251,13 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		if s.writer == nil {
 			return err
 		}
-		if command, ok := s.files.Reloader.(svidfiles.Command); ok {
-			all.announceReload(ctx, command.Timeout)
-		}
-		return cmp.Or(s.writer.Reload(ctx), err)
+		return cmp.Or(s.reload(ctx, all, ack), err)
 	}
 	return func() error {
 		err := use()
+		if errors.Is(err, svidfiles.ErrReloadPending) {
+			return err
+		}
 		s.report(err)
 		ack.Error = ""
 		ack.Unconfirmed = ""
@@ -249,6 +278,25 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		}
 		return cmp.Or(err, all.acknowledge(ctx, ack))
 	}
+}
+
+// reload reloads the program. A command may hang for longer than a response is the latest, and the agent ignores the
+// result of an earlier one. So the last failure is first reported for this response too.
+func (s *sink) reload(ctx context.Context, r response, ack *delivery.AcknowledgeRequest) error {
+	if command, ok := s.files.Reloader.(svidfiles.Command); ok {
+		if s.reloadFailure != "" {
+			ack.Error = s.reloadFailure
+			_ = r.acknowledge(ctx, ack) // the result of the reload follows
+		}
+		r.announceReload(ctx, command.Timeout)
+	}
+	err := s.writer.Reload(ctx)
+	if err == nil {
+		s.reloadFailure = ""
+	} else if !errors.Is(err, svidfiles.ErrReloadPending) {
+		s.reloadFailure = strings.ToValidUTF8(err.Error(), "?")
+	}
+	return err
 }
 
 // store writes the files, if --write is set.

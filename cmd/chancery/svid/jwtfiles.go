@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -37,37 +38,43 @@ type jwtSink struct {
 	shown     string // the last token that was reported
 }
 
-// refresh writes the current token and keys, and returns when the token expires.
-func (s *jwtSink) refresh(ctx context.Context) (expires time.Time, _ error) {
+// refresh writes the current token and keys, passes the token's expiry to written, and reloads the program.
+func (s *jwtSink) refresh(ctx context.Context, written func(expires time.Time)) error {
 	selected, err := s.selectJWTs(ctx, s.audiences)
 	if err != nil {
-		return expires, err
+		return err
 	}
-	svid := selected[0]
 	var bundles *jwtbundle.Set // fetched after the token, so they have its key
 	err = s.callJWT(ctx, func(ctx context.Context, c *workloadapi.Client) (err error) {
 		bundles, err = c.FetchJWTBundles(ctx)
 		return err
 	})
-	if err != nil {
-		return expires, err
-	}
-	keys, err := keySet(bundles, spiffeid.RequireFromString(svid.SPIFFEID).TrustDomain(), s.federated)
 	if err == nil {
 		err = s.open()
 	}
+	if err != nil {
+		return err
+	}
+	ids := collect.Map(selected, func(svid jwtJSON) spiffeid.ID { return spiffeid.RequireFromString(svid.SPIFFEID) })
+	i, err := s.kept(ids)
+	if err != nil {
+		return err
+	}
+	svid := selected[i]
+	keys, err := keySet(bundles, ids[i].TrustDomain(), s.federated)
 	if err == nil {
 		err = s.writer.WriteJWT(svid.Token, keys)
 	}
 	if err != nil {
-		return expires, err
+		return err
 	}
+	written(svid.Expires)
 	s.announce(true)
 	if svid.Token != s.shown {
 		s.shown = svid.Token
 		err = s.report(svid)
 	}
-	return svid.Expires, cmp.Or(s.writer.Reload(ctx), err)
+	return cmp.Or(s.writer.Reload(ctx), err)
 }
 
 // report prints a written JWT-SVID without the token, because the output of a writer usually goes to a log.
@@ -112,8 +119,7 @@ func keySet(bundles *jwtbundle.Set, own spiffeid.TrustDomain, federated bool) ([
 func (f *flags) writeJWT(ctx context.Context, out, stderr io.Writer, audiences []string) error {
 	s := &jwtSink{sink: sink{flags: f, out: out, stderr: stderr}, audiences: audiences}
 	defer s.close()
-	_, err := s.refresh(ctx)
-	return err
+	return s.refresh(ctx, func(time.Time) {})
 }
 
 // watchJWT refreshes the files before the token expires, and whenever the keys change, as they do after a taint.
@@ -140,11 +146,9 @@ func (f *flags) watchJWT(ctx context.Context, out, stderr io.Writer, audiences [
 	timer := time.AfterFunc(time.Hour, submit)
 	defer timer.Stop()
 	job = func() error {
-		expires, err := s.refresh(following)
-		if !expires.IsZero() { // also if only the reload failed, whose retries may be too far apart
+		return s.refresh(following, func(expires time.Time) { // before the reload, which may fail or hang
 			timer.Reset(min(max(time.Until(expires)/refreshDivisor, minRefresh), maxRefresh))
-		}
-		return err
+		})
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -24,7 +24,7 @@ func WriteVolume(ctx context.Context, v csi.Volume) error {
 	stderr := slog.NewLogLogger(v.Logger.Handler(), slog.LevelWarn).Writer()
 	f := &flags{socket: v.Socket, write: v.Dir, format: "text", volume: &v, files: svidfiles.Config{
 		Dir: v.Dir, Formats: []string{v.Format}, Password: volumePassword, Access: svidfiles.VolumeAccess(v.Group),
-		Warn: func(err error) { warn(stderr, err) },
+		Warn: func(err error) { warn(stderr, err) }, Volume: true,
 	}}
 	f.files.Outdated = func() bool { return f.crls != nil && !v.Memory.Suits(f.crls) }
 	return f.watch(ctx, io.Discard, stderr)

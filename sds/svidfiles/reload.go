@@ -1,0 +1,68 @@
+package svidfiles
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// reloadGrace is how long a reload has the files to itself. New ones could give its program a mismatched pair.
+const reloadGrace = 3 * time.Second
+
+// Reloader makes a program read the files again, which were replaced at a given time.
+type Reloader interface {
+	Reload(_ context.Context, written time.Time) error
+}
+
+// ErrReloadPending is the result of a job that had to leave its reload to the next one. It is no failure.
+var ErrReloadPending = errors.New("the program has not reloaded the files yet")
+
+// reload is a running call of the Reloader.
+type reload struct {
+	set   string // the name of the set that it is for
+	grace <-chan time.Time
+	done  chan error
+}
+
+// Reload makes the program reload the files, unless that has succeeded since they last changed. Only one reload runs at
+// a time. In a job of Run, a slow one continues in the background while the next job writes its files.
+func (w *Writer) Reload(ctx context.Context) error {
+	if w.reload == nil {
+		if w.cfg.Reloader == nil || w.dir.reloaded() {
+			return nil
+		}
+		w.reload = &reload{set: w.dir.currentName(), grace: time.After(reloadGrace), done: make(chan error, 1)}
+		done := w.reload.done
+		written := w.dir.written()
+		go func() { done <- w.cfg.Reloader.Reload(ctx, written) }()
+	}
+	for r := w.reload; ; {
+		jobs := w.jobs
+		if r.grace != nil {
+			jobs = nil
+		}
+		select {
+		case <-r.grace:
+			r.grace = nil
+		case w.job = <-jobs:
+			return ErrReloadPending
+		case err := <-r.done:
+			w.reload = nil
+			return w.reloadEnded(r.set, err)
+		}
+	}
+}
+
+func (w *Writer) reloadEnded(set string, err error) error {
+	switch {
+	case err != nil:
+		return fmt.Errorf("the files are written, but the reload failed: %w", err)
+	case set != w.dir.currentName():
+		return ErrReloadPending
+	}
+	if err := w.dir.markReloaded(); err != nil {
+		w.cfg.Warn(w.explain(fmt.Errorf("recording the reload, which may be repeated: %w", err)))
+	}
+	return nil
+}

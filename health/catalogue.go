@@ -139,7 +139,8 @@ var Catalogue = slices.Concat([]Entry{
 		"Add the derived names to those programs, then set `defaultCommonName: derived` " +
 			"(docs/traffic/naming.md#turn-on-derived-names)."},
 	{"chain.weak", warns, "A CA certificate works with Chancery, but some verifiers may reject it.",
-		"Correct it when you next replace that certificate (docs/move-in/existing-ca.md)."},
+		"Have that certificate reissued without the flaw. With the same subject and key and a later expiry, it needs " +
+			"no rotation (docs/move-in/existing-ca.md#change-the-files)."},
 	{"chain.unsupported", warns,
 		"A consumer runs a program that rejects an algorithm or constraint in the issuer's chain, so it rejects " +
 			"every peer under that issuer. A prepared issuer waits meanwhile.",
@@ -413,6 +414,11 @@ var Catalogue = slices.Concat([]Entry{
 	{"federation.other-domain", warns,
 		"A root in a federated bundle names another trust domain. Its owner can sign any federated identity.",
 		"Ask the domain's owner whether the root is right. If not, correct the endpoint or import the right bundle."},
+	{"federation.expiring", both,
+		"The last root of a federated bundle is about to expire. Critical once it has: that domain's certificates " +
+			"are then rejected.",
+		"Get the current bundle from the domain's owner, and run `chancery trust import DOMAIN FILE`. If the domain " +
+			"is no longer needed, see docs/clusters/federation.md#stop-federating."},
 	{"federation.failing", warns,
 		"A federated bundle has missed three refreshes, or was never fetched. The last one stays in use. Or the " +
 			"endpoint serves keys, none of which is usable.",

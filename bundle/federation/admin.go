@@ -101,6 +101,9 @@ func (d *Controller) ImportTrust(
 		return d.forgetFor(ctx, actor, td, q)
 	}
 	b, err := spiffebundle.Parse(td, q.GetBundle())
+	if err == nil {
+		err = CheckUsable(b, time.Now())
+	}
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}

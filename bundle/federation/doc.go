@@ -19,6 +19,12 @@
 // A reload without a domain drops its fetched bundle at once. After a restart instead, the leader drops it in ten
 // minutes. The sequence number is forgotten too, so an old bundle could no longer be recognized.
 //
+// # Imports and expiry
+//
+// An import needs an unexpired root or a key for tokens. The finding federation.expiring concerns the root that expires
+// last. For an imported bundle, it starts with a quarter of that root's lifetime left, but at most 30 days before the
+// expiry. For one that is fetched, or that comes from the parent, it starts with a tenth left, but at most 7 days before.
+//
 // # Pins
 //
 // Without a configured bundleKey, the pin comes from the bootstrap file, an import, or a fetch that was verified with

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/health"
@@ -11,12 +12,15 @@ import (
 )
 
 // Problems reports the endpoints that serve keys, none of which is usable. A bundle without any entry is not reported,
-// because that is how a peer withdraws a trust domain. It also reports roots that name another trust domain.
+// because that is how a peer withdraws a trust domain. It also reports roots that name another trust domain, and
+// bundles that expire.
 func (d *Controller) Problems() (all []*chanceryv1.GetStatusResponse_Problem) {
 	for td, f := range d.known().byDomain {
 		if f.bundle != nil {
 			all = append(all, health.Bad("federation.other-domain", "trust domain "+td.String(),
 				"may have the bundle of another", pki.OfOtherDomains(td.String(), f.bundle.Roots)...)...)
+			fetched := d.peers.Load().relation[td] != nil || f.stored.Fetched() || f.stored.Inherited()
+			all = append(all, expiryProblems("trust domain "+td.String(), f.bundle.Roots, fetched, time.Now())...)
 		}
 		value, _ := d.skipped.Load(td)
 		why, _ := value.([]string)
@@ -30,7 +34,7 @@ func (d *Controller) Problems() (all []*chanceryv1.GetStatusResponse_Problem) {
 		})
 	}
 	all = append(all, d.inheritanceProblems()...)
-	slices.SortFunc(all, func(a, b *chanceryv1.GetStatusResponse_Problem) int {
+	slices.SortStableFunc(all, func(a, b *chanceryv1.GetStatusResponse_Problem) int {
 		return strings.Compare(a.GetSubject(), b.GetSubject())
 	})
 	return all

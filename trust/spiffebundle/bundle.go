@@ -85,9 +85,13 @@ func parse(td trust.Domain, data []byte) (*Bundle, error) {
 		Pin      string            `json:"chancery_pin"`
 		Follows  []string          `json:"chancery_follows"`
 		Learned  endorsement.Trust `json:"chancery_keys"`
+		Domains  jsontext.Value    `json:"trust_domains"`
 	}
 	if err := object(data, &doc); err != nil { // refuses names that occur twice, on all levels, and what is not UTF-8
 		return nil, err
+	}
+	if doc.Keys == nil && doc.Domains != nil {
+		return nil, fmt.Errorf("it is a bundle map; extract one bundle with `jq '.trust_domains[%q]'`", td)
 	}
 	b := &Bundle{Domain: td, Pin: doc.Pin, Follows: doc.Follows, Learned: doc.Learned}
 	if err := b.checkPins(); err != nil {
@@ -263,7 +267,7 @@ func (b *Bundle) Marshal() ([]byte, error) {
 	return data, nil
 }
 
-// ParsePEM reads roots of a trust domain in PEM. Such a bundle has no sequence and no refresh hint.
+// ParsePEM reads roots of a trust domain in PEM, DER or base64. Such a bundle has no sequence and no refresh hint.
 func ParsePEM(td trust.Domain, data []byte) (*Bundle, error) {
 	roots, err := trust.ParseCertificates(data)
 	if err != nil {

@@ -145,28 +145,11 @@ func importCommand(o *adminflags.Options) *cobra.Command {
 		Use:   "import DOMAIN FILE [--older] -c FILE|--admin ADDRESS",
 		Short: "Import the bundle of a federated trust domain",
 		Args:  cli.TwoArgs,
-		Long: "Imports a SPIFFE bundle in JSON or roots in PEM (- for standard input), which then verify the " +
-			"domain's identities.\n" +
-			"If the config has a relationship with the domain, the bundle is refreshed from there. Otherwise it " +
-			"stays until the next\n" +
-			"import or `chancery trust forget`. A lower sequence than the current one is rejected without " +
-			"--older.",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			b, err := readBundle(cmd, "import", args[0], args[1])
-			if err != nil {
-				return err
-			}
-			data, err := b.Marshal()
-			if err != nil {
-				return fmt.Errorf("trust import: %w", err)
-			}
-			resp, err := ask(cmd, o, timeout, chanceryv1.AdminClient.ImportTrust,
-				&chanceryv1.ImportTrustRequest{TrustDomain: args[0], Bundle: data, Older: older})
-			if err != nil {
-				return err
-			}
-			return printImported(cmd.OutOrStdout(), o.Format, b, resp.GetChanged())
-		},
+		Long: "Imports a SPIFFE bundle in JSON, or roots in PEM, DER or base64 (- for standard input). It replaces the\n" +
+			"domain's bundle, and must have an unexpired root or a key. If the config has a relationship with the\n" +
+			"domain, the bundle is refreshed from there. Otherwise it stays until the next import or\n" +
+			"`chancery trust forget`. A lower sequence than the current one is rejected without --older.",
+		RunE: func(cmd *cobra.Command, args []string) error { return importFile(cmd, o, args[0], args[1], older) },
 	})
 	cmd.Flags().BoolVar(&older, "older", false, "accept a lower sequence than the current one")
 	return cmd

@@ -13,5 +13,5 @@
 //   - relationship describes how the bundle is fetched, and has the error of the last try.
 //
 // `chancery trust diff -o json` prints trustDomain, the removed roots as gone, and the added roots as came. The field
-// same is true if there are none of either.
+// same is true if there are none of either. `chancery trust import -o json` prints gone too.
 package trust

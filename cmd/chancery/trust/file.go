@@ -1,22 +1,26 @@
 package trust
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/federation"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// readBundle reads the bundle of a trust domain from a file, or from the standard input: in JSON, or in PEM.
+// readBundle reads the bundle of a trust domain from a file, or from the standard input.
 func readBundle(cmd *cobra.Command, name, domain, file string) (*spiffebundle.Bundle, error) {
 	td, err := trust.ParseDomain(domain)
 	if err != nil {
@@ -31,6 +35,35 @@ func readBundle(cmd *cobra.Command, name, domain, file string) (*spiffebundle.Bu
 		return nil, fmt.Errorf("trust %s: %s: %w", name, file, err)
 	}
 	return b, nil
+}
+
+// importFile replaces the server's bundle of a trust domain.
+func importFile(cmd *cobra.Command, o *adminflags.Options, domain, file string, older bool) error {
+	b, err := readBundle(cmd, "import", domain, file)
+	if err != nil {
+		return err
+	}
+	data, err := b.Marshal()
+	if err == nil {
+		err = federation.CheckUsable(b, time.Now()) // the server does not get the entries that were ignored
+	}
+	if err != nil {
+		return fmt.Errorf("trust import: %s: %w", file, err)
+	}
+	known, err := fetchDomains(cmd, o, "")
+	if err != nil {
+		return err
+	}
+	resp, err := ask(cmd, o, timeout, chanceryv1.AdminClient.ImportTrust,
+		&chanceryv1.ImportTrustRequest{TrustDomain: domain, Bundle: data, Older: older})
+	if err != nil {
+		return err
+	}
+	stored := collect.Find(known.GetDomains(), func(d *chanceryv1.TrustedDomain) bool {
+		return d.GetTrustDomain() == b.Domain.String()
+	})
+	before, _ := parse(domain, stored.GetBundle()) // nil if there was none, or it was unreadable
+	return printImported(cmd.OutOrStdout(), o.Format, cmp.Or(before, b), b, resp.GetChanged())
 }
 
 // diff compares the server's bundle with a file, or with its previous bundle.

@@ -267,9 +267,17 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 	return cli.Printf(out, format, result, "%s", &l)
 }
 
-func printImported(out io.Writer, format string, b *spiffebundle.Bundle, changed bool) error {
+func printImported(out io.Writer, format string, before, b *spiffebundle.Bundle, changed bool) error {
 	warnings := pki.OfOtherDomains(b.Domain.String(), b.Roots)
-	result := map[string]any{"trustDomain": b.Domain.String(), "changed": changed, "roots": rootsOf(b.Roots)}
+	for _, r := range rootsOf(b.Roots) {
+		if time.Now().After(r.NotAfter) {
+			warnings = append(warnings, fmt.Sprintf("root %s expired at %s, and verifies nothing", r.ID, stamp(r.NotAfter)))
+		}
+	}
+	gone := rootsOf(without(before.Roots, b.Roots))
+	result := map[string]any{
+		"trustDomain": b.Domain.String(), "changed": changed, "roots": rootsOf(b.Roots), "gone": gone,
+	}
 	if len(warnings) > 0 {
 		result["warnings"] = warnings
 	}
@@ -290,6 +298,12 @@ func printImported(out io.Writer, format string, b *spiffebundle.Bundle, changed
 	}
 	if b.Pin != "" {
 		l.add("+ bundle key %s", b.Pin)
+	}
+	for _, r := range gone {
+		l.add("Removed root %s.", r.line())
+	}
+	for _, id := range jwtKeysOf(before, b) {
+		l.add("Removed JWT key %s.", id)
 	}
 	for _, why := range b.Ignored {
 		l.add("Ignored: %s.", why)

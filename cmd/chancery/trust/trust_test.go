@@ -2,6 +2,7 @@ package trust
 
 import (
 	"bytes"
+	"crypto/x509"
 	"os"
 	"reflect"
 	"strings"
@@ -12,6 +13,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/trust/pki"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
+	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
 // TestFieldsAreDocumented checks that docs/clusters/federation.md lists every field of -o json.
@@ -65,5 +69,16 @@ func TestList(t *testing.T) {
 		if got := strings.Join(strings.Fields(lines[i]), " "); !strings.HasPrefix(got, want) {
 			t.Errorf("%q, want %q", got, want)
 		}
+	}
+}
+
+func TestAnImportWarnsOfAnExpiredRoot(t *testing.T) {
+	expired := pkitest.New(t, "old", nil, pkitest.Expired).Cert
+	b := &spiffebundle.Bundle{Roots: []*x509.Certificate{expired, pkitest.New(t, "new", nil).Cert}}
+	var out bytes.Buffer
+	err := printImported(&out, "text", b, b, true)
+	if got := out.String(); err != nil || !strings.HasPrefix(got, "Warning: root "+pki.ID(expired)+" expired") ||
+		strings.Count(got, "Warning") != 1 || strings.Contains(got, "Removed") {
+		t.Errorf("got %q, %v", got, err)
 	}
 }

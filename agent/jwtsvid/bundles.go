@@ -228,7 +228,7 @@ func (s *keySets) add(m *chanceryv1.JWTBundle) error {
 	for _, entry := range raw.Keys {
 		var k jose.JSONWebKey
 		if k.UnmarshalJSON(entry) == nil && usable(k) {
-			keys[k.KeyID] = jose.JSONWebKey{Key: k.Key, KeyID: k.KeyID, Use: spiffebundle.UseJWT}
+			keys[k.KeyID] = jose.JSONWebKey{Key: k.Key, KeyID: k.KeyID} // JOSE libraries skip the use "jwt-svid"
 		}
 	}
 	set := jose.JSONWebKeySet{Keys: []jose.JSONWebKey{}}

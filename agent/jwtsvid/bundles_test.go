@@ -145,7 +145,7 @@ func TestOnlyJWTSVIDKeysAreServed(t *testing.T) {
 	sets := b.current.Load().encoded
 	got := must(jwtbundle.Parse(spiffeid.RequireTrustDomainFromString("own.test"), sets[web.Domain()]))
 	if len(got.JWTAuthorities()) != 1 || !got.HasJWTAuthority("good") ||
-		!strings.Contains(string(sets[web.Domain()]), `"use":"jwt-svid"`) {
+		strings.Contains(string(sets[web.Domain()]), `"use"`) {
 		t.Errorf("served %s", sets[web.Domain()])
 	}
 	if got := string(sets[must(trust.ParseDomain("empty.test"))]); got != `{"keys":[]}` {

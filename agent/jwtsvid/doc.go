@@ -9,6 +9,8 @@
 // most 1,024 bytes. A registration's lifetime never exceeds that of an audience in jwt.audiences. Validation allows no
 // clock skew for exp, and one minute for nbf.
 //
+// The keys that workloads get have no "use", as with SPIRE, because JOSE libraries skip a key with the use "jwt-svid".
+//
 // The cache keeps one token in memory for each identity and set of audiences. It holds 16 MiB, and at most 4 MiB for
 // one identity.
 package jwtsvid

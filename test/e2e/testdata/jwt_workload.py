@@ -1,4 +1,4 @@
-"""Exchange JWT-SVIDs between two agents with py-spiffe.
+"""Exchange JWT-SVIDs between two agents with py-spiffe and PyJWT.
 
 Usage: jwt_workload.py SOCKET SOCKET
 
@@ -8,12 +8,17 @@ that must stop validating; "rejected" is printed once it has.
 """
 
 import itertools
+import json
 import select
 import sys
 import time
+from unittest import mock
 
+import grpc
 import jwt
 from spiffe import JwtSource, JwtSvid, WorkloadApiClient
+from spiffe._proto.workload_pb2 import JWTBundlesRequest
+from spiffe._proto.workload_pb2_grpc import SpiffeWorkloadAPIStub
 from spiffe.errors import PySpiffeError
 
 AUDIENCE = "api"
@@ -25,6 +30,7 @@ class Workload:
     def __init__(self, socket: str) -> None:
         self.client = WorkloadApiClient("unix://" + socket, default_timeout=30)
         self.source = JwtSource(self.client, timeout_in_seconds=30)
+        self.channel = grpc.insecure_channel("unix://" + socket)
 
     def validate_by_agent(self, svid: JwtSvid) -> JwtSvid:
         return self.client.validate_jwt_svid(svid.token, AUDIENCE)
@@ -34,6 +40,18 @@ class Workload:
         if bundle is None:
             raise RuntimeError("the bundle of the caller's own trust domain is missing")
         return JwtSvid.parse_and_validate(svid.token, bundle, {AUDIENCE})
+
+    def validate_by_jose(self, svid: JwtSvid) -> JwtSvid:
+        """Give the agent's answer to PyJWT's key client, which knows nothing of SPIFFE."""
+        stream = SpiffeWorkloadAPIStub(self.channel).FetchJWTBundles(
+            JWTBundlesRequest(), metadata=[("workload.spiffe.io", "true")]
+        )
+        (key_set,) = next(stream).bundles.values()
+        stream.cancel()
+        with mock.patch.object(jwt.PyJWKClient, "fetch_data", return_value=json.loads(key_set)):
+            key = jwt.PyJWKClient("https://unused.invalid").get_signing_key_from_jwt(svid.token)
+        jwt.decode(svid.token, key, audience=AUDIENCE)
+        return svid
 
 
 def exchange(first: Workload, second: Workload) -> int:
@@ -47,11 +65,11 @@ def exchange(first: Workload, second: Workload) -> int:
         for audiences in ({AUDIENCE}, {AUDIENCE, f"python-{n}"}):  # a cached token and a new one
             try:
                 svid = sender.client.fetch_jwt_svid(audiences)
-                for validate in (receiver.validate_by_agent, receiver.validate_by_bundle):
+                for validate in (receiver.validate_by_agent, receiver.validate_by_bundle, receiver.validate_by_jose):
                     if validate(svid).spiffe_id != svid.spiffe_id:
                         print("failure wrong subject", flush=True)
                     validated += 1
-            except PySpiffeError as err:
+            except (PySpiffeError, jwt.PyJWTError) as err:
                 print("failure", repr(err), flush=True)
                 continue
             key = jwt.get_unverified_header(svid.token)["kid"]

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/url"
 	"os"
@@ -97,11 +98,24 @@ func (s *Settings) check(ctx context.Context, c *config.Check, running *core) er
 	if why := s.shortening(s.lifetimes.Issuer); why != "" && s.Issuer == nil && s.parent == nil {
 		c.Warnings = append(c.Warnings, "with lifetimes.issuer, SVIDs "+why)
 	}
+	s.checkSiblingFiles(c)
 	c.See(s.readFiles()...)
 	if c.Err != nil {
 		return s.configError(c.Err)
 	}
 	return nil
+}
+
+// checkSiblingFiles warns of CRLs that the server could not use. It starts without them.
+func (s *Settings) checkSiblingFiles(c *config.Check) {
+	for i, sibling := range s.Siblings {
+		key := fmt.Sprintf("siblings[%d].files", i)
+		if err := sibling.CheckFiles(); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
+			c.Skip(key, err)
+		} else if err != nil {
+			c.Warnings = append(c.Warnings, fmt.Sprintf("the server cannot use %s: %v", key, err))
+		}
+	}
 }
 
 // address is a key with a TCP address to listen on.

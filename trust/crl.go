@@ -175,6 +175,15 @@ func parseVersion2(der []byte) (*x509.RevocationList, error) {
 	return nil, err
 }
 
+// CheckCRLForm returns why agents would refuse a CRL, whoever has signed it.
+func CheckCRLForm(der []byte) error {
+	list, err := parseVersion2(der)
+	if err != nil {
+		return err
+	}
+	return checkForm(list)
+}
+
 // checkForm rejects anything but a full CRL for the issuer's leaves that verifiers understand.
 func checkForm(l *x509.RevocationList) error {
 	switch {

@@ -5,6 +5,7 @@ import (
 	"net"
 
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // Config is another CA under the same roots. Exactly one of Server, Files and NoCRL is set.
@@ -26,6 +27,23 @@ func (c *Config) Paths() (paths []*string) {
 		paths = append(paths, &c.Files[i])
 	}
 	return paths
+}
+
+// CheckFiles returns why a server could not use a sibling's files, as far as that does not depend on the CA's roots.
+func (c *Config) CheckFiles() error {
+	if len(c.Files) == 0 {
+		return nil
+	}
+	lists, err := readFiles(c.Files...)
+	if err != nil {
+		return err
+	}
+	for i, der := range lists.CRLs {
+		if err := trust.CheckCRLForm(der); err != nil {
+			return fmt.Errorf("CRL %d in %q: %w", i+1, c.Files, err)
+		}
+	}
+	return nil
 }
 
 // Check validates the siblings of a server's config.

@@ -44,6 +44,7 @@ func Judge(s *State) []Finding {
 	for i := range s.Certs {
 		all = append(all, s.judgeCertificate(&s.Certs[i])...)
 		all = append(all, s.judgeTaint(&s.Certs[i])...)
+		all = append(all, judgeForm(&s.Certs[i])...)
 	}
 	for i := range s.Keys {
 		all = append(all, s.judgeKey(&s.Keys[i])...)

@@ -29,7 +29,7 @@ func certificate(t *testing.T, name string, from time.Time, lifetime time.Durati
 	ski := sha256.Sum256([]byte(name))
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: from, NotAfter: from.Add(lifetime), IsCA: isCA,
-		BasicConstraintsValid: true, SubjectKeyId: ski[:20],
+		BasicConstraintsValid: true, SubjectKeyId: ski[:20], KeyUsage: x509.KeyUsageCertSign,
 	}
 	return pkitest.Sign(template, template, key.Public(), key)
 }

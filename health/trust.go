@@ -1,5 +1,23 @@
 package health
 
+import (
+	"crypto/x509"
+
+	"github.com/chancery-project/chancery/trust/pki"
+)
+
+// judgeForm reports a CA certificate of the active chain that strict verifiers reject.
+func judgeForm(c *Certificate) []Finding {
+	cert, err := x509.ParseCertificate(c.DER)
+	if err != nil || !c.InUse || c.Kind == KindServer {
+		return nil
+	}
+	if why := pki.StrictRejection(cert); why != "" {
+		return []Finding{Found("chain.weak", Warning, c.Name(), "is weak: %s", why)}
+	}
+	return nil
+}
+
 // judgeTaint reports an authority with a compromised key, until its certificate expires.
 func (s *State) judgeTaint(c *Certificate) []Finding {
 	if c.Tainted == nil || s.Time.After(c.NotAfter) {

@@ -2,11 +2,14 @@ package server
 
 import (
 	"crypto/x509"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/pki"
 )
 
@@ -30,13 +33,13 @@ func (s *Server) chainProblems() (all []*health.Result) {
 		if err == nil {
 			continue
 		}
-		text := chainRejected
+		what := chainRejected
 		if i > 0 {
-			text = "is prepared, and then " + text
+			what = "is prepared, and then " + what
 		}
 		all = append(all, &health.Result{
 			Id: "chain.rejected", Critical: true, Subject: "issuer " + pki.ID(chain[0]),
-			Text: text + ": " + err.Error(),
+			Text: what + ": " + err.Error(),
 		})
 	}
 	if why := s.current().shortening(pki.Lifetime(issuer.Certificate())); why != "" {
@@ -65,7 +68,11 @@ func (s *Settings) Rejection(chain, roots []*x509.Certificate, now time.Time) er
 	return pki.Rejection(chain, roots, siblings.CRLsIn(paths), now)
 }
 
-// issuerWarnings returns what chainProblems will report about the issuer of a new CA.
+// shortFiles is the time left below which a new CA warns about its plugged-in files. The status cannot, because it does
+// not know whether something renews them.
+const shortFiles = 7 * 24 * time.Hour
+
+// issuerWarnings returns what chainProblems will report about the issuer of a new CA, and whether its files expire soon.
 func (s *Settings) issuerWarnings(doc *document.Document) (all []string) {
 	active, err := doc.Active(s.domain, document.KindIssuer)
 	if err != nil {
@@ -81,6 +88,11 @@ func (s *Settings) issuerWarnings(doc *document.Document) (all []string) {
 	}
 	if why := s.shortening(pki.Lifetime(chain[0])); why != "" {
 		all = append(all, "SVIDs "+why)
+	}
+	first := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+	if p := s.Issuer.plugged(); p != nil && time.Until(first.NotAfter) < shortFiles {
+		all = append(all, fmt.Sprintf("certificate %q expires at %s, and every SVID with it; make sure that the files "+
+			"in %s are renewed, which a copy of cert-manager's Secret is not", first.Subject, text.Time(first.NotAfter), p.Dir))
 	}
 	return all
 }

@@ -260,6 +260,9 @@ func (e *exam) checkWeak() {
 		}
 		// ML-DSA is a deliberate choice, so the server reports it only if a consumer rejects it.
 		weak := append(pki.Flaws(cert), verifiers.Objections(needs&^verifiers.PostQuantum)...)
+		if pki.StrictRejection(cert) != "" {
+			weak = weak[1:] // health.Judge reports it
+		}
 		if len(weak) > 0 {
 			e.found("chain.weak", health.Warning, c.Kind+" "+c.ID, "is weak: %s", strings.Join(weak, "; "))
 		}

@@ -13,6 +13,12 @@
 //   - An authority key identifier names another certificate, or a key usage is empty.
 //   - A CRL in `ca-crl.pem` or of a sibling revokes a CA in the chain.
 //
+// # Strict verifiers
+//
+// Python 3.13 verifies as `openssl verify -x509_strict` does. That rejects a CA whose basic constraints are not
+// critical, whose subjectAltName is empty, or that lacks a key usage or a key identifier. `authority init` warns, and
+// the status reports chain.weak. Only `chancery doctor` adds the flaws that few programs mind.
+//
 // `chancery inspect` does not know the trust domain or the server names, so it cannot check them against name
 // constraints. `chancery doctor` does not warn about ML-DSA.
 //

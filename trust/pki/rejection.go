@@ -3,7 +3,6 @@ package pki
 import (
 	"bytes"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/asn1"
 	"fmt"
 	"slices"
@@ -38,7 +37,7 @@ func Rejection(chain, roots []*x509.Certificate, crls [][]byte, now time.Time) e
 			why = fmt.Sprintf("does not match the authority key identifier of %q", child.Subject)
 		case isRoot && SelfSigned(c) && !looksSelfSigned:
 			why = "is a root whose authority key identifier names another certificate"
-		case c.KeyUsage == 0 && slices.ContainsFunc(c.Extensions, isKeyUsage):
+		case c.KeyUsage == 0 && extension(c, extKeyUsage).Id != nil:
 			why = "has a key usage that allows nothing"
 		}
 		if why != "" {
@@ -48,8 +47,6 @@ func Rejection(chain, roots []*x509.Certificate, crls [][]byte, now time.Time) e
 	}
 	return Revocation(path, crls)
 }
-
-func isKeyUsage(e pkix.Extension) bool { return e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 15}) }
 
 // mayHaveIssued is the test by which Envoy builds a path before it checks any signature. OpenSSL also compares the
 // types of keys.

@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"crypto"
 	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/verifiers"
 )
@@ -68,8 +71,39 @@ func Needs(c *x509.Certificate, others ...*x509.Certificate) verifiers.Features 
 	return verifiers.OfCertificate(verifiers.Issuer, c, signer)
 }
 
-// Flaws lists how a CA certificate departs from RFC 5280 and the X509-SVID profile. Package verifiers has what
-// particular programs reject.
+// StrictRejection says why `openssl verify -x509_strict` rejects every chain with a CA certificate that it otherwise
+// accepts, or returns "".
+func StrictRejection(c *x509.Certificate) string {
+	var why []string
+	add := func(flawed bool, what string) {
+		if flawed {
+			why = append(why, what)
+		}
+	}
+	constraints := extension(c, extBasicConstraints)
+	add(c.Version < 3, "it is older than X.509 version 3")
+	add(constraints.Id != nil && !constraints.Critical, "its basicConstraints extension is not critical")
+	add(len(c.SubjectKeyId) == 0, "it has no subject key identifier")
+	add(len(c.AuthorityKeyId) == 0 && !bytes.Equal(c.RawSubject, c.RawIssuer), "it has no authority key identifier")
+	add(c.KeyUsage == 0, "it has no keyUsage extension")
+	add(bytes.Equal(extension(c, extSubjectAltName).Value, []byte{0x30, 0}), "its subjectAltName extension is empty")
+	if why == nil {
+		return ""
+	}
+	return "strict verifiers, such as Python 3.13, reject every SVID under it, because " + strings.Join(why, " and ")
+}
+
+// The numbers of extensions in the arc id-ce.
+const extKeyUsage, extSubjectAltName, extBasicConstraints = 15, 17, 19
+
+// extension returns one of a certificate's extensions, or zero.
+func extension(c *x509.Certificate, number int) pkix.Extension {
+	id := asn1.ObjectIdentifier{2, 5, 29, number}
+	return collect.Find(c.Extensions, func(e pkix.Extension) bool { return e.Id.Equal(id) })
+}
+
+// Flaws lists how a CA certificate departs from RFC 5280 and the X509-SVID profile, starting with its StrictRejection.
+// Package verifiers has what particular programs reject.
 func Flaws(c *x509.Certificate) (out []string) {
 	add := func(weak bool, what string) {
 		if weak {
@@ -77,10 +111,8 @@ func Flaws(c *x509.Certificate) (out []string) {
 		}
 	}
 	obsolete := []x509.SignatureAlgorithm{x509.MD5WithRSA, x509.SHA1WithRSA, x509.ECDSAWithSHA1}
-	add(c.Version < 3, "it is older than X.509 version 3")
-	add(len(c.SubjectKeyId) == 0, "it has no subject key identifier")
-	add(len(c.AuthorityKeyId) == 0 && !bytes.Equal(c.RawSubject, c.RawIssuer), "it has no authority key identifier")
-	add(c.KeyUsage == 0, "it has no keyUsage extension")
+	strict := StrictRejection(c)
+	add(strict != "", strict)
 	add(!Allows(c, x509.KeyUsageCRLSign), "its key usage lacks cRLSign, so it cannot sign CRLs")
 	add(c.SerialNumber.BitLen() > 160, "its serial number is longer than 20 bytes")
 	add(len(c.URIs) > 1 || (len(c.URIs) == 1 && c.URIs[0].Path != ""),

@@ -225,6 +225,7 @@ func anyRoot(t *testing.T) []byte {
 	t.Helper()
 	key := pkitest.NewKey()
 	x := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "root"}, NotBefore: time.Now(), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true}
+	x.KeyUsage = x509.KeyUsageCertSign
 	der, err := x509.CreateCertificate(rand.Reader, x, x, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)

@@ -72,7 +72,7 @@ func (s *Settings) Rejection(chain, roots []*x509.Certificate, now time.Time) er
 // not know whether something renews them.
 const shortFiles = 7 * 24 * time.Hour
 
-// issuerWarnings returns what chainProblems will report about the issuer of a new CA, and whether its files expire soon.
+// issuerWarnings returns what chainProblems will report about a new CA's issuer, and whether its files expire soon.
 func (s *Settings) issuerWarnings(doc *document.Document) (all []string) {
 	active, err := doc.Active(s.domain, document.KindIssuer)
 	if err != nil {
@@ -92,7 +92,8 @@ func (s *Settings) issuerWarnings(doc *document.Document) (all []string) {
 	first := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 	if p := s.Issuer.plugged(); p != nil && time.Until(first.NotAfter) < shortFiles {
 		all = append(all, fmt.Sprintf("certificate %q expires at %s, and every SVID with it; make sure that the files "+
-			"in %s are renewed, which a copy of cert-manager's Secret is not", first.Subject, text.Time(first.NotAfter), p.Dir))
+			"in %s are renewed, which a copy of cert-manager's Secret is not",
+			first.Subject, text.Time(first.NotAfter), p.Dir))
 	}
 	return all
 }

@@ -21,9 +21,11 @@
 //
 // # Imports and expiry
 //
-// An import needs an unexpired root or a key for tokens. The finding federation.expiring concerns the root that expires
-// last. For an imported bundle, it starts with a quarter of that root's lifetime left, but at most 30 days before the
-// expiry. For one that is fetched, or that comes from the parent, it starts with a tenth left, but at most 7 days before.
+// An import needs an unexpired root or a key for tokens. If it has no root at all, every entry must be usable.
+//
+// The finding federation.expiring concerns the root that expires last. For an imported bundle, it starts with a quarter
+// of that root's lifetime left, but at most 30 days before the expiry. For one that is fetched or comes from the
+// parent, it starts with a tenth left, but at most 7 days before.
 //
 // # Pins
 //

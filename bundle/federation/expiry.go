@@ -48,5 +48,7 @@ func expiryProblems(subject string, roots []*x509.Certificate, fetched bool, now
 		what = fmt.Sprintf("has had no valid root since %s, so none of its certificates is accepted",
 			text.Time(last.NotAfter))
 	}
-	return []*health.Result{{Id: "federation.expiring", Critical: left <= 0, Subject: subject, Text: what + "; " + cause}}
+	return []*health.Result{{
+		Id: "federation.expiring", Critical: left <= 0, Subject: subject, Text: what + "; " + cause,
+	}}
 }

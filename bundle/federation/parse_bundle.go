@@ -25,11 +25,15 @@ func ParseBundle(td trust.Domain, data []byte) (*spiffebundle.Bundle, error) {
 	return nil, fmt.Errorf("bundle of %s: expected a JSON object, or roots in PEM, DER or base64", td)
 }
 
-// CheckUsable fails if a bundle can verify nothing, so that importing it would only end the trust in its domain.
+// CheckUsable fails if a bundle can verify nothing, or may have lost its roots to a typo. Importing it would
+// end the trust in its domain.
 func CheckUsable(b *spiffebundle.Bundle, now time.Time) error {
 	last := lastToExpire(b.Roots)
 	why := "it is empty"
 	switch {
+	case last == nil && len(b.Keys) > 0 && len(b.Ignored) > 0:
+		return fmt.Errorf("the bundle of %s has no root, but an unusable entry that may be meant as one (%s); "+
+			"correct or remove that entry", b.Domain, b.Ignored[0])
 	case len(b.Keys) > 0 || (last != nil && now.Before(last.NotAfter)):
 		return nil
 	case last != nil:

@@ -53,7 +53,8 @@ func TestAnImportWithoutAUsableEntryChangesNothing(t *testing.T) {
 	expired := aged(t, time.Hour, -time.Minute)
 	w.show(1, expired)
 	for bundle, want := range map[string]string{
-		`{"keys": [{"kty": "RSA", "kid": "k", "use": "sig", "e": "AQAB", "n": "AQAB"}]}`: "plain JWK Set",
+		`{"keys": [{"kty": "RSA", "kid": "k", "use": "sig", "e": "AQAB", "n": "AQAB"}]}`:              "plain JWK Set",
+		`{"keys": [{"kty": "EC", "use": "X509-SVID"}, {"kty": "EC", "kid": "k", "use": "jwt-svid"}]}`: "has no root",
 		`{"keys": []}`:   "it is empty",
 		string(w.json()): "its last root expired",
 	} {
@@ -65,7 +66,7 @@ func TestAnImportWithoutAUsableEntryChangesNothing(t *testing.T) {
 		}
 	}
 	w.show(8, expired, root("next"))
-	onlyJWT := `{"spiffe_sequence": 9, "keys": [{"kty": "RSA", "kid": "k", "use": "jwt-svid", "e": "AQAB", "n": "AQAB"}]}`
+	onlyJWT := `{"spiffe_sequence": 9, "keys": [{"kty": "RSA", "kid": "k", "use": "jwt-svid"}]}`
 	for _, usable := range [][]byte{w.json(), []byte(onlyJWT)} {
 		if err := take(usable, false); err != nil {
 			t.Error(err)

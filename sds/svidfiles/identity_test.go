@@ -38,7 +38,9 @@ func wantChoice(t *testing.T, w *Writer, paths, want string) {
 		return spiffeid.RequireFromString("spiffe://new" + path)
 	})
 	i, err := w.Choose(ids)
-	if (err == nil && ids[i].Path() != want) || (err != nil && (want[0] == '/' || !strings.Contains(err.Error(), want))) {
+	chosen := err == nil && ids[i].Path() == want
+	refused := err != nil && want[0] != '/' && strings.Contains(err.Error(), want)
+	if !chosen && !refused {
 		t.Errorf("of %s, got %s, %v; want %s", paths, ids[i], err, want)
 	}
 }

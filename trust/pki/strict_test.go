@@ -24,7 +24,9 @@ var strictTraits = []trait{
 	{name: "keyUsage not critical", apply: func(s spec) {
 		s.extend(asn1.ObjectIdentifier{2, 5, 29, 15}, false, asn1.BitString{Bytes: []byte{6}, BitLength: 7})
 	}},
-	{name: "empty subjectAltName", apply: func(s spec) { s.extend(asn1.ObjectIdentifier{2, 5, 29, 17}, false, []int{}) }},
+	{name: "empty subjectAltName", apply: func(s spec) {
+		s.extend(asn1.ObjectIdentifier{2, 5, 29, 17}, false, []int{})
+	}},
 }
 
 // TestStrictRejectionAgreesWithOpenSSL takes the chains that a server adopts and OpenSSL accepts. Exactly those that

@@ -23,7 +23,7 @@ func TestChainIsChecked(t *testing.T) {
 	if len(blocks[1].Findings)+len(blocks[2].Findings) > 0 {
 		t.Errorf("findings of the CAs above: %v, %v", blocks[1].Findings, blocks[2].Findings)
 	}
-	if got := strings.Join(blocks[2].Warnings, ";"); !strings.HasSuffix(got, "because it has no subject key identifier") {
+	if got := strings.Join(blocks[2].Warnings, ";"); !strings.HasSuffix(got, "has no subject key identifier") {
 		t.Errorf("warnings of the root: %s", got)
 	}
 }

@@ -83,7 +83,9 @@ func TestAVolumesWriterStartsOnlyInATmpfsOfItsOwn(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	missing := filepath.Join(t.TempDir(), "mount")
-	for dir, want := range map[string]string{t.TempDir(): "no longer mounted", inMemory: "no longer mounted", missing: "no such"} {
+	for dir, want := range map[string]string{
+		t.TempDir(): "no longer mounted", inMemory: "no longer mounted", missing: "no such",
+	} {
 		err := WriteVolume(ended, csi.Volume{Socket: "unused", Dir: dir, Logger: slog.New(slog.DiscardHandler)})
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %q", dir, err, want)

@@ -42,7 +42,7 @@ type offering struct {
 
 func newOffering(t *testing.T) *offering {
 	dir := pkitest.Must(os.MkdirTemp("", "svid")) // short enough for a socket
-	o := &offering{freshTokens: freshTokens{t: t}, socket: filepath.Join(dir, "agent.sock"), changed: make(chan struct{})}
+	o := &offering{freshTokens: freshTokens{t: t}, socket: dir + "/agent.sock", changed: make(chan struct{})}
 	server := grpc.NewServer(grpc.WaitForHandlers(true))
 	workload.RegisterSpiffeWorkloadAPIServer(server, o)
 	delivery.RegisterDeliveryServer(server, o)
@@ -130,7 +130,9 @@ func (o *offering) awaitAck(text string) {
 	wait.Until(o.t, fmt.Sprintf("an acknowledgment has the error %q", text), func() bool {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		return slices.ContainsFunc(o.acks, func(e string) bool { return e == text || (text != "" && strings.Contains(e, text)) })
+		return slices.ContainsFunc(o.acks, func(e string) bool {
+			return e == text || (text != "" && strings.Contains(e, text))
+		})
 	})
 }
 

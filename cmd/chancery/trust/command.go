@@ -145,9 +145,9 @@ func importCommand(o *adminflags.Options) *cobra.Command {
 		Use:   "import DOMAIN FILE [--older] -c FILE|--admin ADDRESS",
 		Short: "Import the bundle of a federated trust domain",
 		Args:  cli.TwoArgs,
-		Long: "Imports a SPIFFE bundle in JSON, or roots in PEM, DER or base64 (- for standard input). It replaces the\n" +
-			"domain's bundle, and must have an unexpired root or a key. If the config has a relationship with the\n" +
-			"domain, the bundle is refreshed from there. Otherwise it stays until the next import or\n" +
+		Long: "Imports a SPIFFE bundle in JSON, or roots in PEM, DER or base64 (- for standard input). It replaces\n" +
+			"the domain's bundle, and must have an unexpired root or a key. If the config has a relationship with\n" +
+			"the domain, the bundle is refreshed from there. Otherwise it stays until the next import or\n" +
 			"`chancery trust forget`. A lower sequence than the current one is rejected without --older.",
 		RunE: func(cmd *cobra.Command, args []string) error { return importFile(cmd, o, args[0], args[1], older) },
 	})

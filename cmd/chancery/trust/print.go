@@ -271,7 +271,7 @@ func printImported(out io.Writer, format string, before, b *spiffebundle.Bundle,
 	warnings := pki.OfOtherDomains(b.Domain.String(), b.Roots)
 	for _, r := range rootsOf(b.Roots) {
 		if time.Now().After(r.NotAfter) {
-			warnings = append(warnings, fmt.Sprintf("root %s expired at %s, and verifies nothing", r.ID, stamp(r.NotAfter)))
+			warnings = append(warnings, fmt.Sprintf("root %s expired at %s", r.ID, stamp(r.NotAfter)))
 		}
 	}
 	gone := rootsOf(without(before.Roots, b.Roots))

@@ -14,7 +14,7 @@ import sys
 import time
 from unittest import mock
 
-import grpc
+import grpc  # type: ignore[import-untyped]
 import jwt
 from spiffe import JwtSource, JwtSvid, WorkloadApiClient
 from spiffe._proto.workload_pb2 import JWTBundlesRequest
@@ -30,7 +30,7 @@ class Workload:
     def __init__(self, socket: str) -> None:
         self.client = WorkloadApiClient("unix://" + socket, default_timeout=30)
         self.source = JwtSource(self.client, timeout_in_seconds=30)
-        self.channel = grpc.insecure_channel("unix://" + socket)
+        self.stub = SpiffeWorkloadAPIStub(grpc.insecure_channel("unix://" + socket))  # type: ignore[no-untyped-call]
 
     def validate_by_agent(self, svid: JwtSvid) -> JwtSvid:
         return self.client.validate_jwt_svid(svid.token, AUDIENCE)
@@ -43,9 +43,7 @@ class Workload:
 
     def validate_by_jose(self, svid: JwtSvid) -> JwtSvid:
         """Give the agent's answer to PyJWT's key client, which knows nothing of SPIFFE."""
-        stream = SpiffeWorkloadAPIStub(self.channel).FetchJWTBundles(
-            JWTBundlesRequest(), metadata=[("workload.spiffe.io", "true")]
-        )
+        stream = self.stub.FetchJWTBundles(JWTBundlesRequest(), metadata=[("workload.spiffe.io", "true")])
         (key_set,) = next(stream).bundles.values()
         stream.cancel()
         with mock.patch.object(jwt.PyJWKClient, "fetch_data", return_value=json.loads(key_set)):

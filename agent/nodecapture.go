@@ -34,7 +34,7 @@ func (n *node) serveCapture(ctx context.Context) error {
 	rate := limits.NewRate[string](time.Second, captureBurst)
 	var requests sync.WaitGroup
 	defer requests.Wait()
-	capture.Accept(ctx, l, func(conn *net.UnixConn) {
+	capture.Accept(ctx, socket.Bounded(l), func(conn net.Conn) {
 		counted, info, err := credentials.ServerHandshake(conn)
 		if err != nil {
 			conn.Close()
@@ -43,7 +43,7 @@ func (n *node) serveCapture(ctx context.Context) error {
 		requests.Go(func() {
 			defer counted.Close()
 			defer context.AfterFunc(ctx, func() { counted.Close() })()
-			n.relayCapture(ctx, conn, info.(socket.Info).Peer, rate)
+			n.relayCapture(ctx, limits.Unwrap(conn).(*net.UnixConn), info.(socket.Info).Peer, rate)
 		})
 	})
 	return nil

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -106,10 +107,23 @@ type caller struct {
 	forPod     string // UID of the pod that a refused request named; unverified
 }
 
-// authenticate identifies the caller. A token takes precedence, because it renews the attestation. If the token is
-// rejected or cannot be verified now, and the call also presents a valid SVID, the SVID is used: a long-lived machine's
-// token may have expired, or a TokenReview may be impossible.
+// authenticate identifies the caller, whose connection then no longer gives way to others.
 func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
+	c, d := s.identify(ctx)
+	if d == nil {
+		c.keepConnection(ctx)
+	}
+	return c, d
+}
+
+func (c caller) keepConnection(ctx context.Context) {
+	limits.Authenticated(ctx, c.ID.String()+" "+c.location())
+}
+
+// identify verifies the credentials of a call. A token takes precedence, because it renews the attestation. If the
+// token is rejected or cannot be verified now, and the call also presents a valid SVID, the SVID is used: a long-lived
+// machine's token may have expired, or a TokenReview may be impossible.
+func (s *Service) identify(ctx context.Context) (caller, *Denial) {
 	cred, denial := readCredentials(ctx)
 	if denial != nil {
 		return caller{remote: cred.remote}, denial

@@ -1,10 +1,26 @@
 package csr_test
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/binary"
 	"io"
+	"net"
+	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	istio "istio.io/api/security/v1alpha1"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // TestBoundsOfAConnection checks that the server announces its connection limits in its first HTTP/2 frame (RFC 9113,
@@ -40,5 +56,79 @@ func TestBoundsOfAConnection(t *testing.T) {
 	const maxConcurrentStreams, initialWindow, maxHeaderList = 3, 4, 6
 	if got[maxConcurrentStreams] != 250 || got[maxHeaderList] != 64<<10 || got[initialWindow] > 64<<10 {
 		t.Errorf("settings %v", got)
+	}
+}
+
+// An Istio proxy keeps an idle connection between renewals, and a Linkerd proxy one to each replica that it has not
+// called. The flood comes from their address.
+func TestAuthenticatedConnectionsOutlastAFlood(t *testing.T) {
+	w := newWorld(t)
+	sidecar := w.dial(nil)
+	must(istio.NewIstioCertificateServiceClient(sidecar).CreateCertificate(w.context(bearer(token(claims{}))), ask("")))
+	anonymous := w.dial(nil)
+	must(healthpb.NewHealthClient(anonymous).Check(w.context(call{}), new(healthpb.HealthCheckRequest)))
+	show := new(atomic.Pointer[trust.Identity])
+	show.Store(w.svid("spiffe://"+td.String()+"/ns/foo/sa/web", fresh("Kubernetes")))
+	proxy, _ := w.dialLinkerd(show)
+	proxy.Connect()
+	ctx := w.context(call{})
+	for state := proxy.GetState(); state != connectivity.Ready; state = proxy.GetState() {
+		if !proxy.WaitForStateChange(ctx, state) {
+			t.Fatal("the proxy did not connect")
+		}
+	}
+	time.Sleep(5 * time.Second) // from this age on, the oldest pending connection is closed first
+	for _, address := range []string{proxy.Target(), w.addr} {
+		for range 1200 {
+			c := must(net.Dial("tcp", address))
+			defer c.Close()
+		}
+	}
+	// Connections are accepted in order, so this one waits until the flood has been.
+	if late, err := tls.Dial("tcp", proxy.Target(), &tls.Config{InsecureSkipVerify: true}); err == nil {
+		late.Close()
+	}
+	if !anonymous.WaitForStateChange(ctx, connectivity.Ready) {
+		t.Error("a connection without a credential outlasted the flood")
+	}
+	if a, b := sidecar.GetState(), proxy.GetState(); a != connectivity.Ready || b != connectivity.Ready {
+		t.Errorf("the connection of Istio's proxy is %v, and that of Linkerd's %v", a, b)
+	}
+}
+
+// The proxies connect at the same moment from one address, retry as gRPC does, and keep their connections.
+func TestAFleetBehindOneAddressReconnects(t *testing.T) {
+	if !process.Full() {
+		t.Skip("it needs 10,000 descriptors; set CHANCERY_FULL=1")
+	}
+	w := newWorld(t)
+	request := ask("")
+	var conns []*grpc.ClientConn
+	var calls []call
+	for i := range 5000 {
+		conns = append(conns, w.dial(nil))
+		calls = append(calls, bearer(token(claims{account: "web-" + strconv.Itoa(i)})))
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*process.Timeout)
+	defer cancel()
+	start := time.Now()
+	var all sync.WaitGroup
+	for i, conn := range conns {
+		all.Go(func() {
+			ctx := metadata.AppendToOutgoingContext(ctx, calls[i].headers...)
+			client := istio.NewIstioCertificateServiceClient(conn)
+			for ; ctx.Err() == nil; time.Sleep(time.Second) {
+				_, err := client.CreateCertificate(ctx, request, grpc.WaitForReady(true))
+				if err == nil {
+					return
+				}
+			}
+		})
+	}
+	all.Wait()
+	t.Logf("took %v", time.Since(start))
+	ready := func(c *grpc.ClientConn) bool { return c.GetState() == connectivity.Ready }
+	if n := collect.Count(conns, ready); ctx.Err() != nil || n != len(conns) {
+		t.Errorf("%d proxies are connected: %v", n, ctx.Err())
 	}
 }

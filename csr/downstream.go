@@ -101,8 +101,8 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 		return nil, d
 	}
 	r := new(chanceryv1.SignIssuerRequest)
-	if err := call.Read(r); err != nil {
-		return nil, denied(codes.InvalidArgument, ReasonCSR, "cannot parse the request: %v", err)
+	if d := call.Read(r); d != nil {
+		return nil, d
 	}
 	ttl, d := issuerLifetime(r, grant)
 	if d != nil {

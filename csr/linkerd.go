@@ -100,6 +100,7 @@ func (s *certifier) sign(
 	if d != nil {
 		return nil, d
 	}
+	authenticated.keepConnection(ctx)
 	if *c = authenticated; s.revocations().Identity(c.ID.String()) {
 		return nil, revoked(c.ID)
 	}

@@ -54,7 +54,8 @@ func NewLinkerdServer(s *Service, own func() *trust.Identity, c LinkerdConfig) (
 	config.MinVersion = tls.VersionTLS13
 	config.NextProtos = []string{"h2"}
 	creds := observed{
-		optionalALPN{credentials.NewTLS(config), config}, s.ledger.Failed, "restart its pod with the current roots",
+		optionalALPN{credentials.NewTLS(config), config, s}, s.ledger.Failed,
+		"restart its pod with the current roots",
 	}
 	g := s.newGRPC(creds, linkerdLimits, grpc.UnaryInterceptor(s.recoverUnary),
 		grpc.MaxConcurrentStreams(maxLinkerdStreams))
@@ -76,7 +77,7 @@ func (s *LinkerdServer) Run(ctx context.Context, l net.Listener) error {
 		defer hard.Stop()
 		s.grpc.GracefulStop()
 	})()
-	if err := s.grpc.Serve(l); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
+	if err := s.grpc.Serve(limits.RPCListener(l, nil)); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
 		return fmt.Errorf("serving Linkerd proxies on %s: %w", l.Addr(), err)
 	}
 	return nil
@@ -142,6 +143,7 @@ func (s *Service) verifyPeer(ctx context.Context, check peerCheck) (LinkerdPeer,
 		p.Cluster = att.Cluster
 		p.PodHash = att.PodHash
 	}
+	limits.Authenticated(ctx, id.String()+string(p.PodHash))
 	return p, nil
 }
 
@@ -157,7 +159,8 @@ func linkerdLimits(method string) limits.Method {
 // none to their control plane.
 type optionalALPN struct {
 	credentials.TransportCredentials
-	config *tls.Config
+	config  *tls.Config
+	service *Service
 }
 
 func (o optionalALPN) Clone() credentials.TransportCredentials { return o }
@@ -168,8 +171,12 @@ func (o optionalALPN) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthI
 		c.Close()
 		return nil, nil, err
 	}
-	return c, credentials.TLSInfo{
+	info := credentials.TLSInfo{
 		State:          c.ConnectionState(),
 		CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity},
-	}, nil
+	}
+	// A proxy connects to every replica, and may call only one. So its certificate alone keeps a connection open.
+	ctx := peer.NewContext(context.Background(), &peer.Peer{Addr: raw.RemoteAddr(), AuthInfo: info})
+	_, _ = o.service.verifyPeer(ctx, func(trust.ID, [][]*x509.Certificate) *Denial { return nil })
+	return c, info, nil
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/ca/audit"
@@ -72,7 +73,8 @@ func (s *Service) authenticateUnrevoked(ctx context.Context) (caller, *Denial) {
 type Call struct {
 	Caller
 	Requester audit.Requester
-	Read      func(proto.Message) error // reads the request
+	// Read reads the request, and then waits for admission, so that a slow sender holds no slot. Call it once.
+	Read func(proto.Message) *Denial
 }
 
 // Method describes a unary call of an additional API. Its callers are authenticated, admitted, counted and logged like
@@ -84,13 +86,23 @@ func (s *Service) Method(
 		start := time.Now()
 		r, c, d := s.enterAndAuthenticate(ctx)
 		defer r.Leave()
-		if d == nil {
-			d = s.admit(ctx, c)
+		admitted := false
+		defer func() {
+			if admitted {
+				s.admission.Release()
+			}
+		}()
+		readAndAdmit := func(m proto.Message) *Denial {
+			if err := read(m); err != nil {
+				return denied(codes.InvalidArgument, ReasonCSR, "cannot parse the request: %v", err)
+			}
+			d := s.admit(ctx, c)
+			admitted = d == nil
+			return d
 		}
 		var resp proto.Message
 		if d == nil {
-			defer s.admission.Release()
-			resp, d = handle(ctx, Call{c.Caller, c.requester(), read})
+			resp, d = handle(ctx, Call{c.Caller, c.requester(), readAndAdmit})
 		}
 		s.metrics.observe(api, c.Method, outcome(d), time.Since(start))
 		if d != nil {

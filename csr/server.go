@@ -156,7 +156,8 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 		s.grpc.GracefulStop()
 	})
 	defer stop()
-	if err := s.grpc.Serve(l); err != nil && !errors.Is(err, grpc.ErrServerStopped) { // stopped before it began
+	err := s.grpc.Serve(limits.RPCListener(l, nil))
+	if err != nil && !errors.Is(err, grpc.ErrServerStopped) { // stopped before it began
 		return fmt.Errorf("serving on %s: %w", l.Addr(), err)
 	}
 	return nil

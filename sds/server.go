@@ -141,7 +141,7 @@ func (s *Server) serve(ctx context.Context, ln net.Listener, creds credentials.T
 		h.Shutdown()
 		s.drain(g)
 	})
-	err := g.Serve(ln)
+	err := g.Serve(socket.Bounded(ln))
 	ended := ctx.Err() != nil
 	cancel()
 	wg.Wait()
@@ -257,6 +257,7 @@ func (s *Server) attest(ctx context.Context) (socket.Peer, Source, error) {
 	source, err := s.cfg.Attest(ctx, p)
 	switch {
 	case err == nil:
+		socket.Attested(ctx)
 		return p, source, nil
 	case ctx.Err() != nil: // the caller has disconnected
 		return socket.Peer{}, nil, status.FromContextError(ctx.Err()).Err()

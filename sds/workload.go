@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -95,13 +96,19 @@ func deliver[T any](
 		case api == APIX509SVID && !s.recordSVIDs(sub, seen): // the caller keeps its current SVID
 			kept = true
 		default:
-			msg, err := render(seen)
-			if err == nil {
-				err = sub.acks.attach(msg, seen)
-			}
+			var failure error
+			msg, err := limits.Build(stream.Context(), func() (msg *T) {
+				if msg, failure = render(seen); failure == nil {
+					failure = sub.acks.attach(msg, seen)
+				}
+				return msg
+			})
 			if err != nil {
+				return err
+			}
+			if failure != nil {
 				s.logger(sub.peer).Error("cannot build the Workload API response",
-					"api", api, "uid", sub.peer.UID, "reason", err.Error())
+					"api", api, "uid", sub.peer.UID, "reason", failure.Error())
 				return status.Error(codes.Internal, "the agent cannot serve this identity; see its log")
 			}
 			if err := stream.Send(msg); err != nil {

@@ -68,13 +68,6 @@ func NewGuard(c GuardConfig) *Guard {
 	}
 }
 
-// Watcher is implemented by the local address of a connection that wants to know the outcome of its calls. gRPC passes
-// nothing else from a listener to an interceptor.
-type Watcher interface {
-	// Called reports whether the caller had a role.
-	Called(hasRole bool)
-}
-
 // Options returns the options that put a gRPC server behind the guard.
 func (g *Guard) Options() []grpc.ServerOption {
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(g.unary), grpc.ChainStreamInterceptor(g.stream)}
@@ -124,8 +117,10 @@ func (g *Guard) admit(ctx context.Context, method string, confinable bool) (cont
 	}
 	need, listed := roles.RoleFor(method)
 	caller, refusal := g.identify(ctx, from)
-	if w, ok := from.LocalAddr.(Watcher); ok {
-		w.Called(refusal == nil && caller.Role >= roles.Scoped)
+	if refusal == nil && caller.Role >= roles.Scoped {
+		limits.Authenticated(ctx, caller.Name)
+	} else {
+		limits.Refused(ctx) // also once a credential has expired or was revoked
 	}
 	allowed := caller.Role >= need || (confinable && len(caller.Scopes) > 0)
 	code := codes.PermissionDenied

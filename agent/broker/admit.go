@@ -115,6 +115,7 @@ func (s *Server) admit(ctx context.Context, call func(context.Context) error) er
 	c := new(caller)
 	err := s.identify(ctx, c)
 	if err == nil {
+		socket.Attested(ctx)
 		err = call(context.WithValue(ctx, callerKey{}, c))
 	}
 	if r, is := errors.AsType[*Refusal](err); is {

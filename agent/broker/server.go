@@ -112,7 +112,7 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	reflection.Register(g)
 	defer g.Stop()
 	defer context.AfterFunc(ctx, g.Stop)() // brokers get Unavailable, and reconnect
-	if err := g.Serve(l); err != nil && ctx.Err() == nil {
+	if err := g.Serve(socket.Bounded(l)); err != nil && ctx.Err() == nil {
 		return fmt.Errorf("serving brokers on %s: %w", l.Addr(), err)
 	}
 	return nil

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/credentials"
+
+	"github.com/chancery-project/chancery/internal/limits"
 )
 
 // DefaultHandshakeWait is how long a connection waits for its handshake to start. It is less than the agents' connect
@@ -86,7 +88,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	if err != nil {
 		return n, err // nothing left to compute
 	}
-	if !c.limitedCredentials.slotQueue.enter(c.begun, c.limitedCredentials.config.MaxWait) {
+	if !c.limitedCredentials.slotQueue.enter(c.begun, c.limitedCredentials.config.MaxWait, limits.Closed(c.Conn)) {
 		c.limitedCredentials.config.Refused()
 		return 0, errBusy
 	}
@@ -116,7 +118,7 @@ type slotQueue struct {
 
 // enter waits for a slot. A handshake in progress waits without a timeout, so that its work is not wasted. The number
 // of those is bounded by the slots and the replies in flight.
-func (l *slotQueue) enter(begun bool, most time.Duration) bool {
+func (l *slotQueue) enter(begun bool, most time.Duration, closed <-chan struct{}) bool {
 	l.mu.Lock()
 	if l.free > 0 {
 		l.free--
@@ -138,6 +140,7 @@ func (l *slotQueue) enter(begun bool, most time.Duration) bool {
 	case <-mine:
 		return true
 	case <-timer.C:
+	case <-closed: // by the listener, which no longer counts its memory
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -163,16 +163,16 @@ func TestD19WhatWasBegunComesFirst(t *testing.T) {
 func TestD19BegunBeforeNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &slotQueue{free: 1}
-		l.enter(false, 0)
+		l.enter(false, 0, nil)
 		got := make(chan string, 2)
 		go func() {
-			if l.enter(false, time.Hour) {
+			if l.enter(false, time.Hour, nil) {
 				got <- "new"
 			}
 		}()
 		synctest.Wait()
 		go func() {
-			l.enter(true, time.Second)
+			l.enter(true, time.Second, nil)
 			got <- "begun"
 		}()
 		synctest.Wait()

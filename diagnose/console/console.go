@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"strconv"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/limits"
 )
 
 // pageTimeout bounds the calls for one page.
@@ -65,13 +67,15 @@ func (c *Console) URL() string {
 	return url
 }
 
+const maxConnections = 256
+
 // Serve serves the console until ctx is canceled.
 func (c *Console) Serve(ctx context.Context) error {
 	defer c.servers.close()
 	s := &http.Server{Handler: c, ReadHeaderTimeout: pageTimeout, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10,
 		BaseContext: func(net.Listener) context.Context { return ctx }}
 	defer context.AfterFunc(ctx, func() { s.Close() })()
-	if err := s.Serve(c.listener); !errors.Is(err, http.ErrServerClosed) {
+	if err := s.Serve(limits.Listener(c.listener, maxConnections)); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serving the console: %w", err)
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/mesh/global"
 	"github.com/chancery-project/chancery/rotate/servercert"
 )
@@ -32,6 +33,7 @@ func (x *Exchange) serve(_ any, stream grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
+	limits.Authenticated(stream.Context(), "cluster "+caller)
 	defer x.countStream(caller, -1)
 	if x.countStream(caller, 1) > MaxStreams {
 		return status.Errorf(codes.ResourceExhausted, "cluster %s already has %d streams", caller, MaxStreams)

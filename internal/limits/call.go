@@ -23,6 +23,9 @@ const (
 	smallDecoded = 16 << 10
 	// prefixBytes is the size of what precedes a gRPC message: a compression flag and the length.
 	prefixBytes = 5
+	// requestTime is how long the request of a method that takes exactly one may take to arrive. Its handler may hold
+	// something that others wait for.
+	requestTime = 30 * time.Second
 )
 
 var errStalled = status.Error(codes.ResourceExhausted,
@@ -53,6 +56,7 @@ type call struct {
 	timeout   *time.Timer
 	prefix    [prefixBytes]byte
 	received  bool
+	reserved  int // the bytes of the next response that Build has counted
 	// message is the lease of the last message. A handler is done with that when it asks for the next.
 	message atomic.Pointer[lease]
 	ended   atomic.Bool
@@ -113,6 +117,13 @@ func (c *call) receiveOnly(m any) error {
 		return io.EOF
 	}
 	c.received = true
+	defer time.AfterFunc(requestTime, func() {
+		c.abort(status.Errorf(codes.DeadlineExceeded, "the request did not arrive within %v", requestTime))
+	}).Stop()
+	if a := &c.account; c.server.config.Calls == 0 { // otherwise the call counts already
+		c.conn.update(a, func() { a.waiting = callBytes })
+		defer c.conn.update(a, func() { a.waiting = 0 })
+	}
 	if err := c.receive(m); errors.Is(err, io.EOF) {
 		return c.fail(status.Error(codes.Internal, "the call has no request"))
 	} else if err != nil {
@@ -237,11 +248,10 @@ func messageOf(v any) proto.Message {
 	return nil
 }
 
-// sending counts a response until the connection has written it.
-func (c *call) sending(response any) {
-	if m, ok := response.(proto.Message); ok && c.conn != nil && !c.method.Broadcast {
-		n := prefixBytes + proto.Size(m)
-		c.conn.update(&c.account, func() { c.account.unsent += n })
+// Abort ends a call with an error, even if its handler is blocked on a client that does not read.
+func Abort(ctx context.Context, err error) {
+	if c, ok := ctx.Value(callContextKey{}).(*call); ok && c.transport != nil {
+		c.abort(err)
 	}
 }
 

@@ -24,9 +24,6 @@ const (
 	// pauseTime is how long a connection over the budget is not read, before the heaviest one gives way.
 	pauseTime = 2 * time.Second
 	pausePoll = 5 * time.Millisecond
-	// maxUnsent is the most that the responses of one stream count for. A large one, such as a CRL, is the server's
-	// doing.
-	maxUnsent = 512 << 10
 )
 
 var errHeavy = status.Error(codes.ResourceExhausted, "the calls of this connection hold too much memory; try again later")
@@ -47,9 +44,11 @@ func (m meteredCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 		return nil, nil, err
 	}
 	c := &conn{Conn: secured, buffered: bufio.NewReaderSize(secured, readBuffer), streams: map[uint32]*account{}}
-	c.in.skip = len(http2.ClientPreface)
+	c.turn = make(chan struct{}, 1)
+	c.reads.skip = len(http2.ClientPreface)
 	c.caller = m.server.callerOf(secured.RemoteAddr(), info)
 	c.lease = &lease{owner: owner{c.caller.Name, c}, pool: m.server.held}
+	c.out = &lease{owner: c.lease.owner, pool: m.server.unsent}
 	c.logger = m.server.config.Logger
 	return c, info, nil
 }
@@ -58,16 +57,20 @@ func (m meteredCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 // that: gRPC returns the connection's window at once, so each stream buffers a window of its own.
 type conn struct {
 	net.Conn
-	caller   Caller
-	lease    *lease
-	logger   *slog.Logger
-	buffered *bufio.Reader // gRPC has no buffer, so it reads no frame before it has handled the previous one
-	in, out  scanner
-	opened   uint32 // the stream whose headers were read last
+	caller        Caller
+	lease         *lease // of held
+	out           *lease // of unsent
+	turn          chan struct{}
+	logger        *slog.Logger
+	buffered      *bufio.Reader // gRPC has no buffer, so it reads no frame before it has handled the previous one
+	reads, writes scanner
+	opened        uint32 // the stream whose headers were read last
 
 	mu       sync.Mutex // guards the rest, and the accounts
 	streams  map[uint32]*account
 	held     int
+	unsent   int
+	progress time.Time // when the client last took a part of a response, or had none to take
 	closed   bool
 	shedding []*account // the calls that were told to end last
 	shedAt   time.Time
@@ -79,8 +82,9 @@ type account struct {
 	fixed    int   // the call and its headers
 	unread   int   // negative while a message with a lease of its own arrives
 	overhead int   // of the buffers of unread frames
-	unsent   int
+	waiting  int   // while the call waits for its request, or for room to respond
 	kept     int
+	unsent   int // not in total
 	closed   bool
 }
 
@@ -88,7 +92,7 @@ func (a *account) total() int {
 	if a.closed {
 		return 0
 	}
-	return a.fixed + max(0, a.unread) + a.overhead + min(a.unsent, maxUnsent) + a.kept
+	return a.fixed + max(0, a.unread) + a.overhead + a.waiting + a.kept
 }
 
 // meteredAddr carries a connection to its calls, to which gRPC passes only addresses.
@@ -110,12 +114,25 @@ func (c *conn) update(a *account, change func()) {
 }
 
 func (c *conn) updateLocked(a *account, change func()) {
-	before := a.total()
-	granules := c.held / granule
+	held := a.total()
+	unsent := a.unsent
 	change()
-	c.held += a.total() - before
-	if c.held/granule != granules && !c.closed {
-		c.lease.resize(c.held / granule * granule)
+	if a.closed {
+		a.unsent = 0
+	}
+	if c.unsent == 0 && a.unsent > 0 {
+		c.progress = time.Now()
+	}
+	c.add(&c.held, a.total()-held, c.lease)
+	c.add(&c.unsent, a.unsent-unsent, c.out)
+}
+
+// add changes one of the connection's sums, and its lease.
+func (c *conn) add(sum *int, n int, l *lease) {
+	granules := *sum / granule
+	*sum += n
+	if *sum/granule != granules && !c.closed {
+		l.resize(*sum / granule * granule)
 	}
 }
 
@@ -129,22 +146,33 @@ func (c *conn) open(a *account, fixed int) {
 
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.buffered.Read(p)
-	c.in.scan(p[:n], c.received)
+	c.reads.scan(p[:n], c.received)
 	return n, err
 }
 
 func (c *conn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
-	c.out.scan(p[:n], c.sent)
+	c.writes.scan(p[:n], c.sent)
 	return n, err
 }
 
 func (c *conn) Close() error {
 	c.mu.Lock()
-	c.closed = true
-	c.lease.resize(0)
+	c.release()
 	c.mu.Unlock()
 	return c.Conn.Close()
+}
+
+func (c *conn) release() {
+	c.closed = true
+	c.lease.resize(0)
+	c.out.resize(0)
+}
+
+// abandon closes the connection while its lock is held.
+func (c *conn) abandon() {
+	c.release()
+	go c.Close() // TLS may wait to send an alert
 }
 
 func (c *conn) received(f frame) {
@@ -162,17 +190,22 @@ func (c *conn) received(f frame) {
 			a.overhead += bufferOverhead(f.length)
 		})
 	}
-	heavy := c.held >= granule
 	c.mu.Unlock()
-	if heavy && (f.kind == http2.FrameData || f.kind == http2.FrameHeaders) {
+	if f.kind == http2.FrameData || f.kind == http2.FrameHeaders {
 		c.awaitRoom()
 	}
+}
+
+func (c *conn) heavy() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.held >= granule && !c.closed
 }
 
 // awaitRoom stops reading while the budget is exceeded, which is enough for a burst. If that lasts, the heaviest
 // connection must give way.
 func (c *conn) awaitRoom() {
-	for start := time.Now(); c.lease.crowded(); time.Sleep(pausePoll) {
+	for start := time.Now(); c.heavy() && c.lease.crowded(); time.Sleep(pausePoll) {
 		if time.Since(start) < pauseTime {
 			continue
 		}
@@ -189,9 +222,7 @@ func (c *conn) shed() {
 	defer c.mu.Unlock()
 	if slices.ContainsFunc(c.shedding, func(a *account) bool { return !a.closed }) {
 		if time.Since(c.shedAt) >= pauseTime && !c.closed {
-			c.closed = true
-			c.lease.resize(0)
-			go c.Close() // TLS may wait to send an alert
+			c.abandon()
 		}
 		return
 	}
@@ -220,6 +251,7 @@ func (c *conn) sent(f frame) {
 	case f.kind == http2.FrameRSTStream || (f.kind == http2.FrameHeaders && f.flags.Has(http2.FlagHeadersEndStream)):
 		c.closeStream(f.stream, a)
 	case f.kind == http2.FrameData && a.unsent > 0:
+		c.progress = time.Now()
 		c.updateLocked(a, func() { a.unsent = max(0, a.unsent-f.length) })
 	}
 }

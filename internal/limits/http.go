@@ -4,10 +4,11 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"sync"
 	"time"
+
+	"google.golang.org/grpc/status"
 )
 
 // responseTime is how long a response may take. It does not include the wait for the budget.
@@ -107,45 +108,19 @@ func (g *guarded) do(f func()) {
 
 func (g *guarded) close() { g.do(func() { g.closed = true }) }
 
-// Listener limits the connections of l. When it is full, a new connection replaces the oldest one of the host that has
-// the most, so that idle connections cannot lock others out. It waits while that one is younger than a second.
-func Listener(l net.Listener, connections int) net.Listener {
-	return &listener{l, newPool(connections)}
-}
-
-type listener struct {
-	net.Listener
-	slots *pool
-}
-
-func (l *listener) Accept() (net.Conn, error) {
-	raw, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	from := owner{Host(raw.RemoteAddr().String()), raw}
-	for {
-		if slot := l.slots.claim(from, func() { raw.Close() }); slot != nil {
-			return &slotConn{raw, slot}, nil
+// Handler runs each request in a slot. A request that loses its slot can write no more.
+func (s *Slots) Handler(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var open guarded
+		defer open.close()
+		slot := s.pool.claim(owner{Host(r.RemoteAddr), r.RemoteAddr}, func() {
+			open.do(func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Now()) })
+		})
+		if slot == nil {
+			http.Error(w, status.Convert(s.full).Message(), http.StatusServiceUnavailable)
+			return
 		}
-		time.Sleep(pausePoll)
-	}
-}
-
-type slotConn struct {
-	net.Conn
-	slot *lease
-}
-
-func (c *slotConn) Close() error {
-	c.slot.release()
-	return c.Conn.Close()
-}
-
-// CloseWrite lets net/http deliver a refusal before it closes a connection with unread data.
-func (c *slotConn) CloseWrite() error {
-	if tcp, ok := c.Conn.(*net.TCPConn); ok {
-		return tcp.CloseWrite()
-	}
-	return nil
+		defer slot.release()
+		next.ServeHTTP(w, r)
+	})
 }

@@ -225,7 +225,7 @@ func (l *lease) crowded() bool {
 	p := l.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if l.n == 0 || p.used <= p.size || p.byCaller[l.caller] <= floor {
+	if p.used <= p.size || p.byCaller[l.caller] <= floor {
 		return false
 	}
 	excess := 0
@@ -233,6 +233,18 @@ func (l *lease) crowded() bool {
 		excess += max(0, held-floor)
 	}
 	return excess > p.size
+}
+
+// connectionsOf returns the connections of a caller's leases.
+func (p *pool) connectionsOf(caller string) (all []any) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for l := range p.leases {
+		if l.caller == caller {
+			all = append(all, l.connection)
+		}
+	}
+	return all
 }
 
 // heaviestOwner returns the heaviest connection of the heaviest caller, or nil.

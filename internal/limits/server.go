@@ -26,7 +26,8 @@ const (
 	freeHeaders = 8 << 10
 	// headerBytes is the cost of a header beyond its text.
 	headerBytes = 96
-	// callBytes is what an open call counts for on a server with Config.Calls.
+	// callBytes is what an open call counts for. On a server without Config.Calls, it counts only until its request
+	// has arrived.
 	callBytes = 8 << 10
 )
 
@@ -42,7 +43,7 @@ type Config struct {
 	// Calls limits the open calls of each caller, and makes them count against the budget. Zero means no limit.
 	Calls int
 	// Budget is the number of bytes for decoded messages in flight. Messages that are being read get half as much, and
-	// so does everything else that connections hold, unless Held is set.
+	// so does everything else that connections hold but responses, unless Held is set.
 	Budget, Held int
 	Logger       *slog.Logger // nil: nothing is logged
 }
@@ -68,7 +69,7 @@ type Method struct {
 	Broadcast bool
 }
 
-// Slots limit the concurrent calls of a group of methods. When all are taken, a new call ends one of the host that has
+// Slots limit the concurrent calls of methods or handlers. When all are taken, a new call ends one of the host that has
 // the most, on the connection that has the most.
 type Slots struct {
 	pool *pool
@@ -88,6 +89,8 @@ type Server struct {
 	config              Config
 	methods             map[string]*Method // written only before Serve
 	wire, decoded, held *pool
+	unsent              *pool
+	building            chan struct{}
 
 	mu    sync.Mutex // guards calls
 	calls map[callKey]int
@@ -105,9 +108,10 @@ func NewServer(c Config, options ...grpc.ServerOption) *Server {
 	s := &Server{
 		config: c, methods: map[string]*Method{}, calls: map[callKey]int{},
 		wire: newPool(c.Budget / 2), decoded: newPool(c.Budget), held: newPool(cmp.Or(c.Held, c.Budget/2)),
+		unsent: newPool(maxUnsent), building: make(chan struct{}, maxBuilding),
 	}
 	own := []grpc.ServerOption{
-		grpc.ChainStreamInterceptor(s.interceptStream), grpc.InTapHandle(s.tap),
+		grpc.ChainStreamInterceptor(s.interceptStream), grpc.InTapHandle(s.tap), grpc.ForceServerCodecV2(NewCodec()),
 		grpc.StaticStreamWindowSize(window), grpc.StaticConnWindowSize(window),
 		grpc.MaxRecvMsgSize(c.Budget / expansion), // applies only to a transport that call.receive cannot read
 	}
@@ -210,7 +214,7 @@ func (s *Server) unary(name string, handle grpc.MethodHandler) grpc.MethodHandle
 		next := func(ctx context.Context, _ any) (any, error) {
 			response, err := handle(srv, ctx, decode, nil)
 			if c != nil && err == nil {
-				c.sending(response)
+				err = c.sending(response)
 			}
 			return response, err
 		}
@@ -249,6 +253,8 @@ func (s *boundedStream) RecvMsg(m any) error {
 }
 
 func (s *boundedStream) SendMsg(m any) error {
-	s.call.sending(m)
+	if err := s.call.sending(m); err != nil {
+		return err
+	}
 	return s.ServerStream.SendMsg(m)
 }

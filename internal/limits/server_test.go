@@ -34,7 +34,7 @@ func serve(t *testing.T, c Config, m Method, handle func(grpc.ServerStream) erro
 	t.Cleanup(s.Stop)
 	return s, func() *connection {
 		conn, err := grpc.NewClient("passthrough:t", grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithStaticStreamWindowSize(window),
+			grpc.WithStaticStreamWindowSize(window), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(32<<20)),
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }))
 		if err != nil {
 			t.Fatal(err)
@@ -92,7 +92,7 @@ func wantEmpty(t *testing.T, s *Server) {
 	synctest.Wait()
 	wire := usedOf(s.wire)
 	decoded := usedOf(s.decoded)
-	held := usedOf(s.held)
+	held := usedOf(s.held) + usedOf(s.unsent)
 	if wire+decoded+held+len(s.calls) != 0 {
 		t.Errorf("left over: %d, %d and %d bytes; calls %v", wire, decoded, held, s.calls)
 	}
@@ -153,9 +153,9 @@ func TestABurstIsSlowedDownButServed(t *testing.T) {
 func TestAConnectionThatHoldsTooMuchGivesWay(t *testing.T) {
 	for name, handle := range map[string]func(grpc.ServerStream) error{
 		"unread requests": hang,
-		"unsent responses": func(stream grpc.ServerStream) error {
+		"waiting responses": func(stream grpc.ServerStream) error {
 			_ = stream.RecvMsg(new(deltaRequest))
-			return stream.SendMsg(sized(200 << 10))
+			return stream.SendMsg(sized(400 << 10))
 		},
 		"subscriptions": func(stream grpc.ServerStream) error {
 			_ = stream.RecvMsg(new(deltaRequest))
@@ -172,19 +172,19 @@ func TestAConnectionThatHoldsTooMuchGivesWay(t *testing.T) {
 				for range 60 {
 					waits = append(waits, c.send(sized(50<<10)))
 					synctest.Wait()
-					if held := usedOf(s.held); held > floor+s.held.size+(256<<10) {
+					if held := usedOf(s.held); held > floor+s.held.size+maxWaiting {
 						t.Fatalf("the connection holds %d bytes", held)
 					}
 				}
 				time.Sleep(3 * pauseTime)
-				if name == "unsent responses" { // their status cannot be sent either
-					wantStatus(t, waits[0](), codes.Unavailable, "")
-				} else {
-					for _, wait := range waits {
-						go func() { ended <- wait() }()
-					}
-					wantStatus(t, <-ended, codes.ResourceExhausted, "hold too much memory")
+				for _, wait := range waits {
+					go func() {
+						if err := wait(); err != nil {
+							ended <- err
+						}
+					}()
 				}
+				wantStatus(t, <-ended, codes.ResourceExhausted, "hold too much memory")
 				c.Close()
 				time.Sleep(time.Minute) // a paused connection notices late
 				wantEmpty(t, s)
@@ -243,7 +243,7 @@ func TestIdleConnectionsAndStalledBodiesGiveWay(t *testing.T) {
 		defer s.Close()
 		dial := func(context.Context, string, string) (net.Conn, error) { return l.Dial() }
 		idle, _ := l.Dial()
-		time.Sleep(time.Millisecond)
+		time.Sleep(youngTime)
 		stalled, _ := l.Dial()
 		_, _ = io.WriteString(stalled, "POST / HTTP/1.1\r\nHost: t\r\nContent-Length: 2000000\r\n\r\n{")
 		synctest.Wait()

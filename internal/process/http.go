@@ -35,9 +35,10 @@ type HTTP struct {
 // Limits for unauthenticated clients.
 const (
 	maxConnections = 256
+	maxScrapes     = 4
 	maxHeader      = 16 << 10
 	readTimeout    = 10 * time.Second // of a whole request
-	writeTimeout   = 2 * time.Minute  // long enough for profiles; stalled clients must not hold a slot forever
+	writeTimeout   = 2 * time.Minute  // long enough for profiles
 )
 
 // Run serves until ctx is canceled. /healthz reports liveness and /readyz readiness. Only on a loopback address does
@@ -60,8 +61,8 @@ func (h HTTP) handler(addr net.Addr) http.Handler {
 	local := ok && a.IP.IsLoopback()
 	mux := http.NewServeMux()
 	// A gzip writer costs 2 to 3 MB of heap at each scrape, as much as a fifth of an agent, for a page of a few kB.
-	mux.Handle("GET /metrics", promhttp.HandlerFor(h.Metrics,
-		promhttp.HandlerOpts{MaxRequestsInFlight: 4, DisableCompression: true}))
+	mux.Handle("GET /metrics", limits.NewSlots(maxScrapes, "scrapes").Handler(
+		promhttp.HandlerFor(h.Metrics, promhttp.HandlerOpts{DisableCompression: true})))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		switch err := h.Ready(); {

@@ -5,6 +5,8 @@ package sys
 import (
 	"io/fs"
 	"os"
+	"syscall"
+	"time"
 )
 
 // SyncData writes a file to disk.
@@ -17,6 +19,9 @@ func RenameNew(from, to string) error {
 	}
 	return os.Rename(from, to)
 }
+
+// SetUserTimeout is not supported.
+func SetUserTimeout(syscall.Conn, time.Duration) error { return ErrNeedsLinux }
 
 // Allocate is not supported.
 func Allocate(*os.File, int64) error { return ErrNeedsLinux }

@@ -3,6 +3,8 @@ package sys
 import (
 	"errors"
 	"os"
+	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -13,6 +15,19 @@ func SyncData(f *os.File) error { return unix.Fdatasync(int(f.Fd())) }
 // RenameNew renames a file or directory, and fails if the target exists.
 func RenameNew(from, to string) error {
 	return unix.Renameat2(unix.AT_FDCWD, from, unix.AT_FDCWD, to, unix.RENAME_NOREPLACE)
+}
+
+// SetUserTimeout makes a TCP connection fail when sent data remains unacknowledged for a duration.
+func SetUserTimeout(c syscall.Conn, d time.Duration) error {
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var setErr error
+	err = raw.Control(func(fd uintptr) {
+		setErr = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d.Milliseconds()))
+	})
+	return errors.Join(err, setErr)
 }
 
 // Allocate reserves disk space for a file.

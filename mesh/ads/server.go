@@ -172,6 +172,7 @@ func (s *Server) attest(ctx context.Context) (*Workload, error) {
 		s.logger(ctx).Warn("proxy refused", "error", err.Error())
 		return nil, status.Error(codes.PermissionDenied, "ADS is not served to this caller; see the agent's log")
 	}
+	socket.Attested(ctx)
 	return w, nil
 }
 

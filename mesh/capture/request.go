@@ -146,12 +146,12 @@ func writeReply(w io.Writer, err error) {
 }
 
 // Accept calls handle for each connection, until ctx is canceled. It closes the listener.
-func Accept(ctx context.Context, l net.Listener, handle func(*net.UnixConn)) {
+func Accept[Conn net.Conn](ctx context.Context, l net.Listener, handle func(Conn)) {
 	defer l.Close()
 	defer context.AfterFunc(ctx, func() { l.Close() })()
 	for ctx.Err() == nil {
 		if conn, err := l.Accept(); err == nil {
-			handle(conn.(*net.UnixConn))
+			handle(conn.(Conn))
 		} else if ctx.Err() == nil {
 			time.Sleep(100 * time.Millisecond) // out of descriptors or memory
 		}

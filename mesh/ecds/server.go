@@ -103,6 +103,7 @@ func (s *Server) attest(ctx context.Context) (socket.Peer, *Workload, error) {
 		return p, nil, status.Error(codes.PermissionDenied,
 			"policies are not served to this caller; see the agent's log")
 	}
+	socket.Attested(ctx)
 	return p, w, nil
 }
 

@@ -133,10 +133,11 @@ func (s *Server) judge(ctx context.Context, q checkQuery) verdict {
 		return refused(resultRefused, "connection has no peer credentials")
 	}
 	effective, err := s.cfg.Policies(ctx, p)
-	switch {
-	case err != nil:
+	if err != nil {
 		return refused(resultRefused, err.Error())
-	case effective == nil:
+	}
+	socket.Attested(ctx)
+	if effective == nil {
 		return refused(resultUnknown, "no policies have been received yet")
 	}
 	r, err := s.ready.of(p, effective, q.service, s.cfg.Now())

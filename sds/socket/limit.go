@@ -1,12 +1,33 @@
 package socket
 
 import (
+	"context"
 	"fmt"
+	"net"
+	"os"
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/sys"
 )
+
+// Bounded limits the connections of a socket whose callers are not attested yet, and shares them among Unix users.
+func Bounded(l net.Listener) net.Listener {
+	return limits.RPCListener(l, func(c net.Conn) string {
+		cred, err := credentialsOf(c)
+		if err != nil {
+			return "" // the handshake fails too
+		}
+		if cred.PIDFD >= 0 {
+			os.NewFile(uintptr(cred.PIDFD), "pidfd").Close()
+		}
+		return fmt.Sprint(cred.UID)
+	})
+}
+
+// Attested exempts the connection of a call from the limit of Bounded. Those for each user and each pod remain.
+func Attested(ctx context.Context) { limits.Authenticated(ctx, "") }
 
 // Limit caps the connections of each Unix user except root. Any local user can connect to the socket, and each
 // connection takes two file descriptors, so without a cap one user could exhaust them and cut the agent off from its

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/random"
 	"github.com/chancery-project/chancery/internal/sys"
 )
@@ -67,7 +68,8 @@ type Credentials struct {
 
 // ServerHandshake asks the kernel for the peer's credentials.
 func (cr Credentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	p, err := peerOfConn(c)
+	raw := limits.Unwrap(c)
+	p, err := peerOfConn(raw)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -76,7 +78,7 @@ func (cr Credentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInf
 	}
 	if cr.Pods != nil {
 		p.PodUID, p.PodError = cr.Pods.Of(p)
-		cr.Pods.attributeVolume(&p, c.RemoteAddr())
+		cr.Pods.attributeVolume(&p, raw.RemoteAddr())
 	}
 	conn := &peerConn{Conn: c, peer: p}
 	if p.PodUID != "" { // pods choose their own UIDs, so they are limited by pod
@@ -92,7 +94,7 @@ func (cr Credentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInf
 		}
 		return nil, nil, err
 	}
-	return conn, Info{credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}, p, c}, nil
+	return conn, Info{credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}, p, raw}, nil
 }
 
 // ClientHandshake is not supported: these credentials are for the server.

@@ -2,9 +2,9 @@ package hub
 
 import (
 	"google.golang.org/grpc/encoding"
-	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
-	protobuf "google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/internal/limits"
 )
 
 // codec is gRPC's protobuf codec, except that it sends pre-encoded Sync updates as they are. With many revocations an
@@ -12,12 +12,8 @@ import (
 // services of the same server do likewise by sending a message as a mem.SliceBuffer.
 type codec struct{ encoding.CodecV2 }
 
-// maxPooled is the largest message for which gRPC's pool has a fitting buffer. For a larger one, such as the response to
-// a node agent's batch, it would take and clear 1 MiB.
-const maxPooled = 32 << 10
-
 // NewCodec returns the codec that a gRPC server needs to serve a Hub.
-func NewCodec() encoding.CodecV2 { return codec{encoding.GetCodecV2(proto.Name)} }
+func NewCodec() encoding.CodecV2 { return codec{limits.NewCodec()} }
 
 // encoded is an update in parts. Each is a valid message, and protobuf parsers merge concatenated messages. Streams
 // share most parts.
@@ -30,11 +26,6 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 		return e.parts, nil
 	case mem.SliceBuffer:
 		return mem.BufferSlice{e}, nil
-	case protobuf.Message:
-		if size := protobuf.Size(e); size > maxPooled {
-			data, err := protobuf.MarshalOptions{UseCachedSize: true}.MarshalAppend(make([]byte, 0, size), e)
-			return mem.BufferSlice{mem.SliceBuffer(data)}, err
-		}
 	}
 	return c.CodecV2.Marshal(v)
 }

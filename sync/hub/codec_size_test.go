@@ -9,7 +9,7 @@ import (
 )
 
 func TestCodecTakesNoOversizedBuffer(t *testing.T) {
-	for _, n := range []int{maxPooled - 100, maxPooled, 4 * maxPooled} {
+	for _, n := range []int{4<<10 - 100, 4 << 10, 33 << 10, 128 << 10} {
 		sent := &chanceryv1.Certificate{SpiffeId: "spiffe://td/a", Chain: [][]byte{make([]byte, n)}}
 		data, err := NewCodec().Marshal(sent)
 		if err != nil {

@@ -161,7 +161,7 @@ func (w *world) sendWorstMessages(ctx context.Context, rpcs []rpc) {
 	for _, rpcs := range byCaller {
 		callers.Go(func() {
 			var methods errgroup.Group
-			methods.SetLimit(16) // the admin listener keeps only so many connections without a credential
+			methods.SetLimit(16) // a listener keeps only so many connections without a credential
 			for _, r := range rpcs {
 				methods.Go(func() error { w.sendWorst(ctx, r); return nil })
 			}

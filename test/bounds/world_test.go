@@ -33,18 +33,25 @@ type world struct {
 	machine            *process.Process
 	addresses          map[string]string // by the name in the address files
 	token              string            // of a node agent, which may call the most
+	files              int               // limits the descriptors of its processes; zero for the test's own
 
 	peaks memory.Peaks
 }
 
-func newWorld(t *testing.T) *world {
-	api := apiserver.Start(t, "")
+// emptyWorld has no process yet.
+func emptyWorld(t *testing.T) *world {
 	dir := must(os.MkdirTemp("", "bounds")) // short enough for sockets
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	w := &world{t: t, dir: dir, bin: testenv.Binary(t), addresses: map[string]string{}, peaks: memory.Peaks{}}
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
+	return w
+}
+
+func newWorld(t *testing.T) *world {
+	api := apiserver.Start(t, "")
+	w := emptyWorld(t)
 	w.token = must(api.PodToken(t.Context(), must(api.CreatePod(t.Context(), apiserver.NewPod("web", "web", "node")))))
 	w.write("token", w.token)
 	w.write("server.yaml", fmt.Sprintf(`
@@ -75,7 +82,7 @@ jwt: {issuer: "https://ca.example.com", discovery: {listen: "127.0.0.1:0"}}
 		t.Fatal(err)
 	}
 	w.csi = process.Start(t, process.Config{Name: "csi", Path: w.bin,
-		Args: []string{"csi", "--node", "node", "--kubelet-dir", dir}})
+		Args: []string{"csi", "--node", "node", "--kubelet-dir", w.dir}})
 	w.csi.WaitFor(t, timeout, "listens", func() error { _, err := os.Stat(w.csiSocket()); return err })
 	return w
 }
@@ -118,7 +125,11 @@ func (w *world) startMachine() {
 
 // start starts the server or the agent, and records its addresses with a prefix.
 func (w *world) start(name, prefix string) *process.Process {
-	p := process.StartChancery(w.t, w.bin, name, w.path(name+".yaml"))
+	args := []string{w.bin, name, "-c", w.path(name + ".yaml")}
+	if w.files > 0 {
+		args = append([]string{"/bin/sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, w.files), "sh"}, args...)
+	}
+	p := process.Start(w.t, process.Config{Name: name, Path: args[0], Args: args[1:]})
 	p.WaitFor(w.t, timeout, "listens", func() error {
 		lines, err := os.ReadFile(w.path(name + ".addr"))
 		for line := range strings.FieldsSeq(string(lines)) {

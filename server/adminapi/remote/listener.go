@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/admission"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/endorsement"
@@ -37,7 +38,7 @@ func Listen(s *Settings, endorse endorsement.Func) (*Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Listener{&limitedListener{Listener: l}, endorse}, nil
+	return &Listener{limits.RPCListener(l, nil), endorse}, nil
 }
 
 // Addr returns the address, or nil.

@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/network"
 	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/internal/rpc"
@@ -196,6 +197,7 @@ func (r *Relay) Desc(handlers *access.Relayed) *grpc.ServiceDesc {
 		}
 		var caller access.Caller
 		if err == nil {
+			limits.Authenticated(ctx, "replica")
 			err = json.Unmarshal([]byte(relayHeader(ctx, callerHeader)), &caller)
 		}
 		switch own := r.StatusRecords.Replica(); {

@@ -1,15 +1,8 @@
 package remote
 
 import (
-	"errors"
-	"io"
-	"net"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
-
-	"github.com/chancery-project/chancery/admin/access"
 )
 
 func TestParse(t *testing.T) {
@@ -37,68 +30,4 @@ func TestParse(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-}
-
-// pipes is a listener whose next connection comes from host.
-type pipes struct {
-	net.Listener
-	host   string
-	client net.Conn
-}
-
-type pipeFrom struct {
-	net.Conn
-	host string
-}
-
-func (p pipeFrom) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(p.host), Port: 1} }
-
-func (p *pipes) Accept() (server net.Conn, _ error) {
-	p.client, server = net.Pipe()
-	return pipeFrom{server, p.host}, nil
-}
-
-func TestPendingConnectionsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		inner := new(pipes)
-		l := &limitedListener{Listener: inner}
-		accept := func(host string) net.Conn {
-			inner.host = host
-			c, _ := l.Accept()
-			return c
-		}
-		open := func(c net.Conn) bool { return c.SetDeadline(time.Time{}) == nil }
-		called := func(c net.Conn, hasRole bool) { c.LocalAddr().(access.Watcher).Called(hasRole) }
-		pending := func() int { l.mu.Lock(); defer l.mu.Unlock(); return len(l.pending) }
-
-		admitted := accept("192.0.2.1")
-		slow := accept("192.0.2.2")
-		oldest := accept("192.0.2.1")
-		called(admitted, true)
-		for range 3 * maxPending {
-			accept("192.0.2.1")
-		}
-		if !open(admitted) || !open(slow) || open(oldest) || pending() != maxPending {
-			t.Errorf("after a flood: admitted %t, other host %t, oldest %t, %d pending",
-				open(admitted), open(slow), open(oldest), pending())
-		}
-		<-time.After(pendingTime + time.Second)
-		if !open(admitted) || open(slow) || pending() != 0 {
-			t.Errorf("later: admitted %t, pending %t, %d pending", open(admitted), open(slow), pending())
-		}
-
-		for range pendingRefusals + 1 {
-			called(admitted, false)
-		}
-		if open(admitted) {
-			t.Error("a connection stays open after repeated refusals")
-		}
-
-		large := accept("192.0.2.1")
-		defer large.Close()
-		go inner.client.Write(make([]byte, 2*pendingBytes))
-		if n, err := io.Copy(io.Discard, large); n > pendingBytes || !errors.Is(err, errPendingBytes) {
-			t.Errorf("read %d bytes: %v", n, err)
-		}
-	})
 }

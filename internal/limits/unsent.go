@@ -1,0 +1,133 @@
+package limits
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+)
+
+// Responses that a client has not taken have a pool of their own. While it is exceeded, a caller above its floor gets
+// no more of them. Reading never waits for this pool, because it takes a frame from the client to send more.
+const (
+	// maxUnsent is the size of that pool.
+	maxUnsent = 4 << 20
+	// frozenTime is how long a connection may take none of its responses while one of its own calls waits. If a call on
+	// another connection of its caller waits, the limit is stallTime.
+	frozenTime = 30 * time.Second
+	// maxBuilding is the number of responses that are built at once, and so may exceed the pool.
+	maxBuilding = 4
+	// maxWaiting is the most that a waiting response counts for. A large one, such as a CRL, is the server's doing.
+	maxWaiting = 512 << 10
+)
+
+// sending waits until there is room for a response, and counts it until the connection has written it.
+func (c *call) sending(response any) error {
+	m, ok := response.(proto.Message)
+	if !ok || c.conn == nil || c.method.Broadcast {
+		return nil
+	}
+	n := prefixBytes + proto.Size(m)
+	a := &c.account
+	count := func() {
+		c.conn.update(a, func() {
+			a.unsent += n - c.reserved
+			c.reserved = 0
+		})
+	}
+	if c.reserved > 0 || !c.conn.mustWait(n) {
+		count()
+		return nil
+	}
+	if c.server.config.Calls == 0 { // nothing else limits the calls that wait
+		c.conn.update(a, func() { a.waiting = min(n, maxWaiting) })
+		defer c.conn.update(a, func() { a.waiting = 0 })
+	}
+	return c.withRoom(c.ctx, count)
+}
+
+// Build calls build once there is room for another response, which the stream must send next. It is for responses that
+// each of many streams builds for itself, so that none is held while it waits. build must not block. If ctx ends first,
+// the error is a gRPC status.
+func Build[M any](ctx context.Context, build func() M) (m M, _ error) {
+	c, ok := ctx.Value(callContextKey{}).(*call)
+	if !ok || c.conn == nil {
+		return build(), nil
+	}
+	err := c.withRoom(ctx, func() {
+		m = build()
+		c.reserved = prefixBytes + proto.Size(messageOf(m))
+		c.conn.update(&c.account, func() { c.account.unsent += c.reserved })
+	})
+	return m, err
+}
+
+// mustWait exempts a small response on a connection that keeps up, which may share its caller with one that does not.
+func (c *conn) mustWait(n int) bool {
+	c.mu.Lock()
+	light := c.unsent+n < granule
+	c.mu.Unlock()
+	return !light && c.out.crowded()
+}
+
+// withRoom runs a function that counts a response, once the caller has room for one. Meanwhile it closes the caller's
+// connections that take nothing: the status of a call would only queue behind their responses.
+func (c *call) withRoom(ctx context.Context, count func()) error {
+	select {
+	case c.conn.turn <- struct{}{}: // one call of a connection polls
+		defer func() { <-c.conn.turn }()
+	case <-ctx.Done():
+	}
+	try := func() bool {
+		c.server.building <- struct{}{}
+		defer func() { <-c.server.building }()
+		if c.conn.out.crowded() {
+			return false
+		}
+		count()
+		return true
+	}
+	for start := time.Now(); ctx.Err() == nil; {
+		if try() {
+			return nil
+		}
+		if time.Since(start) < recheck {
+			time.Sleep(pausePoll)
+			continue
+		}
+		c.conn.closeStalled()
+		time.Sleep(recheck)
+	}
+	return status.FromContextError(ctx.Err()).Err()
+}
+
+// closeStalled closes the connections that keep a call of c waiting.
+func (c *conn) closeStalled() {
+	if c.stalledFor(frozenTime) {
+		c.closeUnread()
+	} else if !c.stalledFor(pauseTime) {
+		for _, o := range c.out.pool.connectionsOf(c.caller.Name) {
+			if other := o.(*conn); other.stalledFor(stallTime) {
+				other.closeUnread()
+			}
+		}
+	}
+}
+
+// stalledFor reports whether the connection has responses, of which its client has taken nothing for a duration.
+func (c *conn) stalledFor(d time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.unsent >= granule && time.Since(c.progress) >= d
+}
+
+func (c *conn) closeUnread() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.closed {
+		Logger(c.logger, c.caller.Name).Warn("closing a connection that does not read its responses",
+			"caller", c.caller.Name, "bytes", c.unsent)
+		c.abandon()
+	}
+}

@@ -33,11 +33,12 @@ var publicFile = regexp.MustCompile(
 
 // CopyLog implements chancery.v1.Operator.
 func (s *Service) CopyLog(_ *adminv1.CopyLogRequest, out grpc.ServerStreamingServer[adminv1.LogFilePart]) error {
-	return s.read(out.Context(), "log verify", func() error {
+	return s.read(out.Context(), "log verify", func(slot *reader) error {
 		if s.config.LogDir == "" {
 			return errNoLog
 		}
-		return copier{s.config.LogDir, s.config.LogKey, out.Send}.copy()
+		send := func(part *adminv1.LogFilePart) error { return slot.send(func() error { return out.Send(part) }) }
+		return copier{s.config.LogDir, s.config.LogKey, send}.copy()
 	})
 }
 

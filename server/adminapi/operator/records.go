@@ -40,7 +40,7 @@ var errScanLimit = errors.New("scan limit reached")
 func (s *Service) ListAuditRecords(
 	ctx context.Context, q *adminv1.ListAuditRecordsRequest,
 ) (resp *adminv1.AuditRecords, err error) {
-	err = s.read(ctx, "log events", func() error {
+	err = s.read(ctx, "log events", func(*reader) error {
 		resp, err = ReadRecords(ctx, s.config.AuditLog, q)
 		return err
 	})

@@ -61,13 +61,13 @@ func Search(
 
 // SearchLog implements chancery.v1.Operator.
 func (s *Service) SearchLog(q *adminv1.SearchLogRequest, out grpc.ServerStreamingServer[adminv1.LogEntry]) error {
-	return s.read(out.Context(), "log search", func() error {
+	return s.read(out.Context(), "log search", func(slot *reader) error {
 		r, err := s.openLog()
 		if err != nil {
 			return err
 		}
 		return Search(out.Context(), r, q, func(f verify.Found) error {
-			return out.Send(&adminv1.LogEntry{Index: f.Index, Entry: f.Raw})
+			return slot.send(func() error { return out.Send(&adminv1.LogEntry{Index: f.Index, Entry: f.Raw}) })
 		})
 	})
 }
@@ -75,7 +75,7 @@ func (s *Service) SearchLog(q *adminv1.SearchLogRequest, out grpc.ServerStreamin
 // ProveSerial implements chancery.v1.Operator.
 func (s *Service) ProveSerial(ctx context.Context, q *adminv1.ProveSerialRequest) (*adminv1.SerialProof, error) {
 	resp := new(adminv1.SerialProof)
-	err := s.read(ctx, "log prove", func() error {
+	err := s.read(ctx, "log prove", func(*reader) error {
 		if q.GetSerial() == "" {
 			return status.Error(codes.InvalidArgument, "the serial is missing")
 		}

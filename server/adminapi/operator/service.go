@@ -57,16 +57,16 @@ func (s *Service) admit(ctx context.Context, detail string) error {
 }
 
 // read admits a call that reads a log, and runs it in one of the limited slots.
-func (s *Service) read(ctx context.Context, detail string, do func() error) error {
+func (s *Service) read(ctx context.Context, detail string, do func(*reader) error) error {
 	if err := s.admit(ctx, detail); err != nil {
 		return err
 	}
-	release, err := s.readers.take(ctx)
+	slot, err := s.readers.take(ctx)
 	if err != nil {
 		return err
 	}
-	defer release()
-	err = do()
+	defer slot.release()
+	err = do(slot)
 	if _, isStatus := status.FromError(err); isStatus {
 		return err
 	}
@@ -125,11 +125,11 @@ func CheckExport(data []byte, sealingKeyFile string) (*adminv1.CheckedExport, er
 
 // PlanRevocation implements chancery.v1.Operator.
 func (s *Service) PlanRevocation(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
-	release, err := s.readers.take(ctx) // it searches the issuance log
+	slot, err := s.readers.take(ctx) // it searches the issuance log
 	if err != nil {
 		return nil, err
 	}
-	defer release()
+	defer slot.release()
 	q.DryRun = true
 	return s.config.Admin.Revoke(ctx, q)
 }

@@ -2,7 +2,9 @@ package operator
 
 import (
 	"context"
+	"slices"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -10,53 +12,102 @@ import (
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/roles"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/internal/notify"
 )
 
-// Limits on the calls that read a log at the same time, so that they cannot starve issuance. A call keeps its slot
-// while its client does not read, so viewers cannot take all slots, nor one viewer all of theirs.
+// Limits on the calls that read a log at the same time, so that they cannot starve issuance. Viewers cannot take all
+// slots, nor one viewer all of theirs. A call has no slot while it waits for its client, such as a pager.
 const (
 	maxReaders       = 4
 	maxViewerReaders = 3
-	maxOwnReaders    = 2 // of one viewer
+	maxOwnReaders    = 2 // of one viewer, with those that wait
+	// maxOpenReaders bounds the memory of the calls that wait. One more ends the one that has waited longest.
+	maxOpenReaders = 16
 )
 
-// slots counts the calls that read a log.
+var errPaused = status.Error(codes.Aborted,
+	"the output was not read while other commands needed the server's logs; run the command again")
+
+// slots admits the calls that read a log.
 type slots struct {
-	mu           sync.Mutex // guards the rest
-	all, viewers int
-	byViewer     map[string]int
+	mu    sync.Mutex // guards the rest, and the readers
+	open  []*reader
+	freed notify.Signal
+}
+
+// reader is a call that reads a log.
+type reader struct {
+	slots  *slots
+	ctx    context.Context
+	viewer string    // empty for an admin
+	paused time.Time // zero while it has a slot
 }
 
 // take reserves a slot for the caller, or returns a gRPC error.
-func (s *slots) take(ctx context.Context) (release func(), err error) {
-	caller, _ := access.CallerOf(ctx)
+func (s *slots) take(ctx context.Context) (*reader, error) {
+	r := &reader{slots: s, ctx: ctx}
+	if c, _ := access.CallerOf(ctx); c.Role == roles.Viewer || c.Role == roles.Scoped {
+		r.viewer = c.Name
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	viewer := limited(caller)
-	viewersFull := viewer && (s.viewers >= maxViewerReaders || s.byViewer[caller.Name] >= maxOwnReaders)
-	if s.all >= maxReaders || viewersFull {
+	own := collect.Count(s.open, func(o *reader) bool { return r.viewer != "" && o.viewer == r.viewer })
+	if own >= maxOwnReaders || !s.hasRoom(r) {
 		return nil, status.Errorf(codes.Unavailable,
-			"the server is already reading its logs for %d commands; retry later", s.all)
+			"the server is already reading its logs for %d commands; retry later", len(s.open))
 	}
-	s.add(caller, 1)
-	return func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.add(caller, -1)
-	}, nil
+	if len(s.open) >= maxOpenReaders {
+		waiting := slices.DeleteFunc(slices.Clone(s.open), (*reader).working)
+		longest := slices.MinFunc(waiting, func(a, b *reader) int { return a.paused.Compare(b.paused) })
+		s.remove(longest)
+		limits.Abort(longest.ctx, errPaused)
+	}
+	s.open = append(s.open, r)
+	return r, nil
 }
 
-// limited reports whether a caller shares the viewers' slots.
-func limited(c access.Caller) bool { return c.Role == roles.Viewer || c.Role == roles.Scoped }
+func (r *reader) working() bool { return r.paused.IsZero() }
 
-func (s *slots) add(caller access.Caller, n int) {
-	s.all += n
-	if !limited(caller) {
-		return
+func (s *slots) hasRoom(r *reader) bool {
+	viewers := collect.Count(s.open, func(o *reader) bool { return o.working() && o.viewer != "" })
+	return collect.Count(s.open, (*reader).working) < maxReaders && (r.viewer == "" || viewers < maxViewerReaders)
+}
+
+func (s *slots) remove(r *reader) {
+	s.open = slices.DeleteFunc(s.open, func(o *reader) bool { return o == r })
+	s.freed.Notify()
+}
+
+func (r *reader) release() {
+	r.slots.mu.Lock()
+	defer r.slots.mu.Unlock()
+	r.slots.remove(r)
+}
+
+// send gives up the slot while a function writes to the client, and then waits for another.
+func (r *reader) send(write func() error) error {
+	s := r.slots
+	s.mu.Lock()
+	r.paused = time.Now()
+	s.freed.Notify()
+	s.mu.Unlock()
+	if err := write(); err != nil {
+		return err
 	}
-	if s.byViewer == nil {
-		s.byViewer = map[string]int{}
+	for {
+		s.mu.Lock()
+		if s.hasRoom(r) {
+			r.paused = time.Time{}
+			s.mu.Unlock()
+			return nil
+		}
+		freed := s.freed.Next()
+		s.mu.Unlock()
+		select {
+		case <-freed:
+		case <-r.ctx.Done():
+			return status.FromContextError(r.ctx.Err()).Err()
+		}
 	}
-	s.viewers += n
-	collect.AddCount(s.byViewer, caller.Name, n)
 }

@@ -34,7 +34,7 @@ func (s *Service) ListSVIDs(ctx context.Context, _ *adminv1.ListSVIDsRequest) (*
 			list.Svids = append(list.Svids, row)
 		}
 	}
-	return list, s.read(ctx, "svid list", func() error {
+	return list, s.read(ctx, "svid list", func(*reader) error {
 		inUse, err := s.config.Inspection.ListIdentities(ctx, nil)
 		if err != nil {
 			return err

@@ -109,19 +109,23 @@ func listJoins(t *stolenState) {
 // keepClusterCRLs keeps the newest CRLs of clusters. One that is forgotten or cut off would not send them again.
 func keepClusterCRLs(p *pair) {
 	for _, o := range p.theirs.Downstream {
-		x := p.s.DownstreamOf(o.Cluster, o.Account)
-		if x == nil || !p.related {
-			continue
-		}
-		for _, c := range o.CRLs {
-			i := slices.IndexFunc(x.CRLs, func(have document.IssuerCRL) bool { return have.Issuer == c.Issuer })
-			if i < 0 {
-				x.CRLs = append(x.CRLs, c)
-			} else if c.Supersedes(x.CRLs[i]) {
-				x.CRLs[i] = c
-			}
+		if x := p.s.DownstreamOf(o.Cluster, o.Account); x != nil && p.related {
+			x.CRLs = withNewest(x.CRLs, o.CRLs)
 		}
 	}
+}
+
+// withNewest adds CRLs to a list, which keeps the highest number of each issuer.
+func withNewest(all, more []document.IssuerCRL) []document.IssuerCRL {
+	for _, c := range more {
+		i := slices.IndexFunc(all, func(have document.IssuerCRL) bool { return have.Issuer == c.Issuer })
+		if i < 0 {
+			all = append(all, c)
+		} else if c.Supersedes(all[i]) {
+			all[i] = c
+		}
+	}
+	return all
 }
 
 // keepForgotten refuses the servers that the other state has forgotten, unless an admin has added them again since.

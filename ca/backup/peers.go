@@ -101,6 +101,16 @@ func keepParentThefts(p *pair) {
 	}
 }
 
+// keepParentCRLs keeps the newest CRLs of the fleet. Agents refuse a lower number, and a parent that has lost an issuer
+// would not send its CRL again.
+func keepParentCRLs(p *pair) {
+	own := p.s.Parent
+	theirs := p.theirs.Parent
+	if own != nil && theirs != nil && p.grants() && own.Pin == theirs.Pin {
+		own.CRLs = withNewest(own.CRLs, theirs.CRLs)
+	}
+}
+
 func keepParentCrossSigned(p *pair) {
 	own := p.s.Parent
 	theirs := p.theirs.Parent

@@ -111,9 +111,10 @@ func table() []rule {
 		{of: ofParent, fields: "Pin Replaced", keep: keepParentThefts, stays: "the config names the parent"},
 		{of: ofParent, fields: "Keys Version", keep: keepParentThefts, end: distrustParent},
 		{of: ofParent, fields: "CrossSigned", keep: keepParentCrossSigned, stays: sentAgain},
+		{of: ofParent, fields: "CRLs", keep: keepParentCRLs, stays: sentAgain},
 		{of: ofParent, fields: "JWTKeys", settle: replaceFleetKeys, end: distrustParent},
 		{of: ofParent, fields: "JWTIssuer JWTLead", dropped: sentAgain, end: distrustParent},
-		{of: ofParent, fields: "Revision Roots Active Tainted Former Rotation Readmitted CRLs Pending Withheld " +
+		{of: ofParent, fields: "Revision Roots Active Tainted Former Rotation Readmitted Pending Withheld " +
 			"RootCRLs Gaps Pins Stored Revoked", dropped: sentAgain, stays: sentAgain},
 	}
 }

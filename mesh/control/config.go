@@ -26,7 +26,8 @@ type Config struct {
 	// DestinationRules, Sidecars and kuma.io objects, which count in every cluster. They are read and reloaded like
 	// `policy.files`.
 	Files []string `json:"files,omitempty"`
-	// Passthrough lets a proxy's connections to unknown addresses leave unchanged. Default true.
+	// Passthrough lets a proxy's connections to unknown addresses leave unchanged. Default true; required if
+	// `kuma.mode` is enforce.
 	Passthrough *bool `json:"passthrough,omitempty"`
 	// EgressNamespaces lists the namespaces whose ServiceEntries may open hosts and addresses outside the mesh
 	// (docs/traffic/gateways.md#egress), or is ["*"] for all. It also applies to files and the root namespace. Default
@@ -112,6 +113,9 @@ func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
 	switch {
 	case len(c.Clusters)+len(c.Files) == 0:
 		return nil, errors.New("mesh: clusters and files are both empty; set one, or remove mesh")
+	case c.Kuma.Mode == kuma.Enforce && c.Passthrough == nil:
+		return nil, errors.New("mesh.passthrough: required with kuma.mode enforce; set it to false, or to true to let " +
+			"clients bypass the permissions by dialing an address directly")
 	case slices.Contains(c.Files, ""):
 		return nil, errors.New("mesh.files: an entry is empty")
 	case len(validation.IsDNS1123Label(s.config.RootNamespace)) > 0:

@@ -79,9 +79,14 @@ func TestEnforcedPermissionsWithPassthroughAreAFinding(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := &fileMesh{T: t, file: filepath.Join(t.TempDir(), "mesh.yaml")}
 				m.write(cartService)
-				m.Controller, m.policies = startMesh(t, Config{
-					Files: []string{m.file}, Passthrough: passthrough, Kuma: kuma.Config{Mode: mode},
-				})
+				c := Config{Files: []string{m.file}, Passthrough: passthrough, Kuma: kuma.Config{Mode: mode}}
+				if mode == kuma.Enforce && passthrough == nil {
+					if _, err := Parse(&c, nil); err == nil || !strings.Contains(err.Error(), "mesh.passthrough: required") {
+						t.Errorf("permissions are enforced beside the default passthrough: %v", err)
+					}
+					return
+				}
+				m.Controller, m.policies = startMesh(t, c)
 				m.setPolicies("")
 				on := passthrough == nil || *passthrough
 				unenforced, _ := m.Gaps()

@@ -24,7 +24,8 @@ func TestKumaFollowsAMigration(t *testing.T) {
 		domains.Store(&[]string{"old"})
 		m := &fileMesh{T: t, file: filepath.Join(t.TempDir(), "mesh.yaml")}
 		m.write(objects)
-		c, _ := startMeshIn(t, Config{Files: []string{m.file}, Kuma: kuma.Config{Mode: kuma.Enforce}}, func(env *Env) {
+		config := Config{Files: []string{m.file}, Passthrough: new(true), Kuma: kuma.Config{Mode: kuma.Enforce}}
+		c, _ := startMeshIn(t, config, func(env *Env) {
 			env.Policies = nil
 			env.NextDocument = adopted.Next
 			env.TrustDomains = func() []string { return *domains.Load() }

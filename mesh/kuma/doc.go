@@ -141,6 +141,7 @@
 // MeshTLS, MeshRateLimit and RateLimit, in files and in clusters. Only in files, it warns about MeshIdentity,
 // MeshTrust, MeshProxyPatch, ProxyTemplate, and a Dataplane's reachableServices and reachableBackends.
 //
-// It warns about a permission for services in the mesh only if that matches no external service. It does not warn about
-// MeshCircuitBreaker, CircuitBreaker, ContainerPatch, the values of Kuma's chart or Kuma's annotations on pods.
+// It warns about a permission that matches no external service, and at admission about a denial for the whole mesh. It
+// does not warn about MeshCircuitBreaker, CircuitBreaker, ContainerPatch, the values of Kuma's chart or Kuma's
+// annotations on pods.
 package kuma

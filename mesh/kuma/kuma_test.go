@@ -152,3 +152,18 @@ func TestAppliedPermissionsGetCreationTimes(t *testing.T) {
 	})
 	visible(t, m, "web", web, backend)
 }
+
+func TestOnlyADenialForTheWholeMeshHasAScopeWarning(t *testing.T) {
+	const anyone = "from: [{targetRef: {kind: Mesh}, default: {action: "
+	for spec, want := range map[string]int{
+		anyone + "Deny}}]":  1,
+		anyone + "Allow}}]": 0,
+		"targetRef: {kind: MeshService, name: pay}, " + anyone + "Deny}}]":               0,
+		`rules: [{default: {deny: [{spiffeID: {type: Prefix, value: "spiffe://td"}}]}}]`: 1,
+	} {
+		o := parse(t, "{type: MeshTrafficPermission, name: p, spec: {"+spec+"}}")[0]
+		if got := ScopeWarnings(o); len(got) != want || o.Errors != nil {
+			t.Errorf("%s: %v, %v", spec, got, o.Errors)
+		}
+	}
+}

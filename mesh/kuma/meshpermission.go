@@ -131,6 +131,21 @@ func parseMeshPermission(o *registry.Object, data []byte) (any, []policy.Problem
 	return p.result(out)
 }
 
+// ScopeWarnings is for the author of a denial for the whole mesh, which protects less than it does in Kuma.
+func ScopeWarnings(o *registry.Object) []policy.Problem {
+	p, ok := o.Value.(*meshPermission)
+	if !ok || p.Target.Kind != "Mesh" || p.DryRun {
+		return nil
+	}
+	if !slices.ContainsFunc(p.Matches, func(m match) bool { return m.Action == deny && m.SNI == "" }) &&
+		!slices.ContainsFunc(p.From, func(f from) bool { return f.Action == deny }) {
+		return nil
+	}
+	return []policy.Problem{{
+		Message: "denies only calls to external services; for services in the mesh, write an AuthorizationPolicy",
+	}}
+}
+
 // policyLabels reads the labels that scope and order a policy. On Kubernetes, Kuma takes the display name from an
 // annotation, and the role from the namespace.
 func (p *parser) policyLabels(out *meshPermission) {

@@ -36,6 +36,7 @@ func (d *Controller) parseMeshObject(data []byte, namespace string) (_ policy.Ob
 		if admit := d.mesh.proxies.Admit; admit != nil && len(o.Errors) == 0 {
 			o.Warnings = append(o.Warnings, admit(o)...)
 		}
+		o.Warnings = append(o.Warnings, kuma.ScopeWarnings(o)...)
 		return policy.Object{Ref: ref, Errors: o.Errors, Warnings: o.Warnings}, true
 	}
 	for _, k := range unenforced.Kinds {

@@ -91,8 +91,10 @@ func TestCluster(t *testing.T) {
 			"create", "--dry-run=server", "--validate=false", "-f", "-")
 		out = w.must(t, valid+manifest("AuthorizationPolicy", "custom", "{action: CUSTOM, provider: {name: x}, rules: [{}]}"),
 			"apply", "-f", "-")
-		if !strings.Contains(out, "Warning: custom: spec.provider.name") {
-			t.Errorf("no warning in:\n%s", out)
+		for _, warning := range []string{"Warning: custom: spec.provider.name", "denies only calls to external services"} {
+			if !strings.Contains(out, warning) {
+				t.Errorf("no warning %q in:\n%s", warning, out)
+			}
 		}
 	})
 

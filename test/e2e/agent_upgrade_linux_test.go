@@ -348,7 +348,7 @@ func TestAnAgentsUpgradeDrainsNoClientOfAGateway(t *testing.T) {
 		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{t.TempDir()}},
 		Mesh: map[string]any{
 			"clusters": []map[string]string{{"name": cluster.Name}}, "files": []string{objects},
-			"kuma": map[string]string{"mode": "enforce", "egress": namespace + "/edge"},
+			"kuma": map[string]string{"mode": "enforce", "egress": namespace + "/edge"}, "passthrough": true,
 		},
 	})
 	s.Start(t)

@@ -65,7 +65,7 @@ clusters: [%s]
 linkerd: {listen: %q, cluster: east}
 policy: {clusters: [%s], isolateClusters: %t}
 mesh: {clusters: [%[5]s], ztunnel: {}, egressNamespaces: ["*"], enforceRegistryOnly: true,
-  kuma: {mode: enforce}, global: {clusters: [%[7]s]}}
+  passthrough: true, kuma: {mode: enforce}, global: {clusters: [%[7]s]}}
 `, m.listen, m.metrics, clusters, m.linkerd, names, isolated, global)))
 	m.start()
 	m.roots.AppendCertsFromPEM(must(os.ReadFile(m.path("roots.pem"))))

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -103,7 +104,7 @@ func (w *meshWorld) connect(replica int, whole bool) {
 		first.MeshInterest = nil
 	}
 	l.requests <- first
-	go w.replicas[replica].Serve(&hub.Caller{ID: "agent", Origin: hub.Origin{Cluster: "east", Node: "a"}}, l)
+	go w.replicas[replica].Serve(&hub.Caller{ID: "agent", Origin: evidence.Origin{Cluster: "east", Node: "a"}}, l)
 	go func() {
 		for l.ctx.Err() == nil {
 			interest, changed := w.agent.NextInterest()

@@ -41,20 +41,43 @@ func (s *Service) excluded(identity string, o evidence.Origin) bool {
 	return !o.NodeAgent && s.revocations().Identity(identity)
 }
 
-func (s *Service) nodeGivenUp(cluster, node string) bool {
-	nodes, ok := s.clusters[cluster].Cluster.(interface{ NodeGivenUp(string) bool })
-	return ok && nodes.NodeGivenUp(node)
+// nodeIndex is implemented by a Cluster that may watch Nodes.
+type nodeIndex interface {
+	NodeKey(name string) uint32
+	NodeGivenUp(name string) bool
+	GoneWithNode(evidence.Placement) bool
 }
 
-func (s *Service) nodeRevoked(cluster, node string, issued time.Time) bool {
-	return s.revocations().Node(cluster, node, issued)
+// nodes implements evidence.Nodes.
+type nodes struct{ *Service }
+
+func (n nodes) GivenUp(cluster, node string) bool {
+	index, ok := n.clusters[cluster].Cluster.(nodeIndex)
+	return ok && index.NodeGivenUp(node)
+}
+
+func (n nodes) Gone(at evidence.Placement) bool {
+	index, ok := n.clusters[at.Cluster].Cluster.(nodeIndex)
+	return ok && index.GoneWithNode(at)
+}
+
+func (n nodes) Revoked(cluster, node string, issued time.Time) bool {
+	return n.revocations().Node(cluster, node, issued)
+}
+
+// nodeKey returns evidence.Origin.NodeKey for a caller, or 0 if its Node is unknown.
+func (s *Service) nodeKey(c caller) uint32 {
+	if index, ok := s.clusters[c.Cluster].Cluster.(nodeIndex); ok {
+		return index.NodeKey(c.Node)
+	}
+	return 0
 }
 
 // origin describes where a caller runs to the ledger.
-func (c caller) origin(nodeAgent bool) evidence.Origin {
+func (s *Service) origin(c caller, nodeAgent bool) evidence.Origin {
 	return evidence.Origin{
 		Cluster: c.Cluster, Node: c.Node, PodName: c.pod(), Machine: c.Machine, MachineUID: c.MachineUID,
-		NodeAgent: nodeAgent,
+		NodeAgent: nodeAgent, NodeKey: s.nodeKey(c),
 	}
 }
 

@@ -79,7 +79,7 @@ func (s *Service) openSync(g grpc.ServerStream) (*syncCall, error) {
 		agent: hub.Caller{
 			ID: c.ID.String(), Remote: c.remote, Location: c.location(), Pod: string(c.attestation.PodHash), Expiry: c.Expiry,
 			MaxAge: s.streamAge(c), Machine: s.machineOf(c), Access: access, PodNames: s.podNamesOf(c),
-			Origin: hub.Origin(c.origin(s.isNodeAgent(c))),
+			Origin: s.origin(c, s.isNodeAgent(c)),
 			Node:   &callerNode{s.clusters[c.Cluster].Cluster, c.Caller},
 		},
 		refuseBusy: func(err error) error { return s.refuse(access.caller, busy(retrySync, err.Error()), start) },

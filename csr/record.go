@@ -36,7 +36,7 @@ func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration
 // recordIssued tells the ledger who was issued a certificate.
 func (s *Service) recordIssued(ctx context.Context, c caller, g grant, a certRequest, leaf evidence.Leaf) {
 	if len(a.agent) > 0 {
-		s.ledger.ToAgentFrom(c.ID.String(), a.agent, c.attestation.PodHash, c.origin(a.pod != ""), leaf)
+		s.ledger.ToAgentFrom(c.ID.String(), a.agent, c.attestation.PodHash, s.origin(c, a.pod != ""), leaf)
 		s.observeIssued(c, g, a, leaf)
 		return
 	}
@@ -44,6 +44,7 @@ func (s *Service) recordIssued(ctx context.Context, c caller, g grant, a certReq
 		leaf.Generation = 0 // stays behind until it has called on a new connection
 	}
 	who := c.client(g.id.String(), g.exact)
+	who.NodeKey = s.nodeKey(c)
 	who.API = a.api
 	who.CallerPod = c.pod()
 	if a.linkerd != nil {

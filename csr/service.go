@@ -156,7 +156,7 @@ func NewService(c Config) (*Service, error) {
 	s.agents.SetAdmissionRate(c.Admission.Global.PerSecond)
 	s.ledger.WatchPods(s.running)
 	s.ledger.WatchExclusions(s.excluded)
-	s.ledger.WatchNodes(s.nodeGivenUp, s.nodeRevoked)
+	s.ledger.WatchNodes(nodes{s})
 	return s, nil
 }
 

@@ -1,14 +1,18 @@
 package podauth
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
 const (
@@ -21,7 +25,39 @@ const (
 // nodeState is what the watch keeps of a Node.
 type nodeState struct {
 	name     string
+	key      uint32 // see evidence.Origin.NodeKey
 	shutDown bool
+}
+
+// NodeKey returns a hash of the UID of the Node with a name, or 0 if none is known. It does not block.
+func (c *Cluster) NodeKey(name string) uint32 {
+	if c.pods == nil {
+		return 0
+	}
+	c.pods.mu.RLock()
+	defer c.pods.mu.RUnlock()
+	return c.pods.nodes[name].key
+}
+
+// GoneWithNode reports whether a Node no longer exists, even if another has its name, and a pod that it had has
+// finished or is deleted. It is false if that is unknown. It does not block.
+func (c *Cluster) GoneWithNode(at evidence.Placement) bool {
+	w := c.pods
+	if w == nil {
+		return false
+	}
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	now := time.Now()
+	if w.nodes[at.Node].key == at.NodeKey || !w.knowsNodes(now) || !isCurrent(w.watch.Lag(now)) {
+		return false
+	}
+	namespace, name, _ := strings.Cut(at.PodName, "/")
+	survives := func(p *pod) bool {
+		return p.Running && (evidence.PodKey(p.Hash[:]) == at.PodKey || (p.Namespace == namespace && p.Name == name))
+	}
+	n := w.byNode[at.Node]
+	return n == nil || !slices.ContainsFunc(n.pods, survives)
 }
 
 // NodeGivenUp reports whether Kubernetes has given up a node: its Node is deleted, or is not Ready and has the shutdown
@@ -40,16 +76,21 @@ func (c *Cluster) NodeGivenUp(name string) bool {
 
 // givenUp requires mu to be held.
 func (w *podWatch) givenUp(name string, now time.Time) bool {
-	if _, err := w.nodeWatch.Failing(); name == "" || err != nil || !isCurrent(w.nodeWatch.Lag(now)) {
+	if name == "" || !w.knowsNodes(now) {
 		return false
 	}
-	if shutDown, exists := w.nodes[name]; exists {
-		return shutDown
+	if node, exists := w.nodes[name]; exists {
+		return node.shutDown
 	}
 	if n := w.byNode[name]; n != nil {
 		return n.deleted
 	}
 	return !w.awaited[name] && isCurrent(w.watch.Lag(now))
+}
+
+func (w *podWatch) knowsNodes(now time.Time) bool {
+	_, err := w.nodeWatch.Failing()
+	return err == nil && isCurrent(w.nodeWatch.Lag(now))
 }
 
 func isCurrent(lag time.Duration, listed bool) bool { return listed && lag <= maxNodeLag }
@@ -71,7 +112,7 @@ func (w *podWatch) recordCaller(node string) {
 
 // putNode requires mu to be held for writing.
 func (w *podWatch) putNode(node nodeState) {
-	w.nodes[node.name] = node.shutDown
+	w.nodes[node.name] = node
 	delete(w.awaited, node.name)
 	if n := w.byNode[node.name]; n != nil {
 		n.deleted = false
@@ -126,5 +167,6 @@ func stateOf(node *corev1.Node) nodeState {
 	tainted := slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool {
 		return t.Key == taintShutdown || t.Key == corev1.TaintNodeOutOfService
 	})
-	return nodeState{node.Name, tainted && !ready}
+	sum := sha256.Sum256([]byte(node.UID)) // it is stored, so the hash must not change
+	return nodeState{node.Name, binary.BigEndian.Uint32(sum[:]), tainted && !ready}
 }

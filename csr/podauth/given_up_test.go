@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
 const (
@@ -207,4 +208,32 @@ func TestCallersWithoutANodeTakeBoundedMemory(t *testing.T) {
 	if len(w.awaited) != maxAwaited {
 		t.Errorf("%d names are kept", len(w.awaited))
 	}
+}
+
+func TestAPodIsGoneWithItsNodeOnceBothAre(t *testing.T) {
+	watched(t, func(w watching) {
+		key := w.c.NodeKey("node-1")
+		pod := evidence.PodKey(w.c.pods.shared.Get("foo", "web-0").Hash[:])
+		expect := func(w watching, when string, want bool) {
+			w.Helper()
+			synctest.Wait()
+			for _, at := range []evidence.Placement{{PodKey: pod}, {PodName: "foo/web-0"}} {
+				at.Node = "node-1"
+				at.NodeKey = key
+				if got := w.c.GoneWithNode(at); got != want || key == 0 {
+					w.Errorf("%s: %+v is gone: %t", when, at, got)
+				}
+			}
+		}
+		w.s.nodes.put("node-1", corev1.ConditionUnknown, shutdownTaint)
+		expect(w, "the Node is shut down", false)
+		w.s.nodes.remove("node-1")
+		w.s.nodes.put("node-1", corev1.ConditionTrue)
+		expect(w, "the machine has registered again, and still runs the pod", false)
+		w.s.remove("foo", "web-0")
+		expect(w, "another Node has the name", true)
+		expect(w.restart(), "after a restart", true)
+		key = w.c.NodeKey("node-1")
+		expect(w, "only the pod is deleted, perhaps by force", false)
+	}, withNode)
 }

@@ -1,7 +1,9 @@
 package podauth
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -10,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // nodeServer is the part of apiServer that serves Nodes. It fails and lags independently of the pods.
@@ -17,6 +20,7 @@ type nodeServer struct {
 	mu      sync.Mutex // guards the rest
 	all     map[string]corev1.Node
 	watches []chan metav1.WatchEvent
+	created int  // makes UIDs
 	status  int  // of every response, if it is not 0
 	stale   bool // a watch cannot resume, because it has missed changes
 }
@@ -96,6 +100,8 @@ func (s *nodeServer) put(name string, ready corev1.ConditionStatus, taints ...st
 	if s.all == nil {
 		s.all = map[string]corev1.Node{}
 	}
+	s.created++
+	node.UID = cmp.Or(s.all[name].UID, types.UID(fmt.Sprint("node-uid-", s.created)))
 	s.all[name] = node
 	for _, w := range s.watches {
 		w <- nodeEvent("MODIFIED", node)

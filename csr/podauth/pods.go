@@ -72,15 +72,15 @@ type podWatch struct {
 	ring   []podHash             // the same in order of their end, as a ring
 	next   int                   // where the ring goes on
 
-	nodes   map[string]bool // the Nodes that exist, and whether each is shut down
-	awaited map[string]bool // nodes that have had a caller, and whose Node was never seen
+	nodes   map[string]nodeState // the Nodes that exist
+	awaited map[string]bool      // nodes that have had a caller, and whose Node was never seen
 }
 
 func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
 	w := &podWatch{
 		cluster: cluster, logger: log, maxOutage: DefaultMaxOutage, byNode: map[string]*nodeIndex{},
 		byHash: collect.NewKeyed(func(p *pod) podHash { return p.Hash }), gone: map[podHash]struct{}{},
-		nodes: map[string]bool{}, awaited: map[string]bool{},
+		nodes: map[string]nodeState{}, awaited: map[string]bool{},
 	}
 	w.shared = podwatch.New(podwatch.Config{
 		Client: client.pods, Logger: log, Changed: w.apply, Hash: func(uid string) [16]byte { return w.hashOf(uid) },

@@ -30,6 +30,7 @@ type Holder struct {
 type Agent struct {
 	Cluster, Node, PodName, Machine, MachineUID string `json:",omitempty"`
 	NodeAgent                                   bool   `json:",omitempty"`
+	NodeKey                                     uint32 `json:",omitempty"`
 }
 
 // Workloads are those behind a holder.

@@ -55,7 +55,7 @@ func (l *Ledger) streamedUntil(e *entry, now time.Time) (until uint32) {
 		until = max(until, e.reports[i].lastExpiry())
 	}
 	for _, x := range e.issued {
-		if e.recovered && x.at < l.start.UnixMilli() { // a crash has lost its reports
+		if e.recovered && x.at <= l.start.UnixMilli() { // replayed after a crash, which has lost its reports
 			until = max(until, x.until)
 		}
 	}

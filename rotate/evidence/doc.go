@@ -62,9 +62,11 @@
 //
 // A node is given up once its Node is deleted, or is not Ready and has the taint `node.kubernetes.io/out-of-service` or
 // `node.cloudprovider.kubernetes.io/shutdown`. That releases its disconnected agents until they reconnect, and its
-// clients without our agent, such as a ztunnel, until the Node returns. The servers must be allowed to list and watch
-// `nodes`. A replica that never saw the Node waits until its pods are gone, and keeps waiting if one of them has called
-// it. In that case, run `chancery revoke --node NAME`.
+// clients without our agent, such as a ztunnel, until the Node returns. Once the Node's UID and the consumer's pod are
+// both gone, the release is final, whichever Node has that name. Revocation and authentication use only the name.
+//
+// The servers must be allowed to list and watch `nodes`. A replica that never saw the Node waits until its pods are
+// gone, and keeps waiting if one of them has called it. In that case, run `chancery revoke --node NAME`.
 //
 // A Workload API client that keeps its key only in memory is released as early as Envoy is, if you declare that. Use
 // `--keys-in-memory` on its registration, the pod's annotation, or the gRPC metadata `chancery-keys-in-memory: true`. A

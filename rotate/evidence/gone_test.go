@@ -68,8 +68,7 @@ func TestGivenUpAndRevokedNodesAreReleased(t *testing.T) {
 		r.expectOnly("at first", "node east/gone", "revoked", "silent", nameOf(4))
 
 		revokedAt := time.Now()
-		r.WatchNodes(func(_, node string) bool { return node == "gone" },
-			func(_, node string, issued time.Time) bool { return node == "revoked" && issued.Before(revokedAt) })
+		r.WatchNodes(nodes{givenUp: func(node string) bool { return node == "gone" }, revokedAt: revokedAt})
 		r.expectOnly("released", "silent")
 		if absent := r.AbsentAgents(time.Now()); len(absent) != 1 {
 			r.t.Errorf("the absent agents are %v", absent)
@@ -88,7 +87,54 @@ func TestGivenUpAndRevokedNodesAreReleased(t *testing.T) {
 
 // watchNodes gives up every node while the flag is set.
 func (r *replica) watchNodes(givenUp *atomic.Bool) {
-	r.WatchNodes(func(_, _ string) bool { return givenUp.Load() }, func(_, _ string, _ time.Time) bool { return false })
+	r.WatchNodes(nodes{givenUp: func(string) bool { return givenUp.Load() }})
+}
+
+// nodes implements evidence.Nodes. Only the node "revoked" can be revoked.
+type nodes struct {
+	givenUp   func(node string) bool // may be nil
+	gone      uint32                 // the key of a Node that is gone, with all its pods but "survivor"
+	revokedAt time.Time
+}
+
+func (n nodes) GivenUp(_, node string) bool { return n.givenUp != nil && n.givenUp(node) }
+
+func (n nodes) Gone(at evidence.Placement) bool {
+	return at.NodeKey == n.gone && at.PodKey != evidence.PodKey([]byte("survivor"))
+}
+
+func (n nodes) Revoked(_, node string, issued time.Time) bool {
+	return node == "revoked" && issued.Before(n.revokedAt)
+}
+
+func TestAReusedNodeNameBringsNoLostConsumerBack(t *testing.T) {
+	eachRestart(t, func(r *replica, restart func() *replica) {
+		const unseen, old, next = 0, 1, 2
+		for n, at := range []struct {
+			node uint32
+			pod  string
+		}{{old, "lost pod"}, {old, "survivor"}, {next, "next pod"}, {unseen, "other pod"}} {
+			c := pod(n + 1)
+			c.Pod = []byte(at.pod)
+			c.Location = "east/n1"
+			c.NodeKey = at.node
+			r.ToClient(c, leaf(i1, 1, time.Hour))
+		}
+		o := evidence.Origin{Cluster: "east", Node: "n1", NodeAgent: true, NodeKey: old, PodName: "agents/b"}
+		for _, pod := range []string{"first pod", "second pod"} { // as after an upgrade of the DaemonSet
+			r.ToAgentFrom(nameOf(5), agentID(5), []byte(pod), o, leaf(i1, 1, time.Hour))
+		}
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("at first", nameOf(1), nameOf(2), nameOf(3), nameOf(4), "node east/n1")
+
+		r = restart() // the Node is replaced meanwhile, so the name is never given up
+		r.WatchNodes(nodes{gone: old})
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("with a new Node", nameOf(2), nameOf(3), nameOf(4))
+		r = restart()
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("after a restart, with Nodes unknown", nameOf(2), nameOf(3), nameOf(4))
+	})
 }
 
 func TestDirectClientsCountAgainWhenTheirNodeReturns(t *testing.T) {
@@ -202,6 +248,23 @@ func TestANewAgentHasTheRootsOfItsFirstSVID(t *testing.T) {
 		a.expectOnly("in distribute", nameOf(3), nameOf(4), nameOf(5), nameOf(6))
 		if e := a.stored(); named(e, "", "1970") {
 			t.Errorf("%+v", e.Sample)
+		}
+	})
+}
+
+func TestAnAgentIsAbsentAfterARestartUntilItReports(t *testing.T) {
+	eachRestart(t, func(r *replica, restart func() *replica) {
+		r.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
+		r.report(r.open(1), state(1, 1, i1))
+		sleep(time.Minute)
+		r = restart()
+		start := time.Now()
+		if !r.HasAgentAbsentSince(start, start) {
+			r.t.Error("no agent is absent")
+		}
+		r.report(r.open(1), state(1, 1, i1))
+		if r.HasAgentAbsentSince(start, time.Now()) {
+			r.t.Error("a connected agent is absent")
 		}
 	})
 }

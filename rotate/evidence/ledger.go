@@ -113,8 +113,7 @@ type Ledger struct {
 	peerLagging    map[uint64]time.Time                 // consumers that other replicas list, and since when
 
 	recordedAdmins func() []document.AdminCertificate // see WatchAdmins
-	nodeGivenUp    func(cluster, node string) bool    // see WatchNodes
-	nodeRevoked    func(cluster, node string, issued time.Time) bool
+	nodes          Nodes                              // see WatchNodes; may be nil
 }
 
 // phase is the goal for which the evidence is computed.
@@ -223,6 +222,8 @@ type Client struct {
 	API, CallerPod string `json:",omitempty"`
 	// Machine and MachineUID are set if the caller is an enrolled machine.
 	Machine, MachineUID string `json:",omitempty"`
+	// NodeKey is as in Origin; 0 if it is unknown.
+	NodeKey uint32 `json:",omitempty"`
 	// Certificate is the document.AdminCertificate.Hash of an admin's certificate.
 	Certificate string `json:",omitempty"`
 }

@@ -5,33 +5,61 @@ import (
 	"time"
 )
 
-// WatchNodes sets the functions that release disconnected consumers by their node. givenUp reports whether Kubernetes
-// has given it up, and revoked whether every SVID that it got up to a time is revoked. Neither may block.
-func (l *Ledger) WatchNodes(
-	givenUp func(cluster, node string) bool, revoked func(cluster, node string, issued time.Time) bool,
-) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.nodeGivenUp = givenUp
-	l.nodeRevoked = revoked
+// Nodes knows the nodes of the clusters. Its methods must not block.
+type Nodes interface {
+	// GivenUp reports whether Kubernetes has given up the node of that name. It may return.
+	GivenUp(cluster, node string) bool
+	// Gone reports whether both the Node and the pod no longer exist.
+	Gone(Placement) bool
+	// Revoked reports whether every SVID that a node got up to a time is revoked.
+	Revoked(cluster, node string, issued time.Time) bool
 }
 
-// leftWithNode reports whether WatchNodes releases a disconnected consumer. The caller holds mu and the shard.
-func (l *Ledger) leftWithNode(e *entry) bool {
-	o := e.origin
-	switch c := e.holder; {
-	case l.nodeGivenUp == nil:
-		return false
-	case c != nil: // such as a ztunnel
+// WatchNodes lets the ledger release disconnected consumers by their node.
+func (l *Ledger) WatchNodes(n Nodes) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.nodes = n
+}
+
+// Placement is the Node and the pod in which a consumer was last seen.
+type Placement struct {
+	Cluster, Node string
+	NodeKey       uint32 // see Origin
+	// Either PodKey or PodName identifies the pod. The name is for a node agent whose table has been in several pods.
+	PodKey  uint64
+	PodName string
+}
+
+// placement returns false for a consumer that no node's loss releases.
+func (e *entry) placement() (_ Placement, known bool) {
+	if c := e.holder; c != nil { // such as a ztunnel
 		node, onNode := strings.CutPrefix(c.Location, c.Cluster+"/")
-		return onNode && c.Machine == "" && l.nodeGivenUp(c.Cluster, node)
-	case o.node() == "":
-		return false
-	case o.NodeAgent:
-		return l.nodeGivenUp(o.Cluster, o.Node) || l.nodeRevoked(o.Cluster, o.Node, e.lastContact())
-	default:
-		return e.pod != severalPods && l.nodeGivenUp(o.Cluster, o.Node)
+		return Placement{c.Cluster, node, c.NodeKey, PodKey(c.Pod), ""}, onNode && c.Machine == ""
 	}
+	o := &e.origin
+	onNode := o.Node != "" && o.Machine == ""
+	if e.pod == severalPods {
+		return Placement{o.Cluster, o.Node, o.NodeKey, 0, o.PodName}, onNode && o.NodeAgent
+	}
+	return Placement{o.Cluster, o.Node, o.NodeKey, e.pod, ""}, onNode
+}
+
+// leftWithNode reports whether its node's state releases a disconnected consumer. The caller holds mu and the shard.
+func (l *Ledger) leftWithNode(e *entry) bool {
+	at, known := e.placement()
+	if l.nodes == nil || !known {
+		return false
+	}
+	revoked := func() bool { return e.origin.NodeAgent && l.nodes.Revoked(at.Cluster, at.Node, e.lastContact()) }
+	return l.nodes.GivenUp(at.Cluster, at.Node) || revoked() || l.goneWithNode(e)
+}
+
+// goneWithNode reports whether that is for good, even if the node's name returns. The caller holds mu and the shard.
+func (l *Ledger) goneWithNode(e *entry) bool {
+	at, known := e.placement()
+	identified := at.NodeKey != 0 && (at.PodKey != 0 || at.PodName != "")
+	return l.nodes != nil && known && identified && l.nodes.Gone(at)
 }
 
 // lastContact returns a time by which every certificate in an agent's entry was issued.

@@ -7,6 +7,9 @@ type Origin struct {
 	// Machine and MachineUID are set for an enrolled machine.
 	Machine, MachineUID string `json:",omitempty"`
 	NodeAgent           bool   `json:",omitempty"` // it may serve the pods of its node
+	// NodeKey is a hash of the UID of its Node, because a later Node may have the same name. A collision only prolongs
+	// a wait.
+	NodeKey uint32 `json:",omitempty"`
 }
 
 // node returns CLUSTER/NAME, or "" if the agent is not known to run on a Kubernetes node.

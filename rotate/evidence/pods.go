@@ -61,7 +61,7 @@ func (l *Ledger) leftWithPod(e *entry) bool {
 // whose pod may still run, because that may not call for hours after its node returns. The caller holds mu and s.
 func (l *Ledger) setAside(s *shard, consumer uint64, e *entry, judged map[uint64]bool) {
 	judged[consumer] = true // so that it is not inherited from the previous process
-	if e.agent || l.leftWithPod(e) {
+	if e.agent || l.leftWithPod(e) || l.goneWithNode(e) {
 		l.forget(s, consumer)
 		return
 	}

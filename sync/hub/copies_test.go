@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
 func TestOnlyTwoLivingAgentsAreCopies(t *testing.T) {
@@ -30,8 +31,8 @@ func TestOnlyTwoLivingAgentsAreCopies(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			first := &stream{origin: Origin{MachineUID: c.first}}
-			second := &stream{origin: Origin{MachineUID: c.second}}
+			first := &stream{origin: evidence.Origin{MachineUID: c.first}}
+			second := &stream{origin: evidence.Origin{MachineUID: c.second}}
 			report(first)
 			time.Sleep(time.Hour)
 			report(second)

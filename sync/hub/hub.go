@@ -154,7 +154,7 @@ type stream struct {
 	cancel   context.CancelCauseFunc // set once, by watchAccess
 	withheld atomic.Bool             // something was not sent because the caller is revoked
 
-	origin   Origin
+	origin   evidence.Origin
 	pod      string // as in Caller
 	reported bool   // the agent has sent a request
 	nodeMode bool   // its last request asked for the pods of its node

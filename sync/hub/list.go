@@ -5,21 +5,13 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/rotate/evidence"
 )
-
-// Origin is where an agent runs, according to its credential. Any field may be empty.
-type Origin struct {
-	Cluster, Node string
-	PodName       string // NAMESPACE/NAME
-	// Machine and MachineUID are set for an enrolled machine.
-	Machine, MachineUID string
-	NodeAgent           bool // it may serve the pods of its node
-}
 
 // Agent is a snapshot of a connected agent.
 type Agent struct {
 	ID, Remote string
-	Origin     Origin
+	Origin     evidence.Origin
 	Pod        string // as in Caller
 	NodeMode   bool   // it requests the pods of its node, which does not mean that it may
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/meshtable"
 )
 
@@ -51,7 +52,7 @@ func TestMachinesOutsideTheMeshGetNoMeshTable(t *testing.T) {
 	var table meshtable.Table
 	table.Apply(map[string][]byte{"bank/ledger": []byte("{}")}, nil)
 	for machine, want := range map[string]bool{"": true, "ci": false} {
-		s := (&meshType{all: &table}).open(&stream{origin: Origin{Machine: machine}}, func() {})
+		s := (&meshType{all: &table}).open(&stream{origin: evidence.Origin{Machine: machine}}, func() {})
 		s.subscribe(&chanceryv1.SyncRequest{Mesh: true})
 		if got := bytes.Contains(s.Parts().Materialize(), []byte("bank/ledger")); got != want {
 			t.Errorf("machine %q got the table: %v; want %v", machine, got, want)
@@ -66,7 +67,7 @@ func TestAnAgentGetsThePodsAndZoneOfItsOrigin(t *testing.T) {
 	for key := range want {
 		table.Apply(map[string][]byte{key: []byte("{}")}, nil)
 	}
-	s := (&meshType{all: &table}).open(&stream{origin: Origin{Cluster: "east", Node: "a"}}, func() {})
+	s := (&meshType{all: &table}).open(&stream{origin: evidence.Origin{Cluster: "east", Node: "a"}}, func() {})
 	defer s.Close()
 	s.subscribe(&chanceryv1.SyncRequest{Mesh: true, MeshPods: true})
 	data := s.Parts().Materialize()

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
+	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
 // sentTo describes the policy sets that are due on a stream, and whether the mesh's destinations are.
@@ -70,7 +71,7 @@ func TestAMachineGetsOnlyWhatItsRegistrationsAndEntriesGrant(t *testing.T) {
 			m.changed.Notify()
 		}
 		register("spiffe://td/ns/foo/sa/sa")
-		s := &stream{machine: m, origin: Origin{Machine: "vm1"}, timer: time.NewTimer(time.Hour)}
+		s := &stream{machine: m, origin: evidence.Origin{Machine: "vm1"}, timer: time.NewTimer(time.Hour)}
 		if err := h.join(s); err != nil {
 			t.Fatal(err)
 		}

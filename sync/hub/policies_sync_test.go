@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
+	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
 // An agent that subscribes to a workload's policies receives them on its Sync stream, then each change in a separate
@@ -69,7 +70,7 @@ func TestPoliciesAreFollowedInTheAgentsCluster(t *testing.T) {
 		followed = w.Cluster + " " + w.Name
 		return a.Subscribe(w)
 	}})
-	s := &stream{id: "spiffe://td/ns/foo/sa/db", origin: Origin{Cluster: "west"}}
+	s := &stream{id: "spiffe://td/ns/foo/sa/db", origin: evidence.Origin{Cluster: "west"}}
 	registry.open(s, func() {})
 	defer s.policies.Close()
 	s.policies.Subscribe([]*chanceryv1.PolicyWorkload{{Key: "k", Namespace: "foo", ServiceAccount: "db", Name: "db-0"}})

@@ -43,7 +43,7 @@ func (h *Hub) startReceiving(s *stream, g grpc.ServerStream, cancel context.Canc
 	}
 	r.pace = r.reports
 	r.consumers.InPod([]byte(s.pod))
-	r.consumers.From(evidence.Origin(s.origin))
+	r.consumers.From(s.origin)
 	r.run()
 }
 

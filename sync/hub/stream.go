@@ -37,7 +37,7 @@ type Caller struct {
 	// Machine is set if the caller is an enrolled machine.
 	Machine Machine
 	// Origin is for Hub.Agents. Optional.
-	Origin Origin
+	Origin evidence.Origin
 	// Access is consulted for as long as the stream is open. Optional.
 	Access Access
 	// PodNames is set if the caller's pods can have DNS names.

@@ -54,7 +54,7 @@ func (h *Hub) admit(s *stream, first *chanceryv1.SyncRequest) error {
 		h.unsupported.remove(key)
 		return nil
 	}
-	name := text.Shorten(evidence.Origin(s.origin).AgentName(s.id)+" at "+s.remote, 2*maxText)
+	name := text.Shorten(s.origin.AgentName(s.id)+" at "+s.remote, 2*maxText)
 	if h.unsupported.add(key, name, time.Now()) {
 		h.config.Logger.Error("refusing Sync to an unsupported agent; "+upgradeAgent, "agent", name)
 	}

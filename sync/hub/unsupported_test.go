@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/rotate/evidence"
 )
 
 func withTable(release string, n int) *chanceryv1.SyncRequest {
@@ -64,7 +65,7 @@ func TestAnyReleaseIsAdmitted(t *testing.T) {
 func TestARefusedAgentIsNamedWhileItRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{})
-		s := &stream{id: "a", quotaKey: "a here", origin: Origin{Cluster: "east", Node: "n1", NodeAgent: true}}
+		s := &stream{id: "a", quotaKey: "a here", origin: evidence.Origin{Cluster: "east", Node: "n1", NodeAgent: true}}
 		try := func(s *stream, m *chanceryv1.SyncRequest) {
 			t.Helper()
 			if err := h.admit(s, m); (err == nil) != (m.GetRelease() != "") {

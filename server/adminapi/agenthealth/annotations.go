@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/names"
+	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -44,7 +45,7 @@ func addMisannotated(out *adminv1.SurveyedAgent, x suspect, why string) {
 
 // annotationError returns why the annotations of a running pod deny it an SVID. It is nil if they do not, or if the
 // pod watch cannot tell.
-func (s *Service) annotationError(ctx context.Context, at hub.Origin, podHash []byte, id trust.ID) error {
+func (s *Service) annotationError(ctx context.Context, at evidence.Origin, podHash []byte, id trust.ID) error {
 	cluster, knows := s.clusters[at.Cluster].(choosingCluster)
 	if !knows || cluster.Ready() != nil || !s.needsSVID(at.Cluster, podHash, id) {
 		return nil // PodChoices would ask the API server

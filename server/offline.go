@@ -33,9 +33,10 @@ func RequestIssuer(ctx context.Context, t Target, root string, fresh bool) (der 
 	return der, err
 }
 
-// ImportIssuer imports a signed issuer, through the running server or directly into the state. If the issuer is a
-// rotation's successor, it returns that rotation's ID.
-func ImportIssuer(ctx context.Context, t Target, chain []*x509.Certificate) (rotation string, err error) {
+// ImportIssuer imports a signed issuer, through the running server or directly into the state.
+func ImportIssuer(
+	ctx context.Context, t Target, chain []*x509.Certificate,
+) (resp *chanceryv1.ImportIssuerResponse, err error) {
 	req := new(chanceryv1.ImportIssuerRequest)
 	req.Certificates = collect.Map(chain, func(c *x509.Certificate) []byte { return c.Raw })
 	err = t.EitherWay(ctx, func() error {
@@ -49,16 +50,15 @@ func ImportIssuer(ctx context.Context, t Target, chain []*x509.Certificate) (rot
 			}
 			doc, err := document.Decode(data, version, c.Sealer)
 			if err == nil {
-				rotation = adminapi.AwaitedBy(doc, chain[0])
+				resp = &chanceryv1.ImportIssuerResponse{Rotation: adminapi.AwaitedBy(doc, chain[0])}
 			}
 			return err
 		})
-	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
-		resp, err := c.ImportIssuer(ctx, req)
-		rotation = resp.GetRotation()
+	}, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
+		resp, err = c.ImportIssuer(ctx, req)
 		return err
 	})
-	return rotation, err
+	return resp, err
 }
 
 // withAuthority calls f with everything needed to change the authority document while no server is running.

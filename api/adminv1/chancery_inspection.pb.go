@@ -764,7 +764,9 @@ type ListLaggingRequest struct {
 	// Also lists the consumers that later phases may wait for. This needs no rotation.
 	Foresee bool `protobuf:"varint,4,opt,name=foresee,proto3" json:"foresee,omitempty"`
 	// With foresee: the rotation replaces the root.
-	NewRoot       bool `protobuf:"varint,5,opt,name=new_root,json=newRoot,proto3" json:"new_root,omitempty"`
+	NewRoot bool `protobuf:"varint,5,opt,name=new_root,json=newRoot,proto3" json:"new_root,omitempty"`
+	// Lists the writers of files whose use neither a probe nor a reload confirms. This needs no rotation.
+	Files         bool `protobuf:"varint,6,opt,name=files,proto3" json:"files,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -830,6 +832,13 @@ func (x *ListLaggingRequest) GetForesee() bool {
 func (x *ListLaggingRequest) GetNewRoot() bool {
 	if x != nil {
 		return x.NewRoot
+	}
+	return false
+}
+
+func (x *ListLaggingRequest) GetFiles() bool {
+	if x != nil {
+		return x.Files
 	}
 	return false
 }
@@ -2728,13 +2737,14 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x06remote\x18\x06 \x01(\tR\x06remote\x12\x14\n" +
 	"\x05count\x18\a \x01(\x04R\x05count\x120\n" +
 	"\x05first\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05first\x12.\n" +
-	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"\x9b\x01\n" +
+	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"\xb1\x01\n" +
 	"\x12ListLaggingRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x12\x1c\n" +
 	"\tverifiers\x18\x02 \x01(\bR\tverifiers\x12\x1c\n" +
 	"\tassurance\x18\x03 \x01(\bR\tassurance\x12\x18\n" +
 	"\aforesee\x18\x04 \x01(\bR\aforesee\x12\x19\n" +
-	"\bnew_root\x18\x05 \x01(\bR\anewRoot\"\xab\x05\n" +
+	"\bnew_root\x18\x05 \x01(\bR\anewRoot\x12\x14\n" +
+	"\x05files\x18\x06 \x01(\bR\x05files\"\xab\x05\n" +
 	"\x13ListLaggingResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
 	"\blaggards\x18\x02 \x03(\v2\x14.chancery.v1.LaggardR\blaggards\x12\x18\n" +

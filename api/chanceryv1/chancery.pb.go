@@ -5843,7 +5843,11 @@ type RotationProspect struct {
 	// The usual duration of a phase in which nothing waits.
 	Step *durationpb.Duration `protobuf:"bytes,4,opt,name=step,proto3" json:"step,omitempty"`
 	// How long agents need when they are told to replace their SVIDs at once.
-	ReissueTime   *durationpb.Duration `protobuf:"bytes,5,opt,name=reissue_time,json=reissueTime,proto3" json:"reissue_time,omitempty"`
+	ReissueTime *durationpb.Duration `protobuf:"bytes,5,opt,name=reissue_time,json=reissueTime,proto3" json:"reissue_time,omitempty"`
+	// How long the gate readers waits for programs that poll their files: in distribute, and in reissue if a root is
+	// replaced. A rotation that replaces certificates at once does not wait. Unset if there are no such files, if
+	// rotation.readers is set, and after a compromise.
+	Polling       *durationpb.Duration `protobuf:"bytes,6,opt,name=polling,proto3" json:"polling,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5909,6 +5913,13 @@ func (x *RotationProspect) GetStep() *durationpb.Duration {
 func (x *RotationProspect) GetReissueTime() *durationpb.Duration {
 	if x != nil {
 		return x.ReissueTime
+	}
+	return nil
+}
+
+func (x *RotationProspect) GetPolling() *durationpb.Duration {
+	if x != nil {
+		return x.Polling
 	}
 	return nil
 }
@@ -7535,8 +7546,10 @@ func (x *ImportIssuerRequest) GetCertificates() [][]byte {
 
 type ImportIssuerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The ID of the rotation that will activate the issuer. Empty if the issuer is active already.
-	Rotation      string `protobuf:"bytes,1,opt,name=rotation,proto3" json:"rotation,omitempty"`
+	// The ID of the rotation that will activate the issuer, if there is one.
+	Rotation string `protobuf:"bytes,1,opt,name=rotation,proto3" json:"rotation,omitempty"`
+	// When the issuer starts signing, if it waits for programs that poll their files.
+	SignsAfter    *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=signs_after,json=signsAfter,proto3" json:"signs_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7576,6 +7589,13 @@ func (x *ImportIssuerResponse) GetRotation() string {
 		return x.Rotation
 	}
 	return ""
+}
+
+func (x *ImportIssuerResponse) GetSignsAfter() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SignsAfter
+	}
+	return nil
 }
 
 type GetAuthoritiesRequest struct {
@@ -12109,13 +12129,14 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06remedy\x18\n" +
 	" \x01(\tR\x06remedy\x12\x1f\n" +
 	"\vlast_resort\x18\v \x01(\tR\n" +
-	"lastResort\"\xf8\x01\n" +
+	"lastResort\"\xad\x02\n" +
 	"\x10RotationProspect\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
 	"\x06phases\x18\x02 \x03(\tR\x06phases\x12/\n" +
 	"\x05later\x18\x03 \x03(\v2\x19.chancery.v1.RotationWaitR\x05later\x12-\n" +
 	"\x04step\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04step\x12<\n" +
-	"\freissue_time\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vreissueTime\"\x9c\x01\n" +
+	"\freissue_time\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vreissueTime\x123\n" +
+	"\apolling\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\apolling\"\x9c\x01\n" +
 	"\x10RotationOverride\x12\x12\n" +
 	"\x04gate\x18\x01 \x01(\tR\x04gate\x12\x14\n" +
 	"\x05phase\x18\x02 \x01(\tR\x05phase\x12\x18\n" +
@@ -12226,9 +12247,11 @@ const file_chancery_proto_rawDesc = "" +
 	"\x15RequestIssuerResponse\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\"9\n" +
 	"\x13ImportIssuerRequest\x12\"\n" +
-	"\fcertificates\x18\x01 \x03(\fR\fcertificates\"2\n" +
+	"\fcertificates\x18\x01 \x03(\fR\fcertificates\"o\n" +
 	"\x14ImportIssuerResponse\x12\x1a\n" +
-	"\brotation\x18\x01 \x01(\tR\brotation\"\x17\n" +
+	"\brotation\x18\x01 \x01(\tR\brotation\x12;\n" +
+	"\vsigns_after\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"signsAfter\"\x17\n" +
 	"\x15GetAuthoritiesRequest\"R\n" +
 	"\x16GetAuthoritiesResponse\x128\n" +
 	"\adomains\x18\x01 \x03(\v2\x1e.chancery.v1.DomainAuthoritiesR\adomains\"\xaf\x01\n" +
@@ -12844,154 +12867,156 @@ var file_chancery_proto_depIdxs = []int32{
 	61,  // 98: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
 	144, // 99: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
 	144, // 100: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
-	143, // 101: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	66,  // 102: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	143, // 103: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	143, // 104: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	143, // 105: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	73,  // 106: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	144, // 107: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	77,  // 108: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	76,  // 109: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
-	143, // 110: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	144, // 111: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
-	82,  // 112: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	76,  // 113: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
-	73,  // 114: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	143, // 115: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	143, // 116: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	85,  // 117: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	23,  // 118: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	92,  // 119: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	93,  // 120: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	143, // 121: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	143, // 122: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	143, // 123: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	129, // 124: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	132, // 125: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	144, // 126: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	133, // 127: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	134, // 128: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	136, // 129: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	137, // 130: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	139, // 131: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	138, // 132: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	131, // 133: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	59,  // 134: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	126, // 135: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	127, // 136: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	128, // 137: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	135, // 138: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	94,  // 139: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	94,  // 140: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	140, // 141: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	140, // 142: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
-	99,  // 143: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	143, // 144: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	143, // 145: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	100, // 146: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	143, // 147: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	143, // 148: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	143, // 149: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	144, // 150: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	99,  // 151: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	107, // 152: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	108, // 153: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	143, // 154: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	112, // 155: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	111, // 156: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
-	141, // 157: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
-	20,  // 158: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	114, // 159: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	116, // 160: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	142, // 161: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	115, // 162: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	143, // 163: chancery.v1.Closures.Cutoff.time:type_name -> google.protobuf.Timestamp
-	143, // 164: chancery.v1.Closures.StolenRoot.removed:type_name -> google.protobuf.Timestamp
-	143, // 165: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
-	143, // 166: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
-	143, // 167: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	100, // 168: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	143, // 169: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	130, // 170: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	143, // 171: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	143, // 172: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	66,  // 173: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	143, // 174: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	143, // 175: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	143, // 176: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	143, // 177: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	144, // 178: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	143, // 179: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	144, // 180: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	143, // 181: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	143, // 182: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	143, // 183: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	143, // 184: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	143, // 185: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	143, // 186: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	143, // 187: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	40,  // 188: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	11,  // 189: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 190: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	35,  // 191: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	32,  // 192: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	30,  // 193: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	90,  // 194: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	86,  // 195: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	88,  // 196: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	74,  // 197: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	78,  // 198: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	80,  // 199: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	83,  // 200: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	95,  // 201: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	64,  // 202: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	67,  // 203: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	71,  // 204: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	52,  // 205: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	52,  // 206: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	55,  // 207: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	97,  // 208: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	101, // 209: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	103, // 210: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	105, // 211: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	109, // 212: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	113, // 213: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	56,  // 214: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	69,  // 215: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	42,  // 216: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	24,  // 217: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 218: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	36,  // 219: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	33,  // 220: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	31,  // 221: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	91,  // 222: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	87,  // 223: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	89,  // 224: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	75,  // 225: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	79,  // 226: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	81,  // 227: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	84,  // 228: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	96,  // 229: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	65,  // 230: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	68,  // 231: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	72,  // 232: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	53,  // 233: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	57,  // 234: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	57,  // 235: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	98,  // 236: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	102, // 237: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	104, // 238: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	106, // 239: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	110, // 240: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	117, // 241: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	57,  // 242: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	70,  // 243: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	216, // [216:244] is the sub-list for method output_type
-	188, // [188:216] is the sub-list for method input_type
-	188, // [188:188] is the sub-list for extension type_name
-	188, // [188:188] is the sub-list for extension extendee
-	0,   // [0:188] is the sub-list for field type_name
+	144, // 101: chancery.v1.RotationProspect.polling:type_name -> google.protobuf.Duration
+	143, // 102: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	66,  // 103: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	143, // 104: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	143, // 105: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	143, // 106: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	73,  // 107: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	144, // 108: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	77,  // 109: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	76,  // 110: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
+	143, // 111: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	144, // 112: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
+	82,  // 113: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	76,  // 114: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
+	73,  // 115: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	143, // 116: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	143, // 117: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	85,  // 118: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	23,  // 119: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	143, // 120: chancery.v1.ImportIssuerResponse.signs_after:type_name -> google.protobuf.Timestamp
+	92,  // 121: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	93,  // 122: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	143, // 123: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	143, // 124: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	143, // 125: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	129, // 126: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	132, // 127: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	144, // 128: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	133, // 129: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	134, // 130: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	136, // 131: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	137, // 132: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	139, // 133: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	138, // 134: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	131, // 135: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	59,  // 136: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	126, // 137: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	127, // 138: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	128, // 139: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	135, // 140: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	94,  // 141: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	94,  // 142: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	140, // 143: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	140, // 144: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
+	99,  // 145: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	143, // 146: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	143, // 147: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	100, // 148: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	143, // 149: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	143, // 150: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	143, // 151: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	144, // 152: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	99,  // 153: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	107, // 154: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	108, // 155: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	143, // 156: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	112, // 157: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	111, // 158: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	141, // 159: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	20,  // 160: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	114, // 161: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	116, // 162: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	142, // 163: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	115, // 164: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	143, // 165: chancery.v1.Closures.Cutoff.time:type_name -> google.protobuf.Timestamp
+	143, // 166: chancery.v1.Closures.StolenRoot.removed:type_name -> google.protobuf.Timestamp
+	143, // 167: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
+	143, // 168: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
+	143, // 169: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	100, // 170: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	143, // 171: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	130, // 172: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	143, // 173: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	143, // 174: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	66,  // 175: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	143, // 176: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	143, // 177: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	143, // 178: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	143, // 179: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	144, // 180: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	143, // 181: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	144, // 182: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	143, // 183: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	143, // 184: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	143, // 185: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	143, // 186: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	143, // 187: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	143, // 188: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	143, // 189: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	40,  // 190: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	11,  // 191: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 192: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	35,  // 193: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	32,  // 194: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	30,  // 195: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	90,  // 196: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	86,  // 197: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	88,  // 198: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	74,  // 199: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	78,  // 200: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	80,  // 201: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	83,  // 202: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	95,  // 203: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	64,  // 204: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	67,  // 205: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	71,  // 206: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	52,  // 207: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	52,  // 208: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	55,  // 209: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	97,  // 210: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	101, // 211: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	103, // 212: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	105, // 213: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	109, // 214: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	113, // 215: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	56,  // 216: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	69,  // 217: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	42,  // 218: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	24,  // 219: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 220: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	36,  // 221: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	33,  // 222: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	31,  // 223: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	91,  // 224: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	87,  // 225: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	89,  // 226: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	75,  // 227: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	79,  // 228: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	81,  // 229: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	84,  // 230: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	96,  // 231: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	65,  // 232: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	68,  // 233: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	72,  // 234: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	53,  // 235: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	57,  // 236: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	57,  // 237: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	98,  // 238: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	102, // 239: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	104, // 240: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	106, // 241: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	110, // 242: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	117, // 243: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	57,  // 244: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	70,  // 245: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	218, // [218:246] is the sub-list for method output_type
+	190, // [190:218] is the sub-list for method input_type
+	190, // [190:190] is the sub-list for extension type_name
+	190, // [190:190] is the sub-list for extension extendee
+	0,   // [0:190] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // A new issuer is activated in two steps. A verifier that checks CRLs rejects every leaf of an issuer whose CRL it
@@ -101,9 +103,24 @@ func (a *Manager) activate(ctx context.Context, change changer, id string) error
 	})
 }
 
-// Vet sets the function that reports why consumers would reject an issuer that is activated outside a rotation. Call it
-// before Run.
-func (a *Manager) Vet(f func(doc *document.Document, next *document.Authority) error) { a.vet = f }
+// Consumers judges an issuer that is activated outside a rotation.
+type Consumers interface {
+	// VetIssuer returns why consumers would reject it.
+	VetIssuer(doc *document.Document, next *document.Authority) error
+	// PolledBy returns when the programs that poll their files have read its CRL; zero if none needs waiting for.
+	PolledBy(doc *document.Document, next *document.Authority) time.Time
+}
+
+// Vet makes the changes of the issuer that need no rotation wait for the consumers. Call it before Run.
+func (a *Manager) Vet(c Consumers) { a.consumers = c }
+
+// PollingError is the reason why a prepared issuer waits, if nothing but time is missing.
+type PollingError struct{ Until time.Time }
+
+// Error implements error.
+func (e PollingError) Error() string {
+	return wait.FileReaders + " have until " + text.Time(e.Until) + " to load it"
+}
 
 // Siblings knows about the other CAs under the same roots. Its errors name them.
 type Siblings interface {
@@ -144,15 +161,20 @@ func (a *Manager) vetPrepared(id string) error {
 	if err := a.checkKeepsSigning(doc, next, now); err != nil {
 		return &pendingError{id, err}
 	}
-	if a.vet != nil {
-		if err := a.vet(doc, next); err != nil {
+	var polled time.Time
+	if a.consumers != nil {
+		if err := a.consumers.VetIssuer(doc, next); err != nil {
 			return &pendingError{id, rejectedError{err}}
 		}
+		polled = a.consumers.PolledBy(doc, next)
 	}
 	if a.siblings != nil {
 		if err := a.siblings.CheckIssuer(next); err != nil {
 			return &pendingError{id, err}
 		}
+	}
+	if now.Before(polled) {
+		return &pendingError{id, PollingError{polled}}
 	}
 	return nil
 }

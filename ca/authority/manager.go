@@ -101,19 +101,19 @@ type Manager struct {
 	warned  time.Time // time of the last warning; owned by reconcileLoop
 	running time.Time // when reconcileLoop started; owned by it
 
-	invalid  bool   // the active issuer was outside its validity at the last take; guarded by the change lock
-	taken    uint64 // last version that take saw; guarded by the change lock
-	held     *Issuers
-	announce func(context.Context) error                         // see Announce
-	vet      func(*document.Document, *document.Authority) error // see Vet
-	siblings Siblings                                            // see WaitFor; may be nil
-	holds    func() bool                                         // see HoldWhile; may be nil
-	wake     chan struct{}                                       // wakes reconcileLoop
-	used     func()                                              // see OnUse
-	seen     atomic.Pointer[SwapHistory]                         // history of the plugged-in roots
-	staged   bool                                                // see Staged
-	making   atomic.Pointer[makeFailure]                         // error of the last MakeSuccessors, if any
-	saver    keySaver
+	invalid   bool   // the active issuer was outside its validity at the last take; guarded by the change lock
+	taken     uint64 // last version that take saw; guarded by the change lock
+	held      *Issuers
+	announce  func(context.Context) error // see Announce
+	consumers Consumers                   // see Vet; may be nil
+	siblings  Siblings                    // see WaitFor; may be nil
+	holds     func() bool                 // see HoldWhile; may be nil
+	wake      chan struct{}               // wakes reconcileLoop
+	used      func()                      // see OnUse
+	seen      atomic.Pointer[SwapHistory] // history of the plugged-in roots
+	staged    bool                        // see Staged
+	making    atomic.Pointer[makeFailure] // error of the last MakeSuccessors, if any
+	saver     keySaver
 
 	undeleted sync.Map // the references of keys that the key store has not deleted in time
 }
@@ -477,7 +477,7 @@ func (a *Manager) logResult(err error, i *ca.Issuer, now time.Time) {
 	waits, isWaiting := errors.AsType[*pendingError](err)
 	switch {
 	case err == nil || errors.Is(err, replica.ErrNotLeader): // the new leader takes over
-	case isWaiting && now.Sub(a.warned) < warnEvery:
+	case isWaiting && (now.Sub(a.warned) < warnEvery || errors.As(err, new(PollingError))):
 	case isWaiting:
 		a.warned = now
 		a.config.Logger.Warn("the next issuer is waiting to be activated", "reason", waits.Error())

@@ -45,6 +45,9 @@ type SwapStep struct {
 	Kind SwapKind
 	Root *x509.Certificate
 	Hint string
+	// Behind is set if the files lack the new root of a rotation that other files have started. They may not have been
+	// updated yet, or have been put back while the server was stopped.
+	Behind bool
 }
 
 // SwapHistory records when each root was last added to or removed from the files while this process ran.
@@ -268,6 +271,7 @@ func (j *swapCheck) during(r *document.Rotation) (step SwapStep) {
 		if j.seen.went[r.ToRoot].After(r.Started) || j.replacesSuccessor(r) {
 			return SwapStep{Kind: SwapBack, Root: j.certificateOf(r.ToRoot)}
 		}
+		step.Behind = true
 		step.Hint = fmt.Sprintf("root %s is being distributed by rotation %s, but the root file in %s lacks it: "+
 			"add it there too, or run `chancery rotate rollback`", r.ToRoot, r.ID, j.dir)
 	case follows && r.Phase == document.PhaseReissue && !j.lists(r.FromRoot):

@@ -91,7 +91,7 @@ type Rotation struct {
 	NotBefore time.Time `json:"notBefore,omitzero"`
 	// Spread is when all replicas had acknowledged the phase's document version. Until then, consumers that only read
 	// published roots may have read the old ones. It is zero before that, or if there are no such consumers.
-	// In reissue, it is when the last files whose use nothing confirms had got an SVID of the successor.
+	// If the gate readers waits for files whose use nothing confirms, it is when the last of those were written.
 	Spread time.Time `json:"spread,omitzero"`
 	// Deadline is when a rotation for a compromised key proceeds without the consumers that still lag. It is zero if
 	// the rotation waits for them.

@@ -86,7 +86,8 @@
 // Proxies need a new issuer's CRL before they meet its certificates. So such an issuer waits up to 10 seconds before it
 // signs. While something is revoked, it also waits for disconnected agents, until they return or their certificates
 // expire. So it does for an agent that disconnected while the server was still sending CRLs, because that agent still
-// has them. The wait also ends when the old issuer is about to expire.
+// has them. Programs that poll their files get more time; see package rotate/controller. The wait also ends when the
+// old issuer is about to expire.
 //
 // The servers save the old key for this wait, so the files can change while a server is stopped. With issuer.forgetKey,
 // a server that restarts during the wait signs with the new key too early.

@@ -24,6 +24,20 @@
 // checks that the plan would have made. `--force` overrides it too, and a rotation for a compromised key starts despite
 // those checks.
 //
+// # Programs that poll their files
+//
+// An agent may renew when a third of the lifetime is left, so a program that survives renewals reads its files at least
+// that often. Unless `rotation.readers` is set, the gate readers gives it a third of `profile.defaultTTL`, counted from
+// when the last unconfirmed files were written. A program whose SVID has a longer lifetime of its own, and that polls
+// more rarely, needs that setting. A rollback waits too. An undo is as urgent as `--now`.
+//
+// An issuer that arrives outside a rotation waits as long for its CRL to be read, unless the active one is about to
+// expire. The CAs of a fleet do not see each other's files, so their automatic changes of the issuer always wait. A
+// sibling's new issuer does not wait for this CA's files.
+//
+// No wait takes more than a third of the time that either issuer, or a certificate above it, has left. While there are
+// such files, the automatic override for an expiring issuer waits for half of that time.
+//
 // # Pauses
 //
 // Only failures that begin after the rotation's start count. Scanners, and peers that never worked, cause no pause.

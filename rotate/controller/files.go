@@ -84,6 +84,21 @@ func (m *Manager) followFiles(ctx context.Context, now time.Time) error {
 	return nil
 }
 
+// filesLag is how long a changed Secret may take to reach the files of every replica.
+const filesLag = 5 * time.Minute
+
+// filesBehind says how to correct this replica's files, if they have lacked a rotation's successor for too long. The
+// replica cannot acknowledge the rotation without its key. r may be nil.
+func (m *Manager) filesBehind(r *document.Rotation, now time.Time) string {
+	if r == nil || r.Reason != document.ReasonFiles || r.ToIssuer == "" || now.Sub(r.Since) < filesLag {
+		return ""
+	}
+	if _, step, err := m.config.Authority.Swap(now); err == nil && step.Behind {
+		return step.Hint
+	}
+	return ""
+}
+
 // takeSuccessor makes the files' issuer the rotation's successor. While the files list both roots, an admin changes
 // them by hand and replicas may differ for long. The issuer then waits until all consumers have its root, because a
 // replica that lacks its key publishes no new CRLs.

@@ -72,6 +72,8 @@ type Config struct {
 	Verifiers func(time.Time) []statusrecord.VerifierCount
 	// UnconfirmedFiles is like Verifiers, for wait.FilesPresent. May be nil.
 	UnconfirmedFiles func(time.Time) bool
+	// AwaitsPolling is set if no admin has decided on Floor. Programs that poll their files then get their own wait.
+	AwaitsPolling bool
 	// Webhooks: see phases.Evidence.
 	Webhooks bool
 	// UndoFor and TokenTTL: see phases.Evidence.
@@ -122,7 +124,7 @@ func New(c Config) *Manager {
 	}
 	m.logged.init(c.Authority.Document(), c.Domain)
 	c.Authority.Staged()
-	c.Authority.Vet(m.vetIssuer)
+	c.Authority.Vet(m)
 	return m
 }
 
@@ -218,16 +220,13 @@ func (m *Manager) evidence() phases.Evidence {
 	e := phases.Evidence{
 		StatusRecords: m.config.StatusRecords(), Floor: m.floor(document.ReasonRequested), LeafTTL: m.config.LeafTTL,
 		Webhooks: m.config.Webhooks, Holders: m.config.Holders, CannotSign: m.config.Authority.InUse() == nil,
-		Breaks: m.breaks, UndoFor: m.config.UndoFor, TokenTTL: m.config.TokenTTL,
+		Breaks: m.breaks, UndoFor: m.config.UndoFor, TokenTTL: m.config.TokenTTL, Polling: m.pollingTime(),
 	}
 	if p := m.config.Parent; p != nil && p.Err() != nil {
 		e.ParentError = fmt.Sprint(p.Err())
 	}
 	if r := m.config.Authority.Document().Rotating(m.config.Domain); r != nil {
-		e.Floor = m.floor(r.Reason)
-		if r.Migration != nil {
-			e.Floor = max(e.Floor, m.config.MigrationFloor)
-		}
+		e.Floor = m.floorOf(requestOf(r))
 		if !r.Deadline.IsZero() { // also for a cluster that the others already reject
 			e.Floor = m.config.Floor
 		}
@@ -251,6 +250,14 @@ func (m *Manager) floor(reason document.Reason) time.Duration {
 		return m.config.Floor
 	}
 	return max(m.config.Floor, m.config.Propagation)
+}
+
+// floorOf is floor, raised for a migration.
+func (m *Manager) floorOf(q Request) time.Duration {
+	if q.Migrate != nil {
+		return max(m.floor(q.Reason), m.config.MigrationFloor)
+	}
+	return m.floor(q.Reason)
 }
 
 // errConcurrentChange means that the document changed after the step was audited.

@@ -158,7 +158,7 @@ func (m *Manager) outline(doc *document.Document, q Request, now time.Time) (Pla
 			}
 		}
 	}
-	planFileReaders(p.Phases, m.fileReadersTime(doc, q, now))
+	m.planFileReaders(p.Phases, doc, q, now)
 	if q.Migrate != nil {
 		m.planTokens(p.Phases, doc)
 	}

@@ -19,8 +19,6 @@ import (
 const (
 	singleStep = 2 * time.Second
 	sharedStep = 8 * time.Second
-	// gateMargin is what a gate adds to a fixed wait, for the clocks and the leader's next pass.
-	gateMargin = 7 * time.Second
 )
 
 // Prospect returns what can be foreseen of a rotation that starts now. It has no phases if none can.
@@ -28,7 +26,7 @@ func (m *Manager) Prospect(q Request) wait.Prospect {
 	doc := m.config.Authority.Document()
 	now := time.Now()
 	p, _ := m.outline(doc, q, now)
-	return m.prospect(doc, p.Phases, append(m.laterWaits(doc, q, now), m.successorWaits(doc, q, now)...))
+	return m.prospect(doc, q, p.Phases, append(m.laterWaits(doc, q, now), m.successorWaits(doc, q, now)...))
 }
 
 // Remaining is Prospect for the rest of the rotation in progress.
@@ -38,11 +36,12 @@ func (m *Manager) Remaining(s *Status) wait.Prospect {
 	if at < 0 {
 		return wait.Prospect{}
 	}
-	return m.prospect(doc, s.Phases[at:], m.laterWaits(doc, requestOf(s.Rotation), time.Now()))
+	q := requestOf(s.Rotation)
+	return m.prospect(doc, q, s.Phases[at:], m.laterWaits(doc, q, time.Now()))
 }
 
-func (m *Manager) prospect(doc *document.Document, planned []PlannedPhase, all foreseen) wait.Prospect {
-	p := wait.Prospect{Step: singleStep}
+func (m *Manager) prospect(doc *document.Document, q Request, planned []PlannedPhase, all foreseen) wait.Prospect {
+	p := wait.Prospect{Step: singleStep, Polling: m.pollingWait(doc, q, time.Now())}
 	if len(doc.Live()) > 1 {
 		p.Step = sharedStep
 	}
@@ -71,28 +70,23 @@ func (f *foreseen) add(phase document.Phase, gate, format string, args ...any) *
 // laterWaits returns the waits that follow from the settings, the document and the status records.
 func (m *Manager) laterWaits(doc *document.Document, q Request, now time.Time) (f foreseen) {
 	f = m.replicaWaits(doc, q, now)
-	floor := m.floor(q.Reason)
 	isPartial := q.Partial != nil && q.Partial.Share < phases.All
 	if t := q.Migrate; t != nil {
-		floor = max(floor, m.config.MigrationFloor)
 		isPartial = t.Share < phases.All
 	}
-	if floor > 0 {
+	if floor := m.floorOf(q); floor > 0 {
 		f.add(document.PhaseDistribute, phases.GateReaders, "readers of published roots get %s to fetch them",
-			text.Duration(floor)).Lasts = floor + gateMargin
+			text.Duration(floor)).Lasts = floor + phases.GateMargin
 	}
 	if floor := m.fileReadersTime(doc, q, now); floor > 0 {
-		w := f.add(document.PhaseReissue, phases.GateReaders,
-			"%s get %s to load their new SVIDs, once those are written", wait.FileReaders, text.Duration(floor))
-		w.Who = wait.FileReaders
-		w.Lasts = floor + gateMargin
+		f = append(f, new(phases.FileReadersWait(document.PhaseReissue, floor)))
 	}
 	if isPartial {
 		f.add(document.PhaseIssue, phases.GateShare, "the phase issue lasts until you have moved all identities")
 	}
 	if ttl := m.config.TokenTTL; q.Migrate != nil && ttl > 0 && len(doc.Of(m.config.Domain).JWTKeys) > 0 {
 		f.add(document.PhaseReissue, phases.GateTokens, "JWT-SVIDs of the old trust domain may be valid for %s",
-			text.Duration(ttl)).Lasts = ttl + gateMargin
+			text.Duration(ttl)).Lasts = ttl + phases.GateMargin
 	}
 	if q.replacesRoot() {
 		f = append(f, m.outsideWaits(doc, q, now)...)

@@ -23,7 +23,7 @@ type Status struct {
 	Phases   []PlannedPhase     // current estimates; nil if unavailable
 	Past     []document.PastRotation
 	Former   []Use        // in a migration, what still uses the old trust domain
-	Failure  string       // why the last step failed, if this replica is the leader
+	Failure  string       // why the leader's last step failed, or this replica's files hold the rotation
 	Version  uint64       // of the document
 	Domain   trust.Domain // the current trust domain
 	// RemovedBy is the latest time at which a deadline removes the compromised root; zero if none will.
@@ -63,9 +63,10 @@ func (m *Manager) Status() Status {
 			m.extendPrepare(out.Phases, out.Rotation)
 		}
 	}
+	behind := m.filesBehind(out.Rotation, now)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	out.Failure = m.lastError
+	out.Failure = cmp.Or(m.lastError, behind)
 	return out
 }
 

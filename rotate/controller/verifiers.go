@@ -114,10 +114,10 @@ func (m *Manager) rejections(doc *document.Document, needs verifiers.Features) e
 	return errors.New(strings.Join(all, "; "))
 }
 
-// vetIssuer returns an error if an issuer's constraints exclude a name in use, or if a consumer is known to reject what
+// VetIssuer returns an error if an issuer's constraints exclude a name in use, or if a consumer is known to reject what
 // it adds to the chain in use. Outside a rotation there is no gate to override, so unknown programs do not hold the
 // issuer back.
-func (m *Manager) vetIssuer(doc *document.Document, next *document.Authority) error {
+func (m *Manager) VetIssuer(doc *document.Document, next *document.Authority) error {
 	if root := doc.Of(m.config.Domain).Get(document.KindRoot, next.RootID()); root != nil {
 		path, _ := next.Path()
 		cert, err := root.X509()

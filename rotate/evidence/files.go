@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document/wait"
 )
 
-// This file finds the files whose use nothing confirms. Their program may read a new SVID long after it was written.
+// This file finds the files whose use nothing confirms. Their program may read them long after they were written.
 
 // hasUnconfirmedFiles reports whether a consumer writes files, and neither a probe nor a reload confirms their use.
 func hasUnconfirmedFiles(c *chanceryv1.ReportedConsumer) bool {
@@ -26,17 +26,23 @@ func mayOmitFiles(m *chanceryv1.ConsumersState, named int) bool {
 	return m.GetOmitted() > 0 || slices.ContainsFunc(all[min(named, len(all)):], hasUnconfirmedFiles)
 }
 
-// files reports whether an agent has such files, and whether some have an SVID that must be replaced.
-func (x *report) files(a *target) (present, old bool) {
-	present = x.omittedFiles
-	old = x.omittedFiles
+// files describes the files of an agent's report. A writer that has just started has acknowledged no generation yet.
+// Its files are pending but not old, so that a stream of new pods does not restart the wait for readers.
+func (x *report) files(a *target) (u fileUse) {
+	u.present = x.omittedFiles
+	u.pending = x.omittedFiles && x.generation < a.generation
+	oldSVID := x.omittedFiles
 	for i := range x.details {
 		if d := &x.details[i]; d.files {
-			present = true
-			old = old || slices.ContainsFunc(d.Issuers, a.isLeaving)
+			u.present = true
+			u.pending = u.pending || d.Generation < a.generation
+			u.old = u.old || (d.Generation > 0 && d.Generation < a.generation)
+			oldSVID = oldSVID || slices.ContainsFunc(d.Issuers, a.isLeaving)
 		}
 	}
-	return present, old && a.oldExpiry(x.held) > 0
+	u.old = u.old || (oldSVID && a.oldExpiry(x.held) > 0)
+	u.pending = u.pending || u.old
+	return u
 }
 
 // fileUse collects statusrecord.Evidence.Files.
@@ -53,10 +59,10 @@ func (l *Ledger) countFiles(u *fileUse, e *entry, v verdict, a *target) {
 		u.pending = u.pending || waits
 	}
 	for i := range e.reports {
-		present, old := e.reports[i].files(a)
-		u.present = u.present || present
-		u.pending = u.pending || (old && waits)
-		u.old = u.old || (old && e.reports[i].stream != nil)
+		reported := e.reports[i].files(a)
+		u.present = u.present || reported.present
+		u.pending = u.pending || (reported.pending && waits)
+		u.old = u.old || (reported.old && e.reports[i].stream != nil)
 	}
 }
 
@@ -86,4 +92,23 @@ func (l *Ledger) HasUnconfirmedFiles(now time.Time) bool {
 	var u fileUse
 	l.eachVerifier(now, func(_ uint64, e *entry, v verdict) { l.countFiles(&u, e, v, &target{}) })
 	return u.present
+}
+
+// UnconfirmedFiles returns up to limit writers of such files, and counts the others that agents have named.
+func (l *Ledger) UnconfirmedFiles(now time.Time, limit int) (all []Laggard, omitted int) {
+	l.eachVerifier(now, func(consumer uint64, e *entry, _ verdict) {
+		for i := range e.reports {
+			for _, d := range e.reports[i].details {
+				switch {
+				case !d.files:
+				case len(all) >= limit:
+					omitted++
+				default:
+					whole := e.locate(Laggard{Consumer: consumer, Name: e.displayName(), Connected: e.connected()})
+					all = append(all, d.unconfirmedRow(whole))
+				}
+			}
+		}
+	})
+	return all, omitted
 }

@@ -1,6 +1,7 @@
 package evidence_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -95,4 +96,22 @@ func TestFilesOutlastARestartOfTheReplica(t *testing.T) {
 			r.expectFiles("when it has returned without files", "none")
 		})
 	}
+}
+
+func TestFilesThatLackNewRoots(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		r.acknowledge(5, trustNewBundle)
+		s := r.open(1)
+		for generation, want := range []string{"pending present", "old pending present", "present"} {
+			m := withFiles(i1)
+			m.Generation = uint64(generation) // 0 for a writer that has just started
+			m.Details[0].Generation = m.Generation
+			r.report(s, m)
+			r.expectFiles(fmt.Sprint("with generation ", generation), want)
+		}
+		if all, omitted := r.UnconfirmedFiles(time.Now(), 5); len(all) != 1 || all[0].Process != "a writer" || omitted != 0 {
+			t.Errorf("the files are %+v and %d more", all, omitted)
+		}
+	})
 }

@@ -247,17 +247,21 @@ func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, 
 				case syncwire.Acknowledged:
 					acknowledged++
 				default:
-					one := whole
-					one.Process = d.Name
-					one.course = &wait.Course{Workload: d.workload}
-					one.Why = cmp.Or(d.unconfirmed, d.Why, "nothing shows that it loads new roots")
-					one.Pod = cmp.Or(d.Pod, one.Pod)
-					add(one)
+					add(d.unconfirmedRow(whole))
 				}
 			}
 		}
 	})
 	return proven, acknowledged, delivered, omitted
+}
+
+// unconfirmedRow narrows the row of an agent to one consumer that is merely delivered to.
+func (d detail) unconfirmedRow(one Laggard) Laggard {
+	one.Process = d.Name
+	one.course = &wait.Course{Workload: d.workload}
+	one.Why = cmp.Or(d.unconfirmed, d.Why, "nothing shows that it loads new roots")
+	one.Pod = cmp.Or(d.Pod, one.Pod)
+	return one
 }
 
 // Assurances returns the consumers of connected agents that match. Why says what shows that each uses new roots.

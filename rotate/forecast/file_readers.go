@@ -1,6 +1,8 @@
 package forecast
 
 import (
+	"slices"
+
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/rotate/phases"
@@ -25,4 +27,32 @@ func (f *forecast) delayFileReaders() {
 			f.End = clock.Later(f.End, w.Expected)
 		}
 	}
+}
+
+// addPolling adds a later phase's wait for programs that poll their files. It replaces a shorter one for the same files.
+func (f *forecast) addPolling() {
+	replacesRoot := slices.Contains(f.prospect.GetPhases(), string(document.PhaseRetire))
+	if f.polling == 0 || !(f.in(document.PhaseDistribute) || (f.in(document.PhaseReissue) && replacesRoot)) {
+		return
+	}
+	w := phases.Complete(phases.FileReadersWait(document.Phase(f.phase), f.polling))
+	same := slices.IndexFunc(f.Waits, func(o Wait) bool { return o.Phase == f.phase && o.Who == w.Who })
+	if same >= 0 && f.Waits[same].Lasts >= w.Lasts {
+		return
+	} else if same >= 0 {
+		f.Waits = slices.Delete(f.Waits, same, same+1)
+	}
+	w.Expected = f.start.Add(w.Lasts)
+	f.add(Wait{Wait: w})
+}
+
+// offerHurry makes `rotate hurry` the remedy of a wait for renewals, or its last resort if that also ends the wait for
+// programs that poll their files.
+func (f *forecast) offerHurry(w *Wait) {
+	if f.polling == 0 {
+		w.Run(hurry)
+		return
+	}
+	w.Remedy = letItRenew
+	w.Risk(hurry, "programs that poll their files may fail until they read them again")
 }

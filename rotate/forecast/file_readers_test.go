@@ -27,3 +27,22 @@ func TestReadersOfFilesWaitAfterTheLastRenewal(t *testing.T) {
 		t.Errorf("%d min are left; want 34", left)
 	}
 }
+
+func TestPollersAreWaitedForUnlessTheRotationIsUrgent(t *testing.T) {
+	agent := rows{row(1, wait.ByAgent, 44)}
+	all := joined(answer("a", nil, agent), answer("b", nil, nil))
+	for phases, want := range map[string]int{"distribute activate reissue retire": 64, "distribute activate reissue": 44} {
+		p := &chanceryv1.RotationProspect{
+			Time: in(0), Phases: strings.Fields(phases), Polling: durationpb.New(20 * time.Minute),
+		}
+		planned := OfPlan(p, all, false)
+		if slow, fast := minutes(planned), minutes(OfPlan(p, all, true)); slow != want || fast != 0 {
+			t.Errorf("%s: the plan has %d min, and %d with --now; want %d and 0", phases, slow, fast, want)
+		}
+		for _, w := range planned.Waits {
+			if strings.Contains(w.Remedy, hurry) || (w.Command == hurry && !strings.Contains(w.LastResort, "poll")) {
+				t.Errorf("%s: hurrying is offered as safe: %+v", phases, w)
+			}
+		}
+	}
+}

@@ -66,7 +66,8 @@ func OfRotation(r *chanceryv1.Rotation, c Consumers, now time.Time) Forecast {
 	if r.GetToDomain() != "" && r.GetPhase() == string(document.PhasePrepare) {
 		c.Later = slices.Concat(c.Later, c.OneDomain)
 	}
-	f := newForecast(r.GetProspect(), c, now, r.GetBack() || document.Reason(r.GetReason()).Urgent())
+	f := newForecast(r.GetProspect(), c, now, document.Reason(r.GetReason()).Urgent())
+	f.hurried = f.hurried || r.GetBack()
 	f.begin(r.GetPhase(), r.GetSince().AsTime())
 	for _, g := range r.GetGates() {
 		if !g.GetPassed() {
@@ -82,6 +83,7 @@ func OfRotation(r *chanceryv1.Rotation, c Consumers, now time.Time) Forecast {
 		if w := &f.Waits[i]; w.Command == hurry && r.GetReason() == string(document.ReasonFiles) {
 			w.Command = "" // it would be refused
 			w.Remedy = letItRenew
+			w.LastResort = ""
 		}
 	}
 	f.Predictable = f.Predictable && r.GetPaused() == nil && r.GetTrouble() == ""
@@ -98,15 +100,20 @@ type forecast struct {
 	consumers Consumers
 	now       time.Time
 	hurried   bool
+	polling   time.Duration // for programs that poll their files; 0 if the rotation does not wait for any
 
 	phase  string
 	start  time.Time // of the phase
 	prompt time.Time // when the phase ends if everything follows at once
 }
 
-func newForecast(p *chanceryv1.RotationProspect, c Consumers, now time.Time, hurried bool) *forecast {
+func newForecast(p *chanceryv1.RotationProspect, c Consumers, now time.Time, urgent bool) *forecast {
 	o := Forecast{Waits: []Wait{}, End: now, Predictable: p != nil && c.Foreseen}
-	return &forecast{Forecast: o, prospect: p, consumers: c, now: now, hurried: hurried}
+	f := &forecast{Forecast: o, prospect: p, consumers: c, now: now, hurried: urgent}
+	if !urgent {
+		f.polling = p.GetPolling().AsDuration()
+	}
+	return f
 }
 
 func (f *forecast) in(p document.Phase) bool { return f.phase == string(p) }
@@ -193,7 +200,7 @@ func (f *forecast) currentWait(l *adminv1.Laggard) Wait {
 		w.Expected = f.prompt
 		if renewal := lastRenewal(l, time.Time{}); f.waitsForRenewals() && renewal.After(f.prompt) {
 			w.Expected = renewal
-			w.Run(hurry)
+			f.offerHurry(&w)
 		}
 	}
 	if f.now.Sub(w.Expected) > allowed && l.GetEnds() != "" {
@@ -212,6 +219,7 @@ func (f *forecast) addLaterPhase(phase string) {
 			f.add(f.waitOf(w))
 		}
 	}
+	f.addPolling()
 	if !f.waitsForConsumers() {
 		return
 	}
@@ -225,7 +233,7 @@ func (f *forecast) addLaterPhase(phase string) {
 		case ends == wait.ByAgent && f.waitsForRenewals():
 			w.Expected = lastRenewal(l, f.start)
 			w.Why = "is the last agent to renew its SVIDs"
-			w.Run(hurry)
+			f.offerHurry(&w)
 		case w.Expected.After(f.start), ends == "" && f.in(document.PhaseDistribute):
 			f.add(w)
 			continue

@@ -60,7 +60,8 @@
 //	replicas    servers: every live replica has applied the phase's document, so none serves the old bundle
 //	consumers   agents, proxies and clients: every live replica's record covers the phase, and no consumer lags
 //	stragglers  consumers known only to a dead replica: its certificates have expired
-//	readers     readers of published roots: Evidence.Floor has passed since all replicas and copies had the roots
+//	readers     readers of published roots: Evidence.Floor has passed since all replicas and copies had the roots;
+//	            programs that poll files: Evidence.Polling has passed since the last unconfirmed files had them
 //	restarts    Linkerd proxies: their pods started with the new root (Evidence.Holders), or with the old one
 //	            while the new root's cross-certificate is served
 //	issuers     workloads of downstream servers: each has reported that its own gates pass, or its issuers have expired
@@ -77,7 +78,7 @@
 // leaves can then only shrink, and the gates of reissue wait until it is empty:
 //
 //	consumers   no record that covers the phase lists a consumer with an unexpired leaf of the predecessor
-//	readers     programs that poll files: Evidence.Floor has passed since the last unconfirmed files got a new leaf
+//	readers     programs that poll files: both times have passed since the last unconfirmed files got a new leaf
 //	stragglers  the leaves that only a dead replica knew of have expired
 //	wait        Rotation.NotBefore has passed, unless every replica is accounted for
 //	issuers     each downstream server has reported that its own gates pass, or its issuers have expired
@@ -108,8 +109,8 @@
 // # Assumptions and exceptions
 //
 // The argument assumes that clocks differ by at most 5 s, that replicas and agents report honestly, and that readers
-// fetch the roots and their files within Evidence.Floor. It does not cover consumers that an admin has evicted or
-// revoked. A rotation for a compromised key does not wait for files to be read.
+// fetch the roots and their files within those two times. It does not cover consumers that an admin has evicted or
+// revoked. An urgent rotation omits Evidence.Polling, and one for a compromised key waits for no files at all.
 //
 // Five things pass a gate without evidence, and so give up the first two invariants for lagging consumers. Each is
 // recorded as an override in the document: [Override], whose cost [Risk] describes; a skip, for the consumers that it

@@ -133,7 +133,7 @@ func (v *view) predecessorExpires() string {
 	if root := v.s.Get(document.KindRoot, v.r.FromRoot); root != nil && root.HasKey() {
 		return "" // the server renews the predecessor for as long as the gates wait
 	}
-	if why := v.expiresSoon(from); why != "" {
+	if why := v.expiresSoon(from); why != "" && !v.sparesPollers() {
 		return why
 	}
 	// A replica with the key stores it before it acknowledges the successor. A lagging replica may still have it.

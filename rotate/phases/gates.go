@@ -78,7 +78,7 @@ func (v *view) gates() []Gate {
 	case document.PhaseActivate:
 		all = []Gate{v.successor(), v.replicas()}
 	case document.PhaseReissue:
-		all = []Gate{v.successor(), v.restarts(), v.consumers(), v.fileReaders(), v.stragglers(), v.wait(), v.files(),
+		all = []Gate{v.successor(), v.restarts(), v.consumers(), v.readers(), v.stragglers(), v.wait(), v.files(),
 			v.issuers(), v.spireLeftRoot(), v.verifiers(), v.tokens(), v.parent(), v.siblings()}
 	case document.PhaseRetire:
 		all = []Gate{v.replicas(), v.restarts(), v.consumers(), v.stragglers(), v.issuers()}
@@ -202,43 +202,6 @@ func (v *view) replicas() Gate {
 // lag, and those that it serves later get what the phase requires. So such a record stays valid however old it is.
 func (v *view) coversPhase(n *statusrecord.Record) bool {
 	return n != nil && n.Acknowledged >= v.r.Version && n.Evidence.Goal.Equal(v.goal)
-}
-
-// readers gives readers that cannot acknowledge roots Evidence.Floor to fetch them. The wait starts at Rotation.Spread,
-// because until then a reader may have been served the old roots (decision D3).
-func (v *view) readers() Gate {
-	g := v.rootReaders()
-	if v.e.LoadingCRLs {
-		g.Name = GateReaders
-		g.Passed = false
-		g.Until = time.Time{}
-		g.Waiting = append(g.Waiting, loadingCRLs)
-	}
-	return g
-}
-
-const loadingCRLs = "Istio's sidecars: kubelets may not have delivered the CRL of a new issuer yet"
-
-func (v *view) rootReaders() Gate {
-	if v.e.Floor <= 0 {
-		return Gate{}
-	}
-	g := Gate{Name: GateReaders}
-	if v.r.Spread.IsZero() {
-		g.Waiting = append(slices.Clone(v.e.Unpublished), fmt.Sprintf(
-			"readers of published roots need %s from when every replica has the roots and they are published",
-			text.Duration(v.e.Floor)))
-		if spread := v.promptly(); !spread.IsZero() {
-			g.expected = spread.Add(v.e.Floor + clockSkew)
-		}
-		return g
-	}
-	g.Until = v.r.Spread.Add(v.e.Floor + clockSkew)
-	g.Passed = !v.now.Before(g.Until)
-	if !g.Passed {
-		g.Waiting = []string{"readers of published roots have until " + text.Time(g.Until)}
-	}
-	return g
 }
 
 // stragglers waits for the certificates that dead replicas may have issued to consumers that no status record lists
@@ -390,7 +353,7 @@ func Risk(p document.Phase, gate string) string {
 			GateReplicas: "lagging servers distribute bundles without the new root, and their consumers reject the new " +
 				"certificates",
 			GateConsumers:  "lagging consumers reject certificates of the new root or issuer",
-			GateReaders:    "lagging readers reject certificates under the new root",
+			GateReaders:    "lagging readers reject certificates of the new root or issuer",
 			GateStragglers: "consumers known only to a dead server may reject certificates of the new root or issuer",
 			GateIssuers:    "workloads of downstream servers reject certificates under the new root until they trust it",
 			GateParent:     early,

@@ -17,6 +17,8 @@ type Evidence struct {
 	StatusRecords []statusrecord.Record
 	// Floor is how long readers that cannot acknowledge roots need to fetch them (decision D3); 0 if there are none.
 	Floor time.Duration
+	// Polling is how long programs that poll their files may need to read them; 0 if the admin has decided on Floor.
+	Polling time.Duration
 	// Unpublished names the published copies of the roots that the leader has not updated yet. The wait for readers
 	// starts only when it is empty.
 	Unpublished []string
@@ -125,7 +127,7 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 		events = append(events, v.nextPhase(next, s))
 		return next, events
 	}
-	return pick(v.recordSpread(s, gates) || v.recordReplacement(s, gates) || changed, next, d), events
+	return pick(v.recordSpread(s, gates) || changed, next, d), events
 }
 
 func pick(changed bool, next, d *document.Document) *document.Document {
@@ -177,21 +179,6 @@ func (v *view) extendNotBefore(s *document.DomainState) bool {
 	}
 	s.Rotation.NotBefore = v.now.Add(w).UTC()
 	return true
-}
-
-// recordSpread starts the wait for readers, once every replica has the phase's document and all copies of the roots are
-// published.
-func (v *view) recordSpread(s *document.DomainState, gates []Gate) bool {
-	if v.r.Phase != document.PhaseDistribute || v.e.Floor <= 0 || !v.r.Spread.IsZero() || len(v.e.Unpublished) > 0 {
-		return false
-	}
-	for _, g := range gates {
-		if g.Name == GateReplicas && g.Passed {
-			s.Rotation.Spread = v.now.UTC()
-			return true
-		}
-	}
-	return false
 }
 
 // restartPhase makes distribute require new evidence if the bundle changed during the phase, as when plugged-in files

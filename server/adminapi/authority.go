@@ -3,14 +3,17 @@ package adminapi
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"maps"
 	"slices"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/trust"
@@ -89,7 +92,10 @@ func (s Service) ImportIssuer(
 		}
 		chain = append(chain, cert)
 	}
-	if err := s.Authority.Import(ctx, actor, chain); err != nil {
+	err = s.Authority.Import(ctx, actor, chain)
+	if polling, waits := errors.AsType[authority.PollingError](err); waits {
+		return &chanceryv1.ImportIssuerResponse{SignsAfter: timestamppb.New(polling.Until)}, nil
+	} else if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	return &chanceryv1.ImportIssuerResponse{Rotation: AwaitedBy(s.Authority.Document(), chain[0])}, nil

@@ -14,9 +14,10 @@ type RotationConfig struct {
 	// RootMaxAge is the age at which the root is rotated automatically: at least four times the sum of `profile.maxTTL`
 	// and `readers`, at most half of `lifetimes.root`. It applies only to a generated root. Default: never.
 	RootMaxAge string `json:"rootMaxAge,omitempty"`
-	// Readers is how long a rotation waits for readers that cannot acknowledge a new root: federated peers, ConfigMaps
-	// and ClusterTrustBundles. If programs may poll their files, it waits as long again before it removes the old root.
-	// At most 168h. Default 0s; never less than five times `bundleEndpoint.refreshHint`.
+	// Readers is how long a rotation waits for readers that cannot acknowledge a new root or CRL. If programs may poll
+	// their files, it waits as long again before it removes the old root. At most 168h; never less than five times
+	// `bundleEndpoint.refreshHint`. Default: a third of `profile.defaultTTL` for such programs, except with `--now` or
+	// after a compromise; otherwise 0s.
 	Readers string `json:"readers,omitempty"`
 	// ReissueRate is the most SVIDs per second that this server replaces after a compromise or with `--now`. Below it,
 	// the server goes as fast as it can sign. Default: no limit, or 600 if the key is in a KMS or HSM.

@@ -145,10 +145,14 @@ func describeProspect(p wait.Prospect) *chanceryv1.RotationProspect {
 	if len(p.Phases) == 0 {
 		return nil
 	}
-	return &chanceryv1.RotationProspect{
+	out := &chanceryv1.RotationProspect{
 		Time: timestamppb.Now(), Phases: p.Phases, Later: collect.Map(p.Later, describeWait), Step: durationpb.New(p.Step),
 		ReissueTime: durationpb.New(p.ReissueTime),
 	}
+	if p.Polling > 0 {
+		out.Polling = durationpb.New(p.Polling)
+	}
+	return out
 }
 
 func describe(r *document.Rotation) *chanceryv1.Rotation {

@@ -9,7 +9,7 @@
 //	<!-- run in a new directory -->                    continues without a server, in a directory with server.yaml
 //	                                                   and an offline root (root.pem, root.key)
 //	<!-- run in a new directory, with config: YAML --> also adds a line to that server.yaml
-//	<!-- run with SVIDs of DURATION -->                replaces the new server's 10-second lifetime
+//	<!-- run with SVIDs of DURATION -->                replaces the new server's 10-second lifetime, or a host's hour
 //	<!-- run on a new host -->                         continues in an empty directory, on a simulated host that has
 //	                                                   the package's configs and units (testdata/host.sh)
 //	<!-- run on an installed host -->                  also runs docs/install/hosts.md there first, up to the

@@ -72,6 +72,9 @@ func runSession(t *testing.T, bin string, blocks []block) {
 	if blocks[0].newDir {
 		script += offlineSetup
 	} else if blocks[0].host == "an installed" {
+		if ttl := blocks[0].ttl; ttl != "" {
+			script += "echo 'profile: {defaultTTL: " + ttl + "}' >>/etc/chancery/server.yaml\n"
+		}
 		script += installSteps(t)
 	}
 	for _, b := range blocks {

@@ -54,7 +54,7 @@ func TestLifecycle(t *testing.T) {
 		{name: "resume the log collector", do: s.resumeLog},
 		{name: "restart the agents", do: s.restartAgents},
 
-		{name: "rotate the root", do: s.rotateRoot, skip: !long},
+		{name: "rotate the root at once", do: s.rotateRootAtOnce, skip: !long},
 		{name: "revoke and restore an identity", do: s.revoke, skip: !long},
 		{name: "remove a machine", do: s.removeMachine},
 		// The long form has lost a server's log, which leaves every revocation before the rotation incomplete.
@@ -68,11 +68,11 @@ func TestLifecycle(t *testing.T) {
 		{name: "prepare the programs for a migration", do: s.prepareMigration},
 		{name: "migrate the trust domain", do: s.migrate},
 		{name: "clean up after the migration", do: s.cleanUpMigration},
-		{name: "rotate the root at the pace of renewals", do: s.rotateRootSlowly, skip: !long},
+		{name: "rotate the root at the pace of renewals", do: s.rotateRoot, skip: !long},
 		{name: "roll that rotation back", do: s.rollBack, skip: !long},
 
 		// The long form has lost a server, for which a rotation waits as long as the current lifetime.
-		{name: "rotate the root again", do: s.rotateRoot, skip: !long},
+		{name: "rotate the root again", do: s.rotateRootAtOnce, skip: !long},
 		{name: "issue SVIDs for 12 hours", do: s.lengthenLifetime, skip: long},
 		{name: "rotate the root of a busy site", do: s.rotateBusyRoot, skip: long},
 		{name: "stop the client that polls", do: s.stopPollingClient},

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -28,30 +29,28 @@ const (
 	shortPolls, shortReaders = 2 * time.Second, "rotation: {readers: 3s}"
 )
 
+var waitsInReissue = regexp.MustCompile(`files have until \S+ to load their new SVIDs`)
+
 func TestPollingClient(t *testing.T) {
 	if !process.Full() {
-		t.Skip("only the full suite polls every 20 s")
+		t.Skip("only the full suite polls every 18 s")
 	}
 	s := newSite(t)
 	s.deb = "/dist/current.deb"
 	s.live([]step{
 		{name: "install the release", do: s.install},
-		{name: "set the time for readers", do: func() {
-			s.onServers("sed -i '/^profile:/d; s/^rotation:.*/rotation: {readers: 25s}/' " + serverConfig +
-				"; systemctl restart chancery-server")
+		{name: "leave the time for readers unset", do: func() {
+			s.onServers("sed -i '/^rotation:/d' " + serverConfig + "; systemctl restart chancery-server")
 		}},
 		{name: "schedule backups", do: s.protectKeys},
 		{name: "move to PostgreSQL and three servers", do: s.addReplicas},
 		{name: "deploy the programs", do: s.deployPrograms},
-		{name: "start a client that polls its files", do: func() { s.startPollingClient(20 * time.Second) }},
-		{name: "rotate the root", do: func() {
-			s.changeRoot("chancery rotate plan --root --now", "chancery rotate start --root --now",
-				"chancery rotate status -w")
-		}},
+		{name: "start a client that polls its files", do: func() { s.startPollingClient(18 * time.Second) }},
+		{name: "rotate the root", do: s.rotateRoot},
 		{name: "rotate the root across restarts", do: s.rotateAcrossRestarts},
 		{name: "prepare the programs for a migration", do: s.prepareMigration},
 		{name: "migrate the trust domain", do: func() {
-			s.changeRoot("chancery trust migrate start --now --to "+newDomain, "chancery trust migrate status -w")
+			s.changeRoot("chancery trust migrate start --to "+newDomain, "chancery trust migrate status -w")
 			s.domain = newDomain
 			s.cleanUpMigration()
 		}},
@@ -62,10 +61,10 @@ func TestPollingClient(t *testing.T) {
 // rotateAcrossRestarts restarts every server and agent while the old root waits for the client.
 func (s *site) rotateAcrossRestarts() {
 	s.expectNewRoot(func() {
-		s.enter(s.server(), "chancery rotate start --root --now")
-		process.Eventually(s, 2*process.Timeout, "the wait for the client has begun", func() error {
+		s.enter(s.server(), "chancery rotate start --root")
+		process.Eventually(s, 4*process.Timeout, "the wait for the client has begun", func() error {
 			screen := s.server().Run("chancery rotate status -o json")
-			if !strings.Contains(screen, "files have until") {
+			if !waitsInReissue.MatchString(screen) {
 				return errors.New(screen)
 			}
 			return nil

@@ -44,8 +44,8 @@ func (s *site) expectNewRoot(action func()) {
 
 func (s *site) rotateRoot() { s.changeRoot(manual.Commands(s, rotationGuide, "Run a rotation")...) }
 
-func (s *site) rotateRootSlowly() {
-	s.changeRoot("chancery rotate start --root", "chancery rotate status -w")
+func (s *site) rotateRootAtOnce() {
+	s.changeRoot("chancery rotate start --root --now", "chancery rotate status -w")
 }
 
 func (s *site) rollBack() { s.changeRoot("chancery rotate rollback", "chancery rotate status -w") }

@@ -352,6 +352,7 @@ func (s *sim) observe() {
 	s.standing = next
 	s.observeLeases()
 	s.observePrograms()
+	s.observePollers()
 	s.observeCross()
 	s.observeHandovers()
 }

@@ -47,6 +47,7 @@ func rotationOperations() []operation {
 		{"under-source", "<ca>", "", at((*sim).underSource)},
 		{"accepts-token", "<agent> <agent>", "", (*sim).acceptsToken},
 		{"serves", "<machine>", "", (*sim).serves},
+		{"pollers-worked", "", "", (*sim).pollersWorked},
 		{"has-svid", "<agent>", "", (*sim).hasSVID},
 		{"inherits", "<cluster>", "", at((*sim).inherits)},
 		{"follows-peers", "<ca>", "", at((*sim).followsPeers)},

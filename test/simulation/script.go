@@ -36,6 +36,7 @@ type Layout struct {
 	Peer           bool          // a federated CA
 	Programs       bool          // each machine has a TLS listener with a probe
 	Writers        bool          // the machines' workloads acknowledge what they get
+	Pollers        bool          // they write files instead, which a program polls
 }
 
 func (l *Layout) flags() *flag.FlagSet {
@@ -51,6 +52,7 @@ func (l *Layout) flags() *flag.FlagSet {
 	f.BoolVar(&l.Peer, "peer", false, "")
 	f.BoolVar(&l.Programs, "programs", false, "")
 	f.BoolVar(&l.Writers, "writers", false, "")
+	f.BoolVar(&l.Pollers, "pollers", false, "")
 	return f
 }
 

@@ -132,6 +132,9 @@ func (s *sim) followRemedies() (left []string) {
 			if f.ID == "source.unused" && strings.Contains(f.Subject, "previous.keys") && !rotating {
 				addOnce(&steps, "drop-old-keys "+c.Name)
 			}
+			if f.ID == "rotation.failing" && strings.Contains(f.Problem, "or run `chancery rotate rollback`") {
+				addOnce(&steps, "rollback "+c.Name)
+			}
 			if f.ID == "parent.unfollowed" && strings.Contains(f.Problem, replaceAtParent) {
 				if r := c.parent.rotation.Rotation; r == nil || r.Reason != "compromised" {
 					addOnce(&steps, "compromise "+c.parent.Name+" issuer sealed") // it has lost a taint with its disk

@@ -36,6 +36,7 @@ type workload struct {
 	captured     bool // by a rival, directly or through its CA
 
 	program *program // nil without one
+	poller  *poller  // likewise
 	moved   move
 	lease   lease
 }
@@ -120,6 +121,10 @@ func (s *sim) addMachine(c *site, path string) {
 	w := s.addWorkload(c, c.NewMachine(c.Name+"-vm").NewWorkload(path, machineUser))
 	if s.layout.Writers {
 		w.Acknowledge()
+	}
+	if s.layout.Pollers {
+		w.WriteFiles()
+		w.poller = new(poller)
 	}
 	if s.layout.Programs {
 		w.program = &program{Program: w.Listen()}

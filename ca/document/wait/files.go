@@ -5,9 +5,9 @@ package wait
 const (
 	FilesNone    = "none"    // no other word applies
 	FilesPresent = "present" // a consumer writes such files
-	FilesPending = "pending" // some may still have an SVID of an issuer that the goal leaves
-	FilesOld     = "old"     // a connected agent reports that some have
+	FilesPending = "pending" // some may lack the roots, CRLs or SVIDs that the goal requires
+	FilesOld     = "old"     // a connected agent reports that some do
 )
 
-// FileReaders names whom the gate readers waits for in the phase reissue.
+// FileReaders names whom the gate readers waits for on account of such files.
 const FileReaders = "programs that read files"

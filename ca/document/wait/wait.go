@@ -71,6 +71,7 @@ type Prospect struct {
 	Later       []Wait        // of the phases after the current one
 	Step        time.Duration // of a phase in which nothing waits
 	ReissueTime time.Duration // for agents that are told to renew at once
+	Polling     time.Duration // for programs that poll their files, unless the rotation is urgent; not part of Later
 }
 
 // The ways in which a consumer gets past a gate by itself.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -70,6 +71,7 @@ func (c *Caller) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) er
 	if p.Kind == "root" {
 		p.Consumers = consumers
 	}
+	p.FilesAtRisk = c.filesAtRisk(cmd.Context(), q.GetReason(), resp.GetProspect())
 	if c.format == "json" {
 		return process.WriteJSON(cmd.OutOrStdout(), p)
 	}
@@ -89,8 +91,16 @@ func (c *Caller) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) e
 	if err != nil {
 		return err
 	}
+	return c.printChanged(cmd, "started", resp)
+}
+
+// printChanged prints the status after an action.
+func (c *Caller) printChanged(cmd *cobra.Command, action string, resp *chanceryv1.RotationStatus) error {
 	s := c.withConsumers(cmd.Context(), resp)
-	return printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), "started", s)
+	if r := resp.GetRotation(); slices.Contains([]string{"started", "hurry", "undo", "rollback"}, action) {
+		s.FilesAtRisk = c.filesAtRisk(cmd.Context(), r.GetReason(), r.GetProspect())
+	}
+	return printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), action, s)
 }
 
 // Command returns `chancery rotate`. dev is the admin socket of `chancery dev`, which is used if no server is selected.
@@ -115,7 +125,7 @@ func Command(dev string) *cobra.Command {
 }
 
 // NowUsage is the help text of --now.
-const NowUsage = "replace certificates at once instead of at their renewal"
+const NowUsage = "replace certificates at once, without waiting for programs that poll their files"
 
 // rotationFlags select the kind of rotation.
 type rotationFlags struct {
@@ -217,7 +227,8 @@ var changes = []struct{ name, short, long string }{
 			"it, those\n" +
 			"that still last are accepted, and only new ones pause it again."},
 	{"hurry", "Replace the remaining certificates at once",
-		"Continues the rotation or migration as if it had started with --now. All gates still apply."},
+		"Continues the rotation or migration as if it had started with --now. All gates still apply, but unless\n" +
+			"rotation.readers is set, they no longer wait for programs that poll their files."},
 	{"abort", "Cancel a rotation before the new root or issuer signs",
 		"Cancels a rotation in phase prepare or distribute, and removes the new root or issuer.\n" +
 			"In later phases, use `chancery rotate rollback`. After a restore, the new one may have signed since the\n" +
@@ -317,7 +328,7 @@ func (c *Caller) change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest,
 		return err
 	}
 	resp.Notes = append(resp.Notes, notes...)
-	return printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), action, c.withConsumers(cmd.Context(), resp))
+	return c.printChanged(cmd, action, resp)
 }
 
 func statusCommand(c *Caller) *cobra.Command {

@@ -39,7 +39,7 @@
 //     new certificates.
 //   - `consumers` in distribute: lagging consumers reject certificates of the new root or issuer.
 //   - `restarts` in distribute: Linkerd proxies without the new root cannot renew, and reject peers under it.
-//   - `readers` in distribute: lagging readers reject certificates under the new root.
+//   - `readers` in distribute: lagging readers reject certificates of the new root or issuer.
 //   - `stragglers` in distribute: consumers known only to a dead server may reject certificates of the new root or
 //     issuer.
 //   - `issuers` in distribute: workloads of downstream servers reject certificates under the new root until they trust
@@ -89,6 +89,8 @@
 //     `machine`, `pod`, `process`, `why`, `agentConnected` and `until`. It also has the number `unlisted`, and the
 //     `errors` of replicas.
 //   - `unverified` is like `lagging`, for the gate verifiers.
+//   - `filesAtRisk` is like `lagging`, for the files whose programs an urgent rotation does not wait for. It appears
+//     in a plan, and after a command that starts or hurries such a rotation.
 //   - `notes` says whom a change may harm, and what to do at siblings and federated peers.
 //   - `consumers` appears in `status` without -w, during a root rotation. It has the counts `proven`, `acknowledged`
 //     and `delivered`, and `deliveredTo` lists the last group like `lagging`. Its `rootUse` has the counts `unverified`

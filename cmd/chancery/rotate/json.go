@@ -31,6 +31,7 @@ type statusJSON struct {
 	Unverified  *laggingJSON   `json:"unverified,omitempty"`
 	Notes       []string       `json:"notes,omitempty"`
 	Consumers   *assuranceJSON `json:"consumers,omitempty"`
+	FilesAtRisk *laggingJSON   `json:"filesAtRisk,omitempty"` // only after a command that makes a rotation urgent
 	Undo        *undoJSON      `json:"undo,omitempty"`
 	Cross       *crossJSON     `json:"crossCertificate,omitempty"`
 
@@ -112,18 +113,19 @@ type overrideJSON struct {
 
 // planJSON is `chancery rotate plan -o json`.
 type planJSON struct {
-	Kind       string         `json:"kind"`
-	Reason     string         `json:"reason"`
-	ToDomain   string         `json:"toDomain,omitempty"`
-	FromRoot   string         `json:"fromRoot,omitempty"`
-	FromIssuer string         `json:"fromIssuer,omitempty"`
-	NewRoot    string         `json:"newRoot,omitempty"`
-	Phases     []phaseJSON    `json:"phases"`
-	Least      float64        `json:"leastSeconds"`
-	Most       float64        `json:"mostSeconds"`
-	Notes      []string       `json:"notes"`
-	Breaks     []string       `json:"breaks,omitempty"`
-	Consumers  *assuranceJSON `json:"consumers,omitempty"`
+	Kind        string         `json:"kind"`
+	Reason      string         `json:"reason"`
+	ToDomain    string         `json:"toDomain,omitempty"`
+	FromRoot    string         `json:"fromRoot,omitempty"`
+	FromIssuer  string         `json:"fromIssuer,omitempty"`
+	NewRoot     string         `json:"newRoot,omitempty"`
+	Phases      []phaseJSON    `json:"phases"`
+	Least       float64        `json:"leastSeconds"`
+	Most        float64        `json:"mostSeconds"`
+	Notes       []string       `json:"notes"`
+	Breaks      []string       `json:"breaks,omitempty"`
+	Consumers   *assuranceJSON `json:"consumers,omitempty"`
+	FilesAtRisk *laggingJSON   `json:"filesAtRisk,omitempty"`
 
 	Expected    float64         `json:"expectedSeconds"`
 	WithNow     float64         `json:"expectedSecondsWithNow"`

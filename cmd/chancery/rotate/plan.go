@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/rotate/forecast"
 )
 
-// Without --phases, a plan names maxBrief waits, and as many consumers if it then still fits briefLines.
+// Without --phases, a plan names up to maxBrief waits, files and consumers, as far as it then fits briefLines.
 const (
 	maxBrief   = 3
 	briefLines = 20
@@ -34,11 +34,21 @@ func planLines(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON
 		named = maxDelivered
 		more = ""
 	}
-	l = append(l, longestLines(waits, shown, p.now)...)
-	for !full && named > 1 && len(l)+len(p.Consumers.lines(named))+len(p.Notes) >= briefLines {
+	lists := func() lines {
+		return slices.Concat(longestLines(waits, shown, p.now), filesAtRiskLines(p.FilesAtRisk, named),
+			p.Consumers.lines(named))
+	}
+	tooLong := func() bool { return !full && len(l)+len(lists())+len(p.Notes) >= briefLines }
+	for tooLong() && named > 1 {
 		named--
 	}
-	l = append(l, p.Consumers.lines(named)...)
+	for i := shown - 1; i >= 0 && tooLong(); i-- {
+		waits[i].LastResort = "" // the status has it, once it can be used
+	}
+	for tooLong() && shown > 1 {
+		shown--
+	}
+	l = append(l, lists()...)
 	if full && p.Consumers != nil && p.Consumers.Proven > 0 {
 		l.add("Note: the probes work; they try the new chain in phase distribute")
 	}

@@ -102,6 +102,7 @@ func printChanged(out io.Writer, format, flags, action string, s statusJSON) err
 	default:
 		l = append(l, table(&s)...)
 	}
+	l = append(l, filesAtRiskLines(s.FilesAtRisk, maxDelivered)...)
 	for _, n := range s.Notes {
 		l.add("Note: %s", n)
 	}

@@ -34,6 +34,8 @@ func verdict(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) 
 		return health.Warning, "it can start, but not every replica has reported all of its consumers"
 	case !p.Predictable:
 		return health.Warning, "it can start, but it may not finish by itself; see the waits and notes"
+	case p.FilesAtRisk != nil:
+		return health.Warning, "it can start, but it does not wait for programs that poll their files"
 	case p.Consumers.countUnverified() > 0:
 		return health.Warning, "it can start, but not every consumer is tested"
 	}
@@ -78,6 +80,8 @@ func atRisk(p *planJSON, a *assuranceJSON) string {
 			text.Count(int(n), "consumer"), a.Delivered, n-a.Delivered)
 	case n > 0:
 		return fmt.Sprintf("at least %s, which may not load the new root", text.Count(int(n), "consumer"))
+	case p.FilesAtRisk != nil:
+		return "the files named below"
 	case !a.complete(), !p.Predictable:
 		return "unknown"
 	case p.Kind != "root":

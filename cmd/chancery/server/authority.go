@@ -9,9 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rpc"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/trust"
@@ -122,11 +124,11 @@ func importCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("importing %s: %w", args[0], err)
 			}
-			rotation, err := server.ImportIssuer(cmd.Context(), s, chain)
+			resp, err := server.ImportIssuer(cmd.Context(), s, chain)
 			if err != nil {
 				return fmt.Errorf("importing %s: %w", args[0], err)
 			}
-			return printImported(cmd.OutOrStdout(), o.Format, o.Server.Again(), domain, rotation, hasParent, chain)
+			return printImported(cmd.OutOrStdout(), o.Format, o.Server.Again(), domain, resp, hasParent, chain)
 		},
 	})
 }
@@ -137,17 +139,20 @@ type importedJSON struct {
 	NotAfter   time.Time  `json:"notAfter"`
 	RenewAfter *time.Time `json:"renewAfter,omitempty"` // absent if a parent CA renews the issuer
 	Warnings   []string   `json:"warnings"`
-	Rotation   string     `json:"rotation,omitempty"` // the rotation that will activate it
+	Rotation   string     `json:"rotation,omitempty"`  // the rotation that will activate it
+	SignsAfter time.Time  `json:"signsAfter,omitzero"` // set if it waits for programs that poll their files
 }
 
 // printImported describes the new issuer. again holds the flags that select the same server.
 func printImported(
-	out io.Writer, format, again, domain, rotation string, hasParent bool, chain []*x509.Certificate,
+	out io.Writer, format, again, domain string, resp *chanceryv1.ImportIssuerResponse, hasParent bool,
+	chain []*x509.Certificate,
 ) error {
 	cert := chain[0]
 	v := importedJSON{
 		Issuer: fmt.Sprintf("%x", pki.KeyID(cert)), NotAfter: cert.NotAfter.UTC(),
-		Warnings: append([]string{}, pki.Warnings(domain, chain...)...), Rotation: rotation,
+		Warnings: append([]string{}, pki.Warnings(domain, chain...)...), Rotation: resp.GetRotation(),
+		SignsAfter: rpc.Time(resp.GetSignsAfter()),
 	}
 	if !hasParent {
 		v.RenewAfter = new(cert.NotBefore.Add(cert.NotAfter.Sub(cert.NotBefore) / 2).UTC())
@@ -156,8 +161,10 @@ func printImported(
 		return process.WriteJSON(out, v)
 	}
 	state := "is active"
-	if rotation != "" {
-		state = "will be activated by rotation " + rotation + ","
+	if v.Rotation != "" {
+		state = "will be activated by rotation " + v.Rotation + ","
+	} else if !v.SignsAfter.IsZero() {
+		state = "signs after " + text.Time(v.SignsAfter) + ", when programs that poll their files have its CRL,"
 	}
 	fmt.Fprintf(out, "Issuer %s %s and expires at %s.\n", v.Issuer, state, text.Time(v.NotAfter))
 	for _, warning := range v.Warnings {

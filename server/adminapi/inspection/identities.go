@@ -185,7 +185,10 @@ func (s *Service) ListLagging(
 	var all []evidence.Laggard
 	var omitted int
 	var assurance *adminv1.ListLaggingResponse_Assurance
-	if ledger := s.config.Agents.Ledger(); q.GetAssurance() {
+	switch ledger := s.config.Agents.Ledger(); {
+	case q.GetFiles():
+		all, omitted = ledger.UnconfirmedFiles(time.Now(), int(limit))
+	case q.GetAssurance():
 		var proven, acknowledged int
 		proven, acknowledged, all, omitted = ledger.Assurance(time.Now(), int(limit))
 		use := ledger.RootUse(s.config.Document().Live(), time.Now())
@@ -195,9 +198,9 @@ func (s *Service) ListLagging(
 				Unverified: uint64(use.Unverified.Count), Stale: uint64(use.Stale.Count), UnknownReplicas: use.Unknown,
 			},
 		}
-	} else if q.GetVerifiers() {
+	case q.GetVerifiers():
 		all, omitted = ledger.Unfit(phases.Added(s.config.Document().Of(s.config.Domain)), time.Now(), int(limit))
-	} else {
+	default:
 		all, omitted = ledger.Laggards(time.Now(), int(limit))
 	}
 	resp := &adminv1.ListLaggingResponse{

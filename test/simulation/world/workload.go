@@ -39,6 +39,7 @@ type Workload struct {
 	keys atomic.Pointer[JWTKeys]
 
 	acknowledges atomic.Bool
+	polled       atomic.Bool
 	thawed       atomic.Pointer[chan struct{}] // nil unless it is frozen
 
 	mu     sync.Mutex
@@ -77,6 +78,12 @@ func (w *Workload) Restart() {
 
 // Acknowledge makes the workload acknowledge its X.509-SVIDs, as a writer of files does. Its agent must not run yet.
 func (w *Workload) Acknowledge() { w.acknowledges.Store(true) }
+
+// WriteFiles is like Acknowledge, for a writer that reloads no program.
+func (w *Workload) WriteFiles() {
+	w.acknowledges.Store(true)
+	w.polled.Store(true)
+}
 
 // Freeze keeps the workload from reconnecting, and from taking an X.509-SVID, roots or CRLs, until thaw is called.
 func (w *Workload) Freeze() (thaw func()) {
@@ -137,6 +144,9 @@ func (w *Workload) connect(ctx context.Context) error {
 	if w.acknowledges.Load() {
 		ctx = metadata.AppendToOutgoingContext(ctx, delivery.Header, "true")
 	}
+	if w.polled.Load() {
+		ctx = delivery.WithDirectory(ctx, delivery.Directory{Path: "/run/tls", ID: "1:1"})
+	}
 	take := func(r *workload.X509SVIDResponse) (*X509View, error) { return w.takeX509(ctx, conn, r) }
 	failed := make(chan error, 2)
 	go func() { failed <- follow(ctx, client.FetchX509SVID, take, &w.x509) }()
@@ -162,6 +172,9 @@ func (w *Workload) takeX509(
 	}
 	if w.acknowledges.Load() {
 		request := &delivery.AcknowledgeRequest{Receipt: delivery.DetailsOf(r).GetReceipt()}
+		if w.polled.Load() {
+			request.Unconfirmed = "its writer reloads no program"
+		}
 		delivery.NewDeliveryClient(conn).Acknowledge(ctx, request) // fails if a newer response or stream follows
 	}
 	return w.parseX509(r)

@@ -18,27 +18,37 @@ const (
 	oldFiles  = awayFiles + " " + wait.FilesOld
 )
 
-// reissue is a root rotation that has entered that phase at minute 0, with a floor of 10 minutes.
-type reissue struct {
+// inPhase is a rotation that has entered a phase at minute 0.
+type inPhase struct {
 	*testing.T
-	doc *document.Document
+	doc   *document.Document
+	phase document.Phase
+	waits Evidence // its Floor and Polling
 }
 
-func newReissue(t *testing.T, kind string) *reissue {
+// newDistribute has the default wait of 10 minutes.
+func newDistribute(t *testing.T, kind string) *inPhase {
 	s := new(world).first()
 	if err := s.begin(kind); err != nil {
 		t.Fatal(err)
 	}
 	addSuccessor(s.doc, Make{Root: s.dom().Rotation.Kind == document.KindRoot, Under: "R1"})
-	v := newView(s.doc, td, Evidence{}, at(0))
-	v.activate(s.dom())
-	v.beginPhase(s.dom().Rotation, document.PhaseReissue)
-	return &reissue{t, s.doc}
+	newView(s.doc, td, Evidence{}, at(0)).nextPhase(s.doc, s.dom())
+	return &inPhase{t, s.doc, document.PhaseDistribute, Evidence{Polling: 10 * time.Minute}}
+}
+
+// newReissue has a floor of 10 minutes.
+func newReissue(t *testing.T, kind string) *inPhase {
+	doc := newDistribute(t, kind).doc
+	v := newView(doc, td, Evidence{}, at(0))
+	v.activate(domain(doc))
+	v.beginPhase(domain(doc).Rotation, document.PhaseReissue)
+	return &inPhase{t, doc, document.PhaseReissue, Evidence{Floor: 10 * time.Minute}}
 }
 
 // step gives the leader the records of a and b, and returns the gate afterwards. A consumer of b lags if lags is set.
-func (r *reissue) step(minute int16, a, b string, lags bool) Gate {
-	e := Evidence{Floor: 10 * time.Minute}
+func (r *inPhase) step(minute int16, a, b string, lags bool) Gate {
+	e := r.waits
 	for i, files := range []string{a, b} {
 		e.StatusRecords = append(e.StatusRecords, statusrecord.Record{
 			Replica: serverNames[i], Acknowledged: r.doc.Version,
@@ -56,24 +66,24 @@ func (r *reissue) step(minute int16, a, b string, lags bool) Gate {
 	return Gate{}
 }
 
-func (r *reissue) wantUntil(when string, g Gate, minute int16) {
+func (r *inPhase) wantUntil(when string, g Gate, minute int16) {
 	r.Helper()
 	if g.Passed || !g.Until.Equal(at(minute).Add(clockSkew)) {
 		r.Errorf("%s: %+v; want a wait until minute %d", when, g, minute)
 	}
 }
 
-func (r *reissue) wantUnstarted(when string, g Gate) {
+func (r *inPhase) wantUnstarted(when string, g Gate) {
 	r.Helper()
 	if g.Name == "" || g.Passed || !g.Until.IsZero() || g.Waits()[0].Lasts < 10*time.Minute {
 		r.Errorf("%s: %+v; want a wait that has not begun", when, g)
 	}
 }
 
-func (r *reissue) wantOver(when string, want bool) {
+func (r *inPhase) wantOver(when string, want bool) {
 	r.Helper()
 	rotation := domain(r.doc).Rotation
-	if over := rotation == nil || rotation.Phase != document.PhaseReissue; over != want {
+	if over := rotation == nil || rotation.Phase != r.phase; over != want {
 		r.Errorf("%s: the phase is over: %t", when, over)
 	}
 }
@@ -142,4 +152,39 @@ func TestARollbackWaitsForFileReadersAgain(t *testing.T) {
 	r.step(5, newFiles, newFiles, false) // leaves activate
 	r.wantUnstarted("with files of the abandoned root", r.step(6, oldFiles, newFiles, true))
 	r.wantUntil("once they are replaced", r.step(7, newFiles, newFiles, false), 17)
+}
+
+func TestPollersGetNewRootsAndCRLsFromWhenTheLastFilesHaveThem(t *testing.T) {
+	for _, kind := range []string{"root", "issuer", "migrate 100"} {
+		r := newDistribute(t, kind)
+		r.wantUnstarted(kind+", while an agent is away", r.step(1, newFiles, awayFiles, true))
+		r.wantUntil(kind+", while only another consumer lags", r.step(3, newFiles, newFiles, true), 13)
+		r.wantUntil(kind+", while a new writer starts", r.step(8, awayFiles, newFiles, true), 13)
+		r.step(13, newFiles, noFiles, false)
+		r.wantOver(kind+", at the end of the wait", false)
+		r.step(14, newFiles, noFiles, false)
+		r.wantOver(kind+", after it", true)
+	}
+}
+
+func TestPollersGetTheirNewSVIDsByDefault(t *testing.T) {
+	r := newReissue(t, "root")
+	r.waits = Evidence{Floor: 3 * time.Minute, Polling: 10 * time.Minute}
+	r.wantUntil("by default", r.step(1, newFiles, noFiles, false), 11)
+	domain(r.doc).Rotation.Reason = document.ReasonNow
+	r.wantUntil("in a hurry", r.step(2, newFiles, noFiles, false), 4)
+}
+
+func TestWhoDoesNotWaitForPollers(t *testing.T) {
+	for name, change := range map[string]func(*inPhase) (files string){
+		"no files":          func(*inPhase) string { return noFiles },
+		"an explicit value": func(r *inPhase) string { r.waits.Polling = 0; return newFiles },
+		"--now":             func(r *inPhase) string { domain(r.doc).Rotation.Reason = document.ReasonNow; return newFiles },
+		"a compromise":      func(r *inPhase) string { *r = *newDistribute(t, "root compromised"); return newFiles },
+	} {
+		r := newDistribute(t, "root")
+		files := change(r)
+		r.step(1, files, files, false)
+		r.wantOver(name, true)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -79,6 +80,18 @@ func (parsed *Sources) CheckKeys(doc *document.Document, td trust.Domain, now ti
 		}
 	}
 	return nil
+}
+
+// MayBringRoot reports whether a server with these sources may replace or renew an expired root by itself.
+func (parsed *Sources) MayBringRoot(now time.Time) bool {
+	s := &parsed.settings
+	if p := s.Issuer.plugged(); p != nil {
+		set, err := plugged.Read(p.Dir, p.Layout)
+		if err != nil || advice.ExpiredRoots(set.Roots, now) == nil { // the files may be out of sight
+			return true
+		}
+	}
+	return s.replacement != nil || s.Parent != nil
 }
 
 // replacesCompromised reports whether the config replaces a compromised root, whose key may be lost.

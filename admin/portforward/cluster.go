@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/roles"
+	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -30,6 +32,7 @@ const (
 	// Annotations of the viewer's ClusterRole, which can be found without knowing a namespace.
 	namespaceAnnotation = "chancery.dev/namespace"
 	rootsAnnotation     = "chancery.dev/roots"
+	releaseAnnotation   = "meta.helm.sh/release-name"
 )
 
 // cluster makes requests to the API server as the user.
@@ -38,6 +41,7 @@ type cluster struct {
 	client    *rest.RESTClient
 	namespace string
 	rootsMap  string
+	release   string // Helm's name for it; empty if Helm did not install it
 }
 
 // openCluster loads the kubeconfig as kubectl does, and finds the release.
@@ -54,6 +58,7 @@ func openCluster(ctx context.Context, a Address) (*cluster, error) {
 	}
 	c.namespace = cmp.Or(a.Namespace, role.Annotations[namespaceAnnotation], defaultNamespace)
 	c.rootsMap = cmp.Or(role.Annotations[rootsAnnotation], defaultRoots)
+	c.release = role.Annotations[releaseAnnotation]
 	return c, nil
 }
 
@@ -90,7 +95,7 @@ func (c *cluster) explain(doing string, err error) error {
 	return fmt.Errorf("%s: %w", doing, err)
 }
 
-// roots reads the published roots. A rotation publishes a root before any server uses it.
+// roots reads the published roots. It fails if all have expired.
 func (c *cluster) roots(ctx context.Context) ([]*x509.Certificate, error) {
 	var published corev1.ConfigMap
 	doing := fmt.Sprintf("reading the roots in ConfigMap %s/%s", c.namespace, c.rootsMap)
@@ -105,7 +110,7 @@ func (c *cluster) roots(ctx context.Context) ([]*x509.Certificate, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	}
-	return roots, nil
+	return roots, advice.ExpiredRoots(roots, time.Now())
 }
 
 // podNames returns the names of the servers' pods. They are not listed: RBAC cannot limit a list to some names.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -16,11 +17,19 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// podTimeout bounds the connection to one pod, so that a pod on a lost node leaves time for the others.
-const podTimeout = 8 * time.Second
+const (
+	// podTimeout bounds the connection to one pod, so that a pod on a lost node leaves time for the others.
+	podTimeout = 8 * time.Second
+	// publishingLag is how long a server and the published roots may disagree, as when a stolen root is replaced.
+	publishingLag = 5 * time.Second
+)
+
+// errUnverified marks a server whose certificate is not under the roots that were read.
+var errUnverified = errors.New("verifying the server against the published roots")
 
 func init() { client.Register(strings.TrimSuffix(Scheme, "://"), resolve) }
 
@@ -55,6 +64,16 @@ func open(ctx context.Context, address string) (*sharedClient, error) {
 	return first.(*sharedClient), nil
 }
 
+// ReleaseOf returns the name and the namespace of the Helm release that an address reaches. The name is empty if Helm
+// did not install the servers, or if that is unknown.
+func ReleaseOf(ctx context.Context, address string) (name, namespace string) {
+	c, err := open(ctx, address)
+	if err != nil {
+		return "", ""
+	}
+	return c.cluster.release, c.cluster.namespace
+}
+
 // resolve returns the pods that an address reaches, the ready ones first.
 func resolve(ctx context.Context, address string) ([]client.Target, error) {
 	c, err := open(ctx, address)
@@ -85,7 +104,7 @@ func resolve(ctx context.Context, address string) ([]client.Target, error) {
 
 // dial connects at once, so that a failure leads to the next pod, and gives that connection to gRPC as its first.
 func (c *sharedClient) dial(ctx context.Context, p pod, roots []*x509.Certificate) (*client.Conn, error) {
-	raw, err := c.handshake(ctx, p, roots)
+	raw, err := c.connect(ctx, p, roots)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +139,21 @@ func (c *sharedClient) reconnect(ctx context.Context, name string) (net.Conn, er
 	if err != nil {
 		return nil, err
 	}
-	return c.handshake(ctx, c.cluster.pod(ctx, name), roots)
+	return c.connect(ctx, c.cluster.pod(ctx, name), roots)
+}
+
+// connect rereads the roots for up to publishingLag if they do not verify the server.
+func (c *sharedClient) connect(ctx context.Context, p pod, roots []*x509.Certificate) (net.Conn, error) {
+	for began := time.Now(); ; {
+		conn, err := c.handshake(ctx, p, roots)
+		lagging := errors.Is(err, errUnverified) && time.Since(began) < publishingLag
+		if !lagging || !clock.Sleep(ctx, publishingLag/10) {
+			return conn, err
+		}
+		if roots, err = c.cluster.roots(ctx); err != nil {
+			return nil, err
+		}
+	}
 }
 
 func (c *sharedClient) handshake(ctx context.Context, p pod, roots []*x509.Certificate) (net.Conn, error) {
@@ -163,7 +196,7 @@ func verify(chain, roots []*x509.Certificate) error {
 	}, time.Now())
 	switch {
 	case err != nil:
-		return fmt.Errorf("verifying the server against the published roots: %w", err)
+		return fmt.Errorf("%w: %w", errUnverified, err)
 	case id != trust.SystemID(id.Domain(), "server"):
 		return fmt.Errorf("the pod has the identity %s, which is not a server's", id)
 	}

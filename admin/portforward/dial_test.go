@@ -37,6 +37,7 @@ import (
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestAddress(t *testing.T) {
@@ -120,15 +121,19 @@ func start(t *testing.T) *fixture {
 // rotate publishes a new root alone, and restarts the servers under it.
 func (f *fixture) rotate() {
 	f.root = issue(nil, pkix.Name{CommonName: "root"}, "")
+	f.publish(f.root.Leaf)
+	for i := range 3 {
+		f.serve(fmt.Sprint("chancery-", i), issue(f.root, pkix.Name{CommonName: "server"}, serverID))
+	}
+}
+
+func (f *fixture) publish(roots ...*x509.Certificate) {
 	maps := f.Client.CoreV1().ConfigMaps(namespace)
 	_ = maps.Delete(f.t.Context(), defaultRoots, metav1.DeleteOptions{})
 	must(maps.Create(f.t.Context(), &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Name: defaultRoots},
-		Data:       map[string]string{"roots.pem": string(trust.EncodeCertificates(f.root.Leaf))},
+		Data:       map[string]string{"roots.pem": string(trust.EncodeCertificates(roots...))},
 	}, metav1.CreateOptions{}))
-	for i := range 3 {
-		f.serve(fmt.Sprint("chancery-", i), issue(f.root, pkix.Name{CommonName: "server"}, serverID))
-	}
 }
 
 func (f *fixture) token(account string) string {
@@ -316,10 +321,29 @@ func testPods(t *testing.T, f *fixture) {
 		t.Errorf("%d of 3 servers were reached", len(all))
 	}
 
+	testPublishedRoots(t, f, alice)
+
 	f.kubectl("-n ca delete pods --all --force")
 	if _, err := client.Dial(t.Context(), alice); !errors.Is(err, client.ErrUnreachable) {
 		t.Errorf("without pods: %v", err)
 	}
+}
+
+func testPublishedRoots(t *testing.T, f *fixture, address string) {
+	targets := must(resolve(t.Context(), address))
+	f.rotate() // after the command has read the roots
+	conn, err := targets[0].Dial(t.Context())
+	if err != nil {
+		t.Fatalf("a server that is ahead of the roots: %v", err)
+	}
+	conn.Close()
+
+	expired := pkitest.New(t, "expired", nil, pkitest.Expired)
+	f.publish(expired.Cert, f.root.Leaf)
+	f.expect(address, "kubernetes:alice <nil>")
+	f.publish(expired.Cert)
+	f.expect(address, "the CA's root expired at", "#the-root-has-expired")
+	f.publish(f.root.Leaf)
 }
 
 // authenticate returns the caller's name or the reason for the refusal.

@@ -216,6 +216,7 @@ func (a *Manager) openActive(ctx context.Context, rejected error) error {
 	case err == nil:
 		a.swap(ctx, use)
 		return nil
+	case a.expiredRoots(now) != nil: // only a running server can replace them
 	case !issuer.HasKey() && rejected != nil:
 		return rejected
 	case !issuer.HasKey(): // another replica may store the key, or a rotation replaces it
@@ -278,12 +279,12 @@ func (a *Manager) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
 	case err != nil:
 		return nil, err
 	case i == nil && why != nil:
-		return nil, *why
+		return nil, a.withExpiredRoots(*why)
 	case i == nil:
 		return nil, errors.New("no issuer yet")
 	}
 	if err := checkValidity(i, time.Now()); err != nil {
-		return nil, err
+		return nil, a.withExpiredRoots(err)
 	}
 	return a.bounded(i, time.Now())
 }

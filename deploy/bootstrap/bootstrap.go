@@ -134,6 +134,10 @@ func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) e
 	if err := checkSources(ctx, c, doc); err != nil {
 		return err
 	}
+	if err := expiredRoots(c, doc); err != nil {
+		return fmt.Errorf("no server would become ready, because %w. To proceed anyway, add `--no-hooks` and leave "+
+			"out `--wait`", err)
+	}
 	fmt.Fprintf(out, "Keeping the existing CA of %s.\n", c.Domain)
 	return nil
 }

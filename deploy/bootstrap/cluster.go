@@ -33,7 +33,7 @@ func connect(c kubestore.Config) (*cluster, error) {
 	}
 	scheme := runtime.NewScheme()
 	scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Secret{}, &corev1.SecretList{}, &corev1.Namespace{},
-		&corev1.PersistentVolumeClaim{})
+		&corev1.PersistentVolumeClaim{}, &corev1.ConfigMap{})
 	metav1.AddToGroupVersion(scheme, corev1.SchemeGroupVersion)
 	core, err := kube.Group(cfg, &http.Client{
 		Transport: client.Transport, Timeout: 30 * time.Second,

@@ -40,6 +40,9 @@
 // The Job chancery-prepare also refuses values that would leave the servers without their issuer's key. It does not see
 // files in server.extraVolumes, and cannot tell two key stores of one kind apart.
 //
+// It also refuses a CA whose roots have all expired, unless a parent, plugged-in files or rotation.replace may bring a
+// new one. A restore of such a CA only warns. Its uninstall is never refused, because no feature works.
+//
 // For a rollback, Helm runs the Job of the target revision. That Job also fails if its release cannot read the state's
 // format.
 //

@@ -6,9 +6,15 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/store/kubestore"
 	"github.com/chancery-project/chancery/kube/dependents"
+	"github.com/chancery-project/chancery/kube/names"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // Guard returns an error if a Helm command would remove a feature that is in use, and lists such features.
@@ -51,8 +57,20 @@ func Guard(ctx context.Context, kubeconfig, command string, plan *dependents.Pla
 		fmt.Fprintln(out, "The value force accepts this.")
 		return nil
 	}
+	if expired := k.expiredPublishedRoots(ctx, plan.Namespace); expired != nil && command == "uninstall" {
+		fmt.Fprintf(out, "None of this works any more, because %v.\n", expired)
+		return nil
+	}
 	fmt.Fprintln(out, remedy(command, plan, impact.Token))
 	return fmt.Errorf("the %s is refused, because it removes features in use", command)
+}
+
+// expiredPublishedRoots returns an error only if the roots can be read, and all of them have expired.
+func (k *cluster) expiredPublishedRoots(ctx context.Context, namespace string) error {
+	published := new(corev1.ConfigMap)
+	_, _ = k.get(ctx, "configmaps", namespace, names.RootsMap, published)
+	roots, _ := trust.ParseCertificates([]byte(published.Data["roots.pem"]))
+	return advice.ExpiredRoots(roots, time.Now())
 }
 
 func forgetRollback(plan *dependents.Plan) string {

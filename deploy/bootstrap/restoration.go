@@ -64,6 +64,9 @@ func (r restoration) write(ctx context.Context, st store.Store) (report string, 
 	if err != nil {
 		return "", err
 	}
+	if err := expiredRoots(r.config, next); err != nil {
+		lines = append(lines, fmt.Sprintf("Warning: no server becomes ready, because %v.", err))
+	}
 	// Which volumes survive is unknown here. A server that has its log revives its entry, one without registers anew,
 	// and rotations do not wait for those that never start.
 	for i := range next.Logs {

@@ -9,6 +9,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/document"
 )
 
@@ -34,6 +35,15 @@ func checkSources(ctx context.Context, c Config, doc *document.Document) error {
 		return err
 	}
 	return fmt.Errorf("the new values would stop the servers: %w (docs/operate/rotation.md#change-the-source)", lacking)
+}
+
+// expiredRoots returns an error if all of a CA's roots have expired, and the new sources cannot change that.
+func expiredRoots(c Config, doc *document.Document) error {
+	bundle, err := doc.Bundle(c.Domain)
+	if err != nil || (c.Sources != nil && c.Sources.MayBringRoot(time.Now())) {
+		return nil
+	}
+	return advice.ExpiredRoots(bundle.Roots(), time.Now())
 }
 
 // hasLeader reports whether a server has recently renewed the lease.

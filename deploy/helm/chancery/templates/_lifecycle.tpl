@@ -20,8 +20,8 @@ kustomize.toolkit.fluxcd.io/prune: disabled
 
 {{/*
 Takes (list . KIND NAME) of a Namespace, a CRD, or an admission policy or its binding. "true" if an installation under
-another name left it behind, so that Helm would refuse to install over it. A kept CRD may lack the label, and Istio keeps
-its own too, so there the namespace of the owner decides. deploy/preflight follows the same rule.
+another name left it behind, so that Helm would refuse to install over it. A kept CRD may lack the label, and Istio
+keeps its own too, so there the namespace of the owner decides. deploy/preflight follows the same rule.
 */}}
 {{- define "chancery.leftBehind" -}}
 {{- $release := (first .).Release }}

@@ -26,7 +26,7 @@ same for an upgrade. They also refuse a config that cannot start, and a rollback
 
 {{- define "chancery.guardRules" -}}
 - {apiGroups: [""], resources: [pods, nodes], verbs: [list]}
-- {apiGroups: [""], resources: [configmaps], resourceNames: [chancery, chancery-agent], verbs: [get]}
+- {apiGroups: [""], resources: [configmaps], resourceNames: [chancery, chancery-agent, chancery-roots], verbs: [get]}
 - {apiGroups: [""], resources: [services], resourceNames: [chancery-external], verbs: [get]}
 - {apiGroups: [storage.k8s.io], resources: [csidrivers], resourceNames: [csi.chancery.dev], verbs: [get]}
 - apiGroups: [admissionregistration.k8s.io]

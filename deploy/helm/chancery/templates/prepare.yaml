@@ -102,7 +102,6 @@ metadata:
   annotations: {{ toJson $annotations }}
 rules:
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-backup-latest], verbs: [get]}
-- {apiGroups: [""], resources: [configmaps], resourceNames: [chancery-roots], verbs: [get]}
 {{ include "chancery.guardRules" . }}
 {{- if $rendered }}
 - {apiGroups: [""], resources: [namespaces], resourceNames: [{{ quote .Values.stateNamespace }}], verbs: [get]}

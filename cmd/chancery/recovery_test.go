@@ -1,7 +1,9 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/json"
@@ -23,48 +25,37 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/csr/satoken/tokentest"
 	"github.com/chancery-project/chancery/internal/testenv"
+	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// Each sh block of recovery.md and state.md begins with "# NAME" or "# NAME: when". The test of that name
-// runs those blocks unchanged.
+// elsewhere is the part of recovery.md whose blocks test/docs, test/lifecycle and test/cluster run.
+var elsewhere = regexp.MustCompile(`(?s)^.*?<!-- no block below is run here`)
 
-// hostSections is the part of recovery.md for a host with the package. test/docs and test/lifecycle run its blocks.
-var hostSections = regexp.MustCompile(`(?s)## Back up a host\n.*?## Servers with other paths\n`)
-
-func allBlocks(t *testing.T) map[string][]string {
+// hostBlocks returns the sh blocks for hosts of recovery.md and state.md, by their heading.
+func hostBlocks(t *testing.T) map[string][]string {
 	t.Helper()
 	all := map[string][]string{}
+	part := regexp.MustCompile("(?ms)^#+ (.*?)$|^```sh\n(.*?)^```")
 	for _, file := range []string{"../../docs/operate/recovery.md", "../../docs/install/state.md"} {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, block := range strings.Split(hostSections.ReplaceAllString(string(data), ""), "```") {
-			text, ok := strings.CutPrefix(block, "sh\n")
-			if i%2 == 0 || !ok {
-				continue
+		heading := "Where the CA keeps its state"
+		for _, m := range part.FindAllStringSubmatch(elsewhere.ReplaceAllString(string(data), ""), -1) {
+			heading = cmp.Or(m[1], heading)
+			if m[2] != "" && !strings.Contains(m[2], "kubectl") {
+				all[heading] = append(all[heading], m[2])
 			}
-			text = regexp.MustCompile(`(?m)^   `).ReplaceAllString(text, "") // in a list
-			first, _, _ := strings.Cut(text, "\n")
-			name, _, _ := strings.Cut(strings.TrimPrefix(first, "# "), ":")
-			if !strings.HasPrefix(first, "# ") || name == "" {
-				t.Fatalf("%s: a block without a name: %q", file, text)
-			}
-			all[name] = append(all[name], text)
 		}
 	}
 	return all
-}
-
-// recoveries are the tests of blocks, by name.
-var recoveries = map[string]func(t *testing.T, blocks []string){
-	"keep": keepTest, "store-lost": storeLostTest, "store-lost-running": storeLostRunningTest, "rolled-back": rolledBackTest, "server-lost": serverLostTest,
-	"servers-lost": serversLostTest, "log-lost": logLostTest, "key-lost-offline-root": keyLostTest, "new-root": newRootTest, "move": moveTest, "look": lookTest,
-	"machine-lost": machineLostTest, "sqlite-lost": sqliteLostTest, "reseal": resealTest,
 }
 
 // TestRecovery runs each recipe of those pages in the situation that it is meant for, and checks the result.
@@ -72,19 +63,45 @@ func TestRecovery(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs servers and agents: not under -short")
 	}
-	all := allBlocks(t)
-	for name := range all {
-		if recoveries[name] == nil && name != "kubernetes" { // test/cluster runs those
-			t.Errorf("the blocks %q of the docs have no test", name)
+	all := hostBlocks(t)
+	tested := map[string]bool{}
+	for _, r := range []struct {
+		name, heading string
+		test          func(t *testing.T, blocks []string)
+	}{
+		{"store-lost", "The store is lost", storeLostTest},
+		{"store-lost-running", "The store is lost while servers run", storeLostRunningTest},
+		{"sqlite-lost", "The store is lost while servers run", sqliteLostTest},
+		{"server-lost", "One server is lost", serverLostTest},
+		{"servers-lost", "All servers are lost", serversLostTest},
+		{"rolled-back", "The store was rolled back", rolledBackTest},
+		{"log-lost", "An issuance log or a mark is lost", logLostTest},
+		{"key-lost-offline-root", "The sealing key is lost", keyLostTest},
+		{"bundle-key-lost", "The bundle key is lost", bundleKeyLostTest},
+		{"expired-root", "The root has expired", expiredRootTest},
+		{"new-ca", "Create a new CA", newCATest},
+		{"reseal", "Rotate the sealing key", resealTest},
+		{"look", "Where the CA keeps its state", lookTest},
+		{"move", "Move to another store", moveTest},
+	} {
+		tested[r.heading] = true
+		t.Run(r.name, func(t *testing.T) {
+			t.Parallel()
+			if len(all[r.heading]) == 0 {
+				t.Fatalf("the docs have no block under %q", r.heading)
+			}
+			r.test(t, all[r.heading])
+		})
+	}
+	for heading := range all {
+		if !tested[heading] {
+			t.Errorf("the blocks under %q have no test", heading)
 		}
 	}
-	for name, test := range recoveries {
+	for name, test := range map[string]func(*testing.T){"keep": keepTest, "machine-lost": machineLostTest} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if len(all[name]) == 0 {
-				t.Fatal("the docs have no such block any more")
-			}
-			test(t, all[name])
+			test(t)
 		})
 	}
 }
@@ -95,9 +112,10 @@ type site struct {
 	dir     string
 	listen  string
 	metrics string
+	server  *program // the last one that serve has started
 }
 
-// newSite sets up a machine with the config of docs/operate/recovery.md. State, if not empty, replaces its `state`.
+// newSite sets up a machine whose files are all in one directory. State, if not empty, is its config's `state`.
 func newSite(t *testing.T, state string) *site {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "rec") // short: there will be sockets
@@ -113,21 +131,76 @@ func newSite(t *testing.T, state string) *site {
 		}
 		*addr = fmt.Sprintf("127.0.0.1:%d", port)
 	}
-	data, err := os.ReadFile("../../docs/operate/recovery.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	config := between(t, string(data), "trustDomain: ", "```")
-	config = strings.NewReplacer("discovery: true", "jwksFile: jwks.json", "https://k8s.example", tokentest.Issuer, "[chancery]", "["+tokentest.Audience+"]").Replace(config)
-	if state != "" {
-		config = regexp.MustCompile(`(?m)^state: .*$`).ReplaceAllString(config, "state: "+state)
-	}
+	state = cmp.Or(state, "{sqlite: store/state.db, sealingKey: secret/state.key, dir: .}")
+	config := fmt.Sprintf(`trustDomain: cluster.local
+state: %s
+auditLog: audit.jsonl
+issuanceLog: log
+clusters:
+- {name: k8s, issuer: %q, audiences: [%s], jwksFile: jwks.json}
+`, state, tokentest.Issuer, tokentest.Audience)
 	s.write("server.yaml", config+"listen: "+s.listen+"\nmetrics: "+s.metrics+"\nprofile: {defaultTTL: 1m}\n")
 	s.write("agent.yaml", "server: "+s.listen+"\nserverRoots: trusted.pem\ntokenFile: token\nidentity: spiffe://cluster.local/ns/foo/sa/web\nmetrics: 127.0.0.1:0\nsocket: agent.sock\n")
 	s.write("jwks.json", string(tokentest.KeySet(t, "p256")))
 	s.write("token", tokentest.Sign(t, "p256", "p256", jose.ES256, tokentest.Claims()))
 	s.sh("mkdir -p store secret")
 	return s
+}
+
+// packaged returns a machine with the package's layout, and with lib for /var/lib/chancery.
+func packaged(t *testing.T) *site {
+	s := newSite(t, "{sqlite: lib/state.db}")
+	s.sh(`mkdir -m 700 lib; sed -i -E 's,^(auditLog|issuanceLog): ,&lib/,' server.yaml`)
+	return s
+}
+
+// tryPaste runs a block of the manual as in a reader's shell. It plays systemd for the server.
+func (s *site) tryPaste(block string) (string, error) {
+	s.t.Helper()
+	const prelude = `export CHANCERY_CONFIG=$PWD/server.yaml
+		systemctl() { echo "$*" >&3 && read -r done; }
+		`
+	cmd := exec.Command("sh", "-c", prelude+strings.NewReplacer(
+		"/var/lib/chancery", "lib", "/etc/chancery", ".", "example.org", "cluster.local").Replace(block))
+	requests, w, err := os.Pipe()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer requests.Close()
+	out := new(syncBuffer)
+	cmd.Dir = s.dir
+	cmd.Stdout = out
+	cmd.Stderr = out
+	cmd.ExtraFiles = []*os.File{w}
+	replies, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if w.Close(); err != nil {
+		s.t.Fatal(err)
+	}
+	defer replies.Close()
+	for lines := bufio.NewScanner(requests); lines.Scan(); fmt.Fprintln(replies) {
+		switch lines.Text() {
+		case "start chancery-server":
+			s.serve()
+		case "stop chancery-server":
+			s.server.stop()
+		default:
+			s.t.Fatalf("unexpected: systemctl %s", lines.Text())
+		}
+	}
+	err = cmd.Wait()
+	return out.String(), err
+}
+
+func (s *site) paste(block string) string {
+	s.t.Helper()
+	out, err := s.tryPaste(block)
+	if err != nil {
+		s.t.Fatalf("%s\n%v:\n%s", block, err, out)
+	}
+	return out
 }
 
 func (s *site) path(name string) string { return filepath.Join(s.dir, name) }
@@ -248,6 +321,7 @@ func (s *site) until(what string, ok func() bool, now func() string) {
 func (s *site) serve() *program {
 	s.t.Helper()
 	p := s.start("server", "-c", "server.yaml")
+	s.server = p
 	s.until("the server is ready", func() bool {
 		select {
 		case <-p.done:
@@ -342,10 +416,13 @@ func initialized(t *testing.T, state string) *site {
 
 const revoked = "spiffe://cluster.local/ns/foo/sa/"
 
-func keepTest(t *testing.T, blocks []string) {
+const export = "chancery state export -c server.yaml -o backup.json"
+
+func keepTest(t *testing.T) {
+	const check = "chancery state import -c server.yaml backup.json --dry-run"
 	s := initialized(t, "")
 	s.serve()
-	out := s.sh(blocks[0])
+	out := s.sh(export)
 	for _, want := range []string{"Exported version ", "the sealing key, without which", "audit logs and issuance logs"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("it does not say %q:\n%s", want, out)
@@ -354,17 +431,16 @@ func keepTest(t *testing.T, blocks []string) {
 	if info, err := os.Stat(s.path("backup.json")); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, %v", info, err)
 	}
-	s.until("a later backup works too", func() bool { _, err := s.try(blocks[0]); return err == nil }, func() string { return s.sh("ls") })
-	if out := s.sh(blocks[1]); !strings.Contains(out, "Nothing was changed") {
+	if out := s.sh(check); !strings.Contains(out, "Nothing was changed") {
 		t.Errorf("beside the running server: %s", out)
 	}
-	if out, err := s.try("chancery state export -c server.yaml -o backup.json"); err == nil || !strings.Contains(out, "backup.json already exists; choose another file name") {
+	if out, err := s.try(export); err == nil || !strings.Contains(out, "backup.json already exists; choose another file name") {
 		t.Errorf("over the last one: %v %s", err, out)
 	}
 	// On another machine, with config and sealing key.
 	other := newSite(t, "")
 	s.sh("cp backup.json " + other.dir + "; cp secret/state.key " + other.dir + "/secret/")
-	out = other.sh(blocks[1])
+	out = other.sh(check)
 	if !strings.Contains(out, "Export of cluster.local: version ") || !strings.Contains(out, "Nothing was changed (--dry-run).") {
 		t.Error(out)
 	}
@@ -374,24 +450,24 @@ func keepTest(t *testing.T, blocks []string) {
 }
 
 func storeLostTest(t *testing.T, blocks []string) {
-	s := initialized(t, "")
+	s := packaged(t)
+	s.sh("chancery authority init -c server.yaml && cp lib/roots.pem trusted.pem")
 	server := s.serve()
 	agent := s.agent()
 	s.sh("chancery revoke " + revoked + "early -c server.yaml --wait 0s && chancery state export -c server.yaml -o backup.json && chancery revoke " + revoked + "late -c server.yaml --wait 0s")
 	version := s.status().CA.Document.Version
 	server.kill()
-	s.sh("rm -r store && mkdir store && rm roots.pem")
+	s.sh("rm lib/state.db* lib/roots.pem")
 	admin := strings.TrimSpace(s.sh("id -un"))
 	if out := s.refuses(); !strings.Contains(out, "no document found") {
 		t.Errorf("without a store: %s", out)
 	}
 
-	out := s.sh(blocks[0])
+	out := s.paste(blocks[0])
 	if !strings.Contains(out, " 1 revocation\n") || !strings.Contains(out, "Revocations made after the export are lost") || !strings.Contains(out, "Restored as version 4294967296, by "+admin+" (unix:") {
 		t.Error(out)
 	}
-	s.serve()
-	s.sh("cmp roots.pem trusted.pem")
+	s.sh("cmp lib/roots.pem trusted.pem")
 	st := s.status()
 	if st.CA.Document.Version <= version || !strings.HasPrefix(st.CA.Store.ImportedBy, admin+" (unix:") {
 		t.Errorf("%+v", st)
@@ -400,10 +476,9 @@ func storeLostTest(t *testing.T, blocks []string) {
 	if !strings.Contains(list, revoked+"early") || strings.Contains(list, revoked+"late") {
 		t.Error(list)
 	}
-	told := s.sh(blocks[1])
 	for _, want := range []string{"revoke " + revoked + "late", "state import of version"} {
-		if !strings.Contains(told, want) {
-			t.Errorf("the audit log does not say %q:\n%s", want, told)
+		if !strings.Contains(out, want) {
+			t.Errorf("the audit log does not say %q:\n%s", want, out)
 		}
 	}
 	// The agent that kept running receives the new CRLs, whose numbers have kept increasing.
@@ -429,28 +504,38 @@ func storeLostRunningTest(t *testing.T, blocks []string) {
 	agent := s.agent()
 	s.sh("chancery state export -c server.yaml -o earlier.json")
 	s.sh("chancery revoke " + revoked + "late -c server.yaml --wait 0s")
-	c.Exec(t, name, "DROP SCHEMA chancery CASCADE")
-	s.until("status says that the store is down", func() bool {
-		return slices.ContainsFunc(s.status().Findings, func(f struct{ ID string }) bool { return f.ID == "store.down" })
-	}, func() string { return fmt.Sprint(s.status()) })
+	lose := func() {
+		c.Exec(t, name, "DROP SCHEMA chancery CASCADE")
+		s.until("status says that the store is down", func() bool {
+			return slices.Contains(s.status().Findings, struct{ ID string }{"store.down"})
+		}, func() string { return fmt.Sprint(s.status()) })
+	}
+	restored := func(epoch uint64) {
+		s.until("the server works by what was restored", func() bool {
+			st := s.status().CA
+			return st.Document.Version>>32 > epoch && st.Store.Error == "" && s.readiness() == ""
+		}, func() string { return fmt.Sprint(s.status()) + s.readiness() })
+		if list := s.sh("chancery revoke list -c server.yaml"); !strings.Contains(list, revoked+"late") {
+			t.Error(list)
+		}
+	}
+	lose()
 	s.trustsBeside(agent)
 
-	if out := s.sh(blocks[0]); !strings.Contains(out, "this is the version that the server is using") {
-		t.Error(out)
-	}
 	// Restoring an export that lacks a revocation does not remove that revocation from the server.
-	s.sh("mv earlier.json now.json")
-	if out := s.sh(blocks[1]); !strings.Contains(out, "Restored as version 4294967296") ||
+	out := s.sh("chancery state import -c server.yaml earlier.json --as admin --confirm cluster.local")
+	if !strings.Contains(out, "Restored as version 4294967296") ||
 		!strings.Contains(out, "kept: the revocation of "+revoked+"late") {
 		t.Error(out)
 	}
-	s.until("the server works by what was restored", func() bool {
-		st := s.status().CA
-		return st.Document.Version >= 1<<32 && st.Store.Error == "" && s.readiness() == ""
-	}, func() string { return fmt.Sprint(s.status()) + s.readiness() })
-	if list := s.sh("chancery revoke list -c server.yaml"); !strings.Contains(list, revoked+"late") {
-		t.Error(list)
+	restored(0)
+
+	epoch := s.status().CA.Document.Version >> 32
+	lose()
+	if out := s.paste(blocks[0]); !strings.Contains(out, "this is the version that the server is using") {
+		t.Error(out)
 	}
+	restored(epoch)
 	s.sh("chancery revoke " + revoked + "later -c server.yaml --wait 0s")
 	agent.kill()
 	s.trusts()
@@ -466,30 +551,68 @@ func (s *site) trustsBeside(agent *program) {
 func rolledBackTest(t *testing.T, blocks []string) {
 	c, name, state := database(t)
 	s := initialized(t, state("ca-1"))
-	server := s.serve()
+	s.serve()
 	c.Exec(t, name, "CREATE TABLE old AS SELECT * FROM chancery.document")
 	s.sh("chancery revoke " + revoked + "late -c server.yaml --wait 0s")
 	version := s.status().CA.Document.Version
 	c.Exec(t, name, "DELETE FROM chancery.document", "INSERT INTO chancery.document SELECT * FROM old")
 	s.until("the server says so", func() bool { return strings.Contains(s.readiness(), "rolled back or replaced") }, s.readiness)
 
-	if out := s.sh(blocks[0]); !strings.Contains(out, fmt.Sprintf("Exported version %d ", version)) {
-		t.Errorf("not version %d: %s", version, out)
-	}
-	if out, err := s.try(blocks[1]); err == nil || !strings.Contains(out, "a server is running on") {
+	s.sh(export)
+	const early = "chancery state import -c server.yaml backup.json --as admin --confirm cluster.local"
+	if out, err := s.try(early); err == nil || !strings.Contains(out, "a server is running on") {
 		t.Errorf("while the server runs: %v %s", err, out)
 	}
-	server.stop()
-	if out := s.refuses(); !strings.Contains(out, "rolled back or replaced") {
-		t.Error(out)
+
+	out := s.paste(blocks[0])
+	exported := fmt.Sprintf("Exported version %d ", version)
+	for _, want := range []string{exported, "which is replaced by version 4294967296"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("it does not say %q:\n%s", want, out)
+		}
 	}
-	if out := s.sh(blocks[1]); !strings.Contains(out, "which is replaced by version 4294967296") {
-		t.Error(out)
-	}
-	s.serve()
 	if list := s.sh("chancery revoke list -c server.yaml"); !strings.Contains(list, revoked+"late") {
 		t.Error(list)
 	}
+	s.trusts()
+
+	s.server.stop()
+	c.Exec(t, name, "DELETE FROM chancery.document", "INSERT INTO chancery.document SELECT * FROM old")
+	if out := s.refuses(); !strings.Contains(out, "rolled back or replaced") {
+		t.Error(out)
+	}
+}
+
+func bundleKeyLostTest(t *testing.T, blocks []string) {
+	s := initialized(t, "")
+	s.serve()
+	s.trusts() // which leaves the agent with the pin
+	s.sh(export + " && chancery revoke " + revoked + "late -c server.yaml --wait 0s")
+	s.server.stop()
+	settings, err := server.Load(s.path("server.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	st, err := settings.OpenState(t.Context())
+	if err == nil {
+		err = replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
+			next.State(settings.Domain()).BundleKey.Key[20] ^= 1
+			return nil
+		})
+		st.Store.Close()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.serve()
+	findings := func() string { return fmt.Sprint(s.status().Findings) }
+	s.until("status reports it", func() bool { return strings.Contains(findings(), "bundle-key.unusable") }, findings)
+
+	s.paste("BACKUP=backup.json\n" + blocks[0])
+	if strings.Contains(findings(), "bundle-key.unusable") {
+		t.Error("the key is still damaged")
+	}
+	s.sh("chancery revoke list -c server.yaml | grep " + revoked + "late")
 	s.trusts()
 }
 
@@ -514,7 +637,7 @@ func serverLostTest(t *testing.T, blocks []string) {
 	gone.kill()
 	os.RemoveAll(other.dir)
 
-	if out := s.sh(blocks[0]); !strings.Contains(out, "Replica ca-2 is declared dead") {
+	if out := s.paste(blocks[0]); !strings.Contains(out, "Replica ca-2 is declared dead") {
 		t.Error(out)
 	}
 	if out := s.sh("chancery replica forget ca-2 -c server.yaml -o json"); !strings.Contains(out, `"declaredDead": true`) {
@@ -540,7 +663,7 @@ func serversLostTest(t *testing.T, blocks []string) {
 	if out := s.refuses(); !strings.Contains(out, "replica forget server") && !strings.Contains(out, "issuance log") {
 		t.Error(out)
 	}
-	s.sh(blocks[0])
+	s.paste(blocks[0])
 	s.serve()
 	s.trusts()
 	s.sh("cmp roots.pem trusted.pem")
@@ -558,7 +681,7 @@ func logLostTest(t *testing.T, blocks []string) {
 	if out := s.refuses(); !strings.Contains(out, "issuance log") {
 		t.Error(out)
 	}
-	s.sh(blocks[0])
+	s.paste(blocks[0])
 	server := s.serve()
 	s.trusts()
 	// Certificates in the lost log cannot be found, so the result is reported as incomplete.
@@ -570,7 +693,7 @@ func logLostTest(t *testing.T, blocks []string) {
 	if out := s.refuses(); !strings.Contains(out, "high-water mark") || !strings.Contains(out, "chancery replica forget server") {
 		t.Error(out)
 	}
-	s.sh(blocks[0])
+	s.paste(blocks[0])
 	s.sh("mv log log.second") // the forgotten replica rejoins with a new log
 	s.serve()
 	s.trusts()
@@ -579,23 +702,23 @@ func logLostTest(t *testing.T, blocks []string) {
 // keyLostTest uses an offline root.
 func keyLostTest(t *testing.T, blocks []string) {
 	testenv.Program(t, "openssl")
-	s := newSite(t, "")
+	s := packaged(t)
 	s.write("root.cnf", "[req]\ndistinguished_name = dn\n[dn]\n[v3_root]\nbasicConstraints = critical, CA:TRUE\nkeyUsage = critical, keyCertSign, cRLSign\nsubjectKeyIdentifier = hash\n")
 	s.sh("openssl ecparam -name prime256v1 -genkey -noout -out root.key && openssl req -x509 -new -key root.key -subj '/O=Example/CN=Example root' -days 3650 -out root.pem -config root.cnf -extensions v3_root")
 	s.write("ski.ext", "subjectKeyIdentifier = hash\nauthorityKeyIdentifier = keyid\n")
 	const sign = "openssl x509 -req -in issuer.csr -CA root.pem -CAkey root.key -days 30 -copy_extensions copyall -extfile ski.ext -out issuer.pem"
-	s.sh("chancery authority init -c server.yaml --root root.pem && cp roots.pem trusted.pem && chancery authority csr -c server.yaml > issuer.csr && " + sign + " && chancery authority import -c server.yaml issuer.pem")
+	s.sh("chancery authority init -c server.yaml --root root.pem && cp lib/roots.pem trusted.pem && chancery authority csr -c server.yaml > issuer.csr && " + sign + " && chancery authority import -c server.yaml issuer.pem")
 	server := s.serve()
 	agent := s.agent()
-	s.sh("chancery state export -c server.yaml -o backup.json && rm secret/state.key issuer.csr issuer.pem")
+	s.sh("chancery state export -c server.yaml -o backup.json && rm lib/state.key issuer.csr issuer.pem")
 	s.trustsBeside(agent) // the server has it in memory
 	server.stop()
 	if out, err := s.try("chancery state import -c server.yaml backup.json --dry-run"); err == nil || !strings.Contains(out, "restoring an export requires the sealing key that it was created with") {
 		t.Errorf("without the sealing key: %v %s", err, out)
 	}
-	s.sh(blocks[0])
+	s.paste(blocks[0])
 	s.sh(sign)
-	s.sh(blocks[1])
+	s.sh("chancery authority import -c server.yaml issuer.pem")
 	s.serve()
 	s.sh("rm agent.sock.bundle") // a new authority has another bundle key
 	s.trusts()
@@ -604,29 +727,44 @@ func keyLostTest(t *testing.T, blocks []string) {
 	}
 }
 
-// newRootTest covers an expired root, using one that expires within seconds.
-func newRootTest(t *testing.T, blocks []string) {
+// expiredRootTest uses a root that expires within seconds. The agent keeps running, and has only that root.
+func expiredRootTest(t *testing.T, blocks []string) {
 	s := newSite(t, "")
 	root, key, end := shortRoot(t, 25*time.Second)
 	s.write("root.pem", root)
 	s.sh("chancery authority init -c server.yaml --root root.pem && cp roots.pem trusted.pem && chancery authority csr -c server.yaml > issuer.csr")
 	s.write("issuer.pem", key(s.sh("cat issuer.csr")))
 	s.sh("chancery authority import -c server.yaml issuer.pem")
-	server := s.serve()
-	s.trusts()
+	s.serve()
+	agent := s.agent()
+	s.sh("chancery revoke " + revoked + "early -c server.yaml --wait 0s")
 	time.Sleep(time.Until(end)) // there is no event for the expiry of a certificate
 	s.until("nothing is issued", func() bool { return s.readiness() != "" }, s.readiness)
-	server.stop()
+	s.server.stop()
+	s.start("server", "-c", "server.yaml")
+	s.until("the server starts again, and names the recipe", func() bool {
+		return strings.Contains(s.readiness(), "#the-root-has-expired")
+	}, s.readiness)
 
-	s.sh(blocks[0])
-	if s.sh("cat secret/state.key") == s.sh("cat old/state.key") {
+	s.paste(blocks[0])
+	s.until("the agent has an SVID under the new root", func() bool {
+		_, err := s.try("chancery svid fetch --socket agent.sock -o pem | grep -F \"$(sed -n 3p roots.pem)\"")
+		return err == nil && s.svid() != ""
+	}, agent.out.String)
+	s.sh("! cmp -s roots.pem trusted.pem && chancery revoke list -c server.yaml | grep " + revoked + "early")
+}
+
+func newCATest(t *testing.T, blocks []string) {
+	s := packaged(t)
+	s.sh("chancery authority init -c server.yaml && cp lib/roots.pem trusted.pem")
+	s.serve()
+	s.trusts()
+	s.paste(blocks[0])
+	if s.sh("cat lib/state.key") == s.sh("cat old/state.key") {
 		t.Error("the new CA has the old sealing key")
 	}
-	s.serve()
 	s.refusesRoots()
-	s.sh("cp both.pem trusted.pem && rm agent.sock.bundle") // a new authority has another bundle key
-	s.trusts()
-	s.sh("cp roots.pem trusted.pem")
+	s.sh("cp lib/roots.pem trusted.pem && chancery machine ca-pin -c server.yaml >trusted.pem.pin")
 	s.trusts()
 }
 
@@ -666,7 +804,7 @@ func moveTest(t *testing.T, blocks []string) {
 func lookTest(t *testing.T, blocks []string) {
 	s := initialized(t, "")
 	s.serve()
-	if out := s.sh(blocks[0]); !strings.Contains(out, "replica server, log ") || !strings.Contains(out, "store            sqlite, ") {
+	if out := s.paste(blocks[0]); !strings.Contains(out, "replica server, log ") || !strings.Contains(out, "store            sqlite, ") {
 		t.Error(out)
 	}
 }
@@ -714,15 +852,17 @@ func shortRoot(t *testing.T, lifetime time.Duration) (root string, sign func(csr
 	}, end
 }
 
-func machineLostTest(t *testing.T, blocks []string) {
+func machineLostTest(t *testing.T) {
 	s := initialized(t, "")
 	server := s.serve()
-	s.sh(allBlocks(t)["keep"][0])
+	s.sh(export)
 	server.kill()
 	for _, logs := range []string{"audit.jsonl", "audit.jsonl log"} {
 		empty := newSite(t, "")
 		s.sh("cp -RLp backup.json secret/state.key trusted.pem " + logs + " " + empty.dir)
-		empty.sh("rmdir store secret\n" + blocks[0])
+		empty.sh(`mv state.key secret/
+			chancery state import -c server.yaml backup.json --as admin --confirm cluster.local
+			chancery replica forget -c server.yaml server`)
 		server = empty.serve()
 		empty.trusts()
 		out, err := empty.try("chancery revoke " + revoked + "late -c server.yaml --wait 0s")
@@ -734,15 +874,13 @@ func machineLostTest(t *testing.T, blocks []string) {
 }
 
 func sqliteLostTest(t *testing.T, blocks []string) {
-	s := initialized(t, "")
-	server := s.serve()
-	s.sh("chancery revoke " + revoked + "late -c server.yaml --wait 0s && rm -r store")
+	s := packaged(t)
+	s.sh("chancery authority init -c server.yaml && cp lib/roots.pem trusted.pem")
+	s.serve()
+	s.sh("chancery revoke " + revoked + "late -c server.yaml --wait 0s && rm lib/state.db*")
 	findings := func() string { return fmt.Sprint(s.status().Findings) }
 	s.until("status reports the loss", func() bool { return strings.Contains(findings(), "store.down") }, findings)
-	s.sh(allBlocks(t)["store-lost-running"][0])
-	server.stop()
-	s.sh(blocks[0])
-	s.serve()
+	s.paste(blocks[1])
 	s.sh("chancery revoke list -c server.yaml | grep " + revoked + "late")
 	s.trusts()
 }
@@ -759,12 +897,12 @@ func resealTest(t *testing.T, blocks []string) {
 		if step != 1 {
 			return
 		}
-		if out, err := s.try(blocks[2]); err == nil || !strings.Contains(out, want) {
+		if out, err := s.tryPaste("cd secret\n" + blocks[2]); err == nil || !strings.Contains(out, want) {
 			t.Fatalf("want %q, got %v: %s", want, err, out)
 		}
 	}
 	for step, block := range blocks {
-		s.sh(block)
+		s.paste("cd secret\n" + block)
 		s.sh("cp secret/state.key " + other.dir + "/secret/")
 		tooEarly(step, "restart it first")
 		first.stop()

@@ -20,11 +20,16 @@ const reasonHeader = "x-envoy-reason"
 // first node, and web on the second if there is one.
 func deployExample(n *node) *load {
 	n.Helper()
+	return deployExampleOn(n, n.on(min(2, len(n.hosts))))
+}
+
+func deployExampleOn(n, web *node) *load {
+	n.Helper()
 	const reason = "%RESPONSE_FLAGS% %RESPONSE_CODE_DETAILS%"
 	n.sh(`sed -e 's|image: envoyproxy/.*|image: images.test/envoy:1|' \
 			-e '/key: x-server,/{p;s/{.*/{key: ` + reasonHeader + `, value: "` + reason + `"}/}' \
 			-e '/serviceAccountName: client/a\  nodeName: n1' \
-			-e '/serviceAccountName: web/a\  nodeName: ` + n.on(min(2, len(n.hosts))).name() + `' \
+			-e '/serviceAccountName: web/a\  nodeName: ` + web.name() + `' \
 			deploy/examples/envoy.yaml >/root/example.yaml
 		kubectl apply -f /root/example.yaml
 		kubectl -n demo wait --for=condition=Ready --timeout=3m pods --all`)

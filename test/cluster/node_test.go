@@ -86,6 +86,12 @@ func (n *node) sh(script string) string {
 	return out
 }
 
+// paste runs a block of the manual as in a reader's shell, which has none of the options that stop a script.
+func (n *node) paste(block string) string {
+	n.Helper()
+	return n.sh("set +eu +o pipefail\n" + block)
+}
+
 // fails runs a script that must fail with this message.
 func (n *node) fails(script, message string) {
 	n.Helper()

@@ -46,10 +46,10 @@ func testRepairs(n *node) {
 func rotateSealingKey(n *node) {
 	n.step("rotate the sealing key")
 	const heading = "Rotate the sealing key"
-	old := n.sh("mkdir -m 700 /root/secret; cp ~/state.key /root/secret; cat ~/state.key")
-	for _, step := range []string{"# reseal: 1.", "# reseal: 2.", "# reseal: 3."} {
+	old := n.sh("cat ~/state.key")
+	for _, step := range []string{"/dev/urandom", "tac ", "state reseal"} {
 		n.await(adminRoots, "CERTIFICATE")
-		n.sh(asPlugin + strings.ReplaceAll(n.documentedWith(recoveryGuide, heading, step), " -c server.yaml", ""))
+		n.sh(asPlugin + n.documentedWith(recoveryGuide, heading, step))
 		n.sh(asPlugin + n.documentedWith(recoveryGuide, heading, "rollout restart"))
 	}
 	n.sh(n.documented(recoveryGuide, "Save the key and the values"))

@@ -30,7 +30,7 @@ func (s *site) unplugServer() {
 func (s *site) leaveServerOff() { time.Sleep(3 * time.Minute) }
 
 func (s *site) replaceServer() {
-	s.follow(s.server(), backupGuide, "One server is lost", "server.yaml", "/etc/chancery/server.yaml", "ca-2", "ca3")
+	s.follow(s.server(), backupGuide, "One server is lost", "ca-2", "ca3")
 	s.servers = s.servers[:2]
 	s.addServer("ca3")
 }

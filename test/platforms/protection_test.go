@@ -77,7 +77,8 @@ func TestNamespacesAreProtected(t *testing.T) {
 
 	// No controller would finish the deletion of a namespace.
 	const kubectl = `kubectl() { "$KUBECTL" "$@" --wait=false; }` + "\n"
-	recipe := exec.CommandContext(t.Context(), "sh", "-c", kubectl+manual.Commands(t, "install/helm.md", "Delete the CA")[0])
+	block := manual.Commands(t, "install/helm.md", "Delete the CA")[0]
+	recipe := exec.CommandContext(t.Context(), "sh", "-c", kubectl+block)
 	recipe.Env = []string{"KUBECTL=" + process.Tool(t, "kubernetes/bin/kubectl"), "KUBECONFIG=" + w.AdminKubeconfig,
 		"HOME=" + w.dir, "PATH=" + os.Getenv("PATH")}
 	if out, err := recipe.CombinedOutput(); err != nil {

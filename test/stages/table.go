@@ -243,7 +243,7 @@ var ciStages = []stage{{
 	Steps: []step{{Packages: cluster, Except: []string{
 		"TestCluster/traffic|reinstall|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
 		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
-		"TestLifecycle", "TestCost", "TestZtunnel",
+		"TestLifecycle", "TestCost", "TestZtunnel", "TestDisasters",
 	}}},
 }, {
 	Name: "lifecycle", Suite: "ci", Tools: lifecycleTools, Root: true, Binary: true,
@@ -297,6 +297,10 @@ var fullStages = []stage{{
 	Name: "recovery", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
 	covers: "three nodes through a reboot, a stolen root, a stolen server and a restore",
 	Steps:  []step{{Packages: cluster, Only: []string{"TestRecovery"}, Long: true}},
+}, {
+	Name: "disasters", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
+	covers: "the manual's recipes for a migration, a theft, an expired root, an etcd rollback and lost keys, as pasted",
+	Steps:  []step{{Packages: cluster, Only: []string{"TestDisasters"}, Long: true}},
 }, {
 	Name: "fuzz", Suite: "full", Reads: []string{"test/fuzz.sh"},
 	covers: "every fuzz target: 30 s for parsers of unauthenticated input or of what decides who signs, else 5 s",

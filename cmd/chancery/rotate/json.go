@@ -38,8 +38,8 @@ type statusJSON struct {
 	Clusters      []status.Cluster `json:"clusters,omitempty"`
 	ClustersError string           `json:"clustersError,omitempty"`
 
-	listed    listing
-	inCluster bool // set only if no rotation is in progress, or in a watch
+	listed      listing
+	helmUpgrade string // see Caller.helmUpgrade; set only if no rotation is in progress, or in a watch
 }
 
 // undoJSON is the old root that the servers have kept.

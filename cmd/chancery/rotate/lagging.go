@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/rotate/forecast"
 	"github.com/chancery-project/chancery/rotate/phases"
 )
@@ -68,16 +69,23 @@ func (c *Caller) fullStatus(ctx context.Context) (statusJSON, error) {
 func (c *Caller) withConsumers(ctx context.Context, resp *chanceryv1.RotationStatus) statusJSON {
 	if resp.GetRotation() == nil {
 		s := statusOf(resp)
-		s.inCluster = c.inCluster(ctx)
+		s.helmUpgrade = c.helmUpgrade(ctx)
 		return s
 	}
 	return statusWith(resp, c.listAll(ctx, resp.GetRotation().GetFromRoot()))
 }
 
-// inCluster reports whether the command reaches the servers through Kubernetes.
-func (c *Caller) inCluster(ctx context.Context) bool {
+// helmUpgrade starts the command that upgrades the servers' Helm release. It is "" if they have none.
+func (c *Caller) helmUpgrade(ctx context.Context) string {
 	address, _ := c.server.Path(ctx)
-	return strings.HasPrefix(address, portforward.Scheme)
+	if !strings.HasPrefix(address, portforward.Scheme) {
+		return ""
+	}
+	name, namespace := portforward.ReleaseOf(ctx, address)
+	if name == "" {
+		return ""
+	}
+	return fmt.Sprintf("helm upgrade %s deploy/helm/chancery -n %s", process.Quote(name), process.Quote(namespace))
 }
 
 // listing is what the replicas that the address reaches say of their consumers.

@@ -353,11 +353,15 @@ func nextSteps(s *statusJSON, x *rotationJSON) (l lines) {
 	if x.ToDomain == "" || x.Outcome != document.OutcomeDone || x.Back {
 		return nil
 	}
-	where := "in each config that has that key"
-	if s.inCluster {
-		where = "with `helm upgrade RELEASE CHART -n NAMESPACE --reuse-values --set trustDomain=" + x.ToDomain + "`"
+	if s.helmUpgrade == "" {
+		l.add("Now set trustDomain to %s in each config that has that key; %s keeps working until then.", x.ToDomain,
+			x.FromDomain)
+	} else { // in lines that a terminal does not wrap
+		l.add("Now run this in the repository; %s keeps working until then.", x.FromDomain)
+		l.add(`  %s \`, s.helmUpgrade)
+		l.add(`    --reset-then-reuse-values --wait \`)
+		l.add("    --set trustDomain=%s", x.ToDomain)
 	}
-	l.add("Now set trustDomain to %s %s; %s keeps working until then.", x.ToDomain, where, x.FromDomain)
 	l.add("Change %s to %s in SAN matchers and policies, and replace copies of roots.pem.", x.FromDomain, x.ToDomain)
 	return l
 }

@@ -32,11 +32,14 @@ func TestWrappingKeepsACommandWhole(t *testing.T) {
 	}
 }
 
-func TestOnlyOnKubernetesAMigrationEndsWithHelm(t *testing.T) {
+func TestOnlyInAReleaseAMigrationEndsWithHelm(t *testing.T) {
 	x := &rotationJSON{FromDomain: "old.example", ToDomain: "new.example", Outcome: "done"}
-	for _, inCluster := range []bool{false, true} {
-		got := nextSteps(&statusJSON{inCluster: inCluster}, x)[0]
-		if strings.Contains(got, "--reuse-values --set trustDomain=new.example`") != inCluster {
+	for command, want := range map[string]string{
+		"": "in each config", "helm upgrade ca": "  helm upgrade ca \\\n    --reset-then-reuse-values --wait \\\n" +
+			"    --set trustDomain=new.example\n",
+	} {
+		got := strings.Join(nextSteps(&statusJSON{helmUpgrade: command}, x), "\n")
+		if !strings.Contains(got, want) {
 			t.Error(got)
 		}
 	}

@@ -31,7 +31,7 @@ func (c *Caller) watch(ctx context.Context, out io.Writer) error {
 	ticker := time.Tick(pollInterval)
 	var failing time.Time // when the server stopped responding; zero while it responds
 	var listed listing
-	inCluster := c.inCluster(ctx)
+	helmUpgrade := c.helmUpgrade(ctx)
 	var listedFor, listAgain time.Time // the start of the list's phase, and when the list is too old
 	for first := true; ; first = false {
 		r, err := c.status(ctx)
@@ -45,7 +45,7 @@ func (c *Caller) watch(ctx context.Context, out io.Writer) error {
 				listAgain = now.Add(listingRest * time.Since(now))
 			}
 			s := statusWith(r, listed)
-			s.inCluster = inCluster
+			s.helmUpgrade = helmUpgrade
 			if finished, err := w.show(s); finished || err != nil {
 				return err
 			}

@@ -7,7 +7,7 @@ K=/etc/kubernetes P=/etc/kubernetes/pki address=$1
 supervise() {
 	while :; do
 		while [[ -e /run/outage ]]; do sleep 0.5; done
-		[[ $1 == kube-apiserver ]] || until kubectl get --raw /readyz &>/dev/null; do sleep 1; done
+		[[ $1 == etcd || $1 == kube-apiserver ]] || until kubectl get --raw /readyz &>/dev/null; do sleep 1; done
 		"$@" &
 		echo $! >"/run/$1.pid"
 		wait $! || sleep 1
@@ -20,7 +20,7 @@ init=(--apiserver-advertise-address "$address" --kubernetes-version "$(kubeadm v
 	kubeadm init phase certs all "${init[@]}" --apiserver-cert-extra-sans 10.201.0.2
 	kubeadm init phase kubeconfig all "${init[@]}"
 } &>kubeadm.log
-etcd --data-dir /run/etcd &>etcd.log &
+supervise etcd --data-dir /run/etcd &>etcd.log &
 supervise kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$address" --allow-privileged \
 	--service-cluster-ip-range 10.96.0.0/16 --authorization-mode Node,RBAC \
 	--enable-admission-plugins NodeRestriction --kubelet-preferred-address-types InternalIP \

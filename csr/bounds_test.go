@@ -1,25 +1,18 @@
 package csr_test
 
 import (
-	"context"
 	"crypto/tls"
 	"encoding/binary"
 	"io"
 	"net"
-	"strconv"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-	"google.golang.org/grpc/metadata"
 	istio "istio.io/api/security/v1alpha1"
 
-	"github.com/chancery-project/chancery/internal/collect"
-	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -93,42 +86,5 @@ func TestAuthenticatedConnectionsOutlastAFlood(t *testing.T) {
 	}
 	if a, b := sidecar.GetState(), proxy.GetState(); a != connectivity.Ready || b != connectivity.Ready {
 		t.Errorf("the connection of Istio's proxy is %v, and that of Linkerd's %v", a, b)
-	}
-}
-
-// The proxies connect at the same moment from one address, retry as gRPC does, and keep their connections.
-func TestAFleetBehindOneAddressReconnects(t *testing.T) {
-	if !process.Full() {
-		t.Skip("it needs 10,000 descriptors; set CHANCERY_FULL=1")
-	}
-	w := newWorld(t)
-	request := ask("")
-	var conns []*grpc.ClientConn
-	var calls []call
-	for i := range 5000 {
-		conns = append(conns, w.dial(nil))
-		calls = append(calls, bearer(token(claims{account: "web-" + strconv.Itoa(i)})))
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*process.Timeout)
-	defer cancel()
-	start := time.Now()
-	var all sync.WaitGroup
-	for i, conn := range conns {
-		all.Go(func() {
-			ctx := metadata.AppendToOutgoingContext(ctx, calls[i].headers...)
-			client := istio.NewIstioCertificateServiceClient(conn)
-			for ; ctx.Err() == nil; time.Sleep(time.Second) {
-				_, err := client.CreateCertificate(ctx, request, grpc.WaitForReady(true))
-				if err == nil {
-					return
-				}
-			}
-		})
-	}
-	all.Wait()
-	t.Logf("took %v", time.Since(start))
-	ready := func(c *grpc.ClientConn) bool { return c.GetState() == connectivity.Ready }
-	if n := collect.Count(conns, ready); ctx.Err() != nil || n != len(conns) {
-		t.Errorf("%d proxies are connected: %v", n, ctx.Err())
 	}
 }

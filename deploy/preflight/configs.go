@@ -61,7 +61,8 @@ func (v *Values) serverConfig() fields {
 			"listen": only(v.Linkerd.Proxies, anyPort), "cluster": only(v.Linkerd.Proxies, ownOfMany),
 		}, v.Linkerd.Config),
 		"mesh": group(v.Mesh.Enabled, fields{
-			"passthrough": v.Mesh.Passthrough, "rootNamespace": root, "clusters": names,
+			"passthrough":   only(v.Mesh.Passthrough != "auto", v.Mesh.Passthrough),
+			"rootNamespace": root, "clusters": names,
 			"injection": only[any](v.injects(), injection),
 		}, v.Mesh.Config),
 	}, v.Server.Config)

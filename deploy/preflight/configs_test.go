@@ -25,6 +25,8 @@ func TestConfigVerdictMatchesTheChart(t *testing.T) {
 			"server.config.scopes[0].idPaths={/team}", ""},
 		{"server.config.profile.defaultTtl=12h", "profile.defaultTtl"},
 		{"server.config.profile.defaultTTL=48h", "defaultTTL"},
+		{"mesh.enabled=true,mesh.config.kuma.mode=enforce", "mesh.passthrough"},
+		{"mesh.enabled=true,mesh.config.kuma.mode=enforce,mesh.passthrough=true", ""},
 		{"agent.config.logLevel=debug", "logLevel"},
 		{"jwt.enabled=true,jwt.config.ttl=soon", "jwt.ttl"},
 	} {

@@ -50,9 +50,10 @@ type Values struct {
 		Config          fields
 	}
 	Mesh struct {
-		Enabled, InstallCRDs, Passthrough bool
-		Config                            fields
-		Injection                         struct {
+		Enabled, InstallCRDs bool
+		Passthrough          any // a bool, or "auto"
+		Config               fields
+		Injection            struct {
 			Enabled bool
 			Capture string
 		}
@@ -141,7 +142,7 @@ naming: {enabled: true}
 jwt: {config: {}}
 dnsNames: {config: {}}
 linkerd: {proxies: true, config: {}}
-mesh: {passthrough: true, config: {}, injection: {enabled: true, capture: node}}
+mesh: {passthrough: auto, config: {}, injection: {enabled: true, capture: node}}
 policy: {enabled: true, webhook: auto}
 istio: {namespace: istio-system}
 networkPolicy: {enabled: true, egressPorts: [443, 6443, 8443]}
@@ -190,7 +191,6 @@ func (s Sources) Load() (v Values, err error) {
 	v.Backup = ownNamespace{true, true, "chancery-backups"}
 	v.Mesh.Injection.Enabled = true
 	v.Admin.Enabled = true
-	v.Mesh.Passthrough = true
 	v.Linkerd.Proxies = true
 	err = json.Unmarshal(data, &v)
 	return v, err

@@ -95,9 +95,8 @@
 // of a root rotation or migration counts the consumers that may lack the current roots: all except the tested ones, and
 // the proxies that have acknowledged over SDS. `chancery rotate status -o json` has that count under consumers.rootUse.
 //
-// If neither a probe nor a reload confirms the use of some files, the gate readers also holds the phase reissue. The
-// old root stays for that gate's time after the last of them got an SVID of the new root. A planned rotation thus waits
-// that long twice. A rotation after a compromise does not wait.
+// If neither a probe nor a reload confirms the use of some files, the gate readers waits for their programs by time;
+// see package rotate/controller.
 //
 // # Volumes
 //

@@ -56,7 +56,7 @@ func TestMeshValues(t *testing.T) {
 			[]string{"issuer: https://id.example/a", "listen: :8081", "maxAge: 1m", "name: chancery-oidc"}, nil},
 		{"mesh.enabled=false", nil, []string{"mesh:", "inject"}},
 		{on + "naming.enabled=false", []string{
-			"passthrough: true", "- chancery-inject.ca.svc", "port: 10250}", `["kube-system","ca","chancery-agents"]`,
+			"- chancery-inject.ca.svc", "port: 10250}", `["kube-system","ca","chancery-agents"]`,
 			"[services]", "[endpointslices]", "nodes]", "[destinationrules, sidecars, envoyfilters]", "[events]", "workloadentries",
 		}, []string{"CustomResourceDefinition", "kuma.io", "gateways"}},
 		{on + "mesh.config.ztunnel.x=y", []string{"[gateways]"}, nil},

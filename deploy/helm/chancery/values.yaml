@@ -126,7 +126,8 @@ mesh:
   # Uninstalling keeps them.
   installCRDs: false
   # Let connections to addresses outside the registry leave a proxy unchanged. Otherwise they are closed.
-  passthrough: true
+  # auto: true, but you must choose true or false before you enforce Kuma's permissions.
+  passthrough: auto
   # Let proxies fail over to other clusters for global Services (docs/clusters/layouts.md#global-services).
   global:
     # The clusters that take part, including this one. Each has:

@@ -63,7 +63,9 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- define "chancery.meshConfig" -}}
 clusters: [{name: {{ .Values.cluster.name | quote }}}]
 clusterDomain: {{ .Values.clusterDomain | quote }}
-passthrough: {{ dig "passthrough" true .Values.mesh }}
+{{- if kindIs "bool" .Values.mesh.passthrough }}
+passthrough: {{ .Values.mesh.passthrough }}
+{{- end }}
 {{- /* An upgrade keeps the installed setting. `helm template` cannot tell a new installation from an existing one. */}}
 {{- $installed := get ((lookup "v1" "ConfigMap" .Release.Namespace "chancery").data | default dict) "server.yaml" | fromYaml }}
 {{- if and (not (include "chancery.rendered" .)) (or (not $installed.mesh) ($installed.mesh).enforceRegistryOnly)

@@ -58,6 +58,9 @@
 // An uninstall keeps the CRDs and the root namespace. A later install under another release name does not upgrade the
 // CRDs that the first release left.
 //
+// The admission policy chancery-keep also outlives a rollback to a revision that lacks it. Helm 3 then cannot roll back
+// to a revision that has it; upgrade instead.
+//
 // # Backups
 //
 // Each backup is a compressed export in a Secret, and the job also updates chancery-backup-latest. The job never

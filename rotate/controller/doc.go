@@ -35,7 +35,7 @@
 // expire. The CAs of a fleet do not see each other's files, so their automatic changes of the issuer always wait. A
 // sibling's new issuer does not wait for this CA's files.
 //
-// No wait takes more than a third of the time that either issuer, or a certificate above it, has left. While there are
+// No wait takes more than a sixth of the time that either issuer, or a certificate above it, has left. While there are
 // such files, the automatic override for an expiring issuer waits for half of that time.
 //
 // # Pauses

@@ -33,13 +33,12 @@ func (m *Manager) pollingWait(doc *document.Document, q Request, now time.Time) 
 func (m *Manager) PolledBy(doc *document.Document, next *document.Authority) time.Time {
 	s := doc.Of(m.config.Domain)
 	active, err := doc.Active(m.config.Domain, document.KindIssuer)
-	if err != nil || active.ID == next.ID {
+	if err != nil || active.ID == next.ID || m.pollingTime() == 0 {
 		return time.Time{}
 	}
 	now := time.Now()
-	polling := phases.PollingBefore(s, m.pollingTime(), next.Created, active, next)
-	until := next.Created.Add(polling + phases.GateMargin)
-	if polling == 0 || now.After(until) || (s.Parent == nil && !m.hasUnconfirmedFiles(doc, now)) {
+	until := next.Created.Add(phases.PollingBefore(s, m.pollingTime()+phases.GateMargin, next.Created, active, next))
+	if now.After(until) || (s.Parent == nil && !m.hasUnconfirmedFiles(doc, now)) {
 		return time.Time{}
 	}
 	return until

@@ -20,6 +20,10 @@ const loadingCRLs = "Istio's sidecars: kubelets may not have delivered the CRL o
 // renewals reads its files at least that often.
 const PollingShare = 3
 
+// expiryShare divides the time that an issuer has left. One that is renewed at half of its lifetime then has a successor
+// before it is reported as expiring.
+const expiryShare = 6
+
 // GateMargin is what a gate adds to a fixed wait, for the clocks and the leader's next pass.
 const GateMargin = clockSkew + stepTime
 
@@ -121,7 +125,7 @@ func PollingBefore(
 ) time.Duration {
 	for _, issuer := range issuers {
 		if expiry := chainExpiry(s, issuer); !expiry.IsZero() {
-			polling = min(polling, max(expiry.Sub(start), 0)/PollingShare)
+			polling = min(polling, max(expiry.Sub(start), 0)/expiryShare)
 		}
 	}
 	return polling

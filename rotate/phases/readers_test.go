@@ -1,6 +1,7 @@
 package phases
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -8,6 +9,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/document/wait"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/trust"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 const (
@@ -187,4 +190,38 @@ func TestWhoDoesNotWaitForPollers(t *testing.T) {
 		r.step(1, files, files, false)
 		r.wantOver(name, true)
 	}
+}
+
+// expiringIn makes the predecessor an issuer under an external root, which expires at a minute of the phase.
+func (r *inPhase) expiringIn(minute int16) {
+	s := domain(r.doc)
+	cert := pkitest.New(r.T, "issuer", nil, func(spec *pkitest.Spec) {
+		spec.NotBefore = at(0).AddDate(-1, 0, 0)
+		spec.NotAfter = at(minute)
+	}).Cert
+	s.Predecessor().Certificate = string(trust.EncodeCertificates(cert))
+	s.Predecessor().Created = cert.NotBefore
+	root := s.Get(document.KindRoot, s.Rotation.FromRoot)
+	root.Key = nil
+	root.KeyRef = ""
+	r.waits.LeafTTL = 24 * time.Hour
+}
+
+func TestNoIssuerExpiresWhilePollersAreAwaited(t *testing.T) {
+	for expiry, end := range map[int16]int16{600: 11, 25: 5} {
+		r := newDistribute(t, "root")
+		r.expiringIn(expiry)
+		r.wantUntil(fmt.Sprint("with ", expiry, " minutes left"), r.step(1, newFiles, newFiles, false), end)
+		r.step(end+1, newFiles, newFiles, false)
+		r.wantOver("after the wait", true)
+		if overrides := domain(r.doc).Rotation.Overrides; len(overrides) > 0 {
+			t.Errorf("a healthy rotation has overrides: %+v", overrides)
+		}
+	}
+	r := newDistribute(t, "root")
+	r.expiringIn(60)
+	r.step(29, newFiles, awayFiles, true)
+	r.wantOver("while an agent is away", false)
+	r.step(31, newFiles, awayFiles, true)
+	r.wantOver("after half of the issuer's remaining time", true)
 }

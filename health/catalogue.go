@@ -46,7 +46,7 @@ var Catalogue = slices.Concat([]Entry{
 		"Fix the stated cause; other findings may explain it."},
 	{"issuer.missing", criticals, "There is no issuer. The server does not start or, with a `parent`, is not ready.",
 		"With an offline root, use `chancery authority csr` and `authority import`. With a parent, see the " +
-			"server's log."},
+			"server's log. If the root has expired, see docs/operate/recovery.md#the-root-has-expired."},
 	{"issuer.overdue", criticals, "The issuer was not renewed at half of its lifetime. Issuance stops when it expires.",
 		"Search the log for `issuer not renewed`. Usually the root key cannot be opened or the state cannot " +
 			"be written."},
@@ -67,8 +67,8 @@ var Catalogue = slices.Concat([]Entry{
 	{"certificate.ended", both,
 		"The certificate has expired, so nothing under it verifies. Only a warning if the server renews it at " +
 			"start.",
-		"Issuer: start the server, import a new one, or replace the plugged-in files. Root: set up the trust " +
-			"domain again (docs/operate/recovery.md)."},
+		"Issuer: start the server, import a new one, or replace the plugged-in files. Root: replace it " +
+			"(docs/operate/recovery.md#the-root-has-expired)."},
 	{"certificate.ending", both,
 		"Less than a third of the lifetime is left (a quarter for plugged-in files), so renewal is failing. " +
 			"Critical below a tenth.",
@@ -458,7 +458,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"store.down", both,
 		"The store is unavailable. Issuance continues until the issuer expires, or for up to an hour during a root " +
 			"rotation, but revocations, issuer renewals and imports fail. Critical after 5 minutes, " +
-			"or when the issuer is due for renewal.",
+			"or when the issuer is due for renewal. A store that was rolled back stops issuance at once.",
 		"See `state.unreachable`. If the store is lost, `chancery state export -o FILE` still works on a running " +
 			"server (docs/operate/recovery.md)."},
 	{"replica.gone", both,

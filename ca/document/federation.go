@@ -83,10 +83,13 @@ func CheckFederated(all FederatedDomains, b *spiffebundle.Bundle) (FederationVer
 			!slices.Equal(b.Follows, before.Follows),
 	}
 	if b.Sequence < before.Sequence {
+		cause := "it is an old copy, or that trust domain was recreated or restored: in that case"
+		if !b.HasSequence {
+			cause = "its form, such as PEM, has no number: if it is current"
+		}
 		return v, fmt.Errorf(
-			"bundle of %s: %w from %d to %s; it is an old copy, or that trust domain was recreated or restored: "+
-				"in that case, accept it with `chancery trust import %[1]s FILE --older`",
-			b.Domain, ErrOlderBundle, before.Sequence, sequenceText(b))
+			"bundle of %s: %w from %d to %s; %s, accept it with `chancery trust import %[1]s FILE --older`",
+			b.Domain, ErrOlderBundle, before.Sequence, sequenceText(b), cause)
 	}
 	v.Unordered = b.Sequence == before.Sequence && !b.Same(before)
 	return v, nil

@@ -44,6 +44,7 @@ func (i *Install) creations() []creation {
 	const admission = "admissionregistration.k8s.io"
 	v := &i.Values
 	servers := i.Values.Server.Enabled
+	policies := v.injects() || (servers && v.ProtectNamespaces)
 	system := func(class string) bool { return strings.HasPrefix(class, "system-") }
 	return slices.DeleteFunc([]creation{
 		{"", "namespaces", "", true},
@@ -65,8 +66,8 @@ func (i *Install) creations() []creation {
 		{"apps", "daemonsets", v.Agent.Namespace, v.Agent.Enabled},
 		{"storage.k8s.io", "csidrivers", "", v.Agent.Enabled},
 		{admission, "mutatingwebhookconfigurations", "", v.injects()},
-		{admission, "validatingadmissionpolicies", "", v.injects()},
-		{admission, "validatingadmissionpolicybindings", "", v.injects()},
+		{admission, "validatingadmissionpolicies", "", policies},
+		{admission, "validatingadmissionpolicybindings", "", policies},
 		{admission, "validatingwebhookconfigurations", "", v.validates()},
 		{"apiextensions.k8s.io", "customresourcedefinitions", "", len(v.crds()) > 0},
 	}, func(c creation) bool { return !c.needed })

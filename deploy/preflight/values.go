@@ -20,7 +20,8 @@ type Values struct {
 	TrustDomain, StateNamespace, RestoreFrom string
 	OpenShift                                any // true, false or "auto"
 
-	Force string
+	Force             string
+	ProtectNamespaces bool
 
 	Cluster struct {
 		Name, Issuer, TokenReview, MaxOutage string
@@ -115,6 +116,7 @@ func (v *Values) validates() bool {
 const defaults = `
 trustDomain: cluster.local
 stateNamespace: chancery-state
+protectNamespaces: true
 openshift: auto
 cluster: {name: Kubernetes, tokenReview: fallback, nodeAgents: []}
 remoteClusters: []

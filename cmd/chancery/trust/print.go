@@ -258,7 +258,9 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 	for _, id := range jwtKeysOf(to, from) {
 		l.add("+ JWT key %s", id)
 	}
-	if from.Pin != "" && to.Pin != "" && from.Pin != to.Pin {
+	if from.Pin != "" && to.Pin == "" {
+		l.add("- bundle key %s", from.Pin)
+	} else if from.Pin != "" && from.Pin != to.Pin {
 		l.add("The bundle key changes from %s to %s: that CA has replaced it, or this is another CA.", from.Pin, to.Pin)
 	}
 	if from.HasSequence && to.HasSequence && from.Sequence != to.Sequence {
@@ -289,7 +291,11 @@ func printImported(out io.Writer, format string, before, b *spiffebundle.Bundle,
 		l.add("The server already has this bundle of %s.", b.Domain)
 		return cli.Printf(out, format, result, "%s", &l)
 	}
-	l.add("Imported the bundle of %s. Its identities are verified by these roots (%d):", b.Domain, len(b.Roots))
+	if len(b.Roots) == 0 {
+		l.add("Imported the bundle of %s. It has no roots, so that domain's certificates are rejected.", b.Domain)
+	} else {
+		l.add("Imported the bundle of %s. Its identities are verified by these roots (%d):", b.Domain, len(b.Roots))
+	}
 	for _, r := range rootsOf(b.Roots) {
 		l.add("+ %s", r.line())
 	}
@@ -304,6 +310,9 @@ func printImported(out io.Writer, format string, before, b *spiffebundle.Bundle,
 	}
 	for _, id := range jwtKeysOf(before, b) {
 		l.add("Removed JWT key %s.", id)
+	}
+	if before.Pin != "" && before.Pin != b.Pin {
+		l.add("Removed bundle key %s.", before.Pin)
 	}
 	for _, why := range b.Ignored {
 		l.add("Ignored: %s.", why)

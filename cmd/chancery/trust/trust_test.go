@@ -82,3 +82,14 @@ func TestAnImportWarnsOfAnExpiredRoot(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
+
+func TestAnImportSaysWhatIsNoLongerTrusted(t *testing.T) {
+	before := &spiffebundle.Bundle{Roots: []*x509.Certificate{pkitest.New(t, "root", nil).Cert}, Pin: "ab12"}
+	var out bytes.Buffer
+	err := printImported(&out, "text", before, new(spiffebundle.Bundle), true)
+	for _, want := range []string{"certificates are rejected", "Removed root ", "Removed bundle key ab12."} {
+		if err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("got %q, %v; want %q", &out, err, want)
+		}
+	}
+}

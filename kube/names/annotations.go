@@ -16,6 +16,7 @@ import (
 const (
 	ProbeAnnotation        = "chancery.dev/probe"
 	KeysInMemoryAnnotation = "chancery.dev/keys-in-memory"
+	RenewsAnnotation       = "chancery.dev/renews"
 	keyTypeAnnotation      = "chancery.dev/key-type"
 	ttlAnnotation          = "chancery.dev/svid-ttl"
 )
@@ -25,13 +26,9 @@ const maxValue = 40
 
 // AnnotationChecks has the check of each annotation's value.
 var AnnotationChecks = map[string]func(value string) error{
-	ProbeAnnotation: func(v string) error { _, err := tlsprobe.ParseAll(v); return err },
-	KeysInMemoryAnnotation: func(v string) error {
-		if _, err := strconv.ParseBool(v); err != nil {
-			return errors.New("use true or false")
-		}
-		return nil
-	},
+	ProbeAnnotation:        func(v string) error { _, err := tlsprobe.ParseAll(v); return err },
+	KeysInMemoryAnnotation: checkBool,
+	RenewsAnnotation:       checkBool,
 	keyTypeAnnotation: func(v string) error {
 		if !slices.Contains([]string{"p256", "p384", "rsa"}, v) {
 			return errors.New("the pod gets no SVID; use p256, p384 or rsa")
@@ -44,6 +41,20 @@ var AnnotationChecks = map[string]func(value string) error{
 		}
 		return nil
 	},
+}
+
+func checkBool(v string) error {
+	if _, err := strconv.ParseBool(v); err != nil {
+		return errors.New("use true or false")
+	}
+	return nil
+}
+
+// RenewsOnDemand reports whether a pod says that its Istio sidecar does not renew. A sidecar that has no use for mutual
+// TLS gets one certificate at its start, and a CA cannot tell that from a sidecar that fails.
+func RenewsOnDemand(annotations map[string]string) bool {
+	renews, err := strconv.ParseBool(annotations[RenewsAnnotation])
+	return err == nil && !renews
 }
 
 // PodAnnotations holds the values as the pod has them. The zero value chooses nothing.

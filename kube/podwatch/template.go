@@ -41,6 +41,8 @@ type Template struct {
 	Injected bool
 	// Sidecar marks a pod with Istio's sidecar, which a gateway is not. Ambient marks one that ztunnel serves.
 	Sidecar, Ambient bool
+	// OnDemand: see names.RenewsOnDemand.
+	OnDemand bool
 	// Probe and KeysInMemory are the annotations chancery.dev/probe and chancery.dev/keys-in-memory. They are set with
 	// Needs.Labels, and cut short if they are too long to be valid.
 	Probe, KeysInMemory string
@@ -96,6 +98,7 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	t := Template{Namespace: o.Namespace, Account: o.Spec.ServiceAccountName, Choices: names.AnnotationsOf(o.Annotations)}
 	t.Injected = dataplane.OfPod(o.Labels, nil) == dataplane.Injected
 	t.Sidecar = dataplane.HasIstioSidecar(o.Labels, o.Annotations)
+	t.OnDemand = names.RenewsOnDemand(o.Annotations)
 	t.Ambient = dataplane.OfPod(nil, o.Annotations) == dataplane.Ztunnel
 	size := Size(o.Labels)
 	if needs.Labels || needs.Mesh || needs.Ports {
@@ -158,7 +161,7 @@ func (t *Template) sum() [sha256.Size]byte {
 			text(entries[key])
 		}
 	}
-	for _, set := range [...]bool{t.HostNetwork, t.LabelsDropped, t.Injected, t.Sidecar, t.Ambient} {
+	for _, set := range [...]bool{t.HostNetwork, t.LabelsDropped, t.Injected, t.Sidecar, t.Ambient, t.OnDemand} {
 		if data = append(data, 0); set {
 			data[len(data)-1] = 1
 		}

@@ -71,12 +71,21 @@ func (t tally) fault(x delivered.Lease) (what string, invalid bool) {
 		return "is under a removed root, or an issuer that a restore has lost", true
 	case untrusted != "":
 		return untrusted, true
-	case !t.now.Before(expiry) && now.Unix() >= int64(x.Overdue):
+	case !t.now.Before(expiry) && now.Unix() >= t.overdue(x):
 		return "expired at " + text.Time(expiry), false
-	case reported || now.Unix() >= int64(x.Overdue):
+	case reported || now.Unix() >= t.overdue(x):
 		return "expires at " + text.Time(expiry), false
 	}
 	return "", false
+}
+
+// overdue returns when a lease's renewal is late, in Unix seconds. Linkerd's proxy repeats a failed one only when 9% of
+// the lifetime is left.
+func (t tally) overdue(x delivered.Lease) int64 {
+	if t.holder.Client == dataplane.Linkerd {
+		return int64(x.Expires - t.lifetime(x)/13)
+	}
+	return int64(x.Overdue)
 }
 
 func (t tally) isCurrent(x delivered.Lease) bool {
@@ -104,7 +113,7 @@ func (t tally) add(x delivered.Lease, p *podwatch.Pod, n uint32) {
 	}
 	pods := t.clusters[t.holder.Cluster]
 	unlisted := pods.PodIndex != nil && !pods.synced
-	restarted := t.now.Sub(t.started) < restartTime && int64(x.Overdue) > t.started.Add(-restartTime).Unix()
+	restarted := t.now.Sub(t.started) < restartTime && t.overdue(x) > t.started.Add(-restartTime).Unix()
 	state := stateOf(invalid, x.Fault != nil && x.Fault.Undelivered)
 	if unlisted || (restarted && !invalid && x.Fault == nil) {
 		state = adminv1.WorkloadState_WORKLOAD_STATE_UNKNOWN

@@ -193,7 +193,7 @@ func (v *pass) hasExpired(x delivered.Lease) bool { return v.now.Unix() >= int64
 // renewsByItself reports whether a client is a pod's proxy. Istio's gateways renew only on demand, and any other
 // program may have called just once.
 func renewsByItself(h *delivered.Holder, p *podwatch.Pod) bool {
-	return h.Client == dataplane.Linkerd || (h.Client == dataplane.Istio && p.Sidecar)
+	return h.Client == dataplane.Linkerd || (h.Client == dataplane.Istio && p.Sidecar && !p.OnDemand)
 }
 
 // ambientPods returns the pods for which a ztunnel on a node needs its certificate.

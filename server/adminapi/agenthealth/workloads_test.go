@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health/delivered"
+	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/trust"
@@ -136,7 +137,12 @@ func TestAPodsSVIDIsJudgedByItsAgeAndItsIssuer(t *testing.T) {
 			s.state.Authorities[0].Tainted = nil
 
 			time.Sleep(2 * time.Minute)
-			s.expect("with a sixth left", "OVERDUE")
+			if restart == "pod shop/web" {
+				time.Sleep(4 * time.Minute)
+				s.expect("when Linkerd repeats a failed renewal", "CURRENT")
+				time.Sleep(2 * time.Minute)
+			}
+			s.expect("when its renewal is late", "OVERDUE")
 			s.started = time.Now()
 			s.expect("after a restart", "OVERDUE")
 			s.started = time.Now().Add(-time.Hour)
@@ -179,6 +185,9 @@ func TestOnlySidecarsAmongIstiosClientsAreJudged(t *testing.T) {
 		s.expect("an idle gateway", "")
 		s.pod.Sidecar = true
 		s.expect("a sidecar", "INVALID")
+		s.pod.OnDemand = names.RenewsOnDemand(map[string]string{names.RenewsAnnotation: "false"})
+		s.expect("a sidecar that has no use for mutual TLS", "")
+		s.pod.OnDemand = names.RenewsOnDemand(nil)
 		s.pod.Choices.TTL = "1day"
 		if got := s.expect("with a mistyped annotation", "OVERDUE"); !strings.Contains(got, `svid-ttl is "1day"`) {
 			t.Errorf("the example is %q", got)
@@ -189,7 +198,7 @@ func TestOnlySidecarsAmongIstiosClientsAreJudged(t *testing.T) {
 func TestARenewalThatARestartDelaysIsUnknown(t *testing.T) {
 	inSite(t, func(s *site) {
 		s.call("linkerd", webID)
-		time.Sleep(50*time.Minute + time.Second)
+		time.Sleep(time.Hour*12/13 + 2*time.Second)
 		s.started = time.Now()
 		s.expect("at the start", "UNKNOWN")
 		time.Sleep(restartTime)

@@ -518,7 +518,7 @@ func (h *Replica) CheckStored(ctx context.Context, data []byte, version uint64) 
 func rolledBack(format string, args ...any) error {
 	return fmt.Errorf("%w: %s. An older copy replaced it, or the store lost confirmed writes. Issuance stops until "+
 		"you restore the newest state: on Kubernetes with the chart's restoreFrom, on hosts with `chancery state "+
-		"import` (docs/operate/recovery.md#the-store-was-rolled-back)",
+		"import EXPORT --as NAME --confirm TRUST-DOMAIN` (docs/operate/recovery.md#the-store-was-rolled-back)",
 		ErrRolledBack, fmt.Sprintf(format, args...))
 }
 

@@ -104,6 +104,26 @@ func TestReplicasShareATemplate(t *testing.T) {
 	}
 }
 
+func TestOnlyASidecarThatSaysSoRenewsOnDemand(t *testing.T) {
+	w := New(Config{}) // keeps no annotations, so only the field tells the templates apart
+	plain := w.Record(replica("a"))
+	for value, want := range map[string]bool{"false": true, "true": false, "": false, "never": false} {
+		o := replica("b")
+		o.Annotations["chancery.dev/renews"] = value
+		data, err := o.Marshal()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var brief briefPod
+		if err := brief.Unmarshal(data); err != nil {
+			t.Fatal(err)
+		}
+		if p := w.Record(&brief.Pod); p.OnDemand != want || (p.Template == plain.Template) == want {
+			t.Errorf("with %q, the template is %+v", value, p.Template)
+		}
+	}
+}
+
 func TestOnlyRelevantUpdatesAreChanges(t *testing.T) {
 	changes := 0
 	w := New(Config{Changed: func(c []Change) { changes += len(c) }})

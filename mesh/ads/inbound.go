@@ -233,18 +233,12 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 type policyFilter struct{ name, message string }
 
 var (
-	httpPolicyFilters = []policyFilter{
-		{envoy.HTTPCustom, "http.rbac.v3.RBAC"}, {envoy.HTTPExtAuthz, "http.ext_authz.v3.ExtAuthz"},
-		{envoy.HTTPJWT, "http.jwt_authn.v3.JwtAuthentication"}, {envoy.HTTPAudit, "http.rbac.v3.RBAC"},
-		{envoy.HTTPDeny, "http.rbac.v3.RBAC"}, {envoy.HTTPAllow, "http.rbac.v3.RBAC"},
-	}
 	tcpPolicyFilters = []policyFilter{
 		{envoy.TCPCustom, "network.rbac.v3.RBAC"}, {envoy.TCPExtAuthz, "network.ext_authz.v3.ExtAuthz"},
 		{envoy.TCPAudit, "network.rbac.v3.RBAC"}, {envoy.TCPDeny, "network.rbac.v3.RBAC"},
 		{envoy.TCPAllow, "network.rbac.v3.RBAC"},
 	}
-	closeFilter  = policyFilter{closer.Filter, "network.wasm.v3.Wasm"}
-	decodeFilter = policyFilter{envoy.HTTPDecode, "http.lua.v3.Lua"}
+	closeFilter = policyFilter{closer.Filter, "network.wasm.v3.Wasm"}
 )
 
 func (f policyFilter) source() *corev3.ExtensionConfigSource {
@@ -263,29 +257,6 @@ func (f policyFilter) http(scope string) *hcmv3.HttpFilter {
 	return &hcmv3.HttpFilter{
 		Name: f.name + scope, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: f.source()},
 	}
-}
-
-func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
-	var filters []*hcmv3.HttpFilter
-	if o.edge().StrictPaths {
-		filters = append(filters, decodeFilter.http(scope))
-	}
-	for _, f := range httpPolicyFilters {
-		filters = append(filters, f.http(scope))
-	}
-	logs := append(o.requestLogs(chain), reportRequests(scope))
-	m := httpProxy("inbound", cluster, logs, filters...)
-	if chain == mtlsHTTPChain {
-		guardOnlyUpgrades(m)
-	}
-	m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{
-		AccessLogFlushInterval: durationpb.New(reportEvery),
-	}
-	m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_SANITIZE_SET
-	m.SetCurrentClientCertDetails = &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{Uri: true}
-	o.atEdge(m, chain, cluster)
-	envoy.PathNormalization(o.policies.Set().Paths(), m)
-	return []*listenerv3.Filter{closeFilter.network(""), networkFilter("http", m)}
 }
 
 func (o *own) inboundTCP(chain, cluster, scope string) []*listenerv3.Filter {

@@ -1,5 +1,5 @@
-// Package csi is a CSI driver for inline volumes that contain the agent's socket, or the pod's SVID as files. Pods
-// under the restricted Pod Security Standard may use such volumes, but not hostPath.
+// Package csi is a CSI driver for inline volumes that contain the agent's socket, the pod's SVID as files, or what an
+// injected proxy needs. Pods under the restricted Pod Security Standard may use such volumes, but not hostPath.
 //
 // It mounts the socket's directory rather than the socket, so pods see the new socket of a restarted agent. The mount
 // is read-only, so no pod can replace the socket.
@@ -55,8 +55,9 @@ type driver struct {
 	stop     context.CancelCauseFunc
 	stopping <-chan struct{}
 
-	mu      sync.Mutex         // serializes mounts, and guards writers
-	writers map[string]*writer // by target path
+	mu       sync.Mutex         // serializes mounts, and guards what follows
+	writers  map[string]*writer // by target path
+	programs map[string]bool    // the paths of this program's copy
 }
 
 // maxRequest has room for the attributes of any volume, which a pod's author chooses.
@@ -79,7 +80,9 @@ func Serve(ctx context.Context, c Config) error {
 	}
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	d := &driver{Config: c, stop: stop, stopping: serving.Done(), writers: map[string]*writer{}}
+	d := &driver{
+		Config: c, stop: stop, stopping: serving.Done(), writers: map[string]*writer{}, programs: map[string]bool{},
+	}
 	defer d.stopWriters()
 	if err := d.resume(); err != nil {
 		return fmt.Errorf("finding the volumes with files: %w", err)

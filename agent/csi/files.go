@@ -111,8 +111,8 @@ func (d *driver) mountFiles(target string, c Content, group string) (*writer, er
 	}
 	podUID := d.podOf(target)
 	gid, err := strconv.ParseUint(cmp.Or(group, "0"), 10, 31)
-	if err != nil || podUID == "" {
-		return nil, status.Errorf(codes.InvalidArgument, "unexpected target path %q or group %.20q", target, group)
+	if err != nil {
+		return nil, status.Errorf(codes.InvalidArgument, "unexpected group %.20q", group)
 	}
 	mounted := 0
 	for _, w := range d.writers {
@@ -133,10 +133,7 @@ func (d *driver) mountFiles(target string, c Content, group string) (*writer, er
 		size = sizeWithoutCRLs
 	}
 	options := fmt.Sprintf("%s,mode=0755,gid=%d", size, gid)
-	if err = sys.MkdirAll(target, 0o755); err == nil {
-		err = sys.At(target+"/.", func(path string) error { return sys.MountTmpfs(source, path, options) })
-	}
-	if err != nil {
+	if err := mountTmpfs(source, target, options); err != nil {
 		return nil, status.Errorf(codes.Internal, "mounting %s: %v", target, err)
 	}
 	return d.startWriter(target, c, int(gid)), nil

@@ -35,24 +35,54 @@ func (d *driver) NodePublishVolume(
 	if err := d.checkTarget(target); err != nil {
 		return nil, err
 	}
+	format, hasFiles := r.GetVolumeContext()[volumes.Files]
 	// The container runtime makes the mount read-only. A remount here would not propagate to the host.
-	if !r.GetReadonly() {
+	if !r.GetReadonly() && format != volumes.ProxyState {
 		return nil, status.Error(codes.InvalidArgument, "the volume must set csi.readOnly: true")
 	}
-	if format, ok := r.GetVolumeContext()[volumes.Files]; ok {
+	publish := d.publishSocket
+	switch {
+	case hasFiles && d.podOf(target) == "":
+		return nil, status.Errorf(codes.InvalidArgument, "unexpected target path %q", target)
+	case format == volumes.ProxyProgram:
+		publish = d.publishProgram
+	case format == volumes.ProxyState:
+		publish = d.publishProxyState
+	case hasFiles:
 		c := Content{Format: format, NoCRLs: r.GetVolumeContext()[volumes.CRL] == volumes.NoCRL}
 		group := r.GetVolumeCapability().GetMount().GetVolumeMountGroup()
 		return &spec.NodePublishVolumeResponse{}, d.publishFiles(ctx, target, c, group)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := relabel(filepath.Clean(d.SocketDir) + relabelSuffix); err != nil {
-		d.Logger.Warn("cannot label the socket for SELinux; confined pods may be denied", "reason", err.Error())
-	}
-	if err := bind(d.SocketDir, target); err != nil {
+	if err := publish(target); err != nil {
 		return nil, status.Errorf(codes.Internal, "mounting %s: %v", target, err)
 	}
 	return &spec.NodePublishVolumeResponse{}, nil
+}
+
+func (d *driver) publishSocket(target string) error {
+	d.shareWithPods(filepath.Clean(d.SocketDir) + relabelSuffix)
+	return bind(d.SocketDir, target)
+}
+
+func (d *driver) shareWithPods(dir string) {
+	if err := relabel(dir); err != nil {
+		d.Logger.Warn("cannot label a volume for SELinux; confined pods may be denied", "reason", err.Error())
+	}
+}
+
+func mountTmpfs(source, target, options string) error {
+	if err := sys.MkdirAll(target, 0o755); err != nil {
+		return err
+	}
+	return sys.At(target+"/.", func(path string) error { return sys.MountTmpfs(source, path, options) })
+}
+
+// isMounted reports whether a volume of an injected proxy is in place. Neither kind is ever empty.
+func isMounted(target string) bool {
+	entries, _ := os.ReadDir(target)
+	return len(entries) > 0
 }
 
 // bind mounts source on target, unless it is mounted there already.
@@ -80,7 +110,7 @@ func (d *driver) NodeUnpublishVolume(
 	return &spec.NodeUnpublishVolumeResponse{}, d.unmount(target)
 }
 
-// unmount removes a volume of either kind.
+// unmount removes a volume of any kind.
 func (d *driver) unmount(target string) (err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

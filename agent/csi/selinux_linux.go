@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -35,8 +36,11 @@ func relabel(dir string) error {
 	return err
 }
 
-// share replaces only the types that container-selinux gives to new files in /run. Any other comes from another policy,
-// such as Bottlerocket's, or from an admin.
+// defaultTypes are those that container-selinux gives to new files in /run and in the kubelet's directory. Any other
+// comes from another policy, such as Bottlerocket's, or from an admin.
+var defaultTypes = []string{"var_run_t", "container_var_run_t", "var_lib_t", "container_var_lib_t"}
+
+// share replaces only defaultTypes.
 func share(path string) error {
 	label := make([]byte, 4096)
 	n, err := unix.Lgetxattr(path, labelAttribute, label)
@@ -46,7 +50,7 @@ func share(path string) error {
 		return &fs.PathError{Op: "lgetxattr", Path: path, Err: err}
 	}
 	fields := strings.Split(string(label[:n]), ":")
-	if len(fields) < 4 || (fields[2] != "var_run_t" && fields[2] != "container_var_run_t") {
+	if len(fields) < 4 || !slices.Contains(defaultTypes, fields[2]) {
 		return nil
 	}
 	if err := unix.Lsetxattr(path, labelAttribute, []byte(sharedLabel), 0); err != nil {

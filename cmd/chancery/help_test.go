@@ -68,7 +68,7 @@ func TestHelpListsEverydayCommandsFirst(t *testing.T) {
 
 func TestCommandsOfTheChartAreHiddenButDocumented(t *testing.T) {
 	reference := cliReference()
-	for _, name := range []string{"bootstrap", "csi", "proxy drain", "proxy probes"} {
+	for _, name := range []string{"bootstrap", "csi", "proxy drain", "proxy probes", "proxy run"} {
 		words := strings.Fields(name)
 		last := len(words) - 1
 		if list := stdoutOf(t, append(words[:last:last], "--help")...); strings.Contains(list, "\n  "+words[last]+" ") {

@@ -21,7 +21,7 @@ import (
 // one. Without --write, the output of `svid watch` is its result, so it loses none of it and ends with its reader.
 var services = map[string]string{
 	"server": "", "agent": "", "csi": "", "dev": "", "ui": "", "proxy certificates": "", "proxy drain": "",
-	"proxy probes": "", "svid watch": "write", "spire follow": "watch", "spire share": "watch",
+	"proxy probes": "", "proxy run": "", "svid watch": "write", "spire follow": "watch", "spire share": "watch",
 }
 
 // startService keeps SIGHUP and the readers of its output from stopping a service. It leaves other commands alone.

@@ -61,6 +61,10 @@ func Check(pod *corev1.PodSpec) (mistakes []string) {
 		if v.CSI == nil || v.CSI.Driver != Driver {
 			continue
 		}
+		format, hasFiles := v.CSI.VolumeAttributes[Files]
+		if format == ProxyProgram || format == ProxyState {
+			continue
+		}
 		add := func(format string, args ...any) {
 			mistakes = collect.AppendNew(mistakes, fmt.Sprintf("volume %.63q: ", v.Name)+fmt.Sprintf(format, args...))
 		}
@@ -68,7 +72,6 @@ func Check(pod *corev1.PodSpec) (mistakes []string) {
 			add("it is not read-only, so the pod cannot start; set csi.readOnly: true")
 		}
 		checkAttributes(v.CSI.VolumeAttributes, add)
-		format, hasFiles := v.CSI.VolumeAttributes[Files]
 		for i, c := range slices.Concat(pod.InitContainers, pod.Containers) {
 			finishes := i < len(pod.InitContainers) && c.RestartPolicy == nil
 			for _, m := range c.VolumeMounts {

@@ -8,6 +8,9 @@ const (
 	Files  = "files"
 	PEM    = "pem"
 	PKCS12 = "pkcs12"
+	// Injection adds a volume of each of these kinds: Chancery's program, and a directory that the proxy can write.
+	ProxyProgram = "proxy-program"
+	ProxyState   = "proxy-state"
 
 	CRL   = "crl"
 	NoCRL = "none"

@@ -99,8 +99,8 @@ func replace(c *nftables.Conn, e Exclusions) error {
 	return fill(c, c.AddTable(table), e)
 }
 
-// installOnce never changes existing rules. A pod's first request comes from its init container, so no later container
-// can widen the exclusions. An empty chain records them, so that a restarted init container may repeat its request.
+// installOnce never changes existing rules. A pod's first request comes from its proxy, so no later container can
+// widen the exclusions. An empty chain records them, so that a restarted proxy may repeat its request.
 func installOnce(c *nftables.Conn, e Exclusions) error {
 	table := newTable()
 	record := fmt.Sprintf("exclusions-%x", sha256.Sum256(fmt.Append(nil, e)))

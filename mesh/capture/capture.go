@@ -1,6 +1,6 @@
 // Package capture redirects a pod's TCP traffic to its proxy, with nftables rules in the pod's network namespace.
 //
-// A privileged init container installs them with Apply. An unprivileged one calls Request instead: the node agent
+// A privileged init container installs them with Apply. An unprivileged container calls Request instead: the node agent
 // identifies the pod and calls Relay, and the Installer in the agent's privileged container installs the rules.
 // Either container then calls Verify.
 package capture
@@ -20,6 +20,20 @@ const (
 	ReadyPort    = 15021 // never captured
 	ProxyUID     = 1337
 )
+
+// The source addresses of the proxy's connections to the application.
+var (
+	proxySource4 = netip.MustParseAddr("127.0.0.6")
+	proxySource6 = netip.MustParseAddr("::6")
+)
+
+// ProxySource returns the address from which the proxy's user reaches the application at an address of the pod.
+func ProxySource(pod netip.Addr) netip.Addr {
+	if pod.Is4() {
+		return proxySource4
+	}
+	return proxySource6
+}
 
 // Label records who installs an injected pod's rules: the node's agent, or the pod's own init container.
 const (

@@ -13,12 +13,6 @@ import (
 // loopbackIndex is the same in every network namespace.
 const loopbackIndex = 1
 
-// The source addresses of the proxy's connections to the application.
-var (
-	proxySource4 = netip.MustParseAddr("127.0.0.6")
-	proxySource6 = netip.MustParseAddr("::6")
-)
-
 // Verify connects to these addresses, which the rules redirect to the same port of 127.0.0.1 or ::1. Only two IPv6
 // addresses are on every pod's loopback interface.
 var (

@@ -109,7 +109,7 @@ func (c *constraints) fit(container *corev1.Container) {
 // addRequired sets the values without which a quota rejects a container.
 func (c *constraints) addRequired(container *corev1.Container) {
 	r := &container.Resources
-	limits := requiredLimits(container)
+	limits := requiredLimits()
 	for _, quota := range c.quotas.Items {
 		for key := range quota.Spec.Hard {
 			switch key {

@@ -2,6 +2,7 @@ package inject
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
@@ -15,21 +16,10 @@ import (
 	"github.com/chancery-project/chancery/mesh/inject/probe"
 )
 
-// Names of what is injected.
+// Names of what is injected. Only capture by the pod adds initContainer.
 const (
-	initContainer   = "chancery-init"
-	proxyContainer  = "chancery-proxy"
-	drainContainer  = "chancery-drain"
-	socketVolume    = "chancery-proxy-socket"
-	bootstrapVolume = "chancery-proxy-bootstrap"
-)
-
-const (
-	socketDir     = "/run/chancery"
-	bootstrapDir  = "/etc/chancery-proxy"
-	bootstrapFile = bootstrapDir + "/bootstrap.json"
-	// helperUID is not the proxy's, whose connections to its own pod are captured.
-	helperUID = 65532
+	initContainer  = "chancery-init"
+	proxyContainer = "chancery-proxy"
 )
 
 // Annotations that override Config.Metrics for a pod, and widen Config.AccessLog.
@@ -38,35 +28,74 @@ const (
 	accessLogAnnotation = annotationPrefix + "access-log"
 )
 
-var volumes = []corev1.Volume{
-	{Name: socketVolume, VolumeSource: corev1.VolumeSource{
-		CSI: &corev1.CSIVolumeSource{Driver: "csi.chancery.dev", ReadOnly: new(true)},
-	}},
-	{Name: bootstrapVolume, VolumeSource: corev1.VolumeSource{
-		// The cluster autoscaler does not evict a pod with an emptyDir on disk.
-		EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory},
-	}},
-}
-
+// isInjected includes drainContainer, because a pod may be a copy of any that runs.
 func isInjected(c corev1.Container) bool {
-	return c.Name == initContainer || c.Name == proxyContainer || isHelper(&c)
+	return c.Name == initContainer || c.Name == proxyContainer || c.Name == drainContainer
 }
 
-func isHelper(c *corev1.Container) bool { return c.Name == drainContainer }
-
-// containers returns the init containers that precede the pod's own, which therefore can use the mesh.
+// containers returns the init containers that precede the pod's own, which therefore can use the mesh. The proxy is
+// the last of them.
 func (in *Injector) containers(pod *corev1.Pod, targets probe.Targets) ([]corev1.Container, error) {
-	setup, err := in.setup(pod.Annotations, len(targets) > 0)
-	proxy := in.proxy()
-	// The next container waits for the hook of chancery-drain, which costs the kubelet a second less than a startup
-	// probe. This probe only keeps the pod unready until a restarted Envoy has its configuration. The kubelet also runs
-	// it while the pod stops, which would give a Job that succeeds a Warning event.
-	if cmp.Or(pod.Spec.RestartPolicy, corev1.RestartPolicyAlways) == corev1.RestartPolicyAlways {
-		proxy.ReadinessProbe = &corev1.Probe{
-			ProbeHandler: envoyReady, InitialDelaySeconds: 2, PeriodSeconds: 10, TimeoutSeconds: 3, FailureThreshold: 6,
-		}
+	options, err := in.bootstrapFlags(pod.Annotations)
+	if err != nil {
+		return nil, err
 	}
-	return []corev1.Container{setup, proxy, in.afterProxy(targets)}, err
+	exclusions, err := exclusionFlags(pod.Annotations, len(targets) > 0)
+	if err != nil {
+		return nil, err
+	}
+	proxy := in.proxy(pod, targets)
+	proxy.Command = append(proxy.Command, options...)
+	if in.capture == capture.ByNode {
+		proxy.Command = append(proxy.Command, "--via-agent="+socketDir+"/"+capture.SocketName)
+		proxy.Command = append(proxy.Command, exclusions...)
+		return []corev1.Container{proxy}, nil
+	}
+	setup := in.container(initContainer, 0)
+	setup.SecurityContext.Capabilities.Add = []corev1.Capability{"NET_ADMIN"}
+	setup.Args = append([]string{"proxy", "capture", "--node-ip=$(NODE_IP)"}, exclusions...)
+	setup.Env = []corev1.EnvVar{fromField("NODE_IP", "status.hostIP")}
+	return []corev1.Container{setup, proxy}, nil
+}
+
+// proxy returns the sidecar in which Chancery's program runs Envoy. Its Command has the program's flags, and its Args
+// are Envoy's command line.
+func (in *Injector) proxy(pod *corev1.Pod, targets probe.Targets) corev1.Container {
+	c := in.container(proxyContainer, capture.ProxyUID)
+	c.Image = in.proxyImage
+	c.RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
+	c.Command = []string{program, "proxy", "run", "--pod-ip=$(POD_IPS)", "--bootstrap=" + bootstrapFile}
+	c.Args = append([]string{"--", "envoy"}, envoyArgs()...)
+	c.Env = []corev1.EnvVar{{Name: "GOMAXPROCS", Value: "1"}, fromField("POD_IPS", "status.podIPs")}
+	if len(targets) > 0 {
+		data, _ := json.Marshal(targets)                         // only strings and numbers
+		value := strings.ReplaceAll(string(data), "$", `\u0024`) // the kubelet expands $(NAME)
+		c.Env = append(c.Env, fromField(probe.AddressEnv, "status.podIP"), corev1.EnvVar{Name: probe.Env, Value: value})
+	}
+	c.VolumeMounts = []corev1.VolumeMount{
+		socketMount, {Name: programVolume, MountPath: programDir, ReadOnly: true},
+		{Name: gateVolume, MountPath: bootstrapDir},
+	}
+	c.Lifecycle = &corev1.Lifecycle{PostStart: drainHook(program, "--wait"), PreStop: drainHook(program, "--start")}
+	// This probe only keeps the pod unready until a restarted Envoy has its configuration. The kubelet also runs it
+	// while the pod stops, which would give a Job that succeeds a Warning event.
+	if cmp.Or(pod.Spec.RestartPolicy, corev1.RestartPolicyAlways) == corev1.RestartPolicyAlways {
+		c.ReadinessProbe = &corev1.Probe{ProbeHandler: envoyReady, PeriodSeconds: 10, TimeoutSeconds: 3, FailureThreshold: 6}
+	}
+	return c
+}
+
+func envoyArgs() []string {
+	// By default, Envoy starts a thread for each of the node's cores.
+	return append([]string{"-c", bootstrapFile, "--concurrency", "2", "--disable-hot-restart", "--log-level", "warn",
+		"--file-flush-interval-msec", "1000"}, drain.EnvoyArgs(bootstrapDir)...)
+}
+
+// drainHook returns a hook that, unlike one with HTTP, cannot be triggered over the network.
+func drainHook(program, flag string) *corev1.LifecycleHandler {
+	return &corev1.LifecycleHandler{
+		Exec: &corev1.ExecAction{Command: []string{program, "proxy", "drain", flag, "--dir=" + bootstrapDir}},
+	}
 }
 
 var envoyReady = corev1.ProbeHandler{
@@ -92,35 +121,26 @@ func fromField(name, path string) corev1.EnvVar {
 	}}
 }
 
-func (in *Injector) setup(annotations map[string]string, hasProbes bool) (corev1.Container, error) {
-	c := in.container(initContainer, helperUID)
-	if in.capture == capture.ByNode {
-		c.Args = []string{"proxy", "capture", "--via-agent=" + socketDir + "/" + capture.SocketName}
-		c.VolumeMounts = []corev1.VolumeMount{{Name: socketVolume, MountPath: socketDir, ReadOnly: true}}
-	} else {
-		c = in.container(initContainer, 0)
-		c.SecurityContext.Capabilities.Add = []corev1.Capability{"NET_ADMIN"}
-		c.Args = []string{"proxy", "capture", "--node-ip=$(NODE_IP)"}
-		c.Env = []corev1.EnvVar{fromField("NODE_IP", "status.hostIP")}
-	}
-	c.Args = append(c.Args, "--pod-ip=$(POD_IPS)", "--bootstrap="+bootstrapFile)
-	c.Env = append(c.Env, fromField("POD_IPS", "status.podIPs"))
-	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: bootstrapVolume, MountPath: bootstrapDir})
+func (in *Injector) bootstrapFlags(annotations map[string]string) (flags []string, _ error) {
 	metrics, err := strconv.ParseBool(cmp.Or(annotations[metricsAnnotation], strconv.FormatBool(in.metrics)))
 	if err != nil {
-		return c, fmt.Errorf("annotation %s is %.40q; use true or false", metricsAnnotation,
+		return nil, fmt.Errorf("annotation %s is %.40q; use true or false", metricsAnnotation,
 			annotations[metricsAnnotation])
 	}
 	if metrics {
-		c.Args = append(c.Args, "--metrics")
+		flags = append(flags, "--metrics")
 	}
 	log := cmp.Or(annotations[accessLogAnnotation], in.accessLog)
 	if err := mesh.CheckAccessLog(log); err != nil {
-		return c, fmt.Errorf("annotation %s %w", accessLogAnnotation, err)
+		return nil, fmt.Errorf("annotation %s %w", accessLogAnnotation, err)
 	}
 	if log == mesh.LogExceptions && in.accessLog == mesh.LogExceptions {
-		c.Args = append(c.Args, "--access-log="+log)
+		flags = append(flags, "--access-log="+log)
 	}
+	return flags, nil
+}
+
+func exclusionFlags(annotations map[string]string, hasProbes bool) (flags []string, _ error) {
 	for _, key := range []string{excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks} {
 		list := annotations[key]
 		_, err := capture.ParsePorts(list)
@@ -134,27 +154,11 @@ func (in *Injector) setup(annotations map[string]string, hasProbes bool) (corev1
 			}
 		}
 		if err != nil {
-			return c, fmt.Errorf("annotation %s: %w", key, err)
+			return nil, fmt.Errorf("annotation %s: %w", key, err)
 		}
 		if list != "" {
-			c.Args = append(c.Args, "--"+strings.TrimPrefix(key, annotationPrefix)+"="+list)
+			flags = append(flags, "--"+strings.TrimPrefix(key, annotationPrefix)+"="+list)
 		}
 	}
-	return c, nil
-}
-
-func (in *Injector) proxy() corev1.Container {
-	c := in.container(proxyContainer, capture.ProxyUID)
-	c.Image = in.proxyImage
-	c.RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
-	c.Command = []string{"envoy"} // the stock entry point expects root
-	// By default, Envoy starts a thread for each of the node's cores.
-	c.Args = []string{"-c", bootstrapFile, "--concurrency", "2", "--disable-hot-restart", "--log-level", "warn",
-		"--file-flush-interval-msec", "1000"}
-	c.Args = append(c.Args, drain.EnvoyArgs(bootstrapDir)...)
-	c.VolumeMounts = []corev1.VolumeMount{
-		{Name: socketVolume, MountPath: socketDir, ReadOnly: true},
-		{Name: bootstrapVolume, MountPath: bootstrapDir, ReadOnly: true},
-	}
-	return c
+	return flags, nil
 }

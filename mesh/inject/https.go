@@ -26,7 +26,7 @@ const (
 func httpsSecrets(pod *corev1.Pod) ([]string, error) {
 	edge := gateway.Of(pod.Labels, false)
 	list := pod.Annotations[gateway.SecretsAnnotation]
-	excluded, _ := capture.ParsePorts(pod.Annotations[excludeInboundPorts]) // setup reports the error
+	excluded, _ := capture.ParsePorts(pod.Annotations[excludeInboundPorts]) // exclusionFlags reports the error
 	switch {
 	case edge.Err != nil || (list == "" && len(edge.HTTPS) == 0):
 		return nil, edge.Err
@@ -63,8 +63,7 @@ func secretVolume(name, secret string) corev1.Volume {
 }
 
 // mountClientSecrets gives the proxy the Secrets for its own connections, and returns their volumes.
-func mountClientSecrets(secrets []string, containers []corev1.Container) (all []corev1.Volume) {
-	proxy := &containers[slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == proxyContainer })]
+func mountClientSecrets(secrets []string, proxy *corev1.Container) (all []corev1.Volume) {
 	for i, secret := range slices.Compact(slices.Sorted(slices.Values(secrets))) {
 		name := fmt.Sprint(httpsVolume, "client-", i)
 		all = append(all, secretVolume(name, secret))
@@ -74,28 +73,14 @@ func mountClientSecrets(secrets []string, containers []corev1.Container) (all []
 	return all
 }
 
-// mountCertificates gives the Secrets to the proxy and to the containers that check them, and returns their volumes.
-// The kubelet keeps these up to date.
-func mountCertificates(secrets []string, containers []corev1.Container) (all []corev1.Volume) {
+// mountCertificates gives the proxy a gateway's Secrets, and returns their volumes. The kubelet keeps these up to date.
+func mountCertificates(secrets []string, proxy *corev1.Container) (all []corev1.Volume) {
 	for i, secret := range secrets {
 		name := httpsVolume + strconv.Itoa(i)
 		dir := httpsDir + strconv.Itoa(i) + "/" + secret
 		all = append(all, secretVolume(name, secret))
-		for j := range containers {
-			c := &containers[j]
-			if i == 0 && c.Name == initContainer {
-				c.Args = append(c.Args, "--shared-volume")
-			}
-			if i == 0 && c.Name == drainContainer {
-				c.Args = append(c.Args, "--bootstrap="+bootstrapFile)
-				c.VolumeMounts = append(c.VolumeMounts,
-					corev1.VolumeMount{Name: socketVolume, MountPath: socketDir, ReadOnly: true})
-			}
-			if c.Name == initContainer || c.Name == drainContainer {
-				c.Args = append(c.Args, "--https-cert-dir="+dir)
-			}
-			c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: dir, ReadOnly: true})
-		}
+		proxy.Command = append(proxy.Command, "--https-cert-dir="+dir)
+		proxy.VolumeMounts = append(proxy.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: dir, ReadOnly: true})
 	}
 	return all
 }

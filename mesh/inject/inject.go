@@ -67,7 +67,8 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 	if err != nil {
 		return nil, err
 	}
-	allVolumes := slices.Concat(volumes, mountCertificates(secrets, containers), mountClientSecrets(clientSecrets, containers))
+	proxy := &containers[len(containers)-1]
+	allVolumes := slices.Concat(proxyVolumes, mountCertificates(secrets, proxy), mountClientSecrets(clientSecrets, proxy))
 	annotated, err := parseResourceAnnotations(pod.Annotations)
 	if err != nil {
 		return nil, err
@@ -83,10 +84,9 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 		ops = append(ops, setLabel(capture.DirectLabel, ports))
 	}
 	return slices.Concat(ops,
+		mountGate("/spec/initContainers", pod.Spec.InitContainers), mountGate("/spec/containers", pod.Spec.Containers),
 		prepend("/spec/initContainers", pod.Spec.InitContainers, containers, isInjected),
-		prepend("/spec/volumes", pod.Spec.Volumes, allVolumes, func(v corev1.Volume) bool {
-			return v.Name == socketVolume || v.Name == bootstrapVolume || strings.HasPrefix(v.Name, httpsVolume)
-		}),
+		prepend("/spec/volumes", pod.Spec.Volumes, allVolumes, isInjectedVolume),
 		prepend("/spec/imagePullSecrets", pod.Spec.ImagePullSecrets, in.pullSecrets,
 			func(s corev1.LocalObjectReference) bool { return slices.Contains(in.pullSecrets, s) })), nil
 }

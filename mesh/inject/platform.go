@@ -34,7 +34,7 @@ func needsOtherOS(spec *corev1.PodSpec) bool {
 // sandboxNames occur in the usual names of the RuntimeClasses of gVisor and Kata.
 var sandboxNames = []string{"gvisor", "runsc", "kata", "sandbox"}
 
-// sandboxWarnings only warns, because a name does not prove which runtime a node uses. The init container finds out.
+// sandboxWarnings only warns, because a name does not prove which runtime a node uses. The proxy finds out.
 func sandboxWarnings(spec *corev1.PodSpec) []string {
 	class := spec.RuntimeClassName
 	if class == nil || !slices.ContainsFunc(sandboxNames, func(s string) bool { return strings.Contains(*class, s) }) {

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/mesh/inject/probe"
 )
 
-// rewriter points the kubelet's probes and HTTP hooks at chancery-drain.
+// rewriter points the kubelet's probes and HTTP hooks at the proxy's container.
 type rewriter struct {
 	earlier, targets probe.Targets
 	ops              []operation
@@ -40,7 +40,7 @@ func rewriteProbes(pod *corev1.Pod) (_ []operation, _ probe.Targets, err error) 
 			r.targets[path] = r.earlier[path]
 			if r.earlier[path].Protocol == "" {
 				return nil, nil, fmt.Errorf("a probe calls port %d, but container %s does not define it; "+
-					"restore the original probe", probe.Port, drainContainer)
+					"restore the original probe", probe.Port, proxyContainer)
 			}
 		}
 	}

@@ -53,10 +53,7 @@ func setResources(
 			*c = merge(*changed, *c)
 		} else {
 			if equal {
-				setMissing(&c.Resources.Limits, namespace().modestLimits(c))
-				if isHelper(c) {
-					lower(c.Resources.Limits, corev1.ResourceCPU, requiredLimits(c)[corev1.ResourceCPU])
-				}
+				setMissing(&c.Resources.Limits, namespace().modestLimits())
 			}
 			namespace().fit(c)
 		}
@@ -64,9 +61,9 @@ func setResources(
 		if !equal {
 			continue
 		}
-		setMissing(&c.Resources.Limits, requiredLimits(c)) // a later webhook may have made the pod Guaranteed
+		setMissing(&c.Resources.Limits, requiredLimits()) // a later webhook may have made the pod Guaranteed
 		for _, name := range computeResources {
-			if isHelper(c) || !burstable(annotated, name) {
+			if !burstable(annotated, name) {
 				set(&c.Resources.Requests, name, c.Resources.Limits[name])
 			}
 		}
@@ -80,22 +77,16 @@ func burstable(annotated corev1.ResourceRequirements, name corev1.ResourceName) 
 }
 
 // requiredLimits returns the limits of a container that must have some.
-func requiredLimits(c *corev1.Container) corev1.ResourceList {
-	cpu := "500m"
-	memory := "512Mi"
-	if isHelper(c) {
-		cpu = "100m"
-		memory = "128Mi"
-	}
+func requiredLimits() corev1.ResourceList {
 	return corev1.ResourceList{
-		corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory),
+		corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("512Mi"),
 	}
 }
 
 // modestLimits returns the limits of a container that will reserve them. A LimitRange's default counts only if it is
 // lower than requiredLimits, because it may reserve whole cores for each sidecar.
-func (c *constraints) modestLimits(container *corev1.Container) corev1.ResourceList {
-	limits := requiredLimits(container)
+func (c *constraints) modestLimits() corev1.ResourceList {
+	limits := requiredLimits()
 	for _, item := range c.containerRanges() {
 		for name, q := range item.Default {
 			lower(limits, name, q)
@@ -104,28 +95,23 @@ func (c *constraints) modestLimits(container *corev1.Container) corev1.ResourceL
 	return limits
 }
 
-// sidecarTotals sums the injected sidecars' requests and limits, in thousandths. As in the API server, a missing
-// request is the limit. A missing limit counts as the request. chancery-init needs no more than the proxy, and exits
-// before it starts.
-func sidecarTotals(containers []corev1.Container, name corev1.ResourceName) (requests, limits int64) {
-	for _, sidecar := range []string{proxyContainer, drainContainer} {
-		i := slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == sidecar })
-		if i < 0 {
-			continue
-		}
-		r := containers[i].Resources
-		request, ok := r.Requests[name]
-		if !ok {
-			request = r.Limits[name]
-		}
-		requests += milli(request)
-		limits += max(milli(request), milli(r.Limits[name]))
+// proxyShare returns the proxy's request and limit, in thousandths. As in the API server, a missing request is the
+// limit. A missing limit counts as the request. chancery-init needs no more than the proxy, and exits before it starts.
+func proxyShare(containers []corev1.Container, name corev1.ResourceName) (request, limit int64) {
+	i := slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == proxyContainer })
+	if i < 0 {
+		return 0, 0
 	}
-	return requests, limits
+	r := containers[i].Resources
+	requested, ok := r.Requests[name]
+	if !ok {
+		requested = r.Limits[name]
+	}
+	return milli(requested), max(milli(requested), milli(r.Limits[name]))
 }
 
-// raisePodResources adds the sidecars' share to pod-level resources, so that the application keeps its own. Sidecars
-// that the pod already has, from an earlier call or as a copy, were counted before.
+// raisePodResources adds the proxy's share to pod-level resources, so that the application keeps its own. A proxy
+// that the pod already has, from an earlier call or as a copy, was counted before.
 func raisePodResources(pod *corev1.Pod, containers []corev1.Container) (ops []operation) {
 	if pod.Spec.Resources == nil {
 		return nil
@@ -133,8 +119,8 @@ func raisePodResources(pod *corev1.Pod, containers []corev1.Container) (ops []op
 	requests := maps.Clone(pod.Spec.Resources.Requests)
 	limits := maps.Clone(pod.Spec.Resources.Limits)
 	for _, name := range computeResources {
-		oldRequests, oldLimits := sidecarTotals(pod.Spec.InitContainers, name)
-		newRequests, newLimits := sidecarTotals(containers, name)
+		oldRequests, oldLimits := proxyShare(pod.Spec.InitContainers, name)
+		newRequests, newLimits := proxyShare(containers, name)
 		moreRequest := newRequests - oldRequests
 		moreLimit := max(moreRequest, newLimits-oldLimits)
 		if limit, ok := limits[name]; ok {

@@ -59,13 +59,8 @@ func parseResourceAnnotations(annotations map[string]string) (corev1.ResourceReq
 func override(c *corev1.Container, annotated corev1.ResourceRequirements) {
 	r := &c.Resources
 	for name, limit := range annotated.Limits {
-		if have, ok := r.Limits[name]; !ok || !isHelper(c) || less(limit, have) {
-			set(&r.Limits, name, limit)
-			lower(r.Requests, name, limit)
-		}
-	}
-	if isHelper(c) {
-		return
+		set(&r.Limits, name, limit)
+		lower(r.Requests, name, limit)
 	}
 	for name, request := range annotated.Requests {
 		set(&r.Requests, name, request)

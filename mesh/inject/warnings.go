@@ -41,10 +41,11 @@ func Review(labels, annotations map[string]string) []string {
 	pod := new(corev1.Pod)
 	pod.Labels = labels
 	pod.Annotations = annotations
-	_, setupErr := new(Injector).setup(annotations, false)
+	_, bootstrapErr := new(Injector).bootstrapFlags(annotations)
+	_, exclusionErr := exclusionFlags(annotations, false)
 	_, resourceErr := parseResourceAnnotations(annotations)
 	_, secretErr := secretNames(pod, egressSecrets)
-	if err := cmp.Or(gateway.Of(labels, false).Err, setupErr, resourceErr, secretErr); err != nil {
+	if err := cmp.Or(gateway.Of(labels, false).Err, bootstrapErr, exclusionErr, resourceErr, secretErr); err != nil {
 		return append(warnings(pod), err.Error())
 	}
 	return warnings(pod)

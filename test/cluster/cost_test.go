@@ -12,7 +12,7 @@ import (
 )
 
 // TestCost is a benchmark. On one node, it compares this release with the last: the API requests of an idle
-// installation with three servers, and the time until a pod is ready.
+// installation with three servers, and the time until a new pod has its first answer and is ready.
 func TestCost(t *testing.T) {
 	if os.Getenv("CHANCERY_BENCH") == "" {
 		t.Skip("needs idle cores; run `make stage STAGE=bench-cluster`")
@@ -30,12 +30,13 @@ func TestCost(t *testing.T) {
 	t.Run("starts", func(t *testing.T) {
 		n := startCluster(t, images, 1)
 		n.sh(nameProxyImage)
-		n.sh("kubectl create namespace demo")
+		n.sh("kubectl apply -f test/cluster/testdata/web.yaml")
 		installRelease(n, "starts", " --set mesh.enabled=true,server.replicas=1")
 		awaitWebhook(n)
 		n.sh(writeLayouts + "/root/released")
 		n.sh(upgrade)
 		awaitWebhook(n)
+		injectWeb(n)
 		n.sh(writeLayouts + "/root/layouts; cp /root/released/frozen.json /root/layouts")
 		measureStarts(n)
 	})
@@ -60,25 +61,33 @@ func measureIdleRequests(n *node, release string) {
 func measureStarts(n *node) {
 	const pod = `sleep 0.%03d; start=$(date +%%s%%N)
 		kubectl -n demo create -f /root/layouts/%[2]s.json >/dev/null
-		kubectl -n demo wait --for=condition=Ready pod/%[2]s --timeout 1m >/dev/null
-		echo $((($(date +%%s%%N) - start) / 1000000))`
-	layouts := [][2]string{
-		{"plain", "a plain pod"}, {"injected", "an injected pod"}, {"frozen", "a pod that the last release injected"},
-		{"files", "a pod with SVID files"}, {"hook", "two containers and a hook"},
-		{"probe", "two containers and a probe"},
+		kubectl -n demo wait --for=condition=Ready pod/%[2]s --timeout 1m >/dev/null; ready=$(date +%%s%%N)
+		answered=$(kubectl -n demo logs %[2]s -c app | sed -n 1p)
+		echo $(((answered - start) / 1000000)) $(((ready - start) / 1000000))`
+	layouts := []struct {
+		file, name      string
+		answered, ready []int
+	}{
+		{file: "plain", name: "a plain pod"}, {file: "injected", name: "an injected pod"},
+		{file: "frozen", name: "a pod that the last release injected"}, {file: "files", name: "a pod with SVID files"},
 	}
 	random := testenv.Rand(n)
-	times := make([][]int, len(layouts))
 	for range 15 {
-		for i, layout := range layouts {
-			ms, err := strconv.Atoi(n.sh(fmt.Sprintf(pod, random.IntN(1000), layout[0])))
+		for i := range layouts {
+			l := &layouts[i]
+			var answered, ready int
+			_, err := fmt.Sscan(n.sh(fmt.Sprintf(pod, random.IntN(1000), l.file)), &answered, &ready)
 			n.check(err)
-			times[i] = append(times[i], ms)
+			l.answered = append(l.answered, answered)
+			l.ready = append(l.ready, ready)
 		}
-		n.sh("kubectl -n demo delete pod --all")
+		n.sh("kubectl -n demo delete pod -l '!app'")
 	}
-	for i, all := range times {
-		slices.Sort(all)
-		n.Logf("%s: ready after %d ms, the median of %v", layouts[i][1], all[len(all)/2], all)
+	for _, l := range layouts {
+		slices.Sort(l.answered)
+		slices.Sort(l.ready)
+		median := len(l.ready) / 2
+		n.Logf("%s: first answer after %d ms, ready after %d ms; the medians of %v and %v",
+			l.name, l.answered[median], l.ready[median], l.answered, l.ready)
 	}
 }

@@ -64,33 +64,12 @@ func testInjection(n *node) {
 	testVolumes(n)
 
 	if process.Full() {
-		n.step("a new sandbox without an agent")
-		testCaptureComesFirst(n)
 		n.step("capture by the pod")
 		testCaptureByPod(n)
 	}
 
 	n.step("selectors")
 	testSelectors(n)
-}
-
-// testCaptureComesFirst gives the client a new network namespace, as a reboot does, while the DaemonSet is down.
-func testCaptureComesFirst(n *node) {
-	const (
-		selector = "kubectl -n chancery-agents patch daemonset chancery-agent -p " +
-			`'{"spec": {"template": {"spec": {"nodeSelector": {"down": %s}}}}}'`
-		clients = "pgrep -cf '^/app call' | sed 's/$/ clients/'"
-	)
-	n.sh(fmt.Sprintf(selector, `"yes"`) + `
-		kubectl -n chancery-agents wait --for=delete pod --all --timeout 3m
-		ctr -n k8s.io tasks kill -s KILL "$(ctr -n k8s.io containers ls -q \
-			'labels."io.cri-containerd.kind"==sandbox,labels.app==client' | grep -Ff <(ctr -n k8s.io tasks ls -q))"`)
-	n.await("kubectl -n demo logs deployment/client -c chancery-init", "waiting for the node's agent")
-	if out, _ := n.try(clients); out != "0 clients" {
-		n.Errorf("without capture, there are %s", out)
-	}
-	n.sh(": >/results/requests; " + fmt.Sprintf(selector, "null"))
-	n.await("cat /results/requests", "403") // plaintext would not get as far as the policy
 }
 
 // testCaptureByPod starts a pod that installs its own rules, which a restricted namespace forbids.

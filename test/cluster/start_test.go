@@ -7,38 +7,104 @@ func awaitWebhook(n *node) {
 	n.await("kubectl -n demo run test --image $IMAGE -l chancery.dev/inject=enabled --dry-run=server -o yaml", "envoy")
 }
 
-// testStart starts injected pods while the kubelet and the agent fail, and then runs a Job.
+// injectWeb gives the server of web.yaml a proxy.
+func injectWeb(n *node) {
+	n.sh(`kubectl -n demo patch deployment web -p '{spec: {template: {metadata: {labels: {chancery.dev/inject: enabled}}}}}'
+		kubectl -n demo rollout status deployment/web`)
+	n.await("kubectl -n demo get pods -l app=web -o name | wc -l | sed 's/$/ pod/'", "1 pod")
+}
+
+// testStart shows that no container of the user's starts without the rules, whatever fails, and that a captured pod
+// needs no agent to restart one.
 func testStart(n *node) {
 	n.step("install")
 	n.sh(nameProxyImage)
-	n.sh("kubectl create namespace demo")
+	n.sh("mount -o remount,bind,noexec /var/lib") // as on a hardened node; the proxy's program is there
+	n.sh("kubectl apply -f test/cluster/testdata/web.yaml")
 	n.sh(n.documented(injectionGuide, "Enable injection") + " --set server.replicas=1")
 	awaitWebhook(n)
+	injectWeb(n)
 	n.sh(writeLayouts + "/root/layouts")
 
 	n.step("the kubelet restarts while the agent is down")
 	stopAgent(n)
-	n.sh("for layout in injected hook; do kubectl -n demo create -f /root/layouts/$layout.json; done")
-	n.await("pgrep -cf '^/chancery proxy capture' | sed 's/$/ requests/'", "2 requests")
+	n.sh("for layout in injected ungated; do kubectl -n demo create -f /root/layouts/$layout.json; done")
+	n.await(countHooks, "2 hooks")
 	restartKubelet(n)
-	// The layout with a hook is the control. It shows that the new kubelet has looked at the pods.
-	n.await(logsOf("hook"), "0.log")
-	if started := n.sh(logsOf("injected")); started != "" {
-		n.Errorf("the application has started without capture: %s", started)
-	}
-	startAgent(n)
-	n.sh("kubectl -n demo wait --for=condition=Ready --timeout=3m pod/injected; kubectl -n demo delete pod hook")
+	n.await(lastLog("ungated"), "0.log") // the control: the new kubelet has skipped the hook
+	n.sh("kubectl -n demo delete pod ungated")
+	expectHeld(n, "")
 
-	n.step("a sidecar restarts while the agent is down")
+	n.step("the application restarts while the agent is down, also under a new kubelet")
 	stopAgent(n)
-	n.sh("pkill -KILL -f '^/chancery proxy drain'")
-	n.await("kubectl -n demo get pod injected -o json | "+
-		"jq -c '.status.initContainerStatuses[2] | [.restartCount, .ready]'", "[1,true]")
-	n.sh("kubectl -n demo wait --for=condition=Ready --timeout=1m pod/injected; kubectl -n demo delete pod injected")
+	restartKubelet(n)
+	n.await("kubectl -n demo exec injected -c chancery-proxy -- /opt/chancery/chancery version", "chancery version")
+	n.sh("pkill -KILL -f '^/app first'")
+	n.await(showInjected+"'.containerStatuses[0] | [.restartCount, .ready]'", "[1,true]")
+
+	n.step("Envoy crashes while the agent is down")
+	n.sh(`pkill -KILL -P "$(` + proxyOfInjected + `)"`)
+	n.await(showInjected+"'.initContainerStatuses[0] | [.restartCount, .ready, .lastState.terminated.exitCode]'", "[1,false,1]")
 	startAgent(n)
+	n.sh("kubectl -n demo wait --for=condition=Ready --timeout=2m pod/injected")
+	expectOutput(n, showInjected+".containerStatuses[0].restartCount", "1")
+
+	// The proxy is killed, so it leaves the gate open.
+	const killSandbox = `kill -KILL "$(` + proxyOfInjected + `)" "$(ctr -n k8s.io tasks ls | grep -Ff <(ctr -n k8s.io containers \
+		ls -q 'labels."io.cri-containerd.kind"==sandbox,labels."io.kubernetes.pod.name"==injected') | awk '/RUNNING/ {print $2}')"`
+	for _, c := range []struct {
+		name      string
+		interrupt func()
+	}{
+		{"the kubelet restarts", func() { restartKubelet(n) }},
+		{"the container runtime restarts", func() {
+			n.sh("pkill -KILL -x containerd; sleep 2; setsid containerd &>>/var/log/node/containerd.log </dev/null &")
+		}},
+	} {
+		n.step("the sandbox is recreated while the agent is down, and " + c.name)
+		recreateInjected(n)
+		stopAgent(n)
+		n.sh(killSandbox)
+		n.await(countHooks, "1 hooks")
+		c.interrupt()
+		expectHeld(n, "0.log")
+	}
+
+	n.step("the node reboots, and the agent stays down")
+	recreateInjected(n)
+	stopAgent(n)
+	n.powerOff()
+	n.powerOn()
+	n.awaitBoot()
+	expectHeld(n, "0.log")
 
 	n.step("a Job gets no warning")
 	testQuietJob(n)
+}
+
+const (
+	countHooks      = "pgrep -cf 'chancery proxy drain --wait' | sed 's/$/ hooks/'"
+	showInjected    = "kubectl -n demo get pod injected -o jsonpath={.status} | jq -c "
+	proxyOfInjected = `pgrep -f "^/opt/chancery/chancery proxy run --pod-ip=$(` + showInjected + `-r .podIP) "`
+)
+
+// recreateInjected resets the kubelet's backoff.
+func recreateInjected(n *node) {
+	n.sh(`kubectl -n demo replace --force -f /root/layouts/injected.json
+		kubectl -n demo wait --for=condition=Ready --timeout=2m pod/injected`)
+}
+
+// expectHeld waits until the kubelet has tried to start the application, which must have no log after this one. It
+// must then start by itself once the agent is back.
+func expectHeld(n *node, last string) {
+	n.Helper()
+	n.await(showInjected+".containerStatuses[0].state", `subPath for volumeMount \"chancery-proxy-ready\"`)
+	if got := n.sh(lastLog("injected")); got != last {
+		n.Errorf("the application has started without capture: %s", got)
+	}
+	n.await("kubectl -n demo logs injected -c chancery-proxy", "waiting for the node's agent")
+	startAgent(n)
+	n.sh("kubectl -n demo wait --for=condition=Ready --timeout=3m pod/injected")
 }
 
 // restartKubelet kills the kubelet, which the node starts again. Where the cgroups have no controllers, a kubelet can
@@ -47,8 +113,10 @@ func restartKubelet(n *node) {
 	n.sh("pkill -KILL -x kubelet; find /sys/fs/cgroup/kubepods/besteffort -depth -type d -delete")
 }
 
-// logsOf returns a command that lists the application's logs. The first appears before the application starts.
-func logsOf(pod string) string { return "find /var/log/pods/demo_" + pod + "_* -path '*/app/*'" }
+// lastLog returns a command that names the application's newest log. Each appears before its container starts.
+func lastLog(pod string) string {
+	return "find /var/log/pods/demo_" + pod + "_* -path '*/app/*' -printf '%f\\n' | sort | tail -1"
+}
 
 // stopAgent stops only the agent's container. Without the CSI driver, a restarted kubelet would not touch the pods.
 func stopAgent(n *node) {
@@ -61,11 +129,14 @@ func startAgent(n *node) {
 		kubectl -n chancery-agents rollout status daemonset/chancery-agent`)
 }
 
-// testQuietJob runs pods for different times, so that each stops at another point of a probe's period.
+// testQuietJob runs pods for different times, so that each stops at another point of a probe's period. An init
+// container of each uses the mesh.
 func testQuietJob(n *node) {
 	n.sh(`kubectl create namespace brief; kubectl label namespace brief chancery.dev/inject=enabled
-		kubectl -n brief create -f - <<<'{apiVersion: batch/v1, kind: Job, metadata: {name: brief}, spec: {
-		completionMode: Indexed, completions: 20, parallelism: 5, template: {spec: {restartPolicy: Never, containers: [
+		web=$(kubectl -n demo get service web -o jsonpath={.spec.clusterIP})
+		kubectl -n brief create -f - <<<'{apiVersion: batch/v1, kind: Job, metadata: {name: brief}, spec: {backoffLimit: 0,
+		completionMode: Indexed, completions: 20, parallelism: 5, template: {spec: {restartPolicy: Never, initContainers: [
+		{name: setup, image: "images.test/busybox:1", args: [-c, "wget -qO- http://'$web'"]}], containers: [
 		{name: app, image: "images.test/busybox:1", args: [-c, "sleep $((JOB_COMPLETION_INDEX % 10 + 1))"]}]}}}}'
 		kubectl -n brief wait job/brief --for condition=complete --timeout 3m`)
 	warnings := n.sh("kubectl -n brief get events --field-selector type=Warning -o jsonpath={..message}")

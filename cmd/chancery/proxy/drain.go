@@ -1,72 +1,108 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
-	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
 	"os"
-	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/mesh/capture"
 	"github.com/chancery-project/chancery/mesh/inject/drain"
+	"github.com/chancery-project/chancery/mesh/inject/gate"
 	"github.com/chancery-project/chancery/mesh/inject/probe"
 )
 
-func drainCommand(defaultSocket string) *cobra.Command {
-	var start, wait bool
-	var certificates keepers
-	var logs cli.LogFlags
-	p := drain.Proxy{
+// hookTimeout is short, because the kubelet cannot delete a pod while its postStart hook runs.
+const hookTimeout = 30 * time.Second
+
+// sidecar is what runs beside a pod's Envoy.
+type sidecar struct {
+	drain.Proxy
+	certificates keepers
+}
+
+func newSidecar() *sidecar {
+	return &sidecar{Proxy: drain.Proxy{
 		Admin: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), capture.AdminPort),
 		Net:   os.DirFS("/proc/net"), Client: &http.Client{Transport: new(http.Transport)},
-	}
+	}}
+}
+
+func drainCommand(defaultSocket string) *cobra.Command {
+	var start, wait bool
+	var logs cli.LogFlags
+	s := newSidecar()
 	cmd := &cobra.Command{
-		Use: "drain", Short: "Keep an injected pod's proxy running until its data is delivered", Args: cli.NoArgs,
-		Long: "Keep an injected pod's proxy running until its data is delivered. This runs in an injected sidecar.\n" +
+		Use: "drain", Short: "Keep a pod's proxy running until its data is delivered", Args: cli.NoArgs,
+		Long: "Keep a pod's proxy running until its data is delivered. This runs beside a waypoint's Envoy.\n" +
 			"It waits for SIGTERM, and exits once the peers have received all that the application sent.\n" +
 			"At a gateway, it also does the work of `proxy certificates`. With $" + probe.AddressEnv + ", it also does\n" +
 			"that of `proxy probes`.",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			p.Logger, err = logs.Logger(cmd.ErrOrStderr())
-			if err != nil {
+			s.Logger, err = logs.Logger(cmd.ErrOrStderr())
+			switch {
+			case err != nil:
+				return err
+			case wait:
+				return awaitGate(cmd.Context(), s.Dir)
+			case start && gate.Closed(s.Dir): // Envoy serves nothing yet
+				return nil
+			case start:
+				return s.Start(cmd.Context())
+			}
+			running, fail := context.WithCancelCause(context.WithoutCancel(cmd.Context()))
+			defer fail(nil)
+			if err := cmp.Or(s.Reset(), s.startHelpers(running, fail)); err != nil {
 				return err
 			}
-			if start {
-				return p.Start(cmd.Context())
-			}
-			podIP := os.Getenv(probe.AddressEnv)
-			if wait {
-				urls := []string{fmt.Sprintf("http://127.0.0.1:%d/healthz/ready", capture.ReadyPort)}
-				if podIP != "" {
-					urls = append(urls, "http://"+net.JoinHostPort(podIP, strconv.Itoa(probe.Port)))
-				}
-				return p.Wait(cmd.Context(), urls...)
-			}
-			if err := p.Reset(); err != nil {
-				return err
-			}
-			running := context.WithoutCancel(cmd.Context())
-			go certificates.run(running, 0o644, p.Logger) // Envoy has another user, and the volume is private
-			ended := make(chan error, 2)
-			if podIP != "" {
-				go func() { ended <- serveProbes(running, podIP, p.Logger) }()
-			}
-			go func() {
-				p.Watch(cmd.Context())
-				ended <- p.Finish(running)
-			}()
-			return <-ended
+			return s.drain(cmd.Context(), running)
 		},
 	}
 	cmd.Flags().BoolVar(&start, "start", false, "only start to drain inbound HTTP connections, as a preStop hook")
-	cmd.Flags().BoolVar(&wait, "wait", false, "only wait for Envoy and the probes' port, as a postStart hook")
-	cmd.Flags().StringVar(&p.Dir, "dir", "/etc/chancery-proxy", "the directory that is shared with the proxy")
-	certificates.addFlags(cmd.Flags(), defaultSocket)
+	cmd.Flags().BoolVar(&wait, "wait", false, "only wait until the pod's containers may start, as a postStart hook")
+	cmd.Flags().StringVar(&s.Dir, "dir", "/etc/chancery-proxy", "the directory that is shared with the proxy")
+	s.certificates.addFlags(cmd.Flags(), defaultSocket)
 	logs.Add(cmd)
 	return cmd
+}
+
+// awaitGate spares the kubelet an attempt at the closed gate, which it would repeat only after about 12 seconds. It
+// succeeds after hookTimeout too, because a failed hook would restart the proxy with a growing backoff.
+func awaitGate(ctx context.Context, dir string) error {
+	if err := gate.CloseAbandoned(dir); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, hookTimeout)
+	defer cancel()
+	gate.Await(ctx, dir)
+	return nil
+}
+
+// startHelpers runs the pod's probes and checks its certificates until ctx ends.
+func (s *sidecar) startHelpers(ctx context.Context, fail func(error)) error {
+	go s.certificates.run(ctx, 0o644, s.Logger) // the volume is private
+	podIP := os.Getenv(probe.AddressEnv)
+	if podIP == "" {
+		return nil
+	}
+	serve, err := listenForProbes(podIP, s.Logger)
+	if err == nil {
+		go func() { fail(serve(ctx)) }()
+	}
+	return err
+}
+
+// drain follows the pod until serving ends, and then waits for the proxy's data unless running has ended too.
+func (s *sidecar) drain(serving, running context.Context) error {
+	s.Watch(serving)
+	var err error
+	if running.Err() == nil {
+		err = s.Finish(running)
+	}
+	return cmp.Or(context.Cause(running), err)
 }

@@ -25,7 +25,11 @@ func probesCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return serveProbes(cmd.Context(), podIP, logger)
+			serve, err := listenForProbes(podIP, logger)
+			if err != nil {
+				return err
+			}
+			return serve(cmd.Context())
 		},
 	}
 	cmd.Flags().StringVar(&podIP, "pod-ip", "", "the pod's primary IP address")
@@ -33,18 +37,18 @@ func probesCommand() *cobra.Command {
 	return cmd
 }
 
-func serveProbes(ctx context.Context, podIP string, logger *slog.Logger) error {
+func listenForProbes(podIP string, logger *slog.Logger) (serve func(context.Context) error, _ error) {
 	pod, err := netip.ParseAddr(podIP)
 	if err != nil {
-		return fmt.Errorf("--pod-ip: %.60q is not an IP address", podIP)
+		return nil, fmt.Errorf("--pod-ip: %.60q is not an IP address", podIP)
 	}
 	targets, err := probe.Parse(os.Getenv(probe.Env))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	l, err := net.Listen("tcp", netip.AddrPortFrom(pod, probe.Port).String())
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return probe.Serve(ctx, l, pod, targets, logger)
+	return func(ctx context.Context) error { return probe.Serve(ctx, l, pod, targets, logger) }, nil
 }

@@ -149,7 +149,7 @@ mesh:
     # The least that each proxy logs: all, or exceptions for only refusals, failures, plaintext and audits
     # (docs/traffic/proxy.md#access-logs).
     accessLog: all
-    # The proxy's requests, and the limits of each injected container. The small sidecar gets at most 128Mi.
+    # The proxy's requests, and the limits of each injected container.
     resources:
       requests: {cpu: 50m, memory: 64Mi}
       limits: {memory: 512Mi}

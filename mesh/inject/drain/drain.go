@@ -1,7 +1,6 @@
-// Package drain shuts an injected pod's proxy down without losing requests. Envoy exits at once on SIGTERM, and its
-// image may have no shell for a hook, so this runs in a sidecar that follows the proxy. The kubelet calls that
-// sidecar's preStop hook when termination starts, signals it when the application has exited, and signals the proxy
-// only after it.
+// Package drain shuts an injected pod's proxy down without losing requests. Envoy exits at once on SIGTERM, so it runs
+// as a child of Chancery's program. The kubelet calls that sidecar's preStop hook when termination starts, and signals
+// it when the application has exited. The program signals Envoy only after the drain.
 package drain
 
 import (
@@ -34,7 +33,7 @@ const (
 	quietIfGone = time.Second
 )
 
-// EnvoyArgs returns the flags that prepare Envoy for draining. Dir is a directory that it shares with the sidecar.
+// EnvoyArgs returns the flags that prepare Envoy for draining. Dir is a directory that Start can write.
 //
 // Draining closes a connection only after its next response. Only the overload manager can shorten the timeout of those
 // that are already idle, so Start reports an overload to it.
@@ -68,14 +67,11 @@ type Proxy struct {
 // Start makes the proxy close each inbound HTTP connection after its next response, or when it is idle, so that clients
 // move to other pods. New connections are still served, and outbound traffic is not affected.
 func (p *Proxy) Start(ctx context.Context) error {
-	if p.gaveUp() {
-		return nil
-	}
 	_, err := p.admin(ctx, http.MethodPost, "/drain_listeners?inboundonly&graceful&skip_exit")
 	return errors.Join(err, p.setPressure("1"))
 }
 
-// Reset undoes what Start or Wait left in Dir, which survives when the kubelet restarts all of a pod's containers.
+// Reset undoes what Start left in Dir, which survives when the kubelet restarts a container.
 func (p *Proxy) Reset() error { return p.setPressure("0") }
 
 func (p *Proxy) setPressure(value string) error {
@@ -89,9 +85,6 @@ func (p *Proxy) setPressure(value string) error {
 // Finish makes the proxy refuse new inbound connections, and waits until the peers have received all that the
 // application has sent, or are gone. It has no timeout, because the kubelet enforces the pod's grace period.
 func (p *Proxy) Finish(ctx context.Context) error {
-	if p.gaveUp() {
-		return errNotReady // the kubelet shows it as the container's last state
-	}
 	defer p.admin(ctx, http.MethodPost, "/logging?level=error") // Envoy warns of its own exit, once for each stream
 	if err := p.refuse(ctx); err != nil {
 		p.Logger.Warn("cannot close the proxy's listeners", "error", err)

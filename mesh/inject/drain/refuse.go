@@ -3,6 +3,8 @@ package drain
 import (
 	"context"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -12,7 +14,7 @@ import (
 
 const followInterval = 200 * time.Millisecond
 
-// sidecarPorts are those on which the injected containers listen.
+// sidecarPorts are those on which the injected container listens.
 var sidecarPorts = []uint64{capture.AdminPort, capture.OutboundPort, capture.InboundPort, capture.ReadyPort, probe.Port}
 
 // Watch runs until ctx ends. After Start, it makes the proxy refuse new inbound connections as soon as the application
@@ -27,11 +29,14 @@ func (p *Proxy) Watch(ctx context.Context) {
 			refuses = p.started() && !p.applicationListens() && p.refuse(ctx) == nil
 		}
 	}
-	p.Logger.Info("the application no longer listens; the proxy refuses new connections")
+	p.Logger.Debug("the application no longer listens; the proxy refuses new connections")
 	<-ctx.Done()
 }
 
-func (p *Proxy) started() bool { return p.pressure() == "1" }
+func (p *Proxy) started() bool {
+	pressure, _ := os.ReadFile(filepath.Join(p.Dir, pressureFile))
+	return string(pressure) == "1"
+}
 
 // applicationListens is also true if the sockets cannot be read.
 func (p *Proxy) applicationListens() bool {

@@ -26,6 +26,7 @@ import (
 	health "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/chancery-project/chancery/internal/limits"
+	"github.com/chancery-project/chancery/mesh/capture"
 )
 
 // Port is where the kubelet calls.
@@ -88,19 +89,21 @@ var unverified = &tls.Config{InsecureSkipVerify: true}
 
 func (t Target) run(ctx context.Context, pod netip.Addr) error {
 	address := netip.AddrPortFrom(pod, t.Port).String()
+	// The rules lead any other connection of the proxy's user back to the proxy.
+	d := &net.Dialer{LocalAddr: &net.TCPAddr{IP: capture.ProxySource(pod).AsSlice()}}
 	switch t.Protocol {
 	case "tcp":
-		c, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		c, err := d.DialContext(ctx, "tcp", address)
 		if err == nil {
 			c.Close()
 		}
 		return err
 	case "http", "https", "h2c":
-		return t.get(ctx, address)
+		return t.get(ctx, d, address)
 	case "grpc":
-		return t.checkHealth(ctx, address, insecure.NewCredentials())
+		return t.checkHealth(ctx, d, address, insecure.NewCredentials())
 	case "grpcs":
-		return t.checkHealth(ctx, address, credentials.NewTLS(unverified))
+		return t.checkHealth(ctx, d, address, credentials.NewTLS(unverified))
 	}
 	return fmt.Errorf("unknown protocol %q", t.Protocol)
 }
@@ -116,14 +119,16 @@ func checkRedirect(r *http.Request, via []*http.Request) error {
 	return nil
 }
 
-func (t Target) get(ctx context.Context, address string) error {
+func (t Target) get(ctx context.Context, d *net.Dialer, address string) error {
 	u, err := url.Parse(t.Path)
 	if err != nil {
 		u = &url.URL{Path: t.Path}
 	}
 	u.Scheme = t.Protocol
 	u.Host = address
-	transport := &http.Transport{TLSClientConfig: unverified, DisableKeepAlives: true, DisableCompression: true}
+	transport := &http.Transport{
+		DialContext: d.DialContext, TLSClientConfig: unverified, DisableKeepAlives: true, DisableCompression: true,
+	}
 	if t.Protocol == "h2c" {
 		u.Scheme = "http"
 		transport.Protocols = new(http.Protocols)
@@ -151,9 +156,12 @@ func (t Target) get(ctx context.Context, address string) error {
 	return err
 }
 
-func (t Target) checkHealth(ctx context.Context, address string, creds credentials.TransportCredentials) error {
-	c, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(creds), grpc.WithNoProxy(),
-		grpc.WithUserAgent("kube-probe/chancery"))
+func (t Target) checkHealth(
+	ctx context.Context, d *net.Dialer, address string, creds credentials.TransportCredentials,
+) error {
+	dial := func(ctx context.Context, address string) (net.Conn, error) { return d.DialContext(ctx, "tcp", address) }
+	c, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(creds),
+		grpc.WithContextDialer(dial), grpc.WithUserAgent("kube-probe/chancery"))
 	if err != nil {
 		return err
 	}

@@ -109,11 +109,12 @@ webhooks:
   namespaceSelector: # GKE reports a webhook for these namespaces as a risk
     matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, kube-node-lease]}]
   matchConditions:
-  - name: volumes-that-can-be-wrong # so not a plain socket, as in a pod of the mesh
+  - name: volumes-that-can-be-wrong # so not a plain socket, nor those of an injected proxy
     expression: >-
       [request.kind.kind == 'Pod' ? object.spec :
       request.kind.kind == 'CronJob' ? object.spec.jobTemplate.spec.template.spec : object.spec.template.spec].exists(pod,
-      pod.?volumes.orValue([]).exists(v, has(v.csi) && v.csi.driver == 'csi.chancery.dev' && (has(v.csi.volumeAttributes) ||
+      pod.?volumes.orValue([]).exists(v, has(v.csi) && v.csi.driver == 'csi.chancery.dev' &&
+      !v.name.startsWith('chancery-proxy-') && (has(v.csi.volumeAttributes) ||
       !v.csi.?readOnly.orValue(false) ||
       (pod.containers + pod.?initContainers.orValue([])).exists(c, c.?volumeMounts.orValue([]).exists(m,
       m.name == v.name && (has(m.subPath) || has(m.subPathExpr)))))))

@@ -1,6 +1,7 @@
 // Command app is an application that knows nothing of the mesh.
 //
 //	app serve          answers HTTP on port 8080, and gRPC health checks on port 9090
+//	app first URL      sends one request, prints the time of its answer in nanoseconds, and then serves
 //	app call URL FILE  sends requests without retries, and appends each result to a file
 package main
 
@@ -24,9 +25,16 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	if os.Args[1] == "serve" {
+	switch os.Args[1] {
+	case "serve":
 		serve(ctx)
-	} else {
+	case "first":
+		if err := post(http.DefaultClient, os.Args[2]); err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(time.Now().UnixNano())
+		serve(ctx)
+	default:
 		call(ctx, os.Args[2], os.Args[3])
 	}
 }

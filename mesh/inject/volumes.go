@@ -1,0 +1,71 @@
+package inject
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/chancery-project/chancery/kube/volumes"
+	"github.com/chancery-project/chancery/mesh/inject/gate"
+)
+
+// Names of the injected volumes. The kubelet names gateVolume in its Event while the gate is closed.
+const (
+	socketVolume  = "chancery-proxy-socket"
+	programVolume = "chancery-proxy-program"
+	gateVolume    = "chancery-proxy-ready"
+)
+
+const (
+	socketDir     = "/run/chancery"
+	programDir    = "/opt/chancery"
+	program       = programDir + "/chancery"
+	bootstrapDir  = "/etc/chancery-proxy"
+	bootstrapFile = bootstrapDir + "/bootstrap.json"
+)
+
+var (
+	socket       = csiVolume(socketVolume, true, nil)
+	proxyVolumes = []corev1.Volume{
+		socket, csiVolume(programVolume, true, map[string]string{volumes.Files: volumes.ProxyProgram}),
+		csiVolume(gateVolume, false, map[string]string{volumes.Files: volumes.ProxyState}),
+	}
+
+	socketMount = corev1.VolumeMount{Name: socketVolume, MountPath: socketDir, ReadOnly: true}
+	// Each container has a writable /dev of its own, where the kubelet also mounts the termination log. A mount point
+	// elsewhere could lie in a read-only volume.
+	gateMount = corev1.VolumeMount{
+		Name: gateVolume, MountPath: "/dev/chancery-proxy-ready", SubPath: gate.SubPath, ReadOnly: true,
+	}
+)
+
+func csiVolume(name string, readOnly bool, attributes map[string]string) corev1.Volume {
+	return corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{
+		CSI: &corev1.CSIVolumeSource{Driver: volumes.Driver, ReadOnly: &readOnly, VolumeAttributes: attributes},
+	}}
+}
+
+func isInjectedVolume(v corev1.Volume) bool {
+	return slices.Contains([]string{socketVolume, programVolume, gateVolume, bootstrapVolume}, v.Name) ||
+		strings.HasPrefix(v.Name, httpsVolume)
+}
+
+// mountGate puts the gate before each of the pod's own containers in a list.
+func mountGate(list string, containers []corev1.Container) (ops []operation) {
+	for i, c := range containers {
+		path := fmt.Sprintf("%s/%d/volumeMounts", list, i)
+		j := slices.IndexFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == gateMount.MountPath })
+		switch {
+		case isInjected(c):
+		case j >= 0:
+			ops = append(ops, operation{"replace", fmt.Sprint(path, "/", j), gateMount})
+		case len(c.VolumeMounts) > 0:
+			ops = append(ops, operation{"add", path + "/-", gateMount})
+		default:
+			ops = append(ops, operation{"add", path, []corev1.VolumeMount{gateMount}})
+		}
+	}
+	return ops
+}

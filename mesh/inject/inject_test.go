@@ -23,7 +23,7 @@ import (
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-var injector = must(New(Config{Image: "chancery:1", ImagePullSecrets: []string{"registry"}}))
+var injector = must(New(Config{Image: "chancery:1", Capture: "node", ImagePullSecrets: []string{"registry"}}))
 
 // admit returns the pod after admission as JSON, or the reason for its rejection.
 func admit(pod string) (result, rejection string) {
@@ -72,9 +72,9 @@ spec:
 func TestInjection(t *testing.T) {
 	data, _ := admit(probedPod)
 	pod, names := decode(data)
-	if !slices.Equal(names, []string{initContainer, proxyContainer, drainContainer, "logs"}) ||
+	if !slices.Equal(names, []string{proxyContainer, "logs"}) ||
 		pod.Labels[mesh.ProxyLabel] != mesh.ProxyLabelValue || pod.Labels["app"] != "web" ||
-		len(pod.Spec.Volumes) != 3 || len(pod.Spec.ImagePullSecrets) != 2 {
+		len(pod.Spec.Volumes) != 4 || len(pod.Spec.ImagePullSecrets) != 2 {
 		t.Fatal(data)
 	}
 	for _, text := range []string{
@@ -85,14 +85,14 @@ func TestInjection(t *testing.T) {
 			t.Errorf("the pod lacks %s: %s", text, data)
 		}
 	}
-	env := pod.Spec.InitContainers[2].Env[2].Value
+	env := pod.Spec.InitContainers[0].Env[3].Value
 	web := pod.Spec.Containers[0]
 	targets := must(probe.Parse(env))
 	if len(targets) != 4 || strings.Contains(env, "$") || web.LivenessProbe.GRPC != nil {
 		t.Fatal(data)
 	}
 	for get, want := range map[*corev1.HTTPGetAction]probe.Target{
-		pod.Spec.InitContainers[3].StartupProbe.HTTPGet: {Protocol: "tcp", Port: 70},
+		pod.Spec.InitContainers[1].StartupProbe.HTTPGet: {Protocol: "tcp", Port: 70},
 
 		web.StartupProbe.HTTPGet:  {Protocol: "https", Port: 80, Path: "/up?$(X)", Header: http.Header{"Host": {"a"}}},
 		web.LivenessProbe.HTTPGet: {Protocol: "grpc", Port: 90, Service: "web"},
@@ -109,10 +109,10 @@ func TestOnlyLastingPodsProbeTheProxy(t *testing.T) {
 	for policy, want := range map[string]bool{"Always": true, "OnFailure": false, "Never": false} {
 		data, _ := admit("{metadata: {}, spec: {restartPolicy: " + policy + ", containers: [{name: a}]}}")
 		pod, _ := decode(data)
-		if got := pod.Spec.InitContainers[1].ReadinessProbe != nil; got != want {
+		if got := pod.Spec.InitContainers[0].ReadinessProbe != nil; got != want {
 			t.Errorf("with restartPolicy %s, the proxy has a readiness probe: %t", policy, got)
 		}
-		if pod.Spec.InitContainers[2].Lifecycle.PostStart == nil {
+		if pod.Spec.InitContainers[0].Lifecycle.PostStart == nil {
 			t.Errorf("with restartPolicy %s, the application does not wait for Envoy", policy)
 		}
 	}
@@ -138,8 +138,8 @@ func TestReinvocationAfterAnotherWebhook(t *testing.T) {
 	pod.Spec.InitContainers = append(other.Spec.Containers, pod.Spec.InitContainers...)
 	data, _ = admit(string(must(json.Marshal(pod))))
 	pod, names := decode(data)
-	if !slices.Equal(names, []string{initContainer, proxyContainer, drainContainer, "vault"}) ||
-		pod.Spec.InitContainers[3].LivenessProbe.HTTPGet == nil {
+	if !slices.Equal(names, []string{proxyContainer, "vault"}) ||
+		pod.Spec.InitContainers[1].LivenessProbe.HTTPGet == nil {
 		t.Error(data)
 	}
 }
@@ -231,9 +231,10 @@ func TestAPodCannotLogLessThanTheMesh(t *testing.T) {
 		{"", ""}: false, {"", "exceptions"}: false, {"all", "exceptions"}: false,
 		{"exceptions", ""}: true, {"exceptions", "exceptions"}: true, {"exceptions", "all"}: false,
 	} {
-		setup := must(must(New(Config{Image: "a", AccessLog: c[0]})).setup(map[string]string{accessLogAnnotation: c[1]}, false))
-		if slices.Contains(setup.Args, "--access-log=exceptions") != smaller {
-			t.Errorf("mesh and pod %q: %q", c, setup.Args)
+		in := must(New(Config{Image: "a", AccessLog: c[0]}))
+		flags := must(in.bootstrapFlags(map[string]string{accessLogAnnotation: c[1]}))
+		if slices.Contains(flags, "--access-log=exceptions") != smaller {
+			t.Errorf("mesh and pod %q: %q", c, flags)
 		}
 	}
 }

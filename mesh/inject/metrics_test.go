@@ -13,7 +13,7 @@ func TestMetricsFollowTheAnnotationAndThenTheConfig(t *testing.T) {
 		want       bool
 	}{{false, "", false}, {true, "", true}, {false, "true", true}, {true, "false", false}} {
 		in := must(New(Config{Image: "chancery:1", Metrics: c.config}))
-		args := must(in.setup(map[string]string{metricsAnnotation: c.annotation}, false)).Args
+		args := must(in.bootstrapFlags(map[string]string{metricsAnnotation: c.annotation}))
 		if slices.Contains(args, "--metrics") != c.want {
 			t.Errorf("%+v: the arguments are %q", c, args)
 		}

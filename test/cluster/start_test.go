@@ -2,14 +2,14 @@ package cluster
 
 const writeLayouts = "bash test/cluster/testdata/layouts.sh "
 
-// awaitWebhook waits until pods in the namespace demo can be injected.
+// awaitWebhook waits until pods can be injected.
 func awaitWebhook(n *node) {
-	n.await("kubectl -n demo run test --image $IMAGE -l chancery.dev/inject=enabled --dry-run=server -o yaml", "envoy")
+	n.await("kubectl run test --image $IMAGE -l chancery.dev/inject=enabled --dry-run=server -o yaml", "envoy")
 }
 
 // injectWeb gives the server of web.yaml a proxy.
 func injectWeb(n *node) {
-	n.sh(`kubectl -n demo patch deployment web -p '{spec: {template: {metadata: {labels: {chancery.dev/inject: enabled}}}}}'
+	n.sh(`kubectl -n demo patch deployment web -p 'spec: {template: {metadata: {labels: {chancery.dev/inject: enabled}}}}'
 		kubectl -n demo rollout status deployment/web`)
 	n.await("kubectl -n demo get pods -l app=web -o name | wc -l | sed 's/$/ pod/'", "1 pod")
 }

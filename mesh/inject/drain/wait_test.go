@@ -1,57 +1,47 @@
 package drain
 
 import (
+	"context"
 	"errors"
 	"io"
 	"log/slog"
 	"net/http"
-	"net/netip"
 	"strings"
 	"testing"
-	"testing/fstest"
 	"testing/synctest"
 	"time"
 )
 
-// lateHosts refuses each host until its time, and counts the requests to drain.
-type lateHosts struct {
-	from   map[string]time.Time
-	drains int
-}
+// lateEnvoy refuses connections until a time.
+type lateEnvoy time.Time
 
-func (l *lateHosts) RoundTrip(r *http.Request) (*http.Response, error) {
-	if time.Now().Before(l.from[r.URL.Host]) {
+func (l lateEnvoy) RoundTrip(*http.Request) (*http.Response, error) {
+	if time.Now().Before(time.Time(l)) {
 		return nil, errors.New("connection refused")
-	}
-	if r.URL.Path == "/drain_listeners" {
-		l.drains++
 	}
 	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(""))}, nil
 }
 
-func TestASidecarThatGivesUpLeavesTheProxyUsable(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		start := time.Now()
-		hosts := &lateHosts{from: map[string]time.Time{"envoy": start.Add(40 * time.Second), "probes": start.Add(time.Minute - time.Second)}}
-		p := Proxy{
-			Admin: netip.MustParseAddrPort("127.0.0.1:15000"), Dir: t.TempDir(), Net: fstest.MapFS{"tcp": table()},
-			Client: &http.Client{Transport: hosts}, Logger: slog.New(slog.DiscardHandler),
-		}
-		life := func() (waited error) {
-			if err := p.Reset(); err != nil {
-				t.Fatal(err)
+func TestOnlyASlowStartIsExplained(t *testing.T) {
+	for delay, warnings := range map[time.Duration]int{time.Second: 0, time.Hour: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			var log strings.Builder
+			start := time.Now()
+			p := Proxy{
+				Client: &http.Client{Transport: lateEnvoy(start.Add(delay))}, Logger: slog.New(slog.NewTextHandler(&log, nil)),
 			}
-			waited = p.Wait(t.Context(), "http://envoy", "http://probes")
-			if err := errors.Join(p.Start(t.Context()), p.Finish(t.Context())); (err == nil) != (waited == nil) {
-				t.Fatal(err)
+			early, cancel := context.WithTimeout(t.Context(), delay/1000)
+			defer cancel()
+			if p.AwaitReady(early, "http://envoy") == nil {
+				t.Error("the proxy counts as ready before it answers")
 			}
-			return waited
-		}
-		if err := life(); err == nil || hosts.drains != 0 {
-			t.Errorf("without Envoy: %v, after %d requests to drain", err, hosts.drains)
-		}
-		if err := life(); err != nil || hosts.drains != 2 || time.Now().Before(hosts.from["probes"]) {
-			t.Errorf("after %s: %v, and %d requests to drain", time.Since(start), err, hosts.drains)
-		}
-	})
+			err := p.AwaitReady(t.Context(), "http://envoy")
+			if late := time.Since(start) - delay; err != nil || late < 0 || late > slowInterval {
+				t.Errorf("got %v, %s after Envoy was ready", err, late)
+			}
+			if strings.Count(log.String(), "chancery why") != warnings {
+				t.Errorf("after %s, the log is %q", delay, log.String())
+			}
+		})
+	}
 }

@@ -52,6 +52,7 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 		"proxy certificates": "logs until it is stopped; has --log-format json",
 		"proxy drain":        "logs until it is stopped; has --log-format json",
 		"proxy probes":       "logs until it is stopped; has --log-format json",
+		"proxy run":          "logs until it is stopped; has --log-format json",
 		"bootstrap prepare":  "run by the Helm chart; its output is a container log",
 		"ui":                 "serves a web console until it is stopped",
 		"state export":       "the export is JSON, and -o names its file",

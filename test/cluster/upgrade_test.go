@@ -70,6 +70,7 @@ func TestUpgrade(t *testing.T) {
 	upgradeToCurrent()
 	l.awaitRenewal(n)
 	expectUndisturbed()
+	deployNewcomer(n, j)
 
 	n.step("roll back")
 	upgrade(n, 2, "helm rollback chancery 1 -n chancery --wait")
@@ -79,8 +80,18 @@ func TestUpgrade(t *testing.T) {
 	l.awaitRenewal(n)
 	expectUndisturbed()
 
+	n.step("a pod of this release is deleted under the release's agent, and waits there when it is created again")
+	n.sh("kubectl -n front delete pod newcomer --timeout 1m; kubectl create -f /root/newcomer.json")
+	j.pods--
+	n.await("kubectl -n front get events --field-selector reason=FailedMount", "chancery-proxy-program")
+
 	n.step("upgrade from format 14, and finish the rotation")
 	upgradeToCurrent()
+	n.sh("kubectl -n front wait --for=condition=Ready --timeout=3m pod/newcomer")
+	n.Log(n.sh(`when() { kubectl get pods "$@" -o json | jq '.items[0].status.conditions[] |
+			select(.type == "Ready").lastTransitionTime | fromdate'; }
+		echo "the waiting pod was ready $(($(when -n front -l app=newcomer) - $(when -n chancery-agents))) s after the new agent"
+		kubectl -n front delete pod newcomer >/dev/null`))
 	expectUndisturbed()
 	draining := countDraining(n)
 	n.sh("admin rotate issue --share 100; admin rotate status -w")
@@ -124,6 +135,18 @@ func deployHeldConnections(n *node) *judges {
 		return nil
 	})
 	return j
+}
+
+// deployNewcomer adds a judge that this release injects. Its manifest keeps those containers after a rollback.
+func deployNewcomer(n *node, j *judges) {
+	n.sh(`kubectl -n front create --dry-run=server -o json -f - <<<'{apiVersion: v1, kind: Pod,
+		metadata: {name: newcomer, labels: {app: newcomer}}, spec: {serviceAccountName: caller, containers: [{name: judge,
+		image: "images.test/judge:1", args: ["call=http://ledger.back.svc.cluster.local.:8080",
+		"call=http://ledger.back.svc.cluster.local.:9000"]}]}}' |
+		jq 'del(.status, .metadata.uid) | .metadata.labels["chancery.dev/inject"] = "disabled"' >/root/newcomer.json
+		kubectl create -f /root/newcomer.json
+		kubectl -n front wait --for=condition=Ready --timeout=3m pod/newcomer`)
+	j.pods++
 }
 
 // countDraining returns how many listeners and filter chains the two injected proxies drain. Envoy closes their

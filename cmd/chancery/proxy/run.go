@@ -21,7 +21,7 @@ func runCommand(defaultSocket string) *cobra.Command {
 	f := newCaptureFlags(defaultSocket)
 	var logs cli.LogFlags
 	cmd := &cobra.Command{
-		Use: "run -- ENVOY [ARG...]", Short: "Run an injected pod's proxy", Args: cobra.MinimumNArgs(1),
+		Use: "run -- ENVOY [ARG...]", Short: "Run an injected pod's proxy", Args: cobra.ArbitraryArgs,
 		Long: "Run an injected pod's proxy. This does the work of `proxy capture`, starts Envoy, and lets the pod's\n" +
 			"own containers start once Envoy is ready. It then does the work of `proxy drain`, and stops Envoy.",
 		RunE: func(cmd *cobra.Command, envoy []string) error {
@@ -30,8 +30,8 @@ func runCommand(defaultSocket string) *cobra.Command {
 				return err
 			}
 			b := &f.bootstrap
-			if b.out == "" {
-				return errors.New("--bootstrap is required: the file that Envoy reads")
+			if b.out == "" || len(envoy) == 0 {
+				return errors.New("give --bootstrap, the file that Envoy reads, and then Envoy's command line after --")
 			}
 			s := newSidecar()
 			s.Dir = filepath.Dir(b.out)

@@ -24,11 +24,11 @@ func testStart(n *node) {
 	n.sh(n.documented(injectionGuide, "Enable injection") + " --set server.replicas=1")
 	awaitWebhook(n)
 	injectWeb(n)
-	n.sh(writeLayouts + "/root/layouts")
+	n.sh(writeLayouts + "/var/lib/volumes/layouts") // all nodes have it
 
 	n.step("the kubelet restarts while the agent is down")
 	stopAgent(n)
-	n.sh("for layout in injected ungated; do kubectl -n demo create -f /root/layouts/$layout.json; done")
+	n.sh("for layout in injected ungated; do kubectl -n demo create -f /var/lib/volumes/layouts/$layout.json; done")
 	n.await(countHooks, "2 hooks")
 	restartKubelet(n)
 	n.await(lastLog("ungated"), "0.log") // the control: the new kubelet has skipped the hook
@@ -70,16 +70,19 @@ func testStart(n *node) {
 		expectHeld(n, "0.log")
 	}
 
-	n.step("the node reboots, and the agent stays down")
+	n.step("a Job gets no warning")
+	testQuietJob(n)
+
+	n.step("a node reboots, and its agent stays down")
+	n.sh("kubectl cordon n1") // the control plane does not survive a reboot
+	n = n.addNode()
+	n.sh(nameProxyImage)
 	recreateInjected(n)
 	stopAgent(n)
 	n.powerOff()
 	n.powerOn()
 	n.awaitBoot()
 	expectHeld(n, "0.log")
-
-	n.step("a Job gets no warning")
-	testQuietJob(n)
 }
 
 const (
@@ -90,7 +93,7 @@ const (
 
 // recreateInjected resets the kubelet's backoff.
 func recreateInjected(n *node) {
-	n.sh(`kubectl -n demo replace --force -f /root/layouts/injected.json
+	n.sh(`kubectl -n demo replace --force -f /var/lib/volumes/layouts/injected.json
 		kubectl -n demo wait --for=condition=Ready --timeout=2m pod/injected`)
 }
 

@@ -33,19 +33,26 @@ func (c *CRLs) Entry(cert *x509.Certificate) (revoked time.Time, reason int, lis
 	return time.Unix(r.time, 0), int(r.reason), listed
 }
 
-// ReasonsSince returns the set of the reasons of the entries that earlier CRLs lack. If last is nil, all entries count.
-func (c *CRLs) ReasonsSince(last *CRLs) map[int]bool {
-	reasons := map[int]bool{}
-	if c == nil || c == last {
-		return reasons
+// ReasonsSince returns the set of the reasons of all entries, and that of the entries which earlier CRLs lack. Last may
+// be nil.
+func (c *CRLs) ReasonsSince(last *CRLs) (all, added map[int]bool) {
+	if c == nil {
+		return nil, nil
 	}
+	all = map[int]bool{}
+	added = map[int]bool{}
 	for _, l := range c.lists {
 		before := last.of(&x509.Certificate{RawIssuer: l.name, AuthorityKeyId: l.keyID})
 		for _, r := range l.revoked {
+			reason := int(r.reason)
+			if added[reason] {
+				continue
+			}
+			all[reason] = true
 			if _, had := before.find(r.serial); !had {
-				reasons[int(r.reason)] = true
+				added[reason] = true
 			}
 		}
 	}
-	return reasons
+	return all, added
 }

@@ -76,9 +76,11 @@ func (t *Tracker) Take(u *chanceryv1.SyncUpdate, b *trust.Bundle, applied bool) 
 	if last.bundle != nil {
 		lastCRLs = last.bundle.FileCRLs()
 	}
-	added := b.FileCRLs().ReasonsSince(lastCRLs)
-	if b.FileCRLs() != lastCRLs {
-		t.compromised = b.FileCRLs().ReasonsSince(nil)[keyCompromise]
+	var added map[int]bool
+	if crls := b.FileCRLs(); crls != lastCRLs {
+		var all map[int]bool
+		all, added = crls.ReasonsSince(lastCRLs)
+		t.compromised = all[keyCompromise]
 	}
 	message := &chanceryv1.Closures{Serials: m.GetSerials(), Cutoffs: m.GetCutoffs()}
 	grown := !proto.Equal(message, t.message) || l.StolenUntil.After(last.StolenUntil) ||

@@ -11,6 +11,8 @@ import (
 
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/internal/notify"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
 func TestAcceptedNames(t *testing.T) {
@@ -110,5 +112,42 @@ func TestWhatTheReleasedServerClosesForRefusedProxiesIsOpen(t *testing.T) {
 	}
 	if p := m.entry.destination.For(mesh.Client{}).Ports[0]; p.TLS.Mode != mesh.MeshMutual || len(p.Endpoints) != 1 {
 		t.Errorf("a client gets %+v", p)
+	}
+}
+
+func TestEndpointsOfOtherPodsRebuildNoListener(t *testing.T) {
+	self := netip.MustParseAddr("10.0.0.9")
+	for name, c := range map[string]struct {
+		edit     func(*mesh.Destination)
+		rebuilds bool
+	}{
+		"another pod":  {func(d *mesh.Destination) { d.Ports[0].Endpoints[0].Address = "10.0.0.2" }, false},
+		"no endpoints": {func(d *mesh.Destination) { d.Ports[0].Endpoints = nil }, false},
+		"this pod":     {func(d *mesh.Destination) { d.Ports[0].Endpoints[0].Address = self.String() }, true},
+		"a protocol":   {func(d *mesh.Destination) { d.Ports[0].Protocol = mesh.HTTP }, true},
+		"a rule":       {func(d *mesh.Destination) { d.Rules = []mesh.Rule{{TLS: mesh.TLS{Mode: mesh.Disable}}} }, true},
+	} {
+		s := newStream(t.Context(), New(Config{}), &Workload{})
+		s.style = &style{explicit: true}
+		s.own.client.Namespace = "shop"
+		s.own.proxy = &Proxy{IPs: []netip.Addr{self}, Outbound: []Outbound{{Destination: "shop/web", Port: 80}}}
+		s.own.policies = pkitest.Must(policy.NewEffective(&policy.Set{
+			Workload: policy.Workload{Namespace: "shop"}, Peer: policy.PeerModes{Mode: policy.Strict},
+			Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase},
+		}))
+		follow := func(d *mesh.Destination) (rebuilds, differs bool) {
+			s.ownStale = false
+			s.follow(notify.Update[*entry]{Put: map[string]*entry{d.Name: {destination: d}}},
+				func(_, _ *resources) { differs = true })
+			return s.ownStale, differs
+		}
+		if rebuilds, _ := follow(destination("spiffe://td/a", true)); !rebuilds {
+			t.Fatal("a new destination rebuilds no listener")
+		}
+		next := destination("spiffe://td/a", true)
+		c.edit(next)
+		if rebuilds, differs := follow(next); rebuilds != c.rebuilds || !differs {
+			t.Errorf("%s: the listeners are rebuilt: %t; the clusters and endpoints are compared: %t", name, rebuilds, differs)
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -58,7 +59,26 @@ type own struct {
 
 // relates reports whether the proxy's own resources depend on a destination.
 func (o *own) relates(d *mesh.Destination) bool {
-	if o.dials(d.Name) || o.serves(d) || len(o.servedPorts(d)) > 0 || o.needsExternal(d) {
+	return o.dials(d.Name) || len(o.servedPorts(d)) > 0 || o.needsWhole(d)
+}
+
+// unaffected reports whether the proxy's own resources stay the same when a related destination is replaced. That is so
+// if only the endpoints of other pods change, as they do all the time.
+func (o *own) unaffected(old, next *mesh.Destination) bool {
+	withoutEndpoints := func(d mesh.Destination) mesh.Destination {
+		d.Ports = slices.Clone(d.Ports)
+		for i := range d.Ports {
+			d.Ports[i].Endpoints = nil
+		}
+		return d
+	}
+	return old != nil && !o.needsWhole(next) && reflect.DeepEqual(o.servedPorts(old), o.servedPorts(next)) &&
+		reflect.DeepEqual(withoutEndpoints(*old), withoutEndpoints(*next))
+}
+
+// needsWhole reports whether the proxy's own resources may depend on all endpoints of a destination.
+func (o *own) needsWhole(d *mesh.Destination) bool {
+	if o.serves(d) || o.needsExternal(d) {
 		return true
 	}
 	for _, p := range o.policies.Set().Mesh.Providers {
@@ -231,5 +251,6 @@ func (o *own) providerCluster(p policy.Provider) *clusterv3.Cluster {
 		}
 	}
 	byDNS.UpstreamBindConfig = dialOptions()
+	byDNS.CircuitBreakers = noLimits
 	return byDNS
 }

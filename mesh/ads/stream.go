@@ -420,8 +420,8 @@ func (s *stream) follow(u notify.Update[*entry], differ func(old, next *resource
 			differ(old, next)
 		}
 		if d != nil && o.relates(d) {
+			s.ownStale = s.ownStale || !o.unaffected(o.related[name], d)
 			o.related[name] = d
-			s.ownStale = true
 		} else if o.related[name] != nil {
 			delete(o.related, name)
 			s.ownStale = true

@@ -1,7 +1,8 @@
 // Command ads measures how long one changed endpoint takes to reach simulated proxies, beside go-control-plane's
 // snapshot cache, and the memory of a real agent with many proxies. As root, it also
 // measures real sidecars that load their destinations on demand, and their DNS queries. Last, it compares
-// the CPU time of an inbound proxy with that of a minimal Envoy with mutual TLS, in alternating rounds.
+// the CPU time of an inbound proxy with that of a minimal Envoy with mutual TLS, in alternating rounds, and
+// paused streams and bulk transfers through two sidecars with those of the previous release.
 package main
 
 import (
@@ -27,6 +28,7 @@ var (
 	called    = flag.Int("called", 50, "services that an application calls")
 	hosts     = flag.Int("hosts", 300, "hosts that ServiceEntries open, beside a tenth of them and none; 0 skips this part")
 	rounds    = flag.Int("rounds", 31, "rounds that compare the inbound proxy's CPU time; 0 skips this part")
+	transfers = flag.Int("transfers", 15, "rounds that compare bulk transfers with the previous release; 0 skips this part")
 )
 
 func main() {
@@ -82,6 +84,10 @@ func main() {
 	if *rounds > 0 {
 		measureInbound(ctx, dir, "envoy")
 		measureInbound(ctx, dir, "envoy-oldest")
+	}
+	if *transfers > 0 {
+		measureStreams(ctx, dir, "envoy")
+		measureStreams(ctx, dir, "envoy-oldest")
 	}
 }
 

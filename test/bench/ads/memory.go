@@ -34,6 +34,12 @@ const namespace, account = "bench", "app"
 
 // startMesh runs a real server with the objects and the mesh's settings, and a sidecar agent.
 func startMesh(ctx context.Context, parent, objects string, settings ...string) (agent *parts.Process, socket string, stop func()) {
+	return startMeshOf(ctx, parts.Must(parts.Binary(ctx, parent)), parent, objects, settings...)
+}
+
+func startMeshOf(
+	ctx context.Context, binary, parent, objects string, settings ...string,
+) (agent *parts.Process, socket string, stop func()) {
 	dir := parts.Must(os.MkdirTemp(parent, ""))
 	parts.Check(os.Chmod(dir, 0o755)) // Envoy runs as another user
 	write := func(name, text string) string {
@@ -53,7 +59,6 @@ func startMesh(ctx context.Context, parent, objects string, settings ...string) 
 	agentConfig := write("agent.yaml", fmt.Sprintf(`{server: %q, serverRoots: roots.pem, identity: %q, labels: {},
   tokenFile: token, socket: agent.sock, allowUIDs: [%d], metrics: "127.0.0.1:0"}`,
 		listen, workload.ID, capture.ProxyUID))
-	binary := parts.Must(parts.Binary(ctx, dir))
 	socket = filepath.Join(dir, "agent.sock")
 	parts.Check(parts.MakeAuthority(ctx, binary, serverConfig))
 	server := parts.Must(parts.Start(ctx, dir, binary, "server", "-c", serverConfig))

@@ -53,58 +53,73 @@ func measureSidecars(ctx context.Context, dir string) {
 		}
 		fmt.Fprintf(&objects, serviceYAML, ns, fmt.Sprint("service-", i), ip(240, i+1), endpoints, account)
 	}
-	_, socket, stop := startMesh(ctx, dir, objects.String())
+	chancery := parts.Must(parts.Binary(ctx, dir))
+	_, socket, stop := startMeshOf(ctx, chancery, dir, objects.String())
 	defer stop()
 	tools := cmp.Or(os.Getenv("CHANCERY_TOOLS"), parts.Must(filepath.Abs(".tools")))
 	for _, tool := range []string{"envoy", "envoy-oldest"} {
 		fmt.Printf("%s among %d services; load average %s\n", tool, *among,
 			strings.Fields(string(parts.Must(os.ReadFile("/proc/loadavg"))))[0])
-		measureSidecar(ctx, filepath.Dir(socket), filepath.Join(tools, tool), socket)
+		measureSidecar(ctx, chancery, filepath.Join(tools, tool), socket)
 	}
 }
 
-func measureSidecar(ctx context.Context, dir, binary, socket string) {
+// pair is the two pods, the client's first, with their proxies.
+type pair struct{ pods, envoys [2]*parts.Process }
+
+func inside(ctx context.Context, pod *parts.Process, args ...string) *exec.Cmd {
+	return exec.CommandContext(ctx, "nsenter", append([]string{"-n", "-t", strconv.Itoa(pod.PID())}, args...)...)
+}
+
+func run(ctx context.Context, pod *parts.Process, args ...string) {
+	cmd := inside(ctx, pod, args...)
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
+	parts.Check(cmd.Run())
+}
+
+// startPair returns once both proxies are ready. They get their bootstraps from a binary of Chancery.
+func startPair(ctx context.Context, chancery, envoy, socket string) *pair {
 	self := parts.Must(os.Executable())
-	inside := func(pod *parts.Process, args ...string) *exec.Cmd {
-		return exec.CommandContext(ctx, "nsenter", append([]string{"-n", "-t", strconv.Itoa(pod.PID())}, args...)...)
-	}
-	run := func(pod *parts.Process, args ...string) {
-		cmd := inside(pod, args...)
-		cmd.Stdout = os.Stdout
-		cmd.Stderr = os.Stderr
-		parts.Check(cmd.Run())
-	}
-	var pods, envoys [2]*parts.Process
-	for i := range pods {
+	dir := filepath.Dir(socket)
+	p := new(pair)
+	for i := range p.pods {
 		started := filepath.Join(parts.Must(os.MkdirTemp(dir, "")), "started")
-		pods[i] = parts.Must(parts.Start(ctx, filepath.Dir(started), "unshare", "-n", self, application, started))
-		defer pods[i].Stop()
-		parts.Check(pods[i].WaitFor(ctx, "the application", func() bool { _, err := os.Stat(started); return err == nil }))
+		p.pods[i] = parts.Must(parts.Start(ctx, filepath.Dir(started), "unshare", "-n", self, application, started))
+		parts.Check(p.pods[i].WaitFor(ctx, "the application", func() bool { _, err := os.Stat(started); return err == nil }))
 	}
-	run(pods[0], strings.Fields(fmt.Sprint("ip link add eth0 type veth peer name eth0 netns ", pods[1].PID()))...)
+	run(ctx, p.pods[0], strings.Fields(fmt.Sprint("ip link add eth0 type veth peer name eth0 netns ", p.pods[1].PID()))...)
 	for i, address := range []string{clientIP, serverIP} {
-		run(pods[i], "sh", "-ec", "ip addr add "+address+"/24 dev eth0; ip link set eth0 up; ip route add default dev eth0")
-		proxy := ads.Proxy{
-			IPs:   []netip.Addr{netip.MustParseAddr(address)},
-			Ready: netip.AddrPortFrom(netip.IPv4Unspecified(), ads.ReadyPort),
-		}
+		run(ctx, p.pods[i], "sh", "-ec",
+			"ip addr add "+address+"/24 dev eth0; ip link set eth0 up; ip route add default dev eth0")
 		file := filepath.Join(dir, address+".json")
-		admin := netip.MustParseAddrPort(fmt.Sprint("127.0.0.1:", ads.AdminPort))
-		parts.Check(os.WriteFile(file, parts.Must(proxy.Bootstrap(socket, admin)), 0o644))
-		envoys[i] = startEnvoy(ctx, binary, file, "nsenter", "-n", "-t", strconv.Itoa(pods[i].PID()))
-		defer envoys[i].Stop()
+		bootstrap := exec.CommandContext(ctx, chancery, "proxy", "bootstrap", "--socket", socket, "--pod-ip", address)
+		parts.Check(os.WriteFile(file, parts.Must(bootstrap.Output()), 0o644))
+		p.envoys[i] = startEnvoy(ctx, envoy, file, "nsenter", "-n", "-t", strconv.Itoa(p.pods[i].PID()))
 	}
-	for i := range pods {
-		for inside(pods[i], self, client, "0").Run() != nil {
-			parts.Check(cmp.Or(envoys[i].Ended(), ctx.Err()))
-		}
-		if i == 0 {
-			fmt.Printf("  ready after %.2f CPU seconds (target 1), with %.1f MiB of private memory\n",
-				parts.Must(parts.CPUTime(envoys[0].PID())).Seconds(),
-				parts.Must(parts.ReadMemory(envoys[0].PID())).Private/mebibyte)
+	for i := range p.pods {
+		for inside(ctx, p.pods[i], self, client, "0").Run() != nil {
+			parts.Check(cmp.Or(p.envoys[i].Ended(), ctx.Err()))
 		}
 	}
-	run(pods[0], self, client, strconv.Itoa(*called), strconv.Itoa(envoys[0].PID()), strconv.Itoa(envoys[1].PID()))
+	return p
+}
+
+func (p *pair) stop() {
+	for i := range p.pods {
+		p.envoys[i].Stop()
+		p.pods[i].Stop()
+	}
+}
+
+func measureSidecar(ctx context.Context, chancery, envoy, socket string) {
+	p := startPair(ctx, chancery, envoy, socket)
+	defer p.stop()
+	envoys := p.envoys
+	fmt.Printf("  ready after %.2f CPU seconds (target 1), with %.1f MiB of private memory\n",
+		parts.Must(parts.CPUTime(envoys[0].PID())).Seconds(), parts.Must(parts.ReadMemory(envoys[0].PID())).Private/mebibyte)
+	run(ctx, p.pods[0], parts.Must(os.Executable()), client, strconv.Itoa(*called),
+		strconv.Itoa(envoys[0].PID()), strconv.Itoa(envoys[1].PID()))
 	m := parts.Must(parts.ReadMemory(envoys[0].PID()))
 	fmt.Printf("  after calling %d services: %.1f MiB private (target 40), and %.1f MiB of the shared program\n",
 		*called, m.Private/mebibyte, (m.RSS-m.Private)/mebibyte)
@@ -129,15 +144,35 @@ func serveApplication(started string) {
 	direct := []uint16{directPort}
 	parts.Check(capture.Apply([]netip.Addr{netip.MustParseAddr("192.0.2.99")},
 		capture.Exclusions{InboundPorts: direct, OutboundPorts: direct}))
+	server := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(answer)}
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(true)
 	for _, port := range []int{servicePort, directPort} {
-		go http.Serve(parts.Must(net.Listen("tcp", fmt.Sprint(":", port))),
-			http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				io.WriteString(w, r.Header.Get("X-Forwarded-Client-Cert"))
-			}))
+		go server.Serve(parts.Must(net.Listen("tcp", fmt.Sprint(":", port))))
 	}
 	parts.Check(os.WriteFile(started, nil, 0o600))
 	io.Copy(io.Discard, os.Stdin) // until the parent exits
 }
+
+// answer serves the application's requests. Those for other paths than the three get the caller's identity.
+func answer(w http.ResponseWriter, r *http.Request) {
+	switch r.URL.Path {
+	case "/download":
+		size, _ := strconv.ParseInt(r.URL.Query().Get("bytes"), 10, 64)
+		io.CopyN(w, zeros{}, size)
+	case "/upload":
+		io.Copy(io.Discard, r.Body)
+	case "/stall":
+		<-r.Context().Done()
+	default:
+		io.WriteString(w, r.Header.Get("X-Forwarded-Client-Cert"))
+	}
+}
+
+// zeros is an endless body. It leaves the buffers as they are, because nobody looks at the bytes.
+type zeros struct{}
+
+func (zeros) Read(b []byte) (int, error) { return len(b), nil }
 
 // callServices waits for the pod's proxy, and then times requests to n services. Each one is paired with a direct
 // request, so that both see the same load. It also reports the proxies' CPU time, which depends less on load.

@@ -1,0 +1,171 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
+	"github.com/chancery-project/chancery/test/bench/parts"
+)
+
+const (
+	previousRelease = "released-df11ecd09/chancery"
+
+	pausedStreams = 40
+	transferBytes = 64 << 20
+)
+
+var serviceURL = "http://" + ip(240, 1)
+
+// build is a binary of Chancery with a running server and agent.
+type build struct{ name, binary, socket string }
+
+// measureStreams compares two sidecars of this build with two of the previous release.
+func measureStreams(ctx context.Context, dir, tool string) {
+	if os.Geteuid() != 0 {
+		fmt.Println("streams: skipped, because network namespaces need root")
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Minute)
+	defer cancel()
+	tools := cmp.Or(os.Getenv("CHANCERY_TOOLS"), parts.Must(filepath.Abs(".tools")))
+	builds := [2]build{
+		{name: "this build", binary: parts.Must(parts.Binary(ctx, dir))},
+		{name: "the previous release", binary: filepath.Join(tools, previousRelease)},
+	}
+	for i, b := range builds {
+		service := fmt.Sprintf(serviceYAML, namespace, "bulk", ip(240, 1), serverIP, account)
+		_, socket, stop := startMeshOf(ctx, b.binary, dir, service)
+		defer stop()
+		builds[i].socket = socket
+	}
+	start := func(b build) *pair { return startPair(ctx, b.binary, filepath.Join(tools, tool), b.socket) }
+
+	fmt.Printf("%s: private memory of the client's and the server's proxy with %d paused streams (target 256 MiB)\n",
+		tool, pausedStreams)
+	for _, t := range []transfer{{http2: true}, {http2: true, upload: true}, {}} {
+		for _, b := range builds {
+			p := start(b)
+			memory := t.pause(ctx, p)
+			fmt.Printf("  %s, %s: %.0f and %.0f MiB\n", t, b.name, memory[0], memory[1])
+			p.stop()
+		}
+	}
+
+	fmt.Printf("%s: one transfer in MiB/s, by this build and the previous release (target: a ratio of 1)\n", tool)
+	for _, roundTrip := range []time.Duration{0, 2 * time.Millisecond, 20 * time.Millisecond} {
+		var pairs [2]*pair
+		removes := [2]func(){func() {}, func() {}}
+		for i, b := range builds {
+			if pairs[i] = start(b); roundTrip > 0 {
+				removes[i] = pairs[i].delay(ctx, roundTrip)
+			}
+		}
+		for _, t := range []transfer{{http2: true}, {http2: true, upload: true}, {}} {
+			t.compare(ctx, pairs, roundTrip)
+		}
+		for i, p := range pairs {
+			p.stop()
+			removes[i]()
+		}
+	}
+}
+
+// transfer is a kind of large request or response.
+type transfer struct{ http2, upload bool }
+
+func (t transfer) String() string {
+	return map[bool]string{true: "HTTP/2", false: "HTTP/1.1"}[t.http2] +
+		map[bool]string{true: " upload", false: " download"}[t.upload]
+}
+
+func (t transfer) client(p *pair) *http.Client {
+	transport := &http.Transport{
+		Protocols: new(http.Protocols),
+		DialContext: func(_ context.Context, network, address string) (c net.Conn, err error) {
+			within(p.pods[0], func() { c, err = net.Dial(network, address) })
+			return c, err
+		},
+	}
+	transport.Protocols.SetHTTP1(!t.http2)
+	transport.Protocols.SetUnencryptedHTTP2(t.http2)
+	return &http.Client{Transport: transport}
+}
+
+func call(ctx context.Context, c *http.Client, path string, body io.Reader) (*http.Response, error) {
+	return c.Do(parts.Must(http.NewRequestWithContext(ctx, http.MethodPost, serviceURL+path, body)))
+}
+
+// pause opens streams that nobody reads, one after another, and returns the proxies' memory once it stops growing.
+func (t transfer) pause(ctx context.Context, p *pair) (memory [2]float64) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	c := t.client(p)
+	for range pausedStreams {
+		if t.upload {
+			go call(ctx, c, "/stall", zeros{})
+		} else {
+			go call(ctx, c, fmt.Sprint("/download?bytes=", 1<<30), nil)
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+	for grown := true; grown; {
+		time.Sleep(time.Second)
+		grown = false
+		for i, envoy := range p.envoys {
+			now := parts.Must(parts.ReadMemory(envoy.PID())).Private / mebibyte
+			grown = grown || now > memory[i]+1
+			memory[i] = max(memory[i], now)
+		}
+	}
+	return memory
+}
+
+// compare prints the median speeds of alternating rounds, and the median of the rounds' ratios.
+func (t transfer) compare(ctx context.Context, pairs [2]*pair, roundTrip time.Duration) {
+	var speeds [2][]float64
+	var ratios []float64
+	var cpu [2]time.Duration
+	for round := range *transfers {
+		for turn := range pairs {
+			i := (round + turn) % len(pairs)
+			before := pairs[i].cpuTime()
+			speeds[i] = append(speeds[i], t.speed(ctx, pairs[i]))
+			cpu[i] += pairs[i].cpuTime() - before
+		}
+		ratios = append(ratios, speeds[0][round]/speeds[1][round])
+	}
+	fmt.Printf("  %s, %v added to a round trip: %.0f and %.0f, %.2f x; the proxies' CPU time %.2f x\n", t, roundTrip,
+		statistics.Median(speeds[0]), statistics.Median(speeds[1]), statistics.Median(ratios),
+		cpu[0].Seconds()/cpu[1].Seconds())
+}
+
+func (p *pair) cpuTime() time.Duration {
+	return parts.Must(parts.CPUTime(p.envoys[0].PID())) + parts.Must(parts.CPUTime(p.envoys[1].PID()))
+}
+
+func (t transfer) speed(ctx context.Context, p *pair) float64 {
+	c := t.client(p)
+	defer c.CloseIdleConnections()
+	began := time.Now()
+	if t.upload {
+		r := parts.Must(call(ctx, c, "/upload", io.LimitReader(zeros{}, transferBytes)))
+		if r.Body.Close(); r.StatusCode != http.StatusOK {
+			panic("upload: " + r.Status)
+		}
+	} else {
+		r := parts.Must(call(ctx, c, fmt.Sprint("/download?bytes=", transferBytes), nil))
+		defer r.Body.Close()
+		if n := parts.Must(io.Copy(io.Discard, r.Body)); n != transferBytes {
+			panic(fmt.Sprintf("download: %s, with %d bytes", r.Status, n))
+		}
+	}
+	return (transferBytes >> 20) / time.Since(began).Seconds()
+}

@@ -1,7 +1,6 @@
 package ads
 
 import (
-	"math"
 	"slices"
 	"sync"
 
@@ -22,15 +21,7 @@ import (
 )
 
 var (
-	// noLimits lifts Envoy's default of 1,024 connections and requests for a cluster.
-	noLimits = func() *clusterv3.CircuitBreakers {
-		most := wrapperspb.UInt32(math.MaxUint32)
-		return &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{
-			{MaxConnections: most, MaxPendingRequests: most, MaxRequests: most, MaxRetries: most},
-		}}
-	}()
-
-	sameHTTPVersion = sync.OnceValue(func() map[string]*anypb.Any { return upstreamHTTP(nil) })
+	sameHTTPVersion = sync.OnceValue(func() map[string]*anypb.Any { return upstreamHTTP(remoteWindow, nil) })
 
 	// With automatic mTLS, plaintext is the marked exception.
 	plaintextMark     = &structpb.Struct{Fields: map[string]*structpb.Value{"plaintext": structpb.NewBoolValue(true)}}

@@ -187,6 +187,31 @@
 //   - Each injected Envoy uses one inotify instance as user 1337. For more than 128 such pods on a node, raise
 //     `fs.inotify.max_user_instances`.
 //
+// # Envoy's default limits
+//
+// docs/reference/limits.md has the limits that remain. For clients with a certificate and for the pod's application,
+// these defaults of Envoy 1.36 and 1.40 are lifted (limits.go, http.go, filters.go):
+//
+//   - Timeouts: 15 s for a response, 5 minutes for an idle or unflushed stream, 1 hour for an idle HTTP or TCP
+//     connection, 1 s for a delayed close, and 5 s for connecting to the application.
+//   - Circuit breakers: 1,024 connections, requests and pending requests, and 3 retries.
+//   - Headers: 100 of them, 60 KiB in total, and 64 KiB for one over HTTP/2.
+//   - HTTP/2 flow control: 1,024 streams, and 24 MiB of unread data on a connection.
+//   - HTTP/2 guards: 250 calls that end early without a response; 1,000 canceled streams; the limits on unsent, empty,
+//     priority and window frames; and closing a connection for one malformed message.
+//
+// The guard on calls that end early is lifted in the bootstrap, so a running proxy keeps it until it restarts. Envoy
+// 1.36 logs that it does not know the fields for canceled streams and for one header. Its default codec has neither
+// limit.
+//
+// These defaults stay, because no correct call notices them:
+//
+//   - A connection's buffers hold 1 MiB. When they are full, the proxy stops reading.
+//   - A pooled connection to another pod closes after 1 hour without a request.
+//   - A draining HTTP/2 connection accepts new streams for 5 s after the proxy has announced its end.
+//   - Envoy limits neither the requests and accepted connections of one event, nor the duration of a request or
+//     connection, nor the number of requests on a connection.
+//
 // # Dead peers
 //
 // An application's TCP keepalive probes reach only its own proxy, so they cannot detect a dead peer. The proxy

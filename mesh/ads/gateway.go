@@ -3,7 +3,6 @@ package ads
 import (
 	"path/filepath"
 	"slices"
-	"time"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -16,7 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/api/mesh"
 	"github.com/chancery-project/chancery/policy"
@@ -38,11 +36,6 @@ const (
 
 	// The files in a certificate's directory, as a Secret of the type kubernetes.io/tls has them.
 	CertificateFile, KeyFile = "tls.crt", "tls.key"
-
-	// Limits for those clients, which the gateway's application can no longer apply itself.
-	httpsHeadersKiB, httpsStreams     = 96, 128
-	httpsHeadersTimeout               = time.Minute
-	httpsStreamWindow, httpsAllWindow = 256 << 10, 1 << 20
 )
 
 // CertificateSource returns the content of a file for Proxy.Certificates, which leads Envoy to the certificate in a
@@ -126,21 +119,13 @@ func (o *own) atEdge(m *hcmv3.HttpConnectionManager, chain, cluster string) {
 	if chain != httpsChain {
 		return
 	}
-	m.MaxRequestHeadersKb = wrapperspb.UInt32(httpsHeadersKiB)
-	m.RequestHeadersTimeout = durationpb.New(httpsHeadersTimeout)
-	m.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{
-		MaxConcurrentStreams:        wrapperspb.UInt32(httpsStreams),
-		InitialStreamWindowSize:     wrapperspb.UInt32(httpsStreamWindow),
-		InitialConnectionWindowSize: wrapperspb.UInt32(httpsAllWindow),
-	}
+	limitHTTPS(m)
 	// Browsers choose HTTP/2, which few applications accept without TLS. Only gRPC needs it.
-	host := m.GetRouteConfig().VirtualHosts[0]
-	grpc := proto.CloneOf(host.Routes[0])
-	grpc.Match.Grpc = new(routev3.RouteMatch_GrpcRouteMatchOptions)
-	for _, r := range host.Routes {
-		r.GetRoute().ClusterSpecifier = &routev3.RouteAction_Cluster{Cluster: cluster + http1Suffix}
+	for _, r := range m.GetRouteConfig().VirtualHosts[0].Routes {
+		if r.Match.Grpc == nil {
+			r.GetRoute().ClusterSpecifier = &routev3.RouteAction_Cluster{Cluster: cluster + http1Suffix}
+		}
 	}
-	host.Routes = slices.Insert(host.Routes, 0, grpc)
 }
 
 // withTwin returns a cluster that leads to the application, and its twin if the proxy terminates TLS.

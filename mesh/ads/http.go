@@ -30,9 +30,6 @@ import (
 // This file makes Envoy pass HTTP as it was sent. doc.go lists what remains.
 
 const (
-	// The limits on the headers of a request or response. Envoy's are 60 KiB and 100.
-	maxHeadersKiB, maxHeaders = 1024, 10_000
-
 	// applicationIdle is less than the keep-alive timeout of common servers, so that the proxy closes an idle
 	// connection first. Envoy 1.36 also applies it while connecting, so it must allow for one lost SYN.
 	applicationIdle = 1800 * time.Millisecond
@@ -63,12 +60,13 @@ func httpProxy(
 			AcceptHttp_10: true, DefaultHostForHttp_10: "localhost", IgnoreHttp_11Upgrade: upgradesToHTTP,
 			EnableTrailers: true, HeaderKeyFormat: keepCase(),
 		},
-		LocalReplyConfig: inboundResets(),
+		Http2ProtocolOptions: guardedHTTP2(), LocalReplyConfig: inboundResets(),
 	}
 	guard := inboundGuard()
 	if stats == "outbound" {
 		guard = outboundGuard()
 		m.LocalReplyConfig = outboundResets()
+		trustClients(m, localWindow)
 		// Without one, draining cannot shorten it.
 		m.CommonHttpProtocolOptions.IdleTimeout = noTimeout
 	}
@@ -92,24 +90,28 @@ func guardOnlyUpgrades(m *hcmv3.HttpConnectionManager) {
 
 // routesTo returns the routes to a cluster, which is the pod's own application or has endpoints to choose from.
 func routesTo(cluster string, application bool) *hcmv3.HttpConnectionManager_RouteConfig {
-	route := func(match *routev3.RouteMatch, retry *routev3.RetryPolicy) *routev3.Route {
-		return &routev3.Route{Match: match, Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+	route := func(match *routev3.RouteMatch, retry *routev3.RetryPolicy, kept uint64) *routev3.Route {
+		action := &routev3.RouteAction{
 			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: noTimeout, RetryPolicy: retry,
-		}}}
+		}
+		return &routev3.Route{
+			Match: match, Action: &routev3.Route_Route{Route: action}, RequestBodyBufferLimit: wrapperspb.UInt64(kept),
+		}
 	}
 	paths := &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
 	connect := &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{
 		ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{},
 	}}
-	retry := retryUnsent()
-	if application {
-		retry = retrySafe
+	if !application {
+		return routes(route(paths, retryUnsent(), retryBytes), route(connect, retryUnsent(), retryBytes))
 	}
-	return routes(route(paths, retry), route(connect, retry))
+	grpc := &routev3.RouteMatch{PathSpecifier: paths.PathSpecifier, Grpc: new(routev3.RouteMatch_GrpcRouteMatchOptions)}
+	return routes(route(grpc, retryRefused, localWindow), route(paths, retrySafe, localWindow),
+		route(connect, retrySafe, localWindow))
 }
 
 // upstreamHTTP returns the options of a cluster that forwards each request in the version that the client used.
-func upstreamHTTP(idle *durationpb.Duration) map[string]*anypb.Any {
+func upstreamHTTP(window uint32, idle *durationpb.Duration) map[string]*anypb.Any {
 	return httpOptions(&upstreamv3.HttpProtocolOptions{
 		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{
 			IdleTimeout: idle, MaxHeadersCount: wrapperspb.UInt32(maxHeaders),
@@ -118,7 +120,7 @@ func upstreamHTTP(idle *durationpb.Duration) map[string]*anypb.Any {
 		UpstreamProtocolOptions: &upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig{
 			UseDownstreamProtocolConfig: &upstreamv3.HttpProtocolOptions_UseDownstreamHttpConfig{
 				HttpProtocolOptions:  &corev3.Http1ProtocolOptions{EnableTrailers: true, HeaderKeyFormat: keepCase()},
-				Http2ProtocolOptions: &corev3.Http2ProtocolOptions{},
+				Http2ProtocolOptions: pooledHTTP2(window),
 			},
 		},
 	})
@@ -126,7 +128,8 @@ func upstreamHTTP(idle *durationpb.Duration) map[string]*anypb.Any {
 
 // toApplication adapts a cluster that leads to the pod's own application.
 func toApplication(c *clusterv3.Cluster) *clusterv3.Cluster {
-	c.TypedExtensionProtocolOptions = upstreamHTTP(durationpb.New(applicationIdle))
+	c.TypedExtensionProtocolOptions = upstreamHTTP(localWindow, durationpb.New(applicationIdle))
+	c.ConnectTimeout = durationpb.New(applicationConnect)
 	return c
 }
 
@@ -146,6 +149,12 @@ var retrySafe = &routev3.RetryPolicy{
 	RetryOn: "reset", NumRetries: wrapperspb.UInt32(1),
 	RetryBackOff:            &routev3.RetryPolicy_RetryBackOff{BaseInterval: durationpb.New(time.Millisecond)},
 	RetriableRequestHeaders: safeMethods(),
+}
+
+// retryRefused repeats a gRPC call that the application has refused unread, because it allows fewer than pooledStreams.
+// A gRPC client would have waited for that limit.
+var retryRefused = &routev3.RetryPolicy{
+	RetryOn: "refused-stream", NumRetries: wrapperspb.UInt32(refusedRetries), RetryBackOff: retrySafe.RetryBackOff,
 }
 
 // noRetries returns the limits of a cluster that leads to the egress, which denies a request by closing its connection,

@@ -30,6 +30,7 @@ func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	m := httpProxy("inbound", cluster, logs, filters...)
 	if chain == mtlsHTTPChain {
 		guardOnlyUpgrades(m)
+		trustClients(m, remoteWindow)
 	}
 	m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{
 		AccessLogFlushInterval: durationpb.New(reportEvery),

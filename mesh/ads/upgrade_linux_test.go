@@ -170,8 +170,8 @@ func (a *agent) listenersFor(proxy ads.Proxy, has map[string]string) (map[string
 }
 
 // Envoy drains the connections of a chain that changes or goes, and all of a listener's if anything changes but its
-// chains and their matcher. An upgrade and its rollback change only the chains that may carry mutual TLS, and say so.
-func TestListenersDifferFromThePreviousReleaseOnlyForMutualTLS(t *testing.T) {
+// chains and their matcher. An upgrade and its rollback change only the chains for mutual TLS or HTTP, and say so.
+func TestListenersDifferFromThePreviousReleaseOnlyForMutualTLSAndHTTP(t *testing.T) {
 	golden := map[string]map[string]map[string]listenerDigests{}
 	must(t, json.Unmarshal(pkitest.Must(os.ReadFile(goldenListeners)), &golden))
 	current := map[string]map[string]listenerDigests{}
@@ -198,7 +198,7 @@ func TestListenersDifferFromThePreviousReleaseOnlyForMutualTLS(t *testing.T) {
 			got := current[form][name]
 			chains := strings.Split(got.Chains, ";")
 			drained := slices.DeleteFunc(want.usedChains(), func(chain string) bool {
-				return slices.Contains(chains, chain) || mayCarryMutualTLS(name, chain)
+				return slices.Contains(chains, chain) || mayDrain(name, chain)
 			})
 			if got.Rest != want.Rest || len(drained) > 0 || len(chains) != len(want.usedChains()) {
 				t.Errorf("%s: listener %s would drain %q\n got %+v\nwant %+v", form, name, drained, got, want)
@@ -209,16 +209,16 @@ func TestListenersDifferFromThePreviousReleaseOnlyForMutualTLS(t *testing.T) {
 		}
 		a := f.start(t)
 		pkitest.Must(a.listenersFor(f.proxy, versions))
-		if page := fmt.Sprint(a.Server); strings.Contains(page, "close at") == f.proxy.Waypoint {
+		if page := fmt.Sprint(a.Server); !strings.Contains(page, "close at") {
 			t.Errorf("%s: %s", form, page)
 		}
 	}
 }
 
-func mayCarryMutualTLS(listener, chain string) bool {
+func mayDrain(listener, chain string) bool {
 	name, _, _ := strings.Cut(chain, "=")
 	if strings.HasPrefix(listener, "inbound|") {
-		return strings.HasPrefix(name, "mtls-")
+		return strings.HasPrefix(name, "mtls-") || strings.Contains(name, "http")
 	}
 	return listener != "ready" && (listener != "outbound" || name == "ask")
 }

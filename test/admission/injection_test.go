@@ -97,12 +97,12 @@ func (w *world) testInjection(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if len(got.Spec.InitContainers) != 3 {
+			if len(got.Spec.InitContainers) != 1 {
 				return errors.New("it has no proxy")
 			}
-			proxy := got.Spec.InitContainers[1]
+			proxy := got.Spec.InitContainers[0]
 			if l := proxy.Resources.Limits; fmt.Sprint(l.Cpu(), " ", l.Memory()) != want ||
-				proxy.Image != "mirror/envoy:1" || len(proxy.VolumeMounts) != 2 {
+				proxy.Image != "mirror/envoy:1" || len(proxy.VolumeMounts) != 3 {
 				return fmt.Errorf("the proxy is %v", &proxy)
 			}
 			return nil
@@ -114,7 +114,7 @@ func (w *world) testInjection(t *testing.T) {
 	pod.Spec.InitContainers = []corev1.Container{{Name: "chancery-proxy", Image: "own"}}
 	got, err := core.Pods("quota").Create(t.Context(), &pod, metav1.CreateOptions{})
 	check(t, err)
-	if image := got.Spec.InitContainers[1].Image; image != "mirror/envoy:1" || got.UID == pod.UID {
+	if image := got.Spec.InitContainers[0].Image; image != "mirror/envoy:1" || got.UID == pod.UID {
 		t.Errorf("the pod has UID %s and the proxy image %s", got.UID, image)
 	}
 	apply := func() (*corev1.Pod, error) {
@@ -128,7 +128,7 @@ func (w *world) testInjection(t *testing.T) {
 	pod.UID = ""
 	got, err = apply()
 	check(t, err)
-	if image := got.Spec.InitContainers[1].Image; image != "mirror/envoy:1" || len(got.UID) != 36 {
+	if image := got.Spec.InitContainers[0].Image; image != "mirror/envoy:1" || len(got.UID) != 36 {
 		t.Errorf("after server-side apply, the pod has UID %s and the proxy image %s", got.UID, image)
 	}
 

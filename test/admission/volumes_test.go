@@ -110,6 +110,7 @@ func TestMistakesWithAVolumeAreNamed(t *testing.T) {
 	})
 	for _, unsent := range []string{
 		spec("", "app", ""), strings.Replace(subPath, "csi.chancery.dev", "other.example", 1),
+		strings.ReplaceAll(subPath, "name: tls", "name: chancery-proxy-ready"),
 		"{serviceAccountName: chancery, restartPolicy: RESTART, containers: [{name: app, image: app}]}",
 	} {
 		for _, kind := range []string{"Pod", "Deployment", "CronJob"} {

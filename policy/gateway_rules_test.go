@@ -69,8 +69,9 @@ func TestAGatewaysRestrictionsMatchEverySpelling(t *testing.T) {
 		{plain, policy.Allow, "*.shop.example", "a.shop.example:1", "a.shop.example"},
 		{decodes, policy.Allow, "/projects/{*}", "/projects/a%2Fb", "/projects%2Fa /x/..%2Fprojects/a"},
 		{decodes, policy.Deny, "/users:delete", "/users%3Adelete", "/users"},
-		{keeps, policy.Deny, "/admin/*", "/admin/x", "//admin/x /admin%2Fx /x%2F..%2Fa /a;x/b"},
-		{nil, policy.Deny, "/users:delete", "/users:delete", "/users%3Adelete /x%2F..%2Fa"},
+		{plain, policy.Allow, "!/users%3Adelete", "/users:delete /users%3adelete", "/users"},
+		{keeps, policy.Deny, "/admin/*", "/admin/x //admin/x /admin%2Fx", "/x%2F..%2Fa /a;x/b"},
+		{keeps, policy.Allow, "!/admin*", "/admin", "//admin"},
 		{nil, policy.Deny, "*.staff.example", "a.staff.example", "a.staff.example:1"},
 	} {
 		for _, padding := range []int{0, 20} {

@@ -183,7 +183,7 @@ func keyOf(m *Match, v Value, tail bool) key {
 	case FieldHost:
 		k.text = lower(k.text)
 	case FieldPath:
-		k.name = strings.Join(m.Key, "")
+		k.name = m.PathForm()
 	case FieldServiceAccount:
 		k.namespace, k.text, _ = strings.Cut(v.Text, "/")
 	case FieldHeader:
@@ -343,8 +343,9 @@ func (s *search) run(x *index, f *Facts) {
 		s.text(&x.paths, f.path, f)
 	}
 	if x.decodes {
-		s.text(&x.paths, f.pathIn(gateway.Decoded), f)
-		s.text(&x.paths, f.pathIn(gateway.Merged), f)
+		for _, form := range f.pathForms() {
+			s.text(&x.paths, form, f)
+		}
 	}
 	if f.host != "" {
 		s.text(&x.hosts, f.host, f)

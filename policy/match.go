@@ -17,9 +17,10 @@ type Facts struct {
 	dns                string // the DNS identity
 	tls                bool
 	domain             string
-	namespace, account string // of a workload ID
-	path               string // normalized, without query
-	decoded, merged    string // its forms at a gateway, once a rule has needed them
+	namespace, account string            // of a workload ID
+	path               string            // normalized, without query
+	forms              map[string]string // of path, if decoded is set
+	decoded            bool
 	headers            map[string][]string
 	pseudo             [1]string // holds the value of a pseudo-header
 	host               string    // in lower case
@@ -72,7 +73,7 @@ func (f *Facts) Read(q *Query, w RuleScope) bool {
 	}
 	f.headers = q.Request.Headers
 	f.host = lower(q.Request.Host)
-	f.decoded = ""
+	f.decoded = false
 	var ok bool
 	f.path, ok = NormalizePath(q.Request.Path, w.Paths)
 	return ok
@@ -251,7 +252,8 @@ func (c *condition) fitsRequest(s *valueSet, f *Facts) bool {
 	case FieldMethod:
 		return r.Method != "" && s.text(r.Method)
 	case FieldPath:
-		return f.path != "" && s.text(f.pathIn(m.Key...))
+		path := f.pathIn(m.PathForm())
+		return path != "" && s.text(path)
 	case FieldHeader:
 		return f.hasHeader(c.name, s)
 	case FieldRequestPrincipal:

@@ -15,8 +15,11 @@ import (
 func (r *CompiledRules) Fails(f *Facts) ([]string, string) {
 	var fields, reasons []string
 	add := func(c *condition) {
+		if form := c.match.PathForm(); form != "" && f.pathIn(form) == "" {
+			return // the clause of which this is a twin says why
+		}
 		at := cmp.Or(c.match.At, string(c.match.Field))
-		fields = collect.AppendNew(fields, at) // a gateway's twins of a clause repeat its fields
+		fields = collect.AppendNew(fields, at) // the twins of a clause repeat its fields
 		reasons = collect.AppendNew(reasons, c.mismatch(f))
 	}
 	for _, clauses := range [][][]condition{r.from, r.to} {
@@ -91,7 +94,7 @@ func (f *Facts) has(m *Match) string {
 	case FieldHost:
 		return quote(f.host)
 	case FieldPath:
-		return quote(f.pathIn(m.Key...))
+		return quote(f.pathIn(m.PathForm()))
 	case FieldMethod:
 		if q.Request != nil {
 			return quote(q.Request.Method)

@@ -165,7 +165,7 @@ type Mesh struct {
 	SeveralProviders bool              `json:"severalProviders,omitempty"`
 	Paths            PathNormalization `json:"paths"`
 	// Compat "istio" adopts Istio's behavior where it fails open: ztunnel ignores a DENY rule if it can see none of its
-	// fields. By default such a rule denies everything.
+	// fields, and a sidecar's DENY does not match decoded paths.
 	Compat string `json:"compat,omitempty"`
 	// TLS and RegistryOnly, which is Istio's outboundTrafficPolicy, reach agents with the destinations. Encode omits them.
 	TLS          MeshTLS `json:"tls,omitzero"`

@@ -233,7 +233,7 @@ func newView(e *Effective, c Capability) *view {
 			problems = append(problems, Problem{Field: "spec.provider.name", Message: why +
 				": requests that match the policy are denied"})
 		}
-		if c == HTTP && e.edge.StrictPaths {
+		if c == HTTP && e.set.Mesh.Decodes(a.Action, e.edge) {
 			for i, r := range p.Rules {
 				p.Rules[i].To = withDecodedPaths(r.To, p.Action)
 			}

@@ -69,6 +69,10 @@ data:
                 virtual_hosts:
                 - {name: all, domains: ["*"], routes: [{match: {prefix: /}, direct_response: {status: 200}}]}
               http_filters:
+              - name: chancery.http.decode
+                config_discovery:
+                  config_source: *agent
+                  type_urls: [type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua]
               - name: chancery.http.deny
                 config_discovery:
                   config_source: *agent

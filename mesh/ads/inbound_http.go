@@ -8,21 +8,17 @@ import (
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
-var (
-	httpPolicyFilters = []policyFilter{
-		{envoy.HTTPCustom, "http.rbac.v3.RBAC"}, {envoy.HTTPExtAuthz, "http.ext_authz.v3.ExtAuthz"},
-		{envoy.HTTPJWT, "http.jwt_authn.v3.JwtAuthentication"}, {envoy.HTTPAudit, "http.rbac.v3.RBAC"},
-		{envoy.HTTPDeny, "http.rbac.v3.RBAC"}, {envoy.HTTPAllow, "http.rbac.v3.RBAC"},
-	}
-	decodeFilter = policyFilter{envoy.HTTPDecode, "http.lua.v3.Lua"}
-)
+// httpPolicyFilters are in every chain, so that a change of the policies drains no connection.
+var httpPolicyFilters = []policyFilter{
+	{envoy.HTTPDecode, "http.lua.v3.Lua"},
+	{envoy.HTTPCustom, "http.rbac.v3.RBAC"}, {envoy.HTTPExtAuthz, "http.ext_authz.v3.ExtAuthz"},
+	{envoy.HTTPJWT, "http.jwt_authn.v3.JwtAuthentication"}, {envoy.HTTPAudit, "http.rbac.v3.RBAC"},
+	{envoy.HTTPDeny, "http.rbac.v3.RBAC"}, {envoy.HTTPAllow, "http.rbac.v3.RBAC"},
+}
 
 // inboundHTTP returns the filters of an inbound HTTP chain.
 func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	var filters []*hcmv3.HttpFilter
-	if o.edge().StrictPaths {
-		filters = append(filters, decodeFilter.http(scope))
-	}
 	for _, f := range httpPolicyFilters {
 		filters = append(filters, f.http(scope))
 	}

@@ -120,6 +120,7 @@ func TestWaypointEnforcesPolicies(t *testing.T) {
 			{id("client"), at, "/", "", "mtls client"},
 			{id("client"), at, "/", "X-Forwarded-Client-Cert: URI=" + id("admin"), "mtls client"},
 			{id("client"), at, "/secret", "", "403"}, {id("admin"), at, "/secret", "", "mtls admin"},
+			{id("client"), at, "/a/..%2Fsecret", "", "403"}, {id("client"), at, "/a%2Fsecret", "", "mtls client"},
 			{id("client"), "10.96.0.1:81", "/secret", "", "403"}, {id("client"), "10.96.0.1:81", "/", "", "mtls client"},
 			{id("client"), "10.97.0.1:80", "/secret", "", "403"}, {id("client"), "10.97.0.1:80", "/", "", "mtls client"},
 			{id("other"), at, "/", "", "403"}, {id("other"), "10.96.0.2:80", "/", "", "mtls other"},

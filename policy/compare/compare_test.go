@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -96,6 +97,25 @@ func TestOneValue(t *testing.T) {
 		aged := strings.Replace(allow(before), "name: a", "creationTimestamp: \"2026-01-01T00:00:00Z\", name: a", 1)
 		if r := diff(t, cart(), allow(before), aged, Options{}); r.Same != 1 {
 			t.Errorf("%s: not the same as when it is older", before)
+		}
+	}
+}
+
+func TestAnotherSpellingIsReportedOnlyIfNothingElseShowsTheChange(t *testing.T) {
+	rule := func(field, path string) string { return `{to: [{operation: {` + field + `: ["` + path + `"]}}]}` }
+	deny := func(rule string) string { return strings.Replace(allow(rule), "rules:", "action: DENY, rules:", 1) }
+	for _, c := range [][3]string{
+		{"", deny(rule("paths", "/admin")), "[/admin]"},
+		{deny(rule("paths", "/admin")), allow(rule("notPaths", "/admin")), "[/%2Fadmin]"},
+		{allow(rule("paths", "/public/*")), deny(rule("notPaths", "/public/*")),
+			"[/public/x%2F..%2F..%2Fx /public/x%2F..%2F..%2Fchancery-probe]"},
+	} {
+		var got []string
+		for _, change := range diff(t, cart(workloads.Port{Number: 80, Protocol: "http"}), c[0], c[1], Options{}).Changes {
+			got = collect.AppendNew(got, change.Probe.Path)
+		}
+		if fmt.Sprint(got) != c[2] {
+			t.Errorf("from %s to %s, these change: %s", c[0], c[1], got)
 		}
 	}
 }

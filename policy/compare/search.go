@@ -21,6 +21,8 @@ type search struct {
 	// wide is set if decisions can differ where no changed rule matches.
 	wide bool
 	seen map[string]bool // probes
+	// literal is the probe of which the current one is another spelling, or nil. A change of both is reported once.
+	literal *witness.Probe
 }
 
 // escapeDepth is how many overlapping rules in a row a probe is moved out of.
@@ -35,8 +37,10 @@ func (s *search) run() {
 		top.restricted = s.peers.all()
 		top.anyPort = s.peers.all()
 	}
+	literal := collect.Filter(s.list, func(h *shape) bool { return h.decodedMatch() == nil })
+	defer s.respell(collect.Filter(s.list, func(h *shape) bool { return h.decodedMatch() != nil }))
 	var allowing []*shape
-	for _, h := range s.list {
+	for _, h := range literal {
 		if len(h.allowed) > 0 {
 			allowing = append(allowing, h)
 		}
@@ -51,12 +55,12 @@ func (s *search) run() {
 			s.try(p)
 		}
 	}
-	s.combine(allowing)
+	s.combine(literal, allowing)
 	if len(s.changed) > before || s.wide {
 		return
 	}
 	// As a last resort, try the requests of the unchanged rules, which a changed one may match too.
-	for _, h := range s.list {
+	for _, h := range literal {
 		for p := range s.variants(h) {
 			s.try(p)
 		}
@@ -64,10 +68,10 @@ func (s *search) run() {
 }
 
 // combine tries the changed rules together with the rules that overlap them.
-func (s *search) combine(allowing []*shape) {
+func (s *search) combine(all, allowing []*shape) {
 	var index overlapIndex
 	granting := collect.Filter(allowing, func(h *shape) bool { return h.grants && h.clause != nil })
-	for _, h := range s.list {
+	for _, h := range all {
 		if len(h.changed) == 0 || s.budget.out() {
 			continue
 		}
@@ -320,8 +324,9 @@ func (s *search) decide(c Change, cuts []int) {
 	cost := 1 + s.sides[1].PortCost(c.Port)/8
 	for i := 1; i < len(cuts) && s.budget.spend(cost); i++ {
 		peer := s.peers.list[cuts[i-1]]
-		decide := func(e *policy.Effective) policy.Decision {
-			q := c.Probe.Query(c.Capability, c.Port, peer.ID, e.Set().Requests)
+		decide := func(side int, p *witness.Probe) policy.Decision {
+			e := s.sides[side]
+			q := p.Query(c.Capability, c.Port, peer.ID, e.Set().Requests)
 			q.Peer.DNS = peer.DNS
 			q.Peer.TLS = peer.TLS
 			if s.linkerd {
@@ -329,9 +334,12 @@ func (s *search) decide(c Change, cuts []int) {
 			}
 			return e.Decide(q)
 		}
-		c.Old = decide(s.sides[0])
-		c.New = decide(s.sides[1])
-		if c.Old.Outcome != c.New.Outcome {
+		c.Old = decide(0, &c.Probe)
+		c.New = decide(1, &c.Probe)
+		if c.Old.Outcome == c.New.Outcome {
+			continue
+		}
+		if s.literal == nil || decide(0, s.literal).Outcome == decide(1, s.literal).Outcome {
 			s.record(c, s.peers.list, span{cuts[i-1], cuts[i]})
 		}
 	}

@@ -70,7 +70,7 @@ func expected(t *testing.T, dir string) map[string][][]string {
 
 // meshOf returns the mesh settings with which Istio's own test runs a case.
 func meshOf(name string) policy.Mesh {
-	m := policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}}
+	m := policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}, Compat: policy.CompatIstio}
 	with := policy.Provider{Type: "grpc", Service: "foo/my-custom-ext-authz.foo.svc.cluster.local", Port: 9000, FailOpen: true, StatusOnError: 403,
 		Timeout: 2 * time.Millisecond, MaxBodyBytes: 4096, PartialBody: true}
 	switch name {

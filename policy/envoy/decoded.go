@@ -24,30 +24,40 @@ func (s *stack) decoder() filter {
 	return filter{kind: "lua", message: lua}
 }
 
-// decodedForm names the decoded form of a path that a match tests. It is empty for any other match.
-func decodedForm(m policy.Match) string {
-	if m.Field != policy.FieldPath || len(m.Key) == 0 {
-		return ""
+// decodedPath matches values with a decoded form of the path. Without that form, it matches nothing.
+func decodedPath(form string, values []policy.Value) (*rbacv3.Permission, error) {
+	var or []*rbacv3.Permission
+	var whole []*matcherv3.ValueMatcher
+	for _, v := range values {
+		switch v.Type {
+		case policy.Present:
+			whole = append(whole, present)
+		case policy.Template:
+			or = append(or, decodedTemplate(form, v))
+		default:
+			s, err := text(v, "", "")
+			if err != nil {
+				return nil, err
+			}
+			whole = append(whole, stringValue(s))
+		}
 	}
-	return m.Key[0]
+	if len(whole) > 0 {
+		or = append(or, formPart(form, gateway.WholePath, orValues(whole)))
+	}
+	return anyRule(or), nil
 }
 
-// decodedPath matches a value with a decoded form of the path. Without the decoder, it matches nothing.
-func decodedPath(form string, v policy.Value) (*rbacv3.Permission, error) {
-	part := func(key string, m *matcherv3.ValueMatcher) *rbacv3.Permission {
-		return &rbacv3.Permission{Rule: &rbacv3.Permission_SourcedMetadata{
-			SourcedMetadata: &rbacv3.SourcedMetadata{MetadataMatcher: rbacMetadata(gateway.PathMetadata, m, form, key)},
-		}}
-	}
-	present := &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_PresentMatch{PresentMatch: true}}
-	switch v.Type {
-	case policy.Present:
-		return part(gateway.WholePath, present), nil
-	case policy.Exact, policy.Prefix, policy.Suffix:
-		s, err := text(v, "", "")
-		return part(gateway.WholePath, stringValue(s)), err
-	}
+var present = &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_PresentMatch{PresentMatch: true}}
 
+func formPart(form, key string, m *matcherv3.ValueMatcher) *rbacv3.Permission {
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_SourcedMetadata{
+		SourcedMetadata: &rbacv3.SourcedMetadata{MetadataMatcher: rbacMetadata(gateway.PathMetadata, m, form, key)},
+	}}
+}
+
+func decodedTemplate(form string, v policy.Value) *rbacv3.Permission {
+	part := func(key string, m *matcherv3.ValueMatcher) *rbacv3.Permission { return formPart(form, key, m) }
 	var all []*rbacv3.Permission
 	head, tail, several := strings.Cut(v.Text, "{**}")
 	segments := strings.Split(head, "/")[1:]
@@ -73,5 +83,5 @@ func decodedPath(form string, v policy.Value) (*rbacv3.Permission, error) {
 			all = append(all, part(key, stringValue(suffix(literal))))
 		}
 	}
-	return allRules(all...), nil
+	return allRules(all...)
 }

@@ -26,7 +26,7 @@ const (
 
 // Names of the ECDS extensions. All are always served; one with no rules has no effect.
 const (
-	HTTPDecode   = "chancery.http.decode" // only gateways need it
+	HTTPDecode   = "chancery.http.decode"
 	HTTPCustom   = "chancery.http.custom"
 	HTTPExtAuthz = "chancery.http.ext_authz"
 	HTTPJWT      = "chancery.http.jwt"

@@ -39,6 +39,9 @@ func isPermission(f policy.Field) bool {
 
 // permission returns a permission that matches any of the values.
 func (w writer) permission(m policy.Match, values []policy.Value) (*rbacv3.Permission, error) {
+	if form := m.PathForm(); form != "" {
+		return decodedPath(form, values)
+	}
 	if m.Field == policy.FieldMetadata {
 		v, err := metadataValues(values)
 		if err != nil {
@@ -58,9 +61,6 @@ func (w writer) permission(m policy.Match, values []policy.Value) (*rbacv3.Permi
 }
 
 func (w writer) permissionValue(m policy.Match, v policy.Value) (*rbacv3.Permission, error) {
-	if form := decodedForm(m); form != "" {
-		return decodedPath(form, v)
-	}
 	switch m.Field {
 	case policy.FieldPort:
 		if v.Type != policy.Port {

@@ -60,7 +60,7 @@ func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (s
 	policies, _ := e.For(as)
 	s := newStack(AgentProvider{Cluster: o.AgentCluster, Port: o.Port, Service: o.Service, Filters: metadata(policies)})
 	for _, m := range matches(policies) {
-		s.decodes = s.decodes || decodedForm(m) != ""
+		s.decodes = s.decodes || m.PathForm() != ""
 	}
 	customs := map[string]*custom{}
 	for _, p := range policies {

@@ -36,10 +36,16 @@
 // arrive unchanged. Only the escapes of letters, digits and `-._~` are decoded, as RFC 3986 allows. An ALLOW rule's
 // `paths` match the forwarded path exactly, so `%2F` there does not match `%2f`.
 //
-// An application may decode a path, so the rules that restrict also match two other forms of it. Those are the rules of
-// DENY, CUSTOM and AUDIT, and the `notPaths` of an ALLOW. `policy explain` shows the forms as `path[decoded]`, with
-// every escape decoded but those of slashes, and `path[merged]`, with those decoded and merged too. So a DENY of
-// everything except `/projects/{*}` also denies `/projects/group%2Fproject`. Use an ALLOW for such a list.
+// An application may decode a path, so the rules that restrict also match other forms of it. At a gateway, those are
+// the rules of DENY, CUSTOM and AUDIT, and the `notPaths` of an ALLOW. At any other Envoy, they are only those of DENY,
+// and none with `policy.compat: istio`. `policy explain` shows the forms, such as `path[merged]`:
+//
+//   - `decoded` has every escape decoded but those of slashes and percent signs.
+//   - `resolved` also has `%2F` decoded, slashes merged and dot segments resolved, as most servers read a path.
+//   - `merged` also has `%5C` as a slash and loses its `;` parameters, but keeps its dot segments.
+//   - `collapsed` is `merged` with dot segments resolved.
+//
+// So a DENY of everything except `/projects/{*}` also denies `/projects/group%2Fproject`. Use an ALLOW for such a list.
 //
 // A gateway treats these requests as follows:
 //
@@ -52,20 +58,19 @@
 //   - The host `a.example:8443`: a rule that denies `a.example` or `*.example` matches it.
 //   - A host that is no name or address: 403.
 //
-// The proxy decodes paths with a Lua script, and runs that only while a rule needs it. Two labels change what it
-// forwards:
+// The proxy decodes paths with a Lua script, and has that only while a rule needs it. The script returns at once for a
+// path that needs no decoding. Two labels change what a gateway forwards:
 //
 //   - `chancery.dev/decode-paths` is for when a backend's own rules, a template such as `/users/{*}` in an ALLOW, or a
 //     Linkerd route relies on `%2F` arriving as `/`. Policies and the application get `%2F` and `%5C` as `/`, with
 //     slashes merged and dot segments resolved. A rule that has `%2F` then never matches, and `{*}` no longer covers
 //     `a%2Fb`.
-//   - `chancery.dev/keep-paths` is for when the application needs `//` or `;` in its paths. Only
-//     `policy.pathNormalization` applies, and no rule matches the decoded path.
+//   - `chancery.dev/keep-paths` is for when the application needs `//` or `;` in its paths. The gateway then treats
+//     paths as a sidecar does.
 //
-// With `keep-paths`, list the allowed paths instead of denying some. Do that also if the application ignores the case
-// of paths, or decodes them twice. Deny `/admin*` rather than `/admin`, which `/admin/` and `/admin;x` pass. A suffix
-// such as `*.env` has the same weakness. A sidecar that is no gateway matches paths and hosts as Istio's does, and the
-// lints `path-evades` and `host-evades` warn of that.
+// List the allowed paths instead of denying some if the application ignores the case of paths, or decodes them twice.
+// Deny `/admin*` rather than `/admin`, which `/admin/` and `/admin;x` pass. A suffix such as `*.env` has the same
+// weakness. A sidecar that is no gateway matches hosts as Istio's does, and the lint `host-evades` warns of that.
 //
 // # Client addresses
 //

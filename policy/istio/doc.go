@@ -27,6 +27,8 @@
 //   - Trust domain aliases. Istio: not expanded. Chancery: expanded.
 //   - Port DISABLE under inherited STRICT. Istio: stays STRICT. Chancery: accepts plaintext, like Envoy.
 //
+// On Envoy, a DENY also matches the decoded path, except with `compat: istio`. Package gateway has the details.
+//
 // These apply on every proxy:
 //
 //   - `namespaces: ["*a"]`. Istio: also matches a service account whose name ends in `a`, because `*` spans slashes.

@@ -14,8 +14,8 @@
 //   - `ignored` also finds a PeerAuthentication that loses to an older one.
 //   - `no-provider` warns because the requests that the policy matches are denied.
 //   - `same-token-location` is corrected with `fromHeaders`, `fromParams` or `fromCookies`.
-//   - `path-evades` also finds a path with a character such as `@`, which `%40` bypasses. Neither that nor `//admin`
-//     bypasses a gateway without `keep-paths`. `MERGE_SLASHES` prevents the second.
+//   - `path-evades` also finds a path with a character such as `@`, which `%40` bypasses. It applies to a DENY only with
+//     `policy.compat: istio`, and never at a gateway without `keep-paths`.
 //   - `host-evades` does not apply at a gateway. For a wildcard such as `*.example`, each host must be listed.
 //   - `not-compared` marks a rule with over 256 combinations of `from` and `to`, which `shadowed-rule` and
 //     `allow-denied` skip.

@@ -50,7 +50,12 @@ func (l *linter) tcp(ref policy.Ref, r policy.Rule) string {
 // evasions finds denials by path or host that another spelling of the request may bypass.
 func (l *linter) evasions(a *policy.Authorization) {
 	gateways, strict := l.onlyGateways(a)
-	merges := strict || l.Mesh.Paths == policy.PathMerge || l.Mesh.Paths == policy.PathDecodeMerge
+	decodes := l.Mesh.Decodes(a.Action, gateway.Edge{StrictPaths: strict})
+	merges := decodes || l.Mesh.Paths == policy.PathMerge || l.Mesh.Paths == policy.PathDecodeMerge
+	remedy := "a DENY policy"
+	if !l.Mesh.Decodes(policy.Deny, gateway.Edge{}) {
+		remedy = string(policy.PathMerge)
+	}
 	eachMatch(a, func(m *policy.Match) {
 		values := m.Not
 		if a.Action == policy.Deny {
@@ -65,9 +70,9 @@ func (l *linter) evasions(a *policy.Authorization) {
 			case path && !merges && doubled != "":
 				l.add(PathEvades, a.Ref, m.At, fmt.Sprintf(
 					"%s differs from %q for the proxy, but may not for the workload: path normalization %s keeps double "+
-						"slashes, except at a gateway without keep-paths; use an allow list, or MERGE_SLASHES",
-					doubled, v.Pattern(), l.Mesh.Paths))
-			case path && !strict && strings.ContainsAny(v.Text, "%!$&'()+,;=:@"):
+						"slashes, except at a gateway without keep-paths; list the allowed paths, or use %s",
+					doubled, v.Pattern(), l.Mesh.Paths, remedy))
+			case path && !decodes && strings.ContainsAny(v.Text, "%!$&'()+,;=:@"):
 				l.add(PathEvades, a.Ref, m.At, fmt.Sprintf(
 					"%q has a character whose escapes the proxy does not decode; use an allow list", v.Pattern()))
 			case bareHost && v.Type == policy.Suffix && !gateways:

@@ -56,7 +56,7 @@ var Catalogue = []Lint{
 	{NoTokens, "a rule about tokens on a workload that verifies none, or none from that issuer"},
 	{TokenNotRequired, "tokens are verified, but no policy requires one"},
 	{TokenLocation, "two issuers whose tokens are read from the same location"},
-	{PathEvades, "a denial by path that another spelling of the path may bypass"},
+	{PathEvades, "a restriction by path that another spelling of the path may bypass"},
 	{HostEvades, "a denial by host without its port"},
 	{PortOfNobody, "a port on which none of its workloads listens, such as a Service's"},
 	{NotCompared, "a rule that is too large to compare with other rules"},

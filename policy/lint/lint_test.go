@@ -3,6 +3,7 @@ package lint
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -142,13 +143,13 @@ var cases = []struct {
 	{TokenNotRequired, authz("a", "web", `rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`) + doc("RequestAuthentication", "r", "web", "jwtRules: [{issuer: \"https://y\"}]"), ""},
 	{TokenLocation, doc("RequestAuthentication", "r", "web", "jwtRules: [{issuer: \"https://y\"}, {issuer: \"https://z\"}]"), "tokens from https://y and https://z are both read from header authorization"},
 	{TokenLocation, doc("RequestAuthentication", "r", "web", "jwtRules: [{issuer: \"https://y\"}, {issuer: \"https://z\", fromHeaders: [{name: x}]}]"), ""},
-	{PathEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {paths: ["/admin"]}}]}]`), `//admin differs from "/admin" for the proxy`},
+	{PathEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {paths: ["/admin"]}}]}]`), ""},
 	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {notPaths: ["/admin*"]}}]}]`), "//admin* differs from"},
 	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {paths: ["/admin"]}}]}]`), ""},
-	{PathEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {paths: ["/a/{*}"]}}]}]`), "//a/{*} differs"},
-	{PathEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {paths: ["*/a/b"]}}]}]`), "*/a//b differs"},
-	{PathEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {paths: ["*/a@b"]}}]}]`), "does not decode"},
-	{PathEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {paths: ["*/a", "/{**}/a", "*"]}}]}]`), ""},
+	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {notPaths: ["/a/{*}"]}}]}]`), "//a/{*} differs"},
+	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {notPaths: ["*/a/b"]}}]}]`), "*/a//b differs"},
+	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {notPaths: ["*/a@b"]}}]}]`), "does not decode"},
+	{PathEvades, authz("a", "web", `rules: [{to: [{operation: {notPaths: ["*/a", "/{**}/a", "*"]}}]}]`), ""},
 	{HostEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {hosts: ["a.example"]}}]}]`), `a request for a.example:PORT does not match "a.example"; add "a.example:*"`},
 	{HostEvades, authz("a", "web", `action: DENY, rules: [{to: [{operation: {hosts: ["a.example", "a.example:*"]}}]}]`), ""},
 	{PortOfNobody, authz("a", "web", `rules: [{to: [{operation: {ports: ["8080"]}}]}]`), "none of its workloads listens on port 8080; use the workload's port"},
@@ -203,6 +204,16 @@ func TestLints(t *testing.T) {
 		if found[l.ID] == 0 || quiet[l.ID] == 0 {
 			t.Errorf("%s has no case in which it is found, or none in which it is not", l.ID)
 		}
+	}
+}
+
+func TestADeniedPathEvadesOnlyAsInIstio(t *testing.T) {
+	text := authz("a", "web", `action: DENY, rules: [{to: [{operation: {paths: ["/admin"]}}]}]`)
+	found := run(t, text, policy.Mesh{Compat: policy.CompatIstio}, workloadsHere(), false)
+	if !slices.ContainsFunc(found, func(f Finding) bool {
+		return f.ID == PathEvades && strings.HasSuffix(f.Message, "or use MERGE_SLASHES")
+	}) {
+		t.Errorf("found %+v", found)
 	}
 }
 

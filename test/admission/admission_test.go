@@ -25,7 +25,7 @@ func manifest(kind, name, spec string) string {
 
 // typos has a valid spec of every kind that the chart defines, and a word in it with its misspelling.
 var typos = []struct{ kind, spec, right, wrong string }{
-	{"AuthorizationPolicy", "{action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]}", "paths", "path"},
+	{"AuthorizationPolicy", "{rules: [{to: [{operation: {notPaths: [/admin]}}]}]}", "paths", "path"},
 	{"PeerAuthentication", "{mtls: {mode: PERMISSIVE}}", "PERMISSIVE", "permissive"},
 	{"RequestAuthentication", "{selector: {matchLabels: {app: web}}}", "matchLabels", "matchLabel"},
 	{"DestinationRule", "{host: web, trafficPolicy: {tls: {mode: ISTIO_MUTUAL}}}", "trafficPolicy", "traficPolicy"},

@@ -69,6 +69,7 @@ type Extension struct{ Name, Type string }
 
 // PolicyExtensions are the HTTP filters of policies, in order.
 var PolicyExtensions = []Extension{
+	{"chancery.http.decode", "envoy.extensions.filters.http.lua.v3.Lua"},
 	{"chancery.http.custom", "envoy.extensions.filters.http.rbac.v3.RBAC"},
 	{"chancery.http.ext_authz", "envoy.extensions.filters.http.ext_authz.v3.ExtAuthz"},
 	{"chancery.http.jwt", "envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication"},

@@ -6,10 +6,13 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
+	"strings"
 
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	extauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	routerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/router/v3"
 	netextauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
@@ -20,6 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/gateway"
 )
 
 // Metadata namespaces of the filters, whatever the filters are named.
@@ -55,6 +59,8 @@ func (t *traffic) filter(name string, a *anypb.Any) error {
 			return errors.New("matcher trees are not supported")
 		}
 		return t.rbac(name, networkRBAC, m.GetRules(), m.GetShadowRules(), m.GetShadowRulesStatPrefix())
+	case *luav3.Lua:
+		return t.decode(m.GetDefaultSourceCode().GetInlineString())
 	case *jwtv3.JwtAuthentication:
 		return t.jwt(m)
 	case *extauthzv3.ExtAuthz:
@@ -78,6 +84,22 @@ func (t *traffic) filter(name string, a *anypb.Any) error {
 		return nil
 	}
 	return fmt.Errorf("%s is not supported", a.GetTypeUrl())
+}
+
+// decode stands in for the only script that policies use. The tests with a real Envoy compare the two.
+func (t *traffic) decode(script string) error {
+	if script != gateway.DecodeScript {
+		return errors.New("a script other than the decoder is not supported")
+	}
+	path, _, _ := strings.Cut(t.path, "?")
+	for name, form := range gateway.Forms(path) {
+		parts := map[string]any{gateway.WholePath: form}
+		for i, segment := range strings.Split(form, "/")[1:] {
+			parts[strconv.Itoa(i+1)] = segment
+		}
+		t.set(gateway.PathMetadata, name, parts)
+	}
+	return nil
 }
 
 // certain says whether a fraction is all or none.

@@ -116,12 +116,40 @@ func measureInbound(ctx context.Context, parent, tool string) {
 	}
 	compare(tool+": inbound CPU for a request", all, (*inbound).requestCost)
 	compare(tool+": inbound CPU for a new connection with one request", all, (*inbound).connectionCost)
+	measureDenial(ctx, dir, tool, all)
 	parts.Check(exec.CommandContext(ctx, parts.Must(parts.Binary(ctx, dir)), "revoke", "0badc0de",
 		"-c", filepath.Join(dir, "server.yaml")).Run())
 	compare(tool+": inbound CPU for a request while a certificate is revoked", all, (*inbound).requestCost)
 	for _, in := range all {
 		in.envoy.Stop()
 	}
+}
+
+const denyYAML = `
+---
+{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: admin, namespace: istio-system},
+  spec: {action: DENY, rules: [{to: [{operation: {paths: ["/admin*"]}}]}]}}`
+
+// measureDenial compares the proxies while a DENY of a path makes all but the first run the decoder.
+func measureDenial(ctx context.Context, dir, tool string, all []*inbound) {
+	file := filepath.Join(dir, "mode.yaml")
+	before := string(parts.Must(os.ReadFile(file)))
+	enforce := func(policies string, status int) {
+		parts.Check(os.WriteFile(file, []byte(policies), 0o600))
+		for _, in := range all[1:] {
+			client := http.Client{Transport: &http.Transport{TLSClientConfig: in.client, DisableKeepAlives: true}}
+			parts.Check(in.envoy.WaitFor(ctx, "the policies", func() bool {
+				r, err := client.Get("https://" + in.address.String() + "/admin")
+				return err == nil && r.Body.Close() == nil && r.StatusCode == status
+			}))
+		}
+	}
+	enforce(before+denyYAML, http.StatusForbidden)
+	for _, path := range []string{"/projects/shop", "/projects/group%2Fshop"} {
+		compare(tool+": inbound CPU for a request of "+path+" under a DENY of a path", all,
+			func(in *inbound) float64 { return in.pathCost(path) })
+	}
+	enforce(before, http.StatusOK)
 }
 
 // fetchIdentity writes the agent's SVID for minimalEnvoy, and returns a client that has it and resumes no session.
@@ -159,17 +187,19 @@ func compare(what string, all []*inbound, cost func(*inbound) float64) {
 	}
 }
 
-func (in *inbound) requestCost() float64 {
+func (in *inbound) requestCost() float64 { return in.pathCost("/") }
+
+func (in *inbound) pathCost(path string) float64 {
 	conns := in.open()
 	defer closeAll(conns)
-	exchange(conns)
-	return in.cost(keptTurns, func() { exchange(conns) })
+	exchange(conns, path)
+	return in.cost(keptTurns, func() { exchange(conns, path) })
 }
 
 func (in *inbound) connectionCost() float64 {
 	return in.cost(newTurns, func() {
 		conns := in.open()
-		exchange(conns)
+		exchange(conns, "/")
 		closeAll(conns)
 	})
 }
@@ -209,9 +239,9 @@ func closeAll(conns []*tls.Conn) {
 }
 
 // exchange sends a request on each connection, and then reads the responses.
-func exchange(conns []*tls.Conn) {
+func exchange(conns []*tls.Conn, path string) {
 	for _, c := range conns {
-		parts.Must(io.WriteString(c, "GET / HTTP/1.1\r\nHost: app\r\n\r\n"))
+		parts.Must(io.WriteString(c, "GET "+path+" HTTP/1.1\r\nHost: app\r\n\r\n"))
 	}
 	for _, c := range conns {
 		r := parts.Must(http.ReadResponse(bufio.NewReader(c), nil))

@@ -19,9 +19,14 @@ import (
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
 
-// TestInvariant9Gateway checks that a real Envoy acting as a gateway agrees with Decide on alternative encodings of the
-// cases' paths and hosts.
-func TestInvariant9Gateway(t *testing.T) {
+// TestInvariant9Spellings checks that a real Envoy agrees with Decide on alternative encodings of the cases' paths and
+// hosts, as a gateway and as a sidecar.
+func TestInvariant9Spellings(t *testing.T) {
+	t.Run("gateway", func(t *testing.T) { agreesOnSpellings(t, true) })
+	t.Run("sidecar", func(t *testing.T) { agreesOnSpellings(t, false) })
+}
+
+func agreesOnSpellings(t *testing.T, atGateway bool) {
 	process.EachEnvoy(t, func(t *testing.T, tool string) {
 		path := process.Tool(t, tool)
 		w := newWorld(t)
@@ -30,8 +35,11 @@ func TestInvariant9Gateway(t *testing.T) {
 		var all []policytest.Case
 		for _, c := range casesFor(t, tool, policy.HTTP) {
 			rules := pkitest.Must(policytest.YAML(c.Set))
-			if strings.Contains(rules, "aths:") || strings.Contains(rules, "osts:") {
-				c = atGateway(c, r)
+			if strings.Contains(rules, "aths:") || (atGateway && strings.Contains(rules, "osts:")) {
+				if atGateway {
+					c.Set = labeled(c.Set)
+				}
+				c = respell(c, r)
 				all = append(all, c)
 				config.StaticResources.Listeners = append(config.StaticResources.Listeners, w.listeners(t, c, envoy.ProtocolHTTP)...)
 			}
@@ -41,7 +49,7 @@ func TestInvariant9Gateway(t *testing.T) {
 		byDecoding := 0
 		for i, answers := range w.askAll(all) {
 			e := effectiveOf(t, all[i].Set)
-			keeping := effectiveOf(t, labeled(all[i].Set, gateway.KeepPathsLabel))
+			keeping := effectiveOf(t, asIstio(labeled(all[i].Set, gateway.KeepPathsLabel)))
 			for j, q := range all[i].Queries {
 				want := e.Decide(q.Query)
 				if got := answers[j]; got.err != nil || got.outcome != want.Outcome {
@@ -72,16 +80,27 @@ func labeled(set *policy.Set, labels ...string) *policy.Set {
 	return &s
 }
 
-// atGateway makes a case's workload a gateway, and replaces each request with two randomly re-encoded variants.
-func atGateway(c policytest.Case, r *rand.Rand) policytest.Case {
-	c.Set = labeled(c.Set)
+func asIstio(set *policy.Set) *policy.Set {
+	s := *set
+	s.Mesh.Compat = policy.CompatIstio
+	return &s
+}
+
+// respell replaces each request of a case with two randomly re-encoded variants.
+func respell(c policytest.Case, r *rand.Rand) policytest.Case {
 	c.Queries = slices.Repeat(c.Queries, 2)
 	slashes := []string{"/", "/", "/", "%2F", "%2f", "%5C", "/%2F", "%2F/", ";a%2F", "%3Ba/", "%2F..%2F", "%252F", "/[a]/"}
+	if c.Set.Workload.Labels[gateway.ProxiesLabel] == "" { // a gateway would refuse most of them
+		slashes = append(slashes, "/", "//", "/.%2F", "/a%5Cb/..%2F", "/a%5C..%5C")
+	}
 	for i := range c.Queries {
 		request := *c.Queries[i].Request
 		path, query, _ := strings.Cut(request.Path, "?")
 		respelled := "/"
-		for _, b := range []byte(path[1:]) {
+		if r.IntN(3) > 0 {
+			path = path[1:]
+		}
+		for _, b := range []byte(path) {
 			switch {
 			case b == '/':
 				respelled += slashes[r.IntN(len(slashes))]
@@ -101,7 +120,7 @@ func atGateway(c policytest.Case, r *rand.Rand) policytest.Case {
 	return c
 }
 
-func TestOnlyAGatewayThatRestrictsPathsDecodesThem(t *testing.T) {
+func TestOnlyAWorkloadThatRestrictsPathsDecodesThem(t *testing.T) {
 	set := func(action policy.Action, field policy.Field) *policy.Set {
 		m := policy.Match{Field: field, Values: []policy.Value{policy.StringValue("/a")}}
 		return &policy.Set{
@@ -113,16 +132,18 @@ func TestOnlyAGatewayThatRestrictsPathsDecodesThem(t *testing.T) {
 		}
 	}
 	for name, s := range map[string]*policy.Set{
-		"decodes":        labeled(set(policy.Deny, policy.FieldPath)),
-		"an allow list":  labeled(set(policy.Allow, policy.FieldPath)),
-		"another denial": labeled(set(policy.Deny, policy.FieldMethod)),
-		"keep-paths":     labeled(set(policy.Deny, policy.FieldPath), gateway.KeepPathsLabel),
-		"a sidecar":      set(policy.Deny, policy.FieldPath),
+		"decodes at a gateway":    asIstio(labeled(set(policy.Deny, policy.FieldPath))),
+		"decodes with keep-paths": labeled(set(policy.Deny, policy.FieldPath), gateway.KeepPathsLabel),
+		"decodes at a sidecar":    set(policy.Deny, policy.FieldPath),
+		"an allow list":           labeled(set(policy.Allow, policy.FieldPath)),
+		"another denial":          labeled(set(policy.Deny, policy.FieldMethod)),
+		"an audit at a sidecar":   set(policy.Audit, policy.FieldPath),
+		"a sidecar as Istio's":    asIstio(set(policy.Deny, policy.FieldPath)),
 	} {
 		c := pkitest.Must(envoy.Compile(effectiveOf(t, s), envoy.Options{}))
 		discovered := bytes.Contains(pkitest.Must(c.ECDS())[envoy.HTTPDecode].GetTypedConfig().GetValue(), []byte("function"))
 		inline := strings.HasSuffix(c.HTTP[0].GetName(), ".lua")
-		if want := name == "decodes"; discovered != want || inline != want {
+		if want := strings.HasPrefix(name, "decodes"); discovered != want || inline != want {
 			t.Errorf("%s: a script by ECDS: %t, and inline: %t", name, discovered, inline)
 		}
 	}

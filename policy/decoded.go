@@ -1,0 +1,134 @@
+package policy
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/policy/gateway"
+)
+
+// This file widens the rules that restrict a path, because a client chooses freely how to spell it. Package gateway
+// defines the decoded forms.
+
+// Decodes reports whether the policies of an action also match the decoded forms of a path at a workload.
+func (m *Mesh) Decodes(action Action, at gateway.Edge) bool {
+	return at.StrictPaths || (action == Deny && m.Compat != CompatIstio)
+}
+
+// PathForm names the decoded form of the path that a match tests. It is empty for any other match.
+func (m *Match) PathForm() string {
+	if m.Field != FieldPath || len(m.Key) == 0 {
+		return ""
+	}
+	return m.Key[0]
+}
+
+// withDecodedPaths returns a rule's operations. Those of an ALLOW also exclude their notPaths when decoded. Those of any
+// other action get twins that match a decoded form of the path.
+func withDecodedPaths(to []Clause, action Action) (out []Clause) {
+	for _, c := range to {
+		i := slices.IndexFunc(c, func(m Match) bool { return m.Field == FieldPath })
+		if i < 0 {
+			out = append(out, c)
+			continue
+		}
+		in := func(form string, values, not []Value) Match {
+			m := Match{Field: FieldPath, Values: values, Not: not, At: c[i].At}
+			if form != "" {
+				m.Key = []string{form}
+			}
+			return m
+		}
+		values := decodeValues(c[i].Values)
+		not := decodeValues(c[i].Not)
+		excluded := collect.Filter(Clause{
+			in(gateway.Decoded, nil, not.unmerged()), in(gateway.Merged, nil, not.narrow(gateway.Merged)),
+		}, func(m Match) bool { return len(m.Not) > 0 })
+		plainNot := plainValues(c[i].Not)
+		if action == Allow {
+			if len(plainNot) > 0 {
+				excluded = append(excluded, in("", nil, plainNot))
+			}
+			out = append(out, slices.Concat(c, excluded))
+			continue
+		}
+		if len(values) == 0 {
+			values = decodedValues{{Type: Present}} // otherwise, a twin would match every path that lacks its form
+		}
+		out = append(out, c)
+		twin := func(m Match, more ...Match) {
+			if len(m.Values) > 0 {
+				out = append(out, slices.Concat(c[:i], Clause{m}, more, c[i+1:]))
+			}
+		}
+		twin(in("", plainValues(c[i].Values), slices.Concat(c[i].Not, plainNot)))
+		twin(in(gateway.Decoded, values.unmerged(), nil), excluded...)
+		twin(in(gateway.Merged, values.narrow(gateway.Merged), nil), excluded...)
+		for _, form := range []string{gateway.Resolved, gateway.Collapsed} {
+			twin(in(form, values.narrow(form), not.in(form)))
+		}
+	}
+	return out
+}
+
+// decodedValues are paths in the form gateway.Decoded.
+type decodedValues []Value
+
+func decodeValues(values []Value) decodedValues {
+	return collect.Map(values, func(v Value) Value {
+		v.Text = gateway.Decode(v.Text)
+		if v.Type == Template {
+			v.Text = operators.Replace(v.Text)
+		}
+		return v
+	})
+}
+
+var (
+	// operators restores a template's operators after decoding.
+	operators = strings.NewReplacer(gateway.Decode(oneSegment), oneSegment, gateway.Decode(anySegments), anySegments)
+	filled    = strings.NewReplacer(oneSegment, "x", anySegments, "x")
+)
+
+// in returns the values in a form.
+func (d decodedValues) in(form string) []Value {
+	return collect.Map(d, func(v Value) Value {
+		v.Text = gateway.Separate(form, v.Text)
+		return v
+	})
+}
+
+// narrow is like in, without the values that the form widens.
+func (d decodedValues) narrow(form string) []Value {
+	return decodedValues(collect.Filter(d, func(v Value) bool { return !gateway.Widens(form, v.Text) })).in(form)
+}
+
+// unmerged returns the values that the form gateway.Merged widens.
+func (d decodedValues) unmerged() []Value {
+	return collect.Filter(d, func(v Value) bool { return gateway.Widens(gateway.Merged, v.Text) })
+}
+
+// plainValues returns the plain spelling of those values that are written otherwise, because a plain path has no forms.
+func plainValues(values []Value) []Value {
+	escaped := collect.Filter(values, func(v Value) bool { return strings.Contains(v.Text, "%") })
+	return collect.Filter(decodeValues(escaped).narrow(gateway.Merged), func(v Value) bool {
+		return gateway.Plain(filled.Replace(v.Text))
+	})
+}
+
+// pathIn returns a form of the request's path, which is empty if the path lacks it, or else the path itself.
+func (f *Facts) pathIn(form string) string {
+	if form == "" {
+		return f.path
+	}
+	return f.pathForms()[form]
+}
+
+func (f *Facts) pathForms() map[string]string {
+	if !f.decoded {
+		f.decoded = true
+		f.forms = gateway.Forms(f.path)
+	}
+	return f.forms
+}

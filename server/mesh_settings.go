@@ -128,7 +128,7 @@ func (s *Settings) describeMesh() map[string]any {
 		settings["mesh"] = map[string]any{
 			"kuma": s.Mesh.Kuma, "passthrough": s.Mesh.Passthrough, "rootNamespace": s.Mesh.RootNamespace,
 			"clusterDomain": s.Mesh.ClusterDomain, "egressNamespaces": append([]string{}, s.Mesh.EgressNamespaces...),
-			"enforceRegistryOnly": s.Mesh.EnforceRegistryOnly,
+			"enforceRegistryOnly": s.Mesh.EnforcesRegistryOnly(),
 		}
 	}
 	return settings

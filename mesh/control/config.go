@@ -37,8 +37,8 @@ type Config struct {
 	// resolve into. For a pod or Service outside them, its whole /16 (for IPv6, its /48) is excluded. Default none.
 	ClusterNetworks []string `json:"clusterNetworks,omitempty"`
 	// EnforceRegistryOnly applies the outboundTrafficPolicy REGISTRY_ONLY of Sidecars and of `policy.meshConfig`.
-	// Otherwise it is only reported. `helm install` turns it on.
-	EnforceRegistryOnly bool `json:"enforceRegistryOnly,omitempty"`
+	// Default true.
+	EnforceRegistryOnly *bool `json:"enforceRegistryOnly,omitempty"`
 	// Kuma configures Kuma's permissions for external services.
 	Kuma kuma.Config `json:"kuma,omitzero"`
 	// RootNamespace holds the DestinationRules that apply in all namespaces. Default istio-system.
@@ -79,6 +79,11 @@ func (c *Config) Read() (all []config.File) {
 		all = append(all, config.File{Field: fmt.Sprintf("mesh.files[%d]", i), Path: *path})
 	}
 	return all
+}
+
+// EnforcesRegistryOnly returns EnforceRegistryOnly or its default. c may be nil.
+func (c *Config) EnforcesRegistryOnly() bool {
+	return c == nil || c.EnforceRegistryOnly == nil || *c.EnforceRegistryOnly
 }
 
 // Settings is a validated Config.

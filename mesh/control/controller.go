@@ -98,7 +98,7 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	if s.config.Ztunnel != nil {
 		kinds = append(kinds, wds.Gateways)
 	}
-	if s.config.EnforceRegistryOnly {
+	if s.config.EnforcesRegistryOnly() {
 		kinds = append(kinds, registry.Sidecars)
 	}
 	c.registry = registry.New(s.Clusters(), append(kinds, s.kumaKinds()...)...)

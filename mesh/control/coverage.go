@@ -152,7 +152,7 @@ func (c *Controller) survey() *coverage {
 	}
 	if !c.settings.passthrough {
 		out.passthrough = judge(enforcement.Passthrough, "", nil)
-	} else if c.settings.config.EnforceRegistryOnly {
+	} else if c.settings.config.EnforcesRegistryOnly() {
 		out.registryOnly = judge(enforcement.RegistryOnly, "", func(w *client) bool {
 			x := c.viewOf(w.Cluster).outside.Load()
 			return x != nil && x.whyNoPassthrough(c, mesh.Client{Cluster: w.Cluster, Namespace: w.Namespace, Labels: w.labels}) != ""

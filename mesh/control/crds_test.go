@@ -37,7 +37,7 @@ func chartCRDs(t *testing.T, values string) (all []string) {
 func TestTheChartHasACRDForEveryKindThatIsRead(t *testing.T) {
 	c, _ := startMesh(t, Config{
 		Files: []string{filepath.Join(t.TempDir(), "mesh.yaml")}, Ztunnel: new(ZtunnelConfig),
-		Kuma: kuma.Config{Mode: kuma.Report}, EnforceRegistryOnly: true,
+		Kuma: kuma.Config{Mode: kuma.Report},
 	})
 	var read []string
 	for _, k := range c.registry.Kinds() {

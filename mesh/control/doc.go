@@ -220,8 +220,8 @@
 // valid counts as `REGISTRY_ONLY`. Chancery reports its other fields, such as `egress.hosts`, and does not enforce
 // them.
 //
-// Without `mesh.enforceRegistryOnly`, `chancery status` reports `REGISTRY_ONLY` as ignored. So does `chancery policy
-// check`, unless it reads the key from the server's config, with `-c` or `--admin`. `chancery dev` sets the key.
+// With `mesh.enforceRegistryOnly: false`, `chancery status` reports `REGISTRY_ONLY` as ignored. So does `chancery policy
+// check`, if it reads the server's config with `-c` or `--admin`.
 //
 // # Open connections to the outside
 //
@@ -314,7 +314,7 @@
 //     TLS for it, because clients in other namespaces start none.
 //   - A DestinationRule, if it requires TLS for the host of a Kuma ExternalService.
 //   - A Service with the annotation `networking.istio.io/exportTo`, if passthrough is off.
-//   - A Sidecar with `egress` or `ALLOW_ANY`, if passthrough is off, and `mesh.enforceRegistryOnly` is set.
+//   - A Sidecar with `egress` or `ALLOW_ANY`, if passthrough is off.
 //
 // The finding leaves out a namespace in which something other than an agent configures all proxies.
 package control

@@ -51,7 +51,7 @@ func TestStatusJudgesObjectsByTheirEffect(t *testing.T) {
 			m.write(callers)
 			m.Controller, m.policies = startMesh(t, Config{
 				Files: []string{m.file}, Passthrough: &passthrough, EgressNamespaces: []string{"shop"},
-				EnforceRegistryOnly: true, Kuma: kuma.Config{Mode: kuma.Enforce},
+				Kuma: kuma.Config{Mode: kuma.Enforce},
 			})
 			m.setPolicies("")
 			for _, c := range cases {

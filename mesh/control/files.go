@@ -17,7 +17,7 @@ func (s *Settings) FileSources() policyserver.FileSources {
 	}
 	return policyserver.FileSources{
 		Mesh: s.config.Files, KumaOff: !s.config.Kuma.On(), Proxies: true, Passthrough: s.passthrough,
-		Sidecars: s.config.EnforceRegistryOnly,
+		Sidecars: s.config.EnforcesRegistryOnly(),
 	}
 }
 
@@ -57,6 +57,9 @@ func (c *Controller) Ignored() []string {
 	}
 	all := c.files.Ignored()
 	for _, o := range c.registry.List(registry.Sidecars) {
+		if c.covered().withoutAgents[[2]string{o.Cluster, o.Namespace}] { // istiod enforces all of it
+			continue
+		}
 		for _, p := range o.Warnings {
 			all = append(all, fmt.Sprintf("Sidecar %s: %s", o.Name, p))
 		}

@@ -8,7 +8,8 @@ import (
 
 // passthrough reports whether connections to unknown addresses may leave, unless a Sidecar forbids it.
 func (c *Controller) passthrough() bool {
-	byMeshConfig := c.settings.config.EnforceRegistryOnly && c.env.Policies != nil && c.env.Policies.Mesh().RegistryOnly
+	byMeshConfig := c.settings.config.EnforcesRegistryOnly() && c.env.Policies != nil &&
+		c.env.Policies.Mesh().RegistryOnly
 	return c.settings.passthrough && !byMeshConfig
 }
 

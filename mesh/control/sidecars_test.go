@@ -12,6 +12,9 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
+// optOut has the setting by whether REGISTRY_ONLY is to be enforced. That is the default.
+var optOut = map[bool]*bool{false: new(false)}
+
 func TestSidecarsOnlyNarrow(t *testing.T) {
 	const only, any, web = "outboundTrafficPolicy: {mode: REGISTRY_ONLY}", "outboundTrafficPolicy: {mode: ALLOW_ANY}",
 		", workloadSelector: {labels: {app: web}}"
@@ -25,7 +28,7 @@ func TestSidecarsOnlyNarrow(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := &fileMesh{T: t, file: filepath.Join(t.TempDir(), "mesh.yaml")}
 			m.write(callers)
-			m.Controller, m.policies = startMesh(t, Config{Files: []string{m.file}, EnforceRegistryOnly: enforce})
+			m.Controller, m.policies = startMesh(t, Config{Files: []string{m.file}, EnforceRegistryOnly: optOut[enforce]})
 			m.setPolicies("")
 			for _, c := range []struct{ objects, closed, report string }{
 				{sidecar("shop", only), "shop/web shop/db", ""},
@@ -66,7 +69,7 @@ func TestTheMeshConfigTurnsPassthroughOff(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := &fileMesh{T: t, file: filepath.Join(t.TempDir(), "mesh.yaml")}
 			m.write(callers)
-			m.Controller, m.policies = startMesh(t, Config{Files: []string{m.file}, EnforceRegistryOnly: enforce})
+			m.Controller, m.policies = startMesh(t, Config{Files: []string{m.file}, EnforceRegistryOnly: optOut[enforce]})
 			m.setPolicies("")
 			for _, registryOnly := range []bool{true, false} {
 				m.env.Policies.SetMesh(policy.Mesh{RegistryOnly: registryOnly})

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/mesh/kuma"
 	"github.com/chancery-project/chancery/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/istio/meshconfig"
 	"github.com/chancery-project/chancery/policy/linkerd"
 	"github.com/chancery-project/chancery/policy/manifests"
 	"github.com/chancery-project/chancery/policy/parse"
@@ -36,7 +37,7 @@ func MeshKinds() []*registry.Kind {
 		kuma.Kinds...)
 }
 
-// IsSidecar reports whether a document is a Sidecar, which a server reads only with mesh.enforceRegistryOnly.
+// IsSidecar reports whether a document is a Sidecar, which a server reads unless mesh.enforceRegistryOnly is false.
 func IsSidecar(d yamldoc.Document) bool {
 	return registry.KindOf([]*registry.Kind{registry.Sidecars}, d) != nil
 }
@@ -59,7 +60,7 @@ func Why(d yamldoc.Document) string {
 	case manifests.Resembles(d.Kind, linkerd.KindNamespace) && bytes.Contains(d.JSON, []byte(`"config.linkerd.io/default-in`)):
 		return "config.linkerd.io/default-inbound-policy must be in metadata.annotations of a v1 Namespace; check for typos"
 	case IsSidecar(d):
-		return "its limits on outbound traffic need mesh.enforceRegistryOnly, which applies only outboundTrafficPolicy"
+		return meshconfig.RegistryOnlyOff
 	case project == "":
 		return ""
 	case strings.HasSuffix(d.Kind, "Route") && d.Group() != kuma.Group:

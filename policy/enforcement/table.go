@@ -130,7 +130,7 @@ var (
 	RegistryOnly = &Restriction{
 		Name: "REGISTRY_ONLY", section: outbound, reported: Passthrough.reported,
 		cells: cells{
-			dataplane.Injected: enforced("the server's config must have `mesh.enforceRegistryOnly`"),
+			dataplane.Injected: enforced("the server's config must not have `mesh.enforceRegistryOnly: false`"),
 			dataplane.OwnEnvoy: bootstrap, dataplane.Machine: bootstrap,
 			dataplane.Istio:   delegated("istiod configures this proxy"),
 			dataplane.Ztunnel: Passthrough.cells[dataplane.Ztunnel], dataplane.Linkerd: Passthrough.cells[dataplane.Linkerd],

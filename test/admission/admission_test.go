@@ -202,7 +202,7 @@ func (w *world) testUnhonored(t *testing.T) {
 	applied := w.must(t, objects, "apply", "-f", "-")
 	checked, _ := w.chancery("policy", "check", "--kubeconfig", w.AdminKubeconfig, "-o", "json")
 	for _, want := range []string{
-		"need mesh.enforceRegistryOnly", "//admin differs", "mesh.egressNamespaces does not list", "refuse plain HTTP",
+		"enforceRegistryOnly is false", "//admin differs", "mesh.egressNamespaces does not list", "refuse plain HTTP",
 	} {
 		if !strings.Contains(applied, want) || !strings.Contains(checked, want) || strings.Contains(applied, "ztunnel") {
 			t.Errorf("kubectl or the check lacks %q:\n%s\n%s", want, applied, checked)

@@ -92,6 +92,7 @@ mesh:
   passthrough:
   clusters: [{name: c}]
   kuma: {mode: report}
+  enforceRegistryOnly: false
   injection: {listen: %q, pod: {image: chancery, proxyImage: "envoy:1", capture: node, limits: {memory: 512Mi}}}
 `, w.metrics, w.Issuer, hook, injection), 0o600))
 	_, err = w.chancery("authority", "init")

@@ -229,7 +229,7 @@ func TestEgressToPostgreSQLByName(t *testing.T) {
 		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{t.TempDir()}},
 		Mesh: map[string]any{
 			"clusters": []map[string]string{{"name": cluster.Name}}, "files": []string{entries},
-			"egressNamespaces": []string{namespace}, "enforceRegistryOnly": true,
+			"egressNamespaces": []string{namespace},
 		},
 	})
 	s.Start(t)

@@ -168,7 +168,7 @@ extensionProviders:
   envoyExtAuthzHttp: {service: checker.bank.svc.cluster.local, port: "8000", includeRequestHeadersInCheck: [x-check]}`)},
 		Mesh: map[string]any{
 			"clusters": []map[string]string{{"name": cluster.Name}}, "files": []string{write("mesh.yaml", "")},
-			"egressNamespaces": []string{"shop"}, "enforceRegistryOnly": true,
+			"egressNamespaces": []string{"shop"},
 		},
 	})
 	s.Start(t)

@@ -64,7 +64,7 @@ auditLog: audit.jsonl
 clusters: [%s]
 linkerd: {listen: %q, cluster: east}
 policy: {clusters: [%s], isolateClusters: %t}
-mesh: {clusters: [%[5]s], ztunnel: {}, egressNamespaces: ["*"], enforceRegistryOnly: true,
+mesh: {clusters: [%[5]s], ztunnel: {}, egressNamespaces: ["*"],
   passthrough: true, kuma: {mode: enforce}, global: {clusters: [%[7]s]}}
 `, m.listen, m.metrics, clusters, m.linkerd, names, isolated, global)))
 	m.start()

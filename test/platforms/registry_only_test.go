@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-func TestOnlyNewMeshesEnforceRegistryOnlyByDefault(t *testing.T) {
+func TestEveryMeshEnforcesRegistryOnlyUnlessItOptsOut(t *testing.T) {
 	const mesh = "--set=mesh.enabled=true"
 	expect := func(t *testing.T, when string, all objects, want bool) {
 		t.Helper()
@@ -13,14 +13,13 @@ func TestOnlyNewMeshesEnforceRegistryOnlyByDefault(t *testing.T) {
 			t.Errorf("%s, enforceRegistryOnly is %t", when, got)
 		}
 	}
+	const off = "--set=mesh.config.enforceRegistryOnly=false"
+	expect(t, "without a cluster", render(t, mesh), true)
+	expect(t, "without a cluster, after opting out", render(t, mesh, off), false)
 	w := newWorld(t)
 	expect(t, "after an installation", w.upgrade(t, chart, mesh), true)
-	expect(t, "after its upgrade", w.upgrade(t, chart, mesh), true)
-	w.upgrade(t, releasedChart(t), mesh)
-	expect(t, "after an upgrade from the release", w.upgrade(t, chart, mesh), true)
-	w.upgrade(t, releasedChart(t), mesh, "--set=mesh.config.enforceRegistryOnly=false")
-	expect(t, "after an upgrade of a mesh without it", w.upgrade(t, chart, mesh), false)
-	expect(t, "after opting in", w.upgrade(t, chart, mesh, "--set=mesh.config.enforceRegistryOnly=true"), true)
-	expect(t, "after opting out", w.upgrade(t, chart, mesh, "--set=mesh.config.enforceRegistryOnly=false"), false)
-	expect(t, "without a cluster", render(t, mesh), false)
+	w.upgrade(t, releasedChart(t), mesh, off)
+	expect(t, "after an upgrade with the release's opt-out", w.upgrade(t, chart, "--reuse-values"), false)
+	expect(t, "in the release, which keeps what is installed", w.upgrade(t, releasedChart(t), mesh), false)
+	expect(t, "after an upgrade of that", w.upgrade(t, chart, "--reuse-values"), true)
 }

@@ -143,7 +143,7 @@ func (d *dev) settings() (*server.Settings, error) {
 	manifests := []string{d.flags.policies}
 	data, err := yaml.Marshal(&server.Config{
 		Policy: &policyserver.Config{Files: manifests, DefaultNamespace: namespace},
-		Mesh:   &control.Config{Files: manifests, EnforceRegistryOnly: true}, JWT: new(jwtkeys.Config),
+		Mesh:   &control.Config{Files: manifests}, JWT: new(jwtkeys.Config),
 		TrustDomain: domainName, Listen: d.pick(d.flags.listen, d.pickListen),
 		Metrics: d.pick(d.flags.metrics, d.pickMetrics),
 		State:   backends.Config{SQLite: "state.db"}, AuditLog: "audit.jsonl", IssuanceLog: "log",

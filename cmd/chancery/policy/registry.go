@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/mesh/unenforced"
 	"github.com/chancery-project/chancery/mesh/wds"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/istio/meshconfig"
 	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -134,15 +135,15 @@ func (w *World) reviewVolumes(d yamldoc.Document, one *workloads.Workload) {
 func (w *World) skipped(source, message string) {
 	if w.registry.wanted {
 		w.unenforced = append(w.unenforced, Wrong{source, message})
-	} else {
+	} else if !strings.HasSuffix(message, meshconfig.RegistryOnlyOff) {
 		w.Notes = append(w.Notes, source+": "+message)
 	}
 }
 
 func (r *report) checkRegistry(w *World) {
-	if c := w.registry.config; c != nil && c.EnforceRegistryOnly { // the config may be read after the files
+	if w.registry.config.EnforcesRegistryOnly() { // the config may be read after the files
 		w.unenforced = slices.DeleteFunc(w.unenforced, func(x Wrong) bool {
-			return strings.Contains(x.Message, " mesh.enforceRegistryOnly")
+			return strings.HasSuffix(x.Message, meshconfig.RegistryOnlyOff)
 		})
 	}
 	r.Objects += w.registry.rules

@@ -25,7 +25,6 @@ func TestCheckNamesWhatIsNotEnforced(t *testing.T) {
 		object("linkerd.io/v1alpha2", "ServiceProfile"):                  "ServiceProfile" + implement,
 		object("kuma.io/v1alpha1", "MeshExternalService"):                "use an ExternalService",
 		object("kuma.io/v1alpha1", "MeshHTTPRoute"):                      "MeshHTTPRoute" + implement,
-		object("networking.istio.io/v1", "Sidecar"):                      "Sidecar x is not enforced: its limits",
 		object("extensions.istio.io/v1", "NewKind"):                      "NewKind" + implement,
 		object("gateway.networking.k8s.io/v1", "BackendTLSPolicy"):       "use a DestinationRule",
 		"--- {type: Mesh, name: x}\n":                                    "Mesh" + implement,
@@ -56,6 +55,17 @@ func TestCheckNamesWhatIsNotEnforced(t *testing.T) {
 				t.Errorf("%s: %v: exit code %d:\n%s", text, args, code, out)
 			}
 		}
+	}
+}
+
+// test/admission has the warning under a server with mesh.enforceRegistryOnly false.
+func TestCheckTakesRegistryOnlyAsEnforced(t *testing.T) {
+	const mode = "outboundTrafficPolicy: {mode: REGISTRY_ONLY}"
+	dir := t.TempDir()
+	file := write(t, dir, "a.yaml", manifest("networking.istio.io/v1", "Sidecar", "name: s", "spec: {"+mode+"}"))
+	out, _ := outputAndCode("check", "--allow-empty", file, "--mesh-config", write(t, dir, "mesh", mode))
+	if !strings.Contains(out, " 0 warnings") {
+		t.Error(out)
 	}
 }
 

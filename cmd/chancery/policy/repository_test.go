@@ -81,10 +81,7 @@ func TestEveryPolicyOfTheManualPassesTheStrictCheck(t *testing.T) {
 		checked++
 		file := write(t, t.TempDir(), "page.yaml", objects)
 		out, code := outputAndCode("check", "--strict", "--allow-empty", "--ignore", "unattached", file)
-		// Only a server can confirm that it enforces a Sidecar.
-		onlySidecar := strings.Contains(out, "0 errors, 1 warning;") && strings.Contains(out, "need mesh.enforceRegistryOnly")
-		needsServer := filepath.Base(page) == "gateways.md" && onlySidecar
-		if code != 0 && !needsServer {
+		if code != 0 {
 			t.Errorf("%s:\n%s", page, out)
 		}
 	}

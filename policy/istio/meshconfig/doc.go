@@ -9,6 +9,6 @@
 // The finding policy.ignored reports inboundTrafficPolicy, tlsDefaults, meshMTLS.ecdhCurves, discoverySelectors,
 // defaultServiceExportTo, defaultDestinationRuleExportTo, serviceEntryVisibility, serviceSettings and
 // serviceScopeConfigs. Of defaultConfig, it reports connectionSettings, gatewayTopology and proxyHeaders. It also
-// reports outboundTrafficPolicy, unless mesh.enforceRegistryOnly applies that. istiod still applies all of them to its
+// reports outboundTrafficPolicy, if mesh.enforceRegistryOnly is false. istiod still applies all of them to its
 // own proxies.
 package meshconfig

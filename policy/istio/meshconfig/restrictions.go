@@ -19,9 +19,13 @@ var applied = map[string]string{
 	"meshMTLS": "TLSV1_2", "meshMTLS.minProtocolVersion": "TLSV1_2", "meshMTLS.cipherSuites": "AES-GCM",
 }
 
+// RegistryOnlyOff is the only reason why an outboundTrafficPolicy is not enforced. A caller for whom it does not hold
+// leaves the problem out.
+const RegistryOnlyOff = "mesh.enforceRegistryOnly is false, or the server has no group mesh"
+
 // unimplemented has the other settings that can restrict traffic, each with what applies instead.
 var unimplemented = map[string]string{
-	"outboundTrafficPolicy":            "it needs mesh.enforceRegistryOnly",
+	"outboundTrafficPolicy":            RegistryOnlyOff,
 	"inboundTrafficPolicy":             "proxies connect to the address that the client dialed",
 	"tlsDefaults":                      "TLS to and from outside the mesh has Envoy's defaults",
 	"meshMTLS.ecdhCurves":              "proxies use Envoy's default curves",

@@ -66,12 +66,8 @@ clusterDomain: {{ .Values.clusterDomain | quote }}
 {{- if kindIs "bool" .Values.mesh.passthrough }}
 passthrough: {{ .Values.mesh.passthrough }}
 {{- end }}
-{{- /* An upgrade keeps the installed setting. `helm template` cannot tell a new installation from an existing one. */}}
-{{- $installed := get ((lookup "v1" "ConfigMap" .Release.Namespace "chancery").data | default dict) "server.yaml" | fromYaml }}
-{{- if and (not (include "chancery.rendered" .)) (or (not $installed.mesh) ($installed.mesh).enforceRegistryOnly)
-  (or .Release.IsInstall $installed) }}
+{{- /* Also for a server of the previous release that restarts during an upgrade, because its default is false. */}}
 enforceRegistryOnly: true
-{{- end }}
 {{- with (.Values.mesh.global).clusters }}
 global: {clusters: {{ toJson . }}}
 {{- end }}

@@ -303,8 +303,8 @@ var Catalogue = slices.Concat([]Entry{
 			"after a restart.",
 		"Restore the groups `mesh` and `policy`, or restart the pods without a proxy (docs/traffic/injection.md)."},
 	{"proxy.unsupported", warns,
-		"A proxy is too old for a destination outside the mesh or lacks its Secret, or a waypoint cannot serve a " +
-			"Service or admits others than ztunnel.",
+		"A proxy is too old for a TCP port's policy or an outside destination, or lacks its Secret, or a waypoint " +
+			"cannot serve a Service or admits others than ztunnel.",
 		"Restart the pod with a current Envoy and the annotation `chancery.dev/egress-secrets`, or correct the " +
 			"waypoint (docs/move-in/ztunnel.md#add-a-waypoint)."},
 	{"policy.unwritten", warns,

@@ -28,7 +28,7 @@ func (d Distributor) fallbackProblems() []*health.Result {
 	}
 	return slices.Concat(
 		health.Bad("gateway.certificate", "some HTTPS certificates", "need attention", certificates...),
-		health.Bad("proxy.unsupported", "some proxies", "close what they cannot serve", unsupported...),
+		health.Bad("proxy.unsupported", "some proxies", "cannot apply all of their configuration", unsupported...),
 		health.Bad("crl.withheld", "some workloads", "get no CRLs", withheld...),
 		health.Bad("crl.shortened", "some volumes", "have no room for the whole CRLs", shortened...),
 		health.Bad("agent.fallback", "some workloads", "may check their peers against outdated data", others...))

@@ -129,7 +129,9 @@ func (o *own) inboundLogs(chain string, http bool, more ...map[string]string) []
 	if o.proxy.logLevel() == logExceptions && !plain && chain != egressLogChain {
 		ended = allFilters(ended, inboundExceptions(http))
 	}
-	logs := []*accesslogv3.AccessLog{accessLog(ended, append(more, inboundFields, o.logFields(chain))...)}
+	logs := []*accesslogv3.AccessLog{
+		accessLog(ended, append([]map[string]string{inboundFields, o.logFields(chain)}, more...)...),
+	}
 	if plain {
 		filter := anyFilter(onlyTypes(connected),
 			allFilters(onlyTypes(tcpPeriodic, httpPeriodic), sample("chancery.log_open", logOpenPercent)))

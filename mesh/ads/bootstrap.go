@@ -35,7 +35,7 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 		return nil, err
 	}
 	reported := *p
-	reported.OnDemand = p.captured()
+	reported.OnDemand = true
 	node, err := reported.Node()
 	if err != nil {
 		return nil, err
@@ -57,14 +57,12 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 		// Most clusters never carry traffic, and their statistics would take most of Envoy's memory.
 		DeferredStatOptions: &bootstrapv3.Bootstrap_DeferredStatOptions{EnableDeferredCreationStats: true},
 		StatsConfig:         smallHistograms,
-		LayeredRuntime:      runtimeFlags(reported.OnDemand),
+		LayeredRuntime:      runtimeFlags,
+		BootstrapExtensions: []*corev3.TypedExtensionConfig{
+			{Name: "envoy.bootstrap.internal_listener", TypedConfig: pack(&internalv3.InternalListener{})},
+		},
 		// By default, Envoy keeps all memory that it has freed.
 		MemoryAllocatorManager: &bootstrapv3.MemoryAllocatorManager{BytesToRelease: 1 << 20},
-	}
-	if reported.OnDemand {
-		b.BootstrapExtensions = append(b.BootstrapExtensions, &corev3.TypedExtensionConfig{
-			Name: "envoy.bootstrap.internal_listener", TypedConfig: pack(&internalv3.InternalListener{}),
-		})
 	}
 	if admin.IsValid() {
 		b.Admin = &bootstrapv3.Admin{Address: addressOf(admin)}
@@ -81,21 +79,18 @@ var smallHistograms = &metricsv3.StatsConfig{HistogramBucketSettings: []*metrics
 	Bins:  wrapperspb.UInt32(1),
 }}}
 
-// runtimeFlags returns the settings that Envoy has only for a whole process.
-func runtimeFlags(internalListeners bool) *bootstrapv3.LayeredRuntime {
-	flags := map[string]*structpb.Value{
-		// Envoy would close a connection after 250 calls with short deadlines; see guardedHTTP2.
-		"overload.premature_reset_total_stream_count": structpb.NewNumberValue(1e15),
-	}
-	if internalListeners {
-		// Envoy 1.40 resets a connection that an internal listener closes, and so loses the last response. Envoy 1.36
-		// logs that it does not know the flag.
-		flags["envoy.reloadable_features.enable_send_rst_on_user_space_socket"] = structpb.NewBoolValue(false)
-	}
-	return &bootstrapv3.LayeredRuntime{Layers: []*bootstrapv3.RuntimeLayer{{
-		Name: "chancery", LayerSpecifier: &bootstrapv3.RuntimeLayer_StaticLayer{StaticLayer: &structpb.Struct{Fields: flags}},
-	}}}
-}
+// runtimeFlags are the settings that Envoy has only for a whole process.
+var runtimeFlags = &bootstrapv3.LayeredRuntime{Layers: []*bootstrapv3.RuntimeLayer{{
+	Name: "chancery", LayerSpecifier: &bootstrapv3.RuntimeLayer_StaticLayer{StaticLayer: &structpb.Struct{
+		Fields: map[string]*structpb.Value{
+			// Envoy would close a connection after 250 calls with short deadlines; see guardedHTTP2.
+			"overload.premature_reset_total_stream_count": structpb.NewNumberValue(1e15),
+			// Envoy 1.40 resets a connection that an internal listener closes, and so loses the last response. Envoy
+			// 1.36 logs that it does not know the flag.
+			"envoy.reloadable_features.enable_send_rst_on_user_space_socket": structpb.NewBoolValue(false),
+		},
+	}},
+}}}
 
 func explicitHTTP2() *upstreamv3.HttpProtocolOptions {
 	return &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_{

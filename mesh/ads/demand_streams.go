@@ -197,8 +197,11 @@ func (u *usageReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccess
 	}
 	id, err := identify(ctx, m.GetIdentifier().GetNode())
 	take := u.server.markUsed
-	if m.GetIdentifier().GetLogName() == outsideLogName {
+	switch m.GetIdentifier().GetLogName() {
+	case outsideLogName:
 		take = u.server.reviewOutside
+	case answersLogName:
+		take = u.server.takeAnswer
 	}
 	for ; err == nil; m, err = conn.Recv() {
 		for _, e := range m.GetTcpLogs().GetLogEntry() {

@@ -26,6 +26,8 @@ const (
 	lenientPort, declaredPort = 7001, 7002
 	// namedPort is that of an external service that clients dial by name.
 	namedPort = 7003
+	// unaskedPort gets no request, so it never answers HTTP.
+	unaskedPort = 7004
 )
 
 // serveLenient answers each block of lines with the identity header in it.
@@ -97,6 +99,7 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 		w.web.serveLenient(lenientPort)
 		w.web.serveLenient(declaredPort)
 		w.web.serveLenient(namedPort)
+		w.web.serveLenient(unaskedPort)
 		setPassthrough(w.table, true)
 		put(w.table, &mesh.Destination{
 			Name: "external/api", Hosts: []string{"web"}, Ports: []mesh.Port{port(namedPort, mesh.HTTP)},
@@ -109,7 +112,8 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 		w.web.serveLenient(namedPort + 10)
 		put(w.table, service("web", 1,
 			port(80, mesh.Unknown, web(lenientPort, true)), port(81, mesh.Unknown, web(lenientPort, true)),
-			port(82, mesh.TCP, web(declaredPort, true)), port(3307, mesh.Unknown, web(greeterPort, true))))
+			port(82, mesh.TCP, web(declaredPort, true)), port(3307, mesh.Unknown, web(greeterPort, true)),
+			port(83, mesh.Unknown, web(unaskedPort, true))))
 		w.startCaptured(tool)
 		c := w.client
 		own := tls.Certificate{Certificate: [][]byte{c.identity.Chain[0].Raw}, PrivateKey: c.identity.Key}
@@ -160,7 +164,9 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 				requests["late"], func(got string) bool { return got == "" })
 			check("late on a web port", proxied(80), requests["late"], contains(id("client")))
 			check("declared as TCP", proxied(82), requests["late"], contains("forged"))
-			check("another protocol", proxied(81), []string{"", "EHLO client\r\n" + request}, contains("forged"))
+			check("another protocol", proxied(81), []string{"EHLO client\r\n" + request}, contains("forged"))
+			check("another protocol, late", proxied(83), []string{"", "EHLO client\r\n" + request}, contains("forged"))
+			check("late, before any answer", proxied(83), requests["late"], func(got string) bool { return got == "" })
 			check("chosen ALPN", clients["ALPN istio"](), []string{"AMQP\x00" + request}, contains("forged"))
 
 			// Only the first line is checked, so a server-first protocol may carry any text later.

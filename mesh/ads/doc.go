@@ -51,8 +51,6 @@
 //
 //   - In some protocols, such as MySQL's, the server speaks first. Such a connection starts 1 s late if the client uses
 //     plaintext, or if the port has no declared protocol.
-//   - Envoy checks TCP policies when the client's first bytes arrive. A denied client can read what the server sends
-//     before that.
 //   - The proxy uses the client's HTTP version towards the application. A client that makes its own mTLS connection can
 //     negotiate HTTP/2, as `curl` does. It then gets 502 if the application speaks only HTTP/1. With `curl`, add
 //     `--http1.1`.
@@ -63,11 +61,26 @@
 //
 // The proxy logs an open plaintext connection only at random times, on average every 50 s.
 //
+// # Policies on TCP
+//
+// Envoy's policy filters act on a client's first bytes. So where a policy may deny a TCP connection, an internal
+// listener checks it at the handshake, and only then connects to the application (precheck.go). That needs no agent. A
+// denied client reads the end of the stream. The proxy logs the denial when that client sends or closes.
+//
+//   - The precheck needs Envoy 1.40. With an older one, a denied client can read until it sends something, or until the
+//     agent closes the connection after about 10 s. The agent reports that for ports that are declared as TCP.
+//   - It asks no CUSTOM provider, because Envoy would not tell the provider who the client is. It also cannot test a
+//     server name or metadata. Those checks wait for the client's first bytes.
+//   - It knows only the first URI of a certificate. An SVID has no other.
+//   - If the application resets a connection, the client reads the end of the stream. If it does not listen, the proxy
+//     logs the event `connect_failed`. A waypoint's line for a connection that passed the precheck lacks the backend.
+//
 // # Protocol detection
 //
 // The proxy treats a connection as TCP in any of these cases:
 //
-//   - The client sends nothing for 1 s.
+//   - The client sends nothing for 1 s, and the application has not answered an HTTP request on that port (late.go).
+//     The status 400 does not count. The proxy remembers up to 100 ports until it exits.
 //   - Envoy does not recognize the first bytes as HTTP.
 //   - The client's ALPN announces no HTTP.
 //
@@ -78,10 +91,13 @@
 //
 // These cases need the port's protocol to be declared:
 //
-//   - An HTTP client connects more than 1 s before it sends its first request. The request fails. It succeeds if the
-//     client has a proxy and the Service port is 80, 443, 3000, 5000, 8000, 8008, 8080, 8081, 8443, 8888, 9080 or 9090.
-//     On those ports, the client's proxy waits for the first bytes.
+//   - An HTTP client has been silent for 1 s before the port's first answer. Its request fails, because Envoy cannot
+//     move a connection to another filter chain. Late requests also fail through a waypoint, and in plaintext with
+//     Envoy 1.36. They succeed if the client has a proxy and the Service port is 80, 443, 3000, 5000, 8000, 8008, 8080,
+//     8081, 8443, 8888, 9080 or 9090. On those ports, the client's proxy waits for the first bytes.
 //   - The server speaks first on one of those ports. Clients with a proxy hang. Declare the port as TCP.
+//   - A port answers HTTP, and a client of another protocol is silent for 1 s. That client fails. Declare the port as
+//     TCP.
 //   - Another protocol starts with a line that counts as a request, such as RTSP, the PROXY protocol or Redis' inline
 //     `GET`. The proxy closes the connection. Declare the port as TCP.
 //   - The application serves HTTP after a first line that matches none of these rules, or accepts control characters

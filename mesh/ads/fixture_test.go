@@ -63,6 +63,7 @@ type agent struct {
 	account, dir string
 	identity     *trust.Identity
 	policies     *ecds.Workload
+	enforced     uint64 // the number of the latest policies
 	handshakes   handshakes.Log
 	closures     closures.Tracker
 	metrics      *prometheus.Registry
@@ -132,8 +133,9 @@ func (a *agent) enforce(modes policy.PeerModes, edits ...func(*policy.Set)) {
 	for _, edit := range edits {
 		edit(set)
 	}
-	_, err := a.policies.Enforce(set)
+	number, err := a.policies.Enforce(set)
 	must(a.t, err)
+	a.enforced = number
 }
 
 func (a *agent) metric(name string) (sum float64) {

@@ -76,18 +76,18 @@ func (o *own) httpChain(name string) string {
 }
 
 // portMatcher returns the matcher of one port. On an HTTPS port, no connection reaches the application unparsed.
-func (o *own) portMatcher(port uint16, declared mesh.Protocol) *matcher {
+func (o *own) portMatcher(port, dialed uint16, declared mesh.Protocol) *matcher {
 	mode := o.modes.at(port)
 	https := useChain(o.httpChain(httpsChain))
 	switch {
 	case !o.edge().Terminates(port):
-		return o.selectChain(mode, o.protocolAt(port, declared))
+		return o.selectChain(port, dialed, mode, o.protocolAt(port, declared))
 	case mode == policy.Disable:
 		return ifTLS(https, https)
 	case mode == policy.Permissive:
 		return ifTLS(ifALPN(slices.Concat(meshHTTP, meshTCP), o.httpChain(mtlsHTTPChain), https), https)
 	}
-	return o.selectChain(mode, mesh.HTTP)
+	return o.selectChain(port, dialed, mode, mesh.HTTP)
 }
 
 // terminatingChain returns httpsChain. Envoy selects among the certificates by SNI, and otherwise takes the first.

@@ -105,11 +105,14 @@ func ifTLS(then, otherwise *onMatch) *matcher {
 // The ALPN values of mesh clients.
 var meshHTTP, meshTCP = []string{alpnHTTP, alpnHTTP2, "istio-http/1.0"}, []string{alpnTCP, "istio-peer-exchange"}
 
-// selectChain returns the matcher of a port with a mode and a protocol.
-func (o *own) selectChain(mode policy.Mode, protocol mesh.Protocol) *matcher {
+// selectChain returns the matcher of the application's port with a mode and a protocol. Clients dial another port of
+// an explicit listener.
+func (o *own) selectChain(port, dialed uint16, mode policy.Mode, protocol mesh.Protocol) *matcher {
 	mtlsChain := o.httpChain(mtlsHTTPChain)
 	plainChain := o.httpChain(plainHTTPChain)
-	opaque := useChain(plainTCPChain + guarded)
+	precheck := o.precheckSuffix(port, protocol)
+	mtlsTCP := mtlsTCPChain + precheck
+	opaque := useChain(plainTCPChain + precheck + guarded)
 	var plain, strict, permissive *onMatch
 	switch protocol {
 	case mesh.HTTP, mesh.HTTP2:
@@ -117,14 +120,25 @@ func (o *own) selectChain(mode policy.Mode, protocol mesh.Protocol) *matcher {
 		strict = useChain(mtlsChain)
 		permissive = ifALPN(append(meshHTTP, meshTCP...), mtlsChain, opaque)
 	case mesh.TCP:
-		opaque = useChain(plainTCPChain)
+		opaque = useChain(plainTCPChain + precheck)
 		plain = opaque
-		strict = useChain(mtlsTCPChain)
-		permissive = ifALPN(append(meshHTTP, meshTCP...), mtlsTCPChain, opaque)
+		strict = useChain(mtlsTCP)
+		permissive = ifALPN(append(meshHTTP, meshTCP...), mtlsTCP, opaque)
 	default:
-		plain = ifALPN(plainHTTP, plainChain, opaque)
-		strict = ifALPN(append(meshHTTP, "h2", "http/1.1"), mtlsChain, useChain(mtlsTCPChain+guarded))
-		permissive = ifALPN(meshHTTP, mtlsChain, ifALPN(meshTCP, mtlsTCPChain+guarded, opaque))
+		http := meshHTTP
+		plain = opaque
+		strict = useChain(mtlsTCP + guarded)
+		if slices.Contains(o.answered, dialed) {
+			http = append(http, alpnLate)
+			plain = o.ifLate(plainChain, plain)
+			strict = o.ifLate(mtlsChain, strict)
+		} else {
+			mtlsChain += undeclared
+			plainChain += undeclared
+		}
+		plain = ifALPN(plainHTTP, plainChain, plain)
+		strict = ifALPN(append(http, "h2", "http/1.1"), mtlsChain, strict)
+		permissive = ifALPN(http, mtlsChain, ifALPN(meshTCP, mtlsTCP+guarded, opaque))
 	}
 	switch mode {
 	case policy.Disable:
@@ -151,7 +165,7 @@ func (o *own) protocolAt(port uint16, declared mesh.Protocol) mesh.Protocol {
 // from here: a packet with a service's address would leave again with the pod's identity.
 func (o *own) capturedInbound() *listenerv3.Listener {
 	declared := o.declaredProtocols()
-	ports := slices.AppendSeq(o.edge().HTTPS, maps.Keys(declared))
+	ports := slices.AppendSeq(slices.Concat(o.edge().HTTPS, o.answered), maps.Keys(declared))
 	for _, modes := range o.modes.all() {
 		ports = slices.AppendSeq(ports, maps.Keys(modes.Ports))
 	}
@@ -162,7 +176,7 @@ func (o *own) capturedInbound() *listenerv3.Listener {
 	plaintext := false
 	for _, port := range append(ports, 0) {
 		plaintext = plaintext || o.modes.at(port) != policy.Strict
-		cases[strconv.Itoa(int(port))] = nested(o.portMatcher(port, declared[port]))
+		cases[strconv.Itoa(int(port))] = nested(o.portMatcher(port, port, declared[port]))
 	}
 	others := cases["0"]
 	delete(cases, "0")
@@ -185,7 +199,7 @@ func (o *own) explicitInbound(in Inbound, cluster string) *listenerv3.Listener {
 		declared = o.declaredProtocols()[in.Listen.Port()]
 	}
 	l := o.inboundListener(in.Listen, cluster, fmt.Sprint("@", in.Port), mode != policy.Strict)
-	l.FilterChainMatcher = o.portMatcher(in.Port, declared)
+	l.FilterChainMatcher = o.portMatcher(in.Port, in.Listen.Port(), declared)
 	if slices.Contains(o.edge().ProxyProtocol, in.Port) {
 		l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, proxyProtocol())
 	}
@@ -200,27 +214,38 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 		TrafficDirection: corev3.TrafficDirection_INBOUND, AccessLog: o.refusalLogs(),
 	}
 	detect(l, tlsInspector(), httpInspector())
-	roots := o.proxy.clientRoots()
-	l.FilterChains = []*listenerv3.FilterChain{
-		{
-			Name: o.httpChain(mtlsHTTPChain), Filters: o.inboundHTTP(mtlsHTTPChain, cluster, scope),
-			TransportSocket: meshServer(o.trust, roots, "h2", "http/1.1"),
-		},
+	if o.proxy.recent {
+		l.ListenerFilters = append(l.ListenerFilters, markPrompt())
+	}
+	application := dialedAddress
+	if scope != "" {
+		application = loopback.String() + ":" + scope[1:]
+	}
+	addHTTP := func(name string, socket *corev3.TransportSocket) {
+		chain := &listenerv3.FilterChain{
+			Name: o.httpChain(name), Filters: o.inboundHTTP(name, cluster, scope), TransportSocket: socket,
+		}
+		l.FilterChains = append(l.FilterChains, chain, reportingAnswers(chain))
 	}
 	addTCP := func(name string, socket *corev3.TransportSocket) {
-		filters := o.inboundTCP(name, cluster, scope)
-		l.FilterChains = append(l.FilterChains,
-			&listenerv3.FilterChain{Name: name, Filters: filters, TransportSocket: socket},
-			&listenerv3.FilterChain{Name: name + guarded, Filters: withGuard(filters), TransportSocket: socket})
+		add := func(name string, filters []*listenerv3.Filter) {
+			l.FilterChains = append(l.FilterChains,
+				&listenerv3.FilterChain{Name: name, Filters: filters, TransportSocket: socket},
+				&listenerv3.FilterChain{Name: name + guarded, Filters: withGuard(filters), TransportSocket: socket})
+		}
+		add(name, o.inboundTCP(name, cluster, scope))
+		if o.precheck.used {
+			add(name+prechecked, o.precheckedTCP(name, cluster, scope, application))
+		}
 	}
+	roots := o.proxy.clientRoots()
+	addHTTP(mtlsHTTPChain, meshServer(o.trust, roots, "h2", "http/1.1"))
 	addTCP(mtlsTCPChain, meshServer(o.trust, roots))
 	for _, chain := range l.FilterChains {
 		chain.TransportSocketConnectTimeout = durationpb.New(closer.HandshakeTimeout)
 	}
 	if plaintext {
-		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
-			Name: o.httpChain(plainHTTPChain), Filters: o.inboundHTTP(plainHTTPChain, cluster, scope),
-		})
+		addHTTP(plainHTTPChain, nil)
 		addTCP(plainTCPChain, nil)
 		if len(o.proxy.Certificates) > 0 {
 			l.FilterChains = append(l.FilterChains, o.terminatingChain(cluster, scope))
@@ -259,12 +284,12 @@ func (f policyFilter) http(scope string) *hcmv3.HttpFilter {
 	}
 }
 
-func (o *own) inboundTCP(chain, cluster, scope string) []*listenerv3.Filter {
+func (o *own) inboundTCP(chain, cluster, scope string, fields ...map[string]string) []*listenerv3.Filter {
 	filters := []*listenerv3.Filter{closeFilter.network("")}
 	for _, f := range tcpPolicyFilters {
 		filters = append(filters, f.network(scope))
 	}
-	logs := append(o.inboundLogs(chain, false, envoy.DecisionFields(false)), reportConnections(scope))
+	logs := append(o.inboundLogs(chain, false, append(fields, envoy.DecisionFields(false))...), reportConnections(scope))
 	p := tcpProxy("inbound", cluster, logs)
 	p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
 		FlushAccessLogOnConnected: chain == plainTCPChain, AccessLogFlushInterval: durationpb.New(reportEvery),

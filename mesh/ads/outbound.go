@@ -142,7 +142,10 @@ func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, log 
 		detectOutbound(l, p.Number, httpInspector())
 		chain := http(announceHTTP())
 		chain.FilterChainMatch = &listenerv3.FilterChainMatch{ApplicationProtocols: plainHTTP}
-		l.FilterChains = append(l.FilterChains, chain)
+		other := tcpChain(cluster, logs)
+		other.Filters = slices.Insert(other.Filters, 0, announceLate())
+		l.FilterChains = append(l.FilterChains, chain, other)
+		return l
 	}
 	l.FilterChains = append(l.FilterChains, tcpChain(cluster, logs))
 	return l

@@ -48,6 +48,9 @@ type own struct {
 	listening map[uint16]bool
 	// unsupported is Status.Unsupported.
 	unsupported string
+	precheck    precheckState
+	// answered are the ports, as clients dial them, on which the application has answered HTTP. They are sorted.
+	answered []uint16
 	// ready is set once the proxy has accepted its first configuration.
 	ready bool
 
@@ -131,6 +134,7 @@ func (o *own) declaredProtocols() map[uint16]mesh.Protocol {
 // resources builds the proxy's own resources.
 func (o *own) resources() *resources {
 	r := new(resources)
+	o.preparePrecheck()
 	cluster := func(all ...*clusterv3.Cluster) {
 		for _, c := range all {
 			if !slices.ContainsFunc(r.clusters, func(x *resource) bool { return x.Name == c.Name }) {
@@ -139,7 +143,7 @@ func (o *own) resources() *resources {
 		}
 	}
 	if o.proxy.captured() {
-		cluster(o.withTwin(o.applicationCluster())...)
+		cluster(o.withTwin(o.listAnswered(o.applicationCluster()))...)
 		cluster(remoteCluster(passthroughCluster, clusterv3.Cluster_ORIGINAL_DST))
 		cluster(newCluster(blockedCluster, clusterv3.Cluster_STATIC))
 		r.addReachable(o.capturedInbound())
@@ -147,7 +151,7 @@ func (o *own) resources() *resources {
 	}
 	for _, in := range o.proxy.Inbound {
 		c := toApplication(staticCluster(fmt.Sprintf("inbound|%d||", in.Port), hostPort(loopback.String(), in.Port)))
-		cluster(o.withTwin(c)...)
+		cluster(o.withTwin(o.listAnswered(c))...)
 		r.addReachable(o.explicitInbound(in, c.Name))
 	}
 	for _, out := range o.proxy.Outbound {
@@ -178,6 +182,8 @@ func (o *own) resources() *resources {
 	o.addCounters(r)
 	o.addPeerReports(r)
 	o.addOutsideReports(r)
+	o.addPrecheck(r)
+	o.markAnswered(r)
 	r.markListeners()
 	return r
 }

@@ -52,8 +52,8 @@ type Proxy struct {
 	NoAccessLog bool `json:"noAccessLog,omitempty"`
 	// AccessLog may be mesh.LogExceptions.
 	AccessLog string `json:"accessLog,omitempty"`
-	// OnDemand is set by Bootstrap, whose Envoy has internal listeners. Capture needs them, because the proxy gets a
-	// destination when it dials it.
+	// OnDemand is set by Bootstrap, whose Envoy has internal listeners. The precheck needs them. So does capture,
+	// because the proxy gets a destination when it dials it.
 	OnDemand bool `json:"onDemand,omitempty"`
 	// Metrics serves /metrics on the Ready address.
 	Metrics bool `json:"metrics,omitempty"`

@@ -179,6 +179,11 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 		if sub == &s.listeners {
 			s.restoreListeners(sub.initial)
 		}
+		s.restoreAnswered(sub.initial)
+		if _, had := sub.initial[precheckName]; had {
+			s.own.precheck.used = true
+			s.ownStale = true
+		}
 		if _, was := sub.initial[readyListener]; was {
 			s.own.ready = true
 			s.ownStale = true
@@ -289,7 +294,7 @@ func (s *stream) update() (out []*response, changed inputs) {
 // capture listener comes after the internal ones that it hands over to.
 func rank(listener *resource) int {
 	switch {
-	case strings.HasPrefix(listener.Name, "inbound|"):
+	case strings.HasPrefix(listener.Name, "inbound|") || listener.Name == precheckName:
 		return 0
 	case listener.Name == captureListener:
 		return 2
@@ -513,7 +518,7 @@ func (s *stream) status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.own.ready && s.waitsFor == ""}
-	st.Unsupported = cmp.Or(s.own.unsupported, s.unguarded)
+	st.Unsupported = cmp.Or(s.own.unsupported, s.unguarded, s.own.precheck.missing)
 	st.Outdated = s.style != nil && !s.own.proxy.recent
 	if time.Now().Before(s.closesAt) {
 		st.ClosesAt = s.closesAt

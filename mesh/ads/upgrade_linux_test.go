@@ -170,8 +170,9 @@ func (a *agent) listenersFor(proxy ads.Proxy, has map[string]string) (map[string
 }
 
 // Envoy drains the connections of a chain that changes or goes, and all of a listener's if anything changes but its
-// chains and their matcher. An upgrade and its rollback change only the chains for mutual TLS or HTTP, and say so.
-func TestListenersDifferFromThePreviousReleaseOnlyForMutualTLSAndHTTP(t *testing.T) {
+// chains and their matcher. An upgrade and its rollback change only a sidecar's inbound listeners and the other chains
+// for mutual TLS or HTTP, and say so.
+func TestListenersDifferFromThePreviousReleaseOnlyAsAnnounced(t *testing.T) {
 	golden := map[string]map[string]map[string]listenerDigests{}
 	must(t, json.Unmarshal(pkitest.Must(os.ReadFile(goldenListeners)), &golden))
 	current := map[string]map[string]listenerDigests{}
@@ -196,6 +197,9 @@ func TestListenersDifferFromThePreviousReleaseOnlyForMutualTLSAndHTTP(t *testing
 		for name, want := range released {
 			versions[name] = want.Version
 			got := current[form][name]
+			if strings.HasPrefix(name, "inbound|") && !f.proxy.Waypoint { // it has a new listener filter
+				continue
+			}
 			chains := strings.Split(got.Chains, ";")
 			drained := slices.DeleteFunc(want.usedChains(), func(chain string) bool {
 				return slices.Contains(chains, chain) || mayDrain(name, chain)
@@ -218,7 +222,7 @@ func TestListenersDifferFromThePreviousReleaseOnlyForMutualTLSAndHTTP(t *testing
 func mayDrain(listener, chain string) bool {
 	name, _, _ := strings.Cut(chain, "=")
 	if strings.HasPrefix(listener, "inbound|") {
-		return strings.HasPrefix(name, "mtls-") || strings.Contains(name, "http")
+		return strings.Contains(name, "http")
 	}
 	return listener != "ready" && (listener != "outbound" || name == "ask")
 }

@@ -154,16 +154,26 @@ func (o *own) addWaypointChains(
 		})
 		return useChain(name)
 	}
-	// RBAC waits for the client's first bytes. Without a cluster, a caller without an identity gets no greeting either.
-	tcp := slices.Insert(o.inboundTCP("mtls-waypoint-tcp", cluster, scope), 0, selectCluster(
-		`%CEL(filter_state["`+envoy.WaypointPeerKey+`"] > b"spiffe://" ? "" : "none")%`+cluster))
+	addTCP := func(guard func([]*listenerv3.Filter) []*listenerv3.Filter) *onMatch {
+		// RBAC waits for the client's first bytes. Without a cluster, a caller without an identity gets no greeting either.
+		ifIdentified := func(to string, filters []*listenerv3.Filter) []*listenerv3.Filter {
+			return slices.Insert(guard(filters), 0,
+				selectCluster(`%CEL(filter_state["`+envoy.WaypointPeerKey+`"] > b"spiffe://" ? "" : "none")%`+to))
+		}
+		const chain = "mtls-waypoint-tcp"
+		add("tcp|"+cluster, ifIdentified(cluster, o.inboundTCP(chain, cluster, scope)))
+		if o.precheck.used {
+			add("tcp|"+cluster+prechecked, ifIdentified(precheckName, o.precheckedTCP(chain, cluster, scope, "%UPSTREAM_HOST%")))
+		}
+		return useChain("tcp|" + cluster + o.precheckSuffix(0, protocol))
+	}
 	if protocol == mesh.TCP {
-		return add("tcp|"+cluster, tcp)
+		return addTCP(slices.Clone)
 	}
 	http := add("http|"+cluster, o.inboundHTTP("mtls-waypoint-http", cluster, scope))
 	if protocol != mesh.Unknown {
 		return http
 	}
-	opaque := add("tcp|"+cluster, withGuard(tcp))
+	opaque := addTCP(withGuard)
 	return nested(ifTLS(opaque, ifALPN(plainHTTP, "http|"+cluster, opaque)))
 }

@@ -141,6 +141,9 @@ func TestWaypointEnforcesPolicies(t *testing.T) {
 		if got := readLine(p.viaZtunnel("", "10.96.0.2:3306")); got != "closed" {
 			t.Errorf("a caller without an identity reads %q", got)
 		}
+		if got := readLine(p.viaZtunnel(id("other"), "10.96.0.1:3306")); got != "closed" && tool != "envoy-oldest" {
+			t.Errorf("a denied caller reads %q", got)
+		}
 		if got := p.get(uncaptured, "http://127.0.0.1:15088"); got != "closed" {
 			t.Errorf("a request without a header gets %q", got)
 		}

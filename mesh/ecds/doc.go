@@ -10,6 +10,7 @@
 //
 //	chancery.http.custom, .ext_authz, .jwt, .audit, .deny, .allow    HTTP filters, in this order
 //	chancery.tcp.custom, .ext_authz, .audit, .deny, .allow           network filters, in this order
+//	chancery.tcp.precheck_deny, .precheck_allow                      only for the agent's own listeners
 //	chancery.tcp.close                                               closes connections; has no suffix
 //
 // A new filter applies only to new connections and requests. The package therefore also serves Envoy's access log

@@ -16,6 +16,7 @@ import (
 // restricting are the filters that deny requests by their own rules.
 var restricting = []string{
 	envoy.HTTPCustom, envoy.HTTPDeny, envoy.HTTPAllow, envoy.TCPCustom, envoy.TCPDeny, envoy.TCPAllow,
+	envoy.PrecheckDeny, envoy.PrecheckAllow,
 }
 
 // substitutes are the replacements for a rejected filter that the proxy has not rejected yet. The first is current.

@@ -375,6 +375,13 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 	if changes < 2 {
 		return plan{}
 	}
+	if c.tcp {
+		p.steps[envoy.PrecheckAllow] = middle
+		p.steps[envoy.PrecheckDeny] = last
+		if changed(envoy.PrecheckDeny) {
+			merge[envoy.PrecheckDeny] = envoy.DenyBoth
+		}
+	}
 	for filter, f := range merge {
 		p.between[filter] = between(filter, c.in, from[filter], to[filter], f)
 	}

@@ -125,7 +125,8 @@ func withExtensions(t *testing.T, l *listenerv3.Listener, c *envoy.Config) {
 		http = append(http, &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: extensions[name].GetTypedConfig()}})
 	}
 	var tcp []*listenerv3.Filter
-	for _, name := range []string{envoy.TCPCustom, envoy.TCPExtAuthz, envoy.TCPAudit, envoy.TCPDeny, envoy.TCPAllow} {
+	for _, name := range []string{envoy.TCPCustom, envoy.TCPExtAuthz, envoy.TCPAudit, envoy.TCPDeny, envoy.TCPAllow,
+		envoy.PrecheckDeny, envoy.PrecheckAllow} {
 		tcp = append(tcp, &listenerv3.Filter{Name: name, ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: extensions[name].GetTypedConfig()}})
 	}
 	if len(extensions) != len(http)+len(tcp) {

@@ -202,7 +202,7 @@ func TestD26ECDS(t *testing.T) {
 		envoy.HTTPCustom: &httprbacv3.RBAC{}, envoy.HTTPExtAuthz: &httpauthzv3.ExtAuthz{}, envoy.HTTPJWT: &jwtv3.JwtAuthentication{}, envoy.HTTPAudit: &httprbacv3.RBAC{},
 		envoy.HTTPDeny: &httprbacv3.RBAC{}, envoy.HTTPAllow: &httprbacv3.RBAC{}, envoy.TCPCustom: &tcprbacv3.RBAC{}, envoy.TCPExtAuthz: &tcpauthzv3.ExtAuthz{},
 		envoy.TCPAudit: &tcprbacv3.RBAC{}, envoy.TCPDeny: &tcprbacv3.RBAC{}, envoy.TCPAllow: &tcprbacv3.RBAC{},
-		envoy.HTTPDecode: &luav3.Lua{},
+		envoy.HTTPDecode: &luav3.Lua{}, envoy.PrecheckDeny: &tcprbacv3.RBAC{}, envoy.PrecheckAllow: &tcprbacv3.RBAC{},
 	}
 	for of, c := range map[string]*envoy.Config{"no policies": compile(t, policy.Mesh{}, envoy.Options{}), "nothing known": envoy.Nothing()} {
 		all, err := c.ECDS()
@@ -228,11 +228,11 @@ func TestD26ECDS(t *testing.T) {
 			}
 			one := rules.GetPolicies()["nothing-known"]
 			switch { // each extension must deny on its own, since proxies load them separately
-			case of == "nothing known" && slices.Contains([]string{envoy.HTTPCustom, envoy.TCPCustom, envoy.HTTPDeny, envoy.TCPDeny}, name):
+			case of == "nothing known" && slices.Contains([]string{envoy.HTTPCustom, envoy.TCPCustom, envoy.HTTPDeny, envoy.TCPDeny, envoy.PrecheckDeny}, name):
 				if rules.GetAction() != rbacv3.RBAC_DENY || one == nil || !one.GetPermissions()[0].GetAny() || !one.GetPrincipals()[0].GetAny() {
 					t.Errorf("%s: %s does not deny all: %v", of, name, rules)
 				}
-			case of == "nothing known" && (name == envoy.HTTPAllow || name == envoy.TCPAllow):
+			case of == "nothing known" && (name == envoy.HTTPAllow || name == envoy.TCPAllow || name == envoy.PrecheckAllow):
 				if rules.GetAction() != rbacv3.RBAC_ALLOW || len(rules.GetPolicies()) != 1 || one == nil || one.GetPermissions()[0].GetNotRule() == nil {
 					t.Errorf("%s: %s allows something: %v", of, name, rules)
 				}

@@ -13,8 +13,12 @@ import (
 // protocol is detected needs it in each TCP chain, or a client could avoid the HTTP filters by waiting. It must come
 // directly before the TCP proxy, because a later filter that holds data back would make it read the same bytes twice.
 func HTTPGuard() (*listenerv3.Filter, error) {
-	const name = "chancery.http_guard"
-	module := &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: httpguard.Module()}}
+	return WasmFilter("chancery.http_guard", httpguard.Module())
+}
+
+// WasmFilter returns a network filter that runs a WebAssembly module.
+func WasmFilter(name string, code []byte) (*listenerv3.Filter, error) {
+	module := &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: code}}
 	a, err := Pack(&filterv3.Wasm{Config: &wasmv3.PluginConfig{
 		Name: name, FailurePolicy: wasmv3.FailurePolicy_FAIL_CLOSED,
 		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{

@@ -92,7 +92,7 @@ func (s *stack) behindZtunnel() {
 	}
 	for _, policies := range all {
 		for _, p := range policies {
-			adaptToWaypoint(p.Principals...)
+			adaptToState(waypointCaller, p.Principals...)
 		}
 	}
 }

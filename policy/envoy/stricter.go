@@ -29,24 +29,25 @@ func Stricter(filter *anypb.Any) (*anypb.Any, error) {
 	for _, rules := range all {
 		match := rules.GetAction() != rbacv3.RBAC_ALLOW
 		for _, p := range rules.GetPolicies() {
-			simplifyPermissions(match, p.GetPermissions()...)
+			simplifyPermissions(hasRegex, match, p.GetPermissions()...)
 			simplifyPrincipals(match, p.GetPrincipals()...)
 		}
 	}
 	return Pack(m)
 }
 
-func simplifyPermissions(match bool, all ...*rbacv3.Permission) {
+// simplifyPermissions replaces some tests by a constant, which is match unless the test is negated.
+func simplifyPermissions(replace func(proto.Message) bool, match bool, all ...*rbacv3.Permission) {
 	for _, p := range all {
 		switch r := p.GetRule().(type) {
 		case *rbacv3.Permission_AndRules:
-			simplifyPermissions(match, r.AndRules.GetRules()...)
+			simplifyPermissions(replace, match, r.AndRules.GetRules()...)
 		case *rbacv3.Permission_OrRules:
-			simplifyPermissions(match, r.OrRules.GetRules()...)
+			simplifyPermissions(replace, match, r.OrRules.GetRules()...)
 		case *rbacv3.Permission_NotRule:
-			simplifyPermissions(!match, r.NotRule)
+			simplifyPermissions(replace, !match, r.NotRule)
 		default:
-			if hasRegex(p) {
+			if replace(p) {
 				p.Rule = anyPermission(match).Rule
 			}
 		}

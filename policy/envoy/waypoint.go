@@ -17,8 +17,8 @@ import (
 // CUSTOM providers.
 const (
 	WaypointPeerKey, WaypointSourceKey = "chancery-peer", "chancery-source"
-	// addressKey has the address in the form that RBAC can match.
-	addressKey = "chancery-address"
+	// AddressKey has the address in the form that RBAC can match.
+	AddressKey = "chancery-address"
 )
 
 // In listener, 208 is the type of the field in which ztunnel sends the identity.
@@ -43,36 +43,44 @@ func WaypointFilters() (*listenerv3.ListenerFilter, []*listenerv3.Filter) {
 	if err := protojson.Unmarshal(fmt.Appendf(nil, waypointListener, "type.googleapis.com/envoy.extensions.filters",
 		state(WaypointPeerKey, "envoy.string", "%DYNAMIC_METADATA(ztunnel:peer)%"),
 		state(WaypointSourceKey, "envoy.string", source),
-		state(addressKey, "envoy.network.ip", source), WaypointPeerKey), l); err != nil {
+		state(AddressKey, "envoy.network.ip", source), WaypointPeerKey), l); err != nil {
 		panic("waypoint: " + err.Error()) // the text is constant
 	}
 	return l.ListenerFilters[0], l.DefaultFilterChain.Filters
 }
 
-// adaptToWaypoint makes principals test the caller in the header, where they test a certificate or the connection's
-// source.
-func adaptToWaypoint(all ...*rbacv3.Principal) {
+// waypointCaller tests the caller in the header. Every caller has used TLS.
+func waypointCaller(name *matcherv3.StringMatcher) *rbacv3.Principal {
+	if name == nil {
+		return anyPrincipal(true)
+	}
+	return inState(WaypointPeerKey, name)
+}
+
+func inState(key string, text *matcherv3.StringMatcher) *rbacv3.Principal {
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
+		Key: key, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: text},
+	}}}
+}
+
+// adaptToState makes principals test the filter state, where they test a certificate or the connection's source.
+func adaptToState(caller func(name *matcherv3.StringMatcher) *rbacv3.Principal, all ...*rbacv3.Principal) {
 	for _, p := range all {
 		switch id := p.GetIdentifier().(type) {
 		case *rbacv3.Principal_AndIds:
-			adaptToWaypoint(id.AndIds.GetIds()...)
+			adaptToState(caller, id.AndIds.GetIds()...)
 		case *rbacv3.Principal_OrIds:
-			adaptToWaypoint(id.OrIds.GetIds()...)
+			adaptToState(caller, id.OrIds.GetIds()...)
 		case *rbacv3.Principal_NotId:
-			adaptToWaypoint(id.NotId)
+			adaptToState(caller, id.NotId)
 		case *rbacv3.Principal_Authenticated_:
-			p.Identifier = &rbacv3.Principal_Any{Any: true} // every caller has used TLS
-			if name := id.Authenticated.GetPrincipalName(); name != nil {
-				p.Identifier = &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
-					Key: WaypointPeerKey, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: name},
-				}}
-			}
+			p.Identifier = caller(id.Authenticated.GetPrincipalName()).Identifier
 		case *rbacv3.Principal_DirectRemoteIp:
 			in := &matcherv3.AddressMatcher{Ranges: []*xdscorev3.CidrRange{
 				{AddressPrefix: id.DirectRemoteIp.AddressPrefix, PrefixLen: id.DirectRemoteIp.PrefixLen},
 			}}
 			p.Identifier = &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
-				Key: addressKey, Matcher: &matcherv3.FilterStateMatcher_AddressMatch{AddressMatch: in},
+				Key: AddressKey, Matcher: &matcherv3.FilterStateMatcher_AddressMatch{AddressMatch: in},
 			}}
 		}
 	}

@@ -1,0 +1,137 @@
+package ads
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
+	grpclogv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
+	earlystatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/set_filter_state/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
+	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/chancery-project/chancery/internal/notify"
+)
+
+// A connection is late if its client has sent nothing for detectFor. It is taken for HTTP on a port where the
+// application has answered an HTTP request, and otherwise for one whose server speaks first. Other connections are not
+// affected, so no request changes the protocol of a client that has spoken.
+const (
+	// alpnLate is how a client's proxy announces a late connection.
+	alpnLate = "chancery-late"
+	// promptKey is the filter state of a connection that is not late.
+	promptKey = "chancery.prompt"
+
+	// undeclared is the suffix of an HTTP chain's twin, which reports the application's answers in answersLogName.
+	undeclared     = "-undeclared"
+	answersLogName = "chancery-answers"
+	// answeredKey lists the ports with an answer, in the metadata of the application's clusters.
+	answeredKey = "answered"
+	maxAnswered = 100
+	// answeredMark precedes them in the versions of resources, from which a restarted agent learns them.
+	answeredMark = ";"
+)
+
+// announceLate comes before the TCP proxy of a client's listener that detects the protocol.
+var announceLate = sync.OnceValue(func() *listenerv3.Filter {
+	const key, waited = "chancery.waited", `filter_state["chancery.waited"]`
+	// Envoy's CEL cannot convert text to a number, and its timers can be a little early.
+	least := fmt.Sprint((detectFor - 100*time.Millisecond).Milliseconds())
+	alpn := filterState("envoy.network.application_protocols", fmt.Sprintf(
+		`%%CEL(size(%[1]s) > %[2]d || size(%[1]s) == %[2]d && %[1]s >= b"%[3]s" ? "%[4]s," : "")%%%[5]s`,
+		waited, len(least), least, alpnLate, alpnTCP))
+	return networkFilter("late", &tcpstatev3.Config{
+		OnNewConnection: []*statev3.FilterStateValue{textState(key, "%DURATION%"), alpn},
+	})
+})
+
+// markPrompt follows the inspectors of an inbound listener. Envoy skips it when they time out.
+var markPrompt = sync.OnceValue(func() *listenerv3.ListenerFilter {
+	return listenerFilter("prompt", &earlystatev3.Config{OnAccept: []*statev3.FilterStateValue{textState(promptKey, "1")}})
+})
+
+// ifLate selects a chain for a connection that was late at this proxy. Envoy 1.36 cannot tell.
+func (o *own) ifLate(chain string, otherwise *onMatch) *onMatch {
+	if !o.proxy.recent {
+		return otherwise
+	}
+	prompt := input("prompt", &inputsv3.FilterStateInput{Key: promptKey})
+	return nested(byValue(prompt, map[string]*onMatch{"1": otherwise}, useChain(chain)))
+}
+
+// reportingAnswers returns the twin of an HTTP chain. Servers of other protocols answer HTTP with 400, if at all.
+func reportingAnswers(chain *listenerv3.FilterChain) *listenerv3.FilterChain {
+	config := proto.CloneOf(usageLog.(*grpclogv3.TcpGrpcAccessLogConfig))
+	config.CommonConfig.LogName = answersLogName
+	isNew := satisfies(`!(double(destination.port) in xds.cluster_metadata.filter_metadata["` + clusterMetadata + `"].` +
+		answeredKey + `) && response.code_details == "via_upstream" && response.code != 400`)
+	twin := proto.CloneOf(chain)
+	twin.Name += undeclared
+	editChain(twin, nil, func(m *hcmv3.HttpConnectionManager) {
+		m.AccessLog = append(m.AccessLog, newLog("answers", isNew, config))
+	})
+	return twin
+}
+
+// listAnswered adds the ports with an answer to a cluster of the application, which ends their reports.
+func (o *own) listAnswered(c *clusterv3.Cluster) *clusterv3.Cluster {
+	ports := new(structpb.ListValue)
+	for _, port := range o.answered {
+		ports.Values = append(ports.Values, structpb.NewNumberValue(float64(port)))
+	}
+	c.Metadata = metadataOf(clusterMetadata,
+		&structpb.Struct{Fields: map[string]*structpb.Value{answeredKey: structpb.NewListValue(ports)}})
+	return c
+}
+
+// takeAnswer handles an entry of answersLogName.
+func (s *Server) takeAnswer(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {
+	st, err := s.streamOf(ctx, id)
+	if err == nil {
+		st.mu.Lock()
+		defer st.mu.Unlock()
+		st.addAnswered(addrPortOf(e.GetDownstreamLocalAddress()).Port())
+	}
+	return err
+}
+
+// addAnswered records a port that clients dial. mu is held.
+func (s *stream) addAnswered(port uint16) {
+	if at, known := slices.BinarySearch(s.own.answered, port); !known && port != 0 && len(s.own.answered) < maxAnswered {
+		s.own.answered = slices.Insert(s.own.answered, at, port)
+		s.ownStale = true
+		notify.Wake(s.wake)
+	}
+}
+
+// markAnswered adds the ports to the versions of the inbound listeners and clusters.
+func (o *own) markAnswered(r *resources) {
+	for _, x := range slices.Concat(r.listeners, r.clusters) {
+		if strings.HasPrefix(x.Name, inboundCluster) {
+			for _, port := range o.answered {
+				x.Version += fmt.Sprint(answeredMark, port)
+			}
+		}
+	}
+}
+
+// restoreAnswered reads the ports from the versions that a proxy has. mu is held.
+func (s *stream) restoreAnswered(versions map[string]string) {
+	for _, version := range versions {
+		for _, text := range strings.Split(version, answeredMark)[1:] {
+			port, _ := strconv.ParseUint(text, 10, 16)
+			s.addAnswered(uint16(port))
+		}
+	}
+}

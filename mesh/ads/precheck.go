@@ -1,0 +1,174 @@
+package ads
+
+import (
+	"slices"
+
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
+	tcpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
+	headerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/proxy_protocol/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/api/mesh"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/envoy"
+	"github.com/chancery-project/chancery/policy/wasm/precheck"
+)
+
+// Where a policy may deny a TCP connection, it reaches the application through an internal listener, the precheck. That
+// decides at the handshake; see policy/wasm/precheck.
+const (
+	// precheckName names that listener, and the cluster that leads to it.
+	precheckName = "precheck"
+	// prechecked is the suffix of a TCP chain's twin that uses the precheck.
+	prechecked = "-prechecked"
+	// targetKey is the filter state with the application's cluster, after which the precheck's chains are named.
+	targetKey = "chancery.target"
+
+	// precheckBuffer limits each of the precheck's buffers, and what a TCP proxy reads before it has connected.
+	precheckBuffer = 256 << 10
+)
+
+// precheckState is what a proxy's inbound listeners have asked of the precheck.
+type precheckState struct {
+	// used stays set after the last policy has gone, because removing chains would drain their connections.
+	used   bool
+	chains []*listenerv3.FilterChain
+	// missing is Status.Unsupported, if a port needs a precheck that the proxy cannot have.
+	missing string
+}
+
+func (p *Proxy) canPrecheck() bool { return p.recent && p.OnDemand }
+
+// restricts reports whether a policy may deny a TCP connection to a port. Port 0 stands for those that none names.
+func (o *own) restricts(port uint16) bool {
+	set := o.policies.Set()
+	denies := func(a *policy.Authorization) bool {
+		return a.Broken != "" || (!a.DryRun && a.Action != policy.Audit)
+	}
+	admitsAll := func(g *policy.Grant) bool { return g.Open() || g.Ref == policy.Default(policy.DefaultAudit) }
+	return slices.ContainsFunc(set.Authorizations, denies) || !slices.ContainsFunc(set.Port(port).Grants, admitsAll)
+}
+
+// preparePrecheck comes before the inbound listeners are built.
+func (o *own) preparePrecheck() {
+	restricted := o.restricts(0) ||
+		slices.ContainsFunc(o.policies.Set().Ports, func(p policy.PortPolicy) bool { return o.restricts(p.Port) })
+	o.precheck = precheckState{used: o.proxy.canPrecheck() && (o.precheck.used || restricted)}
+}
+
+// precheckSuffix returns the suffix of the TCP chains that a port uses.
+func (o *own) precheckSuffix(port uint16, protocol mesh.Protocol) string {
+	const leak = "a denied client can read from a TCP port until it sends something; "
+	switch {
+	case !o.restricts(port):
+	case o.precheck.used:
+		return prechecked
+	case protocol != mesh.TCP: // nothing shows that the port carries TCP
+	case o.proxy.recent:
+		o.precheck.missing = leak + "restart it, on a host after `chancery proxy bootstrap`"
+	default:
+		o.precheck.missing = leak + "use Envoy 1.40"
+	}
+	return ""
+}
+
+// precheckedTCP is like inboundTCP, with the precheck. Application is the format string of its address.
+func (o *own) precheckedTCP(chain, cluster, scope, application string) []*listenerv3.Filter {
+	filters := o.inboundTCP(chain, precheckName, scope, map[string]string{"upstream_host": application})
+	editChain(&listenerv3.FilterChain{Filters: filters}, func(p *tcpproxyv3.TcpProxy) {
+		p.UpstreamConnectMode = tcpproxyv3.UpstreamConnectMode_ON_DOWNSTREAM_TLS_HANDSHAKE
+		p.MaxEarlyDataBytes = wrapperspb.UInt32(precheckBuffer)
+	}, nil)
+	o.addToPrecheck(cluster, scope)
+	// The precheck's filters deny nothing more here. They make this listener wait for what the precheck waits for.
+	filters = slices.Insert(filters, len(filters)-1, precheckFilters(scope)...)
+	return slices.Insert(filters, 1, o.describeClient(chain == mtlsTCPChain, cluster))
+}
+
+func precheckFilters(scope string) []*listenerv3.Filter {
+	const message = "network.rbac.v3.RBAC"
+	return []*listenerv3.Filter{
+		policyFilter{envoy.PrecheckDeny, message}.network(scope), policyFilter{envoy.PrecheckAllow, message}.network(scope),
+	}
+}
+
+// describeClient returns a filter that tells the precheck who has connected to which address.
+func (o *own) describeClient(mutualTLS bool, cluster string) *listenerv3.Filter {
+	const original = "envoy.filters.listener.original_dst."
+	// A pool passes on the state of its first connection, so each connection needs a pool of its own.
+	pool := filterState("chancery.connection", "%CONNECTION_ID%")
+	pool.FactoryKey = "envoy.hashable_string"
+	c := &tcpstatev3.Config{OnNewConnection: []*statev3.FilterStateValue{
+		pool, textState(targetKey, cluster), filterState(original+"local_ip", dialedAddress),
+		filterState(original+"remote_ip", "%DOWNSTREAM_REMOTE_ADDRESS%"),
+	}}
+	source := filterState(envoy.AddressKey, "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%")
+	if o.proxy.Waypoint { // ztunnel names the caller
+		source = filterState(envoy.AddressKey, stateText(envoy.WaypointSourceKey))
+		c.OnNewConnection = append(c.OnNewConnection, textState(envoy.WaypointPeerKey, stateText(envoy.WaypointPeerKey)))
+	}
+	source.FactoryKey = "envoy.network.ip"
+	c.OnNewConnection = append(c.OnNewConnection, source)
+	if mutualTLS {
+		c.OnDownstreamTlsHandshake = []*statev3.FilterStateValue{
+			textState(envoy.WaypointPeerKey, "%CEL(connection.uri_san_peer_certificate)%"),
+			textState(envoy.NamesKey, ",%DOWNSTREAM_PEER_DNS_SAN%,"),
+		}
+	}
+	for _, v := range slices.Concat(c.OnNewConnection, c.OnDownstreamTlsHandshake) {
+		v.SharedWithUpstream = statev3.FilterStateValue_ONCE
+	}
+	return networkFilter("client", c)
+}
+
+// addToPrecheck gives the precheck a chain that leads to a cluster.
+func (o *own) addToPrecheck(cluster, scope string) {
+	if slices.ContainsFunc(o.precheck.chains, func(c *listenerv3.FilterChain) bool { return c.Name == cluster }) {
+		return
+	}
+	var logs []*accesslogv3.AccessLog
+	if !o.proxy.NoAccessLog {
+		logs = append(logs, accessLog(flagged("UF", "UH", "NC"), o.logFields(precheckName), map[string]string{
+			"event": "connect_failed", "client": "%DOWNSTREAM_REMOTE_ADDRESS%", "server": "%UPSTREAM_HOST%",
+			"flags": "%RESPONSE_FLAGS%", "failure": "%UPSTREAM_TRANSPORT_FAILURE_REASON%",
+		}))
+	}
+	p := tcpProxy("inbound", cluster, logs)
+	p.StatPrefix = precheckName
+	// Otherwise nothing is read before it has connected.
+	p.MaxEarlyDataBytes = wrapperspb.UInt32(precheckBuffer)
+	hold, _ := envoy.WasmFilter("chancery.precheck", precheck.Module()) // as in httpGuard
+	o.precheck.chains = append(o.precheck.chains, &listenerv3.FilterChain{
+		Name: cluster, Filters: append(precheckFilters(scope), hold, networkFilter("tcp", p)),
+	})
+}
+
+// addPrecheck adds the precheck, once the inbound listeners are built.
+func (o *own) addPrecheck(r *resources) {
+	if len(o.precheck.chains) == 0 {
+		return
+	}
+	targets := map[string]*onMatch{}
+	for _, chain := range o.precheck.chains {
+		targets[chain.Name] = useChain(chain.Name)
+	}
+	l := makeInternal(&listenerv3.Listener{
+		FilterChains: o.precheck.chains, PerConnectionBufferLimitBytes: wrapperspb.UInt32(precheckBuffer),
+		FilterChainMatcher: byValue(input("target", &inputsv3.FilterStateInput{Key: targetKey}), targets, nil),
+	}, precheckName)
+	o.precheck.chains = nil
+	c := hopCluster(precheckName, precheckName)
+	c.PerConnectionBufferLimitBytes = l.PerConnectionBufferLimitBytes
+	c.TransportSocket = &corev3.TransportSocket{Name: "line", ConfigType: &corev3.TransportSocket_TypedConfig{
+		TypedConfig: pack(&headerv3.ProxyProtocolUpstreamTransport{
+			Config: new(corev3.ProxyProtocolConfig), TransportSocket: c.TransportSocket,
+		}),
+	}}
+	r.listeners = slices.Insert(r.listeners, 0, newResource(precheckName, l))
+	r.clusters = append(r.clusters, newResource(precheckName, c))
+}

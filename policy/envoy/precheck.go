@@ -1,0 +1,45 @@
+package envoy
+
+import (
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/proto"
+)
+
+// NamesKey is the filter state with the DNS names of the caller's certificate, each between commas. A caller without
+// a certificate lacks it.
+const NamesKey = "chancery-names"
+
+// precheck returns a copy of TCP rules for an internal connection, which has its caller in the filter state; see
+// policy/wasm/precheck. It cannot test a server name or metadata, and leaves those to the filters of the client's own
+// connection. So it denies nothing that they allow.
+func precheck(action rbacv3.RBAC_Action, all ...map[string]*rbacv3.Policy) filter {
+	unknown := func(m proto.Message) bool {
+		p := m.(*rbacv3.Permission)
+		return p.GetRequestedServerName() != nil || p.GetMetadata() != nil
+	}
+	copied := map[string]*rbacv3.Policy{}
+	for _, policies := range all {
+		for name, p := range policies {
+			p = proto.CloneOf(p)
+			simplifyPermissions(unknown, action == rbacv3.RBAC_ALLOW, p.Permissions...)
+			adaptToState(precheckCaller, p.Principals...)
+			copied[name] = p
+		}
+	}
+	return filter{kind: "rbac", rules: set(action, copied)}
+}
+
+// precheckCaller tests the names of a certificate that is described in the filter state.
+func precheckCaller(name *matcherv3.StringMatcher) *rbacv3.Principal {
+	uri := inState(WaypointPeerKey, name)
+	switch {
+	case name == nil || name.GetSafeRegex().GetRegex() == anything:
+		return inState(NamesKey, prefix(","))
+	case name.GetExact() != "":
+		return orIDs([]*rbacv3.Principal{uri, inState(NamesKey, contains(","+name.GetExact()+","))})
+	case name.GetSuffix() != "":
+		return orIDs([]*rbacv3.Principal{uri, inState(NamesKey, contains(name.GetSuffix()+","))})
+	}
+	return uri
+}

@@ -16,6 +16,16 @@ func (m *Mesh) Decodes(action Action, at gateway.Edge) bool {
 	return at.StrictPaths || (action == Deny && m.Compat != CompatIstio)
 }
 
+// DeniesDecodedPaths reports whether a DENY of the set matches decoded paths, for whichever Service it is.
+func (s *Set) DeniesDecodedPaths() bool {
+	hasPath := func(r Rule) bool {
+		return slices.ContainsFunc(r.AllMatches(), func(m Match) bool { return m.Field == FieldPath })
+	}
+	return slices.ContainsFunc(s.Authorizations, func(a *Authorization) bool {
+		return s.Mesh.Decodes(a.Action, gateway.Edge{}) && slices.ContainsFunc(a.Rules, hasPath)
+	})
+}
+
 // PathForm names the decoded form of the path that a match tests. It is empty for any other match.
 func (m *Match) PathForm() string {
 	if m.Field != FieldPath || len(m.Key) == 0 {

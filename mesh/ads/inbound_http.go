@@ -20,7 +20,11 @@ var httpPolicyFilters = []policyFilter{
 func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	var filters []*hcmv3.HttpFilter
 	for _, f := range httpPolicyFilters {
-		filters = append(filters, f.http(scope))
+		of := scope
+		if f.name == envoy.HTTPDecode && o.proxy.Waypoint {
+			of = "" // each script takes Envoy 0.1 MB in each thread, so a waypoint's many chains share one
+		}
+		filters = append(filters, f.http(of))
 	}
 	logs := append(o.requestLogs(chain), reportRequests(scope))
 	m := httpProxy("inbound", cluster, logs, filters...)

@@ -47,6 +47,7 @@ type Config struct {
 // changes nothing for a proxy.
 func Compile(e *policy.Effective, o Options) (*Config, error) {
 	o.AgentCluster = cmp.Or(o.AgentCluster, DefaultAgentCluster)
+	sharesDecoder := o.Service == "" && e.Set().Workload.IsWaypoint() && e.Set().DeniesDecodedPaths()
 	e = e.ForService(o.Service)
 	c := &Config{}
 	var err error
@@ -54,6 +55,7 @@ func Compile(e *policy.Effective, o Options) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.http.decodes = c.http.decodes || sharesDecoder // with the chains of its Services
 	c.tcp, err = compile(e, o, policy.TCP, c)
 	if err != nil {
 		return nil, err

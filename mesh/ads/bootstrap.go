@@ -83,7 +83,7 @@ var smallHistograms = &metricsv3.StatsConfig{HistogramBucketSettings: []*metrics
 var runtimeFlags = &bootstrapv3.LayeredRuntime{Layers: []*bootstrapv3.RuntimeLayer{{
 	Name: "chancery", LayerSpecifier: &bootstrapv3.RuntimeLayer_StaticLayer{StaticLayer: &structpb.Struct{
 		Fields: map[string]*structpb.Value{
-			// Envoy would close a connection after 250 calls with short deadlines; see guardedHTTP2.
+			// Envoy would close a connection after 250 calls with short deadlines; see guardClients.
 			"overload.premature_reset_total_stream_count": structpb.NewNumberValue(1e15),
 			// Envoy 1.40 resets a connection that an internal listener closes, and so loses the last response. Envoy
 			// 1.36 logs that it does not know the flag.

@@ -21,7 +21,9 @@ import (
 )
 
 var (
-	sameHTTPVersion = sync.OnceValue(func() map[string]*anypb.Any { return upstreamHTTP(remoteWindow, nil) })
+	sameHTTPVersion = sync.OnceValue(func() map[string]*anypb.Any {
+		return upstreamHTTP(pooledHTTP2(remoteWindow, remoteStreams), nil)
+	})
 
 	// With automatic mTLS, plaintext is the marked exception.
 	plaintextMark     = &structpb.Struct{Fields: map[string]*structpb.Value{"plaintext": structpb.NewBoolValue(true)}}

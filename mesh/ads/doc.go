@@ -218,7 +218,7 @@
 //
 // The guard on calls that end early is lifted in the bootstrap, so a running proxy keeps it until it restarts. Envoy
 // 1.36 logs that it does not know the fields for canceled streams and for one header. Its default codec has neither
-// limit.
+// limit. It also logs that the choice of a codec, for clients without a certificate, is a work in progress.
 //
 // These defaults stay, because no correct call notices them:
 //

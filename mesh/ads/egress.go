@@ -110,7 +110,7 @@ func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listene
 	}
 	nobody := &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_ALLOW}} // for a backend that has lost its routes
 	m := httpProxy(stats, cluster, logs, httpFilter("rbac", nobody))
-	trustClients(m, relayWindow)
+	trustClients(m, localWindow)
 	setEarly(m, "cluster", clusterHeader, cluster)
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_Rds{
 		Rds: &hcmv3.Rds{RouteConfigName: egressPrefix, ConfigSource: fromAgent},

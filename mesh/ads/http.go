@@ -60,7 +60,7 @@ func httpProxy(
 			AcceptHttp_10: true, DefaultHostForHttp_10: "localhost", IgnoreHttp_11Upgrade: upgradesToHTTP,
 			EnableTrailers: true, HeaderKeyFormat: keepCase(),
 		},
-		Http2ProtocolOptions: guardedHTTP2(), LocalReplyConfig: inboundResets(),
+		LocalReplyConfig: inboundResets(),
 	}
 	guard := inboundGuard()
 	if stats == "outbound" {
@@ -90,28 +90,26 @@ func guardOnlyUpgrades(m *hcmv3.HttpConnectionManager) {
 
 // routesTo returns the routes to a cluster, which is the pod's own application or has endpoints to choose from.
 func routesTo(cluster string, application bool) *hcmv3.HttpConnectionManager_RouteConfig {
-	route := func(match *routev3.RouteMatch, retry *routev3.RetryPolicy, kept uint64) *routev3.Route {
-		action := &routev3.RouteAction{
+	route := func(match *routev3.RouteMatch, retry *routev3.RetryPolicy) *routev3.Route {
+		return &routev3.Route{Match: match, Action: &routev3.Route_Route{Route: &routev3.RouteAction{
 			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: noTimeout, RetryPolicy: retry,
-		}
-		return &routev3.Route{
-			Match: match, Action: &routev3.Route_Route{Route: action}, RequestBodyBufferLimit: wrapperspb.UInt64(kept),
-		}
+		}}}
 	}
 	paths := &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
 	connect := &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{
 		ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{},
 	}}
 	if !application {
-		return routes(route(paths, retryUnsent(), retryBytes), route(connect, retryUnsent(), retryBytes))
+		return routes(route(paths, retryUnsent()), route(connect, retryUnsent()))
 	}
-	grpc := &routev3.RouteMatch{PathSpecifier: paths.PathSpecifier, Grpc: new(routev3.RouteMatch_GrpcRouteMatchOptions)}
-	return routes(route(grpc, retryRefused, localWindow), route(paths, retrySafe, localWindow),
-		route(connect, retrySafe, localWindow))
+	grpc := route(proto.CloneOf(paths), retryRefused)
+	grpc.Match.Grpc = new(routev3.RouteMatch_GrpcRouteMatchOptions)
+	grpc.RequestBodyBufferLimit = wrapperspb.UInt64(refusedBytes)
+	return routes(grpc, route(paths, retrySafe), route(connect, retrySafe))
 }
 
 // upstreamHTTP returns the options of a cluster that forwards each request in the version that the client used.
-func upstreamHTTP(window uint32, idle *durationpb.Duration) map[string]*anypb.Any {
+func upstreamHTTP(http2 *corev3.Http2ProtocolOptions, idle *durationpb.Duration) map[string]*anypb.Any {
 	return httpOptions(&upstreamv3.HttpProtocolOptions{
 		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{
 			IdleTimeout: idle, MaxHeadersCount: wrapperspb.UInt32(maxHeaders),
@@ -120,7 +118,7 @@ func upstreamHTTP(window uint32, idle *durationpb.Duration) map[string]*anypb.An
 		UpstreamProtocolOptions: &upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig{
 			UseDownstreamProtocolConfig: &upstreamv3.HttpProtocolOptions_UseDownstreamHttpConfig{
 				HttpProtocolOptions:  &corev3.Http1ProtocolOptions{EnableTrailers: true, HeaderKeyFormat: keepCase()},
-				Http2ProtocolOptions: pooledHTTP2(window),
+				Http2ProtocolOptions: http2,
 			},
 		},
 	})
@@ -128,7 +126,8 @@ func upstreamHTTP(window uint32, idle *durationpb.Duration) map[string]*anypb.An
 
 // toApplication adapts a cluster that leads to the pod's own application.
 func toApplication(c *clusterv3.Cluster) *clusterv3.Cluster {
-	c.TypedExtensionProtocolOptions = upstreamHTTP(localWindow, durationpb.New(applicationIdle))
+	c.TypedExtensionProtocolOptions = upstreamHTTP(
+		pooledHTTP2(localWindow, pooledStreams), durationpb.New(applicationIdle))
 	c.ConnectTimeout = durationpb.New(applicationConnect)
 	return c
 }

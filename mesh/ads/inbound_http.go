@@ -31,6 +31,8 @@ func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	if chain == mtlsHTTPChain {
 		guardOnlyUpgrades(m)
 		trustClients(m, remoteWindow)
+	} else {
+		o.guardClients(m)
 	}
 	m.AccessLogOptions = &hcmv3.HttpConnectionManager_HcmAccessLogOptions{
 		AccessLogFlushInterval: durationpb.New(reportEvery),

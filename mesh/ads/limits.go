@@ -21,20 +21,20 @@ const (
 	maxFieldKiB = 256
 
 	// A stream's window is also how much Envoy buffers for it, so a paused stream takes the windows of both its sides.
-	// A stream moves at most one window in a round trip. So remoteWindow is the size of Linux's largest default send
-	// buffer, which limits a TCP connection in the same way. Inside a pod, a round trip is short.
-	localWindow, remoteWindow = 256 << 10, 4 << 20
-	// relayWindow is for the clients of a waypoint or an egress, which has the network on both sides.
-	relayWindow = 1 << 20
+	// A stream moves at most one window in a round trip, so the side towards another pod has the larger one. A waypoint
+	// or an egress gives its clients the smaller one. Smaller windows cost CPU time; test/bench/ads measures both.
+	localWindow, remoteWindow = 1 << 20, 3 << 20
 
-	// retryBytes is how much of a request's body a proxy keeps for another attempt.
-	retryBytes = 1 << 20
-
-	// pooledStreams is the number of streams after which the proxy opens another connection. Envoy sends them before it
-	// knows the server's limit, and RFC 9113 recommends that a server allows this many.
+	// pooledStreams is the number of streams after which the proxy opens another connection to its application. Envoy
+	// sends them before it knows the server's limit, and RFC 9113 recommends that a server allows this many.
 	pooledStreams = 100
+	// remoteStreams is that number towards another pod, where each connection costs a handshake. A server without a
+	// proxy may refuse all but pooledStreams of them in each attempt.
+	remoteStreams = maxAttempts * pooledStreams
 	// refusedRetries gets that many calls to an application that allows one stream on a connection.
 	refusedRetries = pooledStreams
+	// refusedBytes is how much of a call the proxy keeps for that. Envoy frees the copy only when the call ends.
+	refusedBytes = 256 << 10
 
 	// manyFrames is more than fit into a connection's buffer, so flow control stops a correct peer first.
 	manyFrames = 1 << 18
@@ -73,9 +73,9 @@ func sharedHTTP2(window uint32) *corev3.Http2ProtocolOptions {
 }
 
 // pooledHTTP2 returns the options of the connections that the proxy opens.
-func pooledHTTP2(window uint32) *corev3.Http2ProtocolOptions {
+func pooledHTTP2(window, streams uint32) *corev3.Http2ProtocolOptions {
 	o := sharedHTTP2(window)
-	o.MaxConcurrentStreams = wrapperspb.UInt32(pooledStreams)
+	o.MaxConcurrentStreams = wrapperspb.UInt32(streams)
 	return o
 }
 
@@ -89,13 +89,14 @@ func trustClients(m *hcmv3.HttpConnectionManager, window uint32) {
 	m.CommonHttpProtocolOptions.IdleTimeout = durationpb.New(meshIdle)
 }
 
-// guardedHTTP2 returns the options for clients without a certificate, which keep Envoy's limits.
+// guardClients keeps Envoy's limits for the clients of a connection manager, which have no certificate.
 //
 // Envoy's own guard against floods of canceled streams covers a whole process, so the bootstrap turns it off. The codec
-// nghttp2 has such a guard for each connection. It is the default codec of Envoy 1.40, but not of 1.36.
-func guardedHTTP2() *corev3.Http2ProtocolOptions {
-	return &corev3.Http2ProtocolOptions{
-		UseOghttp2Codec: wrapperspb.Bool(false), InitialStreamWindowSize: wrapperspb.UInt32(remoteWindow),
+// nghttp2 has such a guard for each connection. It is the default of Envoy 1.40, which warns if a codec is chosen.
+func (o *own) guardClients(m *hcmv3.HttpConnectionManager) {
+	m.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{InitialStreamWindowSize: wrapperspb.UInt32(remoteWindow)}
+	if !o.proxy.recent {
+		m.Http2ProtocolOptions.UseOghttp2Codec = wrapperspb.Bool(false)
 	}
 }
 

@@ -185,7 +185,12 @@ var busyWorkloads = []workload{
 		io.WriteString(conn, "finish\n")
 		end := lineOf(conn)
 		io.WriteString(conn, "last\n")
-		return joined(end, <-c.last)
+		select {
+		case last := <-c.last:
+			return joined(end, last)
+		case <-c.ctx.Done():
+			return end
+		}
 	}},
 }
 
@@ -193,12 +198,10 @@ var busyWorkloads = []workload{
 // outlasts Envoy's default timeouts for a request and for an idle stream.
 func silence() time.Duration { return sized(2500*time.Millisecond, 310*time.Second) }
 
-func lateRequest(port int) func(caller) string {
-	return func(c caller) string {
-		conn := c.dial(port)
-		time.Sleep(silence())
-		return lineOf(bodyAt(conn, "/"))
-	}
+func (c caller) lateRequest(port int, wait time.Duration) string {
+	conn := c.dial(port)
+	time.Sleep(wait)
+	return lineOf(bodyAt(conn, "/"))
 }
 
 func pingAround(ping func() string) string {
@@ -211,7 +214,16 @@ var silentWorkloads = []workload{
 	{name: "gRPC: a silent stream", want: "ping, ping", run: func(c caller) string {
 		return pingAround(c.channel(grpcPort).open(c.ctx, "echo").ping)
 	}},
-	{name: "HTTP/1.1: a late first request", want: "answer", run: lateRequest(http1Port)},
+	{name: "HTTP/1.1: a late first request", want: "answer", run: func(c caller) string {
+		return c.lateRequest(http1Port, silence())
+	}},
+	{name: "HTTP/1.1: a late first request on an undeclared port", want: "answer", run: func(c caller) string {
+		c.lateRequest(undeclaredPort, 0)
+		// The proxy learns from that answer that the port has HTTP.
+		for c.lateRequest(undeclaredPort, 1500*time.Millisecond) != "answer" && c.ctx.Err() == nil {
+		}
+		return c.lateRequest(undeclaredPort, silence())
+	}},
 	{name: "HTTP/1.1: a late response", want: "answer", run: func(c caller) string {
 		return lineOf(bodyAt(c.dial(http1Port), "/?pause="+silence().String()))
 	}},

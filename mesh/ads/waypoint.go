@@ -145,7 +145,7 @@ func (o *own) addWaypointChains(
 		l.FilterChains = append(l.FilterChains, chain)
 		editChain(chain, func(*tcpproxyv3.TcpProxy) {}, func(m *hcmv3.HttpConnectionManager) {
 			m.RouteSpecifier = routesTo(cluster, false)
-			trustClients(m, relayWindow)
+			trustClients(m, localWindow)
 			m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY
 			setEarly(m, "caller", "x-forwarded-client-cert", "URI="+peer)
 			if idle { // Envoy also drains the connections of a chain that changes

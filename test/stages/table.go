@@ -197,6 +197,7 @@ var ciStages = []stage{{
 	Steps: append(packageSteps(slowInCore, slowInOthers), step{
 		Packages: []string{"mesh/ads"}, Flags: fewTests, Only: []string{
 			"Test(Outbound|PoliciesAndAccessLogs|WaypointEnforcesPolicies|HostsResolveOnDemand|AGatewayPasses.*)/envoy-oldest",
+			"TestClientsWithoutACertificateKeepEnvoysLimits/envoy-oldest",
 		},
 	}),
 }, {

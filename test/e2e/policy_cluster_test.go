@@ -287,7 +287,7 @@ func TestPolicyFromTheAPIServerToEnvoy(t *testing.T) {
 func (m *policyMesh) rejects() {
 	m.t.Helper()
 	wrong := slices.Clone(PolicyExtensions)
-	wrong[4].Type = wrong[2].Type // declare the DENY filter with the wrong type
+	wrong[5].Type = wrong[3].Type // declare the DENY filter with the wrong type
 	e := StartServerEnvoy(m.t, EnvoyConfig{Name: "wrong", SDSSocket: m.agent.Socket, PeerURI: m.front.SPIFFEID(trustDomain), Upstream: StartEcho(m.t), Extensions: wrong})
 	conditions := func(want string) func() error {
 		return func() error {

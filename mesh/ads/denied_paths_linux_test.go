@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/mesh/ads"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/pki/pkitest"
 )
@@ -47,10 +46,6 @@ func TestASidecarDeniesEverySpellingOfADeniedPath(t *testing.T) {
 			body, _ := io.ReadAll(r.Body)
 			return fmt.Sprint(string(body), " closes: ", r.Close)
 		}, "/a//b closes: false")
-		modified := func() string {
-			return w.web.get(uncaptured, fmt.Sprintf("http://127.0.0.1:%d/stats?filter=listener_modified", ads.AdminPort))
-		}
-		before := modified()
 
 		permissive := policy.PeerModes{Mode: policy.Permissive}
 		deny := authorize("admin", policy.Deny, policy.Rule{To: []policy.Clause{exactly(policy.FieldPath, "/admin*")}})
@@ -73,8 +68,8 @@ func TestASidecarDeniesEverySpellingOfADeniedPath(t *testing.T) {
 		w.web.enforce(permissive)
 		expect("/admin", "restricted")
 		stop()
-		if after := modified(); after != before || !strings.Contains(after, "listener_modified") {
-			t.Errorf("Envoy's count of changed listeners went from %q to %q", before, after)
+		if got := w.web.admin("/stats?filter=total_(listeners|filter_chains)_draining"); strings.Count(got, ": 0\n") != 2 {
+			t.Errorf("Envoy drains connections: %s", got)
 		}
 	})
 }

@@ -160,12 +160,16 @@ func TestALateFirstRequestIsAnswered(t *testing.T) {
 	})
 }
 
-// enforceAlone gives the proxy a policy, and then stops its agent.
+// enforceAlone restarts the agent of web, gives its proxy a policy, and then stops the agent.
 func (w *world) enforceAlone(edit func(*policy.Set)) {
 	p := w.web
 	p.stop()
-	p.enforce(policy.PeerModes{Mode: policy.Permissive}, edit)
 	p.start(w.table)
+	p.expect("the streams of all filters", "true", func() string {
+		gauges := p.admin("/stats?filter=extension_config_discovery.*connected_state")
+		return fmt.Sprint(len(p.Proxies()) == 1 && strings.Contains(gauges, ": 1") && !strings.Contains(gauges, ": 0"))
+	})
+	p.enforce(policy.PeerModes{Mode: policy.Permissive}, edit)
 	p.expect("the proxy's acknowledgment", "true", func() string {
 		all := p.Proxies()
 		state, _ := p.policies.State()

@@ -45,7 +45,7 @@ type policies struct {
 type resource = xds.Resource
 
 // unknown returns the deny-all filters that are served while no policies are known. New checks the error.
-var unknown = sync.OnceValues(func() (map[string]*corev3.TypedExtensionConfig, error) { return envoy.Nothing().ECDS() })
+var unknown = sync.OnceValues(func() (map[string]*corev3.TypedExtensionConfig, error) { return envoy.Nothing().Served() })
 
 func nothing() map[string]*corev3.TypedExtensionConfig {
 	all, _ := unknown()
@@ -139,7 +139,7 @@ func (p *policies) compile(in scope) (map[string]*resource, error) {
 		if err != nil {
 			return nil, err
 		}
-		if filters, err = c.ECDS(); err != nil {
+		if filters, err = c.Served(); err != nil {
 			return nil, err
 		}
 	}

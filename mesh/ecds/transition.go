@@ -76,7 +76,7 @@ type plan struct {
 
 // noopFilters returns the filters that do nothing.
 var noopFilters = sync.OnceValue(func() map[string]*corev3.TypedExtensionConfig {
-	all, err := envoy.Idle().ECDS()
+	all, err := envoy.Idle().Served()
 	if err != nil {
 		panic("rbac: " + err.Error()) // the input is constant
 	}

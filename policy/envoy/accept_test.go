@@ -116,7 +116,7 @@ func byName(t *testing.T, w *world, c *envoy.Config, i int) *listenerv3.Listener
 // withExtensions prepends c's extensions to the filters of each of the listener's chains.
 func withExtensions(t *testing.T, l *listenerv3.Listener, c *envoy.Config) {
 	t.Helper()
-	extensions, err := c.ECDS()
+	extensions, err := c.Served()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -235,7 +235,7 @@ func TestSameBytes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			extensions, err := c.ECDS()
+			extensions, err := c.Served()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -383,7 +383,7 @@ func TestCompilesOrRefuses(t *testing.T) {
 			refused++
 			continue
 		}
-		if _, err := c.ECDS(); err != nil {
+		if _, err := c.Served(); err != nil {
 			t.Fatalf("filters are compiled, and extensions not: %v", err)
 		}
 		compiled++

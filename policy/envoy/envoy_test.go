@@ -205,7 +205,7 @@ func TestD26ECDS(t *testing.T) {
 		envoy.HTTPDecode: &luav3.Lua{}, envoy.PrecheckDeny: &tcprbacv3.RBAC{}, envoy.PrecheckAllow: &tcprbacv3.RBAC{},
 	}
 	for of, c := range map[string]*envoy.Config{"no policies": compile(t, policy.Mesh{}, envoy.Options{}), "nothing known": envoy.Nothing()} {
-		all, err := c.ECDS()
+		all, err := c.Served()
 		if err != nil || len(all) != len(types) {
 			t.Fatalf("%s: %d extensions, %v", of, len(all), err)
 		}

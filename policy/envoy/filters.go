@@ -38,9 +38,6 @@ const (
 	TCPAudit     = "chancery.tcp.audit"
 	TCPDeny      = "chancery.tcp.deny"
 	TCPAllow     = "chancery.tcp.allow"
-
-	// Only the agent's own listeners have a precheck.
-	PrecheckDeny, PrecheckAllow = "chancery.tcp.precheck_deny", "chancery.tcp.precheck_allow"
 )
 
 // filter is an Envoy filter before it is wrapped for HTTP or TCP.
@@ -193,11 +190,8 @@ func (s *stack) extensions(http bool) map[string]filter {
 	ask.message = ExtAuthzAlone(ask.message)
 	first.rules = set(rbacv3.RBAC_DENY, denied)
 	if !http {
-		return map[string]filter{
-			TCPCustom: first, TCPExtAuthz: ask, TCPAudit: s.namedAudit(), TCPDeny: s.deny.filter(),
-			TCPAllow: s.allow.filter(), PrecheckDeny: precheck(rbacv3.RBAC_DENY, denied, s.deny.active),
-			PrecheckAllow: precheck(rbacv3.RBAC_ALLOW, s.allow.active),
-		}
+		return map[string]filter{TCPCustom: first, TCPExtAuthz: ask, TCPAudit: s.namedAudit(),
+			TCPDeny: s.deny.filter(), TCPAllow: s.allow.filter()}
 	}
 	jwt := s.jwt
 	if jwt == nil {

@@ -1,14 +1,38 @@
 package envoy
 
 import (
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/proto"
 )
 
+// Names of the ECDS extensions that only the agent's own listeners use.
+const PrecheckDeny, PrecheckAllow = "chancery.tcp.precheck_deny", "chancery.tcp.precheck_allow"
+
 // NamesKey is the filter state with the DNS names of the caller's certificate, each between commas. A caller without
 // a certificate lacks it.
 const NamesKey = "chancery-names"
+
+// Served returns the extensions of ECDS, and those of the precheck.
+func (c *Config) Served() (map[string]*corev3.TypedExtensionConfig, error) {
+	all, err := c.ECDS()
+	if err != nil {
+		return nil, err
+	}
+	denied, _ := c.tcp.single()
+	for name, f := range map[string]filter{
+		PrecheckDeny:  precheck(rbacv3.RBAC_DENY, denied, c.tcp.deny.active),
+		PrecheckAllow: precheck(rbacv3.RBAC_ALLOW, c.tcp.allow.active),
+	} {
+		config, err := f.config(false)
+		if err != nil {
+			return nil, err
+		}
+		all[name] = &corev3.TypedExtensionConfig{Name: name, TypedConfig: config}
+	}
+	return all, nil
+}
 
 // precheck returns a copy of TCP rules for an internal connection, which has its caller in the filter state; see
 // policy/wasm/precheck. It cannot test a server name or metadata, and leaves those to the filters of the client's own

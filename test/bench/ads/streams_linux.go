@@ -116,12 +116,13 @@ func (t transfer) pause(ctx context.Context, p *pair) (memory [2]float64) {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	for grown := true; grown; {
+	for quiet := 0; quiet < 10; quiet++ { // the application's own buffers fill first
 		time.Sleep(time.Second)
-		grown = false
 		for i, envoy := range p.envoys {
 			now := parts.Must(parts.ReadMemory(envoy.PID())).Private / mebibyte
-			grown = grown || now > memory[i]+1
+			if now > memory[i]+1 {
+				quiet = 0
+			}
 			memory[i] = max(memory[i], now)
 		}
 	}

@@ -25,7 +25,7 @@ func manifest(kind, name, spec string) string {
 
 // typos has a valid spec of every kind that the chart defines, and a word in it with its misspelling.
 var typos = []struct{ kind, spec, right, wrong string }{
-	{"AuthorizationPolicy", "{rules: [{to: [{operation: {notPaths: [/admin]}}]}]}", "paths", "path"},
+	{"AuthorizationPolicy", "{action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]}", "paths", "path"},
 	{"PeerAuthentication", "{mtls: {mode: PERMISSIVE}}", "PERMISSIVE", "permissive"},
 	{"RequestAuthentication", "{selector: {matchLabels: {app: web}}}", "matchLabels", "matchLabel"},
 	{"DestinationRule", "{host: web, trafficPolicy: {tls: {mode: ISTIO_MUTUAL}}}", "trafficPolicy", "traficPolicy"},
@@ -195,7 +195,7 @@ func (w *world) testVirtualServices(t *testing.T) {
 
 func (w *world) testUnhonored(t *testing.T) {
 	objects := manifest("Sidecar", "closed", "{outboundTrafficPolicy: {mode: REGISTRY_ONLY}}") +
-		manifest("AuthorizationPolicy", "admin", "{action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]}") +
+		manifest("AuthorizationPolicy", "admin", "{rules: [{to: [{operation: {notPaths: [/admin]}}]}]}") +
 		manifest("ServiceEntry", "bank", "{hosts: [bank.test], ports: [{name: http, number: 80}]}") +
 		manifest("DestinationRule", "bank", "{host: bank.test, trafficPolicy: {tls: {mode: SIMPLE}}}")
 	objects = strings.ReplaceAll(objects, "networking.istio.io/v1,", "networking.istio.io/v1alpha3,")

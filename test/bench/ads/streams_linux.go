@@ -138,7 +138,14 @@ func (t transfer) compare(ctx context.Context, pairs [2]*pair, roundTrip time.Du
 		for turn := range pairs {
 			i := (round + turn) % len(pairs)
 			before := pairs[i].cpuTime()
-			speeds[i] = append(speeds[i], t.speed(ctx, pairs[i]))
+			speed, err := t.speed(ctx, pairs[i])
+			if i == 0 {
+				parts.Check(err)
+			} else if err != nil {
+				fmt.Printf("  %s: the previous release loses the connection: %v\n", t, err)
+				return
+			}
+			speeds[i] = append(speeds[i], speed)
 			cpu[i] += pairs[i].cpuTime() - before
 		}
 		ratios = append(ratios, speeds[0][round]/speeds[1][round])
@@ -152,21 +159,26 @@ func (p *pair) cpuTime() time.Duration {
 	return parts.Must(parts.CPUTime(p.envoys[0].PID())) + parts.Must(parts.CPUTime(p.envoys[1].PID()))
 }
 
-func (t transfer) speed(ctx context.Context, p *pair) float64 {
+func (t transfer) speed(ctx context.Context, p *pair) (float64, error) {
 	c := t.client(p)
 	defer c.CloseIdleConnections()
-	began := time.Now()
+	path := fmt.Sprint("/download?bytes=", transferBytes)
+	want := int64(transferBytes)
+	var body io.Reader
 	if t.upload {
-		r := parts.Must(call(ctx, c, "/upload", io.LimitReader(zeros{}, transferBytes)))
-		if r.Body.Close(); r.StatusCode != http.StatusOK {
-			panic("upload: " + r.Status)
-		}
-	} else {
-		r := parts.Must(call(ctx, c, fmt.Sprint("/download?bytes=", transferBytes), nil))
-		defer r.Body.Close()
-		if n := parts.Must(io.Copy(io.Discard, r.Body)); n != transferBytes {
-			panic(fmt.Sprintf("download: %s, with %d bytes", r.Status, n))
-		}
+		path = "/upload"
+		want = 0
+		body = io.LimitReader(zeros{}, transferBytes)
 	}
-	return (transferBytes >> 20) / time.Since(began).Seconds()
+	began := time.Now()
+	r, err := call(ctx, c, path, body)
+	if err != nil {
+		return 0, err
+	}
+	defer r.Body.Close()
+	n, err := io.Copy(io.Discard, r.Body)
+	if err == nil && (n != want || r.StatusCode != http.StatusOK) {
+		err = fmt.Errorf("%s, with %d bytes", r.Status, n)
+	}
+	return (transferBytes >> 20) / time.Since(began).Seconds(), err
 }

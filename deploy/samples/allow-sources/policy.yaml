@@ -21,17 +21,17 @@ spec:
        methods: ["GET"]
    when:
    - key: request.auth.claims[iss]
-     values: ["https://accounts.google.com"]
+     values: ["https://accounts.example"]
 ---
 apiVersion: security.istio.io/v1
 kind: RequestAuthentication
 metadata:
-  name: google
+  name: accounts
   namespace: foo
 spec:
   selector:
     matchLabels:
       app: httpbin
   jwtRules:
-  - issuer: https://accounts.google.com
-    jwksUri: https://www.googleapis.com/oauth2/v3/certs
+  - issuer: https://accounts.example
+    jwks: '{"keys":[{"use":"sig","kty":"EC","kid":"1","crv":"P-256","alg":"ES256","x":"I4uXYItuVwpKf5s3GnrwR1vrxhFZaQfy4fBPFcp4eyY","y":"d5c58VvUvYKP9ba3Rpln4VlqWCl7l-FgMDQz9hhpx80"}]}'

@@ -49,9 +49,9 @@ func AuthorizationCoverage(set *policy.Set) Coverage {
 		case strings.HasPrefix(a.Ref.Name, "chancery:"): // the server's own denial of revoked identities
 		case a.Action == policy.Allow:
 			allows = true
-			allowsAll = allowsAll || slices.ContainsFunc(a.Rules, func(r policy.Rule) bool {
-				return len(r.From)+len(r.To)+len(r.When) == 0
-			})
+			allowsAll = allowsAll || slices.ContainsFunc(a.Rules, matchesAll)
+		case a.Action == policy.Deny && slices.ContainsFunc(a.Rules, matchesAll):
+			return CoversAll
 		default:
 			denies = denies || len(a.Rules) > 0
 		}
@@ -70,6 +70,8 @@ func AuthorizationCoverage(set *policy.Set) Coverage {
 	}
 	return ports
 }
+
+func matchesAll(r policy.Rule) bool { return len(r.From)+len(r.To)+len(r.When) == 0 }
 
 // hasGrant tests the grants of a port and its routes, except for the grant of the kubelet's probes.
 func hasGrant(p *policy.PortPolicy, test func(*policy.Grant) bool) bool {

@@ -21,8 +21,10 @@ type Question struct {
 	Policies *policy.Effective
 	Query    policy.Query
 	Token    bool // the user gave a token or claims
-	Parser   parse.Parser
-	Notes    []string // about the sources of the policies
+	// AnyProtocol is set if the user named neither a protocol nor any part of a request.
+	AnyProtocol bool
+	Parser      parse.Parser
+	Notes       []string // about the sources of the policies
 }
 
 // Explanation is a decision and its reasons. Its JSON is that of `chancery policy explain -o json`.
@@ -34,6 +36,8 @@ type Explanation struct {
 	Protocol string   `json:"protocol"`
 	Request  *Request `json:"request,omitempty"`
 	policy.Trace
+	// OnTCP is the outcome if the port turns out to be plain TCP. It is set only if that differs.
+	OnTCP policy.Outcome `json:"onTcp,omitempty"`
 	// Labels are Linkerd's metric labels, where a port policy took part in the decision.
 	Labels map[string]string `json:"labels,omitempty"`
 	// Notes include the attributes that policies check but the query omits.
@@ -57,6 +61,11 @@ func Decision(q Question) *Explanation {
 	x := &Explanation{To: q.To, Workload: one.String(), Service: query.Service, From: assert.PeerName(query.Peer),
 		Protocol: string(query.Capability), Trace: e.Explain(query), Notes: slices.Clone(q.Notes)}
 	x.Labels = Labels(x.Decision.Scope)
+	x.OnTCP = q.OnTCP()
+	if x.OnTCP != "" {
+		x.Notes = append(x.Notes, fmt.Sprintf("the protocol of port %d is not known, so HTTP is assumed; if it is "+
+			"plain TCP, the connection is %s", query.Destination.Port(), outcomes[x.OnTCP]))
+	}
 	if x.Service == "" && len(e.Set().Services()) > 0 {
 		x.Notes = append(x.Notes, "this waypoint's policies depend on the Service; give --service or --host")
 	}
@@ -72,11 +81,26 @@ func Decision(q Question) *Explanation {
 	if q.Token && len(set.Requests) == 0 {
 		x.Notes = append(x.Notes, "no RequestAuthentication applies to this workload: its proxy ignores the token")
 	}
-	if port := query.Destination.Port(); len(one.Ports) > 0 && !one.Listens(port) && !one.IsWaypoint() {
+	port := query.Destination.Port()
+	if listens := one.Listens(port) || one.IsProxyPort(port); len(one.Ports) > 0 && !listens && !one.IsWaypoint() {
 		x.Notes = append(x.Notes, fmt.Sprintf(
 			"%s does not declare port %d; use the workload's port, not the Service's: %s", one, port, one.Known()))
 	}
 	return x
+}
+
+// OnTCP returns the outcome of a plain connection, if HTTP is only assumed and has another one. Otherwise it is empty.
+func (q Question) OnTCP() policy.Outcome {
+	if !q.AnyProtocol || q.Query.Capability != policy.HTTP || !q.Workload.AssumesHTTP(q.Query.Destination.Port()) {
+		return ""
+	}
+	connection := q.Query
+	connection.Capability = policy.TCP
+	connection.Request = nil
+	if outcome := q.Policies.Decide(connection).Outcome; outcome != q.Policies.Decide(q.Query).Outcome {
+		return outcome
+	}
+	return ""
 }
 
 // Outcome names the decision.

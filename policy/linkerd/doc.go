@@ -38,6 +38,12 @@
 // other. Each namespace may use 262,144 such comparisons, and its policies use them in the order of their names. A
 // policy that would exceed the limit grants nothing, and its ResolvedRefs is false.
 //
+// # Ports of the proxy
+//
+// A manifest lacks the container that Linkerd injects. So commands resolve the names linkerd-admin and linkerd-proxy to
+// 4191 and 4143, unless a container declares them or the pod opts out. They follow the pod's annotations
+// config.linkerd.io/admin-port and inbound-port, but not those of its Namespace.
+//
 // # Routes
 //
 // GRPCRoutes apply only if the Server's proxyProtocol is gRPC, and HTTPRoutes only if its protocol is HTTP or unknown.

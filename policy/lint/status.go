@@ -1,12 +1,16 @@
 package lint
 
 import (
+	"fmt"
 	"slices"
 	"strings"
+
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/chancery-project/chancery/kube/dataplane"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
+	"github.com/chancery-project/chancery/policy/linkerd"
 )
 
 // statuses reports the warnings from parsing and attaching the objects.
@@ -28,9 +32,25 @@ func (l *linter) statuses() {
 			}
 		}
 		if s.Accepted && len(l.Workloads) > 0 && SelectsNothing(s) && !l.selectsWaypoint(s.Ref) {
-			l.add(Unattached, s.Ref, "", "it selects no known workload")
+			l.add(Unattached, s.Ref, "", l.whyUnattached(s.Ref))
 		}
 	}
+}
+
+// whyUnattached tells a Server that names a missing port from an object whose selector matches nothing.
+func (l *linter) whyUnattached(ref policy.Ref) string {
+	for _, o := range l.Objects {
+		s, isServer := o.Spec.(*linkerd.Server)
+		if !isServer || o.Ref != ref || s.PortName == "" {
+			continue
+		}
+		for _, w := range l.Workloads {
+			if w.Namespace == ref.Namespace && s.Pods.Matches(labels.Set(w.Labels)) {
+				return fmt.Sprintf("no workload that it selects, such as %s, has a port named %q", w, s.PortName)
+			}
+		}
+	}
+	return "it selects no known workload"
 }
 
 // selectsWaypoint reports whether an object selects the pods of a waypoint, at whose ztunnel it applies.

@@ -50,8 +50,8 @@ func Find(all []*Workload, name string) (*Workload, error) {
 		case len(found) > 0 && !slices.ContainsFunc(found, func(w *Workload) bool { return !w.same(found[0]) }):
 			return found[0], nil // policies cannot distinguish it from the others
 		case len(found) > 1:
-			return nil, fmt.Errorf("workload %s is ambiguous: it matches %s; give its full name or a pod's",
-				name, describe(found))
+			return nil, fmt.Errorf("workload %s is ambiguous: it matches %s; give a name, pod, service account or "+
+				"app label that only one of them has", name, describe(found))
 		}
 	}
 	if len(all) == 0 {
@@ -66,9 +66,19 @@ func Find(all []*Workload, name string) (*Workload, error) {
 }
 
 func describe(all []*Workload) string {
+	namesakes := map[string]int{} // the agents of one host all have its name
+	for _, w := range all {
+		namesakes[w.String()]++
+	}
 	var names []string
 	for _, w := range all {
 		s := w.String()
+		if namesakes[s] > 1 {
+			s += " with service account " + w.ServiceAccount
+			if app := w.Labels["app"]; app != "" {
+				s += " and app=" + app
+			}
+		}
 		if w.Source != "" {
 			s += " (" + w.Source + ")"
 		}

@@ -31,6 +31,9 @@ type Workload struct {
 	pods     []instance // those that are known
 	owner    string     // Name, before Distinguish replaced it with a pod's
 	explicit bool       // from a Workload document, whose protocols override those of Services
+	reported bool       // from OfPod, so that its Services and most of its ports are not known
+	// proxyPorts are the ports that Linkerd's injector would add to a manifest, by name.
+	proxyPorts map[string]uint16
 }
 
 // Port is one on which a workload listens.
@@ -50,12 +53,34 @@ func (w *Workload) String() string {
 
 // Capability returns what the workload's Envoy sees on a port. The default is HTTP.
 func (w *Workload) Capability(port uint16) policy.Capability {
-	for _, p := range w.Ports {
-		if p.Number == port && p.Protocol == "tcp" && !gateway.Of(w.Labels, false).Terminates(port) {
-			return policy.TCP
-		}
+	if w.protocol(port) == "tcp" && !gateway.Of(w.Labels, false).Terminates(port) {
+		return policy.TCP
 	}
 	return policy.HTTP
+}
+
+// AssumesHTTP reports whether Capability is only the default, because the source of the workload tells no protocols.
+func (w *Workload) AssumesHTTP(port uint16) bool {
+	return w.reported && w.Gateway == nil && w.protocol(port) == ""
+}
+
+// protocol returns http, tcp or "". Without a declaration, a reported pod's port goes by its name or number.
+func (w *Workload) protocol(port uint16) (protocol string) {
+	for _, p := range w.Ports {
+		if p.Number == port && protocol != "tcp" {
+			protocol = cmp.Or(p.Protocol, protocol)
+		}
+	}
+	if protocol != "" || !w.reported {
+		return protocol
+	}
+	names := cmp.Or(w.Pod, &policy.Pod{}).PortNames
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if slices.Contains(names[name], port) {
+			return servicePort{Name: name, Port: port}.protocol()
+		}
+	}
+	return servicePort{Port: port}.protocol()
 }
 
 // Listens reports whether the workload declares the port.
@@ -122,6 +147,7 @@ type meta struct {
 	Name      string            `json:"name"`
 	Namespace string            `json:"namespace"`
 	Labels    map[string]string `json:"labels"`
+	UID       string            `json:"uid"`
 	Owners    []struct {
 		Kind string `json:"kind"`
 		Name string `json:"name"`
@@ -209,6 +235,9 @@ func read(d yamldoc.Document) (*Workload, error) {
 		}
 		w := o.Spec.workload(ownerName(&o.Metadata), o.Metadata.Namespace, o.Metadata.Labels)
 		w.setAside(o.Metadata.Name)
+		if o.Metadata.UID == "" { // a pod from a cluster has all its containers
+			w.proxyPorts = proxyPortsOf(d.JSON)
+		}
 		w.Pod, err = DescribePod(d.JSON)
 		return w, err
 	}
@@ -232,6 +261,7 @@ func readController(d yamldoc.Document) (*Workload, error) {
 	w.predictPods(d.Kind, o.Spec.Ordinals.Start, int(min(replicas, maxReplicas)))
 	w.Pod = &policy.Pod{}
 	if text := raw.template(d.Kind); text != nil {
+		w.proxyPorts = proxyPortsOf(text)
 		w.Pod, err = DescribePod(text)
 		if err != nil {
 			return nil, fmt.Errorf("pod template: %w", err)
@@ -262,7 +292,7 @@ func ownerName(m *meta) string {
 // OfPod returns the workload that a pod belongs to, judging by its name and labels. Pods of one Deployment, StatefulSet
 // or DaemonSet get the same name.
 func OfPod(p policy.Workload, source string) *Workload {
-	w := &Workload{Workload: p, Source: source}
+	w := &Workload{Workload: p, Source: source, reported: true}
 	w.Labels = maps.Clone(p.Labels)
 	w.Gateway = cmp.Or(p.Gateway, policy.GatewayOf(p.Labels))
 	w.Name = controllerOf(&p)

@@ -175,3 +175,29 @@ func TestGatewayOfServerPod(t *testing.T) {
 		t.Errorf("gateway: %+v", w.Gateway)
 	}
 }
+
+func TestAReportedPodsPortsGoByNameOrNumber(t *testing.T) {
+	names := map[string][]uint16{"tcp-db": {81}, "http": {3306}, "other": {82}}
+	w := OfPod(policy.Workload{Pod: &policy.Pod{PortNames: names}}, "")
+	for port, want := range map[uint16]string{
+		81: "tcp false", 3306: "http false", 27017: "tcp false", 82: "http true", 83: "http true",
+	} {
+		if got := fmt.Sprint(w.Capability(port), " ", w.AssumesHTTP(port)); got != want {
+			t.Errorf("port %d is %s; want %s", port, got, want)
+		}
+	}
+}
+
+func TestAgentsOfOneHostAreToldApart(t *testing.T) {
+	var all []*Workload
+	for _, account := range []string{"cart", "web"} {
+		all = append(all, OfPod(policy.Workload{Namespace: "shop", Name: "vm", ServiceAccount: account}, ""))
+	}
+	const want = "shop/vm with service account cart, shop/vm with service account web; give"
+	if _, err := Find(all, "shop/vm"); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v; want %q", err, want)
+	}
+	if w, err := Find(all, "shop/web"); w != all[1] {
+		t.Errorf("got %v, %v", w, err)
+	}
+}

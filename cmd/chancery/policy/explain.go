@@ -115,7 +115,7 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 			"or give them in --linkerd-config")
 	}
 	x := explain.Decision(explain.Question{To: q.to, Workload: one, Policies: e, Query: query,
-		Token: q.jwt != "" || len(q.claims) > 0, Parser: w.Parser(), Notes: w.Notes})
+		Token: q.jwt != "" || len(q.claims) > 0, AnyProtocol: !q.request, Parser: w.Parser(), Notes: w.Notes})
 	return cli.Print(cmd.OutOrStdout(), q.format, x, func(out io.Writer) { printExplanation(out, x) })
 }
 

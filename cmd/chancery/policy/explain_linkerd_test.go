@@ -2,6 +2,7 @@ package policy
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -82,6 +83,37 @@ func TestSimulateKnowsPortsAndServices(t *testing.T) {
 		out, err := runPolicy("simulate", "--access-log", log, "--for", "emoji/web", "-f", c.policies, "--exit-code")
 		if (err != nil) != c.fails || (c.fails && c.policies != waypoint && !strings.Contains(out, "identity")) {
 			t.Errorf("%s: %v:\n%s", c.fields, err, out)
+		}
+	}
+}
+
+func TestManifestsHaveThePortsOfLinkerdsProxy(t *testing.T) {
+	const deployment = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: shop}, spec: {template: " +
+		"{metadata: {labels: {app: web}, annotations: {%s}}, spec: {containers: [{ports: [{name: %s, containerPort: 80}]}]}}}}"
+	const server = "\n---\n{apiVersion: policy.linkerd.io/v1beta3, kind: Server, metadata: {name: s, namespace: shop}, " +
+		"spec: {podSelector: {matchLabels: {app: web}}, port: %s, proxyProtocol: HTTP/1}}"
+	for _, c := range []struct{ annotation, declared, selected, call, outcome, warning string }{
+		{"", "http", "linkerd-admin", "4191 --path /metrics", "denied", ""},
+		{"", "http", "linkerd-admin", "4191 --path /ready --source-ip 10.0.0.1", "allowed", ""},
+		{"", "http", "linkerd-admin", "80", "allowed", ""},
+		{"", "http", "linkerd-proxy", "4143", "denied", ""},
+		{`config.linkerd.io/admin-port: "9991"`, "http", "linkerd-admin", "9991", "denied", ""},
+		{"", "linkerd-admin", "linkerd-admin", "4191", "allowed", ""},
+		{"linkerd.io/inject: disabled", "http", "linkerd-admin", "80", "allowed", `has a port named "linkerd-admin"`},
+		{"", "http", "htpp", "80", "allowed", `no workload that it selects, such as shop/web, has a port named "htpp"`},
+	} {
+		file := filepath.Join(t.TempDir(), "all.yaml")
+		if err := os.WriteFile(file, fmt.Appendf(nil, deployment+server, c.annotation, c.declared, c.selected), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		out, err := runPolicy(append([]string{"explain", "--linkerd", "--plaintext", "-f", file},
+			strings.Fields("--to shop/web:"+c.call)...)...)
+		if err != nil || !strings.HasPrefix(out, c.outcome) || strings.Contains(out, "does not declare") {
+			t.Errorf("%+v: %v:\n%s", c, err, out)
+		}
+		out, err = runPolicy("check", "--strict", file)
+		if (err != nil) != (c.warning != "") || !strings.Contains(out, c.warning) {
+			t.Errorf("%+v: %v:\n%s", c, err, out)
 		}
 	}
 }

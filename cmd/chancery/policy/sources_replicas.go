@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 
 	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/internal/collect"
@@ -47,10 +48,11 @@ func (w *World) fetchFromReplicas(
 
 // withNewWorkloads appends the exported workloads that all lacks.
 func withNewWorkloads(all, more [][]byte) [][]byte {
-	nameOf := func(data []byte) [2]string {
+	nameOf := func(data []byte) string {
 		var w policy.Workload
 		_ = json.Unmarshal(data, &w) // whoever reads the export reports an invalid one
-		return [2]string{w.Cluster, w.String()}
+		// The agents of one host share its name.
+		return w.Cluster + " " + paging.WorkloadKey(w.String(), &w, nil)
 	}
 	known := collect.Set(all, nameOf)
 	for _, data := range more {

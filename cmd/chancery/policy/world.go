@@ -102,7 +102,13 @@ func (w *World) Effective(one *workloads.Workload) (*policy.Effective, error) {
 
 // Effectives returns the policies that apply to each workload, and the status of each object.
 func (w *World) Effectives(of []*workloads.Workload) ([]*policy.Effective, []policy.Status, error) {
-	plain := collect.Map(of, func(one *workloads.Workload) policy.Workload { return one.Workload })
+	portNames := map[string]bool{}
+	for _, o := range w.Objects {
+		if s, ok := o.Spec.(*linkerd.Server); ok {
+			portNames[s.PortName] = true
+		}
+	}
+	plain := collect.Map(of, func(one *workloads.Workload) policy.Workload { return one.Injected(portNames) })
 	sets, statuses := attach.Sets(w.Parser().Resolver(), w.Mesh, w.Objects, plain)
 	w.inherit(sets, plain)
 	out := make([]*policy.Effective, len(of))

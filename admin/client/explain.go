@@ -23,8 +23,7 @@ func Explain(address string, err error) error {
 	remote := IsRemote(address)
 	switch code := st.Code(); {
 	case code == codes.DeadlineExceeded: // a change may have been stored
-		return fmt.Errorf("the server %s did not answer in time, so the request's outcome is unknown: %w",
-			Describe(address), err)
+		return unanswered{address, err}
 	case code == codes.Unavailable:
 		return explainUnavailable(address, st.Message(), err)
 	case code == codes.InvalidArgument, code == codes.FailedPrecondition, code == codes.PermissionDenied,
@@ -39,6 +38,19 @@ func Explain(address string, err error) error {
 	}
 	return fmt.Errorf("querying the server %s: %w", Describe(address), err)
 }
+
+// unanswered is a call that timed out. The text of its cause would tell the user nothing more.
+type unanswered struct {
+	address string
+	cause   error
+}
+
+func (e unanswered) Error() string {
+	return "the server " + Describe(e.address) + " did not answer in time, so the request's outcome is unknown; it " +
+		"may be frozen or overloaded"
+}
+
+func (e unanswered) Unwrap() error { return e.cause }
 
 func explainUnavailable(address, message string, err error) error {
 	remote := IsRemote(address)

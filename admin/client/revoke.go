@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -124,6 +125,23 @@ func ListRevocations(ctx context.Context, address string) (*chanceryv1.ListRevoc
 		resp, err := c.ListRevocations(ctx, &chanceryv1.ListRevocationsRequest{Wait: wait})
 		return resp, len(resp.GetRevocations()) > 0, err
 	})
+}
+
+// DescribeCount puts the count of one of the listed revocations into words. A certificate counts for only one of the
+// revocations that cover it, so a count of 0 does not show that none is left.
+func DescribeCount(r *chanceryv1.Revocation, all []*chanceryv1.Revocation) string {
+	mayHaveTaken := func(other *chanceryv1.Revocation) bool {
+		a := document.IdentityPath(r.GetPredicate().GetSpiffeId())
+		b := document.IdentityPath(other.GetPredicate().GetSpiffeId())
+		return other.GetCount() > 0 && (a == "" || b == "" || a == b)
+	}
+	switch {
+	case r.GetCount() > 0:
+		return text.Count(r.GetCount(), "certificate")
+	case slices.ContainsFunc(all, mayHaveTaken):
+		return "no certificates beyond those of other revocations"
+	}
+	return "no unexpired certificates"
 }
 
 // awaitDelivery calls one replica, and then asks the others for its CRLs. call also reports whether anything is

@@ -2,6 +2,7 @@ package revocation
 
 import (
 	"bytes"
+	"maps"
 	"slices"
 	"time"
 
@@ -75,6 +76,29 @@ func (p *Predicates) coversRenewals(i int) bool { return i >= 0 && coversRenewal
 // was issued before it was revoked, so it can get new certificates.
 func (p *Predicates) Match(e *audit.Record) int {
 	return p.match(e, func(r *document.Revocation) bool { return r.Covers(e.Time) })
+}
+
+// Covering returns the indexes of all revocations that cover each intent's certificate. It follows renewals through the
+// intents, which must be in the order of issuance. Unlike a server's search, it compares only times.
+func (p *Predicates) Covering(intents []*audit.Record) [][]int {
+	all := make([][]int, len(intents))
+	revoked := maps.Clone(p.ancestors)
+	for n, e := range intents {
+		if i, named := p.Serials[e.Serial]; named {
+			all[n] = append(all[n], i)
+		}
+		if i := revoked.match(ca.AncestorsOf(e)); i >= 0 {
+			all[n] = append(all[n], i)
+			revoked[ca.MarkOf(e.Serial)] = i
+		}
+		p.matchAmong(e, func(r *document.Revocation) bool {
+			if r.Covers(e.Time) {
+				all[n] = append(all[n], p.ByID[r.ID])
+			}
+			return false // go on to the next
+		})
+	}
+	return all
 }
 
 // match is Match with another way to tell whether the certificate is within a revocation's cutoff.

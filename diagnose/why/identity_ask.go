@@ -104,7 +104,8 @@ func (f *identityFacts) readState(ctx context.Context, conn *client.Conn) error 
 		return err
 	}
 	f.revoked = slices.ContainsFunc(revocations.GetRevocations(), func(r *chanceryv1.Revocation) bool {
-		return r.GetPredicate().GetSpiffeId() == f.id && r.GetRestored() == nil
+		id := r.GetPredicate().GetSpiffeId() // after a migration, it has the former trust domain
+		return id != "" && pathOf(id) == pathOf(f.id) && r.GetRestored() == nil
 	})
 	registrations, err := adminv1.NewRegistrationsClient(conn).ListRegistrations(ctx,
 		new(adminv1.ListRegistrationsRequest))

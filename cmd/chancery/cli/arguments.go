@@ -2,10 +2,7 @@ package cli
 
 import (
 	"context"
-	"encoding/hex"
-	"fmt"
 	"os"
-	"strings"
 
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -15,22 +12,6 @@ const (
 	AdminEnv  = "CHANCERY_ADMIN"  // its admin address
 	ConfigEnv = "CHANCERY_CONFIG" // the path of its config file
 )
-
-// CleanSerial normalizes a hex serial as tools print it: in either case, with colons or with leading zeros.
-func CleanSerial(s string) (string, error) {
-	clean := strings.ToLower(strings.ReplaceAll(s, ":", ""))
-	if len(clean)%2 == 1 {
-		clean = "0" + clean
-	}
-	b, err := hex.DecodeString(clean)
-	for len(b) > 1 && b[0] == 0 {
-		b = b[1:]
-	}
-	if err != nil || len(b) == 0 || len(b) > 20 {
-		return "", fmt.Errorf("invalid serial %q: expected up to 20 bytes in hex", s)
-	}
-	return hex.EncodeToString(b), nil
-}
 
 // Interruptible returns the result of read, or returns when ctx is canceled, which does not end a read of a terminal.
 func Interruptible(ctx context.Context, read func() ([]byte, error)) ([]byte, error) {

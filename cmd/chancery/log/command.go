@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
@@ -46,7 +47,7 @@ func proveCommand() *cobra.Command {
 			"\n" +
 			"Exit code 2: the serial was not found, and some logs could not be read.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			serial, err := cli.CleanSerial(args[0])
+			serial, err := client.CleanSerial(args[0])
 			if err != nil {
 				return err
 			}

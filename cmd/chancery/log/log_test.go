@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 )
 
 func TestSerialsAsToolsPrintThem(t *testing.T) {
@@ -16,7 +16,7 @@ func TestSerialsAsToolsPrintThem(t *testing.T) {
 		"64:98:58:38:0C:58:75:9C:C2:1C:87:E4:89:31:04:67:6B:30:8C:55": want, "abc": "0abc",
 		"": "", "xyz": "", want + want: "", `1"`: "",
 	} {
-		got, err := cli.CleanSerial(in)
+		got, err := client.CleanSerial(in)
 		if got != out || (err == nil) != (out != "") {
 			t.Errorf("%q gave %q, %v; want %q", in, got, err, out)
 		}

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
-	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -27,11 +27,11 @@ func parseQuery(args []string, since string, now time.Time) (q verify.Query, err
 	case len(args) == 0 && since == "":
 		return q, errors.New("no search criteria; specify a SPIFFE ID, a serial or --since")
 	case len(args) == 0:
-	case cli.IsID(args[0]):
+	case client.IsID(args[0]):
 		q.SPIFFEID = args[0]
-		err = cli.CheckID(args[0])
+		err = client.CheckID(args[0])
 	default:
-		q.Serial, err = cli.CleanSerial(args[0])
+		q.Serial, err = client.CleanSerial(args[0])
 	}
 	return q, err
 }

@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 )
 
@@ -114,25 +112,7 @@ func (r *replica) publicKey() string { return r.GetLogKey() }
 func (r *replica) search(ctx context.Context, q *adminv1.SearchLogRequest, each func(verify.Found) error) error {
 	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
-	stream, err := r.client.SearchLog(ctx, q)
-	if err != nil {
-		return r.explain(err)
-	}
-	for {
-		found, err := stream.Recv()
-		if err == io.EOF {
-			return nil
-		} else if err != nil {
-			return r.explain(err)
-		}
-		entry, err := issuelog.DecodeEntry(found.GetEntry())
-		if err != nil {
-			return fmt.Errorf("replica %s: entry %d: %w", r.GetReplica(), found.GetIndex(), err)
-		}
-		if err := each(verify.Found{Index: found.GetIndex(), Raw: found.GetEntry(), Entry: entry}); err != nil {
-			return err
-		}
-	}
+	return r.explain(client.SearchLog(ctx, r.conn, q, each))
 }
 
 // notLogged is a server's description of verify.ErrNotLogged.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/cmd/chancery/adminflags"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
@@ -60,7 +61,7 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 		path := strings.TrimSuffix(prefix, "/")
 		if !a.prune {
 			return errors.New("registration apply: --prefix needs --prune")
-		} else if !strings.HasPrefix(path, "/") || cli.CheckID(path) != nil {
+		} else if !strings.HasPrefix(path, "/") || client.CheckID(path) != nil {
 			return fmt.Errorf("registration apply: --prefix %.80q is not a path such as /shop", prefix)
 		}
 		q.PrunePrefixes = append(q.PrunePrefixes, path)

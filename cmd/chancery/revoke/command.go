@@ -132,13 +132,13 @@ func (a *options) request(args []string, now time.Time) (*chanceryv1.RevokeReque
 		return nil, errors.New("a serial or SPIFFE ID cannot be combined with --issued-before or --node")
 	case len(args) == 0 && a.before == "" && a.node == "":
 		return nil, errors.New("nothing to revoke; specify a serial (hex), a SPIFFE ID, --issued-before or --node")
-	case len(args) > 0 && cli.IsID(args[0]):
-		if err := cli.CheckID(args[0]); err != nil {
+	case len(args) > 0 && client.IsID(args[0]):
+		if err := client.CheckID(args[0]); err != nil {
 			return nil, err
 		}
 		p.SpiffeId = args[0]
 	case len(args) > 0:
-		serial, err := cli.CleanSerial(args[0])
+		serial, err := client.CleanSerial(args[0])
 		if err != nil {
 			return nil, fmt.Errorf("%w, or a SPIFFE ID such as spiffe://cluster.local/ns/NS/sa/SA", err)
 		}
@@ -193,7 +193,7 @@ func RestoreCommand() *cobra.Command {
 		Long: "Lifts the revocation of a SPIFFE ID, or of its path, so that it can get new certificates. Revoked\n" +
 			"certificates stay revoked. To restore a backup of the CA, use `chancery state import`.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if !cli.IsID(args[0]) || cli.IsRegular(args[0]) {
+			if !client.IsID(args[0]) || cli.IsRegular(args[0]) {
 				return fmt.Errorf("restore: %q is not a SPIFFE ID; this command lifts the revocation of one. To "+
 					"restore a backup, use `chancery state import -c FILE BACKUP --as NAME --confirm TRUST-DOMAIN`",
 					args[0])

@@ -258,9 +258,9 @@ func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsRespon
 	if len(v.Revocations) == 0 {
 		fmt.Fprintln(out, "Nothing is revoked.")
 	}
-	for _, x := range v.Revocations {
-		words := []string{x.ID, x.Time.Format(time.RFC3339), x.Predicate.String(), certificates(x.Count),
-			"by " + x.Actor}
+	for i, x := range v.Revocations {
+		words := []string{x.ID, x.Time.Format(time.RFC3339), x.Predicate.String(),
+			client.DescribeCount(r.Revocations[i], r.Revocations), "by " + x.Actor}
 		if x.Reason != "" {
 			words = append(words, "reason "+x.Reason)
 		}

@@ -140,3 +140,18 @@ func TestADryRunSaysWhichConnectionsClose(t *testing.T) {
 		}
 	}
 }
+
+func TestListDoesNotDenyCertificatesThatAnotherRevocationCounts(t *testing.T) {
+	for want, other := range map[string]*chanceryv1.Revocation{
+		web + "  no certificates beyond those of other revocations": {Predicate: &chanceryv1.Predicate{Serial: "0a"}, Count: 1},
+		web + "  no unexpired certificates":                         {Predicate: &chanceryv1.Predicate{SpiffeId: web + "2"}, Count: 1},
+		web + "  no unexpired certificates ":                        {Predicate: &chanceryv1.Predicate{Serial: "0a"}},
+	} {
+		var out bytes.Buffer
+		err := showList(&out, "text", &chanceryv1.ListRevocationsResponse{
+			Revocations: []*chanceryv1.Revocation{{Predicate: &chanceryv1.Predicate{SpiffeId: web}}, other}})
+		if err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("%v; want %q in:\n%s", err, want, &out)
+		}
+	}
+}

@@ -50,7 +50,7 @@ func Command() *cobra.Command {
 			}
 			var report why.Report
 			var err error
-			if cli.IsID(args[0]) {
+			if client.IsID(args[0]) {
 				report, err = diagnoseIdentity(cmd.Context(), &o.Server, args[0], cluster)
 			} else {
 				report, err = diagnoseWorkload(cmd.Context(), &o.Server, args[0], namespace, cluster)

@@ -42,6 +42,9 @@ func (w Workloads) String() string {
 	if w.Unobserved > 0 {
 		s += fmt.Sprintf("; %d more cannot be observed", w.Unobserved)
 	}
+	if w == (Workloads{Complete: true}) {
+		s += "; an agent counts only while a program or proxy uses it"
+	}
 	return s + "."
 }
 

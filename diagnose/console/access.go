@@ -22,6 +22,8 @@ type target struct {
 	Notices             []notice
 	// Continues is set if the row before has the same workload, whose pods differ in their ports or annotations.
 	Continues bool
+
+	workload *workloads.Workload
 }
 
 type access struct {
@@ -84,7 +86,7 @@ func fetchTargets(
 }
 
 func (m *mesh) targetOf(w *workloads.Workload, set *policy.Set) target {
-	return target{Name: w.String(), Account: w.ServiceAccount, Labels: labelsOf(w), Set: set,
+	return target{Name: w.String(), Account: w.ServiceAccount, Labels: labelsOf(w), Set: set, workload: w,
 		Notices: m.notices[paging.WorkloadKey(w.String(), &w.Workload, m.volatile)],
 		Link:    link("workload", nil, "name", w.String(), "variant", variantOf(w))}
 }

@@ -49,7 +49,7 @@ func TestWorkloadsArePagedAcrossReplicas(t *testing.T) {
 	var callers []string
 	for page := 1; page <= 5; page++ {
 		body := get(fmt.Sprint("workload?name=shop/web-229&page=", page))
-		callers = append(callers, matches(`(sa-web-\d+)[^"<>]*#decision"`, body)...)
+		callers = append(callers, matches(`from=[^"<>]*(sa-web-\d+)`, body)...)
 	}
 	if !slices.Equal(slices.Compact(callers), accounts) {
 		t.Errorf("the callers are %q; want %q", callers, accounts)

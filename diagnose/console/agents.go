@@ -1,11 +1,15 @@
 package console
 
 import (
+	"context"
 	"slices"
+	"strings"
 
+	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/admin/paging"
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/collect"
 )
 
 func fingerprint(s string) uint64 { return paging.Fingerprint([]byte(s)) }
@@ -29,8 +33,12 @@ func (f *fleet) joinAgents() {
 		survey.Expected = slices.DeleteFunc(survey.Expected, func(e *adminv1.ExpectedAgent) bool {
 			return slices.ContainsFunc(f.Replicas, func(o *replica) bool { return hasFingerprint(o.keys, e.GetKey()) })
 		})
-		for _, client := range survey.Rejecting {
-			host := client.GetHost()
+		survey.Absent = slices.DeleteFunc(survey.Absent, func(a *adminv1.SurveyedAgent) bool {
+			return f.connectedElsewhere(r, a.GetKey())
+		})
+		survey.Unreached = survey.Unreached && f.connectedAgents() == 0
+		for _, rejecting := range survey.Rejecting {
+			host := rejecting.GetHost()
 			if slices.ContainsFunc(f.Replicas, func(o *replica) bool {
 				return hasFingerprint(o.answer.Agents.GetSummary().GetHosts(), host)
 			}) {
@@ -38,6 +46,27 @@ func (f *fleet) joinAgents() {
 			}
 		}
 	}
+}
+
+// connectedElsewhere reports whether an agent that is absent from one replica is connected to another. The key of an
+// absent pod is only a prefix, which no fingerprint can match.
+func (f *fleet) connectedElsewhere(absentFrom *replica, key string) bool {
+	return slices.ContainsFunc(f.Replicas, func(o *replica) bool {
+		if o == absentFrom || !strings.HasPrefix(key, "pod ") {
+			return hasFingerprint(o.keys, key)
+		}
+		all := o.wholeKeys()
+		i, _ := slices.BinarySearch(all, key)
+		return i < len(all) && strings.HasPrefix(all[i], key)
+	})
+}
+
+// fetchWholeKeys returns the sorted keys of a replica's agents, or none if it does not answer.
+func fetchWholeKeys(ctx context.Context, c *client.Conn) []string {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	survey, _ := status.FetchAgents(ctx, c, new(adminv1.SurveyAgentsRequest), largeResponse)
+	return collect.Distinct(collect.Map(survey.GetAgents(), (*adminv1.SurveyedAgent).GetKey))
 }
 
 // assess judges the replicas with the agents that pick selects from each survey. Its counts of agents are not valid.
@@ -50,7 +79,8 @@ func (f *fleet) assess(
 		if all := a.Agents; all != nil {
 			agents, expected := pick(r)
 			a.Agents = &adminv1.SurveyAgentsResponse{Agents: slices.Concat(agents, r.recovered), Expected: expected,
-				Rejecting: all.Rejecting, UnsyncedClusters: all.UnsyncedClusters}
+				Rejecting: all.Rejecting, UnsyncedClusters: all.UnsyncedClusters, Absent: all.Absent,
+				Unreached: all.Unreached}
 		}
 		answers = append(answers, &a)
 	}

@@ -9,11 +9,22 @@
 // search of Nodes for "offline" lists the machines whose agent is not connected, and a search of Identities for
 // "revoked" lists revoked certificates.
 //
+// Overview and Rotation update themselves. Every other page checks the servers' health every 10 seconds, and is loaded
+// again when a replica stops or starts to answer.
+//
+// A search of Identities or Revocations for a whole serial, a SPIFFE ID or its path also reads the issuance logs. It
+// makes the calls of `revoke --dry-run` and `log search`, so the audit log records those. An identity matches in all of
+// the CA's trust domains. The console applies the revocations by their times, which a wrong clock can misplace; see
+// package ca/revocation. It does not search the logs of downstream clusters.
+//
+// A server's export lacks the protocols that Services declare. So a port goes by its name in the pod, or by a
+// well-known number such as 3306. Any other port is taken as HTTP, and a page says where plain TCP would differ.
+//
 // For each namespace, Mesh counts the workloads that require mutual TLS on every port, and those that deny by default.
 // Dry-run and AUDIT policies do not count. Neither does an ALLOW policy with an empty rule, or a default policy of
 // Linkerd other than deny. A workload with a policy that no proxy enforces is in neither column.
 //
-// In the graph, a caller is a service account. The console decides sample HTTP requests for every known identity. A
+// In the graph, a caller is a service account. The console decides sample requests for every known identity. A
 // solid line means that all are allowed, and a dashed line that only some are. The graph leaves out revocations, and
 // the paths that Linkerd opens for the kubelet's probes.
 //

@@ -32,6 +32,8 @@ type replica struct {
 	agents func() (*adminv1.SurveyAgentsResponse, error)
 	// workloads does the same for its survey of workloads.
 	workloads func() *status.WorkloadsAnswer
+	// wholeKeys asks for the keys of its agents, which is seldom needed.
+	wholeKeys func() []string
 
 	keys      []uint64                 // the sorted fingerprints of its agents
 	recovered []*adminv1.SurveyedAgent // stand for the agents at hosts that have rejected its certificate
@@ -131,6 +133,7 @@ func fetchReplica(ctx context.Context, c *client.Conn, byNode bool) (*replica, e
 	answer.Clusters, answer.ClustersErr = status.FetchClusters(limited, c)
 	return &replica{
 		Name: answer.Name(), State: state, answer: answer, conn: c, jwt: jwt, agents: agents, workloads: workloads,
+		wholeKeys: sync.OnceValue(func() []string { return fetchWholeKeys(ctx, c) }),
 	}, nil
 }
 

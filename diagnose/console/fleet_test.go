@@ -85,6 +85,10 @@ func (*fakeReplica) ListJWTKeys(context.Context, *adminv1.ListJWTKeysRequest) (*
 	return new(adminv1.JWTKeyList), nil
 }
 
+func (*fakeReplica) ListTrust(context.Context, *chanceryv1.ListTrustRequest) (*chanceryv1.ListTrustResponse, error) {
+	return &chanceryv1.ListTrustResponse{Domains: []*chanceryv1.TrustedDomain{{TrustDomain: "example.org"}}}, nil
+}
+
 func (*fakeReplica) GetFollowed(context.Context, *adminv1.GetFollowedRequest) (*adminv1.FollowedStatus, error) {
 	return new(adminv1.FollowedStatus), nil
 }
@@ -331,10 +335,12 @@ func TestRotationTextStaysText(t *testing.T) {
 }
 
 func TestOnlyViewerRPCsAreCalled(t *testing.T) {
-	r := &fakeReplica{name: "a"}
+	r := &fakeReplica{name: "a", revocations: &chanceryv1.ListRevocationsResponse{
+		Revocations: []*chanceryv1.Revocation{{Predicate: &chanceryv1.Predicate{Serial: "0a"}}}}}
 	get := browse(t, r.serve(t))
 	for _, p := range pages {
 		get(p.Path+"?name=a/b", "</html>")
+		get(p.Path+"?name=/web&q=/web", "</html>")
 	}
 	n := 0
 	for method := range r.called.Range {

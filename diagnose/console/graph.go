@@ -114,7 +114,7 @@ func loadGraph(ctx context.Context, f *fleet, query url.Values) (any, error) {
 
 // findCallers lists the widest groups first. A narrower group, or one account, follows only if it may send more.
 func (c *callee) findCallers(e *policy.Effective, own trust.Domain, accounts []account) {
-	reaches, named, t := reachOf(e, own, accounts)
+	reaches, named, t := reachOf(c.workload, e, own, accounts)
 	c.Partial = t.partial
 	add := func(r, floor reach, s func() source) reach {
 		if r > floor && len(c.Callers) == maxListed {

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/enforcement"
 	"github.com/chancery-project/chancery/policy/parse"
+	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -182,7 +183,7 @@ func TestLinkerdsGrantsCount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, _, _ := reachOf(e, e.Aliases().Own(), []account{{namespace: "shop", name: "cart"}, {namespace: "shop", name: "web"}})
+	got, _, _ := reachOf(new(workloads.Workload), e, e.Aliases().Own(), []account{{namespace: "shop", name: "cart"}, {namespace: "shop", name: "web"}})
 	if !slices.Equal(got, []reach{reachNone, reachSome}) {
 		t.Errorf("the reach on a route is %v; want none for cart, and some for web", got)
 	}
@@ -244,7 +245,7 @@ func TestAccountsThatShareADecisionAreAlike(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, _, trial := reachOf(e, e.Aliases().Own(), accounts)
+		got, _, trial := reachOf(new(workloads.Workload), e, e.Aliases().Own(), accounts)
 		for i, a := range accounts {
 			id, _ := trust.WorkloadID(e.Aliases().Own(), a.namespace, a.name)
 			if seen[got[i]] = true; got[i] != trial.reach(id) {

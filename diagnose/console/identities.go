@@ -28,6 +28,8 @@ type identities struct {
 	Expiry        *histogram // of the rows that match the search
 	Range         *bar       // the part of Expiry that is listed; nil for all
 	Unfiltered    string     // a link without Node and Range
+	Lookup        *lookup    // nil unless the search names a serial or an identity
+	Logged        listing[*logged]
 }
 
 func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error) {
@@ -40,6 +42,12 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 	if before := parseCursor(query.Get("before")); before != nil {
 		q.Cursor = before
 		q.Backward = true
+	}
+	if s := subjectOf(v.Search); s != (subject{}) {
+		if err := v.lookUp(ctx, f, s, query); err != nil {
+			return nil, err
+		}
+		q.Search = cmp.Or(s.Serial, v.Lookup.Path, s.ID)
 	}
 	if v.Range != nil {
 		q.ExpiresAfter, q.ExpiresBy = v.Range.bounds(now)
@@ -72,6 +80,20 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 		v.linkByCursor(pageSize, "identities", query, cursorOf(rows[0]), cursorOf(rows[len(rows)-1]))
 	}
 	return v, nil
+}
+
+// lookUp adds the certificates in the logs, because the replicas list only the newest one of each connected holder.
+func (v *identities) lookUp(ctx context.Context, f *fleet, s subject, query url.Values) error {
+	revoked, err := fetchRevocations(ctx, f)
+	if err != nil {
+		return err
+	}
+	v.Lookup, err = lookUp(ctx, f, s, revoked.Revocations)
+	if err != nil {
+		return err
+	}
+	v.Logged = paginate(v.Lookup.Certificates, "identities", query)
+	return nil
 }
 
 // cursorOf encodes a row for a link. Unlike a page number, it tells each replica where its part of the page starts.

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/health"
 )
 
@@ -88,5 +89,42 @@ func TestAdaptingToWidthChangesOnlyWhereLinesBreak(t *testing.T) {
 	want := fmt.Sprintf(table, ` data-label="B &amp; C"`, "spiffe://<wbr>example.<wbr>org/<wbr>&lt;a&gt; b/<wbr>c")
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestOnlyAgentsThatNoReplicaHasAreAbsent(t *testing.T) {
+	a := &fakeReplica{name: "a", replicas: "a b", survey: &adminv1.SurveyAgentsResponse{Unreached: true,
+		Absent: []*adminv1.SurveyedAgent{{Key: "pod 0a", Name: "pod x/moved"}, {Key: "pod 0b", Name: "pod x/gone"}}}}
+	b := &fakeReplica{name: "b", replicas: "a b", survey: &adminv1.SurveyAgentsResponse{
+		Agents:  []*adminv1.SurveyedAgent{{Key: "pod 0a1b"}},
+		Summary: &adminv1.AgentSummary{Keys: []uint64{fingerprint("pod 0a1b")}}}}
+	body := browse(t, a.serve(t), b.serve(t))("", "no replica is connected to: pod x/gone", "Release 9.1.0")
+	if strings.Contains(body, "x/moved") || strings.Contains(body, "none has connected") {
+		t.Error(body)
+	}
+	a.replicas = "a"
+	browse(t, a.serve(t))("", "none has connected since the last start")
+}
+
+func TestLongTextsAreFoldedWithoutLoss(t *testing.T) {
+	long := strings.Repeat("word ", 38) + "`a command with spaces` " + strings.Repeat("more ", 40)
+	got := fold(long)
+	if !strings.HasSuffix(got.Start, "spaces` …") || strings.Replace(got.Start+got.Rest, " ……", "", 1) != long {
+		t.Errorf("got %q", got)
+	}
+	if got := fold(long[:250]); got.Rest != "" {
+		t.Errorf("a short rest is folded: %q", got)
+	}
+}
+
+func TestAFailedLookupDeniesNothing(t *testing.T) {
+	a := &fakeReplica{name: "a", replicas: "a", identities: []*adminv1.IdentityInUse{},
+		revocations: &chanceryv1.ListRevocationsResponse{Revocations: []*chanceryv1.Revocation{{Id: "1"}}}}
+	get := browse(t, a.serve(t))
+	for _, page := range []string{"identities", "revocations"} {
+		body := get(page+"?q=0123456789abcdef01", "It is not known whether", "log could not be searched", "1 more reason")
+		if strings.Count(body, "Incomplete.") != 1 {
+			t.Error(body)
+		}
 	}
 }

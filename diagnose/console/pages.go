@@ -9,13 +9,15 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/admin/paging"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/internal/collect"
 )
 
 // page is one page of the console. All have sibling paths, so that links are relative.
 type page struct {
 	Path, Title string
-	// Refresh is the interval of live updates, in seconds; 0 for none.
+	// Refresh is the interval of live updates, in seconds. With 0, only its health is updated.
 	Refresh int
 	// Section is the path of the navigation entry of a page that has none of its own.
 	Section string
@@ -44,8 +46,11 @@ var pages = []page{
 	{Path: "global", Title: "Global Services", Section: "mesh", Tab: "Global Services", template: "global",
 		load: loadGlobalServices},
 	{Path: "access", Title: "Access", template: "access", load: loadAccess},
-	{Path: "pod", Title: "Pod or machine", Section: "identities", template: "pod-page", load: loadPod},
+	{Path: "pod", Title: "Diagnosis", Section: "identities", template: "pod-page", load: loadPod},
 	{Path: "workload", Title: "Who may call", Section: "access", template: "workload", load: loadWorkload},
+	// The pages without live updates fetch this one, to notice an outage.
+	{Path: "pulse", Title: "Health", Section: "pulse", template: "pulse",
+		load: func(context.Context, *fleet, url.Values) (any, error) { return nil, nil }},
 }
 
 // view is the data of the layout.
@@ -60,6 +65,21 @@ type view struct {
 
 // ListsProblems reports whether the page shows the findings, so that the layout need not summarize them.
 func (v *view) ListsProblems() bool { return v.State() == nil || v.Page.Path == "" }
+
+// Answering names the replicas that answered.
+func (v *view) Answering() string {
+	names := collect.Map(v.Replicas, func(r *replica) string { return "[" + r.Name + "]" }) // a name may be empty
+	return strings.Join(slices.Sorted(slices.Values(names)), "")
+}
+
+// Releases names the releases of the replicas that answered.
+func (v *view) Releases() string {
+	counts := status.ReleaseCounts{}
+	for _, r := range v.Replicas {
+		counts[cmp.Or(r.State.Release, syncwire.UnknownRelease)]++
+	}
+	return counts.String()
+}
 
 // Lists reports whether the navigation has an entry for a page. Only a parent CA has clusters.
 func (v *view) Lists(p page) bool {
@@ -95,9 +115,13 @@ func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 		render(w, http.StatusNotFound, "notfound", c.session.path)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
-	defer cancel()
 	query := validQuery(r.URL)
+	timeout := pageTimeout
+	if subjectOf(query.Get("q")) != (subject{}) {
+		timeout = lookupTimeout
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
+	defer cancel()
 	v := &view{Page: pages[i], Pages: pages, Self: link(path, query), fleet: c.servers.survey(ctx, pages[i].byNode)}
 	failure := http.StatusBadGateway
 	if search, err := paging.NewSearch(query.Get("q")); err != nil {

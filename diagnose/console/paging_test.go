@@ -81,8 +81,8 @@ func TestIdentitiesArePagedAcrossReplicas(t *testing.T) {
 	walk(t, get, "identities?node=n1", row, onNode)
 	walk(t, get, "identities?after="+cursorOf(inUse("x/z", 0, 0)), row, byName)
 	get("", `<a href="./identities">230</a>`)
-	get("identities?q=abff", "No certificate matches", "Show all 230")
-	get("identities?q=caf%E9", "No certificate matches") // not UTF-8
+	get("identities?q=abff", "No certificate in use matches", "Show all 230")
+	get("identities?q=caf%E9", "No certificate in use matches") // not UTF-8
 	get("identities?q="+strings.Repeat("a", 1025), "the limit is 1024")
 }
 

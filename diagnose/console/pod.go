@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/url"
 	"slices"
+	"strings"
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -20,6 +21,12 @@ type pod struct {
 
 func loadPod(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	v := &pod{Name: query.Get("name"), Cluster: query.Get("cluster")}
+	if id := strings.TrimSpace(v.Name); client.IsID(id) {
+		if err := v.diagnoseIdentity(ctx, f, id); err != nil {
+			v.Invalid = err.Error()
+		}
+		return v, nil
+	}
 	q, err := why.ParseSubject(v.Name, v.Cluster)
 	if err != nil {
 		v.Invalid = err.Error()
@@ -51,4 +58,15 @@ func loadPod(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	}
 	v.Report = why.Diagnose(facts)
 	return v, nil
+}
+
+func (v *pod) diagnoseIdentity(ctx context.Context, f *fleet, id string) (err error) {
+	if err := client.CheckID(id); err != nil {
+		return err
+	}
+	if strings.HasPrefix(id, "/") {
+		id = "spiffe://" + f.State().TrustDomain + id
+	}
+	v.Report, err = why.RunIdentity(ctx, f.Address, id)
+	return err
 }

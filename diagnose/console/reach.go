@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
+	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -32,9 +33,9 @@ type trial struct {
 	partial  bool // the rules call for more queries
 }
 
-// newTrial builds HTTP requests from the rules, on each port that the rules tell apart. It keeps as many as the
-// budget allows for this number of callers.
-func newTrial(e *policy.Effective, callers int) *trial {
+// newTrial builds requests or connections from the rules, on each port that the rules tell apart. It keeps as many as
+// the budget allows for this number of callers.
+func newTrial(w *workloads.Workload, e *policy.Effective, callers int) *trial {
 	set := e.Set()
 	most := max(1, maxDecisions/callers)
 	probes, more := witness.Probes(set)
@@ -46,7 +47,7 @@ func newTrial(e *policy.Effective, callers int) *trial {
 				t.partial = true
 				return t
 			}
-			t.queries = append(t.queries, p.Query(policy.HTTP, port, trust.ID{}, set.Requests))
+			t.queries = append(t.queries, p.Query(w.Capability(port), port, trust.ID{}, set.Requests))
 		}
 	}
 	return t
@@ -185,7 +186,9 @@ func (f *accountFilter) selects(account string) bool {
 }
 
 // reachOf returns the reach of each account, and whether a policy may name it. The accounts are sorted by namespace.
-func reachOf(e *policy.Effective, own trust.Domain, accounts []account) (all []reach, named []bool, t *trial) {
+func reachOf(
+	w *workloads.Workload, e *policy.Effective, own trust.Domain, accounts []account,
+) (all []reach, named []bool, t *trial) {
 	filter := newAccountFilter(e.Set())
 	named = make([]bool, len(accounts))
 	callers := 1 // the one without mutual TLS
@@ -197,7 +200,7 @@ func reachOf(e *policy.Effective, own trust.Domain, accounts []account) (all []r
 			callers++
 		}
 	}
-	t = newTrial(e, callers)
+	t = newTrial(w, e, callers)
 	all = make([]reach, len(accounts))
 	stands := -1 // the account that stands for the unnamed ones of its namespace
 	for i, a := range accounts {

@@ -28,7 +28,7 @@ var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
 		"ago": ago, "left": left, "stamp": stamp, "number": number, "plural": plural, "short": short,
 		"join": strings.Join, "quoted": quoted, "mentions": mentions, "pairs": pairs, "hex": hex.EncodeToString,
-		"causes": groupByCause,
+		"causes": groupByCause, "fold": fold,
 	}).ParseFS(files, "templates/*.html"))
 })
 
@@ -143,6 +143,22 @@ func quoted(s string) (out []segment) {
 		out = append(out, segment{part, i%2 == 1})
 	}
 	return out
+}
+
+// foldAt is the length, in bytes, of what a long text shows until it is opened.
+const foldAt = 200
+
+// folded is a text in two parts. Rest is empty for a short one.
+type folded struct{ Start, Rest string }
+
+// fold splits a long text at a space outside backquotes.
+func fold(s string) folded {
+	for i := foldAt; i < len(s)-foldAt/2; i++ {
+		if s[i] == ' ' && strings.Count(s[:i], "`")%2 == 0 {
+			return folded{s[:i] + " …", "…" + s[i:]}
+		}
+	}
+	return folded{Start: s}
 }
 
 var podMention = regexp.MustCompile(`\bpod ([a-z0-9][a-z0-9-]*/[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?)`)

@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -28,6 +27,9 @@ type workload struct {
 	Rules   []rule
 	Form    requestForm
 	Invalid string // why the form cannot be evaluated
+	// Submitted is set if the page answers the form. The answer then has the focus.
+	Submitted bool
+	Query     policy.Query // the form with its defaults
 
 	Explanation *explain.Explanation // nil unless the form names a caller
 	Callers     listing[caller]
@@ -42,6 +44,7 @@ type requestForm struct{ From, Port, Method, Path, Host, SourceIP, Headers, Clai
 type caller struct {
 	Name, Note, Link string
 	Decision         policy.Decision
+	OnTCP            policy.Outcome // as in explain.Explanation
 }
 
 func loadWorkload(ctx context.Context, f *fleet, query url.Values) (any, error) {
@@ -58,46 +61,50 @@ func loadWorkload(ctx context.Context, f *fleet, query url.Values) (any, error) 
 	if err != nil {
 		return nil, fmt.Errorf("policies of %s: %w", w, err)
 	}
-	v := &workload{target: m.targetOf(w, set), Variant: variantOf(w), Rules: rulesOf(set), Form: formOf(query, set)}
+	v := &workload{target: m.targetOf(w, set), Variant: variantOf(w), Rules: rulesOf(set), Form: formOf(query),
+		Submitted: query.Has("from")}
 	q, err := v.Form.query(m.own, w, set, f.Now())
 	if err != nil {
 		v.Invalid = err.Error()
 		return v, nil
 	}
+	v.Query = q
+	question := explain.Question{To: fmt.Sprint(w, ":", q.Destination.Port()), Workload: w, Policies: e, Query: q,
+		Token: v.Form.Claims != "", AnyProtocol: v.Form.Enforcer == "" && !v.Form.describesRequest(), Parser: m.parser}
 	if v.Form.From != "" {
-		v.Explanation = explain.Decision(explain.Question{To: w.String() + ":" + v.Form.Port, Workload: w, Policies: e,
-			Query: q, Token: v.Form.Claims != "", Parser: m.parser})
+		v.Explanation = explain.Decision(question)
 	} else {
 		v.Notes = witness.Unsaid(set, &q)
 	}
-	v.listCallers(m, e, q, query)
+	v.listCallers(m, question, query)
 	return v, nil
 }
 
-func formOf(query url.Values, set *policy.Set) requestForm {
-	get := func(name, fallback string) string { return cmp.Or(strings.TrimSpace(query.Get(name)), fallback) }
+func formOf(query url.Values) requestForm {
+	get := func(name string) string { return strings.TrimSpace(query.Get(name)) }
 	return requestForm{
-		From: get("from", ""), Port: get("port", fmt.Sprint(witness.Ports(nil, set)[0])), Method: get("method", "GET"),
-		Path: get("path", "/"), Host: get("host", ""), SourceIP: get("ip", ""), Headers: get("headers", ""),
-		Claims: get("claims", ""), Enforcer: get("enforcer", string(policy.HTTP)),
+		From: get("from"), Port: get("port"), Method: get("method"), Path: get("path"), Host: get("host"),
+		SourceIP: get("ip"), Headers: get("headers"), Claims: get("claims"), Enforcer: get("enforcer"),
 	}
 }
+
+func (r *requestForm) describesRequest() bool { return r.Method+r.Path+r.Host+r.Headers+r.Claims != "" }
 
 // query validates the form. Without a caller, the query is that of a plaintext one.
 func (r *requestForm) query(
 	own trust.Domain, w *workloads.Workload, set *policy.Set, now time.Time,
 ) (q policy.Query, err error) {
-	port, err := strconv.ParseUint(r.Port, 10, 16)
+	port, err := strconv.ParseUint(cmp.Or(r.Port, fmt.Sprint(witness.Ports(nil, set)[0])), 10, 16)
 	if err != nil || port == 0 {
 		return q, fmt.Errorf("port: %q is not a number from 1 to 65535", r.Port)
 	}
-	if !strings.HasPrefix(r.Path, "/") && r.Path != "*" {
+	if r.Path != "" && !strings.HasPrefix(r.Path, "/") && r.Path != "*" {
 		return q, fmt.Errorf("path: %q should start with /", r.Path)
 	}
-	call := assert.Call{From: cmp.Or(r.From, assert.Plaintext), Method: r.Method, Path: r.Path, Host: r.Host,
-		SourceIP: r.SourceIP, Headers: map[string]assert.Strings{}}
+	call := assert.Call{From: cmp.Or(r.From, assert.Plaintext), Method: cmp.Or(r.Method, "GET"),
+		Path: cmp.Or(r.Path, "/"), Host: r.Host, SourceIP: r.SourceIP, Headers: map[string]assert.Strings{}}
 	switch policy.Capability(r.Enforcer) {
-	case policy.HTTP, policy.TCP, policy.Ztunnel:
+	case "", policy.HTTP, policy.TCP, policy.Ztunnel:
 		call.Protocol = r.Enforcer
 	case policy.Linkerd:
 		call.Linkerd = true
@@ -120,8 +127,9 @@ func (r *requestForm) query(
 	if q, err = call.Query(own, w, uint16(port)); err != nil {
 		return q, err
 	}
-	if q.Request == nil && len(claims)+len(call.Headers) > 0 {
-		return q, errors.New("a connection has no headers or claims; remove them, or choose an HTTP enforcer")
+	if q.Request == nil && r.describesRequest() {
+		return q, fmt.Errorf("port %d is taken as plain TCP, which has no method, path, host, headers or claims; "+
+			"remove them, or choose the enforcer \"Envoy, HTTP\"", port)
 	}
 	return assert.Present(set, q, explain.Claims(claims), "", now)
 }
@@ -137,7 +145,9 @@ func linesOf(text string) (out []string) {
 
 // listCallers decides the request for every known identity, and for examples of the others. Allowed ones come first.
 // It pages in the console, because no replica knows all identities.
-func (v *workload) listCallers(m *mesh, e *policy.Effective, q policy.Query, query url.Values) {
+func (v *workload) listCallers(m *mesh, question explain.Question, query url.Values) {
+	e := question.Policies
+	q := question.Query
 	known := make([]trust.ID, 0, len(m.accounts))
 	for _, account := range m.accounts {
 		namespace, name, _ := strings.Cut(account, "/")
@@ -162,8 +172,9 @@ func (v *workload) listCallers(m *mesh, e *policy.Effective, q policy.Query, que
 	v.Callers.position = l.position
 	for _, id := range l.Rows {
 		q.Peer.ID = id
-		c := caller{Name: assert.PeerName(q.Peer), Decision: e.Decide(q)}
-		c.Link = link("workload", query, "from", c.Name) + "#decision"
+		question.Query = q
+		c := caller{Name: assert.PeerName(q.Peer), Decision: e.Decide(q), OnTCP: question.OnTCP()}
+		c.Link = link("workload", query, "from", c.Name)
 		switch {
 		case id.IsZero():
 			c.Note = "any caller without mTLS"

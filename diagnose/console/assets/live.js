@@ -1,7 +1,10 @@
 // Keeps a page current by fetching it again and patching what changed, so that focus, selection and scroll position
-// stay. Without this script the pages work the same, and are reloaded by hand.
+// stay. A page without live updates only follows the servers' health. Without this script the pages work the same, and
+// are reloaded by hand.
 
 const REQUEST_TIMEOUT_MS = 20_000;
+const LOOKUP_TIMEOUT_MS = 70_000; // for a page that may search the logs
+const PULSE_MS = 10_000;
 
 /**
  * Makes a node equal to another, and keeps the descendants that did not change.
@@ -10,6 +13,7 @@ const REQUEST_TIMEOUT_MS = 20_000;
  * @returns {void}
  */
 function patch(shown, fresh) {
+  if (shown instanceof HTMLDetailsElement && fresh instanceof HTMLDetailsElement) fresh.open = shown.open;
   if (shown.isEqualNode(fresh)) return;
   if (!shown.cloneNode(false).isEqualNode(fresh.cloneNode(false))) {
     shown.replaceWith(fresh);
@@ -22,12 +26,14 @@ function patch(shown, fresh) {
 }
 
 /**
- * Fetches the current page.
+ * Fetches a page.
+ * @param {string} url
+ * @param {number} timeout in milliseconds
  * @returns {Promise<Document | null>} null if the console is gone or this browser is no longer signed in
  */
-async function load() {
+async function load(url, timeout = REQUEST_TIMEOUT_MS) {
   try {
-    const response = await fetch(location.href, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
+    const response = await fetch(url, { signal: AbortSignal.timeout(timeout) });
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     return page.getElementById("content") ? page : null;
   } catch {
@@ -65,7 +71,7 @@ function start(button) {
   const update = async () => {
     if (paused || loading || document.hidden) return;
     loading = true;
-    const page = await load();
+    const page = await load(location.href);
     loading = false;
     if (!paused) show(page);
   };
@@ -79,5 +85,32 @@ function start(button) {
   setInterval(update, Number(button.dataset.seconds) * 1000);
 }
 
+/**
+ * Updates the health in the masthead. It fetches the page itself only if other replicas answer than before.
+ * @returns {void}
+ */
+function followHealth() {
+  let loading = false;
+  /** @returns {Promise<void>} */
+  const update = async () => {
+    if (loading || document.hidden) return;
+    loading = true;
+    const pulse = await load("./pulse");
+    const shown = document.getElementById("context");
+    const fresh = pulse?.getElementById("context");
+    if (!shown || !fresh) {
+      show(null);
+    } else if (fresh.dataset.answering === shown.dataset.answering && !document.body.matches(".disconnected")) {
+      patch(shown, fresh);
+    } else {
+      show(await load(location.href, LOOKUP_TIMEOUT_MS));
+    }
+    loading = false;
+  };
+  document.addEventListener("visibilitychange", update);
+  setInterval(update, PULSE_MS);
+}
+
 const pause = document.getElementById("pause");
 if (pause) start(pause);
+else followHealth();

@@ -126,8 +126,8 @@ func (s *Service) SurveyAgents(
 		out.Summary, connected = s.summarize(q.GetByNode()) // Run samples the others
 	} else {
 		connected = s.config.Agents()
-		out.Absent = s.absent()
 	}
+	out.Absent = s.absent()
 	out.UnsyncedClusters = s.sample(connected)
 	out.Unreached = s.unreached()
 	listed := make(map[string]bool, len(connected))

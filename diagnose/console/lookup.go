@@ -1,0 +1,222 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	grpcstatus "google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/admin/status"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/issuelog/verify"
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// This file looks up a serial or an identity in the issuance logs, as `revoke --dry-run` and `log search` do.
+
+const (
+	// lookupTimeout replaces pageTimeout for a lookup, which reads whole logs.
+	lookupTimeout = time.Minute
+	// minSerial is the number of hex digits from which a search is a serial, and not a word such as "db".
+	minSerial = 16
+	// reasonSuperseded is that CRLReason of RFC 5280 section 5.3.1.
+	reasonSuperseded = 4
+)
+
+// subject is what a search names. At most one field is set.
+type subject struct {
+	Serial string
+	ID     string // a SPIFFE ID or its path
+}
+
+func subjectOf(search string) subject {
+	search = strings.TrimSpace(search)
+	if client.IsID(search) && client.CheckID(search) == nil {
+		return subject{ID: search}
+	}
+	if serial, err := client.CleanSerial(search); err == nil && len(serial) >= minSerial {
+		return subject{Serial: serial}
+	}
+	return subject{}
+}
+
+// lookup is what the logs say about a subject.
+type lookup struct {
+	subject
+	// Path is that of the identity, unless it is in a foreign trust domain.
+	Path         string
+	Certificates []*logged // the latest first
+	// Complete is set if every log was searched.
+	Complete bool
+}
+
+// logged is a certificate in an issuance log.
+type logged struct {
+	*audit.Record   // its intent
+	Failed, Expired bool
+	RevokedBy       []*chanceryv1.Revocation
+}
+
+// lookUp returns the certificates that a revocation of the subject would affect, and the subject's expired ones.
+func lookUp(ctx context.Context, f *fleet, s subject, revocations []*chanceryv1.Revocation) (*lookup, error) {
+	lineage, err := fetchLineage(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	l := &lookup{subject: s}
+	var ids []string
+	if s.ID != "" {
+		path := document.IdentityPath(s.ID)
+		if ids = namesOf(path, lineage); s.ID == path || slices.Contains(ids, s.ID) {
+			l.Path = path
+		} else {
+			ids = []string{s.ID}
+		}
+	}
+	predicates := revocation.NewPredicates(lineage, collect.Map(revocations, storedForm))
+	found, err := gather(f, func(c *client.Conn) ([]*logged, error) { return l.search(ctx, c, ids) })
+	l.Certificates = slices.Concat(found...)
+	l.Complete = len(found) == len(f.Replicas) && len(f.Unasked) == 0
+	if err != nil {
+		f.addGap("The issuance log could not be searched: " + err.Error())
+	}
+	for _, r := range f.State().Store.Replicas {
+		if r.DeclaredDead != nil {
+			l.Complete = false
+			f.addGap("The issuance log of replica " + r.Name + " was not searched, because it is declared dead.")
+		}
+	}
+	history := l.Certificates
+	if s.Serial != "" && len(predicates.Serials) > 0 {
+		history = slices.Concat(fetchAncestors(ctx, f, l.Certificates, lineage), history)
+	}
+	slices.SortStableFunc(history, func(a, b *logged) int { return a.Time.Compare(b.Time) })
+	intents := collect.Map(history, func(c *logged) *audit.Record { return c.Record })
+	for i, covering := range predicates.Covering(intents) {
+		c := history[i]
+		c.Expired = !f.Now().Before(timeOf(c.NotAfter))
+		c.RevokedBy = collect.Map(covering, func(i int) *chanceryv1.Revocation { return revocations[i] })
+	}
+	slices.SortStableFunc(l.Certificates, func(a, b *logged) int { return b.Time.Compare(a.Time) })
+	return l, nil
+}
+
+// search asks one replica. ids are the names of the identity, if the subject is one.
+func (l *lookup) search(ctx context.Context, c *client.Conn, ids []string) ([]*logged, error) {
+	// The dry run comes first, because it also makes the latest entries searchable.
+	plan, err := adminv1.NewOperatorClient(c).PlanRevocation(ctx, &chanceryv1.RevokeRequest{DryRun: true,
+		Predicate: &chanceryv1.Predicate{Serial: l.Serial, SpiffeId: cmp.Or(ids...)}})
+	if irrevocable := grpcstatus.Code(err) == codes.FailedPrecondition; err != nil && !irrevocable {
+		return nil, err
+	}
+	all, err := searchIdentity(ctx, c, ids)
+	if err != nil {
+		return nil, err
+	}
+	var serials []string
+	if l.Serial != "" {
+		serials = append(serials, l.Serial)
+	}
+	for _, x := range plan.GetCertificates() { // renewals of the serial, or registrations of the account's pods
+		if x.GetSerial() != l.Serial && !slices.Contains(ids, x.GetSpiffeId()) {
+			serials = append(serials, x.GetSerial())
+		}
+	}
+	if serials == nil {
+		return all, nil
+	}
+	more, err := searchLog(ctx, c, &adminv1.SearchLogRequest{Serials: serials})
+	return append(all, more...), err
+}
+
+// fetchAncestors returns the certificates of the identity of a renewal, whose intent may not name all its ancestors.
+func fetchAncestors(ctx context.Context, f *fleet, of []*logged, lineage []trust.Domain) []*logged {
+	i := slices.IndexFunc(of, func(c *logged) bool { return len(ca.AncestorsOf(c.Record)) > 0 })
+	if i < 0 {
+		return nil
+	}
+	ids := namesOf(document.IdentityPath(of[i].SPIFFEID), lineage)
+	found, err := gather(f, func(c *client.Conn) ([]*logged, error) { return searchIdentity(ctx, c, ids) })
+	if err != nil {
+		f.addGap("It is not known whether the certificate was renewed from a revoked one: " + err.Error())
+	}
+	return slices.Concat(found...)
+}
+
+func searchIdentity(ctx context.Context, c *client.Conn, ids []string) (all []*logged, _ error) {
+	for _, id := range ids {
+		found, err := searchLog(ctx, c, &adminv1.SearchLogRequest{SpiffeId: id})
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, found...)
+	}
+	return all, nil
+}
+
+func searchLog(ctx context.Context, c *client.Conn, q *adminv1.SearchLogRequest) (all []*logged, _ error) {
+	bySerial := map[string]*logged{}
+	err := client.SearchLog(ctx, c, q, func(found verify.Found) error {
+		switch e := &found.Entry.Record; {
+		case e.Event == audit.Intent:
+			bySerial[e.Serial] = &logged{Record: e}
+			all = append(all, bySerial[e.Serial])
+		case e.Event == audit.Failed && bySerial[e.Serial] != nil:
+			bySerial[e.Serial].Failed = true
+		}
+		return nil
+	})
+	return all, err
+}
+
+// fetchLineage returns the CA's trust domains, the current one first.
+func fetchLineage(ctx context.Context, f *fleet) (lineage []trust.Domain, _ error) {
+	resp, err := f.admin().ListTrust(ctx, new(chanceryv1.ListTrustRequest), largeResponse)
+	for _, d := range resp.GetDomains() {
+		if domain, err := trust.ParseDomain(d.GetTrustDomain()); err == nil && d.GetStanding() != "federated" {
+			lineage = append(lineage, domain)
+		}
+	}
+	return lineage, f.explain(err)
+}
+
+// namesOf returns the SPIFFE IDs of one identity.
+func namesOf(path string, lineage []trust.Domain) []string {
+	return collect.Map(lineage, func(d trust.Domain) string { return "spiffe://" + d.String() + path })
+}
+
+// storedForm returns the fields of a listed revocation that decide what it covers.
+func storedForm(r *chanceryv1.Revocation) document.Revocation {
+	p := r.GetPredicate()
+	out := document.Revocation{ID: r.GetId(), Time: timeOf(r.GetTime()), Restored: status.TimeOf(r.GetRestored())}
+	if r.GetReason() == "superseded" { // the only reason that spares a serial's renewals
+		out.Reason = reasonSuperseded
+	}
+	out.Serial = p.GetSerial()
+	out.SPIFFEID = p.GetSpiffeId()
+	out.IssuedBefore = status.TimeOf(p.GetIssuedBefore())
+	out.Cluster, out.Node, _ = strings.Cut(p.GetNode(), "/")
+	return out
+}
+
+// revocations returns those that cover the serial, or an unexpired certificate of the identity.
+func (l *lookup) revocations() map[*chanceryv1.Revocation]bool {
+	all := map[*chanceryv1.Revocation]bool{}
+	for _, c := range l.Certificates {
+		for _, r := range c.RevokedBy {
+			all[r] = all[r] || c.Serial == l.Serial || (l.ID != "" && !c.Expired)
+		}
+	}
+	return all
+}

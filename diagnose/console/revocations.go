@@ -1,0 +1,102 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/chancery-project/chancery/admin/client"
+	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/collect"
+)
+
+// ownersTimeout bounds the search for the identities of revoked serials, without which the list is still of use.
+const ownersTimeout = pageTimeout / 3
+
+type revocations struct {
+	listing[*chanceryv1.Revocation]
+	Search string
+	Status *chanceryv1.ListRevocationsResponse
+	Owners map[string]string // the SPIFFE ID of each revoked serial that a log has
+	Lookup *lookup           // nil unless the search names a serial or an identity
+}
+
+// loadRevocations searches and pages in the console, because the RPC cannot.
+func loadRevocations(ctx context.Context, f *fleet, query url.Values) (any, error) {
+	resp, err := fetchRevocations(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	v := &revocations{Search: query.Get("q"), Status: resp, Owners: fetchOwners(ctx, f, resp.Revocations)}
+	var covering map[*chanceryv1.Revocation]bool
+	var path string
+	if s := subjectOf(v.Search); s != (subject{}) {
+		v.Lookup, err = lookUp(ctx, f, s, resp.Revocations)
+		if err != nil {
+			return nil, err
+		}
+		covering = v.Lookup.revocations()
+		path = v.Lookup.Path
+	}
+	serial, _ := client.CleanSerial(v.Search)
+	rows := collect.Filter(resp.Revocations, func(r *chanceryv1.Revocation) bool {
+		p := r.GetPredicate()
+		id := p.GetSpiffeId() + v.Owners[p.GetSerial()]
+		named := (path != "" && document.IdentityPath(id) == path) || (serial != "" && p.GetSerial() == serial)
+		return covering[r] || named || f.search.Matches(r.Id, p.GetSerial(), id, p.GetNode(), r.Reason, r.Actor)
+	})
+	slices.SortStableFunc(rows, func(a, b *chanceryv1.Revocation) int { return timeOf(b.Time).Compare(timeOf(a.Time)) })
+	v.listing = paginate(rows, "revocations", query)
+	return v, nil
+}
+
+// Count says how many certificates are on the CRLs for a revocation.
+func (v *revocations) Count(r *chanceryv1.Revocation) string {
+	return client.DescribeCount(r, v.Status.Revocations)
+}
+
+func fetchRevocations(ctx context.Context, f *fleet) (*chanceryv1.ListRevocationsResponse, error) {
+	answers, err := gather(f, func(c *client.Conn) (*chanceryv1.ListRevocationsResponse, error) {
+		return chanceryv1.NewAdminClient(c).ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest), largeResponse)
+	})
+	if err != nil {
+		return nil, err
+	}
+	resp := answers[0]
+	for _, other := range answers[1:] { // each replica knows only its own agents and clients
+		resp.NotEnforcing = collect.AppendNew(resp.NotEnforcing, other.NotEnforcing...)
+	}
+	return resp, nil
+}
+
+// fetchOwners returns the identities of the revoked serials that it finds in time.
+func fetchOwners(ctx context.Context, f *fleet, all []*chanceryv1.Revocation) map[string]string {
+	q := new(adminv1.SearchLogRequest)
+	first := f.Now()
+	for _, r := range all {
+		if serial := r.GetPredicate().GetSerial(); serial != "" {
+			q.Serials = append(q.Serials, serial)
+			first = slices.MinFunc([]time.Time{first, timeOf(r.Time)}, time.Time.Compare)
+		}
+	}
+	if q.Serials == nil {
+		return nil
+	}
+	// An admin may revoke a certificate that has expired, for the sake of its renewals.
+	lifetime := time.Duration(f.State().MaxTTL) * time.Second
+	q.Since = timestamppb.New(first.Add(-lifetime - ca.DefaultMaxTTL))
+	ctx, cancel := context.WithTimeout(ctx, ownersTimeout)
+	defer cancel()
+	found, _ := client.Each(f.Replicas, func(r *replica) ([]*logged, error) { return searchLog(ctx, r.conn, q) })
+	owners := map[string]string{}
+	for _, c := range slices.Concat(found...) {
+		owners[c.Serial] = c.SPIFFEID
+	}
+	return owners
+}

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust/pki"
 )
@@ -101,7 +101,7 @@ func checkKeepsEntries(
 
 // copyProblems returns a finding for each cluster of which this replica sees two CAs. Forgetting the cluster
 // closes their streams, but both can still issue, so the finding stays.
-func (s *Service) copyProblems(now time.Time) (out []*chanceryv1.GetStatusResponse_Problem) {
+func (s *Service) copyProblems(now time.Time) (out []health.Finding) {
 	state := s.env.Authority.Document().Of(s.env.Domain)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,10 +114,9 @@ func (s *Service) copyProblems(now time.Time) (out []*chanceryv1.GetStatusRespon
 		} else if p == nil || (p.twins(now) == nil && !p.outranked(x, now)) {
 			continue
 		}
-		out = append(out, &chanceryv1.GetStatusResponse_Problem{
-			Id: "downstream.duplicate", Subject: "cluster " + state.DownstreamName(x), Text: problem,
-			Remedy: advice.StopCopy + " " + advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x).String(),
-		})
+		f := health.Found("downstream.duplicate", health.Warning, "cluster "+state.DownstreamName(x), "%s", problem)
+		f.Remedy = advice.StopCopy + " " + advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x).String()
+		out = append(out, f)
 	}
 	return out
 }

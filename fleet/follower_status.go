@@ -1,12 +1,10 @@
 package fleet
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/rpc"
@@ -17,14 +15,12 @@ import (
 // This file has what a downstream server's own status says about its parent.
 
 // Problems checks that a server follows its parent, and signs under one of its roots.
-func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
+func (f *Follower) Problems() (out []health.Finding) {
 	doc := f.config.Authority.Document()
 	issuer, err := doc.Active(f.config.Domain, document.KindIssuer)
 	if p := doc.Of(f.config.Domain).Parent; p != nil && err == nil && p.Root(issuer.RootID()) == nil {
-		out = append(out, &chanceryv1.GetStatusResponse_Problem{
-			Id: "parent.other-root", Subject: "the issuer",
-			Text: fmt.Sprintf("is under root %s, which the parent does not list", issuer.RootID()),
-		})
+		out = append(out, health.Found("parent.other-root", health.Warning, "the issuer",
+			"is under root %s, which the parent does not list", issuer.RootID()))
 	}
 	c := f.connection()
 	f.mu.Lock()
@@ -37,29 +33,25 @@ func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 	case time.Since(f.lostAt) < reportFailureAfter:
 		out = append(out, health.Retrying("connecting to the parent: "+f.lost.Error())...)
 	}
-	p := &chanceryv1.GetStatusResponse_Problem{Id: "parent.unfollowed", Subject: "the parent"}
 	switch {
 	case f.failure != nil:
-		p.Critical = true
-		p.Text = "cannot be followed: " + text.Shorten(f.failure.Error(), 1000)
+		out = append(out, health.Found("parent.unfollowed", health.Critical, "the parent", "cannot be followed: %s",
+			text.Shorten(f.failure.Error(), 1000)))
 	case f.lost != nil && time.Since(f.lostAt) >= reportFailureAfter:
-		p.Text = fmt.Sprintf("has been unreachable since %s: %s", text.Time(f.lostAt), text.Shorten(f.lost.Error(), 1000))
-	default:
-		return out
+		out = append(out, health.Found("parent.unfollowed", health.Warning, "the parent",
+			"has been unreachable since %s: %s", text.Time(f.lostAt), text.Shorten(f.lost.Error(), 1000)))
 	}
-	return append(out, p)
+	return out
 }
 
 // recoveryKeyProblems reports a followed recovery key that the parent's last state lacks. st may be nil.
-func recoveryKeyProblems(st *state) []*chanceryv1.GetStatusResponse_Problem {
+func recoveryKeyProblems(st *state) []health.Finding {
 	followed := func(s endorsement.Statement) bool { return endorsement.PinOf(s.Recovery) == st.keys.Recovery }
 	if st == nil || st.keys.Recovery == "" || slices.ContainsFunc(st.history, followed) {
 		return nil
 	}
-	return []*chanceryv1.GetStatusResponse_Problem{{
-		Id: "recovery-key.differs", Subject: "recovery key " + st.keys.Recovery,
-		Text: "is the one that this cluster follows, but the parent's state lacks it",
-	}}
+	return []health.Finding{health.Found("recovery-key.differs", health.Warning, "recovery key "+st.keys.Recovery,
+		"is the one that this cluster follows, but the parent's state lacks it")}
 }
 
 // CutOff reports whether the other clusters may have new issuers that the leader has not heard of. They may stop

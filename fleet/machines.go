@@ -14,9 +14,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/rows"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -121,7 +121,7 @@ type machineList struct {
 }
 
 // machineProblems reports the IDs that several CAs have given to a machine, and the clusters that were not compared.
-func (s *Service) machineProblems(now time.Time) (out []*chanceryv1.GetStatusResponse_Problem) {
+func (s *Service) machineProblems(now time.Time) (out []health.Finding) {
 	state := s.env.Authority.Document().Of(s.env.Domain)
 	var lists []machineList
 	var omitted []string
@@ -135,19 +135,15 @@ func (s *Service) machineProblems(now time.Time) (out []*chanceryv1.GetStatusRes
 		}
 	}
 	if len(omitted) > 0 {
-		out = append(out, &chanceryv1.GetStatusResponse_Problem{
-			Id: "downstream.uncompared", Subject: "this CA",
-			Text: "has no room for the machine IDs of " + text.List(omitted, maxNamed),
-		})
+		out = append(out, health.Found("downstream.uncompared", health.Warning, "this CA",
+			"has no room for the machine IDs of %s", text.List(omitted, maxNamed)))
 	}
 	if len(lists) == 0 {
 		return out
 	}
 	if shared := s.compared.of(append(lists, machineList{"the parent", s.env.Machines.packed(now)})); len(shared) > 0 {
-		out = append(out, &chanceryv1.GetStatusResponse_Problem{
-			Id: "downstream.machine-id", Subject: "the fleet",
-			Text: "has given one ID to machines in several clusters: " + text.List(shared, maxNamed),
-		})
+		out = append(out, health.Found("downstream.machine-id", health.Warning, "the fleet",
+			"has given one ID to machines in several clusters: %s", text.List(shared, maxNamed)))
 	}
 	return out
 }

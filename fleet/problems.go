@@ -6,7 +6,6 @@ import (
 
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/text"
@@ -16,15 +15,11 @@ import (
 const lagAfter = time.Minute
 
 // Problems returns the findings about the downstream servers.
-func (s *Service) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
+func (s *Service) Problems() []health.Finding {
 	now := time.Now()
 	clusters := status.MergeClusters([][]*adminv1.DownstreamCluster{s.List()}, false, now)
-	for _, f := range status.JudgeClusters(clusters, now) {
-		out = append(out, &chanceryv1.GetStatusResponse_Problem{
-			Id: f.ID, Critical: f.Severity == health.Critical, Subject: f.Subject, Text: f.Problem,
-		})
-	}
-	return slices.Concat(out, s.copyProblems(now), s.signerProblems(now), s.machineProblems(now))
+	return slices.Concat(status.JudgeClusters(clusters, now), s.copyProblems(now), s.signerProblems(now),
+		s.machineProblems(now))
 }
 
 // hasOtherRoots reports whether a server signs under another root than the parent, or trusts one that the parent does

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
 )
 
 // This file tells admins when the parent cannot sign its clusters' issuers.
@@ -27,7 +27,7 @@ func (s *Service) checkAdmits(ctx context.Context) error {
 
 // signerProblems reports a parent whose clusters cannot renew their issuers, now or with its next intermediate. The
 // rotation reports a compromised one.
-func (s *Service) signerProblems(now time.Time) []*chanceryv1.GetStatusResponse_Problem {
+func (s *Service) signerProblems(now time.Time) []health.Finding {
 	doc := s.env.Authority.Document()
 	td := s.env.Domain
 	state := doc.Of(td)
@@ -45,16 +45,15 @@ func (s *Service) signerProblems(now time.Time) []*chanceryv1.GetStatusResponse_
 	if !hasClusters || compromised {
 		return nil
 	}
-	p := &chanceryv1.GetStatusResponse_Problem{Id: "downstream.intermediate", Subject: "this CA"}
 	if _, err := doc.ClusterSigner(td, root); err != nil {
-		p.Critical = counts
-		p.Text = "cannot sign the issuers of its clusters: " + err.Error()
-	} else if next := doc.Prepared(td); next == nil {
-		return nil
-	} else if err := doc.CheckIntermediate(td, next); err != nil {
-		p.Text = "holds back its next issuer, which could not sign those of its clusters: " + err.Error()
-	} else {
-		return nil
+		return health.List("downstream.intermediate", health.CriticalIf(counts), "this CA",
+			"cannot sign the issuers of its clusters", err.Error())
 	}
-	return []*chanceryv1.GetStatusResponse_Problem{p}
+	if next := doc.Prepared(td); next != nil {
+		if err := doc.CheckIntermediate(td, next); err != nil {
+			return health.Warn("downstream.intermediate", "this CA",
+				"holds back its next issuer, which could not sign those of its clusters", err.Error())
+		}
+	}
+	return nil
 }

@@ -38,11 +38,8 @@ func JudgeCapacity(usage []Capacity) (all []Finding) {
 		if !u.Near() {
 			continue
 		}
-		severity := Warning
+		severity := CriticalIf(float64(c.Used)/float64(c.Limit) >= nearlyFull)
 		where := ""
-		if float64(c.Used)/float64(c.Limit) >= nearlyFull {
-			severity = Critical
-		}
 		if c.Agent != "" {
 			where = " at agent " + c.Agent
 		}

@@ -14,12 +14,15 @@ type Entry struct {
 	Remedy     string
 }
 
-func entry(id string) (Entry, bool) {
-	i := slices.IndexFunc(Catalogue, func(e Entry) bool { return e.ID == id })
-	if i < 0 {
-		return Entry{}, false
+// entry also has an answer for an ID from a server of another release.
+func entry(id string) Entry {
+	if i := slices.IndexFunc(Catalogue, func(e Entry) bool { return e.ID == id }); i >= 0 {
+		return Catalogue[i]
 	}
-	return Catalogue[i], true
+	return Entry{
+		Meaning: "The server reports a finding that this version of chancery does not know.",
+		Remedy:  "Look up its ID in docs/reference/findings.md of the server's version.",
+	}
 }
 
 var (

@@ -1,9 +1,9 @@
 // Package health judges the health of servers and agents. State holds the facts, Judge turns them into findings, and
 // Catalogue explains each finding. Package delivered has the types of the check of workloads.
 //
-// A server's components report through a Check. It answers good, bad or unknown about each thing that it covers. Good
-// is the absence of a result. Bad is a finding with an entry in the Catalogue. Unknown changes no exit code, but keeps
-// a status from being complete.
+// There is one type, Finding. A server's components return it from a Check, and Judge derives it from the facts that
+// commands also print. Its ID has an entry in the Catalogue. A result with the severity Unknown changes no exit code,
+// but keeps a status from being complete.
 //
 // Judge reads no clock, file or network, so a server's report and its files are judged by the same thresholds. A check
 // that could not run is a finding too.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/collect"
+	"github.com/chancery-project/chancery/internal/text"
 )
 
 // Severity is how bad a finding is.
@@ -14,17 +15,26 @@ type Severity string
 
 // The severities.
 const (
+	Unknown  Severity = "unknown" // a check cannot tell yet; reports list it apart, and it changes no exit code
 	OK       Severity = "ok"
 	Warning  Severity = "warning"  // nothing is failing, but action is needed
 	Critical Severity = "critical" // something is failing, or soon will
 )
 
-func (s Severity) rank() int { return slices.Index([]Severity{OK, Warning, Critical}, s) }
+// CriticalIf returns Critical or Warning.
+func CriticalIf(critical bool) Severity {
+	if critical {
+		return Critical
+	}
+	return Warning
+}
+
+func (s Severity) rank() int { return max(0, slices.Index([]Severity{OK, Warning, Critical}, s)) }
 
 // ExitCode returns the exit code of status and doctor. Code 1 is reserved for a command that failed.
 func (s Severity) ExitCode() int { return [...]int{0, 2, 3}[s.rank()] }
 
-// Finding is a problem, or a check that could not run.
+// Finding is a problem, or something that a check could not tell.
 type Finding struct {
 	ID       string   `json:"id"` // stable; see the catalogue
 	Severity Severity `json:"severity"`
@@ -32,16 +42,45 @@ type Finding struct {
 	Problem  string   `json:"problem"`
 	Meaning  string   `json:"meaning"`
 	Remedy   string   `json:"remedy"`
+	Cause    string   `json:"-"` // the cases that Problem lists, if it lists any
 }
+
+// Check examines a part of the server, and returns nothing if all is well. It must not block.
+type Check = func() []Finding
 
 // Found returns a finding from the catalogue. The subject and the problem form a sentence.
 func Found(id string, s Severity, subject, problem string, args ...any) Finding {
-	e, ok := entry(id)
-	if !ok {
-		panic("checkup: there is no finding " + id) // a test makes each
-	}
-	return Finding{id, s, subject, OneLine(fmt.Sprintf(problem, args...)), e.Meaning, e.Remedy}
+	e := entry(id)
+	return Finding{id, s, subject, OneLine(fmt.Sprintf(problem, args...)), e.Meaning, e.Remedy, ""}
 }
+
+// Limits on the cases of one finding.
+const maxCases, maxCasesText = 10, 3000
+
+// List returns one finding whose cause is the first few cases, or nothing if there are none.
+func List(id string, s Severity, subject, predicate string, cases ...string) []Finding {
+	cause := text.Shorten(strings.Join(text.First(cases, maxCases), "; "), maxCasesText)
+	if cause == "" {
+		return nil
+	}
+	f := Found(id, s, subject, "%s: %s", predicate, cause)
+	f.Cause = cause
+	return []Finding{f}
+}
+
+// Warn is List for a warning.
+func Warn(id, subject, predicate string, cases ...string) []Finding {
+	return List(id, Warning, subject, predicate, cases...)
+}
+
+// WithRemedy replaces the catalogue's remedy, unless remedy is empty.
+func (f Finding) WithRemedy(remedy string) Finding {
+	f.Remedy = cmp.Or(remedy, f.Remedy)
+	return f
+}
+
+// Sentence joins the subject and the problem.
+func (f Finding) Sentence() string { return strings.TrimSpace(f.Subject + " " + f.Problem) }
 
 // OneLine joins the lines of a multi-line error with semicolons.
 func OneLine(s string) string { return strings.ReplaceAll(strings.TrimRight(s, "\n"), "\n", "; ") }

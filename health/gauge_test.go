@@ -44,7 +44,7 @@ func TestFindingsAreCountedByCodeAndSeverity(t *testing.T) {
 			Found("disk.low", Warning, "a", "is low"),
 			Found("disk.low", Warning, "b", "is low"),
 			Found("disk.low", Critical, "c", "is full"),
-			Reported("future.code", true, "a part", "fails"),
+			Found("future.code", Critical, "a part", "fails"),
 		}
 		expect := start(t, func(context.Context) ([]Finding, error) { return all, nil })
 		expect("disk.low/critical=1 disk.low/warning=2 future.code/critical=1 unchecked/warning=0")

@@ -162,10 +162,7 @@ func (s *State) minRootLifetime() time.Duration {
 }
 
 func (s *State) judgeKey(k *Key) []Finding {
-	severity := Critical
-	if !strings.HasPrefix(k.Name, KindIssuer+" ") {
-		severity = Warning // a root key is needed only for the next issuer
-	}
+	severity := CriticalIf(strings.HasPrefix(k.Name, KindIssuer+" ")) // a root key is needed only for the next issuer
 	subject := "key of " + k.Name
 	switch {
 	case k.Unknown != "":
@@ -246,11 +243,7 @@ func (s *State) judgeCRLs() (all []Finding) {
 	}
 	if due := c.Due; due != nil && len(c.Off) == 0 && !s.Starting() {
 		if left := due.Sub(s.Time); left < shortCRL {
-			severity := Warning
-			if left < criticalCRL {
-				severity = Critical
-			}
-			all = append(all, Found("crl.stale", severity, subject,
+			all = append(all, Found("crl.stale", CriticalIf(left < criticalCRL), subject,
 				"has an overdue CRL whose next update is in %s, at %s", Span(left), stamp(*due)))
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"go/token"
 	"math/big"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -71,7 +72,7 @@ func judged(t *testing.T, s *State) []string {
 	t.Helper()
 	out := []string{}
 	for _, f := range Judge(s) {
-		if e, _ := entry(f.ID); !slices.Contains(e.Severities, f.Severity) {
+		if !slices.Contains(entry(f.ID).Severities, f.Severity) {
 			t.Errorf("%s is %s, which the catalogue does not say", f.ID, f.Severity)
 		}
 		out = append(out, string(f.Severity)+" "+f.ID)
@@ -336,7 +337,9 @@ func TestCatalogue(t *testing.T) {
 	}
 }
 
-// idsInCode returns the ID in each call of Found or found, with its severities in lower case. A computed severity is
+var quotedID = regexp.MustCompile(`^"(unchecked|[a-z-]+\.[a-z-]+)"$`)
+
+// idsInCode returns the ID in each call that makes a finding, with its severities in lower case. A computed severity is
 // empty. It also returns the IDs of the problems that a server reports itself.
 func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 	t.Helper()
@@ -347,7 +350,7 @@ func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 			t.Fatalf("%s: %v", dir, err)
 		}
 		for _, file := range files {
-			if strings.HasSuffix(file, "_test.go") || file == "check.go" { // that file defines Bad
+			if strings.HasSuffix(file, "_test.go") {
 				continue
 			}
 			f, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)
@@ -365,9 +368,9 @@ func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 					return true
 				}
 				name := nameOf(call.Fun)
-				makes := (len(call.Args) > 3 && (name == "Found" || name == "found")) || name == "Bad" ||
+				makes := slices.Contains([]string{"Found", "found", "List", "Warn"}, name) ||
 					strings.HasPrefix(name, "addProblem")
-				if lit, ok := call.Args[0].(*ast.BasicLit); ok && makes {
+				if lit, ok := call.Args[0].(*ast.BasicLit); ok && makes && quotedID.MatchString(lit.Value) {
 					id, err := strconv.Unquote(lit.Value)
 					if err != nil {
 						t.Fatal(err)

@@ -52,8 +52,10 @@ func Pending(s *State) (all []string) {
 			all = append(all, "being retried: "+OneLine(why))
 		}
 	}
-	for _, what := range s.Unknown {
-		all = append(all, OneLine(what))
+	for _, f := range s.Reported {
+		if f.Severity == Unknown {
+			all = append(all, f.Sentence())
+		}
 	}
 	return all
 }

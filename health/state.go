@@ -44,10 +44,8 @@ type State struct {
 	// Capacity has the server's fixed limits, and AgentCapacity those that its agents are near.
 	Capacity      []Capacity `json:"capacity,omitempty"`
 	AgentCapacity []Capacity `json:"agentCapacity,omitempty"`
-	// Reported has the findings that the server has judged itself. Judge includes them.
+	// Reported has the findings and the unknown results of the server's components. Judge and Pending include them.
 	Reported []Finding `json:"-"`
-	// Unknown describes what the server's own checks could not tell. Pending includes it.
-	Unknown []string `json:"-"`
 }
 
 // The values of State.RenewedBy.

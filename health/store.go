@@ -88,10 +88,7 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 	case r.Seen == nil:
 		all = append(all, Found("replica.gone", Warning, subject, "is registered but has never reported"))
 	case s.Time.Sub(*r.Seen) > lateReplica:
-		severity := Warning
-		if s.Time.Sub(*r.Seen) > lostReplica && s.renewalDue() {
-			severity = Critical
-		}
+		severity := CriticalIf(s.Time.Sub(*r.Seen) > lostReplica && s.renewalDue())
 		all = append(all, Found("replica.gone", severity, subject, "last reported %s ago", Span(s.Time.Sub(*r.Seen))))
 	case r.Seen.Sub(s.Time) > maxReplicaSkew:
 		all = append(all, Found("clock.behind", Warning, subject,

@@ -83,7 +83,7 @@ func (s *core) watchTasks() health.Check {
 	for i, c := range s.components {
 		s.components[i] = componentFunc(func(ctx context.Context) error { return c.Run(all.In(ctx)) })
 	}
-	return func() []*health.Result {
-		return health.Bad("task.failing", "background work", "keeps failing", all.Failing()...)
+	return func() []health.Finding {
+		return health.Warn("task.failing", "background work", "keeps failing", all.Failing()...)
 	}
 }

@@ -72,7 +72,7 @@ func (s *core) unmintablePaths() map[string]string {
 
 // ambiguousIDProblems names the stored IDs that policies take for a namespace or an account with which they do not
 // begin. A scope that has both the path and that owner shows that this is intended.
-func (s *Server) ambiguousIDProblems() []*health.Result {
+func (s *Server) ambiguousIDProblems() []health.Finding {
 	var cases []string
 	collect := func(kind string) func(name, path string) {
 		return func(name, path string) {
@@ -87,5 +87,5 @@ func (s *Server) ambiguousIDProblems() []*health.Result {
 	rows.Machines.EachAmbiguous(s.rows, now, collect("machine"))
 	rows.JoinTokens.EachAmbiguous(s.rows, now, collect("join token"))
 	slices.Sort(cases)
-	return health.Bad("identity.ambiguous", "some IDs", "have a second meaning in policies", cases...)
+	return health.Warn("identity.ambiguous", "some IDs", "have a second meaning in policies", cases...)
 }

@@ -25,13 +25,15 @@ func AdviceSetupOf(s *Sources) advice.Setup {
 }
 
 // theftProblems reports what is left to do after a theft.
-func (s *Server) theftProblems() (all []*health.Result) {
+func (s *Server) theftProblems() (all []health.Finding) {
 	doc := s.authority.Document()
 	ca := advice.CA{Setup: s.settings.AdviceSetup(), State: doc.Of(s.settings.domain)}
 	for _, p := range ca.Problems(doc.Federated, time.Now()) {
-		all = append(all, &health.Result{
-			Id: p.ID, Subject: p.Subject, Text: p.Text, Remedy: p.Remedy, Critical: p.Critical, Unknown: p.Unknown,
-		})
+		f := health.Found(p.ID, health.CriticalIf(p.Critical), p.Subject, "%s", p.Text).WithRemedy(p.Remedy)
+		if p.Unknown {
+			f.Severity = health.Unknown
+		}
+		all = append(all, f)
 	}
 	return all
 }

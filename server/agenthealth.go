@@ -46,12 +46,8 @@ func (s *Server) openAgentHealth(d *distribute.Distributor,
 }
 
 // unsupportedAgents reports the agents that keep serving without updates, because Sync refuses them.
-func (s *Server) unsupportedAgents() []*health.Result {
-	results := health.Bad("agent.unsupported", "some agents",
+func (s *Server) unsupportedAgents() []health.Finding {
+	return health.List("agent.unsupported", health.Critical, "some agents",
 		"are refused, because they are older than "+syncwire.Baseline+", and get no new roots, CRLs or policies",
 		s.distributor.Agents().Unsupported()...)
-	for _, r := range results {
-		r.Critical = true
-	}
-	return results
 }

@@ -68,7 +68,7 @@ func (s *core) closeMirror() {
 }
 
 // mirrorProblems reports the records that standard output lacks, until an hour after the last.
-func (s *core) mirrorProblems() []*health.Result {
+func (s *core) mirrorProblems() []health.Finding {
 	if s.mirror == nil {
 		return nil
 	}
@@ -76,6 +76,6 @@ func (s *core) mirrorProblems() []*health.Result {
 	if time.Since(last) > time.Hour {
 		return nil
 	}
-	return health.Bad("audit-log.gap", "standard output", "lacks audit records",
+	return health.Warn("audit-log.gap", "standard output", "lacks audit records",
 		fmt.Sprintf("%d, noticed last at %s", dropped, text.Time(last)))
 }

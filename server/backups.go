@@ -79,7 +79,7 @@ func longestPause(times []time.Time) (longest time.Duration, scheduled bool) {
 }
 
 // backupProblems reports backups that have stopped, unless they continue at another replica.
-func (s *core) backupProblems() []*health.Result {
+func (s *core) backupProblems() []health.Finding {
 	times := s.settings.backupTimes()
 	pause, scheduled := longestPause(times)
 	least := minIrregularPause
@@ -96,5 +96,5 @@ func (s *core) backupProblems() []*health.Result {
 	if never := last.Unix() <= 0; never || time.Since(last) <= max(least, pause+pause/2) {
 		return nil
 	}
-	return health.Bad("backup.stopped", "the backups", "have stopped", "the last was at "+text.Time(last))
+	return health.Warn("backup.stopped", "the backups", "have stopped", "the last was at "+text.Time(last))
 }

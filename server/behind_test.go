@@ -58,7 +58,7 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 			Predicate: document.Predicate{SPIFFEID: "spiffe://cluster.local/ns/foo/sa/db"}, Time: time.Now(), Actor: "test",
 		}))
 		time.Sleep(time.Minute)
-		if p := a.distributor.Problems(); len(p) != 1 || p[0].GetSubject() != "replica ca-1" {
+		if p := a.distributor.Problems(); len(p) != 1 || p[0].Subject != "replica ca-1" {
 			t.Errorf("the status reports %v", p)
 		}
 		// A client that has synced with the first replica renews at the second.

@@ -16,7 +16,7 @@ import (
 const chainRejected = "signs SVIDs that OpenSSL or Envoy rejects"
 
 // chainProblems checks the active issuer and a prepared one as peers do, and that SVIDs get their lifetime.
-func (s *Server) chainProblems() (all []*health.Result) {
+func (s *Server) chainProblems() (all []health.Finding) {
 	issuer := s.authority.InUse()
 	if issuer == nil {
 		return nil
@@ -37,13 +37,11 @@ func (s *Server) chainProblems() (all []*health.Result) {
 		if i > 0 {
 			what = "is prepared, and then " + what
 		}
-		all = append(all, &health.Result{
-			Id: "chain.rejected", Critical: true, Subject: "issuer " + pki.ID(chain[0]),
-			Text: what + ": " + err.Error(),
-		})
+		all = append(all, health.List("chain.rejected", health.Critical, "issuer "+pki.ID(chain[0]), what,
+			err.Error())...)
 	}
 	if why := s.current().shortening(pki.Lifetime(issuer.Certificate())); why != "" {
-		all = append(all, &health.Result{Id: "issuer.short", Subject: "SVIDs", Text: why})
+		all = append(all, health.Found("issuer.short", health.Warning, "SVIDs", "%s", why))
 	}
 	return all
 }

@@ -75,24 +75,20 @@ func (s *core) watchClock(ctx context.Context) error {
 }
 
 // clockProblems names the clocks that are in the minority.
-func (s *core) clockProblems() (all []*health.Result) {
+func (s *core) clockProblems() (all []health.Finding) {
 	own := "clock of replica " + s.authority.ReplicaName()
 	if err := s.clock.MayLead(); errors.Is(err, clock.ErrWrong) {
-		return []*health.Result{{
-			Id: "clock.wrong", Critical: true, Subject: own, Text: "stops it from issuing and leading: " + err.Error(),
-		}}
+		return []health.Finding{health.Found("clock.wrong", health.Critical, own,
+			"stops it from issuing and leading: %v", err)}
 	} else if err != nil {
-		return []*health.Result{{
-			Id: "clock.disputed", Critical: true, Subject: own, Text: "stops it from leading: " + err.Error(),
-		}}
+		return []health.Finding{health.Found("clock.disputed", health.Critical, own, "stops it from leading: %v", err)}
 	}
 	for _, d := range s.clock.Dissenters() {
-		all = append(all, &health.Result{
-			Id: "clock.wrong", Subject: "clock of " + d.Name(), Text: "is " + clock.Offset(d.Ahead) + " the majority",
-		})
+		all = append(all, health.Found("clock.wrong", health.Warning, "clock of "+d.Name(), "is %s the majority",
+			clock.Offset(d.Ahead)))
 	}
 	if skew := s.clock.Doubt(); skew.Jumped {
-		all = append(all, &health.Result{Id: "clock.jumped", Subject: own, Text: "is unconfirmed: " + skew.Why})
+		all = append(all, health.Found("clock.jumped", health.Warning, own, "is unconfirmed: %s", skew.Why))
 	}
 	var future []string
 	for _, r := range s.authority.Document().Revocations(s.settings.domain) {
@@ -100,5 +96,5 @@ func (s *core) clockProblems() (all []*health.Result) {
 			future = append(future, r.Predicate.String()+" until "+text.Time(r.Cutoff()))
 		}
 	}
-	return append(all, health.Bad("revocation.future", "some revocations", "cover new certificates", future...)...)
+	return append(all, health.Warn("revocation.future", "some revocations", "cover new certificates", future...)...)
 }

@@ -32,7 +32,7 @@ func (s *core) derivesNames() bool {
 }
 
 // sharedNameProblems reports the first common name that several service accounts get from a Service.
-func (s *Server) sharedNameProblems() []*health.Result {
+func (s *Server) sharedNameProblems() []health.Finding {
 	if s.derivesNames() {
 		return nil
 	}
@@ -45,5 +45,5 @@ func (s *Server) sharedNameProblems() []*health.Result {
 	if len(shared) > 1 {
 		problem += fmt.Sprintf("; %d names are shared in all", len(shared))
 	}
-	return []*health.Result{{Id: "names.shared", Subject: name, Text: problem}}
+	return []health.Finding{health.Found("names.shared", health.Warning, name, "%s", problem)}
 }

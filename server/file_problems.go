@@ -40,14 +40,14 @@ func (c *Settings) invalidFiles(methods map[string]error, jwksRoots error) (all 
 }
 
 // fileProblems reports the invalid files of a running server.
-func (s *Server) fileProblems() (all []*health.Result) {
+func (s *Server) fileProblems() (all []health.Finding) {
 	invalid := s.settings.invalidFiles(s.machines.BrokenMethods(), s.policies.RootsError())
 	if err := s.authority.SavedKeysError(); err != nil {
 		invalid = append(invalid,
 			InvalidFile{s.settings.SavedKeys(), "cannot be updated, so a restart may need valid issuer files", err})
 	}
 	for _, f := range invalid {
-		all = append(all, health.Bad("file.invalid", f.Subject, f.Effect, f.Err.Error())...)
+		all = append(all, health.Warn("file.invalid", f.Subject, f.Effect, f.Err.Error())...)
 	}
 	return all
 }

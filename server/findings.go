@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"sync"
 	"time"
@@ -57,15 +56,11 @@ func (c findingsCheck) check(ctx context.Context) ([]health.Finding, error) {
 		return nil, err
 	}
 	e.Routine = true
-	state, err := status.StateOf(e.Status)
-	if err != nil {
-		return nil, err
-	}
-	state.JWT = status.JWTOf(e.JWT)
-	state.SPIRE = status.SPIREOf(e.SPIRE)
-	own, err := c.ownFindings(ctx, e, state)
-	if err != nil {
-		return nil, err
+	var own []health.Finding
+	if doctor := c.settings.doctor; doctor != nil {
+		own = doctor(ctx, e).Findings
+	} else { // the server is embedded in another program
+		own = health.Judge(e.State)
 	}
 	agents, err := c.surveyAgents(ctx)
 	if err != nil {
@@ -79,7 +74,7 @@ func (c findingsCheck) check(ctx context.Context) ([]health.Finding, error) {
 	} {
 		c.workloadCounts.WithLabelValues(state).Set(float64(n))
 	}
-	installation := status.Assess([]*status.Answer{{State: state, Agents: agents}}, nil)
+	installation := status.Assess([]*status.Answer{{State: e.State, Agents: agents}}, nil)
 	return slices.Concat(answers[0].WithoutCovered(own), installation.Findings, workloads.Findings), nil
 }
 
@@ -100,22 +95,6 @@ func (c findingsCheck) surveyWorkloads(ctx context.Context) []*status.WorkloadsA
 	own.Survey, own.Err = c.agentHealth.SurveyWorkloads(ctx, nil)
 	wg.Wait()
 	return all
-}
-
-// ownFindings returns the findings of doctor or, in a server that is embedded in another program, those of status.
-func (c findingsCheck) ownFindings(
-	ctx context.Context, e Examination, state *health.State,
-) ([]health.Finding, error) {
-	if c.settings.doctor == nil {
-		return health.Judge(state), nil
-	}
-	data, err := c.settings.doctor(ctx, e)
-	if err != nil {
-		return nil, err
-	}
-	var report struct{ Findings []health.Finding }
-	err = json.Unmarshal(data, &report)
-	return report.Findings, err
 }
 
 // surveyAgents returns the agents that may have a problem, and those that show a node or a host to be connected.

@@ -3,7 +3,6 @@ package server
 import (
 	"fmt"
 
-	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/bundle/distribute"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/fleet"
@@ -42,19 +41,14 @@ func (s *Server) openFleet(d *distribute.Distributor, rotation *controller.Manag
 
 // reportedFindings returns what `chancery status` would show for this replica, the most severe first.
 func (s *Server) reportedFindings() (out []document.ReportedFinding) {
-	resp, err := s.report.Status(document.ActorParent)
-	var state *health.State
-	if err == nil {
-		state, err = status.StateOf(resp)
-	}
+	s.reads.Record(document.ActorParent, "status")
+	state, err := s.healthState()
 	if err != nil {
 		return []document.ReportedFinding{
 			{ID: "unchecked", Subject: "the server", Problem: fmt.Sprintf("could not be checked: %v", err)},
 		}
 	}
-	all := health.Judge(state)
-	health.Sort(all)
-	for _, f := range all {
+	for _, f := range health.Judge(state) {
 		out = append(out, document.ReportedFinding{
 			ID: f.ID, Critical: f.Severity == health.Critical, Subject: f.Subject, Problem: f.Problem,
 		})

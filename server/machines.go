@@ -28,12 +28,12 @@ func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (
 	return r, err
 }
 
-func (s *Server) machineProblems() []*health.Result {
+func (s *Server) machineProblems() []health.Finding {
 	why := s.machines.Unknown()
 	if why == "" {
 		return nil
 	}
-	return []*health.Result{{Id: "machine.unknown", Subject: "machines", Text: why}}
+	return []health.Finding{health.Found("machine.unknown", health.Warning, "machines", "%s", why)}
 }
 
 // outsideAddress guesses where machines reach the server: at the address that it listens on or, if that is every

@@ -9,20 +9,21 @@ import (
 )
 
 // enforcementProblems returns the findings about restrictions that some workloads' proxies do not enforce as written.
-func (s *Server) enforcementProblems() []*health.Result {
+func (s *Server) enforcementProblems() []health.Finding {
 	open, closed := s.policies.Gaps()
 	outbound, plaintext := s.mesh.Gaps()
 	ignored, unread := s.policies.Ignored()
 	ignored = slices.Compact(slices.Sorted(slices.Values(append(ignored, s.mesh.Ignored()...))))
 	return slices.Concat(s.linkerdProblems(),
-		health.Bad("policy.ignored", "some restrictions", "have no effect", ignored...),
-		health.Unknown("whether the clusters have restrictions that are not implemented", unread...),
-		health.Bad("config.blank", "some settings", "have no value", s.settings.blanks...),
-		health.Bad("policy.unenforced", "policies", "do not protect every pod", open...),
-		health.Bad("policy.closes", "policies", "are stricter than written", closed...),
-		health.Bad("mesh.unenforced", "outbound restrictions", "have gaps", outbound...),
-		health.Bad("mesh.plaintext", "proxies of different kinds", "cannot use mTLS", plaintext...),
-		health.Bad("proxy.unconfigured", "proxies", "get no configuration", s.unconfigured()...))
+		health.Warn("policy.ignored", "some restrictions", "have no effect", ignored...),
+		health.List("", health.Unknown, "", "whether the clusters have restrictions that are not implemented",
+			unread...),
+		health.Warn("config.blank", "some settings", "have no value", s.settings.blanks...),
+		health.Warn("policy.unenforced", "policies", "do not protect every pod", open...),
+		health.Warn("policy.closes", "policies", "are stricter than written", closed...),
+		health.Warn("mesh.unenforced", "outbound restrictions", "have gaps", outbound...),
+		health.Warn("mesh.plaintext", "proxies of different kinds", "cannot use mTLS", plaintext...),
+		health.Warn("proxy.unconfigured", "proxies", "get no configuration", s.unconfigured()...))
 }
 
 // unconfigured describes the injected pods, if the server lacks a group that their proxies need.
@@ -53,18 +54,18 @@ func (s *Server) unconfigured() []string {
 }
 
 // linkerdProblems returns the findings about the settings of the Linkerd whose proxies are served.
-func (s *Server) linkerdProblems() []*health.Result {
+func (s *Server) linkerdProblems() []health.Finding {
 	profile := s.settings.linkerd.Profile
 	if profile == nil {
 		return nil
 	}
 	differences, unread := s.policies.LinkerdProblems(profile.DefaultTTL())
-	return slices.Concat(health.Bad("linkerd.differs", "some settings", "override Linkerd's", differences...),
-		health.Bad("linkerd.unread", "Linkerd's settings", "cannot be read", unread...))
+	return slices.Concat(health.Warn("linkerd.differs", "some settings", "override Linkerd's", differences...),
+		health.Warn("linkerd.unread", "Linkerd's settings", "cannot be read", unread...))
 }
 
 // clusterProblems checks the pod watches, and where the objects of several clusters meet.
-func (s *Server) clusterProblems() (all []*health.Result) {
+func (s *Server) clusterProblems() (all []health.Finding) {
 	for _, k := range s.clusters {
 		all = append(all, health.Retrying(k.Failures()...)...)
 	}
@@ -72,7 +73,7 @@ func (s *Server) clusterProblems() (all []*health.Result) {
 	conflicts, inherited := s.policies.Conflicts()
 	kumaConflicts, kumaInherited := s.mesh.Conflicts()
 	return slices.Concat(all,
-		health.Bad("policy.conflict", subject, "disagree", append(conflicts, kumaConflicts...)...),
-		health.Bad("policy.inherited", subject, "cross clusters", append(inherited, kumaInherited...)...),
-		health.Bad("naming.conflict", "secure naming", "differs between clusters", s.naming.Conflicts()...))
+		health.Warn("policy.conflict", subject, "disagree", append(conflicts, kumaConflicts...)...),
+		health.Warn("policy.inherited", subject, "cross clusters", append(inherited, kumaInherited...)...),
+		health.Warn("naming.conflict", "secure naming", "differs between clusters", s.naming.Conflicts()...))
 }

@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	grpcstatus "google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/jwtkeys"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/server/adminapi"
 	"github.com/chancery-project/chancery/server/adminapi/operator"
@@ -22,17 +23,15 @@ import (
 type Examination struct {
 	Settings *Settings
 	Config   string // absolute path of the config file
-	Status   *chanceryv1.GetStatusResponse
-	JWT      *adminv1.JWTKeyList
-	SPIRE    *adminv1.FollowedStatus
+	State    *health.State
 	Scraped  time.Time // when the metrics were last read
 	Routine  bool      // the checks are repeated for the metrics, so they skip the many files of the issuance log
 	// CrossHarm is not empty while SVIDs carry a cross-certificate; see controller.Manager.CrossHarm.
 	CrossHarm string
 }
 
-// Doctor runs the checks of `chancery doctor` inside a server, and returns the report as JSON.
-type Doctor func(context.Context, Examination) ([]byte, error)
+// Doctor runs the checks of `chancery doctor` inside a server.
+type Doctor func(context.Context, Examination) *status.Report
 
 // SetDoctor enables remote diagnosis. The checks are in the command, which this package cannot import.
 func (s *Settings) SetDoctor(d Doctor) { s.doctor = d }
@@ -74,25 +73,21 @@ func (s *Server) describe() (_ *adminv1.ServerDescription, err error) {
 func (s *Server) diagnose(ctx context.Context) (*adminv1.Diagnosis, error) {
 	c := s.settings
 	if c.doctor == nil {
-		return nil, status.Error(codes.FailedPrecondition,
+		return nil, grpcstatus.Error(codes.FailedPrecondition,
 			"this server is embedded in another program; run `chancery doctor -c FILE` on its host")
 	}
 	e, err := s.examination()
 	if err != nil {
 		return nil, err
 	}
-	report, err := c.doctor(ctx, e)
+	report, err := json.Marshal(c.doctor(ctx, e))
 	return &adminv1.Diagnosis{Report: report, Replica: c.stateStore.Replica(), ConfigFile: e.Config}, err
 }
 
 // examination collects the server's health, without an audit record.
 func (s *Server) examination() (e Examination, err error) {
-	e = Examination{Settings: s.settings, JWT: jwtkeys.StatusOf(s.jwt), Scraped: time.Unix(s.scraped.Load(), 0)}
+	e = Examination{Settings: s.settings, Scraped: time.Unix(s.scraped.Load(), 0)}
 	e.Config, err = filepath.Abs(s.settings.file)
-	if err != nil {
-		return e, err
-	}
-	e.Status, err = s.report.Health()
 	if err != nil {
 		return e, err
 	}
@@ -101,6 +96,18 @@ func (s *Server) examination() (e Examination, err error) {
 	if isFinding {
 		e.CrossHarm = "breaks java-spiffe; the finding cross.rejected has the remedy"
 	}
-	e.SPIRE, err = s.following.Status(time.Now())
+	e.State, err = s.healthState()
 	return e, err
+}
+
+// healthState returns what status, doctor, the metrics and a parent CA judge.
+func (s *Server) healthState() (*health.State, error) {
+	state, err := s.report.State()
+	if err != nil {
+		return nil, err
+	}
+	followed, err := s.following.Status(time.Now())
+	state.JWT = status.JWTOf(jwtkeys.StatusOf(s.jwt))
+	state.SPIRE = status.SPIREOf(followed)
+	return state, err
 }

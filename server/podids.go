@@ -32,6 +32,6 @@ func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Contro
 	return ids, nil
 }
 
-func (s *Server) podIDProblems() []*health.Result {
-	return health.Bad("pod.registration", "ClusterSPIFFEIDs", "are not fully in effect", s.podIDs.Problems()...)
+func (s *Server) podIDProblems() []health.Finding {
+	return health.Warn("pod.registration", "ClusterSPIFFEIDs", "are not fully in effect", s.podIDs.Problems()...)
 }

@@ -247,14 +247,14 @@ func (s *Server) reloadOnHangup(ctx context.Context) error {
 }
 
 // configProblems compares the config file with the running server.
-func (s *Server) configProblems() []*health.Result {
+func (s *Server) configProblems() []health.Finding {
 	if s.settings.source == nil {
 		return nil
 	}
 	const subject = "the config file"
 	change, err := s.readConfigChange()
 	if err != nil {
-		return health.Bad("config.invalid", subject, "cannot be used", err.Error())
+		return health.Warn("config.invalid", subject, "cannot be used", err.Error())
 	}
 	reload := strings.Join(change.reload, ", ")
 	if last := s.reloadErr.Load(); reload != "" && last != nil && *last != nil {
@@ -264,6 +264,6 @@ func (s *Server) configProblems() []*health.Result {
 	if len(change.unchecked) > 0 {
 		restart += "; a restart may fail, so first verify " + strings.Join(change.unchecked, "; ")
 	}
-	return append(health.Bad("config.unapplied", subject, "has changes that need a reload", reload),
-		health.Bad("config.unapplied", subject, "has changes that need a restart", restart)...)
+	return append(health.Warn("config.unapplied", subject, "has changes that need a reload", reload),
+		health.Warn("config.unapplied", subject, "has changes that need a restart", restart)...)
 }

@@ -103,7 +103,7 @@ func (c *sharedConfig) own() (rules map[string]any, _ replicaFacts) {
 }
 
 // problems names the running replicas that trust others than this one does or, after a rollout, have other rules.
-func (c *sharedConfig) problems() []*health.Result {
+func (c *sharedConfig) problems() []health.Finding {
 	trusted := c.current().sharedDigests()
 	rules, facts := c.own()
 	changed := facts.Changed
@@ -126,12 +126,13 @@ func (c *sharedConfig) problems() []*health.Result {
 			}
 		}
 	}
-	var pending []*health.Result
+	var pending []health.Finding
 	if time.Since(time.Unix(changed, 0)).Abs() < rolloutTime {
-		pending = health.Unknown("whether a rollout ends these differences before they count as config.differs", otherRules...)
+		pending = health.List("", health.Unknown, "",
+			"whether a rollout ends these differences before they count as config.differs", otherRules...)
 	} else {
 		cases = append(cases, otherRules...)
 	}
-	return append(pending, health.Bad("config.differs", "replica "+c.statusRecords.Replica(), "has other settings",
+	return append(pending, health.Warn("config.differs", "replica "+c.statusRecords.Replica(), "has other settings",
 		cases...)...)
 }

@@ -138,18 +138,9 @@ func (in *Installation) judgeConnected(agents []*adminv1.SurveyedAgent) {
 			unsettled = append(unsettled, a.GetName()+": "+a.GetUnknown())
 		}
 	}
-	if len(without) > 0 {
-		in.Findings = append(in.Findings, health.Found("agent.failing", health.Critical, count(without, "agent"),
-			"cannot give every workload a valid SVID: %s", some(without)))
-	}
-	if len(overdue) > 0 {
-		in.Findings = append(in.Findings, health.Found("agent.failing", health.Warning, count(overdue, "agent"),
-			"cannot renew: %s", some(overdue)))
-	}
-	if len(rejecting) > 0 {
-		in.Findings = append(in.Findings, health.Found("agent.rejects-ca", health.Warning, count(rejecting, "agent"),
-			"rejected the roots and CRLs: %s", some(rejecting)))
-	}
+	in.found("agent.failing", health.Critical, without, "agent", "cannot give every workload a valid SVID")
+	in.found("agent.failing", health.Warning, overdue, "agent", "cannot renew")
+	in.found("agent.rejects-ca", health.Warning, rejecting, "agent", "rejected the roots and CRLs")
 	if len(unsettled) > 0 {
 		in.unknown("the health of %s: %s", count(unsettled, "agent"), some(unsettled))
 	}
@@ -173,10 +164,7 @@ func (in *Installation) judgeHandshakes(answers []*Answer, agents []*adminv1.Sur
 			hosts = append(hosts, fmt.Sprintf("%s, %d times", host, n))
 		}
 	}
-	if len(hosts) > 0 {
-		in.Findings = append(in.Findings, health.Found("agent.rejects-ca", health.Warning, count(hosts, "host"),
-			"rejected the server's certificate: %s", some(hosts)))
-	}
+	in.found("agent.rejects-ca", health.Warning, hosts, "host", "rejected the server's certificate")
 	return len(hosts) > 0
 }
 
@@ -233,23 +221,21 @@ func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]
 			sidecars = append(sidecars, e.GetName())
 		}
 	}
-	if len(broken) > 0 {
-		in.Findings = append(in.Findings, health.Found("node.no-agent", health.Critical, count(broken, "node"),
-			"cannot give new pods an identity, or proxies new endpoints, because the agent is connected to no "+
-				"replica: %s", some(broken)))
-	}
-	if len(bare) > 0 {
-		in.Findings = append(in.Findings, health.Found("node.no-agent", health.Warning, count(bare, "node"),
-			"with pods but no agent pod: %s", some(bare)))
-	}
-	if len(sidecars) > 0 {
-		in.Findings = append(in.Findings, health.Found("agent.disconnected", health.Warning,
-			count(sidecars, "running pod"), "lost the connection to all replicas: %s", some(sidecars)))
-	}
+	in.found("node.no-agent", health.Critical, broken, "node",
+		"cannot give new pods an identity, or proxies new endpoints, because the agent is connected to no replica")
+	in.found("node.no-agent", health.Warning, bare, "node", "with pods but no agent pod")
+	in.found("agent.disconnected", health.Warning, sidecars, "running pod", "lost the connection to all replicas")
 	if len(unsettled) > 0 && in.Agents.Complete {
 		in.unknown("%s not connected yet, and may be starting: %s", count(unsettled, "agent"), some(unsettled))
 	} else if len(unsettled) > 0 {
 		in.unknown("%s not seen at the replicas that reported theirs: %s", count(unsettled, "agent"), some(unsettled))
+	}
+}
+
+// found adds a finding about the things in a list, unless it is empty.
+func (in *Installation) found(id string, s health.Severity, list []string, noun, predicate string) {
+	if len(list) > 0 {
+		in.Findings = append(in.Findings, health.Found(id, s, count(list, noun), "%s: %s", predicate, some(list)))
 	}
 }
 

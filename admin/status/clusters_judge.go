@@ -15,19 +15,13 @@ type Lag struct {
 }
 
 // Severity returns the severity of the finding downstream.lagging.
-func (l Lag) Severity() health.Severity {
-	if l.Critical {
-		return health.Critical
-	}
-	return health.Warning
-}
+func (l Lag) Severity() health.Severity { return health.CriticalIf(l.Critical) }
 
 // JudgeClusters returns a parent's findings about its downstream clusters. Clusters with the same kind of problem
 // share a finding, so that the number of findings does not grow with the fleet.
 func JudgeClusters(all []Cluster, now time.Time) (findings []health.Finding) {
 	// judge returns the problem of a cluster, or "", and whether it is critical.
-	add := func(found func(health.Severity, string, string) health.Finding, many string,
-		judge func(Cluster) (string, bool)) {
+	addProblem := func(id, many string, judge func(Cluster) (string, bool)) {
 		affected := map[bool][]Cluster{}
 		example := map[bool]string{}
 		for _, c := range all {
@@ -44,27 +38,19 @@ func JudgeClusters(all []Cluster, now time.Time) (findings []health.Finding) {
 				problem = fmt.Sprintf("%s; for example, %s %s", many, some[0].Name, problem)
 			}
 			if len(some) > 0 {
-				findings = append(findings, found(severity, clusterNames(some), problem))
+				findings = append(findings, health.Found(id, severity, clusterNames(some), "%s", problem))
 			}
 		}
 	}
-	add(func(s health.Severity, subject, problem string) health.Finding {
-		return health.Found("downstream.silent", s, subject, "%s", problem)
-	}, "are silent", func(c Cluster) (string, bool) { return c.silence(now) })
-	add(func(s health.Severity, subject, problem string) health.Finding {
-		return health.Found("downstream.lagging", s, subject, "%s", problem)
-	}, "lag behind", func(c Cluster) (string, bool) {
+	addProblem("downstream.silent", "are silent", func(c Cluster) (string, bool) { return c.silence(now) })
+	addProblem("downstream.lagging", "lag behind", func(c Cluster) (string, bool) {
 		if c.Lag.Critical || c.State != ClusterSilent {
 			return c.Lag.Problem, c.Lag.Critical
 		}
 		return "", false
 	})
-	add(func(s health.Severity, subject, problem string) health.Finding {
-		return health.Found("downstream.unhealthy", s, subject, "%s", problem)
-	}, "report problems", func(c Cluster) (string, bool) { return c.ownProblem(now) })
-	add(func(s health.Severity, subject, problem string) health.Finding {
-		return health.Found("downstream.crl", s, subject, "%s", problem)
-	}, "have outdated CRLs", func(c Cluster) (string, bool) {
+	addProblem("downstream.unhealthy", "report problems", func(c Cluster) (string, bool) { return c.ownProblem(now) })
+	addProblem("downstream.crl", "have outdated CRLs", func(c Cluster) (string, bool) {
 		if c.RefusedCRL == "" {
 			return "", false
 		}

@@ -2,10 +2,8 @@
 package status
 
 import (
-	"cmp"
 	"crypto/x509"
 	"fmt"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -78,12 +76,11 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*health.State, error) {
 	s.Kubernetes = health.Kubernetes{Signing: r.GetSigningError(), Publishing: r.GetPublishingError(),
 		Naming: r.GetNamingError(), Unread: r.GetNamingUnread(), Mesh: r.GetMeshError()}
 	for _, p := range r.GetProblems() {
-		f := health.Reported(p.GetId(), p.GetCritical(), p.GetSubject(), p.GetText())
-		f.Remedy = cmp.Or(p.GetRemedy(), f.Remedy)
-		s.Reported = append(s.Reported, f)
+		f := health.Found(p.GetId(), health.CriticalIf(p.GetCritical()), p.GetSubject(), "%s", p.GetText())
+		s.Reported = append(s.Reported, f.WithRemedy(p.GetRemedy()))
 	}
 	for _, p := range r.GetUnknown() {
-		s.Unknown = append(s.Unknown, strings.TrimSpace(p.GetSubject()+" "+p.GetText()))
+		s.Reported = append(s.Reported, health.Found(p.GetId(), health.Unknown, p.GetSubject(), "%s", p.GetText()))
 	}
 	return s, nil
 }

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/advice"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
 	"github.com/chancery-project/chancery/internal/text"
 )
@@ -31,18 +31,17 @@ func MissedRevocation(s *document.DomainState, x *document.DownstreamServer, now
 
 // forgottenProblems returns a finding for each cluster that nobody waits for, that has missed a revocation, and whose
 // certificates are still valid.
-func forgottenProblems(s *document.DomainState, now time.Time) (out []*chanceryv1.GetStatusResponse_Problem) {
+func forgottenProblems(s *document.DomainState, now time.Time) (out []health.Finding) {
 	ca := advice.CA{State: s}
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
 		if until := AcceptedUntil(s, x); !x.Counts(now) && now.Before(until) && MissedRevocation(s, x, now) {
-			out = append(out, &chanceryv1.GetStatusResponse_Problem{
-				Id: "downstream.forgotten", Subject: "cluster " + s.DownstreamName(x),
-				Text: fmt.Sprintf("was forgotten and has not applied every revocation, but its issuer is valid until %s",
-					text.Time(until)),
-				Remedy: fmt.Sprintf("Replace the root. %s If the cluster still runs, letting it return is enough. %s",
-					ca.ReplaceRoot(), ca.Readmit(x)),
-			})
+			f := health.Found("downstream.forgotten", health.Warning, "cluster "+s.DownstreamName(x),
+				"was forgotten and has not applied every revocation, but its issuer is valid until %s",
+				text.Time(until))
+			f.Remedy = fmt.Sprintf("Replace the root. %s If the cluster still runs, letting it return is enough. %s",
+				ca.ReplaceRoot(), ca.Readmit(x))
+			out = append(out, f)
 		}
 	}
 	return out

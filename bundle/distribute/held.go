@@ -9,7 +9,6 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
@@ -119,13 +118,4 @@ func (d Distributor) heldBack() string {
 		return ""
 	}
 	return d.whyHeld()
-}
-
-// heldProblems returns the finding about a revocation that is held back.
-func (d Distributor) heldProblems() []*health.Result {
-	why := d.heldBack()
-	if why == "" {
-		return nil
-	}
-	return []*health.Result{{Id: "crl.held", Critical: true, Subject: "revocation", Text: "is incomplete: " + why}}
 }

@@ -245,7 +245,7 @@ func (d Distributor) downstreamGaps() (out []string) {
 		}
 	}
 	for _, p := range forgottenProblems(s, time.Now()) {
-		out = append(out, p.GetSubject()+" "+p.GetText()+". "+ReplaceRoot(s))
+		out = append(out, p.Sentence()+". "+ReplaceRoot(s))
 	}
 	return out
 }

@@ -1,12 +1,10 @@
 package distribute
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/health"
@@ -19,34 +17,30 @@ const confirmGrace = 30 * time.Second
 // Problems returns a finding for each replica that has not confirmed a revocation in time, and for each identity that
 // is not revoked and has more certificates than the CRLs of some clients hold. It adds those about clients
 // without an agent, and about siblings.
-func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
+func (d Distributor) Problems() (out []health.Finding) {
 	now := time.Now()
 	for _, l := range d.lagging() {
 		if now.Sub(l.since.Time).Abs() >= confirmGrace {
-			out = append(out, &chanceryv1.GetStatusResponse_Problem{
-				Id: "revocation.unconfirmed", Subject: "replica " + l.replica,
-				Text: fmt.Sprintf("has not confirmed the revocation of %s at %s, or any later one",
-					l.since.Predicate.String(), text.Time(l.since.Time)),
-			})
+			out = append(out, health.Found("revocation.unconfirmed", health.Warning, "replica "+l.replica,
+				"has not confirmed the revocation of %s at %s, or any later one", l.since.Predicate.String(),
+				text.Time(l.since.Time)))
 		}
 	}
 	large := d.hub.LargeHolders(now, revocation.MaxEntries)
 	for _, id := range slices.Sorted(maps.Keys(large)) {
 		if !d.manager.Set().Identity(id) {
-			out = append(out, &chanceryv1.GetStatusResponse_Problem{
-				Id: "identity.many-certificates", Subject: id,
-				Text: fmt.Sprintf("has at least %d unexpired certificates from this server", large[id]),
-			})
+			out = append(out, health.Found("identity.many-certificates", health.Warning, id,
+				"has at least %d unexpired certificates from this server", large[id]))
 		}
 	}
 	return slices.Concat(out, d.revocationProblems(), d.siblingProblems(), d.fallbackProblems(), d.programProblems(),
-		health.Bad("machine.copied", "some enrollments", "are used by two agents", d.hub.Copies()...),
+		health.Warn("machine.copied", "some enrollments", "are used by two agents", d.hub.Copies()...),
 		forgottenProblems(d.state(), now))
 }
 
 // programProblems checks that agents deliver, and that programs use their SVIDs and roots. A renewal that fails is
 // already a finding of its agent.
-func (d Distributor) programProblems() []*health.Result {
+func (d Distributor) programProblems() []health.Finding {
 	var cases, disks, sockets, undelivered, unserved []string
 	expired := false
 	for _, f := range d.ledger.Failures() {
@@ -67,20 +61,12 @@ func (d Distributor) programProblems() []*health.Result {
 			expired = expired || f.Kind == syncwire.Expired
 		}
 	}
-	all := health.Bad("program.failing", "some programs", "fail to use their SVIDs or roots", cases...)
-	if expired {
-		all[0].Critical = true
-	}
-	lacking := health.Bad("agent.undelivered", syncwire.UndeliveredSubject, "do not get their SVIDs",
-		slices.Concat(unserved, undelivered)...)
-	if len(unserved) > 0 {
-		lacking[0].Critical = true
-	}
-	unreachable := health.Bad("agent.undelivered", "some agents", "have lost their sockets", sockets...)
-	if len(sockets) > 0 {
-		unreachable[0].Critical = true
-	}
-	return slices.Concat(all, lacking, unreachable,
-		health.Bad("agent.disk", "some agents", "cannot use their disks", disks...),
-		health.Unknown("whether some programs have the newest roots", d.ledger.Untested()...))
+	return slices.Concat(
+		health.List("program.failing", health.CriticalIf(expired), "some programs", "fail to use their SVIDs or roots",
+			cases...),
+		health.List("agent.undelivered", health.CriticalIf(len(unserved) > 0), syncwire.UndeliveredSubject,
+			"do not get their SVIDs", slices.Concat(unserved, undelivered)...),
+		health.List("agent.undelivered", health.Critical, "some agents", "have lost their sockets", sockets...),
+		health.Warn("agent.disk", "some agents", "cannot use their disks", disks...),
+		health.List("", health.Unknown, "", "whether some programs have the newest roots", d.ledger.Untested()...))
 }

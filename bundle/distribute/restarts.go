@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/dataplane"
@@ -82,7 +82,7 @@ func (d Distributor) restartWarnings(p document.Predicate) []string {
 }
 
 // revocationProblems returns the findings about clients that hold a revoked certificate, and that accept one.
-func (d Distributor) revocationProblems() (out []*chanceryv1.GetStatusResponse_Problem) {
+func (d Distributor) revocationProblems() (out []health.Finding) {
 	if !d.selection().Revoking && !slices.ContainsFunc(d.manager.State().Counts, func(n uint64) bool { return n > 0 }) {
 		return nil
 	}
@@ -96,10 +96,8 @@ func (d Distributor) revocationProblems() (out []*chanceryv1.GetStatusResponse_P
 		return revoked
 	})
 	if len(restarts) > 0 {
-		out = append(out, &chanceryv1.GetStatusResponse_Problem{
-			Id: "revocation.restart", Subject: "clients without an agent",
-			Text: "still hold revoked certificates: " + strings.Join(restarts, "; "),
-		})
+		out = append(out, health.Found("revocation.restart", health.Warning, "clients without an agent",
+			"still hold revoked certificates: %s", strings.Join(restarts, "; ")))
 	}
 	var blind enforcement.Shares
 	sidecars := false
@@ -124,9 +122,7 @@ func (d Distributor) revocationProblems() (out []*chanceryv1.GetStatusResponse_P
 		if why := d.sidecarsUnenforced(); sidecars && why != "" {
 			text += ". Istio's sidecars get no CRLs: " + why
 		}
-		out = append(out, &chanceryv1.GetStatusResponse_Problem{
-			Id: "revocation.unenforced", Subject: "revocation", Text: text,
-		})
+		out = append(out, health.Found("revocation.unenforced", health.Warning, "revocation", "%s", text))
 	}
 	return out
 }

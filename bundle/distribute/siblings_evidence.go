@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/bundle/siblings"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/health"
@@ -110,9 +109,9 @@ func (d *Distributor) awaitSiblingReports(ctx context.Context) {
 }
 
 // siblingProblems returns the findings about siblings.
-func (d Distributor) siblingProblems() (out []*chanceryv1.GetStatusResponse_Problem) {
+func (d Distributor) siblingProblems() (out []health.Finding) {
 	addProblem := func(id, subject, text string) {
-		out = append(out, &chanceryv1.GetStatusResponse_Problem{Id: id, Subject: subject, Text: text})
+		out = append(out, health.Found(id, health.Warning, subject, "%s", text))
 	}
 	addProblems := func(id, prefix string, byName map[string]string) {
 		for _, name := range slices.Sorted(maps.Keys(byName)) {
@@ -131,11 +130,9 @@ func (d Distributor) siblingProblems() (out []*chanceryv1.GetStatusResponse_Prob
 			addProblem("sibling.lost", subject, text)
 		}
 	}
-	for _, p := range health.Bad("crl.file", "ca-crl.pem", "is not fully in effect", s.FileProblems()...) {
-		p.Critical = s.FileUnenforced()
-		out = append(out, p)
-	}
-	out = append(out, d.heldProblems()...)
+	out = append(out, health.List("crl.file", health.CriticalIf(s.FileUnenforced()), "ca-crl.pem",
+		"is not fully in effect", s.FileProblems()...)...)
+	out = append(out, health.List("crl.held", health.Critical, "revocation", "is incomplete", d.heldBack())...)
 	own := doc.Of(d.config.Domain)
 	addProblems("sibling.no-report", "is not waited for on evidence: ", d.siblings.Unreported(own, now))
 	if issuer, err := doc.Active(d.config.Domain, document.KindIssuer); err == nil {

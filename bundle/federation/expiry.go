@@ -3,11 +3,11 @@ package federation
 import (
 	"crypto/x509"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // A bundle is reported in the last part of its last root's lifetime. A peer has published the next root well before:
@@ -18,17 +18,9 @@ const (
 	importedDivisor, importedNotice = 4, 30 * 24 * time.Hour
 )
 
-// lastToExpire returns nil if there are no roots.
-func lastToExpire(roots []*x509.Certificate) *x509.Certificate {
-	if len(roots) == 0 {
-		return nil
-	}
-	return slices.MaxFunc(roots, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-}
-
 // expiryProblems reports a bundle whose roots have all expired, or soon will. fetched is set if it is kept up to date.
-func expiryProblems(subject string, roots []*x509.Certificate, fetched bool, now time.Time) []*health.Result {
-	last := lastToExpire(roots)
+func expiryProblems(subject string, roots []*x509.Certificate, fetched bool, now time.Time) []health.Finding {
+	last := pki.LastToExpire(roots)
 	if last == nil {
 		return nil
 	}
@@ -48,7 +40,6 @@ func expiryProblems(subject string, roots []*x509.Certificate, fetched bool, now
 		what = fmt.Sprintf("has had no valid root since %s, so none of its certificates is accepted",
 			text.Time(last.NotAfter))
 	}
-	return []*health.Result{{
-		Id: "federation.expiring", Critical: left <= 0, Subject: subject, Text: what + "; " + cause,
-	}}
+	severity := health.CriticalIf(left <= 0)
+	return []health.Finding{health.Found("federation.expiring", severity, subject, "%s; %s", what, cause)}
 }

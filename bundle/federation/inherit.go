@@ -4,15 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/notify"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
@@ -158,12 +157,10 @@ func (d *Controller) inheritOne(ctx context.Context, name string, data []byte) e
 }
 
 // inheritanceProblems reports the parent's bundles that are not in effect. Only the leader knows them.
-func (d *Controller) inheritanceProblems() (all []*chanceryv1.GetStatusResponse_Problem) {
+func (d *Controller) inheritanceProblems() (all []health.Finding) {
 	add := func(name, format string, args ...any) {
-		all = append(all, &chanceryv1.GetStatusResponse_Problem{
-			Id: "federation.uninherited", Subject: "trust domain " + text.Shorten(name, 255),
-			Text: fmt.Sprintf(format, args...),
-		})
+		subject := "trust domain " + text.Shorten(name, 255)
+		all = append(all, health.Found("federation.uninherited", health.Warning, subject, format, args...))
 	}
 	if failed := d.uninherited.Load(); failed != nil {
 		for name, err := range *failed {

@@ -28,7 +28,7 @@ func ParseBundle(td trust.Domain, data []byte) (*spiffebundle.Bundle, error) {
 // CheckUsable fails if a bundle can verify nothing, or may have lost its roots to a typo. Importing it would
 // end the trust in its domain.
 func CheckUsable(b *spiffebundle.Bundle, now time.Time) error {
-	last := lastToExpire(b.Roots)
+	last := pki.LastToExpire(b.Roots)
 	why := "it is empty"
 	switch {
 	case last == nil && len(b.Keys) > 0 && len(b.Ignored) > 0:

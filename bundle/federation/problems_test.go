@@ -27,7 +27,7 @@ func TestBundleWithoutAUsableKeyIsReported(t *testing.T) {
 		r := a.peers.Load().relation[partner].Relationship
 		must(a.take(t.Context(), r, must(spiffebundle.Parse(partner, []byte(c.bundle))), false))
 		all := a.Problems()
-		if reported := len(all) == 1 && strings.Contains(all[0].GetText(), "no usable key"); reported != c.reported {
+		if reported := len(all) == 1 && strings.Contains(all[0].Problem, "no usable key"); reported != c.reported {
 			t.Errorf("%s: %v", c.bundle, all)
 		}
 	}
@@ -101,11 +101,11 @@ func TestABundleIsReportedBeforeItsLastRootExpires(t *testing.T) {
 			&chanceryv1.ImportTrustRequest{TrustDomain: imported.String(), Bundle: must(b.Marshal())}))
 		var got []string
 		for _, p := range a.Problems() {
-			if p.GetId() != "federation.expiring" {
+			if p.ID != "federation.expiring" {
 				t.Errorf("got %v", p)
 			}
-			severity := map[bool]string{false: "warning", true: "critical"}[p.GetCritical()]
-			got = append(got, strings.TrimPrefix(p.GetSubject(), "trust domain ")[:1], severity)
+			severity := string(p.Severity)
+			got = append(got, strings.TrimPrefix(p.Subject, "trust domain ")[:1], severity)
 		}
 		if strings.Join(got, " ") != c.want {
 			t.Errorf("%+v: got %q", c, got)

@@ -185,7 +185,7 @@ func TestTheParentServesAllKeysAndReportsTooMany(t *testing.T) {
 		report(0, 2)
 		var ids []string
 		for _, p := range a.c.Problems() {
-			ids = append(ids, p.GetId())
+			ids = append(ids, p.ID)
 		}
 		if !slices.Equal(ids, []string{"jwt.refused", "jwt.too-many-keys"}) {
 			t.Errorf("with 101 keys and one refused: %v", a.c.Problems())

@@ -1,12 +1,11 @@
 package jwtkeys
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
@@ -155,22 +154,18 @@ func (c *Controller) issuer(s *document.DomainState) string {
 }
 
 // Problems returns the findings about the keys of a fleet.
-func (c *Controller) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
+func (c *Controller) Problems() (out []health.Finding) {
 	s := c.state()
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.JWT.Refused != "" {
-			out = append(out, &chanceryv1.GetStatusResponse_Problem{
-				Id: "jwt.refused", Subject: "cluster " + s.DownstreamName(x),
-				Text: "has a JWT key that the fleet does not accept: " + x.JWT.Refused,
-			})
+			out = append(out, health.Found("jwt.refused", health.Warning, "cluster "+s.DownstreamName(x),
+				"has a JWT key that the fleet does not accept: %s", x.JWT.Refused))
 		}
 	}
 	served := c.env.Readers > 0 || c.discoversFleet(s)
 	if n := len(s.PublishedJWTKeys()) + len(s.FleetJWTKeys()); served && n > cloudKeys {
-		out = append(out, &chanceryv1.GetStatusResponse_Problem{
-			Id: "jwt.too-many-keys", Subject: "the JWT key set",
-			Text: fmt.Sprintf("has %d keys, but AWS and Azure accept only %d", n, cloudKeys),
-		})
+		out = append(out, health.Found("jwt.too-many-keys", health.Warning, "the JWT key set",
+			"has %d keys, but AWS and Azure accept only %d", n, cloudKeys))
 	}
 	return out
 }

@@ -161,7 +161,7 @@ func (p *Publisher) Unpublished() []string {
 }
 
 // Problems is the health check of publishing. p may be nil.
-func (p *Publisher) Problems() []*health.Result {
+func (p *Publisher) Problems() []health.Finding {
 	if p == nil {
 		return nil
 	}
@@ -174,5 +174,5 @@ func (p *Publisher) Problems() []*health.Result {
 			all = append(all, "cluster "+o.name+": "+err.Error())
 		}
 	}
-	return health.Bad("publishing.failing", "roots", "are not published everywhere", all...)
+	return health.Warn("publishing.failing", "roots", "are not published everywhere", all...)
 }

@@ -80,7 +80,7 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 // Problems is the health check of signing. s may be nil.
-func (s *Service) Problems() []*health.Result {
+func (s *Service) Problems() []health.Finding {
 	if s == nil {
 		return nil
 	}
@@ -89,5 +89,5 @@ func (s *Service) Problems() []*health.Result {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		out = append(out, fmt.Sprintf("signer %s: %v", name, all[name]))
 	}
-	return health.Bad("signing.failing", "signer", "cannot sign Kubernetes requests", out...)
+	return health.Warn("signing.failing", "signer", "cannot sign Kubernetes requests", out...)
 }

@@ -24,7 +24,7 @@ const (
 func productionOf(in server.Examination) *status.Production {
 	return &status.Production{
 		Kubernetes: in.Settings.State.Kubernetes != nil, AuditStdout: in.Settings.AuditStdout,
-		LastBackup: in.Settings.LastBackup(in.Status.GetDocument().GetRecoveryKey()),
+		LastBackup: in.Settings.LastBackup(in.State.Document.RecoveryKey),
 		Scraped:    time.Since(in.Scraped) < maxScrapeAge, Advice: crossAdvice(in),
 	}
 }

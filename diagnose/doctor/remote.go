@@ -19,17 +19,11 @@ import (
 )
 
 // Inside is the server.Doctor. Because the state is known, its checks open neither the store nor a key store.
-func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
-	state, err := status.StateOf(in.Status)
-	if err != nil {
-		return nil, err
-	}
-	state.JWT = status.JWTOf(in.JWT)
-	state.SPIRE = status.SPIREOf(in.SPIRE)
-	e := &exam{settings: in.Settings, config: in.Config, routine: in.Routine, now: time.Now(), state: state}
+func Inside(ctx context.Context, in server.Examination) *status.Report {
+	e := &exam{settings: in.Settings, config: in.Config, routine: in.Routine, now: time.Now(), state: in.State}
 	r := e.run(ctx)
 	r.Production = productionOf(in)
-	return json.Marshal(r)
+	return r
 }
 
 // diagnoseTimeout bounds the checks of one server.

@@ -260,9 +260,8 @@ func (e *exam) checkWeak() {
 		}
 		// ML-DSA is a deliberate choice, so the server reports it only if a consumer rejects it.
 		weak := append(pki.Flaws(cert), verifiers.Objections(needs&^verifiers.PostQuantum)...)
-		if pki.StrictRejection(cert) != "" {
-			weak = weak[1:] // health.Judge reports it
-		}
+		strict := pki.StrictRejection(cert) // health.Judge reports it
+		weak = slices.DeleteFunc(weak, func(flaw string) bool { return flaw == strict })
 		if len(weak) > 0 {
 			e.found("chain.weak", health.Warning, c.Kind+" "+c.ID, "is weak: %s", strings.Join(weak, "; "))
 		}

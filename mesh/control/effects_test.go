@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/mesh/kuma"
 )
 
@@ -57,7 +58,8 @@ func TestStatusJudgesObjectsByTheirEffect(t *testing.T) {
 			for _, c := range cases {
 				m.write(callers + c.objects)
 				want := map[bool]string{false: c.closed, true: c.open}[passthrough]
-				if got := health.Cause(m.Problems()...); !strings.Contains(got, want) || (want == "" && got != "") {
+				got := strings.Join(collect.Map(m.Problems(), func(f health.Finding) string { return f.Cause }), "; ")
+				if !strings.Contains(got, want) || (want == "" && got != "") {
 					t.Errorf("with passthrough %t, %sgives %q; want %q", passthrough, c.objects, got, want)
 				}
 			}

@@ -159,7 +159,7 @@ func fairShare[T any](all []T, most int, namespace func(T) string) []T {
 }
 
 // Problems is the health check of the sources, the objects and the calls between clusters. c may be nil.
-func (c *Controller) Problems() []*health.Result {
+func (c *Controller) Problems() []health.Finding {
 	if c == nil {
 		return nil
 	}
@@ -172,9 +172,9 @@ func (c *Controller) Problems() []*health.Result {
 	overlaps, unreachable, ignored := c.GlobalProblems(time.Minute)
 	return slices.Concat(
 		health.Retrying(append(c.failures(0), c.unreachablePeers(0)...)...),
-		health.Bad("mesh.failing", "service registry", "is incomplete or stale", all...),
-		health.Bad("mesh.ineffective", "mesh objects", "do not have the effect that they ask for", c.ineffective()...),
-		health.Bad("mesh.overlap", "pod networks", "overlap", overlaps...),
-		health.Bad("mesh.peer-unreachable", "remote endpoints", "may be stale", unreachable...),
-		health.Bad("mesh.export-ignored", "global Services", "lack endpoints", ignored...))
+		health.Warn("mesh.failing", "service registry", "is incomplete or stale", all...),
+		health.Warn("mesh.ineffective", "mesh objects", "do not have the effect that they ask for", c.ineffective()...),
+		health.Warn("mesh.overlap", "pod networks", "overlap", overlaps...),
+		health.Warn("mesh.peer-unreachable", "remote endpoints", "may be stale", unreachable...),
+		health.Warn("mesh.export-ignored", "global Services", "lack endpoints", ignored...))
 }

@@ -336,17 +336,17 @@ func appendPods(all []policy.Workload, cluster string, pods []naming.Pod) []poli
 const failureGrace = time.Minute
 
 // Problems is the health check of the watches. d may be nil.
-func (d *Controller) Problems() []*health.Result {
+func (d *Controller) Problems() []health.Finding {
 	if d == nil {
 		return nil
 	}
 	all := health.Retrying(d.failures(0)...)
 	grace := failureGrace
 	if !d.Synced() {
-		all = append(all, &health.Result{Id: health.NamingUnread, Unknown: true})
+		all = append(all, health.Finding{ID: health.NamingUnread, Severity: health.Unknown})
 		grace = 0
 	}
-	return append(all, health.Bad("naming.failing", "secure naming", "is stale", d.failures(grace)...)...)
+	return append(all, health.Warn("naming.failing", "secure naming", "is stale", d.failures(grace)...)...)
 }
 
 // failures lists the watches that have failed for at least long, or have not synced.

@@ -108,7 +108,7 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 }
 
 // Problems is the health check of the failures that Status does not report yet. d may be nil.
-func (d *Controller) Problems() []*health.Result {
+func (d *Controller) Problems() []health.Finding {
 	if d == nil {
 		return nil
 	}

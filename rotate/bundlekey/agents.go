@@ -1,7 +1,6 @@
 package bundlekey
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 
@@ -29,7 +28,7 @@ func (c *Controller) otherRecoveryKeys() (pins []string, agents map[string][]str
 	return pins[:min(len(pins), maxNamed)], agents
 }
 
-func (c *Controller) recoveryKeyProblems() (all []*health.Result) {
+func (c *Controller) recoveryKeyProblems() (all []health.Finding) {
 	has := "none"
 	if key := c.state().History().Last().Recovery; len(key) > 0 {
 		has = endorsement.PinOf(key)
@@ -37,11 +36,8 @@ func (c *Controller) recoveryKeyProblems() (all []*health.Result) {
 	pins, agents := c.otherRecoveryKeys()
 	for _, pin := range pins {
 		slices.Sort(agents[pin])
-		all = append(all, &health.Result{
-			Id: "recovery-key.differs", Subject: "recovery key " + pin,
-			Text: fmt.Sprintf("is the one that these agents follow, but the state has %s: %s", has,
-				text.List(agents[pin], maxNamed)),
-		})
+		all = append(all, health.Found("recovery-key.differs", health.Warning, "recovery key "+pin,
+			"is the one that these agents follow, but the state has %s: %s", has, text.List(agents[pin], maxNamed)))
 	}
 	return all
 }

@@ -192,19 +192,17 @@ func (c *Controller) activate(ctx context.Context, next *document.NextBundleKey)
 }
 
 // Problems reports a rotation that has waited for long, and agents that follow another recovery key.
-func (c *Controller) Problems() []*health.Result {
+func (c *Controller) Problems() []health.Finding {
 	return append(c.rotationProblems(), c.recoveryKeyProblems()...)
 }
 
-func (c *Controller) rotationProblems() []*health.Result {
+func (c *Controller) rotationProblems() []health.Finding {
 	next := c.state().NextBundleKey
 	now := time.Now()
 	if next == nil || now.Sub(next.Created) < overdueAfter {
 		return nil
 	}
 	why := cmp.Or(strings.Join(c.waiting(), "; "), "the leader has not activated it, and logs why")
-	return []*health.Result{{
-		Id: "bundle-key.waiting", Subject: "bundle key " + next.Pin(),
-		Text: fmt.Sprintf("has waited since %s: %s", text.Time(next.Created), why),
-	}}
+	return []health.Finding{health.Found("bundle-key.waiting", health.Warning, "bundle key "+next.Pin(),
+		"has waited since %s: %s", text.Time(next.Created), why)}
 }

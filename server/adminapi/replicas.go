@@ -81,7 +81,7 @@ func (d *Replicas) record(version uint64) time.Time {
 const leaderlessAfter = 30 * time.Second
 
 // Problems checks that the holder of the lease leads.
-func (d *Replicas) Problems() []*health.Result {
+func (d *Replicas) Problems() []health.Finding {
 	a := d.config.Authority
 	holder := a.LeaseHolder()
 	leads := a.IsLeader() || slices.ContainsFunc(d.list(), func(r *chanceryv1.Replica) bool {
@@ -100,12 +100,10 @@ func (d *Replicas) Problems() []*health.Result {
 		if _, unreachable := a.Fresh(); holder == "" && unreachable == nil { // perhaps none is fit to lead
 			text += `; if that lasts, look for "releasing the lease" in the servers' logs, which gives the reason`
 		}
-		return []*health.Result{{Unknown: true, Text: text}}
+		return []health.Finding{health.Found("", health.Unknown, "", "%s", text)}
 	default:
-		return []*health.Result{{
-			Id: "leader.missing", Critical: true, Subject: "replica " + holder,
-			Text: "holds the lease but does not lead; there has been no leader for " + health.Span(since),
-		}}
+		return []health.Finding{health.Found("leader.missing", health.Critical, "replica "+holder,
+			"holds the lease but does not lead; there has been no leader for %s", health.Span(since))}
 	}
 }
 

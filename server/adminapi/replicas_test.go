@@ -107,21 +107,21 @@ func TestMissingLeaderNamesTheHolderOfTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, st := partsWithStore(t)
 		d := OpenReplicas(ReplicasConfig{Settings: new(backends.Settings), Authority: c.Authority, StatusRecords: statusrecord.Open(statusrecord.Config{Store: st})})
-		after := func(wait time.Duration) []*health.Result {
+		after := func(wait time.Duration) []health.Finding {
 			time.Sleep(wait)
 			c.Authority.TakeLease(t.Context())
 			return d.Problems()
 		}
-		if got := d.Problems(); len(got) != 1 || !strings.Contains(got[0].GetText(), `"releasing the lease"`) {
+		if got := d.Problems(); len(got) != 1 || !strings.Contains(got[0].Problem, `"releasing the lease"`) {
 			t.Errorf("while nobody has the lease: %v", got)
 		}
 		if held, _, err := st.Acquire(t.Context(), "stale", time.Minute); !held {
 			t.Fatal(err)
 		}
-		if got := after(time.Second); len(got) != 1 || !got[0].GetUnknown() {
+		if got := after(time.Second); len(got) != 1 || got[0].Severity != health.Unknown {
 			t.Errorf("at first: %v", got)
 		}
-		if got := after(leaderlessAfter); len(got) != 1 || got[0].GetId() != "leader.missing" || got[0].GetSubject() != "replica stale" {
+		if got := after(leaderlessAfter); len(got) != 1 || got[0].ID != "leader.missing" || got[0].Subject != "replica stale" {
 			t.Errorf("later: %v", got)
 		}
 		if got := after(time.Minute); len(got) > 0 {

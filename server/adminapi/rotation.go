@@ -163,7 +163,7 @@ func (d *Rotations) problemNotes() (notes []string) {
 		}
 	}
 	for _, p := range d.Problems() {
-		notes = append(notes, p.GetSubject()+" "+p.GetText())
+		notes = append(notes, p.Sentence())
 	}
 	return notes
 }

@@ -51,38 +51,32 @@ func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 }
 
 // Problems reports the issuers whose chains some consumers reject, and the dependents of a cross-certificate.
-func (d *Rotations) Problems() (all []*health.Result) {
+func (d *Rotations) Problems() (all []health.Finding) {
 	m, ok := d.config.Manager.(*controller.Manager)
 	if !ok {
 		return nil
 	}
 	rejected := m.Rejected()
 	for _, id := range slices.Sorted(maps.Keys(rejected)) {
-		all = append(all, &health.Result{
-			Id: "chain.unsupported", Subject: "issuer " + id,
-			Text: "has a chain that consumers cannot verify: " + rejected[id].Error(),
-		})
+		all = append(all, health.Found("chain.unsupported", health.Warning, "issuer "+id,
+			"has a chain that consumers cannot verify: %v", rejected[id]))
 	}
 	stale, ending, compromised := m.CrossProblems()
 	if stale != "" {
-		text := "keep their old roots: " + stale
-		all = append(all, &health.Result{Id: "program.stale-roots", Subject: "some programs", Text: text})
+		all = append(all, health.Found("program.stale-roots", health.Warning, "some programs",
+			"keep their old roots: %s", stale))
 	}
-	if unread := m.UnreadRoots(); unread != "" {
-		text := "may keep their old roots, judging by access times: " + unread
-		all = append(all, &health.Result{Id: "program.stale-roots", Subject: syncwire.UnreadSubject, Text: text})
-	}
+	all = append(all, health.Warn("program.stale-roots", syncwire.UnreadSubject,
+		"may keep their old roots, judging by access times", m.UnreadRoots())...)
 	if harm, seen := m.CrossHarm(); seen {
-		all = append(all, &health.Result{Id: "cross.rejected", Subject: "the cross-certificate", Text: harm})
+		all = append(all, health.Found("cross.rejected", health.Warning, "the cross-certificate", "%s", harm))
 	}
 	if ending != "" {
-		all = append(all, &health.Result{Id: "cross.ending", Subject: "the cross-certificate", Text: ending})
+		all = append(all, health.Found("cross.ending", health.Warning, "the cross-certificate", "%s", ending))
 	}
 	if compromised != "" {
-		all = append(all, &health.Result{
-			Id: "cross.compromised", Critical: true, Subject: "the compromised root",
-			Text: "is cross-signed: " + compromised,
-		})
+		all = append(all, health.Found("cross.compromised", health.Critical, "the compromised root",
+			"is cross-signed: %s", compromised))
 	}
 	return all
 }

@@ -10,11 +10,12 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	grpcstatus "google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
@@ -65,7 +66,7 @@ type ReportCluster struct {
 }
 
 // Reporter collects a server's health. It never waits for a write, a signature or an API server, so that a failing
-// server still answers. It reports facts; the client judges them with health.
+// server still answers.
 type Reporter struct {
 	config  ReportConfig
 	started time.Time
@@ -79,14 +80,32 @@ func NewReporter(c ReportConfig) *Reporter {
 // Status returns the server's health. The actor is recorded in the audit log once an hour.
 func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 	r.config.Reads.Record(actor, "status")
-	return r.Health()
+	return r.withFacts(health.StatusOf(r.findings()))
 }
 
-// Health returns the server's health for its own use, without an audit record.
-func (r *Reporter) Health() (*chanceryv1.GetStatusResponse, error) {
+// State returns the server's health for its own use, without an audit record.
+func (r *Reporter) State() (*health.State, error) {
+	facts, err := r.withFacts(new(chanceryv1.GetStatusResponse))
+	if err != nil {
+		return nil, err
+	}
+	s, err := status.StateOf(facts)
+	if err == nil {
+		s.Add(r.findings()...)
+	}
+	return s, err
+}
+
+func (r *Reporter) findings() (all []health.Finding) {
+	for _, check := range r.config.Checks {
+		all = append(all, check()...)
+	}
+	return all
+}
+
+func (r *Reporter) withFacts(resp *chanceryv1.GetStatusResponse) (*chanceryv1.GetStatusResponse, error) {
 	c := r.config
 	now := time.Now()
-	resp := health.StatusOf(c.Checks...)
 	resp.Time = timestamppb.New(now)
 	resp.Started = optionalTime(r.started)
 	resp.TrustDomain = c.Authority.CurrentDomain().String()
@@ -95,7 +114,7 @@ func (r *Reporter) Health() (*chanceryv1.GetStatusResponse, error) {
 	resp.MaxTtl = durationpb.New(c.MaxTTL)
 	stores, err := r.authorities(resp, now)
 	if err != nil {
-		return nil, status.Error(codes.Internal, err.Error())
+		return nil, grpcstatus.Error(codes.Internal, err.Error())
 	}
 	for _, v := range c.Health.Verdicts() {
 		k := &chanceryv1.GetStatusResponse_Key{

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/admin/access"
+	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
@@ -72,12 +73,12 @@ func partsWithStore(t *testing.T) (ReportConfig, store.Store) {
 	return ReportConfig{
 		Domain: td, MaxTTL: p.MaxTTL(), Ready: func() error { return nil }, WasReady: func() bool { return true }, Authority: manager, Own: func() *trust.Identity { return nil },
 		Health: keys.NewHealth(keys.HealthConfig{Keys: func() []keys.Watched { return append(manager.Keys(), gone) }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}),
-		Checks: []health.Check{func() []*health.Result {
+		Checks: []health.Check{func() []health.Finding {
 			return slices.Concat(
-				health.Bad("signing.failing", "signer", "fails", "no right"),
-				health.Bad("publishing.failing", "roots", "fail", "another manager"),
-				health.Bad("naming.failing", "naming", "fails", "pods cannot be read"),
-				[]*health.Result{{Id: health.NamingUnread, Unknown: true}})
+				health.Warn("signing.failing", "signer", "fails", "no right"),
+				health.Warn("publishing.failing", "roots", "fail", "another manager"),
+				health.Warn("naming.failing", "naming", "fails", "pods cannot be read"),
+				[]health.Finding{{ID: health.NamingUnread, Severity: health.Unknown}})
 		}},
 		Recent: csr.NewTally(), Log: log, Reads: access.NewReadLog(log), AuditLog: file, Issuance: issued, IssuanceLog: logDir,
 	}, st
@@ -202,4 +203,27 @@ func TestD14StatusIsAuditedOnceAnHour(t *testing.T) {
 			t.Errorf("a log that cannot be written is told as %q", got)
 		}
 	})
+}
+
+func TestAServerJudgesItselfAsCommandsDo(t *testing.T) {
+	c := parts(t)
+	c.Checks = append(c.Checks, func() []health.Finding {
+		return slices.Concat(health.Retrying("a watch"), health.List("", health.Unknown, "", "whether it works", "not asked"),
+			[]health.Finding{health.Found("crl.held", health.Critical, "part", "is 100%% stuck").WithRemedy("Mend it.")})
+	})
+	r := NewReporter(c)
+	own, err := r.State()
+	if err != nil {
+		t.Fatal(err)
+	}
+	received, err := status.StateOf(ask(t, r, "unix:root"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if a, b := health.Judge(own), health.Judge(received); len(a) < 4 || !slices.Equal(a, b) {
+		t.Errorf("the server finds %v, and a command %v", a, b)
+	}
+	if a, b := health.Pending(own), health.Pending(received); len(a) < 2 || !slices.Equal(a, b) {
+		t.Errorf("the server does not know %q, and a command %q", a, b)
+	}
 }

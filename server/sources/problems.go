@@ -38,34 +38,33 @@ type Checker struct {
 }
 
 // Problems returns the findings about offered roots, and about sources that are missing or no longer used.
-func (c *Checker) Problems() []*health.Result {
+func (c *Checker) Problems() []health.Finding {
 	all := slices.Concat(c.filesProblems(), c.parentProblems(), c.keyStoreProblems())
-	for _, p := range all {
-		if u := c.Authority.Document().Of(c.Domain).Undo; u != nil && p.Id == "source.unused" {
-			p.Text += ". If it is the previous root's source, `chancery rotate rollback` needs it until " + text.Time(u.Until)
+	for i, p := range all {
+		if u := c.Authority.Document().Of(c.Domain).Undo; u != nil && p.ID == "source.unused" {
+			all[i].Problem += ". If it is the previous root's source, `chancery rotate rollback` needs it until " +
+				text.Time(u.Until)
 		}
 	}
 	if err := c.Rotation.ReplacementError(); err != nil {
-		all = append(all, &health.Result{
-			Id: "rotation.config", Subject: "rotation.replace", Text: "is not applied: " + err.Error(),
-		})
+		all = append(all, health.Warn("rotation.config", "rotation.replace", "is not applied", err.Error())...)
 	}
 	return all
 }
 
-func offered(subject string, root *x509.Certificate) *health.Result {
-	return &health.Result{Id: "root.offered", Subject: subject, Text: fmt.Sprintf(
+func offered(subject string, root *x509.Certificate) health.Finding {
+	return health.Found("root.offered", health.Warning, subject,
 		"offers a new root; compare the fingerprint with its owner, then run `chancery rotate start --root "+
-			"--new-root %s`. The root is %.200q, with ID %s",
-		pki.Fingerprint(root), root.Subject.String(), pki.ID(root))}
+			"--new-root %s`. The root is %.200q, with ID %s", pki.Fingerprint(root), root.Subject.String(),
+		pki.ID(root))
 }
 
-func unused(key, why string) []*health.Result {
-	return []*health.Result{{Id: "source.unused", Subject: key, Text: "in the config is not in use: " + why}}
+func unused(key, why string) []health.Finding {
+	return []health.Finding{health.Found("source.unused", health.Warning, key, "in the config is not in use: %s", why)}
 }
 
-func missing(key, why string) []*health.Result {
-	return []*health.Result{{Id: "source.missing", Subject: key, Text: "in the config " + why}}
+func missing(key, why string) []health.Finding {
+	return []health.Finding{health.Found("source.missing", health.Warning, key, "in the config %s", why)}
 }
 
 // rotatesRoot reports whether a root rotation is in progress, which may need the sources of both sides.
@@ -74,7 +73,7 @@ func (c *Checker) rotatesRoot() bool {
 	return r != nil && r.Kind == document.KindRoot
 }
 
-func (c *Checker) filesProblems() []*health.Result {
+func (c *Checker) filesProblems() []health.Finding {
 	a := c.Authority
 	issuer, err := a.Document().Active(c.Domain, document.KindIssuer)
 	if err != nil {
@@ -89,7 +88,7 @@ func (c *Checker) filesProblems() []*health.Result {
 	case set == nil || err != nil || c.rotatesRoot() || step.Kind == authority.SwapAdd:
 		return nil
 	case step.Kind == authority.SwapOffer:
-		return []*health.Result{offered("issuer", step.Root)}
+		return []health.Finding{offered("issuer", step.Root)}
 	case !a.UsesFiles():
 		why := fmt.Sprintf("its issuer is under root %s, and the active root is %s. Remove `issuer`, "+
 			"or after a rollback restore the previous files", authority.FilesRootID(set), issuer.RootID())
@@ -127,12 +126,12 @@ func (c *Checker) OfferedRootGauge() prometheus.Collector {
 		Name: "chancery_ca_parent_root_offered",
 		Help: "1 while the parent CA signs under a root that an admin must accept before the issuer expires, else 0.",
 	}, func() float64 {
-		offers := func(p *health.Result) bool { return p.Id == "root.offered" }
+		offers := func(p health.Finding) bool { return p.ID == "root.offered" }
 		return process.Truth(len(c.Authority.ExternalRoots()) > 0 && slices.ContainsFunc(c.parentProblems(), offers))
 	})
 }
 
-func (c *Checker) parentProblems() []*health.Result {
+func (c *Checker) parentProblems() []health.Finding {
 	if c.Parent == nil || c.Parent.followed != nil { // a followed parent's roots need no admin
 		return nil
 	}
@@ -146,9 +145,9 @@ func (c *Checker) parentProblems() []*health.Result {
 	if root := c.offeredRoot(); root != nil {
 		p := offered(key, root)
 		if i := a.InUse(); i != nil && len(roots) > 0 {
-			p.Text += ". The issuer under the old root expires at " + text.Time(i.NotAfter())
+			p.Problem += ". The issuer under the old root expires at " + text.Time(i.NotAfter())
 		}
-		return []*health.Result{p}
+		return []health.Finding{p}
 	} else if c.Rotation.RootToFollow() != nil {
 		return nil
 	}
@@ -161,9 +160,9 @@ func (c *Checker) parentProblems() []*health.Result {
 		return missing(key, "cannot be used: "+c.ParentErr.Error())
 	case c.rotatesRoot():
 	case offer.Chain != nil && !trusted && len(offer.Roots) == 0 && len(roots) > 0 && !c.leftRoot(offer.Chain):
-		return []*health.Result{{Id: "root.offered", Subject: key, Text: fmt.Sprintf(
+		return []health.Finding{health.Found("root.offered", health.Warning, key,
 			"signs under an unknown root, %.200q, and does not send it; get that certificate from its owner, then "+
-				"run `chancery rotate start --root --new-root FILE`", offer.Chain[len(offer.Chain)-1].Issuer.String())}}
+				"run `chancery rotate start --root --new-root FILE`", offer.Chain[len(offer.Chain)-1].Issuer.String())}
 	case offer.Err != nil && offer.Chain == nil && len(roots) == 0: // such as a former parent after a migration
 		return unused(key, "the issuers under the active root have another source. Remove it, or correct it before "+
 			"you move to its root: "+offer.Err.Error())
@@ -195,12 +194,12 @@ func (c *Checker) leftRoot(chain []*x509.Certificate) bool {
 	})
 }
 
-func (c *Checker) keyStoreProblems() []*health.Result {
+func (c *Checker) keyStoreProblems() []health.Finding {
 	k := c.Keys
 	switch {
 	case k.throttled():
-		return []*health.Result{{Id: "keys.throttled", Subject: "keys.kms", Text: fmt.Sprintf(
-			"has refused signatures; this server now makes at most %.0f signatures a second", k.SignRate())}}
+		return []health.Finding{health.Found("keys.throttled", health.Warning, "keys.kms",
+			"has refused signatures; this server now makes at most %.0f signatures a second", k.SignRate())}
 	case k.Err() != nil:
 		key := "keys"
 		if k.currentErr == nil {
@@ -214,7 +213,7 @@ func (c *Checker) keyStoreProblems() []*health.Result {
 }
 
 // CredentialProblems reports a credential for Vault that cannot be renewed.
-func (c *Checker) CredentialProblems() (all []*health.Result) {
+func (c *Checker) CredentialProblems() (all []health.Finding) {
 	if c.Parent == nil {
 		return nil
 	}
@@ -223,17 +222,15 @@ func (c *Checker) CredentialProblems() (all []*health.Result) {
 			continue
 		}
 		if err := v.failure.Load(); err != nil && *err != nil {
-			all = append(all, &health.Result{
-				Id: "parent.credential", Subject: "Vault at " + v.address,
-				Text: "needs another credential: " + renewal.Shorten(*err),
-			})
+			all = append(all, health.Found("parent.credential", health.Warning, "Vault at "+v.address,
+				"needs another credential: %s", renewal.Shorten(*err)))
 		}
 	}
 	return all
 }
 
 // SVIDTypeProblems reports SVIDs that are not what the config suggests.
-func (c *Checker) SVIDTypeProblems() []*health.Result {
+func (c *Checker) SVIDTypeProblems() []health.Finding {
 	issuer := c.Authority.InUse()
 	if issuer == nil || c.rotatesRoot() {
 		return nil
@@ -249,7 +246,7 @@ func (c *Checker) SVIDTypeProblems() []*health.Result {
 	} else {
 		return nil
 	}
-	return []*health.Result{{Id: "keys.svid-type", Subject: "keys.svidType", Text: text}}
+	return []health.Finding{health.Found("keys.svid-type", health.Warning, "keys.svidType", "%s", text)}
 }
 
 func isClassical(c *x509.Certificate) bool { return c.PublicKeyAlgorithm != x509.MLDSA }

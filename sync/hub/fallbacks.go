@@ -12,9 +12,14 @@ import (
 // jwtGrace is how long an agent may take to acknowledge other JWT keys before it counts as keeping the previous ones.
 const jwtGrace = 10 * time.Second
 
-// Fallbacks describes the connected agents that check less than they should, in sorted lines: those that withhold CRLs
-// from a workload, and all others.
-func (h *Hub) Fallbacks() (withheld, others []string) {
+// Fallback is a notice that an agent checks less than it should.
+type Fallback struct{ Agent, Notice string }
+
+// String names the agent before its notice.
+func (f Fallback) String() string { return f.Agent + ": " + f.Notice }
+
+// Fallbacks returns the sorted notices of the connected agents: that they withhold CRLs from a workload, and all others.
+func (h *Hub) Fallbacks() (withheld []string, others []Fallback) {
 	h.mu.Lock()
 	for s := range h.streams {
 		if i := slices.IndexFunc(s.notEnforcing, withholdsCRLs); i >= 0 {
@@ -22,14 +27,14 @@ func (h *Hub) Fallbacks() (withheld, others []string) {
 		}
 		for _, line := range s.notEnforcing {
 			if what, is := strings.CutPrefix(line, syncwire.NoticeFallback); is {
-				others = append(others, s.name()+": "+what)
+				others = append(others, Fallback{s.name(), what})
 			}
 		}
 	}
 	h.mu.Unlock()
 	others = append(others, h.jwt.outdated()...)
 	slices.Sort(withheld)
-	slices.Sort(others)
+	slices.SortFunc(others, func(a, b Fallback) int { return strings.Compare(a.String(), b.String()) })
 	return withheld, others
 }
 
@@ -40,13 +45,13 @@ func withholdsCRLs(notice string) bool {
 func (s *stream) name() string { return fmt.Sprintf("agent %s at %s", s.id, s.remote) }
 
 // outdated describes the agents that keep previous JWT keys, which may include a tainted one.
-func (t *jwtType) outdated() (lines []string) {
+func (t *jwtType) outdated() (all []Fallback) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for s := range t.streams {
 		if !s.awaited.IsZero() && time.Since(s.awaited) >= jwtGrace {
-			lines = append(lines, s.agent.name()+": it has not accepted the current JWT keys")
+			all = append(all, Fallback{s.agent.name(), "it has not accepted the current JWT keys"})
 		}
 	}
-	return lines
+	return all
 }

@@ -102,7 +102,7 @@ func extension(c *x509.Certificate, number int) pkix.Extension {
 	return collect.Find(c.Extensions, func(e pkix.Extension) bool { return e.Id.Equal(id) })
 }
 
-// Flaws lists how a CA certificate departs from RFC 5280 and the X509-SVID profile, starting with its StrictRejection.
+// Flaws lists how a CA certificate departs from RFC 5280 and the X509-SVID profile, including its StrictRejection.
 // Package verifiers has what particular programs reject.
 func Flaws(c *x509.Certificate) (out []string) {
 	add := func(weak bool, what string) {
@@ -119,4 +119,12 @@ func Flaws(c *x509.Certificate) (out []string) {
 		"SPIFFE allows a CA only one URI, that of its trust domain")
 	add(slices.Contains(obsolete, c.SignatureAlgorithm), "it is signed with "+c.SignatureAlgorithm.String())
 	return out
+}
+
+// LastToExpire returns nil if there are no certificates.
+func LastToExpire(certs []*x509.Certificate) *x509.Certificate {
+	if len(certs) == 0 {
+		return nil
+	}
+	return slices.MaxFunc(certs, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 }

@@ -3,7 +3,6 @@ package doctor
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -64,9 +63,7 @@ func Command() *cobra.Command {
 }
 
 // Inside is the server.Doctor: it runs the checks inside a running server.
-func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
-	return doctor.Inside(ctx, in)
-}
+var Inside server.Doctor = doctor.Inside
 
 func show(out io.Writer, format string, verbose bool, r *status.Report) error {
 	if format == "json" {

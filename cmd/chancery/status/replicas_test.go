@@ -15,7 +15,6 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
-	"github.com/chancery-project/chancery/health"
 )
 
 // fakeReplica reports only the problems that it is given.
@@ -25,7 +24,7 @@ type fakeReplica struct {
 	adminv1.UnimplementedJWTKeysServer
 	adminv1.UnimplementedSPIREServer
 	name, release string
-	problems      []*health.Result
+	problems      []*chanceryv1.GetStatusResponse_Problem
 }
 
 func (r *fakeReplica) DescribeServer(
@@ -82,10 +81,10 @@ func statusOf(t *testing.T, replicas ...*fakeReplica) (code int, output string) 
 
 func TestExitCodeFollowsEveryReplica(t *testing.T) {
 	healthy := &fakeReplica{name: "a", release: "devel"}
-	reporting := func(p *health.Result) *fakeReplica {
-		return &fakeReplica{name: "b", release: "0.8.0", problems: []*health.Result{p}}
+	reporting := func(p *chanceryv1.GetStatusResponse_Problem) *fakeReplica {
+		return &fakeReplica{name: "b", release: "0.8.0", problems: []*chanceryv1.GetStatusResponse_Problem{p}}
 	}
-	refusing := reporting(&health.Result{Id: "agent.unsupported", Critical: true, Subject: "vm1", Text: "is refused"})
+	refusing := reporting(&chanceryv1.GetStatusResponse_Problem{Id: "agent.unsupported", Critical: true, Subject: "vm1", Text: "is refused"})
 	for name, c := range map[string]struct {
 		replicas []*fakeReplica
 		code     int
@@ -94,7 +93,7 @@ func TestExitCodeFollowsEveryReplica(t *testing.T) {
 		"healthy":                 {[]*fakeReplica{healthy, {name: "b", release: "0.8.0"}}, 0, `"severity": "ok"`},
 		"the first refuses agent": {[]*fakeReplica{refusing, healthy}, 3, "Upgrade the named agents"},
 		"another refuses agent":   {[]*fakeReplica{healthy, refusing}, 3, "is refused (reported by b)"},
-		"unknown finding": {[]*fakeReplica{healthy, reporting(&health.Result{Id: "other", Text: "waits"})}, 2,
+		"unknown finding": {[]*fakeReplica{healthy, reporting(&chanceryv1.GetStatusResponse_Problem{Id: "other", Text: "waits"})}, 2,
 			"findings.md of the server's version"},
 		"no release": {[]*fakeReplica{{name: "a"}}, 1, "it reports no release"},
 	} {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/api/syncwire"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 	"github.com/chancery-project/chancery/trust/tlsprobe"
@@ -255,7 +256,7 @@ func (r *round) presentTrial(ctx context.Context, newRoot bool) error {
 	case t.signs:
 		r.moved.set(whole)
 	case how != "":
-		r.newChain.set("refuses the new chain: " + how)
+		r.newChain.set(syncwire.RefusesNewChain + how)
 	default:
 		r.newChain.set("")
 	}

@@ -37,8 +37,6 @@ const (
 	answerTime = 15 * time.Second
 	// maxReconnect is the longest pause between attempts to connect.
 	maxReconnect = 5 * time.Second
-	// reportFailureAfter is how long the parent may be unreachable without a finding.
-	reportFailureAfter = time.Minute
 )
 
 // FollowerConfig configures a Follower.

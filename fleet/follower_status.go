@@ -30,14 +30,14 @@ func (f *Follower) Problems() (out []health.Finding) {
 	case !c.GetLeader() || c.GetConnected():
 	case f.lost == nil:
 		out = append(out, health.Retrying("connecting to the parent, which has not answered yet")...)
-	case time.Since(f.lostAt) < reportFailureAfter:
+	case time.Since(f.lostAt) < health.Grace("parent.unfollowed"):
 		out = append(out, health.Retrying("connecting to the parent: "+f.lost.Error())...)
 	}
 	switch {
 	case f.failure != nil:
 		out = append(out, health.Found("parent.unfollowed", health.Critical, "the parent", "cannot be followed: %s",
 			text.Shorten(f.failure.Error(), 1000)))
-	case f.lost != nil && time.Since(f.lostAt) >= reportFailureAfter:
+	case f.lost != nil && time.Since(f.lostAt) >= health.Grace("parent.unfollowed"):
 		out = append(out, health.Found("parent.unfollowed", health.Warning, "the parent",
 			"has been unreachable since %s: %s", text.Time(f.lostAt), text.Shorten(f.lost.Error(), 1000)))
 	}
@@ -62,7 +62,7 @@ func (f *Follower) CutOff() bool {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.contact.IsZero() || (f.lost != nil && time.Since(f.lostAt) >= reportFailureAfter)
+	return f.contact.IsZero() || (f.lost != nil && time.Since(f.lostAt) >= health.Grace("parent.unfollowed"))
 }
 
 // connection describes the stream to the parent. It is nil if this server does not follow one.

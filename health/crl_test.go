@@ -32,7 +32,7 @@ func TestCRLs(t *testing.T) {
 			c.Failing = &at
 		}, nil},
 		{"retried in vain", func(s *State, c *CRLs) {
-			at := s.Time.Add(-retryCRL)
+			at := s.Time.Add(-Grace("crl.stale"))
 			c.Error = "x"
 			c.Failing = &at
 		}, []string{"warning crl.stale"}},

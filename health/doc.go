@@ -78,13 +78,13 @@
 //
 // # Thresholds
 //
-// These are the conditions for a finding. Catalogue states the others.
+// A condition that ordinary work can cause must last for its Grace, which docs/reference/findings.md lists. Lasted
+// makes it unknown until then. These are the other conditions that Catalogue does not state.
 //
 //   - An issuer that the server renews. Critical: renewal overdue by 1/20 of its lifetime, and at least 5 minutes.
 //   - A root that signs issuers. Critical: its remaining lifetime is too short for another issuer and `profile.maxTTL`.
 //   - A signature. Warning: slower than 1 s, or no response for 5 s. Critical: fails, or no response for 30 s. For the
 //     root's key, this is only a warning.
-//   - Issuance log. Warning: entries wait over a minute for a checkpoint.
 //   - CRLs. Warning: less than 3 days left, or updates fail for 5 s. Critical: outdated for 5 minutes.
 //   - A connected agent. Warning: it still lacks an update that is 5 minutes old, or fails to renew an SVID that has
 //     less than a third of `profile.defaultTTL` left.
@@ -92,11 +92,16 @@
 //     of several replicas, and its socket, lag like the column LAST SEEN of `machine list`.
 //   - A client that rejects the server's certificate. Warning: three failed handshakes from one address, the last
 //     within 90 s.
-//   - The store. Warning: the server has not been able to confirm its copy of the state for 30 s, or a call fails.
-//   - Another replica. Warning: silent for 3 minutes, or for 75 s if it does not answer either. Or 2 minutes behind.
+//   - The store. A call that fails is a warning at once.
+//   - Another replica. The grace of `replica.unreachable` counts from its last heartbeat. A server that fails to answer
+//     and is no registered replica, such as a new pod, is unknown.
+//   - The config file. `config.unapplied` has its grace, from the file's last change, only if the file is in a
+//     ConfigMap or the store is shared, and no reload has failed.
+//   - A program that lacks the new roots. In the phase `distribute`, its grace follows the rotation's wait for readers.
+//     No other failure of a program has a grace at the server.
 //   - Backups, once one was taken. Warning: none for 1.5 times the longest recent interval, and for 8 days; 26 hours
 //     after three about equal intervals.
-//   - A rotation. Warning: failures have paused it. Or a step fails, and the phase began over 2 minutes ago. A
+//   - A rotation. Warning: failures have paused it. A failing step's grace counts from the phase's start. A
 //     migration may wait in the phase `issue` for any length of time without a warning.
 //
 // # JSON of status and doctor

@@ -40,11 +40,17 @@ func (s *State) judgeFederation() (all []Finding) {
 		f := &s.Federation[i]
 		subject := "trust domain " + f.TrustDomain
 		switch since := s.Time.Sub(f.lastSuccess(s)); {
-		case f.Error == "" || s.Starting():
+		case f.Error == "" && f.Since == nil:
+			all = append(all, Found("federation.failing", Unknown, subject,
+				"has a bundle that has not been fetched yet"))
+		case f.Error == "":
+		case s.Starting() || (f.Since != nil && since <= lateRefreshes*f.refreshInterval()):
+			all = append(all, Found("federation.failing", Unknown, subject,
+				"has a bundle whose fetch is being retried: %s", f.Error))
 		case f.Since == nil:
 			all = append(all, Found("federation.failing", Warning, subject, "is federated and has no bundle yet: %s",
 				f.Error))
-		case since > lateRefreshes*f.refreshInterval():
+		default:
 			all = append(all, Found("federation.failing", Warning, subject,
 				"is federated and its bundle was not fetched for %s: %s", Span(since), f.Error))
 		}

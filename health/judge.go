@@ -1,12 +1,14 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -21,21 +23,40 @@ const (
 	minOverdue   = 5 * time.Minute
 
 	slowKey      = time.Second
-	silentKey    = 5 * time.Second // a pending signature; the server marks the key as failed after 30 s
-	staleKey     = 5 * time.Minute // keys are checked once a minute
 	startupGrace = 30 * time.Second
-	lateSequence = time.Minute // checkpoints are made once a second
 
 	shortCRL    = 3 * 24 * time.Hour // a 7-day CRL is renewed with 3.5 days left
 	criticalCRL = 24 * time.Hour
-	retryCRL    = 5 * time.Second // the first retry has failed by then
 	failCRL     = 5 * time.Minute // a failed update is retried every 30 s
-	lateAgent   = 5 * time.Minute // connected agents get an update within a second
 )
 
 // Judge returns the findings of a CA, the worst first.
 func Judge(s *State) []Finding {
-	var all []Finding
+	all := slices.DeleteFunc(s.judge(), func(f Finding) bool { return f.Severity == Unknown })
+	Sort(all)
+	return all
+}
+
+// Pending describes what Judge does not report yet: what has not been checked since the server started, and failures
+// that may still pass by themselves. A server is known to be healthy only if it has no findings and nothing is pending.
+func Pending(s *State) (lines []string) {
+	all := s.judge()
+	for _, f := range all {
+		if f.Severity == Unknown {
+			lines = append(lines, f.Sentence())
+		}
+	}
+	for _, why := range s.Retrying { // a server lists a failure here also once it is a finding
+		said := strings.TrimSuffix(OneLine(why), "...")
+		if !slices.ContainsFunc(all, func(f Finding) bool { return strings.Contains(f.Problem, said) }) {
+			lines = collect.AppendNew(lines, "being retried: "+OneLine(why))
+		}
+	}
+	return lines
+}
+
+// judge returns the findings and the unknown results.
+func (s *State) judge() (all []Finding) {
 	all = append(all, s.judgeServer()...)
 	if s.IssuerFiles != "" {
 		all = append(all, Found("issuer-files.unusable", Warning, "issuer files",
@@ -62,9 +83,7 @@ func Judge(s *State) []Finding {
 	all = append(all, s.judgeKubernetes()...)
 	all = append(all, s.judgePolicies()...)
 	all = append(all, s.judgeRequests()...)
-	all = s.withReported(all)
-	Sort(all)
-	return all
+	return s.withReported(all)
 }
 
 // Starting reports whether the server started too recently for its first checks, its agents and the other replicas to
@@ -169,14 +188,17 @@ func (s *State) judgeKey(k *Key) []Finding {
 		return []Finding{Found("unchecked", Warning, subject, "could not be checked: %s", k.Unknown)}
 	case k.Error != "":
 		return []Finding{Found("key.failed", severity, subject, "(%s) cannot sign: %s", k.Store, k.Error)}
-	case k.Waiting != nil && s.Time.Sub(*k.Waiting) > silentKey:
+	case k.Waiting != nil && s.Time.Sub(*k.Waiting) > Grace("key.slow"):
 		return []Finding{Found("key.slow", Warning, subject, "(%s) has not responded for %s",
 			k.Store, Span(s.Time.Sub(*k.Waiting)))}
 	case k.SignSeconds > slowKey.Seconds():
 		return []Finding{Found("key.slow", Warning, subject, "(%s) took %.1f s for a signature", k.Store,
 			k.SignSeconds)}
 	case s.Running && k.Waiting == nil && s.checkOverdue(k):
-		return []Finding{Found("key.unwatched", Warning, subject, "was not checked within the last %s", Span(staleKey))}
+		return []Finding{Found("key.unwatched", Warning, subject, "was not checked within the last %s",
+			Span(Grace("key.unwatched")))}
+	case s.Running && k.Checked == nil:
+		return []Finding{Found("key.unwatched", Unknown, subject, "has not been checked yet")}
 	}
 	return nil
 }
@@ -186,7 +208,7 @@ func (s *State) checkOverdue(k *Key) bool {
 	if k.Checked == nil {
 		return !s.Starting()
 	}
-	return s.Time.Sub(*k.Checked) > staleKey
+	return s.Time.Sub(*k.Checked) > Grace("key.unwatched")
 }
 
 func (s *State) judgeLogs() (all []Finding) {
@@ -206,7 +228,7 @@ func (s *State) judgeLogs() (all []Finding) {
 		return all
 	}
 	subject := "issuance log " + l.Dir
-	late := l.Size > l.Covered && l.Sequenced != nil && s.Time.Sub(*l.Sequenced) > lateSequence
+	late := l.Size > l.Covered && l.Sequenced != nil && s.Time.Sub(*l.Sequenced) > Grace("issuance-log.late")
 	switch {
 	case l.Error != "":
 		all = append(all, Found("issuance-log.failed", Critical, subject, "cannot be written: %s", l.Error))
@@ -233,13 +255,10 @@ func (s *State) judgeCRLs() (all []Finding) {
 	for _, what := range c.Stale {
 		all = append(all, Found("crl.incomplete", Warning, subject, "has an incomplete CRL: %s", what))
 	}
-	if c.Error != "" && c.Failing != nil && s.Time.Sub(*c.Failing) >= retryCRL {
-		severity := Warning
-		if s.Time.Sub(*c.Failing) >= failCRL {
-			severity = Critical
-		}
-		all = append(all, Found("crl.stale", severity, subject, "has not been updated for %s: %s",
-			Span(s.Time.Sub(*c.Failing)), c.Error))
+	if c.Error != "" {
+		failing := s.Time.Sub(*cmp.Or(c.Failing, &s.Time))
+		all = append(all, Lasted(failing, Found("crl.stale", CriticalIf(failing >= failCRL), subject,
+			"has not been updated for %s: %s", Span(failing), c.Error))...)
 	}
 	if due := c.Due; due != nil && len(c.Off) == 0 && !s.Starting() {
 		if left := due.Sub(s.Time); left < shortCRL {
@@ -248,7 +267,7 @@ func (s *State) judgeCRLs() (all []Finding) {
 		}
 	}
 	if n := c.Agents - min(c.Agents, c.Acknowledged); n > 0 && c.Published != nil &&
-		s.Time.Sub(*c.Published) >= lateAgent {
+		s.Time.Sub(*c.Published) >= Grace("crl.unacknowledged") {
 		all = append(all, Found("crl.unacknowledged", Warning, subject,
 			"has %d of %s without the roots and CRLs of %s ago", n, text.Count(c.Agents, "connected agent"),
 			Span(s.Time.Sub(*c.Published))))

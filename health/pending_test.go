@@ -21,7 +21,7 @@ func TestNoFailureIsSilent(t *testing.T) {
 		{"policies loading", func(s *State) {
 			Starting(s)
 			s.Policies = &Policies{Unread: true, Error: "files: not synced yet"}
-		}, "", "policies are not loaded"},
+		}, "", "are not sent to agents yet"},
 		{"malformed policy file", func(s *State) {
 			Starting(s)
 			s.Policies = &Policies{Unread: true, Error: "files: not synced yet; policy.yaml: line 1"}
@@ -55,6 +55,18 @@ func TestNoFailureIsSilent(t *testing.T) {
 		pending := strings.Join(Pending(s), "\n")
 		if finding != c.finding || !strings.Contains(pending, c.pending) || (pending == "") != (c.pending == "") {
 			t.Errorf("%s: finding %q, pending %q; want %q and %q", c.name, finding, pending, c.finding, c.pending)
+		}
+	}
+}
+
+func TestOnlyWarningsWaitForTheirGrace(t *testing.T) {
+	for id, grace := range graces {
+		if entry(id).ID != id {
+			t.Errorf("%s has a grace, and is not in the catalogue", id)
+		}
+		after := func(d time.Duration, s Severity) Severity { return Lasted(d, Found(id, s, "it", "fails"))[0].Severity }
+		if after(grace-1, Warning) != Unknown || after(grace, Warning) != Warning || after(0, Critical) != Critical {
+			t.Errorf("%s does not begin after %s", id, grace)
 		}
 	}
 }

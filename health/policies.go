@@ -45,8 +45,9 @@ func (s *State) judgePolicies() (all []Finding) {
 		all = append(all, Found("policy.failing", Warning, subject, "are stale: %s", sources))
 	case p.Unread && !s.Starting():
 		all = append(all, Found("policy.failing", Critical, subject, "are not sent to agents: %s", sources))
-	case p.Unread && !onlyWaiting(sources):
-		all = append(all, Found("policy.failing", Warning, subject, "are not sent to agents yet: %s", sources))
+	case p.Unread:
+		all = append(all, Found("policy.failing", whileLoading(sources), subject, "are not sent to agents yet%s",
+			because(sources)))
 	}
 	if p.Rejected > 0 {
 		all = append(all, Found("policy.rejected", Critical, subject,

@@ -79,11 +79,9 @@ func (s *State) withReported(all []Finding) []Finding {
 	derived := len(all)
 	for _, r := range s.Reported {
 		i := slices.IndexFunc(all[:derived], func(f Finding) bool { return f.ID == r.ID && f.Subject == r.Subject })
-		switch {
-		case r.Severity == Unknown:
-		case i < 0:
+		if i < 0 || r.Severity == Unknown || all[i].Severity == Unknown {
 			all = append(all, r)
-		default:
+		} else {
 			all[i].Remedy = r.Remedy
 		}
 	}

@@ -81,7 +81,6 @@ const (
 	lateFactor           = 2                // a phase may take this multiple of its estimate
 	minPhaseTimeout      = 10 * time.Minute // but is never late before this
 	defaultPhaseTimeout  = 24 * time.Hour   // for a phase without an estimate
-	failingAfter         = 2 * time.Minute  // a failed step is retried every second
 	longPause            = 24 * time.Hour
 	longPauseCompromised = time.Hour // for a rotation after a compromise
 )
@@ -109,8 +108,9 @@ func (s *State) judgeRotation() (all []Finding) {
 		all = append(all, Found("rotation.waiting", Warning, subject, "has been in phase %s for %s%s", r.Phase,
 			Span(since), r.waitsFor()))
 	}
-	if r.Failure != "" && since > failingAfter {
-		all = append(all, Found("rotation.failing", Warning, subject, "is failing in phase %s: %s", r.Phase, r.Failure))
+	if r.Failure != "" {
+		all = append(all, Lasted(since, Found("rotation.failing", Warning, subject, "is failing in phase %s: %s",
+			r.Phase, r.Failure))...)
 	}
 	for _, o := range r.Overrides {
 		if skip, is := wait.SkipOf(o.Gate); is {

@@ -7,15 +7,11 @@ import (
 	"time"
 )
 
-// Thresholds for the store. A replica polls the document every 10 s, and writes its status record at least once a
-// minute.
+// Thresholds for the store.
 const (
-	lateStore      = 30 * time.Second // a replica must confirm the document this often
-	downStore      = 5 * time.Minute  // equal to failCRL, because revocation fails meanwhile
-	lateReplica    = 3 * time.Minute
+	downStore      = 5 * time.Minute // equal to failCRL, because revocation fails meanwhile
 	lostReplica    = time.Hour
-	behindAfter    = 2 * time.Minute // a replica loads a change within seconds
-	maxReplicaSkew = time.Minute     // how far another replica's clock may be ahead
+	maxReplicaSkew = time.Minute // how far another replica's clock may be ahead
 )
 
 // judgeStore reports an unavailable store, and replicas that are silent or behind.
@@ -24,9 +20,7 @@ func (s *State) judgeStore() (all []Finding) {
 	if st == nil {
 		return nil
 	}
-	if f, found := s.judgeConfirmation(st); found {
-		all = append(all, f)
-	}
+	all = s.judgeConfirmation(st)
 	for i := range st.Replicas {
 		if r := &st.Replicas[i]; !r.Own {
 			all = append(all, s.judgeReplica(st, r)...)
@@ -37,22 +31,21 @@ func (s *State) judgeStore() (all []Finding) {
 
 // judgeConfirmation reports a store that has not confirmed the document recently. Revocations and issuer renewals fail
 // meanwhile, so it is critical after downStore, or once the issuer is due for renewal.
-func (s *State) judgeConfirmation(st *Store) (Finding, bool) {
+func (s *State) judgeConfirmation(st *Store) []Finding {
 	since := s.Time.Sub(s.startedOr(s.Time))
 	if st.Confirmed != nil {
 		since = s.Time.Sub(*st.Confirmed)
 	}
 	subject := "store " + st.Location
-	if since <= lateStore && st.Error == "" {
-		return Finding{}, false
+	switch {
+	case since > Grace("store.down") || st.Error != "":
+		return []Finding{Found("store.down", CriticalIf(since > downStore || s.renewalDue()), subject,
+			"has not confirmed the authority document for %s: %s", Span(since),
+			cmp.Or(st.Error, "it does not respond"))}
+	case st.Confirmed == nil && s.Running:
+		return []Finding{Found("store.down", Unknown, subject, "has not confirmed the authority document yet")}
 	}
-	why := cmp.Or(st.Error, "it does not respond")
-	severity := Warning
-	if since > downStore || s.renewalDue() {
-		severity = Critical
-	}
-	return Found("store.down", severity, subject, "has not confirmed the authority document for %s: %s", Span(since),
-		why), true
+	return nil
 }
 
 func (s *State) startedOr(t time.Time) time.Time {
@@ -87,14 +80,14 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 	case r.Seen != nil && s.distrustsClocks(st, r): // the record's age is unknown
 	case r.Seen == nil:
 		all = append(all, Found("replica.gone", Warning, subject, "is registered but has never reported"))
-	case s.Time.Sub(*r.Seen) > lateReplica:
+	case s.Time.Sub(*r.Seen) > Grace("replica.gone"):
 		severity := CriticalIf(s.Time.Sub(*r.Seen) > lostReplica && s.renewalDue())
 		all = append(all, Found("replica.gone", severity, subject, "last reported %s ago", Span(s.Time.Sub(*r.Seen))))
 	case r.Seen.Sub(s.Time) > maxReplicaSkew:
 		all = append(all, Found("clock.behind", Warning, subject,
 			"last reported at %s, but it is %s here; its clock was ahead, or this one is behind", stamp(*r.Seen),
 			stamp(s.Time)))
-	case s.Document != nil && r.Acknowledged < s.Document.Version && s.unchangedFor(st, behindAfter):
+	case s.Document != nil && r.Acknowledged < s.Document.Version && s.unchangedFor(st, Grace("replica.behind")):
 		all = append(all, Found("replica.behind", Warning, subject, "%s", behind(r.Acknowledged, s.Document.Version)))
 	}
 	return all

@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// lasting is how long a task must fail to be a finding. A task that is not retried for that long has ended, as when its
-// replica is no longer the leader.
-const lasting = 5 * time.Minute
+// taskEnded is how long after its last failure a task counts as ended, as when its replica is no longer the leader.
+const taskEnded = 5 * time.Minute
 
 // Tasks collects the failures of background work that has no finding of its own.
 type Tasks struct{ failures sync.Map }
@@ -33,20 +32,21 @@ func ReportTask(ctx context.Context, problem string, err error) {
 		t.failures.Delete(problem)
 	default:
 		f := taskFailure{time.Now(), time.Now(), problem + ": " + err.Error()}
-		if before, ok := t.failures.Load(problem); ok && time.Since(before.(taskFailure).last) < lasting {
+		if before, ok := t.failures.Load(problem); ok && time.Since(before.(taskFailure).last) < taskEnded {
 			f.first = before.(taskFailure).first
 		}
 		t.failures.Store(problem, f)
 	}
 }
 
-// Failing describes the lasting failures.
-func (t *Tasks) Failing() (cases []string) {
+// Problems is the Check of the tasks.
+func (t *Tasks) Problems() []Finding {
+	var cases []string
 	for _, value := range t.failures.Range {
-		if f := value.(taskFailure); f.last.Sub(f.first) >= lasting && time.Since(f.last) < lasting {
+		if f := value.(taskFailure); f.last.Sub(f.first) >= Grace("task.failing") && time.Since(f.last) < taskEnded {
 			cases = append(cases, f.text)
 		}
 	}
 	slices.Sort(cases)
-	return cases
+	return Warn("task.failing", "background work", "keeps failing", cases...)
 }

@@ -45,6 +45,10 @@ func (s *Server) openAgentHealth(d *distribute.Distributor,
 	return f
 }
 
+func (s *Server) programProblems() []health.Finding {
+	return s.distributor.ProgramProblems(s.rotation.RootsOverdue())
+}
+
 // unsupportedAgents reports the agents that keep serving without updates, because Sync refuses them.
 func (s *Server) unsupportedAgents() []health.Finding {
 	return health.List("agent.unsupported", health.Critical, "some agents",

@@ -14,9 +14,6 @@ import (
 	"github.com/chancery-project/chancery/health"
 )
 
-// agentStartTime is how long a new node may be without its agent.
-const agentStartTime = 30 * time.Second
-
 // peerTimeout is how long another replica may take to report its workloads.
 const peerTimeout = 5 * time.Second
 
@@ -75,6 +72,11 @@ func (c findingsCheck) check(ctx context.Context) ([]health.Finding, error) {
 		c.workloadCounts.WithLabelValues(state).Set(float64(n))
 	}
 	installation := status.Assess([]*status.Answer{{State: e.State, Agents: agents}}, nil)
+	failed := func(a *status.WorkloadsAnswer) bool { return a.Err != nil }
+	if !slices.ContainsFunc(answers, failed) { // Assess does not know that the others have answered
+		installation.Findings = slices.DeleteFunc(installation.Findings,
+			func(f health.Finding) bool { return f.ID == "replica.unreachable" })
+	}
 	return slices.Concat(answers[0].WithoutCovered(own), installation.Findings, workloads.Findings), nil
 }
 
@@ -112,7 +114,7 @@ func (c findingsCheck) surveyAgents(ctx context.Context) (*adminv1.SurveyAgentsR
 		if has(r.GetSummary().GetKeys(), e.GetKey()) { // a summary expects no sidecar that is connected
 			connected++
 			r.Agents = append(r.Agents, &adminv1.SurveyedAgent{Key: e.GetKey()})
-		} else if e.GetNode() && e.GetAbsentFor().AsDuration() >= agentStartTime {
+		} else if e.GetNode() && e.GetAbsentFor().AsDuration() >= health.Grace("node.no-agent") {
 			absent++
 		}
 	}

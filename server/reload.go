@@ -9,12 +9,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -257,13 +260,27 @@ func (s *Server) configProblems() []health.Finding {
 		return health.Warn("config.invalid", subject, "cannot be used", err.Error())
 	}
 	reload := strings.Join(change.reload, ", ")
+	lasted := s.settings.awaitsRolloutFor()
 	if last := s.reloadErr.Load(); reload != "" && last != nil && *last != nil {
 		reload += "; the last reload failed: " + (*last).Error()
+		lasted = math.MaxInt64
 	}
 	restart := strings.Join(change.restart, ", ")
 	if len(change.unchecked) > 0 {
 		restart += "; a restart may fail, so first verify " + strings.Join(change.unchecked, "; ")
 	}
-	return append(health.Warn("config.unapplied", subject, "has changes that need a reload", reload),
-		health.Warn("config.unapplied", subject, "has changes that need a restart", restart)...)
+	return health.Lasted(lasted, append(
+		health.Warn("config.unapplied", subject, "has changes that need a reload", reload),
+		health.Warn("config.unapplied", subject, "has changes that need a restart", restart)...)...)
+}
+
+// awaitsRolloutFor returns the age of the config file, if a rollout may change it before this server's turn. The
+// kubelet updates a ConfigMap in running pods, and replicas restart one by one. Otherwise it is unlimited.
+func (s *Settings) awaitsRolloutFor() time.Duration {
+	_, noConfigMap := os.Lstat(filepath.Join(filepath.Dir(s.file), "..data"))
+	info, err := os.Stat(s.file)
+	if err != nil || (noConfigMap != nil && !s.stateStore.Shared()) {
+		return math.MaxInt64
+	}
+	return time.Since(info.ModTime()).Abs()
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/api/adminv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
@@ -173,4 +175,18 @@ func TestAnAdminWhoStaysAtOneReplicaIsAFinding(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAChangedConfigMapWaitsForTheRollout(t *testing.T) {
+	t.Parallel()
+	c := startFederated(t, t.TempDir(), "cluster.local", "")
+	must(0, os.Symlink(".", filepath.Join(filepath.Dir(c.settings.file), "..data")))
+	c.edit("", "auditStdout: true\n")
+	c.wantDrift("")
+	if pending := health.Pending(must(c.healthState())); someLine(pending, "need a restart: auditStdout") != nil {
+		t.Errorf("the change is not pending: %q", pending)
+	}
+	long := time.Now().Add(-health.Grace("config.unapplied"))
+	must(0, os.Chtimes(c.settings.file, long, long))
+	c.wantDrift(`config.unapplied has changes that need a restart: auditStdout\|`)
 }

@@ -19,9 +19,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// rolloutTime is how long after the last start or reload of a replica the rules may still differ.
-const rolloutTime = 10 * time.Minute
-
 // sharedDigests returns KEY=DIGEST for each key that decides whom a replica trusts.
 func (s *Settings) sharedDigests() []string {
 	domains := collect.Map(s.federation.Domains(), trust.Domain.String)
@@ -126,13 +123,8 @@ func (c *sharedConfig) problems() []health.Finding {
 			}
 		}
 	}
-	var pending []health.Finding
-	if time.Since(time.Unix(changed, 0)).Abs() < rolloutTime {
-		pending = health.List("", health.Unknown, "",
-			"whether a rollout ends these differences before they count as config.differs", otherRules...)
-	} else {
-		cases = append(cases, otherRules...)
+	differs := func(keys []string) []health.Finding {
+		return health.Warn("config.differs", "replica "+c.statusRecords.Replica(), "has other settings", keys...)
 	}
-	return append(pending, health.Warn("config.differs", "replica "+c.statusRecords.Replica(), "has other settings",
-		cases...)...)
+	return append(differs(cases), health.Lasted(time.Since(time.Unix(changed, 0)).Abs(), differs(otherRules)...)...)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/ca/statusrecord"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/notice"
 	"github.com/chancery-project/chancery/test/simulation/world"
 )
@@ -31,14 +32,14 @@ func TestRulesThatDifferAfterARolloutAreAFinding(t *testing.T) {
 		m.create()
 		m.startReplicas()
 		m.configure(`profile: {idPaths: ["/shop/*"]}`, "brokers: [spiffe://cluster.local/broker]")
-		time.Sleep(rolloutTime / 2)
+		time.Sleep(health.Grace("config.differs") / 2)
 		m.startReplica(1)
-		time.Sleep(rolloutTime - time.Minute)
+		time.Sleep(health.Grace("config.differs") - time.Minute)
 		m.hasOnly("config.differs", "")
 		time.Sleep(2 * time.Minute)
 		m.hasOnly("config.differs", ": brokers at replica main-1; profile at replica main-1")
 		m.startReplica(0)
-		time.Sleep(rolloutTime + time.Minute)
+		time.Sleep(health.Grace("config.differs") + time.Minute)
 		m.hasOnly("config.differs", "")
 	})
 }

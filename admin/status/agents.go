@@ -17,8 +17,6 @@ import (
 )
 
 const (
-	// settleTime is how long an agent may take to start, to move to another replica, or to accept new roots.
-	settleTime = 30 * time.Second
 	// minRejections ignores an agent that rejects the server once and then fetches the new roots.
 	minRejections = 3
 	// recoveredAfter is how long a host with a connected agent must have stopped rejecting the server.
@@ -120,7 +118,8 @@ func (in *Installation) judgeConnected(agents []*adminv1.SurveyedAgent) {
 			in.Agents.UpToDate++
 		}
 		fails := a.GetFailure() != "" && !slices.Contains(a.GetMisannotated(), a.GetFailure())
-		rejects := a.GetRejection() != "" && (fails || a.GetRejectingFor().AsDuration() >= settleTime)
+		lasts := a.GetRejectingFor().AsDuration() >= health.Grace("agent.rejects-ca")
+		rejects := a.GetRejection() != "" && (fails || lasts)
 		if rejects || fails {
 			in.Agents.Failing++
 		}
@@ -202,10 +201,12 @@ func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]
 	}
 	var broken, bare, sidecars, unsettled []string
 	for key, e := range expected {
+		grace := health.Grace("agent.disconnected")
 		if e.GetNode() {
 			in.Agents.Nodes++
+			grace = health.Grace("node.no-agent")
 		}
-		switch settled := absence[key] >= settleTime; {
+		switch settled := absence[key] >= grace; {
 		case connected[key] != nil && e.GetNode():
 			in.Agents.NodesConnected++
 		case connected[key] != nil:

@@ -1,11 +1,14 @@
 package status
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -167,34 +170,50 @@ func (in *Installation) unknown(format string, args ...any) {
 	in.Unknown = append(in.Unknown, health.OneLine(fmt.Sprintf(format, args...)))
 }
 
-// addUnanswered adds the replicas that are known only from their status records.
+// addUnanswered adds the replicas that are known only from their status records. One with a current heartbeat may be
+// restarting, or only behind a firewall, so it is unknown.
 func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
-	var names []string
+	silence := map[string]time.Duration{} // by the latest record that any replica has read
 	for _, a := range answers {
 		for _, r := range a.State.Store.Replicas {
-			listed := slices.ContainsFunc(in.Replicas, func(x ReplicaSummary) bool { return x.Name == r.Name })
-			if listed || r.Own || r.DeclaredDead != nil {
+			answered := slices.ContainsFunc(answers, func(x *Answer) bool { return x.Name() == r.Name })
+			if answered || r.Own || r.DeclaredDead != nil {
 				continue
 			}
-			in.Replicas = append(in.Replicas, ReplicaSummary{Name: r.Name, Release: syncwire.UnknownRelease})
-			names = append(names, r.Name)
-			record := "has never reported"
+			age := never
 			if r.Seen != nil {
-				record = "last reported " + health.Span(max(0, a.State.Time.Sub(*r.Seen))) + " ago"
+				age = max(0, a.State.Time.Sub(*r.Seen))
 			}
-			in.unknown("the health and the agents of replica %s, which %s", r.Name, record)
+			if other, known := silence[r.Name]; !known || age < other {
+				silence[r.Name] = age
+			}
 		}
 	}
-	if len(failures) == 0 {
-		return
+	var missed []string
+	for _, name := range slices.Sorted(maps.Keys(silence)) {
+		in.Replicas = append(in.Replicas, ReplicaSummary{Name: name, Release: syncwire.UnknownRelease})
+		age := silence[name]
+		record := "last reported " + health.Span(age) + " ago"
+		if age == never {
+			record = "has never reported"
+		}
+		in.unknown("the health and the agents of replica %s, which %s", name, record)
+		gone := age > health.Grace("replica.gone") // that finding says as much, unless there is an error to show
+		if age > health.Grace("replica.unreachable") && age != never && (!gone || len(failures) > 0) {
+			missed = append(missed, name)
+		}
 	}
-	subject := "a server"
-	if len(names) > 0 {
-		subject = "replica " + strings.Join(names, ", ")
+	why := cmp.Or(errors.Join(failures...), errors.New("its heartbeat has stopped too"))
+	if len(missed) > 0 {
+		in.Findings = append(in.Findings, health.Found("replica.unreachable", health.Warning,
+			"replica "+strings.Join(missed, ", "), "did not answer: %v", why))
+	} else if len(failures) > 0 {
+		in.unknown("a server did not answer, and may be restarting: %v", why)
 	}
-	in.Findings = append(in.Findings,
-		health.Found("replica.unreachable", health.Warning, subject, "did not answer: %v", errors.Join(failures...)))
 }
+
+// never is the age of a status record that does not exist.
+const never = time.Duration(math.MaxInt64)
 
 // MergeFindings lists each finding of the named replicas once. If there are several replicas, it says which of them
 // report it. Findings that differ only in their numbers, such as ages, count as one.

@@ -45,6 +45,7 @@ func TestAssess(t *testing.T) {
 			{Host: "10.0.0.1", Count: count, SinceLast: durationpb.New(ago)},
 		}
 	}
+	silent := func(w *world, d time.Duration) { w.a.State.Store.Replicas[1].Seen = new(w.a.State.Time.Add(-d)) }
 	each := func(w *world, change func(*adminv1.ExpectedAgent)) {
 		change(w.a.Agents.Expected[0])
 		change(w.b.Agents.Expected[0])
@@ -100,8 +101,16 @@ func TestAssess(t *testing.T) {
 			w.agent.Release = "devel"
 		}, 1, "", ""},
 		{"replica not asked", func(w *world) { w.b = nil }, 0, "", "replica b, which last reported 0 s ago"},
+		{"replica restarting", func(w *world) {
+			w.b = nil
+			w.failures = []error{errors.New("refused")}
+		}, 0, "", "may be restarting: refused"},
+		{"replica silent behind the relay", func(w *world) { w.b = nil; silent(w, 80*time.Second) },
+			0, "warning replica.unreachable", "last reported 1 min 20 s ago"},
+		{"replica gone", func(w *world) { w.b = nil; silent(w, time.Hour) }, 0, "", "last reported 1 h"},
 		{"replica cut off", func(w *world) {
 			w.b = nil
+			silent(w, 80*time.Second)
 			w.failures = []error{errors.New("timeout")}
 		},
 			0, "warning replica.unreachable", "not seen at the replicas that reported theirs: node n"},

@@ -7,11 +7,9 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/chancery-project/chancery/admin/client"
 	"github.com/chancery-project/chancery/api/adminv1"
-	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/health"
 )
 
@@ -76,9 +74,6 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 		return nil, cmp.Or(refusal, errors.Join(failures...))
 	}
 	in := Assess(answers, failures)
-	if len(failures) == 0 {
-		in.Findings = append(in.Findings, silentReplicas(answers[0].State, names, findings[0])...)
-	}
 	in.AssessClusters(answers)
 	in.AssessWorkloads(workloads)
 	r := NewReport(append(in.Findings, MergeFindings(names, findings)...))
@@ -86,24 +81,6 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	r.Installation = in
 	r.AddUnknown(in.Unknown...)
 	return r, nil
-}
-
-// missedHeartbeat is the age of a status record that a running replica would have replaced, and another would have read.
-const missedHeartbeat = statusrecord.HeartbeatInterval + 15*time.Second
-
-// silentReplicas reports those that have not answered through another replica, and have missed a heartbeat. With a
-// current heartbeat, the cause may be only a firewall between the servers.
-func silentReplicas(s *health.State, answered []string, known []health.Finding) (all []health.Finding) {
-	for _, r := range s.Store.Replicas {
-		subject := "replica " + r.Name
-		gone := func(f health.Finding) bool { return f.ID == "replica.gone" && f.Subject == subject }
-		silent := r.DeclaredDead == nil && r.Seen != nil && s.Time.Sub(*r.Seen) > missedHeartbeat
-		if silent && !slices.Contains(answered, r.Name) && !slices.ContainsFunc(known, gone) {
-			all = append(all, health.Found("replica.unreachable", health.Warning, subject,
-				"did not answer, and has missed its heartbeat"))
-		}
-	}
-	return all
 }
 
 // dialAll connects to the servers of an address, and returns the distinct errors of the others.

@@ -39,6 +39,9 @@ const (
 	Expired         = "expired"
 )
 
+// RefusesNewChain begins ReportedProgram.why for a listener that refuses a trial certificate.
+const RefusesNewChain = "refuses the new chain: "
+
 // Failures lists them.
 var Failures = []string{FailedProbe, FailedHandshake, FailedReload, FailedUpdate, FailedRenewal, Expiring, Expired}
 

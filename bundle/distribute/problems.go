@@ -11,16 +11,13 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// confirmGrace is how long a replica may take to confirm a revocation before that is a finding.
-const confirmGrace = 30 * time.Second
-
 // Problems returns a finding for each replica that has not confirmed a revocation in time, and for each identity that
 // is not revoked and has more certificates than the CRLs of some clients hold. It adds those about clients
 // without an agent, and about siblings.
 func (d Distributor) Problems() (out []health.Finding) {
 	now := time.Now()
 	for _, l := range d.lagging() {
-		if now.Sub(l.since.Time).Abs() >= confirmGrace {
+		if now.Sub(l.since.Time).Abs() >= health.Grace("revocation.unconfirmed") {
 			out = append(out, health.Found("revocation.unconfirmed", health.Warning, "replica "+l.replica,
 				"has not confirmed the revocation of %s at %s, or any later one", l.since.Predicate.String(),
 				text.Time(l.since.Time)))
@@ -33,15 +30,15 @@ func (d Distributor) Problems() (out []health.Finding) {
 				"has at least %d unexpired certificates from this server", large[id]))
 		}
 	}
-	return slices.Concat(out, d.revocationProblems(), d.siblingProblems(), d.fallbackProblems(), d.programProblems(),
+	return slices.Concat(out, d.revocationProblems(), d.siblingProblems(), d.fallbackProblems(),
 		health.Warn("machine.copied", "some enrollments", "are used by two agents", d.hub.Copies()...),
 		forgottenProblems(d.state(), now))
 }
 
-// programProblems checks that agents deliver, and that programs use their SVIDs and roots. A renewal that fails is
-// already a finding of its agent.
-func (d Distributor) programProblems() []health.Finding {
-	var cases, disks, sockets, undelivered, unserved []string
+// ProgramProblems checks that agents deliver, and that programs use their SVIDs and roots. A renewal that fails is
+// already a finding of its agent. rootsOverdue is for how long programs should have had the newest roots.
+func (d Distributor) ProgramProblems(rootsOverdue time.Duration) []health.Finding {
+	var cases, loading, disks, sockets, undelivered, unserved []string
 	expired := false
 	for _, f := range d.ledger.Failures() {
 		switch f.Kind {
@@ -57,13 +54,19 @@ func (d Distributor) programProblems() []health.Finding {
 				unserved = append(unserved, f.String())
 			}
 		default:
-			cases = append(cases, f.String())
+			if f.RefusesNewChain() {
+				loading = append(loading, f.String())
+			} else {
+				cases = append(cases, f.String())
+			}
 			expired = expired || f.Kind == syncwire.Expired
 		}
 	}
 	return slices.Concat(
 		health.List("program.failing", health.CriticalIf(expired), "some programs", "fail to use their SVIDs or roots",
 			cases...),
+		health.Lasted(rootsOverdue, health.Warn("program.failing", "some programs", "do not accept the new chain",
+			loading...)...),
 		health.List("agent.undelivered", health.CriticalIf(len(unserved) > 0), syncwire.UndeliveredSubject,
 			"do not get their SVIDs", slices.Concat(unserved, undelivered)...),
 		health.List("agent.undelivered", health.Critical, "some agents", "have lost their sockets", sockets...),

@@ -13,9 +13,6 @@ import (
 	"github.com/chancery-project/chancery/internal/clock"
 )
 
-// siblingGrace is how long a sibling may take to distribute a new issuer's CRL before that is a finding.
-const siblingGrace = time.Minute
-
 // Siblings connects a Distributor's siblings to the rotations. It implements authority.Siblings.
 type Siblings struct{ d *Distributor }
 
@@ -138,7 +135,7 @@ func (d Distributor) siblingProblems() (out []health.Finding) {
 	if issuer, err := doc.Active(d.config.Domain, document.KindIssuer); err == nil {
 		addProblems("sibling.other-root", "", d.siblings.Mismatches(own, issuer.RootID(), now))
 	}
-	if next := doc.Prepared(d.config.Domain); next != nil && now.Sub(next.Created) >= siblingGrace {
+	if next := doc.Prepared(d.config.Domain); next != nil && now.Sub(next.Created) >= health.Grace("sibling.awaited") {
 		if err := d.siblings.CheckIssuer(own, next, now); err != nil {
 			addProblem("sibling.awaited", "issuer "+next.ID, fmt.Sprintf("is prepared, and waits for %v", err))
 		}

@@ -407,7 +407,7 @@ func TestLogsOfSeveralReplicasFromALaptop(t *testing.T) {
 	viewer.await("doctor"+one, "replicas were not checked: ca-2")
 	viewer.expect("status"+one, 0, `\ANo findings so far(?s:.*)^unknown +the health and the agents of replica ca-2`)
 	viewer.expect("log search "+serial+one, 2, unasked)
-	viewer.expect("status", 2, `^warning +replica.unreachable +replica ca-2 did not answer`)
+	viewer.expect("status", 0, `\ANo findings so far(?s:.*)^unknown +a server did not answer, and may be restarting`)
 	for _, line := range []string{"search " + serial, "prove " + serial, "verify", "events", "audit --against agents"} {
 		viewer.expect("log "+line, 2, unasked)
 	}

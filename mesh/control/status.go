@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -163,13 +162,13 @@ func (c *Controller) Problems() []health.Finding {
 	if c == nil {
 		return nil
 	}
-	all := c.failures(time.Minute)
+	all := c.failures(health.Grace("mesh.failing"))
 	if faulty := c.faulty(); len(faulty) > 0 {
 		o := faulty[0]
 		all = append(all, fmt.Sprintf("%s, such as %s %s: %s", text.Count(len(faulty), "invalid object"), o.Kind,
 			registry.Name{Namespace: o.Namespace, Name: o.Name}, o.Errors[0]))
 	}
-	overlaps, unreachable, ignored := c.GlobalProblems(time.Minute)
+	overlaps, unreachable, ignored := c.GlobalProblems(health.Grace("mesh.peer-unreachable"))
 	return slices.Concat(
 		health.Retrying(append(c.failures(0), c.unreachablePeers(0)...)...),
 		health.Warn("mesh.failing", "service registry", "is incomplete or stale", all...),

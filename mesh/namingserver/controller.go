@@ -332,16 +332,13 @@ func appendPods(all []policy.Workload, cluster string, pods []naming.Pod) []poli
 	return all
 }
 
-// failureGrace is how long a watch may fail before it is reported, to allow for an API server restart.
-const failureGrace = time.Minute
-
 // Problems is the health check of the watches. d may be nil.
 func (d *Controller) Problems() []health.Finding {
 	if d == nil {
 		return nil
 	}
 	all := health.Retrying(d.failures(0)...)
-	grace := failureGrace
+	grace := health.Grace("naming.failing")
 	if !d.Synced() {
 		all = append(all, health.Finding{ID: health.NamingUnread, Severity: health.Unknown})
 		grace = 0

@@ -81,9 +81,9 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 		return nil
 	}
 	out := &chanceryv1.GetStatusResponse_Policies{
-		Unread: d.unread(), WriteError: text.Shorten(d.unwritten(failureGrace), maxMessage),
+		Unread: d.unread(), WriteError: text.Shorten(d.unwritten(health.Grace("policy.unwritten")), maxMessage),
 	}
-	long := failureGrace
+	long := health.Grace("policy.failing")
 	if out.Unread {
 		long = 0
 	}

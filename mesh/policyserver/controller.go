@@ -225,9 +225,6 @@ func (d *Controller) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// failureGrace is how long a read may fail before it is reported, to allow for an API server restart.
-const failureGrace = time.Minute
-
 // failures lists the sources that have failed for at least long, or have not synced.
 func (d *Controller) failures(long time.Duration) (all []string) {
 	if d.files != nil {

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/kube"
@@ -119,7 +120,7 @@ func (d *Controller) LinkerdProblems(ttl time.Duration) (differences, unread []s
 	_, listed := in.Lag(time.Now())
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if listed && (err == nil || time.Since(since) < failureGrace) {
+	if listed && (err == nil || time.Since(since) < health.Grace("linkerd.unread")) {
 		err = in.invalid
 	}
 	if err != nil && d.env.Linkerd.Inherits() && d.pods.Meshed(d.env.Proxies.Name) {

@@ -28,8 +28,6 @@ const (
 	stepTimeout = 30 * time.Second
 	// retryTime spaces failed activations, each of which is audited.
 	retryTime = 30 * time.Second
-	// overdueAfter is how long a rotation may wait without a finding.
-	overdueAfter = 5 * time.Minute
 )
 
 // Env holds the parts of a server that a Controller needs.
@@ -199,7 +197,7 @@ func (c *Controller) Problems() []health.Finding {
 func (c *Controller) rotationProblems() []health.Finding {
 	next := c.state().NextBundleKey
 	now := time.Now()
-	if next == nil || now.Sub(next.Created) < overdueAfter {
+	if next == nil || now.Sub(next.Created) < health.Grace("bundle-key.waiting") {
 		return nil
 	}
 	why := cmp.Or(strings.Join(c.waiting(), "; "), "the leader has not activated it, and logs why")

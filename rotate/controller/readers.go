@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -85,4 +86,17 @@ func (m *Manager) planFileReaders(all []PlannedPhase, doc *document.Document, q 
 			}
 		}
 	}
+}
+
+// RootsOverdue returns for how long programs should have had the newest roots. That is negative while a rotation waits
+// for readers, and unlimited unless a planned rotation is distributing its successor.
+func (m *Manager) RootsOverdue() time.Duration {
+	doc := m.config.Authority.Document()
+	r := doc.Rotating(m.config.Domain)
+	distributing := r != nil && (r.Phase == document.PhasePrepare || r.Phase == document.PhaseDistribute)
+	if !distributing || r.Reason == document.ReasonCompromised {
+		return math.MaxInt64
+	}
+	now := time.Now()
+	return now.Sub(r.Since) - max(m.floor(r.Reason), m.pollingWait(doc, Request{Reason: r.Reason}, now))
 }

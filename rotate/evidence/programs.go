@@ -157,6 +157,11 @@ func (f Failure) String() string {
 	return fmt.Sprintf("%s %s (%s)", f.Process, f.Why, where)
 }
 
+// RefusesNewChain reports whether the program only refuses a chain under which nothing is issued yet.
+func (f Failure) RefusesNewChain() bool {
+	return f.Kind == syncwire.FailedProbe && strings.HasPrefix(f.Why, syncwire.RefusesNewChain)
+}
+
 func (e *entry) failures() []Failure {
 	return e.programs(func(p program) bool { return p.failure != "" })
 }

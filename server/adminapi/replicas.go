@@ -77,9 +77,6 @@ func (d *Replicas) record(version uint64) time.Time {
 	return d.changed
 }
 
-// leaderlessAfter is how long the holder of the lease may take to lead, or its lease to expire.
-const leaderlessAfter = 30 * time.Second
-
 // Problems checks that the holder of the lease leads.
 func (d *Replicas) Problems() []health.Finding {
 	a := d.config.Authority
@@ -95,7 +92,7 @@ func (d *Replicas) Problems() []health.Finding {
 	switch since := time.Since(d.led); {
 	case leads:
 		return nil
-	case since < leaderlessAfter:
+	case since < health.Grace("leader.missing"):
 		text := "no replica is known to be the leader at the moment"
 		if _, unreachable := a.Fresh(); holder == "" && unreachable == nil { // perhaps none is fit to lead
 			text += `; if that lasts, look for "releasing the lease" in the servers' logs, which gives the reason`

@@ -121,7 +121,7 @@ func TestMissingLeaderNamesTheHolderOfTheLease(t *testing.T) {
 		if got := after(time.Second); len(got) != 1 || got[0].Severity != health.Unknown {
 			t.Errorf("at first: %v", got)
 		}
-		if got := after(leaderlessAfter); len(got) != 1 || got[0].ID != "leader.missing" || got[0].Subject != "replica stale" {
+		if got := after(health.Grace("leader.missing")); len(got) != 1 || got[0].ID != "leader.missing" || got[0].Subject != "replica stale" {
 			t.Errorf("later: %v", got)
 		}
 		if got := after(time.Minute); len(got) > 0 {

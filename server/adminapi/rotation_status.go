@@ -62,12 +62,10 @@ func (d *Rotations) Problems() (all []health.Finding) {
 			"has a chain that consumers cannot verify: %v", rejected[id]))
 	}
 	stale, ending, compromised := m.CrossProblems()
-	if stale != "" {
-		all = append(all, health.Found("program.stale-roots", health.Warning, "some programs",
-			"keep their old roots: %s", stale))
-	}
-	all = append(all, health.Warn("program.stale-roots", syncwire.UnreadSubject,
-		"may keep their old roots, judging by access times", m.UnreadRoots())...)
+	all = append(all, health.Lasted(m.RootsOverdue(), slices.Concat(
+		health.Warn("program.stale-roots", "some programs", "keep their old roots", stale),
+		health.Warn("program.stale-roots", syncwire.UnreadSubject, "may keep their old roots, judging by access times",
+			m.UnreadRoots()))...)...)
 	if harm, seen := m.CrossHarm(); seen {
 		all = append(all, health.Found("cross.rejected", health.Warning, "the cross-certificate", "%s", harm))
 	}

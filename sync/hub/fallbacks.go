@@ -18,7 +18,7 @@ type Fallback struct{ Agent, Notice string }
 // String names the agent before its notice.
 func (f Fallback) String() string { return f.Agent + ": " + f.Notice }
 
-// Fallbacks returns the sorted notices of the connected agents: that they withhold CRLs from a workload, and all others.
+// Fallbacks returns the sorted notices of connected agents: that they withhold CRLs from a workload, and all others.
 func (h *Hub) Fallbacks() (withheld []string, others []Fallback) {
 	h.mu.Lock()
 	for s := range h.streams {

@@ -472,10 +472,11 @@ var Catalogue = slices.Concat([]Entry{
 	{"replica.unreachable", warns,
 		"A server did not answer. It may be down, restarting or cut off, and agents use the others.",
 		"Check its process or pod, its log and its network. If it is lost, run `chancery replica forget NAME`."},
-	{"replica.behind", warns,
-		"The replica lacks the newest authority document. Its agents may miss revocations, and the next " +
-			"issuer waits for it.",
-		"Check its status and log. It may be unable to reach the store or the prepared issuer's key."},
+	{"replica.behind", both,
+		"The replica runs, but does not serve the newest authority document, and the next issuer waits for it. " +
+			"Critical, without the grace, if it lacks a revocation or a taint.",
+		"Check its status and log. Its disk may be full, or it may be unable to reach the store or an issuer's key. " +
+			"If this is critical, stop it, so that its agents move."},
 	{"replica.refused", warns,
 		"The replica's status record is invalid: it was modified, or comes from another version or sealing " +
 			"key.",

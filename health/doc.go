@@ -95,6 +95,8 @@
 //   - The store. A call that fails is a warning at once.
 //   - Another replica. The grace of `replica.unreachable` counts from its last heartbeat. A server that fails to answer
 //     and is no registered replica, such as a new pod, is unknown.
+//   - A replica that is behind. Its grace counts from the first version that it lacks. A revocation or a taint is
+//     critical as soon as a heartbeat of 30 s later still lacks it.
 //   - The config file. `config.unapplied` has its grace, from the file's last change, only if the file is in a
 //     ConfigMap or the store is shared, and no reload has failed.
 //   - A program that lacks the new roots. In the phase `distribute`, its grace follows the rotation's wait for readers.

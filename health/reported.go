@@ -74,14 +74,18 @@ func StatusOf(all []Finding) *chanceryv1.GetStatusResponse {
 	return r
 }
 
-// withReported adds the components' findings. One that was also derived from the state only contributes its remedy.
+// withReported adds the components' findings. One that was also derived from the state only contributes its remedy,
+// unless it is worse.
 func (s *State) withReported(all []Finding) []Finding {
 	derived := len(all)
 	for _, r := range s.Reported {
 		i := slices.IndexFunc(all[:derived], func(f Finding) bool { return f.ID == r.ID && f.Subject == r.Subject })
-		if i < 0 || r.Severity == Unknown || all[i].Severity == Unknown {
+		switch {
+		case i < 0 || r.Severity == Unknown || all[i].Severity == Unknown:
 			all = append(all, r)
-		} else {
+		case r.Severity.rank() > all[i].Severity.rank():
+			all[i] = r
+		default:
 			all[i].Remedy = r.Remedy
 		}
 	}

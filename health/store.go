@@ -2,7 +2,6 @@ package health
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 )
@@ -87,8 +86,9 @@ func (s *State) judgeReplica(st *Store, r *Replica) (all []Finding) {
 		all = append(all, Found("clock.behind", Warning, subject,
 			"last reported at %s, but it is %s here; its clock was ahead, or this one is behind", stamp(*r.Seen),
 			stamp(s.Time)))
-	case s.Document != nil && r.Acknowledged < s.Document.Version && s.unchangedFor(st, Grace("replica.behind")):
-		all = append(all, Found("replica.behind", Warning, subject, "%s", behind(r.Acknowledged, s.Document.Version)))
+	case s.missedLastChange(st, r):
+		all = append(all, Found("replica.behind", Warning, subject, "has version %d of the document; the newest is %d",
+			r.Acknowledged, s.Document.Version))
 	}
 	return all
 }
@@ -103,14 +103,9 @@ func (s *State) distrustsClocks(st *Store, r *Replica) bool {
 	})
 }
 
-func behind(has, want uint64) string {
-	if has == 0 {
-		return fmt.Sprintf("has not loaded version %d of the document", want)
-	}
-	return fmt.Sprintf("has version %d of the document; the newest is %d", has, want)
-}
-
-// unchangedFor reports whether the document is known to have been unchanged for longer than d.
-func (s *State) unchangedFor(st *Store, d time.Duration) bool {
-	return st.Changed != nil && s.Time.Sub(*st.Changed) > d
+// missedLastChange reports what the state alone shows of a replica that is behind. A server adds those that are behind
+// while the document changes, or that have acknowledged nothing since their start.
+func (s *State) missedLastChange(st *Store, r *Replica) bool {
+	behind := s.Document != nil && r.Acknowledged > 0 && r.Acknowledged < s.Document.Version
+	return behind && st.Changed != nil && s.Time.Sub(*st.Changed) > Grace("replica.behind")
 }

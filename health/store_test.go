@@ -47,7 +47,11 @@ func TestStores(t *testing.T) {
 			st.Replicas[1].Seen = nil
 		}, nil},
 		{"a replica that is behind", func(_ *State, st *Store) { st.Replicas[1].Acknowledged = 4 }, []string{"warning replica.behind"}},
-		{"a replica that knows nothing yet", func(_ *State, st *Store) { st.Replicas[1].Acknowledged = 0 }, []string{"warning replica.behind"}},
+		{"a replica that is starting", func(_ *State, st *Store) { st.Replicas[1].Acknowledged = 0 }, nil},
+		{"a replica that lacks a revocation", func(s *State, st *Store) {
+			st.Replicas[1].Acknowledged = 4
+			s.Add(Found("replica.behind", Critical, "replica b", "lacks it"))
+		}, []string{"critical replica.behind"}},
 		{"a replica that is behind for a moment", func(s *State, st *Store) {
 			st.Replicas[1].Acknowledged = 4
 			st.Changed = ago(s, time.Second)
@@ -80,10 +84,10 @@ func TestStores(t *testing.T) {
 
 // The finding about a replica that is behind has both versions.
 func TestReplicaBehindNamesVersions(t *testing.T) {
-	if got := behind(3, 7); !strings.Contains(got, "version 3") || !strings.Contains(got, "newest is 7") {
-		t.Error(got)
-	}
-	if got := behind(0, 7); strings.Contains(got, "version 0") || !strings.Contains(got, "version 7") {
+	s := caWith(t, RenewedByServer)
+	s.Document.Version = 7
+	got := s.judgeReplica(&Store{Changed: new(s.Time.Add(-time.Hour))}, &Replica{Seen: &s.Time, Acknowledged: 3})
+	if len(got) != 1 || !strings.Contains(got[0].Problem, "version 3") || !strings.Contains(got[0].Problem, "newest is 7") {
 		t.Error(got)
 	}
 }

@@ -58,7 +58,8 @@ func (s *Server) newReport() *adminapi.Reporter {
 		Checks: []health.Check{
 			s.signer.Problems, s.publisher.Problems, s.policies.Problems, s.naming.Problems, s.mesh.Problems,
 			s.clusterProblems, s.downstream.Problems, s.follower.Problems, s.podIDProblems,
-			s.replicas.Problems, s.clockProblems, s.distributor.Problems, s.programProblems, s.machineProblems,
+			s.replicas.Problems, s.watchLag(), s.clockProblems, s.distributor.Problems, s.programProblems,
+			s.machineProblems,
 			s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,
 			s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,
 			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.theftProblems, s.ambiguousIDProblems,

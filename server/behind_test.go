@@ -4,13 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/admin/status"
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/sync/client"
 	"github.com/chancery-project/chancery/test/simulation/world"
 	"github.com/chancery-project/chancery/trust"
@@ -89,6 +93,88 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		m.Check(bIssues())
 		if p := a.distributor.Problems(); len(p) > 0 {
 			t.Errorf("after the outage the status reports %v", p)
+		}
+	})
+}
+
+// behind checks the severity of the finding replica.behind at a replica. It is empty for none.
+func (m *testCA) behind(at int, want health.Severity) func() error {
+	return func() error {
+		return m.on(at, func() error {
+			all := health.Judge(must(status.StateOf(must(m.servers[at].report.Status("test")))))
+			all = slices.DeleteFunc(all, func(f health.Finding) bool { return f.ID != "replica.behind" })
+			if len(all) != min(1, len(want)) || (want != "" && all[0].Severity != want) {
+				return fmt.Errorf("the findings are %v, want %q", all, want)
+			}
+			return nil
+		})
+	}
+}
+
+func (m *testCA) revokeAnotherID(at int) {
+	id := fmt.Sprint("spiffe://cluster.local/ns/foo/sa/db", time.Now().Unix())
+	must(m.servers[at].authority.Revoke(m.T.Context(), document.Revocation{
+		Predicate: document.Predicate{SPIFFEID: id}, Time: time.Now(), Actor: "test",
+	}))
+}
+
+// The follower loses its keys, so it keeps its heartbeat but acknowledges no version with a new issuer.
+func TestAReplicaIsJudgedByWhatItServes(t *testing.T) {
+	t.Parallel()
+	for name, fallBehind := range map[string]func(m *testCA, leader int){
+		"while the document changes": func(m *testCA, leader int) {
+			m.Check(m.rotateAt(leader, rotationOf(document.KindIssuer)))
+			for i := range 12 {
+				m.Check(m.changeAt(leader, controller.Change{What: []string{"pause", "resume"}[i%2]}))
+				time.Sleep(28 * time.Second)
+				want := health.Warning
+				if i < 4 {
+					want = ""
+				}
+				m.Check(m.behind(leader, want)())
+			}
+			m.revokeAnotherID(leader)
+			m.Check(m.behind(leader, health.Critical)())
+		},
+		"a revocation": func(m *testCA, leader int) {
+			m.Check(m.rotateAt(leader, rotationOf(document.KindIssuer)))
+			m.Within(time.Minute, m.inPhase(document.PhaseDistribute))
+			m.revokeAnotherID(leader)
+			m.Within(100*time.Second, m.behind(leader, health.Critical))
+		},
+		"a taint": func(m *testCA, leader int) {
+			m.Check(m.rotateAt(leader, controller.Request{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
+			m.Within(100*time.Second, m.behind(leader, health.Critical))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world.World) {
+				m := newOutageCA(w, 2)
+				m.start()
+				leader := m.leaders()[0]
+				m.Replicas[1-leader].Keys.Set(world.Refusing)
+				fallBehind(m, leader)
+				m.Replicas[1-leader].Keys.Set(world.Working)
+				m.Within(3*time.Minute, m.behind(leader, ""))
+			})
+		})
+	}
+}
+
+func TestARestartingReplicaIsNotBehind(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(t *testing.T, w *world.World) {
+		m := newOutageCA(w, 2)
+		m.start()
+		for _, end := range []func(){m.Replicas[1].Stop, m.Replicas[1].Kill} {
+			end()
+			m.revokeAnotherID(0)
+			m.Throughout(time.Now().Add(110*time.Second), m.behind(0, ""))
+			m.startReplica(1)
+			for range 6 {
+				m.revokeAnotherID(0)
+				m.Throughout(time.Now().Add(30*time.Second), m.behind(0, ""))
+			}
 		}
 	})
 }

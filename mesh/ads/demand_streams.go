@@ -202,6 +202,8 @@ func (u *usageReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccess
 		take = u.server.reviewOutside
 	case answersLogName:
 		take = u.server.takeAnswer
+	case othersLogName:
+		take = u.server.takeOther
 	}
 	for ; err == nil; m, err = conn.Recv() {
 		for _, e := range m.GetTcpLogs().GetLogEntry() {

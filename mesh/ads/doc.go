@@ -79,8 +79,9 @@
 //
 // The proxy treats a connection as TCP in any of these cases:
 //
-//   - The client sends nothing for 1 s, and the application has not answered an HTTP request on that port (late.go).
-//     The status 400 does not count. The proxy remembers up to 100 ports until it exits.
+//   - The client sends nothing for 1 s, and the application has not answered HTTP alone on that port (late.go). The
+//     status 400 does not count as HTTP. An answer on a TCP connection that stays open for 10 s counts as another
+//     protocol. The proxy remembers up to 100 ports of each kind until it exits.
 //   - Envoy does not recognize the first bytes as HTTP.
 //   - The client's ALPN announces no HTTP.
 //
@@ -96,8 +97,11 @@
 //     Envoy 1.36. They succeed if the client has a proxy and the Service port is 80, 443, 3000, 5000, 8000, 8008, 8080,
 //     8081, 8443, 8888, 9080 or 9090. On those ports, the client's proxy waits for the first bytes.
 //   - The server speaks first on one of those ports. Clients with a proxy hang. Declare the port as TCP.
-//   - A port answers HTTP, and a client of another protocol is silent for 1 s. That client fails. Declare the port as
-//     TCP.
+//   - A port has answered HTTP, and the first client of another protocol is silent for 1 s. That client fails. Declare
+//     the port as TCP.
+//   - A client closes its sending side with its first bytes, as `echo | nc` does. Envoy before 1.41 drops a connection
+//     whose end arrives while a listener inspects it. Declare the port as TCP, so that the client's proxy does not
+//     inspect it. The server's proxy inspects all plaintext.
 //   - Another protocol starts with a line that counts as a request, such as RTSP, the PROXY protocol or Redis' inline
 //     `GET`. The proxy closes the connection. Declare the port as TCP.
 //   - The application serves HTTP after a first line that matches none of these rules, or accepts control characters

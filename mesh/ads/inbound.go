@@ -128,7 +128,7 @@ func (o *own) selectChain(port, dialed uint16, mode policy.Mode, protocol mesh.P
 		http := meshHTTP
 		plain = opaque
 		strict = useChain(mtlsTCP + guarded)
-		if slices.Contains(o.answered, dialed) {
+		if o.answered.onlyHTTP(dialed) {
 			http = append(http, alpnLate)
 			plain = o.ifLate(plainChain, plain)
 			strict = o.ifLate(mtlsChain, strict)
@@ -165,7 +165,7 @@ func (o *own) protocolAt(port uint16, declared mesh.Protocol) mesh.Protocol {
 // from here: a packet with a service's address would leave again with the pod's identity.
 func (o *own) capturedInbound() *listenerv3.Listener {
 	declared := o.declaredProtocols()
-	ports := slices.AppendSeq(slices.Concat(o.edge().HTTPS, o.answered), maps.Keys(declared))
+	ports := slices.AppendSeq(slices.Concat(o.edge().HTTPS, o.answered.http), maps.Keys(declared))
 	for _, modes := range o.modes.all() {
 		ports = slices.AppendSeq(ports, maps.Keys(modes.Ports))
 	}
@@ -231,7 +231,7 @@ func (o *own) inboundListener(address netip.AddrPort, cluster, scope string, pla
 		add := func(name string, filters []*listenerv3.Filter) {
 			l.FilterChains = append(l.FilterChains,
 				&listenerv3.FilterChain{Name: name, Filters: filters, TransportSocket: socket},
-				&listenerv3.FilterChain{Name: name + guarded, Filters: withGuard(filters), TransportSocket: socket})
+				reportingOthers(&listenerv3.FilterChain{Name: name + guarded, Filters: withGuard(filters), TransportSocket: socket}))
 		}
 		add(name, o.inboundTCP(name, cluster, scope))
 		if o.precheck.used {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
@@ -17,6 +18,7 @@ import (
 	earlystatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/set_filter_state/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
@@ -25,8 +27,8 @@ import (
 )
 
 // A connection is late if its client has sent nothing for detectFor. It is taken for HTTP on a port where the
-// application has answered an HTTP request, and otherwise for one whose server speaks first. Other connections are not
-// affected, so no request changes the protocol of a client that has spoken.
+// application has answered HTTP and nothing else, and otherwise for one whose server speaks first. Other connections
+// are not affected, so no request changes the protocol of a client that has spoken.
 const (
 	// alpnLate is how a client's proxy announces a late connection.
 	alpnLate = "chancery-late"
@@ -36,12 +38,22 @@ const (
 	// undeclared is the suffix of an HTTP chain's twin, which reports the application's answers in answersLogName.
 	undeclared     = "-undeclared"
 	answersLogName = "chancery-answers"
+	// othersLogName reports the connections that may show another protocol.
+	othersLogName = "chancery-others"
 	// answeredKey lists the ports with an answer, in the metadata of the application's clusters.
 	answeredKey = "answered"
 	maxAnswered = 100
-	// answeredMark precedes them in the versions of resources, from which a restarted agent learns them.
+	// answeredMark precedes them in the versions of resources, from which a restarted agent learns them. A minus sign
+	// marks a port with another protocol.
 	answeredMark = ";"
 )
+
+// answers are the ports, as clients dial them, on which the application has answered. Each list is sorted.
+type answers struct{ http, others []uint16 }
+
+func (a *answers) onlyHTTP(port uint16) bool {
+	return slices.Contains(a.http, port) && !slices.Contains(a.others, port)
+}
 
 // announceLate comes before the TCP proxy of a client's listener that detects the protocol.
 var announceLate = sync.OnceValue(func() *listenerv3.Filter {
@@ -72,22 +84,38 @@ func (o *own) ifLate(chain string, otherwise *onMatch) *onMatch {
 
 // reportingAnswers returns the twin of an HTTP chain. Servers of other protocols answer HTTP with 400, if at all.
 func reportingAnswers(chain *listenerv3.FilterChain) *listenerv3.FilterChain {
-	config := proto.CloneOf(usageLog.(*grpclogv3.TcpGrpcAccessLogConfig))
-	config.CommonConfig.LogName = answersLogName
 	isNew := satisfies(`!(double(destination.port) in xds.cluster_metadata.filter_metadata["` + clusterMetadata + `"].` +
 		answeredKey + `) && response.code_details == "via_upstream" && response.code != 400`)
 	twin := proto.CloneOf(chain)
 	twin.Name += undeclared
 	editChain(twin, nil, func(m *hcmv3.HttpConnectionManager) {
-		m.AccessLog = append(m.AccessLog, newLog("answers", isNew, config))
+		m.AccessLog = append(m.AccessLog, newLog("answers", isNew, agentLog(answersLogName)))
 	})
 	return twin
+}
+
+// reportingOthers makes a guarded TCP chain report each connection once, if it stays open. An HTTP server closes a
+// connection with another protocol at once.
+func reportingOthers(chain *listenerv3.FilterChain) *listenerv3.FilterChain {
+	young := lasted(reportEvery * 3 / 2)
+	young.GetDurationFilter().Comparison.Op = accesslogv3.ComparisonFilter_LE
+	chain = proto.CloneOf(chain)
+	editChain(chain, func(p *tcpproxyv3.TcpProxy) {
+		p.AccessLog = append(p.AccessLog, newLog("others", allFilters(onlyTypes(tcpPeriodic), young), agentLog(othersLogName)))
+	}, nil)
+	return chain
+}
+
+func agentLog(name string) proto.Message {
+	config := proto.CloneOf(usageLog.(*grpclogv3.TcpGrpcAccessLogConfig))
+	config.CommonConfig.LogName = name
+	return config
 }
 
 // listAnswered adds the ports with an answer to a cluster of the application, which ends their reports.
 func (o *own) listAnswered(c *clusterv3.Cluster) *clusterv3.Cluster {
 	ports := new(structpb.ListValue)
-	for _, port := range o.answered {
+	for _, port := range o.answered.http {
 		ports.Values = append(ports.Values, structpb.NewNumberValue(float64(port)))
 	}
 	c.Metadata = metadataOf(clusterMetadata,
@@ -97,19 +125,36 @@ func (o *own) listAnswered(c *clusterv3.Cluster) *clusterv3.Cluster {
 
 // takeAnswer handles an entry of answersLogName.
 func (s *Server) takeAnswer(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {
+	return s.recordAnswer(ctx, id, int(addrPortOf(e.GetDownstreamLocalAddress()).Port()))
+}
+
+// takeOther handles an entry of othersLogName.
+func (s *Server) takeOther(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {
+	if e.GetUpstreamWireBytesReceived() == 0 {
+		return nil
+	}
+	return s.recordAnswer(ctx, id, -int(addrPortOf(e.GetDownstreamLocalAddress()).Port()))
+}
+
+func (s *Server) recordAnswer(ctx context.Context, id proxyID, port int) error {
 	st, err := s.streamOf(ctx, id)
 	if err == nil {
 		st.mu.Lock()
 		defer st.mu.Unlock()
-		st.addAnswered(addrPortOf(e.GetDownstreamLocalAddress()).Port())
+		st.addAnswered(port)
 	}
 	return err
 }
 
-// addAnswered records a port that clients dial. mu is held.
-func (s *stream) addAnswered(port uint16) {
-	if at, known := slices.BinarySearch(s.own.answered, port); !known && port != 0 && len(s.own.answered) < maxAnswered {
-		s.own.answered = slices.Insert(s.own.answered, at, port)
+// addAnswered records a port that clients dial, which is negative for another protocol than HTTP. mu is held.
+func (s *stream) addAnswered(signed int) {
+	list := &s.own.answered.http
+	if signed < 0 {
+		list = &s.own.answered.others
+	}
+	port := uint16(max(signed, -signed))
+	if at, known := slices.BinarySearch(*list, port); !known && port != 0 && len(*list) < maxAnswered {
+		*list = slices.Insert(*list, at, port)
 		s.ownStale = true
 		notify.Wake(s.wake)
 	}
@@ -117,11 +162,16 @@ func (s *stream) addAnswered(port uint16) {
 
 // markAnswered adds the ports to the versions of the inbound listeners and clusters.
 func (o *own) markAnswered(r *resources) {
+	marks := ""
+	for _, port := range o.answered.http {
+		marks += fmt.Sprint(answeredMark, port)
+	}
+	for _, port := range o.answered.others {
+		marks += fmt.Sprint(answeredMark+"-", port)
+	}
 	for _, x := range slices.Concat(r.listeners, r.clusters) {
 		if strings.HasPrefix(x.Name, inboundCluster) {
-			for _, port := range o.answered {
-				x.Version += fmt.Sprint(answeredMark, port)
-			}
+			x.Version += marks
 		}
 	}
 }
@@ -130,8 +180,8 @@ func (o *own) markAnswered(r *resources) {
 func (s *stream) restoreAnswered(versions map[string]string) {
 	for _, version := range versions {
 		for _, text := range strings.Split(version, answeredMark)[1:] {
-			port, _ := strconv.ParseUint(text, 10, 16)
-			s.addAnswered(uint16(port))
+			port, _ := strconv.Atoi(text)
+			s.addAnswered(port)
 		}
 	}
 }

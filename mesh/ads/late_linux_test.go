@@ -1,6 +1,7 @@
 package ads_test
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -177,4 +178,42 @@ func (w *world) enforceAlone(edit func(*policy.Set)) {
 			strings.HasSuffix(p.admin("/stats?filter=total_listeners_warming"), ": 0\n"))
 	})
 	p.stop()
+}
+
+// A database may serve its metrics on the port of its own protocol, whose clients keep idle connections in a pool.
+func TestAPortWithTwoProtocolsKeepsItsLateClients(t *testing.T) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+		l := w.web.listenOn(lenientPort)
+		go func() {
+			for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+				go func() {
+					defer c.Close()
+					answers := map[string]string{"PING": "PONG\n", "": "HTTP/1.1 204 No Content\r\n\r\n"}
+					for lines := bufio.NewScanner(c); lines.Scan(); {
+						io.WriteString(c, answers[strings.TrimSuffix(lines.Text(), " *")])
+					}
+				}()
+			}
+		}()
+		put(w.table, service("web", 1, port(83, mesh.Unknown, web(lenientPort, true))))
+		w.startCaptured(tool)
+		dial := func() net.Conn { return pkitest.Must(w.client.dial(captured, "10.96.0.1:83")) }
+		lateIsHTTP := func() string {
+			return fmt.Sprint(strings.Contains(w.web.admin("/config_dump?resource=dynamic_listeners"), "'chancery-late'"))
+		}
+		w.client.get(captured, "http://10.96.0.1:83/")
+		w.web.expect("late connections count as HTTP", "true", lateIsHTTP)
+
+		pooled := dial()
+		defer pooled.Close()
+		io.WriteString(pooled, "PING *\n")
+		w.web.expect("late connections count as HTTP", "false", lateIsHTTP)
+		w.enforceAlone(func(*policy.Set) {}) // the agent restarts
+		late := late{t: t}
+		late.expect("a late client", dial(), "PONG", func(conn net.Conn) string {
+			io.WriteString(conn, "PING *\n")
+			return readLine(conn)
+		})
+		late.Wait()
+	})
 }

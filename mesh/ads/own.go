@@ -49,8 +49,7 @@ type own struct {
 	// unsupported is Status.Unsupported.
 	unsupported string
 	precheck    precheckState
-	// answered are the ports, as clients dial them, on which the application has answered HTTP. They are sorted.
-	answered []uint16
+	answered    answers
 	// ready is set once the proxy has accepted its first configuration.
 	ready bool
 

@@ -51,7 +51,7 @@
 //
 // Each probe gets a random path on that port. The container runs the original probe inside the pod, from 127.0.0.6 or
 // ::6, and answers only 200 or 503. If a probe fails, the proxy's log says why. The webhook does not change probes that
-// set `host`.
+// set `host`. A bare Pod's probes therefore differ from its manifest, and Kubernetes refuses a second `kubectl apply`.
 //
 // # Excluded traffic
 //

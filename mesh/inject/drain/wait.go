@@ -11,7 +11,7 @@ import (
 const (
 	readyInterval = 10 * time.Millisecond
 	// An Envoy that takes longer than slowStart is asked less often, and the log says why the pod waits.
-	slowStart, slowInterval = 10 * time.Second, 200 * time.Millisecond
+	slowStart, slowInterval = 30 * time.Second, 200 * time.Millisecond
 )
 
 // AwaitReady returns nil once Envoy has its configuration, which it shows by answering at a URL.

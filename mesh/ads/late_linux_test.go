@@ -188,9 +188,9 @@ func TestAPortWithTwoProtocolsKeepsItsLateClients(t *testing.T) {
 			for c, err := l.Accept(); err == nil; c, err = l.Accept() {
 				go func() {
 					defer c.Close()
-					answers := map[string]string{"PING": "PONG\n", "": "HTTP/1.1 204 No Content\r\n\r\n"}
+					answers := map[string]string{"ping": "PONG\n", "": "HTTP/1.1 204 No Content\r\n\r\n"}
 					for lines := bufio.NewScanner(c); lines.Scan(); {
-						io.WriteString(c, answers[strings.TrimSuffix(lines.Text(), " *")])
+						io.WriteString(c, answers[lines.Text()])
 					}
 				}()
 			}
@@ -206,12 +206,12 @@ func TestAPortWithTwoProtocolsKeepsItsLateClients(t *testing.T) {
 
 		pooled := dial()
 		defer pooled.Close()
-		io.WriteString(pooled, "PING *\n")
+		io.WriteString(pooled, "ping\n")
 		w.web.expect("late connections count as HTTP", "false", lateIsHTTP)
 		w.enforceAlone(func(*policy.Set) {}) // the agent restarts
 		late := late{t: t}
 		late.expect("a late client", dial(), "PONG", func(conn net.Conn) string {
-			io.WriteString(conn, "PING *\n")
+			io.WriteString(conn, "ping\n")
 			return readLine(conn)
 		})
 		late.Wait()

@@ -91,7 +91,7 @@ func TestAClusterReportsARecoveryKeyThatItsParentLacks(t *testing.T) {
 	} {
 		got := ""
 		for _, p := range recoveryKeyProblems(c.state) {
-			got += p.GetId()
+			got += p.ID
 		}
 		if got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)

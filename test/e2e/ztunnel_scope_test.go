@@ -131,7 +131,7 @@ func (c *scopeCluster) config(t *testing.T) clusterYAML {
 		APIGroups: []string{"", "discovery.k8s.io", "networking.istio.io", "gateway.networking.k8s.io"},
 		Resources: []string{
 			"services", "namespaces", "nodes", "endpointslices", "gateways", "destinationrules",
-			"serviceentries", "workloadentries",
+			"serviceentries", "workloadentries", "sidecars",
 		},
 		Verbs: []string{"get", "list", "watch"},
 	}))

@@ -202,6 +202,7 @@ func TestCommandsFromALaptop(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "").withRoles("jwt: {}\npolicy: {files: [policy.yaml], defaultNamespace: foo}\n" +
 		"linkerd: {clusterNetworks: [10.7.0.0/16]}\n" +
+		"rotation: {readers: 10m}\n" + // so that the rotation is paused before it activates
 		"mesh: {files: [mesh.yaml], kuma: {mode: report}, ztunnel: {}}\n" +
 		"naming: {rules: [{service: infra/db, identities: [spiffe://cluster.local/ns/infra/sa/db]}]}\n")
 	s.write("policy.yaml", readsPolicy)

@@ -72,7 +72,9 @@ func TestCommandsAskThreeReplicas(t *testing.T) {
 	viewer.expect("revoke list", 2, `INCOMPLETE: .*the agents of `+silent)
 	viewer.expect("revoke "+revoked+"web --dry-run", 2, `would affect 2 certificates in the logs that were searched(?s:.*)`+silent)
 	viewer.expect("policy status", 0, `^unknown: the proxies of `+silent)
-	viewer.expect("status", 2, ` 2 issued and 0 refused in the last hour \(.*\); without replica ca-3$`)
+	// It may be restarting, until it misses a heartbeat.
+	viewer.expect("status", 0, `unknown +the health and the agents of replica ca-3(?s:.*)`+
+		` 2 issued and 0 refused in the last hour \(.*\); without replica ca-3$`)
 	local.expect("revoke "+revoked+"web --dry-run", 2, `^Unknown: the certificates and the agents of replica ca-3`)
 	local.expect("policy check", 0, `workloads that only their agents report are missing for replica ca-3`)
 	local.expect("policy status", 0, `^unknown: the proxies of replica ca-3`)

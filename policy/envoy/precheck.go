@@ -40,6 +40,7 @@ func (c *Config) Served() (map[string]*corev3.TypedExtensionConfig, error) {
 func precheck(action rbacv3.RBAC_Action, all ...map[string]*rbacv3.Policy) filter {
 	unknown := func(m proto.Message) bool {
 		p := m.(*rbacv3.Permission)
+		//lint:ignore SA1019 the compiler writes this field, as Istio does
 		return p.GetRequestedServerName() != nil || p.GetMetadata() != nil
 	}
 	copied := map[string]*rbacv3.Policy{}

@@ -109,7 +109,7 @@ webhooks:
   namespaceSelector: # GKE reports a webhook for these namespaces as a risk
     matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, kube-node-lease]}]
   matchConditions:
-  - name: volumes-that-can-be-wrong # so not a plain socket, nor those of an injected proxy
+  - name: volumes-that-can-be-wrong # so not a plain socket, nor the volumes of a proxy
     expression: >-
       [request.kind.kind == 'Pod' ? object.spec :
       request.kind.kind == 'CronJob' ? object.spec.jobTemplate.spec.template.spec : object.spec.template.spec].exists(pod,

@@ -1,8 +1,6 @@
 package server
 
 import (
-	"context"
-
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/adminv1"
@@ -58,12 +56,12 @@ func (s *Server) newReport() *adminapi.Reporter {
 		Checks: []health.Check{
 			s.signer.Problems, s.publisher.Problems, s.policies.Problems, s.naming.Problems, s.mesh.Problems,
 			s.clusterProblems, s.downstream.Problems, s.follower.Problems, s.podIDProblems,
-			s.replicas.Problems, s.watchLag(), s.clockProblems, s.distributor.Problems, s.programProblems,
+			s.replicas.Problems, s.lag.problems, s.clockProblems, s.distributor.Problems, s.programProblems,
 			s.machineProblems,
 			s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,
 			s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,
 			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.theftProblems, s.ambiguousIDProblems,
-			s.configProblems, s.compareConfigs(), s.mirrorProblems, s.backupProblems, s.watchTasks(),
+			s.configProblems, s.sharedConfig.problems, s.mirrorProblems, s.backupProblems, s.tasks.Problems,
 			s.chainProblems, s.unsupportedAgents,
 		},
 	}
@@ -76,13 +74,4 @@ func (s *Server) newReport() *adminapi.Reporter {
 	s.observeProxies()
 	r.Logs = s.reportResources
 	return adminapi.NewReporter(r)
-}
-
-// watchTasks returns the check of what the components so far pass to health.ReportTask.
-func (s *core) watchTasks() health.Check {
-	all := new(health.Tasks)
-	for i, c := range s.components {
-		s.components[i] = componentFunc(func(ctx context.Context) error { return c.Run(all.In(ctx)) })
-	}
-	return all.Problems
 }

@@ -28,8 +28,7 @@ func (s *Server) openAgentHealth(d *distribute.Distributor,
 		Profile: s.settings.profile, ExpectsMachine: s.machines.Expected,
 		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
 	})
-	s.add(s.workloads)
-	f := agenthealth.New(agenthealth.Config{
+	return agenthealth.New(agenthealth.Config{
 		Workloads: s.workloads,
 		Agents:    d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
 		Domain: s.authority.CurrentDomain, DefaultTTL: s.settings.profile.DefaultTTL,
@@ -41,8 +40,6 @@ func (s *Server) openAgentHealth(d *distribute.Distributor,
 		},
 		CheckKeyType: s.settings.profile.CheckChoice,
 	})
-	s.add(f)
-	return f
 }
 
 func (s *Server) programProblems() []health.Finding {

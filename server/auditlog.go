@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"os"
 	"strconv"
 	"strings"
@@ -19,16 +18,16 @@ import (
 	"github.com/chancery-project/chancery/internal/text"
 )
 
-// RetryAuditLog probes a failed audit log by writing to it. A server that is not ready gets no requests, so nothing
-// else would show that the disk has space again. A hung disk blocks only this function.
-func RetryAuditLog(ctx context.Context, log *audit.Log, logger *slog.Logger) {
-	for range clock.Ticks(ctx, time.Second) {
-		if log.Err() != nil && log.Append(audit.Record{
-			Event: audit.Started, Detail: "the audit log is writable again",
-		}) == nil {
-			logger.Info("the audit log is writable again")
+// retryAuditLog probes a failed audit log by writing to it. A server that is not ready gets no requests, so nothing
+// else would show that the disk has space again.
+func (s *core) retryAuditLog(ctx context.Context) error {
+	const recovered = "the audit log is writable again"
+	go clock.Repeat(ctx, time.Second, func() { // not waited for: a write to a hung disk never returns
+		if s.log.Err() != nil && s.log.Append(audit.Record{Event: audit.Started, Detail: recovered}) == nil {
+			s.logger.Info(recovered)
 		}
-	}
+	})
+	return nil
 }
 
 // explainAuditLog adds a remedy to an error of the audit log, which may be nil.

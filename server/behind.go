@@ -31,15 +31,10 @@ type lagWatch struct {
 	awaited map[uint64][]awaitedVersion // by the replica's process, so that a restart begins anew; oldest first
 }
 
-func (s *core) watchLag() health.Check {
-	w := &lagWatch{core: s}
-	if s.settings.stateStore.Shared() {
-		s.add(componentFunc(func(ctx context.Context) error {
-			clock.Repeat(ctx, lagPollInterval, func() { w.problems() })
-			return nil
-		}))
-	}
-	return w.problems
+// Run looks for replicas that fall behind between two status reports.
+func (w *lagWatch) Run(ctx context.Context) error {
+	clock.Repeat(ctx, lagPollInterval, func() { w.problems() })
+	return nil
 }
 
 // problems reports the running replicas that have been behind for too long. Silent ones have other findings.

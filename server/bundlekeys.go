@@ -17,14 +17,12 @@ import (
 )
 
 func (s *core) openBundleKeys(d *distribute.Distributor) *bundlekey.Controller {
-	c := bundlekey.New(bundlekey.Env{
+	return bundlekey.New(bundlekey.Env{
 		Authority: s.authority, StatusRecords: s.statusRecords, Consumers: d.Consumers(), Sealer: s.sealer,
 		Keys: s.keys.Store(), InStore: !s.keys.SealsNewKeys(),
 		Joins: s.settings.parent.Followed().Joins, RecoveryKeys: d.Agents().RecoveryKeys,
 		Log: s.log, RecordRead: s.reads.Record, Logger: s.logger,
 	})
-	s.add(c)
-	return c
 }
 
 // MarkPredatesRecovery reports whether the high-water mark was written with a sealing key that a recovery, which may be

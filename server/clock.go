@@ -31,7 +31,6 @@ func (s *core) openClock(ctx context.Context) {
 			s.clock.Resume(former.Seen)
 		}
 	}
-	s.add(componentFunc(s.watchClock))
 }
 
 // readStoreClock ignores errors, because an outage of the store is reported elsewhere.

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/csr/signer"
+	"github.com/chancery-project/chancery/kube/events"
 	"github.com/chancery-project/chancery/mesh/namingserver"
 	"github.com/chancery-project/chancery/rotate/controller"
 	"github.com/chancery-project/chancery/server/adminapi"
@@ -29,6 +30,7 @@ import (
 type feeds struct {
 	naming *namingserver.Controller
 	meshParts
+	events []*events.Recorder // one for each cluster with API server access
 }
 
 // migrationFloor is how long the policies and secure naming of a new trust domain may take to reach the proxies. A
@@ -50,8 +52,8 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 	if err != nil {
 		return src, err
 	}
-	s.add(src.naming, src.policies, src.mesh)
-	return src, s.openEvents(src)
+	src.events, err = s.openEvents(src)
+	return src, err
 }
 
 // openDistribution connects the sources of bundles, naming and policies to the agents.
@@ -82,7 +84,6 @@ func (s *core) openDistribution(
 		cluster.OnTerminated(d.Consumers().PodTerminated)
 	}
 	s.connectAgents(src, d.Agents())
-	s.add(d)
 	return d
 }
 
@@ -115,7 +116,6 @@ func (s *Server) openRotation(
 		Follows: c.parent.Followed().Pin != "",
 	})
 	d.Siblings().Exchange(siblings.Caller{Own: s.own}, m.ReportForSiblings)
-	s.add(m)
 	return m
 }
 
@@ -135,18 +135,15 @@ func (s *core) openFederation(
 		return nil, err
 	}
 	d.Agents().OnUnknown(f.Unknown)
-	s.add(f)
 	return f, nil
 }
 
 func (s *core) openReplicas() *adminapi.Replicas {
-	r := adminapi.OpenReplicas(adminapi.ReplicasConfig{
+	return adminapi.OpenReplicas(adminapi.ReplicasConfig{
 		Settings: s.settings.stateStore, Authority: s.authority, StatusRecords: s.statusRecords, Log: s.log,
 		ActorOf: access.ActorOf,
 		Metrics: s.registry,
 	})
-	s.add(r)
-	return r
 }
 
 func (s *core) openSampler() *ca.Sampler {
@@ -155,9 +152,7 @@ func (s *core) openSampler() *ca.Sampler {
 		Help: "Sampled certificates that failed an RFC lint after issuance. Each one is a bug.",
 	})
 	s.registry.MustRegister(found)
-	sampler := &ca.Sampler{Logger: s.logger, Found: found.Inc}
-	s.add(sampler)
-	return sampler
+	return &ca.Sampler{Logger: s.logger, Found: found.Inc}
 }
 
 // openSigner returns nil unless the server signs Kubernetes requests.
@@ -165,11 +160,9 @@ func (s *core) openSigner(
 	d *distribute.Distributor, sampler *ca.Sampler, byName map[string]csr.ClusterConfig,
 ) (*signer.Service, error) {
 	c := s.settings
-	signer, err := c.signing.Open(signer.Env{
+	return c.signing.Open(signer.Env{
 		Domain: c.domain, Authority: s.authority, Profile: c.profile, Clusters: byName, Log: s.log,
 		Sampler: sampler, Agents: d.Agents(), Revocations: d.Revoked, Logger: s.logger, Metrics: s.registry,
 		DerivesNames: s.derivesNames,
 	})
-	s.add(signer)
-	return signer, err
 }

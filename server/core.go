@@ -29,8 +29,8 @@ import (
 
 // core is what every component may depend on: the settings, the CA's state, the logs and the server's certificate.
 //
-// Each open method of core creates one component and adds it to components. It gets the other components that it needs
-// as arguments, so the compiler checks the order in which Open calls them.
+// Each open method of core creates one component. It gets the other components that it needs as arguments, so the
+// compiler checks the order in which Open calls them. Server.components lists what runs.
 type core struct {
 	settings      *Settings                // as at the start
 	reloaded      atomic.Pointer[Settings] // see current
@@ -53,39 +53,20 @@ type core struct {
 	parent        *sources.Renewer // nil without one
 	parentErr     error            // why the parent's client could not be created at the start
 	certificate   *servercert.Manager
-
-	components []component
 }
 
-// component runs from the server's start until its last request is answered. An error stops the server.
-type component interface {
-	Run(context.Context) error
-}
-
-// componentFunc adapts a function to component.
-type componentFunc func(context.Context) error
-
-// Run implements component.
-func (f componentFunc) Run(ctx context.Context) error { return f(ctx) }
-
-func (s *core) add(c ...component) { s.components = append(s.components, c...) }
-
-// open opens the state and adds the components that maintain it. The caller closes s on error.
+// open opens the state and the components that maintain it. The caller closes s on error.
 func (s *core) open(ctx context.Context) error {
 	if err := s.openState(ctx); err != nil {
 		return err
 	}
 	if s.issuance != nil {
 		s.registry.MustRegister(IssuanceLogEntries(s.issuance))
-		s.add(s.issuance)
 	}
 	s.formats = &formatController{Replica: s.authority.Replica, Logger: s.logger, Configured: s.settings.State.Format}
-	s.add(s.formats)
 	s.reads = access.NewReadLog(s.log)
 	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})
 	s.certificate = s.newCertificate()
-	s.add(s.authority, s.logs, s.statusRecords, s.rows, s.parent, s.health, s.rootsFile(),
-		componentFunc(s.watchStore), componentFunc(s.renewOwn))
 	return nil
 }
 

@@ -37,12 +37,7 @@ func (s *core) openDNSNames(byName map[string]csr.ClusterConfig) (*dnsnames.Guar
 		}
 		env.Clusters = append(env.Clusters, cluster)
 	}
-	guard, err := c.dnsNames.Open(env)
-	if err != nil {
-		return nil, err
-	}
-	s.add(guard)
-	return guard, nil
+	return c.dnsNames.Open(env)
 }
 
 func podByHash(k *podauth.Cluster, hash []byte) *podwatch.Pod {

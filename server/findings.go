@@ -42,9 +42,8 @@ func (s *Server) exportFindings() {
 				"or unobserved. Every replica has the same counts.",
 		}, []string{"state"}),
 	}
-	gauge := health.NewGauge(c.check, s.logger)
-	s.registry.MustRegister(gauge, c.nodes, c.connectedNodes, c.workloadCounts)
-	s.add(gauge)
+	s.findings = health.NewGauge(c.check, s.logger)
+	s.registry.MustRegister(s.findings, c.nodes, c.connectedNodes, c.workloadCounts)
 }
 
 func (c findingsCheck) check(ctx context.Context) ([]health.Finding, error) {

@@ -36,7 +36,6 @@ func (s *Server) openFleet(d *distribute.Distributor, rotation *controller.Manag
 	s.follower = fleet.NewFollower(follower)
 	s.parent.SetFollower(s.follower)
 	env.Distribution.Follows(s.follower.CutOff)
-	s.add(s.downstream, s.follower)
 }
 
 // reportedFindings returns what `chancery status` would show for this replica, the most severe first.

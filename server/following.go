@@ -7,10 +7,8 @@ import (
 )
 
 func (s *core) openFollowing(d *distribute.Distributor) *follow.Controller {
-	c := follow.New(follow.Env{
+	return follow.New(follow.Env{
 		Authority: s.authority, Agents: d.Agents(), Log: s.log,
 		ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger,
 	})
-	s.add(c)
-	return c
 }

@@ -9,15 +9,11 @@ import (
 
 // openHandover opens the watcher that hands this replica's agents over while it cannot publish.
 func (s *Server) openHandover(d *distribute.Distributor) *handover.Watcher {
-	w := handover.New(handover.Config{
+	return handover.New(handover.Config{
 		Replica: s.authority, Records: s.statusRecords, Standing: d.Agents().Standing(), Current: d.Current,
 		Retry: d.Retry, Ready: s.readyToServe, Logger: s.logger,
 		Tell: func(ctx context.Context, replica string, version uint64) (bool, error) {
 			return s.relay.Tell(ctx, replica, version) // the relay is opened before anything runs
 		},
 	})
-	if s.settings.stateStore.Shared() {
-		s.add(w)
-	}
-	return w
 }

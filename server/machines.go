@@ -16,7 +16,7 @@ import (
 // openMachines takes a function for the address of the issuance API, which is known only after Listen.
 func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (*machine.Registry, error) {
 	c := s.settings
-	r, err := machine.Open(c.Machines, machine.Env{
+	return machine.Open(c.Machines, machine.Env{
 		Replica: s.authority.Replica, Rows: s.rows, StatusRecords: s.statusRecords, Profile: s.settings.profile,
 		Sealer:  s.sealer,
 		Address: func() string { return outsideAddress(listen().(*net.TCPAddr), c.ServerNames) },
@@ -24,8 +24,6 @@ func (s *core) openMachines(d *distribute.Distributor, listen func() net.Addr) (
 		Log:     s.log, ActorOf: access.ActorOf, RecordRead: s.reads.Record, Logger: s.logger, Metrics: s.registry,
 		ContactsFile: c.stateStore.Beside("machine-contacts"),
 	})
-	s.add(r)
-	return r, err
 }
 
 func (s *Server) machineProblems() []health.Finding {

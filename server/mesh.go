@@ -68,7 +68,7 @@ func (s *core) openMesh(names *namingserver.Controller, pods podwatch.Shared) (m
 }
 
 // openEvents creates a recorder for each cluster with API server access.
-func (s *core) openEvents(src feeds) error {
+func (s *core) openEvents(src feeds) (all []*events.Recorder, _ error) {
 	for i, c := range s.settings.Clusters {
 		if c.Kubeconfig == "" && !c.InCluster {
 			continue
@@ -78,11 +78,11 @@ func (s *core) openEvents(src feeds) error {
 			return slices.Concat(policies(), src.mesh.Notices(c.Name), src.naming.Notices(c.Name))
 		}, s.authority.IsLeader, s.logger.With("cluster", c.Name))
 		if err != nil {
-			return fmt.Errorf("clusters[%d]: %w", i, err)
+			return nil, fmt.Errorf("clusters[%d]: %w", i, err)
 		}
-		s.add(r)
+		all = append(all, r)
 	}
-	return nil
+	return all, nil
 }
 
 // connectAgents passes changes of the feeds to the agents, and the agents' reports to the feeds.
@@ -110,12 +110,10 @@ func (s *Server) migrationBreaks(to trust.Domain) []string {
 
 // openPeers opens the exchange of global Services with the other CAs of a fleet.
 func (s *Server) openPeers() *peers.Exchange {
-	x := peers.New(peers.Env{
+	return peers.New(peers.Env{
 		Group: s.mesh.Global(), Domain: s.settings.domain, Authority: s.authority, Own: s.own,
 		Endorse: s.distributor.Endorse, Logger: s.logger,
 	})
-	s.add(x)
-	return x
 }
 
 // ztunnelServices returns the gRPC services that configure ztunnel, if there are any.
@@ -127,7 +125,6 @@ func (s *Server) ztunnelServices(service *csr.Service) []*grpc.ServiceDesc {
 }
 
 // openLinkerd assembles the services for Linkerd proxies, if linkerd.listen is set.
-// They stop with the issuance API, so they are not among the components.
 func (s *core) openLinkerd(service *csr.Service, controller *policyserver.Controller) (*linkerd.Endpoint, error) {
 	e, err := s.settings.linkerd.Open(service, s.own)
 	if e == nil {

@@ -28,7 +28,6 @@ func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Contro
 			cluster.Ready = func() error { return cmp.Or(k.Ready(), registrar.Ready()) }
 		}
 	}
-	s.add(ids)
 	return ids, nil
 }
 

@@ -22,6 +22,5 @@ func (s *core) openPublishing(d *distribute.Distributor, all []*clusters.Cluster
 		Istio: d.Istio(),
 	})
 	d.Agents().SetIstioCRLs(p.IstioCRLs())
-	s.add(p)
 	return p, err
 }

@@ -1,23 +1,54 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"log/slog"
 	"time"
 
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/trust/pki"
 )
 
-// ReadinessConfig configures WatchReadiness.
-type ReadinessConfig struct {
-	Ready    func() error
-	Set      func(ready bool) // called after each check
-	Clusters []*clusters.Cluster
-	Started  func() // optional; called when the server first becomes ready
-	Where    []any  // log attributes: the addresses
-	Logger   *slog.Logger
+// ready returns nil if certificates can be issued, else what is missing.
+func (s *Server) ready() error {
+	if why := s.retired.Load(); why != nil {
+		return *why
+	}
+	if _, err := s.authority.Issuer(); err != nil {
+		return s.parent.Explain(err)
+	}
+	own := s.own()
+	if own == nil {
+		return errors.New("the server has no certificate yet")
+	}
+	err := pki.CheckPeriod("the server's own certificate", own.Leaf().NotBefore, own.NotAfter(), time.Now())
+	if err != nil {
+		return err
+	}
+	for _, err := range []error{s.health.Err(s.authority.KeyName()), s.authority.SecondIssuerErr(),
+		s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.statusRecords.Err()} {
+		if err != nil {
+			return err
+		}
+	}
+	needed := func(cluster string) error { return s.policies.Needed(cluster) }
+	if err := clusters.Blocking(s.clusters, needed); err != nil {
+		return err
+	}
+	if s.issuance != nil && s.issuance.Err() != nil {
+		return s.issuance.Err()
+	}
+	return cmp.Or(s.log.Err(), s.logs.Err(), s.distributor.Ready(), s.handover.Err())
+}
+
+// readyToServe is like ready, but also fails while the server is draining.
+func (s *Server) readyToServe() error {
+	if s.grpc.Stopping() && s.retired.Load() == nil {
+		return errors.New("the server is stopping")
+	}
+	return s.ready()
 }
 
 // reasonInterval is how long a server may take to become ready before the reason is logged.
@@ -39,32 +70,34 @@ func (r *reasons) logged(err error, now time.Time) {
 	r.next = now.Add(reasonInterval)
 }
 
-// WatchReadiness polls readiness and logs changes until ctx is canceled: often during startup, then every second.
-func WatchReadiness(ctx context.Context, c ReadinessConfig) {
+// watchReadiness keeps gRPC health in step with readiness, and logs changes, until ctx is canceled. It polls often
+// during startup, and then every second.
+func (s *Server) watchReadiness(ctx context.Context, started func()) {
 	ticker := time.NewTicker(100 * time.Millisecond)
 	defer ticker.Stop()
 	var was error = errors.New("starting")
 	why := reasons{next: time.Now().Add(reasonInterval)}
 	for {
-		for _, k := range c.Clusters {
-			k.LogHealth(c.Logger)
+		for _, k := range s.clusters {
+			k.LogHealth(s.logger)
 		}
-		err := c.Ready()
-		c.Set(err == nil)
+		err := s.ready()
+		s.grpc.SetReady(err == nil)
 		switch {
 		case err == nil && was != nil:
-			c.Logger.Info("ready", c.Where...)
+			s.wasReady.Store(true)
+			s.logger.Info("ready", "listen", s.listener.Addr().String(), "metrics", s.metrics.Addr().String())
 			ticker.Reset(time.Second)
-			if c.Started != nil {
-				c.Started()
-				c.Started = nil
+			if started != nil {
+				started()
+				started = nil
 			}
 		case err != nil && was == nil:
 			why.logged(err, time.Now())
-			c.Logger.Error("no longer ready", "reason", err.Error())
+			s.logger.Error("no longer ready", "reason", err.Error())
 		case err != nil && why.due(err, time.Now()): // /readyz gives the reason only on loopback
 			why.logged(err, time.Now())
-			c.Logger.Warn("not ready", "reason", err.Error())
+			s.logger.Warn("not ready", "reason", err.Error())
 		}
 		was = err
 		if !clock.Await(ctx, ticker.C) {

@@ -1,10 +1,8 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"sync"
@@ -12,8 +10,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/admin/access"
@@ -21,13 +17,14 @@ import (
 	"github.com/chancery-project/chancery/bundle/federation"
 	"github.com/chancery-project/chancery/bundle/jwtkeys"
 	"github.com/chancery-project/chancery/bundle/publish"
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/csr/dnsnames"
 	"github.com/chancery-project/chancery/csr/signer"
 	"github.com/chancery-project/chancery/fleet"
 	"github.com/chancery-project/chancery/fleet/peers"
-	"github.com/chancery-project/chancery/internal/notice"
+	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/machine"
 	"github.com/chancery-project/chancery/machine/registrations"
@@ -43,7 +40,6 @@ import (
 	"github.com/chancery-project/chancery/spire/podids"
 	"github.com/chancery-project/chancery/sync/handover"
 	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Server is everything that `chancery server` runs. Call Open, Listen, Run and Close, in that order.
@@ -51,7 +47,6 @@ type Server struct {
 	core
 	feeds
 
-	// The components that the admin API, the status or the shutdown needs.
 	clusters      []*clusters.Cluster
 	distributor   *distribute.Distributor
 	publisher     *publish.Publisher // publishes roots to Kubernetes; may be nil
@@ -80,6 +75,11 @@ type Server struct {
 	peers         *peers.Exchange
 	relay         *remote.Relay
 	handover      *handover.Watcher
+	lag           *lagWatch
+	sharedConfig  *sharedConfig
+	findings      *health.Gauge
+	tasks         health.Tasks // the failures of background work
+	sampler       *ca.Sampler
 	issuer        *csr.Service
 	adminAPI      adminapi.Service // one for all listeners, so that they share its limits
 	grpc          *csr.Server
@@ -120,9 +120,6 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 	s.clusters, byName, err = settings.clusters.Open(logger, s.registry)
 	if err != nil {
 		return nil, settings.configError(err)
-	}
-	for _, c := range s.clusters {
-		s.add(componentFunc(c.Run))
 	}
 	if err := s.open(ctx); err != nil {
 		return nil, err
@@ -199,12 +196,12 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 	c := s.settings
 	d := s.distributor
-	sampler := s.openSampler()
+	s.sampler = s.openSampler()
 	s.requests = csr.NewMetrics(s.registry)
 	service, err := csr.NewService(csr.Config{
 		Domain: c.domain, CurrentDomain: s.authority.CurrentDomain, Issuers: s.authority.Issuers, Aliases: c.aliases,
 		Profile: c.profile, Clusters: byName, Admission: c.admission,
-		Log: s.log, Sampler: sampler, Logger: s.logger, Metrics: s.requests,
+		Log: s.log, Sampler: s.sampler, Logger: s.logger, Metrics: s.requests,
 		Revocations: d.Revoked, Agents: d.Agents(), Checkpoints: d.Checkpoints,
 		Bundles: d.Bundles(), Tainted: d.Tainted, OwnIssuer: d.OwnIssuer, Endorse: d.Endorse,
 		MaxConnectionAge: c.connections.MaxAge, DrainDelay: c.connections.DrainDelay,
@@ -214,7 +211,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 	if err != nil {
 		return err
 	}
-	s.signer, err = s.openSigner(d, sampler, byName)
+	s.signer, err = s.openSigner(d, s.sampler, byName)
 	if err != nil {
 		return c.configError(err)
 	}
@@ -241,6 +238,8 @@ func (s *Server) assembleAdmin() *grpc.ServiceDesc {
 		Authority: s.authority, StatusRecords: s.statusRecords, Own: s.own, Endorse: s.distributor.Endorse,
 		Revocations: s.distributor.Revoked, Fleet: s.agentHealth, Sealer: s.sealer, Told: s.handover.Told,
 	}
+	s.lag = &lagWatch{core: &s.core}
+	s.sharedConfig = s.compareConfigs()
 	s.report = s.newReport()
 	s.adminAPI = s.service()
 	s.serveScopes(s.adminAPI)
@@ -266,46 +265,6 @@ func (s *Server) expiries() map[string]time.Time {
 		out["server"] = own.NotAfter()
 	}
 	return out
-}
-
-// ready returns nil if certificates can be issued, else what is missing.
-func (s *Server) ready() error {
-	if why := s.retired.Load(); why != nil {
-		return *why
-	}
-	if _, err := s.authority.Issuer(); err != nil {
-		return s.parent.Explain(err)
-	}
-	own := s.own()
-	if own == nil {
-		return errors.New("the server has no certificate yet")
-	}
-	err := pki.CheckPeriod("the server's own certificate", own.Leaf().NotBefore, own.NotAfter(), time.Now())
-	if err != nil {
-		return err
-	}
-	for _, err := range []error{s.health.Err(s.authority.KeyName()), s.authority.SecondIssuerErr(),
-		s.health.Err(s.authority.SecondKey()), s.authority.Err(), s.statusRecords.Err()} {
-		if err != nil {
-			return err
-		}
-	}
-	needed := func(cluster string) error { return s.policies.Needed(cluster) }
-	if err := clusters.Blocking(s.clusters, needed); err != nil {
-		return err
-	}
-	if s.issuance != nil && s.issuance.Err() != nil {
-		return s.issuance.Err()
-	}
-	return cmp.Or(s.log.Err(), s.logs.Err(), s.distributor.Ready(), s.handover.Err())
-}
-
-// readyToServe is like ready, but also fails while the server is draining.
-func (s *Server) readyToServe() error {
-	if s.grpc.Stopping() && s.retired.Load() == nil {
-		return errors.New("the server is stopping")
-	}
-	return s.ready()
 }
 
 // Listen opens all addresses and the admin socket, so that one in use is an error before anything runs.
@@ -334,68 +293,6 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 		return nil, nil, s.settings.configError(err)
 	}
 	return s.listener.Addr(), s.metrics.Addr(), nil
-}
-
-// Run serves on the listeners until stopCtx is canceled. It calls started, if not nil, when the server first becomes
-// ready. During shutdown /readyz fails, and everything that requests need keeps running until the last one is answered.
-func (s *Server) Run(stopCtx context.Context, started func()) error {
-	// Background work reports through the log, not to the terminal of the command that started the server.
-	rest, answered := context.WithCancel(notice.With(context.WithoutCancel(stopCtx), "", nil))
-	defer answered()
-	if err := s.authority.Serve(rest); err != nil {
-		return err
-	}
-	g, ctx := errgroup.WithContext(rest)
-	serving, stop := context.WithCancel(ctx) // until told to stop, or until something else fails
-	defer stop()
-	defer context.AfterFunc(stopCtx, stop)()
-	context.AfterFunc(serving, s.peers.Drain)
-	for _, c := range s.components {
-		g.Go(func() error { return c.Run(ctx) })
-	}
-	metrics := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
-		s.scraped.Store(time.Now().Unix())
-		return s.registry.Gather()
-	})
-	g.Go(func() error { return process.HTTP{Metrics: metrics, Ready: s.readyToServe}.Run(ctx, s.metrics) })
-	g.Go(func() error { return access.Serve(ctx, s.admin, s.adminAPI, s.access.guard.Options()...) })
-	g.Go(func() error { return s.serveRemoteAdmins(ctx) })
-	g.Go(func() error { return s.reloadOnHangup(ctx) })
-	go RetryAuditLog(ctx, s.log, s.logger) // not waited for: a write to a hung disk never returns
-	g.Go(func() error { return s.watchReady(serving, started) })
-	g.Go(func() error {
-		defer answered()
-		listeners, serving := errgroup.WithContext(serving)
-		listeners.Go(func() error { return s.serveUntilRetired(serving) })
-		listeners.Go(func() error { return s.proxies.Run(serving) })
-		return listeners.Wait()
-	})
-	return g.Wait()
-}
-
-func (s *Server) writeAddrFile() error {
-	var addrs string
-	for _, l := range s.listeners {
-		addrs += l.AddrLine()
-	}
-	addrs += fmt.Sprintf("listen=%s\nmetrics=%s\n", s.listener.Addr(), s.metrics.Addr())
-	return process.WriteAddrFile(s.settings.AddrFile, addrs)
-}
-
-// watchReady keeps gRPC health in step with readiness and writes the address file.
-func (s *Server) watchReady(ctx context.Context, started func()) error {
-	if err := s.writeAddrFile(); err != nil {
-		return err
-	}
-	WatchReadiness(ctx, ReadinessConfig{
-		Ready: s.ready, Clusters: s.clusters, Logger: s.logger, Started: started,
-		Where: []any{"listen", s.listener.Addr().String(), "metrics", s.metrics.Addr().String()},
-		Set: func(ready bool) {
-			s.grpc.SetReady(ready)
-			s.wasReady.Store(ready || s.wasReady.Load())
-		},
-	})
-	return nil
 }
 
 // Close releases what Open and Listen opened. It works on a partly opened server.

@@ -60,13 +60,12 @@ type sharedConfig struct {
 	facts    replicaFacts
 }
 
-func (s *core) compareConfigs() health.Check {
+func (s *core) compareConfigs() *sharedConfig {
 	c := &sharedConfig{core: s}
 	if s.settings.stateStore.Shared() {
 		c.publish() // in the first record
-		s.add(c)
 	}
-	return c.problems
+	return c
 }
 
 // Run keeps the published facts current.

@@ -47,8 +47,8 @@ type listOf[T any] struct {
 
 func (l *listOf[T]) DeepCopyObject() runtime.Object { return new(*l) }
 
-// View is a server's access to the objects of one cluster. However many parts of the server read a kind through it,
-// the API server sees one watch, and each object is decoded once.
+// View is a server's one client of a cluster. However many parts of the server read a kind through it, the API server
+// sees one watch, and each object is decoded once.
 type View struct {
 	config *rest.Config
 	client *http.Client
@@ -61,6 +61,24 @@ func NewView(config *rest.Config, client *http.Client) (*View, error) {
 	_, err := Group(config, client, runtime.NewScheme(), corev1.SchemeGroupVersion)
 	shared := map[*Kind]*sharedWatch{Services: {}, Namespaces: {}, Nodes: {}, Slices: {}}
 	return &View{config, client, shared, &recentDiscovery{byPath: map[string]discovered{}}}, err
+}
+
+// Connect returns the View of the cluster that a kubeconfig names; see Config. It sends no request.
+func Connect(path string) (*View, error) {
+	config, client, err := Client(path)
+	if err != nil {
+		return nil, err
+	}
+	return NewView(config, client)
+}
+
+// Client returns a copy of the cluster's config, and the HTTP client that all requests share.
+func (v *View) Client() (*rest.Config, *http.Client) { return rest.CopyConfig(v.config), v.client }
+
+// Group returns a REST client for one API group and version, whose types the scheme must know.
+func (v *View) Group(scheme *runtime.Scheme, gv schema.GroupVersion) *rest.RESTClient {
+	client, _ := Group(v.config, v.client, scheme, gv) // only the config can be wrong, and NewView has checked it
+	return client
 }
 
 // Watch points w at all objects of a kind that every API server has, and returns it. Its callbacks must not modify the

@@ -24,15 +24,16 @@ func (s *Settings) adminCluster() (*clusters.Config, error) {
 }
 
 // authenticators returns svids and, if configured, the authenticator of Kubernetes users.
-func (s *core) authenticators(svids access.Authenticator) ([]access.Authenticator, error) {
+func (s *Server) authenticators(svids access.Authenticator) ([]access.Authenticator, error) {
 	cluster, err := s.settings.adminCluster()
 	if cluster == nil || err != nil {
 		return []access.Authenticator{svids}, err
 	}
-	users, err := kubeauth.New(cluster.Kubeconfig)
+	view, err := clusters.PodWatches(s.clusters).View(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return nil, fmt.Errorf("kubernetesAdmins: %w", err)
 	}
+	users := kubeauth.New(view)
 	users.ScopesOf = func(user string, groups []string) []string { return s.scopes().OfUser(user, groups) }
 	return []access.Authenticator{svids, users}, nil
 }

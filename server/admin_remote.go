@@ -50,7 +50,7 @@ func (s *Settings) ownClusters() (names []string) {
 	return names
 }
 
-func (s *core) openAccess(d *distribute.Distributor) (*adminAccess, error) {
+func (s *Server) openAccess(d *distribute.Distributor) (*adminAccess, error) {
 	c := s.settings
 	svids := &remote.SVIDs{
 		Settings: func() *remote.Settings { return s.current().remote },

@@ -52,7 +52,7 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 	if err != nil {
 		return src, err
 	}
-	src.events, err = s.openEvents(src)
+	src.events, err = s.openEvents(src, pods)
 	return src, err
 }
 
@@ -156,13 +156,13 @@ func (s *core) openSampler() *ca.Sampler {
 }
 
 // openSigner returns nil unless the server signs Kubernetes requests.
-func (s *core) openSigner(
+func (s *Server) openSigner(
 	d *distribute.Distributor, sampler *ca.Sampler, byName map[string]csr.ClusterConfig,
 ) (*signer.Service, error) {
 	c := s.settings
 	return c.signing.Open(signer.Env{
 		Domain: c.domain, Authority: s.authority, Profile: c.profile, Clusters: byName, Log: s.log,
 		Sampler: sampler, Agents: d.Agents(), Revocations: d.Revoked, Logger: s.logger, Metrics: s.registry,
-		DerivesNames: s.derivesNames,
+		DerivesNames: s.derivesNames, PodWatch: clusters.PodWatches(s.clusters),
 	})
 }

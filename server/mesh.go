@@ -68,13 +68,13 @@ func (s *core) openMesh(names *namingserver.Controller, pods podwatch.Shared) (m
 }
 
 // openEvents creates a recorder for each cluster with API server access.
-func (s *core) openEvents(src feeds) (all []*events.Recorder, _ error) {
+func (s *core) openEvents(src feeds, pods podwatch.Shared) (all []*events.Recorder, _ error) {
 	for i, c := range s.settings.Clusters {
 		if c.Kubeconfig == "" && !c.InCluster {
 			continue
 		}
 		policies := src.policies.Notices(c.Name)
-		r, err := events.New(c.Kubeconfig, func() []events.Notice {
+		r, err := events.New(pods(c.Name).View(), func() []events.Notice {
 			return slices.Concat(policies(), src.mesh.Notices(c.Name), src.naming.Notices(c.Name))
 		}, s.authority.IsLeader, s.logger.With("cluster", c.Name))
 		if err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/admin/access"
 	"github.com/chancery-project/chancery/api/roles"
+	"github.com/chancery-project/chancery/kube"
 )
 
 const (
@@ -52,14 +53,11 @@ type Authenticator struct {
 }
 
 // New returns an Authenticator for the cluster of a kubeconfig or, if that is empty, of the pod. It sends no request.
-func New(kubeconfig string) (*Authenticator, error) {
-	r, err := newReviewer(kubeconfig)
-	if err != nil {
-		return nil, err
-	}
+func New(cluster *kube.View) *Authenticator {
 	return &Authenticator{
-		reviewer: r, Now: time.Now, limit: rate.NewLimiter(lookupRate, lookupBurst), known: map[string]user{},
-	}, nil
+		reviewer: newReviewer(cluster), Now: time.Now, limit: rate.NewLimiter(lookupRate, lookupBurst),
+		known: map[string]user{},
+	}
 }
 
 // Authenticate returns the user of the session that a call names, as kubernetes:USER.

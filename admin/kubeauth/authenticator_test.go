@@ -119,7 +119,7 @@ func (hanging) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func TestAuthenticator(t *testing.T) {
 	c := &cluster{T: t, api: apiserver.Start(t, "")}
-	c.auth = pkitest.Must(New(c.api.AdminKubeconfig))
+	c.auth = New(pkitest.Must(kube.Connect(c.api.AdminKubeconfig)))
 	c.auth.Now = func() time.Time { return c.now }
 	c.grant("admins", roles.VerbAdmin)
 	c.grant("viewers", roles.VerbView)
@@ -179,7 +179,7 @@ func TestAuthenticator(t *testing.T) {
 	c.now = start
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
 	c.must(nil, c.api.WriteKubeconfig(kubeconfig, &clientcmdapi.AuthInfo{Token: "invalid"}))
-	c.auth = pkitest.Must(New(kubeconfig))
+	c.auth = New(pkitest.Must(kube.Connect(kubeconfig)))
 	c.want(alice, "admin_api_unavailable")
 	c.auth.reviewer.requests.Client = &http.Client{Transport: new(hanging)}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)

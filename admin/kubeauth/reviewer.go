@@ -29,23 +29,16 @@ type reviewer struct {
 	requests, reviews *rest.RESTClient
 }
 
-func newReviewer(kubeconfig string) (*reviewer, error) {
-	config, client, err := kube.Client(kubeconfig)
-	if err != nil {
-		return nil, err
-	}
+func newReviewer(cluster *kube.View) *reviewer {
 	scheme := runtime.NewScheme()
 	scheme.AddKnownTypes(certificatesv1.SchemeGroupVersion, &certificatesv1.CertificateSigningRequest{})
 	scheme.AddKnownTypes(authorizationv1.SchemeGroupVersion, &authorizationv1.SubjectAccessReview{})
 	metav1.AddToGroupVersion(scheme, certificatesv1.SchemeGroupVersion)
 	metav1.AddToGroupVersion(scheme, authorizationv1.SchemeGroupVersion)
-	r := new(reviewer)
-	r.requests, err = kube.Group(config, client, scheme, certificatesv1.SchemeGroupVersion)
-	if err != nil {
-		return nil, err
+	return &reviewer{
+		requests: cluster.Group(scheme, certificatesv1.SchemeGroupVersion),
+		reviews:  cluster.Group(scheme, authorizationv1.SchemeGroupVersion),
 	}
-	r.reviews, err = kube.Group(config, client, scheme, authorizationv1.SchemeGroupVersion)
-	return r, err
 }
 
 // session returns the named request if it is a current session for this key.

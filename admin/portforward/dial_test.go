@@ -34,6 +34,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/api/roles"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
@@ -107,7 +108,7 @@ func start(t *testing.T) *fixture {
 	t.Cleanup(f.Stop)
 	t.Cleanup(clients.Clear)
 	f.install("admin.admins.users={alice,system:serviceaccount:ca:robot},admin.viewers.groups={oncall}")
-	f.auth = must(kubeauth.New(f.kubeconfig(&clientcmdapi.AuthInfo{Token: f.token("chancery")})))
+	f.auth = kubeauth.New(must(kube.Connect(f.kubeconfig(&clientcmdapi.AuthInfo{Token: f.token("chancery")}))))
 	f.auth.Now = func() time.Time { return time.Now().Add(time.Duration(f.ahead.Load())) }
 	log := must(audit.Open(filepath.Join(dir, "audit.jsonl")))
 	t.Cleanup(func() { log.Close() })

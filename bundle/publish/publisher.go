@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/health"
-	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/rotate/evidence"
@@ -101,13 +100,11 @@ func (p *Settings) Open(e Env) (*Publisher, error) {
 
 // open connects a publisher to a cluster.
 func (p *Settings) open(e Env, c WriterConfig, cluster clusters.Config) (_ *Writer, err error) {
-	c.REST, c.HTTP, err = kube.Client(cluster.Kubeconfig)
-	if err == nil {
-		c.View, err = e.PodWatch.View(cluster.Name, cluster.Kubeconfig)
-	}
+	c.View, err = e.PodWatch.View(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return nil, err
 	}
+	c.REST, c.HTTP = c.View.Client()
 	k, err := NewWriter(c)
 	if err != nil {
 		return nil, err

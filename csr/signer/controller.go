@@ -36,8 +36,7 @@ const callTimeout = 10 * time.Second
 
 // ControllerConfig configures a Controller.
 type ControllerConfig struct {
-	// Kubeconfig is the path of a kubeconfig. If it is empty, the pod's service account is used.
-	Kubeconfig string
+	Cluster *kube.View
 	// PodSigner and NamedSigner are the signer names for PodCertificateRequests and CertificateSigningRequests. An
 	// empty name disables that kind.
 	PodSigner, NamedSigner string
@@ -57,20 +56,14 @@ type Controller struct {
 }
 
 // NewController returns a controller. It does not contact the API server.
-func NewController(c ControllerConfig, signer *Signer) (*Controller, error) {
-	cfg, transport, err := kube.Client(c.Kubeconfig)
-	if err != nil {
-		return nil, err
-	}
+func NewController(c ControllerConfig, signer *Signer) *Controller {
 	scheme := runtime.NewScheme()
 	scheme.AddKnownTypes(certificatesv1.SchemeGroupVersion, &certificatesv1.PodCertificateRequest{},
 		&certificatesv1.PodCertificateRequestList{},
 		&certificatesv1.CertificateSigningRequest{}, &certificatesv1.CertificateSigningRequestList{})
 	metav1.AddToGroupVersion(scheme, certificatesv1.SchemeGroupVersion)
-	client, err := kube.Group(cfg, transport, scheme, certificatesv1.SchemeGroupVersion)
-	if err != nil {
-		return nil, fmt.Errorf("creating a client from kubeconfig %q: %w", c.Kubeconfig, err)
-	}
+	client := c.Cluster.Group(scheme, certificatesv1.SchemeGroupVersion)
+	_, transport := c.Cluster.Client()
 	ctl := &Controller{config: c, client: client, http: transport, metrics: newMetrics(c.Metrics)}
 	if c.PodSigner != "" {
 		ctl.queues = append(ctl.queues, ctl.newQueue(scheme, podRequests{signer}, c.PodSigner))
@@ -78,7 +71,7 @@ func NewController(c ControllerConfig, signer *Signer) (*Controller, error) {
 	if c.NamedSigner != "" {
 		ctl.queues = append(ctl.queues, ctl.newQueue(scheme, signingRequests{signer}, c.NamedSigner))
 	}
-	return ctl, nil
+	return ctl
 }
 
 // Run signs while this replica is the leader, until ctx is canceled.

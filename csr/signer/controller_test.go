@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/statusrecord"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -54,7 +55,7 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 					}
 				}
 				role.Rules = rules
-				c.Kubeconfig = account(w.t, w.Server, w.namespace, role)
+				c.Cluster = must(kube.Connect(account(w.t, w.Server, w.namespace, role)))
 			})
 			var asked *certificatesv1.PodCertificateRequest
 			if tc.asks {
@@ -128,7 +129,7 @@ func TestSignedAndNotWritten(t *testing.T) {
 		role := w.role()
 		role.Rules = slices.DeleteFunc(role.Rules, func(r rbacv1.PolicyRule) bool { return r.Resources[0] == "podcertificaterequests/status" })
 		role.Name = "crash-" + w.namespace
-		c.Kubeconfig = account(w.t, w.Server, w.namespace, role)
+		c.Cluster = must(kube.Connect(account(w.t, w.Server, w.namespace, role)))
 	})
 	asked := w.request(w.pod("web-1"), stub(newKey()))
 	process.Eventually(t, process.Timeout, "it is signed", func() error {

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/health"
+	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/sync/hub"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -31,6 +32,7 @@ type Env struct {
 	Revocations func() *revocation.Set
 	Logger      *slog.Logger
 	Metrics     prometheus.Registerer
+	PodWatch    podwatch.Shared // optional
 
 	DerivesNames func() bool // see SignerConfig
 }
@@ -49,13 +51,14 @@ func (p *Settings) Open(e Env) (*Service, error) {
 		Requesters: p.requesters, Root: p.root, Log: e.Log, Sampler: e.Sampler, Ledger: e.Agents.Ledger(),
 		Issued: e.Agents.Issued, Revocations: e.Revocations, Logger: e.Logger, DerivesNames: e.DerivesNames,
 	})
-	c, err := NewController(ControllerConfig{
-		Kubeconfig: p.cluster.Kubeconfig, PodSigner: p.pods, NamedSigner: p.named, IsLeader: e.Authority.IsLeader,
-		Logger: e.Logger, Metrics: e.Metrics,
-	}, signer)
+	cluster, err := e.PodWatch.View(p.cluster.Name, p.cluster.Kubeconfig)
 	if err != nil {
 		return nil, fmt.Errorf("signing: %w", err)
 	}
+	c := NewController(ControllerConfig{
+		Cluster: cluster, PodSigner: p.pods, NamedSigner: p.named, IsLeader: e.Authority.IsLeader,
+		Logger: e.Logger, Metrics: e.Metrics,
+	}, signer)
 	return &Service{c}, nil
 }
 

@@ -38,6 +38,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr/podauth"
+	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/rotate/evidence"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
@@ -159,7 +160,7 @@ func newWorld(t testing.TB, options ...option) *world {
 	cluster := must(podauth.New(podauth.Config{
 		Name: "Kubernetes", Issuer: s.Issuer, Audiences: []string{"istio-ca"}, Client: must(podauth.NewClient(w.kubeconfig)), Logger: logger, Metrics: prometheus.NewRegistry(),
 	}))
-	c := ControllerConfig{Kubeconfig: w.kubeconfig, PodSigner: w.podSigner, NamedSigner: w.namedSigner, IsLeader: w.leader.Load, Logger: logger, Metrics: prometheus.NewRegistry()}
+	c := ControllerConfig{Cluster: must(kube.Connect(w.kubeconfig)), PodSigner: w.podSigner, NamedSigner: w.namedSigner, IsLeader: w.leader.Load, Logger: logger, Metrics: prometheus.NewRegistry()}
 	sc := SignerConfig{
 		Domain: td, Profile: w.profile, Cluster: "Kubernetes", Alive: cluster.Alive, PodLifetime: 24 * time.Hour, Log: w.log, Sampler: &ca.Sampler{}, Ledger: w.ledger, Logger: logger,
 		IssuerFor: func(id trust.ID) (*ca.Issuer, trust.ID, error) {
@@ -179,7 +180,7 @@ func newWorld(t testing.TB, options ...option) *world {
 	for _, f := range options {
 		f(w, &c, &sc)
 	}
-	w.controller = must(NewController(c, NewSigner(sc)))
+	w.controller = NewController(c, NewSigner(sc))
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { _ = cluster.Run(ctx) })

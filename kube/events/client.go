@@ -22,11 +22,8 @@ const requestTimeout = 10 * time.Second
 // client creates Events in an API server.
 type client struct{ core rest.Interface }
 
-func newClient(kubeconfig string) (*client, error) {
-	cfg, httpClient, err := kube.Client(kubeconfig)
-	if err != nil {
-		return nil, err
-	}
+func newClient(cluster *kube.View) (*client, error) {
+	cfg, httpClient := cluster.Client()
 	cfg.ContentType = runtime.ContentTypeJSON
 	cfg.AcceptContentTypes = runtime.ContentTypeJSON
 	scheme := runtime.NewScheme()

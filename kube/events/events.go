@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/internal/collect"
 	"github.com/chancery-project/chancery/internal/limits"
 	"github.com/chancery-project/chancery/internal/text"
+	"github.com/chancery-project/chancery/kube"
 )
 
 const (
@@ -84,8 +85,8 @@ type Recorder struct {
 
 // New returns a Recorder, which contacts the API server only in Run. An empty kubeconfig means in-cluster. notices
 // returns all current problems, and is called only while this replica is the leader.
-func New(kubeconfig string, notices func() []Notice, leader func() bool, log *slog.Logger) (*Recorder, error) {
-	c, err := newClient(kubeconfig)
+func New(cluster *kube.View, notices func() []Notice, leader func() bool, log *slog.Logger) (*Recorder, error) {
+	c, err := newClient(cluster)
 	if err != nil {
 		return nil, err
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/kube"
@@ -35,16 +35,10 @@ type Bundle struct {
 }
 
 // NewBundle returns the Bundle of a configuration, without contacting the API server.
-func NewBundle(cfg *rest.Config, client *http.Client, of Configuration) (*Bundle, error) {
+func NewBundle(cluster *kube.View, of Configuration) *Bundle {
 	scheme := runtime.NewScheme()
-	if err := admissionv1.AddToScheme(scheme); err != nil {
-		return nil, err
-	}
-	c, err := kube.Group(cfg, client, scheme, admissionv1.SchemeGroupVersion)
-	if err != nil {
-		return nil, fmt.Errorf("creating a client for %s: %w", of.Kind, err)
-	}
-	return &Bundle{c, of}, nil
+	utilruntime.Must(admissionv1.AddToScheme(scheme))
+	return &Bundle{cluster.Group(scheme, admissionv1.SchemeGroupVersion), of}
 }
 
 // Step is one operation of a JSON patch.

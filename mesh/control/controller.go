@@ -124,7 +124,7 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 		})
 	}
 	var err error
-	c.injection, err = s.injection.open(env.Webhook)
+	c.injection, err = s.injection.open(env.Webhook, env.PodWatch)
 	if err != nil {
 		return nil, err
 	}

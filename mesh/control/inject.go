@@ -10,7 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr/clusters"
 	"github.com/chancery-project/chancery/internal/config"
-	"github.com/chancery-project/chancery/kube"
+	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/kube/webhook"
 	"github.com/chancery-project/chancery/mesh/inject"
 )
@@ -33,9 +33,10 @@ type InjectionConfig struct {
 
 // injection is a validated InjectionConfig.
 type injection struct {
-	listen, configuration, kubeconfig string
-	injector                          *inject.Injector
-	others                            []clusters.Config
+	listen, configuration string
+	cluster               clusters.Config
+	injector              *inject.Injector
+	others                []clusters.Config
 }
 
 func parseInjection(c *InjectionConfig, known *clusters.Clusters) (*injection, error) {
@@ -53,7 +54,7 @@ func parseInjection(c *InjectionConfig, known *clusters.Clusters) (*injection, e
 	if err != nil {
 		return nil, err
 	}
-	in.kubeconfig = cluster.Kubeconfig
+	in.cluster = cluster
 	in.others, err = known.Others("mesh.injection.otherClusters", c.OtherClusters, cluster)
 	if err != nil {
 		return nil, err
@@ -73,11 +74,11 @@ func (c *Controller) Injection() *webhook.Server {
 	return c.injection
 }
 
-func (in *injection) open(env webhook.Env) (*webhook.Server, error) {
+func (in *injection) open(env webhook.Env, pods podwatch.Shared) (*webhook.Server, error) {
 	if in == nil {
 		return nil, nil
 	}
-	s, err := in.openFor(env, in.kubeconfig, inject.Path)
+	s, err := in.openFor(env, pods, in.cluster, inject.Path)
 	if err != nil {
 		return nil, fmt.Errorf("mesh.injection: %w", err)
 	}
@@ -85,7 +86,7 @@ func (in *injection) open(env webhook.Env) (*webhook.Server, error) {
 	for _, c := range in.others {
 		own := env
 		own.Logger = env.Logger.With("cluster", c.Name)
-		s.Others[c.Name], err = in.openFor(own, c.Kubeconfig, inject.Path+"/"+url.PathEscape(c.Name))
+		s.Others[c.Name], err = in.openFor(own, pods, c, inject.Path+"/"+url.PathEscape(c.Name))
 		if err != nil {
 			return nil, fmt.Errorf("mesh.injection.otherClusters: %s: %w", c.Name, err)
 		}
@@ -94,22 +95,19 @@ func (in *injection) open(env webhook.Env) (*webhook.Server, error) {
 }
 
 // openFor returns the webhook of one cluster, which fits pods to that cluster's LimitRanges and quotas.
-func (in *injection) openFor(env webhook.Env, kubeconfig, path string) (*webhook.Server, error) {
-	cfg, client, err := kube.Client(kubeconfig)
+func (in *injection) openFor(
+	env webhook.Env, pods podwatch.Shared, cluster clusters.Config, path string,
+) (*webhook.Server, error) {
+	view, err := pods.View(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return nil, err
 	}
 	injector := *in.injector
-	if err := injector.ReadConstraints(cfg, client); err != nil {
-		return nil, err
-	}
-	bundle, err := webhook.NewBundle(cfg, client, webhook.Configuration{
+	injector.ReadConstraints(view)
+	bundle := webhook.NewBundle(view, webhook.Configuration{
 		Kind: "MutatingWebhookConfiguration", Name: in.configuration,
 		Manifest: "the chart's injection.yaml", RBAC: "the chart's rbac.yaml",
 	})
-	if err != nil {
-		return nil, err
-	}
 	return &webhook.Server{
 		Env: env, Name: "injection", Key: "mesh.injection.listen", Address: in.listen,
 		Path: path, Handler: &injector, Bundle: bundle,

@@ -3,13 +3,13 @@ package inject
 import (
 	"context"
 	"math"
-	"net/http"
 	"time"
 
 	"golang.org/x/time/rate"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/runtime"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/kube"
@@ -36,16 +36,10 @@ type constraintReader struct {
 
 // ReadConstraints makes the injected containers fit each namespace's LimitRanges and ResourceQuotas. Call it before
 // serving.
-func (in *Injector) ReadConstraints(cfg *rest.Config, client *http.Client) error {
+func (in *Injector) ReadConstraints(cluster *kube.View) {
 	scheme := runtime.NewScheme()
-	if err := corev1.AddToScheme(scheme); err != nil {
-		return err
-	}
-	core, err := kube.Group(cfg, client, scheme, corev1.SchemeGroupVersion)
-	if err == nil {
-		in.reader = &constraintReader{core, rate.NewLimiter(readRate, readRate)}
-	}
-	return err
+	utilruntime.Must(corev1.AddToScheme(scheme))
+	in.reader = &constraintReader{cluster.Group(scheme, corev1.SchemeGroupVersion), rate.NewLimiter(readRate, readRate)}
 }
 
 func (r *constraintReader) read(ctx context.Context, namespace string) (c constraints, _ error) {

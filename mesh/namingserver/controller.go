@@ -95,12 +95,9 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
 		}
-		r, err := registry.NewNamingReader(registry.NamingConfig{
+		r := registry.NewNamingReader(registry.NamingConfig{
 			Pods: pods, Cluster: d.engine.Cluster(one.name), Logger: env.Logger.With("cluster", one.name),
 		})
-		if err != nil {
-			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
-		}
 		d.readers = append(d.readers, reader{one.name, d.engine.Cluster(one.name), r})
 	}
 	d.register()

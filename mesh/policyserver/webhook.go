@@ -3,14 +3,12 @@ package policyserver
 import (
 	"cmp"
 	"fmt"
-	"net/http"
 	"os"
 	"strings"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	exact "k8s.io/apimachinery/pkg/util/json"
-	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/yamldoc"
 	"github.com/chancery-project/chancery/kube"
@@ -29,14 +27,9 @@ import (
 // WebhookPath is the URL path that the API server calls.
 const WebhookPath = "/validate"
 
-// Connect returns a client for a kubeconfig, or for the pod's own cluster if it is empty.
-func Connect(kubeconfig string) (*rest.Config, *http.Client, error) {
-	return kube.Client(kubeconfig)
-}
-
-// NewReader returns the webhook.Bundle of the named configuration, without contacting the API server.
-func NewReader(cfg *rest.Config, client *http.Client, name string) (*webhook.Bundle, error) {
-	return webhook.NewBundle(cfg, client, webhook.Configuration{
+// newBundle returns the webhook.Bundle of the named configuration, without contacting the API server.
+func newBundle(cluster *kube.View, name string) *webhook.Bundle {
+	return webhook.NewBundle(cluster, webhook.Configuration{
 		Kind: "ValidatingWebhookConfiguration", Name: name,
 		Manifest: "deploy/kubernetes/policy/webhook.yaml", RBAC: "deploy/kubernetes/policy/rbac.yaml",
 	})
@@ -49,7 +42,7 @@ func (d *Controller) openHook() error {
 	if c == nil {
 		return nil
 	}
-	cfg, client, err := Connect(d.hookCluster().kubeconfig)
+	view, err := d.env.PodWatch.View(d.hookCluster().name, d.hookCluster().kubeconfig)
 	if err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
@@ -69,39 +62,31 @@ func (d *Controller) openHook() error {
 		p.DefaultNamespace = namespace
 		return parseKnown(p, data, "admission")
 	}
-	bundle, err := NewReader(cfg, client, c.Configuration)
-	if err != nil {
-		return fmt.Errorf("policy.webhook: %w", err)
-	}
 	d.hook = &webhook.Server{
 		Name: "policy", Key: "policy.webhook.listen", Address: c.Listen,
-		Path: WebhookPath, Handler: handler, Bundle: bundle,
+		Path: WebhookPath, Handler: handler, Bundle: newBundle(view, c.Configuration),
 		Env: webhook.Env{
 			Own: d.env.Own, Leader: d.env.IsLeader, Logger: d.env.Logger,
 			Roots: func() (*trust.Bundle, error) { return d.env.Document().Bundle(d.env.Domain) },
 		},
 	}
-	return d.openRedirect(cfg, client)
+	d.openRedirect(view)
+	return nil
 }
 
 // openRedirect adds the webhook that points Linkerd's proxies at the servers.
-func (d *Controller) openRedirect(cfg *rest.Config, client *http.Client) error {
+func (d *Controller) openRedirect(view *kube.View) {
 	if d.env.Linkerd == nil || len(d.env.Linkerd.ProxyEnv) == 0 {
-		return nil
-	}
-	view, err := kube.NewView(cfg, client)
-	if err != nil {
-		return fmt.Errorf("linkerd.proxyEnv: %w", err)
+		return
 	}
 	const manifest = "deploy/kubernetes/linkerd-redirect"
-	bundle, err := webhook.NewBundle(cfg, client, webhook.Configuration{
+	bundle := webhook.NewBundle(view, webhook.Configuration{
 		Kind: "MutatingWebhookConfiguration", Name: meshlinkerd.RedirectConfiguration, Manifest: manifest, RBAC: manifest,
 	})
 	d.hook.Others = map[string]*webhook.Server{d.hookCluster().name: {
 		Env: d.hook.Env, Name: "linkerd", Path: meshlinkerd.RedirectPath, Bundle: bundle,
 		Handler: meshlinkerd.NewRedirector(view, d.env.Linkerd.ControlNamespace, d.env.Linkerd.ProxyEnv),
 	}}
-	return err
 }
 
 // reviewWorkload returns the warnings about the volumes of a pod or of its controller. It never has errors.

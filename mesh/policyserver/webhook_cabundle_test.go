@@ -15,6 +15,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/test/apiserver"
 )
 
@@ -63,13 +64,12 @@ func TestKeep(t *testing.T) {
 	must(err)
 	file := filepath.Join(t.TempDir(), "kubeconfig")
 	must(s.WriteKubeconfig(file, &clientcmdapi.AuthInfo{Token: token}))
-	cfg, client, err := Connect(file)
+	view, err := kube.Connect(file)
 	must(err)
 
 	var o admissionv1.ValidatingWebhookConfiguration
 	shipped(t, "webhook.yaml", 1, &o)
-	b, err := NewReader(cfg, client, o.Name)
-	must(err)
+	b := newBundle(view, o.Name)
 	roots := s.CAFile // any certificate
 	pem, err := os.ReadFile(roots)
 	must(err)

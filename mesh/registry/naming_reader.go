@@ -4,14 +4,12 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube"
@@ -28,12 +26,9 @@ import (
 
 // NamingConfig configures a NamingReader.
 type NamingConfig struct {
-	REST    *rest.Config
-	HTTP    *http.Client
 	Cluster *naming.Cluster
 	Logger  *slog.Logger
-	// Pods is the server's watch of the cluster's pods, whose view has the other kinds. If it is nil, the NamingReader has
-	// its own, from REST and HTTP.
+	// Pods is the server's watch of the cluster's pods, whose view has the other kinds.
 	Pods *podwatch.Watch
 }
 
@@ -59,15 +54,8 @@ type namingFeed interface {
 }
 
 // NewNamingReader returns a reader. It does not contact the API server before Run.
-func NewNamingReader(c NamingConfig) (*NamingReader, error) {
+func NewNamingReader(c NamingConfig) *NamingReader {
 	log := c.Logger.With("for", "secure naming")
-	if c.Pods == nil {
-		client, err := podwatch.NewClient(c.REST, c.HTTP)
-		if err != nil {
-			return nil, err
-		}
-		c.Pods = podwatch.NewPrivate(client, log)
-	}
 	r := &NamingReader{map[string]namingFeed{"pods": followPods(c)}}
 	for kind, watched := range watchedForNaming {
 		reader := kube.Reader[naming.Object]{
@@ -80,7 +68,7 @@ func NewNamingReader(c NamingConfig) (*NamingReader, error) {
 		c.Pods.View().WatchKind(watched, w, func() *kube.Watch { return reader.Attach(&kube.Watch{Logger: log}) })
 		r.feeds[watched.Resource] = w
 	}
-	return r, nil
+	return r
 }
 
 // Run watches until ctx is canceled.

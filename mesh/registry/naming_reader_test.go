@@ -27,6 +27,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/kube/podwatch"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/naming"
@@ -94,10 +95,12 @@ func start(t *testing.T, s *apiserver.Server, kubeconfig string) *bench {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.reader, err = NewNamingReader(NamingConfig{REST: cfg, HTTP: client, Cluster: b.engine.Cluster("east"), Logger: slog.New(slog.NewTextHandler(b.log, nil))})
+	pods, err := podwatch.NewClient(cfg, client)
 	if err != nil {
 		t.Fatal(err)
 	}
+	log := slog.New(slog.NewTextHandler(b.log, nil))
+	b.reader = NewNamingReader(NamingConfig{Pods: podwatch.NewPrivate(pods, log), Cluster: b.engine.Cluster("east"), Logger: log})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {

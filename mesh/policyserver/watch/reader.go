@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -36,9 +35,6 @@ type Read struct {
 
 // Config names the cluster to watch and the callbacks. Callbacks for one kind run in order, never concurrently.
 type Config struct {
-	REST *rest.Config
-	HTTP *http.Client
-	// View is the server's view of the cluster, which replaces REST and HTTP. Optional.
 	View *kube.View
 	// Source is the prefix of each object's Source, such as "cluster east".
 	Source  string
@@ -79,13 +75,6 @@ type Reader struct {
 func New(c Config) (*Reader, error) {
 	if len(c.Kinds) > 0 && c.Parse == nil {
 		return nil, errors.New("Config.Kinds needs Config.Parse")
-	}
-	var err error
-	if c.View == nil {
-		c.View, err = kube.NewView(c.REST, c.HTTP)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("creating a client for the policies of %s: %w", c.Source, err)
 	}
 	r := &Reader{config: c, limit: newLimiter(c.StatusesPerSecond), routeLimit: newLimiter(c.StatusesPerSecond)}
 	for _, k := range slices.Concat(istioKinds, c.Kinds) {

@@ -33,6 +33,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/kube"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
 	"github.com/chancery-project/chancery/test/apiserver"
@@ -103,8 +104,12 @@ func (b *bench) follow(cfg *rest.Config) {
 	if err != nil {
 		b.t.Fatal(err)
 	}
+	view, err := kube.NewView(cfg, client)
+	if err != nil {
+		b.t.Fatal(err)
+	}
 	b.reader, err = New(Config{
-		REST: cfg, HTTP: client, Source: "cluster east", Logger: slog.New(slog.NewTextHandler(b.log, nil)), StatusesPerSecond: 1000,
+		View: view, Source: "cluster east", Logger: slog.New(slog.NewTextHandler(b.log, nil)), StatusesPerSecond: 1000,
 		Put: func(r Read) {
 			b.mu.Lock()
 			defer b.mu.Unlock()

@@ -61,7 +61,8 @@ func (s *Server) newReport() *adminapi.Reporter {
 			s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,
 			s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,
 			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.theftProblems, s.ambiguousIDProblems,
-			s.configProblems, s.sharedConfig.problems, s.mirrorProblems, s.backupProblems, s.tasks.Problems,
+			s.configProblems, s.sharedConfig.problems, s.mirrorProblems, s.backupProblems,
+			health.TaskCheck(&s.tasks),
 			s.chainProblems, s.unsupportedAgents,
 		},
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/fleet/peers"
 	"github.com/chancery-project/chancery/health"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/task"
 	"github.com/chancery-project/chancery/machine"
 	"github.com/chancery-project/chancery/machine/registrations"
 	"github.com/chancery-project/chancery/rotate/bundlekey"
@@ -78,7 +79,7 @@ type Server struct {
 	lag           *lagWatch
 	sharedConfig  *sharedConfig
 	findings      *health.Gauge
-	tasks         health.Tasks // the failures of background work
+	tasks         task.Registry // the failures of background work
 	sampler       *ca.Sampler
 	issuer        *csr.Service
 	adminAPI      adminapi.Service // one for all listeners, so that they share its limits

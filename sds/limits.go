@@ -9,7 +9,6 @@ import (
 	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
 
 	"github.com/chancery-project/chancery/api/delivery"
 	"github.com/chancery-project/chancery/internal/limits"
@@ -51,14 +50,6 @@ func methodLimits(name string) limits.Method {
 func isJWTCall(name string) bool {
 	return name == workload.SpiffeWorkloadAPI_FetchJWTSVID_FullMethodName ||
 		name == workload.SpiffeWorkloadAPI_ValidateJWTSVID_FullMethodName
-}
-
-func callerOf(info credentials.AuthInfo) limits.Caller {
-	i, ok := info.(socket.Info)
-	if !ok {
-		return limits.Caller{}
-	}
-	return limits.Caller{Name: i.Peer.Caller(), Unlimited: i.Peer.PodUID == "" && i.Peer.UID == 0}
 }
 
 // logger returns the logger for records that a peer can cause at will.

@@ -153,7 +153,7 @@ func (s *Server) serve(ctx context.Context, ln net.Listener, creds credentials.T
 
 func (s *Server) newGRPC(creds credentials.TransportCredentials) (*grpc.Server, *health.Server) {
 	g := limits.NewServer(limits.Config{
-		Credentials: creds, Caller: callerOf, Method: methodLimits, Calls: maxCalls, Budget: budget, Held: heldBudget,
+		Credentials: creds, Method: methodLimits, Calls: maxCalls, Budget: budget, Held: heldBudget,
 		Logger: s.cfg.Logger,
 	},
 		grpc.ForceServerCodecV2(newCodec()),

@@ -97,8 +97,8 @@ func New(c Config) *Server {
 // Run serves on a Unix socket until ctx is canceled, and closes it.
 func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	g := limits.NewServer(limits.Config{
-		Credentials: transport{credentials.NewTLS(s.tls()), s}, Caller: callerOf,
-		Method: methodLimits, Calls: maxCalls, Budget: budget, Held: heldBudget, Logger: s.config.Logger,
+		Credentials: transport{credentials.NewTLS(s.tls()), s},
+		Method:      methodLimits, Calls: maxCalls, Budget: budget, Held: heldBudget, Logger: s.config.Logger,
 	},
 		grpc.ConnectionTimeout(handshakeTimeout), grpc.MaxConcurrentStreams(4096), grpc.MaxHeaderListSize(64<<10),
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: 5 * time.Minute}),
@@ -186,7 +186,7 @@ func (t transport) Clone() credentials.TransportCredentials {
 	return transport{t.TransportCredentials.Clone(), t.server}
 }
 
-func callerOf(info credentials.AuthInfo) limits.Caller {
-	c, _ := info.(connection)
+// Caller implements limits.Identified.
+func (c connection) Caller() limits.Caller {
 	return limits.Caller{Name: c.peer.Caller()}
 }

@@ -6,8 +6,8 @@ import (
 
 	"github.com/chancery-project/chancery/bundle/jwtkeys"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/pki"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
@@ -121,7 +121,7 @@ func (r *configuredRelationship) readBootstrap() (*spiffebundle.Bundle, error) {
 		return nil, fmt.Errorf("bootstrap: %w; put the bundle of %s there, or run `chancery trust import %s FILE`",
 			err, r.Domain, r.Domain)
 	}
-	b, err := spiffebundle.Parse(r.Domain, []byte(pki.Text(data)))
+	b, err := spiffebundle.Parse(r.Domain, infile.UTF8(data))
 	if err != nil {
 		return nil, fmt.Errorf("bootstrap %s: %w", r.bootstrap, err)
 	}

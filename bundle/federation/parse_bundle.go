@@ -1,28 +1,28 @@
 package federation
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
-	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// ParseBundle parses a SPIFFE bundle in JSON, or roots in any form of a CA's files. Text may be in UTF-8 or UTF-16,
-// with a byte order mark.
+// ParseBundle parses a file with a SPIFFE bundle in JSON, or with roots in PEM, DER or base64.
 func ParseBundle(td trust.Domain, data []byte) (*spiffebundle.Bundle, error) {
-	content := strings.TrimSpace(pki.Text(data))
-	_, notRoots := pki.Decode(data)
-	switch {
-	case notRoots == nil || strings.Contains(content, "-----BEGIN "):
-		return spiffebundle.ParsePEM(td, data)
-	case strings.HasPrefix(content, "{"):
-		return spiffebundle.Parse(td, []byte(content))
+	if content := bytes.TrimSpace(infile.UTF8(data)); bytes.HasPrefix(content, []byte("{")) {
+		return spiffebundle.Parse(td, content)
 	}
-	return nil, fmt.Errorf("bundle of %s: expected a JSON object, or roots in PEM, DER or base64", td)
+	b, err := spiffebundle.ParsePEM(td, data)
+	if errors.Is(err, pki.ErrNoObject) {
+		return nil, fmt.Errorf("bundle of %s: expected a JSON object, or roots in PEM, DER or base64", td)
+	}
+	return b, err
 }
 
 // CheckUsable fails if a bundle can verify nothing, or may have lost its roots to a typo. Importing it would

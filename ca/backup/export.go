@@ -11,7 +11,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/infile"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // This file reads state exports in the forms in which people store them, and compresses them.
@@ -51,7 +50,7 @@ func decompress(packed []byte) ([]byte, error) {
 	return data, err
 }
 
-// decode returns the JSON of an export in UTF-8 or UTF-16, which may be compressed with gzip.
+// decode returns the JSON of an export, which may be compressed with gzip.
 func decode(data []byte) ([]byte, error) {
 	if bytes.HasPrefix(data, []byte("\x1f\x8b")) {
 		var err error
@@ -59,7 +58,7 @@ func decode(data []byte) ([]byte, error) {
 			return nil, fmt.Errorf("it is damaged: decompressing: %w", err)
 		}
 	}
-	data = bytes.TrimSpace([]byte(pki.Text(data)))
+	data = bytes.TrimSpace(infile.UTF8(data))
 	switch {
 	case len(data) == 0:
 		return nil, errors.New("not a state export: it is empty")

@@ -6,6 +6,14 @@ import (
 	"testing"
 )
 
+// The MAC of an export covers its text, which may have any character.
+func TestDecodingKeepsEveryCharacter(t *testing.T) {
+	const export = "{\"hint\":\"a\u00a0b\"}"
+	if got, err := decode([]byte(export)); err != nil || string(got) != export {
+		t.Errorf("got %q, %v; want %q", got, err, export)
+	}
+}
+
 // The backup job overwrites a backup that UnverifiedDocument rejects, so it must read every form that can be restored.
 func TestUnverifiedReadsEverySavedForm(t *testing.T) {
 	export := `{"export":{"document":"` + base64.StdEncoding.EncodeToString([]byte(`{"document":{"version":7}}`)) + `"}}`

@@ -20,7 +20,6 @@ import (
 
 	"github.com/chancery-project/chancery/internal/durable"
 	"github.com/chancery-project/chancery/internal/infile"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Files beside the tiles.
@@ -143,7 +142,7 @@ func ReadCopy(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text := strings.TrimSpace(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(pki.Text(data)))
+	text := strings.TrimSpace(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(infile.Text(data)))
 	if text == "" {
 		return nil, fmt.Errorf("%s is empty", path)
 	}

@@ -14,7 +14,6 @@ import (
 	"sync/atomic"
 
 	"filippo.io/age"
-	"golang.org/x/text/transform"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/durable"
@@ -59,8 +58,12 @@ func OpenFiles(c FilesConfig) (*Files, error) {
 }
 
 func (f *Files) passphrase() (string, error) {
+	data, err := readPrivate("passphrase file", f.config.PassphraseFile)
+	if err != nil {
+		return "", err
+	}
 	// A byte order mark is a part of the passphrase, because stored keys may be encrypted with it.
-	p, err := readLine("passphrase file", f.config.PassphraseFile, transform.Nop)
+	p, err := singleLine("passphrase file", f.config.PassphraseFile, string(data))
 	if err == nil && len(p) < minPassphrase {
 		err = fmt.Errorf(
 			"passphrase in %s is too short: %d bytes (minimum %d); generate one with `head -c 32 /dev/urandom | "+

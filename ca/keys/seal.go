@@ -22,6 +22,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/durable"
+	"github.com/chancery-project/chancery/internal/infile"
 )
 
 const keyBytes = 32
@@ -53,18 +54,18 @@ func NewSealingKey() string {
 
 // LoadSealer reads the sealing key from a file: 32 bytes in base64, readable by its owner only. See ParseSealer.
 func LoadSealer(path string) (*Sealer, error) {
-	text, err := readPrivate("sealing key", path)
+	data, err := readPrivate("sealing key", path)
 	if err != nil {
 		return nil, err
 	}
-	return ParseSealer(text, path)
+	return ParseSealer(string(data), path)
 }
 
 // ParseSealer reads sealing keys in base64, one per line. The first seals, and all of them open, so that the key can be
 // rotated. path names their origin in messages.
 func ParseSealer(text, path string) (*Sealer, error) {
 	var all []*Sealer
-	for line := range strings.FieldsSeq(strings.TrimPrefix(text, "\ufeff")) {
+	for line := range strings.FieldsSeq(infile.Text([]byte(text))) {
 		key, err := base64.StdEncoding.DecodeString(line)
 		if err != nil || len(key) != keyBytes {
 			return nil, fmt.Errorf(

@@ -16,9 +16,6 @@ import (
 	"strings"
 	"syscall"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/internal/infile"
@@ -120,17 +117,14 @@ const maxSecret = 64 << 10
 // ReadSecret reads a password, token or PIN from a Private file, which may have a byte order mark, and strips the line
 // ending. what names it in errors, which never contain the secret.
 func ReadSecret(what, path string) (string, error) {
-	return readLine(what, path, unicode.BOMOverride(transform.Nop))
-}
-
-func readLine(what, path string, decoder transform.Transformer) (string, error) {
-	text, err := readPrivate(what, path)
+	data, err := readPrivate(what, path)
 	if err != nil {
 		return "", err
 	}
-	if decoded, _, err := transform.String(decoder, text); err == nil {
-		text = decoded
-	}
+	return singleLine(what, path, infile.Text(data))
+}
+
+func singleLine(what, path, text string) (string, error) {
 	secret := strings.TrimRight(text, "\r\n")
 	if secret == "" || strings.ContainsAny(secret, "\r\n") {
 		return "", fmt.Errorf("%s %s must contain a single line", what, path)
@@ -139,30 +133,30 @@ func readLine(what, path string, decoder transform.Transformer) (string, error) 
 }
 
 // readPrivate reads a small file that nobody else can read.
-func readPrivate(what, path string) (string, error) {
+func readPrivate(what, path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // reading a pipe would block
 	if err != nil {
-		return "", fmt.Errorf("reading %s: %w", what, err)
+		return nil, fmt.Errorf("reading %s: %w", what, err)
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
-		return "", fmt.Errorf("reading %s: %w", what, err)
+		return nil, fmt.Errorf("reading %s: %w", what, err)
 	}
 	switch {
 	case !info.Mode().IsRegular():
-		return "", fmt.Errorf("%s %s is not a regular file", what, path)
+		return nil, fmt.Errorf("%s %s is not a regular file", what, path)
 	case !Private(info):
-		return "", fmt.Errorf("%s %s has mode %04o; expected 0600", what, path, info.Mode().Perm())
+		return nil, fmt.Errorf("%s %s has mode %04o; expected 0600", what, path, info.Mode().Perm())
 	case info.Size() > maxSecret:
-		return "", fmt.Errorf("%s %s is too large: %d bytes (limit %d, on one line)",
+		return nil, fmt.Errorf("%s %s is too large: %d bytes (limit %d, on one line)",
 			what, path, info.Size(), maxSecret)
 	}
 	data, err := infile.ReadAll(path, f, maxSecret)
 	if err != nil {
-		return "", fmt.Errorf("reading %s: %w", what, err)
+		return nil, fmt.Errorf("reading %s: %w", what, err)
 	}
-	return string(data), nil
+	return data, nil
 }
 
 // DropUnneeded deletes keys that are no longer needed. A failure is logged and leaves the key unused in the store.

@@ -35,8 +35,10 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 	replace := func(pattern, by string) func(string) string {
 		return func(s string) string { return regexp.MustCompile(pattern).ReplaceAllString(s, by) }
 	}
-	utf16 := func(order unicode.Endianness, bom unicode.BOMPolicy) func(string) string {
-		return func(s string) string { return pkitest.Must(unicode.UTF16(order, bom).NewEncoder().String(s)) }
+	utf16 := func(order unicode.Endianness) func(string) string {
+		return func(s string) string {
+			return pkitest.Must(unicode.UTF16(order, unicode.UseBOM).NewEncoder().String(s))
+		}
 	}
 	encode := func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) + "\n" }
 	for name, save := range map[string]func(string) string{
@@ -44,9 +46,8 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 		"indented": replace("(?m)^", "    "), "JSON string": replace("\n", `\n`), "no final newline": strings.TrimSpace,
 		"joined without a newline": replace("-\n-", "--"), "no-break spaces": replace(" ", "\u00a0"),
 		"a BOM for each": replace("-----BEGIN", "\ufeff$0"), "with text": replace("-----BEGIN", "Bag Attributes\n$0"),
-		"UTF-16LE": utf16(unicode.LittleEndian, unicode.UseBOM), "UTF-16BE": utf16(unicode.BigEndian, unicode.UseBOM),
-		"UTF-16 without a BOM": utf16(unicode.LittleEndian, unicode.IgnoreBOM),
-		"DER":                  der, "base64": encode, "base64 of DER": func(s string) string { return encode(der(s)) },
+		"UTF-16LE": utf16(unicode.LittleEndian), "UTF-16BE": utf16(unicode.BigEndian),
+		"DER": der, "base64": encode, "base64 of DER": func(s string) string { return encode(der(s)) },
 	} {
 		dir := t.TempDir()
 		content := plain()

@@ -14,7 +14,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/json"
 
-	"github.com/chancery-project/chancery/trust/pki"
+	"github.com/chancery-project/chancery/internal/infile"
 )
 
 const (
@@ -90,7 +90,7 @@ func parseKeySet(data []byte) (set keySet, skipped []string, err error) {
 	var raw struct {
 		Keys []json.RawMessage `json:"keys"`
 	}
-	if err := json.Unmarshal([]byte(pki.Text(data)), &raw); err != nil {
+	if err := json.Unmarshal(infile.UTF8(data), &raw); err != nil {
 		return nil, nil, errors.New("not a JSON Web Key Set; expected {\"keys\": [...]}")
 	}
 	if len(raw.Keys) > maxKeys {

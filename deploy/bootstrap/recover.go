@@ -16,11 +16,11 @@ import (
 	"github.com/chancery-project/chancery/ca/rows"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/ca/store/kubestore"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/kube/names"
 	"github.com/chancery-project/chancery/server"
 	"github.com/chancery-project/chancery/trust/endorsement"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 const (
@@ -99,7 +99,7 @@ func theftOf(c Config, source *corev1.Secret) (t backup.Theft, err error) {
 			return t, fmt.Errorf("it has the key %.40q; expected since, and optionally ticket and force", field)
 		}
 	}
-	value := func(field string) string { return strings.TrimSpace(pki.Text(source.Data[field])) }
+	value := func(field string) string { return strings.TrimSpace(infile.Text(source.Data[field])) }
 	if value("since") == "" {
 		return t, errors.New("it lacks the key since: the earliest time at which the server may have been stolen")
 	}

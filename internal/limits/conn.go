@@ -46,7 +46,7 @@ func (m meteredCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 	c := &conn{Conn: secured, buffered: bufio.NewReaderSize(secured, readBuffer), streams: map[uint32]*account{}}
 	c.turn = make(chan struct{}, 1)
 	c.reads.skip = len(http2.ClientPreface)
-	c.caller = m.server.callerOf(secured.RemoteAddr(), info)
+	c.caller = callerOf(secured.RemoteAddr(), info)
 	c.lease = &lease{owner: owner{c.caller.Name, c}, pool: m.server.held}
 	c.out = &lease{owner: c.lease.owner, pool: m.server.unsent}
 	c.logger = m.server.config.Logger

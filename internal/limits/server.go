@@ -38,14 +38,18 @@ type Config struct {
 	// Credentials secure the connections. If they are nil, options must set them, and only the number of streams and
 	// connections bounds what is not a message in flight.
 	Credentials credentials.TransportCredentials
-	// Caller identifies the caller of a connection. By default, and if it returns no name, that is the remote host.
-	Caller func(credentials.AuthInfo) Caller
 	// Calls limits the open calls of each caller, and makes them count against the budget. Zero means no limit.
 	Calls int
 	// Budget is the number of bytes for decoded messages in flight. Messages that are being read get half as much, and
 	// so does everything else that connections hold but responses, unless Held is set.
 	Budget, Held int
 	Logger       *slog.Logger // nil: nothing is logged
+}
+
+// Identified is the result of a handshake that names its caller. Any other caller is known by its remote host.
+type Identified interface {
+	credentials.AuthInfo
+	Caller() Caller
 }
 
 // Caller is the unit among which a Server shares its memory.
@@ -141,9 +145,9 @@ func (s *Server) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	s.Server.RegisterService(&bounded, impl)
 }
 
-func (s *Server) callerOf(remote net.Addr, info credentials.AuthInfo) (c Caller) {
-	if s.config.Caller != nil {
-		c = s.config.Caller(info)
+func callerOf(remote net.Addr, info credentials.AuthInfo) (c Caller) {
+	if identified, ok := info.(Identified); ok {
+		c = identified.Caller()
 	}
 	if c.Name == "" && remote != nil {
 		c.Name = Host(remote.String())
@@ -173,7 +177,7 @@ func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 		}
 		c.conn.open(&c.account, fixed)
 	} else {
-		c.caller = s.callerOf(p.Addr, p.AuthInfo)
+		c.caller = callerOf(p.Addr, p.AuthInfo)
 	}
 	c.owner = owner{c.caller.Name, p}
 	return context.WithValue(ctx, callContextKey{}, c), nil

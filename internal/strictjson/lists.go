@@ -10,7 +10,6 @@ import (
 const (
 	maxListEntries = 100_000
 	maxFileEntries = 500_000
-	maxDepth       = 10_000 // as in the decoder
 )
 
 // checkLists counts the list entries of a JSON object without decoding it. It ignores other data, and leaves syntax
@@ -19,37 +18,19 @@ func checkLists(data []byte) error {
 	if !bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) {
 		return nil
 	}
-	const object = -1
-	var open []int // for each enclosing value, its entries so far, or object
-	total := 0
-	quoted := false
-	for i := 0; i < len(data) && len(open) <= maxDepth; i++ {
-		top := len(open) - 1
-		switch c := data[i]; {
-		case c == '"':
-			quoted = !quoted
-		case quoted:
-			if c == '\\' {
-				i++
-			}
-		case c == '{':
-			open = append(open, object)
-		case c == '[':
-			open = append(open, 1)
-			total++
-		case top < 0:
-		case c == '}', c == ']':
-			open = open[:top]
-		case c == ',' && open[top] != object:
-			open[top]++
-			total++
-			if open[top] > maxListEntries {
+	dec := newDecoder(bytes.NewBuffer(data))
+	for total := 0; total <= maxFileEntries; {
+		if dec.PeekKind() != ']' {
+			parent, entries := dec.StackIndex(dec.StackDepth())
+			if parent == '[' && entries == maxListEntries {
 				return fmt.Errorf("a list has more than %d entries", maxListEntries)
+			} else if parent == '[' {
+				total++
 			}
 		}
-		if total > maxFileEntries {
-			return fmt.Errorf("its lists have more than %d entries in total", maxFileEntries)
+		if _, err := dec.ReadToken(); err != nil {
+			return nil
 		}
 	}
-	return nil
+	return fmt.Errorf("its lists have more than %d entries in total", maxFileEntries)
 }

@@ -77,7 +77,7 @@ func (w *window) Read(p []byte) (int, error) {
 }
 
 func readObjects[T any](in *window, formatKey string, format int, each func(T)) error {
-	dec := jsontext.NewDecoder(in, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	dec := newDecoder(in)
 	if t, err := dec.ReadToken(); err != nil {
 		return err
 	} else if t.Kind() != '{' {

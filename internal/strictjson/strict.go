@@ -5,11 +5,11 @@ package strictjson
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/chancery-project/chancery/internal/infile"
 )
@@ -19,19 +19,26 @@ var errTrailing = errors.New("there is more than one JSON value")
 // strict makes a json.Decoder's checks without its copy of the input.
 var strict = jsonv2.JoinOptions(json.DefaultOptionsV1(), jsonv2.RejectUnknownMembers(true))
 
-// Unmarshal decodes one JSON value. It rejects unknown fields and trailing data.
+// newDecoder accepts the syntax that encoding/json does. It reads a *bytes.Buffer without copying it.
+func newDecoder(r io.Reader) *jsontext.Decoder {
+	return jsontext.NewDecoder(r, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+}
+
+// Unmarshal decodes one JSON value. It rejects unknown fields and trailing data. The error is io.EOF if there is no
+// value, and io.ErrUnexpectedEOF if it is cut off.
 func Unmarshal(data []byte, v any) error {
-	if len(bytes.TrimSpace(data)) == 0 {
-		return io.EOF
-	}
 	err := jsonv2.Unmarshal(data, v, strict)
-	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
-		switch {
-		case strings.HasSuffix(e.Error(), "after top-level value"):
-			return errTrailing
-		case strings.HasPrefix(e.Error(), "unexpected end"):
-			return io.ErrUnexpectedEOF
-		}
+	if _, ok := errors.AsType[*json.SyntaxError](err); !ok {
+		return err
+	}
+	dec := newDecoder(bytes.NewBuffer(data))
+	switch cause := dec.SkipValue(); {
+	case cause == nil && len(bytes.TrimSpace(data[dec.InputOffset():])) > 0:
+		return errTrailing
+	case errors.Is(cause, io.EOF):
+		return io.EOF
+	case errors.Is(cause, io.ErrUnexpectedEOF):
+		return io.ErrUnexpectedEOF
 	}
 	return err
 }

@@ -34,12 +34,12 @@ func readLarge(p part, aliases *expansion) ([]Document, error) {
 		return nil, tooDense(p, MaxObjectEntries)
 	}
 	if len(l.items) > MaxDocuments {
-		return nil, tooMany(p.line)
+		return nil, tooMany(p.line, MaxDocuments)
 	}
 	for _, item := range l.items {
 		text, err := item.toJSON(aliases, MaxObjectEntries)
 		if err != nil {
-			return nil, err
+			return nil, explainAnchor(err)
 		}
 		values := []jsontext.Value{text}
 		if l.dashed {
@@ -56,6 +56,15 @@ func readLarge(p part, aliases *expansion) ([]Document, error) {
 	return all, nil
 }
 
+// explainAnchor adds to the error of an item of a large list why it lacks an anchor.
+func explainAnchor(err error) error {
+	if e, ok := errors.AsType[*Error](err); ok && strings.Contains(e.Error(), "unknown anchor") {
+		e.Err = fmt.Errorf("%w; the items of a document with more than %d keys and list items cannot share anchors",
+			e.Err, MaxObjectEntries)
+	}
+	return err
+}
+
 // cut returns nil unless a document has more than MaxObjectEntries, and items.
 func cut(p part) *largeList {
 	if Entries(p.text) <= MaxObjectEntries {
@@ -64,7 +73,7 @@ func cut(p part) *largeList {
 	if l := cutJSON(p); l != nil {
 		return l
 	}
-	return cutBlock(p)
+	return cutBlock(p, "items", MaxDocuments)
 }
 
 // measure adds the aliases of the list, which was cut from p, to e.
@@ -119,13 +128,18 @@ func cutJSON(p part) *largeList {
 	return l
 }
 
-var itemsKey = regexp.MustCompile(`^items:[ \t]*( #.*)?\n`)
+// lineEnd is what may follow a key whose value starts on the next line.
+var lineEnd = regexp.MustCompile(`^[ \t]*( #.*)?\n`)
 
-// cutBlock is like cutJSON for a top-level key items with a block sequence. It cuts by indentation. A cut inside a
-// quoted string or a flow collection leaves a piece that does not parse, so it cannot change the meaning.
-func cutBlock(p part) *largeList {
+// cutBlock separates the items of a block sequence, up to one more than limit. The sequence is the value of a top-level
+// key, or the whole document if key is empty. It cuts by indentation. A cut inside a quoted string or a flow collection
+// leaves a piece that does not parse, so it cannot change the meaning.
+func cutBlock(p part, key string, limit int) *largeList {
 	l := &largeList{dashed: true}
-	first := -1
+	first := -1 // the offset of the sequence
+	if key == "" {
+		first = 0
+	}
 	start := 0
 	end := 0
 	n := p.line - 1
@@ -138,14 +152,14 @@ func cutBlock(p part) *largeList {
 		dash := bytes.HasPrefix(word, []byte("- ")) || string(word) == "-"
 		switch {
 		case first < 0:
-			if itemsKey.Match(line) {
+			if rest, ok := bytes.CutPrefix(line, []byte(key+":")); ok && lineEnd.Match(rest) {
 				first = end + len(line)
 			}
 		case len(word) == 0 || word[0] == '#' || (indent >= 0 && depth > indent):
 		case dash && (indent < 0 || depth == indent):
 			indent = depth
 			start = end
-			if len(l.items) <= MaxDocuments {
+			if len(l.items) <= limit {
 				l.items = append(l.items, part{line: n})
 			}
 		case indent < 0 || depth > 0:

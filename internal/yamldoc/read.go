@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	goyaml "go.yaml.in/yaml/v2"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 	"sigs.k8s.io/yaml"
+
+	"github.com/chancery-project/chancery/internal/infile"
 )
 
 // MaxFile bounds one file, in bytes, and MaxDocuments what it may hold.
@@ -68,7 +68,7 @@ func Read(data []byte) ([]Document, error) {
 	err := eachPart(data, func(p part, aliases *expansion) error {
 		docs, err := read(p, aliases)
 		if all = append(all, docs...); len(all) > MaxDocuments {
-			return tooMany(p.line)
+			return tooMany(p.line, MaxDocuments)
 		}
 		return err
 	})
@@ -81,7 +81,7 @@ func Read(data []byte) ([]Document, error) {
 // One returns the only document of a file as JSON, null if it has none. A second one is an error; each error is an
 // *Error.
 func One(data []byte) ([]byte, error) {
-	switch parts := split(data); len(parts) {
+	switch parts := split(data, 1); len(parts) {
 	case 0:
 		return []byte("null"), nil
 	case 1:
@@ -110,9 +110,9 @@ func eachPart(data []byte, each func(part, *expansion) error) error {
 	if err := checkFile(data); err != nil {
 		return err
 	}
-	parts := split(data)
+	parts := split(data, MaxDocuments)
 	if len(parts) > MaxDocuments {
-		return tooMany(parts[MaxDocuments].line)
+		return tooMany(parts[MaxDocuments].line, MaxDocuments)
 	}
 	var aliases expansion
 	for _, p := range parts {
@@ -123,19 +123,15 @@ func eachPart(data []byte, each func(part, *expansion) error) error {
 	return nil
 }
 
-func tooMany(line int) error {
-	return &Error{line, fmt.Errorf("file has more than %d objects; split it", MaxDocuments)}
+func tooMany(line, limit int) error {
+	return &Error{line, fmt.Errorf("file has more than %d objects; split it", limit)}
 }
 
 var newline = []byte("\n")
 
-// plain returns a file as UTF-8 without a byte order mark, with line feeds alone between its lines (YAML 1.2, sections 5.2 and 5.4).
+// plain returns a file's text with line feeds alone between its lines (YAML 1.2, section 5.4).
 func plain(data []byte) []byte {
-	if len(data) > 0 && data[0] >= 0xEF { // if decoding fails, the parser reports the error
-		if text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data); err == nil {
-			data = text
-		}
-	}
+	data = infile.UTF8(data)
 	for _, end := range []string{"\r\n", "\r"} {
 		if bytes.Contains(data, []byte(end)) {
 			data = bytes.ReplaceAll(data, []byte(end), newline)
@@ -155,9 +151,9 @@ type part struct {
 	text []byte
 }
 
-// split splits at --- and ... lines, into at most one part more than MaxDocuments. Each part's line is its first with
+// split splits at --- and ... lines, and stops when it has more than limit parts. Each part's line is its first with
 // content.
-func split(data []byte) []part {
+func split(data []byte, limit int) []part {
 	var parts []part
 	var now part
 	end := func() {
@@ -175,7 +171,7 @@ func split(data []byte) []part {
 		offset += len(line)
 		if (line[0] == '-' || line[0] == '.') && marker.Match(line) {
 			end()
-			if len(parts) > MaxDocuments {
+			if len(parts) > limit {
 				break
 			}
 			line = line[3:]

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/infile"
 )
 
 const (
@@ -37,7 +38,7 @@ func ParseJoinToken(s string) (*adminv1.JoinTokenContent, error) {
 	if len(s) > MaxJoinToken {
 		return nil, fmt.Errorf("the join token is longer than %d bytes", MaxJoinToken)
 	}
-	s = strings.Join(strings.Fields(strings.TrimPrefix(s, "\ufeff")), "")
+	s = strings.Join(strings.Fields(infile.Text([]byte(s))), "")
 	encoded, ok := strings.CutPrefix(s, joinTokenPrefix)
 	if !ok {
 		return nil, fmt.Errorf("not a join token: expected the output of `chancery join-token create`, which starts "+

@@ -12,12 +12,12 @@ import (
 
 	"cloud.google.com/go/compute/metadata"
 
-	"github.com/chancery-project/chancery/trust/pki"
+	"github.com/chancery-project/chancery/internal/infile"
 )
 
 // FileToken reads an OIDC token from a file.
 func FileToken(path string) (string, error) {
-	return readFile(path, func(data []byte) (string, error) { return cleanToken(pki.Text(data)) })
+	return readFile(path, func(data []byte) (string, error) { return cleanToken(infile.Text(data)) })
 }
 
 // GCEToken requests an ID token of the VM's service account, with the claims about the instance, from the metadata

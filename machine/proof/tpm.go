@@ -185,7 +185,7 @@ func (t *TPM) listed(key *tpm.EndorsementKey) (claims, error) {
 func parseKeyList(data []byte) (map[string]string, error) {
 	labels := map[string]string{}
 	n := 0
-	for line := range strings.Lines(pki.Text(data)) {
+	for line := range strings.Lines(infile.Text(data)) {
 		n++
 		line, _, _ = strings.Cut(line, "#")
 		fields := strings.Fields(line)

@@ -12,10 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
 	"github.com/chancery-project/chancery/api/adminv1"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
@@ -23,11 +21,14 @@ import (
 const (
 	// MaxSize limits an Input, in bytes.
 	MaxSize = 32 << 20
-	// maxNodes limits the keys and items of a JSON file. An entry of SPIRE's has about 50.
+	// maxNodes limits the keys and items of a file. An entry of SPIRE's has about 50.
 	maxNodes = 3_000_000
 )
 
-var slashComment = regexp.MustCompile(`(?m)(^|\s)//`)
+var (
+	yamlFile     = yamldoc.ListFile{Key: "registrations", Literal: "probes", MaxItems: adminv1.MaxEntries}
+	slashComment = regexp.MustCompile(`(?m)(^|\s)//`)
+)
 
 // File is the contents of a file.
 type File struct {
@@ -86,23 +87,18 @@ func (in *Input) Add(prefix string, data []byte) error {
 
 // split returns the documents of a file as JSON. A JSON file bypasses the YAML parser, which takes far more memory.
 func split(data []byte) ([][]byte, error) {
-	if plain, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data); err == nil {
-		if plain = bytes.TrimSpace(plain); jsontext.Value(plain).IsValid() {
-			if n := yamldoc.Entries(plain); n > maxNodes {
-				return nil, fmt.Errorf("the file has %d keys and list items; the limit is %d", n, maxNodes)
-			}
-			return [][]byte{plain}, nil
-		}
-		if bytes.HasPrefix(plain, []byte("Found ")) {
-			return nil, errors.New("this is the text output of `spire-server entry show`; add `-output json`")
-		}
+	plain := bytes.TrimSpace(infile.UTF8(data))
+	switch n := yamldoc.Entries(plain); {
+	case n > maxNodes:
+		return nil, fmt.Errorf("the file has %d keys and list items; the limit is %d", n, maxNodes)
+	case jsontext.Value(plain).IsValid():
+		return [][]byte{plain}, nil
+	case bytes.HasPrefix(plain, []byte("Found ")):
+		return nil, errors.New("this is the text output of `spire-server entry show`; add `-output json`")
 	}
-	documents, err := yamldoc.Values(data)
-	if err != nil && slashComment.Match(data) {
+	documents, err := yamlFile.Values(data)
+	if err != nil && slashComment.Match(plain) {
 		return nil, fmt.Errorf("%w; remove the comments that start with //, which neither JSON nor YAML allows", err)
-	}
-	if err == nil && bytes.Contains(data, []byte("probes")) { // spares most files a second parse
-		err = yamldoc.CheckLiteral(data, "probes")
 	}
 	return documents, err
 }

@@ -3,6 +3,7 @@ package regfile
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -49,6 +50,58 @@ func TestFormsOfAFile(t *testing.T) {
 	for _, text := range []string{"registrations: []", "[]", `{"entries":[],"next_page_token":""}`} {
 		if f, err := Parse([]byte(text), nil); err != nil || len(f.Entries) > 0 {
 			t.Errorf("%s: got %v, %v", text, f, err)
+		}
+	}
+}
+
+func TestAFileWithinTheLimitsIsRead(t *testing.T) {
+	repeat := func(n int, entry string) string {
+		var b strings.Builder
+		for i := range n {
+			fmt.Fprintf(&b, entry, i)
+		}
+		return b.String()
+	}
+	const (
+		flow  = "{spiffeId: /app/%d, machine: vm, selectors: [uid:1]}\n"
+		block = "  - spiffeId: /app/%d\n    # a comment\n    selectors:\n    - uid:1\n\n    probes: [8443]\n"
+		many  = 31_000 // more than a manifest may hold
+	)
+	for name, c := range map[string]struct {
+		text    string
+		entries int
+	}{
+		"list":      {"registrations:\n" + repeat(adminv1.MaxEntries, "- "+flow), adminv1.MaxEntries},
+		"bare list": {"# all\n" + repeat(many, block), many},
+		"documents": {repeat(many, "---\n"+flow), many},
+		"long lines": {
+			repeat(300, "- spiffeId: /app/%d # "+strings.Repeat("x", MaxSize/320)+"\n"), 300,
+		},
+	} {
+		f, err := Parse([]byte(c.text), nil)
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		last := f.Entries[len(f.Entries)-1].GetSource()
+		if want := fmt.Sprintf("entry %d (/app/%d)", c.entries, c.entries-1); last != want {
+			t.Errorf("%s: the last is %s, want %s", name, last, want)
+		}
+	}
+}
+
+func TestErrorsInALargeFileNameTheLine(t *testing.T) {
+	filler := strings.Repeat("- {id: /a} # "+strings.Repeat(",", 1000)+"\n", 200)
+	for text, want := range map[string]string{
+		"registrations:\n" + filler + "- {id: /a, probes: [010]}": "line 202: [0].probes[0]: YAML reads 010 as 8",
+		"registrations:\n" + filler + "more: 1":                   `unknown field "more"`,
+		"- &a {id: /a}\n" + filler + "- *a":                       "line 202: .* cannot share anchors",
+		"registrations: [] #" + strings.Repeat(",", 200_000):      "line 1: .* with a dash",
+		filler + strings.Repeat("- a\n", adminv1.MaxEntries):      "more than 50000",
+	} {
+		_, err := Parse([]byte(text), nil)
+		pattern := strings.NewReplacer("[", `\[`, "]", `\]`).Replace(want)
+		if err == nil || !regexp.MustCompile(pattern).MatchString(err.Error()) {
+			t.Errorf("got %v, want %q", err, want)
 		}
 	}
 }

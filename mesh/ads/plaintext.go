@@ -15,10 +15,8 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/text"
 )
 
@@ -91,7 +89,7 @@ func (s *PlaintextScanner) Read(r io.Reader) (entries int, err error) {
 		s.senders = map[PlaintextSender]*PlaintextSender{}
 		s.workloads = map[string]bool{}
 	}
-	lines := bufio.NewScanner(transform.NewReader(r, unicode.BOMOverride(transform.Nop)))
+	lines := bufio.NewScanner(infile.TextReader(r))
 	lines.Buffer(nil, maxLine)
 	for lines.Scan() {
 		if s.add(lines.Bytes()) {

@@ -71,7 +71,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	d.update()
 	c := naming.Config{
 		Naming: trust.NewNaming(), Rules: p.rules, RootNamespace: p.root, ClusterDomain: p.clusterDomain,
-		Aliases: d.aliases, Revoked: d.revoked, Shared: registry.Files,
+		Identities: d, Shared: registry.Files,
 		Changed: func(services []string) {
 			d.counted.Add(float64(len(services)))
 			d.changed(services...)
@@ -150,7 +150,7 @@ func (d *Controller) IdentitiesOf(cluster, namespace, account string) (ids []str
 	if err != nil {
 		return nil
 	}
-	ids = collect.Map(d.aliases(id), trust.ID.String)
+	ids = collect.Map(d.Aliases(id), trust.ID.String)
 	slices.Sort(ids)
 	return ids
 }
@@ -270,11 +270,12 @@ func (w *snapshot) take(r *document.Revocation) {
 	}
 }
 
-func (d *Controller) aliases(id trust.ID) []trust.ID { return d.snapshot.Load().aliases.Equivalent(id) }
+// Aliases returns an identity in each alias of its trust domain.
+func (d *Controller) Aliases(id trust.ID) []trust.ID { return d.snapshot.Load().aliases.Equivalent(id) }
 
-// revoked reports whether an identity gets no grace period: a local authority is tainted, so that anyone could hold it,
+// Revoked reports whether an identity gets no grace period: a local authority is tainted, so that anyone could hold it,
 // or the identity or everything issued before some time is revoked.
-func (d *Controller) revoked(id trust.ID) bool {
+func (d *Controller) Revoked(id trust.ID) bool {
 	w := d.snapshot.Load()
 	barred := w.tainted || w.revoked[id] || time.Now().Before(w.before)
 	return w.aliases.Has(id.Domain()) && barred

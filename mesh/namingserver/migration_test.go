@@ -30,7 +30,7 @@ func TestNewDocumentAppliesAtOnce(t *testing.T) {
 			"td": {Revocations: []document.Revocation{{SPIFFEID: id.String()}}},
 		}})
 		adopted.Notify()
-		if synctest.Wait(); !d.revoked(id) {
+		if synctest.Wait(); !d.Revoked(id) {
 			t.Error("the document was not read")
 		}
 	})

@@ -141,7 +141,7 @@ func TestFollowsTheDocument(t *testing.T) {
 			}})
 			time.Sleep(pollInterval)
 			synctest.Wait()
-			if got, want := d.revoked(id), restored == nil; got != want {
+			if got, want := d.Revoked(id), restored == nil; got != want {
 				t.Errorf("in version %d, %s is revoked: %t, want %t", doc.Load().Version, id, got, want)
 			}
 		}
@@ -218,10 +218,10 @@ func TestD25NoGrace(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := d.revoked(id); got != c.revoked {
+		if got := d.Revoked(id); got != c.revoked {
 			t.Errorf("%s: %t", c.name, got)
 		}
-		if d.revoked(id.WithDomain(domain(t, "foreign"))) {
+		if d.Revoked(id.WithDomain(domain(t, "foreign"))) {
 			t.Errorf("%s: says something of a foreign identity", c.name)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/clock"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/strictjson"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
@@ -48,7 +49,7 @@ func (d *Controller) openKeys() {
 func ReadJWKSRoots(file string) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	data, err := pki.ReadFile(file)
-	if err == nil && !pool.AppendCertsFromPEM([]byte(pki.Text(data))) {
+	if err == nil && !pool.AppendCertsFromPEM(infile.UTF8(data)) {
 		err = fmt.Errorf("%s has no PEM certificate", file)
 	}
 	return pool, err

@@ -4,6 +4,7 @@ import (
 	"encoding/json/jsontext"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/text"
 	"github.com/chancery-project/chancery/internal/yamldoc"
 )
 
@@ -28,18 +29,7 @@ func MeantAsOwn(d yamldoc.Document) bool {
 // maxTypos is the number of edits by which a name may differ from the one that it resembles.
 const maxTypos = 2
 
-// Resembles reports whether name is want, apart from case and up to two inserted, deleted or replaced characters.
+// Resembles reports whether name is want, apart from case and up to two typos.
 func Resembles(name, want string) bool {
-	return within(strings.ToLower(name), strings.ToLower(want), maxTypos)
-}
-
-func within(a, b string, edits int) bool {
-	for a != "" && b != "" && a[0] == b[0] {
-		a = a[1:]
-		b = b[1:]
-	}
-	if a == "" || b == "" {
-		return len(a)+len(b) <= edits
-	}
-	return edits > 0 && (within(a[1:], b, edits-1) || within(a, b[1:], edits-1) || within(a[1:], b[1:], edits-1))
+	return len(name) <= len(want)+maxTypos && text.Distance(strings.ToLower(name), strings.ToLower(want)) <= maxTypos
 }

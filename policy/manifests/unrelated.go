@@ -14,11 +14,11 @@ import (
 var meshWords = regexp.MustCompile(`(?i)(istio\.io|linkerd\.io|kuma\.io|smi-spec\.io|chancery\.dev)/v\d|` +
 	`default-inbound-policy|(kind|type)\W+(\w*(Authorization|Authentication|Permission)|ExternalService|Server\b)`)
 
-// ascii lets a search for words work on UTF-16 too.
-func ascii(data []byte) []byte { return bytes.ReplaceAll(data, []byte{0}, nil) }
+// searchable removes NUL bytes, so that a policy in an encoding that cannot be read is reported rather than skipped.
+func searchable(data []byte) []byte { return bytes.ReplaceAll(data, []byte{0}, nil) }
 
 // mayRestrict reports whether a file, which need not be valid, may have an object that configures a mesh.
-func mayRestrict(data []byte) bool { return meshWords.Match(ascii(data)) }
+func mayRestrict(data []byte) bool { return meshWords.Match(searchable(data)) }
 
 // Unrelated reports whether a file is clearly not meant to hold objects for a mesh, as another tool's config or the
 // template of a Deployment is not.
@@ -27,7 +27,7 @@ func Unrelated(data []byte) bool {
 	if err == nil {
 		return len(values) > 0 && !slices.ContainsFunc(values, resemblesObject)
 	}
-	isManifest := bytes.Contains(ascii(data), []byte("kind")) && !bytes.Contains(data, []byte("{{"))
+	isManifest := bytes.Contains(searchable(data), []byte("kind")) && !bytes.Contains(data, []byte("{{"))
 	return !isManifest && !mayRestrict(data)
 }
 

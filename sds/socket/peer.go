@@ -145,6 +145,11 @@ type Info struct {
 // Conn returns the accepted connection, which the server reads and closes.
 func (i Info) Conn() net.Conn { return i.conn }
 
+// Caller implements limits.Identified. Root outside a pod has no limit on its calls.
+func (i Info) Caller() limits.Caller {
+	return limits.Caller{Name: i.Peer.Caller(), Unlimited: i.Peer.PodUID == "" && i.Peer.UID == 0}
+}
+
 // AuthType names the kind of authentication.
 func (Info) AuthType() string { return "unix_peercred" }
 

@@ -7,9 +7,6 @@ import (
 	"os"
 	"strings"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
 	"github.com/chancery-project/chancery/internal/infile"
 )
 
@@ -47,12 +44,8 @@ func ReadPassword(path string) (string, error) {
 	return password, nil
 }
 
-// readText reads a short file in UTF-8, or in UTF-16 with a byte order mark, without the surrounding white space.
+// readText reads a short text file, without the surrounding white space.
 func readText(r io.Reader) (string, error) {
 	data, err := infile.ReadAll("the file", r, maxTextFile)
-	if err != nil {
-		return "", err
-	}
-	data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data)
-	return strings.TrimSpace(string(data)), err
+	return strings.TrimSpace(infile.Text(data)), err
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/oidc"
 	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 const maxToken = 16 << 10 // bytes of a token file
@@ -22,7 +21,7 @@ func TokenFile(path string) func(context.Context) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("reading token: %w", err)
 		}
-		token := strings.TrimSpace(pki.Text(data))
+		token := strings.TrimSpace(infile.Text(data))
 		if token == "" {
 			return "", fmt.Errorf("reading token: %s is empty", path)
 		}

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/infile"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 const (
@@ -39,7 +38,7 @@ func ReadPin(roots string) (string, error) {
 	} else if err != nil {
 		return "", fmt.Errorf("reading the CA pin: %w", err)
 	}
-	pin, err := ParsePin(pki.Text(data))
+	pin, err := ParsePin(infile.Text(data))
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", path, err)
 	}

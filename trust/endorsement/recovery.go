@@ -44,14 +44,14 @@ func ParseRecoveryKey(data []byte) (ed25519.PrivateKey, error) {
 }
 
 func decodeBlock(data []byte, kind, want string) ([]byte, error) {
-	block, _ := pem.Decode([]byte(pki.Text(data)))
+	blocks, err := pki.Decode(data)
 	switch {
-	case block == nil:
+	case err != nil:
 		return nil, fmt.Errorf("it has no complete PEM block; expected %s", want)
-	case block.Type != kind:
-		return nil, fmt.Errorf("it holds a %.40s; expected %s", block.Type, want)
+	case blocks[0].Type != kind:
+		return nil, fmt.Errorf("it holds a %.40s; expected %s", blocks[0].Type, want)
 	}
-	return block.Bytes, nil
+	return blocks[0].Bytes, nil
 }
 
 // SerialAt returns the Serial of a statement that a recovery key approves now. The clock orders them, because the

@@ -35,15 +35,28 @@ type Config struct {
 	Rules         []RuleConfig
 	RootNamespace string // objects here may add identities to services of any namespace; empty for none
 	ClusterDomain string // the DNS suffix of Services after ".svc.", such as cluster.local
-	// Aliases returns an identity and all its aliases. Nil means no aliases. See Refresh.
-	Aliases func(trust.ID) []trust.ID
-	// Revoked reports whether an identity gets no grace period, because it or its authority is no longer trusted. It is
-	// called when the grace period starts, and by Refresh. Optional.
-	Revoked func(trust.ID) bool
+	// Identities is optional. Without it, no identity has aliases or is revoked.
+	Identities Identities
 	// Changed is called with the services whose lists have changed, after the change. A call without names means that
 	// the engine has synced or, after Proceed, that another cluster has. Optional.
 	Changed func(services []string)
 }
+
+// Identities is what the CA knows about identities. Call Engine.Refresh when its answers change.
+type Identities interface {
+	// Aliases returns an identity and all its aliases.
+	Aliases(trust.ID) []trust.ID
+	// Revoked reports whether an identity gets no grace period, because it or its authority is no longer trusted. It is
+	// called when the grace period starts, and by Refresh.
+	Revoked(trust.ID) bool
+}
+
+// plainIdentities has no aliases and no revocations.
+type plainIdentities struct{}
+
+func (plainIdentities) Aliases(id trust.ID) []trust.ID { return []trust.ID{id} }
+
+func (plainIdentities) Revoked(trust.ID) bool { return false }
 
 // Engine computes which identities may serve each service. It is safe for concurrent use.
 type Engine struct {
@@ -74,11 +87,8 @@ func New(c Config) (*Engine, error) {
 	if c.Naming == nil {
 		c.Naming = trust.NewNaming()
 	}
-	if c.Aliases == nil {
-		c.Aliases = func(id trust.ID) []trust.ID { return []trust.ID{id} }
-	}
-	if c.Revoked == nil {
-		c.Revoked = func(trust.ID) bool { return false }
+	if c.Identities == nil {
+		c.Identities = plainIdentities{}
 	}
 	if c.Changed == nil {
 		c.Changed = func([]string) {}
@@ -141,13 +151,15 @@ func (e *Engine) Size() (services, leaving int) {
 	return services, leaving
 }
 
-// Refresh rebuilds the lists and cancels the grace periods of revoked identities. Call it when the results of Aliases
-// or Revoked change.
+// Refresh rebuilds the lists and cancels the grace periods of revoked identities. Call it when the answers of
+// Config.Identities change.
 func (e *Engine) Refresh() {
 	e.change(func() {
 		for _, s := range e.services {
 			for _, s := range append(slices.Clip(s.parts), s) {
-				s.leaving = slices.DeleteFunc(s.leaving, func(l graceEntry) bool { return e.config.Revoked(l.id) })
+				s.leaving = slices.DeleteFunc(s.leaving, func(l graceEntry) bool {
+					return e.config.Identities.Revoked(l.id)
+				})
 				e.touch(s)
 			}
 		}
@@ -273,7 +285,7 @@ func (e *Engine) updateGrace(s *serviceState, now time.Time) {
 		if t.n > 0 {
 			return false
 		}
-		if t.held && !e.config.Revoked(t.id) && e.admitGrace(s) {
+		if t.held && !e.config.Identities.Revoked(t.id) && e.admitGrace(s) {
 			until := now.Add(Grace)
 			s.leaving = append(s.leaving, graceEntry{t.id, until})
 			e.leaving = append(e.leaving, graceExpiry{until, s, t.id})

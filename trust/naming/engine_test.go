@@ -275,7 +275,7 @@ func TestD25GraceIsBounded(t *testing.T) {
 // TestD25GraceIsVoidOnRevocation checks that a revoked identity gets no grace period, even if it is revoked during one.
 func TestD25GraceIsVoidOnRevocation(t *testing.T) {
 	revoked := map[trust.ID]bool{id(t, "spiffe://td/ns/shop/sa/old"): true}
-	e, east := open(t, func(c *Config) { c.Revoked = func(id trust.ID) bool { return revoked[id] } })
+	e, east := open(t, func(c *Config) { c.Identities = revoking{is: func(id trust.ID) bool { return revoked[id] }} })
 	east.Put(&Service{Namespace: "shop", Name: "web", Selector: labels("app=web")})
 	for _, account := range []string{"old", "older", "new"} {
 		east.Put(&Pod{Namespace: "shop", Name: "a", Account: account, Labels: labels("app=web")})
@@ -322,13 +322,27 @@ func TestNothingIsSaidBeforeAllIsRead(t *testing.T) {
 	want(t, e, "shop/db", "unknown")
 }
 
+type revoking struct {
+	plainIdentities
+	is func(trust.ID) bool
+}
+
+func (r revoking) Revoked(id trust.ID) bool { return r.is(id) }
+
+type aliasing struct {
+	plainIdentities
+	of func(trust.ID) []trust.ID
+}
+
+func (a aliasing) Aliases(id trust.ID) []trust.ID { return a.of(id) }
+
 // TestAliases checks that an identity is allowed in every alias of its trust domain, and that Refresh picks up new
 // aliases.
 func TestAliases(t *testing.T) {
 	others := []string{"td"}
 	e, east := open(t, func(c *Config) {
 		c.Rules = []RuleConfig{{"shop/web", []trust.ID{id(t, "spiffe://foreign/x")}}}
-		c.Aliases = func(i trust.ID) []trust.ID {
+		c.Identities = aliasing{of: func(i trust.ID) []trust.ID {
 			if i.Domain().String() == "foreign" {
 				return []trust.ID{i}
 			}
@@ -337,7 +351,7 @@ func TestAliases(t *testing.T) {
 				out = append(out, i.WithDomain(domain(t, d)))
 			}
 			return out
-		}
+		}}
 	})
 	east.Put(&Service{Namespace: "shop", Name: "web", Selector: labels("app=web")})
 	east.Put(&Pod{Namespace: "shop", Name: "a", Account: "front", Labels: labels("app=web")})

@@ -206,7 +206,7 @@ func (s *source) title() string {
 func (w *why) aliases() {
 	for _, id := range slices.Collect(maps.Keys(w.byID)) {
 		r := w.byID[id]
-		for _, other := range w.engine.config.Aliases(id) {
+		for _, other := range w.engine.config.Identities.Aliases(id) {
 			if other != id {
 				w.because(other, "alias of "+id.String()).Until = r.Until
 			}

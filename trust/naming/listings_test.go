@@ -77,7 +77,9 @@ func TestEndpointsOfAServiceWithoutASelector(t *testing.T) {
 // After any changes, the engine lists what the rules say about the current objects, and in the end it holds nothing.
 func TestEndpointsFollowChanges(t *testing.T) {
 	r := testenv.Rand(t)
-	e, east := open(t, func(c *Config) { c.Revoked = func(trust.ID) bool { return true } }) // no grace periods
+	e, east := open(t, func(c *Config) {
+		c.Identities = revoking{is: func(trust.ID) bool { return true }} // no grace periods
+	})
 	pods := map[Key]*Pod{}
 	service := &Service{Namespace: "a", Name: "s"}
 	slice := &Slice{Namespace: "a", Name: "s", Service: "s"}

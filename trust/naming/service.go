@@ -58,11 +58,11 @@ func (s *serviceState) define(by int) {
 func (s *serviceState) identities() (ids []trust.ID, cut bool) {
 	for _, t := range s.tallies {
 		if t.n > 0 {
-			ids = append(ids, s.engine.config.Aliases(t.id)...)
+			ids = append(ids, s.engine.config.Identities.Aliases(t.id)...)
 		}
 	}
 	for _, l := range s.leaving {
-		ids = append(ids, s.engine.config.Aliases(l.id)...)
+		ids = append(ids, s.engine.config.Identities.Aliases(l.id)...)
 	}
 	slices.SortFunc(ids, trust.CompareIDs)
 	ids = slices.Compact(ids)

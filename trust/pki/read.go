@@ -11,10 +11,6 @@ import (
 	"regexp"
 	"strings"
 
-	"golang.org/x/text/encoding"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
 	"github.com/chancery-project/chancery/internal/infile"
 )
 
@@ -27,21 +23,24 @@ var (
 	escapes = strings.NewReplacer(`\n`, "", `\r`, "")
 )
 
+// ErrNoObject is the error of Decode for data in none of its encodings.
+var ErrNoObject = errors.New("no PEM block found, and the data is neither DER nor base64")
+
 // ReadFile reads a file of at most MaxFileSize bytes. It follows symbolic links.
 func ReadFile(path string) ([]byte, error) { return infile.Read(path, MaxFileSize) }
 
 // IsBlank reports whether a file holds only white space, in any encoding that Decode reads.
-func IsBlank(data []byte) bool { return strings.TrimSpace(Text(data)) == "" }
+func IsBlank(data []byte) bool { return strings.TrimSpace(infile.Text(data)) == "" }
 
-// Decode returns the objects in a file. It reads PEM with any line ends, indentation and surrounding text, in UTF-8 or
-// UTF-16; DER, also padded with 00 or FF as in a TPM; and base64 of either. A damaged block is an error, so that no part
-// of a file is skipped silently. Errors never quote the data.
+// Decode returns the objects in a file. It reads PEM with any line ends, indentation and surrounding text; DER, also
+// padded with 00 or FF as in a TPM; and base64 of either. A damaged block is an error, so that no part of a file is
+// skipped silently. Errors never quote the data.
 func Decode(data []byte) ([]*pem.Block, error) {
 	for range 2 {
 		if blocks := decodeDER(data); blocks != nil {
 			return blocks, nil
 		}
-		s := Text(data)
+		s := strings.ReplaceAll(infile.Text(data), "\u00a0", " ") // no-break spaces come from web pages
 		if strings.Contains(s, "-----BEGIN") {
 			return decodePEM(s)
 		}
@@ -50,19 +49,7 @@ func Decode(data []byte) ([]*pem.Block, error) {
 			break
 		}
 	}
-	return nil, errors.New("no PEM block found, and the data is neither DER nor base64")
-}
-
-// Text decodes a file in UTF-8 or UTF-16, with or without a byte order mark.
-func Text(data []byte) string {
-	fallback := encoding.Nop.NewDecoder()
-	if len(data) > 1 && data[0] != 0 && data[1] == 0 {
-		fallback = unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewDecoder()
-	}
-	if decoded, _, err := transform.Bytes(unicode.BOMOverride(fallback), data); err == nil {
-		data = decoded
-	}
-	return strings.ReplaceAll(string(data), "\u00a0", " ") // no-break spaces come from web pages
+	return nil, ErrNoObject
 }
 
 func decodeBase64(s string) ([]byte, error) {

@@ -12,7 +12,6 @@ import (
 	"github.com/chancery-project/chancery/ca/parent/https"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/text"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 const maxJWT = 16 << 10
@@ -104,7 +103,7 @@ func (p *Parent) revoke(ctx context.Context, token string) {
 func readJWT(path string) (string, error) {
 	data, err := infile.Read(path, maxJWT)
 	_, tooLarge := errors.AsType[*infile.TooLargeError](err)
-	switch token := strings.TrimSpace(pki.Text(data)); {
+	switch token := strings.TrimSpace(infile.Text(data)); {
 	case err != nil && !tooLarge:
 		return "", fmt.Errorf("reading service-account token: %w", err)
 	case token == "" || strings.ContainsAny(token, " \r\n"):

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/pki"
@@ -55,7 +56,7 @@ type entry struct {
 func decode(data []byte) ([]block, error) {
 	blocks, err := pki.Decode(data)
 	if err != nil {
-		return decodeJOSE(strings.TrimSpace(pki.Text(data)), err)
+		return decodeJOSE(strings.TrimSpace(infile.Text(data)), err)
 	}
 	all := make([]block, len(blocks))
 	var cas, roots []*x509.Certificate

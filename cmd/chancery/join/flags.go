@@ -11,7 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/machine/join"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // TokenEnv names the environment variable that holds a join token. It is used if no flag gives a credential.
@@ -82,7 +81,7 @@ func readToken(r io.Reader, name string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("reading the join token from %s: %w", name, err)
 	}
-	token := strings.TrimSpace(pki.Text(data))
+	token := strings.TrimSpace(infile.Text(data))
 	if token == "" {
 		return "", fmt.Errorf("%s is empty; expected a join token", name)
 	}

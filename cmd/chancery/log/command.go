@@ -14,7 +14,6 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // Command returns `chancery log`.
@@ -89,7 +88,7 @@ func checkProofCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("log check-proof: %w", err)
 			}
-			p, err := verify.DecodeProof([]byte(pki.Text(data)))
+			p, err := verify.DecodeProof(infile.UTF8(data))
 			if err != nil {
 				return fmt.Errorf("log check-proof: %s: %w", args[0], err)
 			}

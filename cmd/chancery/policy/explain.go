@@ -16,7 +16,6 @@ import (
 	"github.com/chancery-project/chancery/policy/assert"
 	"github.com/chancery-project/chancery/policy/explain"
 	"github.com/chancery-project/chancery/policy/workloads"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // explainFlags holds the flags of explain.
@@ -242,7 +241,7 @@ func (q *explainFlags) token(stdin io.Reader) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("--jwt: %w", err)
 	}
-	return strings.TrimSpace(pki.Text(data)), nil
+	return strings.TrimSpace(infile.Text(data)), nil
 }
 
 // withoutName removes the file name from an error, because the user may have passed a token instead.

@@ -12,8 +12,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
 	"github.com/chancery-project/chancery/internal/infile"
@@ -207,7 +205,7 @@ func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, 
 
 // read decides each line of a log.
 func (r *replayer) read(ctx context.Context, in io.Reader) error {
-	scan := bufio.NewScanner(transform.NewReader(in, unicode.BOMOverride(transform.Nop)))
+	scan := bufio.NewScanner(infile.TextReader(in))
 	scan.Buffer(make([]byte, 64<<10), replay.MaxLine)
 	for scan.Scan() {
 		if err := ctx.Err(); err != nil {

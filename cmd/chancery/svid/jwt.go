@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/cmd/chancery/cli"
+	"github.com/chancery-project/chancery/internal/infile"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/trust/pki"
 )
 
 // maxTokenInput limits standard input. The agent has a lower limit for the token itself.
@@ -175,7 +175,7 @@ func readToken(ctx context.Context, in io.Reader) (string, error) {
 	if len(data) > maxTokenInput {
 		return "", fmt.Errorf("standard input has more than %d bytes; expected one JWT-SVID", maxTokenInput)
 	}
-	words := strings.Fields(pki.Text(data))
+	words := strings.Fields(infile.Text(data))
 	if len(words) == 2 && strings.EqualFold(words[0], "Bearer") {
 		words = words[1:]
 	}
